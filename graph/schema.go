@@ -17,8 +17,6 @@ type Schema struct {
 	cluster    string // ID of the cluster, or "" in a schema file
 	namesSince uint64 // version of the last rename, drop or restore, or 0
 
-	sources map[EdgeType]sourceDoc
-
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef
 	derived  []*Derived

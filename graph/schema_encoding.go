@@ -21,7 +21,6 @@ type schemaDoc struct {
 	Rankings   []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
 	Edges      []edgeDoc     `yaml:"edges" json:"edges"` // last, so that a script can append an edge type
 
-	Sources map[EdgeType]sourceDoc `yaml:"-" json:"sources,omitempty"`
 }
 
 type vertexDoc struct {
@@ -98,7 +97,7 @@ func ParseSchema(text []byte) (*Schema, error) {
 }
 
 // YAML returns the schema in the format of ParseSchema. Unlike Encode, it omits the record of
-// renamed and dropped types, and the source tables.
+// renamed and dropped types.
 func (s *Schema) YAML() string {
 	b, err := yaml.Marshal(s.doc())
 	if err != nil {
@@ -135,7 +134,6 @@ func (s *Schema) doc() schemaDoc {
 		NamesSince: s.namesSince,
 		Cluster:    s.cluster,
 		Retired:    s.retired,
-		Sources:    s.sources,
 	}
 
 	for _, v := range s.vertices {

@@ -102,7 +102,6 @@ func (s *Schema) Restored(backup *Schema) *Schema {
 	doc.Restores = s.Restores + 1
 	doc.Version = max(s.Version, backup.Version) + 1
 	doc.NamesSince = doc.Version
-	doc.Sources = s.restoredSources(backup)
 
 	identities := map[uint64]uint64{} // by origin
 	for _, e := range s.edges {

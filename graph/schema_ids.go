@@ -137,7 +137,6 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		Vertices: slices.Clone(source.Vertices),
 		Edges:    slices.Clone(source.Edges),
 		Rankings: source.Rankings,
-		Sources:  s.sources,
 	}
 
 	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)

@@ -67,7 +67,6 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 	}
 
 	s.setRetired(doc.Retired)
-	s.setSources(&doc)
 	sort.Slice(s.vertices, func(i, j int) bool { return s.vertices[i].ID < s.vertices[j].ID })
 	sort.Slice(s.edges, func(i, j int) bool { return s.edges[i].ID < s.edges[j].ID })
 	return s, nil

@@ -19,7 +19,7 @@ import (
 func TestMethodTable(t *testing.T) {
 	want := methodTable{}
 	audited := strings.Fields(`Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex Graph/ClearEdges
-		Admin/PutSchema Admin/EditSource Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
+		Admin/PutSchema Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
 		Cluster/RemoveNode Cluster/SetReplication Cluster/SwitchRegion Cluster/PromoteRegion Cluster/ResetClock
 		Uploads/BeginRestore Uploads/CommitUpload Uploads/AbortUpload`)
 	type access struct {
@@ -37,7 +37,7 @@ func TestMethodTable(t *testing.T) {
 			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/IncrByBatch`,
 		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
 		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex
-			Graph/ClearEdges Admin/EditSource`,
+			Graph/ClearEdges`,
 		{auth.Backup, pb.MethodPolicy_OTHER}: `Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup
 			Backup/RecordBackup Backup/ReadChangeLogs`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters

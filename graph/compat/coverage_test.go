@@ -57,10 +57,9 @@ type kind struct {
 
 // These kinds are optional parts of a row or a command, for which package codec has no kind constant.
 var (
-	storedLogHold   = kind{"part", 2}
-	proposedLogHold = kind{"part", 3}
-	unchangedFrom   = kind{"part", 4}
-	storedSources   = kind{"part", 6}
+	storedLogHold   = kind{"part", 1}
+	proposedLogHold = kind{"part", 2}
+	unchangedFrom   = kind{"part", 3}
 )
 
 // Every kind of stored row must be in the state store of some fixture, and every command in the unapplied
@@ -74,7 +73,6 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 	must(t, err)
 	declared := declaredKinds(t)
 	declared[kind{"prefix", 0xfff1}], declared[kind{"prefix", 0xfff2}] = "catalog rows", "ranking checkpoints"
-	declared[storedSources] = "a stored schema with source tables"
 	declared[storedLogHold] = "a stored LogHold at a mark of its log"
 	declared[proposedLogHold] = "a CmdSetRetention with a LogHold"
 	declared[unchangedFrom] = "a mutation with UnchangedFrom"
@@ -165,13 +163,6 @@ func (s kindSet) addLocalRow(family byte, value []byte) error {
 	switch family {
 	case codec.LocalChange:
 		return s.addRecords(value)
-	case codec.LocalSchema:
-		fields := map[string]kind{"sources": storedSources}
-		for field, part := range fields {
-			if bytes.Contains(value, []byte(`"`+field+`":`)) {
-				s[part] = true
-			}
-		}
 	case codec.LocalRetention:
 		log, err := codec.DecodeLogRetention(value)
 		if err != nil {

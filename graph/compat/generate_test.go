@@ -185,7 +185,6 @@ func (g *generator) writeRound(number int) {
 	g.putSchema(importedType, scratchType)
 	r.writeEdges()
 	r.writeIfUnchanged()
-	r.recordSource()
 	r.writeCounters()
 	r.runJobs()
 
@@ -308,16 +307,6 @@ func (s *server) resumeToken() string {
 	first, err := watch.Recv()
 	must(s.t, err)
 	return first.ResumeToken
-}
-
-func (r round) recordSource() {
-	source := r.source()
-	call(r.server, r.admin.EditSource, &pb.EditSourceRequest{
-		Type:      source.Type,
-		DstType:   source.DstType,
-		Add:       source.Tables,
-		IfVersion: call(r.server, r.admin.GetSchema, &pb.GetSchemaRequest{}).Version,
-	})
 }
 
 func (r round) writeCounters() {

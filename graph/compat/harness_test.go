@@ -222,21 +222,6 @@ func (r round) increment(counter string, delta int64) *pb.Increment {
 	return &pb.Increment{Counter: counterRef(inRound(counter, r.number)), Delta: delta}
 }
 
-// sourceVariants has the edge type and the destination type whose source each round records.
-var sourceVariants = map[int]struct{ edgeType, dstType string }{
-	1: {"imported", "note"}, 2: {"like", "comment"}, 3: {"friend", "user"},
-}
-
-// source returns the table from which the round's edges were migrated.
-func (r round) source() *pb.Source {
-	v := sourceVariants[r.number]
-	return &pb.Source{
-		Type:    v.edgeType,
-		DstType: v.dstType,
-		Tables:  []*pb.SourceTable{{Server: "db:3306", Name: inRound("shop.edges_$", r.number)}},
-	}
-}
-
 // The generator sends the following requests once, and the reader retries them.
 
 func (r round) toggleWithRequestID() *pb.ToggleEdgeResponse {

@@ -79,7 +79,6 @@ func (f fixture) testDirectory(t *testing.T) {
 		r.checkRules()
 		r.importAdditively()
 	}
-	s.checkSources(3)
 	s.write(want, 3)
 	s.liana("check")
 	must(t, s.Close())
@@ -124,7 +123,6 @@ func (s *server) checkRestored(want *contents, rounds int) {
 		round{s, number}.checkRules()
 		round{s, number}.importAdditively()
 	}
-	s.checkSources(rounds)
 	s.write(want, rounds)
 	s.liana("check")
 }
@@ -236,18 +234,6 @@ func (r round) checkRules() {
 	credit := &pb.IncrByRequest{Increment: r.increment("user:$01/credits", 1)}
 	if resp := call(r.server, r.counters.IncrBy, credit); resp.Changed {
 		r.t.Errorf("round %d: an increment crossed the maximum of its metric: %v", r.number, resp)
-	}
-}
-
-// checkSources checks the recorded tables of each round.
-func (s *server) checkSources(lastRound int) {
-	schema := call(s, s.admin.GetSchema, &pb.GetSchemaRequest{})
-	for number := 1; number <= lastRound; number++ {
-		source := round{s, number}.source()
-		isSame := func(other *pb.Source) bool { return other.String() == source.String() }
-		if !slices.ContainsFunc(schema.Sources, isSame) {
-			s.t.Errorf("the recorded tables are %v, want {%v} among them", schema.Sources, source)
-		}
 	}
 }
 

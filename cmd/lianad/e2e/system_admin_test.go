@@ -58,7 +58,7 @@ func systemAdminOps() []adminOp {
 		bulkLoadOp(),
 		{name: "idle", run: (*s).idle},
 		{
-			name: "verify --repair", rpcs: "Admin.EditSource", run: forToolEdgeTypes((*s).repairFromSource),
+			name: "verify --repair", run: forToolEdgeTypes((*s).repairFromSource),
 			usesCLI: true,
 		},
 		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},
@@ -270,7 +270,7 @@ func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []
 }
 
 // repairFromSource copies the edges of one type to Redis, including hidden ones, changes a few
-// there, and has `liana verify --repair` make the same changes in the cluster.
+// there, and has `liana migrate verify --repair` make the same changes in the cluster.
 func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 	prefix := fmt.Sprintf("source%d:", rng.Int63())
 	source := s.source.NewClient()
@@ -304,34 +304,19 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 	if added, err := pipe.Exec(s.ctx); err != nil || len(added) == 0 {
 		return err
 	}
-	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.Addr, "--full", "--repair", "--trust-source",
-		"--id-wrapper", "none", "--zset", fmt.Sprintf("%s{src}=%s:%s:%s", prefix, t.from, t.name, t.to))
+
+	file := filepath.Join(s.t.TempDir(), "migration.yaml")
+	text := fmt.Sprintf("urls: [redis://%s]\nsources:\n  edges: {id_wrapper: none, zset: '%s{src}=%s:%s:%s'}\n",
+		s.source.Addr, prefix, t.from, t.name, t.to)
+	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+		return err
+	}
+
+	err := s.runCLI(rng, "migrate", "verify", file, "--full", "--repair", "--trust-source")
 	for c, ms := range changes {
 		c.recordToolWrites(ms)
 	}
-	if err != nil {
-		return err
-	}
-
-	s.schemaVersion++ // The repair has recorded its key pattern.
-	return s.retireSource(rng, t, &pb.SourceTable{Server: s.source.Addr, Name: prefix + "{id}"})
-}
-
-// retireSource removes a recorded key pattern, because the next repair would refuse a source that lacks it. The
-// schema gets a new version only if the pattern was recorded, which a later check verifies.
-func (s *systemRun) retireSource(rng *rand.Rand, t modelEdgeType, pattern *pb.SourceTable) error {
-	req := &pb.EditSourceRequest{
-		Type:      t.name,
-		DstType:   t.to,
-		Remove:    []*pb.SourceTable{pattern},
-		IfVersion: s.schemaVersion,
-	}
-	s.schemaVersion++
-
-	return s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
-		_, err := d.admin.EditSource(ctx, req)
-		return err
-	})
+	return err
 }
 
 // checkAndRepair runs a repair on intact data. The model verifies that it changes nothing.

@@ -64,9 +64,7 @@ type GetSchemaResponse struct {
 	Yaml    string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// The cluster time, against which ttl and conflicts apply, in microseconds since the Unix epoch.
-	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
-	// The tables from which edges have been migrated. PutSchema does not change them.
-	Sources       []*Source `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"`
+	Time          int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -122,246 +120,6 @@ func (x *GetSchemaResponse) GetTime() int64 {
 	return 0
 }
 
-func (x *GetSchemaResponse) GetSources() []*Source {
-	if x != nil {
-		return x.Sources
-	}
-	return nil
-}
-
-// Source lists the tables from which the edges of one type and destination type have been migrated.
-type Source struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	DstType       string                 `protobuf:"bytes,2,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
-	Tables        []*SourceTable         `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Source) Reset() {
-	*x = Source{}
-	mi := &file_liana_v1_admin_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Source) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Source) ProtoMessage() {}
-
-func (x *Source) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Source.ProtoReflect.Descriptor instead.
-func (*Source) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *Source) GetType() string {
-	if x != nil {
-		return x.Type
-	}
-	return ""
-}
-
-func (x *Source) GetDstType() string {
-	if x != nil {
-		return x.DstType
-	}
-	return ""
-}
-
-func (x *Source) GetTables() []*SourceTable {
-	if x != nil {
-		return x.Tables
-	}
-	return nil
-}
-
-// SourceTable is an SQL table or a Redis key pattern. Both fields have 1 to 1,024 bytes.
-type SourceTable struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The address of the database, without credentials.
-	Server        string `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
-	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SourceTable) Reset() {
-	*x = SourceTable{}
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SourceTable) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SourceTable) ProtoMessage() {}
-
-func (x *SourceTable) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SourceTable.ProtoReflect.Descriptor instead.
-func (*SourceTable) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *SourceTable) GetServer() string {
-	if x != nil {
-		return x.Server
-	}
-	return ""
-}
-
-func (x *SourceTable) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-type EditSourceRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of an edge type in the schema.
-	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	// The default is the first destination type of the edge type.
-	DstType string `protobuf:"bytes,2,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
-	// The tables of all edge types may take 256 KiB.
-	Add []*SourceTable `protobuf:"bytes,3,rep,name=add,proto3" json:"add,omitempty"`
-	// A table that is in both lists is removed.
-	Remove []*SourceTable `protobuf:"bytes,4,rep,name=remove,proto3" json:"remove,omitempty"`
-	// The version that GetSchema has returned. An edit that would change another version fails with
-	// INVALID_SCHEMA, so a delayed attempt cannot undo a later edit.
-	IfVersion     uint64 `protobuf:"varint,5,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *EditSourceRequest) Reset() {
-	*x = EditSourceRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *EditSourceRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*EditSourceRequest) ProtoMessage() {}
-
-func (x *EditSourceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use EditSourceRequest.ProtoReflect.Descriptor instead.
-func (*EditSourceRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *EditSourceRequest) GetType() string {
-	if x != nil {
-		return x.Type
-	}
-	return ""
-}
-
-func (x *EditSourceRequest) GetDstType() string {
-	if x != nil {
-		return x.DstType
-	}
-	return ""
-}
-
-func (x *EditSourceRequest) GetAdd() []*SourceTable {
-	if x != nil {
-		return x.Add
-	}
-	return nil
-}
-
-func (x *EditSourceRequest) GetRemove() []*SourceTable {
-	if x != nil {
-		return x.Remove
-	}
-	return nil
-}
-
-func (x *EditSourceRequest) GetIfVersion() uint64 {
-	if x != nil {
-		return x.IfVersion
-	}
-	return 0
-}
-
-type EditSourceResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *EditSourceResponse) Reset() {
-	*x = EditSourceResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *EditSourceResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*EditSourceResponse) ProtoMessage() {}
-
-func (x *EditSourceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use EditSourceResponse.ProtoReflect.Descriptor instead.
-func (*EditSourceResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
-}
-
 type PutSchemaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The complete new schema, in the format that GetSchema returns.
@@ -378,7 +136,7 @@ type PutSchemaRequest struct {
 
 func (x *PutSchemaRequest) Reset() {
 	*x = PutSchemaRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -390,7 +148,7 @@ func (x *PutSchemaRequest) String() string {
 func (*PutSchemaRequest) ProtoMessage() {}
 
 func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -403,7 +161,7 @@ func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaRequest.ProtoReflect.Descriptor instead.
 func (*PutSchemaRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PutSchemaRequest) GetYaml() string {
@@ -455,7 +213,7 @@ type PutSchemaResponse struct {
 
 func (x *PutSchemaResponse) Reset() {
 	*x = PutSchemaResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -467,7 +225,7 @@ func (x *PutSchemaResponse) String() string {
 func (*PutSchemaResponse) ProtoMessage() {}
 
 func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -480,7 +238,7 @@ func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaResponse.ProtoReflect.Descriptor instead.
 func (*PutSchemaResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PutSchemaResponse) GetVersion() uint64 {
@@ -539,7 +297,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -551,7 +309,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -564,7 +322,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CheckRequest) GetCluster() bool {
@@ -606,7 +364,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -618,7 +376,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -631,7 +389,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CheckResponse) GetLists() uint64 {
@@ -718,7 +476,7 @@ type ExportEdgesRequest struct {
 
 func (x *ExportEdgesRequest) Reset() {
 	*x = ExportEdgesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -730,7 +488,7 @@ func (x *ExportEdgesRequest) String() string {
 func (*ExportEdgesRequest) ProtoMessage() {}
 
 func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -743,7 +501,7 @@ func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ExportEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExportEdgesRequest) GetType() string {
@@ -772,7 +530,7 @@ type ExportEdgesResponse struct {
 
 func (x *ExportEdgesResponse) Reset() {
 	*x = ExportEdgesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +542,7 @@ func (x *ExportEdgesResponse) String() string {
 func (*ExportEdgesResponse) ProtoMessage() {}
 
 func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +555,7 @@ func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ExportEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ExportEdgesResponse) GetEdges() []*Edge {
@@ -822,7 +580,7 @@ type ExportCountersRequest struct {
 
 func (x *ExportCountersRequest) Reset() {
 	*x = ExportCountersRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -834,7 +592,7 @@ func (x *ExportCountersRequest) String() string {
 func (*ExportCountersRequest) ProtoMessage() {}
 
 func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -847,7 +605,7 @@ func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersRequest.ProtoReflect.Descriptor instead.
 func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 type ExportCountersResponse struct {
@@ -861,7 +619,7 @@ type ExportCountersResponse struct {
 
 func (x *ExportCountersResponse) Reset() {
 	*x = ExportCountersResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +631,7 @@ func (x *ExportCountersResponse) String() string {
 func (*ExportCountersResponse) ProtoMessage() {}
 
 func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +644,7 @@ func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersResponse.ProtoReflect.Descriptor instead.
 func (*ExportCountersResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExportCountersResponse) GetCounters() []*ExportedCounter {
@@ -920,7 +678,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +690,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +703,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExportedCounter) GetVertex() *Vertex {
@@ -1005,7 +763,7 @@ type ExportVerticesRequest struct {
 
 func (x *ExportVerticesRequest) Reset() {
 	*x = ExportVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1017,7 +775,7 @@ func (x *ExportVerticesRequest) String() string {
 func (*ExportVerticesRequest) ProtoMessage() {}
 
 func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1030,7 +788,7 @@ func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ExportVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportVerticesRequest) GetVertexType() string {
@@ -1070,7 +828,7 @@ type ExportedCount struct {
 
 func (x *ExportedCount) Reset() {
 	*x = ExportedCount{}
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1082,7 +840,7 @@ func (x *ExportedCount) String() string {
 func (*ExportedCount) ProtoMessage() {}
 
 func (x *ExportedCount) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1095,7 +853,7 @@ func (x *ExportedCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCount.ProtoReflect.Descriptor instead.
 func (*ExportedCount) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportedCount) GetType() string {
@@ -1138,7 +896,7 @@ type ExportVerticesResponse struct {
 
 func (x *ExportVerticesResponse) Reset() {
 	*x = ExportVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +908,7 @@ func (x *ExportVerticesResponse) String() string {
 func (*ExportVerticesResponse) ProtoMessage() {}
 
 func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +921,7 @@ func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ExportVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportVerticesResponse) GetVertices() []*ExportedVertex {
@@ -1193,7 +951,7 @@ type ExportedVertex struct {
 
 func (x *ExportedVertex) Reset() {
 	*x = ExportedVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +963,7 @@ func (x *ExportedVertex) String() string {
 func (*ExportedVertex) ProtoMessage() {}
 
 func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +976,7 @@ func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedVertex.ProtoReflect.Descriptor instead.
 func (*ExportedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExportedVertex) GetId() string {
@@ -1243,7 +1001,7 @@ type ListHiddenVerticesRequest struct {
 
 func (x *ListHiddenVerticesRequest) Reset() {
 	*x = ListHiddenVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1013,7 @@ func (x *ListHiddenVerticesRequest) String() string {
 func (*ListHiddenVerticesRequest) ProtoMessage() {}
 
 func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1026,7 @@ func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHiddenVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ListHiddenVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 type ListHiddenVerticesResponse struct {
@@ -1283,7 +1041,7 @@ type ListHiddenVerticesResponse struct {
 
 func (x *ListHiddenVerticesResponse) Reset() {
 	*x = ListHiddenVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1053,7 @@ func (x *ListHiddenVerticesResponse) String() string {
 func (*ListHiddenVerticesResponse) ProtoMessage() {}
 
 func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1066,7 @@ func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHiddenVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ListHiddenVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListHiddenVerticesResponse) GetVertices() []*HiddenVertex {
@@ -1339,7 +1097,7 @@ type HiddenVertex struct {
 
 func (x *HiddenVertex) Reset() {
 	*x = HiddenVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1109,7 @@ func (x *HiddenVertex) String() string {
 func (*HiddenVertex) ProtoMessage() {}
 
 func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1122,7 @@ func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HiddenVertex.ProtoReflect.Descriptor instead.
 func (*HiddenVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HiddenVertex) GetVertex() *Vertex {
@@ -1396,7 +1154,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[22]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1408,7 +1166,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[22]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1421,7 +1179,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 type GetStatusResponse struct {
@@ -1437,7 +1195,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1207,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1220,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -1525,7 +1283,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[24]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1295,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[24]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1308,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1637,7 +1395,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[25]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1407,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[25]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1420,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -1691,27 +1449,11 @@ var File_liana_v1_admin_proto protoreflect.FileDescriptor
 const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
-	"\x10GetSchemaRequest\"\x81\x01\n" +
+	"\x10GetSchemaRequest\"U\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
-	"\x04time\x18\x03 \x01(\x03R\x04time\x12*\n" +
-	"\asources\x18\x05 \x03(\v2\x10.liana.v1.SourceR\asources\"f\n" +
-	"\x06Source\x12\x12\n" +
-	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
-	"\bdst_type\x18\x02 \x01(\tR\adstType\x12-\n" +
-	"\x06tables\x18\x03 \x03(\v2\x15.liana.v1.SourceTableR\x06tables\"9\n" +
-	"\vSourceTable\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\tR\x06server\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xb9\x01\n" +
-	"\x11EditSourceRequest\x12\x12\n" +
-	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
-	"\bdst_type\x18\x02 \x01(\tR\adstType\x12'\n" +
-	"\x03add\x18\x03 \x03(\v2\x15.liana.v1.SourceTableR\x03add\x12-\n" +
-	"\x06remove\x18\x04 \x03(\v2\x15.liana.v1.SourceTableR\x06remove\x12\x1d\n" +
-	"\n" +
-	"if_version\x18\x05 \x01(\x04R\tifVersion\"\x14\n" +
-	"\x12EditSourceResponse\"x\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\"x\n" +
 	"\x10PutSchemaRequest\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +
@@ -1809,15 +1551,12 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x01R\x04done2\xc1\a\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done2\xec\x06\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/schema\x12e\n" +
 	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\x1f\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
-	"/v1/schema\x12S\n" +
-	"\n" +
-	"EditSource\x12\x1b.liana.v1.EditSourceRequest\x1a\x1c.liana.v1.EditSourceResponse\"\n" +
-	"\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x12D\n" +
+	"/v1/schema\x12D\n" +
 	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12n\n" +
 	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
 	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12}\n" +
@@ -1840,79 +1579,69 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 	return file_liana_v1_admin_proto_rawDescData
 }
 
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_liana_v1_admin_proto_goTypes = []any{
 	(*GetSchemaRequest)(nil),           // 0: liana.v1.GetSchemaRequest
 	(*GetSchemaResponse)(nil),          // 1: liana.v1.GetSchemaResponse
-	(*Source)(nil),                     // 2: liana.v1.Source
-	(*SourceTable)(nil),                // 3: liana.v1.SourceTable
-	(*EditSourceRequest)(nil),          // 4: liana.v1.EditSourceRequest
-	(*EditSourceResponse)(nil),         // 5: liana.v1.EditSourceResponse
-	(*PutSchemaRequest)(nil),           // 6: liana.v1.PutSchemaRequest
-	(*PutSchemaResponse)(nil),          // 7: liana.v1.PutSchemaResponse
-	(*CheckRequest)(nil),               // 8: liana.v1.CheckRequest
-	(*CheckResponse)(nil),              // 9: liana.v1.CheckResponse
-	(*ExportEdgesRequest)(nil),         // 10: liana.v1.ExportEdgesRequest
-	(*ExportEdgesResponse)(nil),        // 11: liana.v1.ExportEdgesResponse
-	(*ExportCountersRequest)(nil),      // 12: liana.v1.ExportCountersRequest
-	(*ExportCountersResponse)(nil),     // 13: liana.v1.ExportCountersResponse
-	(*ExportedCounter)(nil),            // 14: liana.v1.ExportedCounter
-	(*ExportVerticesRequest)(nil),      // 15: liana.v1.ExportVerticesRequest
-	(*ExportedCount)(nil),              // 16: liana.v1.ExportedCount
-	(*ExportVerticesResponse)(nil),     // 17: liana.v1.ExportVerticesResponse
-	(*ExportedVertex)(nil),             // 18: liana.v1.ExportedVertex
-	(*ListHiddenVerticesRequest)(nil),  // 19: liana.v1.ListHiddenVerticesRequest
-	(*ListHiddenVerticesResponse)(nil), // 20: liana.v1.ListHiddenVerticesResponse
-	(*HiddenVertex)(nil),               // 21: liana.v1.HiddenVertex
-	(*GetStatusRequest)(nil),           // 22: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),          // 23: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),                // 24: liana.v1.ShardStatus
-	(*Backfill)(nil),                   // 25: liana.v1.Backfill
-	(*Vertex)(nil),                     // 26: liana.v1.Vertex
-	(*Edge)(nil),                       // 27: liana.v1.Edge
-	(Direction)(0),                     // 28: liana.v1.Direction
-	(*Health)(nil),                     // 29: liana.v1.Health
+	(*PutSchemaRequest)(nil),           // 2: liana.v1.PutSchemaRequest
+	(*PutSchemaResponse)(nil),          // 3: liana.v1.PutSchemaResponse
+	(*CheckRequest)(nil),               // 4: liana.v1.CheckRequest
+	(*CheckResponse)(nil),              // 5: liana.v1.CheckResponse
+	(*ExportEdgesRequest)(nil),         // 6: liana.v1.ExportEdgesRequest
+	(*ExportEdgesResponse)(nil),        // 7: liana.v1.ExportEdgesResponse
+	(*ExportCountersRequest)(nil),      // 8: liana.v1.ExportCountersRequest
+	(*ExportCountersResponse)(nil),     // 9: liana.v1.ExportCountersResponse
+	(*ExportedCounter)(nil),            // 10: liana.v1.ExportedCounter
+	(*ExportVerticesRequest)(nil),      // 11: liana.v1.ExportVerticesRequest
+	(*ExportedCount)(nil),              // 12: liana.v1.ExportedCount
+	(*ExportVerticesResponse)(nil),     // 13: liana.v1.ExportVerticesResponse
+	(*ExportedVertex)(nil),             // 14: liana.v1.ExportedVertex
+	(*ListHiddenVerticesRequest)(nil),  // 15: liana.v1.ListHiddenVerticesRequest
+	(*ListHiddenVerticesResponse)(nil), // 16: liana.v1.ListHiddenVerticesResponse
+	(*HiddenVertex)(nil),               // 17: liana.v1.HiddenVertex
+	(*GetStatusRequest)(nil),           // 18: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),          // 19: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),                // 20: liana.v1.ShardStatus
+	(*Backfill)(nil),                   // 21: liana.v1.Backfill
+	(*Vertex)(nil),                     // 22: liana.v1.Vertex
+	(*Edge)(nil),                       // 23: liana.v1.Edge
+	(Direction)(0),                     // 24: liana.v1.Direction
+	(*Health)(nil),                     // 25: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
-	2,  // 0: liana.v1.GetSchemaResponse.sources:type_name -> liana.v1.Source
-	3,  // 1: liana.v1.Source.tables:type_name -> liana.v1.SourceTable
-	3,  // 2: liana.v1.EditSourceRequest.add:type_name -> liana.v1.SourceTable
-	3,  // 3: liana.v1.EditSourceRequest.remove:type_name -> liana.v1.SourceTable
-	26, // 4: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	27, // 5: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	14, // 6: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	26, // 7: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	16, // 8: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
-	28, // 9: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
-	18, // 10: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
-	21, // 11: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
-	26, // 12: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
-	24, // 13: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	29, // 14: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	25, // 15: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	0,  // 16: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	6,  // 17: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	4,  // 18: liana.v1.Admin.EditSource:input_type -> liana.v1.EditSourceRequest
-	8,  // 19: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	10, // 20: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	12, // 21: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	15, // 22: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
-	19, // 23: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
-	22, // 24: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	1,  // 25: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	7,  // 26: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	5,  // 27: liana.v1.Admin.EditSource:output_type -> liana.v1.EditSourceResponse
-	9,  // 28: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	11, // 29: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	13, // 30: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	17, // 31: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
-	20, // 32: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
-	23, // 33: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	25, // [25:34] is the sub-list for method output_type
-	16, // [16:25] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	22, // 0: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	23, // 1: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	10, // 2: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	22, // 3: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	12, // 4: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
+	24, // 5: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
+	14, // 6: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
+	17, // 7: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
+	22, // 8: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
+	20, // 9: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	25, // 10: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	21, // 11: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	0,  // 12: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	2,  // 13: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	4,  // 14: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	6,  // 15: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	8,  // 16: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	11, // 17: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
+	15, // 18: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
+	18, // 19: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	1,  // 20: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	3,  // 21: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	5,  // 22: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	7,  // 23: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	9,  // 24: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	13, // 25: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
+	16, // 26: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
+	19, // 27: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	20, // [20:28] is the sub-list for method output_type
+	12, // [12:20] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -1929,7 +1658,7 @@ func file_liana_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

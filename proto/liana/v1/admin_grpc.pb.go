@@ -21,7 +21,6 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Admin_GetSchema_FullMethodName          = "/liana.v1.Admin/GetSchema"
 	Admin_PutSchema_FullMethodName          = "/liana.v1.Admin/PutSchema"
-	Admin_EditSource_FullMethodName         = "/liana.v1.Admin/EditSource"
 	Admin_Check_FullMethodName              = "/liana.v1.Admin/Check"
 	Admin_ExportEdges_FullMethodName        = "/liana.v1.Admin/ExportEdges"
 	Admin_ExportCounters_FullMethodName     = "/liana.v1.Admin/ExportCounters"
@@ -46,10 +45,6 @@ type AdminClient interface {
 	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
 	// second.
 	PutSchema(ctx context.Context, in *PutSchemaRequest, opts ...grpc.CallOption) (*PutSchemaResponse, error)
-	// Changes the record of the tables from which an edge type is migrated. `liana import` keeps it current.
-	//
-	// When the call succeeds, every shard has applied the change. It is safe to repeat.
-	EditSource(ctx context.Context, in *EditSourceRequest, opts ...grpc.CallOption) (*EditSourceResponse, error)
 	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
 	// derived counters agree. It streams progress, and the last message has done set.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckResponse], error)
@@ -93,16 +88,6 @@ func (c *adminClient) PutSchema(ctx context.Context, in *PutSchemaRequest, opts 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutSchemaResponse)
 	err := c.cc.Invoke(ctx, Admin_PutSchema_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *adminClient) EditSource(ctx context.Context, in *EditSourceRequest, opts ...grpc.CallOption) (*EditSourceResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(EditSourceResponse)
-	err := c.cc.Invoke(ctx, Admin_EditSource_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -230,10 +215,6 @@ type AdminServer interface {
 	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
 	// second.
 	PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error)
-	// Changes the record of the tables from which an edge type is migrated. `liana import` keeps it current.
-	//
-	// When the call succeeds, every shard has applied the change. It is safe to repeat.
-	EditSource(context.Context, *EditSourceRequest) (*EditSourceResponse, error)
 	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
 	// derived counters agree. It streams progress, and the last message has done set.
 	Check(*CheckRequest, grpc.ServerStreamingServer[CheckResponse]) error
@@ -268,9 +249,6 @@ func (UnimplementedAdminServer) GetSchema(context.Context, *GetSchemaRequest) (*
 }
 func (UnimplementedAdminServer) PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PutSchema not implemented")
-}
-func (UnimplementedAdminServer) EditSource(context.Context, *EditSourceRequest) (*EditSourceResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method EditSource not implemented")
 }
 func (UnimplementedAdminServer) Check(*CheckRequest, grpc.ServerStreamingServer[CheckResponse]) error {
 	return status.Error(codes.Unimplemented, "method Check not implemented")
@@ -343,24 +321,6 @@ func _Admin_PutSchema_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).PutSchema(ctx, req.(*PutSchemaRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Admin_EditSource_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(EditSourceRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(AdminServer).EditSource(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Admin_EditSource_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AdminServer).EditSource(ctx, req.(*EditSourceRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -452,10 +412,6 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PutSchema",
 			Handler:    _Admin_PutSchema_Handler,
-		},
-		{
-			MethodName: "EditSource",
-			Handler:    _Admin_EditSource_Handler,
 		},
 		{
 			MethodName: "GetStatus",

@@ -29,10 +29,9 @@ type schemaSource struct {
 func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
 	schema := s.schema()
 	return &pb.GetSchemaResponse{
-		Yaml:     schema.YAML(),
-		Version:  schema.Version,
-		Time:     s.now().UnixMicro(),
-		Sources:  encodeSources(schema),
+		Yaml:    schema.YAML(),
+		Version: schema.Version,
+		Time:    s.now().UnixMicro(),
 	}, nil
 }
 
@@ -62,7 +61,8 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		case err != nil:
 			return nil, err
 		case want != 0 && want != current.Version && next != current:
-			return nil, versionConflict(current.Version, want, "review the change again with a dry run")
+			return nil, fmt.Errorf("%w: if_version: the cluster has version %d, not %d; "+
+				"review the change again with a dry run", graph.ErrSchema, current.Version, want)
 		case current.Version != firstVersion && next.RenamesOrDrops(current):
 			return nil, fmt.Errorf(
 				"%w: another change created version %d during this call; review the change again with a dry run",

@@ -125,10 +125,6 @@ func (f *fakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lia
 	return &lianav1.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML(), Version: 1, Time: time.Now().UnixMicro()}, nil
 }
 
-func (f *fakeServer) EditSource(context.Context, *lianav1.EditSourceRequest) (*lianav1.EditSourceResponse, error) {
-	return new(lianav1.EditSourceResponse), nil
-}
-
 func (f *fakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lianav1.GetStatusResponse, error) {
 	return &lianav1.GetStatusResponse{
 		Version: "test", ClusterId: f.cluster, NodeId: "n1", Health: f.health(), Shards: []*lianav1.ShardStatus{

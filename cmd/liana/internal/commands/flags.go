@@ -96,8 +96,7 @@ func (f *ackFlag) wait() (lianav1.Wait, error) {
 
 // addYesFlag adds the flag of every command that calls env.Confirm or env.RequireConfirmation.
 func addYesFlag(cmd *cobra.Command, env *cli.Env) {
-	// Defining a flag assigns its default, and "liana migrate" defines commands after it has parsed --yes.
-	cmd.Flags().BoolVar(&env.Yes, "yes", env.Yes, "confirm in advance, so that the command does not ask")
+	cmd.Flags().BoolVar(&env.Yes, "yes", false, "confirm in advance, so that the command does not ask")
 }
 
 func addDirectionFlag(cmd *cobra.Command, in *bool) {

@@ -17,23 +17,22 @@ const addHelp = `With --add NAME, the values are added to Liana's counters inste
 stores a receipt for NAME, so it is changed only once, even if the import is repeated later, on another
 machine or with other values. A counter that already has the receipt counts as existing.`
 
-// configureImport turns cmd into an import command and adds the common import flags. The command
-// passes its argument to open and imports the source that open returns.
-func configureImport(
-	env *cli.Env, cmd *cobra.Command, source string, open func(context.Context, []string) (migrate.Source, error),
-) {
-	var f migrate.ImportOptions
-	var ack ackFlag
-	ack.register(cmd)
+// importFlags holds the flags of all commands that import.
+type importFlags struct {
+	migrate.ImportOptions
+	ack    ackFlag
+	dryRun bool
+}
+
+// register adds the flags to cmd. source is the word for the source in its usage line.
+func (f *importFlags) register(cmd *cobra.Command, env *cli.Env, source string) {
+	f.ack.register(cmd)
 	addYesFlag(cmd, env)
 	addBatchFlags(&f.BatchOptions, cmd)
 
 	flags := cmd.Flags()
 	flags.StringVar(&f.Policy, "policy", "stop",
 		"what to do with an invalid row: stop (end the import) or skip (report the row and continue)")
-	flags.StringVar(&f.Duplicates, "duplicates", "",
-		"which version of a repeated edge wins: first (keep the stored time and properties), "+
-			"last (overwrite them) or, for a file, newest (default: first, but stop if that is doubtful)")
 	flags.StringVar(&f.RejectsFile, "rejects", "", "write rejected rows to this CSV file (default: standard error)")
 	flags.StringVar(&f.ProgressFile, "progress-file", "",
 		"checkpoint file for resuming (default: "+source+".liana-progress)")
@@ -43,45 +42,65 @@ func configureImport(
 			"or auto (bulk for files of 8 MiB or more, if possible)")
 	flags.StringVar(&f.TempDir, "temp-dir", "",
 		"directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
-	if cmd.Name() != "edges" {
-		flags.StringVar(&f.Add, "add", "",
-			"add to the counters instead of setting them; each counter is changed only once for this `NAME`")
-	}
-	if cmd.Name() != "edges" && cmd.Name() != "counters" {
-		flags.BoolVar(&f.Partial, "partial", false,
-			`import only some servers of a sharded source, and add their tables to "liana import sources"`)
-	}
-	dryRun := flags.Bool("dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
+}
 
-	if cmd.Args == nil {
-		cmd.Args = cobra.ExactArgs(1)
+// registerAdd adds the flag for sources that have counters.
+func (f *importFlags) registerAdd(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.Add, "add", "",
+		"add to the counters instead of setting them; each counter is changed only once for this `NAME`")
+}
+
+// validate completes the options, or returns a usage error.
+func (f *importFlags) validate(cmd *cobra.Command) (err error) {
+	if f.Wait, err = f.ack.wait(); err != nil {
+		return err
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		f.Wait, err = ack.wait()
-		if err := cmp.Or(err, f.Validate()); err != nil {
+	if cmd.Flags().Changed("add") && f.Add == "" { // An unset shell variable must not overwrite the counters.
+		return cli.Usagef("--add: want a name for this import, such as legacy-views")
+	}
+	return f.Validate()
+}
+
+// run imports a source, or shows its first rows in a dry run.
+func (f *importFlags) run(ctx context.Context, env *cli.Env, source migrate.Source, target migrate.Target) error {
+	if f.dryRun {
+		return previewImport(ctx, env, source, f.ImportOptions)
+	}
+	if err := confirmImport(ctx, env, source, f.ImportOptions); err != nil {
+		return err
+	}
+	return runImport(ctx, env, source, target, f.ImportOptions)
+}
+
+// configureImport turns cmd into a command that imports the file that open returns for its argument.
+func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (migrate.Source, error)) {
+	var f importFlags
+	f.register(cmd, env, "FILE")
+	cmd.Flags().StringVar(&f.Duplicates, "duplicates", "",
+		"which version of a repeated edge wins: first (keep the stored time and properties), "+
+			"last (overwrite them) or newest (default: first, but stop if that is doubtful)")
+	if cmd.Name() == "counters" {
+		f.registerAdd(cmd)
+	}
+
+	cmd.Args = cobra.ExactArgs(1)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := f.validate(cmd); err != nil {
 			return err
-		}
-		if flags.Changed("add") && f.Add == "" { // An unset shell variable must not overwrite the counters.
-			return cli.Usagef("--add: want a name for this import, such as legacy-views")
 		}
 		if args[0] == "-" && f.ProgressFile != "" {
 			return cli.Usagef("--progress-file: an import from standard input cannot be resumed; import a file instead")
 		}
 
-		src, err := open(cmd.Context(), args)
+		source, err := open(args[0])
 		if err != nil {
 			return err
 		}
-		defer src.Close()
+		defer source.Close()
 
-		if *dryRun {
-			return previewImport(cmd.Context(), env, src, f)
-		}
-		if err := confirmImport(cmd.Context(), env, src, f); err != nil {
-			return err
-		}
-		return runImport(cmd.Context(), env, src, f)
+		return f.run(cmd.Context(), env, source, migrationTarget(env))
 	}
 }
 
@@ -100,8 +119,10 @@ func confirmImport(ctx context.Context, env *cli.Env, source migrate.Source, opt
 	return env.Confirm(ctx, fmt.Sprintf("overwrite data in the cluster at %s with the imported values", env.Conn.Addr))
 }
 
-func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts migrate.ImportOptions) error {
-	s, err := migrate.Import(ctx, source, migrationTarget(env), opts, env.Console)
+func runImport(
+	ctx context.Context, env *cli.Env, source migrate.Source, target migrate.Target, opts migrate.ImportOptions,
+) error {
+	s, err := migrate.Import(ctx, source, target, opts, env.Console)
 	if s == nil {
 		return err
 	}
@@ -153,11 +174,11 @@ func migrationTarget(env *cli.Env) migrate.Target {
 }
 
 func newImportCommand(env *cli.Env) *cobra.Command {
-	return newGroup("import", "Import data from a file, MySQL, PostgreSQL or Redis",
+	cmd := newGroup("import", "Import edges or counters from a file",
 		newImportEdgesCommand(env), newImportCountersCommand(env),
-		newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
-		newImportStatusCommand(env), newImportAbortCommand(env),
-		newImportSourcesCommand(env), newImportRetireCommand(env))
+		newImportStatusCommand(env), newImportAbortCommand(env))
+	cmd.Long = `Import edges or counters from a file. For MySQL, PostgreSQL and Redis, see "liana migrate --help".`
+	return cmd
 }
 
 func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {

@@ -40,8 +40,8 @@ type openFile func(name string, stdin io.Reader, logf func(string, ...any)) (mig
 func configureFileImport(env *cli.Env, cmd *cobra.Command, addFlags func(*cobra.Command) openFile) {
 	open := addFlags(cmd)
 	var stdin prefixBuffer
-	configureImport(env, cmd, "FILE", func(_ context.Context, args []string) (migrate.Source, error) {
-		return open(args[0], io.TeeReader(env.Stdin, &stdin), env.Logf)
+	configureImport(env, cmd, func(name string) (migrate.Source, error) {
+		return open(name, io.TeeReader(env.Stdin, &stdin), env.Logf)
 	})
 
 	run := cmd.RunE

@@ -151,7 +151,7 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 		if command == "import" {
 			flags += " --progress-file " + progress
 		}
-		return liana(append([]string{command, s.scheme, s.url(s.account(), "shop"), "--addr", addr, "--table", "notes",
+		return liana(append([]string{"migrate", command, s.url(s.account(), "shop"), "--addr", addr, "--table", "notes",
 			"--vertex-type", "note"}, strings.Fields(flags)...)...)
 	}
 	check := func(when string) { t.Helper(); want.check(t, when, mustRun(t, "export", "counters", "--addr", addr)) }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -33,7 +34,7 @@ func (h recheckHook) HasEdges(
 	return h.GraphClient.HasEdges(ctx, req, opts...)
 }
 
-// verifyWithHook runs "liana verify mysql --full" with the URLs and flags in args. It calls afterScan when both
+// verifyWithHook runs "liana migrate verify --full" with the URLs and flags in args. It calls afterScan when both
 // sides have been read, before the first recheck.
 func verifyWithHook(t testing.TB, args []string, afterScan func()) (migrate.Report, error) {
 	t.Helper()
@@ -46,21 +47,17 @@ func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (migrate
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Timeout: time.Minute}}
 	defer env.Conn.Close()
 
-	var table migrate.TableOptions
+	args, cleanup := withMigrationFile(slices.Concat([]string{"migrate", "verify"}, args, []string{"--full"}))
+	defer cleanup()
+
 	var opts migrate.VerifyOptions
 	cmd := new(cobra.Command)
-	addTableFlags(&table, cmd)
 	addVerifyFlags(&opts, cmd, env)
 	cmd.Flags().StringVar(&env.Conn.Addr, "addr", "", "")
-	if err := errors.Join(cmd.ParseFlags(append(args, "--full")), table.Compile(time.Now())); err != nil {
+	if err := cmd.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
-
-	source, err := migrate.OpenTable(t.Context(), "mysql", cmd.Flags().Args(), &table, func(string, ...any) {})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer source.Close()
+	source := openSource(t, args[2])
 
 	target := migrationTarget(env)
 	target.Graph = recheckHook{target.Graph, beforeRead}
@@ -204,12 +201,12 @@ func (s *shardTest) testRandomMoves() {
 // PostgreSQL numbers the arguments of a statement, across the lookups in all tables.
 func TestLookupsInPostgresShards(t *testing.T) {
 	t.Parallel()
-	db, addr := startPostgres(t), startWithSchema(t, followSchema)
+	db, addr := startPostgres(t), startWithSchema(t, migrationSchema)
 	for i := range 3 {
 		db.exec("root", "shop", fmt.Sprintf(`CREATE TABLE likes_%d (u text, n int, PRIMARY KEY (u, n));
 			INSERT INTO likes_%[1]d SELECT u, n FROM generate_series(1, 250) u, generate_series(%[1]d, 5, 3) n`, i))
 	}
-	repair := strings.Fields("verify postgres " + db.url("root", "shop") + " --table likes_* --columns src=u,dst=n " +
+	repair := strings.Fields("migrate verify " + db.url("root", "shop") + " --table likes_* --tables 3 --columns src=u,dst=n " +
 		"--edge-type like --from user --to note --sharded-by n --full --repair --addr " + addr + " --save-dir " +
 		t.TempDir())
 	liana(repair...).prints(t, 0, "1500 repaired, 0 left")
@@ -217,4 +214,20 @@ func TestLookupsInPostgresShards(t *testing.T) {
 	db.exec("root", "shop", "DELETE FROM likes_1 WHERE u IN ('1', '9')")
 	mustRun(t, "edge", "add", "user:1", "like", "note:77", "--addr", addr)
 	liana(repair...).prints(t, 0, "5 repaired, 0 left")
+}
+
+// openSource opens the first source of a migration file until the test ends.
+func openSource(t testing.TB, file string) migrate.LiveSource {
+	t.Helper()
+	sources, err := migrationfile.Load(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	source, err := sources[0].Open(t.Context(), func(string, ...any) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { _ = source.Close() })
+	return source
 }

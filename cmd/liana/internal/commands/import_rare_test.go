@@ -96,11 +96,13 @@ func testRareValuesInShards(t *testing.T, s *databaseServer) {
 
 	// The sample has 100,000 of the 256,000 rows.
 	_, addr := startFake(t)
-	liana(tableArgs(s, "import", addr, "--table", "shard_*", "--columns", "src=u,dst=n", "--dry-run")...).
+	liana(tableArgs(s, "import", addr, "--table", "shard_*", "--tables", "256",
+		"--columns", "src=u,dst=n", "--dry-run")...).
 		expect(t, exitFailed, "gone IS NULL (99830 rows)")
 
 	// One of those rows cancels a like that is not in the sample.
 	s.exec("root", "shop", "UPDATE shard_255 SET n = 500 WHERE id = 995")
-	liana(tableArgs(s, "import", addr, "--table", "shard_*", "--columns", "src=u,dst=n", "--dry-run",
+	liana(tableArgs(s, "import", addr, "--table", "shard_*", "--tables", "256",
+		"--columns", "src=u,dst=n", "--dry-run",
 		"--where", "gone IS NULL")...).expect(t, exitFailed, "id=500 of", "and id=995 of")
 }

@@ -1,7 +1,9 @@
 package commands
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -10,7 +12,7 @@ import (
 )
 
 func redisArgs(t *testing.T, command string, s *redisServer, addr string, more ...string) []string {
-	args := []string{command, "redis", "redis://" + s.addr, "--addr", addr}
+	args := []string{"migrate", command, "redis://" + s.addr, "--addr", addr}
 	if command == "import" {
 		args = append(args, "--progress-file", filepath.Join(t.TempDir(), "progress"))
 	}
@@ -204,3 +206,29 @@ func TestCounterOnlyImportChecksClusterID(t *testing.T) {
 	f.cluster = "c2"
 	liana(args...).expect(t, exitFailed, "it belongs to another cluster")
 }
+
+// The slots of a node that a Redis Cluster has forgotten have no owner. The scan must wait instead of omitting them.
+func TestImportWaitsForUnservedRedisSlots(t *testing.T) {
+	t.Parallel()
+	nodes := startRedisCluster(t)
+	_, addr := startFake(t)
+	for _, node := range nodes {
+		node.run("CONFIG SET cluster-require-full-coverage no")
+	}
+	nodes[0].run("CLUSTER DELSLOTS 0")
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var log strings.Builder
+	stderr := writerFunc(func(p []byte) (int, error) {
+		cancel() // The first message announces the retries.
+		return log.Write(p)
+	})
+	args := redisArgs(t, "import", nodes[0], addr, "--set", "likes:{user}=user:like:note")
+	code := Run(ctx, args, Config{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: stderr})
+	result{code: code, stderr: log.String()}.expect(t, exitFailed, "no node serves slot 0")
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }

@@ -782,7 +782,7 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 }
 
 func testSupersededRows(t *testing.T, s *databaseServer) {
-	addr := startWithSchema(t, followSchema)
+	addr := startWithSchema(t, migrationSchema)
 	run := func(flags ...string) result {
 		return liana(slices.Concat([]string{
 			"import", s.scheme, s.url(s.account(), "shop"), "--addr", addr, "--table", "superseded", "--where", "x = 0",

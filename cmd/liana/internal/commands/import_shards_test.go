@@ -19,7 +19,7 @@ const (
 	likePattern = "part_*.likes_[0-9]*"
 )
 
-const followSchema = `
+const migrationSchema = `
 vertices:
 - {name: user, ids: string}
 - {name: note}
@@ -92,7 +92,7 @@ func (s *shardedLikes) execAll(t testing.TB, statement string) {
 
 // args returns the arguments that select all shards.
 func (s *shardedLikes) args() []string {
-	return []string{s.servers[0].URL(), s.servers[1].URL(), "--table", likePattern}
+	return []string{s.servers[0].URL(), s.servers[1].URL(), "--table", likePattern, "--tables", fmt.Sprint(s.tables)}
 }
 
 // shardTest has a node, and shards in which each user likes note 1.
@@ -104,7 +104,7 @@ type shardTest struct {
 }
 
 func newShardTest(t *testing.T, shards *shardedLikes) *shardTest {
-	s := &shardTest{T: t, shardedLikes: shards, addr: startWithSchema(t, followSchema)}
+	s := &shardTest{T: t, shardedLikes: shards, addr: startWithSchema(t, migrationSchema)}
 	s.execAll(t, "DELETE FROM %s")
 	for user := range 5 * likeShards {
 		s.insert(user, user)
@@ -123,17 +123,18 @@ func (s *shardTest) flags(source []string) []string {
 }
 
 func (s *shardTest) run(command string, source []string) result {
-	return liana(append(strings.Fields(command), s.flags(source)...)...)
+	words := strings.Fields(command)
+	return liana(slices.Concat(words[:2], s.flags(source), words[2:])...)
 }
 
 func (s *shardTest) load() {
-	s.run("import mysql --mode bulk --progress-file "+filepath.Join(s.TempDir(), "progress"), s.args()).
+	s.run("migrate import --mode bulk --progress-file "+filepath.Join(s.TempDir(), "progress"), s.args()).
 		expect(s.T, 0, "reading 8 tables of")
 	s.check()
 }
 
 func (s *shardTest) repair(source []string) result {
-	return s.run("verify mysql --full --repair --save-dir "+s.TempDir(), source)
+	return s.run("migrate verify --full --repair --save-dir "+s.TempDir(), source)
 }
 
 func (s *shardTest) check() {
@@ -153,7 +154,6 @@ func TestShardedSource(t *testing.T) {
 		"random moves":       (*shardTest).testRandomMoves,
 		"table of a row":     (*shardTest).testRecheckAsksItsTable,
 		"invisible table":    (*shardTest).testInvisibleTable,
-		"partial imports":    (*shardTest).testPartialImports,
 	} {
 		t.Run(name, func(t *testing.T) { test(newShardTest(t, shards)) })
 	}
@@ -161,25 +161,49 @@ func TestShardedSource(t *testing.T) {
 
 func (s *shardTest) testResume() {
 	s.exec(s.T, 5, "INSERT INTO %s (user_id, note_id) VALUES (37, -1)")
-	command := "import mysql --batch 3 --progress-file " + filepath.Join(s.TempDir(), "progress")
+	command := "migrate import --batch 3 --progress-file " + filepath.Join(s.TempDir(), "progress")
 	s.run(command, s.args()).expect(s.T, 1, "-1")
 	s.exec(s.T, 5, "DELETE FROM %s WHERE note_id = -1")
 	swapped := s.args()
 	slices.Reverse(swapped[:2])
 	s.run(command, swapped).prints(s.T, 0, "read 80 = created 80 + existing 0")
 	s.check()
-	s.run("verify mysql --samples 40", s.args()).prints(s.T, 0, "no differences")
+	s.run("migrate verify --samples 40", s.args()).prints(s.T, 0, "no differences")
 	s.run(command, append(s.args(), "--table", "likes_*")).expect(s.T, 1, "matches no table")
 	s.run(command, append(s.args(), s.servers[0].URL())).expect(s.T, exitUsage, "given twice")
 }
 
-// The cluster has no record of the tables, as after the import of a file.
+// The limit of a repair is the last defense, if the number of tables is wrong too.
 func (s *shardTest) testMissingShards() {
 	s.load()
-	mustRun(s, "import", "retire", "like", "*", "--yes", "--addr", s.addr)
-	s.repair(append(s.args(), "--table", "part_*.likes_[0-2]")).
+	s.repair(s.args()[1:]).expect(s.T, exitNotChecked, "tables: want 16, but", "matches 8 tables")
+	s.repair(s.args()[:4]).expect(s.T, exitNotChecked, "can read 16", "tables: 16")
+	s.repair(append(s.args(), "--table", "part_*.likes_[0-2]", "--tables", "12")).
 		expect(s.T, exitNotChecked, "delete 20 of", "--trust-source")
 	s.check()
+}
+
+// One table becomes invisible. It has so few rows that no limit of a repair would notice.
+func (s *shardTest) testInvisibleTable() {
+	s.load()
+	hide := func() { s.servers[1].Exec(s, "RENAME TABLE part_1.likes_3 TO part_1.hidden") }
+	show := func() { s.servers[1].Exec(s, "RENAME TABLE part_1.hidden TO part_1.likes_3") }
+
+	mustRun(s, "edge", "add", "user:0", "like", "note:2", "--addr", s.addr)
+	_, err := verifyWithHook(s, append(s.flags(s.args()), "--repair", "--sharded-by", "user_id"), hide)
+	defer show()
+	if err == nil || !strings.Contains(err.Error(), "part_1.likes_3 is gone") {
+		s.Errorf("got the error %v from a repair that lost a table, want its name", err)
+	}
+	mustRun(s, "edge", "delete", "user:0", "like", "note:2", "--addr", s.addr)
+
+	const missing = "matches 15 tables"
+	s.run("migrate import --dry-run", s.args()).expect(s.T, 1, missing)
+	s.run("migrate verify", s.args()).expect(s.T, exitNotChecked, missing)
+	s.repair(append(s.args(), "--trust-source")).expect(s.T, exitNotChecked, missing)
+	s.check()
+
+	s.repair(append(s.args(), "--tables", "15")).prints(s.T, 0, "5 repaired")
 }
 
 func (s *shardTest) testMovedRows() {
@@ -202,7 +226,7 @@ func (s *shardTest) testMovedRows() {
 	if err == nil || !strings.Contains(err.Error(), "part_0.likes_4 is new") {
 		s.Errorf("got the error %v from a repair that gained a table, want its name", err)
 	}
-	s.repair(s.args()).expect(s.T, 0, "reading 9 tables")
+	s.repair(append(s.args(), "--tables", "17")).expect(s.T, 0, "reading 9 tables")
 	s.check()
 }
 
@@ -274,13 +298,13 @@ func (s *shardTest) testReplica() {
 
 func TestRepairRefusesReplicas(t *testing.T) {
 	t.Parallel()
-	const flags = " --table likes_* --columns src=u,dst=n --edge-type like --from user --to note" +
+	const flags = " --table likes_* --tables 2 --columns src=u,dst=n --edge-type like --from user --to note" +
 		" --full --repair --dry-run"
 	check := func(t *testing.T, db *databaseServer, account string, demote func()) {
 		db.exec("root", "shop", "CREATE TABLE likes_0 (u int PRIMARY KEY, n int)",
 			"CREATE TABLE likes_1 (u int PRIMARY KEY, n int)", "INSERT INTO likes_1 VALUES (1, 1)")
-		args := strings.Fields(fmt.Sprint("verify ", db.scheme, " ", db.url(account, "shop"), flags,
-			" --addr ", startWithSchema(t, followSchema)))
+		args := strings.Fields(fmt.Sprint("migrate verify ", db.url(account, "shop"), flags,
+			" --addr ", startWithSchema(t, migrationSchema)))
 		liana(args...).prints(t, exitFaults, "would add 1")
 		demote()
 		liana(args...).expect(t, exitNotChecked, "is a replica")

@@ -21,7 +21,7 @@ func (s *databaseServer) account() string {
 
 // tableArgs returns the arguments that import or verify the table "likes".
 func tableArgs(s *databaseServer, command, liana string, more ...string) []string {
-	return append([]string{command, s.scheme, s.url(s.account(), "shop"), "--addr", liana, "--table", "likes",
+	return append([]string{"migrate", command, s.url(s.account(), "shop"), "--addr", liana, "--table", "likes",
 		"--edge-type", "like", "--from", "user", "--to", "note"}, more...)
 }
 

@@ -50,9 +50,9 @@ type tableBench struct {
 }
 
 func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int, flags string) *tableBench {
-	s := &tableBench{db: db, prefix: prefix, addr: startWithSchema(b, followSchema), tables: tables}
-	s.args = strings.Fields(fmt.Sprintf("%s --table %s_* %s --addr %s --edge-type like --from user --to note "+
-		"--columns src=user_id,dst=note_id,time=created_at", db.URL(), prefix, flags, s.addr))
+	s := &tableBench{db: db, prefix: prefix, addr: startWithSchema(b, migrationSchema), tables: tables}
+	s.args = strings.Fields(fmt.Sprintf("%s --table %s_* --tables %d %s --addr %s --edge-type like --from user "+
+		"--to note --columns src=user_id,dst=note_id,time=created_at", db.URL(), prefix, tables, flags, s.addr))
 
 	for i := range tables {
 		db.Exec(b, "CREATE TABLE "+s.table(i)+` (id BIGINT AUTO_INCREMENT PRIMARY KEY, user_id BIGINT NOT NULL,
@@ -62,8 +62,9 @@ func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int
 	for i := range tables { // MySQL would otherwise plan with the statistics of an empty table for some seconds.
 		db.Exec(b, "ANALYZE TABLE "+s.table(i))
 	}
-	mustRun(b, slices.Concat([]string{"import", "mysql", "--mode", "bulk", "--progress-file",
-		filepath.Join(b.TempDir(), "progress")}, s.args)...)
+	progress := filepath.Join(b.TempDir(), "progress")
+	mustRun(b, slices.Concat([]string{"migrate", "import"}, s.args,
+		[]string{"--mode", "bulk", "--progress-file", progress})...)
 	return s
 }
 

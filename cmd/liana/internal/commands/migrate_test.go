@@ -44,6 +44,9 @@ func migrationRows(t *testing.T) int {
 // importWithKills runs an import, killing and resuming it twice.
 func importWithKills(t *testing.T, n int, args []string) {
 	t.Helper()
+	args, cleanup := withMigrationFile(args)
+	defer cleanup()
+
 	binary := testenv.Binary(t, "liana")
 	progress := filepath.Join(t.TempDir(), "progress")
 	start := time.Now()
@@ -251,7 +254,7 @@ func TestMigrateLargeRedisValues(t *testing.T) {
 func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys ...string) {
 	s.t.Helper()
 	node := startLianad(s.t)
-	args := []string{"import", "redis", "redis://" + s.addr, "--addr", node.Addr}
+	args := []string{"migrate", "import", "redis://" + s.addr, "--addr", node.Addr}
 	runMigration(s.t, n, write, node.Addr, append(args, keys...), redisArgs(s.t, "verify", s, node.Addr, keys...))
 	if slow := s.slowCommands(); slow != nil {
 		s.t.Errorf("slow commands blocked Redis: %v", slow)

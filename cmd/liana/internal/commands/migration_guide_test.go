@@ -106,7 +106,7 @@ func (a *votingApp) writeToBoth(nodes []*lianadProcess, n int) {
 // args returns the command line from the section "Select rows" of docs/migration-reference.md.
 func (a *votingApp) args(command string, node *lianadProcess, more ...string) []string {
 	return append([]string{
-		command, "postgres", a.db.url(a.db.account(), "shop"), "--addr", node.Addr, "--table", "votes",
+		"migrate", command, a.db.url(a.db.account(), "shop"), "--addr", node.Addr, "--table", "votes",
 		"--where", "score = 1 AND deleted_at IS NULL",
 		"--columns", "src=user_id,dst=target_id,dst_type=target_type,time=created_at",
 		"--edge-type", "like", "--from", "user", "--to", "note=Post,comment=Comment",

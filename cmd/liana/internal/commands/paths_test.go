@@ -13,7 +13,7 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 		"backup create URL", "backup list URL", "backup prune URL --keep 1", "backup verify URL",
 		"backup verify dir --temp-dir URL", "restore URL", "restore dir --temp-dir URL", "schema put URL",
 		"import edges URL", "import edges file --rejects URL", "import edges file --progress-file URL",
-		"import mysql mysql://host/db --password-file URL", "verify redis redis://host --repair --save-dir URL",
+		"migrate import mysql://host/db --password-file URL", "migrate verify redis://host --repair --save-dir URL",
 		"export edges --file URL", "export counters --file URL", "watch --progress-file URL", "check --data-dir URL",
 		"status --key-file URL", "status --ca URL", "status --cert URL", "status --cert-key URL",
 	} {
@@ -36,7 +36,7 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 
 func TestFlagsWithoutEffectAreRejected(t *testing.T) {
 	_, addr := startFake(t)
-	const verify = "verify redis redis://127.0.0.1:1 --counter views:* "
+	const verify = "migrate verify redis://127.0.0.1:1 --counter views:* "
 	for line, want := range map[string]string{
 		verify:                                             "--full",
 		verify + "--full --samples 5":                      "samples",

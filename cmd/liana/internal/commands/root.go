@@ -124,7 +124,7 @@ The check, verify and status commands list their own exit codes.`,
 		"gRPC addresses of one or more nodes, as host:port,host:port; overrides $LIANA_ADDR")
 	addTLSFlags(&env.Conn.TLS, flags)
 	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout,
-		"timeout for each request, including retries; for import, verify, sync, backup and restore, the default is 1m")
+		"timeout for each request, including retries; for import, migrate, sync, backup and restore, the default is 1m")
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")
@@ -147,8 +147,7 @@ func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
 		newRankingCommand(env), newWatchCommand(env))
 	add("Query several lists", newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env),
 		newUnionCommand(env))
-	add("Migrate data", newMigrateCommand(env), newImportCommand(env), newVerifyCommand(env),
-		newExportCommand(env), newSyncCommand(env))
+	add("Migrate data", newMigrateCommand(env), newImportCommand(env), newExportCommand(env), newSyncCommand(env))
 	add("Back up and recover", newBackupCommand(env), newRestoreCommand(env), newUndoCommand(env))
 	add("Operate the cluster", newClusterCommand(env), newCacheCommand(env), newSinkCommand(env))
 	add("Monitor and troubleshoot", newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline),

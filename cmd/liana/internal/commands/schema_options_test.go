@@ -85,7 +85,7 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			s := startWithAllOptions(t)
 			source := startPairSource(t, scheme, rows)
 			args := func(command, kind string, more ...string) []string {
-				return slices.Concat([]string{command}, source(kind), []string{"--addr", s.Addr, "--allow-1970"}, more)
+				return slices.Concat([]string{"migrate", command}, source(kind), []string{"--addr", s.Addr, "--allow-1970"}, more)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
 			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1",
@@ -128,7 +128,7 @@ func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind strin
 			s.run(fmt.Sprintf("ZADD pairs:%d %d %d", r[0], r[2], r[1]))
 		}
 		return func(kind string) []string {
-			return []string{scheme, "redis://" + s.addr, "--zset", "pairs:{src}=user:" + kind + ":user"}
+			return []string{"redis://" + s.addr, "--zset", "pairs:{src}=user:" + kind + ":user"}
 		}
 	}
 	s := databases[scheme](t)
@@ -138,7 +138,7 @@ func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind strin
 	}
 	s.exec("root", "shop", statements...)
 	return func(kind string) []string {
-		return []string{scheme, s.url(s.account(), "shop"), "--table", "pairs", "--columns", "src=a,dst=b,time_s=made",
+		return []string{s.url(s.account(), "shop"), "--table", "pairs", "--columns", "src=a,dst=b,time_s=made",
 			"--edge-type", kind, "--from", "user", "--to", "user"}
 	}
 }

@@ -2,13 +2,11 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -78,11 +76,11 @@ func TestPatternThatMatchesNothingIsAnError(t *testing.T) {
 		run("verify", flags).expect(t, exitNotChecked, want)
 		run("verify", flags+repair).expect(t, exitNotChecked, want)
 	}
-	check(strings.Replace(good, "friends:", "freinds:", 1), `--set "freinds:{src}=user:friend:user" matches nothing`)
-	check(strings.Replace(good, "visits:{", "vists:{", 1), `--counter "vists:{user}=user:visits" matches nothing`)
+	check(strings.Replace(good, "friends:", "freinds:", 1), `set: "freinds:{src}=user:friend:user" matches nothing`)
+	check(strings.Replace(good, "visits:{", "vists:{", 1), `counter: "vists:{user}=user:visits" matches nothing`)
 	check(strings.Replace(good, "--set friends", "--zset friends", 1), "none is valid")
 	s.run("DEL likes:a") // The remaining key with this prefix belongs to the longer pattern.
-	check(good, `--set "likes:{user}=user:like:note" matches nothing`)
+	check(good, `set: "likes:{user}=user:like:note" matches nothing`)
 	if after := mustRun(t, "export", "edges", "--addr", addr); after != before {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
 	}
@@ -141,23 +139,17 @@ func (s hookedExport) Recv() (*lianav1.ExportEdgesResponse, error) {
 func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 	t.Parallel()
 	const keys, writes, deletes = "likers:{note}=user:like:note", migrate.MaxSuspects + 500, 50
-	s, addr := startRedis(t), startWithSchema(t, followSchema)
+	s, addr := startRedis(t), startWithSchema(t, migrationSchema)
 	s.run("SADD likers:1 1")
 	s.addMembers("likers:3", deletes)
 	importArgs := redisArgs(t, "import", s, addr, "--set", keys)
 	mustRun(t, importArgs...)
 	mustRun(t, "edge", "add", "user:1", "like", "note:4", "--addr", addr)
 
-	flags, cmd := new(migrate.RedisOptions), new(cobra.Command)
-	addRedisFlags(flags, cmd)
-	if err := errors.Join(cmd.ParseFlags([]string{"--set", keys}), flags.Compile(time.Now())); err != nil {
-		t.Fatal(err)
-	}
-	source, err := migrate.OpenRedis(t.Context(), importArgs[2], flags, t.Logf)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer source.Close()
+	file, cleanup := withMigrationFile(importArgs)
+	defer cleanup()
+	source := openSource(t, file[2])
+
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
 	target := migrationTarget(env)
@@ -236,8 +228,6 @@ func TestRepairRefusesUnrelatedSource(t *testing.T) {
 				return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
 			}
 			run("import", "fav:{user}", "").expect(t, 0)
-			// The limits must hold without a record of the pattern, as after the import of a file.
-			mustRun(t, "import", "retire", "favorite", "fav:{id}", "--yes", "--addr", addr)
 			before, repair := storedEdges(t, addr, "favorite"), "--repair --save-dir "+t.TempDir()
 			run("verify", c.pattern, repair+" --full").
 				expect(t, exitNotChecked, "delete 4 of Liana's 4 favorite edges", "--trust-source", c.row,
@@ -265,7 +255,7 @@ type redisMigration struct {
 }
 
 func startRedisMigration(t *testing.T) *redisMigration {
-	m := &redisMigration{T: t, source: startRedis(t), addr: startWithSchema(t, followSchema)}
+	m := &redisMigration{T: t, source: startRedis(t), addr: startWithSchema(t, migrationSchema)}
 	m.source.run("SADD likes:a 1 2 3 4")
 	mustRun(t, m.args("import")...)
 	return m

@@ -160,9 +160,9 @@ func TestHelpNamesOnlyExistingFlags(t *testing.T) {
 // confirmedCommands can destroy more than one edge or counter, so they ask on a terminal.
 var confirmedCommands = []string{
 	"backup prune", "cluster reset-clock", "edge clear", "restore", "schema put", "vertex delete",
-	"import abort", "import counters", "import edges", "import mysql", "import postgres",
-	"import redis", "import retire", "undo clear", "undo deletes", "undo drop", "undo vertex",
-	"sync mysql", "verify mysql", "verify postgres", "verify redis",
+	"import abort", "import counters", "import edges",
+	"undo clear", "undo deletes", "undo drop", "undo vertex",
+	"sync mysql",
 	"migrate import", "migrate verify", "cluster promote",
 }
 
@@ -172,7 +172,7 @@ var unconfirmedCommands = map[string][]string{
 		"auth list", "backup list", "backup verify", "cache hot", "cache stats", "cluster add-node",
 		"cluster status", "counter get", "debug bundle", "difference", "edge count", "edge get",
 		"edge has", "edge list", "export counters", "export edges",
-		"import sources", "import status", "intersect", "ranking get",
+		"import status", "intersect", "ranking get",
 		"export vertices", "ranking list", "schema get", "sink status", "status", "top", "traverse", "union", "version",
 		"vertex get", "vertex hidden", "vertex jobs", "vertex status", "watch",
 	},

@@ -31,7 +31,7 @@ func isServerURL(u *url.URL, scheme string) bool {
 }
 
 // ParseURL parses a source URL and loads the password. It rejects a URL that contains a password,
-// because other users of the machine can read command lines.
+// because other users can read command lines, and migration files end up in version control.
 func (c *Credentials) ParseURL(scheme, text string) (u *url.URL, password string, err error) {
 	u, err = url.Parse(text)
 	if err != nil || !isServerURL(u, scheme) {
@@ -41,16 +41,15 @@ func (c *Credentials) ParseURL(scheme, text string) (u *url.URL, password string
 
 	_, hasPassword := u.User.Password()
 	if hasPassword || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
-		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; "+
-			"use %s or --password-file",
-			PasswordEnv)
+		return nil, "", cli.Usagef("URL: must not contain a password, because other users may read it; "+
+			"use %s or a password file", PasswordEnv)
 	}
 
 	// If a password contains "/", "?" or "#", url.Parse mistakes parts of it for the port, the
 	// database or a parameter. Reject such a URL, because driver errors would print those parts.
 	_, rest, _ := strings.Cut(text, "//")
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 && strings.Contains(rest[end:], "@") {
-		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or --password-file, "+
+		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or a password file, "+
 			"and write any other @ after the host as %%40", PasswordEnv)
 	}
 

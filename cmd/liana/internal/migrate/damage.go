@@ -73,33 +73,34 @@ func labelDamage(label string) string {
 }
 
 // rejectDamaged returns a *rowError if describe finds damage in the value of a role.
-func rejectDamaged(role, value string, describe func(string) string) error {
+func (s spelling) rejectDamaged(role, value string, describe func(string) string) error {
 	damage := describe(value)
 	if damage == "" {
 		return nil
 	}
-	return rejectf("%s: %.80q %s, or use --allow-damaged to store it as it is", role, value, damage)
+	return rejectf("%s: %.80q %s, or use %s to store it as it is", role, value, damage, s.enable("allow-damaged"))
 }
 
 // rejectDamagedEdge returns a *rowError if any text of an edge is visibly damaged.
 func (m *Mapping) rejectDamagedEdge(edge *lianav1.Mutation) (err error) {
+	s := m.spelling
 	if m.vertices.hasStringIDs { // Integer IDs have been parsed.
-		err = cmp.Or(rejectDamaged("src", edge.SrcId, idDamage), rejectDamaged("dst", edge.DstId, idDamage))
+		err = cmp.Or(s.rejectDamaged("src", edge.SrcId, idDamage), s.rejectDamaged("dst", edge.DstId, idDamage))
 	}
 	for _, label := range edge.Labels {
-		err = cmp.Or(err, rejectDamaged("label", label, labelDamage))
+		err = cmp.Or(err, s.rejectDamaged("label", label, labelDamage))
 	}
 	for name, value := range edge.Properties {
-		err = cmp.Or(err, rejectDamaged("property name", name, textDamage))
-		err = cmp.Or(err, rejectDamaged("property", value, textDamage))
+		err = cmp.Or(err, s.rejectDamaged("property name", name, textDamage))
+		err = cmp.Or(err, s.rejectDamaged("property", value, textDamage))
 	}
 	return err
 }
 
 // rejectDamagedCounter returns a *rowError if the key or the vertex ID of a counter is visibly damaged.
-func rejectDamagedCounter(ref *lianav1.CounterRef) error {
+func (s spelling) rejectDamagedCounter(ref *lianav1.CounterRef) error {
 	if ref.Vertex != nil {
-		return rejectDamaged("vertex", ref.Vertex.Id, idDamage)
+		return s.rejectDamaged("vertex", ref.Vertex.Id, idDamage)
 	}
-	return rejectDamaged("key", ref.Key, idDamage)
+	return s.rejectDamaged("key", ref.Key, idDamage)
 }

@@ -25,5 +25,5 @@
 //
 // An edge is deleted only if its own, current source says so. A source therefore includes all shards of a
 // table, and a repair does not read a replica.
-// The cluster records the tables of a source, and a comparison refuses a source that has fewer.
+// A source states its number of tables, so a table that the account cannot see does not pass for an empty one.
 package migrate

@@ -53,7 +53,7 @@ func openDataFile(
 	if err != nil {
 		return nil, err
 	}
-	ids, err := parseIDFormat(opts.IDWrappers)
+	ids, err := parseIDFormat(opts.IDWrappers, asFlags)
 	if err != nil {
 		return nil, err
 	}

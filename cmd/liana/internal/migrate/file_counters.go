@@ -196,7 +196,7 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 		return nil, err
 	}
 	if !r.source.opts.AllowDamaged && !r.source.columns.isExport {
-		if err := rejectDamagedCounter(ref); err != nil {
+		if err := asFlags.rejectDamagedCounter(ref); err != nil {
 			return nil, err
 		}
 	}

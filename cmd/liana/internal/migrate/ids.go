@@ -33,13 +33,15 @@ type idFormat struct {
 	wrappers []wrapper
 	// keepOthers accepts an ID that appears to have another wrapper.
 	keepOthers bool
+	spelling   spelling
 }
 
 // parseIDFormat parses the values of --id-wrapper.
-func parseIDFormat(names []string) (f idFormat, err error) {
+func parseIDFormat(names []string, s spelling) (f idFormat, err error) {
+	f.spelling = s
 	if len(names) > maxWrappers {
-		return f, cli.Usagef("--id-wrapper: want at most %d wrappers, got %d; give the IDs fewer forms in the source",
-			maxWrappers, len(names))
+		return f, cli.Usagef("%s: want at most %d wrappers, got %d; give the IDs fewer forms in the source",
+			s.name("id-wrapper"), maxWrappers, len(names))
 	}
 
 	for _, name := range names {
@@ -49,7 +51,7 @@ func parseIDFormat(names []string) (f idFormat, err error) {
 		}
 		w, ok := parseWrapper(name)
 		if !ok {
-			return f, cli.Usagef("--id-wrapper: want %s; got %q", WrapperNames, name)
+			return f, cli.Usagef("%s: want %s; got %q", s.name("id-wrapper"), WrapperNames, name)
 		}
 		f.wrappers = append(f.wrappers, w)
 	}
@@ -92,10 +94,10 @@ func (f idFormat) unwrap(text string) (string, error) {
 
 	advice := "it cannot be removed exactly, so correct the ID in the source"
 	if name, id := findWrapper(text); name != "" {
-		advice = fmt.Sprintf("to read it as %.80s, add %s", printable(id), wrapperFlag(name))
+		advice = fmt.Sprintf("to read it as %.80s, add %s", printable(id), f.wrapperSetting(name))
 	}
 	err := fmt.Errorf("id %.80q has a wrapper of a serializer or an exporter; %s; "+
-		"only if the application uses these exact IDs, keep them with %s", text, advice, wrapperFlag("none"))
+		"only if the application uses these exact IDs, keep them with %s", text, advice, f.wrapperSetting("none"))
 	return "", &wrappedIDError{err, text}
 }
 
@@ -130,7 +132,7 @@ func (f idFormat) parse(text string, stringIDs bool) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return parseSourceID(id, stringIDs)
+	return f.parseUnwrapped(id, stringIDs)
 }
 
 var (
@@ -139,9 +141,9 @@ var (
 	decoratedNumber = regexp.MustCompile(`^([^\d-]*)(\d+)(\D*)$`)
 )
 
-// parseSourceID is like cli.CanonicalID, but it does not simply recommend string IDs for text that stands for an
+// parseUnwrapped is like cli.CanonicalID, but it does not simply recommend string IDs for text that stands for an
 // integer or for a missing value. That text would become a vertex that the application never asks for.
-func parseSourceID(text string, stringIDs bool) (string, error) {
+func (f idFormat) parseUnwrapped(text string, stringIDs bool) (string, error) {
 	id, err := cli.CanonicalID(text, stringIDs)
 	if err == nil {
 		return id, nil
@@ -162,13 +164,13 @@ func parseSourceID(text string, stringIDs bool) (string, error) {
 			text)
 	case parts != nil && parts[2] != text && printable(text) == text:
 		return "", fmt.Errorf("%w; but if the application calls this vertex %s, add %s instead",
-			err, parts[2], wrapperFlag(parts[1]+idPlaceholder+parts[3]))
+			err, parts[2], f.wrapperSetting(parts[1]+idPlaceholder+parts[3]))
 	}
 	return "", err
 }
 
-// wrapperFlag returns the flag that names a wrapper, quoted for a shell.
-func wrapperFlag(name string) string { return FormatFlags([]Setting{{"id-wrapper", name}}) }
+// wrapperSetting returns the setting that names a wrapper.
+func (f idFormat) wrapperSetting(name string) string { return f.spelling.setting("id-wrapper", name) }
 
 // wrapperDoubt returns the doubt about IDs that were rejected with a *wrappedIDError.
 func wrapperDoubt(texts []string) Doubt {
@@ -220,7 +222,7 @@ func chooseWrappers(texts []string) (r Remedy) {
 
 // countWrapped returns the number of texts from which a wrapper removes everything around the ID.
 func countWrapped(name string, texts []string) (count int) {
-	format, _ := parseIDFormat([]string{name}) // An invalid name removes nothing.
+	format, _ := parseIDFormat([]string{name}, asFlags) // An invalid name removes nothing.
 	for _, text := range texts {
 		if _, err := format.unwrap(text); err == nil {
 			count++

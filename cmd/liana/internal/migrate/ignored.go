@@ -20,7 +20,7 @@ import (
 //     column whose values look like those of a selector is a doubt.
 //  2. A column that had only one value in the sample is watched: it is read with every later row, and
 //     the command stops at the first row that makes it look like a selector. This finds a rare value
-//     without another pass over the source, and a value that first appears while a table is followed.
+//     without another pass over the source, and a value that first appears during a comparison.
 
 const (
 	// maxStates is the largest number of distinct values that counts as few.
@@ -236,7 +236,7 @@ func printable(text string) string {
 // needsWatching reports whether the sample left it open whether the column selects rows.
 func (c *ignoredColumn) needsWatching() bool { return !c.confirmed && !c.inWhere && len(c.values) < 2 }
 
-// selectorRemedy is the advice for a column that seems to select rows only after the command has started.
+// selectorRemedy is the advice for a column of a file that seems to select rows only after the command has started.
 const selectorRemedy = "select the rows that count with --where, or give the column a role in --columns; " +
 	"only if a column does not matter, confirm that with --ignore-columns NAME"
 

@@ -37,8 +37,6 @@ type ImportOptions struct {
 	// Add, if not empty, names an import that adds to the counters instead of setting them. Each counter
 	// accepts a name only once.
 	Add string
-	// Partial allows a source that has only some of the recorded tables. See Target.requireSelectedTables.
-	Partial bool
 }
 
 // Validate returns a usage error for invalid options.
@@ -184,10 +182,6 @@ type sourceInfo struct {
 	readCounters func(context.Context, []*load.CounterRow) error
 	// metrics lists the metrics that the flags of a table or of Redis keys select.
 	metrics []metricMapping
-	// tables returns the tables or key patterns that hold the edges of a mapping. It is nil for a file.
-	tables func(*Mapping) []graph.SourceTable
-	// selectsTable reports whether the flags select the tables that have a name, on any server.
-	selectsTable func(name string) bool
 	// shardedBy is "src" or "dst" if the source has several tables, and that ID alone selects the table of a row.
 	shardedBy string
 	// addConflict, if not empty, is the reason that --add cannot be used with the source.
@@ -232,11 +226,6 @@ func Import(
 	}
 	r.schema = first.schema
 
-	records, err := target.requireSelectedTables(ctx, source, opts.Partial)
-	if err != nil {
-		return nil, err
-	}
-
 	if r.checkpoint, err = newCheckpoint(ctx, target, info, node.GetClusterId()); err != nil {
 		return nil, err
 	}
@@ -253,9 +242,6 @@ func Import(
 		}
 	}
 
-	if err := records.save(ctx, target, console); err != nil {
-		return nil, err
-	}
 	if err := r.openRejects(opts.RejectsFile); err != nil {
 		return nil, err
 	}
@@ -362,12 +348,12 @@ func prepareImport(ctx context.Context, source Source, target Target, opts Impor
 	info := source.info()
 	switch {
 	case opts.Duplicates != "" && len(info.duplicates) == 0:
-		return inspection{}, cli.Usagef("--duplicates: this source must have only one row for each vertex")
+		return inspection{}, cli.Usagef("duplicates: this source must have only one row for each vertex")
 	case opts.Duplicates != "" && !slices.Contains(info.duplicates, opts.Duplicates):
 		return inspection{}, cli.Usagef("--duplicates: for this source, want one of %s; got %q",
 			strings.Join(info.duplicates, ", "), opts.Duplicates)
 	case opts.Add != "" && info.readCounters == nil:
-		return inspection{}, cli.Usagef("--add: applies only to counters, but the flags select none")
+		return inspection{}, cli.Usagef("--add: applies only to counters, but the source has none")
 	case opts.Add != "" && info.addConflict != "":
 		return inspection{}, cli.Usagef("--add: %s", info.addConflict)
 	}

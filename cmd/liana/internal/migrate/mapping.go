@@ -33,8 +33,9 @@ type Mapping struct {
 	Columns string `json:"columns"`
 	Label   string `json:"label,omitempty"` // the label of every row
 
-	zone *time.Location // see timeParser.zone
-	ids  idFormat
+	zone     *time.Location // see timeParser.zone
+	ids      idFormat
+	spelling spelling
 	// allowDamaged accepts text that looks as if another tool had damaged it.
 	allowDamaged bool
 	// allow1970 accepts times in 1970. defaultTime, which stands in for a missing time, is always accepted.
@@ -57,12 +58,18 @@ const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
-	for _, flag := range [][2]string{{"--edge-type", m.Type}, {"--from", m.From}, {"--to", m.To}} {
-		if flag[1] == "" {
-			return cli.Usagef(
-				"%s is required: specify the edge type with --edge-type, and its vertex types with --from and --to",
-				flag[0])
+	name := m.spelling.name
+	for _, option := range [][2]string{{"edge-type", m.Type}, {"from", m.From}, {"to", m.To}} {
+		if option[1] == "" {
+			return cli.Usagef("%s is required: specify the edge type with %s, and its vertex types with %s and %s",
+				name(option[0]), name("edge-type"), name("from"), name("to"))
 		}
+	}
+
+	columns := name("columns")
+	roles := FileColumnRoles
+	if m.spelling == asKeys {
+		roles = TableColumnRoles
 	}
 
 	m.maxTime = now.Add(maxFutureTime).UnixMicro()
@@ -75,7 +82,7 @@ func (m *Mapping) compile(now time.Time) error {
 			times++
 		}
 		if name != "-" && slices.Contains(names[:i], name) {
-			return cli.Usagef("--columns: %q is given twice", name)
+			return cli.Usagef("%s: %q is given twice", columns, name)
 		}
 
 		column := m.parserFor(name)
@@ -83,14 +90,13 @@ func (m *Mapping) compile(now time.Time) error {
 			column = rejectNull(name, column)
 		}
 		if column == nil {
-			return cli.Usagef("--columns: want names separated by commas, each one of %s; got %q",
-				FileColumnRoles, name)
+			return cli.Usagef("%s: want roles such as %s; got %q", columns, roles, name)
 		}
 		m.columns = append(m.columns, column)
 	}
 
 	if times > 1 || !slices.Contains(names, "src") || !slices.Contains(names, "dst") {
-		return cli.Usagef("--columns: want src and dst once each, and at most one time column; got %q", m.Columns)
+		return cli.Usagef("%s: want src and dst once each, and at most one time column; got %q", columns, m.Columns)
 	}
 	m.hasTime = times > 0
 
@@ -98,7 +104,7 @@ func (m *Mapping) compile(now time.Time) error {
 	if err != nil {
 		return err
 	}
-	m.vertices, err = newVertexColumns(m.From, m.To, names)
+	m.vertices, err = newVertexColumns(m.From, m.To, names, m.spelling)
 	return err
 }
 
@@ -178,7 +184,8 @@ func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64)
 	}
 	if micros < graph.StartOf1971 && !m.allow1970 && micros != m.defaultTime {
 		return &earlyTimeError{
-			rejectf("%s: the time %s is in 1970; check the unit, or use --allow-1970", name, cli.FormatTime(micros)),
+			rejectf("%s: the time %s is in 1970; check the unit, or use %s",
+				name, cli.FormatTime(micros), m.spelling.enable("allow-1970")),
 			micros,
 		}
 	}

@@ -27,8 +27,8 @@ func (m *Mapping) compileAttributes(roles []string) error {
 		labels++
 	}
 	if labels > 1 || expiries > 1 {
-		return cli.Usagef("--columns: want at most one expire_at column, and only one of label, labels and --label; "+
-			"got %q", m.Columns)
+		return cli.Usagef("%s: want at most one expire_at column, and only one of the roles label and labels, "+
+			"or else %s; got %q", m.spelling.name("columns"), m.spelling.setting("label", "NAME"), m.Columns)
 	}
 	m.labelRows = m.Label != "" || slices.Contains(roles, "label")
 	m.hasProperties = count("prop") > 0
@@ -73,7 +73,7 @@ func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
 		}
 		if at := mutation.ExpireAt; at < graph.StartOf1971 || at >= graph.StartOf10000 {
 			return rejectf("%s: %s is not in the years 1971 to 9999; check the unit "+
-				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in --columns)", name, field)
+				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in %s)", name, field, m.spelling.name("columns"))
 		}
 		return nil
 	}
@@ -90,14 +90,14 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 		mutation.Time = m.defaultTime
 		if mutation.Time == 0 {
 			return rejectf("the row has no time, but edge type %q resolves conflicts by time; "+
-				"add a time to --columns, or use --default-time", m.Type)
+				"add a time to %s, or use %s", m.Type, m.spelling.name("columns"), m.spelling.name("default-time"))
 		}
 	}
 
 	if m.def.Labels == graph.ManyLabels && m.duplicates == "last" {
 		if m.labelRows {
-			return rejectf("--duplicates last would replace all labels of an edge with the label of one row; " +
-				"use --duplicates first, which unites them")
+			return rejectf("%s would replace all labels of an edge with the label of one row; use %s, which unites them",
+				m.spelling.setting("duplicates", "last"), m.spelling.setting("duplicates", "first"))
 		}
 		mutation.Op = lianav1.MutationOp_UPSERT // An add would keep the stored labels.
 	}
@@ -123,7 +123,8 @@ func (m *Mapping) warning(mutation *lianav1.Mutation) string {
 	case byTime && !m.hasTime:
 		return "the source has no timestamp; using " + cli.FormatTime(m.defaultTime)
 	case byTime && (m.duplicates == "first" || m.duplicates == "last"):
-		return "the edge type resolves conflicts by time, so the newest write wins regardless of --duplicates"
+		return "the edge type resolves conflicts by time, so the newest write wins regardless of " +
+			m.spelling.name("duplicates")
 	}
 	return m.vertices.warning(mutation)
 }

@@ -41,7 +41,7 @@ func (e endpoint) parseID(text string, prefixed bool) (string, error) {
 		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)",
 			e.name, text)
 	}
-	return parseSourceID(id, e.stringIDs)
+	return e.ids.parseUnwrapped(id, e.stringIDs)
 }
 
 func (e endpoint) cutPrefix(text string, prefixed bool) (id string, found bool) {
@@ -56,6 +56,19 @@ func (e endpoint) looksPrefixed(id string) bool {
 	return e.stringIDs && strings.HasPrefix(id, e.name+":")
 }
 
+// Variant is an edge type, restricted to one of its destination types.
+type Variant struct{ EdgeType, DstType string }
+
+func (v Variant) String() string { return v.EdgeType + " edges to a " + v.DstType }
+
+// variants returns the kinds of edges that a compiled mapping produces.
+func (m *Mapping) variants() (all []Variant) {
+	for _, to := range m.vertices.to {
+		all = append(all, Variant{m.Type, to.name})
+	}
+	return all
+}
+
 // vertexColumns reads the source and destination of an edge from a row.
 type vertexColumns struct {
 	from endpoint
@@ -68,15 +81,17 @@ type vertexColumns struct {
 	hasSrcType bool
 	// hasStringIDs is true if any endpoint has string IDs.
 	hasStringIDs bool
+	spelling     spelling
 }
 
 // newVertexColumns parses --from and --to. roles must contain "src" and "dst".
-func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
+func newVertexColumns(from, to string, roles []string, s spelling) (vertexColumns, error) {
 	c := vertexColumns{
-		from:    endpoint{name: from},
-		src:     slices.Index(roles, "src"),
-		dst:     slices.Index(roles, "dst"),
-		dstType: slices.Index(roles, "dst_type"),
+		from:     endpoint{name: from},
+		src:      slices.Index(roles, "src"),
+		dst:      slices.Index(roles, "dst"),
+		dstType:  slices.Index(roles, "dst_type"),
+		spelling: s,
 	}
 	c.prefixed = c.dstType < 0 && slices.Contains(roles, "type")
 	c.hasSrcType = slices.Contains(roles, "src_type")
@@ -87,18 +102,19 @@ func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
 		emptyLabel := labeled && label == ""
 		switch {
 		case name == "" || emptyLabel:
-			return c, cli.Usagef("--to: want vertex types such as note,comment or note=1,comment=2, got %q", to)
+			return c, cli.Usagef("%s: want vertex types such as note,comment or note=1,comment=2, got %q",
+				s.name("to"), to)
 		case labeled && c.dstType < 0:
-			return c, cli.Usagef("--to: %s requires a dst_type column in --columns", entry)
+			return c, cli.Usagef("%s: %s requires a dst_type column in %s", s.name("to"), entry, s.name("columns"))
 		case slices.ContainsFunc(c.to, func(o endpoint) bool { return o.name == e.name || o.label == e.label }):
-			return c, cli.Usagef("--to: %s repeats an earlier type or value", entry)
+			return c, cli.Usagef("%s: %s repeats an earlier type or value", s.name("to"), entry)
 		}
 		c.to = append(c.to, e)
 	}
 
 	if len(c.to) > 1 && c.dstType < 0 && !c.prefixed {
-		return c, cli.Usagef("--to: several destination types require a dst_type column in --columns, " +
-			"unless the file comes from liana export")
+		return c, cli.Usagef("%s: several destination types require a dst_type column in %s, "+
+			"unless the rows come from liana export", s.name("to"), s.name("columns"))
 	}
 	return c, nil
 }
@@ -123,7 +139,8 @@ func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
 			return e, nil
 		}
 	}
-	return endpoint{}, rejectf("%s: destination type %q is not listed in --to", role, label)
+	return endpoint{}, rejectf("%s: destination type %q is not listed in %s",
+		role, label, c.spelling.name("to"))
 }
 
 // apply sets the vertex fields of m. On error, m keeps the fields that were parsed so far.
@@ -173,7 +190,7 @@ func (c *vertexColumns) warning(m *lianav1.Mutation) string {
 	if !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, prefixesDst) {
 		return ""
 	}
-	return `a "type:" prefix was kept as part of a string ID; to import an export, include type in --columns`
+	return `a "type:" prefix was kept as part of a string ID; to import an export, give a column the role type`
 }
 
 // bindSchema checks an import source against the server's schema, and records which vertex types
@@ -210,8 +227,8 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 	}
 	def, ok := schema.EdgeType(m.Type)
 	if !ok {
-		return fmt.Errorf("--edge-type: %q is not the name of an edge type; an inverse name, "+
-			"such as liked_by for like, cannot be imported or verified", m.Type)
+		return fmt.Errorf("%s: %q is not the name of an edge type; an inverse name, such as liked_by for like, "+
+			"cannot be imported or verified", m.spelling.name("edge-type"), m.Type)
 	}
 	m.useSchema(schema, def)
 	return nil
@@ -238,7 +255,7 @@ func CheckEdgeType(ctx context.Context, client lianav1.GraphClient, from, edgeTy
 		Dst:  &lianav1.Vertex{Type: to, Id: "1"},
 	})
 	if err != nil && load.IsRejected(err) {
-		return cli.Annotate(err, fmt.Sprintf("--edge-type %s --from %s --to %s", edgeType, from, to))
+		return cli.Annotate(err, fmt.Sprintf("the edge type %s from %s to %s", edgeType, from, to))
 	}
 	return err
 }

@@ -73,14 +73,13 @@ func (p PreviewRow) String() string {
 // writes nothing. It does not predict the errors that depend on stored data, such as max_out_degree.
 func Preview(ctx context.Context, source Source, target Target, opts ImportOptions) (*PreviewResult, error) {
 	first, err := prepareImport(ctx, source, target, opts)
-	if err == nil {
-		_, err = target.requireSelectedTables(ctx, source, opts.Partial)
-	}
-	if err == nil && opts.Duplicates == "" {
-		err = first.checkOverwrite(ctx, source, target)
-	}
 	if err != nil {
 		return nil, err
+	}
+	if opts.Duplicates == "" {
+		if err := first.checkOverwrite(ctx, source, target); err != nil {
+			return nil, err
+		}
 	}
 	return readPreview(ctx, source, opts.Add != "")
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // RedisOptions select Redis keys and map them to edges and counters. The fields correspond to the
-// flags of "liana import redis".
+// keys of a migration file.
 type RedisOptions struct {
 	Credentials
 	ReadOptions
@@ -34,9 +34,14 @@ type RedisOptions struct {
 	scoreMicros float64 // microseconds per score unit, or 0 if scores are not times
 }
 
-// HasEdges reports whether any Redis key pattern maps to edges. The options must have been compiled.
-func (o *RedisOptions) HasEdges() bool {
-	return slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.edges != nil })
+// Variants returns the kinds of edges that the keys hold. The options must have been compiled.
+func (o *RedisOptions) Variants() (all []Variant) {
+	for _, key := range o.keys {
+		if key.edges != nil {
+			all = append(all, key.edges.variants()...)
+		}
+	}
+	return all
 }
 
 // HasCounters reports whether any Redis key pattern maps to counters. The options must have been compiled.
@@ -47,27 +52,27 @@ func (o *RedisOptions) HasCounters() bool {
 // Compile validates and parses the options. It must be called once, before they are used.
 func (o *RedisOptions) Compile(now time.Time) error {
 	for _, group := range []struct {
-		flag  string
-		kind  rediskeys.Kind
-		texts []string
+		option string
+		kind   rediskeys.Kind
+		texts  []string
 	}{
-		{"--set", rediskeys.Set, o.Sets}, {"--zset", rediskeys.SortedSet, o.SortedSets},
-		{"--hash", rediskeys.Hash, o.Hashes},
-		{"--bitmap", rediskeys.Bitmap, o.Bitmaps}, {"--counter", rediskeys.Counter, o.Counters},
+		{"set", rediskeys.Set, o.Sets}, {"zset", rediskeys.SortedSet, o.SortedSets},
+		{"hash", rediskeys.Hash, o.Hashes},
+		{"bitmap", rediskeys.Bitmap, o.Bitmaps}, {"counter", rediskeys.Counter, o.Counters},
 	} {
 		for _, text := range group.texts {
 			var key *keyMapping
 			var err error
 			if group.kind == rediskeys.Counter {
-				key, err = parseCounterKeys(group.flag, group.kind, text)
+				key, err = parseCounterKeys(group.option, group.kind, text)
 			} else {
-				key, err = parseEdgeKeys(group.flag, group.kind, text, now)
+				key, err = parseEdgeKeys(group.option, group.kind, text, now)
 			}
 			if err != nil {
 				return err
 			}
 
-			key.flag = fmt.Sprintf("%s %q", group.flag, text)
+			key.setting = fmt.Sprintf("%s: %q", group.option, text)
 			if err := key.useChunks(o.ChunkSize); err != nil {
 				return err
 			}
@@ -76,24 +81,24 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	}
 
 	if len(o.keys) == 0 {
-		return cli.Usagef("select the keys to read with at least one of --set, --zset, --hash, --bitmap and --counter")
+		return cli.Usagef("select the keys to read with at least one of set, zset, hash, bitmap and counter")
 	}
 	if o.ChunkSize > 0 && !slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.ChunkSize > 0 }) {
-		return cli.Usagef("--chunk-size: requires a --bitmap pattern with {chunk}, such as 'likers:{note}:{chunk}'")
+		return cli.Usagef("chunk_size: requires a bitmap pattern with {chunk}, such as 'likers:{note}:{chunk}'")
 	}
 	if o.Expiring != "keep" && o.Expiring != "skip" {
-		return cli.Usagef("--expiring: want keep or skip, got %q", o.Expiring)
+		return cli.Usagef("expiring: want keep or skip, got %q", o.Expiring)
 	}
 
 	if o.ScoreUnit != "none" {
 		unit, known := cli.UnitMicros(o.ScoreUnit, false)
 		if !known || o.ScoreUnit == "" {
-			return cli.Usagef("--score: want s, ms, us or none, got %q", o.ScoreUnit)
+			return cli.Usagef("score: want s, ms, us or none, got %q", o.ScoreUnit)
 		}
 		o.scoreMicros = float64(unit)
 	}
 
-	ids, err := parseIDFormat(o.IDWrappers)
+	ids, err := parseIDFormat(o.IDWrappers, asKeys)
 	if err != nil {
 		return err
 	}
@@ -101,7 +106,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 		return err
 	}
 
-	o.defaultTime, err = cli.ParseEdgeTime("--default-time", o.DefaultTime, now)
+	o.defaultTime, err = cli.ParseEdgeTime("default_time", o.DefaultTime, now)
 	for _, key := range o.keys {
 		key.ids = ids
 		key.AlsoID = ids.wrapsNumber // Skipping a key such as likes:"7" would lose its edges silently.
@@ -167,8 +172,6 @@ func (s *redisSource) info() sourceInfo {
 		duplicates:     []string{"first", "last"},
 		unitAdvice:     scoreUnitAdvice,
 		hasCounters:    opts.HasCounters(),
-		tables:         s.sourceTables,
-		selectsTable:   s.selectsTable,
 	}
 
 	for i, key := range opts.keys {
@@ -190,7 +193,7 @@ func (s *redisSource) info() sourceInfo {
 	}
 
 	if !opts.HasCounters() {
-		info.addConflict = "applies only to counters, but the flags select none"
+		info.addConflict = "applies only to counters, but the source has none"
 	}
 	return info
 }
@@ -199,16 +202,16 @@ func (s *redisSource) info() sourceInfo {
 func (s *redisSource) part(index int, field string) sourcePart {
 	key := s.opts.keys[index]
 	part := sourcePart{
-		name: key.flag,
+		name: key.setting,
 		rows: func(context.Context, int) rowReader {
 			return &redisRows{opts: s.opts, reader: s.client.ReadPattern(s.patterns(), index), field: field}
 		},
 	}
 	if field != "" {
-		part.name = fmt.Sprintf("the field %q of %s", field, key.flag)
+		part.name = fmt.Sprintf("the field %q of %s", field, key.setting)
 	}
 	if len(key.conditions) > 0 {
-		part.name += " --where " + quoteAll(s.opts.Where)
+		part.name += " with the condition " + quoteAll(s.opts.Where)
 	}
 	if key.hasValues() && s.opts.scoreMicros != 0 {
 		part.timeRole = "time_" + s.opts.ScoreUnit
@@ -301,7 +304,7 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 		case key.edges == nil:
 			out.counter, err = key.counter(item)
 			if err == nil && !r.opts.AllowDamaged {
-				err = rejectDamagedCounter(out.counter.Ref)
+				err = asKeys.rejectDamagedCounter(out.counter.Ref)
 			}
 			return out, err
 		}
@@ -329,7 +332,7 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 	}
 
 	if item.ExpireAt != 0 {
-		out.warning = "the key has a TTL, but its edges do not inherit it (use --expiring skip to omit such keys)"
+		out.warning = "the key has a TTL, but its edges do not inherit it (use expiring: skip to omit such keys)"
 	}
 
 	out.mapping = key.edges

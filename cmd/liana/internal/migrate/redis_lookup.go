@@ -2,32 +2,12 @@ package migrate
 
 import (
 	"context"
-	"slices"
 
 	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
-	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func (s *redisSource) requirePrimary(ctx context.Context) error { return s.client.RequirePrimary(ctx) }
-
-// recordedName returns the pattern in a form that does not depend on the name of its placeholder.
-func (k *keyMapping) recordedName() string { return k.Prefix + "{id}" + k.Suffix }
-
-// sourceTables implements sourceInfo.tables.
-func (s *redisSource) sourceTables(m *Mapping) (tables []graph.SourceTable) {
-	for _, key := range s.opts.keys {
-		if key.edges == m {
-			tables = append(tables, graph.SourceTable{Server: s.address, Name: key.recordedName()})
-		}
-	}
-	return tables
-}
-
-// selectsTable implements sourceInfo.selectsTable.
-func (s *redisSource) selectsTable(name string) bool {
-	return slices.ContainsFunc(s.opts.keys, func(k *keyMapping) bool { return k.recordedName() == name })
-}
 
 func (s *redisSource) sample(ctx context.Context, n int) (rowReader, error) {
 	items, err := s.client.Sample(ctx, s.patterns(), n)

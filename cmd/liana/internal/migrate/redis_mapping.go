@@ -14,8 +14,8 @@ import (
 // keyMapping maps the Redis keys that match a pattern to edges or counters.
 type keyMapping struct {
 	rediskeys.Pattern
-	// flag is the flag and value that gave the pattern.
-	flag string
+	// setting is the key and the value that gave the pattern.
+	setting string
 	// edges converts the members of a key to edges. It is nil if the keys hold counters.
 	edges *Mapping
 	// inbound is set if the ID in the key is the destination and the members are sources.
@@ -43,7 +43,7 @@ var placeholder = regexp.MustCompile(`\{(\w+)\}`)
 
 // parseEdgeKeys parses PATTERN=FROM:TYPE:TO[:LABEL]. For hashes it also accepts
 // PATTERN=VERTEX:METRIC[=FIELD],...
-func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time) (*keyMapping, error) {
+func parseEdgeKeys(option string, kind rediskeys.Kind, text string, now time.Time) (*keyMapping, error) {
 	pattern, role, _ := strings.Cut(text, "=")
 	parts := strings.SplitN(role, ":", 4)
 	at := placeholder.FindStringSubmatchIndex(pattern)
@@ -54,10 +54,10 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 
 	if _, metrics, _ := strings.Cut(role, ":"); kind == rediskeys.Hash &&
 		(len(parts) == 2 || strings.Contains(metrics, "=")) { // The name of a field may contain a colon.
-		return parseCounterKeys(flag, kind, text)
+		return parseCounterKeys(option, kind, text)
 	}
 	if at == nil || len(parts) < 3 || strings.ContainsAny(role, ",=") {
-		return nil, cli.Usagef("%s: %s, got %q", flag, edgePatternUsage, text)
+		return nil, cli.Usagef("%s: %s, got %q", option, edgePatternUsage, text)
 	}
 
 	out := &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
@@ -66,6 +66,7 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 			Type:       parts[1],
 			To:         parts[2],
 			Columns:    "src,dst,time",
+			spelling:   asKeys,
 			unitAdvice: scoreUnitAdvice,
 			Label:      strings.Join(parts[3:], ""),
 		}}
@@ -78,12 +79,12 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 		out.inbound = true
 	default:
 		return nil, cli.Usagef("%s: {%s} in %q does not identify the source or the destination; use {src} or {dst}",
-			flag, id, text)
+			option, id, text)
 	}
 	return out, out.edges.compile(now)
 }
 
-func parseCounterKeys(flag string, kind rediskeys.Kind, text string) (*keyMapping, error) {
+func parseCounterKeys(option string, kind rediskeys.Kind, text string) (*keyMapping, error) {
 	pattern, role, found := strings.Cut(text, "=")
 	if prefix, freeForm := strings.CutSuffix(pattern, "*"); freeForm && !found && prefix != "" {
 		return &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: prefix, AnyText: true}}, nil
@@ -92,7 +93,7 @@ func parseCounterKeys(flag string, kind rediskeys.Kind, text string) (*keyMappin
 	vertex, metrics, named := strings.Cut(role, ":")
 	at := placeholder.FindStringIndex(pattern)
 	if at == nil || !named || vertex == "" || metrics == "" {
-		return nil, cli.Usagef("%s: %s, got %q", flag, counterPatternUsage, text)
+		return nil, cli.Usagef("%s: %s, got %q", option, counterPatternUsage, text)
 	}
 
 	out := &keyMapping{
@@ -102,15 +103,15 @@ func parseCounterKeys(flag string, kind rediskeys.Kind, text string) (*keyMappin
 
 	for entry := range strings.SplitSeq(metrics, ",") {
 		metric, field, renamed := strings.Cut(entry, "=")
-		m := metricMapping{flag, vertex, metric, cmp.Or(field, metric)}
+		m := metricMapping{option, vertex, metric, cmp.Or(field, metric)}
 		emptyField := renamed && field == ""
 		repeated := out.metric(m.field) != "" || slices.ContainsFunc(out.metrics, m.sameMetric)
 		switch {
 		case kind != rediskeys.Hash && metric != metrics:
-			return nil, cli.Usagef("%s: %s, got %q", flag, counterPatternUsage, text)
+			return nil, cli.Usagef("%s: %s, got %q", option, counterPatternUsage, text)
 		case emptyField || repeated:
 			return nil, cli.Usagef("%s: want METRIC or METRIC=FIELD, such as views=viewnum, "+
-				"with each metric and each field only once; got %q", flag, metrics)
+				"with each metric and each field only once; got %q", option, metrics)
 		}
 		out.metrics = append(out.metrics, m)
 	}
@@ -125,16 +126,16 @@ func (k *keyMapping) metric(field string) string {
 	return ""
 }
 
-// useChunks applies --chunk-size to a bitmap whose pattern has a chunk number.
+// useChunks applies chunk_size to a bitmap whose pattern has a chunk number.
 func (k *keyMapping) useChunks(size uint64) error {
 	switch chunks := strings.Count(k.Prefix+" "+k.Suffix, rediskeys.Chunk); {
 	case k.Kind != rediskeys.Bitmap || chunks == 0:
 		return nil
 	case chunks > 1 || strings.HasSuffix(k.Prefix, rediskeys.Chunk) || strings.HasPrefix(k.Suffix, rediskeys.Chunk):
-		return cli.Usagef("%s: want one {chunk}, with a separator between it and the ID", k.flag)
+		return cli.Usagef("%s: want one {chunk}, with a separator between it and the ID", k.setting)
 	case size < 1 || size > rediskeys.MaxBits: // There is no default, because a wrong size yields valid IDs.
-		return cli.Usagef("--chunk-size: %s needs the number of bits per chunk, such as 32768; want 1 to %d, got %d",
-			k.flag, uint64(rediskeys.MaxBits), size)
+		return cli.Usagef("chunk_size: %s needs the number of bits per chunk, such as 32768; want 1 to %d, got %d",
+			k.setting, uint64(rediskeys.MaxBits), size)
 	}
 	k.ChunkSize = size
 	return nil

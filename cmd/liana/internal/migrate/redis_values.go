@@ -13,15 +13,15 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The score of a member, or the value of a hash field, is a column named "value". With --score none it has no
+// The score of a member, or the value of a hash field, is a column named "value". With score: none it has no
 // role, but it may say which members count: applications often store 1 for a like and 0 for a canceled one.
 
 const (
 	valueColumn = "value"
 	// redisSampleRows is the number of members of each pattern whose values are sampled.
 	redisSampleRows = 10_000
-	valueRemedy     = "select the members that count with --where value=VALUE; " +
-		"only if the values do not matter, confirm that with --ignore-columns value"
+	valueRemedy     = "select the members that count with where: value=VALUE; " +
+		"only if the values do not matter, confirm that with ignore_columns: value"
 )
 
 // hasValues reports whether the keys hold edges that each have a score or a value.
@@ -37,15 +37,15 @@ func (k *keyMapping) value(item *rediskeys.Item) []byte {
 	return []byte(item.Value)
 }
 
-// compileWhere parses --where, which applies to all patterns that have values.
+// compileWhere parses the conditions, which apply to all patterns that have values.
 func (o *RedisOptions) compileWhere() error {
 	for _, text := range o.Where {
 		name, cond, ok := parseCondition(text)
 		if !ok || name != valueColumn {
-			return cli.Usagef("--where: want value=VALUE or value!=VALUE, got %q", text)
+			return cli.Usagef("where: want value=VALUE or value!=VALUE, got %q", text)
 		}
 		if !slices.ContainsFunc(o.keys, (*keyMapping).hasValues) {
-			return cli.Usagef("--where: applies only to the edges of --zset and --hash")
+			return cli.Usagef("where: applies only to the edges of zset and hash")
 		}
 
 		for _, key := range o.keys {
@@ -57,12 +57,12 @@ func (o *RedisOptions) compileWhere() error {
 	return nil
 }
 
-// selects reports whether a member satisfies --where.
+// selects reports whether a member satisfies the conditions.
 func (k *keyMapping) selects(item *rediskeys.Item) bool {
 	return len(k.conditions) == 0 || satisfies(k.value(item), k.conditions)
 }
 
-// doubts implements sourceInfo.doubts. It samples the values that --score none ignores, and starts to watch them.
+// doubts implements sourceInfo.doubts. It samples the values that score: none ignores, and starts to watch them.
 func (s *redisSource) doubts(ctx context.Context, _ []*lianav1.Mutation) (doubts []Doubt, err error) {
 	for i, key := range s.opts.keys {
 		if !key.hasValues() || s.opts.scoreMicros != 0 {
@@ -79,9 +79,9 @@ func (s *redisSource) doubts(ctx context.Context, _ []*lianav1.Mutation) (doubts
 			return nil, err
 		}
 
-		logf := func(format string, args ...any) { s.logf("%s: %s", key.flag, fmt.Sprintf(format, args...)) }
+		logf := func(format string, args ...any) { s.logf("%s: %s", key.setting, fmt.Sprintf(format, args...)) }
 		for _, doubt := range judgeIgnored([]*ignoredColumn{column}, "", logf) {
-			doubt.Reason = "in " + key.flag + ", " + doubt.Reason
+			doubt.Reason = "in " + key.setting + ", " + doubt.Reason
 			doubts = append(doubts, doubt)
 		}
 		if column.needsWatching() {

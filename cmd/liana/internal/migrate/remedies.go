@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"regexp"
+	"strconv"
 	"strings"
 )
 
@@ -27,6 +28,48 @@ type Remedy struct {
 // A Setting is a value for an option, such as ignore-columns. It extends the options id-wrapper and
 // ignore-columns, and the conditions in where. It replaces the value of any other option.
 type Setting struct{ Name, Value string }
+
+// spelling is the way in which the user writes the options of a source. Messages about any kind of source need it.
+type spelling int
+
+const (
+	// asFlags is the spelling for a file, as in --id-wrapper json.
+	asFlags spelling = iota
+	// asKeys is the spelling of a migration file, as in id_wrapper: json.
+	asKeys
+)
+
+// name spells the name of an option, such as id-wrapper.
+func (s spelling) name(option string) string {
+	if s == asKeys {
+		return strings.ReplaceAll(option, "-", "_")
+	}
+	return "--" + option
+}
+
+// setting spells an option with its value.
+func (s spelling) setting(option, value string) string {
+	if s == asKeys {
+		return s.name(option) + ": " + YAMLWord(value)
+	}
+	return FormatFlags([]Setting{{option, value}})
+}
+
+// enable spells a Boolean option that is true.
+func (s spelling) enable(option string) string {
+	if s == asKeys {
+		return s.setting(option, "true")
+	}
+	return s.name(option)
+}
+
+// YAMLWord quotes text for YAML, unless it needs no quotes.
+func YAMLWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return strconv.Quote(text)
+}
 
 // remedy returns a Remedy that has one setting.
 func remedy(condition, name, value string) Remedy {
@@ -80,5 +123,5 @@ func ShellWord(text string) string {
 	if plainWord.MatchString(text) {
 		return text
 	}
-	return shellQuote(text)
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

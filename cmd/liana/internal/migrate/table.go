@@ -17,7 +17,7 @@ import (
 )
 
 // TableOptions select a table and map its rows to edges or to the metrics of vertices. The fields
-// correspond to the flags of "liana import mysql".
+// correspond to the keys of a migration file.
 type TableOptions struct {
 	Credentials
 	ReadOptions
@@ -31,6 +31,9 @@ type TableOptions struct {
 	Allow1970    bool
 	AllowDamaged bool
 	VertexType   string
+	// Tables is the number of tables that Table matches on all servers together. It may be 0 if there is one
+	// server, and Table is not a pattern.
+	Tables int
 	// AssumePrimary disables the check that a server is not a replica.
 	AssumePrimary bool
 	// ShardedBy, if not empty, is the ID column whose value alone selects the table of a row, at all times.
@@ -43,9 +46,12 @@ type TableOptions struct {
 	sqlColumns []sqltable.Column
 	// shardedRole is the role of the column ShardedBy. Compile sets it.
 	shardedRole string
-	// defaultTime is the --default-time value in microseconds, or 0 if rows without a time are rejected.
+	// defaultTime is DefaultTime in microseconds, or 0 if rows without a time are rejected.
 	defaultTime int64
 }
+
+// Variants returns the kinds of edges that the table holds. The options must have been compiled.
+func (o *TableOptions) Variants() []Variant { return o.Mapping.variants() }
 
 // timeColumn returns the index of the column with the "time" role, or -1.
 func (o *TableOptions) timeColumn() int {
@@ -59,21 +65,23 @@ const TableColumnRoles = "src, dst, dst_type, time (a date, or microseconds), ti
 // Compile validates and parses the options. It must be called once, before they are used.
 func (o *TableOptions) Compile(now time.Time) error {
 	if o.Table == "" || len(o.Columns) == 0 {
-		return cli.Usagef("--table and --columns are required, for example: " +
-			"--table likes --columns src=user_id,dst=note_id,time=created_at")
+		return cli.Usagef("table and columns are required, as in table: likes and " +
+			"columns: src=user_id,dst=note_id,time=created_at")
 	}
 
-	ids, err := parseIDFormat(o.IDWrappers)
+	ids, err := parseIDFormat(o.IDWrappers, asKeys)
 	if err != nil {
 		return err
 	}
 	o.Mapping.ids = ids
+	o.Mapping.spelling = asKeys
+	o.Mapping.unitAdvice = tableUnitAdvice
 
 	var roles []string
 	for _, pair := range o.Columns {
 		role, name, found := strings.Cut(pair, "=")
 		if !found || name == "" {
-			return cli.Usagef("--columns: want ROLE=COLUMN, such as src=user_id, got %q", pair)
+			return cli.Usagef("columns: want ROLE=COLUMN, such as src=user_id, got %q", pair)
 		}
 		roles = append(roles, role)
 
@@ -88,20 +96,20 @@ func (o *TableOptions) Compile(now time.Time) error {
 		}
 	}
 	if o.ShardedBy != "" && o.shardedRole == "" {
-		return cli.Usagef("--sharded-by: want the column that has the role src, dst or vertex_id in --columns, "+
-			"got %q; omit the flag if another column selects the table", o.ShardedBy)
+		return cli.Usagef("sharded_by: want the column that has the role src, dst or vertex_id in columns, "+
+			"got %q; omit the key if another column selects the table", o.ShardedBy)
 	}
 
 	if o.VertexType != "" || slices.Contains(roles, "vertex_id") {
 		return o.compileCounters(roles)
 	}
 	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
-		return cli.Usagef("--columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)
+		return cli.Usagef("columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)
 	}
 
 	o.Mapping.Columns = strings.Join(roles, ",")
 	if o.DefaultTime != "reject" {
-		if o.defaultTime, err = cli.ParseEdgeTime("--default-time", o.DefaultTime, now); err != nil {
+		if o.defaultTime, err = cli.ParseEdgeTime("default_time", o.DefaultTime, now); err != nil {
 			return err
 		}
 	}
@@ -170,10 +178,31 @@ func OpenTable(
 		}
 	}
 
+	if err := s.checkTableCount(); err != nil {
+		return nil, err
+	}
+
 	if opts.HasCounters() {
 		return &counterTable{tableSource: s}, nil
 	}
 	return s, nil
+}
+
+// checkTableCount returns an error unless the source has the stated number of tables. A pattern does not match a
+// table that the account may not read, and a repair would delete the edges of such a table.
+func (s *tableSource) checkTableCount() error {
+	want, got := s.opts.Tables, len(s.Tables)
+	isSingle := len(s.Databases) == 1 && !sqltable.IsPattern(s.opts.Table)
+	switch {
+	case want == got, want == 0 && isSingle:
+		return nil
+	case want == 0:
+		return fmt.Errorf("a sharded source must state how many tables the application has on all servers "+
+			"together; this account can read %d, so if that is all of them, add this key:\n  tables: %[1]d", got)
+	}
+	return fmt.Errorf("tables: want %d, but %q matches %s that the account may read; check the URLs, the pattern "+
+		"and the grants, and change the number only if the application's tables have changed",
+		want, s.opts.Table, cli.Plural(got, "table"))
 }
 
 // logSelection reports which tables of a database match a pattern, and the time zone that is assumed for them.
@@ -227,23 +256,21 @@ func (s *tableSource) info() sourceInfo {
 		parts:             []sourcePart{s.part()},
 		doubts:            s.doubts,
 		resolveDuplicates: s.findSuperseded,
-		unitAdvice:        columnUnitAdvice,
+		unitAdvice:        tableUnitAdvice,
 		shardedBy:         s.shardedBy(),
-		tables:            s.sourceTables,
-		selectsTable:      s.Selects,
 	}
 }
 
 func (s *tableSource) part() sourcePart {
 	part := sourcePart{
-		name: "--table " + s.opts.Table,
+		name: "the table " + s.opts.Table,
 		rows: func(_ context.Context, pageRows int) rowReader {
 			return &tableRows{table: s, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
 		},
 	}
 
 	if s.opts.Where != "" {
-		part.name += fmt.Sprintf(" --where %q", s.opts.Where)
+		part.name += fmt.Sprintf(" with the condition %q", s.opts.Where)
 	}
 
 	roles := strings.Split(s.opts.Mapping.Columns, ",")

@@ -16,7 +16,7 @@ import (
 )
 
 // metricMapping says which column of a table, or which field of a Redis hash, holds a metric.
-type metricMapping struct{ flag, vertex, metric, field string }
+type metricMapping struct{ option, vertex, metric, field string }
 
 func (m metricMapping) sameMetric(other metricMapping) bool {
 	return m.vertex == other.vertex && m.metric == other.metric
@@ -29,14 +29,14 @@ func checkMetrics(schema *graph.Schema, metrics []metricMapping, write bool) err
 		switch def, ok := schema.Metric(t, m.metric); {
 		case !ok:
 			example := "views=viewnum"
-			if m.flag == "--columns" {
+			if m.option == "columns" {
 				example = "metric:views=view_count"
 			}
 			return fmt.Errorf(`%s: the schema has no vertex type %q with a metric %q; see "liana schema get", `+
-				"and put the metric before the name in the source, as in %s", m.flag, m.vertex, m.metric, example)
+				"and put the metric before the name in the source, as in %s", m.option, m.vertex, m.metric, example)
 		case write && def.Derived:
 			return fmt.Errorf("%s: Liana computes %s:%s from the edges, so it cannot be imported; "+
-				`omit it here, and compare it with "liana verify"`, m.flag, m.vertex, m.metric)
+				`omit it here, and compare it with "liana migrate verify"`, m.option, m.vertex, m.metric)
 		}
 	}
 	return nil
@@ -65,19 +65,19 @@ func (o *TableOptions) compileCounters(roles []string) error {
 			ids = append(ids, o.sqlColumns[i])
 		} else if isMetric && slices.Index(roles, role) == i {
 			values = append(values, o.sqlColumns[i])
-			o.metrics = append(o.metrics, metricMapping{"--columns", o.VertexType, metric, o.sqlColumns[i].Name})
+			o.metrics = append(o.metrics, metricMapping{"columns", o.VertexType, metric, o.sqlColumns[i].Name})
 		}
 	}
 
 	if m := &o.Mapping; m.Type+m.From+m.To+m.Label != "" {
-		return cli.Usagef("--edge-type, --from, --to and --label apply only to edges; import the counters separately")
+		return cli.Usagef("edge_type, from, to and label apply only to edges; give the counters a source of their own")
 	}
 	if o.VertexType == "" {
-		return cli.Usagef("--vertex-type is required for counters, as in --vertex-type note")
+		return cli.Usagef("vertex_type is required for counters, as in vertex_type: note")
 	}
 	if len(ids) != 1 || len(values) == 0 || len(values) != len(roles)-1 {
-		return cli.Usagef("--columns: for counters, want vertex_id and each metric once, as in "+
-			"--vertex-type note --columns vertex_id=id,metric:views=view_count; got %q", strings.Join(o.Columns, ","))
+		return cli.Usagef("columns: for counters, want vertex_id and each metric once, as in "+
+			"vertex_id=id,metric:views=view_count; got %q", strings.Join(o.Columns, ","))
 	}
 
 	o.sqlColumns = append(ids, values...)
@@ -121,7 +121,7 @@ func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []D
 	}
 	_, err = findDuplicates(ctx, rows, func(kept *occurrence, next occurrence) {
 		doubts = []Doubt{{Reason: fmt.Sprintf("rows %d and %d have the same %s; select one row for each vertex "+
-			"with --where, or read a view that sums them", kept.number, next.number, column)}}
+			"with the key where, or read a view that sums them", kept.number, next.number, column)}}
 	})
 	return doubts, err
 }
@@ -164,7 +164,7 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 	}
 	ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: m.vertex, Id: id}, Metric: m.metric}
 	if !r.source.opts.AllowDamaged {
-		if err := rejectDamagedCounter(ref); err != nil {
+		if err := asKeys.rejectDamagedCounter(ref); err != nil {
 			return out, err
 		}
 	}

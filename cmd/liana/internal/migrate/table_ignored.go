@@ -27,9 +27,11 @@ const (
 
 // historyRemedy is needed because a condition on single rows cannot see that a like was taken back.
 const historyRemedy = "if a later row cancels an earlier one, select only the latest row of each edge, with " +
-	"NOT EXISTS in --where or with a view"
+	"NOT EXISTS in the key where, or with a view"
 
-const tableRemedy = selectorRemedy + "; " + historyRemedy
+// tableRemedy is the advice for a column that seems to select rows only after the command has started.
+const tableRemedy = "select the rows that count with the key where, or give the column a role in columns; " +
+	"only if a column does not matter, confirm that with ignore_columns: NAME; " + historyRemedy
 
 // doubts implements sourceInfo.doubts. It samples the ignored columns once, and starts to watch them.
 func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]Doubt, error) {
@@ -175,7 +177,7 @@ func (s *tableSource) excludedLookups(sample []sqltable.Row) (lookups []sqltable
 	return lookups
 }
 
-// historyDoubt returns a doubt if an edge has a selected row, but --where excludes its last one. The source may then
+// historyDoubt returns a doubt if an edge has a selected row, but the condition excludes its last one. The source may then
 // be a history, in which that row takes back the earlier one. The rows of each edge must be ordered by table and key.
 func (s *tableSource) historyDoubt(rows []sqltable.Row) string {
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
@@ -193,8 +195,8 @@ func (s *tableSource) historyDoubt(rows []sqltable.Row) string {
 			last[edge] = row
 		}
 		if later.Excluded && !row.Excluded {
-			return fmt.Sprintf("the rows %s and %s are the same edge, but only the first satisfies --where; %s; "+
-				"otherwise add --duplicates first", s.describeRow(row), s.describeRow(later), historyRemedy)
+			return fmt.Sprintf("the rows %s and %s are the same edge, but only the first satisfies the condition; %s; "+
+				"otherwise add duplicates: first", s.describeRow(row), s.describeRow(later), historyRemedy)
 		}
 	}
 	return ""

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
-	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -18,14 +17,6 @@ func (n tableNumber) indexes() []int {
 		return nil
 	}
 	return []int{int(n) - 1}
-}
-
-// sourceTables implements sourceInfo.tables.
-func (s *tableSource) sourceTables(*Mapping) (tables []graph.SourceTable) {
-	for _, t := range s.Tables {
-		tables = append(tables, graph.SourceTable{Server: t.Address(), Name: t.Name()})
-	}
-	return tables
 }
 
 // shardedBy implements sourceInfo.shardedBy.

@@ -227,7 +227,7 @@ func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
 			t := &v.types[p.typeIndex]
 			return fmt.Errorf("nothing was compared or repaired, "+
 				"because the source has no valid %s edges to a %s, but Liana does; "+
-				"check --to, --where and the key patterns", t.name, t.to.name)
+				"check the keys to and where, or the patterns of the Redis keys", t.name, t.to.name)
 		}
 		if err := extras.observe(p); err != nil {
 			return err
@@ -281,10 +281,6 @@ func (v *verifier) resolveSuspects(ctx context.Context, suspects *suspectQueue) 
 	}
 	if !v.opts.Repair || v.opts.DryRun {
 		return nil
-	}
-
-	if err := v.target.recordAllTables(ctx, v.source, v.console); err != nil {
-		return err
 	}
 
 	v.report.DifferenceCount = before.DifferenceCount
@@ -380,7 +376,7 @@ func (v *verifier) withoutDeleted(ctx context.Context, ids []edgeID) ([]edgeID, 
 }
 
 // isOrphan reports whether the scan found no row at all with the value that a suspect has in the column of
-// --sharded-by. The table of such an edge is unknown, so each lookup asks every table.
+// sharded_by. The table of such an edge is unknown, so each lookup asks every table.
 func (v *verifier) isOrphan(id edgeID) bool {
 	return v.hasFixedTable(id) && !v.seenInSource[id] && len(v.tables[id]) == 0
 }

@@ -2,7 +2,6 @@ package migrate
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -11,7 +10,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// VerifyOptions configure Verify. The fields correspond to the flags of "liana verify".
+// VerifyOptions configure Verify. The fields correspond to the flags of "liana migrate verify".
 type VerifyOptions struct {
 	Full        bool
 	Repair      bool
@@ -29,9 +28,6 @@ type VerifyOptions struct {
 func (o *VerifyOptions) Validate() error {
 	if !o.Repair && (o.DryRun || o.TrustSource || o.SaveDir != "") {
 		return cli.Usagef("--dry-run, --trust-source and --save-dir require --repair")
-	}
-	if !slices.Contains([]string{"", "first", "last"}, o.Duplicates) {
-		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
 	}
 	if o.MaxRepairs != MaxSuspects && !(o.Repair && o.Full) {
 		return cli.Usagef("--max-repairs requires --full and --repair")
@@ -132,9 +128,6 @@ func newVerifier(
 	}
 
 	if _, err := prepare(ctx, source, target, opts.Duplicates, samplePageRows); err != nil {
-		return nil, err
-	}
-	if _, err := target.requireAllTables(ctx, source); err != nil {
 		return nil, err
 	}
 	v.addTypes(info.mappings)

@@ -72,7 +72,7 @@ func (q *suspectQueue) eachBatch(fn func([]suspect) error) error {
 	return fn(batch)
 }
 
-// extraLocator queues the edges that only Liana has. No row names the table of such an edge. With --sharded-by,
+// extraLocator queues the edges that only Liana has. No row names the table of such an edge. With sharded_by,
 // however, it is the table of the other rows that have the same ID in that column. The join returns these edges
 // together, in a group.
 type extraLocator struct {
@@ -86,7 +86,7 @@ type extraLocator struct {
 	waiting []edgeID
 }
 
-// observe must be called for every edge of the join, in order. It fails if the rows contradict --sharded-by.
+// observe must be called for every edge of the join, in order. It fails if the rows contradict sharded_by.
 func (l *extraLocator) observe(p edgePair) error {
 	source := p.sides[sourceSide]
 	if !l.v.hasFixedTable(p.edgeID) {
@@ -112,8 +112,8 @@ func (l *extraLocator) observe(p edgePair) error {
 	case source == nil:
 		l.waiting = append(l.waiting, p.edgeID)
 	case source.table == 0, l.table != 0 && l.table != source.table:
-		return fmt.Errorf("--sharded-by: nothing was repaired, because several tables have rows with the same "+
-			"value in that column as %s; name the column that selects the table, or omit the flag",
+		return fmt.Errorf("sharded_by: nothing was repaired, because several tables have rows with the same "+
+			"value in that column as %s; name the column that selects the table, or omit the key",
 			l.v.formatEdge(p.edgeID))
 	default:
 		l.table = source.table

@@ -127,7 +127,7 @@ func (v *verifier) checkRepair() error {
 	}
 
 	text := strings.Join(doubts, "\nand because ") +
-		"\ncheck that no shard is missing, and check the key patterns, or --columns and --where; " +
+		"\ncheck that no shard is missing, and check the key patterns, or the keys columns and where; " +
 		"if the source is read correctly, add --trust-source"
 	switch {
 	case len(doubts) == 0 || v.opts.TrustSource:
@@ -183,7 +183,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 		}
 		v.console.Logf("saved %s that the repair will delete or overwrite; to undo that, run:\n"+
 			"  liana import edges %s --addr %s --duplicates last",
-			cli.Plural(len(edges), "edge"), shellQuote(name), v.target.Addr)
+			cli.Plural(len(edges), "edge"), ShellWord(name), v.target.Addr)
 	}
 
 	// Deletions come first, because they make room in lists that have reached max_out_degree.

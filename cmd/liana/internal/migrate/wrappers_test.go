@@ -70,7 +70,7 @@ func TestWrapperAdviceRoundTrips(t *testing.T) {
 		}
 
 		name, _ := findWrapper(c.text)
-		format, err := parseIDFormat([]string{name})
+		format, err := parseIDFormat([]string{name}, asFlags)
 		if name != c.name || err != nil {
 			t.Errorf("%q: got the wrapper %q and %v, want %q", c.text, name, err, c.name)
 			continue
@@ -84,7 +84,7 @@ func TestWrapperAdviceRoundTrips(t *testing.T) {
 }
 
 func TestUnwrapKeepsOrRejectsOtherIDs(t *testing.T) {
-	format, err := parseIDFormat([]string{"json", "rpad:4"})
+	format, err := parseIDFormat([]string{"json", "rpad:4"}, asFlags)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,9 +6,8 @@
 //	    table: likes
 //	    edge_type: like
 //
-// Except for "sources" and "urls", each key is the name of a flag, with underscores instead of hyphens. A key
-// outside "sources" applies to every source that does not have it. The flags define all defaults and checks, so a
-// file and a command line cannot disagree about them.
+// A key outside "sources" applies to every source that does not have it. docs/migration-reference.md describes
+// the keys.
 package migrationfile
 
 import (
@@ -21,43 +20,17 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 )
 
 // maxFileBytes is far more than the URLs of a thousand servers need.
 const maxFileBytes = 1 << 20
 
-// Source is one entry of "sources", with the settings that it inherits.
-type Source struct {
-	Name string
-	// URLs is not empty.
-	URLs     []string
-	Settings []Setting
-}
-
-// Setting is the value of one flag.
-type Setting struct {
-	// Flag is the name of the flag, with hyphens.
-	Flag string
-	// Inherited is true if the setting comes from the top level of the file.
-	Inherited bool
-
-	key    string
-	line   int
-	values []string
-}
-
-// Errorf returns an error that names the line and the key of the setting.
-func (s Setting) Errorf(format string, args ...any) error {
-	return fmt.Errorf("line %d: %s: %s", s.line, s.key, fmt.Sprintf(format, args...))
-}
-
-// sourceName matches the names that are also valid in file names, systemd units and Kubernetes objects.
+// sourceName matches the names that are also valid in file names.
 var sourceName = regexp.MustCompile(`^[a-z]([a-z0-9-]{0,28}[a-z0-9])?$`)
 
 // Load returns the sources of a file in their order. There is at least one.
-func Load(path string) ([]Source, error) {
+func Load(path string) ([]*Source, error) {
 	root, err := readDocument(path)
 	if err != nil {
 		return nil, err
@@ -67,7 +40,7 @@ func Load(path string) ([]Source, error) {
 		return nil, err
 	}
 
-	i := slices.IndexFunc(entries, func(e entry) bool { return e.key == "sources" })
+	i := indexOf(entries, "sources")
 	if i < 0 || len(entries[i].value.Content) == 0 {
 		return nil, errors.New(`the key "sources" must map at least one name, such as likes, to its settings`)
 	}
@@ -75,14 +48,20 @@ func Load(path string) ([]Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	shared, err := settingsOf(slices.Delete(entries, i, i+1))
-	if err != nil {
-		return nil, err
-	}
+	shared := slices.Delete(entries, i, i+1)
 
-	var sources []Source
+	var sources []*Source
 	for _, e := range named {
-		s, err := newSource(e, shared)
+		if !sourceName.MatchString(e.key) {
+			return nil, fmt.Errorf("line %d: the name of a source must have 1 to 30 lowercase letters, digits or "+
+				"hyphens, start with a letter, and not end with a hyphen", e.line)
+		}
+		own, err := entriesOf(e.value)
+		if err != nil {
+			return nil, err
+		}
+
+		s, err := decodeSource(e.key, own, shared)
 		if err != nil {
 			return nil, err
 		}
@@ -128,64 +107,6 @@ func readDocument(path string) (*yaml.Node, error) {
 	return document.Content[0], nil
 }
 
-func newSource(e entry, shared []Setting) (Source, error) {
-	if !sourceName.MatchString(e.key) {
-		return Source{}, fmt.Errorf("line %d: the name of a source must have 1 to 30 lowercase letters, digits or "+
-			"hyphens, start with a letter, and not end with a hyphen", e.line)
-	}
-	entries, err := entriesOf(e.value)
-	if err != nil {
-		return Source{}, err
-	}
-
-	s := Source{Name: e.key}
-	if s.Settings, err = settingsOf(entries); err != nil {
-		return Source{}, err
-	}
-	for _, setting := range shared {
-		if !s.Has(setting.Flag) {
-			setting.Inherited = true
-			s.Settings = append(s.Settings, setting)
-		}
-	}
-
-	i := s.index("urls")
-	if i < 0 {
-		return Source{}, fmt.Errorf("line %d: source %s needs urls, such as [mysql://liana@db1/shop]", e.line, s.Name)
-	}
-	s.URLs = s.Settings[i].values
-	s.Settings = slices.Delete(s.Settings, i, i+1)
-	return s, nil
-}
-
-// Has reports whether the source has a setting for a flag.
-func (s Source) Has(flag string) bool { return s.index(flag) >= 0 }
-
-func (s Source) index(flag string) int {
-	return slices.IndexFunc(s.Settings, func(setting Setting) bool { return setting.Flag == flag })
-}
-
-// Apply sets the flags that have not been set yet. It ignores a setting whose flag is not in the set, because
-// that setting is for another step of the migration.
-func (s Source) Apply(flags *pflag.FlagSet) error {
-	for _, setting := range s.Settings {
-		f := flags.Lookup(setting.Flag)
-		if f == nil || f.Changed {
-			continue
-		}
-
-		if _, isList := f.Value.(pflag.SliceValue); !isList && len(setting.values) > 1 {
-			return setting.Errorf("want one value, not a list; write several types as note,comment")
-		}
-		for _, value := range setting.values {
-			if err := flags.Set(setting.Flag, value); err != nil {
-				return setting.Errorf("%v", err)
-			}
-		}
-	}
-	return nil
-}
-
 // entry is a key of a YAML mapping, and its value.
 type entry struct {
 	key   string
@@ -209,7 +130,7 @@ func entriesOf(node *yaml.Node) ([]entry, error) {
 			e.value = e.value.Alias
 		}
 
-		if slices.ContainsFunc(entries, func(other entry) bool { return other.key == e.key }) {
+		if indexOf(entries, e.key) >= 0 {
 			return nil, fmt.Errorf("line %d: %s is given twice", e.line, e.key)
 		}
 		entries = append(entries, e)
@@ -217,29 +138,60 @@ func entriesOf(node *yaml.Node) ([]entry, error) {
 	return entries, nil
 }
 
-func settingsOf(entries []entry) ([]Setting, error) {
-	var settings []Setting
-	for _, e := range entries {
-		s := Setting{
-			Flag: strings.ReplaceAll(e.key, "_", "-"),
-			key:  e.key,
-			line: e.line,
-		}
-		if strings.Contains(e.key, "-") {
-			return nil, s.Errorf("write %s", strings.ReplaceAll(strings.TrimLeft(e.key, "-"), "-", "_"))
-		}
+func indexOf(entries []entry, key string) int {
+	return slices.IndexFunc(entries, func(e entry) bool { return e.key == key })
+}
 
-		nodes := []*yaml.Node{e.value}
-		if e.value.Kind == yaml.SequenceNode && len(e.value.Content) > 0 {
-			nodes = e.value.Content
-		}
-		for _, node := range nodes {
-			if node.Kind != yaml.ScalarNode || node.Tag == "!!null" {
-				return nil, s.Errorf("want a value or a list of values; quote a value that starts with { or [")
-			}
-			s.values = append(s.values, node.Value)
-		}
-		settings = append(settings, s)
+// errorf returns an error that names the line and the key of the entry.
+func (e entry) errorf(format string, args ...any) error {
+	return fmt.Errorf("line %d: %s: %s", e.line, e.key, fmt.Sprintf(format, args...))
+}
+
+func (e entry) unknownKeyError() error {
+	if key := strings.ReplaceAll(strings.TrimLeft(e.key, "-"), "-", "_"); IsKey(key) {
+		return e.errorf("write %s", key)
 	}
-	return settings, nil
+	return e.errorf("unknown key; the file describes the sources, and flags such as --addr, --mode and --repair " +
+		"belong on the command line")
+}
+
+// decode stores the value in a field. A list may be written as its only element. The errors do not show the value,
+// because a URL may contain a password.
+func (e entry) decode(field any) error {
+	nodes := []*yaml.Node{e.value}
+	if e.value.Kind == yaml.SequenceNode && len(e.value.Content) > 0 {
+		nodes = e.value.Content
+	}
+
+	var values []string
+	for _, node := range nodes {
+		if node.Kind != yaml.ScalarNode || node.Tag == "!!null" {
+			return e.errorf("want a value or a list of values; quote a value that starts with { or [")
+		}
+		values = append(values, node.Value)
+	}
+
+	switch field := field.(type) {
+	case *[]string:
+		*field = values
+	case *commaList:
+		*field = nil
+		for value := range strings.SplitSeq(strings.Join(values, ","), ",") {
+			*field = append(*field, strings.TrimSpace(value))
+		}
+	case *string:
+		if len(values) > 1 {
+			return e.errorf("want one value, not a list; write several types as note,comment")
+		}
+		*field = values[0]
+	case *bool:
+		if e.value.Decode(field) != nil {
+			return e.errorf("want true or false")
+		}
+	default:
+		if e.value.Tag != "!!int" || e.value.Decode(field) != nil {
+			return e.errorf("want a whole number")
+		}
+	}
+	return nil
 }

@@ -78,7 +78,7 @@ func (v *keyScan) addChunkOffset(p *Pattern) error {
 
 	last := v.firstBit + uint64(8*len(v.bitmap)-1-bits.TrailingZeros8(v.bitmap[len(v.bitmap)-1]))
 	if last >= p.ChunkSize {
-		return fmt.Errorf("--chunk-size: key %q has bit %d set, so its chunks are larger than %d bits; "+
+		return fmt.Errorf("chunk_size: key %q has bit %d set, so its chunks are larger than %d bits; "+
 			"use the size by which the application divides the IDs", v.key, last, p.ChunkSize)
 	}
 

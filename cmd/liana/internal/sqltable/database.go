@@ -5,7 +5,7 @@
 // caller names. Each page is a separate query, so no locks or transactions are held, and a server
 // restart repeats only one page.
 //
-// A new row is missed if the scan has already passed its key; "liana verify" finds such rows. The
+// A new row is missed if the scan has already passed its key; "liana migrate verify" finds such rows. The
 // server converts dates to timestamps, because it knows the time zone rules.
 package sqltable
 

@@ -17,11 +17,11 @@ func (t *Table) chooseKey(ctx context.Context, names []string) (err error) {
 	t.keyNames = names
 	t.uncheckedKey = true
 	if t.key, t.keyTypes, err = t.describeColumns(ctx, names); err != nil {
-		return fmt.Errorf("--key-columns: %w", err)
+		return fmt.Errorf("key columns: %w", err)
 	}
 	for i, sqlType := range t.keyTypes {
 		if _, err := t.db.argument(sqlType, []byte("1")); errors.Is(err, errInexactType) {
-			return fmt.Errorf("--key-columns: column %s has type %s, which cannot be used for pagination; "+
+			return fmt.Errorf("key columns: column %s has type %s, which cannot be used for pagination; "+
 				"use an integer, VARCHAR or UUID column",
 				names[i], sqlType)
 		}
@@ -68,7 +68,8 @@ func (t *Table) findKey(ctx context.Context) error {
 		return nil
 	}
 	return errors.New("pagination needs a primary key, or a unique key whose columns are all NOT NULL, " +
-		"but there is no usable one; for a view, name the columns that identify a row with --key-columns")
+		"but there is no usable one; for a view, name the columns that identify a row in key_columns " +
+		"(--key-columns for a sync)")
 }
 
 // HasUniqueKey reports whether the table's key is the given column alone, and a constraint guarantees
@@ -81,7 +82,7 @@ func (t *Table) HasUniqueKey(column string) bool {
 func (t *Table) checkKeys(rows []Row) error {
 	for i, row := range rows {
 		if at := slices.IndexFunc(row.Key, func(value []byte) bool { return value == nil }); at >= 0 {
-			return fmt.Errorf("table %s: --key-columns: column %s is NULL in some rows; choose other columns",
+			return fmt.Errorf("table %s: key columns: column %s is NULL in some rows; choose other columns",
 				t.name, t.keyNames[at])
 		}
 		if i > 0 && slices.EqualFunc(row.Key, rows[i-1].Key, bytes.Equal) {
@@ -120,6 +121,6 @@ func (t *Table) checkPageBoundary(ctx context.Context, key []any) error {
 }
 
 func (t *Table) duplicateKeyError(key Key) error {
-	return fmt.Errorf("table %s: --key-columns: several rows have %s; name columns that together are unique",
+	return fmt.Errorf("table %s: key columns: several rows have %s; name columns that together are unique",
 		t.name, t.Describe(key))
 }

@@ -45,7 +45,8 @@ func (s *Set) RequirePrimary(ctx context.Context) error {
 		}
 		if replica {
 			return errors.New("the server is a replica, so it may lack rows whose edges must not be deleted; " +
-				"use the primary, or add --assume-primary if the application writes only to this server")
+				"use the primary; only if the application writes to no other server, confirm that with " +
+				"assume_primary: true (--assume-primary for a sync)")
 		}
 		return nil
 	})

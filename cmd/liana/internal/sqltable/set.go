@@ -51,10 +51,10 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 			return nil, fmt.Errorf("%s: %w", d.Address, err)
 		}
 		if len(names) == 0 {
-			return nil, fmt.Errorf("%s: --table %q matches no table that the account may read", d.Address, s.pattern)
+			return nil, fmt.Errorf("%s: the pattern %q matches no table that the account may read", d.Address, s.pattern)
 		}
 		if len(s.Tables)+len(names) > MaxTables {
-			return nil, fmt.Errorf("--table %q matches more than %d tables", s.pattern, MaxTables)
+			return nil, fmt.Errorf("the pattern %q matches more than %d tables", s.pattern, MaxTables)
 		}
 
 		for _, name := range names {
@@ -97,21 +97,11 @@ func (d *Database) matchTables(ctx context.Context, pattern string) ([]string, e
 		return err
 	}
 	if err := d.query(ctx, func() { names = nil }, each, statement); err != nil {
-		return nil, fmt.Errorf("listing the tables for --table: %w", err)
+		return nil, fmt.Errorf("listing the tables: %w", err)
 	}
 
 	slices.Sort(names)
 	return names, nil
-}
-
-// Selects reports whether Selection.Table matches "schema.name" in some database, which need not be in the set.
-func (s *Set) Selects(name string) bool {
-	pattern := s.pattern
-	if !strings.Contains(pattern, ".") {
-		pattern = "*." + pattern
-	}
-	matches, _ := path.Match(pattern, name) // OpenSet has checked the pattern.
-	return matches
 }
 
 // eachDatabase calls f for all databases concurrently.

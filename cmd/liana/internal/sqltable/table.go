@@ -190,7 +190,7 @@ func (t *Table) checkCondition(ctx context.Context) error {
 	}
 	for _, from := range []string{" FROM " + t.qualifiedName() + " WHERE " + t.condition + "\n", t.from("")} {
 		if _, err := t.db.queryValue(ctx, "SELECT 1"+from+" LIMIT 0"); err != nil {
-			return fmt.Errorf("--where: want an SQL condition, such as \"deleted_at IS NULL\": %w", err)
+			return fmt.Errorf("where: want an SQL condition, such as \"deleted_at IS NULL\": %w", err)
 		}
 	}
 	return nil

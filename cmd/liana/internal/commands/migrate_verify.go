@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
 )
 
 func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) {
@@ -29,19 +31,19 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) 
 	flags.IntVar(&f.Samples, "samples", 1000, "number of random edges to compare; ignored with --full")
 	flags.DurationVar(&f.Tolerance, "tolerance", time.Second,
 		"maximum allowed difference between an edge's time in the source and in Liana")
-	flags.StringVar(&f.Duplicates, "duplicates", "",
-		"which row to compare if the source repeats an edge: first or last (default: first, but stop if in doubt)")
 	flags.IntVar(&f.MaxListed, "limit", 100,
 		"maximum number of differences to list; the reported total includes unlisted ones")
 	cmd.MarkFlagsMutuallyExclusive("full", "samples")
 }
 
-const verifyHelp = `By default, random source edges are looked up in Liana. The edge counts of some of their
+const verifyHelp = `Compare each source in turn. See "liana migrate --help" for the file.
+
+By default, random source edges are looked up in Liana. The edge counts of some of their
 vertices are also compared, which can reveal edges that only Liana has.
 
---full compares every edge. It needs temporary disk space: 34 bytes plus the IDs and attributes
-per edge and side. Times are compared if the source has them, and properties, labels and expiry if
-they are mapped. A row that has expired is not missing.
+--full compares every edge, and also the counters. It needs the admin role, and temporary disk
+space: 34 bytes plus the IDs and attributes per edge and side. Times are compared if the source has
+them, and properties, labels and expiry if they are mapped. A row that has expired is not missing.
 
 Both sides may be written during the comparison. Each difference is rechecked three times, and
 is reported only if it persists.
@@ -56,126 +58,92 @@ the edges are repaired in batches of 10,000. To continue an interrupted repair, 
 Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir
 and prints the command that imports them again. --repair --dry-run changes nothing.
 
-A table, --where condition or key pattern that matches nothing is an error, and nothing is repaired.
+A table, condition or key pattern that matches nothing is an error, and nothing is repaired.
 So is a repair that would delete more than 1% of a type's edges, or that finds none of a type's
 sampled edges in Liana, unless you add --trust-source. A repair refuses to read a replica.
-The source must have every table and key pattern that "liana import sources" lists for its edges.
 
-Only the destination types in --to or in the Redis patterns are compared and repaired.
+Only the destination types that the source names are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that
 are hidden, or are being hidden, unhidden or deleted, are neither compared nor repaired.
 
 Exit codes: 0 no differences or all repaired, 1 differences remain, 2 the comparison failed.`
 
-func newVerifyCommand(env *cli.Env) *cobra.Command {
-	return newGroup("verify", "Compare Liana's data with MySQL, PostgreSQL or Redis",
-		newVerifyTableCommand(env, "mysql"), newVerifyTableCommand(env, "postgres"), newVerifyRedisCommand(env))
-}
-
-func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
-	flags := new(struct {
-		migrate.VerifyOptions
-		migrate.TableOptions
-	})
+func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
+	var opts migrate.VerifyOptions
 	cmd := &cobra.Command{
-		Use:   scheme + " URL...",
-		Short: "Compare Liana's edges or counters with a table",
-		Long: "Compare Liana's edges or counters with a table. Specify the table as for \"liana import " + scheme +
-			"\".\nCounters are compared only with --full, and are not repaired.\n\n" +
-			verifyHelp +
-			"\n\nRechecks look up single rows, so the table should have an index on the src or dst column." +
-			"\nRows that do not satisfy --where count as absent, so --repair deletes their edges.",
-		Example: fmt.Sprintf(
-			`  liana verify %[1]s %[1]s://app@db.example/shop --table likes \
-    --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note
-  liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id \
-    --edge-type like --from user --to note --full -o json
-  liana verify %[1]s %[1]s://app@db.example/shop --table notes --vertex-type note \
-    --columns vertex_id=id,metric:views=view_count --full`, scheme),
+		Use:   "verify FILE [SOURCE...]",
+		Short: "Compare Liana's data with the sources of a migration file, and repair it",
+		Long:  verifyHelp,
+		Example: `  liana migrate verify migration.yaml
+  liana migrate verify migration.yaml likes --full --repair --dry-run
+  liana migrate verify migration.yaml --full --repair`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := flags.VerifyOptions.Validate(); err != nil {
+			if err := opts.Validate(); err != nil {
 				return err
 			}
-			if err := flags.TableOptions.Compile(time.Now()); err != nil {
+			all, sources, err := loadSources(args[0], args[1:])
+			if err != nil {
 				return err
 			}
-			if !flags.Full && flags.HasCounters() {
-				return cli.Usagef("counters are not sampled: add --full to compare them")
+			for _, s := range sources {
+				if err := checkComparable(s, all, opts); err != nil {
+					return err
+				}
 			}
 
-			table, err := migrate.OpenTable(cmd.Context(), scheme, args, &flags.TableOptions, env.Logf)
-			if err != nil {
-				return &cli.ExitError{Code: exitNotChecked, Err: err}
+			// Ask before the comparison, because its results would become stale while the user decides.
+			if opts.Repair && !opts.DryRun {
+				action := fmt.Sprintf("delete or overwrite the edges in the cluster at %s that differ from the source",
+					env.Conn.Addr)
+				if err := env.Confirm(cmd.Context(), action); err != nil {
+					return &cli.ExitError{Code: exitNotChecked, Err: err}
+				}
 			}
-			defer table.Close()
-			return runVerify(cmd.Context(), env, table, flags.VerifyOptions)
+
+			return eachSource(env, sources, func(s *migrationfile.Source) error {
+				return runVerify(cmd.Context(), env, s, opts)
+			})
 		},
 	}
 
-	addVerifyFlags(&flags.VerifyOptions, cmd, env)
-	addCounterTableFlags(&flags.TableOptions, cmd)
-	addAssumePrimaryFlag(&flags.TableOptions, cmd)
+	addVerifyFlags(&opts, cmd, env)
 	return cmd
 }
 
-func newVerifyRedisCommand(env *cli.Env) *cobra.Command {
-	flags := new(struct {
-		migrate.VerifyOptions
-		migrate.RedisOptions
-	})
-	cmd := &cobra.Command{
-		Use:   "redis URL",
-		Short: "Compare Liana's edges and counters with Redis",
-		Long: "Compare Liana's edges and counters with Redis. Specify the keys as for \"liana import redis\".\n" +
-			"Counters are compared only with --full.\n\n" +
-			verifyHelp,
-		Example: `  liana verify redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
-  liana verify redis redis://cache.example:6379/0 --zset 'likers:{note}=user:like:note' \
-    --counter 'views:{note}=note:views' --full
-  liana verify redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note' --full --repair --dry-run`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := flags.VerifyOptions.Validate(); err != nil {
-				return err
-			}
-			if err := flags.RedisOptions.Compile(time.Now()); err != nil {
-				return err
-			}
-			if !flags.Full && !flags.HasEdges() {
-				return cli.Usagef("counters are not sampled: add --full to compare them")
-			}
-			if !flags.Full && flags.HasCounters() {
-				env.Logf("warning: counters are not sampled: add --full to compare them")
-			}
-
-			keys, err := migrate.OpenRedis(cmd.Context(), args[0], &flags.RedisOptions, env.Logf)
-			if err != nil {
-				return &cli.ExitError{Code: exitNotChecked, Err: err}
-			}
-			defer keys.Close()
-			return runVerify(cmd.Context(), env, keys, flags.VerifyOptions)
-		},
+// checkComparable returns a usage error if a comparison with one source of a file could not be right.
+func checkComparable(s *migrationfile.Source, all []*migrationfile.Source, opts migrate.VerifyOptions) error {
+	if !opts.Full && len(s.Variants()) == 0 {
+		return cli.Usagef("source %s: counters are not sampled; add --full to compare them", s.Name)
 	}
 
-	addVerifyFlags(&flags.VerifyOptions, cmd, env)
-	addRedisFlags(&flags.RedisOptions, cmd)
-	return cmd
-}
-
-func runVerify(ctx context.Context, env *cli.Env, source migrate.LiveSource, opts migrate.VerifyOptions) error {
-	// Ask before the comparison, because its results would become stale while the user decides.
-	if opts.Repair && !opts.DryRun {
-		action := fmt.Sprintf("delete or overwrite the edges in the cluster at %s that differ from the source",
-			env.Conn.Addr)
-		if err := env.Confirm(ctx, action); err != nil {
-			return &cli.ExitError{Code: exitNotChecked, Err: err}
+	for _, other := range all {
+		for _, variant := range s.Variants() {
+			if other != s && slices.Contains(other.Variants(), variant) {
+				return cli.Usagef("the sources %s and %s both have %s, so the edges of each would look deleted "+
+					"from the other; describe them as one source, with a pattern in table, a view, or a list of "+
+					"key patterns", s.Name, other.Name, variant)
+			}
 		}
 	}
+	return nil
+}
+
+func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts migrate.VerifyOptions) error {
+	if !opts.Full && s.HasCounters() {
+		env.Logf("warning: counters are not sampled; add --full to compare them")
+	}
+	opts.Duplicates = s.Duplicates
+
+	source, err := s.Open(ctx, env.Logf)
+	if err != nil {
+		return &cli.ExitError{Code: exitNotChecked, Err: err}
+	}
+	defer source.Close()
 
 	report, err := migrate.Verify(ctx, source, migrationTarget(env), opts, env.Console)
 	if err != nil {
-		return &cli.ExitError{Code: exitNotChecked, Err: err}
+		return &cli.ExitError{Code: exitNotChecked, Err: s.Explain(err)}
 	}
 
 	if err := env.Out.Value(report, func(w io.Writer) { printVerifyReport(w, report) }); err != nil {

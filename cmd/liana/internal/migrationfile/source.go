@@ -1,0 +1,247 @@
+package migrationfile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/kv/datadir"
+)
+
+// Source is one entry of "sources", with the settings that it inherits.
+type Source struct {
+	Name string
+	// URLs is not empty.
+	URLs []string
+	// Duplicates says which of several rows of an edge wins. It is "first", "last" or empty.
+	Duplicates string
+
+	// Exactly one of Table and Redis is set. Its options are compiled.
+	Table *migrate.TableOptions
+	Redis *migrate.RedisOptions
+}
+
+// Open connects to the source. logf receives notices for the user. A Source can be opened only once.
+func (s *Source) Open(ctx context.Context, logf func(string, ...any)) (migrate.LiveSource, error) {
+	if s.Redis != nil {
+		return migrate.OpenRedis(ctx, s.URLs[0], s.Redis, logf)
+	}
+
+	scheme := "mysql"
+	if strings.HasPrefix(s.URLs[0], "postgres") {
+		scheme = "postgres"
+	}
+	return migrate.OpenTable(ctx, scheme, s.URLs, s.Table, logf)
+}
+
+// Variants returns the kinds of edges that the source holds.
+func (s *Source) Variants() []migrate.Variant {
+	if s.Redis != nil {
+		return s.Redis.Variants()
+	}
+	return s.Table.Variants()
+}
+
+// HasCounters reports whether the source holds counters.
+func (s *Source) HasCounters() bool {
+	if s.Redis != nil {
+		return s.Redis.HasCounters()
+	}
+	return s.Table.HasCounters()
+}
+
+// Explain returns err, unless it lists doubts about the source. It then rewrites their remedies as the keys that
+// the entry of the source must have.
+func (s *Source) Explain(err error) error {
+	if refusal, ok := errors.AsType[*migrate.DoubtError](err); ok {
+		return errors.New(refusal.Describe(s.formatSettings))
+	}
+	return err
+}
+
+// formatSettings returns one line of YAML for each setting. A line replaces the present one, so it repeats the
+// values that a setting extends.
+func (s *Source) formatSettings(settings []migrate.Setting) string {
+	lists := make(map[string][]string)
+	if s.Redis != nil {
+		lists["id-wrapper"], lists["ignore-columns"] = s.Redis.IDWrappers, s.Redis.IgnoreColumns
+		lists["where"] = s.Redis.Where
+	} else {
+		lists["id-wrapper"], lists["ignore-columns"] = s.Table.IDWrappers, s.Table.IgnoreColumns
+	}
+
+	var names []string
+	values := make(map[string]string)
+	for _, setting := range settings {
+		name, value := setting.Name, setting.Value
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+
+		list, isList := lists[name]
+		switch {
+		case isList:
+			lists[name] = append(slices.Clip(list), value)
+			values[name] = formatList(lists[name])
+		case name == "where" && s.Table.Where != "":
+			values[name] = migrate.YAMLWord("(" + s.Table.Where + ") AND " + value)
+		default:
+			values[name] = migrate.YAMLWord(value)
+		}
+	}
+
+	text := "this in the source " + s.Name + ":"
+	for _, name := range names {
+		text += "\n    " + strings.ReplaceAll(name, "-", "_") + ": " + values[name]
+	}
+	return text
+}
+
+func formatList(values []string) string {
+	if len(values) == 1 {
+		return migrate.YAMLWord(values[0])
+	}
+
+	var quoted []string
+	for _, value := range values {
+		quoted = append(quoted, strconv.Quote(value))
+	}
+	return "[" + strings.Join(quoted, ", ") + "]"
+}
+
+// commaList is a list that may also be written as one value with commas.
+type commaList []string
+
+// tableFields maps each key of a source in SQL to the field that receives its value.
+func tableFields(s *Source, o *migrate.TableOptions) map[string]any {
+	return map[string]any{
+		"urls":           &s.URLs,
+		"password_file":  &o.PasswordFile,
+		"assume_primary": &o.AssumePrimary,
+		"table":          &o.Table,
+		"tables":         &o.Tables,
+		"sharded_by":     &o.ShardedBy,
+		"key_columns":    (*commaList)(&o.KeyColumns),
+		"columns":        (*commaList)(&o.Columns),
+		"where":          &o.Where,
+		"edge_type":      &o.Mapping.Type,
+		"from":           &o.Mapping.From,
+		"to":             &o.Mapping.To,
+		"label":          &o.Mapping.Label,
+		"vertex_type":    &o.VertexType,
+		"time_zone":      &o.TimeZone,
+		"default_time":   &o.DefaultTime,
+		"duplicates":     &s.Duplicates,
+		"ignore_columns": (*commaList)(&o.IgnoreColumns),
+		"id_wrapper":     &o.IDWrappers,
+		"allow_1970":     &o.Allow1970,
+		"allow_damaged":  &o.AllowDamaged,
+	}
+}
+
+// redisFields is like tableFields for a source in Redis.
+func redisFields(s *Source, o *migrate.RedisOptions) map[string]any {
+	return map[string]any{
+		"urls":           &s.URLs,
+		"password_file":  &o.PasswordFile,
+		"set":            &o.Sets,
+		"zset":           &o.SortedSets,
+		"hash":           &o.Hashes,
+		"bitmap":         &o.Bitmaps,
+		"counter":        &o.Counters,
+		"chunk_size":     &o.ChunkSize,
+		"score":          &o.ScoreUnit,
+		"where":          &o.Where,
+		"expiring":       &o.Expiring,
+		"default_time":   &o.DefaultTime,
+		"duplicates":     &s.Duplicates,
+		"ignore_columns": (*commaList)(&o.IgnoreColumns),
+		"id_wrapper":     &o.IDWrappers,
+		"allow_1970":     &o.Allow1970,
+		"allow_damaged":  &o.AllowDamaged,
+	}
+}
+
+// IsKey reports whether a source of any kind can have a key.
+func IsKey(key string) bool {
+	return tableFields(new(Source), new(migrate.TableOptions))[key] != nil ||
+		redisFields(new(Source), new(migrate.RedisOptions))[key] != nil
+}
+
+// defaultTime is the time of an edge that has none. It is so early that such edges come last in their lists.
+const defaultTime = "1970-01-02"
+
+// decodeSource returns the source that has its own settings, and the shared ones that it does not override.
+func decodeSource(name string, own, shared []entry) (*Source, error) {
+	settings := slices.Clone(own)
+	for _, e := range shared {
+		if indexOf(own, e.key) < 0 {
+			settings = append(settings, e)
+		}
+	}
+
+	s := &Source{Name: name}
+	i := indexOf(settings, "urls")
+	if i < 0 {
+		return nil, fmt.Errorf("source %s needs urls, such as [mysql://liana@db1/shop]", name)
+	}
+	if err := settings[i].decode(&s.URLs); err != nil {
+		return nil, err
+	}
+
+	kind := "SQL"
+	var fields map[string]any
+	if strings.HasPrefix(s.URLs[0], "redis") {
+		kind = "Redis"
+		s.Redis = &migrate.RedisOptions{DefaultTime: defaultTime, ScoreUnit: "s", Expiring: "keep"}
+		fields = redisFields(s, s.Redis)
+	} else {
+		s.Table = &migrate.TableOptions{DefaultTime: defaultTime}
+		fields = tableFields(s, s.Table)
+	}
+
+	for i, e := range settings {
+		switch field := fields[e.key]; {
+		case field != nil:
+			if err := e.decode(field); err != nil {
+				return nil, err
+			}
+		case !IsKey(e.key):
+			return nil, e.unknownKeyError()
+		case i < len(own): // A shared key may be meant for the sources of the other kind.
+			return nil, e.errorf("the key does not apply to a source in %s", kind)
+		}
+	}
+
+	if err := s.compile(); err != nil {
+		return nil, fmt.Errorf("source %s: %w", name, err)
+	}
+	return s, nil
+}
+
+// compile checks the settings without connecting to the source.
+func (s *Source) compile() error {
+	if !slices.Contains([]string{"", "first", "last"}, s.Duplicates) {
+		return fmt.Errorf("duplicates: want first or last, got %q", s.Duplicates)
+	}
+
+	if s.Table != nil {
+		if err := datadir.CheckLocalPath("password_file", s.Table.PasswordFile); err != nil {
+			return err
+		}
+		return s.Table.Compile(time.Now())
+	}
+
+	if len(s.URLs) > 1 {
+		return fmt.Errorf("urls: want one URL for Redis, even for a cluster; got %d", len(s.URLs))
+	}
+	if err := datadir.CheckLocalPath("password_file", s.Redis.PasswordFile); err != nil {
+		return err
+	}
+	return s.Redis.Compile(time.Now())
+}
