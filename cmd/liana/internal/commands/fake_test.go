@@ -64,6 +64,15 @@ type fakeServer struct {
 	batches    int
 }
 
+// idleChangesServer reports a position, and no changes.
+type idleChangesServer struct {
+	lianav1.UnimplementedChangesServer
+}
+
+func (idleChangesServer) Watch(_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
+	return s.Send(&lianav1.WatchResponse{ResumeToken: "now"})
+}
+
 type edgeKey struct {
 	kind     string
 	src, dst uint64
@@ -90,9 +99,10 @@ func (f *fakeServer) serve(t *testing.T) string {
 	lianav1.RegisterCountersServer(server, f)
 	lianav1.RegisterAdminServer(server, f)
 	lianav1.RegisterActivityServer(server, f)
-	if f.changes != nil {
-		lianav1.RegisterChangesServer(server, f.changes)
+	if f.changes == nil {
+		f.changes = idleChangesServer{}
 	}
+	lianav1.RegisterChangesServer(server, f.changes)
 	lianav1.RegisterClusterServer(server, f)
 	lianav1.RegisterCacheServer(server, f)
 	lianav1.RegisterSinkServer(server, f)

@@ -169,6 +169,7 @@ func migrationTarget(env *cli.Env) migrate.Target {
 		Admin:        env.Admin(),
 		Addr:         env.Conn.Addr,
 		Uploads:      env.Uploads(),
+		Changes:      env.Changes(),
 		StallTimeout: env.StallTimeout,
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
-	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -210,14 +209,11 @@ func TestRepairInSeveralBatches(t *testing.T) {
 		return run("verify", "--set "+prefix+":{user}=user:like:note --full --repair --save-dir "+saved+flags)
 	}
 	run("import", "--set old:{user}=user:like:note").expect(t, 0)
-	mustRun(t, "import", "retire", "like", "old:{id}", "--yes", "--addr", addr)
-	run("verify", "--set new:{user}=user:like:note --max-repairs 5").expect(t, exitUsage, "requires --full")
-	repair("other", " --max-repairs 100000").
-		expect(t, exitNotChecked, "delete 11220 of Liana's 11220", "--trust-source")
+	repair("other", "").expect(t, exitNotChecked, "delete 11220 of Liana's 11220", "--trust-source")
 	wantEdges(t, addr, "like", before)
 
-	repair("new", " --max-repairs 10200").expect(t, exitNotChecked, "delete 5100 of", "--trust-source")
-	repair("new", " --max-repairs 10200 --trust-source").prints(t, 0, "10200 differences, 10200 repaired, 0 left")
+	repair("new", "").expect(t, exitNotChecked, "delete 5100 of", "--trust-source")
+	repair("new", " --trust-source").prints(t, 0, "10200 differences, 10200 repaired, 0 left")
 	wantEdges(t, addr, "like", after)
 	files, _ := filepath.Glob(filepath.Join(saved, "*.csv"))
 	var savedEdges int
@@ -230,19 +226,16 @@ func TestRepairInSeveralBatches(t *testing.T) {
 	}
 }
 
-func TestRepairLimit(t *testing.T) {
+// A dry run must recheck every batch of differences, or its plan would be incomplete.
+func TestDryRunPlansAllRepairs(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.addMembers("likes:1", 3)
 	f, addr := startFake(t)
 	repair := redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair")
-	liana(append(repair, "--max-repairs", "2")...).expect(t, exitFaults, "3 edges differ", "--max-repairs above 3")
-	if !testscale.Long() {
-		return
-	}
-	const n = 2*migrate.MaxSuspects + 1
+
+	const n = migrate.MaxSuspects + 1
 	s.addMembers("likes:1", n)
-	v := verifyJSON(t, exitFaults, append(repair, "--max-repairs", fmt.Sprint(n), "--dry-run")...)
+	v := verifyJSON(t, exitFaults, append(repair, "--dry-run")...)
 	if *v.Plan != (migrate.RepairPlan{Add: n}) || v.DifferenceCount != n || f.size() != 0 {
 		t.Errorf("got the plan %+v, %d differences and %d edges", v.Plan, v.DifferenceCount, f.size())
 	}

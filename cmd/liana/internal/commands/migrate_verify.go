@@ -22,9 +22,8 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) 
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
 	flags.BoolVar(&f.TrustSource, "trust-source", false,
-		"with --repair, allow a repair that deletes over 1% of a type, or whose sample has no edge in Liana")
-	flags.IntVar(&f.MaxRepairs, "max-repairs", migrate.MaxSuspects,
-		"with --full --repair, repair nothing if more than this many edges differ")
+		"with --repair, allow a repair that deletes or overwrites over 1% of a type, "+
+			"or whose sample has no edge in Liana")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
 		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
 
@@ -48,19 +47,16 @@ them, and properties, labels and expiry if they are mapped. A row that has expir
 Both sides may be written during the comparison. Each difference is rechecked three times, and
 is reported only if it persists.
 
---repair adds, updates and deletes edges in Liana to match the source. Do not use it if edges
-of the same type also come from another source. An edge that is "not found on recheck" is kept: its row
-was just deleted, or has an integer ID with leading zeros (007), which cannot be looked up.
+--repair adds, updates and deletes edges in Liana to match the source. It is safe beside an
+application that writes each edge to the source and then to Liana. Do not use it if edges of the
+same type also come from elsewhere. To continue an interrupted repair, run the same command again.
 
-Nothing is repaired if more than --max-repairs edges differ after the recheck. If you raise that limit,
-the edges are repaired in batches of 10,000. To continue an interrupted repair, run the same command again.
-
-Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir
+Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir,
 and prints the command that imports them again. --repair --dry-run changes nothing.
 
 A table, condition or key pattern that matches nothing is an error, and nothing is repaired.
-So is a repair that would delete more than 1% of a type's edges, or that finds none of a type's
-sampled edges in Liana, unless you add --trust-source. A repair refuses to read a replica.
+So is a repair that would delete or overwrite more than 1% of a type's edges, or that finds none of
+a type's sampled edges in Liana, unless you add --trust-source. A repair refuses to read a replica.
 
 Only the destination types that the source names are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -102,9 +103,72 @@ func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	}
 	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair",
 		"--save-dir", t.TempDir())...)
-	r.expect(t, exitFaults, "nothing was repaired")
+	r.expect(t, exitNotChecked, "nothing was repaired", "delete 10001 of")
 	if got := f.size(); got != migrate.MaxSuspects+1 {
 		t.Errorf("got %d edges, want %d", got, migrate.MaxSuspects+1)
+	}
+}
+
+// A wrong unit or time zone makes every edge differ.
+func TestRepairRefusesToOverwriteManyEdges(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	f, addr := startFake(t)
+	for note := range uint64(11) {
+		s.run(fmt.Sprint("ZADD likes:1 1700000000 ", note))
+		f.put("like", 1, note, 1_700_003_600e6, nil)
+	}
+
+	repair := redisArgs(t, "verify", s, addr, "--zset", "likes:{user}=user:like:note", "--full", "--repair",
+		"--save-dir", t.TempDir())
+	liana(repair...).expect(t, exitNotChecked, "overwrite 11 of", "--trust-source")
+	liana(append(repair, "--trust-source")...).prints(t, 0, "11 repaired")
+}
+
+// No lookup finds the key likes:007, so a recheck would see the edge on neither side.
+func TestVerifyReportsMissingEdgeThatCannotBeLookedUp(t *testing.T) {
+	t.Parallel()
+	m := startRedisMigration(t)
+	m.source.run("SADD likes:a 007")
+	liana(m.repairArgs()...).prints(t, exitFaults, "user:a like note:7", "import again")
+
+	mustRun(t, m.args("import")...)
+	liana(m.repairArgs()...).prints(t, 0, "no differences")
+}
+
+// writeHook calls a function before each batch of writes.
+type writeHook struct {
+	lianav1.GraphClient
+	before func()
+}
+
+func (h writeHook) MutateEdges(
+	ctx context.Context, req *lianav1.MutateEdgesRequest, opts ...grpc.CallOption,
+) (*lianav1.MutateEdgesResponse, error) {
+	h.before()
+	return h.GraphClient.MutateEdges(ctx, req, opts...)
+}
+
+// The application writes to both databases after the repair has read them, and before it writes.
+func TestRepairIsSafeBesideWrites(t *testing.T) {
+	t.Parallel()
+	m := startRedisMigration(t)
+	m.source.run("SREM likes:a 1", "SADD likes:a 5")
+
+	report, err := m.repairWithHook(sync.OnceFunc(func() {
+		m.source.run("SADD likes:a 1", "SREM likes:a 5")
+		m.run("edge update user:a like note:1 --time now")
+		m.run("edge delete user:a like note:5") // This changes nothing, so no condition can notice it.
+	}))
+	if err != nil || report.DifferenceCount != 0 {
+		t.Errorf("got %+v and the error %v, want no remaining difference", report, err)
+	}
+	wantEdges(t, m.addr, "like", []string{"a>1", "a>2", "a>3", "a>4"})
+
+	// The like of note 1 must never have been gone.
+	changes := m.run("watch --start oldest --until-caught-up --vertex note:1 -o json")
+	if strings.Contains(changes, "EDGE_DELETED") {
+		t.Errorf("the repair deleted an edge that the application had just written:\n%s", changes)
 	}
 }
 
@@ -159,7 +223,7 @@ func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 		s.addMembers("likers:2", writes)
 		mustRun(t, importArgs...)
 	}}
-	opts := migrate.VerifyOptions{Full: true, Repair: true, Duplicates: "first", MaxRepairs: 1, SaveDir: t.TempDir()}
+	opts := migrate.VerifyOptions{Full: true, Repair: true, Duplicates: "first", SaveDir: t.TempDir()}
 	report, err := migrate.Verify(t.Context(), source, target, opts, env.Console)
 	if err != nil || report.DifferenceCount != 0 || report.Repaired != 1 || report.Resolved != writes+deletes {
 		t.Errorf("got %+v and the error %v, want 1 repair and %d resolved differences", report, err, writes+deletes)
@@ -272,4 +336,17 @@ func (m *redisMigration) repairArgs() []string {
 func (m *redisMigration) run(line string) string {
 	m.Helper()
 	return mustRun(m, append(strings.Fields(line), "--addr", m.addr)...)
+}
+
+// repairWithHook runs a full repair, and calls beforeWrite before each of its writes.
+func (m *redisMigration) repairWithHook(beforeWrite func()) (migrate.Report, error) {
+	args, cleanup := withMigrationFile(m.args("verify"))
+	defer cleanup()
+	env := &cli.Env{Console: cli.Console{Stderr: m.Output()}, Conn: cli.Conn{Addr: m.addr, Timeout: time.Minute}}
+	defer env.Conn.Close()
+
+	target := migrationTarget(env)
+	target.Graph = writeHook{target.Graph, beforeWrite}
+	opts := migrate.VerifyOptions{Full: true, Repair: true, SaveDir: m.TempDir()}
+	return migrate.Verify(m.Context(), openSource(m, args[2]), target, opts, env.Console)
 }

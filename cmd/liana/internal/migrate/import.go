@@ -108,6 +108,7 @@ type Target struct {
 	Counters lianav1.CountersClient
 	Admin    lianav1.AdminClient
 	Uploads  lianav1.UploadsClient
+	Changes  lianav1.ChangesClient
 	// Addr is the server address. It appears in commands that are suggested to the user.
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.

@@ -69,6 +69,13 @@ func (m *Mapping) variants() (all []Variant) {
 	return all
 }
 
+// canLookUp reports whether a lookup of an edge finds the row from which it was read. It does not find an integer
+// that is written as 007.
+func (m *Mapping) canLookUp(edge *lianav1.Mutation, fields [][]byte) bool {
+	return m.ids.spells(edge.SrcId, string(fields[m.vertices.src])) &&
+		m.ids.spells(edge.DstId, string(fields[m.vertices.dst]))
+}
+
 // vertexColumns reads the source and destination of an edge from a row.
 type vertexColumns struct {
 	from endpoint

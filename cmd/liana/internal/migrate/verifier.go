@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,21 +34,37 @@ type verifier struct {
 	report  Report
 	// shardedBy is sourceInfo.shardedBy.
 	shardedBy string
+	// batch describes the edges that are being rechecked or repaired. See beginBatch.
+	batch map[edgeID]*edgeState
+	saved savedEdges
+}
 
-	// The remaining maps describe the batch of edges that is being compared. See beginBatch.
+// edgeState is what a verifier knows about the rows of one edge in its batch.
+type edgeState struct {
+	// tables lists the tables in which the scan has found the edge. compareEdges asks them first.
+	tables []int
+	// hasRow is true if a row of the edge has been read, and hasInvalidRow if one of them was invalid.
+	hasRow, hasInvalidRow bool
+	// lookedUp is true if a lookup has returned a row of the edge.
+	lookedUp bool
+	// lost is true if the last repair has lost against a write or delete that is at least as new.
+	lost bool
+}
 
-	// tables lists the tables that a row has named for an edge. compareEdges asks them first.
-	tables map[edgeID][]int
-	// seenInSource records, for each edge, whether a row for that edge was seen in the source.
-	seenInSource map[edgeID]bool
-	// hasInvalidRow and lost mark the suspects that have an invalid row, and those whose repair had no effect.
-	hasInvalidRow, lost map[edgeID]bool
+// mayHaveRow reports whether the source may have a row of an edge for which a lookup has just found no valid one.
+// Until a lookup has returned the row that the scan saw, the row may be one that no lookup can find.
+func (s *edgeState) mayHaveRow() bool { return s.hasInvalidRow || (s.hasRow && !s.lookedUp) }
+
+// state returns the state of an edge. Changes to that of an edge outside the batch have no effect.
+func (v *verifier) state(id edgeID) *edgeState {
+	if s := v.batch[id]; s != nil {
+		return s
+	}
+	return new(edgeState)
 }
 
 const (
-	// MaxSuspects is the number of differences that are rechecked and repaired at once. It is also the
-	// default of VerifyOptions.MaxRepairs, because a larger number suggests that the data was never
-	// imported or that the wrong source was given.
+	// MaxSuspects is the number of differences that are rechecked at once.
 	MaxSuspects = 10_000
 	// A difference is rechecked up to maxRechecks times. recheckDelay gives the application time to
 	// finish writing to both the source and Liana.
@@ -97,10 +112,10 @@ func (v *verifier) protectInvalidRow(r row, m *lianav1.Mutation) {
 		if err != nil || otherType {
 			continue
 		}
-		id := v.canonicalID(v.typeIndex(m.Type, to.name), m.SrcId, dst)
-		if _, suspect := v.seenInSource[id]; suspect {
-			v.seenInSource[id], v.hasInvalidRow[id] = true, true
-		}
+
+		state := v.state(v.canonicalID(v.typeIndex(m.Type, to.name), m.SrcId, dst))
+		state.hasRow = true
+		state.hasInvalidRow = true
 	}
 }
 
@@ -153,8 +168,14 @@ func (v *verifier) readSource(
 		if m.Time != 0 {
 			props = row.mapping.def.WithDefaultExpiry(m.Time, props)
 		}
-		id := v.canonicalID(v.typeIndex(m.Type, m.DstType), m.SrcId, m.DstId)
-		if err := each(edgeRecord{id, m.Time, string(props), row.table}, m); err != nil {
+		record := edgeRecord{
+			edgeID:     v.canonicalID(v.typeIndex(m.Type, m.DstType), m.SrcId, m.DstId),
+			time:       m.Time,
+			props:      string(props),
+			table:      row.table,
+			unfindable: !row.mapping.canLookUp(m, row.fields),
+		}
+		if err := each(record, m); err != nil {
 			return err
 		}
 		bar.Update(n, rows.fraction())
@@ -246,6 +267,15 @@ func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
 		v.report.SourceEdges++
 		isMissing := stored == nil && !v.hasExpired(source)
 		differs := stored != nil && v.differenceKind(*source, *stored) != ""
+		if isMissing && source.unfindable { // A recheck would find the edge on neither side, and accept that.
+			v.addDifference(Difference{
+				Kind:   "missing",
+				Item:   v.formatEdge(p.edgeID),
+				Source: "cannot be looked up; import again",
+				Liana:  "-",
+			})
+			return nil
+		}
 		if isMissing || differs {
 			return suspects.add(suspect{p.edgeID, true, source.table})
 		}
@@ -276,7 +306,7 @@ func (v *verifier) resolveSuspects(ctx context.Context, suspects *suspectQueue) 
 		return err
 	}
 
-	if err := v.limitRepair(v.report.DifferenceCount - before.DifferenceCount); err != nil {
+	if err := v.checkRepair(); err != nil {
 		return err
 	}
 	if !v.opts.Repair || v.opts.DryRun {
@@ -304,26 +334,24 @@ func (v *verifier) eachBatch(queue *suspectQueue, noun string, fn func([]suspect
 
 // beginBatch forgets the previous batch, and returns the edges of the next one.
 func (v *verifier) beginBatch(batch []suspect) (ids []edgeID) {
-	clear(v.tables)
-	clear(v.seenInSource)
-	clear(v.hasInvalidRow)
-	clear(v.lost)
+	clear(v.batch)
 	for _, s := range batch {
 		ids = append(ids, s.edgeID)
-		v.tables[s.edgeID] = s.table.indexes()
-		v.seenInSource[s.edgeID] = s.inSource
+		v.batch[s.edgeID] = &edgeState{tables: s.table.indexes(), hasRow: s.inSource}
 	}
 	return ids
 }
 
-// confirm rechecks a batch, reports the edges that still differ, and adds them to confirmed. Once there are too
-// many for a repair, it only counts the remaining suspects.
+// confirm rechecks a batch, reports the edges that still differ, and adds them to confirmed. Once it has
+// confirmed many, and no repair will follow, it only counts the remaining suspects.
 func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *suspectQueue) error {
 	all := len(batch)
 	batch = slices.DeleteFunc(batch, func(s suspect) bool { return v.inactive.cached(v.endpoints(s.edgeID)) })
 	v.report.Skipped += uint64(all - len(batch))
 
-	if v.opts.Full && confirmed.len > max(v.opts.MaxRepairs, MaxSuspects) {
+	mayRepair := v.opts.Repair && (v.opts.TrustSource || len(v.repairDoubts()) == 0)
+	if v.opts.Full && confirmed.len >= MaxSuspects && !mayRepair {
+		v.report.Plan = nil
 		for _, s := range batch {
 			v.report.DifferenceCount++
 			if !s.inSource {
@@ -343,7 +371,7 @@ func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *susp
 	}
 
 	v.report.Resolved += resolved
-	if v.opts.DryRun {
+	if v.report.Plan != nil {
 		v.report.Plan.add(mismatches)
 	}
 
@@ -354,64 +382,35 @@ func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *susp
 		v.addDifference(d.Difference)
 	}
 	for _, s := range batch {
-		if differs[s.edgeID] {
-			s.inSource = v.seenInSource[s.edgeID] // The recheck may have found an invalid row.
-			err = cmp.Or(err, confirmed.add(s))
+		if !differs[s.edgeID] {
+			continue
+		}
+
+		s.inSource = v.state(s.edgeID).hasRow // The recheck may have found an invalid row.
+		if err := confirmed.add(s); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // withoutDeleted filters suspects in place. It drops those that only Liana had, and that it no longer has. Their
 // lookups are the most expensive ones, because no row names their table.
 func (v *verifier) withoutDeleted(ctx context.Context, ids []edgeID) ([]edgeID, error) {
-	extras := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return v.seenInSource[id] })
+	extras := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return v.state(id).hasRow })
 	stored, err := v.getEdges(ctx, extras)
 	if err != nil {
 		return nil, err
 	}
 
 	v.report.Resolved += uint64(len(extras) - len(stored))
-	return slices.DeleteFunc(ids, func(id edgeID) bool { return !v.seenInSource[id] && stored[id] == nil }), nil
+	return slices.DeleteFunc(ids, func(id edgeID) bool { return !v.state(id).hasRow && stored[id] == nil }), nil
 }
 
 // isOrphan reports whether the scan found no row at all with the value that a suspect has in the column of
 // sharded_by. The table of such an edge is unknown, so each lookup asks every table.
 func (v *verifier) isOrphan(id edgeID) bool {
-	return v.hasFixedTable(id) && !v.seenInSource[id] && len(v.tables[id]) == 0
-}
-
-// repairBatch repairs confirmed suspects, and reports those that still differ.
-func (v *verifier) repairBatch(ctx context.Context, batch []suspect) error {
-	// The recheck may have been long ago.
-	mismatches, err := v.compareEdges(ctx, v.beginBatch(batch))
-	if err != nil {
-		return err
-	}
-	v.report.Resolved += uint64(len(batch) - len(mismatches))
-
-	isRepairable := func(d mismatch) bool { return d.repair != nil }
-	for attempt := 0; attempt < maxRechecks && slices.ContainsFunc(mismatches, isRepairable); attempt++ {
-		if err := v.repair(ctx, mismatches); err != nil {
-			return err
-		}
-
-		var repaired uint64
-		mismatches, repaired, err = v.recheck(ctx, idsOf(mismatches), nil)
-		if err != nil {
-			return err
-		}
-		v.report.Repaired += repaired
-	}
-
-	for _, d := range mismatches {
-		if v.lost[d.id] {
-			v.report.Lost++
-			d.Liana += " (wins over the repair)"
-		}
-		v.addDifference(d.Difference)
-	}
-	return nil
+	return v.hasFixedTable(id) && !v.state(id).hasRow && len(v.state(id).tables) == 0
 }
 
 func idsOf(mismatches []mismatch) (ids []edgeID) {

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -21,7 +22,6 @@ type VerifyOptions struct {
 	Tolerance   time.Duration
 	Duplicates  string // "first", "last", or empty as in ImportOptions
 	MaxListed   int
-	MaxRepairs  int
 }
 
 // Validate returns a usage error for invalid options.
@@ -29,12 +29,8 @@ func (o *VerifyOptions) Validate() error {
 	if !o.Repair && (o.DryRun || o.TrustSource || o.SaveDir != "") {
 		return cli.Usagef("--dry-run, --trust-source and --save-dir require --repair")
 	}
-	if o.MaxRepairs != MaxSuspects && !(o.Repair && o.Full) {
-		return cli.Usagef("--max-repairs requires --full and --repair")
-	}
-	if o.Samples < 1 || o.MaxRepairs < 1 || o.Tolerance < 0 || o.MaxListed < 0 {
-		return cli.Usagef(
-			"--samples and --max-repairs must be at least 1, and --tolerance and --limit must not be negative")
+	if o.Samples < 1 || o.Tolerance < 0 || o.MaxListed < 0 {
+		return cli.Usagef("--samples must be at least 1, and --tolerance and --limit must not be negative")
 	}
 	return nil
 }
@@ -76,8 +72,8 @@ type Report struct {
 	SkippedCounts uint64 `json:"skipped_counts"`
 	// Plan describes what a repair would change. It is set only in a dry run.
 	Plan *RepairPlan `json:"plan,omitempty"`
-	// Saved lists the files with copies of the edges that the repair deleted or overwrote.
-	Saved []string `json:"saved_files,omitempty"`
+	// Saved is the file with copies of the edges that the repair deleted or overwrote, if there are any.
+	Saved string `json:"saved_file,omitempty"`
 }
 
 // Verify compares source with target, and repairs the target's edges if opts.Repair is set. The
@@ -95,6 +91,7 @@ func Verify(
 	if err != nil {
 		return Report{}, err
 	}
+	defer func() { err = errors.Join(err, v.saved.close()) }()
 	if opts.DryRun {
 		v.report.Plan = new(RepairPlan)
 	}
@@ -112,19 +109,16 @@ func newVerifier(
 ) (*verifier, error) {
 	info := source.info()
 	v := &verifier{
-		source:        source,
-		target:        target,
-		opts:          opts,
-		console:       console,
-		defaultTime:   info.defaultTime,
-		counters:      &load.CounterSync{Client: target.Counters, ReadSource: info.readCounters},
-		inactive:      &inactiveVertices{client: target.Graph},
-		shardedBy:     info.shardedBy,
-		tables:        make(map[edgeID][]int),
-		seenInSource:  make(map[edgeID]bool),
-		hasInvalidRow: make(map[edgeID]bool),
-		lost:          make(map[edgeID]bool),
-		report:        Report{Full: opts.Full, Differences: []Difference{}},
+		source:      source,
+		target:      target,
+		opts:        opts,
+		console:     console,
+		defaultTime: info.defaultTime,
+		counters:    &load.CounterSync{Client: target.Counters, ReadSource: info.readCounters},
+		inactive:    &inactiveVertices{client: target.Graph},
+		shardedBy:   info.shardedBy,
+		batch:       make(map[edgeID]*edgeState),
+		report:      Report{Full: opts.Full, Differences: []Difference{}},
 	}
 
 	if _, err := prepare(ctx, source, target, opts.Duplicates, samplePageRows); err != nil {

@@ -50,6 +50,7 @@ func (v *verifier) merge(kept, next *edgeRecord) *edgeRecord {
 	}
 
 	merged := &edgeRecord{edgeID: next.edgeID, time: e.Time, props: string(e.Props)}
+	merged.unfindable = kept.unfindable && next.unfindable
 	if kept.table == next.table {
 		merged.table = next.table
 	}
@@ -119,7 +120,7 @@ func (v *verifier) describeDifference(id edgeID, source *edgeRecord, stored *lia
 
 	if source != nil {
 		d.Source = formatValue(d.Kind, source, v.hasTime(source))
-	} else if v.seenInSource[id] {
+	} else if v.state(id).mayHaveRow() {
 		d.Source = "not found on recheck"
 	}
 	if stored != nil {
@@ -149,7 +150,7 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 	t := &v.types[id.typeIndex]
 	m := &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: t.name, SrcId: id.src, DstType: t.to.name, DstId: id.dst}
 	switch {
-	case source == nil && v.seenInSource[id]:
+	case source == nil && v.state(id).mayHaveRow():
 		// The source scan found this edge, but the later lookup by ID did not. The row may have been
 		// deleted, but it may also still exist with an ID such as 007 instead of 7. Deleting the edge
 		// from Liana is not safe.
@@ -160,7 +161,7 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 			m.Time = stored.GetTime() // A later time would also defeat newer adds that are still on their way.
 		}
 		return m
-	case stored != nil && t.united && v.hasInvalidRow[id]: // The update would remove the label of that row.
+	case stored != nil && t.united && v.state(id).hasInvalidRow: // The update would remove the label of that row.
 		return nil
 	}
 

@@ -11,7 +11,7 @@ import (
 // compareEdges reads the given edges from the source and from Liana, and returns those that differ. A larger
 // batch costs less per edge, because more of its edges share a table.
 //
-// It first asks only the tables in v.tables. If their rows equal Liana's edge, rows in other tables cannot change
+// It first asks only the tables in edgeState.tables. If their rows equal Liana's edge, rows in other tables cannot change
 // that, unless they have changed and get a comparison of their own. If Liana lacks the edge, any of its rows may
 // add it. In all other cases the row may have moved, or another table may have a row that takes precedence, so
 // compareEdges asks every table. sharded_by rules that out.
@@ -23,7 +23,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	if err != nil {
 		return nil, err
 	}
-	source, err := v.lookupRows(ctx, ids, v.tables)
+	source, err := v.lookupRows(ctx, ids, knownTables)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +31,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	unsettled := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool {
 		return v.isSettled(id, source[id], stored[id])
 	})
-	everywhere, err := v.lookupRows(ctx, unsettled, nil)
+	everywhere, err := v.lookupRows(ctx, unsettled, allTables)
 	if err != nil {
 		return nil, err
 	}
@@ -56,10 +56,10 @@ func (v *verifier) hasFixedTable(id edgeID) bool {
 	return v.shardedBy != "" && !v.types[id.typeIndex].def.Symmetric
 }
 
-// isSettled reports whether the rows from v.tables are enough to compare an edge. See compareEdges.
+// isSettled reports whether the rows from edgeState.tables are enough to compare an edge. See compareEdges.
 func (v *verifier) isSettled(id edgeID, rows []sourceEdge, stored *lianav1.Edge) bool {
 	switch {
-	case len(v.tables[id]) == 0 || v.hasFixedTable(id):
+	case len(v.state(id).tables) == 0 || v.hasFixedTable(id):
 		return true
 	case len(rows) == 0:
 		return false
@@ -69,16 +69,28 @@ func (v *verifier) isSettled(id edgeID, rows []sourceEdge, stored *lianav1.Edge)
 	return v.differenceKind(*v.mergeRows(rows, stored), v.recordOf(id.typeIndex, stored)) == ""
 }
 
-// lookupRows reads the valid rows of edges from the given tables. It asks all tables for an edge that has none.
-func (v *verifier) lookupRows(
-	ctx context.Context, ids []edgeID, tables map[edgeID][]int,
-) (map[edgeID][]sourceEdge, error) {
+// lookupScope says which tables a lookup asks.
+type lookupScope int
+
+const (
+	// knownTables are those in edgeState.tables, or all tables for an edge that has none.
+	knownTables lookupScope = iota
+	allTables
+)
+
+// lookupRows reads the valid rows of edges.
+func (v *verifier) lookupRows(ctx context.Context, ids []edgeID, scope lookupScope) (map[edgeID][]sourceEdge, error) {
 	lookups := make([][]edgeLookup, len(v.types))
 	for _, id := range ids {
+		var tables []int
+		if scope == knownTables {
+			tables = v.state(id).tables
+		}
+
 		i := id.typeIndex
-		lookups[i] = append(lookups[i], edgeLookup{id, tables[id]})
+		lookups[i] = append(lookups[i], edgeLookup{id, tables})
 		if v.types[i].def.Symmetric {
-			lookups[i] = append(lookups[i], edgeLookup{edgeID{i, id.dst, id.src}, tables[id]})
+			lookups[i] = append(lookups[i], edgeLookup{edgeID{i, id.dst, id.src}, tables})
 		}
 	}
 
@@ -94,6 +106,7 @@ func (v *verifier) lookupRows(
 		}
 		err = v.readSource(ctx, rows, func(f edgeRecord, row *lianav1.Mutation) error {
 			if f.typeIndex == typeIndex {
+				v.state(f.edgeID).lookedUp = true
 				found[f.edgeID] = append(found[f.edgeID], sourceEdge{&f, row.SrcId != f.src})
 			}
 			return nil

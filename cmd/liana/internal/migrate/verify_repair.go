@@ -6,217 +6,228 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// RepairPlan counts the edges that a repair would change.
-type RepairPlan struct {
-	Add    int `json:"add"`
-	Update int `json:"update"`
-	Delete int `json:"delete"`
-}
+// A repair runs beside an application that writes each edge to the source, and then to Liana. Such a write can fall
+// between the reads of a repair and its own write, which would then undo it. Two rules prevent that:
+//
+//  1. The cluster rejects the repair of an edge that has changed since before the reads.
+//  2. A write that changes nothing in Liana, such as the deletion of a missing edge, escapes the first rule. The
+//     repair therefore reads both sides again after each of its writes, and continues until they agree.
+//
+// If they agree after the repair's last write, any later write of the application also reaches Liana later. A repair
+// that is killed before it has read both sides again can leave an edge wrong, as a failed write of the application
+// does. The next repair finds that edge.
 
-func (p *RepairPlan) add(found []mismatch) {
-	ops := make(map[lianav1.MutationOp]int)
-	for _, d := range found {
-		ops[d.repair.GetOp()]++
-	}
-	p.Add += ops[lianav1.MutationOp_ADD]
-	p.Update += ops[lianav1.MutationOp_UPDATE]
-	p.Delete += ops[lianav1.MutationOp_DELETE]
-}
+const (
+	// repairChunk is the number of edges that are read and written together. It is small, so that few of them change
+	// in between.
+	repairChunk = 1000
+	// maxRepairAttempts is the number of writes after which an edge that still differs is reported.
+	maxRepairAttempts = 3
+)
 
-// exampleEdges is the number of edges of each side that a doubt about a repair shows.
-const exampleEdges = 3
-
-// typeTally describes the edges of one comparedType.
-type typeTally struct {
-	// source counts the valid rows that were read. stored counts Liana's edges in a full comparison.
-	source, stored int
-	examples       []edgeID // the first edges of the source
-	// extra counts the edges that only Liana has after the recheck, and missing those that it lacks.
-	extra, missing int
-	extraExamples  []edgeID
-}
-
-// A repair may delete this percentage of a type's edges without confirmation, or this many if that is more.
-const unconfirmedPercent, unconfirmedDeletes = 1, 10
-
-// deletesTooMany reports whether so many edges exist only in Liana that the source may lack a shard.
-func (t *typeTally) deletesTooMany() bool {
-	allowed := max(t.stored*unconfirmedPercent/100, unconfirmedDeletes)
-	return t.extra > min(allowed, t.stored/2)
-}
-
-func (t *typeTally) addExtra(id edgeID) {
-	t.extra++
-	if len(t.extraExamples) < exampleEdges {
-		t.extraExamples = append(t.extraExamples, id)
-	}
-}
-
-func (t *typeTally) addSource(id edgeID) {
-	t.source++
-	if len(t.examples) < exampleEdges {
-		t.examples = append(t.examples, id)
-	}
-}
-
-func (t *typeTally) addMismatch(d mismatch) {
-	if d.stored == nil {
-		t.missing++
-	} else if d.repair.GetOp() == lianav1.MutationOp_DELETE {
-		t.addExtra(d.id)
-	}
-}
-
-// limitRepair judges a repair as a whole, after the recheck. It cancels the repair of a full comparison if more
-// than MaxRepairs edges differ. found is their number.
-func (v *verifier) limitRepair(found uint64) error {
-	if !v.opts.Repair {
-		return nil
-	}
-
-	if !v.opts.Full || found <= uint64(v.opts.MaxRepairs) {
-		return v.checkRepair()
-	}
-
-	var extra int
-	for _, t := range v.tallies {
-		extra += t.extra
-	}
-	v.console.Logf("nothing was repaired because %d edges differ, and --max-repairs is %d; a repair would "+
-		"delete up to %d of them\ncheck that the source is the right one and that these edges have no other "+
-		"source, then raise --max-repairs above %[1]d", found, v.opts.MaxRepairs, extra)
-	v.opts.Repair = false
-	v.report.Plan = nil
-	return nil
-}
-
-// checkRepair returns an error if there are reasons to believe that the source is misread. It judges each
-// type separately, because the edges of a correct key pattern would otherwise hide a mistyped one.
-func (v *verifier) checkRepair() error {
-	var doubts []string
-	for i, t := range v.types {
-		var doubt string
-		switch tally := v.tallies[i]; {
-		case tally.deletesTooMany():
-			doubt = fmt.Sprintf("it would delete %d of Liana's %s to a %s",
-				tally.extra, cli.Plural(tally.stored, t.name+" edge"), t.to.name)
-		case !v.opts.Full && tally.missing > 0 && tally.missing == tally.source:
-			doubt = fmt.Sprintf("Liana has none of the %s to a %s",
-				cli.Plural(tally.source, "sampled "+t.name+" edge"), t.to.name)
-		default:
-			continue
+// repairBatch repairs confirmed suspects, and reports those that still differ.
+func (v *verifier) repairBatch(ctx context.Context, batch []suspect) error {
+	var remaining []edgeID
+	for ids := range slices.Chunk(v.beginBatch(batch), repairChunk) {
+		left, err := v.repairEdges(ctx, ids)
+		if err != nil {
+			return err
 		}
-
-		for _, id := range v.tallies[i].examples {
-			doubt += "\n  in the source:  " + v.formatEdge(id)
-		}
-		for _, id := range v.tallies[i].extraExamples {
-			doubt += "\n  only in Liana:  " + v.formatEdge(id)
-		}
-		doubts = append(doubts, doubt)
+		remaining = append(remaining, left...)
 	}
 
-	text := strings.Join(doubts, "\nand because ") +
-		"\ncheck that no shard is missing, and check the key patterns, or the keys columns and where; " +
-		"if the source is read correctly, add --trust-source"
-	switch {
-	case len(doubts) == 0 || v.opts.TrustSource:
-	case v.opts.DryRun:
-		v.console.Logf("warning: --repair would stop, because %s", text)
-	default:
-		return errors.New("nothing was repaired, because " + text)
+	mismatches, repaired, err := v.recheck(ctx, remaining, nil)
+	if err != nil {
+		return err
+	}
+	v.report.Repaired += repaired
+
+	for _, d := range mismatches {
+		if v.state(d.id).lost {
+			v.report.Lost++
+			d.Liana += " (wins over the repair)"
+		}
+		v.addDifference(d.Difference)
 	}
 	return nil
 }
 
-// repair makes Liana agree with the source. It first writes local backup files with every edge that
-// it will delete or overwrite.
-func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
+// repairEdges compares and repairs edges until they agree. It returns those for which it gives up.
+func (v *verifier) repairEdges(ctx context.Context, ids []edgeID) ([]edgeID, error) {
+	for attempt := 0; ; attempt++ {
+		position, err := v.changePosition(ctx)
+		if err != nil {
+			return nil, err
+		}
+		mismatches, err := v.compareEdges(ctx, ids)
+		if err != nil {
+			return nil, err
+		}
+
+		if agreeing := uint64(len(ids) - len(mismatches)); attempt == 0 {
+			v.report.Resolved += agreeing
+		} else {
+			v.report.Repaired += agreeing
+		}
+
+		ids = idsOf(mismatches)
+		mismatches = slices.DeleteFunc(mismatches, func(d mismatch) bool { return d.repair == nil })
+		if len(mismatches) == 0 || attempt == maxRepairAttempts {
+			return ids, nil
+		}
+		if err := v.writeRepairs(ctx, mismatches, position); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// changePosition returns a resume token for the present end of the change logs.
+func (v *verifier) changePosition(ctx context.Context) (position string, _ error) {
+	errReceived := errors.New("the position has been received")
+	req := &lianav1.WatchRequest{Start: lianav1.WatchStart_NOW}
+
+	// A stream has no retries of its own, and a repair must outlast the election of a leader.
+	policy := cli.RetryPolicy{
+		Retryable: func(err error) bool { return status.Code(err) == codes.Unavailable },
+		Timeout:   load.DefaultRetryTimeout,
+	}
+	err := policy.Do(ctx, func() error {
+		return cli.Receive(ctx, time.Minute, v.target.Changes.Watch, req, func(resp *lianav1.WatchResponse) error {
+			position = resp.GetResumeToken()
+			return errReceived
+		})
+	})
+	if err != nil && !errors.Is(err, errReceived) {
+		return "", err
+	}
+	if position == "" {
+		return "", errors.New("the server did not return the position of its change logs")
+	}
+	return position, nil
+}
+
+// writeRepairs sends the repairs of the edges that have not changed since a position.
+func (v *verifier) writeRepairs(ctx context.Context, mismatches []mismatch, position string) error {
 	// A comparison can take hours, during which the source may fail over or gain a table.
 	if err := v.source.requirePrimary(ctx); err != nil {
 		return err
 	}
-
-	var deletes, writes []mismatch
-	replaced := make([][]*lianav1.Edge, len(v.types))
-	for _, d := range mismatches {
-		if d.repair == nil {
-			continue
-		}
-		if d.repair.Op == lianav1.MutationOp_DELETE {
-			deletes = append(deletes, d)
-		} else {
-			writes = append(writes, d)
-		}
-		if d.stored != nil {
-			replaced[d.id.typeIndex] = append(replaced[d.id.typeIndex], d.stored)
-		}
-	}
-
-	for typeIndex, edges := range replaced {
-		if len(edges) == 0 {
-			continue
-		}
-
-		m := v.types[typeIndex]
-		name, err := saveEdges(v.opts.SaveDir, m.name, edges)
-		if err != nil {
-			return fmt.Errorf("repair stopped because a backup of the affected edges cannot be saved (choose "+
-				"another --save-dir): %w", err)
-		}
-		v.report.Saved = append(v.report.Saved, name)
-
-		if m.def.ConflictWindow > 0 { // The saved edges would lose against the repair.
-			v.console.Logf("saved %s to %s; to undo the repair, write them again with newer times",
-				cli.Plural(len(edges), "edge"), name)
-			continue
-		}
-		v.console.Logf("saved %s that the repair will delete or overwrite; to undo that, run:\n"+
-			"  liana import edges %s --addr %s --duplicates last",
-			cli.Plural(len(edges), "edge"), ShellWord(name), v.target.Addr)
+	if err := v.saveReplaced(mismatches); err != nil {
+		return fmt.Errorf("the repair stopped, because it cannot save the edges that it replaces "+
+			"(choose another --save-dir): %w", err)
 	}
 
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
-	for part := range slices.Chunk(append(deletes, writes...), 1000) {
-		request := &lianav1.MutateEdgesRequest{Allow1970: true, AllowOld: true, Cause: lianav1.Cause_IMPORT}
-		for _, d := range part {
-			request.Mutations = append(request.Mutations, d.repair)
+	isKept := func(d mismatch) int {
+		if d.repair.Op == lianav1.MutationOp_DELETE {
+			return 0
 		}
-		resp, err := v.target.Graph.MutateEdges(ctx, request)
-		if err != nil {
-			return err
-		}
+		return 1
+	}
+	slices.SortStableFunc(mismatches, func(a, b mismatch) int { return isKept(a) - isKept(b) })
 
-		for i, outcome := range resp.GetOutcomes()[:min(len(part), len(resp.GetOutcomes()))] {
-			id := part[i].id
-			v.lost[id] = outcome == lianav1.Outcome_UNCHANGED && v.types[id.typeIndex].def.ConflictWindow > 0
-		}
+	req := &lianav1.MutateEdgesRequest{
+		Allow1970:      true,
+		AllowOld:       true,
+		UnchangedSince: position,
+		Cause:          lianav1.Cause_IMPORT,
+	}
+	for _, d := range mismatches {
+		req.Mutations = append(req.Mutations, d.repair)
+	}
+	resp, err := v.target.Graph.MutateEdges(ctx, req)
+	if err != nil {
+		return err
+	}
+
+	// A rejected mutation needs no handling, because its edge is compared again.
+	for i, outcome := range resp.GetOutcomes()[:min(len(mismatches), len(resp.GetOutcomes()))] {
+		id := mismatches[i].id
+		v.state(id).lost = outcome == lianav1.Outcome_UNCHANGED && v.types[id.typeIndex].def.ConflictWindow > 0
 	}
 	return nil
 }
 
-// saveEdges writes edges to a new, synced file in the CSV format of an export, and returns its
-// path.
-func saveEdges(dir, edgeType string, edges []*lianav1.Edge) (string, error) {
-	name := filepath.Join(dir, fmt.Sprintf("liana-repair-%s-%s-%.8s.csv",
-		edgeType, time.Now().UTC().Format("20060102T150405Z"), rand.Text()))
-	return name, cli.WriteFileAtomic(name, func(w io.Writer) error {
-		rows := export.NewEdgeWriter("csv", w, false) // There are few enough edges to choose the columns.
-		for _, e := range edges {
-			if err := rows.Write(e); err != nil {
-				return err
-			}
+// saveReplaced saves Liana's edges that a repair is about to delete or overwrite.
+func (v *verifier) saveReplaced(mismatches []mismatch) error {
+	var edges []*lianav1.Edge
+	for _, d := range mismatches {
+		if d.stored != nil {
+			edges = append(edges, d.stored)
 		}
-		return rows.Flush()
-	})
+	}
+	if len(edges) == 0 {
+		return nil
+	}
+
+	if v.report.Saved == "" {
+		name := fmt.Sprintf("liana-repair-%s-%.8s.csv", time.Now().UTC().Format("20060102T150405Z"), rand.Text())
+		path := filepath.Join(v.opts.SaveDir, name)
+		if err := v.saved.create(path); err != nil {
+			return err
+		}
+		v.report.Saved = path
+
+		v.console.Logf("saving the edges that the repair deletes or overwrites; to bring them back, run:\n"+
+			"  liana import edges %s --addr %s --duplicates last", ShellWord(path), v.target.Addr)
+		if slices.ContainsFunc(v.types, func(t comparedType) bool { return t.def.ConflictWindow > 0 }) {
+			v.console.Logf("if their type resolves conflicts by time, write them again with newer times instead")
+		}
+	}
+	return v.saved.append(edges)
+}
+
+// savedEdges is a file in the CSV format of an export. The zero value has not been created yet.
+type savedEdges struct {
+	file *os.File
+	rows export.Writer[*lianav1.Edge]
+}
+
+func (s *savedEdges) create(path string) error {
+	// WriteFileAtomic also syncs the directory.
+	if err := cli.WriteFileAtomic(path, func(io.Writer) error { return nil }); err != nil {
+		return err
+	}
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+
+	s.file = file
+	s.rows = export.NewEdgeWriter("csv", file, true)
+	return nil
+}
+
+// append adds edges to the file, and syncs it.
+func (s *savedEdges) append(edges []*lianav1.Edge) error {
+	for _, e := range edges {
+		if err := s.rows.Write(e); err != nil {
+			return err
+		}
+	}
+	if err := s.rows.Flush(); err != nil {
+		return err
+	}
+	return s.file.Sync()
+}
+
+func (s *savedEdges) close() error {
+	if s.file == nil {
+		return nil
+	}
+	return s.file.Close()
 }

@@ -20,6 +20,8 @@ type edgeRecord struct {
 	// props holds the encoded attributes.
 	props string
 	table tableNumber
+	// unfindable is true if a lookup would find none of the rows of the edge.
+	unfindable bool
 }
 
 // edgeID identifies an edge. typeIndex is an index into verifier.types.
@@ -71,8 +73,15 @@ func sortWord(id string) uint64 {
 	return xxhash.Sum64String(id)
 }
 
+// unfindableBit is set in the byte that holds the side of a record.
+const unfindableBit = 0x80
+
 // add stores a record. Its data has the layout: side [1] | len(src) [2] | len(dst) [2] | table [2] | src | dst | props.
 func (j edgeJoin) add(side byte, r edgeRecord) error {
+	if r.unfindable {
+		side |= unfindableBit
+	}
+
 	data := binary.LittleEndian.AppendUint16(append(make([]byte, 0, 128), side), uint16(len(r.src)))
 	data = binary.LittleEndian.AppendUint16(data, uint16(len(r.dst)))
 	data = binary.LittleEndian.AppendUint16(data, uint16(r.table))
@@ -101,7 +110,7 @@ func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(e
 			key, err = r.Key, flush()
 		}
 
-		side := r.Data[0]
+		side := r.Data[0] &^ unfindableBit
 		text := string(r.Data[7:])
 		srcEnd := binary.LittleEndian.Uint16(r.Data[1:])
 		dstEnd := srcEnd + binary.LittleEndian.Uint16(r.Data[3:])
@@ -114,7 +123,13 @@ func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(e
 		}
 
 		p := &group[i]
-		next := &edgeRecord{id, int64(r.Value), text[dstEnd:], tableNumber(binary.LittleEndian.Uint16(r.Data[5:]))}
+		next := &edgeRecord{
+			edgeID:     id,
+			time:       int64(r.Value),
+			props:      text[dstEnd:],
+			table:      tableNumber(binary.LittleEndian.Uint16(r.Data[5:])),
+			unfindable: r.Data[0]&unfindableBit != 0,
+		}
 		if side == sourceSide && p.sides[side] != nil {
 			next = merge(p.sides[side], next)
 		}

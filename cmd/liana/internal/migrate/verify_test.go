@@ -15,10 +15,10 @@ import (
 
 func TestRepairMutation(t *testing.T) {
 	id := edgeID{0, "1", "2"}
-	v := &verifier{types: []comparedType{{name: "like", properties: true}}, seenInSource: map[edgeID]bool{}}
+	v := &verifier{types: []comparedType{{name: "like", properties: true}}}
 	v.defaultTime = 9
 	props, _ := graph.EncodeProps(map[string]string{"a": "new"})
-	row := func() *edgeRecord { return &edgeRecord{id, 9, string(props), 0} }
+	row := func() *edgeRecord { return &edgeRecord{edgeID: id, time: 9, props: string(props)} }
 	stored := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
 	if m := v.repairMutation(id, row(), stored); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 ||
 		m.Properties["a"] != "new" {
@@ -30,9 +30,13 @@ func TestRepairMutation(t *testing.T) {
 	if m := v.repairMutation(id, nil, stored); m.Op != lianav1.MutationOp_DELETE {
 		t.Errorf("extra edge: got %v, want a delete", m)
 	}
-	v.seenInSource[id] = true
+	v.batch = map[edgeID]*edgeState{id: {hasRow: true}}
 	if v.repairMutation(id, nil, stored) != nil {
 		t.Error("got a repair for an edge that was seen in the source, want none")
+	}
+	v.batch[id].lookedUp = true
+	if m := v.repairMutation(id, nil, stored); m.GetOp() != lianav1.MutationOp_DELETE {
+		t.Errorf("edge whose row a lookup has found earlier: got %v, want a delete", m)
 	}
 }
 
@@ -47,7 +51,7 @@ func TestEdgeJoin(t *testing.T) {
 		for i := range 3000 {
 			src := strings.Repeat("0", rng.IntN(2)) + lianav1.FormatID(rng.Uint64N(40))
 			id := edgeID{rng.IntN(2), src, strings.Repeat("x", 256-rng.IntN(10))}
-			r := edgeRecord{id, int64(-i), lianav1.FormatID(rng.Uint64()), tableNumber(300 + len(src))}
+			r := edgeRecord{id, int64(-i), lianav1.FormatID(rng.Uint64()), tableNumber(300 + len(src)), rng.IntN(2) == 0}
 			side, sides := rng.IntN(2), want[r.edgeID]
 			if sides[side] == nil || last || side == storedSide {
 				sides[side] = &r
