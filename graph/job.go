@@ -110,6 +110,7 @@ type ShardJobs struct {
 	SlotFraction float64     // fraction of all slots that the shard owns
 	Vertices     []VertexJob // at most MaxBatch
 	Backfills    []Backfill
+	Loading      []EdgeType // the types of a bulk load in progress
 	Purge        PurgeProgress
 }
 

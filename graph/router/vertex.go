@@ -69,6 +69,11 @@ func (jobWrites) send(
 
 // Jobs returns the running background jobs of each shard. It omits shards that have none.
 func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
+	// A shard starts the backfill of a new counter only when it applies the schema.
+	if err := r.AwaitSchema(ctx, r.meta.Schema().Revision()); err != nil {
+		return nil, err
+	}
+
 	for _, c := range r.meta.Owners() {
 		var jobs graph.ShardJobs
 		err = r.routeOne(ctx, c.First, kindLeaderRead, func(ctx context.Context, s Service) error {
@@ -84,7 +89,7 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 		jobs.Vertices = slices.DeleteFunc(jobs.Vertices, func(j graph.VertexJob) bool {
 			return schema.VertexTypeDropped(j.Vertex.Type)
 		})
-		if len(jobs.Vertices)+len(jobs.Backfills)+len(schema.DroppedSince(jobs.Purge.Version)) > 0 {
+		if len(jobs.Vertices)+len(jobs.Backfills)+len(jobs.Loading)+len(schema.DroppedSince(jobs.Purge.Version)) > 0 {
 			all = append(all, jobs)
 		}
 	}

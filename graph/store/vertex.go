@@ -187,7 +187,7 @@ func (r *Reader) VertexStates(
 	return marks, nil
 }
 
-// ShardJobs returns the vertex jobs and backfills of a shard that this node leads.
+// ShardJobs returns the background jobs of a shard that this node leads.
 func (r *Reader) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error) {
 	out := graph.ShardJobs{Shard: id}
 	v, err := r.replicas.CurrentView(id)
@@ -202,6 +202,9 @@ func (r *Reader) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error
 		out.Vertices = append(out.Vertices, job.Describe(job.Vertex))
 	}
 	out.Backfills, out.Purge = v.BackfillProgress(), v.PurgeProgress()
+	if v.Load.InProgress() {
+		out.Loading = v.Load.Types
+	}
 	return out, nil
 }
 

@@ -92,6 +92,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			Vertices:      mapSlice(jobs.Vertices, vertexJobToProto),
 			PurgedVersion: jobs.Purge.Version,
 			PurgeDone:     jobs.Purge.Done,
+			LoadingTypes:  mapSlice(jobs.Loading, func(t graph.EdgeType) uint32 { return uint32(t) }),
 			Backfills: mapSlice(jobs.Backfills, func(b graph.Backfill) *peerv1.Backfill {
 				return &peerv1.Backfill{VertexType: uint32(b.Vertex), Metric: uint32(b.Metric), Done: b.Done}
 			}),
@@ -209,6 +210,7 @@ func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, 
 		Shard:    shard,
 		Vertices: mapSlice(jobs.GetVertices(), vertexJobFromProto),
 		Purge:    graph.PurgeProgress{Version: jobs.GetPurgedVersion(), Done: jobs.GetPurgeDone()},
+		Loading:  mapSlice(jobs.GetLoadingTypes(), func(t uint32) graph.EdgeType { return graph.EdgeType(t) }),
 		Backfills: mapSlice(jobs.GetBackfills(), func(b *peerv1.Backfill) graph.Backfill {
 			return graph.Backfill{
 				Vertex: graph.VertexType(b.GetVertexType()),

@@ -195,6 +195,7 @@ func (e *fakeNode) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs
 	return graph.ShardJobs{
 		Shard: shard, Vertices: []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},
 		Backfills: []graph.Backfill{{Vertex: 1, Metric: 3, Done: 0.5}},
+		Loading:   []graph.EdgeType{3},
 	}, e.record(ctx, []any{shard})
 }
 
@@ -451,6 +452,7 @@ func TestCallsRoundTrip(t *testing.T) {
 		}, []any{uint32(9)}, []any{graph.ShardJobs{
 			Shard: 9, Vertices: []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},
 			Backfills: []graph.Backfill{{Vertex: 1, Metric: 3, Done: 0.5}},
+			Loading:   []graph.EdgeType{3},
 		}}},
 		{"Excerpts", func() ([]any, error) {
 			got := make([]graph.Fill, len(wants))

@@ -645,7 +645,9 @@ type ListJobsResponse struct {
 	// The running backfills, with their progress across all shards.
 	Backfills []*Backfill `protobuf:"bytes,2,rep,name=backfills,proto3" json:"backfills,omitempty"`
 	// Set while the data of dropped types is being deleted.
-	Drop          *DropJob `protobuf:"bytes,3,opt,name=drop,proto3" json:"drop,omitempty"`
+	Drop *DropJob `protobuf:"bytes,3,opt,name=drop,proto3" json:"drop,omitempty"`
+	// The edge types that have a bulk load in progress. Their counts are incomplete.
+	LoadingTypes  []string `protobuf:"bytes,4,rep,name=loading_types,json=loadingTypes,proto3" json:"loading_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -697,6 +699,13 @@ func (x *ListJobsResponse) GetBackfills() []*Backfill {
 func (x *ListJobsResponse) GetDrop() *DropJob {
 	if x != nil {
 		return x.Drop
+	}
+	return nil
+}
+
+func (x *ListJobsResponse) GetLoadingTypes() []string {
+	if x != nil {
+		return x.LoadingTypes
 	}
 	return nil
 }
@@ -800,11 +809,12 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\bvertices\x18\x03 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\"\x11\n" +
-	"\x0fListJobsRequest\"\x9c\x01\n" +
+	"\x0fListJobsRequest\"\xc1\x01\n" +
 	"\x10ListJobsResponse\x12/\n" +
 	"\bvertices\x18\x01 \x03(\v2\x13.liana.v1.VertexJobR\bvertices\x120\n" +
 	"\tbackfills\x18\x02 \x03(\v2\x12.liana.v1.BackfillR\tbackfills\x12%\n" +
-	"\x04drop\x18\x03 \x01(\v2\x11.liana.v1.DropJobR\x04drop\"7\n" +
+	"\x04drop\x18\x03 \x01(\v2\x11.liana.v1.DropJobR\x04drop\x12#\n" +
+	"\rloading_types\x18\x04 \x03(\tR\floadingTypes\"7\n" +
 	"\aDropJob\x12\x18\n" +
 	"\adropped\x18\x01 \x03(\tR\adropped\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x01R\x04done*\x8e\x01\n" +

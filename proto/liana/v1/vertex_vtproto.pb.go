@@ -564,6 +564,15 @@ func (m *ListJobsResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.LoadingTypes) > 0 {
+		for iNdEx := len(m.LoadingTypes) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.LoadingTypes[iNdEx])
+			copy(dAtA[i:], m.LoadingTypes[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.LoadingTypes[iNdEx])))
+			i--
+			dAtA[i] = 0x22
+		}
+	}
 	if m.Drop != nil {
 		size, err := m.Drop.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -862,6 +871,12 @@ func (m *ListJobsResponse) SizeVT() (n int) {
 	if m.Drop != nil {
 		l = m.Drop.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if len(m.LoadingTypes) > 0 {
+		for _, s := range m.LoadingTypes {
+			l = len(s)
+			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2340,6 +2355,38 @@ func (m *ListJobsResponse) UnmarshalVT(dAtA []byte) error {
 			if err := m.Drop.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
+			iNdEx = postIndex
+		case 4:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field LoadingTypes", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.LoadingTypes = append(m.LoadingTypes, string(dAtA[iNdEx:postIndex]))
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

@@ -4179,8 +4179,9 @@ type GetShardJobsResponse struct {
 	Vertices  []*VertexJob           `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
 	Backfills []*Backfill            `protobuf:"bytes,2,rep,name=backfills,proto3" json:"backfills,omitempty"`
 	// See graph.PurgeProgress.
-	PurgedVersion uint64  `protobuf:"varint,3,opt,name=purged_version,json=purgedVersion,proto3" json:"purged_version,omitempty"`
-	PurgeDone     float64 `protobuf:"fixed64,4,opt,name=purge_done,json=purgeDone,proto3" json:"purge_done,omitempty"`
+	PurgedVersion uint64   `protobuf:"varint,3,opt,name=purged_version,json=purgedVersion,proto3" json:"purged_version,omitempty"`
+	PurgeDone     float64  `protobuf:"fixed64,4,opt,name=purge_done,json=purgeDone,proto3" json:"purge_done,omitempty"`
+	LoadingTypes  []uint32 `protobuf:"varint,5,rep,packed,name=loading_types,json=loadingTypes,proto3" json:"loading_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4241,6 +4242,13 @@ func (x *GetShardJobsResponse) GetPurgeDone() float64 {
 		return x.PurgeDone
 	}
 	return 0
+}
+
+func (x *GetShardJobsResponse) GetLoadingTypes() []uint32 {
+	if x != nil {
+		return x.LoadingTypes
+	}
+	return nil
 }
 
 // MayLoseDataRequest checks whether a schema would drop data of a shard.
@@ -5261,13 +5269,14 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x06counts\x18\x02 \x03(\x03R\x06counts\x12\x14\n" +
 	"\x05since\x18\x03 \x01(\x03R\x05since\"+\n" +
 	"\x13GetShardJobsRequest\x12\x14\n" +
-	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xbd\x01\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xe2\x01\n" +
 	"\x14GetShardJobsResponse\x12.\n" +
 	"\bvertices\x18\x01 \x03(\v2\x12.peer.v1.VertexJobR\bvertices\x12/\n" +
 	"\tbackfills\x18\x02 \x03(\v2\x11.peer.v1.BackfillR\tbackfills\x12%\n" +
 	"\x0epurged_version\x18\x03 \x01(\x04R\rpurgedVersion\x12\x1d\n" +
 	"\n" +
-	"purge_done\x18\x04 \x01(\x01R\tpurgeDone\"\\\n" +
+	"purge_done\x18\x04 \x01(\x01R\tpurgeDone\x12#\n" +
+	"\rloading_types\x18\x05 \x03(\rR\floadingTypes\"\\\n" +
 	"\x12MayLoseDataRequest\x12.\n" +
 	"\x05shard\x18\x01 \x01(\v2\x18.peer.v1.ShardDescriptorR\x05shard\x12\x16\n" +
 	"\x06schema\x18\x02 \x01(\fR\x06schema\"W\n" +

@@ -299,6 +299,11 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 		for _, b := range shard.Backfills {
 			remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}] += (1 - b.Done) * shard.SlotFraction
 		}
+		for _, t := range shard.Loading {
+			if def, ok := enc.EdgeTypeByID(t); ok && !slices.Contains(resp.LoadingTypes, def.Name) {
+				resp.LoadingTypes = append(resp.LoadingTypes, def.Name)
+			}
+		}
 	}
 
 	order := slices.SortedFunc(maps.Keys(remaining), func(a, b graph.Backfill) int {

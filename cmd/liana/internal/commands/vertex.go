@@ -184,7 +184,7 @@ func newVertexJobsCommand(env *cli.Env) *cobra.Command {
 		Use:   "jobs",
 		Short: "List running or finished background jobs",
 		Long: "List running background jobs: vertices that are being deleted, hidden or unhidden, lists that\n" +
-			"are being cleared, and derived counters that are being backfilled.",
+			"are being cleared, bulk loads, and derived counters that are being backfilled.",
 		Example: "  liana vertex jobs\n  liana vertex jobs --finished",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -303,6 +303,9 @@ func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {
 	}
 	for _, name := range resp.GetDrop().GetDropped() {
 		fmt.Fprintf(w, "%s\tdropping\t\t%.0f%%\n", name, 100*resp.GetDrop().GetDone())
+	}
+	for _, name := range resp.GetLoadingTypes() {
+		fmt.Fprintf(w, "edge type %s\tloading\t\t\n", name)
 	}
 	for _, b := range resp.GetBackfills() {
 		fmt.Fprintf(w, "%s %s\tbackfilling\t\t%.0f%%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
