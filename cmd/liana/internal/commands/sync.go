@@ -27,7 +27,9 @@ func newSyncMySQLCommand(env *cli.Env) *cobra.Command {
 
 The roles in --columns are vertex_id, count:LIST and metric:NAME. A LIST is
 TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL], such as like:in. The command writes absolute values, and
-updates a row at most once per --sync-interval. It never inserts or deletes a row.
+updates a row at most once per --sync-interval. It never inserts or deletes a row, and keeps the
+other columns of a row from changing. Triggers that write to other tables do run. A locked row is
+written once it is free. The command waits while a derived counter or a bulk load is unfinished.
 
 For a sharded table, give the URL of every server, a pattern in --table, and --shard-rule.
 

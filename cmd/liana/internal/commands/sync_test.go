@@ -3,13 +3,11 @@ package commands
 import (
 	"bytes"
 	"database/sql"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"maps"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"os/exec"
 	"slices"
@@ -131,7 +129,7 @@ func (c *syncCluster) changeVertices() {
 	maps.DeleteFunc(c.likes, func(like syncLike, _ bool) bool { return like.user == syncUser(3) })
 }
 
-// syncProcess is a "liana sync" in another process.
+// syncProcess is a command, such as "liana sync", in another process.
 type syncProcess struct {
 	kill func()
 
@@ -152,9 +150,12 @@ func (p *syncProcess) logged(text string) bool {
 }
 
 func (c *syncCluster) startSync(source []string, more ...string) *syncProcess {
+	return c.start(slices.Concat([]string{"sync"}, source, more, []string{"--sync-interval=20ms"})...)
+}
+
+func (c *syncCluster) start(args ...string) *syncProcess {
 	p := new(syncProcess)
-	args := slices.Concat(source, more, []string{"--sync-interval=20ms"})
-	command := exec.Command(os.Args[0], c.args("sync", args...)...)
+	command := exec.Command(os.Args[0], c.args("", args...)...)
 	command.Env = append(os.Environ(), runAsCommandEnv+"=1")
 	command.Stderr = io.MultiWriter(p, c.Output())
 	if err := command.Start(); err != nil {
@@ -251,14 +252,32 @@ func TestSync(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = mariaDB.Close() })
 
-	for name, test := range map[string]func(c *syncCluster, mysql, maria syncDatabase){
+	// This test locks the servers, so it runs before the others.
+	t.Run("locked server", func(t *testing.T) {
+		testSyncPassesLockedServer(startSyncCluster(t), syncDatabase{mysql.DB, t, mysql.URL()},
+			syncDatabase{mariaDB, t, maria.url("app", "shop")})
+	})
+
+	tests := map[string]func(c *syncCluster, mysql, maria syncDatabase){
 		"counts":         testSyncCounts,
 		"count batches":  testSyncWritesOncePerInterval,
 		"count mistakes": testSyncCountMistakes,
 		"shards":         testSyncShards,
-		"locked row":     testSyncYieldsToApplication,
 		"failover":       testSyncSurvivesFailover,
+		"recomputation":  testSyncWaitsForRecomputation,
+		"bulk load":      testSyncWaitsForBulkLoad,
+	}
+	for name, test := range map[string]func(*syncCluster, syncDatabase){
+		"update times":  testSyncKeepsUpdateTimes,
+		"other columns": testSyncRefusesToChangeOtherColumns,
+		"locked rows":   testSyncPassesLockedRows,
+		"locked tables": testSyncPassesLockedTables,
 	} {
+		tests[name+" in MySQL"] = func(c *syncCluster, db, _ syncDatabase) { test(c, db) }
+		tests[name+" in MariaDB"] = func(c *syncCluster, _, db syncDatabase) { test(c, db) }
+	}
+
+	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(startSyncCluster(t), syncDatabase{mysql.DB, t, mysql.URL()},
@@ -316,7 +335,7 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	views[5] = 3
 	c.changeVertices()
 	await("with a hidden user")
-	awaitSyncMetric(c.T, metricsAddr, `synced_timestamp_seconds 1.`)
+	c.awaitSynced(metricsAddr)
 
 	// A second process takes over where a killed one has stopped.
 	second := c.startSync(notes)
@@ -352,23 +371,6 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	clear(views)
 	c.syncOnce(notes).expect(c.T, 0, "comparing")
 	await("after a drop")
-}
-
-func awaitSyncMetric(t *testing.T, addr, sample string) {
-	t.Helper()
-	poll.UntilSuccess(t, "the metrics have "+sample, func() error {
-		resp, err := http.Get("http://" + addr + "/metrics")
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-
-		text, err := io.ReadAll(resp.Body)
-		if !strings.Contains(string(text), "\nliana_sync_"+sample) {
-			return fmt.Errorf("got the metrics %s and the error %v", text, err)
-		}
-		return nil
-	})
 }
 
 func testSyncWritesOncePerInterval(c *syncCluster, db, _ syncDatabase) {
@@ -451,7 +453,8 @@ func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
 	tableOf := func(name string) int { return int(crc32.ChecksumIEEE([]byte(strings.ToLower(name)))) % tables }
 	for user := range syncUsers {
 		name := syncUser(user)
-		databases[tableOf(name)%2].exec(fmt.Sprintf(`INSERT INTO likers_%d VALUES (NULL, "%s", 0)`, tableOf(name), name))
+		table := tableOf(name)
+		databases[table%2].exec(fmt.Sprintf(`INSERT INTO likers_%d VALUES (NULL, "%s", 0)`, table, name))
 	}
 
 	await := func(what string) {
@@ -468,7 +471,8 @@ func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
 		slowPoll.UntilSuccess(c, "the tables are right "+what, func() error {
 			var got []string
 			for i := range tables {
-				got = append(got, databases[i%2].query(fmt.Sprint("SELECT CONCAT(name, ' ', likes) FROM likers_", i))...)
+				query := fmt.Sprint("SELECT CONCAT(name, ' ', likes) FROM likers_", i)
+				got = append(got, databases[i%2].query(query)...)
 			}
 			return compareRows(got, want)
 		})
@@ -505,53 +509,6 @@ func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
 	c.run("edge add user:8 like note:2")
 	c.syncOnce(numbered).expect(c.T, 0)
 	mysql.want("SELECT CONCAT(id, ' ', likes) FROM numbered", "7 0", "8 1")
-}
-
-// begin returns a transaction that lasts until the end of the test, unless the caller ends it.
-func (d syncDatabase) begin(statement string) *sql.Tx {
-	d.t.Helper()
-	tx, err := d.BeginTx(d.t.Context(), nil)
-	if err != nil {
-		d.t.Fatal(err)
-	}
-	if _, err := tx.Exec(statement); err != nil {
-		d.t.Fatal(err)
-	}
-	return tx
-}
-
-// awaitStatement waits until the account of the sync runs a statement that matches a LIKE pattern.
-func (d syncDatabase) awaitStatement(pattern string) {
-	d.t.Helper()
-	poll.Until(d.t, "MySQL runs "+pattern, func() bool {
-		return len(d.query("SELECT id FROM information_schema.processlist "+
-			"WHERE user = 'app' AND info LIKE '"+pattern+"'")) > 0
-	})
-}
-
-// While a transaction of the sync waits for one row, it must not keep the application from its other rows.
-func testSyncYieldsToApplication(c *syncCluster, db, _ syncDatabase) {
-	db.exec("CREATE TABLE busy (id BIGINT PRIMARY KEY, likes INT, edits INT)",
-		"INSERT INTO busy VALUES (1, 0, 0), (2, 0, 0)")
-	c.run("edge add user:a like note:1")
-	c.run("edge add user:a like note:2")
-
-	slow := db.begin("UPDATE busy SET edits = 1 WHERE id = 2")
-	c.startSync(countSource(db, "busy", "note", "vertex_id=id,count:like:in=likes"))
-	db.awaitStatement("UPDATE%busy%CASE%")
-
-	// By default, the sync would wait for 50 seconds.
-	other := db.begin("SET innodb_lock_wait_timeout = 30")
-	if _, err := other.Exec("UPDATE busy SET edits = 1 WHERE id = 1"); err != nil {
-		c.Fatal(err)
-	}
-	if err := errors.Join(other.Commit(), slow.Commit()); err != nil {
-		c.Fatal(err)
-	}
-
-	poll.UntilSuccess(c, "the sync has repeated its transaction", func() error {
-		return compareRows(db.query("SELECT CONCAT(likes, edits) FROM busy"), []string{"11", "11"})
-	})
 }
 
 func testSyncSurvivesFailover(c *syncCluster, db, _ syncDatabase) {

@@ -126,9 +126,13 @@ func (c *comparison) comparePage(ctx context.Context, rows []sqltable.Row) error
 	return nil
 }
 
-// resetsCount reports whether the values would replace a count with 0.
+// resetsCount reports whether the values would replace a count with 0. It ignores a counter whose weights
+// have changed while this process ran, because the operator has confirmed that its old values are obsolete.
 func (c *comparison) resetsCount(row sqltable.Row, values []int64) bool {
 	for i, value := range values {
+		if old, ok := c.syncedWeights[i]; ok && old != c.mapping.weights[i] {
+			continue
+		}
 		if old := string(row.Values[1+i]); value == 0 && old != "0" && old != "" {
 			return true
 		}

@@ -10,6 +10,12 @@
 // is compared. Rounds continue meanwhile, because the change logs may be shorter than the comparison. The
 // token is saved only when the comparison has ended.
 //
+// A vertex whose row is locked in MySQL is blocked. It stays dirty, and later rounds try it again. The saved token
+// and the reported time stay before the oldest change that a blocked vertex lacks.
+//
+// While a backfill or a bulk load produces some of the values, no session runs. A session checks for such jobs
+// before and after each read of values that it writes.
+//
 // These invariants keep an old value from replacing a new one:
 //
 //   - One goroutine reads and writes the dirty vertices. The comparison only reports their IDs.

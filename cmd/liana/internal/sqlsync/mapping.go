@@ -23,6 +23,8 @@ type mapping struct {
 	outgoing, incoming []string
 	// sources has the IDs of the stored lists and metrics that the columns of a vertex are read from.
 	sources []string
+	// weights describes the weights of each derived counter, by its index among the values of a vertex.
+	weights map[int]string
 }
 
 func (l *layout) bind(schema *graph.Schema) (*mapping, error) {
@@ -30,7 +32,7 @@ func (l *layout) bind(schema *graph.Schema) (*mapping, error) {
 	if !ok {
 		return nil, fmt.Errorf("--vertex-type: the schema has no vertex type %q; see `liana schema get`", l.vertexType)
 	}
-	m := &mapping{layout: l, stringIDs: schema.StringIDs(vertexType)}
+	m := &mapping{layout: l, stringIDs: schema.StringIDs(vertexType), weights: map[int]string{}}
 
 	for _, list := range l.lists {
 		if err := m.bindList(schema, vertexType, list); err != nil {
@@ -38,13 +40,19 @@ func (l *layout) bind(schema *graph.Schema) (*mapping, error) {
 		}
 	}
 
-	for _, name := range l.metrics {
+	for i, name := range l.metrics {
 		def, ok := schema.Metric(vertexType, name)
 		if !ok {
 			return nil, fmt.Errorf("--columns: vertex type %q has no metric %q; see `liana schema get`",
 				l.vertexType, name)
 		}
 		m.sources = append(m.sources, fmt.Sprint("metric ", vertexType, def.ID))
+
+		for _, d := range schema.DerivedCounters() {
+			if d.Vertex == vertexType && d.Metric == def.ID {
+				m.weights[len(l.lists)+i] = d.Weights.String()
+			}
+		}
 	}
 	return m, nil
 }
@@ -81,6 +89,16 @@ func (m *mapping) bindList(schema *graph.Schema, vertexType graph.VertexType, li
 		m.incoming = append(m.incoming, def.Name)
 	}
 	return nil
+}
+
+// values selects the counts and metrics of the columns.
+func (m *mapping) values() cli.Values {
+	return cli.Values{
+		EdgeTypes: slices.Concat(m.outgoing, m.incoming),
+		HasMetric: func(vertexType, metric string) bool {
+			return vertexType == m.vertexType && slices.Contains(m.metrics, metric)
+		},
+	}
 }
 
 // identity changes if the data behind the names may have changed without a change in the logs.

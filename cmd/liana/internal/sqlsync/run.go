@@ -60,6 +60,8 @@ type worker struct {
 	// hasOpened is true once a session has opened the tables, which shows that the flags are right.
 	hasOpened      bool
 	warnedOfExpiry bool
+	// syncedWeights is mapping.weights of the last session whose values the tables had, or nil.
+	syncedWeights map[int]string
 }
 
 // logf is safe for concurrent use.

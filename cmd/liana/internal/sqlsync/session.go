@@ -1,6 +1,7 @@
 package sqlsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ const (
 	maxWatchTime     = lockTimeout / 4
 	// batchVertices is the number of vertices that are read from Liana before they are written.
 	batchVertices = 10_000
+	// maxBlockedVertices limits the memory while a large table stays locked.
+	maxBlockedVertices = 1_000_000
 
 	// lockTimeout, added to the interval, is how long the lock of a lost machine lasts.
 	lockTimeout      = 2 * time.Minute
@@ -40,6 +43,15 @@ var (
 		"server has the same version as this program")
 )
 
+// A position is a point up to which the changes have been read. The zero value is before the comparison.
+type position struct {
+	// round orders the positions of a session.
+	round int
+	token string
+	// time is in Unix milliseconds, or 0. Every change that was acknowledged earlier is before the position.
+	time int64
+}
+
 // A session syncs the tables for as long as its connections, its schema and its position remain valid.
 type session struct {
 	*worker
@@ -49,7 +61,7 @@ type session struct {
 	// statePrefix begins a saved state if its token is valid for this session.
 	statePrefix string
 
-	// resumeToken follows the changes that have been written. It is empty until the first round if the
+	// resumeToken follows the changes that have been read. It is empty until the first round if the
 	// session starts with a comparison.
 	resumeToken string
 	savedToken  string
@@ -57,13 +69,20 @@ type session struct {
 	readToken string
 	// comparison is the running comparison, or nil.
 	comparison *comparison
+
+	// position is the end of the last round. The tables have all earlier changes, except those of blocked.
+	position position
+	// blocked maps the ID of each blocked vertex to a position before the changes that its rows lack.
+	blocked map[string]position
+	// blockedLoggedAt is when the blocked vertices were last logged.
+	blockedLoggedAt time.Time
 }
 
 // runSession returns nil only if the worker stops when it has caught up.
 func (w *worker) runSession(ctx context.Context, tables *tables) error {
-	s := &session{worker: w, tables: tables, changes: w.env.Changes()}
+	s := &session{worker: w, tables: tables, changes: w.env.Changes(), blocked: map[string]position{}}
 	err := s.claim(ctx)
-	if errors.Is(err, sqltable.ErrLocked) && !w.config.UntilCaughtUp {
+	if s.mustWait(err) {
 		w.logf("waiting: %v", err)
 		return s.awaitClaim(ctx)
 	}
@@ -93,13 +112,17 @@ func isPositionLost(err error) bool {
 		info.GetMetadata()["field"] == "resume_token"
 }
 
-// bind returns the mapping for the current schema.
+// bind returns the mapping for the current schema. It fails with cli.ErrUnfinished if the values are not final.
 func (s *session) bind(ctx context.Context) (*mapping, error) {
 	schema, err := cli.FetchSchema(ctx, s.env.Admin())
 	if err != nil {
 		return nil, err
 	}
-	return s.layout.bind(schema)
+	m, err := s.layout.bind(schema)
+	if err != nil {
+		return nil, err
+	}
+	return m, m.values().CheckFinished(ctx, s.env.Graph(), schema)
 }
 
 // claim sets s.mapping, and takes the lock.
@@ -108,6 +131,14 @@ func (s *session) claim(ctx context.Context) (err error) {
 		return err
 	}
 	return s.tables.Lock(ctx, s.config.storedName(s.layout), s.config.Interval+lockTimeout)
+}
+
+// mustWait reports whether a claim has failed for a reason that the session should wait out.
+func (s *session) mustWait(err error) bool {
+	if errors.Is(err, sqltable.ErrLocked) {
+		return !s.config.UntilCaughtUp
+	}
+	return errors.Is(err, cli.ErrUnfinished)
 }
 
 // awaitClaim waits until the tables may be written, without the cost of opening them for each attempt. It then ends
@@ -122,15 +153,18 @@ func (s *session) awaitClaim(ctx context.Context) error {
 		if err == nil {
 			return fmt.Errorf("%w, because the tables may now be written", errStartOver)
 		}
-		if !errors.Is(err, sqltable.ErrLocked) {
+		if !s.mustWait(err) {
 			return err
 		}
 	}
 }
 
-// checkMapping returns an error if a name now stands for other data.
+// checkMapping returns an error if the values are no longer final, or if a name now stands for other data.
 func (s *session) checkMapping(ctx context.Context) error {
 	current, err := s.bind(ctx)
+	if errors.Is(err, cli.ErrUnfinished) {
+		return fmt.Errorf("%w, because a job in Liana has begun to replace the values", errStartOver)
+	}
 	if err != nil {
 		return err
 	}
@@ -154,6 +188,7 @@ func (s *session) loadPosition(ctx context.Context) error {
 	if token, ok := strings.CutPrefix(state, s.statePrefix); ok && !s.mustCompare {
 		s.resumeToken = token
 		s.savedToken = token
+		s.syncedWeights = s.mapping.weights
 		s.logf("resuming from the saved position")
 		return nil
 	}
@@ -191,6 +226,7 @@ func (s *session) follow(ctx context.Context) error {
 		background.Go(func() { compared <- c.run(ctx, differences) })
 	}
 
+	s.position = position{round: 1, token: s.resumeToken}
 	nextRound := time.NewTimer(0)
 	defer nextRound.Stop()
 	progress := time.NewTicker(progressInterval)
@@ -207,17 +243,22 @@ func (s *session) follow(ctx context.Context) error {
 			}
 
 		case ids := <-differences:
-			if err := s.write(ctx, ids); err != nil {
+			if err := s.checkMapping(ctx); err != nil {
+				return err
+			}
+			if err := s.write(ctx, ids, position{}); err != nil {
 				return err
 			}
 
 		case err := <-compared:
 			if err != nil {
-				return err
+				// A refusal must not advise the operator to trust values that are not final.
+				return cmp.Or(s.checkMapping(ctx), err)
 			}
 			s.logf("compared %s, and found %s", cli.Plural(s.comparison.rows.Load(), "row"),
 				cli.Plural(s.comparison.differences.Load(), "difference"))
 			s.comparison = nil
+			s.syncedWeights = s.mapping.weights
 			nextRound.Reset(0)
 
 		case <-nextRound.C:
@@ -226,18 +267,20 @@ func (s *session) follow(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if !caughtUp {
-				nextRound.Reset(0)
-				continue
+
+			synced, err := s.savePosition(ctx)
+			if err != nil {
+				return err
+			}
+			if synced.time != 0 && s.config.UntilCaughtUp {
+				return nil
 			}
 
-			if s.comparison == nil {
-				s.status.syncedAt.Store(start.UnixMilli())
-				if s.config.UntilCaughtUp {
-					return nil
-				}
+			if caughtUp {
+				nextRound.Reset(s.config.Interval - time.Since(start))
+			} else {
+				nextRound.Reset(0)
 			}
-			nextRound.Reset(s.config.Interval - time.Since(start))
 		}
 	}
 }
@@ -254,9 +297,10 @@ func (s *session) prepareComparison(ctx context.Context) error {
 	return nil
 }
 
-// round writes the vertices that have changed since the previous round. It reports whether that included all
-// changes that were acknowledged before it began.
+// round writes the vertices that have changed since the previous round, and then those that were blocked. It
+// reports whether it has read all changes that were acknowledged before it began.
 func (s *session) round(ctx context.Context) (caughtUp bool, err error) {
+	start := time.Now()
 	if err := s.tables.Ping(ctx); err != nil {
 		return false, err
 	}
@@ -271,18 +315,86 @@ func (s *session) round(ctx context.Context) (caughtUp bool, err error) {
 	}
 
 	for batch := range slices.Chunk(ids, batchVertices) {
-		if err := s.write(ctx, batch); err != nil {
+		if err := s.write(ctx, batch, s.position); err != nil {
 			return false, err
+		}
+	}
+	if err := s.retryBlocked(ctx, ids); err != nil {
+		return false, err
+	}
+	s.logBlocked()
+
+	s.position.round++
+	s.position.token = s.resumeToken
+	if caughtUp {
+		s.position.time = start.UnixMilli()
+	}
+	return caughtUp, nil
+}
+
+// retryBlocked writes the blocked vertices that are not in tried, which is sorted. It stops after a batch without
+// progress, so that a large locked table does not prolong every round. The order of a map differs each time.
+func (s *session) retryBlocked(ctx context.Context, tried []string) error {
+	ids := slices.DeleteFunc(slices.Collect(maps.Keys(s.blocked)), func(id string) bool {
+		_, found := slices.BinarySearch(tried, id)
+		return found
+	})
+
+	for batch := range slices.Chunk(ids, batchVertices) {
+		before := len(s.blocked)
+		if err := s.write(ctx, batch, s.position); err != nil {
+			return err
+		}
+		if len(s.blocked) == before {
+			break
+		}
+	}
+	return nil
+}
+
+// oldestBlocked returns the vertex that has been blocked for the longest time, and its position. If there is none,
+// it returns the position of the session.
+func (s *session) oldestBlocked() (oldestID string, oldest position) {
+	oldest = s.position
+	for id, p := range s.blocked {
+		if p.round <= oldest.round {
+			oldestID, oldest = id, p
+		}
+	}
+	return oldestID, oldest
+}
+
+// logBlocked logs the blocked vertices, at most once per progressInterval.
+func (s *session) logBlocked() {
+	if len(s.blocked) == 0 || time.Since(s.blockedLoggedAt) < progressInterval {
+		return
+	}
+	s.blockedLoggedAt = time.Now()
+	id, _ := s.oldestBlocked()
+	s.logf("found %s locked in MySQL, such as that of %q; retrying in each round",
+		cli.Plural(len(s.blocked), "row"), id)
+}
+
+// savePosition saves and returns the position up to which the tables have all changes.
+func (s *session) savePosition(ctx context.Context) (position, error) {
+	if s.comparison != nil {
+		return position{}, nil
+	}
+
+	_, synced := s.oldestBlocked()
+	if synced.token != "" && synced.token != s.savedToken {
+		err := s.tables.SaveState(ctx, s.statePrefix+synced.token)
+		if err == nil {
+			s.savedToken = synced.token
+		} else if !sqltable.IsLockTimeout(err) { // An older position only makes the next start repeat some work.
+			return position{}, err
 		}
 	}
 
-	if s.comparison == nil && s.resumeToken != s.savedToken {
-		if err := s.tables.SaveState(ctx, s.statePrefix+s.resumeToken); err != nil {
-			return false, err
-		}
-		s.savedToken = s.resumeToken
+	if synced.time != 0 {
+		s.status.syncedAt.Store(synced.time)
 	}
-	return caughtUp, nil
+	return synced, nil
 }
 
 // readChanges advances s.resumeToken, and returns the dirty IDs of the changes that it has passed.
@@ -337,14 +449,15 @@ func (s *session) warnOfExpiry(c *lianav1.Change) {
 	}
 }
 
-// write makes the rows of some distinct IDs equal to their current values in Liana.
-func (s *session) write(ctx context.Context, ids []string) error {
+// write makes the rows of some distinct IDs equal to their current values in Liana, or adds the IDs to s.blocked.
+// since is a position before the changes that have made them dirty.
+func (s *session) write(ctx context.Context, ids []string, since position) error {
 	values, _, err := s.mapping.read(ctx, s.env.Graph(), ids, s.readToken)
 	if err != nil {
 		return err
 	}
 
-	// This check follows the read, so that the values belong to the mapping.
+	// This check follows the read, so that the values are final and belong to the mapping.
 	if err := s.checkMapping(ctx); err != nil {
 		return err
 	}
@@ -357,5 +470,20 @@ func (s *session) write(ctx context.Context, ids []string) error {
 	result, err := s.tables.Write(ctx, values)
 	s.status.updated.Add(result.Updated)
 	s.status.missing.Add(result.Missing)
-	return err
+	if err != nil {
+		return err
+	}
+
+	slices.Sort(result.Blocked)
+	for _, id := range ids {
+		if _, isBlocked := slices.BinarySearch(result.Blocked, id); !isBlocked {
+			delete(s.blocked, id)
+		} else if earlier, ok := s.blocked[id]; !ok || since.round < earlier.round {
+			s.blocked[id] = since
+		}
+	}
+	if len(s.blocked) > maxBlockedVertices {
+		return fmt.Errorf("%w, because more than %d rows are locked in MySQL", errStartOver, maxBlockedVertices)
+	}
+	return nil
 }

@@ -146,15 +146,15 @@ func (d *Database) query(
 	}
 	return policy.Do(ctx, func() error {
 		reset()
-		return d.queryOnce(ctx, each, statement, args...)
+		return queryEach(ctx, d.db, each, statement, args...)
 	})
 }
 
-func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, statement string, args ...any) error {
+func queryEach(ctx context.Context, q querier, each func([][]byte) error, statement string, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	rows, err := d.db.QueryContext(ctx, statement, args...)
+	rows, err := q.QueryContext(ctx, statement, args...)
 	if err != nil {
 		return err
 	}

@@ -191,10 +191,3 @@ func (mysqlDialect) isTransient(err error) bool {
 	}
 	return errors.Is(err, driver.ErrBadConn) || errors.Is(err, mysql.ErrInvalidConn) || isConnectionError(err)
 }
-
-// errGrant explains how to give the account some privileges for a database of a MySQL server.
-func (d *Database) errGrant(privileges, schema string, err error) error {
-	return fmt.Errorf("the account needs GRANT %s ON %s.*; if SHOW GRANTS has a pattern for that database, "+
-		"use the same pattern, because the server applies only one matching grant: %w",
-		privileges, d.quote(schema), err)
-}

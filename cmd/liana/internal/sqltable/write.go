@@ -1,24 +1,24 @@
 package sqltable
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
-
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 // ErrLocked means that another Writer with the same name is open.
 var ErrLocked = errors.New("another process writes to these tables")
 
-// mysqlNoSuchTable is MySQL's error number for a missing table.
-const mysqlNoSuchTable = 1146
+// These are MySQL's error numbers for a missing table and for invalid syntax.
+const mysqlNoSuchTable, mysqlSyntaxError = 1146, 1064
 
 // WriteOptions configure a Writer.
 type WriteOptions struct {
@@ -33,6 +33,9 @@ type WriteOptions struct {
 // A Writer updates integer columns of a Set in MySQL or MariaDB. The first column of the Selection is an ID, which
 // needs an index, but not a unique one. The Writer sets the other columns, and never inserts or deletes a row.
 //
+// The rows belong to an application, so a Writer keeps the server from changing their remaining columns, and fails
+// if it cannot. It skips the rows that are locked, so that it does not hold some rows while it waits for others.
+//
 // It holds a named lock on each server, and writes only through the connection that holds the lock. A
 // process that has lost its lock therefore cannot overwrite the work of its successor. Scan may run
 // concurrently with the other methods.
@@ -43,24 +46,24 @@ type Writer struct {
 	// byName maps each name that ShardRule may return to its table, or to nil if the name is ambiguous.
 	byName map[string]*Table
 	// These fields are set by Lock.
-	name  string
-	conns map[*Database]*sql.Conn
-	saves uint64 // the highest sequence number of a saved state
+	name    string
+	servers map[*Database]*server
+	saves   uint64 // the highest sequence number of a saved state
 }
 
 // NewWriter checks that the tables can be written, and that their first rows obey the shard rule. It changes
 // nothing. The caller must call Lock before it writes, and Close before it closes the databases.
 func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error) {
-	w := &Writer{WriteOptions: opts, set: set, conns: map[*Database]*sql.Conn{}}
+	w := &Writer{WriteOptions: opts, set: set, servers: map[*Database]*server{}}
 	for _, d := range set.Databases {
-		d.db.SetMaxOpenConns(3) // One connection each holds the lock, looks up rows and scans.
+		d.db.SetMaxOpenConns(3) // One connection each writes, applies the shard rule and scans.
 		d.db.SetMaxIdleConns(3)
 	}
 
 	err := set.eachDatabase(ctx, func(ctx context.Context, d *Database, tables []*Table) error {
 		for _, t := range tables {
 			if err := w.checkTable(ctx, t); err != nil {
-				return err
+				return fmt.Errorf("table %s: %w", t.name, err)
 			}
 		}
 		return d.checkStateTable(ctx)
@@ -76,42 +79,60 @@ func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error
 	return w, nil
 }
 
-// checkTable returns an error if the rows of a table cannot be looked up, or if the account may not update them.
+// checkTable returns an error unless the rows of a table can be looked up and safely updated.
 func (w *Writer) checkTable(ctx context.Context, t *Table) error {
 	if _, err := t.db.lookupArgument(t.types[0], "1"); errors.Is(err, errInexactType) {
-		return fmt.Errorf("table %s: rows cannot be looked up by column %s of type %s; use an integer or text column",
-			t.name, t.names[0], t.types[0])
+		return fmt.Errorf("rows cannot be looked up by column %s of type %s; use an integer or text column",
+			t.names[0], t.types[0])
 	}
 	if first := w.set.Tables[0]; t.hasIntegerID() != first.hasIntegerID() {
 		return fmt.Errorf("the column %s is an integer in only one of %s and %s; make them alike", t.names[0], first, t)
 	}
 
-	// Any other error would be about this statement, and not about those that the Writer runs.
-	_, err := t.db.queryValue(ctx,
-		fmt.Sprintf("EXPLAIN UPDATE %[1]s SET %[2]s = %[2]s WHERE FALSE", t.qualifiedName(), t.names[1]))
-	if t.db.isDenied(err) {
-		return t.db.errGrant("UPDATE", t.schema, err)
+	hasTransactions, err := t.db.queryValue(ctx, `SELECT e.transactions FROM information_schema.tables t
+		JOIN information_schema.engines e USING (engine) WHERE table_schema = ? AND table_name = ?`, t.schema, t.name)
+	if err != nil {
+		return err
 	}
-	return nil
+	if hasTransactions != "YES" {
+		return errors.New("in a view or without transactions, an update could change other columns; " +
+			"use an InnoDB table")
+	}
+
+	other, err := t.readOtherColumns(ctx, t.db.db)
+	if err != nil {
+		return err
+	}
+	assignments := selfAssignments(slices.Concat(t.names[1:], other.automatic))
+	if err := t.db.prepare(ctx, "UPDATE "+t.qualifiedName()+" SET "+strings.Join(assignments, ", ")); err != nil {
+		return t.explainDenial(err, other)
+	}
+
+	err = t.db.prepare(ctx, "SELECT 1 FROM "+t.qualifiedName()+" FOR UPDATE SKIP LOCKED")
+	if hasErrorNumber(err, mysqlSyntaxError) {
+		return errors.New("the server cannot skip locked rows; use MySQL 8.0, MariaDB 10.6 or a later version")
+	}
+	return err
 }
 
-// checkStateTable prepares the statements for the saved state, because the server then checks their privileges.
-func (d *Database) checkStateTable(ctx context.Context) error {
+// prepare has the server check the syntax and the privileges of a statement, without running it.
+func (d *Database) prepare(ctx context.Context, statement string) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	prepare := func(statement string) error {
-		prepared, err := d.db.PrepareContext(ctx, statement)
-		if err != nil {
-			return err
-		}
-		return prepared.Close()
+	prepared, err := d.db.PrepareContext(ctx, statement)
+	if err != nil {
+		return err
 	}
+	return prepared.Close()
+}
 
+// checkStateTable returns an error if the account may not save the state.
+func (d *Database) checkStateTable(ctx context.Context) error {
 	for _, statement := range []string{selectState, insertState} {
-		err := prepare(statement)
+		err := d.prepare(ctx, statement)
 		if hasErrorNumber(err, mysqlNoSuchTable) {
-			err = prepare(createStateTable)
+			err = d.prepare(ctx, createStateTable)
 		}
 		if d.isDenied(err) {
 			return errStateTable(err)
@@ -141,24 +162,30 @@ func (w *Writer) Lock(ctx context.Context, name string, idleTimeout time.Duratio
 	return nil
 }
 
-// connect sets w.conns[d].
+// connect sets w.servers[d].
 func (w *Writer) connect(ctx context.Context, d *Database, idleTimeout time.Duration) error {
 	conn, err := d.db.Conn(ctx)
 	if err != nil {
 		return err
 	}
-	w.conns[d] = conn
+	w.servers[d] = &server{conn: conn, tableTimeouts: map[*Table]time.Time{}, idTimeouts: map[string]time.Time{}}
 
 	// Without strict mode, the server would silently store another value if a column cannot hold the right one.
-	// A transaction waits only briefly for a row, because it keeps the application from its other rows meanwhile.
+	// One second is the shortest lock timeout of MySQL.
 	settings := fmt.Sprintf("SET SESSION wait_timeout = %d, autocommit = 1, innodb_lock_wait_timeout = 1, "+
-		"sql_mode = CONCAT_WS(',', NULLIF(@@sql_mode, ''), 'STRICT_ALL_TABLES')", int(idleTimeout.Seconds()))
-	_, err = conn.ExecContext(ctx, settings)
+		"lock_wait_timeout = 1, sql_mode = CONCAT_WS(',', NULLIF(@@sql_mode, ''), 'STRICT_ALL_TABLES')",
+		int(idleTimeout.Seconds()))
+	if _, err := conn.ExecContext(ctx, settings); err != nil {
+		return err
+	}
+
+	// At this level, a statement neither locks gaps nor waits for the rows that it only passes.
+	_, err = conn.ExecContext(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
 	return err
 }
 
 func (w *Writer) lock(ctx context.Context, d *Database, idleTimeout time.Duration) error {
-	if w.conns[d] == nil {
+	if w.servers[d] == nil {
 		if err := w.connect(ctx, d, idleTimeout); err != nil {
 			return err
 		}
@@ -167,7 +194,7 @@ func (w *Writer) lock(ctx context.Context, d *Database, idleTimeout time.Duratio
 	// The server needs a moment to notice that the previous owner was killed.
 	const statement = "SELECT GET_LOCK(CONCAT('liana_sync:', CRC32(DATABASE()), ':', ?), 2) IS TRUE"
 	locked := false
-	row := w.conns[d].QueryRowContext(ctx, statement, fmt.Sprintf("%.16x", sha256.Sum256([]byte(w.name))))
+	row := w.servers[d].conn.QueryRowContext(ctx, statement, fmt.Sprintf("%.16x", sha256.Sum256([]byte(w.name))))
 	if err := row.Scan(&locked); err != nil {
 		return err
 	}
@@ -179,8 +206,8 @@ func (w *Writer) lock(ctx context.Context, d *Database, idleTimeout time.Duratio
 
 // Close gives up the connections that hold the locks. Closing the databases then releases the locks.
 func (w *Writer) Close() {
-	for _, conn := range w.conns {
-		_ = conn.Close() // The connection may have failed already.
+	for _, s := range w.servers {
+		_ = s.conn.Close() // The connection may have failed already.
 	}
 }
 
@@ -189,7 +216,7 @@ func (w *Writer) eachConn(ctx context.Context, f func(context.Context, *Database
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	return w.set.eachDatabase(ctx, func(ctx context.Context, d *Database, _ []*Table) error {
-		return f(ctx, d, w.conns[d])
+		return f(ctx, d, w.servers[d].conn)
 	})
 }
 
@@ -249,13 +276,26 @@ func (w *Writer) LoadState(ctx context.Context) (string, error) {
 	return oldest.text, nil
 }
 
-// SaveState stores a state in every database. LoadState must have been called.
+// SaveState stores a state in every database. LoadState must have been called. If the error satisfies
+// IsLockTimeout, some databases have kept their previous state, and the Writer remains usable.
 func (w *Writer) SaveState(ctx context.Context, state string) error {
 	w.saves++
-	return w.eachConn(ctx, func(ctx context.Context, _ *Database, conn *sql.Conn) error {
+	timeouts := make([]error, len(w.set.Databases))
+	err := w.eachConn(ctx, func(ctx context.Context, d *Database, conn *sql.Conn) error {
 		_, err := conn.ExecContext(ctx, insertState, w.name, w.saves, state)
+		if IsLockTimeout(err) { // A failure would cancel the other statements, which closes their connections.
+			timeouts[slices.Index(w.set.Databases, d)] = fmt.Errorf("%s: %w", d.Address, err)
+			return nil
+		}
 		return err
 	})
+	return cmp.Or(err, cmp.Or(timeouts...))
+}
+
+// IsLockTimeout reports whether a statement has failed because of the locks of another transaction.
+func IsLockTimeout(err error) bool {
+	const lockWaitTimeout, deadlock, mariaDBStatementTimeout, mysqlStatementTimeout = 1205, 1213, 1969, 3024
+	return hasErrorNumber(err, lockWaitTimeout, deadlock, mariaDBStatementTimeout, mysqlStatementTimeout)
 }
 
 // IsTransient reports whether a new Writer may succeed where one has failed with err.
@@ -268,29 +308,4 @@ func IsTransient(err error) bool {
 func hasErrorNumber(err error, numbers ...uint16) bool {
 	serverErr, ok := errors.AsType[*mysql.MySQLError](err)
 	return ok && slices.Contains(numbers, serverErr.Number)
-}
-
-// transact runs f in a transaction on the locked connection of d. It repeats f after a conflict with the
-// locks of the application.
-func (w *Writer) transact(ctx context.Context, d *Database, f func(context.Context, *sql.Tx) error) error {
-	const lockWaitTimeout, deadlock = 1205, 1213
-	policy := cli.RetryPolicy{
-		Retryable: func(err error) bool { return hasErrorNumber(err, lockWaitTimeout, deadlock) },
-		Timeout:   retryTimeout,
-	}
-
-	return policy.Do(ctx, func() error {
-		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-		defer cancel()
-
-		tx, err := w.conns[d].BeginTx(ctx, nil)
-		if err != nil {
-			return err
-		}
-		if err := f(ctx, tx); err != nil {
-			_ = tx.Rollback() // If this fails, the connection is lost, which also rolls back.
-			return err
-		}
-		return tx.Commit()
-	})
 }

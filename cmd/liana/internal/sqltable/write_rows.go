@@ -1,13 +1,16 @@
 package sqltable
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strconv"
-	"strings"
+	"time"
 )
 
 const (
@@ -15,6 +18,9 @@ const (
 	batchIDs = 200
 	// MaxWrittenColumns keeps a statement for batchIDs rows below MySQL's limit of 65,535 parameters.
 	MaxWrittenColumns = 32
+	// waitBudget is how long a Write may lose to the lock timeouts of one database before it stops trying the
+	// tables and rows that have timed out before.
+	waitBudget = 250 * time.Millisecond
 )
 
 // Holds reports whether the columns after the ID have the given values.
@@ -28,6 +34,8 @@ func (r Row) Holds(values []int64) bool {
 type WriteResult struct {
 	// Updated counts the IDs whose rows were changed, and Missing those that have no row.
 	Updated, Missing uint64
+	// Blocked holds the IDs that were not written because of the locks of other transactions.
+	Blocked []string
 }
 
 // isRejected reports whether err is caused by the values in a row: one does not fit its column, or violates
@@ -37,7 +45,7 @@ func isRejected(err error) bool {
 }
 
 // Write gives the rows of each ID the values for the columns after the ID. It updates only the rows that differ,
-// and can be repeated after an error.
+// and can be repeated after an error. It passes over locked rows and tables, which the caller must write again.
 func (w *Writer) Write(ctx context.Context, values map[string][]int64) (WriteResult, error) {
 	ids := slices.Sorted(maps.Keys(values))
 	tables, err := w.route(ctx, ids)
@@ -50,118 +58,143 @@ func (w *Writer) Write(ctx context.Context, values map[string][]int64) (WriteRes
 		byTable[tables[id]] = append(byTable[tables[id]], id)
 	}
 
-	results := make([]WriteResult, len(w.set.Databases))
+	passes := map[*Database]*pass{}
+	for _, d := range w.set.Databases {
+		passes[d] = &pass{server: w.servers[d], reject: w.Reject, values: values}
+	}
 	err = w.set.eachDatabase(ctx, func(ctx context.Context, d *Database, tables []*Table) error {
-		result := &results[slices.Index(w.set.Databases, d)]
-		for _, t := range tables {
-			for part := range slices.Chunk(byTable[t], batchIDs) {
-				if err := w.writeBatch(ctx, t, part, values, result); err != nil {
-					return err
-				}
-			}
-		}
-		return nil
+		return passes[d].run(ctx, tables, byTable)
 	})
 
 	total := WriteResult{Missing: uint64(len(byTable[nil]))}
-	for _, result := range results {
-		total.Updated += result.Updated
-		total.Missing += result.Missing
+	for _, p := range passes {
+		total.Updated += p.result.Updated
+		total.Missing += p.result.Missing
+		total.Blocked = append(total.Blocked, p.result.Blocked...)
 	}
 	return total, err
 }
 
-func (w *Writer) writeBatch(
-	ctx context.Context, t *Table, ids []string, values map[string][]int64, result *WriteResult,
-) error {
-	condition, args, err := t.matchIDs(ids...)
-	if err != nil {
-		return err
-	}
-	rows, err := t.read(ctx, condition, "", args)
-	if err != nil {
-		return err
-	}
-
-	differs := map[string]bool{}
-	for _, row := range rows {
-		id := string(row.Values[0])
-		differs[id] = differs[id] || !row.Holds(values[id])
-	}
-	result.Missing += uint64(len(ids) - len(differs))
-
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !differs[id] })
-	if len(ids) == 0 {
-		return nil
-	}
-	return w.commit(ctx, t, ids, values, result)
+// A server is the state of a Writer for one database.
+type server struct {
+	// conn holds the Writer's lock.
+	conn *sql.Conn
+	// These maps hold the time of the last lock timeout of each table and ID that has not been written since.
+	// Such an ID gets a transaction of its own, so that no other rows are locked while it waits.
+	tableTimeouts map[*Table]time.Time
+	idTimeouts    map[string]time.Time
 }
 
-// matchIDs returns a condition for the rows that have one of the IDs.
-func (t *Table) matchIDs(ids ...string) (condition string, args []any, err error) {
-	filters := make([]Filter, len(ids))
-	for i, id := range ids {
-		filters[i] = Filter{0: id}
-	}
+// A pass is the part of a Write that concerns one database.
+type pass struct {
+	*server
+	reject func(error) error
+	values map[string][]int64
 
-	condition, args, err = t.where(nil, filters...)
-	if condition == "" {
-		condition = "1 = 0"
-	}
-	return condition, args, err
+	queue []batch
+	// skipped holds a batch that waits for each ID whose row was locked.
+	skipped []batch
+	// waited is the duration of the transactions that have timed out.
+	waited time.Duration
+	result WriteResult
 }
 
-// commit updates rows in one transaction. If the table rejects one, commit updates them one by one.
-func (w *Writer) commit(
-	ctx context.Context, t *Table, ids []string, values map[string][]int64, result *WriteResult,
-) error {
-	err := w.transact(ctx, t.db, func(ctx context.Context, tx *sql.Tx) error {
-		return t.update(ctx, tx, ids, values)
+func (p *pass) run(ctx context.Context, tables []*Table, ids map[*Table][]string) error {
+	for _, t := range tables {
+		p.enqueue(t, ids[t])
+	}
+
+	// The batches that have never timed out come first. The others take turns.
+	slices.SortStableFunc(p.queue, func(a, b batch) int {
+		return cmp.Or(p.tableTimeouts[a.table].Compare(p.tableTimeouts[b.table]),
+			p.idTimeouts[a.ids[0]].Compare(p.idTimeouts[b.ids[0]]))
 	})
-
-	switch {
-	case err == nil:
-		result.Updated += uint64(len(ids))
+	if err := p.drain(ctx); err != nil {
+		return err
+	}
+	if len(p.skipped) == 0 {
 		return nil
-	case !isRejected(err):
-		return fmt.Errorf("writing table %s: %w", t.name, err)
-	case len(ids) == 1:
-		return w.Reject(fmt.Errorf("table %s rejects the row for %q: %w", t.name, ids[0], err))
 	}
 
-	for i := range ids {
-		if err := w.commit(ctx, t, ids[i:i+1], values, result); err != nil {
+	// A row that short transactions pass to each other is never free, so one of the rows joins their queue.
+	i := rand.IntN(len(p.skipped))
+	p.queue = append(p.queue, p.skipped[i])
+	p.skipped = slices.Delete(p.skipped, i, i+1)
+	err := p.drain(ctx)
+
+	for _, b := range p.skipped {
+		p.result.Blocked = append(p.result.Blocked, b.ids...)
+	}
+	return err
+}
+
+// enqueue divides the IDs of a table into batches.
+func (p *pass) enqueue(t *Table, ids []string) {
+	var together []string
+	for _, id := range ids {
+		if p.idTimeouts[id].IsZero() {
+			together = append(together, id)
+		} else {
+			p.queue = append(p.queue, batch{table: t, ids: []string{id}})
+		}
+	}
+	for part := range slices.Chunk(together, batchIDs) {
+		p.queue = append(p.queue, batch{table: t, ids: part})
+	}
+}
+
+func (p *pass) drain(ctx context.Context) error {
+	for len(p.queue) > 0 {
+		b := p.queue[0]
+		p.queue = p.queue[1:]
+
+		hasTimedOut := !p.tableTimeouts[b.table].IsZero() || !p.idTimeouts[b.ids[0]].IsZero()
+		if hasTimedOut && p.waited >= waitBudget {
+			p.result.Blocked = append(p.result.Blocked, b.ids...)
+			continue
+		}
+		if err := p.write(ctx, b); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (t *Table) update(ctx context.Context, tx *sql.Tx, ids []string, values map[string][]int64) error {
-	var assignments []string
-	var args []any
-	for i, name := range t.names[1:] {
-		var cases strings.Builder
-		for _, id := range ids {
-			condition, idArgs, err := t.matchIDs(id)
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(&cases, " WHEN %s THEN %d", condition, values[id][i])
-			args = append(args, idArgs...)
+// write runs a batch and records its outcome. If one of several rows makes it fail, write queues each on its own.
+func (p *pass) write(ctx context.Context, b batch) error {
+	start := time.Now()
+	result, err := b.run(ctx, p.conn, p.values)
+
+	delete(p.tableTimeouts, b.table)
+	if errors.Is(err, errTableBlocked) || IsLockTimeout(err) {
+		p.waited += time.Since(start)
+		p.tableTimeouts[b.table] = start
+	} else {
+		delete(p.idTimeouts, b.ids[0])
+	}
+	if IsLockTimeout(err) {
+		for _, id := range b.ids {
+			p.idTimeouts[id] = start
 		}
-		assignments = append(assignments, name+" = CASE"+cases.String()+" END")
 	}
 
-	condition, whereArgs, err := t.matchIDs(ids...)
-	if err != nil {
-		return err
+	switch {
+	case err == nil:
+		p.result.Updated += result.updated
+		p.result.Missing += result.missing
+		for _, id := range result.skipped {
+			p.skipped = append(p.skipped, batch{table: b.table, ids: []string{id}, waits: true})
+		}
+	case (IsLockTimeout(err) || isRejected(err)) && len(b.ids) > 1:
+		for i := range b.ids {
+			p.queue = append(p.queue, batch{table: b.table, ids: b.ids[i : i+1]})
+		}
+	case IsLockTimeout(err) || errors.Is(err, errTableBlocked):
+		p.result.Blocked = append(p.result.Blocked, b.ids...)
+	case isRejected(err):
+		return p.reject(fmt.Errorf("table %s rejects the row for %q: %w", b.table.name, b.ids[0], err))
+	default:
+		return fmt.Errorf("writing table %s: %w", b.table.name, err)
 	}
-	if t.condition != "" {
-		condition = "(" + t.condition + "\n) AND (" + condition + ")"
-	}
-
-	statement := "UPDATE " + t.qualifiedName() + " SET " + strings.Join(assignments, ", ") + " WHERE " + condition
-	_, err = tx.ExecContext(ctx, statement, append(args, whereArgs...)...)
-	return err
+	return nil
 }

@@ -2,6 +2,7 @@ package sqltable
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -160,6 +161,11 @@ func (w *Writer) scanTable(ctx context.Context, t *Table, fn func(context.Contex
 	width := len(t.expressions)
 	for after := Key(nil); ; {
 		rows, err := withRule.Page(ctx, after, scanRows)
+		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+			// A failure would end the writes to the other tables too.
+			t.db.logf("table %s did not answer within %s, and may be locked; retrying", t, queryTimeout)
+			continue
+		}
 		if err != nil {
 			return err
 		}
