@@ -171,8 +171,8 @@ func newExportCountersCommand(env *cli.Env) *cobra.Command {
   parquet  vertex_type, vertex_id, metric, key, binary_key (for keys that are not UTF-8),
            value, expire_at.
 
-Derived counters, which Liana computes from edges, are included.
-They can lag behind their edges by up to a second.
+Derived counters, which Liana computes from edges, are included. They can lag behind their edges by
+up to a second. The export waits while one is being computed, or its edges are being loaded in bulk.
 ` + exportHelp,
 		Example: `  liana export counters --file counters.csv
   liana export counters --file counters.parquet
@@ -183,9 +183,14 @@ They can lag behind their edges by up to a second.
 			if err != nil {
 				return err
 			}
+			values := cli.Values{HasMetric: func(vertexType, _ string) bool {
+				return len(filter.VertexTypes) == 0 || slices.Contains(filter.VertexTypes, vertexType)
+			}}
 			return runExport(env, flags, "counter", func(w io.Writer) (uint64, error) {
 				rows := export.NewCounterWriter(flags.format, w)
-				n, err := exportReader(env, filter).Counters(cmd.Context(), rows.Write)
+				n, err := exportFinalValues(cmd.Context(), env, values, func() (uint64, error) {
+					return exportReader(env, filter).Counters(cmd.Context(), rows.Write)
+				})
 				if err != nil {
 					return n, err
 				}

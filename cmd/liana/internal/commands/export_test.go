@@ -37,7 +37,10 @@ func TestExportParquet(t *testing.T) {
 }
 
 func TestExportCounters(t *testing.T) {
-	_, addr := startFake(t)
+	f, addr := startFake(t)
+	f.mu.Lock()
+	f.hasNoJobs = true
+	f.mu.Unlock()
 	mustRun(t, "--addr", addr, "counter", "incr", "note:7", "views", "5")
 	mustRun(t, "--addr", addr, "counter", "incr", "--key", "a,b", "-3", "--expire-at", "2113-09-01T12:00:00Z")
 	name := filepath.Join(t.TempDir(), "counters")

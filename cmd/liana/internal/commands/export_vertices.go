@@ -26,7 +26,8 @@ stored counts, so it is much faster than an export of the edges.
 
 The columns are vertex_id, the counts, such as like_in, and the metrics. Without --count and --metric,
 the export has all counts and metrics that the type can have. It omits a vertex if all of its columns
-are 0. Counts exclude hidden edges, and derived counters can lag behind their edges.
+are 0. Counts exclude hidden edges, and derived counters can lag behind their edges. The export waits
+while one of its derived counters is being computed, or one of its edge types is being loaded in bulk.
 
 A count by label, such as vote:in=up, has the column vote_in_up. A label appears in hexadecimal if it
 has characters other than ASCII letters, digits and underscores.
@@ -53,7 +54,9 @@ has characters other than ASCII letters, digits and underscores.
 			}
 			return runExport(env, flags, "row", func(w io.Writer) (uint64, error) {
 				rows := export.NewVertexWriter(flags.format, w, columns)
-				n, err := exportReader(env, export.Filter{}).Vertices(cmd.Context(), req, rows.Write)
+				n, err := exportFinalValues(cmd.Context(), env, exportedValues(req), func() (uint64, error) {
+					return exportReader(env, export.Filter{}).Vertices(cmd.Context(), req, rows.Write)
+				})
 				if err != nil {
 					return n, err
 				}
@@ -69,6 +72,16 @@ has characters other than ASCII letters, digits and underscores.
 	_ = cmd.MarkFlagRequired("vertex-type") // The flag exists.
 	flags.register(cmd)
 	return cmd
+}
+
+func exportedValues(req *lianav1.ExportVerticesRequest) cli.Values {
+	values := cli.Values{HasMetric: func(vertexType, metric string) bool {
+		return vertexType == req.VertexType && slices.Contains(req.Metrics, metric)
+	}}
+	for _, count := range req.Counts {
+		values.EdgeTypes = append(values.EdgeTypes, count.Type)
+	}
+	return values
 }
 
 func addExportedCounts(req *lianav1.ExportVerticesRequest, counts []string) error {

@@ -44,6 +44,7 @@ type fakeServer struct {
 	received            int // number of mutations received
 	pageCap             int // maximum edges per page
 	cluster             string
+	hasNoJobs           bool
 	// states holds the state of each vertex that is not active, such as a hidden one, keyed by type:id.
 	states map[string]lianav1.VertexState
 	check  []*lianav1.CheckResponse

@@ -40,6 +40,11 @@ func (f *fakeServer) GetVertexJob(_ context.Context, r *lianav1.GetVertexJobRequ
 }
 
 func (f *fakeServer) ListJobs(context.Context, *lianav1.ListJobsRequest) (*lianav1.ListJobsResponse, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.hasNoJobs {
+		return new(lianav1.ListJobsResponse), nil
+	}
 	return &lianav1.ListJobsResponse{
 		Vertices: []*lianav1.VertexJob{
 			{
