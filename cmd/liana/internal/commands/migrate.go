@@ -3,6 +3,8 @@ package commands
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/fence"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
 )
@@ -40,7 +43,7 @@ Each step applies to all sources, or to those that are named after FILE.`
 
 func newMigrateCommand(env *cli.Env) *cobra.Command {
 	cmd := newGroup("migrate", "Move edges and counters from SQL tables or Redis to Liana",
-		newMigrateImportCommand(env), newMigrateVerifyCommand(env))
+		newMigrateImportCommand(env), newMigrateVerifyCommand(env), newMigrateFinishCommand(env))
 	cmd.Long = migrateHelp
 
 	cmd.SetFlagErrorFunc(func(step *cobra.Command, err error) error {
@@ -119,7 +122,77 @@ func importSource(ctx context.Context, env *cli.Env, s *migrationfile.Source, fl
 	}
 	defer source.Close()
 
-	return s.Explain(flags.run(ctx, env, source, migrationTarget(env)))
+	target := fencedTarget(env, s)
+	if flags.Add != "" && len(s.Variants()) == 0 {
+		target.Fence = nil // Old values are added once the source has stopped counting.
+	}
+	return s.Explain(flags.run(ctx, env, source, target))
+}
+
+func fenceOf(env *cli.Env, s *migrationfile.Source) *fence.Fence {
+	return fence.New(env.Counters(), s.Name, s.Variants())
+}
+
+// fencedTarget returns the cluster as a target that refuses a source once its migration has finished.
+func fencedTarget(env *cli.Env, s *migrationfile.Source) migrate.Target {
+	target := migrationTarget(env)
+	target.Fence = fenceOf(env, s).Check
+	return target
+}
+
+func newMigrateFinishCommand(env *cli.Env) *cobra.Command {
+	var revert bool
+	cmd := &cobra.Command{
+		Use:   "finish FILE [SOURCE...]",
+		Short: "Keep the sources of a migration file from changing Liana again",
+		Long: `Run this command before the application stops writing to the old database. A repair from a
+frozen table would delete every new edge, so from then on, "liana migrate" refuses to import the
+sources or to repair from them. Running commands stop too. A comparison without --repair and an
+import of counters with --add stay allowed.
+
+The command compares nothing, and does not connect to the sources. It records its decision in
+counters whose keys start with "liana:migrated:".`,
+		Example: `  liana migrate finish migration.yaml
+  liana migrate finish migration.yaml likes --revert`,
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			_, sources, err := loadSources(args[0], args[1:])
+			if err != nil {
+				return err
+			}
+			return finishSources(cmd.Context(), env, sources, revert)
+		},
+	}
+
+	cmd.Flags().BoolVar(&revert, "revert", false,
+		"allow imports and repairs again; only for an application that has never stopped writing to the sources")
+	addYesFlag(cmd, env)
+	return cmd
+}
+
+func finishSources(ctx context.Context, env *cli.Env, sources []*migrationfile.Source, revert bool) error {
+	change, effect := (*fence.Fence).Raise, "refused"
+	if revert {
+		change, effect = (*fence.Fence).Lower, "allowed"
+		action := fmt.Sprintf("let repairs delete the edges in the cluster at %s that the sources lack", env.Conn.Addr)
+		if err := env.Confirm(ctx, action); err != nil {
+			return err
+		}
+	}
+
+	finished := make(map[string]bool)
+	for _, s := range sources {
+		if err := change(fenceOf(env, s), ctx); err != nil {
+			return cli.Annotate(err, "source "+s.Name+" (it is safe to repeat the command)")
+		}
+		finished[s.Name] = !revert
+	}
+
+	return env.Out.Value(map[string]any{"finished": finished}, func(w io.Writer) {
+		for _, s := range sources {
+			fmt.Fprintf(w, "%s: imports and repairs are now %s\n", s.Name, effect)
+		}
+	})
 }
 
 // loadSources checks a whole migration file, so that a mistake in the last source stops a command before the first

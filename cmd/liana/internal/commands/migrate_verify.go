@@ -137,7 +137,7 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 	}
 	defer source.Close()
 
-	report, err := migrate.Verify(ctx, source, migrationTarget(env), opts, env.Console)
+	report, err := migrate.Verify(ctx, source, fencedTarget(env, s), opts, env.Console)
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: s.Explain(err)}
 	}

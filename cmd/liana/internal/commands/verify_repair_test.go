@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 )
@@ -345,7 +346,12 @@ func (m *redisMigration) repairWithHook(beforeWrite func()) (migrate.Report, err
 	env := &cli.Env{Console: cli.Console{Stderr: m.Output()}, Conn: cli.Conn{Addr: m.addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
 
-	target := migrationTarget(env)
+	sources, err := migrationfile.Load(args[2])
+	if err != nil {
+		m.Fatal(err)
+	}
+
+	target := fencedTarget(env, sources[0])
 	target.Graph = writeHook{target.Graph, beforeWrite}
 	opts := migrate.VerifyOptions{Full: true, Repair: true, SaveDir: m.TempDir()}
 	return migrate.Verify(m.Context(), openSource(m, args[2]), target, opts, env.Console)

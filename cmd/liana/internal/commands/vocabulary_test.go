@@ -158,7 +158,7 @@ var confirmedCommands = []string{
 	"import abort", "import counters", "import edges",
 	"undo clear", "undo deletes", "undo drop", "undo vertex",
 	"sync mysql",
-	"migrate import", "migrate verify", "cluster promote",
+	"migrate finish", "migrate import", "migrate verify", "cluster promote",
 }
 
 // unconfirmedCommands lists all other commands by the reason that they do not ask.

@@ -113,6 +113,15 @@ type Target struct {
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.
 	StallTimeout time.Duration
+	// Fence, if not nil, returns an error once the source may no longer change the cluster.
+	Fence func(context.Context) error
+}
+
+func (t Target) checkFence(ctx context.Context) error {
+	if t.Fence == nil {
+		return nil
+	}
+	return t.Fence(ctx)
 }
 
 // mayHaveEdges returns false only if an export of the edge type is empty. A failed export must not stop
@@ -201,6 +210,10 @@ type Summary struct {
 func Import(
 	ctx context.Context, source Source, target Target, opts ImportOptions, console cli.Console,
 ) (*Summary, error) {
+	if err := target.checkFence(ctx); err != nil {
+		return nil, err
+	}
+
 	info := source.info()
 	r := &importer{
 		target:       target,
@@ -302,7 +315,15 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 		InFlight:     opts.InFlight,
 		Overwrite:    r.overwriteRule(opts.Duplicates),
 		StallTimeout: r.target.StallTimeout,
-		OnBatch:      r.recordBatch,
+		OnBatch: func(b *load.Batch, result load.Result) error {
+			// The migration may finish while an import is still running.
+			if r.progress.due() {
+				if err := r.target.checkFence(ctx); err != nil {
+					return err
+				}
+			}
+			return r.recordBatch(b, result)
+		},
 		OnRetry: func(cause error) {
 			firstRetry.Do(func() {
 				r.logf("retrying for up to %s: %s", load.DefaultRetryTimeout, status.Convert(cause).Message())

@@ -82,6 +82,9 @@ func Verify(
 	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console cli.Console,
 ) (_ Report, err error) {
 	if opts.Repair {
+		if err := target.checkFence(ctx); err != nil {
+			return Report{}, err
+		}
 		if err := source.requirePrimary(ctx); err != nil {
 			return Report{}, err
 		}

@@ -122,7 +122,11 @@ func (v *verifier) changePosition(ctx context.Context) (position string, _ error
 
 // writeRepairs sends the repairs of the edges that have not changed since a position.
 func (v *verifier) writeRepairs(ctx context.Context, mismatches []mismatch, position string) error {
-	// A comparison can take hours, during which the source may fail over or gain a table.
+	// A comparison can take hours, during which the migration may finish, and the source may fail over or gain
+	// a table.
+	if err := v.target.checkFence(ctx); err != nil {
+		return err
+	}
 	if err := v.source.requirePrimary(ctx); err != nil {
 		return err
 	}

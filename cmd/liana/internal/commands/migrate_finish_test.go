@@ -1,0 +1,93 @@
+package commands
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+)
+
+const finishedMessage = "may no longer change Liana"
+
+func TestFinishRefusesImportsAndRepairs(t *testing.T) {
+	t.Parallel()
+	m := startRedisMigration(t)
+	wantRefusal := func() {
+		t.Helper()
+		liana(m.repairArgs()...).expect(t, exitNotChecked, finishedMessage, "--revert")
+		liana(m.args("import")...).expect(t, exitFailed, finishedMessage)
+	}
+
+	liana(m.args("finish")...).prints(t, 0, "now refused")
+	m.run("edge add user:b like note:1")
+	wantRefusal()
+	liana(m.args("verify", "--full")...).prints(t, exitFaults, "1 difference")
+
+	// Another file that calls the source something else is refused too.
+	other := fmt.Sprintf("sources: {other: {urls: 'redis://%s', set: 'likes:{user}=user:like:note'}}", m.source.addr)
+	liana("migrate", "verify", writeTempFile(t, other), "--repair", "--addr", m.addr).
+		expect(t, exitNotChecked, finishedMessage)
+
+	// So is the same source, after its edge type has been renamed.
+	m.run("schema put " + writeTempFile(t, strings.Replace(migrationSchema, "like,", "love, renamed_from: like,", 1)))
+	liana(redisArgs(t, "verify", m.source, m.addr, "--set", "likes:{user}=user:love:note", "--repair")...).
+		expect(t, exitNotChecked, finishedMessage)
+
+	backup := t.TempDir()
+	m.run("backup create " + backup)
+	m.addr = startWithSchema(t, migrationSchema)
+	m.run("restore --yes --temp-dir " + t.TempDir() + " " + backup)
+	wantRefusal()
+
+	liana(m.args("finish", "--revert")...).prints(t, 0, "now allowed")
+	mustRun(t, redisArgs(t, "import", m.source, m.addr, "--set", "likes:{user}=user:love:note")...)
+}
+
+func TestFinishStopsRunningRepair(t *testing.T) {
+	t.Parallel()
+	m := startRedisMigration(t)
+	m.source.run("SREM likes:a 1")
+
+	// The repair has decided to delete the like when the application moves on, and the user likes the note again.
+	_, err := m.repairWithHook(sync.OnceFunc(func() {
+		mustRun(t, m.args("finish")...)
+		m.run("edge update user:a like note:1 --time now")
+	}))
+	if err == nil || !strings.Contains(err.Error(), finishedMessage) {
+		t.Errorf("got the error %v, want a refusal", err)
+	}
+	wantEdges(t, m.addr, "like", []string{"a>1", "a>2", "a>3", "a>4"})
+}
+
+func TestFinishStopsRunningImport(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.addMembers("likes:1", 100_000)
+	f, addr := startFake(t)
+	args := func(step string, flags ...string) []string {
+		return redisArgs(t, step, s, addr, append(flags, "--set", "likes:{user}=user:like:note")...)
+	}
+
+	done := make(chan result)
+	go func() { done <- liana(args("import", "--rows-per-second", "1000")...) }()
+	poll.Until(t, "the import has started", func() bool { return f.size() > 0 })
+	mustRun(t, args("finish")...)
+	(<-done).expect(t, exitFailed, finishedMessage)
+}
+
+func TestFinishAllowsOnlyAddingCounters(t *testing.T) {
+	t.Parallel()
+	s, node := startRedis(t), startLianad(t)
+	s.run("SET views:7 100")
+	run := func(step, flags string) result {
+		return redisCommand(t, s, node.Addr)(step, "--counter views:{note}=note:views "+flags)
+	}
+
+	run("finish", "").expect(t, 0)
+	node.run("counter incr note:7 views 5")
+	run("import", "").expect(t, exitFailed, finishedMessage)
+	run("import", "--add old").expect(t, 0)
+	if got := node.run("counter get note:7 views"); !strings.Contains(got, "105") {
+		t.Errorf("got %q, want 105 views", got)
+	}
+}
