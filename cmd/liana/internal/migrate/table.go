@@ -34,6 +34,8 @@ type TableOptions struct {
 	// Tables is the number of tables that Table matches on all servers together. It may be 0 if there is one
 	// server, and Table is not a pattern.
 	Tables int
+	// ExactIDs disables the check of string IDs in columns that ignore case.
+	ExactIDs bool
 	// AssumePrimary disables the check that a server is not a replica.
 	AssumePrimary bool
 	// ShardedBy, if not empty, is the ID column whose value alone selects the table of a row, at all times.
@@ -126,7 +128,9 @@ type tableSource struct {
 	opts *TableOptions
 	// watched summarizes the values in Row.Watched, for each table. It is nil until doubts has found none.
 	watched [][]*ignoredColumn
-	logf    func(string, ...any)
+	// cases is nil until doubts has found none, and if no ID needs the check.
+	cases *caseCheck
+	logf  func(string, ...any)
 }
 
 // OpenTable opens a table, or all of its shards, in the databases at one or more URLs. The scheme is
@@ -334,6 +338,10 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 	read := r.page[0]
 	if err := r.table.checkWatched(read); err != nil {
 		return row{}, err
+	}
+	if problem := r.table.checkCase(read); problem != "" {
+		return row{}, fmt.Errorf("stopped at the row %s, because %s; if %s, add exact_ids: true",
+			r.table.Describe(read.Position), problem, exactIDsRemedy.If)
 	}
 
 	r.page = r.page[1:]

@@ -33,8 +33,18 @@ const historyRemedy = "if a later row cancels an earlier one, select only the la
 const tableRemedy = "select the rows that count with the key where, or give the column a role in columns; " +
 	"only if a column does not matter, confirm that with ignore_columns: NAME; " + historyRemedy
 
-// doubts implements sourceInfo.doubts. It samples the ignored columns once, and starts to watch them.
+// doubts implements sourceInfo.doubts.
 func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]Doubt, error) {
+	ignored, err := s.ignoredDoubts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	cases, err := s.caseDoubts(ctx)
+	return append(ignored, cases...), err
+}
+
+// ignoredDoubts samples the ignored columns once, and starts to watch them.
+func (s *tableSource) ignoredDoubts(ctx context.Context) ([]Doubt, error) {
 	if s.watched != nil {
 		return nil, nil
 	}

@@ -122,6 +122,7 @@ func tableFields(s *Source, o *migrate.TableOptions) map[string]any {
 	return map[string]any{
 		"urls":           &s.URLs,
 		"password_file":  &o.PasswordFile,
+		"exact_ids":      &o.ExactIDs,
 		"assume_primary": &o.AssumePrimary,
 		"table":          &o.Table,
 		"tables":         &o.Tables,

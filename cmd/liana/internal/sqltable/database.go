@@ -68,8 +68,8 @@ type dialect interface {
 	// uniqueKeysQuery selects (index, column, type, nullable) for the unique indexes of a table,
 	// starting with the primary key.
 	uniqueKeysQuery() string
-	// columnsQuery selects (name, type, collation) for the columns of a table. Its arguments are the schema and
-	// the name.
+	// columnsQuery selects (name, type, collation, ignores case) for the columns of a table. Its arguments are the
+	// schema and the name.
 	columnsQuery() string
 	// currentSchema returns an expression for the default schema.
 	currentSchema() string
@@ -146,7 +146,7 @@ func (d *Database) query(
 	}
 	return policy.Do(ctx, func() error {
 		reset()
-		return queryEach(ctx, d.db, each, statement, args...)
+		return explainRowSecurity(queryEach(ctx, d.db, each, statement, args...))
 	})
 }
 

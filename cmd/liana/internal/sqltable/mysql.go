@@ -47,8 +47,11 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 	if config.DBName == "" {
 		return nil, errors.New("the URL must include a database: mysql://user@host:3306/DATABASE")
 	}
+
+	// A server's default limit would silently shorten the results of lookups.
+	config.Params = map[string]string{"sql_select_limit": "18446744073709551615"}
 	if timeZone != "" {
-		config.Params = map[string]string{"time_zone": "'" + strings.ReplaceAll(timeZone, "'", "''") + "'"}
+		config.Params["time_zone"] = "'" + strings.ReplaceAll(timeZone, "'", "''") + "'"
 	}
 
 	connector, err := mysql.NewConnector(config)
@@ -160,8 +163,8 @@ func (mysqlDialect) uniqueKeysQuery() string {
 }
 
 func (mysqlDialect) columnsQuery() string {
-	return `SELECT column_name, column_type, collation_name FROM information_schema.columns
-		WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position`
+	return `SELECT column_name, column_type, collation_name, RIGHT(collation_name, 3) = '_ci'
+		FROM information_schema.columns WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position`
 }
 
 func (mysqlDialect) rowEstimateQuery() string {

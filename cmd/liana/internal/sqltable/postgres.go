@@ -31,6 +31,8 @@ func openPostgres(address *url.URL, password, timeZone string) (*sql.DB, error) 
 		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	}
 	config.RuntimeParams["default_transaction_read_only"] = "on"
+	// A query then fails if a policy would hide some rows from it.
+	config.RuntimeParams["row_security"] = "off"
 	if timeZone != "" {
 		config.RuntimeParams["TimeZone"] = timeZone
 	}
@@ -136,7 +138,9 @@ func (postgresDialect) uniqueKeysQuery() string {
 }
 
 func (postgresDialect) columnsQuery() string {
-	return `SELECT attname, format_type(atttypid, atttypmod), attcollation::text FROM pg_attribute
+	return `SELECT attname, format_type(atttypid, atttypmod), attcollation::text,
+			t.typname = 'citext' OR c.collisdeterministic IS FALSE
+		FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation c ON c.oid = attcollation
 		WHERE attrelid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))
 			AND attnum > 0 AND NOT attisdropped
 		ORDER BY attnum`
@@ -152,6 +156,16 @@ func (postgresDialect) timeZoneQuery() string { return `SELECT current_setting('
 func (postgresDialect) isDenied(err error) bool {
 	serverErr, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && serverErr.Code == "42501"
+}
+
+// explainRowSecurity adds the remedy to the error of a query to which row-level security applies. The message of the
+// server may be translated, but the name of the routine that reports it is not.
+func explainRowSecurity(err error) error {
+	if serverErr, ok := errors.AsType[*pgconn.PgError](err); !ok || serverErr.Routine != "check_enable_rls" {
+		return err
+	}
+	return fmt.Errorf("row-level security could hide rows from this account; run ALTER ROLE NAME BYPASSRLS for the "+
+		"account, or for the owner of a view, and select the rows with the key where instead: %w", err)
 }
 
 // isTransient matches server restarts, connection limits, lost connections and lock conflicts.

@@ -76,6 +76,8 @@ type Table struct {
 	watched []string
 	// definition is equal for tables that have the same key, and the same columns with the same types.
 	definition string
+	// ignoresCase says for each requested column whether it treats different texts as equal.
+	ignoresCase []bool
 	// Zoneless lists the time columns whose type has no time zone.
 	Zoneless []string
 }
@@ -119,9 +121,15 @@ func (t *Table) locate(ctx context.Context) error {
 }
 
 func (t *Table) readDefinition(ctx context.Context) error {
+	t.ignoresCase = make([]bool, len(t.columns))
 	reset := func() { t.definition = fmt.Sprintf("%q %q %q", t.key, t.keyTypes, t.types) }
 	each := func(values [][]byte) error {
 		t.definition += fmt.Sprintf("%q", values)
+		for i, column := range t.columns {
+			if strings.EqualFold(column.Name, string(values[0])) {
+				t.ignoresCase[i] = string(values[3]) == "1" || string(values[3]) == "true"
+			}
+		}
 		return nil
 	}
 	return t.db.query(ctx, reset, each, t.db.columnsQuery(), t.schema, t.name)
@@ -204,7 +212,7 @@ func (t *Table) describeColumns(ctx context.Context, names []string) (quoted, ty
 	rows, err := t.db.db.QueryContext(ctx,
 		"SELECT "+strings.Join(quoted, ", ")+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, explainRowSecurity(err)
 	}
 	defer rows.Close()
 	columns, err := rows.ColumnTypes()
@@ -309,6 +317,9 @@ func (t *Table) Estimate(ctx context.Context) (uint64, error) {
 
 // Type returns the database's name for the type of a requested column, such as "UNSIGNED BIGINT".
 func (t *Table) Type(column int) string { return t.types[column] }
+
+// IgnoresCase reports whether a requested column treats texts as equal that differ in case, and perhaps in accents.
+func (t *Table) IgnoresCase(column int) bool { return t.ignoresCase[column] }
 
 // Describe formats a key for messages, such as "id=5".
 func (t *Table) Describe(key Key) string {

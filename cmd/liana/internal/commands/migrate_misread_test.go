@@ -1,0 +1,89 @@
+package commands
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+)
+
+// likesArgs returns the arguments that import or verify the columns u and n of the table "likes".
+func likesArgs(t *testing.T, s *databaseServer, step, addr string, more ...string) []string {
+	args := tableArgs(s, step, addr, "--columns", "src=u,dst=n")
+	if step == "import" {
+		args = append(args, "--progress-file", filepath.Join(t.TempDir(), "progress"))
+	}
+	return append(args, more...)
+}
+
+func TestRowLevelSecurityIsRefused(t *testing.T) {
+	t.Parallel()
+	db, addr := startPostgres(t), startWithSchema(t, migrationSchema)
+	db.exec("root", "shop", "CREATE TABLE likes (u int PRIMARY KEY, n int)",
+		"INSERT INTO likes SELECT u, u % 10 FROM generate_series(1, 10000) u",
+		"CREATE ROLE app LOGIN PASSWORD $$"+sourcePassword+"$$", "GRANT SELECT ON likes TO app",
+		"ALTER TABLE likes ENABLE ROW LEVEL SECURITY", "CREATE POLICY public_notes ON likes USING (n <> 0)")
+	run := func(step string, flags ...string) result {
+		args := likesArgs(t, db, step, addr, flags...)
+		args[2] = db.url("app", "shop") + "?row_security=on"
+		return liana(args...)
+	}
+
+	run("import").expect(t, exitFailed, "row-level security", "BYPASSRLS")
+	run("verify", "--full", "--repair").expect(t, exitNotChecked, "BYPASSRLS")
+	wantEdges(t, addr, "like", nil)
+
+	db.exec("root", "shop", "ALTER ROLE app BYPASSRLS")
+	run("import").prints(t, 0, "created 10000")
+}
+
+func TestDefaultRowLimitOfMySQLIsIgnored(t *testing.T) {
+	t.Parallel()
+	db, addr := startMariaDB(t), startWithSchema(t, migrationSchema)
+	db.exec("root", "shop", "CREATE TABLE likes (u int PRIMARY KEY, n int) SELECT seq u, 7 n FROM seq_1_to_20",
+		"SET GLOBAL sql_select_limit = 5")
+	liana(likesArgs(t, db, "verify", addr, "--full", "--repair")...).prints(t, 0, "20 repaired")
+}
+
+func TestIDsInColumnThatIgnoresCase(t *testing.T) {
+	t.Parallel()
+	for scheme, start := range databases {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			db, addr := start(t), startWithSchema(t, migrationSchema)
+			ignoresCase, exact := "varchar(20)", "varchar(20) COLLATE utf8mb4_bin"
+			if scheme == "postgres" {
+				ignoresCase, exact = "citext", "text"
+				db.exec("root", "shop", "CREATE EXTENSION citext")
+			}
+			fill := func(idType, rows string) {
+				db.exec("root", "shop", "DROP TABLE IF EXISTS likes",
+					"CREATE TABLE likes (id int PRIMARY KEY, u "+idType+", n int)", "INSERT INTO likes VALUES "+rows)
+			}
+
+			for _, second := range []string{"ANN", "Bob", "änn"} {
+				fill(ignoresCase, fmt.Sprintf("(1, 'ann', 1), (2, '%s', 2)", second))
+				liana(likesArgs(t, db, "import", addr)...).expect(t, exitFailed, second, "exact_ids: true")
+				liana(likesArgs(t, db, "verify", addr, "--full", "--repair")...).expect(t, exitNotChecked, "exact_ids")
+			}
+			wantEdges(t, addr, "like", nil)
+
+			liana(likesArgs(t, db, "import", addr, "--exact-ids", "--dry-run")...).expect(t, 0)
+			fill(exact, "(1, 'ann', 1), (2, 'ANN', 2)")
+			liana(likesArgs(t, db, "import", addr, "--dry-run")...).expect(t, 0)
+			fill(ignoresCase, "(1, 'ann', 1), (2, 'bob', 2)")
+			liana(likesArgs(t, db, "import", addr)...).prints(t, 0, "created 2")
+		})
+	}
+}
+
+// The sample omits the 200 rows in the middle.
+func TestLateIDInOtherCaseStopsImport(t *testing.T) {
+	t.Parallel()
+	db, addr := startMariaDB(t), startWithSchema(t, migrationSchema)
+	db.exec("root", "shop", "CREATE TABLE likes (id int PRIMARY KEY, u varchar(20), n int) "+
+		"SELECT seq id, IF(seq = 50100, 'Ann', 'ann') u, seq n FROM seq_1_to_100200")
+
+	liana(likesArgs(t, db, "import", addr, "--where", "id % 100 = 0", "--mode", "bulk")...).
+		expect(t, exitFailed, "stopped at the row id=50100", "exact_ids: true")
+	wantEdges(t, addr, "like", nil)
+}
