@@ -23,7 +23,7 @@ import (
 
 // databaseServer is a MariaDB or PostgreSQL process with a temporary data directory.
 type databaseServer struct {
-	t       *testing.T
+	t       testing.TB
 	scheme  string
 	addr    string
 	command func() *exec.Cmd
@@ -32,7 +32,7 @@ type databaseServer struct {
 
 // serviceAccount returns attributes that run a process as "nobody", because database servers refuse to
 // run as root. It makes that user the owner of dir. It returns nil if the test is not running as root.
-func serviceAccount(t *testing.T, dir string) *syscall.SysProcAttr {
+func serviceAccount(t testing.TB, dir string) *syscall.SysProcAttr {
 	t.Helper()
 	if os.Getuid() != 0 {
 		return nil
@@ -50,7 +50,7 @@ func serviceAccount(t *testing.T, dir string) *syscall.SysProcAttr {
 }
 
 // databaseDir returns a temporary directory that, unlike t.TempDir, other users can access.
-func databaseDir(t *testing.T) string {
+func databaseDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "liana-db-")
 	if err != nil {
@@ -60,7 +60,7 @@ func databaseDir(t *testing.T) string {
 	return dir
 }
 
-func runTool(t *testing.T, command *exec.Cmd) {
+func runTool(t testing.TB, command *exec.Cmd) {
 	t.Helper()
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", command.Path, err, out)
@@ -68,7 +68,7 @@ func runTool(t *testing.T, command *exec.Cmd) {
 }
 
 // startMariaDB starts a MariaDB server in the time zone +05:30.
-func startMariaDB(t *testing.T) *databaseServer {
+func startMariaDB(t testing.TB) *databaseServer {
 	t.Helper()
 	binary := testenv.Program(t, "mariadbd")
 	dir := databaseDir(t)
@@ -99,7 +99,7 @@ func startMariaDB(t *testing.T) *databaseServer {
 }
 
 // startPostgres starts a PostgreSQL server in the time zone +05:30.
-func startPostgres(t *testing.T) *databaseServer {
+func startPostgres(t testing.TB) *databaseServer {
 	t.Helper()
 	testenv.Integration(t)
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")

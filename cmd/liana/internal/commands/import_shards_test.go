@@ -58,13 +58,19 @@ type shardedLikes struct {
 	tables  int
 }
 
-func startShardedLikes(t testing.TB, tables int) *shardedLikes {
+// startLikeServers starts the servers, but creates no tables.
+func startLikeServers(t testing.TB, tables int) *shardedLikes {
 	s := &shardedLikes{tables: tables}
 	for range 2 {
 		db := mysqltest.Start(t)
 		db.Exec(t, "CREATE DATABASE part_0", "CREATE DATABASE part_1", "GRANT SELECT ON `part%`.* TO app")
 		s.servers = append(s.servers, db)
 	}
+	return s
+}
+
+func startShardedLikes(t testing.TB, tables int) *shardedLikes {
+	s := startLikeServers(t, tables)
 	s.execAll(t, `CREATE TABLE %s (user_id bigint, note_id bigint, created_at datetime, device varchar(20),
 		PRIMARY KEY (user_id, note_id))`)
 	return s

@@ -12,7 +12,7 @@ import (
 )
 
 // databases maps URL schemes to functions that start a server, or skip if it is not installed.
-var databases = map[string]func(*testing.T) *databaseServer{"mysql": startMariaDB, "postgres": startPostgres}
+var databases = map[string]func(testing.TB) *databaseServer{"mysql": startMariaDB, "postgres": startPostgres}
 
 // account returns the database user for imports.
 func (s *databaseServer) account() string {

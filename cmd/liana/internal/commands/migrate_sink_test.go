@@ -164,7 +164,7 @@ func startPublishingCluster(t *testing.T, broker *sinktest.Broker, shards int) [
 
 // The test migrates with writes to both databases, publishes to Kafka, and recovers from the loss of the whole
 // cluster with a backup in S3.
-func TestMigrationGuideEndToEnd(t *testing.T) {
+func TestMigratePublishAndRestore(t *testing.T) {
 	s3test.Start(t)
 	const location = "s3://" + s3test.Bucket + "/liana"
 	app := &votingApp{db: startPostgres(t), rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
