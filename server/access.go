@@ -201,7 +201,6 @@ type authorizedStream struct {
 	// schema is the schema at the start of the stream if the caller's key is restricted to edge types.
 	// Such a stream ends when names change their meaning, because the handler resolves them later.
 	schema *graph.Schema
-	writes bool // responses report the outcome of writes, so a schema change must not withhold them
 	// If audited is set, firstRequest is kept for the audit record, which is written when the
 	// stream ends.
 	audited      bool
@@ -228,21 +227,13 @@ func (s *authorizedStream) RecvMsg(m any) error {
 	return cmp.Or(current.CheckRevision(s.schema.Revision()), checkEdgeTypes(s.caller, current, m))
 }
 
-// Context binds the stream's writes to the schema with which they were authorized.
-func (s *authorizedStream) Context() context.Context {
-	if s.schema == nil {
-		return s.ServerStream.Context()
-	}
-	return graph.WithSchemaRevision(s.ServerStream.Context(), s.schema.Revision())
-}
-
 func (s *authorizedStream) SendMsg(m any) error {
 	if s.caller != nil {
 		if err := s.caller.CheckActive(); err != nil {
 			return err
 		}
 	}
-	if s.schema != nil && !s.writes {
+	if s.schema != nil {
 		if err := s.interceptor.schema().CheckRevision(s.schema.Revision()); err != nil {
 			return err
 		}

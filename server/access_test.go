@@ -131,7 +131,6 @@ func TestRestrictedKeyCoversNestedEdgeTypes(t *testing.T) {
 			&pb.ToggleEdgeRequest{Edge: like, Conditions: conditions}:                    "ToggleEdge",
 			&pb.DeleteEdgeRequest{Type: "like", Conditions: conditions}:                  "DeleteEdge",
 			&pb.MutateEdgesRequest{Mutations: mutations}:                                 "MutateEdges",
-			&pb.StreamMutationsRequest{Mutations: mutations}:                             "StreamMutations",
 			&pb.ClearEdgesRequest{Type: name}:                                            "ClearEdges",
 			&pb.GetVerticesRequest{ViewerEdges: []string{"like"}, TopLabels: tops}:       "GetVertices",
 			&pb.GetVerticesRequest{ViewerEdges: []string{"like"}, NewestNeighbors: tops}: "GetVertices",
@@ -147,13 +146,8 @@ func TestRestrictedKeyCoversNestedEdgeTypes(t *testing.T) {
 func TestRestrictedKeyCanSendEmptyBatch(t *testing.T) {
 	r := newTestEnv(t, nil)
 	ctx := withKey(testCtx(t), newKeyring(t, r.Server).likes)
-	for req, method := range map[proto.Message]string{
-		&pb.MutateEdgesRequest{}:     "MutateEdges",
-		&pb.StreamMutationsRequest{}: "StreamMutations",
-	} {
-		if err := r.conn.Invoke(ctx, "/liana.v1.Graph/"+method, req, &emptypb.Empty{}); err != nil {
-			t.Errorf("%s: %v", method, err)
-		}
+	if _, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{}); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -254,31 +248,22 @@ func TestHTTPEnforcesRoles(t *testing.T) {
 func TestRevokingKeyEndsItsStreams(t *testing.T) {
 	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
-	ctx := withKey(testCtx(t), k.write)
-	stream, err := r.graph.StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	send := func(sequence uint64) error {
-		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: pb.FormatID(sequence)}
-		if err := stream.Send(&pb.StreamMutationsRequest{
-			Sequence: sequence, Mutations: []*pb.Mutation{m},
-		}); err != nil && err != io.EOF {
-			return err
-		}
+	heartbeats := make(chan struct{}, 1)
+	r.fake.hook(func(f *fakeBackend) { f.heartbeats = heartbeats })
+	stream := openWatch(withKey(testCtx(t), k.write), t, r.conn)
+	receive := func() error {
+		heartbeats <- struct{}{}
 		_, err := stream.Recv()
 		return err
 	}
-	if err := send(1); err != nil {
-		t.Fatal(err)
-	}
+
 	k.revoke(t, r.Server, "reader")
-	if err := send(2); err != nil {
-		t.Errorf("send after revoking an unrelated key: %v", err)
+	if err := receive(); err != nil {
+		t.Errorf("after revoking an unrelated key: %v", err)
 	}
 	k.revoke(t, r.Server, "writer")
-	if err := send(3); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("send with a revoked key: got %v, want Unauthenticated", err)
+	if err := receive(); status.Code(err) != codes.Unauthenticated {
+		t.Errorf("with a revoked key: got %v, want Unauthenticated", err)
 	}
 }
 

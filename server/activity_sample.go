@@ -94,8 +94,6 @@ func (c *interceptor) sample(now time.Time) activity.Sample {
 			method.Kind = activity.Read
 		case pb.MethodPolicy_MUTATION:
 			method.Kind = activity.Write
-		case pb.MethodPolicy_STREAM_MUTATION:
-			method.Kind, method.Calls = activity.Write, readCallStats(m.batchSeconds)
 		default:
 			method.Kind = activity.Other
 		}

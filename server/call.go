@@ -154,7 +154,7 @@ func (u *unaryCall) end(resp any, err error, panicked any) error {
 	}
 
 	if err != nil && u.policy.role == auth.Write {
-		c.PaceRejection(u.ctx, err, u.req, u.size)
+		c.paceRejection(u.ctx, err, u.req, u.size)
 	}
 	if err = c.panicToError(u.method, panicked, err); err != nil {
 		err = c.status(u.ctx, u.method, err)

@@ -118,12 +118,12 @@ type Limits struct {
 	MaxConnectionCalls uint32 `yaml:"-"`
 	// MaxCalls limits the concurrent unary calls. Further calls fail with RESOURCE_EXHAUSTED.
 	MaxCalls int `yaml:"max_calls"`
-	// MaxCallBytes limits the total encoded size of the requests in flight, including stream
-	// messages. Decoded requests use about three times as much memory.
+	// MaxCallBytes limits the total encoded size of the requests in flight. Decoded requests use about
+	// three times as much memory.
 	MaxCallBytes int `yaml:"max_call_bytes"`
 	// MaxStreams limits the open streams. Further streams fail with RESOURCE_EXHAUSTED.
 	MaxStreams int `yaml:"max_streams"`
-	// RequestTimeout is the default and maximum timeout of a unary call or of one batch in a stream.
+	// RequestTimeout is the default and maximum timeout of a unary call or of one message in a stream.
 	RequestTimeout time.Duration `yaml:"request_timeout"`
 }
 

@@ -36,11 +36,20 @@ func (f *fakeBackend) Jobs(ctx context.Context) ([]graph.ShardJobs, error) {
 	return nil, f.read(ctx)
 }
 
-// Watch emits only the initial resume token.
+// Watch emits the initial resume token, and a heartbeat for each value from f.heartbeats.
 func (f *fakeBackend) Watch(ctx context.Context, _ watch.Query, emit func(watch.Batch) error) error {
-	if err := emit(watch.Batch{Token: "here"}); err != nil {
-		return err
+	f.mu.Lock()
+	heartbeats := f.heartbeats
+	f.mu.Unlock()
+
+	for {
+		if err := emit(watch.Batch{Token: "here"}); err != nil {
+			return err
+		}
+		select {
+		case <-heartbeats:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
-	<-ctx.Done()
-	return ctx.Err()
 }

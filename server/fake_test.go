@@ -37,12 +37,13 @@ type fakeBackend struct {
 	calls    int
 
 	// Tests may set these fields through the hook method.
-	onMutate func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error)
-	onRead   func(ctx context.Context) error // called before every read
-	onCheck  func(ctx context.Context, progress func(check.Progress)) (check.Report, error)
-	onEdit   func([]graph.CounterEdit) ([]graph.EditResult, error)
-	replicas []graph.ReplicaHealth
-	notReady error
+	onMutate   func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error)
+	onRead     func(ctx context.Context) error // called before every read
+	onCheck    func(ctx context.Context, progress func(check.Progress)) (check.Report, error)
+	onEdit     func([]graph.CounterEdit) ([]graph.EditResult, error)
+	replicas   []graph.ReplicaHealth
+	notReady   error
+	heartbeats chan struct{}
 }
 
 type edgeKey struct {

@@ -219,25 +219,18 @@ func TestPageTokensAreChecked(t *testing.T) {
 
 func TestServicesWithRealGraph(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
-	stream, err := r.graph.StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
 	var token string
 	for b := range uint64(20) {
-		var edges []*pb.Edge
+		req := &pb.MutateEdgesRequest{Token: token}
 		for i := range uint64(50) {
-			edges = append(edges, like(i+1, b+1))
+			req.Mutations = append(req.Mutations,
+				&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(i + 1), DstId: pb.FormatID(b + 1)})
 		}
-		sendBatch(t, stream, b, edges...)
-		resp, err := stream.Recv()
-		if err != nil || resp.Sequence != b || len(resp.Errors) != 0 {
+		resp, err := r.graph.MutateEdges(ctx, req)
+		if err != nil || len(resp.Errors) != 0 {
 			t.Fatalf("batch %d: %v, %v", b, resp, err)
 		}
 		token = resp.Token
-	}
-	if err := stream.CloseSend(); err != nil {
-		t.Fatal(err)
 	}
 	for _, c := range []*pb.Consistency{nil, {Token: token}, {Level: pb.ReadLevel_LINEARIZABLE}} {
 		in, err := r.graph.CountEdges(ctx,
@@ -254,7 +247,7 @@ func TestServicesWithRealGraph(t *testing.T) {
 			t.Errorf("IncrBy = %v, %v; want 5", incr, err)
 		}
 	}
-	_, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{
+	_, err := r.counters.IncrBy(ctx, &pb.IncrByRequest{
 		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 6}, RequestId: "once",
 	})
 	wantError(t, err, codes.FailedPrecondition, "REQUEST_ID_REUSED", "")

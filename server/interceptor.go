@@ -155,12 +155,11 @@ func (c *interceptor) stream(
 	defer streams.Release(1)
 
 	if in.caller != nil && in.caller.HasTypeRestriction() {
-		in.schema, in.writes = c.schema(), c.methods.requiredRole(info.FullMethod) == auth.Write
+		in.schema = c.schema()
 	}
 	ss = in
 	if info.IsClientStream {
-		// On shutdown, the handler may finish processing its current message. Only its wait for the
-		// next message is interrupted.
+		// This is the reflection service. Shutdown interrupts its wait for the next request.
 		return handle(srv, &clientStream{ServerStream: ss, interceptor: c})
 	}
 	defer context.AfterFunc(c.stopping, func() { cancel(rpcerr.ErrStopping) })()

@@ -115,23 +115,13 @@ func TestConcurrentCallLimit(t *testing.T) {
 
 func TestConcurrentStreamLimit(t *testing.T) {
 	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxStreams = 1 }), testCtx(t)
-	first, err := r.graph.StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	sendBatch(t, first, 1, like(1, 1))
-	if _, err := first.Recv(); err != nil {
-		t.Fatal(err)
-	}
-	second, err := r.graph.StreamMutations(ctx)
+	openWatch(ctx, t, r.conn)
+	second, err := pb.NewChangesClient(r.conn).Watch(ctx, &pb.WatchRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = second.Recv()
 	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
-	if err := first.CloseSend(); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // Health watches need no key, so they must not use up the limit for data streams.
@@ -150,14 +140,7 @@ func TestHealthWatchesHaveSeparateLimit(t *testing.T) {
 		}
 	}
 	wantError(t, watch(), codes.ResourceExhausted, "OVERLOADED", "")
-	stream, err := r.graph.StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	sendBatch(t, stream, 1, like(1, 1))
-	if _, err := stream.Recv(); err != nil {
-		t.Errorf("data stream while health watches are at their limit: %v", err)
-	}
+	openWatch(ctx, t, r.conn)
 }
 
 func TestConcurrentScanLimit(t *testing.T) {
@@ -197,15 +180,8 @@ func TestEveryCallHasADeadline(t *testing.T) {
 	wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
 	_, err = r.graph.HasEdge(ctx, hasRequest) // The client's deadline is later than the limit.
 	wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
-	stream, err := r.graph.StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	sendBatch(t, stream, 7, like(1, 1))
-	_, err = stream.Recv()
-	if info := wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", ""); info.Metadata["sequence"] != "7" {
-		t.Errorf("unexpected error metadata: %v", info.Metadata)
-	}
+	_, err = r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(1)})
+	wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
 }
 
 func TestInversePendingReportsForwardResult(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/lianadb/liana/proto/protocodec"
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
@@ -145,32 +144,6 @@ func requestSize(req any) int64 {
 	}
 	return 0
 }
-
-// streamLimiter applies the limit on request bytes to the messages of one stream of writes.
-type streamLimiter struct {
-	*interceptor
-	bytes capacity.Share
-}
-
-// newStreamLimiter returns the limiter for the authorized stream with the given context.
-func (c *interceptor) newStreamLimiter(ctx context.Context) api.Limiter {
-	caller, _ := ctx.Value(callerKey{}).(*auth.Caller)
-	return streamLimiter{c, c.shared.requestBytes.Share(caller, capacity.Write)}
-}
-
-func (l streamLimiter) ReserveBytes(req any) (size int64, err error) {
-	size = requestSize(req)
-	if size > smallRequestBytes {
-		if err = l.bytes.Acquire(size); err == nil {
-			return size, nil
-		}
-	}
-
-	l.bytes.Force(size) // The message stays in the stream's queue even if it is rejected.
-	return size, err
-}
-
-func (l streamLimiter) ReleaseBytes(size int64) { l.bytes.Release(size) }
 
 func (e emitter) limit(u capacity.Usage) {
 	e.gauge("liana_limit_size", "Size of a limit that clients share.", float64(u.Size), "limit", u.Name)

@@ -74,52 +74,13 @@ func TestRequestByteLimit(t *testing.T) {
 	if _, err := healthpb.NewHealthClient(r.conn).Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
 		t.Errorf("health: %v", err)
 	}
-	stream, err := r.graph.StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := stream.Send(&pb.StreamMutationsRequest{Sequence: 7, Mutations: bigBatch(2)}); err != nil {
-		t.Fatal(err)
-	}
-	_, err = stream.Recv()
-	if info := wantError(t, err, codes.ResourceExhausted, "OVERLOADED", ""); info.Metadata["sequence"] != "7" {
-		t.Errorf("unexpected error metadata: %v", info.Metadata)
-	}
 	close(release)
 	wg.Wait()
 	if err := big(2); err != nil {
 		t.Errorf("call after the load ended: %v", err)
 	}
-	poll.Until(t, "all request bytes to be released",
-		func() bool { return r.interceptor.shared.requestBytes.Used() == 0 })
-}
-
-func TestRequestByteLimitIncludesStreams(t *testing.T) {
-	r, release := newEnvWithRoomForOneBatch(t)
-	ctx := testCtx(t)
-	open := func(src uint64) pb.Graph_StreamMutationsClient {
-		stream, err := r.graph.StreamMutations(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := stream.Send(&pb.StreamMutationsRequest{Sequence: 1, Mutations: bigBatch(src)}); err != nil {
-			t.Fatal(err)
-		}
-		return stream
-	}
-	stream := open(1)
-	poll.Until(t, "the batch", func() bool { return r.interceptor.shared.requestBytes.Used() > minMessageBytes/2 })
-	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(2)})
-	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
-	close(release)
-	if _, err := stream.Recv(); err != nil {
-		t.Fatal(err)
-	}
-	poll.Until(t, "all request bytes to be released",
-		func() bool { return r.interceptor.shared.requestBytes.Used() == 0 })
-	_, err = open(13).Recv()
-	wantError(t, err, codes.Internal, "INTERNAL", "")
-	poll.Until(t, "all request bytes to be released after a panic",
+	wantError(t, big(13), codes.Internal, "INTERNAL", "")
+	poll.Until(t, "all request bytes to be released, even after a panic",
 		func() bool { return r.interceptor.shared.requestBytes.Used() == 0 })
 }
 

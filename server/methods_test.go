@@ -35,7 +35,6 @@ func TestMethodTable(t *testing.T) {
 			Activity/GetActivity Activity/GetHeatMap Activity/ListFinishedJobs Activity/ListLongest Activity/GetListShape`,
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
 			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/IncrByBatch`,
-		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
 		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex
 			Graph/ClearEdges`,
 		{auth.Backup, pb.MethodPolicy_OTHER}: `Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup

@@ -22,10 +22,8 @@ type callMetrics struct {
 	frames   prometheus.Counter
 	// respSeconds measures command batches on the Redis-protocol port.
 	respSeconds prometheus.Histogram
-	// batchSeconds measures the batches of StreamMutations.
-	batchSeconds prometheus.Histogram
-	methods      map[string]*methodMetrics
-	names        []string // keys of methods, in insertion order
+	methods     map[string]*methodMetrics
+	names       []string // keys of methods, in insertion order
 }
 
 type methodMetrics struct {
@@ -63,11 +61,6 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 			Help:    "Latency of Redis command batches.",
 			Buckets: activity.LatencyBounds(),
 		}),
-		batchSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name:    "liana_grpc_stream_batch_seconds",
-			Help:    "Latency of the batches in StreamMutations.",
-			Buckets: activity.LatencyBounds(),
-		}),
 		methods: map[string]*methodMetrics{},
 	}
 
@@ -81,7 +74,7 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 		}
 	}
 
-	reg.MustRegister(m.total, m.seconds, m.panics, m.frames, m.respSeconds, m.batchSeconds, outcomes)
+	reg.MustRegister(m.total, m.seconds, m.panics, m.frames, m.respSeconds, outcomes)
 	m.addMethod(otherMethods)
 	return m
 }
@@ -120,9 +113,6 @@ func (m *callMetrics) CountOutcomes(outcomes []pb.Outcome) {
 		}
 	}
 }
-
-// ObserveStreamBatch implements api.Metrics.
-func (m *callMetrics) ObserveStreamBatch(d time.Duration) { m.batchSeconds.Observe(d.Seconds()) }
 
 // nodeCollector reads the statistics of shards, storage engines and the disk at scrape time.
 type nodeCollector struct {

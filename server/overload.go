@@ -15,10 +15,10 @@ import (
 // respCommandBytes is the typical size of a Redis-protocol write command.
 const respCommandBytes = 32
 
-// PaceRejection delays the response to a write if err is an overload error and such rejections are
-// frequent. The delay slows down clients that retry immediately. PaceRejection clears req, which
+// paceRejection delays the response to a write if err is an overload error and such rejections are
+// frequent. The delay slows down clients that retry immediately. paceRejection clears req, which
 // may be nil, to free its memory during the delay.
-func (c *interceptor) PaceRejection(ctx context.Context, err error, req any, size int64) {
+func (c *interceptor) paceRejection(ctx context.Context, err error, req any, size int64) {
 	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, capacity.ErrExhausted) {
 		return
 	}
@@ -31,7 +31,7 @@ func (c *interceptor) PaceRejection(ctx context.Context, err error, req any, siz
 	c.rejections.Wait(ctx, int(size))
 }
 
-// pacedRESPBackend applies PaceRejection to writes on the Redis-protocol port.
+// pacedRESPBackend applies paceRejection to writes on the Redis-protocol port.
 type pacedRESPBackend struct {
 	resp.Backend
 	interceptor *interceptor
@@ -39,7 +39,7 @@ type pacedRESPBackend struct {
 
 func (b pacedRESPBackend) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	results, err := b.Backend.EditCounters(ctx, es)
-	b.interceptor.PaceRejection(ctx, err, nil, int64(len(es))*respCommandBytes)
+	b.interceptor.paceRejection(ctx, err, nil, int64(len(es))*respCommandBytes)
 	return results, err
 }
 

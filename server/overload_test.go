@@ -31,18 +31,6 @@ func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(1)})
 	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
 
-	stream, err := r.graph.StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := stream.Send(&pb.StreamMutationsRequest{Sequence: 7, Mutations: bigBatch(1)}); err != nil {
-		t.Fatal(err)
-	}
-	_, err = stream.Recv()
-	if info := wantError(t, err, codes.ResourceExhausted, "OVERLOADED", ""); info.Metadata["sequence"] != "7" {
-		t.Errorf("unexpected error metadata: %v", info.Metadata)
-	}
-
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
 	wantHTTPError(t, got, 429, "OVERLOADED", "")
 	if got.header.Get("Retry-After") != "1" || got.field("details", 1, "retry_delay") != "1s" {

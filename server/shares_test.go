@@ -50,15 +50,6 @@ func TestWritesCarryTheirCaller(t *testing.T) {
 			_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2)})
 			return err
 		},
-		"stream": func() error {
-			stream, err := r.graph.StreamMutations(ctx)
-			if err != nil {
-				return err
-			}
-			_ = stream.Send(&pb.StreamMutationsRequest{Sequence: 1, Mutations: bigBatch(1)}) // Recv returns the error.
-			_, err = stream.Recv()
-			return err
-		},
 		"JSON": func() error {
 			got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
 			if len(callers) == 0 {

@@ -45,15 +45,6 @@ func TestTimesInOtherUnitsAreRejected(t *testing.T) {
 		{"mutations[1].time", func() error {
 			return errorOnly(r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: batch(), Allow1970: allow}))
 		}},
-		{"mutations[1].time", func() error {
-			stream, err := r.graph.StreamMutations(ctx)
-			if err != nil {
-				return err
-			}
-			_ = stream.Send(&pb.StreamMutationsRequest{Mutations: batch(), Allow1970: allow}) // Recv reports any error.
-			_ = stream.CloseSend()
-			return errorOnly(stream.Recv())
-		}},
 		{"window.since", func() error {
 			return errorOnly(r.graph.CountEdges(ctx,
 				&pb.CountEdgesRequest{Vertex: user(1), Type: "like", Window: since()}))

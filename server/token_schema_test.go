@@ -97,15 +97,8 @@ func TestTokenReadUsesNamesOfItsWrite(t *testing.T) {
 	}
 	read, _ := count(current, "")
 	session, _ := count(current, added.Token)
-	stream, err := current.graph.StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	sendBatch(t, stream, 1, like(1, 2))
-	streamed, _ := stream.Recv()
-	_ = stream.CloseSend()
 	for name, token := range map[string]string{
-		"write": added.Token, "read": read.GetToken(), "session": session.GetToken(), "stream": streamed.GetToken(),
+		"write": added.Token, "read": read.GetToken(), "session": session.GetToken(),
 	} {
 		b.known.Store(old)
 		b.syncs.Store(0)

@@ -46,20 +46,13 @@ func TestIdleConnectionsDoNotLockOutClients(t *testing.T) {
 		}
 	}
 	t.Run("grpc", func(t *testing.T) {
-		var streams []pb.Graph_StreamMutationsClient
-		for round := range uint64(2) {
+		var watches []pb.Changes_WatchClient
+		for range 2 { // The second flood must not evict the first client.
 			flood(t, r.GRPCAddr())
-			added, err := pb.NewGraphClient(dial(t, r.Server)).StreamMutations(withKey(testCtx(t), k.write))
-			if err != nil {
-				t.Fatal(err)
-			}
-			streams = append(streams, added)
-			for i, s := range streams {
-				sendBatch(t, s, round+1-uint64(i), like(1, 1))
-				if _, err := s.Recv(); err != nil {
-					t.Fatal(err)
-				}
-			}
+			watches = append(watches, openWatch(withKey(testCtx(t), k.read), t, dial(t, r.Server)))
+		}
+		if n := r.interceptor.shared.streams.Used(); n != int64(len(watches)) {
+			t.Errorf("%d watches are open, want %d", n, len(watches))
 		}
 	})
 	for _, port := range []struct{ name, addr, request, want string }{

@@ -226,15 +226,6 @@ func TestEmptyBatchesReturnNothing(t *testing.T) {
 			Type:        "like",
 			Consistency: session,
 		}))
-
-		stream, err := r.graph.StreamMutations(ctx)
-		if err == nil {
-			err = stream.Send(&pb.StreamMutationsRequest{Token: token})
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		check(stream.Recv())
 	}
 
 	job, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertices: new(pb.VertexBatch)})
@@ -297,10 +288,12 @@ func TestRequestsWithUnknownFieldsAreRejected(t *testing.T) {
 
 	add := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}
 	extend(add)
-	stream, err := r.graph.StreamMutations(ctx)
-	if err == nil {
-		err = stream.Send(&pb.StreamMutationsRequest{Mutations: []*pb.Mutation{add}})
-	}
+	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{add}})
+	check(err)
+
+	filter := &pb.WatchRequest{}
+	extend(filter)
+	stream, err := pb.NewChangesClient(r.conn).Watch(ctx, filter)
 	if err == nil {
 		_, err = stream.Recv()
 	}

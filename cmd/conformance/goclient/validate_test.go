@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/proto/clients/go/client"
-	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
@@ -23,9 +22,7 @@ func TestUnsendableRequestsNameTheField(t *testing.T) {
 		}
 	}
 	valid := client.E(client.V("user", "1"), "like", client.V("note", "1"))
-	for streamField, text := range map[string]string{
-		"mutations[0].src_id": "\xff", "request": strings.Repeat("x", 5<<20),
-	} {
+	for _, text := range []string{"\xff", strings.Repeat("x", 5<<20)} {
 		badID, badProperty := valid, valid
 		badID.Dst.ID, badProperty.Properties = text, map[string]string{"p": text}
 		wantField("edge.dst.id", errorOf(s.AddEdge(ctx, badID)))
@@ -38,12 +35,6 @@ func TestUnsendableRequestsNameTheField(t *testing.T) {
 		for _, err := range c.Watch(ctx, client.WatchQuery{EdgeTypes: []string{"like", text}}) {
 			wantField("edge_types[1]", err)
 		}
-		stream := must(pb.NewGraphClient(c.Conn()).StreamMutations(ctx))
-		err := stream.Send(&pb.StreamMutationsRequest{Mutations: []*pb.Mutation{{SrcId: text}}})
-		if !errors.Is(err, client.ErrInvalid) {
-			_, err = stream.Recv()
-		}
-		wantField(streamField, err)
 	}
 	valid.Properties = map[string]string{"p": strings.Repeat("x", 1000)}
 	wantField("request",

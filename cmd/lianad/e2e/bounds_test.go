@@ -140,7 +140,7 @@ func (r *largestRun) removeAndRestoreData() {
 	r.checkReaders("unhiding")
 	r.mutate(&pb.Mutation{Op: pb.MutationOp_DELETE}, nil)
 	r.checkReaders("deletes")
-	r.streamAndRemoveByJobs()
+	r.addAndRemoveByJobs()
 
 	restored := startDaemon(r.t, r.t.TempDir())
 	deletedAt := r.gateway.latestRecoverableTime(r.backups)
@@ -150,9 +150,9 @@ func (r *largestRun) removeAndRestoreData() {
 	}
 }
 
-// streamAndRemoveByJobs adds likes of other notes, so that the last restore still depends on the earlier deletes.
+// addAndRemoveByJobs adds likes of other notes, so that the last restore still depends on the earlier deletes.
 // A clear and the deletion of the user then each remove more edges than one message could hold.
-func (r *largestRun) streamAndRemoveByJobs() {
+func (r *largestRun) addAndRemoveByJobs() {
 	edge := largeEdge()
 	middle := edge.Time + int64(largestBatch()/2)
 	var ms []*pb.Mutation
@@ -165,8 +165,8 @@ func (r *largestRun) streamAndRemoveByJobs() {
 		edge.Time++
 	}
 	r.firstNote = largestBatch()
-	r.untilSuccess("StreamMutations", func(ctx context.Context) error { return r.stream(ctx, ms) })
-	r.checkReaders("streamed adds")
+	r.send(ms)
+	r.checkReaders("more adds")
 
 	r.untilSuccess("clear", func(ctx context.Context) error {
 		_, err := r.gateway.graph.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: r.user, Type: "like", Before: middle})
@@ -182,26 +182,6 @@ func (r *largestRun) streamAndRemoveByJobs() {
 	clear(r.want.Edges)
 	r.firstNote += largestBatch() / 2
 	r.checkReaders("the deletion")
-}
-
-func (r *largestRun) stream(ctx context.Context, ms []*pb.Mutation) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := r.gateway.graph.StreamMutations(ctx)
-	if err != nil {
-		return err
-	}
-	for _, batch := range fullRequests(ms) {
-		sendErr := stream.Send(&pb.StreamMutationsRequest{Mutations: batch})
-		resp, err := stream.Recv() // If the server has ended the stream, only Recv reports why.
-		if err != nil {
-			return errors.Join(sendErr, err)
-		}
-		if len(resp.Errors) > 0 {
-			return errors.New(resp.Errors[0].Message)
-		}
-	}
-	return nil
 }
 
 func (r *largestRun) likeKey(note int) sinktest.EdgeKey {
@@ -246,6 +226,11 @@ func (r *largestRun) mutate(template *pb.Mutation, want *sinktest.Edge) {
 			r.want.Edges[key] = *want
 		}
 	}
+	r.send(ms)
+}
+
+// send applies mutations in requests of the largest size.
+func (r *largestRun) send(ms []*pb.Mutation) {
 	for _, batch := range fullRequests(ms) {
 		r.calls++
 		req := &pb.MutateEdgesRequest{Mutations: batch, RequestId: fmt.Sprint(r.calls)}

@@ -80,7 +80,7 @@ func TestConnectionAgeMovesClientsToNewGateway(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer plain.Close()
-	checks := []func(){openIdleStreams(t, c.Conn(), 1), openIdleStreams(t, plain, 2)}
+	checks := []func(){openIdleWatch(t, c.Conn(), 1), openIdleWatch(t, plain, 2)}
 
 	// Each kind of client uses its own method, so that the gateway's metrics show which ones have moved.
 	ctx, views := testCtx(t), client.Counter{Key: "views"}
@@ -160,15 +160,11 @@ func hasServed(d *daemon, method string) bool {
 	return false
 }
 
-// openIdleStreams opens a mutation stream and a watch. The returned function writes an edge of the
-// given user to the first and expects it from the second.
-func openIdleStreams(t *testing.T, conn grpc.ClientConnInterface, src uint64) (check func()) {
+// openIdleWatch opens a watch. The returned function writes an edge of the given user, and expects it
+// from the watch.
+func openIdleWatch(t *testing.T, conn grpc.ClientConnInterface, src uint64) (check func()) {
 	t.Helper()
 	ctx := testCtx(t)
-	writes, err := pb.NewGraphClient(conn).StreamMutations(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
 	watch, err := pb.NewChangesClient(conn).Watch(ctx, &pb.WatchRequest{Vertex: user(src)})
 	if err == nil {
 		_, err = watch.Recv()
@@ -178,11 +174,9 @@ func openIdleStreams(t *testing.T, conn grpc.ClientConnInterface, src uint64) (c
 	}
 	return func() {
 		t.Helper()
-		_ = writes.Send(&pb.StreamMutationsRequest{Sequence: 1, Mutations: []*pb.Mutation{ // Recv reports any error.
-			{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: "1"},
-		}})
-		if resp, err := writes.Recv(); err != nil || resp.GetOutcomes()[0] != pb.Outcome_CHANGED {
-			t.Fatalf("mutation stream of user %d: %v, %v", src, resp, err)
+		_, err := pb.NewGraphClient(conn).AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(src, 1)})
+		if err != nil {
+			t.Fatalf("like of user %d: %v", src, err)
 		}
 		for resp := (&pb.WatchResponse{}); len(resp.GetChanges()) == 0; {
 			if resp, err = watch.Recv(); err != nil {

@@ -208,20 +208,31 @@ edges:
 	launch(t, testenv.StartArgs(dir, "--schema", "/does/not/exist.yaml")...).wantExit(exitUsage, "/does/not/exist.yaml")
 }
 
-func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
-	d, ctx := startDaemon(t, filepath.Join(t.TempDir(), "data")), testCtx(t)
-	idle, err := d.graph.StreamMutations(ctx)
+// watchUnusedVertex opens a stream that receives nothing but heartbeats.
+func watchUnusedVertex(t *testing.T, d *daemon) pb.Changes_WatchClient {
+	t.Helper()
+	watch, err := pb.NewChangesClient(d.conn).Watch(testCtx(t), &pb.WatchRequest{Vertex: user(1 << 40)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := idle.Send(&pb.StreamMutationsRequest{
-		Sequence: 1, Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "1"}},
-	}); err != nil {
+	if _, err := watch.Recv(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := idle.Recv(); err != nil {
-		t.Fatal(err)
+	return watch
+}
+
+// streamError waits for the end of a watch.
+func streamError(watch pb.Changes_WatchClient) error {
+	for {
+		if _, err := watch.Recv(); err != nil {
+			return err
+		}
 	}
+}
+
+func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
+	d, ctx := startDaemon(t, filepath.Join(t.TempDir(), "data")), testCtx(t)
+	idle := watchUnusedVertex(t, d)
 	var wg sync.WaitGroup
 	for i := range uint64(16) {
 		wg.Go(func() {
@@ -240,7 +251,7 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 	}
 	poll.Until(t, "all writers are running", func() bool { return d.countLikes(2) == 16 })
 	d.signal(syscall.SIGTERM)
-	_, err = idle.Recv()
+	err := streamError(idle)
 	if status.Code(err) != codes.Unavailable || reason(err) != "STOPPING" {
 		t.Errorf("idle stream: got %v, want STOPPING", err)
 	}
@@ -253,10 +264,7 @@ func TestSecondSignalForcesExit(t *testing.T) {
 	tc := newEmptyCluster(t)
 	tc.addNode("--shards", "2")
 	d := tc.node(0)
-	idle, err := d.graph.StreamMutations(testCtx(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	idle := watchUnusedVertex(t, d)
 	tc.stallAndWait(0)
 	var write sync.WaitGroup
 	write.Go(func() { _, _ = d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)}) })
@@ -264,7 +272,7 @@ func TestSecondSignalForcesExit(t *testing.T) {
 		return strings.Contains(d.get("/metrics"), "\nliana_grpc_calls_in_flight 1\n")
 	})
 	d.signal(syscall.SIGTERM)
-	if _, err := idle.Recv(); reason(err) != "STOPPING" {
+	if err := streamError(idle); reason(err) != "STOPPING" {
 		t.Errorf("idle stream: got %v, want STOPPING", err)
 	}
 	for ended := false; !ended; { // On a busy machine, the first signals may count as duplicates.

@@ -116,7 +116,7 @@ func sendToPausedGateway(t *testing.T, gateway *daemon) (likes uint64) {
 				_, err := graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(2, single)})
 				return err
 			})
-			send(func() error { return streamLike(ctx, graph, batched) })
+			send(func() error { return likeInBatch(ctx, graph, batched) })
 			send(func() error {
 				resp, err := graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: user(1), Type: "like"})
 				if resp.GetCount() != 0 {
@@ -145,17 +145,10 @@ func sendToPausedGateway(t *testing.T, gateway *daemon) (likes uint64) {
 	return likes
 }
 
-func streamLike(ctx context.Context, graph pb.GraphClient, dst uint64) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := graph.StreamMutations(ctx)
-	if err != nil {
-		return err
-	}
-	_ = stream.Send(&pb.StreamMutationsRequest{ // Recv reports a failure.
+func likeInBatch(ctx context.Context, graph pb.GraphClient, dst uint64) error {
+	resp, err := graph.MutateEdges(ctx, &pb.MutateEdgesRequest{
 		Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "2", DstId: pb.FormatID(dst)}},
 	})
-	resp, err := stream.Recv()
 	if failed := resp.GetErrors(); len(failed) > 0 {
 		return fmt.Errorf("%w: %v", errTransient, failed)
 	}

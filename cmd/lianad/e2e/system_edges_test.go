@@ -333,16 +333,8 @@ func (c *systemClient) encodeMutations(ms []edgeMutation) (out []*pb.Mutation) {
 	return out
 }
 
-// batchResponse is implemented by the responses of MutateEdges and StreamMutations.
-type batchResponse interface {
-	GetOutcomes() []pb.Outcome
-	GetErrors() []*pb.MutationError
-	GetPreviousLabels() map[uint32]string
-	GetQuotas() map[uint32]*pb.QuotaStatus
-}
-
 // batchResults returns the results of a batch, or an error if any mutation did not complete.
-func batchResults(resp batchResponse, err error) (results []edgeResult, _ error) {
+func batchResults(resp *pb.MutateEdgesResponse, err error) (results []edgeResult, _ error) {
 	for i, o := range resp.GetOutcomes() {
 		results = append(results, edgeResult{
 			changed:       o == pb.Outcome_CHANGED,
@@ -396,38 +388,6 @@ func (c *systemClient) readYourWrite() error {
 	v := c.view(pb.ReadLevel_AT_LEAST_AS_FRESH)
 	c.logf("  count all lists like %v {%v}", l, v.consistency)
 	return c.call(func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
-}
-
-// streamMutations sends the same batch twice on one stream. The second batch must change nothing.
-func (c *systemClient) streamMutations() error {
-	ms := c.drawMutations(8, c.model.schema.unlimitedEdgeTypes()...)
-	return c.writeEdges(edgeWrite{mutations: ms},
-		func(ctx context.Context, d *daemon, w edgeWrite) (out edgeResponse, _ error) {
-			stream, err := d.graph.StreamMutations(ctx)
-			if err != nil {
-				return out, err
-			}
-			var results [2][]edgeResult
-			for i := range results {
-				// Recv reports why a send failed.
-				_ = stream.Send(&pb.StreamMutationsRequest{
-					Sequence: uint64(i), Mutations: c.encodeMutations(ms), Wait: w.wait, Token: c.token,
-				})
-			}
-			for i := range results {
-				resp, err := stream.Recv()
-				if results[i], err = batchResults(resp, err); isTransient(err) {
-					// Drop the status: it describes one batch, and the other may have been applied.
-					return out, fmt.Errorf("%w: %s", errTransient, err.Error())
-				}
-				if err := errors.Join(err, checkOneOf("sequence", resp.GetSequence(), uint64(i))); err != nil {
-					return out, err
-				}
-				out = edgeResponse{results: results[0], token: resp.GetToken()}
-			}
-			return out, checkOneOf("repeated batch changed an edge",
-				slices.ContainsFunc(results[1], func(r edgeResult) bool { return r.changed }), false)
-		})
 }
 
 // replay repeats a completed write that had a write ID, and compares the result with the original.

@@ -28,7 +28,6 @@ func systemWrites() []clientOp {
 		{"replay a write", 4, (*systemClient).replayWrite},
 		{"read your write", 8, (*systemClient).readYourWrite},
 		{"Graph.MutateEdges", 6, (*systemClient).mutateEdges},
-		{"Graph.StreamMutations", 2, (*systemClient).streamMutations},
 		{"Graph.HideVertex Graph.UnhideVertex Graph.DeleteVertex Graph.GetVertexJob", 2, (*systemClient).changeVertex},
 		{"job for a list of vertices", 1, (*systemClient).changeVertices},
 		{"Graph.ClearEdges", 1, (*systemClient).clearEdges},

@@ -1594,203 +1594,6 @@ func (x *MutateEdgesResponse) GetQuotas() map[uint32]*QuotaStatus {
 	return nil
 }
 
-type StreamMutationsRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// A number that the client chooses to identify the batch. The response repeats it.
-	Sequence uint64 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// Up to 10,000 mutations.
-	Mutations []*Mutation `protobuf:"bytes,2,rep,name=mutations,proto3" json:"mutations,omitempty"`
-	Wait      Wait        `protobuf:"varint,3,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
-	// The caller's previous consistency token. The token in the response covers it and this write.
-	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
-	// See AddEdgeRequest.allow1970.
-	Allow1970 bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
-	// See AddEdgeRequest.allow_old.
-	AllowOld bool `protobuf:"varint,6,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
-	// Makes it safe to send the batch again. Each batch that awaits its response needs a writer of its own.
-	Writer *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
-	// See MutateEdgesRequest.cause.
-	Cause         Cause `protobuf:"varint,9,opt,name=cause,proto3,enum=liana.v1.Cause" json:"cause,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamMutationsRequest) Reset() {
-	*x = StreamMutationsRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamMutationsRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamMutationsRequest) ProtoMessage() {}
-
-func (x *StreamMutationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[12]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StreamMutationsRequest.ProtoReflect.Descriptor instead.
-func (*StreamMutationsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *StreamMutationsRequest) GetSequence() uint64 {
-	if x != nil {
-		return x.Sequence
-	}
-	return 0
-}
-
-func (x *StreamMutationsRequest) GetMutations() []*Mutation {
-	if x != nil {
-		return x.Mutations
-	}
-	return nil
-}
-
-func (x *StreamMutationsRequest) GetWait() Wait {
-	if x != nil {
-		return x.Wait
-	}
-	return Wait_WAIT_UNSPECIFIED
-}
-
-func (x *StreamMutationsRequest) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
-func (x *StreamMutationsRequest) GetAllow1970() bool {
-	if x != nil {
-		return x.Allow1970
-	}
-	return false
-}
-
-func (x *StreamMutationsRequest) GetAllowOld() bool {
-	if x != nil {
-		return x.AllowOld
-	}
-	return false
-}
-
-func (x *StreamMutationsRequest) GetWriter() *WriterCall {
-	if x != nil {
-		return x.Writer
-	}
-	return nil
-}
-
-func (x *StreamMutationsRequest) GetCause() Cause {
-	if x != nil {
-		return x.Cause
-	}
-	return Cause_CAUSE_UNSPECIFIED
-}
-
-type StreamMutationsResponse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// One outcome per mutation, in request order.
-	Outcomes []Outcome `protobuf:"varint,2,rep,packed,name=outcomes,proto3,enum=liana.v1.Outcome" json:"outcomes,omitempty"`
-	// Details for the outcomes other than CHANGED and UNCHANGED.
-	Errors []*MutationError `protobuf:"bytes,3,rep,name=errors,proto3" json:"errors,omitempty"`
-	// The consistency token for the next call. It covers the request's token and any writes.
-	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
-	// AddEdgeResponse.previous_label for the mutations that have one. The key is the mutation's index.
-	PreviousLabels map[uint32]string `protobuf:"bytes,5,rep,name=previous_labels,json=previousLabels,proto3" json:"previous_labels,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The status of the quota of each mutation that has one, unless it failed for a reason other than
-	// QUOTA_EXCEEDED. The key is the mutation's index.
-	Quotas        map[uint32]*QuotaStatus `protobuf:"bytes,6,rep,name=quotas,proto3" json:"quotas,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamMutationsResponse) Reset() {
-	*x = StreamMutationsResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[13]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamMutationsResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamMutationsResponse) ProtoMessage() {}
-
-func (x *StreamMutationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[13]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StreamMutationsResponse.ProtoReflect.Descriptor instead.
-func (*StreamMutationsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{13}
-}
-
-func (x *StreamMutationsResponse) GetSequence() uint64 {
-	if x != nil {
-		return x.Sequence
-	}
-	return 0
-}
-
-func (x *StreamMutationsResponse) GetOutcomes() []Outcome {
-	if x != nil {
-		return x.Outcomes
-	}
-	return nil
-}
-
-func (x *StreamMutationsResponse) GetErrors() []*MutationError {
-	if x != nil {
-		return x.Errors
-	}
-	return nil
-}
-
-func (x *StreamMutationsResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
-func (x *StreamMutationsResponse) GetPreviousLabels() map[uint32]string {
-	if x != nil {
-		return x.PreviousLabels
-	}
-	return nil
-}
-
-func (x *StreamMutationsResponse) GetQuotas() map[uint32]*QuotaStatus {
-	if x != nil {
-		return x.Quotas
-	}
-	return nil
-}
-
 type HasEdgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Src   *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
@@ -1804,7 +1607,7 @@ type HasEdgeRequest struct {
 
 func (x *HasEdgeRequest) Reset() {
 	*x = HasEdgeRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[14]
+	mi := &file_liana_v1_graph_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +1619,7 @@ func (x *HasEdgeRequest) String() string {
 func (*HasEdgeRequest) ProtoMessage() {}
 
 func (x *HasEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[14]
+	mi := &file_liana_v1_graph_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +1632,7 @@ func (x *HasEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgeRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HasEdgeRequest) GetSrc() *Vertex {
@@ -1871,7 +1674,7 @@ type HasEdgeResponse struct {
 
 func (x *HasEdgeResponse) Reset() {
 	*x = HasEdgeResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[15]
+	mi := &file_liana_v1_graph_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +1686,7 @@ func (x *HasEdgeResponse) String() string {
 func (*HasEdgeResponse) ProtoMessage() {}
 
 func (x *HasEdgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[15]
+	mi := &file_liana_v1_graph_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +1699,7 @@ func (x *HasEdgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgeResponse.ProtoReflect.Descriptor instead.
 func (*HasEdgeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HasEdgeResponse) GetExists() bool {
@@ -1940,7 +1743,7 @@ type HasEdgesRequest struct {
 
 func (x *HasEdgesRequest) Reset() {
 	*x = HasEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[16]
+	mi := &file_liana_v1_graph_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1952,7 +1755,7 @@ func (x *HasEdgesRequest) String() string {
 func (*HasEdgesRequest) ProtoMessage() {}
 
 func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[16]
+	mi := &file_liana_v1_graph_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1965,7 +1768,7 @@ func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HasEdgesRequest) GetType() string {
@@ -2046,7 +1849,7 @@ type HasEdgesResponse struct {
 
 func (x *HasEdgesResponse) Reset() {
 	*x = HasEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[17]
+	mi := &file_liana_v1_graph_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2058,7 +1861,7 @@ func (x *HasEdgesResponse) String() string {
 func (*HasEdgesResponse) ProtoMessage() {}
 
 func (x *HasEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[17]
+	mi := &file_liana_v1_graph_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2071,7 +1874,7 @@ func (x *HasEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesResponse.ProtoReflect.Descriptor instead.
 func (*HasEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HasEdgesResponse) GetExists() []bool {
@@ -2108,7 +1911,7 @@ type GetEdgeRequest struct {
 
 func (x *GetEdgeRequest) Reset() {
 	*x = GetEdgeRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	mi := &file_liana_v1_graph_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2120,7 +1923,7 @@ func (x *GetEdgeRequest) String() string {
 func (*GetEdgeRequest) ProtoMessage() {}
 
 func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	mi := &file_liana_v1_graph_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2133,7 +1936,7 @@ func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEdgeRequest.ProtoReflect.Descriptor instead.
 func (*GetEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetEdgeRequest) GetSrc() *Vertex {
@@ -2175,7 +1978,7 @@ type GetEdgeResponse struct {
 
 func (x *GetEdgeResponse) Reset() {
 	*x = GetEdgeResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	mi := &file_liana_v1_graph_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +1990,7 @@ func (x *GetEdgeResponse) String() string {
 func (*GetEdgeResponse) ProtoMessage() {}
 
 func (x *GetEdgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	mi := &file_liana_v1_graph_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2003,7 @@ func (x *GetEdgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEdgeResponse.ProtoReflect.Descriptor instead.
 func (*GetEdgeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetEdgeResponse) GetEdge() *Edge {
@@ -2237,7 +2040,7 @@ type CountEdgesRequest struct {
 
 func (x *CountEdgesRequest) Reset() {
 	*x = CountEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[20]
+	mi := &file_liana_v1_graph_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2249,7 +2052,7 @@ func (x *CountEdgesRequest) String() string {
 func (*CountEdgesRequest) ProtoMessage() {}
 
 func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[20]
+	mi := &file_liana_v1_graph_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2262,7 +2065,7 @@ func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesRequest.ProtoReflect.Descriptor instead.
 func (*CountEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CountEdgesRequest) GetVertex() *Vertex {
@@ -2334,7 +2137,7 @@ type CountEdgesResponse struct {
 
 func (x *CountEdgesResponse) Reset() {
 	*x = CountEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[21]
+	mi := &file_liana_v1_graph_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2149,7 @@ func (x *CountEdgesResponse) String() string {
 func (*CountEdgesResponse) ProtoMessage() {}
 
 func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[21]
+	mi := &file_liana_v1_graph_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2162,7 @@ func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesResponse.ProtoReflect.Descriptor instead.
 func (*CountEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CountEdgesResponse) GetCount() uint64 {
@@ -2399,7 +2202,7 @@ type ListKind struct {
 
 func (x *ListKind) Reset() {
 	*x = ListKind{}
-	mi := &file_liana_v1_graph_proto_msgTypes[22]
+	mi := &file_liana_v1_graph_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2214,7 @@ func (x *ListKind) String() string {
 func (*ListKind) ProtoMessage() {}
 
 func (x *ListKind) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[22]
+	mi := &file_liana_v1_graph_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2227,7 @@ func (x *ListKind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKind.ProtoReflect.Descriptor instead.
 func (*ListKind) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{22}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListKind) GetType() string {
@@ -2468,7 +2271,7 @@ type CountEdgesBatchRequest struct {
 
 func (x *CountEdgesBatchRequest) Reset() {
 	*x = CountEdgesBatchRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2283,7 @@ func (x *CountEdgesBatchRequest) String() string {
 func (*CountEdgesBatchRequest) ProtoMessage() {}
 
 func (x *CountEdgesBatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2296,7 @@ func (x *CountEdgesBatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesBatchRequest.ProtoReflect.Descriptor instead.
 func (*CountEdgesBatchRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CountEdgesBatchRequest) GetVertices() *VertexBatch {
@@ -2536,7 +2339,7 @@ type CountEdgesBatchResponse struct {
 
 func (x *CountEdgesBatchResponse) Reset() {
 	*x = CountEdgesBatchResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2548,7 +2351,7 @@ func (x *CountEdgesBatchResponse) String() string {
 func (*CountEdgesBatchResponse) ProtoMessage() {}
 
 func (x *CountEdgesBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2561,7 +2364,7 @@ func (x *CountEdgesBatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesBatchResponse.ProtoReflect.Descriptor instead.
 func (*CountEdgesBatchResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CountEdgesBatchResponse) GetCounts() []uint64 {
@@ -2610,7 +2413,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[25]
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2622,7 +2425,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[25]
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2635,7 +2438,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListEdgesRequest) GetVertex() *Vertex {
@@ -2744,7 +2547,7 @@ type ListEdgesResponse struct {
 
 func (x *ListEdgesResponse) Reset() {
 	*x = ListEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2756,7 +2559,7 @@ func (x *ListEdgesResponse) String() string {
 func (*ListEdgesResponse) ProtoMessage() {}
 
 func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2769,7 +2572,7 @@ func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ListEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListEdgesResponse) GetEdges() []*Edge {
@@ -2831,7 +2634,7 @@ type PackedEdges struct {
 
 func (x *PackedEdges) Reset() {
 	*x = PackedEdges{}
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +2646,7 @@ func (x *PackedEdges) String() string {
 func (*PackedEdges) ProtoMessage() {}
 
 func (x *PackedEdges) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +2659,7 @@ func (x *PackedEdges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedEdges.ProtoReflect.Descriptor instead.
 func (*PackedEdges) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PackedEdges) GetType() string {
@@ -2963,7 +2766,7 @@ type GetVerticesRequest struct {
 
 func (x *GetVerticesRequest) Reset() {
 	*x = GetVerticesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2975,7 +2778,7 @@ func (x *GetVerticesRequest) String() string {
 func (*GetVerticesRequest) ProtoMessage() {}
 
 func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2988,7 +2791,7 @@ func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesRequest.ProtoReflect.Descriptor instead.
 func (*GetVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetVerticesRequest) GetVertices() *VertexBatch {
@@ -3066,7 +2869,7 @@ type ListTop struct {
 
 func (x *ListTop) Reset() {
 	*x = ListTop{}
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3078,7 +2881,7 @@ func (x *ListTop) String() string {
 func (*ListTop) ProtoMessage() {}
 
 func (x *ListTop) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3091,7 +2894,7 @@ func (x *ListTop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTop.ProtoReflect.Descriptor instead.
 func (*ListTop) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListTop) GetList() *ListKind {
@@ -3125,7 +2928,7 @@ type GetVerticesResponse struct {
 
 func (x *GetVerticesResponse) Reset() {
 	*x = GetVerticesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3137,7 +2940,7 @@ func (x *GetVerticesResponse) String() string {
 func (*GetVerticesResponse) ProtoMessage() {}
 
 func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3150,7 +2953,7 @@ func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesResponse.ProtoReflect.Descriptor instead.
 func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetVerticesResponse) GetCounts() []*ValueColumn {
@@ -3206,7 +3009,7 @@ type ValueColumn struct {
 
 func (x *ValueColumn) Reset() {
 	*x = ValueColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3218,7 +3021,7 @@ func (x *ValueColumn) String() string {
 func (*ValueColumn) ProtoMessage() {}
 
 func (x *ValueColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3034,7 @@ func (x *ValueColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueColumn.ProtoReflect.Descriptor instead.
 func (*ValueColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ValueColumn) GetValues() []int64 {
@@ -3252,7 +3055,7 @@ type LabelsColumn struct {
 
 func (x *LabelsColumn) Reset() {
 	*x = LabelsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3264,7 +3067,7 @@ func (x *LabelsColumn) String() string {
 func (*LabelsColumn) ProtoMessage() {}
 
 func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3277,7 +3080,7 @@ func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelsColumn.ProtoReflect.Descriptor instead.
 func (*LabelsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LabelsColumn) GetValues() []*LabelCounts {
@@ -3298,7 +3101,7 @@ type NeighborsColumn struct {
 
 func (x *NeighborsColumn) Reset() {
 	*x = NeighborsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3310,7 +3113,7 @@ func (x *NeighborsColumn) String() string {
 func (*NeighborsColumn) ProtoMessage() {}
 
 func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3323,7 +3126,7 @@ func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeighborsColumn.ProtoReflect.Descriptor instead.
 func (*NeighborsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NeighborsColumn) GetValues() []*Neighbors {
@@ -3343,7 +3146,7 @@ type Neighbors struct {
 
 func (x *Neighbors) Reset() {
 	*x = Neighbors{}
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3355,7 +3158,7 @@ func (x *Neighbors) String() string {
 func (*Neighbors) ProtoMessage() {}
 
 func (x *Neighbors) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3368,7 +3171,7 @@ func (x *Neighbors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Neighbors.ProtoReflect.Descriptor instead.
 func (*Neighbors) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Neighbors) GetVertices() []*Vertex {
@@ -3391,7 +3194,7 @@ type ViewerEdgeColumn struct {
 
 func (x *ViewerEdgeColumn) Reset() {
 	*x = ViewerEdgeColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3403,7 +3206,7 @@ func (x *ViewerEdgeColumn) String() string {
 func (*ViewerEdgeColumn) ProtoMessage() {}
 
 func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3416,7 +3219,7 @@ func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewerEdgeColumn.ProtoReflect.Descriptor instead.
 func (*ViewerEdgeColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ViewerEdgeColumn) GetExists() []bool {
@@ -3448,7 +3251,7 @@ type EdgeDetails struct {
 
 func (x *EdgeDetails) Reset() {
 	*x = EdgeDetails{}
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3460,7 +3263,7 @@ func (x *EdgeDetails) String() string {
 func (*EdgeDetails) ProtoMessage() {}
 
 func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3473,7 +3276,7 @@ func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDetails.ProtoReflect.Descriptor instead.
 func (*EdgeDetails) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *EdgeDetails) GetTime() int64 {
@@ -3516,7 +3319,7 @@ type GetRankingRequest struct {
 
 func (x *GetRankingRequest) Reset() {
 	*x = GetRankingRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3528,7 +3331,7 @@ func (x *GetRankingRequest) String() string {
 func (*GetRankingRequest) ProtoMessage() {}
 
 func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3541,7 +3344,7 @@ func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingRequest.ProtoReflect.Descriptor instead.
 func (*GetRankingRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetRankingRequest) GetName() string {
@@ -3571,7 +3374,7 @@ type GetRankingResponse struct {
 
 func (x *GetRankingResponse) Reset() {
 	*x = GetRankingResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[38]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3583,7 +3386,7 @@ func (x *GetRankingResponse) String() string {
 func (*GetRankingResponse) ProtoMessage() {}
 
 func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[38]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3596,7 +3399,7 @@ func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingResponse.ProtoReflect.Descriptor instead.
 func (*GetRankingResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{38}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetRankingResponse) GetEntries() []*RankedVertex {
@@ -3624,7 +3427,7 @@ type RankedVertex struct {
 
 func (x *RankedVertex) Reset() {
 	*x = RankedVertex{}
-	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3636,7 +3439,7 @@ func (x *RankedVertex) String() string {
 func (*RankedVertex) ProtoMessage() {}
 
 func (x *RankedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3649,7 +3452,7 @@ func (x *RankedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankedVertex.ProtoReflect.Descriptor instead.
 func (*RankedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{39}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RankedVertex) GetVertex() *Vertex {
@@ -3812,28 +3615,6 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12Z\n" +
 	"\x0fprevious_labels\x18\x05 \x03(\v21.liana.v1.MutateEdgesResponse.PreviousLabelsEntryR\x0epreviousLabels\x12A\n" +
 	"\x06quotas\x18\x06 \x03(\v2).liana.v1.MutateEdgesResponse.QuotasEntryR\x06quotas\x1aA\n" +
-	"\x13PreviousLabelsEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aP\n" +
-	"\vQuotasEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\rR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.liana.v1.QuotaStatusR\x05value:\x028\x01\"\xb0\x02\n" +
-	"\x16StreamMutationsRequest\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
-	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
-	"\x04wait\x18\x03 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1c\n" +
-	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12\x1b\n" +
-	"\tallow_old\x18\x06 \x01(\bR\ballowOld\x12,\n" +
-	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12%\n" +
-	"\x05cause\x18\t \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xe7\x03\n" +
-	"\x17StreamMutationsResponse\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12-\n" +
-	"\boutcomes\x18\x02 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
-	"\x06errors\x18\x03 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\x12^\n" +
-	"\x0fprevious_labels\x18\x05 \x03(\v25.liana.v1.StreamMutationsResponse.PreviousLabelsEntryR\x0epreviousLabels\x12E\n" +
-	"\x06quotas\x18\x06 \x03(\v2-.liana.v1.StreamMutationsResponse.QuotasEntryR\x06quotas\x1aA\n" +
 	"\x13PreviousLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aP\n" +
@@ -4012,7 +3793,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\x99\x17\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\xb3\x16\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\xb1\x01\n" +
 	"\n" +
@@ -4021,8 +3802,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"UpdateEdge\x12\x1b.liana.v1.UpdateEdgeRequest\x1a\x1c.liana.v1.UpdateEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*2\t/v1/edges\x12l\n" +
 	"\n" +
 	"ToggleEdge\x12\x1b.liana.v1.ToggleEdgeRequest\x1a\x1c.liana.v1.ToggleEdgeResponse\"#\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:toggle\x12o\n" +
-	"\vMutateEdges\x12\x1c.liana.v1.MutateEdgesRequest\x1a\x1d.liana.v1.MutateEdgesResponse\"#\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:mutate\x12d\n" +
-	"\x0fStreamMutations\x12 .liana.v1.StreamMutationsRequest\x1a!.liana.v1.StreamMutationsResponse\"\b\u0083\x1c\x04\b\x02\x10\x04(\x010\x01\x12\x91\x01\n" +
+	"\vMutateEdges\x12\x1c.liana.v1.MutateEdgesRequest\x1a\x1d.liana.v1.MutateEdgesResponse\"#\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:mutate\x12\x91\x01\n" +
 	"\aGetEdge\x12\x18.liana.v1.GetEdgeRequest\x1a\x19.liana.v1.GetEdgeResponse\"Q\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02C\x12A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12\x98\x01\n" +
 	"\aHasEdge\x12\x18.liana.v1.HasEdgeRequest\x1a\x19.liana.v1.HasEdgeResponse\"X\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02J\x12H/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}:exists\x12c\n" +
 	"\bHasEdges\x12\x19.liana.v1.HasEdgesRequest\x1a\x1a.liana.v1.HasEdgesResponse\" \u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x12:\x01*\"\r/v1/edges:has\x12\x89\x01\n" +
@@ -4061,7 +3841,7 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(EdgeField)(0),                  // 1: liana.v1.EdgeField
@@ -4079,216 +3859,201 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*MutationError)(nil),           // 13: liana.v1.MutationError
 	(*MutateEdgesRequest)(nil),      // 14: liana.v1.MutateEdgesRequest
 	(*MutateEdgesResponse)(nil),     // 15: liana.v1.MutateEdgesResponse
-	(*StreamMutationsRequest)(nil),  // 16: liana.v1.StreamMutationsRequest
-	(*StreamMutationsResponse)(nil), // 17: liana.v1.StreamMutationsResponse
-	(*HasEdgeRequest)(nil),          // 18: liana.v1.HasEdgeRequest
-	(*HasEdgeResponse)(nil),         // 19: liana.v1.HasEdgeResponse
-	(*HasEdgesRequest)(nil),         // 20: liana.v1.HasEdgesRequest
-	(*HasEdgesResponse)(nil),        // 21: liana.v1.HasEdgesResponse
-	(*GetEdgeRequest)(nil),          // 22: liana.v1.GetEdgeRequest
-	(*GetEdgeResponse)(nil),         // 23: liana.v1.GetEdgeResponse
-	(*CountEdgesRequest)(nil),       // 24: liana.v1.CountEdgesRequest
-	(*CountEdgesResponse)(nil),      // 25: liana.v1.CountEdgesResponse
-	(*ListKind)(nil),                // 26: liana.v1.ListKind
-	(*CountEdgesBatchRequest)(nil),  // 27: liana.v1.CountEdgesBatchRequest
-	(*CountEdgesBatchResponse)(nil), // 28: liana.v1.CountEdgesBatchResponse
-	(*ListEdgesRequest)(nil),        // 29: liana.v1.ListEdgesRequest
-	(*ListEdgesResponse)(nil),       // 30: liana.v1.ListEdgesResponse
-	(*PackedEdges)(nil),             // 31: liana.v1.PackedEdges
-	(*GetVerticesRequest)(nil),      // 32: liana.v1.GetVerticesRequest
-	(*ListTop)(nil),                 // 33: liana.v1.ListTop
-	(*GetVerticesResponse)(nil),     // 34: liana.v1.GetVerticesResponse
-	(*ValueColumn)(nil),             // 35: liana.v1.ValueColumn
-	(*LabelsColumn)(nil),            // 36: liana.v1.LabelsColumn
-	(*NeighborsColumn)(nil),         // 37: liana.v1.NeighborsColumn
-	(*Neighbors)(nil),               // 38: liana.v1.Neighbors
-	(*ViewerEdgeColumn)(nil),        // 39: liana.v1.ViewerEdgeColumn
-	(*EdgeDetails)(nil),             // 40: liana.v1.EdgeDetails
-	(*GetRankingRequest)(nil),       // 41: liana.v1.GetRankingRequest
-	(*GetRankingResponse)(nil),      // 42: liana.v1.GetRankingResponse
-	(*RankedVertex)(nil),            // 43: liana.v1.RankedVertex
-	nil,                             // 44: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 45: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	nil,                             // 46: liana.v1.MutateEdgesResponse.QuotasEntry
-	nil,                             // 47: liana.v1.StreamMutationsResponse.PreviousLabelsEntry
-	nil,                             // 48: liana.v1.StreamMutationsResponse.QuotasEntry
-	nil,                             // 49: liana.v1.EdgeDetails.PropertiesEntry
-	(*Edge)(nil),                    // 50: liana.v1.Edge
-	(*Quota)(nil),                   // 51: liana.v1.Quota
-	(*WriterCall)(nil),              // 52: liana.v1.WriterCall
-	(*Condition)(nil),               // 53: liana.v1.Condition
-	(*WriteHint)(nil),               // 54: liana.v1.WriteHint
-	(*QuotaStatus)(nil),             // 55: liana.v1.QuotaStatus
-	(*Vertex)(nil),                  // 56: liana.v1.Vertex
-	(Cause)(0),                      // 57: liana.v1.Cause
-	(*Consistency)(nil),             // 58: liana.v1.Consistency
-	(Direction)(0),                  // 59: liana.v1.Direction
-	(*Window)(nil),                  // 60: liana.v1.Window
-	(*LabelCounts)(nil),             // 61: liana.v1.LabelCounts
-	(*VertexBatch)(nil),             // 62: liana.v1.VertexBatch
-	(Order)(0),                      // 63: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 64: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 65: liana.v1.HideVertexRequest
-	(*UnhideVertexRequest)(nil),     // 66: liana.v1.UnhideVertexRequest
-	(*ClearEdgesRequest)(nil),       // 67: liana.v1.ClearEdgesRequest
-	(*GetVertexJobRequest)(nil),     // 68: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 69: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 70: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 71: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 72: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 73: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 74: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 75: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 76: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 77: liana.v1.IntersectManyResponse
+	(*HasEdgeRequest)(nil),          // 16: liana.v1.HasEdgeRequest
+	(*HasEdgeResponse)(nil),         // 17: liana.v1.HasEdgeResponse
+	(*HasEdgesRequest)(nil),         // 18: liana.v1.HasEdgesRequest
+	(*HasEdgesResponse)(nil),        // 19: liana.v1.HasEdgesResponse
+	(*GetEdgeRequest)(nil),          // 20: liana.v1.GetEdgeRequest
+	(*GetEdgeResponse)(nil),         // 21: liana.v1.GetEdgeResponse
+	(*CountEdgesRequest)(nil),       // 22: liana.v1.CountEdgesRequest
+	(*CountEdgesResponse)(nil),      // 23: liana.v1.CountEdgesResponse
+	(*ListKind)(nil),                // 24: liana.v1.ListKind
+	(*CountEdgesBatchRequest)(nil),  // 25: liana.v1.CountEdgesBatchRequest
+	(*CountEdgesBatchResponse)(nil), // 26: liana.v1.CountEdgesBatchResponse
+	(*ListEdgesRequest)(nil),        // 27: liana.v1.ListEdgesRequest
+	(*ListEdgesResponse)(nil),       // 28: liana.v1.ListEdgesResponse
+	(*PackedEdges)(nil),             // 29: liana.v1.PackedEdges
+	(*GetVerticesRequest)(nil),      // 30: liana.v1.GetVerticesRequest
+	(*ListTop)(nil),                 // 31: liana.v1.ListTop
+	(*GetVerticesResponse)(nil),     // 32: liana.v1.GetVerticesResponse
+	(*ValueColumn)(nil),             // 33: liana.v1.ValueColumn
+	(*LabelsColumn)(nil),            // 34: liana.v1.LabelsColumn
+	(*NeighborsColumn)(nil),         // 35: liana.v1.NeighborsColumn
+	(*Neighbors)(nil),               // 36: liana.v1.Neighbors
+	(*ViewerEdgeColumn)(nil),        // 37: liana.v1.ViewerEdgeColumn
+	(*EdgeDetails)(nil),             // 38: liana.v1.EdgeDetails
+	(*GetRankingRequest)(nil),       // 39: liana.v1.GetRankingRequest
+	(*GetRankingResponse)(nil),      // 40: liana.v1.GetRankingResponse
+	(*RankedVertex)(nil),            // 41: liana.v1.RankedVertex
+	nil,                             // 42: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 43: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	nil,                             // 44: liana.v1.MutateEdgesResponse.QuotasEntry
+	nil,                             // 45: liana.v1.EdgeDetails.PropertiesEntry
+	(*Edge)(nil),                    // 46: liana.v1.Edge
+	(*Quota)(nil),                   // 47: liana.v1.Quota
+	(*WriterCall)(nil),              // 48: liana.v1.WriterCall
+	(*Condition)(nil),               // 49: liana.v1.Condition
+	(*WriteHint)(nil),               // 50: liana.v1.WriteHint
+	(*QuotaStatus)(nil),             // 51: liana.v1.QuotaStatus
+	(*Vertex)(nil),                  // 52: liana.v1.Vertex
+	(Cause)(0),                      // 53: liana.v1.Cause
+	(*Consistency)(nil),             // 54: liana.v1.Consistency
+	(Direction)(0),                  // 55: liana.v1.Direction
+	(*Window)(nil),                  // 56: liana.v1.Window
+	(*LabelCounts)(nil),             // 57: liana.v1.LabelCounts
+	(*VertexBatch)(nil),             // 58: liana.v1.VertexBatch
+	(Order)(0),                      // 59: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 60: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 61: liana.v1.HideVertexRequest
+	(*UnhideVertexRequest)(nil),     // 62: liana.v1.UnhideVertexRequest
+	(*ClearEdgesRequest)(nil),       // 63: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil),     // 64: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 65: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 66: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 67: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 68: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 69: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 70: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 71: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 72: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 73: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	50,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	46,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	51,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	52,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	53,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
-	54,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	55,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
-	56,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	56,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	47,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	48,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	49,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
+	50,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	51,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	52,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
 	0,   // 9: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	52,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	53,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
-	54,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	50,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	48,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	49,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
+	50,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	46,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 14: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	52,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	53,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
+	48,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	49,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
 	1,   // 17: liana.v1.UpdateEdgeRequest.update_mask:type_name -> liana.v1.EdgeField
-	54,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	50,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	50,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	46,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 20: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	51,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	52,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	53,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
-	54,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	55,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	47,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	48,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	49,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
+	50,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	51,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
 	2,   // 26: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	44,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	51,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	53,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
+	42,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	47,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	49,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
 	1,   // 30: liana.v1.Mutation.update_mask:type_name -> liana.v1.EdgeField
 	12,  // 31: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
 	0,   // 32: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	52,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	57,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
+	48,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	53,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
 	3,   // 35: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
 	13,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
-	54,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	45,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	46,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
-	12,  // 40: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
-	0,   // 41: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
-	52,  // 42: liana.v1.StreamMutationsRequest.writer:type_name -> liana.v1.WriterCall
-	57,  // 43: liana.v1.StreamMutationsRequest.cause:type_name -> liana.v1.Cause
-	3,   // 44: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
-	13,  // 45: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	47,  // 46: liana.v1.StreamMutationsResponse.previous_labels:type_name -> liana.v1.StreamMutationsResponse.PreviousLabelsEntry
-	48,  // 47: liana.v1.StreamMutationsResponse.quotas:type_name -> liana.v1.StreamMutationsResponse.QuotasEntry
-	56,  // 48: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	56,  // 49: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	58,  // 50: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	58,  // 51: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	50,  // 52: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.Edge
-	56,  // 53: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	56,  // 54: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	58,  // 55: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	50,  // 56: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	56,  // 57: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	59,  // 58: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	60,  // 59: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	58,  // 60: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	61,  // 61: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
-	59,  // 62: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	62,  // 63: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
-	26,  // 64: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	60,  // 65: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	58,  // 66: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	56,  // 67: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	59,  // 68: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	63,  // 69: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	60,  // 70: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	58,  // 71: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	50,  // 72: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	31,  // 73: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	62,  // 74: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	26,  // 75: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	56,  // 76: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	58,  // 77: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	33,  // 78: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
-	33,  // 79: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
-	26,  // 80: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
-	35,  // 81: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	35,  // 82: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	39,  // 83: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	36,  // 84: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
-	37,  // 85: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	61,  // 86: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
-	38,  // 87: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	56,  // 88: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	40,  // 89: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	49,  // 90: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	43,  // 91: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	56,  // 92: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	55,  // 93: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
-	55,  // 94: liana.v1.StreamMutationsResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
-	4,   // 95: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	6,   // 96: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	8,   // 97: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	10,  // 98: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	14,  // 99: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	16,  // 100: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	22,  // 101: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	18,  // 102: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	20,  // 103: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	29,  // 104: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	24,  // 105: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	27,  // 106: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	32,  // 107: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	41,  // 108: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	64,  // 109: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	65,  // 110: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	66,  // 111: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
-	67,  // 112: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	68,  // 113: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	69,  // 114: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	70,  // 115: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	71,  // 116: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	72,  // 117: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	5,   // 118: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	7,   // 119: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	9,   // 120: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	11,  // 121: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	15,  // 122: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	17,  // 123: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	23,  // 124: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	19,  // 125: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	21,  // 126: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	30,  // 127: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	25,  // 128: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	28,  // 129: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	34,  // 130: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	42,  // 131: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	73,  // 132: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	73,  // 133: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	73,  // 134: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
-	73,  // 135: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	73,  // 136: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	74,  // 137: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	75,  // 138: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	76,  // 139: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	77,  // 140: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	118, // [118:141] is the sub-list for method output_type
-	95,  // [95:118] is the sub-list for method input_type
-	95,  // [95:95] is the sub-list for extension type_name
-	95,  // [95:95] is the sub-list for extension extendee
-	0,   // [0:95] is the sub-list for field type_name
+	50,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	43,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	44,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
+	52,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	54,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	54,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	46,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.Edge
+	52,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	54,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	46,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	52,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	55,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	56,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	54,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	57,  // 53: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
+	55,  // 54: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	58,  // 55: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
+	24,  // 56: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
+	56,  // 57: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	54,  // 58: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	52,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	55,  // 60: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	59,  // 61: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	56,  // 62: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	54,  // 63: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	46,  // 64: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	29,  // 65: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	58,  // 66: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	24,  // 67: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	52,  // 68: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	54,  // 69: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	31,  // 70: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	31,  // 71: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	24,  // 72: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	33,  // 73: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	33,  // 74: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	37,  // 75: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	34,  // 76: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	35,  // 77: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	57,  // 78: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
+	36,  // 79: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	52,  // 80: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	38,  // 81: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	45,  // 82: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	41,  // 83: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	52,  // 84: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	51,  // 85: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	4,   // 86: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	6,   // 87: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	8,   // 88: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	10,  // 89: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	14,  // 90: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	20,  // 91: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	16,  // 92: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	18,  // 93: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	27,  // 94: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	22,  // 95: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	25,  // 96: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	30,  // 97: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	39,  // 98: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	60,  // 99: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	61,  // 100: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	62,  // 101: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
+	63,  // 102: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	64,  // 103: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	65,  // 104: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	66,  // 105: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	67,  // 106: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	68,  // 107: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	5,   // 108: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	7,   // 109: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	9,   // 110: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	11,  // 111: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	15,  // 112: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	21,  // 113: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	17,  // 114: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	19,  // 115: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	28,  // 116: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	23,  // 117: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	26,  // 118: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	32,  // 119: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	40,  // 120: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	69,  // 121: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	69,  // 122: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	69,  // 123: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
+	69,  // 124: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	69,  // 125: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	70,  // 126: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	71,  // 127: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	72,  // 128: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	73,  // 129: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	108, // [108:130] is the sub-list for method output_type
+	86,  // [86:108] is the sub-list for method input_type
+	86,  // [86:86] is the sub-list for extension type_name
+	86,  // [86:86] is the sub-list for extension extendee
+	0,   // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -4305,14 +4070,14 @@ func file_liana_v1_graph_proto_init() {
 	file_liana_v1_graph_proto_msgTypes[3].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[5].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[7].OneofWrappers = []any{}
-	file_liana_v1_graph_proto_msgTypes[26].OneofWrappers = []any{}
+	file_liana_v1_graph_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   46,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

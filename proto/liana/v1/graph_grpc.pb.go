@@ -24,7 +24,6 @@ const (
 	Graph_UpdateEdge_FullMethodName      = "/liana.v1.Graph/UpdateEdge"
 	Graph_ToggleEdge_FullMethodName      = "/liana.v1.Graph/ToggleEdge"
 	Graph_MutateEdges_FullMethodName     = "/liana.v1.Graph/MutateEdges"
-	Graph_StreamMutations_FullMethodName = "/liana.v1.Graph/StreamMutations"
 	Graph_GetEdge_FullMethodName         = "/liana.v1.Graph/GetEdge"
 	Graph_HasEdge_FullMethodName         = "/liana.v1.Graph/HasEdge"
 	Graph_HasEdges_FullMethodName        = "/liana.v1.Graph/HasEdges"
@@ -73,11 +72,6 @@ type GraphClient interface {
 	// Mutations with the same source vertex are applied in order. If any mutation is invalid, the
 	// whole batch is rejected. Otherwise each mutation succeeds or fails independently.
 	MutateEdges(ctx context.Context, in *MutateEdgesRequest, opts ...grpc.CallOption) (*MutateEdgesResponse, error)
-	// Applies a stream of batches in order and responds to each.
-	//
-	// If a whole batch is rejected, the stream ends and later batches are not applied. The error
-	// metadata contains the `sequence` of that batch.
-	StreamMutations(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamMutationsRequest, StreamMutationsResponse], error)
 	// Returns the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	GetEdge(ctx context.Context, in *GetEdgeRequest, opts ...grpc.CallOption) (*GetEdgeResponse, error)
 	// Reports whether an edge exists.
@@ -189,19 +183,6 @@ func (c *graphClient) MutateEdges(ctx context.Context, in *MutateEdgesRequest, o
 	}
 	return out, nil
 }
-
-func (c *graphClient) StreamMutations(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamMutationsRequest, StreamMutationsResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Graph_ServiceDesc.Streams[0], Graph_StreamMutations_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[StreamMutationsRequest, StreamMutationsResponse]{ClientStream: stream}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Graph_StreamMutationsClient = grpc.BidiStreamingClient[StreamMutationsRequest, StreamMutationsResponse]
 
 func (c *graphClient) GetEdge(ctx context.Context, in *GetEdgeRequest, opts ...grpc.CallOption) (*GetEdgeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -345,7 +326,7 @@ func (c *graphClient) ListJobs(ctx context.Context, in *ListJobsRequest, opts ..
 
 func (c *graphClient) Traverse(ctx context.Context, in *TraverseRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraverseResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Graph_ServiceDesc.Streams[1], Graph_Traverse_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Graph_ServiceDesc.Streams[0], Graph_Traverse_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -411,11 +392,6 @@ type GraphServer interface {
 	// Mutations with the same source vertex are applied in order. If any mutation is invalid, the
 	// whole batch is rejected. Otherwise each mutation succeeds or fails independently.
 	MutateEdges(context.Context, *MutateEdgesRequest) (*MutateEdgesResponse, error)
-	// Applies a stream of batches in order and responds to each.
-	//
-	// If a whole batch is rejected, the stream ends and later batches are not applied. The error
-	// metadata contains the `sequence` of that batch.
-	StreamMutations(grpc.BidiStreamingServer[StreamMutationsRequest, StreamMutationsResponse]) error
 	// Returns the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	GetEdge(context.Context, *GetEdgeRequest) (*GetEdgeResponse, error)
 	// Reports whether an edge exists.
@@ -492,9 +468,6 @@ func (UnimplementedGraphServer) ToggleEdge(context.Context, *ToggleEdgeRequest) 
 }
 func (UnimplementedGraphServer) MutateEdges(context.Context, *MutateEdgesRequest) (*MutateEdgesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MutateEdges not implemented")
-}
-func (UnimplementedGraphServer) StreamMutations(grpc.BidiStreamingServer[StreamMutationsRequest, StreamMutationsResponse]) error {
-	return status.Error(codes.Unimplemented, "method StreamMutations not implemented")
 }
 func (UnimplementedGraphServer) GetEdge(context.Context, *GetEdgeRequest) (*GetEdgeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetEdge not implemented")
@@ -657,13 +630,6 @@ func _Graph_MutateEdges_Handler(srv interface{}, ctx context.Context, dec func(i
 	}
 	return interceptor(ctx, in, info, handler)
 }
-
-func _Graph_StreamMutations_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(GraphServer).StreamMutations(&grpc.GenericServerStream[StreamMutationsRequest, StreamMutationsResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Graph_StreamMutationsServer = grpc.BidiStreamingServer[StreamMutationsRequest, StreamMutationsResponse]
 
 func _Graph_GetEdge_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetEdgeRequest)
@@ -1057,12 +1023,6 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams: []grpc.StreamDesc{
-		{
-			StreamName:    "StreamMutations",
-			Handler:       _Graph_StreamMutations_Handler,
-			ServerStreams: true,
-			ClientStreams: true,
-		},
 		{
 			StreamName:    "Traverse",
 			Handler:       _Graph_Traverse_Handler,

@@ -89,8 +89,6 @@ const (
 	MethodPolicy_QUERY MethodPolicy_RequestClass = 1
 	// Writes edges or counters.
 	MethodPolicy_MUTATION MethodPolicy_RequestClass = 2
-	// Writes a stream of batches. Latency is measured per batch.
-	MethodPolicy_STREAM_MUTATION MethodPolicy_RequestClass = 4
 	// Counts as neither a read nor a write in activity statistics.
 	MethodPolicy_OTHER MethodPolicy_RequestClass = 5
 )
@@ -101,14 +99,12 @@ var (
 		0: "REQUEST_CLASS_UNSPECIFIED",
 		1: "QUERY",
 		2: "MUTATION",
-		4: "STREAM_MUTATION",
 		5: "OTHER",
 	}
 	MethodPolicy_RequestClass_value = map[string]int32{
 		"REQUEST_CLASS_UNSPECIFIED": 0,
 		"QUERY":                     1,
 		"MUTATION":                  2,
-		"STREAM_MUTATION":           4,
 		"OTHER":                     5,
 	}
 )
@@ -244,7 +240,7 @@ var File_liana_v1_policy_proto protoreflect.FileDescriptor
 
 const file_liana_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/policy.proto\x12\bliana.v1\x1a google/protobuf/descriptor.proto\"\xdb\x02\n" +
+	"\x15liana/v1/policy.proto\x12\bliana.v1\x1a google/protobuf/descriptor.proto\"\xc0\x02\n" +
 	"\fMethodPolicy\x12/\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x1b.liana.v1.MethodPolicy.RoleR\x04role\x12H\n" +
 	"\rrequest_class\x18\x02 \x01(\x0e2#.liana.v1.MethodPolicy.RequestClassR\frequestClass\x12\x18\n" +
@@ -255,13 +251,12 @@ const file_liana_v1_policy_proto_rawDesc = "" +
 	"\x05WRITE\x10\x02\x12\t\n" +
 	"\x05ADMIN\x10\x03\x12\n" +
 	"\n" +
-	"\x06BACKUP\x10\x04\"l\n" +
+	"\x06BACKUP\x10\x04\"Q\n" +
 	"\fRequestClass\x12\x1d\n" +
 	"\x19REQUEST_CLASS_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05QUERY\x10\x01\x12\f\n" +
-	"\bMUTATION\x10\x02\x12\x13\n" +
-	"\x0fSTREAM_MUTATION\x10\x04\x12\t\n" +
-	"\x05OTHER\x10\x05\"\x04\b\x03\x10\x03:P\n" +
+	"\bMUTATION\x10\x02\x12\t\n" +
+	"\x05OTHER\x10\x05:P\n" +
 	"\x06policy\x12\x1e.google.protobuf.MethodOptions\x18\xb8\xc0\x03 \x01(\v2\x16.liana.v1.MethodPolicyR\x06policy:7\n" +
 	"\x06redact\x12\x1d.google.protobuf.FieldOptions\x18\xb9\xc0\x03 \x01(\bR\x06redactB\\\n" +
 	"\x1aio.github.lianadb.liana.v1B\vPolicyProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"

@@ -18,7 +18,7 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 	if err := cmp.Or(err, idErr, validateTimeUnits(req.GetMutations(), req.GetAllow1970())); err != nil {
 		return nil, err
 	}
-	b, err := s.mutateBatch(ctx, req.GetMutations(), req, batchIDs{{first: id, count: len(req.GetMutations())}})
+	b, err := s.mutateBatch(ctx, req, id)
 	if err != nil {
 		return nil, err
 	}
@@ -27,8 +27,8 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 		Errors:         b.errors,
 		Token:          session.extend(ctx, b.token),
 		Hint:           s.hints.forAll(),
-		PreviousLabels: b.previousLabels(0, len(b.outcomes)),
-		Quotas:         b.quotas(0, len(b.outcomes)),
+		PreviousLabels: b.previousLabels(),
+		Quotas:         b.quotas(),
 	}, nil
 }
 
@@ -51,37 +51,30 @@ type batchResult struct {
 	results  []graph.MutationResult
 }
 
-// previousLabels returns the previous labels of the mutations from start to end, by their offset from start.
-func (b *batchResult) previousLabels(start, end int) (labels map[uint32]string) {
-	for i := start; i < end; i++ {
+// previousLabels returns the previous labels of the mutations that have one, by index.
+func (b *batchResult) previousLabels() (labels map[uint32]string) {
+	for i := range b.results {
 		if label := b.results[i].PreviousLabel; label != "" {
 			if labels == nil {
 				labels = map[uint32]string{}
 			}
-			labels[uint32(i-start)] = label
+			labels[uint32(i)] = label
 		}
 	}
 	return labels
 }
 
 // quotas is like previousLabels for the status of the mutations' quotas.
-func (b *batchResult) quotas(start, end int) (quotas map[uint32]*pb.QuotaStatus) {
-	for i := start; i < end; i++ {
+func (b *batchResult) quotas() (quotas map[uint32]*pb.QuotaStatus) {
+	for i := range b.results {
 		if status := encodeQuotaStatus(b.results[i].Quota); status != nil {
 			if quotas == nil {
 				quotas = map[uint32]*pb.QuotaStatus{}
 			}
-			quotas[uint32(i-start)] = status
+			quotas[uint32(i)] = status
 		}
 	}
 	return quotas
-}
-
-// batchOptions provides the fields that are common to all requests that write a batch.
-type batchOptions interface {
-	GetWait() pb.Wait
-	GetAllowOld() bool
-	withCause
 }
 
 // withCause is a request that can state the cause of its changes.
@@ -102,41 +95,22 @@ func decodeCause(req withCause) (graph.Cause, error) {
 	}
 }
 
-// batchIDs holds the IDs of the calls whose mutations form a batch, in order.
-type batchIDs []callID
-
-type callID struct {
-	first graph.WriteID
-	count int // number of mutations
-}
-
-// assign sets the ID of each mutation of the batch.
-func (ids batchIDs) assign(ms []graph.Mutation) {
-	for _, call := range ids {
-		for i := range call.count {
-			ms[i].ID = call.first
-			ms[i].ID.Ordinal = uint32(i)
-		}
-		ms = ms[call.count:]
-	}
-}
-
 // mutateBatch applies a batch. An error means that no mutation was applied.
 func (s *graphService) mutateBatch(
-	ctx context.Context, batch []*pb.Mutation, opts batchOptions, ids batchIDs,
+	ctx context.Context, req *pb.MutateEdgesRequest, id graph.WriteID,
 ) (batchResult, error) {
-	w, err := decodeWait(opts.GetWait())
-	if err != nil || len(batch) == 0 {
+	w, err := decodeWait(req.GetWait())
+	if err != nil || len(req.GetMutations()) == 0 {
 		return batchResult{}, err
 	}
 
 	var ms []graph.Mutation
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ms, err = decodeMutations(sc, batch, ids, opts.GetAllowOld())
+		ms, err = decodeMutations(sc, req.GetMutations(), id, req.GetAllowOld())
 		if err != nil {
 			return err
 		}
-		return s.applyBatchOptions(sc, ms, opts)
+		return s.applyBatchOptions(sc, ms, req)
 	}, func(md *graph.Metadata) error {
 		return md.NormalizeMutations(md.Schema(), ms)
 	})
@@ -177,8 +151,8 @@ func (s *graphService) mutateBatch(
 }
 
 // applyBatchOptions handles the options that tools set for a whole batch.
-func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, opts batchOptions) error {
-	cause, err := decodeCause(opts)
+func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, req *pb.MutateEdgesRequest) error {
+	cause, err := decodeCause(req)
 	if err != nil {
 		return err
 	}
@@ -186,20 +160,20 @@ func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, op
 		ms[i].Cause = cause
 	}
 
-	if req, ok := opts.(*pb.MutateEdgesRequest); ok && req.GetUnchangedSince() != "" {
+	if req.GetUnchangedSince() != "" {
 		return watch.RequireUnchanged(ms, req.GetUnchangedSince(), sc.Schema, s.ids.dict.Meta().Timeline())
 	}
 	return nil
 }
 
-func decodeMutations(sc schemaCodec, batch []*pb.Mutation, ids batchIDs, allowOld bool) ([]graph.Mutation, error) {
+func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID, allowOld bool) ([]graph.Mutation, error) {
 	if len(batch) > graph.MaxBatch {
 		return nil, batchSizeError("mutations", len(batch))
 	}
 	ms := make([]graph.Mutation, len(batch))
-	ids.assign(ms)
 	for i, m := range batch {
-		ms[i] = graph.Mutation{Time: m.GetTime(), Quota: decodeQuota(m.GetQuota()), ID: ms[i].ID, AllowOld: allowOld}
+		ms[i] = graph.Mutation{Time: m.GetTime(), Quota: decodeQuota(m.GetQuota()), ID: id, AllowOld: allowOld}
+		ms[i].ID.Ordinal = uint32(i)
 		if err := sc.decodeMutation(&ms[i], m); err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}

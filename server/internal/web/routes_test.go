@@ -23,8 +23,6 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // grpcOnly lists the RPCs that have no HTTP route, with the reason.
 var grpcOnly = map[protoreflect.FullName]string{
-	"liana.v1.Graph.StreamMutations": "bidirectional stream; HTTP clients use MutateEdges",
-
 	"liana.v1.Activity.GetDiagnostics": "returns compressed files; operators use the CLI",
 
 	"liana.v1.Admin.Check":            "reads all data; operators use the CLI",

@@ -6,7 +6,10 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"sync"
 	"time"
+
+	"google.golang.org/grpc/status"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
@@ -29,9 +32,15 @@ type Env struct {
 }
 
 // UseBulkMode configures the connection for a long transfer. It raises the default timeout so that
-// retries can outlast a server restart. It must be called before the connection is used.
+// retries can outlast a server restart, and it reports the first retry, because the command would
+// otherwise seem to hang. It must be called before the connection is used.
 func (env *Env) UseBulkMode() {
 	env.Conn.Timeout = cmp.Or(env.StallTimeout, time.Minute)
+
+	var first sync.Once
+	env.Conn.OnRetry = func(cause error) {
+		first.Do(func() { env.Logf("retrying: %s", status.Convert(cause).Message()) })
+	}
 }
 
 // Activity returns a client for the Activity service.

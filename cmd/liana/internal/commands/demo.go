@@ -56,11 +56,10 @@ generates the same likes.`,
 			env.UseBulkMode()
 			source := &demoSource{likes: generateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
 			opts := load.Options{
-				Client:       env.Graph(),
-				Source:       source,
-				Wait:         wait,
-				InFlight:     flags.InFlight,
-				StallTimeout: env.StallTimeout,
+				Client:   env.Graph(),
+				Source:   source,
+				Wait:     wait,
+				InFlight: flags.InFlight,
 			}
 			return runDemo(cmd.Context(), env, opts, source.likes)
 		},

@@ -3,7 +3,6 @@ package commands
 import (
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"slices"
 	"strconv"
@@ -55,14 +54,13 @@ type fakeServer struct {
 
 	// omitRowIndex leaves the index of the invalid mutation out of errors.
 	omitRowIndex bool
-	// failWithOutcomes makes a stream report an invalid batch as FAILED outcomes instead of
-	// closing.
-	failWithOutcomes bool
-	// onBatch is called before each streamed batch is applied. An error closes the stream.
+	// onBatch is called before each batch is applied. An error fails the call.
 	onBatch func(n int) error
 	// onMutation is called for each mutation. If it returns a nonzero outcome, the mutation is not applied.
 	onMutation func(*lianav1.Mutation) (lianav1.Outcome, *lianav1.MutationError)
 	batches    int
+	// hookMu keeps the calls of onBatch from overlapping. A canceled call no longer holds it.
+	hookMu sync.Mutex
 }
 
 // idleChangesServer reports a position, and no changes.
@@ -383,45 +381,29 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 }
 
 func (f *fakeServer) MutateEdges(
-	_ context.Context, r *lianav1.MutateEdgesRequest,
+	ctx context.Context, r *lianav1.MutateEdgesRequest,
 ) (*lianav1.MutateEdgesResponse, error) {
+	f.hookMu.Lock()
+	unlock := sync.OnceFunc(f.hookMu.Unlock)
+	defer unlock()
+	defer context.AfterFunc(ctx, unlock)()
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+
+	f.mu.Lock()
+	f.batches++
+	n, onBatch := f.batches, f.onBatch
+	f.mu.Unlock()
+	if onBatch != nil {
+		if err := onBatch(n); err != nil {
+			return nil, err
+		}
+	}
+
 	outcomes, failures, err := f.mutate(r.GetMutations())
 	if err != nil {
 		return nil, err
 	}
 	return &lianav1.MutateEdgesResponse{Outcomes: outcomes, Errors: failures}, nil
-}
-
-func (f *fakeServer) StreamMutations(
-	stream grpc.BidiStreamingServer[lianav1.StreamMutationsRequest, lianav1.StreamMutationsResponse],
-) error {
-	for {
-		r, err := stream.Recv()
-		if err == io.EOF {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		f.mu.Lock()
-		f.batches++
-		n, onBatch := f.batches, f.onBatch
-		f.mu.Unlock()
-		if onBatch != nil {
-			if err := onBatch(n); err != nil {
-				return err
-			}
-		}
-		outcomes, failures, err := f.mutate(r.GetMutations())
-		if err != nil && f.failWithOutcomes {
-			outcomes = slices.Repeat([]lianav1.Outcome{lianav1.Outcome_FAILED}, len(r.GetMutations()))
-		} else if err != nil {
-			return err
-		}
-		if err := stream.Send(&lianav1.StreamMutationsResponse{
-			Sequence: r.GetSequence(), Outcomes: outcomes, Errors: failures,
-		}); err != nil {
-			return err
-		}
-	}
 }

@@ -136,9 +136,9 @@ func addAllowDamagedFlag(allow *bool, cmd *cobra.Command) {
 }
 
 func addBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {
-	cmd.Flags().IntVar(&f.BatchSize, "batch", 1000, "edges per request, 1 to 10000")
-	cmd.Flags().IntVar(&f.InFlight, "in-flight", 16,
-		"maximum number of unacknowledged requests, 1 to 256; the server commits waiting requests together")
+	// Large batches need less CPU per edge, because more of their edges share a list or a Raft entry.
+	cmd.Flags().IntVar(&f.BatchSize, "batch", 8000, "edges per request, 1 to 10000")
+	cmd.Flags().IntVar(&f.InFlight, "in-flight", 2, "maximum number of concurrent requests, 1 to 256")
 }
 
 func addTLSFlags(f *cli.TLSOptions, flags *pflag.FlagSet) {

@@ -165,7 +165,8 @@ func TestImportRedisResumesWithinChunk(t *testing.T) {
 	const n = 3000
 	s.addMembers("likes:1", n)
 	f, addr := startFake(t)
-	args := redisArgs(t, "import", s, addr, "--batch", "100", "--set", "likes:{user}=user:like:note")
+	args := redisArgs(t, "import", s, addr, "--batch", "100", "--in-flight", "1",
+		"--set", "likes:{user}=user:like:note")
 	for _, batches := range []int{3, 8, 14} {
 		f.setBatchHook(failAt(batches))
 		liana(args...).expect(t, exitFailed)

@@ -18,7 +18,8 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-// failAt returns a batch hook that fails permanently from batch n on.
+// failAt returns a batch hook that fails permanently from batch n on. Batches are numbered as
+// they arrive, which is their order in the source only with --in-flight 1.
 func failAt(n int) func(int) error {
 	return func(batch int) error {
 		if batch >= n {
@@ -39,7 +40,7 @@ func TestImportResumes(t *testing.T) {
 			}
 			name := writeTempFile(t, text)
 			rejects := filepath.Join(t.TempDir(), "rejects")
-			args := importArgs(addr, name, "--batch", "100", "--policy", "skip", "--rejects", rejects)
+			args := importArgs(addr, name, "--batch", "100", "--in-flight", "1", "--policy", "skip", "--rejects", rejects)
 			f.setBatchHook(failAt(31))
 			first := importJSON(t, exitFailed, args...)
 			// The first run read 30 batches of 100 valid rows, plus the 2 invalid rows among them.
@@ -68,7 +69,7 @@ func TestImportResumes(t *testing.T) {
 func TestImportIgnoresMismatchedCheckpoint(t *testing.T) {
 	f, addr := startFake(t)
 	name := writeTempFile(t, bigFile(300))
-	base := importArgs(addr, name, "--batch", "100")
+	base := importArgs(addr, name, "--batch", "100", "--in-flight", "1")
 	progress := name + ".liana-progress"
 	f.setBatchHook(failAt(3))
 	importJSON(t, exitFailed, base...)
@@ -130,7 +131,7 @@ func TestImportNoResume(t *testing.T) {
 	f, addr := startFake(t)
 	name := writeTempFile(t, bigFile(300))
 	other := filepath.Join(t.TempDir(), "progress")
-	args := importArgs(addr, name, "--batch", "100", "--progress-file", other)
+	args := importArgs(addr, name, "--batch", "100", "--in-flight", "1", "--progress-file", other)
 	f.setBatchHook(failAt(2))
 	importJSON(t, exitFailed, args...)
 	if _, err := os.Stat(other); err != nil {

@@ -29,10 +29,8 @@ func futureRows(n int, bad ...int) string {
 
 func TestImportIsolatesRejectedRows(t *testing.T) {
 	for name, set := range map[string]func(*fakeServer){
-		"error names the row":           func(*fakeServer) {},
-		"bisection":                     func(f *fakeServer) { f.omitRowIndex = true },
-		"failed outcomes":               func(f *fakeServer) { f.failWithOutcomes = true },
-		"failed outcomes and bisection": func(f *fakeServer) { f.failWithOutcomes, f.omitRowIndex = true, true },
+		"error names the row": func(*fakeServer) {},
+		"bisection":           func(f *fakeServer) { f.omitRowIndex = true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, addr := startFake(t)
@@ -47,7 +45,7 @@ func TestImportIsolatesRejectedRows(t *testing.T) {
 			if f.size() != 495 {
 				t.Errorf("unexpected edge count %d", f.size())
 			}
-			if f.failWithOutcomes && r.stdout != "read 500 = created 495 + existing 0 + rejected 5\n" {
+			if r.stdout != "read 500 = created 495 + existing 0 + rejected 5\n" {
 				t.Errorf("got %q", r.stdout)
 			}
 		})
@@ -84,7 +82,7 @@ func TestImportReportsRetryReasonOnce(t *testing.T) {
 	}
 }
 
-func TestImportDetectsStalledStream(t *testing.T) {
+func TestImportDetectsStalledCall(t *testing.T) {
 	t.Parallel()
 	f, addr := startFake(t)
 	var stalled atomic.Bool
@@ -94,7 +92,7 @@ func TestImportDetectsStalledStream(t *testing.T) {
 			select {
 			case <-done:
 			case <-time.After(time.Minute):
-				t.Error("the client did not detect the stalled stream")
+				t.Error("the client did not detect the stalled call")
 			}
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -32,22 +33,6 @@ func (busyServer) MutateEdges(
 			&lianav1.MutationError{Index: uint32(i), Reason: "OVERLOADED", Message: "overloaded", Retryable: true})
 	}
 	return resp, nil
-}
-
-func (s busyServer) StreamMutations(stream lianav1.Graph_StreamMutationsServer) error {
-	for {
-		req, err := stream.Recv()
-		if err != nil {
-			return err
-		}
-		resp, _ := s.MutateEdges(stream.Context(), &lianav1.MutateEdgesRequest{Mutations: req.Mutations})
-		err = stream.Send(&lianav1.StreamMutationsResponse{
-			Sequence: req.Sequence, Outcomes: resp.Outcomes, Errors: resp.Errors,
-		})
-		if err != nil {
-			return err
-		}
-	}
 }
 
 // endlessSource returns batches of ten mutations.
@@ -135,38 +120,6 @@ func TestDuplicateCounterIsAddedOnce(t *testing.T) {
 	}
 }
 
-// flakyServer fails the first batch of a stream. It records the times of the mutations that it applies.
-type flakyServer struct {
-	lianav1.UnimplementedGraphServer
-	applied chan int64
-}
-
-func (s flakyServer) MutateEdges(
-	_ context.Context, req *lianav1.MutateEdgesRequest,
-) (*lianav1.MutateEdgesResponse, error) {
-	s.applied <- req.Mutations[0].Time
-	return &lianav1.MutateEdgesResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED}}, nil
-}
-
-func (s flakyServer) StreamMutations(stream lianav1.Graph_StreamMutationsServer) error {
-	for {
-		req, err := stream.Recv()
-		if err != nil {
-			return err
-		}
-		if req.Sequence == 0 {
-			continue // Respond only after the next batch, which must not wait for this one.
-		}
-		s.applied <- req.Mutations[0].Time
-		if req.Sequence == 1 {
-			_ = stream.Send(&lianav1.StreamMutationsResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_FAILED}})
-		}
-		_ = stream.Send(&lianav1.StreamMutationsResponse{
-			Sequence: req.Sequence, Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED},
-		})
-	}
-}
-
 // mutationSource returns one batch for each mutation.
 type mutationSource []*lianav1.Mutation
 
@@ -178,64 +131,128 @@ func (s *mutationSource) Next(context.Context) (b *Batch, err error) {
 	return b, nil
 }
 
-func TestRetryIsNotOvertakenByWriteOfSameEdge(t *testing.T) {
-	server := flakyServer{applied: make(chan int64, 3)}
-	source := mutationSource{
-		{SrcId: "1", DstId: "7", Time: 1}, {SrcId: "2", DstId: "7", Time: 2}, {SrcId: "1", DstId: "7", Time: 3},
+// scriptedClient passes the only mutation of each call to a function, and reports it as changed.
+type scriptedClient struct {
+	lianav1.GraphClient
+	apply func(*lianav1.Mutation) error
+}
+
+func (c scriptedClient) MutateEdges(
+	_ context.Context, req *lianav1.MutateEdgesRequest, _ ...grpc.CallOption,
+) (*lianav1.MutateEdgesResponse, error) {
+	if err := c.apply(req.Mutations[0]); err != nil {
+		return nil, err
 	}
-	err := Run(t.Context(), Options{
-		Client: serve(t, server), Source: &source, InFlight: 8, OnBatch: func(*Batch, Result) error { return nil },
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, want := [3]int64{<-server.applied, <-server.applied, <-server.applied}, [3]int64{2, 1, 3}; got != want {
-		t.Errorf("the rows were applied in the order %v, want %v", got, want)
+	return &lianav1.MutateEdgesResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED}}, nil
+}
+
+// The first attempt of the first batch fails. Only an independent batch may overtake its retry, and the results
+// are still reported in the order of the source.
+func TestOnlyIndependentBatchOvertakesRetry(t *testing.T) {
+	for name, c := range map[string]struct {
+		second *lianav1.Mutation
+		want   []int64
+	}{
+		"other edge":      {&lianav1.Mutation{SrcId: "1", DstId: "8"}, []int64{2, 1}},
+		"same edge":       {&lianav1.Mutation{SrcId: "1", DstId: "7"}, []int64{1, 2}},
+		"reverse edge":    {&lianav1.Mutation{SrcId: "7", DstId: "1"}, []int64{1, 2}},
+		"sequential type": {&lianav1.Mutation{SrcId: "1", DstId: "8", Type: "limited"}, []int64{1, 2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var mu sync.Mutex
+				var failed bool
+				var applied, reported []int64
+				apply := func(m *lianav1.Mutation) error {
+					mu.Lock()
+					defer mu.Unlock()
+					if m.Time == 1 && !failed {
+						failed = true
+						return status.Error(codes.Unavailable, "the connection is lost")
+					}
+					applied = append(applied, m.Time)
+					return nil
+				}
+
+				c.second.Time = 2
+				err := Run(t.Context(), Options{
+					Client:     scriptedClient{apply: apply},
+					Source:     &mutationSource{{SrcId: "1", DstId: "7", Time: 1}, c.second},
+					InFlight:   8,
+					Sequential: func(m *lianav1.Mutation) bool { return m.Type == "limited" },
+					OnBatch: func(b *Batch, _ Result) error {
+						reported = append(reported, b.Mutations[0].Time)
+						return nil
+					},
+				})
+				if err != nil || !slices.Equal(applied, c.want) || !slices.Equal(reported, []int64{1, 2}) {
+					t.Errorf("applied %v and reported %v with the error %v, want %v and [1 2]",
+						applied, reported, err, c.want)
+				}
+			})
+		})
 	}
 }
 
-// forgetfulServer ends the stream at the first attempt of a batch, and reports an unknown outcome for later ones.
-// It records the writer of each attempt by the source ID of its mutation.
-type forgetfulServer struct {
-	lianav1.UnimplementedGraphServer
+// A resumed import starts after the last reported batch, so no batch after a failed one may be reported.
+func TestBatchesAfterFailureAreNotReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		apply := func(m *lianav1.Mutation) error {
+			if m.SrcId != "2" {
+				return nil
+			}
+			time.Sleep(time.Second) // The third batch succeeds meanwhile.
+			return status.Error(codes.PermissionDenied, "the key is revoked")
+		}
+
+		var reported []string
+		err := Run(t.Context(), Options{
+			Client:   scriptedClient{apply: apply},
+			Source:   &mutationSource{{SrcId: "1"}, {SrcId: "2"}, {SrcId: "3"}},
+			InFlight: 8,
+			OnBatch: func(b *Batch, _ Result) error {
+				reported = append(reported, b.Mutations[0].SrcId)
+				return nil
+			},
+		})
+		if status.Code(err) != codes.PermissionDenied || !slices.Equal(reported, []string{"1"}) {
+			t.Errorf("reported %v with the error %v, want [1] and PermissionDenied", reported, err)
+		}
+	})
+}
+
+// forgetfulClient fails the first attempt of a batch, and reports an unknown outcome for the second. It records
+// the writer of each attempt by the source ID of its mutation.
+type forgetfulClient struct {
+	lianav1.GraphClient
 	mu       sync.Mutex
 	attempts map[string][]*lianav1.WriterCall
 }
 
-func (s *forgetfulServer) record(m *lianav1.Mutation, w *lianav1.WriterCall) (attempt int) {
+func (s *forgetfulClient) record(m *lianav1.Mutation, w *lianav1.WriterCall) (attempt int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.attempts[m.SrcId] = append(s.attempts[m.SrcId], w)
 	return len(s.attempts[m.SrcId])
 }
 
-func (s *forgetfulServer) StreamMutations(stream lianav1.Graph_StreamMutationsServer) error {
-	for {
-		req, err := stream.Recv()
-		if err != nil {
-			return err
-		}
-		if s.record(req.Mutations[0], req.Writer) == 1 {
-			return status.Error(codes.Unavailable, "the connection is lost")
-		}
-		_ = stream.Send(&lianav1.StreamMutationsResponse{
-			Sequence: req.Sequence, Outcomes: []lianav1.Outcome{lianav1.Outcome_OUTCOME_UNKNOWN},
-		})
-	}
-}
-
-func (s *forgetfulServer) MutateEdges(
-	_ context.Context, req *lianav1.MutateEdgesRequest,
+func (s *forgetfulClient) MutateEdges(
+	_ context.Context, req *lianav1.MutateEdgesRequest, _ ...grpc.CallOption,
 ) (*lianav1.MutateEdgesResponse, error) {
-	s.record(req.Mutations[0], req.Writer)
+	switch s.record(req.Mutations[0], req.Writer) {
+	case 1:
+		return nil, status.Error(codes.Unavailable, "the connection is lost")
+	case 2:
+		return &lianav1.MutateEdgesResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_OUTCOME_UNKNOWN}}, nil
+	}
 	return &lianav1.MutateEdgesResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED}}, nil
 }
 
 func TestResentBatchSupersedesItsEarlierAttempts(t *testing.T) {
-	server := &forgetfulServer{attempts: map[string][]*lianav1.WriterCall{}}
+	server := &forgetfulClient{attempts: map[string][]*lianav1.WriterCall{}}
 	source := mutationSource{{SrcId: "1", DstId: "7"}, {SrcId: "2", DstId: "7"}}
 	err := Run(t.Context(), Options{
-		Client: serve(t, server), Source: &source, InFlight: 2, OnBatch: func(*Batch, Result) error { return nil },
+		Client: server, Source: &source, InFlight: 2, OnBatch: func(*Batch, Result) error { return nil },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"strconv"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -39,7 +38,8 @@ func isRetryable(err error) bool {
 
 // batchTally accumulates the result of one batch over several requests.
 type batchTally struct {
-	batch *Batch
+	batch  *Batch
+	writer *Writer
 	Result
 	// existingIndexes lists the mutations whose edge already existed.
 	existingIndexes []int
@@ -63,9 +63,7 @@ func (t *batchTally) record(
 	indexes []int, outcomes []lianav1.Outcome, failures []*lianav1.MutationError,
 ) ([]int, error) {
 	if len(outcomes) != len(indexes) {
-		return nil, &fatalError{
-			fmt.Errorf("the server returned %d outcomes for %d mutations", len(outcomes), len(indexes)),
-		}
+		return nil, fmt.Errorf("the server returned %d outcomes for %d mutations", len(outcomes), len(indexes))
 	}
 
 	byIndex := make(map[int]*lianav1.MutationError, len(failures))
@@ -94,38 +92,10 @@ func (t *batchTally) record(
 			resend = append(resend, indexes[i])
 			t.lastFailure = failure.GetReason() + " " + failure.GetMessage()
 		default:
-			return nil, &fatalError{fmt.Errorf("the server returned unknown outcome %v; upgrade this client", outcome)}
+			return nil, fmt.Errorf("the server returned unknown outcome %v; upgrade this client", outcome)
 		}
 	}
 	return resend, nil
-}
-
-// handleResponse records the server's results for b, the oldest pending batch, and then calls
-// completeBatch.
-func (l *loader) handleResponse(
-	ctx context.Context, b *Batch, outcomes []lianav1.Outcome, failures []*lianav1.MutationError,
-) error {
-	t := &batchTally{batch: b}
-	resend, err := t.record(allIndexes(len(b.Mutations)), outcomes, failures)
-	if err != nil {
-		return err
-	}
-	return l.completeBatch(ctx, t, resend)
-}
-
-// completeBatch sends the remaining mutations of the oldest batch, writes its counters and reports
-// its result.
-func (l *loader) completeBatch(ctx context.Context, t *batchTally, remaining []int) error {
-	if err := l.sendUnary(ctx, t, remaining); err != nil {
-		return err
-	}
-	if err := l.overwriteExisting(ctx, t); err != nil {
-		return err
-	}
-	if err := l.opts.Counters.apply(ctx, t); err != nil {
-		return &fatalError{err}
-	}
-	return l.reportBatch(t.batch, t.Result)
 }
 
 // overwriteExisting resends existing edges as updates if Overwrite is set. Batches complete in
@@ -152,28 +122,18 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 		}
 		m.Op = lianav1.MutationOp_UPDATE
 		indexes = append(indexes, t.existingIndexes[i])
-		edge := l.order.hash(m)
+		edge := l.order.hash(m.GetSrcId(), m.GetDstId())
 		if updated[edge] { // The earlier update may make the edge expire at once.
 			m.Op = lianav1.MutationOp_UPSERT
 		}
 		updated[edge] = true
 	}
 
-	updates := &batchTally{batch: t.batch}
-	err = l.sendUnary(ctx, updates, indexes)
+	updates := &batchTally{batch: t.batch, writer: t.writer}
+	err = l.send(ctx, updates, indexes)
 	t.Existing -= uint64(len(updates.Rejected))
 	t.Rejected = append(t.Rejected, updates.Rejected...)
 	return err
-}
-
-// resendOldest resends the oldest pending batch after the server has rejected it as a whole. It
-// uses unary calls to find the invalid rows, so that only those are dropped.
-func (l *loader) resendOldest(ctx context.Context) error {
-	if len(l.pending) == 0 {
-		return nil
-	}
-	b := l.pending[0]
-	return l.completeBatch(ctx, &batchTally{batch: b}, allIndexes(len(b.Mutations)))
 }
 
 func allIndexes(n int) []int {
@@ -184,18 +144,20 @@ func allIndexes(n int) []int {
 	return indexes
 }
 
-// sendUnary calls MutateEdges until each mutation at indexes is applied or rejected. The client
+// send calls MutateEdges until each mutation at indexes is applied or rejected. The client
 // library retries most failures itself. This loop is needed because the library does not retry a
 // mutation if a later mutation of the same edge list may already have been applied.
-func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) error {
+func (l *loader) send(ctx context.Context, t *batchTally, indexes []int) error {
 	for delays := cli.NewBackOff(); len(indexes) > 0; {
+		// The source has checked the unit of its times, and may date rows without a time to 1970. An
+		// import loads history, so its times may also be older than the conflict window of an edge type.
 		request := &lianav1.MutateEdgesRequest{
 			Wait:      l.opts.Wait,
 			Allow1970: true,
 			AllowOld:  true,
 			Cause:     lianav1.Cause_IMPORT,
+			Writer:    t.writer.nextCall(),
 		}
-		request.Writer = l.nextCall(l.sequence)
 		for _, i := range indexes {
 			request.Mutations = append(request.Mutations, t.batch.Mutations[i])
 		}
@@ -208,7 +170,7 @@ func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) er
 				return err
 			}
 			if len(indexes) < before {
-				l.lastProgress = time.Now()
+				l.recordProgress()
 				continue
 			}
 			err = status.Errorf(codes.Aborted, "the server could not apply %d mutations: %s",
@@ -219,11 +181,11 @@ func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) er
 			}
 			continue
 		case !isRetryable(err) || ctx.Err() != nil:
-			return &fatalError{err}
+			return err
 		}
 
 		if err := l.backOff(ctx, delays.NextBackOff(), err); err != nil {
-			return &fatalError{err}
+			return err
 		}
 	}
 	return nil
@@ -248,7 +210,7 @@ func (l *loader) dropRejected(ctx context.Context, t *batchTally, indexes []int,
 		}
 	}
 	half := len(indexes) / 2
-	if err := l.sendUnary(ctx, t, indexes[:half:half]); err != nil {
+	if err := l.send(ctx, t, indexes[:half:half]); err != nil {
 		return nil, err
 	}
 	return indexes[half:], nil

@@ -9,11 +9,8 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
-
-	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
@@ -301,7 +298,6 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 		return r.loadBulk(ctx, session, batches)
 	}
 
-	var firstRetry sync.Once
 	err = load.Run(ctx, load.Options{
 		Client: r.target.Graph,
 		Source: batches,
@@ -311,10 +307,10 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 			Static:     r.source.staticCounters,
 			Receipt:    opts.Add,
 		},
-		Wait:         opts.Wait,
-		InFlight:     opts.InFlight,
-		Overwrite:    r.overwriteRule(opts.Duplicates),
-		StallTimeout: r.target.StallTimeout,
+		Wait:       opts.Wait,
+		InFlight:   opts.InFlight,
+		Overwrite:  r.overwriteRule(opts.Duplicates),
+		Sequential: r.hasDegreeLimit,
 		OnBatch: func(b *load.Batch, result load.Result) error {
 			// The migration may finish while an import is still running.
 			if r.progress.due() {
@@ -324,16 +320,17 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 			}
 			return r.recordBatch(b, result)
 		},
-		OnRetry: func(cause error) {
-			firstRetry.Do(func() {
-				r.logf("retrying for up to %s: %s", load.DefaultRetryTimeout, status.Convert(cause).Message())
-			})
-		},
 	})
 	if err != nil {
 		return err
 	}
 	return r.checkNotRestored(ctx)
+}
+
+// hasDegreeLimit implements load.Options.Sequential. The limit must reject the last rows of a vertex.
+func (r *importer) hasDegreeLimit(m *lianav1.Mutation) bool {
+	def, ok := r.schema.EdgeType(m.Type)
+	return ok && def.MaxOutDegree > 0
 }
 
 // overwriteRule returns the value of load.Options.Overwrite.

@@ -30,7 +30,7 @@ import (
 // reachable node, even if it is not ready.
 //
 // A Watch stream resumes automatically after a failure. Other read-only streams are retried only if
-// they fail before their first response. The remaining streams, such as StreamMutations, are
+// they fail before their first response. The remaining streams, such as Rebalance, are
 // retried only if they fail to open.
 type Conn struct {
 	cfg               Config
@@ -313,7 +313,7 @@ func loadMethods() map[string]method {
 					repeatable:  slices.Contains(repeatable, m.Name()),
 					writerField: m.Input().Fields().ByName("writer"),
 				}
-				entry.gated = entry.balanced && service.Name() != "Changes" && !m.IsStreamingClient()
+				entry.gated = entry.balanced && service.Name() != "Changes"
 				if entry.balanced && entry.readOnly {
 					entry.latency = newLatencyAverage()
 				}

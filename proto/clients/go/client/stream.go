@@ -160,10 +160,6 @@ func (s *stream) receive(m any) error {
 		}
 
 		e := requestError(s.request, err)
-		// The responses of a client stream are small, so the oversized message was one of its requests.
-		if size, limit := e.exceededSize(); size > 0 && s.desc.ClientStreams {
-			return oversizedError("", size, limit)
-		}
 		if s.request == nil || !s.shouldRetry(e) {
 			return e
 		}
