@@ -361,7 +361,7 @@ func (fakeCluster) LastPoll() *health.Cluster  { return nil }
 func (fakeCluster) LastBackup() int64          { return 0 }
 func (fakeCluster) ArchiveRange() (_, _ int64) { return 0, 0 }
 func (fakeCluster) AutoSplitStats() backend.AutoSplitStats {
-	return backend.AutoSplitStats{Started: map[string]uint64{"size": 1}}
+	return backend.AutoSplitStats{Started: 1}
 }
 
 func (fakeCluster) ScrubStats() backend.ScrubStats {

@@ -139,9 +139,7 @@ func (e emitter) peerCalls(byKind map[string]uint64) {
 }
 
 func (e emitter) autoSplits(s backend.AutoSplitStats) {
-	for trigger, n := range s.Started { // any order: the registry sorts metrics
-		e.counter("liana_auto_splits_total", "Automatic splits that this node started.", float64(n), "trigger", trigger)
-	}
+	e.counter("liana_auto_splits_total", "Automatic splits that this node started.", float64(s.Started))
 	e.gauge("liana_auto_splits_waiting", "Automatic splits that are needed but have to wait.", float64(s.Waiting))
 }
 

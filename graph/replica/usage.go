@@ -16,8 +16,6 @@ type Usage struct {
 	// LocalBytes is the same for the rows that belong to no slot, such as the change log.
 	LocalBytes uint64
 	ApplyTime  time.Duration
-	// Operations counts the applied write operations of each slot, starting at Descriptor.First.
-	Operations []uint64
 }
 
 // Usage returns the usage of the running replicas by shard. It omits a replica that cannot be measured.
@@ -39,9 +37,6 @@ func (s *Set) Usage() map[uint32]Usage {
 		for _, span := range codec.ShardParts(r.ID, v.Descriptor).Local {
 			size, _ := s.cfg.Store.EstimateDiskUsage(span) // A size of 0 only makes the node seem fuller.
 			u.LocalBytes += size
-		}
-		for slot := u.Descriptor.First; slot <= u.Descriptor.Last; slot++ {
-			u.Operations = append(u.Operations, s.activity.Operations(slot))
 		}
 
 		out[r.ID] = u

@@ -60,7 +60,7 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 		MapVersion:  mp.Version,
 		Replication: uint32(mp.Replication),
 		Level:       mp.Level,
-		Warnings:    settingWarnings(mp, reports),
+		Warnings:    append(settingWarnings(mp, reports), saturationWarnings(mp, reports, groups)...),
 
 		PrimaryRegion: mp.PrimaryRegion,
 	}

@@ -35,11 +35,11 @@ func (m *loadMeter) load() nodeLoad {
 	return nodeLoad{}
 }
 
-func (m *loadMeter) run(ctx context.Context, shards Shards, period, operationCost time.Duration) {
-	before := readUsage(shards, operationCost)
+func (m *loadMeter) run(ctx context.Context, shards Shards, period time.Duration) {
+	before := readUsage(shards)
 	// The first periods are short, because read replicas are not placed until the shards are measured.
 	for d := min(time.Second, period); wait.Sleep(ctx, d) == nil; d = min(2*d, period) {
-		after := readUsage(shards, operationCost)
+		after := readUsage(shards)
 		m.latest.Store(new(loadBetween(before, after, runtime.GOMAXPROCS(0))))
 		before = after
 	}
@@ -53,14 +53,8 @@ type nodeUsage struct {
 	processCPU, machineIdle float64
 }
 
-func readUsage(shards Shards, operationCost time.Duration) nodeUsage {
+func readUsage(shards Shards) nodeUsage {
 	u := nodeUsage{shards: shards.Usage(), time: time.Now()}
-	for id, usage := range u.shards { // any order: updates each element
-		for _, operations := range usage.Operations {
-			usage.ApplyTime += time.Duration(operations) * operationCost
-		}
-		u.shards[id] = usage
-	}
 
 	fs, err := procfs.NewDefaultFS()
 	if err != nil {
@@ -85,7 +79,7 @@ func loadBetween(before, after nodeUsage, cores int) nodeLoad {
 	seconds := after.time.Sub(before.time).Seconds()
 	if before.machineIdle > 0 {
 		// The machine's idle time accounts for other processes. Each apply thread counts as a whole core
-		// even while it waits, so a disk that stalls all of them cannot cause one split after another.
+		// even while it waits for the disk.
 		used := (after.processCPU - before.processCPU) / seconds
 		idle := max(0, min(float64(cores)-used, (after.machineIdle-before.machineIdle)/seconds))
 		load.cpu = catalog.CPU{Used: used, Idle: idle}
@@ -93,36 +87,12 @@ func loadBetween(before, after nodeUsage, cores int) nodeLoad {
 	}
 	for id, u := range after.shards { // any order: fills a map
 		if old, ok := before.shards[id]; ok && old.Descriptor == u.Descriptor {
-			load.shards[id] = shardLoadBetween(old, u, seconds)
-		}
-	}
-	return load
-}
-
-func shardLoadBetween(before, after replica.Usage, seconds float64) *peerv1.ShardLoad {
-	load := &peerv1.ShardLoad{
-		Version:      after.Descriptor.Version,
-		DiskBytes:    after.DiskBytes,
-		LocalBytes:   after.LocalBytes,
-		HottestShare: 1,
-		Busy:         (after.ApplyTime - before.ApplyTime).Seconds() / seconds,
-	}
-
-	operations := func(i int) uint64 { return after.Operations[i] - before.Operations[i] }
-	var total, hottest, below uint64
-	for i := range after.Operations {
-		total, hottest = total+operations(i), max(hottest, operations(i))
-	}
-	if total > 0 {
-		load.HottestShare = float64(hottest) / float64(total)
-	}
-
-	smallest := total + 1 // the operations of the busier part at the best split point so far
-	for i := 1; i < len(after.Operations); i++ {
-		below += operations(i - 1)
-		if busier := max(below, total-below); busier < smallest {
-			smallest = busier
-			load.MedianSlot = uint32(after.Descriptor.First) + uint32(i)
+			load.shards[id] = &peerv1.ShardLoad{
+				Version:    u.Descriptor.Version,
+				DiskBytes:  u.DiskBytes,
+				LocalBytes: u.LocalBytes,
+				Busy:       (u.ApplyTime - old.ApplyTime).Seconds() / seconds,
+			}
 		}
 	}
 	return load

@@ -56,8 +56,6 @@ type Config struct {
 	MaxConcurrentMoves int
 	AutoSplit          AutoSplitConfig
 	ReadReplicas       ReadReplicas
-	// OperationCost is added to the measured apply time for each write operation. Only simulations set it.
-	OperationCost time.Duration
 	// SpreadLeaders evens out the leaders per node, even if one node could lead all shards of its replica set.
 	SpreadLeaders bool
 	// Guard authenticates clients. The Member updates its API keys from the cluster map.
@@ -180,7 +178,7 @@ func (m *Member) Attach(shards Shards) {
 		splitter:       m.api.autoSplitter,
 		spreadLeaders:  cfg.SpreadLeaders,
 		levelDelay:     cfg.FeatureLevelDelay,
-		readReplicas:   readReplicaPolicy{limit: cfg.ReadReplicas, spareCores: cfg.AutoSplit.SpareCores},
+		readReplicas:   readReplicaPolicy{limit: cfg.ReadReplicas},
 	}
 }
 
@@ -258,9 +256,9 @@ func (m *Member) Start(local Local) {
 
 	m.wg.Go(func() { m.reconciler.run(ctx) })
 
-	// The delay of an automatic split spans several measurements, so one burst cannot cause a split.
+	// The delay of an automatic split spans several measurements, so one outlier cannot cause a split.
 	loadPeriod := min(cfg.AutoSplit.Delay/4, maxLoadPeriod)
-	m.wg.Go(func() { m.reporter.meter.run(ctx, m.shards, loadPeriod, cfg.OperationCost) })
+	m.wg.Go(func() { m.reporter.meter.run(ctx, m.shards, loadPeriod) })
 	m.wg.Go(func() { m.api.Scrubber.Run(ctx) })
 	m.wg.Go(func() { m.api.healthPoller.run(ctx) })
 }

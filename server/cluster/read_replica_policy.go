@@ -46,8 +46,9 @@ func (n *ReadReplicas) UnmarshalText(text []byte) error {
 
 const (
 	// A node with voters gets read replicas only if applying their writes takes less than addCPUShare of
-	// its CPU. It loses them if they take more than dropCPUShare while it lacks spare cores.
+	// its CPU. It loses them if they take more than dropCPUShare while it has fewer than minSpareCores.
 	addCPUShare, dropCPUShare = 0.1, 0.25
+	minSpareCores             = 2
 	// overloadDelay is how long a node must lack CPU, or fall further behind, to lose its read replicas.
 	overloadDelay = time.Minute
 	// recopyDelay is how long a node that was short of resources stays without read replicas.
@@ -59,8 +60,7 @@ const (
 // decides for the other regions. The decisions depend only on the arguments of the calls to decide, and a
 // missing measurement never adds or drops a replica.
 type readReplicaPolicy struct {
-	limit      ReadReplicas
-	spareCores int // AutoSplitConfig.SpareCores
+	limit ReadReplicas
 
 	busySince map[string]time.Time // when each node began to lack CPU
 	behind    map[string]lagSample // by replica ID
@@ -223,7 +223,7 @@ func (p *readReplicaPolicy) evictIfShort(c copyCost, now time.Time) {
 	if c.readReplicas == 0 || c.report == nil {
 		return
 	}
-	lacksCPU := p.cpuShare(c) > dropCPUShare && c.report.GetSpareCores() < float64(max(1, p.spareCores))
+	lacksCPU := p.cpuShare(c) > dropCPUShare && c.report.GetSpareCores() < minSpareCores
 	switch {
 	case c.report.GetDiskFreeBytes() < c.headroom():
 		p.evicted[id] = eviction{now, "it was short of disk space"}

@@ -28,9 +28,9 @@ type copySim struct {
 
 func newCopySim(t *testing.T) *copySim {
 	c := &copySim{splitSim: newSplitSim(t, 3), diskGB: map[string]uint64{}}
-	c.policy = readReplicaPolicy{limit: AutoReadReplicas, spareCores: 2}
+	c.policy = readReplicaPolicy{limit: AutoReadReplicas}
 	c.policy.reset()
-	c.setLoad(40e9, 0, 1)
+	c.setLoad(40e9, 0)
 	for range 3 {
 		c.join()
 	}
@@ -84,7 +84,7 @@ func TestReadReplicaPolicy(t *testing.T) {
 	type sim = *copySim
 	const all, others, none, both = "[3 4 5]", "[4 5]", "[]", "[3 4 5][0 1 2]"
 	edit := func(f func(nodeReports)) func(sim) { return func(c sim) { c.edit = f } }
-	busy := func(cores float64) func(sim) { return func(c sim) { c.addShard(); c.setLoad(40e9, cores, 1) } }
+	busy := func(cores float64) func(sim) { return func(c sim) { c.addShard(); c.setLoad(40e9, cores) } }
 	twoInZones := func(c sim) { c.policy.limit, c.mp.Nodes[0].Zone, c.mp.Nodes[5].Zone = 2, "b", "b" }
 	for name, test := range map[string]struct {
 		change func(sim)
@@ -103,7 +103,7 @@ func TestReadReplicaPolicy(t *testing.T) {
 		"move":        {func(c sim) { c.mp.Nodes[0].State = catalog.Draining }, none, all, ""},
 		"tight disk":  {func(c sim) { c.diskGB["n03"] = 55 }, others, all, "disk space"},
 		"full disk":   {func(c sim) { c.diskGB["n03"] = 49 }, others, others, "disk space"},
-		"idle CPU":    {func(c sim) { c.setLoad(40e9, 1, 1) }, all, all, ""},
+		"idle CPU":    {func(c sim) { c.setLoad(40e9, 1) }, all, all, ""},
 		"few writes":  {busy(0.2), both, both, ""},
 		"more writes": {busy(0.8), none + none, all + none, ""},
 		"many writes": {busy(1.6), none + none, none + none, ""},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -26,16 +25,15 @@ type autoSplitter struct {
 
 	mu      sync.Mutex
 	waiting []wantedSplit
-	last    string            // describes the last split that this node started
-	started map[string]uint64 // by trigger
+	last    string // describes the last split that this node started
+	started uint64
 }
 
 func newAutoSplitter(cfg AutoSplitConfig, admin *admin, log *slog.Logger) *autoSplitter {
 	return &autoSplitter{
-		admin:   admin,
-		log:     log,
-		policy:  splitPolicy{cfg: cfg},
-		started: map[string]uint64{triggerSize: 0, triggerLoad: 0},
+		admin:  admin,
+		log:    log,
+		policy: splitPolicy{cfg: cfg},
 	}
 }
 
@@ -64,15 +62,15 @@ func (a *autoSplitter) runRound(
 func (a *autoSplitter) start(ctx context.Context, mp *catalog.Map, w wantedSplit) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	v, err := a.admin.startSplit(ctx, mp, w.shard, w.at)
+	v, err := a.admin.startSplit(ctx, mp, w.shard, 0) // The slot 0 divides the data in half.
 	if err != nil {
 		return err
 	}
 	a.log.Info("splitting a shard automatically", shardAttr(w.shard), "at", v.At, "new_shard", v.New,
-		"trigger", w.condition.trigger, "reason", w.reason)
+		"reason", w.reason)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.started[w.condition.trigger]++
+	a.started++
 	a.last = fmt.Sprintf("%s: began to split shard %d off shard %d at slot %d because %s",
 		time.Now().UTC().Format(time.RFC3339), v.New, w.shard, v.At, w.reason)
 	return nil
@@ -82,7 +80,9 @@ func (a *autoSplitter) setWaiting(waiting []wantedSplit) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, w := range waiting[:min(len(waiting), maxListedSplits)] {
-		same := func(old wantedSplit) bool { return old.condition == w.condition && old.waitingFor == w.waitingFor }
+		same := func(old wantedSplit) bool {
+			return old.splitCondition == w.splitCondition && old.waitingFor == w.waitingFor
+		}
 		if !slices.ContainsFunc(a.waiting, same) {
 			a.log.Info("an automatic split is waiting", shardAttr(w.shard), "reason", w.reason, "for", w.waitingFor)
 		}
@@ -111,5 +111,5 @@ func (a *autoSplitter) describe() (lines []string) {
 func (a *autoSplitter) AutoSplitStats() backend.AutoSplitStats {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return backend.AutoSplitStats{Started: maps.Clone(a.started), Waiting: len(a.waiting)}
+	return backend.AutoSplitStats{Started: a.started, Waiting: len(a.waiting)}
 }

@@ -11,37 +11,24 @@ import (
 
 // AutoSplitConfig configures automatic splits. docs/configuration.md describes each field.
 type AutoSplitConfig struct {
-	Enabled     bool          `yaml:"enabled"`
-	ShardBytes  uint64        `yaml:"shard_bytes"`
-	BusyPercent int           `yaml:"busy_percent"`
-	SpareCores  int           `yaml:"spare_cores"`
-	Delay       time.Duration `yaml:"delay"`
-	Interval    time.Duration `yaml:"interval"`
-	MaxShards   int           `yaml:"max_shards"`
+	Enabled    bool          `yaml:"enabled"`
+	ShardBytes uint64        `yaml:"shard_bytes"`
+	Delay      time.Duration `yaml:"delay"`
+	Interval   time.Duration `yaml:"interval"`
+	MaxShards  int           `yaml:"max_shards"`
 }
 
-// These are the triggers of automatic splits. They appear in logs and metrics.
-const (
-	triggerSize = "size"
-	triggerLoad = "load"
-)
-
-// splitCondition identifies a condition that must last for AutoSplitConfig.Delay.
+// splitCondition identifies a shard that must stay too large for AutoSplitConfig.Delay.
 type splitCondition struct {
-	trigger string
-	shard   uint32
+	shard uint32
 	// version is the shard's descriptor version, so a split restarts the delay.
 	version uint32
 }
 
 // wantedSplit is a split that the cluster needs.
 type wantedSplit struct {
-	condition splitCondition
-	shard     uint32
-	at        uint16 // 0 to divide the data in half
-	reason    string
-	// obstacle, if not empty, is something that the split waits for and that also restarts its delay.
-	obstacle string
+	splitCondition
+	reason string
 	// waitingFor is empty if the split is due. Unlike reason, it has no measurements, so it rarely changes.
 	waitingFor string
 }
@@ -78,19 +65,15 @@ func (p *splitPolicy) decide(
 	since := map[splitCondition]time.Time{}
 	for i := range wanted {
 		w := &wanted[i]
-		start, ok := p.since[w.condition]
+		start, ok := p.since[w.splitCondition]
 		if !ok {
 			start = now
 		}
-		if w.obstacle == "" {
-			since[w.condition] = start
-		}
+		since[w.splitCondition] = start
 
 		switch {
 		case len(mp.Shards) >= p.cfg.MaxShards:
 			w.waitingFor = fmt.Sprintf("a higher cluster.auto_split.max_shards (%d)", p.cfg.MaxShards)
-		case w.obstacle != "":
-			w.waitingFor = w.obstacle
 		case blocker != "":
 			w.waitingFor = blocker
 		case now.Sub(start) < p.cfg.Delay:
@@ -109,11 +92,10 @@ func (p *splitPolicy) decide(
 
 func isSplitting(s catalog.Shard) bool { return s.Splitting != nil }
 
-// shardSplits returns the splits of the shards that their leaders report as saturated or too large.
+// shardSplits returns the splits of the shards that their leaders report as too large.
 func (p *splitPolicy) shardSplits(
 	mp *catalog.Map, reports nodeReports, status catalog.ClusterStatus,
 ) (wanted []wantedSplit) {
-	limit := float64(p.cfg.BusyPercent) / 100
 	for _, s := range mp.Shards {
 		leader := reports[status.Leaders[s.ID]]
 		load := loadOf(leader, s.ID)
@@ -121,54 +103,14 @@ func (p *splitPolicy) shardSplits(
 			continue
 		}
 
-		if load.GetBusy() >= limit {
-			w := wantedSplit{
-				condition: splitCondition{triggerLoad, s.ID, s.Version},
-				shard:     s.ID,
-				at:        uint16(load.GetMedianSlot()),
-				reason:    fmt.Sprintf("its apply thread is busy %.0f%% of the time", 100*load.GetBusy()),
-			}
-
-			lacksCores := func(r catalog.Replica) bool { // Every replica applies every write.
-				return reports[r.Node].GetSpareCores() < float64(p.cfg.SpareCores)
-			}
-			switch {
-			case leader.GetUpload() != "": // An upload keeps the thread busy only temporarily.
-				w.obstacle = leader.GetUpload()
-			case load.GetBusy()*(1-2*load.GetHottestShare()) < limit:
-				// The hottest slot counts twice, because each like of a hot note also writes a user's list.
-				// A split would spread those lists, but every like would still pass through the note's
-				// shard, and many would then need a second commit. So the other writes must exceed the limit.
-				w.obstacle = "load that does not depend on one hot vertex or counter"
-			case slices.ContainsFunc(s.Replicas, lacksCores) && !hasRoomForShard(mp, reports):
-				w.obstacle = fmt.Sprintf("%d spare cores on each of its nodes, or %d storage nodes without voters",
-					p.cfg.SpareCores, mp.Replication)
-			}
-			wanted = append(wanted, w)
-		}
-
 		if size := load.GetDiskBytes(); size > p.cfg.ShardBytes {
 			wanted = append(wanted, wantedSplit{
-				condition: splitCondition{triggerSize, s.ID, s.Version},
-				shard:     s.ID,
-				reason:    fmt.Sprintf("its %d bytes exceed the limit of %d", size, p.cfg.ShardBytes),
+				splitCondition: splitCondition{s.ID, s.Version},
+				reason:         fmt.Sprintf("its %d bytes exceed the limit of %d", size, p.cfg.ShardBytes),
 			})
 		}
 	}
 	return wanted
-}
-
-// hasRoomForShard reports whether enough storage nodes have no voter of a data shard to take all voters of
-// a new one. The planner then moves them there, because it evens out their numbers.
-func hasRoomForShard(mp *catalog.Map, reports nodeReports) bool {
-	free := 0
-	for _, n := range mp.Nodes {
-		used := slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool { return s.HasVoter(n.ID) })
-		if n.Storage && n.State == catalog.Active && reports[n.ID] != nil && !used && !mp.IsStandby(n.ID) {
-			free++
-		}
-	}
-	return free >= mp.Replication
 }
 
 // splitBlocker returns what all automatic splits wait for, or "" if there is nothing.

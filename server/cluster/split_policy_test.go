@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -43,7 +42,7 @@ func newSplitSim(t *testing.T, replication int) *splitSim {
 	return &splitSim{
 		mp: mp, now: time.Unix(1e9, 0), load: func(catalog.Shard, *peerv1.ShardLoad) {}, edit: func(nodeReports) {},
 		policy: splitPolicy{cfg: AutoSplitConfig{
-			Enabled: true, ShardBytes: 60e9, BusyPercent: 80, SpareCores: 2, Delay: simDelay, Interval: simInterval,
+			Enabled: true, ShardBytes: 60e9, Delay: simDelay, Interval: simInterval,
 			MaxShards: graph.MaxShards,
 		}},
 	}
@@ -60,14 +59,14 @@ func (c *splitSim) join() *catalog.Node {
 func (c *splitSim) reports() nodeReports {
 	reports := nodeReports{}
 	for _, n := range c.mp.Nodes {
-		reports[n.ID] = &peerv1.GetReplicasResponse{SpareCores: 8}
+		reports[n.ID] = &peerv1.GetReplicasResponse{}
 	}
 	for _, s := range append(slices.Clone(c.mp.Shards), c.mp.Catalog) {
 		var members []*peerv1.Member
 		for _, r := range s.Replicas {
 			members = append(members, &peerv1.Member{Replica: r.Node + "-0000000000000001", Voter: true})
 		}
-		load := &peerv1.ShardLoad{Version: s.Version, HottestShare: 0.001, MedianSlot: uint32(s.First) + 1}
+		load := &peerv1.ShardLoad{Version: s.Version}
 		c.load(s, load)
 		for i, r := range s.Replicas {
 			reports[r.Node].Replicas = append(reports[r.Node].Replicas, &peerv1.Replica{
@@ -115,17 +114,17 @@ func (c *splitSim) split(w wantedSplit) {
 	c.mp.Shards = slices.Insert(c.mp.Shards, i+1, child)
 }
 
-func (c *splitSim) setLoad(bytes uint64, busy, hottestShare float64) {
+func (c *splitSim) setLoad(bytes uint64, busy float64) {
 	c.load = func(s catalog.Shard, l *peerv1.ShardLoad) {
 		part := float64(s.Last-s.First+1) / graph.NumSlots
-		l.DiskBytes, l.Busy, l.HottestShare = uint64(float64(bytes)*part), busy*part, hottestShare
+		l.DiskBytes, l.Busy = uint64(float64(bytes)*part), busy*part
 	}
 }
 
 func TestSplitPolicyTriggersAndBlockers(t *testing.T) {
 	type sim = *splitSim
 	large := func(edit func(nodeReports)) func(sim) {
-		return func(c sim) { c.setLoad(61e9, 0, 1); c.edit = edit }
+		return func(c sim) { c.setLoad(61e9, 0); c.edit = edit }
 	}
 	problem := func(condition string) func(sim) {
 		return large(func(r nodeReports) {
@@ -136,54 +135,38 @@ func TestSplitPolicyTriggersAndBlockers(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		setup   func(sim)
-		trigger string // of the only split, or "" if there must be none
+		splits  int
 		waiting string
 	}{
-		{"below the limits", func(c sim) { c.setLoad(60e9, 0.79, 0.001) }, "", ""},
-		{"large", healthy, triggerSize, ""},
-		{"saturated", func(c sim) { c.setLoad(0, 0.95, 0.001) }, triggerLoad, ""},
-		{"saturated and skewed", func(c sim) { c.setLoad(0, 0.95, 0.05) }, triggerLoad, ""},
-		{"hot note", func(c sim) { c.setLoad(0, 1, 0.5) }, "", "hot vertex"},
-		{"hot note gets a third of the likes", func(c sim) { c.setLoad(0, 1, 0.17) }, "", "hot vertex"},
-		{"hot counter", func(c sim) { c.setLoad(0, 1, 1) }, "", "hot vertex"},
-		{"large and hot", func(c sim) { c.setLoad(61e9, 1, 0.5) }, triggerSize, ""},
-		{"follower lacks cores", func(c sim) {
-			c.setLoad(0, 1, 0.001)
-			c.edit = func(r nodeReports) { r["n02"].SpareCores = 1.9 }
-		}, "", "spare cores"},
-		{"other nodes have the cores", func(c sim) {
-			c.setLoad(0, 1, 0.001)
-			c.edit = func(r nodeReports) { r["n02"].SpareCores = 0 }
-			for range 3 {
-				c.join()
-			}
-		}, triggerLoad, ""},
-		{"idle node", func(c sim) { c.join() }, "", ""},
+		{"below the limits", func(c sim) { c.setLoad(60e9, 0.79) }, 0, ""},
+		{"large", healthy, 1, ""},
+		{"saturated", func(c sim) { c.setLoad(0, 1) }, 0, ""},
+		{"idle node", func(c sim) { c.join() }, 0, ""},
 		{"unreachable read replica", func(c sim) {
 			large(func(r nodeReports) { delete(r, "n03") })(c)
 			c.mp.Shards[0].ReadReplicas = []string{c.join().ID}
-		}, triggerSize, ""},
-		{"switched off", func(c sim) { healthy(c); c.join(); c.policy.cfg.Enabled = false }, "", ""},
-		{"shard limit", func(c sim) { healthy(c); c.policy.cfg.MaxShards = 1 }, "", "max_shards"},
-		{"one slot", func(c sim) { c.setLoad(1e18, 0, 1); c.mp.Shards[0].Last = 0 }, "", ""},
-		{"outdated load", large(func(r nodeReports) { r["n00"].Replicas[0].Load.Version++ }), "", ""},
-		{"no load", large(func(r nodeReports) { r["n00"].Replicas[0].Load = nil }), "", ""},
-		{"backup", large(func(r nodeReports) { r["n02"].HasPinnedSnapshots = true }), "", "a backup"},
-		{"restore", large(func(r nodeReports) { r["n00"].Upload = "a restore" }), "", "a restore"},
-		{"unreachable node", large(func(r nodeReports) { delete(r, "n01") }), "", "node_unreachable"},
-		{"stuck outbox", problem("outbox_stuck"), "", "outbox_stuck"},
-		{"unknown problem", problem("from_a_newer_version"), "", "a healthy cluster"},
-		{"expiry lag", problem("expiry_lagging"), triggerSize, ""},
-		{"full disk", problem("disk_low"), triggerSize, ""},
+		}, 1, ""},
+		{"switched off", func(c sim) { healthy(c); c.join(); c.policy.cfg.Enabled = false }, 0, ""},
+		{"shard limit", func(c sim) { healthy(c); c.policy.cfg.MaxShards = 1 }, 0, "max_shards"},
+		{"one slot", func(c sim) { c.setLoad(1e18, 0); c.mp.Shards[0].Last = 0 }, 0, ""},
+		{"outdated load", large(func(r nodeReports) { r["n00"].Replicas[0].Load.Version++ }), 0, ""},
+		{"no load", large(func(r nodeReports) { r["n00"].Replicas[0].Load = nil }), 0, ""},
+		{"backup", large(func(r nodeReports) { r["n02"].HasPinnedSnapshots = true }), 0, "a backup"},
+		{"restore", large(func(r nodeReports) { r["n00"].Upload = "a restore" }), 0, "a restore"},
+		{"unreachable node", large(func(r nodeReports) { delete(r, "n01") }), 0, "node_unreachable"},
+		{"stuck outbox", problem("outbox_stuck"), 0, "outbox_stuck"},
+		{"unknown problem", problem("from_a_newer_version"), 0, "a healthy cluster"},
+		{"expiry lag", problem("expiry_lagging"), 1, ""},
+		{"full disk", problem("disk_low"), 1, ""},
 		{"unreachable gateway", func(c sim) {
 			large(func(r nodeReports) { delete(r, "n03") })(c)
 			c.join().Storage = false
-		}, triggerSize, ""},
+		}, 1, ""},
 		{"pending move", func(c sim) {
 			healthy(c)
 			c.join()
 			c.mp.Nodes[1].State, c.frozen = catalog.Draining, true
-		}, "", "replica moves"},
+		}, 0, "replica moves"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newSplitSim(t, 3)
@@ -192,17 +175,11 @@ func TestSplitPolicyTriggersAndBlockers(t *testing.T) {
 			if len(c.splits) > 0 {
 				t.Fatalf("split before the delay: %+v", c.splits)
 			}
-			waiting, triggers := c.run(3*simDelay), ""
-			for _, w := range c.splits {
-				triggers += w.condition.trigger
-			}
+			waiting := c.run(3 * simDelay)
 			unexpectedWait := test.waiting == "" && waiting != ""
-			if triggers != test.trigger || !strings.Contains(waiting, test.waiting) || unexpectedWait {
-				t.Errorf("split for %q and waiting for %q, want %q and %q",
-					triggers, waiting, test.trigger, test.waiting)
-			}
-			if triggers == triggerLoad && c.splits[0].at != 1 {
-				t.Errorf("split at slot %d, want the median, 1", c.splits[0].at)
+			if len(c.splits) != test.splits || !strings.Contains(waiting, test.waiting) || unexpectedWait {
+				t.Errorf("%d splits and waiting for %q, want %d and %q",
+					len(c.splits), waiting, test.splits, test.waiting)
 			}
 		})
 	}
@@ -214,18 +191,17 @@ func TestSplitDelayRestarts(t *testing.T) {
 		interrupt func(sim)
 		restarts  bool
 	}{
-		"dip":        {func(c sim) { c.setLoad(0, 0.5, 0.001) }, true},
-		"hot vertex": {func(c sim) { c.setLoad(0, 1, 0.5) }, true},
+		"dip":        {func(c sim) { c.setLoad(59e9, 0) }, true},
 		"new leader": {func(c sim) { c.policy = splitPolicy{cfg: c.policy.cfg} }, true},
-		"bulk load":  {func(c sim) { c.edit = func(r nodeReports) { r["n00"].Upload = "a bulk load" } }, true},
+		"bulk load":  {func(c sim) { c.edit = func(r nodeReports) { r["n00"].Upload = "a bulk load" } }, false},
 		"backup":     {func(c sim) { c.edit = func(r nodeReports) { r["n00"].HasPinnedSnapshots = true } }, false},
 	} {
 		c := newSplitSim(t, 3)
-		c.setLoad(0, 1, 0.001)
+		c.setLoad(61e9, 0)
 		c.run(simDelay - simRound)
 		test.interrupt(c)
 		c.run(simRound)
-		c.setLoad(0, 1, 0.001)
+		c.setLoad(61e9, 0)
 		c.edit = func(nodeReports) {}
 		c.run(simDelay - simRound)
 		if (len(c.splits) == 0) != test.restarts {
@@ -241,7 +217,7 @@ func TestSplitDelayRestarts(t *testing.T) {
 // If a shard cannot add a replica, more shards would have the same problem.
 func TestFailingMovesCauseNoSplit(t *testing.T) {
 	c := newSplitSim(t, 3)
-	c.setLoad(61e9, 0, 1)
+	c.setLoad(61e9, 0)
 	status := catalog.ClusterStatus{
 		Leaders: map[uint32]string{0: "n00"}, Blocked: map[uint32]string{0: "the disk is broken"},
 	}
@@ -267,7 +243,7 @@ func TestSplitsConvergeAndAreRateLimited(t *testing.T) {
 		for i := range replication {
 			c.mp.Nodes[i].Zone = fmt.Sprint(uint64(i) % zones)
 		}
-		c.setLoad(uint64(bySize)*59e9, 0, 1)
+		c.setLoad(uint64(bySize)*59e9, 0)
 		for range 10 {
 			c.run(time.Duration(rng.IntN(30)) * simRound)
 			c.policy = splitPolicy{cfg: c.policy.cfg}
@@ -286,35 +262,35 @@ func TestSplitsConvergeAndAreRateLimited(t *testing.T) {
 	}
 }
 
-func TestShardLoadMatchesModel(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 0))
-	for range 200 {
-		slots := 2 + rng.IntN(20)
-		desc := graph.ShardDescriptor{First: 100, Last: graph.Slot(99 + slots)}
-		before := replica.Usage{ApplyTime: time.Hour}
-		after := replica.Usage{Descriptor: desc, ApplyTime: time.Hour + time.Second}
-		var operations []float64
-		sum := func(values []float64) (total float64) {
-			for _, v := range values {
-				total += v
-			}
-			return total
+func TestSaturatedShardIsReported(t *testing.T) {
+	for name, test := range map[string]struct {
+		busy float64
+		edit func(nodeReports)
+		want bool
+	}{
+		"below the limit": {0.79, func(nodeReports) {}, false},
+		"saturated":       {0.95, func(nodeReports) {}, true},
+		"bulk load":       {0.95, func(r nodeReports) { r["n00"].Upload = "a bulk load" }, false},
+		"before a split":  {0.95, func(r nodeReports) { r["n00"].Replicas[0].Load.Version++ }, false},
+		"no leader":       {0.95, func(r nodeReports) { delete(r, "n00") }, false},
+	} {
+		c := newSplitSim(t, 3)
+		c.setLoad(0, test.busy)
+		c.edit = test.edit
+
+		reports := c.reports()
+		got := fmt.Sprint(saturationWarnings(c.mp, reports, raftGroups(reports)))
+		if strings.Contains(got, "shard 0 is saturated: its apply thread is busy 95%") != test.want {
+			t.Errorf("%s: got the warnings %s, want a saturated shard: %t", name, got, test.want)
 		}
-		for range slots {
-			old, added := rng.Uint64N(1000), 1+rng.Uint64N(1<<rng.IntN(10))
-			before.Operations, after.Operations = append(before.Operations, old), append(after.Operations, old+added)
-			operations = append(operations, float64(added))
-		}
-		got := shardLoadBetween(before, after, 4)
-		imbalance := func(i int) float64 { return math.Abs(sum(operations[:i]) - sum(operations[i:])) }
-		for i := 1; i < slots; i++ {
-			if imbalance(i) < imbalance(int(got.MedianSlot)-100) {
-				t.Fatalf("%v: slot %d is a better split point than %d", operations, 100+i, got.MedianSlot)
-			}
-		}
-		if got.Busy != 0.25 || got.HottestShare != slices.Max(operations)/sum(operations) {
-			t.Fatalf("%v: got %v", operations, got)
-		}
+	}
+}
+
+func TestBusyShareOfApplyThread(t *testing.T) {
+	before := nodeUsage{time: time.Unix(0, 0), shards: map[uint32]replica.Usage{0: {ApplyTime: time.Hour}}}
+	after := nodeUsage{time: time.Unix(4, 0), shards: map[uint32]replica.Usage{0: {ApplyTime: time.Hour + time.Second}}}
+	if got := loadBetween(before, after, 2).shards[0].GetBusy(); got != 0.25 {
+		t.Errorf("got %v, want 0.25", got)
 	}
 }
 

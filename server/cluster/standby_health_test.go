@@ -170,10 +170,6 @@ func TestPrimaryNodesDoNotDependOnStandbyNodes(t *testing.T) {
 		t.Errorf("a gateway proposes through %s and watches %s, want [a] and axay", proposers, watched)
 	}
 
-	if hasRoomForShard(mp, reports) {
-		t.Error("an automatic split counts on standby nodes for its voters")
-	}
-
 	// A standby node with a full disk may be unable to delete a failed replica that has left its group.
 	reports["x"].Replicas[0].Failed = true
 	if _, nodes := failedReplicas(reports, raftGroups(reports)); nodes != 0 {

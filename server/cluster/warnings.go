@@ -169,3 +169,24 @@ func settingWarnings(mp *catalog.Map, reports nodeReports) (warnings []string) {
 	}
 	return warnings
 }
+
+// saturatedShare is the share of the time from which an apply thread limits the writes of its shard.
+const saturatedShare = 0.8
+
+// saturationWarnings reports the shards whose leaders recently spent most of their time applying writes.
+func saturationWarnings(mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup) (warnings []string) {
+	for _, s := range mp.Shards {
+		leader := reports[groups[s.ID].leader]
+		load := loadOf(leader, s.ID)
+
+		// A bulk load or a restore keeps the thread busy only temporarily.
+		if load.GetBusy() < saturatedShare || load.GetVersion() != s.Version || leader.GetUpload() != "" {
+			continue
+		}
+		warnings = append(warnings, fmt.Sprintf("shard %d is saturated: its apply thread is busy %.0f%% of the time; "+
+			"if that lasts, slow down bulk writers, or run `liana cluster split %d`, which cannot be undone and "+
+			"helps only if the nodes have idle cores and no single vertex gets most writes",
+			s.ID, 100*min(load.GetBusy(), 1), s.ID))
+	}
+	return warnings
+}

@@ -63,24 +63,6 @@ func (n splitNode) like(likes int, note func() uint64) {
 	untilSuccess(n.t, func() error { return errorOf(n.MutateEdges(n.t.Context(), req)) })
 }
 
-// keepLiking adds likes until stop is called. It uses several callers, because a pause would restart the
-// delay of a split.
-func (n splitNode) keepLiking(note func() uint64) (stop func()) {
-	var stopped atomic.Bool
-	var callers sync.WaitGroup
-	for range 4 {
-		callers.Go(func() {
-			for !stopped.Load() && n.t.Context().Err() == nil {
-				_, _ = n.MutateEdges(n.t.Context(), randomLikes(200, note)) // Only the load matters.
-			}
-		})
-	}
-	return func() {
-		stopped.Store(true)
-		callers.Wait()
-	}
-}
-
 func randomLikes(likes int, note func() uint64) *pb.MutateEdgesRequest {
 	req := &pb.MutateEdgesRequest{RequestId: fmt.Sprint(rand.Uint64())}
 	for range likes {
@@ -92,24 +74,6 @@ func randomLikes(likes int, note func() uint64) *pb.MutateEdgesRequest {
 }
 
 func randomID() uint64 { return rand.Uint64N(1 << 60) }
-
-func TestShardIsSplitForLoadButNotForHotVertex(t *testing.T) {
-	cfg := splitConfig(t)
-	split := &cfg.Cluster.AutoSplit
-	split.BusyPercent, split.SpareCores, split.MaxShards = 1, 0, 2
-	n := startSplitNode(t, cfg)
-	stop := n.keepLiking(func() uint64 { return 7 })
-	n.await(1, "one hot vertex")
-	time.Sleep(2 * split.Delay)
-	n.await(1, "one hot vertex")
-	stop()
-	defer n.keepLiking(randomID)()
-	status := n.await(2, "began to split")
-	at := status.Shards[1].FirstSlot
-	if !strings.Contains(status.AutoSplits[0], "apply thread") || at < graph.NumSlots/4 || at > graph.NumSlots*3/4 {
-		t.Errorf("want a split for load near the middle, got %v", status)
-	}
-}
 
 func TestLargeShardIsSplitAfterUploadsAndBackups(t *testing.T) {
 	cfg, ctx := splitConfig(t), testContext(t)

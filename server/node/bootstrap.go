@@ -42,7 +42,6 @@ func (n *instance) openCatalog(ctx context.Context, schema *graph.Schema) ([]uin
 		SpreadLeaders:      cfg.SpreadLeaders,
 		FeatureLevelDelay:  cfg.FeatureLevelDelay,
 		ReadReplicas:       cfg.ReadReplicas,
-		OperationCost:      n.cfg.Host.OperationCost,
 		Guard:              n.server.Authenticator(),
 		Schema:             schema,
 		OnExpelled:         n.cancel,

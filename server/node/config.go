@@ -180,13 +180,11 @@ func DefaultConfig() Config {
 			MaxConcurrentMoves: 2,
 			ScrubInterval:      24 * time.Hour,
 			AutoSplit: cluster.AutoSplitConfig{
-				Enabled:     true,
-				ShardBytes:  250e9,
-				BusyPercent: 80,
-				SpareCores:  2,
-				Delay:       10 * time.Minute,
-				Interval:    time.Minute,
-				MaxShards:   graph.MaxShards,
+				Enabled:    true,
+				ShardBytes: 250e9,
+				Delay:      10 * time.Minute,
+				Interval:   time.Minute,
+				MaxShards:  graph.MaxShards,
 			},
 		},
 		Storage: StorageConfig{

@@ -36,8 +36,6 @@ type Host struct {
 	DiskFree     func(dir string) (bytes uint64, err error)
 	Lists        edgelist.Options                           // page sizes of edge lists
 	StringIDHash func(t graph.VertexType, id string) uint64 // forces hash collisions
-	// OperationCost is added to the load of a shard for each write, which takes no time on a fake clock.
-	OperationCost time.Duration
 	// WrapRemote intercepts deliveries to other nodes. A network fault rarely reorders them, because they
 	// share a connection.
 	WrapRemote func(replica.Remote) replica.Remote

@@ -90,8 +90,6 @@ func (c ClusterConfig) validate() error {
 		errorIf(c.ScrubInterval != 0 && c.ScrubInterval < time.Second,
 			"cluster.scrub_interval: %v (allowed: 1s or more, or 0 to disable scrubbing)", c.ScrubInterval),
 		checkRange("cluster.auto_split.shard_bytes", c.AutoSplit.ShardBytes, 1, 1<<50),
-		checkRange("cluster.auto_split.busy_percent", c.AutoSplit.BusyPercent, 1, 100),
-		checkRange("cluster.auto_split.spare_cores", c.AutoSplit.SpareCores, 0, 1024),
 		checkRange("cluster.auto_split.delay", c.AutoSplit.Delay, time.Second, 30*24*time.Hour),
 		checkRange("cluster.auto_split.interval", c.AutoSplit.Interval, time.Second, 30*24*time.Hour),
 		checkRange("cluster.auto_split.max_shards", c.AutoSplit.MaxShards, 1, graph.MaxShards),

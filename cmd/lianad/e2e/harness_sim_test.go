@@ -20,9 +20,6 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// costlyWritesEnv makes writes count as load in a simulation, so that a few of them can cause a split.
-const costlyWritesEnv = "LIANAD_TEST_COSTLY_WRITES"
-
 // simulation is set while a test runs inside simulate.
 var simulation *simtest.Cluster
 
@@ -78,9 +75,6 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 	configureHost(&cfg.Host, getenv)
 	if diskFree := cfg.Host.DiskFree; diskFree != nil { // The node runs in a copy of its data directory.
 		cfg.Host.DiskFree = func(string) (uint64, error) { return diskFree(cfg.DataDir) }
-	}
-	if getenv(costlyWritesEnv) != "" {
-		cfg.Host.OperationCost = 10 * time.Millisecond
 	}
 	cfg.Host.WrapRemote = newUnreliableRemote
 	lines := make(chan string, 2)

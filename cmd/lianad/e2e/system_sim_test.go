@@ -51,7 +51,6 @@ func simulateSeeds(t *testing.T, simulateSeed func(t *testing.T, seed int64) (fa
 func simulateSeed(t *testing.T, seed int64) (faults int, passed bool) {
 	passed = t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 		simulate(t, func(t *testing.T) {
-			t.Setenv(costlyWritesEnv, "1")
 			config, rounds := simulationPlan(t, seed)
 			s := startSystem(t, seed, config, rounds)
 			defer func() { // If a node does not start, the run ends before its next checks.
@@ -163,7 +162,7 @@ func adminRounds(seed int64, faults *faultDeck) []systemRound {
 	ops := slices.DeleteFunc(systemAdminOps(), func(op adminOp) bool {
 		return op.usesCLI || !faults.config.provides(op.needs)
 	})
-	ops = append(shuffledCopy(rng, ops)[:3], autoSplitOp(drawFrom(rng, splitBySize, splitByLoad)))
+	ops = append(shuffledCopy(rng, ops)[:3], autoSplitOp())
 	if seed%8 == 1 {
 		ops[0] = writerExpiryOp()
 	}

@@ -26,25 +26,18 @@ func withAutoSplit(seed int64, config systemConfig, rounds []systemRound) []syst
 	faults := slices.DeleteFunc(systemFaults(), func(f systemFault) bool {
 		return !config.provides(f.needs) || f.name == "split" // A manual split would use up max_shards.
 	})
-	return slices.Insert(rounds, at, systemRound{admin: autoSplitOp(splitBySize), fault: drawFrom(rng, faults...)})
+	return slices.Insert(rounds, at, systemRound{admin: autoSplitOp(), fault: drawFrom(rng, faults...)})
 }
 
 const autoSplitName = "automatic split"
 
-// These settings of cluster.auto_split make every shard too large or too busy.
-const (
-	splitBySize = "shard_bytes: 1, delay: 1s"
-	splitByLoad = "busy_percent: 1, spare_cores: 0, delay: 12s"
-)
-
-func autoSplitOp(limit string) adminOp {
-	a := &autoSplitRound{limit: limit}
+func autoSplitOp() adminOp {
+	a := new(autoSplitRound)
 	return adminOp{name: autoSplitName, before: a.lowerLimit, run: a.await, after: a.verify}
 }
 
-// autoSplitRound lowers a limit of automatic splits and allows one more shard.
+// autoSplitRound lowers the size limit of automatic splits and allows one more shard.
 type autoSplitRound struct {
-	limit  string
 	shards int // the expected number after the round, without the catalog
 }
 
@@ -62,7 +55,7 @@ func (a *autoSplitRound) lowerLimit(s *systemRun, rng *rand.Rand) error {
 		return err
 	}
 	config = fmt.Appendf(config,
-		"\ncluster: {auto_split: {%s, interval: 1s, max_shards: %d}}\n", a.limit, a.shards)
+		"\ncluster: {auto_split: {shard_bytes: 1, delay: 1s, interval: 1s, max_shards: %d}}\n", a.shards)
 	if err := os.WriteFile(path, config, 0o600); err != nil {
 		return err
 	}
@@ -84,9 +77,6 @@ func (a *autoSplitRound) verify(s *systemRun, rng *rand.Rand) error {
 	s.count(autoSplitName)
 	return s.awaitCluster(rng, "split once and at its shard limit", func(cluster *pb.GetClusterResponse) bool {
 		reportsLimit := strings.Contains(fmt.Sprint(cluster.GetAutoSplits()), "max_shards")
-		if a.limit == splitBySize && !reportsLimit { // Unlike the size, the load is gone after the round.
-			return false
-		}
-		return clustertest.IsStable(cluster) && len(cluster.GetShards()) == a.shards+1
+		return reportsLimit && clustertest.IsStable(cluster) && len(cluster.GetShards()) == a.shards+1
 	})
 }

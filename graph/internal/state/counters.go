@@ -251,7 +251,6 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		RejectPastExpiry: e.RejectPastExpiry,
 	}
 
-	cs.log.activity.AddOperation(graph.Slot(edit.Ref.Slot))
 	var receipt counter.Ref
 	if e.Receipt != "" {
 		receipt = codec.ReceiptRef(&e.Counter, e.Receipt)

@@ -101,7 +101,6 @@ func (m *Machine) applyRecord(rec *codec.Record) error {
 	if m.meta.schema.EdgeTypeDropped(rec.List.Type) {
 		return nil // The sender wrote the record before it learned of the drop.
 	}
-	m.cfg.Activity.AddOperation(graph.SlotOf(rec.List.Vertex))
 	switch rec.Kind {
 	case codec.RecAdd, codec.RecDelete, codec.RecUpdate, codec.RecHide, codec.RecShow, codec.RecDeleteHidden,
 		codec.RecSync:

@@ -154,11 +154,6 @@ func (ew *edgeWriter) find(w *write) (err error) {
 }
 
 func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.MutationEffect, err error) {
-	ew.log.activity.AddOperation(graph.SlotOf(f.list().Vertex))
-	if dst := graph.SlotOf(f.inverseList().Vertex); ew.meta.serves(dst) { // Otherwise its delivery counts.
-		ew.log.activity.AddOperation(dst)
-	}
-
 	if ew.mayBeOverdue(f) {
 		if err := ew.expire(f); err != nil {
 			return effect, err

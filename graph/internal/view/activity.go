@@ -21,7 +21,7 @@ type Activity struct {
 	jobs   []graph.FinishedJob
 }
 
-type slotActivity struct{ reads, writes, operations atomic.Uint64 }
+type slotActivity struct{ reads, writes atomic.Uint64 }
 
 // AddRead counts a read of a slot. key is the zero value if the read is not of a vertex or counter.
 func (a *Activity) AddRead(s graph.Slot, key graph.HotKey) {
@@ -44,14 +44,6 @@ func (a *Activity) AddWrite(s graph.Slot, key graph.HotKey) {
 		a.hot[s%hotBuckets].add(s, key, 0, SampleInterval)
 	}
 }
-
-// AddOperation counts a write operation that was applied to a slot. Operations measure the work of the
-// apply thread better than changes do: an operation may change nothing, and all increments of a counter
-// in one Raft entry are a single change.
-func (a *Activity) AddOperation(s graph.Slot) { a.slots[s].operations.Add(1) }
-
-// Operations returns the number of write operations that were applied to a slot.
-func (a *Activity) Operations(s graph.Slot) uint64 { return a.slots[s].operations.Load() }
 
 // maxFinishedJobs limits the jobs that wait for TakeFinishedJobs.
 const maxFinishedJobs = 1024

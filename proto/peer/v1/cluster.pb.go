@@ -1346,10 +1346,6 @@ type ShardLoad struct {
 	DiskBytes uint64 `protobuf:"varint,2,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
 	// The fraction of the time that the apply thread was busy.
 	Busy float64 `protobuf:"fixed64,3,opt,name=busy,proto3" json:"busy,omitempty"`
-	// The fraction of the operations that went to the busiest slot. It is 1 if there were none.
-	HottestShare float64 `protobuf:"fixed64,4,opt,name=hottest_share,json=hottestShare,proto3" json:"hottest_share,omitempty"`
-	// The split point that divides the operations most evenly.
-	MedianSlot uint32 `protobuf:"varint,5,opt,name=median_slot,json=medianSlot,proto3" json:"median_slot,omitempty"`
 	// The disk space of the rows that disk_bytes omits because they belong to no slot, such as the change log.
 	LocalBytes    uint64 `protobuf:"varint,6,opt,name=local_bytes,json=localBytes,proto3" json:"local_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1403,20 +1399,6 @@ func (x *ShardLoad) GetDiskBytes() uint64 {
 func (x *ShardLoad) GetBusy() float64 {
 	if x != nil {
 		return x.Busy
-	}
-	return 0
-}
-
-func (x *ShardLoad) GetHottestShare() float64 {
-	if x != nil {
-		return x.HottestShare
-	}
-	return 0
-}
-
-func (x *ShardLoad) GetMedianSlot() uint32 {
-	if x != nil {
-		return x.MedianSlot
 	}
 	return 0
 }
@@ -1684,15 +1666,12 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\brestores\x18\x1f \x01(\x04R\brestores\x12\x1d\n" +
 	"\n" +
 	"last_index\x18  \x01(\x04R\tlastIndexB\x0f\n" +
-	"\r_staleness_ms\"\xbf\x01\n" +
+	"\r_staleness_ms\"y\n" +
 	"\tShardLoad\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
 	"disk_bytes\x18\x02 \x01(\x04R\tdiskBytes\x12\x12\n" +
-	"\x04busy\x18\x03 \x01(\x01R\x04busy\x12#\n" +
-	"\rhottest_share\x18\x04 \x01(\x01R\fhottestShare\x12\x1f\n" +
-	"\vmedian_slot\x18\x05 \x01(\rR\n" +
-	"medianSlot\x12\x1f\n" +
+	"\x04busy\x18\x03 \x01(\x01R\x04busy\x12\x1f\n" +
 	"\vlocal_bytes\x18\x06 \x01(\x04R\n" +
 	"localBytes\"`\n" +
 	"\x06Member\x12\x18\n" +

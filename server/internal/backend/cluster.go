@@ -69,8 +69,8 @@ type Cluster interface {
 
 // AutoSplitStats counts automatic splits.
 type AutoSplitStats struct {
-	Started map[string]uint64 // by trigger, since the process started
-	Waiting int               // splits that are needed but not due
+	Started uint64 // since the process started
+	Waiting int    // splits that are needed but not due
 }
 
 // ScrubStats describes the most recent scrub, which is a background check of the cluster.

@@ -85,8 +85,8 @@ func TestInvalidConfigExitsWithUsageError(t *testing.T) {
 		{file("limits:\n  max_cals: 4\n"), []string{"line 2", `unknown key "max_cals"`}},
 		{file("shards: many\n"), []string{"line 1", "many"}},
 		{
-			file("cluster: {auto_split: {spare_cores: 0.5}}\n"),
-			[]string{"cluster.auto_split.spare_cores: 0.5 is not a whole number"},
+			file("cluster: {auto_split: {max_shards: 0.5}}\n"),
+			[]string{"cluster.auto_split.max_shards: 0.5 is not a whole number"},
 		},
 		{file("stop_timeout: 10\n"), []string{"line 1", "time.Duration"}},
 		{file("shards: 4\nshards: 5\n"), []string{"line 2", "already defined"}},
