@@ -232,7 +232,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value | humanizePercentage }} of calls are failing.'
-          description: 'Run liana top to find the failing methods, and check the node logs.'
+          description: 'Open /console/ on the node to find the failing methods, and check the node logs.'
       - alert: LianaSlowCommits
         expr: 'histogram_quantile(0.99, sum by (shard, le) (rate(liana_shard_commit_seconds_bucket[5m]))) > 0.5'
         for: 10m

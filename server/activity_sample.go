@@ -10,7 +10,6 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/grpc/codes"
 
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
@@ -28,13 +27,9 @@ func (s *Server) recordActivity() {
 	for sleepUntil(time.Now().Truncate(activity.SampleInterval).Add(activity.SampleInterval)) {
 		now := time.Now()
 		s.recorder.Record(s.interceptor.sample(now))
-		a := s.attached.Load()
-		if a == nil {
+		if s.attached.Load() == nil {
 			continue
 		}
-		s.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) {
-			a.Backend.SlotActivity(func(slot graph.Slot, reads, writes uint64) { emit(int(slot), reads, writes) })
-		})
 		s.services.RecordHotVertices(ctx, now)
 		if sleepUntil(now.Add(copyDelay)) {
 			s.services.CopyPeerActivity(ctx)
@@ -81,11 +76,7 @@ var serverErrorCodes = []codes.Code{
 // sample returns the current values of the cumulative call metrics.
 func (c *interceptor) sample(now time.Time) activity.Sample {
 	m := c.metrics
-	out := activity.Sample{At: now, CPU: processCPUTime(), Callers: map[string]activity.Usage{}}
-	for caller, usage := range c.authenticator.Usage() { // any order: fills a map
-		out.Callers[caller] = activity.Usage(usage)
-	}
-
+	out := activity.Sample{At: now, CPU: processCPUTime()}
 	for _, name := range m.names {
 		mm := m.methods[name]
 		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Calls: readCallStats(mm.seconds)}

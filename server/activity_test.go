@@ -33,10 +33,10 @@ func (o mirrorPeer) GetActivity(
 	return r, err
 }
 
-func (o mirrorPeer) GetHeatMap(
-	ctx context.Context, req *pb.GetHeatMapRequest, _ ...grpc.CallOption,
-) (*pb.GetHeatMapResponse, error) {
-	return o.local.GetHeatMap(ctx, req)
+func (o mirrorPeer) ListHotVertices(
+	ctx context.Context, req *pb.ListHotVerticesRequest, _ ...grpc.CallOption,
+) (*pb.ListHotVerticesResponse, error) {
+	return o.local.ListHotVertices(ctx, req)
 }
 
 func (o mirrorPeer) ListFinishedJobs(
@@ -78,7 +78,7 @@ func TestActivityMergesAllNodes(t *testing.T) {
 	}
 	now := time.Now()
 	r.recorder.Record(r.interceptor.sample(now.Add(activity.SampleInterval)))
-	r.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
+	r.recorder.RecordHotVertices(now, []*pb.HotVertex{{Key: "views", Reads: 7, Writes: 3}})
 	c := pb.NewActivityClient(r.conn)
 
 	resp, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
@@ -96,16 +96,13 @@ func TestActivityMergesAllNodes(t *testing.T) {
 	if len(m) == 0 || m[0].GetMethod() != "liana.v1.Graph/HasEdge" || !node.GetReady() || node.GetMemoryBytes() == 0 {
 		t.Errorf("node: %v", node)
 	}
-	heat, err := c.GetHeatMap(testCtx(t), &pb.GetHeatMapRequest{Minutes: 2})
+	hot, err := c.ListHotVertices(testCtx(t), &pb.ListHotVerticesRequest{Minutes: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
-	reads, writes := uint32(0), uint32(0)
-	for i := range heat.GetReads() {
-		reads, writes = reads+heat.GetReads()[i], writes+heat.GetWrites()[i]
-	}
-	if reads != 14 || writes != 3 {
-		t.Errorf("got %d reads and %d writes, want 14 and 3", reads, writes)
+	isMerged := func(v *pb.HotVertex) bool { return v.GetKey() == "views" && v.GetReads() == 14 && v.GetWrites() == 3 }
+	if !slices.ContainsFunc(hot.GetHotVertices(), isMerged) {
+		t.Errorf("got %v, want 14 reads and 3 writes of views", hot)
 	}
 	longest, err := c.ListLongest(testCtx(t), &pb.ListLongestRequest{})
 	if err != nil || len(longest.GetLists()) != 1 || longest.GetLists()[0].GetDirection() != pb.Direction_IN {
@@ -134,9 +131,9 @@ func TestActivityReportsUnreachableNodesAndInvalidRequests(t *testing.T) {
 		t.Errorf("activity: %v, %v", resp, err)
 	}
 	_, long := c.GetActivity(testCtx(t), &pb.GetActivityRequest{Minutes: 61})
-	_, heat := c.GetHeatMap(testCtx(t), &pb.GetHeatMapRequest{Minutes: 361})
+	_, hot := c.ListHotVertices(testCtx(t), &pb.ListHotVerticesRequest{Minutes: 361})
 	_, many := c.ListLongest(testCtx(t), &pb.ListLongestRequest{Limit: 101})
-	for _, err := range []error{long, heat, many} {
+	for _, err := range []error{long, hot, many} {
 		if status.Code(err) != codes.InvalidArgument {
 			t.Errorf("got %v, want InvalidArgument", err)
 		}
@@ -157,7 +154,6 @@ func TestHistoryOfFailedNodeIsKept(t *testing.T) {
 	r.Attach(a)
 	ctx, now := testCtx(t), time.Now()
 	other.recorder.Record(other.interceptor.sample(now.Add(activity.SampleInterval)))
-	other.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
 	other.recorder.RecordHotVertices(now, []*pb.HotVertex{{Key: "only on b", Reads: 1000}})
 	other.services.RecordHotVertices(ctx, now)
 	r.services.CopyPeerActivity(ctx)
@@ -169,9 +165,9 @@ func TestHistoryOfFailedNodeIsKept(t *testing.T) {
 		len(resp.GetLastKnown()[0].GetPoints()) == 0 {
 		t.Errorf("GetActivity = %v, %v; want the points of b as last known", resp, err)
 	}
-	heat, err := c.GetHeatMap(ctx, &pb.GetHeatMapRequest{})
+	hot, err := c.ListHotVertices(ctx, &pb.ListHotVerticesRequest{})
 	names := map[string]bool{}
-	for _, v := range heat.GetHotVertices() {
+	for _, v := range hot.GetHotVertices() {
 		names[v.GetKey()+v.GetVertex().GetId()] = true
 	}
 	want := map[string]bool{"only on b": true, "7": true, "invalid \uFFFD": true}

@@ -313,8 +313,6 @@ func (f fakeExporter) Export(
 	return visit(out, 1)
 }
 
-func (f *fakeBackend) SlotActivity(emit func(slot graph.Slot, reads, writes uint64)) { emit(100, 7, 3) }
-
 func (f *fakeBackend) TakeHotKeys() []graph.HotKeyLoad {
 	return []graph.HotKeyLoad{
 		{HotKey: graph.HotKey{Vertex: graph.Vertex{Type: 1, ID: 7}}, Slot: 100, Reads: 64, Writes: 48},

@@ -32,7 +32,8 @@ func TestMethodTable(t *testing.T) {
 			Graph/IntersectMany Graph/GetVertices Graph/GetRanking Counters/Get Counters/BatchGet`,
 		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch Multiplexer/Multiplex
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
-			Activity/GetActivity Activity/GetHeatMap Activity/ListFinishedJobs Activity/ListLongest Activity/GetListShape`,
+			Activity/GetActivity Activity/ListHotVertices Activity/ListFinishedJobs Activity/ListLongest
+			Activity/GetListShape`,
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
 			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/IncrByBatch`,
 		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex

@@ -9,15 +9,6 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// SlotActivity calls emit for each slot with the number of reads that this node has served and the
-// number of changes that it has applied, as leader or follower.
-func (r *Reader) SlotActivity(emit func(slot graph.Slot, reads, writes uint64)) {
-	for slot := range graph.Slot(graph.NumSlots) {
-		reads, writes := r.replicas.Activity().Slot(slot)
-		emit(slot, reads, writes)
-	}
-}
-
 // TakeHotKeys returns the vertices and counter keys that this node has frequently read or changed
 // since the previous call.
 func (r *Reader) TakeHotKeys() []graph.HotKeyLoad { return r.replicas.Activity().TakeHotKeys() }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"math/rand"
+	"slices"
 	"sync"
 	"testing"
 
@@ -212,7 +213,7 @@ func (c *countdownContext) Err() error {
 	return nil
 }
 
-func TestSlotAndListStats(t *testing.T) {
+func TestHotKeyAndListStats(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	s := node.Store.Meta().Schema()
 	def, _ := s.EdgeType("like")
@@ -223,17 +224,10 @@ func TestSlotAndListStats(t *testing.T) {
 	_, _, err := node.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 	graphtest.Must(t, err)
 	note := def.InverseList(7)
-	counts := make([]uint64, 1)
-	for range 5 {
-		_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.Linearizable},
-			[]graph.ListKey{note}, graph.AllTime(), counts)
-		graphtest.Must(t, err)
+	isNote := func(l graph.HotKeyLoad) bool { return l.Vertex == note.Vertex && l.Writes > 0 }
+	if hot := node.Store.TakeHotKeys(); !slices.ContainsFunc(hot, isNote) {
+		t.Errorf("TakeHotKeys = %+v, want writes to the note", hot)
 	}
-	node.Store.SlotActivity(func(slot graph.Slot, reads, writes uint64) {
-		if slot == graph.SlotOf(note.Vertex) && (reads < 5 || writes < 300) {
-			t.Errorf("got %d reads and %d writes for the note's slot, want at least 5 and 300", reads, writes)
-		}
-	})
 	long := node.Store.LongestLists(10)
 	if len(long) != 1 || long[0].List != note || long[0].Count != 300 {
 		t.Errorf("LongestLists = %+v, want one list of 300 edges", long)

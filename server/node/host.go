@@ -3,7 +3,6 @@ package node
 import (
 	"log/slog"
 	"net"
-	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"

@@ -59,7 +59,7 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 			}
 		}
 	}
-	for _, path := range []string{"", "jobs", "caches", "heat", "explore?vertex=note:7&list=like:in"} {
+	for _, path := range []string{"", "jobs", "caches", "hot", "explore?vertex=note:7&list=like:in"} {
 		page := d.get("/console/" + path)
 		if !strings.Contains(page, "</html>") || strings.Contains(page, `class="problem"`) {
 			t.Errorf("/console/%s: %s", path, page)

@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Activity counts reads and writes per slot, and tracks the hottest keys, the longest lists and the
-// finished jobs of a node. It is cheap enough for hot paths and safe for concurrent use.
+// Activity tracks the hottest keys, the longest lists and the finished jobs of a node.
+// It is cheap enough for hot paths and safe for concurrent use.
 type Activity struct {
 	slots   [graph.NumSlots]slotActivity
 	hot     [hotBuckets]hotBucket
@@ -21,6 +21,7 @@ type Activity struct {
 	jobs   []graph.FinishedJob
 }
 
+// slotActivity counts the accesses to a slot, to decide which ones are sampled.
 type slotActivity struct{ reads, writes atomic.Uint64 }
 
 // AddRead counts a read of a slot. key is the zero value if the read is not of a vertex or counter.
@@ -32,7 +33,6 @@ func (a *Activity) AddRead(s graph.Slot, key graph.HotKey) {
 
 // AddSampledRead counts a read that the caller has chosen to stand for n reads.
 func (a *Activity) AddSampledRead(s graph.Slot, key graph.HotKey, n uint64) {
-	a.slots[s].reads.Add(n)
 	if key != (graph.HotKey{}) {
 		a.hot[s%hotBuckets].add(s, key, n, 0)
 	}
@@ -65,11 +65,6 @@ func (a *Activity) TakeFinishedJobs() (jobs []graph.FinishedJob) {
 	jobs = a.jobs
 	a.jobs = nil
 	return jobs
-}
-
-// Slot returns the numbers of reads and changes of a slot.
-func (a *Activity) Slot(s graph.Slot) (reads, writes uint64) {
-	return a.slots[s].reads.Load(), a.slots[s].writes.Load()
 }
 
 // ListCounted records the length of a list that was read.

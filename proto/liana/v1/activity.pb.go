@@ -153,10 +153,8 @@ type NodeActivity struct {
 	HasSink bool `protobuf:"varint,11,opt,name=has_sink,json=hasSink,proto3" json:"has_sink,omitempty"`
 	// The metric liana_sink_lag_seconds, by the ID of each shard whose changes the node publishes.
 	SinkLagSeconds map[uint32]float64 `protobuf:"bytes,12,rep,name=sink_lag_seconds,json=sinkLagSeconds,proto3" json:"sink_lag_seconds,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
-	// The load of each API key that was used in the last minute.
-	Callers       []*CallerActivity `protobuf:"bytes,13,rep,name=callers,proto3" json:"callers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeActivity) Reset() {
@@ -273,76 +271,6 @@ func (x *NodeActivity) GetSinkLagSeconds() map[uint32]float64 {
 	return nil
 }
 
-func (x *NodeActivity) GetCallers() []*CallerActivity {
-	if x != nil {
-		return x.Callers
-	}
-	return nil
-}
-
-type CallerActivity struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The API key, as "NAME (ID)", or "anonymous" in a cluster without keys.
-	Caller string `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	// Requests per second. A call, a request on a stream and a Redis command each count as one.
-	Rate float64 `protobuf:"fixed64,2,opt,name=rate,proto3" json:"rate,omitempty"`
-	// The part of the rate that the key's rate limit rejected.
-	RateLimited   float64 `protobuf:"fixed64,3,opt,name=rate_limited,json=rateLimited,proto3" json:"rate_limited,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CallerActivity) Reset() {
-	*x = CallerActivity{}
-	mi := &file_liana_v1_activity_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CallerActivity) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CallerActivity) ProtoMessage() {}
-
-func (x *CallerActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CallerActivity.ProtoReflect.Descriptor instead.
-func (*CallerActivity) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *CallerActivity) GetCaller() string {
-	if x != nil {
-		return x.Caller
-	}
-	return ""
-}
-
-func (x *CallerActivity) GetRate() float64 {
-	if x != nil {
-		return x.Rate
-	}
-	return 0
-}
-
-func (x *CallerActivity) GetRateLimited() float64 {
-	if x != nil {
-		return x.RateLimited
-	}
-	return 0
-}
-
 // The activity during a 10-second interval.
 type ActivityPoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -360,7 +288,7 @@ type ActivityPoint struct {
 
 func (x *ActivityPoint) Reset() {
 	*x = ActivityPoint{}
-	mi := &file_liana_v1_activity_proto_msgTypes[4]
+	mi := &file_liana_v1_activity_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -372,7 +300,7 @@ func (x *ActivityPoint) String() string {
 func (*ActivityPoint) ProtoMessage() {}
 
 func (x *ActivityPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[4]
+	mi := &file_liana_v1_activity_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -385,7 +313,7 @@ func (x *ActivityPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityPoint.ProtoReflect.Descriptor instead.
 func (*ActivityPoint) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ActivityPoint) GetTime() int64 {
@@ -439,7 +367,7 @@ type CallActivity struct {
 
 func (x *CallActivity) Reset() {
 	*x = CallActivity{}
-	mi := &file_liana_v1_activity_proto_msgTypes[5]
+	mi := &file_liana_v1_activity_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +379,7 @@ func (x *CallActivity) String() string {
 func (*CallActivity) ProtoMessage() {}
 
 func (x *CallActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[5]
+	mi := &file_liana_v1_activity_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +392,7 @@ func (x *CallActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallActivity.ProtoReflect.Descriptor instead.
 func (*CallActivity) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CallActivity) GetRate() float64 {
@@ -506,7 +434,7 @@ type MethodActivity struct {
 
 func (x *MethodActivity) Reset() {
 	*x = MethodActivity{}
-	mi := &file_liana_v1_activity_proto_msgTypes[6]
+	mi := &file_liana_v1_activity_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +446,7 @@ func (x *MethodActivity) String() string {
 func (*MethodActivity) ProtoMessage() {}
 
 func (x *MethodActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[6]
+	mi := &file_liana_v1_activity_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +459,7 @@ func (x *MethodActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MethodActivity.ProtoReflect.Descriptor instead.
 func (*MethodActivity) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MethodActivity) GetMethod() string {
@@ -548,7 +476,7 @@ func (x *MethodActivity) GetCalls() *CallActivity {
 	return nil
 }
 
-type GetHeatMapRequest struct {
+type ListHotVerticesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The length of the history, 1 to 360 minutes (default 60).
 	Minutes       uint32 `protobuf:"varint,1,opt,name=minutes,proto3" json:"minutes,omitempty"`
@@ -556,20 +484,68 @@ type GetHeatMapRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *GetHeatMapRequest) Reset() {
-	*x = GetHeatMapRequest{}
+func (x *ListHotVerticesRequest) Reset() {
+	*x = ListHotVerticesRequest{}
+	mi := &file_liana_v1_activity_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHotVerticesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHotVerticesRequest) ProtoMessage() {}
+
+func (x *ListHotVerticesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHotVerticesRequest.ProtoReflect.Descriptor instead.
+func (*ListHotVerticesRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ListHotVerticesRequest) GetMinutes() uint32 {
+	if x != nil {
+		return x.Minutes
+	}
+	return 0
+}
+
+type ListHotVerticesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 16 vertices and counter keys for each minute. Sorted by minute, then hottest first.
+	HotVertices []*HotVertex `protobuf:"bytes,1,rep,name=hot_vertices,json=hotVertices,proto3" json:"hot_vertices,omitempty"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds. The counts include what
+	// these nodes reported earlier.
+	UnreachableNodes []string `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ListHotVerticesResponse) Reset() {
+	*x = ListHotVerticesResponse{}
 	mi := &file_liana_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *GetHeatMapRequest) String() string {
+func (x *ListHotVerticesResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*GetHeatMapRequest) ProtoMessage() {}
+func (*ListHotVerticesResponse) ProtoMessage() {}
 
-func (x *GetHeatMapRequest) ProtoReflect() protoreflect.Message {
+func (x *ListHotVerticesResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -581,113 +557,21 @@ func (x *GetHeatMapRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use GetHeatMapRequest.ProtoReflect.Descriptor instead.
-func (*GetHeatMapRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use ListHotVerticesResponse.ProtoReflect.Descriptor instead.
+func (*ListHotVerticesResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *GetHeatMapRequest) GetMinutes() uint32 {
-	if x != nil {
-		return x.Minutes
-	}
-	return 0
-}
-
-type GetHeatMapResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The first minute, in minutes since the Unix epoch.
-	First   int64  `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
-	Minutes uint32 `protobuf:"varint,2,opt,name=minutes,proto3" json:"minutes,omitempty"`
-	// The number of slots in each range. There are 4,096 slots in total.
-	SlotsPerRange uint32 `protobuf:"varint,3,opt,name=slots_per_range,json=slotsPerRange,proto3" json:"slots_per_range,omitempty"`
-	// Reads served by storage, excluding cache hits. The index is minute * number of ranges + range.
-	Reads []uint32 `protobuf:"varint,4,rep,packed,name=reads,proto3" json:"reads,omitempty"`
-	// Changes to lists and counters, indexed like reads. A replicated change counts once.
-	Writes []uint32 `protobuf:"varint,5,rep,packed,name=writes,proto3" json:"writes,omitempty"`
-	// The IDs of the nodes that failed or did not respond within 2 seconds. The counts include what
-	// these nodes reported earlier.
-	UnreachableNodes []string `protobuf:"bytes,6,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
-	// Up to 16 vertices and counter keys for each minute. Sorted by minute, then hottest first.
-	HotVertices   []*HotVertex `protobuf:"bytes,7,rep,name=hot_vertices,json=hotVertices,proto3" json:"hot_vertices,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetHeatMapResponse) Reset() {
-	*x = GetHeatMapResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetHeatMapResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetHeatMapResponse) ProtoMessage() {}
-
-func (x *GetHeatMapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetHeatMapResponse.ProtoReflect.Descriptor instead.
-func (*GetHeatMapResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *GetHeatMapResponse) GetFirst() int64 {
-	if x != nil {
-		return x.First
-	}
-	return 0
-}
-
-func (x *GetHeatMapResponse) GetMinutes() uint32 {
-	if x != nil {
-		return x.Minutes
-	}
-	return 0
-}
-
-func (x *GetHeatMapResponse) GetSlotsPerRange() uint32 {
-	if x != nil {
-		return x.SlotsPerRange
-	}
-	return 0
-}
-
-func (x *GetHeatMapResponse) GetReads() []uint32 {
-	if x != nil {
-		return x.Reads
-	}
-	return nil
-}
-
-func (x *GetHeatMapResponse) GetWrites() []uint32 {
-	if x != nil {
-		return x.Writes
-	}
-	return nil
-}
-
-func (x *GetHeatMapResponse) GetUnreachableNodes() []string {
-	if x != nil {
-		return x.UnreachableNodes
-	}
-	return nil
-}
-
-func (x *GetHeatMapResponse) GetHotVertices() []*HotVertex {
+func (x *ListHotVerticesResponse) GetHotVertices() []*HotVertex {
 	if x != nil {
 		return x.HotVertices
+	}
+	return nil
+}
+
+func (x *ListHotVerticesResponse) GetUnreachableNodes() []string {
+	if x != nil {
+		return x.UnreachableNodes
 	}
 	return nil
 }
@@ -700,9 +584,11 @@ type HotVertex struct {
 	// Unset for a counter key. The ID is empty if it is a string ID that could not be looked up.
 	Vertex *Vertex `protobuf:"bytes,2,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// The key of a counter that does not belong to a vertex.
-	Key           string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	Slot          uint32 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`
-	Reads         uint32 `protobuf:"varint,5,opt,name=reads,proto3" json:"reads,omitempty"`
+	Key  string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Slot uint32 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`
+	// Reads that storage served, excluding cache hits.
+	Reads uint32 `protobuf:"varint,5,opt,name=reads,proto3" json:"reads,omitempty"`
+	// A replicated change counts once.
 	Writes        uint32 `protobuf:"varint,6,opt,name=writes,proto3" json:"writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -710,7 +596,7 @@ type HotVertex struct {
 
 func (x *HotVertex) Reset() {
 	*x = HotVertex{}
-	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	mi := &file_liana_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +608,7 @@ func (x *HotVertex) String() string {
 func (*HotVertex) ProtoMessage() {}
 
 func (x *HotVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	mi := &file_liana_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +621,7 @@ func (x *HotVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotVertex.ProtoReflect.Descriptor instead.
 func (*HotVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HotVertex) GetMinute() int64 {
@@ -788,7 +674,7 @@ type ListFinishedJobsRequest struct {
 
 func (x *ListFinishedJobsRequest) Reset() {
 	*x = ListFinishedJobsRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	mi := &file_liana_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -800,7 +686,7 @@ func (x *ListFinishedJobsRequest) String() string {
 func (*ListFinishedJobsRequest) ProtoMessage() {}
 
 func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	mi := &file_liana_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -813,7 +699,7 @@ func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 type ListFinishedJobsResponse struct {
@@ -828,7 +714,7 @@ type ListFinishedJobsResponse struct {
 
 func (x *ListFinishedJobsResponse) Reset() {
 	*x = ListFinishedJobsResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	mi := &file_liana_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +726,7 @@ func (x *ListFinishedJobsResponse) String() string {
 func (*ListFinishedJobsResponse) ProtoMessage() {}
 
 func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	mi := &file_liana_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +739,7 @@ func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListFinishedJobsResponse) GetJobs() []*FinishedJob {
@@ -898,7 +784,7 @@ type FinishedJob struct {
 
 func (x *FinishedJob) Reset() {
 	*x = FinishedJob{}
-	mi := &file_liana_v1_activity_proto_msgTypes[12]
+	mi := &file_liana_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +796,7 @@ func (x *FinishedJob) String() string {
 func (*FinishedJob) ProtoMessage() {}
 
 func (x *FinishedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[12]
+	mi := &file_liana_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +809,7 @@ func (x *FinishedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedJob.ProtoReflect.Descriptor instead.
 func (*FinishedJob) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FinishedJob) GetId() string {
@@ -999,7 +885,7 @@ type ListLongestRequest struct {
 
 func (x *ListLongestRequest) Reset() {
 	*x = ListLongestRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[13]
+	mi := &file_liana_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +897,7 @@ func (x *ListLongestRequest) String() string {
 func (*ListLongestRequest) ProtoMessage() {}
 
 func (x *ListLongestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[13]
+	mi := &file_liana_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +910,7 @@ func (x *ListLongestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLongestRequest.ProtoReflect.Descriptor instead.
 func (*ListLongestRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListLongestRequest) GetLimit() uint32 {
@@ -1046,7 +932,7 @@ type ListLongestResponse struct {
 
 func (x *ListLongestResponse) Reset() {
 	*x = ListLongestResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[14]
+	mi := &file_liana_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +944,7 @@ func (x *ListLongestResponse) String() string {
 func (*ListLongestResponse) ProtoMessage() {}
 
 func (x *ListLongestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[14]
+	mi := &file_liana_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +957,7 @@ func (x *ListLongestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLongestResponse.ProtoReflect.Descriptor instead.
 func (*ListLongestResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListLongestResponse) GetLists() []*LongList {
@@ -1103,7 +989,7 @@ type LongList struct {
 
 func (x *LongList) Reset() {
 	*x = LongList{}
-	mi := &file_liana_v1_activity_proto_msgTypes[15]
+	mi := &file_liana_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1001,7 @@ func (x *LongList) String() string {
 func (*LongList) ProtoMessage() {}
 
 func (x *LongList) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[15]
+	mi := &file_liana_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1014,7 @@ func (x *LongList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LongList.ProtoReflect.Descriptor instead.
 func (*LongList) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LongList) GetVertex() *Vertex {
@@ -1181,7 +1067,7 @@ type GetListShapeRequest struct {
 
 func (x *GetListShapeRequest) Reset() {
 	*x = GetListShapeRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[16]
+	mi := &file_liana_v1_activity_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1193,7 +1079,7 @@ func (x *GetListShapeRequest) String() string {
 func (*GetListShapeRequest) ProtoMessage() {}
 
 func (x *GetListShapeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[16]
+	mi := &file_liana_v1_activity_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1206,7 +1092,7 @@ func (x *GetListShapeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetListShapeRequest.ProtoReflect.Descriptor instead.
 func (*GetListShapeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetListShapeRequest) GetVertex() *Vertex {
@@ -1252,7 +1138,7 @@ type GetListShapeResponse struct {
 
 func (x *GetListShapeResponse) Reset() {
 	*x = GetListShapeResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[17]
+	mi := &file_liana_v1_activity_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1150,7 @@ func (x *GetListShapeResponse) String() string {
 func (*GetListShapeResponse) ProtoMessage() {}
 
 func (x *GetListShapeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[17]
+	mi := &file_liana_v1_activity_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1163,7 @@ func (x *GetListShapeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetListShapeResponse.ProtoReflect.Descriptor instead.
 func (*GetListShapeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetListShapeResponse) GetCount() uint64 {
@@ -1322,7 +1208,7 @@ type TreeShape struct {
 
 func (x *TreeShape) Reset() {
 	*x = TreeShape{}
-	mi := &file_liana_v1_activity_proto_msgTypes[18]
+	mi := &file_liana_v1_activity_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1334,7 +1220,7 @@ func (x *TreeShape) String() string {
 func (*TreeShape) ProtoMessage() {}
 
 func (x *TreeShape) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[18]
+	mi := &file_liana_v1_activity_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1347,7 +1233,7 @@ func (x *TreeShape) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeShape.ProtoReflect.Descriptor instead.
 func (*TreeShape) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeShape) GetOrder() string {
@@ -1390,7 +1276,7 @@ type GetDiagnosticsRequest struct {
 
 func (x *GetDiagnosticsRequest) Reset() {
 	*x = GetDiagnosticsRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[19]
+	mi := &file_liana_v1_activity_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1402,7 +1288,7 @@ func (x *GetDiagnosticsRequest) String() string {
 func (*GetDiagnosticsRequest) ProtoMessage() {}
 
 func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[19]
+	mi := &file_liana_v1_activity_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1415,7 +1301,7 @@ func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*GetDiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetDiagnosticsRequest) GetNode() string {
@@ -1441,7 +1327,7 @@ type GetDiagnosticsResponse struct {
 
 func (x *GetDiagnosticsResponse) Reset() {
 	*x = GetDiagnosticsResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[20]
+	mi := &file_liana_v1_activity_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1453,7 +1339,7 @@ func (x *GetDiagnosticsResponse) String() string {
 func (*GetDiagnosticsResponse) ProtoMessage() {}
 
 func (x *GetDiagnosticsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[20]
+	mi := &file_liana_v1_activity_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1466,7 +1352,7 @@ func (x *GetDiagnosticsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiagnosticsResponse.ProtoReflect.Descriptor instead.
 func (*GetDiagnosticsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetDiagnosticsResponse) GetFiles() []*DiagnosticFile {
@@ -1490,7 +1376,7 @@ type DiagnosticFile struct {
 
 func (x *DiagnosticFile) Reset() {
 	*x = DiagnosticFile{}
-	mi := &file_liana_v1_activity_proto_msgTypes[21]
+	mi := &file_liana_v1_activity_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1502,7 +1388,7 @@ func (x *DiagnosticFile) String() string {
 func (*DiagnosticFile) ProtoMessage() {}
 
 func (x *DiagnosticFile) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[21]
+	mi := &file_liana_v1_activity_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1515,7 +1401,7 @@ func (x *DiagnosticFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticFile.ProtoReflect.Descriptor instead.
 func (*DiagnosticFile) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DiagnosticFile) GetName() string {
@@ -1550,7 +1436,7 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05nodes\x18\x01 \x03(\v2\x16.liana.v1.NodeActivityR\x05nodes\x12+\n" +
 	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\x125\n" +
 	"\n" +
-	"last_known\x18\x03 \x03(\v2\x16.liana.v1.NodeActivityR\tlastKnown\"\xc0\x04\n" +
+	"last_known\x18\x03 \x03(\v2\x16.liana.v1.NodeActivityR\tlastKnown\"\x8c\x04\n" +
 	"\fNodeActivity\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x18\n" +
@@ -1564,15 +1450,10 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x04time\x18\n" +
 	" \x01(\x03R\x04time\x12\x19\n" +
 	"\bhas_sink\x18\v \x01(\bR\ahasSink\x12T\n" +
-	"\x10sink_lag_seconds\x18\f \x03(\v2*.liana.v1.NodeActivity.SinkLagSecondsEntryR\x0esinkLagSeconds\x122\n" +
-	"\acallers\x18\r \x03(\v2\x18.liana.v1.CallerActivityR\acallers\x1aA\n" +
+	"\x10sink_lag_seconds\x18\f \x03(\v2*.liana.v1.NodeActivity.SinkLagSecondsEntryR\x0esinkLagSeconds\x1aA\n" +
 	"\x13SinkLagSecondsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"_\n" +
-	"\x0eCallerActivity\x12\x16\n" +
-	"\x06caller\x18\x01 \x01(\tR\x06caller\x12\x12\n" +
-	"\x04rate\x18\x02 \x01(\x01R\x04rate\x12!\n" +
-	"\frate_limited\x18\x03 \x01(\x01R\vrateLimited\"\xbf\x01\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xbf\x01\n" +
 	"\rActivityPoint\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12,\n" +
 	"\x05reads\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05reads\x12.\n" +
@@ -1586,17 +1467,12 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x03p99\x18\x04 \x01(\x01R\x03p99\"V\n" +
 	"\x0eMethodActivity\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12,\n" +
-	"\x05calls\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05calls\"-\n" +
-	"\x11GetHeatMapRequest\x12\x18\n" +
-	"\aminutes\x18\x01 \x01(\rR\aminutes\"\xff\x01\n" +
-	"\x12GetHeatMapResponse\x12\x14\n" +
-	"\x05first\x18\x01 \x01(\x03R\x05first\x12\x18\n" +
-	"\aminutes\x18\x02 \x01(\rR\aminutes\x12&\n" +
-	"\x0fslots_per_range\x18\x03 \x01(\rR\rslotsPerRange\x12\x14\n" +
-	"\x05reads\x18\x04 \x03(\rR\x05reads\x12\x16\n" +
-	"\x06writes\x18\x05 \x03(\rR\x06writes\x12+\n" +
-	"\x11unreachable_nodes\x18\x06 \x03(\tR\x10unreachableNodes\x126\n" +
-	"\fhot_vertices\x18\a \x03(\v2\x13.liana.v1.HotVertexR\vhotVertices\"\xa1\x01\n" +
+	"\x05calls\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05calls\"2\n" +
+	"\x16ListHotVerticesRequest\x12\x18\n" +
+	"\aminutes\x18\x01 \x01(\rR\aminutes\"~\n" +
+	"\x17ListHotVerticesResponse\x126\n" +
+	"\fhot_vertices\x18\x01 \x03(\v2\x13.liana.v1.HotVertexR\vhotVertices\x12+\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xa1\x01\n" +
 	"\tHotVertex\x12\x16\n" +
 	"\x06minute\x18\x01 \x01(\x03R\x06minute\x12(\n" +
 	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x10\n" +
@@ -1654,11 +1530,10 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x0eDiagnosticFile\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tgzip_data\x18\x02 \x01(\fR\bgzipData\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error2\xca\x05\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error2\xd8\x05\n" +
 	"\bActivity\x12h\n" +
-	"\vGetActivity\x12\x1c.liana.v1.GetActivityRequest\x1a\x1d.liana.v1.GetActivityResponse\"\x1c\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/activity\x12j\n" +
-	"\n" +
-	"GetHeatMap\x12\x1b.liana.v1.GetHeatMapRequest\x1a\x1c.liana.v1.GetHeatMapResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/heat\x12|\n" +
+	"\vGetActivity\x12\x1c.liana.v1.GetActivityRequest\x1a\x1d.liana.v1.GetActivityResponse\"\x1c\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/activity\x12x\n" +
+	"\x0fListHotVertices\x12 .liana.v1.ListHotVerticesRequest\x1a!.liana.v1.ListHotVerticesResponse\" \u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/activity/hot\x12|\n" +
 	"\x10ListFinishedJobs\x12!.liana.v1.ListFinishedJobsRequest\x1a\".liana.v1.ListFinishedJobsResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/jobs\x12p\n" +
 	"\vListLongest\x12\x1c.liana.v1.ListLongestRequest\x1a\x1d.liana.v1.ListLongestResponse\"$\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/activity/longest\x12\x98\x01\n" +
 	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shape\x12]\n" +
@@ -1677,73 +1552,71 @@ func file_liana_v1_activity_proto_rawDescGZIP() []byte {
 	return file_liana_v1_activity_proto_rawDescData
 }
 
-var file_liana_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_liana_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_liana_v1_activity_proto_goTypes = []any{
 	(*GetActivityRequest)(nil),       // 0: liana.v1.GetActivityRequest
 	(*GetActivityResponse)(nil),      // 1: liana.v1.GetActivityResponse
 	(*NodeActivity)(nil),             // 2: liana.v1.NodeActivity
-	(*CallerActivity)(nil),           // 3: liana.v1.CallerActivity
-	(*ActivityPoint)(nil),            // 4: liana.v1.ActivityPoint
-	(*CallActivity)(nil),             // 5: liana.v1.CallActivity
-	(*MethodActivity)(nil),           // 6: liana.v1.MethodActivity
-	(*GetHeatMapRequest)(nil),        // 7: liana.v1.GetHeatMapRequest
-	(*GetHeatMapResponse)(nil),       // 8: liana.v1.GetHeatMapResponse
-	(*HotVertex)(nil),                // 9: liana.v1.HotVertex
-	(*ListFinishedJobsRequest)(nil),  // 10: liana.v1.ListFinishedJobsRequest
-	(*ListFinishedJobsResponse)(nil), // 11: liana.v1.ListFinishedJobsResponse
-	(*FinishedJob)(nil),              // 12: liana.v1.FinishedJob
-	(*ListLongestRequest)(nil),       // 13: liana.v1.ListLongestRequest
-	(*ListLongestResponse)(nil),      // 14: liana.v1.ListLongestResponse
-	(*LongList)(nil),                 // 15: liana.v1.LongList
-	(*GetListShapeRequest)(nil),      // 16: liana.v1.GetListShapeRequest
-	(*GetListShapeResponse)(nil),     // 17: liana.v1.GetListShapeResponse
-	(*TreeShape)(nil),                // 18: liana.v1.TreeShape
-	(*GetDiagnosticsRequest)(nil),    // 19: liana.v1.GetDiagnosticsRequest
-	(*GetDiagnosticsResponse)(nil),   // 20: liana.v1.GetDiagnosticsResponse
-	(*DiagnosticFile)(nil),           // 21: liana.v1.DiagnosticFile
-	nil,                              // 22: liana.v1.NodeActivity.SinkLagSecondsEntry
-	(*Vertex)(nil),                   // 23: liana.v1.Vertex
-	(Direction)(0),                   // 24: liana.v1.Direction
+	(*ActivityPoint)(nil),            // 3: liana.v1.ActivityPoint
+	(*CallActivity)(nil),             // 4: liana.v1.CallActivity
+	(*MethodActivity)(nil),           // 5: liana.v1.MethodActivity
+	(*ListHotVerticesRequest)(nil),   // 6: liana.v1.ListHotVerticesRequest
+	(*ListHotVerticesResponse)(nil),  // 7: liana.v1.ListHotVerticesResponse
+	(*HotVertex)(nil),                // 8: liana.v1.HotVertex
+	(*ListFinishedJobsRequest)(nil),  // 9: liana.v1.ListFinishedJobsRequest
+	(*ListFinishedJobsResponse)(nil), // 10: liana.v1.ListFinishedJobsResponse
+	(*FinishedJob)(nil),              // 11: liana.v1.FinishedJob
+	(*ListLongestRequest)(nil),       // 12: liana.v1.ListLongestRequest
+	(*ListLongestResponse)(nil),      // 13: liana.v1.ListLongestResponse
+	(*LongList)(nil),                 // 14: liana.v1.LongList
+	(*GetListShapeRequest)(nil),      // 15: liana.v1.GetListShapeRequest
+	(*GetListShapeResponse)(nil),     // 16: liana.v1.GetListShapeResponse
+	(*TreeShape)(nil),                // 17: liana.v1.TreeShape
+	(*GetDiagnosticsRequest)(nil),    // 18: liana.v1.GetDiagnosticsRequest
+	(*GetDiagnosticsResponse)(nil),   // 19: liana.v1.GetDiagnosticsResponse
+	(*DiagnosticFile)(nil),           // 20: liana.v1.DiagnosticFile
+	nil,                              // 21: liana.v1.NodeActivity.SinkLagSecondsEntry
+	(*Vertex)(nil),                   // 22: liana.v1.Vertex
+	(Direction)(0),                   // 23: liana.v1.Direction
 }
 var file_liana_v1_activity_proto_depIdxs = []int32{
 	2,  // 0: liana.v1.GetActivityResponse.nodes:type_name -> liana.v1.NodeActivity
 	2,  // 1: liana.v1.GetActivityResponse.last_known:type_name -> liana.v1.NodeActivity
-	4,  // 2: liana.v1.NodeActivity.points:type_name -> liana.v1.ActivityPoint
-	6,  // 3: liana.v1.NodeActivity.methods:type_name -> liana.v1.MethodActivity
-	22, // 4: liana.v1.NodeActivity.sink_lag_seconds:type_name -> liana.v1.NodeActivity.SinkLagSecondsEntry
-	3,  // 5: liana.v1.NodeActivity.callers:type_name -> liana.v1.CallerActivity
-	5,  // 6: liana.v1.ActivityPoint.reads:type_name -> liana.v1.CallActivity
-	5,  // 7: liana.v1.ActivityPoint.writes:type_name -> liana.v1.CallActivity
-	5,  // 8: liana.v1.ActivityPoint.resp:type_name -> liana.v1.CallActivity
-	5,  // 9: liana.v1.MethodActivity.calls:type_name -> liana.v1.CallActivity
-	9,  // 10: liana.v1.GetHeatMapResponse.hot_vertices:type_name -> liana.v1.HotVertex
-	23, // 11: liana.v1.HotVertex.vertex:type_name -> liana.v1.Vertex
-	12, // 12: liana.v1.ListFinishedJobsResponse.jobs:type_name -> liana.v1.FinishedJob
-	23, // 13: liana.v1.FinishedJob.vertex:type_name -> liana.v1.Vertex
-	15, // 14: liana.v1.ListLongestResponse.lists:type_name -> liana.v1.LongList
-	23, // 15: liana.v1.LongList.vertex:type_name -> liana.v1.Vertex
-	24, // 16: liana.v1.LongList.direction:type_name -> liana.v1.Direction
-	23, // 17: liana.v1.GetListShapeRequest.vertex:type_name -> liana.v1.Vertex
-	24, // 18: liana.v1.GetListShapeRequest.direction:type_name -> liana.v1.Direction
-	18, // 19: liana.v1.GetListShapeResponse.trees:type_name -> liana.v1.TreeShape
-	21, // 20: liana.v1.GetDiagnosticsResponse.files:type_name -> liana.v1.DiagnosticFile
-	0,  // 21: liana.v1.Activity.GetActivity:input_type -> liana.v1.GetActivityRequest
-	7,  // 22: liana.v1.Activity.GetHeatMap:input_type -> liana.v1.GetHeatMapRequest
-	10, // 23: liana.v1.Activity.ListFinishedJobs:input_type -> liana.v1.ListFinishedJobsRequest
-	13, // 24: liana.v1.Activity.ListLongest:input_type -> liana.v1.ListLongestRequest
-	16, // 25: liana.v1.Activity.GetListShape:input_type -> liana.v1.GetListShapeRequest
-	19, // 26: liana.v1.Activity.GetDiagnostics:input_type -> liana.v1.GetDiagnosticsRequest
-	1,  // 27: liana.v1.Activity.GetActivity:output_type -> liana.v1.GetActivityResponse
-	8,  // 28: liana.v1.Activity.GetHeatMap:output_type -> liana.v1.GetHeatMapResponse
-	11, // 29: liana.v1.Activity.ListFinishedJobs:output_type -> liana.v1.ListFinishedJobsResponse
-	14, // 30: liana.v1.Activity.ListLongest:output_type -> liana.v1.ListLongestResponse
-	17, // 31: liana.v1.Activity.GetListShape:output_type -> liana.v1.GetListShapeResponse
-	20, // 32: liana.v1.Activity.GetDiagnostics:output_type -> liana.v1.GetDiagnosticsResponse
-	27, // [27:33] is the sub-list for method output_type
-	21, // [21:27] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	3,  // 2: liana.v1.NodeActivity.points:type_name -> liana.v1.ActivityPoint
+	5,  // 3: liana.v1.NodeActivity.methods:type_name -> liana.v1.MethodActivity
+	21, // 4: liana.v1.NodeActivity.sink_lag_seconds:type_name -> liana.v1.NodeActivity.SinkLagSecondsEntry
+	4,  // 5: liana.v1.ActivityPoint.reads:type_name -> liana.v1.CallActivity
+	4,  // 6: liana.v1.ActivityPoint.writes:type_name -> liana.v1.CallActivity
+	4,  // 7: liana.v1.ActivityPoint.resp:type_name -> liana.v1.CallActivity
+	4,  // 8: liana.v1.MethodActivity.calls:type_name -> liana.v1.CallActivity
+	8,  // 9: liana.v1.ListHotVerticesResponse.hot_vertices:type_name -> liana.v1.HotVertex
+	22, // 10: liana.v1.HotVertex.vertex:type_name -> liana.v1.Vertex
+	11, // 11: liana.v1.ListFinishedJobsResponse.jobs:type_name -> liana.v1.FinishedJob
+	22, // 12: liana.v1.FinishedJob.vertex:type_name -> liana.v1.Vertex
+	14, // 13: liana.v1.ListLongestResponse.lists:type_name -> liana.v1.LongList
+	22, // 14: liana.v1.LongList.vertex:type_name -> liana.v1.Vertex
+	23, // 15: liana.v1.LongList.direction:type_name -> liana.v1.Direction
+	22, // 16: liana.v1.GetListShapeRequest.vertex:type_name -> liana.v1.Vertex
+	23, // 17: liana.v1.GetListShapeRequest.direction:type_name -> liana.v1.Direction
+	17, // 18: liana.v1.GetListShapeResponse.trees:type_name -> liana.v1.TreeShape
+	20, // 19: liana.v1.GetDiagnosticsResponse.files:type_name -> liana.v1.DiagnosticFile
+	0,  // 20: liana.v1.Activity.GetActivity:input_type -> liana.v1.GetActivityRequest
+	6,  // 21: liana.v1.Activity.ListHotVertices:input_type -> liana.v1.ListHotVerticesRequest
+	9,  // 22: liana.v1.Activity.ListFinishedJobs:input_type -> liana.v1.ListFinishedJobsRequest
+	12, // 23: liana.v1.Activity.ListLongest:input_type -> liana.v1.ListLongestRequest
+	15, // 24: liana.v1.Activity.GetListShape:input_type -> liana.v1.GetListShapeRequest
+	18, // 25: liana.v1.Activity.GetDiagnostics:input_type -> liana.v1.GetDiagnosticsRequest
+	1,  // 26: liana.v1.Activity.GetActivity:output_type -> liana.v1.GetActivityResponse
+	7,  // 27: liana.v1.Activity.ListHotVertices:output_type -> liana.v1.ListHotVerticesResponse
+	10, // 28: liana.v1.Activity.ListFinishedJobs:output_type -> liana.v1.ListFinishedJobsResponse
+	13, // 29: liana.v1.Activity.ListLongest:output_type -> liana.v1.ListLongestResponse
+	16, // 30: liana.v1.Activity.GetListShape:output_type -> liana.v1.GetListShapeResponse
+	19, // 31: liana.v1.Activity.GetDiagnostics:output_type -> liana.v1.GetDiagnosticsResponse
+	26, // [26:32] is the sub-list for method output_type
+	20, // [20:26] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_activity_proto_init() }
@@ -1759,7 +1632,7 @@ func file_liana_v1_activity_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_activity_proto_rawDesc), len(file_liana_v1_activity_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

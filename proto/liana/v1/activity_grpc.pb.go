@@ -20,7 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Activity_GetActivity_FullMethodName      = "/liana.v1.Activity/GetActivity"
-	Activity_GetHeatMap_FullMethodName       = "/liana.v1.Activity/GetHeatMap"
+	Activity_ListHotVertices_FullMethodName  = "/liana.v1.Activity/ListHotVertices"
 	Activity_ListFinishedJobs_FullMethodName = "/liana.v1.Activity/ListFinishedJobs"
 	Activity_ListLongest_FullMethodName      = "/liana.v1.Activity/ListLongest"
 	Activity_GetListShape_FullMethodName     = "/liana.v1.Activity/GetListShape"
@@ -36,8 +36,8 @@ const (
 type ActivityClient interface {
 	// Returns the request rates, latencies and resource usage of each node for up to an hour.
 	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
-	// Returns the number of reads and writes per slot range and minute, and the hottest vertices.
-	GetHeatMap(ctx context.Context, in *GetHeatMapRequest, opts ...grpc.CallOption) (*GetHeatMapResponse, error)
+	// Returns the vertices and counter keys with the most accesses to storage in each minute.
+	ListHotVertices(ctx context.Context, in *ListHotVerticesRequest, opts ...grpc.CallOption) (*ListHotVerticesResponse, error)
 	// Returns the background jobs that finished in the last 24 hours.
 	ListFinishedJobs(ctx context.Context, in *ListFinishedJobsRequest, opts ...grpc.CallOption) (*ListFinishedJobsResponse, error)
 	// Returns the longest edge lists among those read or written since the nodes started.
@@ -66,10 +66,10 @@ func (c *activityClient) GetActivity(ctx context.Context, in *GetActivityRequest
 	return out, nil
 }
 
-func (c *activityClient) GetHeatMap(ctx context.Context, in *GetHeatMapRequest, opts ...grpc.CallOption) (*GetHeatMapResponse, error) {
+func (c *activityClient) ListHotVertices(ctx context.Context, in *ListHotVerticesRequest, opts ...grpc.CallOption) (*ListHotVerticesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetHeatMapResponse)
-	err := c.cc.Invoke(ctx, Activity_GetHeatMap_FullMethodName, in, out, cOpts...)
+	out := new(ListHotVerticesResponse)
+	err := c.cc.Invoke(ctx, Activity_ListHotVertices_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -125,8 +125,8 @@ func (c *activityClient) GetDiagnostics(ctx context.Context, in *GetDiagnosticsR
 type ActivityServer interface {
 	// Returns the request rates, latencies and resource usage of each node for up to an hour.
 	GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error)
-	// Returns the number of reads and writes per slot range and minute, and the hottest vertices.
-	GetHeatMap(context.Context, *GetHeatMapRequest) (*GetHeatMapResponse, error)
+	// Returns the vertices and counter keys with the most accesses to storage in each minute.
+	ListHotVertices(context.Context, *ListHotVerticesRequest) (*ListHotVerticesResponse, error)
 	// Returns the background jobs that finished in the last 24 hours.
 	ListFinishedJobs(context.Context, *ListFinishedJobsRequest) (*ListFinishedJobsResponse, error)
 	// Returns the longest edge lists among those read or written since the nodes started.
@@ -148,8 +148,8 @@ type UnimplementedActivityServer struct{}
 func (UnimplementedActivityServer) GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetActivity not implemented")
 }
-func (UnimplementedActivityServer) GetHeatMap(context.Context, *GetHeatMapRequest) (*GetHeatMapResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetHeatMap not implemented")
+func (UnimplementedActivityServer) ListHotVertices(context.Context, *ListHotVerticesRequest) (*ListHotVerticesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListHotVertices not implemented")
 }
 func (UnimplementedActivityServer) ListFinishedJobs(context.Context, *ListFinishedJobsRequest) (*ListFinishedJobsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListFinishedJobs not implemented")
@@ -202,20 +202,20 @@ func _Activity_GetActivity_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Activity_GetHeatMap_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetHeatMapRequest)
+func _Activity_ListHotVertices_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListHotVerticesRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(ActivityServer).GetHeatMap(ctx, in)
+		return srv.(ActivityServer).ListHotVertices(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Activity_GetHeatMap_FullMethodName,
+		FullMethod: Activity_ListHotVertices_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ActivityServer).GetHeatMap(ctx, req.(*GetHeatMapRequest))
+		return srv.(ActivityServer).ListHotVertices(ctx, req.(*ListHotVerticesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -304,8 +304,8 @@ var Activity_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Activity_GetActivity_Handler,
 		},
 		{
-			MethodName: "GetHeatMap",
-			Handler:    _Activity_GetHeatMap_Handler,
+			MethodName: "ListHotVertices",
+			Handler:    _Activity_ListHotVertices_Handler,
 		},
 		{
 			MethodName: "ListFinishedJobs",

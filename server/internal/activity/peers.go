@@ -21,7 +21,7 @@ type Peers struct {
 type peer struct {
 	updated time.Time
 	report  *pb.NodeActivity // immutable; nil until the first report
-	heat    heatMap
+	hot     hotHistory
 }
 
 // touch returns the entry for a node that has just responded. The caller must hold p.mu.
@@ -30,7 +30,7 @@ func (p *Peers) touch(now time.Time, node string) *peer {
 		p.nodes = map[string]*peer{}
 	}
 	if p.nodes[node] == nil {
-		p.nodes[node] = &peer{heat: heatMap{}}
+		p.nodes[node] = &peer{hot: hotHistory{}}
 	}
 	p.nodes[node].updated = now
 	return p.nodes[node]
@@ -41,7 +41,7 @@ func (p *Peers) Expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.nodes, func(_ string, n *peer) bool {
-		n.heat.expire(now)
+		n.hot.expire(now)
 		return now.Sub(n.updated) > MaxMinutes*time.Minute
 	})
 }
@@ -81,18 +81,21 @@ func (p *Peers) Activity(since time.Time) map[string]*pb.NodeActivity {
 	return out
 }
 
-// UpdateHeatMap stores a node's heat map and takes ownership of it.
-func (p *Peers) UpdateHeatMap(now time.Time, node string, report *pb.GetHeatMapResponse) {
+// UpdateHotVertices stores a node's hot vertices and takes ownership of them.
+func (p *Peers) UpdateHotVertices(now time.Time, node string, hot []*pb.HotVertex) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.touch(now, node).heat.update(report)
+	p.touch(now, node).hot.update(hot)
 }
 
-// AddHeatMaps adds the load of all other nodes to a result of Recorder.HeatMap.
-func (p *Peers) AddHeatMaps(out *pb.GetHeatMapResponse) {
+// AddHotVertices adds the load of all other nodes to the result of Recorder.HotVertices for the same period.
+// Reads are summed because one node serves each read. Writes use the maximum because every replica applies
+// each write.
+func (p *Peers) AddHotVertices(now time.Time, minutes int, hot []*pb.HotVertex) []*pb.HotVertex {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(p.nodes)) {
-		p.nodes[id].heat.addTo(out)
+		hot = mergeHot(hot, p.nodes[id].hot.recent(now, minutes), saturatingAdd, larger)
 	}
+	return hot
 }

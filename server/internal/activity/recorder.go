@@ -1,7 +1,6 @@
 package activity
 
 import (
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -37,9 +36,6 @@ type Method struct {
 	Calls CallStats
 }
 
-// Usage holds the cumulative request counts of one API key.
-type Usage struct{ Requests, RateLimited uint64 }
-
 // Sample holds a node's cumulative totals at one time. Every sample must list the same methods in
 // the same order.
 type Sample struct {
@@ -47,7 +43,6 @@ type Sample struct {
 	Methods []Method
 	RESP    CallStats
 	CPU     time.Duration
-	Callers map[string]Usage
 }
 
 // Recorder stores the history of one node. It is safe for concurrent use.
@@ -55,13 +50,11 @@ type Recorder struct {
 	mu      sync.Mutex
 	samples []Sample // the latest samplesPerMinute+1 samples at most
 	points  []*pb.ActivityPoint
-	heat    heatMap
-
-	slotTotals [Ranges]load[uint64] // the totals at the previous RecordSlots
+	hot     hotHistory
 }
 
 // New returns a Recorder that starts from the given sample.
-func New(initial Sample) *Recorder { return &Recorder{samples: []Sample{initial}, heat: heatMap{}} }
+func New(initial Sample) *Recorder { return &Recorder{samples: []Sample{initial}, hot: hotHistory{}} }
 
 // Record computes the rates between the previous sample and s, and adds them to the history as one
 // data point.
@@ -142,33 +135,6 @@ func (r *Recorder) Methods() []*pb.MethodActivity {
 				Calls:  toProto(&delta, last.At.Sub(first.At)),
 			})
 		}
-	}
-	return out
-}
-
-// Callers returns the load of the API keys that were used in the last minute, sorted by name.
-func (r *Recorder) Callers() []*pb.CallerActivity {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	first, last := &r.samples[0], &r.samples[len(r.samples)-1]
-	elapsed := last.At.Sub(first.At)
-	var out []*pb.CallerActivity
-	for _, name := range slices.Sorted(maps.Keys(last.Callers)) {
-		before := first.Callers[name]
-		now := last.Callers[name]
-		if now.Requests < before.Requests || now.RateLimited < before.RateLimited {
-			before = Usage{} // The totals have restarted.
-		}
-		if now.Requests == before.Requests {
-			continue
-		}
-
-		out = append(out, &pb.CallerActivity{
-			Caller:      name,
-			Rate:        perSecond(now.Requests-before.Requests, elapsed),
-			RateLimited: perSecond(now.RateLimited-before.RateLimited, elapsed),
-		})
 	}
 	return out
 }

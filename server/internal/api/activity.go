@@ -69,13 +69,20 @@ func (s *activityService) GetActivity(
 	return out, nil
 }
 
-func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
-	out, unreachable, err := gather(ctx, s, req, (*localActivity).GetHeatMap, pb.ActivityClient.GetHeatMap,
-		func(node string, r *pb.GetHeatMapResponse) { s.local.peers.UpdateHeatMap(time.Now(), node, r) })
+func (s *activityService) ListHotVertices(
+	ctx context.Context, req *pb.ListHotVerticesRequest,
+) (*pb.ListHotVerticesResponse, error) {
+	now := time.Now()
+	out, unreachable, err := gather(ctx, s, req, (*localActivity).ListHotVertices, pb.ActivityClient.ListHotVertices,
+		func(node string, r *pb.ListHotVerticesResponse) {
+			s.local.peers.UpdateHotVertices(now, node, r.GetHotVertices())
+		})
 	if err != nil {
 		return nil, err
 	}
-	s.local.peers.AddHeatMaps(out)
+
+	minutes := int(cmp.Or(req.GetMinutes(), defaultHotMinutes))
+	out.HotVertices = s.local.peers.AddHotVertices(now, minutes, out.GetHotVertices())
 	out.UnreachableNodes = unreachable
 	return out, nil
 }

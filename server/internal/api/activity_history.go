@@ -26,7 +26,7 @@ func (enc *encoder) flushBestEffort(ctx context.Context) {
 	_ = enc.flush(ctx)
 }
 
-// RecordHotVertices adds the hottest vertices since the previous call to the heat map. It looks up
+// RecordHotVertices adds the hottest vertices since the previous call to the history. It looks up
 // their string IDs immediately, so that they can still be named during a later outage.
 func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 	a, err := s.localActivity.attached()
@@ -141,9 +141,9 @@ func (s *localActivity) copyFrom(ctx context.Context, node string, client pb.Act
 	}
 	jobs, jobsErr := client.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})
 	s.mergeJobs(jobs.GetJobs())
-	heat, heatErr := client.GetHeatMap(ctx, &pb.GetHeatMapRequest{Minutes: uint32(minutes)})
-	if heatErr == nil {
-		s.peers.UpdateHeatMap(time.Now(), node, heat)
+	hot, hotErr := client.ListHotVertices(ctx, &pb.ListHotVerticesRequest{Minutes: uint32(minutes)})
+	if hotErr == nil {
+		s.peers.UpdateHotVertices(time.Now(), node, hot.GetHotVertices())
 	}
-	return errors.Join(reportErr, jobsErr, heatErr)
+	return errors.Join(reportErr, jobsErr, hotErr)
 }

@@ -27,11 +27,11 @@ type activityInspector interface {
 
 // Defaults and limits of request fields.
 const (
-	defaultMinutes     = 15
-	maxMinutes         = 60
-	defaultHeatMinutes = 60
-	defaultLongest     = 20
-	maxLongest         = 100
+	defaultMinutes    = 15
+	maxMinutes        = 60
+	defaultHotMinutes = 60
+	defaultLongest    = 20
+	maxLongest        = 100
 )
 
 // localActivity implements liana.v1.Activity for this node only.
@@ -86,13 +86,14 @@ func (s *localActivity) GetActivity(_ context.Context, req *pb.GetActivityReques
 		return nil, err
 	}
 	node := a.node.Usage()
-	node.Callers = a.recorder.Callers()
 	node.Points, node.Methods = a.recorder.Points(n*int(time.Minute/activity.SampleInterval)), a.recorder.Methods()
 	return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{node}}, nil
 }
 
-func (s *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
-	n, err := decodeLimit("minutes", req.GetMinutes(), defaultHeatMinutes, activity.MaxMinutes)
+func (s *localActivity) ListHotVertices(
+	_ context.Context, req *pb.ListHotVerticesRequest,
+) (*pb.ListHotVerticesResponse, error) {
+	n, err := decodeLimit("minutes", req.GetMinutes(), defaultHotMinutes, activity.MaxMinutes)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +101,7 @@ func (s *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest)
 	if err != nil {
 		return nil, err
 	}
-	return a.recorder.HeatMap(time.Now(), n), nil
+	return &pb.ListHotVerticesResponse{HotVertices: a.recorder.HotVertices(time.Now(), n)}, nil
 }
 
 func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {

@@ -148,7 +148,6 @@ func TestPagesInBrowser(t *testing.T) {
 		checkLayout(b, "nodes-up", width, "dark", "rgb(20, 23, 26)")
 		checkLayout(b, "nodes-up", width, "light", "rgb(255, 255, 255)")
 	}
-	checkHeatMapCursor(b)
 	checkRefresh(b)
 	checkAPIReference(b)
 	checkNodeDown(b, conn)
@@ -177,7 +176,7 @@ const pageStateScript = `(() => {
     Canvases: all("canvas").length, DrawnCanvases: all("canvas").filter(isDrawn).length,
     Overflows: document.documentElement.scrollWidth > innerWidth,
     SmallTexts: all("main :not(script, title)").filter((e) => hasText(e) && parseFloat(getComputedStyle(e).fontSize) < 11).length,
-    UnnamedControls: all("a, button, input, canvas[tabindex], meter, progress, [role=region]").filter((e) => !hasName(e)).length,
+    UnnamedControls: all("a, button, input, meter, progress, [role=region]").filter((e) => !hasName(e)).length,
   };
 })()`
 
@@ -191,7 +190,7 @@ func checkLayout(b *browser, scenario string, width int64, theme, background str
 		{"explore", "explore?vertex=note:7&list=like:in", "Explore", 0},
 		{"jobs", "jobs", "Jobs", 0},
 		{"caches", "caches", "Caches", 0},
-		{"heat", "heat", "Heat map", 2},
+		{"hot", "hot", "Hot vertices", 0},
 	} {
 		name := fmt.Sprintf("%s-%s-%d-%s", scenario, page.name, width, theme)
 		b.open("/console/" + page.path)
@@ -203,24 +202,6 @@ func checkLayout(b *browser, scenario string, width int64, theme, background str
 			b.t.Errorf("%s: got %+v, want %+v", name, got, want)
 		}
 		b.saveScreenshot(name)
-	}
-}
-
-func checkHeatMapCursor(b *browser) {
-	b.open("/console/heat")
-	got := eval[string](b, `(() => {
-	  const map = document.querySelector("canvas");
-	  map.focus();
-	  for (const key of ["ArrowDown", "ArrowLeft"]) map.dispatchEvent(new KeyboardEvent("keydown", { key, bubbles: true }));
-	  return document.querySelector("output").textContent;
-	})()`)
-	if want := "slots 16 to 31 (shard 0): "; !strings.Contains(got, want) ||
-		!strings.HasSuffix(got, "Hot: counter "+xssPayload) {
-		b.t.Errorf("heat map cursor shows %q, want it to contain %q and the hot counter", got, want)
-	}
-	scale := eval[string](b, `[...document.querySelector(".scale ol").children].map((e) => e.textContent).join(" ")`)
-	if want := "1 5 20 100 600 3K 10K+"; scale != want {
-		b.t.Errorf("got the scale %q, want %q", scale, want)
 	}
 }
 

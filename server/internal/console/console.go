@@ -59,7 +59,7 @@ func (c *Console) pages() []page {
 		{"/console/explore", "Explore", 0, parseTemplate("explore.html"), c.loadExplore},
 		{"/console/jobs", "Jobs", 5, parseTemplate("jobs.html"), c.loadJobs},
 		{"/console/caches", "Caches", 10, parseTemplate("caches.html"), c.loadCaches},
-		{"/console/heat", "Heat map", 10, parseTemplate("heat.html"), c.loadHeat},
+		{"/console/hot", "Hot vertices", 10, parseTemplate("hot.html"), c.loadHot},
 	}
 }
 

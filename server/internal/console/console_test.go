@@ -46,11 +46,11 @@ var wantContent = map[string][]string{
 		"4.2 s", "0, 1, 2, 3",
 	},
 	"/console/caches": {"95.7%", "104,857,600", "counts and metrics", "window of like in", "230 ms"},
-	"/console/heat": {
-		"1232–1247", "90,000", `"slotsPerRange":16`, ">post:at://a/1</a>", "89,000", "post with unknown ID",
+	"/console/hot": {
+		">post:at://a/1</a>", "89,000", "post with unknown ID",
 		"counter &lt;/script",
 	},
-	"/console/heat?minutes=360": {`aria-current="true">6 h`},
+	"/console/hot?minutes=360": {`aria-current="true">6 h`},
 }
 
 func TestPageContent(t *testing.T) {
@@ -103,7 +103,7 @@ func TestErrorsAndEmptyStates(t *testing.T) {
 		want string
 	}{
 		{unavailable, "/console/", http.StatusServiceUnavailable, "not ready yet"},
-		{unavailable, "/console/heat", http.StatusServiceUnavailable, "not ready yet"},
+		{unavailable, "/console/hot", http.StatusServiceUnavailable, "not ready yet"},
 		{noCache, "/console/caches", http.StatusOK, "no cache: start with --redis"},
 		{justStarted, "/console/", http.StatusOK, "Charts appear"},
 		{newFakeConn(), "/console/explore?vertex=" + "%3Cscript%3Ealert(1)", http.StatusBadRequest, "invalid vertex"},
@@ -191,7 +191,7 @@ func TestPagesDuringOutage(t *testing.T) {
 // Only the ID column of the node table shows IDs.
 func TestNodesAreNamedByAddress(t *testing.T) {
 	for path, ids := range map[string]int{
-		"/console/": 2, "/console/jobs": 0, "/console/caches": 0, "/console/heat": 0,
+		"/console/": 2, "/console/jobs": 0, "/console/caches": 0, "/console/hot": 0,
 	} {
 		_, body, _ := get(t, newFakeConnWithNodesDown(1), path)
 		for _, id := range nodeIDs {

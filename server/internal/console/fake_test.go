@@ -83,7 +83,7 @@ func newFakeConn() *fakeConn {
 				{Order: "id", Height: 1, Leaves: 5, Branches: 1}, {Order: "time", Height: 1, Leaves: 4, Branches: 1},
 			},
 		},
-		pb.Activity_GetHeatMap_FullMethodName: fakeHeat(),
+		pb.Activity_ListHotVertices_FullMethodName: fakeHotVertices(),
 		pb.Graph_GetRanking_FullMethodName: &pb.GetRankingResponse{Since: 2e15, Entries: []*pb.RankedVertex{
 			{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Count: 9876},
 			{Vertex: &pb.Vertex{Type: "note", Id: xssPayload}, Count: 5},
@@ -215,21 +215,10 @@ func fakeCaches() *pb.GetCacheStatsResponse {
 	return out
 }
 
-func fakeHeat() *pb.GetHeatMapResponse {
-	const minutes, ranges = 60, 256
-	out := &pb.GetHeatMapResponse{First: time.Now().Unix()/60 - minutes + 1, Minutes: minutes, SlotsPerRange: 16}
-	for m := range minutes {
-		for r := range ranges {
-			reads, writes := uint32((m*7+r*13)%40), uint32((m*3+r*5)%12)
-			if r == 77 {
-				reads, writes = 90_000, 4000 // a hot vertex
-			}
-			if m > 40 && m < 45 {
-				writes *= 40 // a burst
-			}
-			out.Reads, out.Writes = append(out.Reads, reads), append(out.Writes, writes)
-		}
-		minute := out.GetFirst() + int64(m)
+func fakeHotVertices() *pb.ListHotVerticesResponse {
+	out := new(pb.ListHotVerticesResponse)
+	for age := int64(59); age >= 0; age-- {
+		minute := time.Now().Unix()/60 - age
 		out.HotVertices = append(out.HotVertices,
 			&pb.HotVertex{
 				Minute: minute, Vertex: &pb.Vertex{Type: "post", Id: "at://a/1"}, Slot: 1240, Reads: 89_000,
@@ -261,7 +250,7 @@ func (f *fakeConn) respond(method string, m proto.Message, err error) {
 // newFakeConnWithNodesDown simulates a cluster whose first n nodes stopped five minutes ago. With
 // two nodes down, no shard has a quorum.
 func newFakeConnWithNodesDown(n int) *fakeConn {
-	f, cluster, activity, heat := newFakeConn(), fakeCluster(), fakeActivity(), fakeHeat()
+	f, cluster, activity, hot := newFakeConn(), fakeCluster(), fakeActivity(), fakeHotVertices()
 	down := nodeIDs[:n]
 	polled := &health.Cluster{Replication: 3, Unreachable: down}
 	for _, s := range cluster.Shards {
@@ -284,10 +273,10 @@ func newFakeConnWithNodesDown(n int) *fakeConn {
 		activity.Nodes[i].Points, activity.Nodes[i].Time = activity.Nodes[i].Points[:60], activity.Nodes[i].Time-300
 	}
 	activity.LastKnown, activity.Nodes, activity.UnreachableNodes = activity.Nodes[:n], activity.Nodes[n:], down
-	heat.UnreachableNodes = down
+	hot.UnreachableNodes = down
 	f.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
 	f.respond(pb.Activity_GetActivity_FullMethodName, activity, nil)
-	f.respond(pb.Activity_GetHeatMap_FullMethodName, heat, nil)
+	f.respond(pb.Activity_ListHotVertices_FullMethodName, hot, nil)
 	if n > 1 {
 		f.respond(pb.Graph_ListJobs_FullMethodName, nil, status.Error(codes.Unavailable, "shard 0 has no leader"))
 	}

@@ -150,7 +150,7 @@ func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
 	add("Migrate data", newMigrateCommand(env), newImportCommand(env), newExportCommand(env), newSyncCommand(env))
 	add("Back up and recover", newBackupCommand(env), newRestoreCommand(env), newUndoCommand(env))
 	add("Operate the cluster", newClusterCommand(env), newCacheCommand(env), newSinkCommand(env))
-	add("Monitor and troubleshoot", newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline),
+	add("Monitor and troubleshoot", newStatusCommand(env), newCheckCommand(env, cfg.checkOffline),
 		newDebugCommand(env))
 	root.AddCommand(newVersionCommand(env))
 }

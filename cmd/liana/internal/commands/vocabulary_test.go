@@ -168,7 +168,7 @@ var unconfirmedCommands = map[string][]string{
 		"cluster status", "counter get", "debug bundle", "difference", "edge count", "edge get",
 		"edge has", "edge list", "export counters", "export edges",
 		"import status", "intersect", "ranking get",
-		"export vertices", "ranking list", "schema get", "sink status", "status", "top", "traverse", "union", "version",
+		"export vertices", "ranking list", "schema get", "sink status", "status", "traverse", "union", "version",
 		"vertex get", "vertex hidden", "vertex jobs", "vertex status", "watch",
 	},
 	"changes one edge or counter": {

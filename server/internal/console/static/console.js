@@ -1,4 +1,4 @@
-// Draws the charts and the heat map from JSON embedded in the page, and refreshes the page.
+// Draws the charts from JSON embedded in the page, and refreshes the page.
 "use strict";
 
 let charts = [];
@@ -55,166 +55,10 @@ function describe(chart) {
   return chart.title + ", now: " + last.join(", ");
 }
 
-// heatSteps returns the lowest count of each color of a heat map. The steps grow by a constant factor,
-// and are rounded to one significant digit.
-function heatSteps(values) {
-  const highest = values.reduce((a, b) => Math.max(a, b), 1), count = 7;
-  const round = (n) => Math.floor(n / 10 ** Math.floor(Math.log10(n))) * 10 ** Math.floor(Math.log10(n));
-  return [...new Set(Array.from({ length: count }, (_, i) => round(highest ** (i / count))))];
-}
-
-// HeatMap draws the read and write heat maps with a shared cursor.
-class HeatMap {
-  constructor(box, output) {
-    this.map = JSON.parse(box.querySelector("script").textContent);
-    this.ranges = this.map.reads.length / this.map.minutes;
-    this.output = output;
-    this.cursor = null; // minute and range of the cursor
-    this.panels = [...box.querySelectorAll("canvas")].map((canvas) => ({ canvas, image: this.paint(canvas) }));
-    for (const { canvas } of this.panels) {
-      canvas.addEventListener("pointermove", (e) => this.onPointer(canvas, e));
-      canvas.addEventListener("pointerdown", (e) => this.onPointer(canvas, e));
-      canvas.addEventListener("keydown", (e) => this.onKey(e));
-    }
-    this.draw();
-  }
-
-  // paint returns an image with one pixel per cell, and fills in the scale below the canvas.
-  paint(canvas) {
-    const { minutes } = this.map, { kind } = canvas.dataset;
-    const values = this.map[kind], steps = heatSteps(values);
-    const rgb = color(kind === "reads" ? "c0" : "c1").match(/\w\w/g).map((x) => parseInt(x, 16));
-    const opacity = (step) => 0.08 + 0.92 * ((step + 1) / steps.length) ** 2;
-
-    canvas.parentNode.querySelector(".scale ol").replaceChildren(...steps.map((low, step) => {
-      const item = document.createElement("li");
-      item.textContent = low.toLocaleString("en", { notation: "compact" }) + (step === steps.length - 1 ? "+" : "");
-      item.style.borderColor = `rgb(${rgb.join(" ")} / ${opacity(step)})`;
-      return item;
-    }));
-
-    const image = new OffscreenCanvas(minutes, this.ranges);
-    const pixels = new ImageData(minutes, this.ranges);
-    values.forEach((n, i) => {
-      const p = 4 * ((i % this.ranges) * minutes + Math.floor(i / this.ranges));
-      if (n > 0) pixels.data.set([...rgb, 255 * opacity(steps.findLastIndex((low) => low <= n))], p);
-    });
-    image.getContext("2d").putImageData(pixels, 0, 0);
-    return image;
-  }
-
-  draw() {
-    for (const { canvas, image } of this.panels) {
-      const scale = devicePixelRatio, width = canvas.clientWidth, height = canvas.clientHeight;
-      canvas.width = width * scale;
-      canvas.height = height * scale;
-      const g = canvas.getContext("2d");
-      g.scale(scale, scale);
-      g.font = "11px system-ui, sans-serif";
-
-      const box = this.plotArea(canvas);
-      g.strokeStyle = color("line");
-      g.strokeRect(box.x + 0.5, 0.5, box.width - 1, box.height - 1);
-      g.imageSmoothingEnabled = false;
-      g.drawImage(image, box.x, 0, box.width, box.height);
-
-      this.drawAxes(g, box);
-      this.drawNames(g, box, canvas.dataset.kind);
-
-      if (this.cursor) {
-        g.strokeStyle = color("text");
-        g.strokeRect(box.x + (this.cursor.minute * box.width) / this.map.minutes - 1, (this.cursor.range * box.height) / this.ranges - 1,
-          box.width / this.map.minutes + 2, box.height / this.ranges + 2);
-      }
-    }
-  }
-
-  // plotArea returns the part of a canvas between the axis labels and the names of hot vertices.
-  plotArea(canvas) {
-    return { x: 36, width: canvas.clientWidth - 36 - Math.min(130, canvas.clientWidth / 4), height: canvas.clientHeight - 20 };
-  }
-
-  drawAxes(g, box) {
-    g.fillStyle = color("faint");
-    for (let i = 0; i <= 4; i++) {
-      g.textAlign = "right";
-      g.textBaseline = i === 0 ? "top" : i === 4 ? "bottom" : "middle";
-      g.fillText(String(Math.min((i * this.ranges * this.map.slotsPerRange) / 4, 4095)), box.x - 6, (i * box.height) / 4);
-    }
-    for (let i = 0; i <= 3; i++) {
-      g.textAlign = i === 0 ? "left" : i === 3 ? "right" : "center";
-      g.textBaseline = "top";
-      g.fillText(formatTime(60 * (this.map.first + (i * this.map.minutes) / 3)), box.x + (i * box.width) / 3, box.height + 6);
-    }
-  }
-
-  // drawNames labels the rows of the vertices with the most accesses in the whole period. It skips a
-  // label that would overlap another.
-  drawNames(g, box, kind) {
-    const lineHeight = 13, maxLabels = 6, x = box.x + box.width + 3, rows = [];
-
-    const totals = new Map();
-    for (const { name, slot, [kind]: n } of this.map.hot) {
-      const key = slot + " " + name;
-      totals.set(key, { name, slot, total: n + (totals.get(key)?.total ?? 0) });
-    }
-    const hot = [...totals.values()].sort((a, b) => b.total - a.total);
-
-    g.fillStyle = color("text");
-    g.textAlign = "left";
-    g.textBaseline = "middle";
-
-    for (const v of hot) {
-      if (rows.length === maxLabels || v.total <= hot[0].total / 50) break;
-      const exact = ((Math.floor(v.slot / this.map.slotsPerRange) + 0.5) * box.height) / this.ranges;
-      const y = Math.max(lineHeight / 2, exact);
-      if (rows.some((other) => Math.abs(other - y) < lineHeight)) continue;
-      rows.push(y);
-
-      let label = "◂ " + v.name;
-      while (label.length > 3 && x + g.measureText(label).width > g.canvas.clientWidth) label = label.slice(0, -2) + "…";
-      g.fillText(label, x, y);
-    }
-  }
-
-  onPointer(canvas, e) {
-    const box = this.plotArea(canvas), bounds = canvas.getBoundingClientRect();
-    this.moveCursor(Math.floor(((e.clientX - bounds.left - box.x) * this.map.minutes) / box.width),
-      Math.floor(((e.clientY - bounds.top) * this.ranges) / box.height));
-  }
-
-  onKey(e) {
-    const step = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] }[e.key];
-    if (!step) return;
-    e.preventDefault();
-    const from = this.cursor || { minute: this.map.minutes - 1, range: 0 };
-    this.moveCursor(from.minute + step[0], from.range + step[1]);
-  }
-
-  moveCursor(minute, range) {
-    minute = Math.max(0, Math.min(this.map.minutes - 1, minute));
-    range = Math.max(0, Math.min(this.ranges - 1, range));
-    this.cursor = { minute, range };
-    const i = minute * this.ranges + range, slot = range * this.map.slotsPerRange;
-    const shard = this.map.shards.find((s) => s.first <= slot && slot <= s.last);
-    const names = this.map.hot.filter((v) => v.minute === this.map.first + minute && Math.floor(v.slot / this.map.slotsPerRange) === range).map((v) => v.name);
-    this.output.textContent = formatTime(60 * (this.map.first + minute)) + " UTC, slots " + slot + " to " + (slot + this.map.slotsPerRange - 1) +
-      (shard ? " (shard " + shard.id + ")" : "") + ": " + formatNumber(this.map.reads[i]) + " reads, " + formatNumber(this.map.writes[i]) + " writes" +
-      (names.length > 0 ? ". Hot: " + names.join(", ") : "");
-    this.draw();
-  }
-}
-
-let heat = null;
-
 function draw() {
   for (const { u } of charts) u.destroy();
   charts = [];
   document.querySelectorAll(".chart").forEach(drawChart);
-  const box = document.querySelector(".heat");
-  const cursor = heat && heat.cursor;
-  heat = box && new HeatMap(box, document.querySelector(".heat-cell"));
-  if (heat && cursor) heat.moveCursor(cursor.minute, cursor.range);
 }
 
 // refreshTimeout is longer than the server's own limit for a page. It detects a node that hangs.
@@ -277,7 +121,6 @@ draw();
 dark.addEventListener("change", draw);
 addEventListener("resize", () => {
   for (const { u, plot } of charts) u.setSize({ width: plot.clientWidth, height: chartHeight });
-  if (heat) heat.draw();
 });
 const button = document.getElementById("live");
 if (button) enableAutoRefresh(button, Number(document.body.dataset.refresh));

@@ -71,38 +71,38 @@ func local_request_Activity_GetActivity_0(ctx context.Context, marshaler runtime
 	return msg, metadata, err
 }
 
-var filter_Activity_GetHeatMap_0 = &utilities.DoubleArray{Encoding: map[string]int{}, Base: []int(nil), Check: []int(nil)}
+var filter_Activity_ListHotVertices_0 = &utilities.DoubleArray{Encoding: map[string]int{}, Base: []int(nil), Check: []int(nil)}
 
-func request_Activity_GetHeatMap_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.ActivityClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func request_Activity_ListHotVertices_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.ActivityClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
-		protoReq extLianav1.GetHeatMapRequest
+		protoReq extLianav1.ListHotVerticesRequest
 		metadata runtime.ServerMetadata
 	)
 	if err := req.ParseForm(); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
-	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Activity_GetHeatMap_0); err != nil {
+	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Activity_ListHotVertices_0); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
 	if req.Body != nil {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
-	msg, err := client.GetHeatMap(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
+	msg, err := client.ListHotVertices(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
 	return msg, metadata, err
 }
 
-func local_request_Activity_GetHeatMap_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.ActivityServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func local_request_Activity_ListHotVertices_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.ActivityServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
-		protoReq extLianav1.GetHeatMapRequest
+		protoReq extLianav1.ListHotVerticesRequest
 		metadata runtime.ServerMetadata
 	)
 	if err := req.ParseForm(); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
-	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Activity_GetHeatMap_0); err != nil {
+	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Activity_ListHotVertices_0); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
-	msg, err := server.GetHeatMap(ctx, &protoReq)
+	msg, err := server.ListHotVertices(ctx, &protoReq)
 	return msg, metadata, err
 }
 
@@ -273,25 +273,25 @@ func RegisterActivityHandlerServer(ctx context.Context, mux *runtime.ServeMux, s
 		}
 		forward_Activity_GetActivity_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodGet, pattern_Activity_GetHeatMap_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodGet, pattern_Activity_ListHotVertices_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		var stream runtime.ServerTransportStream
 		ctx = grpc.NewContextWithServerTransportStream(ctx, &stream)
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Activity/GetHeatMap", runtime.WithHTTPPathPattern("/v1/activity/heat"))
+		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Activity/ListHotVertices", runtime.WithHTTPPathPattern("/v1/activity/hot"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := local_request_Activity_GetHeatMap_0(annotatedContext, inboundMarshaler, server, req, pathParams)
+		resp, md, err := local_request_Activity_ListHotVertices_0(annotatedContext, inboundMarshaler, server, req, pathParams)
 		md.HeaderMD, md.TrailerMD = metadata.Join(md.HeaderMD, stream.Header()), metadata.Join(md.TrailerMD, stream.Trailer())
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Activity_GetHeatMap_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Activity_ListHotVertices_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodGet, pattern_Activity_ListFinishedJobs_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -410,22 +410,22 @@ func RegisterActivityHandlerClient(ctx context.Context, mux *runtime.ServeMux, c
 		}
 		forward_Activity_GetActivity_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodGet, pattern_Activity_GetHeatMap_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodGet, pattern_Activity_ListHotVertices_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Activity/GetHeatMap", runtime.WithHTTPPathPattern("/v1/activity/heat"))
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Activity/ListHotVertices", runtime.WithHTTPPathPattern("/v1/activity/hot"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := request_Activity_GetHeatMap_0(annotatedContext, inboundMarshaler, client, req, pathParams)
+		resp, md, err := request_Activity_ListHotVertices_0(annotatedContext, inboundMarshaler, client, req, pathParams)
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Activity_GetHeatMap_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Activity_ListHotVertices_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodGet, pattern_Activity_ListFinishedJobs_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -483,7 +483,7 @@ func RegisterActivityHandlerClient(ctx context.Context, mux *runtime.ServeMux, c
 
 var (
 	pattern_Activity_GetActivity_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "activity"}, ""))
-	pattern_Activity_GetHeatMap_0       = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "activity", "heat"}, ""))
+	pattern_Activity_ListHotVertices_0  = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "activity", "hot"}, ""))
 	pattern_Activity_ListFinishedJobs_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "activity", "jobs"}, ""))
 	pattern_Activity_ListLongest_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "activity", "longest"}, ""))
 	pattern_Activity_GetListShape_0     = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3, 2, 4, 1, 0, 4, 1, 5, 5}, []string{"v1", "vertices", "vertex.type", "vertex.id", "edges", "type"}, "shape"))
@@ -491,7 +491,7 @@ var (
 
 var (
 	forward_Activity_GetActivity_0      = runtime.ForwardResponseMessage
-	forward_Activity_GetHeatMap_0       = runtime.ForwardResponseMessage
+	forward_Activity_ListHotVertices_0  = runtime.ForwardResponseMessage
 	forward_Activity_ListFinishedJobs_0 = runtime.ForwardResponseMessage
 	forward_Activity_ListLongest_0      = runtime.ForwardResponseMessage
 	forward_Activity_GetListShape_0     = runtime.ForwardResponseMessage
