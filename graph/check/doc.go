@@ -5,7 +5,7 @@
 // per-shard edge totals and expiry queues match the edges. Edges and counters that cannot be verified
 // are counted in [Report.Skipped].
 //
-// A [Checker] checks a running node, and [Offline] checks the store of a stopped one. A [Comparison]
+// A [Checker] checks a running node, and [Offline] checks the store of a backup. A [Comparison]
 // compares shards with each other, whether they are local or remote.
 //
 // # Edges
@@ -35,6 +35,6 @@
 // # Repair
 //
 // Repairs are Raft commands, so they are ordered with concurrent writes. The forward edge is the
-// source of truth. An unreadable forward list can only be replaced from another replica, or rebuilt
-// offline by [RecoverLists]. The same holds for an inverse list that has stopped its replica.
+// source of truth. An unreadable forward list can only be replaced from another replica, or by a
+// restore. The same holds for an inverse list that has stopped its replica.
 package check

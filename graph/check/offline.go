@@ -19,17 +19,6 @@ import (
 // its inverse but an update for it is still in an outbox, the edge counts as skipped instead of as
 // a fault. progress, if non-nil, is called periodically.
 func Offline(ctx context.Context, store kv.Store, progress func(Progress)) (Report, error) {
-	return offline(ctx, store, progress, true)
-}
-
-// OfflineRows is like Offline, but does not compare edges with their inverses or with derived
-// counters. Use it if the Raft logs have unapplied commands. Shards write to the store at different
-// times, so they need not agree with each other until their logs are replayed.
-func OfflineRows(ctx context.Context, store kv.Store, progress func(Progress)) (Report, error) {
-	return offline(ctx, store, progress, false)
-}
-
-func offline(ctx context.Context, store kv.Store, progress func(Progress), compare bool) (Report, error) {
 	s := newScan(progress)
 	host := offlineHost{}
 	defer host.close()
@@ -62,11 +51,7 @@ func offline(ctx context.Context, store kv.Store, progress func(Progress), compa
 		return nil
 	}
 
-	if compare {
-		err = s.run(ctx, c, confirm)
-	} else {
-		err = s.verifyRows(ctx)
-	}
+	err = s.run(ctx, c, confirm)
 
 	s.report.ResolveStringIDs(s.views.schema, func(vertices []graph.Vertex) []string {
 		texts := make([]string, len(vertices))

@@ -17,7 +17,10 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 )
+
+var poll = polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}
 
 // repairAll alternates checks and repairs until no faults remain. It returns the number of repairs.
 func repairAll(t *testing.T, s *store.Store) (done int) {

@@ -288,7 +288,7 @@ func (s *scan) reportCorruptList(v *view.View, l graph.ListKey, err error) {
 		s.report.Faultf("%s: %v", listName(v.Schema, l), err)
 		repairs.Lists = append(repairs.Lists, l)
 	} else {
-		s.report.Faultf("%s: %v; if the shard has no healthy replica, stop the node and run `lianad recover lists`",
+		s.report.Faultf("%s: %v; if the shard has no healthy replica, restore a backup into a new cluster",
 			listName(v.Schema, l), err)
 	}
 	if !slices.Contains(repairs.CorruptShards, v.Shard) {

@@ -82,7 +82,6 @@ func (f fixture) testDirectory(t *testing.T) {
 	s.write(want, 3)
 	s.liana("check")
 	must(t, s.Close())
-	s.liana("check", "--data-dir", data)
 	start(t, data, clock).verify(want)
 }
 

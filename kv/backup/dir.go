@@ -47,7 +47,7 @@ func OpenDir(dir string, mode Mode) (*Repository, error) {
 		return NewRepository(d, dir)
 	}
 
-	lock, err := datadir.Acquire(filepath.Join(dir, LockName), false)
+	lock, err := datadir.Acquire(filepath.Join(dir, LockName))
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock %s; another backup or prune may be running: %w", dir, err)
 	}

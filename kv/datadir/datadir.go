@@ -57,8 +57,6 @@ type Options struct {
 	// The node ID is saved before the call and reused after a failure, so retries do not register
 	// several nodes. After ErrJoinRejected, the next attempt uses a new ID.
 	Join func(nodeID string) (Identity, error)
-	// ReadOnly opens an existing directory with a shared lock, which excludes writers.
-	ReadOnly bool
 }
 
 // Dir is an open data directory.
@@ -102,21 +100,21 @@ func open(path string, opts Options) (*Dir, error) {
 
 	// Validate before locking, because Acquire creates and writes the lock file.
 	_, err := readIdentity(path, opts.Shards)
-	if errors.Is(err, ErrNotExist) && !opts.ReadOnly {
+	if errors.Is(err, ErrNotExist) {
 		err = makeDir(path)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	lock, err := Acquire(filepath.Join(path, lockFile), opts.ReadOnly)
+	lock, err := Acquire(filepath.Join(path, lockFile))
 	if err != nil {
 		return nil, err
 	}
 
 	// Another process may have initialized the directory in the meantime.
 	id, err := readIdentity(path, opts.Shards)
-	if errors.Is(err, ErrNotExist) && !opts.ReadOnly {
+	if errors.Is(err, ErrNotExist) {
 		id, err = create(path, opts)
 	}
 	if err != nil {

@@ -162,7 +162,6 @@ func TestOpenErrors(t *testing.T) {
 			"shards has the wrong type",
 		},
 		{"trailing data", edit("\n}\n", "\n}\n{}"), Options{}, kv.ErrCorruption, "JSON"},
-		{"read-only, empty", func(*testing.T, string) {}, Options{ReadOnly: true}, ErrNotExist, "lianad start"},
 		{"too many shards", valid, Options{Shards: MaxShards + 1}, nil, "4096"},
 		{"negative shards", valid, Options{Shards: -1}, nil, "1 to"},
 	}
@@ -228,26 +227,17 @@ func TestOpenAfterInterruptedCreation(t *testing.T) {
 	writeFile(t, filepath.Join(path, lockFile), "")
 	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 9, "clus`)
 	mustClose(t, mustOpen(t, path, Options{}))
-	mustClose(t, mustOpen(t, path, Options{ReadOnly: true}))
+	mustClose(t, mustOpen(t, path, Options{}))
 }
 
 func TestLockErrorNamesProcess(t *testing.T) {
 	path := t.TempDir()
 	d := mustOpen(t, path, Options{})
-	for _, opts := range []Options{{}, {ReadOnly: true}} {
-		_, err := Open(path, opts)
-		if !errors.Is(err, kv.ErrLocked) || !strings.Contains(err.Error(), fmt.Sprintf("process %d", os.Getpid())) {
-			t.Errorf("%+v: %v", opts, err)
-		}
+	_, err := Open(path, Options{})
+	if !errors.Is(err, kv.ErrLocked) || !strings.Contains(err.Error(), fmt.Sprintf("process %d", os.Getpid())) {
+		t.Errorf("got %v, want ErrLocked with the process ID", err)
 	}
 	mustClose(t, d)
-
-	a, b := mustOpen(t, path, Options{ReadOnly: true}), mustOpen(t, path, Options{ReadOnly: true})
-	if _, err := Open(path, Options{}); !errors.Is(err, kv.ErrLocked) {
-		t.Errorf("Open with active readers: got %v, want ErrLocked", err)
-	}
-	mustClose(t, a)
-	mustClose(t, b)
 	mustClose(t, mustOpen(t, path, Options{}))
 }
 
@@ -255,7 +245,7 @@ func TestLockErrorNamesProcess(t *testing.T) {
 func TestReleaseIgnoresCopiesOfDescriptor(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "LOCK")
 	for range 2 {
-		l, err := Acquire(path, false)
+		l, err := Acquire(path)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -299,12 +289,12 @@ func TestKilledProcessReleasesLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = cmd.Wait()
-	reader := mustOpen(t, path, Options{ReadOnly: true})
+	next := mustOpen(t, path, Options{})
 	_, err = Open(path, Options{})
 	if !errors.Is(err, kv.ErrLocked) || strings.Contains(err.Error(), "process "+fmt.Sprint(cmd.Process.Pid)) {
 		t.Errorf("got %v, want ErrLocked without the stale process ID", err)
 	}
-	mustClose(t, reader)
+	mustClose(t, next)
 	mustClose(t, mustOpen(t, path, Options{}))
 }
 

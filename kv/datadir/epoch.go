@@ -14,7 +14,7 @@ var (
 	// ErrSuperseded means that the cluster was recovered without this node.
 	ErrSuperseded = errors.New("the cluster was recovered without this node")
 	// ErrRecoveryUnfinished means that a recovery has changed only some of the node's replicas.
-	ErrRecoveryUnfinished = errors.New("`lianad recover apply` did not finish")
+	ErrRecoveryUnfinished = errors.New("the node has not finished applying a promotion")
 )
 
 // EpochState is what a node knows about the recoveries of its cluster.
@@ -39,7 +39,8 @@ func (s EpochState) LastNumber() uint32 {
 func (s EpochState) Check() error {
 	switch {
 	case s.Recovering:
-		return fmt.Errorf("%w: run it again with the same reports", ErrRecoveryUnfinished)
+		return fmt.Errorf("%w, and has lost its record of it: move the data directory away, "+
+			"and start the node with --join", ErrRecoveryUnfinished)
 	case !s.SupersededBy.IsZero():
 		return fmt.Errorf("%w: the node is in epoch %v, but the cluster has moved on to epoch %v. "+
 			"The node's data is intact. Print the writes that the cluster lacks with `lianad recover changes`, move "+

@@ -104,7 +104,7 @@ func TestOlderFormatIsRejectedUntouched(t *testing.T) {
 			}
 		}
 		check("Validate", Validate(path))
-		for _, opts := range []Options{{}, {ReadOnly: true}, {Shards: 2}, {Join: join}} {
+		for _, opts := range []Options{{}, {Shards: 2}, {Join: join}} {
 			_, err := Open(path, opts)
 			check(fmt.Sprintf("Open(%+v)", opts), err)
 		}

@@ -12,28 +12,21 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Lock is a file lock (flock), which the kernel releases when the process exits. An exclusive
+// Lock is a file lock (flock), which the kernel releases when the process exits. The
 // holder writes its process ID to the file for use in error messages.
 type Lock struct {
 	file *os.File
 }
 
-// Acquire takes a shared or exclusive lock on the file at path, creating the file if necessary. It
+// Acquire takes an exclusive lock on the file at path, creating the file if necessary. It
 // returns kv.ErrLocked without waiting if the lock is unavailable.
-func Acquire(path string, shared bool) (*Lock, error) {
-	flags := os.O_RDWR | os.O_CREATE
-	how := syscall.LOCK_EX
-	if shared {
-		flags = os.O_RDONLY | os.O_CREATE
-		how = syscall.LOCK_SH
-	}
-
-	f, err := os.OpenFile(path, flags, 0o600)
+func Acquire(path string) (*Lock, error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB); err != nil {
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		defer f.Close()
 		if errors.Is(err, syscall.EWOULDBLOCK) {
 			return nil, fmt.Errorf("%w%s", kv.ErrLocked, describeHolder(f))
@@ -41,11 +34,9 @@ func Acquire(path string, shared bool) (*Lock, error) {
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
 
+	// Ignore write errors. The process ID is only informational, and a full disk must not prevent startup.
 	l := &Lock{file: f}
-	if !shared {
-		// Ignore write errors. The process ID is only informational, and a full disk must not prevent startup.
-		_ = l.setContent(strconv.Itoa(os.Getpid()) + "\n")
-	}
+	_ = l.setContent(strconv.Itoa(os.Getpid()) + "\n")
 	return l, nil
 }
 
@@ -60,7 +51,7 @@ func (l *Lock) setContent(text string) error {
 // Release releases the lock. It keeps the file, because deleting it would let two processes lock
 // different files with the same name.
 func (l *Lock) Release() error {
-	_ = l.setContent("") // fails harmlessly for a shared lock, whose file is read-only
+	_ = l.setContent("") // The process ID is only informational.
 	// Unlock explicitly. Close releases a flock only when all copies of the descriptor are closed, and
 	// a child process holds a copy between fork and exec.
 	return errors.Join(syscall.Flock(int(l.file.Fd()), syscall.LOCK_UN), l.file.Close())

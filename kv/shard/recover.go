@@ -218,23 +218,6 @@ func (r *offlineReplica) forEachCommand(do func(command []byte) error) error {
 	})
 }
 
-// TruncateApplied deletes the applied entries from the log of a stopped replica. Call it before
-// modifying the state outside Raft, so that new replicas receive a snapshot instead of replaying
-// the log.
-func (n *Node) TruncateApplied(id uint32) error {
-	r, err := n.openOffline(id)
-	if err != nil {
-		return err
-	}
-	if err := n.cfg.State.Flush(); err != nil { // The state must be durable before its log is deleted.
-		return err
-	}
-	if _, err := r.log.TruncateBefore(r.Applied.Index); err != nil {
-		return err
-	}
-	return n.cfg.Log.Flush()
-}
-
 // Recover makes a stopped replica the only voter of its group and appends the given commands to its log.
 // If the log ends with those changes already, Recover does nothing and returns false. Unlike
 // raft.RecoverCluster, it does not replay the log.
@@ -337,25 +320,6 @@ func (n *Node) adoptStateAsSnapshot(id uint32) error {
 		return err
 	}
 	return n.cfg.State.Flush()
-}
-
-// CountUnapplied returns the number of unapplied commands in the Raft logs of a stopped node. It
-// does not modify the stores.
-func CountUnapplied(state, log kv.Store) (count int, err error) {
-	shards, err := listReplicas(state)
-	if err != nil {
-		return 0, err
-	}
-	for _, id := range shards {
-		r, err := readOffline(state, raftlog.NewCommitter(log), id)
-		if err == nil {
-			err = r.forEachCommand(func([]byte) error { count++; return nil })
-		}
-		if err != nil && !errors.Is(err, ErrNoReplica) {
-			return 0, err
-		}
-	}
-	return count, nil
 }
 
 // VerifyStable checks the stable store at path. It returns ErrStableCorrupt if it is corrupt.

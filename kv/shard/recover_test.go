@@ -165,36 +165,6 @@ func TestRecoverRejectsRunningReplica(t *testing.T) {
 	}
 }
 
-func TestTruncateAppliedForcesSnapshot(t *testing.T) {
-	withFakeClock(t, func(t *testing.T) {
-		tc := newCluster(t, 2, nil)
-		survivor, next := tc.nodes[0], tc.nodes[1]
-		tc.open(survivor)
-		survivor.startShard(1)
-		for range 20 {
-			tc.add("a")
-		}
-		tc.close(survivor)
-		tc.open(survivor)
-		for range 2 { // The call must be idempotent.
-			tc.must(survivor.node.TruncateApplied(1))
-		}
-		r, err := survivor.node.openOffline(1)
-		tc.must(err)
-		if first, _ := r.log.Bounds(); first != r.Applied.Index {
-			t.Errorf("the log starts at %d, want the applied index %d", first, r.Applied.Index)
-		}
-		survivor.startShard(1)
-		if got := tc.add("a"); got != 21 {
-			t.Errorf("a is %d, want 21", got)
-		}
-		tc.open(next)
-		tc.join(next)
-		tc.add("a")
-		tc.waitForConvergence()
-	})
-}
-
 // A learner may have entries that its sole voter has lost, so it must not stay in the group. Its own log
 // must get no entry that the leader did not write.
 func TestRecoverLogWithLearner(t *testing.T) {

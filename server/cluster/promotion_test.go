@@ -31,7 +31,7 @@ func TestOnlyAPrefixOfTheNewestLogIsKept(t *testing.T) {
 		i := slices.IndexFunc(survivors[1].Shards, func(r shard.StoredReplica) bool { return r.Shard == 0 })
 		test.change(&survivors[1].Shards[i])
 
-		r, err := PlanRecovery(survivors)
+		r, err := planRecovery(survivors)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestOnlyAPrefixOfTheNewestLogIsKept(t *testing.T) {
 // Voters that have a quorum could elect a leader with their old configuration.
 func TestVotersOfAnIntactCatalogAreNotKept(t *testing.T) {
 	same := func(uint32, string) (uint64, uint64) { return 8, 60 }
-	r, err := PlanRecovery(survivorsOf(testMap(t, 5), []string{"n00", "n01", "n02"}, same))
+	r, err := planRecovery(survivorsOf(testMap(t, 5), []string{"n00", "n01", "n02"}, same))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func TestRecoveryIncludesASplitThatTheMapHasMissed(t *testing.T) {
 	survivors[0].Shards = append(survivors[0].Shards, child)
 	survivors[0].Heads = map[uint32]replica.Head{99: {FirstSlot: graph.Slot(at)}}
 
-	r, err := PlanRecovery(survivors)
+	r, err := planRecovery(survivors)
 	if err != nil {
 		t.Fatal(err)
 	}

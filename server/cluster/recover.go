@@ -140,11 +140,6 @@ var (
 	ErrUnrecoverable = errors.New("these nodes cannot be recovered")
 )
 
-// PlanRecovery is Promotion.Plan for a recovery that keeps the primary region.
-func PlanRecovery(survivors []Survivor) (*Recovery, error) {
-	return NewPromotion(NextEpochNumber(survivors), "", survivors).Plan()
-}
-
 // Plan returns a plan that turns the surviving nodes into a working cluster. It fails if a data shard or the
 // catalog has no surviving replica, or if a shard has missed a restore.
 func (p *Promotion) Plan() (*Recovery, error) {
@@ -215,7 +210,7 @@ func (r *Recovery) addShards() error {
 		replicas := survivingReplicas(s.ID, r.Survivors)
 		if len(replicas) == 0 {
 			return fmt.Errorf("%w: among the surviving nodes, none has a replica of %s; "+
-				"include a node or data directory that has one", ErrUnrecoverable, catalog.ShardName(s.ID))
+				"start a node that has one", ErrUnrecoverable, catalog.ShardName(s.ID))
 		}
 
 		groups := [][]shard.StoredReplica{replicas}
@@ -324,7 +319,7 @@ func newestMap(survivors []Survivor) (*catalog.Map, error) {
 				ErrUnrecoverable, s.Node, s.ClusterID, survivors[0].Node, survivors[0].ClusterID)
 		case s.Epoch != survivors[0].Epoch:
 			return nil, fmt.Errorf("%w: node %s is in epoch %v, but node %s is in epoch %v; "+
-				"finish the earlier recovery with its original reports, or leave out the nodes of one epoch",
+				"stop the nodes of one epoch, and name them with --lost",
 				ErrUnrecoverable, s.Node, s.Epoch, survivors[0].Node, survivors[0].Epoch)
 		case slices.Contains(surviving, s.Node):
 			return nil, fmt.Errorf("%w: node %s is listed twice", ErrUnrecoverable, s.Node)

@@ -18,7 +18,7 @@ func sameLogs(uint32, string) (term, last uint64) { return 3, 9 }
 
 func mustPlan(t *testing.T, survivors []Survivor) *Recovery {
 	t.Helper()
-	plan, err := PlanRecovery(survivors)
+	plan, err := planRecovery(survivors)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestRecoveryEpoch(t *testing.T) {
 
 	mixed := of("n00", "n01")
 	mixed[0].Epoch = first
-	if _, err := PlanRecovery(mixed); !errors.Is(err, ErrUnrecoverable) {
+	if _, err := planRecovery(mixed); !errors.Is(err, ErrUnrecoverable) {
 		t.Errorf("survivors of two epochs: got %v, want ErrUnrecoverable", err)
 	}
 
@@ -158,7 +158,7 @@ func TestRecoveryRefusesShardThatMissedRestore(t *testing.T) {
 			}
 		}
 
-		_, err := PlanRecovery(survivors)
+		_, err := planRecovery(survivors)
 		ok := err == nil
 		if test.refused != "" {
 			ok = errors.Is(err, ErrUnrecoverable) && strings.Contains(err.Error(), test.refused+" has missed")

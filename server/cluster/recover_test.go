@@ -43,7 +43,7 @@ func survivorsOf(
 func TestRecoveryKeepsNewestReplica(t *testing.T) {
 	m := testMap(t, 5) // Shard i is on nodes i to i+2, and the catalog is on nodes 0 to 2.
 	same := func(uint32, string) (uint64, uint64) { return 8, 60 }
-	r, err := PlanRecovery(survivorsOf(m, []string{"n02", "n04"}, same))
+	r, err := planRecovery(survivorsOf(m, []string{"n02", "n04"}, same))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func TestRecoveryKeepsNewestReplica(t *testing.T) {
 		t.Errorf("recovered %v, want %v", got, want)
 	}
 	// With two of five replicas left, a higher term wins over a longer log.
-	r, err = PlanRecovery(survivorsOf(testMapWithReplication(t, 5, 5), []string{"n02", "n03"},
+	r, err = planRecovery(survivorsOf(testMapWithReplication(t, 5, 5), []string{"n02", "n03"},
 		func(id uint32, node string) (uint64, uint64) {
 			switch {
 			case node == "n03":
@@ -94,7 +94,7 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 	survivors[0].Shards[0].Members = all
 	survivors[1].Shards = append(survivors[1].Shards,
 		shard.StoredReplica{Shard: catalogShard, Replica: learner.Replica, Term: 8, LastIndex: 70, Members: all})
-	r, err := PlanRecovery(survivors)
+	r, err := planRecovery(survivors)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 	parent.Splitting = &catalog.Split{At: parent.Last, New: 99}
 	survivors := survivorsOf(m, []string{"n02", "n04"}, func(uint32, string) (uint64, uint64) { return 8, 60 })
 	plan := func() map[uint32]string {
-		r, err := PlanRecovery(survivors)
+		r, err := planRecovery(survivors)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -146,7 +146,7 @@ func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 func TestRecoveryUpdatesCatalog(t *testing.T) {
 	m := testMap(t, 3)
 	survivors := survivorsOf(m, []string{"n01"}, func(uint32, string) (uint64, uint64) { return 3, 9 })
-	r, err := PlanRecovery(survivors)
+	r, err := planRecovery(survivors)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +198,7 @@ func TestPlanRecoveryErrors(t *testing.T) {
 		"no longer a member":                 survivorsOf(removed, []string{"n00", "n02"}, same),
 		"the cluster map stored on node n02": {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
 	} {
-		_, err := PlanRecovery(survivors)
+		_, err := planRecovery(survivors)
 		refused := errors.Is(err, ErrUnrecoverable) || errors.Is(err, ErrQuorumIntact)
 		if !refused || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)
@@ -240,4 +240,9 @@ func (m testCatalog) apply(cmds [][]byte) (out []catalog.Result) {
 		out = append(out, r.(catalog.Result))
 	}
 	return out
+}
+
+// planRecovery returns the plan of a promotion that keeps the primary region.
+func planRecovery(survivors []Survivor) (*Recovery, error) {
+	return NewPromotion(NextEpochNumber(survivors), "", survivors).Plan()
 }

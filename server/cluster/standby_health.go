@@ -146,7 +146,7 @@ func withWorkingCopy(shard uint32, holders []string, reports nodeReports) []stri
 	})
 }
 
-// promotionProblem returns why PlanRecovery would reject the nodes of a region that respond, or why they could not
+// promotionProblem returns why Promotion.Plan would reject the nodes of a region that respond, or why they could not
 // serve afterward. It returns "" if there is no such reason. A copy that has missed a split shows as a missing copy
 // of the new shard.
 func promotionProblem(mp *catalog.Map, reports nodeReports, region string, restores uint64) string {

@@ -18,9 +18,7 @@ func TestOlderDataDirectoryIsRejectedUntouched(t *testing.T) {
 	}
 	for _, args := range [][]string{
 		testenv.StartArgs(dir),
-		{"recover", "report", "--data-dir", dir},
-		{"recover", "apply", "--yes", "--data-dir", dir},
-		{"recover", "lists", "--yes", "--data-dir", dir},
+		{"recover", "changes", "--data-dir", dir},
 		{"recover", "log", "--yes", "--data-dir", dir},
 	} {
 		code, _, stderr := runInProcess(args...)

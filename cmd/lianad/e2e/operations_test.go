@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -270,7 +268,7 @@ func (l *writeLoad) stopAndVerify() {
 	}
 }
 
-// Two of three nodes are permanently lost. The survivor recovers offline with all its data, and the
+// Two of three nodes are permanently lost. The survivor is promoted with all its data, and the
 // cluster grows back to three nodes.
 func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	tc := startThreeNodes(t)
@@ -279,20 +277,7 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	}
 	tc.waitForCatchUp()
 	left := tc.nodes[1]
-	d := left.markDown()
-	args := []string{"--data-dir", left.dir}
-
-	// Recovery is rejected while this node or the supposedly lost nodes are running.
-	code, _, stderr := runInProcess(append([]string{"recover", "apply", "--yes"}, args...)...)
-	if code != exitFailed || !strings.Contains(stderr, "in use") {
-		t.Errorf("recovery of a running node: exit code %d, %s", code, stderr)
-	}
-	d.signal(syscall.SIGTERM)
-	d.wantExit(exitOK)
-	code, _, stderr = runInProcess(append([]string{"recover", "apply", "--yes"}, args...)...)
-	if code != exitFailed || !strings.Contains(stderr, "it is not lost") {
-		t.Errorf("recovery while the other nodes run: exit code %d, %s", code, stderr)
-	}
+	left.stop()
 	tc.nodes[0].destroy()
 	tc.nodes[2].destroy()
 
@@ -306,23 +291,10 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	alone.signal(syscall.SIGKILL)
 	alone.wait()
 
-	code, output, stderr := runInProcess(append([]string{"recover", "apply"}, args...)...)
-	if code != exitOK || !strings.Contains(output, "2 voters are lost") || !strings.Contains(output, "catalog:") {
-		t.Fatalf("dry run: exit code %d, %s%s", code, output, stderr)
+	if _, err := promoteStopped(t.Context(), left); err != nil {
+		t.Fatal(err)
 	}
-	report := filepath.Join(t.TempDir(), "report.json")
-	code, text, stderr := runInProcess(append([]string{"recover", "report"}, args...)...)
-	if err := os.WriteFile(report, []byte(text), 0o600); err != nil || code != exitOK {
-		t.Fatalf("report: %d, %v, %s", code, err, stderr)
-	}
-	for _, again := range []string{"", " again"} { // Recovery must be idempotent.
-		code, output, stderr = runInProcess(append([]string{"recover", "apply", "--yes", report}, args...)...)
-		if code != exitOK {
-			t.Fatalf("apply%s: %d, %s%s", again, code, output, stderr)
-		}
-	}
-	left.restart()
-	d = left.daemon()
+	d := left.daemon()
 	for note := range uint64(9) {
 		if got, want := d.countLikes(note+1), uint64((200-note+8)/9); got != want {
 			t.Errorf("note %d has %d likes, want %d", note+1, got, want)
@@ -352,8 +324,8 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	last.check()
 }
 
-// Losing two of five nodes costs some shards their majority, but not the catalog. After offline
-// recovery, the cluster must remove them and restore full replication by itself. The newest
+// Losing two of five nodes costs some shards their majority, but not the catalog. After a
+// promotion, the cluster must remove them and restore full replication by itself. The newest
 // survivor of a shard may be a read replica.
 func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	tc := startCluster(t, 5, "--read-replicas=5")
@@ -365,7 +337,7 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	tc.waitForCatchUp()
 	lost := tc.findShardOnlyMajority()
 	var left []*clusterNode
-	var ids, reports []string
+	var ids []string
 	for i, p := range tc.nodes {
 		if slices.Contains(lost, i) {
 			ids = append(ids, tc.id(i))
@@ -381,29 +353,9 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 		d.signal(syscall.SIGKILL)
 		d.wait()
 	}
-	run := func(args ...string) string {
-		t.Helper()
-		code, out, stderr := runInProcess(append([]string{"recover"}, args...)...)
-		if code != exitOK {
-			t.Fatalf("%q: %d, %s%s", args, code, out, stderr)
-		}
-		return out
-	}
-	for _, p := range left {
-		reports = append(reports, testenv.WriteFile(t, "report.json", run("report", "--data-dir", p.dir)))
-	}
-	for _, p := range left {
-		output := run(append([]string{"apply", "--yes", "--data-dir", p.dir}, reports...)...)
-		if !strings.Contains(output, ids[0]) || !strings.Contains(output, ids[1]) {
-			t.Errorf("unexpected output:\n%s", output)
-		}
-	}
-	var launched []*process
-	for _, p := range left {
-		launched = append(launched, p.launch("--peer-addr", p.peer))
-	}
-	for i, p := range left {
-		p.waitForStart(launched[i])
+	resp, err := promoteStopped(t.Context(), left...)
+	if got := resp.GetLostNodes(); !slices.Contains(got, ids[0]) || !slices.Contains(got, ids[1]) {
+		t.Fatalf("got %v, %v; want the lost nodes %v", resp, err, ids)
 	}
 	tc.await("every shard has three voters on surviving nodes", func(a *pb.GetClusterResponse) bool {
 		return hasNoReplicas(a, ids[0]) && hasNoReplicas(a, ids[1]) && clustertest.IsStable(a)

@@ -298,28 +298,19 @@ func (s *systemRun) forgetAllBut(survivors []*clusterNode) (hadGateway bool) {
 	return hadGateway
 }
 
-// recoverSurvivors recovers and starts stopped nodes. Sometimes they lose power during their first start.
+// recoverSurvivors starts and promotes stopped nodes. Sometimes they lose power right afterward.
 func (s *systemRun) recoverSurvivors(rng *rand.Rand, survivors []*clusterNode) error {
-	reports, err := s.cluster.writeReports(survivors...)
+	resp, err := promoteStopped(s.ctx, shuffledCopy(rng, survivors)...)
+	s.logf("  promotion: %v", resp)
 	if err != nil {
 		return err
-	}
-	for _, p := range survivors {
-		out, err := p.applyRecovery(shuffledCopy(rng, reports))
-		s.logf("  recovery of node %s: %q", p.peer, out)
-		if err != nil {
-			return err
-		}
 	}
 	s.count("recovery")
 
 	if rng.Intn(2) == 0 {
-		for _, p := range survivors {
-			p.relaunch()
-		}
 		s.cutPowerAtWrite(rng, 1+rng.Int63n(150), survivors)
+		s.restartNodes(survivors, func(p *clusterNode) { p.markDown().wait() })
 	}
-	s.restartNodes(survivors, func(*clusterNode) {})
 	return nil
 }
 

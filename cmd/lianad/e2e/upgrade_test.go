@@ -57,7 +57,7 @@ func TestUpgradeAndRollbackBetweenReleases(t *testing.T) {
 	})
 	last.stop()
 	older.launch(t, testenv.StartArgs(last.dir)...).wantExit(exitFailed, "upgrade the node")
-	older.launch(t, "recover", "lists", "--yes", "--data-dir", last.dir).wantExit(exitFailed, "upgrade the node")
+	older.launch(t, "recover", "log", "--yes", "--data-dir", last.dir).wantExit(exitFailed, "upgrade the node")
 }
 
 // rollTo restarts each node with the given release and arguments, and returns when it started the last one.

@@ -26,7 +26,7 @@ const (
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // Split
 	CmdRaiseLevel    byte = 0x0c // feature level
-	CmdRecover       byte = 0x20 // empty, or RecoverLogIntact [1]
+	CmdRecover       byte = 0x20 // empty
 	CmdSkip          byte = 0x21 // Skip
 	CmdSetRetention  byte = 0x29 // SetRetention
 	CmdBackfill      byte = 0x30 // BackfillStep
@@ -49,11 +49,6 @@ const (
 	// countRequestsPrefix never starts a command in the log; see PrependCountRequests.
 	countRequestsPrefix byte = 0xfe
 )
-
-// RecoverLogIntact is a CmdRecover body that means that the shard's Raft log is complete.
-// `lianad recover lists` uses it, because that command changes the stored state without truncating
-// the log. The shard replays its unapplied entries at the next start.
-const RecoverLogIntact byte = 1
 
 // ExpireSkipEdges is a CmdExpire body that postpones the expiry of edges. A leader uses it while
 // its outbox is backlogged.

@@ -50,8 +50,8 @@ func (s *testCluster) onlyPart(user, note uint64) (part graph.UploadPart) {
 }
 
 // newClusterWithLostPart returns a shard that has the rows of a load's first part, but has lost the
-// batch that counts them. The shard has since applied the given recovery command.
-func newClusterWithLostPart(t *testing.T, recovery ...byte) *testCluster {
+// batch that counts them. The shard has since been recovered.
+func newClusterWithLostPart(t *testing.T) *testCluster {
 	s := newTestCluster(t, 1)
 	s.loadStep(codec.UploadOpBegin, graph.UploadPart{})
 	s.loadStep(codec.UploadOpStart, graph.UploadPart{})
@@ -62,13 +62,13 @@ func newClusterWithLostPart(t *testing.T, recovery ...byte) *testCluster {
 	}
 	s.machines[0].Close()
 	s.open(0)
-	s.apply(s.machines[0], false, recovery)
+	s.apply(s.machines[0], false, []byte{codec.CmdRecover})
 	s.restart(0)
 	return s
 }
 
 func TestAbortDeletesPartLostInRecovery(t *testing.T) {
-	s := newClusterWithLostPart(t, codec.CmdRecover)
+	s := newClusterWithLostPart(t)
 	s.abortLoad()
 	s.loadStep(codec.UploadOpRelease, graph.UploadPart{})
 	if n, err := s.machines[0].CountList(graphtest.LikesOfNote(2)); n != 0 || err != nil {
@@ -79,22 +79,9 @@ func TestAbortDeletesPartLostInRecovery(t *testing.T) {
 
 // A commit would make the rows of both inputs visible.
 func TestLoadRejectsOtherInputAfterPartLostInRecovery(t *testing.T) {
-	s := newClusterWithLostPart(t, codec.CmdRecover)
+	s := newClusterWithLostPart(t)
 	if s.loadStep(codec.UploadOpStage, s.onlyPart(3, 4)) == "" {
 		t.Error("the shard accepted a part of another input")
-	}
-}
-
-// `lianad recover lists` does not truncate the Raft log. The shard must therefore accept the load's
-// entries when it replays them, because other shards may already have committed the load.
-func TestLoadIsReplayedAfterRecoveryOfLists(t *testing.T) {
-	s := newClusterWithLostPart(t, codec.CmdRecover, codec.RecoverLogIntact)
-	if rejected := s.loadStep(codec.UploadOpStage, s.onlyPart(1, 2)); rejected != "" {
-		t.Fatal(rejected)
-	}
-	s.loadStep(codec.UploadOpCommit, graph.UploadPart{})
-	if n, err := s.machines[0].CountList(graphtest.LikesOfNote(2)); n != 1 || err != nil {
-		t.Errorf("got %d likes and error %v after the commit, want 1", n, err)
 	}
 }
 

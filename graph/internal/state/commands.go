@@ -60,7 +60,7 @@ var commands = [256]command{
 		return m.applySplit(c), nil
 	}),
 	codec.CmdRecover: {
-		apply: func(m *Machine, b []byte) (any, error) { m.applyRecover(b); return nil, nil },
+		apply: func(m *Machine, _ []byte) (any, error) { m.applyRecover(); return nil, nil },
 		flags: beforeInit,
 	},
 	codec.CmdMutate: {

@@ -309,7 +309,7 @@ func TestPurgeDeletesQueueEntries(t *testing.T) {
 	s.wantEdgesAndEntries(1, 1)
 }
 
-func TestCheckAndRecoveryReconcileQueueWithEdges(t *testing.T) {
+func TestCheckComparesQueueWithEdges(t *testing.T) {
 	s := newTestCluster(t, 1)
 	s.wantOutcome(graph.Changed, expiringLike(1, 2, expiryStep))
 	entry := s.queuedEdges()[0]
@@ -322,9 +322,6 @@ func TestCheckAndRecoveryReconcileQueueWithEdges(t *testing.T) {
 		!strings.Contains(text, "is not in the expiry queue") || !strings.Contains(text, "no such edge expires") {
 		t.Fatalf("got findings %s and error %v, want a missing and a stale entry", text, err)
 	}
-	lost := check.LostList{Key: entry.List, Edges: []edgelist.Edge{{Neighbor: 2, Time: 1, Props: expiring(expiryStep)}}}
-	graphtest.Must(t, check.RecoverLists(s.store, new(laggingShard), []check.LostList{lost}))
-	s.wantEdgesAndEntries(1, 1)
 }
 
 func TestBurstOfTombstonesDoesNotDelayEdges(t *testing.T) {

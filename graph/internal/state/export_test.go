@@ -1,6 +1,7 @@
 package state
 
 import (
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
@@ -69,4 +70,27 @@ func (m *Machine) SetStepOwners(n int) {
 	if n != 0 {
 		m.work.owners = n
 	}
+}
+
+// ReplaceList replaces the edges of a list, bypassing the Raft log. Tests use it to damage a list.
+func (m *Machine) ReplaceList(key graph.ListKey, edges []edgelist.Edge) error {
+	l, err := m.lists.openEmpty(key)
+	if err != nil {
+		return err
+	}
+	for _, e := range edges {
+		if _, err := l.w.Insert(e); err != nil {
+			return err
+		}
+		if key.IsInverse() {
+			continue // Only forward edges are in the expiry queue.
+		}
+
+		f, _ := m.edges.resolve(key.Type, key.Vertex.ID, e.Neighbor)
+		if x, ok := codec.ExpiryOf(f.def, key, e); ok {
+			m.edges.moveExpiry(f, 0, x.Time)
+		}
+	}
+	l.w.SetVersion(uint64(m.log.pos))
+	return nil
 }

@@ -1,9 +1,6 @@
 package state
 
 import (
-	"errors"
-
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 )
@@ -20,7 +17,7 @@ import (
 // inverse list may already have an edge that a record adds, and a blind add would count it twice. The shard
 // is therefore marked as unverified, which makes it look up each inverse edge before adding it. All other shards
 // do the same once they see the skipped positions; see noticeRecovery. A clean check removes the marks.
-func (m *Machine) applyRecover(body []byte) {
+func (m *Machine) applyRecover() {
 	m.entry.recovered = true
 	// Watchers and caches may have seen changes that the recovery lost. Restart the change log to
 	// force them to resynchronize.
@@ -32,9 +29,7 @@ func (m *Machine) applyRecover(body []byte) {
 		}
 	}
 	m.extendAllStreams()
-	if len(body) == 0 || body[0] != codec.RecoverLogIntact {
-		m.bulk.abortIfPartsMayBeLost()
-	}
+	m.bulk.abortIfPartsMayBeLost()
 }
 
 // noticeRecovery marks the shard as unverified if a stream's next position shows that the sender was recovered.
@@ -68,45 +63,4 @@ func (m *Machine) applySkip(skip codec.Skip) codec.DeliverResult {
 		m.streams.setCursor(s, skip.To)
 	}
 	return codec.DeliverResult{Cursor: s.Cursor}
-}
-
-// ForEachUnappliedRecord decodes cmd, which delivers records from other shards. It calls fn for each
-// record that is addressed to this shard and has not been applied yet. It is for offline recovery only.
-func (m *Machine) ForEachUnappliedRecord(cmd []byte, fn func(*codec.Record)) error {
-	return codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) (err error) {
-		if d.Epoch != m.restore.epoch() {
-			return nil
-		}
-		for _, row := range d.Rows {
-			err = errors.Join(err, codec.ForEachRecordAfter(m.streams.get(d.From).Cursor, row, func(rec *codec.Record) {
-				if m.meta.serves(graph.SlotOf(rec.List.Vertex)) {
-					fn(rec)
-				}
-			}))
-		}
-		return err
-	})
-}
-
-// ReplaceList replaces the edges of a list, bypassing the Raft log. It is for offline recovery only.
-func (m *Machine) ReplaceList(key graph.ListKey, edges []edgelist.Edge) error {
-	l, err := m.lists.openEmpty(key)
-	if err != nil {
-		return err
-	}
-	for _, e := range edges {
-		if _, err := l.w.Insert(e); err != nil {
-			return err
-		}
-		if key.IsInverse() {
-			continue // Only forward edges are in the expiry queue.
-		}
-
-		f, _ := m.edges.resolve(key.Type, key.Vertex.ID, e.Neighbor)
-		if x, ok := codec.ExpiryOf(f.def, key, e); ok {
-			m.edges.moveExpiry(f, 0, x.Time)
-		}
-	}
-	l.w.SetVersion(uint64(m.log.pos))
-	return nil
 }

@@ -33,11 +33,11 @@ const (
 )
 
 // WriteLostChanges prints the changes of this node that a later epoch lacks, as one sink.Event per line. It asks the
-// other nodes for their promotion, unless reportPaths lists the reports of an offline recovery. If some changes are
-// not available, it prints the others and then returns an error.
+// other nodes for their promotion. If some changes are not available, it prints the others and then returns an
+// error.
 //
 // It changes no replica, and its requests do not state an epoch, so they cannot make a node stop.
-func (d *Dir) WriteLostChanges(ctx context.Context, reportPaths []string) (err error) {
+func (d *Dir) WriteLostChanges(ctx context.Context) (err error) {
 	replicas, err := d.loadReplicas()
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func (d *Dir) WriteLostChanges(ctx context.Context, reportPaths []string) (err e
 	endpoint := func(n *catalog.Node) peer.Endpoint {
 		return peer.Endpoint{Node: n.ID, Addr: n.PeerAddr, Dial: d.cfg.Host.Dial, TLS: certs.ClientConfig}
 	}
-	plan, err := d.findPlan(ctx, reportPaths, endpoint)
+	plan, err := d.findPlan(ctx, endpoint)
 	if err != nil {
 		return err
 	}
@@ -83,37 +83,22 @@ func (d *Dir) WriteLostChanges(ctx context.Context, reportPaths []string) (err e
 }
 
 // findPlan returns the plan of a recovery that has started a later epoch than this node's.
-func (d *Dir) findPlan(
-	ctx context.Context, reportPaths []string, endpoint func(*catalog.Node) peer.Endpoint,
-) (*cluster.Recovery, error) {
+func (d *Dir) findPlan(ctx context.Context, endpoint func(*catalog.Node) peer.Endpoint) (*cluster.Recovery, error) {
 	id := d.dir.Identity()
-
-	var promotion *cluster.Promotion
-	if len(reportPaths) > 0 {
-		reports, err := readReports(reportPaths, cluster.Survivor{})
-		if err != nil {
-			return nil, err
-		}
-		promotion = cluster.NewPromotion(cluster.NextEpochNumber(reports), "", reports)
-	} else {
-		nodes := map[string]peer.Endpoint{}
-		for _, n := range d.lastMap.Nodes {
-			if n.Storage && n.State != catalog.Removed && n.ID != id.NodeID {
-				nodes[n.ID] = endpoint(&n)
-			}
-		}
-
-		ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-		defer cancel()
-		var err error
-		promotion, err = quorum.FetchDecision(ctx, nodes, id.Epoch.Number, func(string, uint32) bool { return false })
-		if err != nil {
-			return nil, fmt.Errorf("no node has reported a promotion (%v); check that this machine reaches the peer "+
-				"ports of the promoted nodes, and pass the node's --config if they use TLS; "+
-				"after `lianad recover apply`, pass the same reports", err)
+	nodes := map[string]peer.Endpoint{}
+	for _, n := range d.lastMap.Nodes {
+		if n.Storage && n.State != catalog.Removed && n.ID != id.NodeID {
+			nodes[n.ID] = endpoint(&n)
 		}
 	}
 
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	promotion, err := quorum.FetchDecision(ctx, nodes, id.Epoch.Number, func(string, uint32) bool { return false })
+	if err != nil {
+		return nil, fmt.Errorf("no node has reported a promotion (%v); check that this machine reaches the peer "+
+			"ports of the promoted nodes, and pass the node's --config if they use TLS", err)
+	}
 	return promotion.Plan()
 }
 

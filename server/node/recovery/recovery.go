@@ -1,9 +1,8 @@
 // Package recovery repairs the data directory of a stopped node when replication cannot.
 //
-// [Dir.RecoverQuorum] handles the permanent loss of a majority, [Dir.RecoverLog] a corrupt write-ahead
-// log or raft.db, and [Dir.RecoverLists] unreadable edge lists. All three can lose acknowledged writes.
-// They therefore describe their plan to the operator and change nothing unless apply is true. An
-// interrupted recovery can safely be run again. [Dir.WriteLostChanges] reads a node that a recovery has left behind.
+// [Dir.RecoverLog] handles a corrupt write-ahead log or raft.db. It can lose acknowledged writes, so it
+// describes its plan to the operator and changes nothing unless apply is true. If it is interrupted, it
+// can safely be run again. [Dir.WriteLostChanges] reads a node that a promotion has left behind.
 package recovery
 
 import (
@@ -89,8 +88,4 @@ func (d *Dir) loadReplicas() ([]shard.StoredReplica, error) {
 		return nil, storage.WithRemedy(err, d.dir, d.lastMap)
 	}
 	return d.stores.Shards.StoredReplicas()
-}
-
-func isSoleMember(r shard.StoredReplica) bool {
-	return len(r.Members) == 1 && r.Members[0].Replica == r.Replica
 }

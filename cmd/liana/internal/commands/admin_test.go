@@ -43,7 +43,6 @@ func TestCheckExitCodes(t *testing.T) {
 	if !f.wholeCluster {
 		t.Error("check --cluster did not request a cluster check")
 	}
-	liana("check", "--data-dir", "d", "--cluster").expect(t, exitUsage, "cannot be used with --cluster")
 
 	f.check = []*lianav1.CheckResponse{
 		{Lists: 2, Edges: 5, Faults: 3, Findings: []string{"note:7 like IN: count 4, entries 5"}, Done: true},
@@ -63,7 +62,6 @@ func TestCheckExitCodes(t *testing.T) {
 	}
 	f.check = []*lianav1.CheckResponse{{Lists: 1}}
 	liana("check", "--addr", addr).expect(t, exitNotChecked, "before the check finished")
-	liana("check", "--data-dir", "absent-dir").expect(t, exitNotChecked, "absent-dir")
 }
 
 func (f *fakeServer) ListHotKeys(

@@ -23,12 +23,6 @@ const (
 // checkStallTimeout limits the wait for a progress message. Checking one long edge list can take minutes.
 const checkStallTimeout = 10 * time.Minute
 
-// offlineChecker checks the data directory of a stopped node and returns the final report. Faults
-// in the data are part of the report. An error means that the check could not be completed.
-type offlineChecker func(
-	ctx context.Context, dir string, progress func(*lianav1.CheckResponse),
-) (*lianav1.CheckResponse, error)
-
 const checkHelp = `Check that every edge list is well formed, and that forward edges, inverse edges, counts and
 derived counters are consistent. By default, only the replicas on the node at --addr are checked.
 The report counts each edge twice, once in each direction.
@@ -41,58 +35,31 @@ its source vertex (forward) and with its destination vertex (inverse). If the tw
 disagree, the forward edge wins. If replicas disagree, the majority wins. Derived
 counters are corrected. The cluster also runs this repair periodically (cluster.scrub_interval).
 
---data-dir checks the directory of a stopped node without modifying it. The check is
-incomplete if the Raft files are corrupt, if "lianad recover log" was interrupted, or if
-writes are only in the Raft log. The last case is normal after a crash: start the node to
-apply those writes, then check again.
-
 Each shard queues updates for other shards, such as inverse edges, in an outbox. An outbox that
 has pending updates but delivers none for 10 seconds is a fault. A check is also incomplete if some
 items could not be verified, or if it covers only a node that has no replicas.
 
 Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`
 
-func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
-	if checkOffline == nil {
-		checkOffline = checkDirectoryOffline
-	}
-
-	var dir string
+func newCheckCommand(env *cli.Env) *cobra.Command {
 	var cluster, repair bool
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "Check the integrity of a node, a cluster or a data directory",
+		Short: "Check the integrity of a node or a cluster",
 		Long:  checkHelp,
 		Example: `  liana check
   liana check --repair
   liana check --addr 127.0.0.1:7400 -o json
-  liana check --cluster
-  liana check --data-dir /var/lib/liana`,
+  liana check --cluster`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			offline := cmd.Flags().Changed("data-dir")
-			switch {
-			case offline && (cluster || repair):
-				return cli.Usagef("--data-dir cannot be used with --cluster or --repair, which require running servers")
-			case offline && cmd.Flags().Changed("addr"):
-				return cli.Usagef("--data-dir and --addr cannot be used together")
-			case offline && dir == "":
-				return cli.Usagef("--data-dir: must not be empty")
-			}
-
 			bar := env.NewProgress("lists")
 			report := func(r *lianav1.CheckResponse) {
 				bar.Update(r.GetLists(), cli.Fraction(r.GetLists(), r.GetListsTotal()))
 			}
 
-			var last *lianav1.CheckResponse
-			var err error
-			if offline {
-				last, err = checkOffline(cmd.Context(), dir, report)
-			} else {
-				req := &lianav1.CheckRequest{Cluster: cluster || repair, Repair: repair}
-				last, err = checkServer(cmd.Context(), env, req, report)
-			}
+			req := &lianav1.CheckRequest{Cluster: cluster || repair, Repair: repair}
+			last, err := checkServer(cmd.Context(), env, req, report)
 			bar.Clear()
 			if err != nil {
 				return &cli.ExitError{Code: exitNotChecked, Err: err}
@@ -104,7 +71,6 @@ func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
 
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "check all nodes of the cluster")
 	cmd.Flags().BoolVar(&repair, "repair", false, "repair the inconsistencies that the check finds; implies --cluster")
-	cmd.Flags().StringVar(&dir, "data-dir", "", "check this data directory of a stopped node instead of a server")
 	return cmd
 }
 

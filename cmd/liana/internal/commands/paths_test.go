@@ -13,8 +13,8 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 		"backup create URL", "backup list URL", "backup prune URL --keep 1", "backup verify URL",
 		"backup verify dir --temp-dir URL", "restore URL", "restore dir --temp-dir URL", "schema put URL",
 		"import edges URL", "import edges file --rejects URL", "import edges file --progress-file URL",
-		"migrate import mysql://host/db --password-file URL", "migrate verify redis://host --repair --save-dir URL",
-		"export edges --file URL", "export counters --file URL", "watch --progress-file URL", "check --data-dir URL",
+		"sync mysql mysql://host/db --password-file URL", "migrate verify file --repair --save-dir URL",
+		"export edges --file URL", "export counters --file URL", "watch --progress-file URL",
 		"status --key-file URL", "status --ca URL", "status --cert URL", "status --cert-key URL",
 	} {
 		schemes := []string{"gs://", "s3://"}

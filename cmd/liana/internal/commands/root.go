@@ -1,8 +1,8 @@
 // Package commands defines the commands, flags and help text of the liana client.
 //
-// Commands use only the public gRPC API, except for "check --data-dir", "backup verify" and
-// "restore", which also open local stores. They validate argument syntax and leave all other
-// validation to the server. Results go to stdout, and everything else goes to stderr.
+// Commands use only the public gRPC API, except for "backup verify" and "restore", which also open
+// local stores. They validate argument syntax and leave all other validation to the server. Results
+// go to stdout, and everything else goes to stderr.
 package commands
 
 import (
@@ -39,9 +39,6 @@ type Config struct {
 	Stdout, Stderr io.Writer
 	// Version is the version of the binary.
 	Version string
-
-	// checkOffline, if non-nil, replaces the data directory check in tests.
-	checkOffline offlineChecker
 }
 
 // Run executes a command line, excluding the executable's name, and returns the exit code.
@@ -128,12 +125,12 @@ The check, verify and status commands list their own exit codes.`,
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")
-	addCommands(root, env, cfg)
+	addCommands(root, env)
 	return root
 }
 
 // addCommands adds the top-level commands, grouped by task for the help.
-func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
+func addCommands(root *cobra.Command, env *cli.Env) {
 	add := func(task string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: task, Title: task + ":"})
 		for _, cmd := range commands {
@@ -150,8 +147,7 @@ func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
 	add("Migrate data", newMigrateCommand(env), newImportCommand(env), newExportCommand(env), newSyncCommand(env))
 	add("Back up and recover", newBackupCommand(env), newRestoreCommand(env), newUndoCommand(env))
 	add("Operate the cluster", newClusterCommand(env), newCacheCommand(env), newSinkCommand(env))
-	add("Monitor and troubleshoot", newStatusCommand(env), newCheckCommand(env, cfg.checkOffline),
-		newDebugCommand(env))
+	add("Monitor and troubleshoot", newStatusCommand(env), newCheckCommand(env), newDebugCommand(env))
 	root.AddCommand(newVersionCommand(env))
 }
 

@@ -91,7 +91,6 @@ func TestUsageErrors(t *testing.T) {
 		"--timeout 0s version":                                 "--timeout: want",
 		"--timeout soon version":                               "invalid argument",
 		"--addr nowhere status":                                "--addr: want host:port",
-		"check --data-dir d --addr 127.0.0.1:1":                "cannot be used together",
 		"export edges --file-format xml":                       "--file-format: want csv, jsonl or parquet",
 		"export edges --file x.csv.gz":                         `the extension "gz"`,
 		"export edges --edge-type a --edge-type b":             "--edge-type takes one value",
@@ -131,7 +130,6 @@ func TestInvalidUTF8IsUsageError(t *testing.T) {
 }
 
 func TestEmptyDataDirIsAUsageError(t *testing.T) {
-	liana("check", "--data-dir", "").expect(t, exitUsage, "--data-dir: must not be empty")
 }
 
 func TestNegativeNumbersAreNotFlags(t *testing.T) {

@@ -40,7 +40,7 @@ func Create(parent string, forReplay bool) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	lock, err := datadir.Acquire(filepath.Join(dir, lockName), false)
+	lock, err := datadir.Acquire(filepath.Join(dir, lockName))
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -74,7 +74,7 @@ func removeAbandoned(parent string) {
 		if !isPrivate(dir) {
 			continue
 		}
-		lock, err := datadir.Acquire(filepath.Join(dir, lockName), false)
+		lock, err := datadir.Acquire(filepath.Join(dir, lockName))
 		if err == nil {
 			_ = remove(dir, lock)
 		}

@@ -1,8 +1,8 @@
 // Package quorum recovers a cluster that has lost a quorum, or its whole primary region.
 //
 // Each survivor describes its stopped replicas with [Report]. The reports make up a cluster.Promotion, which
-// determines the plan, and each survivor carries out its part with [Apply]. For stopped nodes, an operator passes the
-// reports around. Running nodes do that by themselves, each through its [Agent].
+// determines the plan, and each survivor carries out its part with [Apply]. The nodes exchange the reports, each
+// through its [Agent].
 //
 // # Protocol
 //

@@ -2,7 +2,7 @@ package e2e
 
 import (
 	"fmt"
-	"path/filepath"
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,8 +13,8 @@ import (
 )
 
 // A write to a corrupt list stops the only replica of its shard, and the replica stops again after
-// every restart. Recovery must rebuild the complete list from the inverse edges.
-func TestRecoverListsRebuildsCorruptList(t *testing.T) {
+// every restart. The check must name the remedy, and a restore must bring back the complete list.
+func TestRestoreReplacesCorruptList(t *testing.T) {
 	tc := startClusterWithReplication(t, 1, 1)
 	const user, likes = 5, 50
 	for i := range uint64(likes) {
@@ -23,9 +23,24 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 		}
 		tc.node(0).addLike(i+100, i+1)
 	}
+
+	backups := t.TempDir()
+	liana := func(d *daemon, args ...string) {
+		t.Helper()
+		args = append(args, "--addr", d.info["grpc"])
+		if out, err := exec.Command(testenv.Binary(t, "liana"), args...).CombinedOutput(); err != nil {
+			t.Fatalf("liana %v: %v: %s", args, err, out)
+		}
+	}
+	liana(tc.node(0), "backup", "create", backups)
+
 	p := tc.nodes[0]
 	p.overwriteList(graph.Vertex{Type: 1, ID: user}, graph.Out, []byte("not a list"))
 	p.restart()
+	report, err := tc.node(0).runCheck(testCtx(t), &pb.CheckRequest{})
+	if !strings.Contains(fmt.Sprint(report.GetFindings()), "restore a backup") {
+		t.Errorf("the check returned %v, %v; want the remedy", report, err)
+	}
 	if _, err := tc.node(0).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(user, likes+1)}); err == nil {
 		t.Fatal("a write to a corrupt list succeeded")
 	}
@@ -34,32 +49,14 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 	poll.Until(t, "the restarted node reports the corruption", func() bool {
 		return strings.Contains(again.stderr.String(), "corrupt")
 	})
-	if code, _, stderr := runInProcess("recover", "lists", "--data-dir", p.dir); code != exitFailed ||
-		!strings.Contains(stderr, "in use") {
-		t.Errorf("recovery of a running node: exit code %d, %s", code, stderr)
-	}
 	again.signal(syscall.SIGKILL)
 	again.wait()
 
-	known := fmt.Sprintf("user:%d like: unreadable; %d edges can be recovered", user, likes)
-	for _, step := range []struct{ flag, want string }{
-		{"--yes=false", known}, {"--yes=false", "Nothing was changed"}, {"--yes", known},
-		{"--yes", "All edge lists are readable"},
-	} {
-		code, output, stderr := runInProcess("recover", "lists", step.flag, "--data-dir", p.dir)
-		if code != exitOK || !strings.Contains(output, step.want) {
-			t.Fatalf("%s: %d, %s%s", step.flag, code, output, stderr)
-		}
-	}
-	if kept, err := filepath.Glob(filepath.Join(p.dir, "lists-*.rows")); len(kept) != 1 {
-		t.Errorf("files with saved rows: got %q, %v; want one", kept, err)
-	}
+	restored := startDaemon(t, t.TempDir())
+	liana(restored, "restore", backups, "--yes")
+	restored.addLike(user, likes+1)
 
-	p.restart()
-	if r, err := tc.node(0).runCheck(testCtx(t), &pb.CheckRequest{Repair: true}); err != nil || r.GetFaults() > 0 {
-		t.Errorf("repair: %v, %q", err, r.GetFindings())
-	}
-	r, err := tc.node(0).graph.ListEdges(testCtx(t),
+	r, err := restored.graph.ListEdges(testCtx(t),
 		&pb.ListEdgesRequest{Vertex: like(user, 1).Src, Type: "like", PageSize: 100})
 	if err != nil || len(r.GetEdges()) != likes+1 {
 		t.Fatalf("%d likes, want %d: %v", len(r.GetEdges()), likes+1, err)
@@ -70,5 +67,5 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 			t.Errorf("the like of note %d lost its properties", note)
 		}
 	}
-	tc.verifyConsistent()
+	restored.check()
 }
