@@ -297,23 +297,6 @@ func testWatch(sc *scenario) {
 	})
 }
 
-// The benchmarks depend on these operations of the drivers. The scenario measures nothing.
-func testBench(sc *scenario) {
-	sc.each(func(a actor) {
-		for _, stubs := range []bool{false, true} {
-			req := request{
-				Op: "bench", Addrs: sc.cluster.Addrs(),
-				Load: protocol.Load{Stubs: stubs, Callers: 2, Millis: 50, Users: 10, Notes: 10, Page: 3},
-			}
-			a.eventually("the benchmark makes a call", func() bool { return a.call(req).Calls > 0 })
-		}
-		got := a.call(request{Op: "load", Load: protocol.Load{Rate: 100, Millis: 200}})
-		if got.Calls == 0 || got.Failures > 0 {
-			a.fatalf("the open loop reported %s, want calls without failures", canonical(got))
-		}
-	})
-}
-
 // Without TLS, a client must not send its API key to an address that is not a loopback address.
 func testKeyWithoutTLS(sc *scenario) {
 	const key = "liana_abcdefgh_0123456789abcdefghijklmnopqrstuv"

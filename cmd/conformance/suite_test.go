@@ -102,7 +102,6 @@ func TestClients(t *testing.T) {
 		s.run(t, "Jobs", testJobs)
 		s.run(t, "AnonymousFeed", testAnonymousFeed)
 		s.run(t, "Tracing", func(sc *scenario) { testTracing(sc, traces) })
-		s.run(t, "Bench", testBench)
 		s.run(t, "LostResponse", testLostResponse)
 		s.run(t, "UnknownOutcome", testUnknownOutcome)
 		s.run(t, "DeadConnections", testDeadConnections)

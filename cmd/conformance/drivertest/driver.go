@@ -196,7 +196,7 @@ func (d *Driver) Call(req Request) (Response, error) {
 	}
 	defer stop()
 
-	limit := time.Duration(req.TimeoutMillis+int64(req.Millis))*time.Millisecond + grace
+	limit := time.Duration(req.TimeoutMillis)*time.Millisecond + grace
 	select {
 	case resp := <-responses:
 		if resp.Error != nil {

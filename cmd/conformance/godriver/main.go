@@ -66,11 +66,8 @@ func (d *driver) respond(req protocol.Request, resp protocol.Response) {
 }
 
 func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error) {
-	switch {
-	case req.Op == "connect":
+	if req.Op == "connect" {
 		return resp, d.connect(req)
-	case req.Op == "bench" && req.Stubs:
-		return benchStubs(req)
 	}
 
 	named, session, err := d.lookUp(req)
@@ -100,10 +97,6 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 		return protocol.Response{Token: session.Token()}, nil
 	case "watch":
 		return resp, watch(named.open, c, req, func(resp protocol.Response) { d.respond(req, resp) })
-	case "bench":
-		return benchClient(c, req)
-	case "load":
-		return load(c, req), nil
 	case "observed":
 		return protocol.Response{Calls: named.observed.Load()}, nil
 	case "methods":

@@ -51,19 +51,6 @@ type Request struct {
 	Vertices []string  `json:"vertices,omitempty"`
 	Since    time.Time `json:"since,omitzero"`
 	Until    time.Time `json:"until,omitzero"`
-
-	Load
-}
-
-// Load holds the fields of the requests "bench" and "load".
-type Load struct {
-	Stubs   bool `json:"stubs,omitempty"`
-	Callers int  `json:"callers,omitempty"`
-	Millis  int  `json:"millis,omitempty"`
-	Users   int  `json:"users,omitempty"`
-	Notes   int  `json:"notes,omitempty"`
-	Page    int  `json:"page,omitempty"`
-	Rate    int  `json:"rate,omitempty"`
 }
 
 // Update holds the fields of an "update" request or mutation.
@@ -113,11 +100,9 @@ type Response struct {
 	Started bool     `json:"started,omitempty"`
 	Change  *Change  `json:"change,omitempty"`
 	Calls   int64    `json:"calls,omitempty"`
-	Millis  float64  `json:"millis,omitempty"`
 
-	Quota    *QuotaStatus `json:"quota,omitempty"`
-	Failures int64        `json:"failures,omitempty"`
-	Dump     string       `json:"dump,omitempty"`
+	Quota *QuotaStatus `json:"quota,omitempty"`
+	Dump  string       `json:"dump,omitempty"`
 }
 
 // Change is a change that a "watch" request reports.

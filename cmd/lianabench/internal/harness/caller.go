@@ -150,16 +150,6 @@ func NewPool(ctx context.Context, s target.Server, mix *workload.Mix, callers, b
 	return c, nil
 }
 
-// JoinPools returns a Pool that knows the writes of all pools, so that Entry.Verify can check a system that
-// they share. It must not be closed.
-func JoinPools(pools []*Pool) *Pool {
-	joined := &Pool{}
-	for _, p := range pools {
-		joined.callers = append(joined.callers, p.callers...)
-	}
-	return joined
-}
-
 // Close closes all sessions.
 func (c *Pool) Close() error {
 	var errs []error

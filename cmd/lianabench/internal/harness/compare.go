@@ -27,16 +27,6 @@ type Comparison struct {
 	// systems until they hold as many as the fastest. It also makes the calls that choose a pool size
 	// count toward Load.Count.
 	Equalize bool
-	// Pairs selects the ratios to report, by the labels of two entries. If it is nil, each entry is
-	// compared with every later one.
-	Pairs [][2]string
-}
-
-// A Driver is another process that applies a load.
-type Driver interface {
-	PID() int
-	// Run applies the load for the given time. Its result has no latencies.
-	Run(context.Context, time.Duration) (*measure.Result, error)
 }
 
 // Entry is one system and its workload in a Comparison.
@@ -48,7 +38,6 @@ type Entry struct {
 	BatchSize int    // likes per call; 0 or 1 disables batching
 	Salt      uint64 // varies the operations of entries that write to the same system
 	Cold      bool   // drop the system's files from the file cache once per second during its rounds
-	Driver    Driver // if non-nil, it replaces Mix and Pool
 
 	Pool      *Pool // if nil, Compare creates it from the fields above
 	rates     []float64
@@ -85,7 +74,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 
 	for _, e := range c.Entries {
 		var err error
-		if e.Pool != nil || e.Driver != nil {
+		if e.Pool != nil {
 			continue
 		}
 		if e.Pool, err = NewPool(ctx, e.System, e.Mix, e.Callers, e.BatchSize, e.Salt); err != nil {
@@ -218,17 +207,9 @@ func (h *Harness) recordTiers(c *Comparison) {
 
 // run applies the load, and also returns the client's CPU time.
 func (e *Entry) run(ctx context.Context, load measure.Load) (*measure.Result, time.Duration, error) {
-	if e.Driver == nil {
-		before := measure.SelfCPU()
-		r, err := measure.Run(ctx, load, e.Pool.Workers)
-		return r, measure.SelfCPU() - before, err
-	}
-	pids := []int{e.Driver.PID()}
-	before := measure.UsageOf(pids...).CPU
-	r, err := e.Driver.Run(ctx, load.Duration)
-	// A JIT compiler or a garbage collector can still be busy after the last call.
-	measure.WaitIdle(pids, IdleTimeout)
-	return r, measure.UsageOf(pids...).CPU - before, err
+	before := measure.SelfCPU()
+	r, err := measure.Run(ctx, load, e.Pool.Workers)
+	return r, measure.SelfCPU() - before, err
 }
 
 // runRound runs one benchmark round against the system of e and accumulates the results.
@@ -293,20 +274,11 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	return nil
 }
 
-// pairs returns the entries to compare. It omits the pairs that name an absent entry.
+// pairs returns the entries to compare: each one with every later one.
 func (c *Comparison) pairs() (pairs [][2]*Entry) {
-	byLabel := map[string]*Entry{}
 	for i, e := range c.Entries {
-		byLabel[e.Label] = e
-		if c.Pairs == nil {
-			for _, other := range c.Entries[i+1:] {
-				pairs = append(pairs, [2]*Entry{e, other})
-			}
-		}
-	}
-	for _, labels := range c.Pairs {
-		if a, b := byLabel[labels[0]], byLabel[labels[1]]; a != nil && b != nil {
-			pairs = append(pairs, [2]*Entry{a, b})
+		for _, other := range c.Entries[i+1:] {
+			pairs = append(pairs, [2]*Entry{e, other})
 		}
 	}
 	return pairs

@@ -111,17 +111,6 @@ func (h *Harness) startIn(ctx context.Context, name, dir string) (*System, error
 	return h.Register(server, dir), nil
 }
 
-// StartCluster starts and registers three Liana nodes. If shards is 0, lianad chooses the number.
-func (h *Harness) StartCluster(ctx context.Context, shards int) (*target.Cluster, error) {
-	defer func(n int) { h.Config.Liana.Shards = n }(h.Config.Liana.Shards)
-	h.Config.Liana.Shards = shards
-	s, err := h.Start(ctx, "liana-replicated")
-	if err != nil {
-		return nil, err
-	}
-	return s.Server.(*target.Cluster), nil
-}
-
 // ConfigureLiana gives a configuration file with the given contents to the Liana nodes that start later.
 func (h *Harness) ConfigureLiana(yaml string) error {
 	path := filepath.Join(h.Dir, "liana.yaml")

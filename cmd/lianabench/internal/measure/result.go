@@ -158,14 +158,3 @@ func Quantiles(h *hdrhistogram.Histogram) []Quantile {
 func Micros(h *hdrhistogram.Histogram, percent float64) float64 {
 	return float64(h.ValueAtPercentile(percent)) / 1000
 }
-
-// PercentOver returns the percentage of the latencies in h that exceed limit.
-func PercentOver(h *hdrhistogram.Histogram, limit time.Duration) float64 {
-	var over int64
-	for _, bar := range h.Distribution() {
-		if bar.To > int64(limit) {
-			over += bar.Count
-		}
-	}
-	return 100 * float64(over) / float64(max(h.TotalCount(), 1))
-}

@@ -19,7 +19,6 @@ type Report struct {
 	Machine  measure.Machine `json:"machine"`
 	Metrics  []Metric        `json:"metrics,omitempty"`
 	Loads    []Comparison    `json:"loads,omitempty"`
-	Overload []OverloadPhase `json:"overload,omitempty"`
 	ScaleOut []ScaleOutRow   `json:"scale_out,omitempty"`
 	Soak     *Soak           `json:"soak,omitempty"`
 	Systems  []System        `json:"systems,omitempty"`

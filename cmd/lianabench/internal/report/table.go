@@ -17,7 +17,6 @@ func (r *Report) WriteTable(w io.Writer) error {
 	for i := range r.Loads {
 		t.writeComparison(&r.Loads[i])
 	}
-	t.writeOverload(r.Overload)
 	t.writeScaleOut(r.ScaleOut)
 	t.writeSoak(r.Soak)
 	t.writeMetrics(r.Metrics)

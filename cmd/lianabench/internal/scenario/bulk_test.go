@@ -5,19 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
-	"github.com/lianadb/liana/cmd/lianabench/internal/target"
-	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
-
-func TestImportCommand(t *testing.T) {
-	lianad := lianadBinary(t) // The scenario finds liana in the same directory.
-	r := runCommand(t, "import", "--lianad", lianad, "--likes", "1000", "--rounds", "1", "--targets", "liana")
-	if len(r.Metrics) != 1 || r.Metrics[0].Value.Median <= 0 {
-		t.Errorf("incomplete import report: %+v", r)
-	}
-}
 
 // metric returns the median of the metric whose name ends with suffix.
 func metric(t *testing.T, r *report.Report, suffix string) float64 {
@@ -32,43 +21,9 @@ func metric(t *testing.T, r *report.Report, suffix string) float64 {
 }
 
 func TestBulkLoadChecksFreeDisk(t *testing.T) {
-	err := checkBulkLoad(&harness.Config{Targets: []string{"liana"}, WorkDir: t.TempDir()}, 1<<50)
+	err := checkFreeDisk(t.TempDir(), 1<<60)
 	if err == nil || !strings.Contains(err.Error(), "free disk space") {
 		t.Errorf("got %v, want an error about free disk space", err)
-	}
-}
-
-func TestSampleDetectsWrongData(t *testing.T) {
-	requireRedis(t)
-	a, b := workload.Edge{Src: 1, Dst: 1, Time: 10}, workload.Edge{Src: 2, Dst: 1, Time: 20}
-	for name, stored := range map[string][]workload.Edge{
-		"correct":    {a, b},
-		"missing":    {a},
-		"extra":      {a, b, {Src: 3, Dst: 1, Time: 30}},
-		"wrong user": {a, {Src: 3, Dst: 1, Time: 20}},
-		"wrong time": {a, {Src: 2, Dst: 1, Time: 21}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			s, err := target.Start(t.Context(), "redis", t.TempDir(), target.Options{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer s.Stop()
-			session, err := s.Session(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer session.Close()
-			if _, err := session.AddEdges(t.Context(), stored); err != nil {
-				t.Fatal(err)
-			}
-			expected := &sample{lists: map[target.List]map[uint64]expectedEdge{{Vertex: 1, In: true}: {}}}
-			expected.record(a, 1)
-			expected.record(b, 1)
-			if err := expected.verify(t.Context(), s); (err == nil) != (name == "correct") {
-				t.Errorf("verify returned %v", err)
-			}
-		})
 	}
 }
 

@@ -228,3 +228,13 @@ func verifyCounts(ctx context.Context, s target.Server, loaded map[target.List]i
 	}
 	return nil
 }
+
+func checkFreeDisk(workDir string, need uint64) error {
+	free, err := measure.FreeDisk(workDir)
+	if err == nil && free < need {
+		return fmt.Errorf("--work-dir: %s has %s of free disk space, but the run needs about %s; "+
+			"choose another directory or lower --likes",
+			workDir, report.Bytes(free), report.Bytes(need))
+	}
+	return err
+}

@@ -33,8 +33,3 @@ func TestLinks(t *testing.T) {
 	wantCalls(t, runCommand(t, "links", "--lianad", binary, "--sources", "1000", "--max-degree", "3000",
 		"--callers", "4", "--pool", "4", "--rounds", "1", "--duration", "300ms", "--memory-mib", "256"), 1)
 }
-
-func TestAttributes(t *testing.T) {
-	wantCalls(t, runCommand(t, "attributes", "--lianad", lianadBinary(t), "--edges", "3000",
-		"--rounds", "1", "--duration", "200ms"), 2)
-}

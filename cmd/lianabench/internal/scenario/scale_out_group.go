@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 )
 
-// roundsConfig holds the flags that the scale-out and gateways commands share.
+// roundsConfig holds the flags for the data and the rounds of the scale-out command.
 type roundsConfig struct {
 	harness.Config
 	likes    int
@@ -117,7 +117,6 @@ func (c *roundsConfig) profile(ctx context.Context, h *harness.Harness, r *group
 type clusterGroup struct {
 	clusters int
 	nodes    int // per cluster
-	gateways int // per cluster, in addition to the nodes
 	options  target.LianaOptions
 	mix      *workload.Mix
 	systems  []*harness.System
@@ -223,9 +222,7 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 		`liana_peer_calls_total{kind="write"}`:    "peer writes",
 		`liana_peer_calls_total{kind="delivery"}`: "deliveries",
 		`liana_peer_calls_total{kind="control"}`:  "other calls",
-	}
-	if g.gateways == 0 { // Otherwise the storage nodes have no clients.
-		names["liana_grpc_frames_total"] = "client frames"
+		"liana_grpc_frames_total":                 "client frames",
 	}
 
 	metrics := slices.Sorted(maps.Keys(names))
@@ -272,7 +269,6 @@ func (g *clusterGroup) writeCalls() float64 { return float64(measure.UsageOf(g.p
 type groupRun struct {
 	group   *clusterGroup
 	load    concurrency
-	onStart func()          // if non-nil, it is called just before the callers start
 	pools   []*harness.Pool // one for each cluster
 	workers []measure.Worker
 	idle    []float64 // cores of each node
@@ -325,10 +321,6 @@ func (r *groupRun) close() {
 
 // apply runs the callers, and waits for the background work that they cause. Any failed call is an error.
 func (r *groupRun) apply(ctx context.Context, d time.Duration) (*measure.Result, error) {
-	if r.onStart != nil {
-		r.onStart()
-	}
-
 	result, err := measure.Run(ctx, measure.Load{Duration: d}, r.workers)
 	if err != nil {
 		return nil, err
@@ -374,7 +366,7 @@ func (r *groupRun) runRound(ctx context.Context, d time.Duration) error {
 		used[i] = (used[i] - r.idle[i]*seconds) * 1e6 / float64(max(result.Issued, 1))
 	}
 
-	total, busiest := sumAndBusiest(used, g.nodes+g.gateways)
+	total, busiest := sumAndBusiest(used, g.nodes)
 	r.totalCPU = append(r.totalCPU, total)
 	r.busiestCPU = append(r.busiestCPU, busiest)
 	r.nodeCPU = append(r.nodeCPU, used)

@@ -117,8 +117,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"},
 		{"run", "--batch", "0"},
 		{"run", "--mix", "feed", "--batch", "10"}, {"run", "extra"},
-		{"cluster", "--only", "x"},
-		{"import", "--rounds", "0"}, {"overload", "--batch", "0"}, {"import", "--liana-addr", "127.0.0.1:1"},
+		{"links", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()
 		root.SetOut(&bytes.Buffer{})

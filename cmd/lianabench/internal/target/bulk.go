@@ -16,13 +16,6 @@ import (
 	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
-// BulkLoader is implemented by servers that have a fast way to load likes into an empty store.
-type BulkLoader interface {
-	// BulkLoad loads distinct likes in the format of workload.Source.WriteCSV. It returns when the
-	// likes are durable, and when counts and lists in both directions can be read.
-	BulkLoad(ctx context.Context, csv io.Reader) error
-}
-
 // Data is the initial data of a workload.
 type Data struct {
 	Likes   workload.Source // distinct likes
@@ -107,10 +100,6 @@ func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges work
 		func(ctx context.Context, csv io.Reader) error { return s.importEdges(ctx, edgeType, columns, csv) })
 }
 
-func (s *lianaServer) BulkLoad(ctx context.Context, csv io.Reader) error {
-	return s.importEdges(ctx, likeType, "src,dst,time", csv)
-}
-
 // importEdges runs "liana import edges". The liana binary must be in the same directory as lianad.
 func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string, csv io.Reader) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.opts.Binary), "liana"), "import", "edges", "-",
@@ -149,8 +138,8 @@ ANALYZE note_counts;
 COMMIT;`
 )
 
-// BulkLoad runs COPY and then builds three indexes and the table of counts.
-func (p *postgresServer) BulkLoad(ctx context.Context, csv io.Reader) error {
+// copyLikes runs COPY and then builds three indexes and the table of counts.
+func (p *postgresServer) copyLikes(ctx context.Context, csv io.Reader) error {
 	conn, err := p.connect(ctx)
 	if err != nil {
 		return err
@@ -166,9 +155,9 @@ func (p *postgresServer) BulkLoad(ctx context.Context, csv io.Reader) error {
 	return err
 }
 
-// Load runs BulkLoad, and then adds the favorites and views to the table of counts.
+// Load runs copyLikes, and then adds the favorites and views to the table of counts.
 func (p *postgresServer) Load(ctx context.Context, d Data) error {
-	if err := pipe(ctx, d.Likes.WriteCSV, p.BulkLoad); err != nil {
+	if err := pipe(ctx, d.Likes.WriteCSV, p.copyLikes); err != nil {
 		return err
 	}
 	var ids, favorites, views []int64

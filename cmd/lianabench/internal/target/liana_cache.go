@@ -26,32 +26,6 @@ func startGateway(ctx context.Context, name, dir string, storage Server, o Liana
 	return s, nil
 }
 
-// WithGateways returns a view of c whose sessions use only the first n gateways. It starts those that do not
-// exist yet. The view has no clients until SetClients is called. Do not stop it: c owns the processes.
-func (c *Cluster) WithGateways(ctx context.Context, n int) (*Cluster, error) {
-	for len(c.gateways) < n {
-		name := fmt.Sprintf("gateway-%d", len(c.gateways)+1)
-		gateway, err := startGateway(ctx, name, filepath.Join(c.dir, name), c.nodes[0], c.opts)
-		if err != nil {
-			return nil, err
-		}
-		c.gateways = append(c.gateways, gateway.(*lianaServer))
-	}
-	view := *c
-	view.gateways = c.gateways[:n]
-	var addrs []string
-	for _, gateway := range view.gateways {
-		addrs = append(addrs, gateway.addr)
-	}
-	view.lianaServer = &lianaServer{name: c.name, opts: c.opts, addr: strings.Join(addrs, ",")}
-	return &view, nil
-}
-
-// FlushCache deletes everything in the Redis server of a cluster that has one.
-func (c *Cluster) FlushCache(ctx context.Context) error {
-	return c.redis.client.Do(ctx, c.redis.client.B().Flushall().Async().Build()).Error()
-}
-
 // RedisRoundTrips returns how often the Redis server of a cluster has written replies. It writes those of
 // a pipeline together, unless the pipeline is large.
 func (c *Cluster) RedisRoundTrips(ctx context.Context) (float64, error) {

@@ -9,13 +9,10 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/freeport"
@@ -27,7 +24,6 @@ type Cluster struct {
 	*lianaServer        // has no process, and holds the clients that know all nodes
 	layout       string // the placement of replicas and leaders that Prepare saw last
 	nodes        []*lianaServer
-	gateways     []*lianaServer
 	redis        *redisServer // nil without a cache
 }
 
@@ -43,18 +39,8 @@ func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptio
 	c := &Cluster{lianaServer: &lianaServer{name: name, dir: dir, opts: o}}
 
 	var peers []string
-	launchers := make([][]string, nodes)
-	for i := range nodes {
-		port := freeport.Port()
-		peer := fmt.Sprintf("127.0.0.1:%d", port)
-		if o.Network != nil {
-			var err error
-			peer, launchers[i], err = o.Network.addNode(dir, i, nodes, port)
-			if err != nil {
-				return nil, err
-			}
-		}
-		peers = append(peers, peer)
+	for range nodes {
+		peers = append(peers, fmt.Sprintf("127.0.0.1:%d", freeport.Port()))
 	}
 
 	if o.Cached {
@@ -72,11 +58,10 @@ func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptio
 	for i, peer := range peers {
 		n := strconv.Itoa(i + 1)
 		c.nodes = append(c.nodes, &lianaServer{
-			name:     name + "-" + n,
-			dir:      filepath.Join(dir, n),
-			opts:     o,
-			peer:     peer,
-			launcher: launchers[i],
+			name: name + "-" + n,
+			dir:  filepath.Join(dir, n),
+			opts: o,
+			peer: peer,
 		})
 	}
 
@@ -165,31 +150,6 @@ func (c *Cluster) overview(ctx context.Context) (*lianav1.GetClusterResponse, er
 	return lianav1.NewClusterClient(conn).GetCluster(ctx, &lianav1.GetClusterRequest{})
 }
 
-// Connect returns a Cluster whose SessionAt and NodeSession reach the nodes of c through new clients,
-// which share no connection with those of c. Stopping the result only closes those clients.
-func (c *Cluster) Connect() (*Cluster, error) {
-	clients := &Cluster{lianaServer: &lianaServer{name: c.name}}
-	for _, n := range c.nodes {
-		clients.nodes = append(clients.nodes, &lianaServer{name: n.name, opts: n.opts, addr: n.addr})
-	}
-	if err := clients.forEachNode((*lianaServer).connect); err != nil {
-		return nil, errors.Join(err, clients.Stop())
-	}
-	return clients, nil
-}
-
-// WaitStable waits until every shard has a leader and a full set of healthy voters, and no replica
-// is moving.
-func (c *Cluster) WaitStable(ctx context.Context, timeout time.Duration) error {
-	return Poll(ctx, 200*time.Millisecond, timeout, func(ctx context.Context) error {
-		overview, err := c.overview(ctx)
-		if err == nil && !c.isStable(overview) {
-			return fmt.Errorf("cluster is not stable: %v", overview)
-		}
-		return err
-	})
-}
-
 func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 	shards := 0
 	for _, s := range o.GetShards() {
@@ -216,106 +176,20 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 	return shards > 0
 }
 
-// NodeWithMostLeaders returns the index of the node that leads the most shards.
-func (c *Cluster) NodeWithMostLeaders(ctx context.Context) (int, error) {
-	best := 0
-	leaders := -1
-	o, err := c.overview(ctx)
-	if err != nil {
-		return 0, err
-	}
-	for _, n := range o.GetNodes() {
-		for i, node := range c.nodes {
-			if n.GetPeerAddr() == node.peer && int(n.GetLeaders()) > leaders {
-				best, leaders = i, int(n.GetLeaders())
-			}
-		}
-	}
-	return best, nil
-}
-
-// Voter returns the index of a node that has the leader, or else a voting follower, of a data shard.
-func (c *Cluster) Voter(ctx context.Context, leader bool) (int, error) {
-	o, err := c.overview(ctx)
-	if err != nil {
-		return 0, err
-	}
-	indexes := map[string]int{}
-	for _, n := range o.GetNodes() {
-		indexes[n.GetId()] = slices.IndexFunc(c.nodes, func(s *lianaServer) bool { return s.peer == n.GetPeerAddr() })
-	}
-	for _, s := range o.GetShards() {
-		for _, r := range s.GetReplicas() {
-			leads := r.GetNode() == s.GetLeader()
-			if !s.GetCatalog() && r.GetVoter() && leads == leader {
-				return indexes[r.GetNode()], nil
-			}
-		}
-	}
-	return 0, errors.New("no shard has a leader")
-}
-
 // CrashNode kills a node with SIGKILL.
 func (c *Cluster) CrashNode(node int) error { return c.nodes[node].Crash() }
 
-// PauseNode stops a node's process for the duration d.
-func (c *Cluster) PauseNode(node int, d time.Duration) error {
-	process := c.nodes[node].proc.cmd.Process
-	if err := process.Signal(syscall.SIGSTOP); err != nil {
-		return err
-	}
-	time.Sleep(d)
-	return process.Signal(syscall.SIGCONT)
-}
-
-// CrossesShards returns a function that reports whether the user and the note of a like are on different
-// shards. It requires the default schema.
-func (c *Cluster) CrossesShards(ctx context.Context) (func(workload.Edge) bool, error) {
-	o, err := c.overview(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	var shardOf [graph.NumSlots]uint32
-	for _, s := range o.GetShards() {
-		if s.GetCatalog() {
-			continue
-		}
-		for slot := s.GetFirstSlot(); slot <= s.GetLastSlot(); slot++ {
-			shardOf[slot] = s.GetId()
-		}
-	}
-
-	user, _ := graph.DefaultSchema().VertexType(userType)
-	note, _ := graph.DefaultSchema().VertexType(noteType)
-	return func(e workload.Edge) bool {
-		src := graph.SlotOf(graph.Vertex{Type: user, ID: e.Src})
-		dst := graph.SlotOf(graph.Vertex{Type: note, ID: e.Dst})
-		return shardOf[src] != shardOf[dst]
-	}, nil
-}
-
 // RestartNode restarts a node with its existing data and peer address.
 func (c *Cluster) RestartNode(ctx context.Context, node int) error { return c.nodes[node].Restart(ctx) }
-
-// SessionAt opens a session on the given node.
-func (c *Cluster) SessionAt(ctx context.Context, node int) (Session, error) {
-	return c.nodes[node].Session(ctx)
-}
 
 func (c *Cluster) Settings() []string {
 	return append([]string{fmt.Sprintf("%d nodes", len(c.nodes)), c.layout}, c.nodes[0].Settings()[1:]...)
 }
 
-// NodeSession opens a session that uses only one node. It picks the nodes round-robin.
-func (c *Cluster) NodeSession(ctx context.Context) (Session, error) {
-	return c.SessionAt(ctx, int(c.roundRobin.Add(1)%uint64(len(c.nodes))))
-}
-
-// PIDs returns the processes of the storage nodes and then those of the gateways, but not that of Redis.
+// PIDs returns the processes of the nodes, but not that of Redis.
 func (c *Cluster) PIDs() []int {
 	var all []int
-	for _, n := range slices.Concat(c.nodes, c.gateways) {
+	for _, n := range c.nodes {
 		all = append(all, n.PIDs()...)
 	}
 	return all
@@ -340,7 +214,7 @@ func (c *Cluster) Restart(ctx context.Context) error {
 // Stop kills the nodes. In a graceful shutdown, they would try to hand their shards to each other.
 func (c *Cluster) Stop() error {
 	c.disconnect()
-	for _, n := range slices.Concat(c.gateways, c.nodes) {
+	for _, n := range c.nodes {
 		n.disconnect()
 		if n.proc != nil {
 			n.proc.kill()

@@ -34,7 +34,6 @@ type postgresServer struct {
 	proc       *process
 	standbys   []*process // started by the first Prepare, so that they copy the loaded data
 	pool       *pgxpool.Pool
-	jdbcPool   int // number of connections of a Driver, if there is one
 }
 
 // parameters returns server settings that size the cache and sync every commit. Generic plans
@@ -264,9 +263,6 @@ func (p *postgresServer) Name() string { return p.name }
 
 func (p *postgresServer) Settings() []string {
 	client := fmt.Sprintf("pgx with prepared statements and a pool of %d", p.pool.Stat().MaxConns())
-	if p.jdbcPool > 0 {
-		client = fmt.Sprintf("JDBC with prepared statements and a HikariCP pool of %d", p.jdbcPool)
-	}
 	settings := []string{
 		p.version, strings.Join(p.parameters()[:8], ", "), "a primary key and two time-ordered indexes", client,
 	}

@@ -3,7 +3,6 @@ package workload
 import (
 	"bufio"
 	"io"
-	"math/rand/v2"
 	"strconv"
 	"time"
 )
@@ -45,32 +44,4 @@ func (s Source) WriteLines(w io.Writer, format func([]byte, Edge) []byte) error 
 		return err
 	}
 	return out.Flush()
-}
-
-// DistinctLikes generates n different likes in time order, among n/5 users and n/5 notes. It
-// chooses users uniformly, and notes with a Zipf distribution (exponent 0.9). n must be at least
-// 100.
-func DistinctLikes(seed uint64, n int, ids IDs) Source {
-	return func(emit func(Edge) error) error {
-		rng := rand.New(rand.NewPCG(seed, 0x696d706f))
-		space := ids.Space(n / 5)
-		popular := NewZipf(n/5, storePopularity)
-		clock := NewClock(n)
-
-		seen := make(map[[2]uint32]bool, n)
-		for len(seen) < n {
-			user := rng.IntN(n / 5)
-			note := popular.Draw(rng)
-			pair := [2]uint32{uint32(user), uint32(note)}
-			if seen[pair] {
-				continue
-			}
-			seen[pair] = true
-
-			if err := emit(Edge{Src: space.ID(user), Dst: space.ID(note), Time: clock.Next()}); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
 }

@@ -24,18 +24,6 @@
       <artifactId>gson</artifactId>
       <version>2.11.0</version>
     </dependency>
-    <!-- The mode jdbc uses these two. -->
-    <dependency>
-      <groupId>com.zaxxer</groupId>
-      <artifactId>HikariCP</artifactId>
-      <version>6.3.3</version>
-    </dependency>
-    <dependency>
-      <groupId>org.postgresql</groupId>
-      <artifactId>postgresql</artifactId>
-      <version>42.7.7</version>
-      <scope>runtime</scope>
-    </dependency>
     <dependency>
       <groupId>io.github.lianadb</groupId>
       <artifactId>liana-junit</artifactId>

@@ -7,23 +7,18 @@ import asyncio
 import contextlib
 import inspect
 import json
-import random
 import re
 import sys
 import threading
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, TypeVar
 
-import grpc
 from exercises import EXERCISES
 
 import liana
-from liana import pb
-from liana.v1.graph_pb2_grpc import GraphStub
 
 T = TypeVar("T")
 Json = dict[str, Any]
@@ -156,8 +151,6 @@ class Driver:
             case "session":
                 self.sessions[name, session] = self.clients[name].session(r.get("token"))
                 return {}
-            case "bench":
-                return await self.bench(r)
 
         client = self.sessions[name, session] if session else self.clients[name]
         client = client.with_timeout((r.get("timeout_ms") or 5000) / 1000)
@@ -220,8 +213,6 @@ class Driver:
                 return {}
             case "exercise":
                 return {"dump": await self.exercise(c, r["method"])}
-            case "load":
-                return await self.load(c, r["rate"], r["millis"])
             case "watch":
                 await self.watch(c, r)
 
@@ -249,32 +240,6 @@ class Driver:
                 dumps.append(dump_error(e))
         return "\n".join(dumps)
 
-    async def load(self, c: Any, rate: int, millis: int) -> Json:
-        total, start, succeeded = rate * millis // 1000, time.monotonic(), list[bool]()
-
-        async def call(n: int) -> None:
-            with contextlib.suppress(liana.LianaError):
-                if n % 10 == 9:
-                    await value(c.add_edge(("user", n), "like", ("note", n)))
-                else:
-                    await value(c.count_edges(("note", n), "like", incoming=True))
-                succeeded.append(True)
-
-        sleep: Any = time.sleep if self.blocking else asyncio.sleep
-        tasks = set[asyncio.Task[None]]()
-        with ThreadPoolExecutor(total + 1) as threads:
-            for n in range(total):
-                await value(sleep(max(start + n / rate - time.monotonic(), 0)))
-                if self.blocking:
-                    threads.submit(run_blocking, call(n))
-                else:
-                    task = asyncio.create_task(call(n))
-                    tasks.add(task)
-                    task.add_done_callback(tasks.discard)
-        if tasks:
-            await asyncio.gather(*tasks)
-        return {"calls": len(succeeded), "failures": total - len(succeeded)}
-
     async def watch(self, c: Any, r: Json) -> None:
         started = False
         batches = c.watch(edge_types=[r["type"]] if r.get("type") else [], from_oldest=r.get("from_oldest", False))
@@ -286,54 +251,6 @@ class Driver:
                 src, dst = (str(change.edge.src), str(change.edge.dst)) if change.edge else ("", "")
                 fields = {"kind": change.kind.name, "cause": change.cause.name, "src": src, "dst": dst}
                 self.reply(r, {"change": fields})
-
-    async def bench(self, r: Json) -> Json:
-        if not r.get("stubs"):
-            client = self.clients[r["client"]]
-            return await self.measure(r, lambda viewer, ids: self.read_feed(client, viewer, ids))
-        channel = (grpc.insecure_channel if self.blocking else grpc.aio.insecure_channel)(r["addrs"][0])
-        try:
-            stub = GraphStub(channel)
-            return await self.measure(r, lambda viewer, ids: self.read_feed_with_stub(stub, viewer, ids))
-        finally:
-            await value(channel.close())
-
-    async def read_feed(self, client: Any, viewer: int, ids: list[int]) -> int:
-        page = client.get_vertices(
-            "note", ids, incoming=["like"], metrics=["views"], viewer=("user", viewer), viewer_edges=["like"]
-        )
-        feed: liana.Feed = page if self.blocking else await page
-        return sum(feed.incoming["like"]) + sum(feed.metrics["views"]) + sum(feed.viewer_edges["like"])
-
-    async def read_feed_with_stub(self, stub: Any, viewer: int, ids: list[int]) -> int:
-        request = pb.GetVerticesRequest(
-            vertices=pb.VertexBatch(types=["note"], packed_ids=ids), counts=[pb.ListKind(type="like", direction=pb.IN)],
-            metrics=["views"], viewer=pb.Vertex(type="user", id=str(viewer)), viewer_edges=["like"],
-        )
-        call = stub.GetVertices(request, timeout=30)
-        page: pb.GetVerticesResponse = call if self.blocking else await call
-        return sum(page.counts[0].values[:]) + sum(page.metrics[0].values[:]) + sum(page.viewer_edges[0].exists[:])
-
-    async def measure(self, r: Json, read: Callable[[int, list[int]], Awaitable[int]]) -> Json:
-        # Python needs about as long to draw a page's notes as to encode its request, so draw them in advance.
-        page, pages, users = r["page"], min(100_000, 10 * r["notes"]), r["users"]
-        notes = random.choices(range(1, r["notes"] + 1), k=pages + page)
-        start, calls = time.monotonic(), [0] * r["callers"]
-        end = start + r["millis"] / 1000
-
-        async def caller(index: int) -> None:
-            while time.monotonic() < end:
-                first = int(random.random() * pages)
-                await read(int(random.random() * users) + 1, notes[first : first + page])
-                calls[index] += 1
-
-        callers = [caller(i) for i in range(len(calls))]
-        if self.blocking:
-            with ThreadPoolExecutor(len(callers)) as threads:
-                list(threads.map(run_blocking, callers))
-        else:
-            await asyncio.gather(*callers)
-        return {"calls": sum(calls), "millis": round((time.monotonic() - start) * 1000)}
 
     async def serve(self) -> None:
         """Handles requests until the end of input, and then waits for all of them except watches."""

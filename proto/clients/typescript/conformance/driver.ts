@@ -3,10 +3,7 @@
 
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { setTimeout as sleep } from "node:timers/promises";
-import { credentials } from "@grpc/grpc-js";
 import * as liana from "../src";
-import { GetVerticesRequest, type GetVerticesResponse, GraphClient } from "../src/gen/liana/v1/graph";
 import { exercise, methodNames } from "./exercise";
 
 interface Request {
@@ -24,7 +21,6 @@ interface Request {
   max_waiting_calls?: number;
   traceparent?: string;
   method: string;
-  rate: number;
   token?: string;
   src: string;
   type: string;
@@ -48,12 +44,6 @@ interface Request {
   mutations?: Pick<Request, "op" | "type" | "src" | "dst" | "properties" | "update_mask">[];
   delta?: string;
   from_oldest?: boolean;
-  stubs?: boolean;
-  callers: number;
-  millis: number;
-  users: number;
-  notes: number;
-  page: number;
 }
 
 const errorKinds = Object.entries({
@@ -115,7 +105,6 @@ async function handle(r: Request): Promise<object> {
   }
   if (r.op === "methods") return { ids: methodNames() };
   if (r.op === "observed") return { calls: observedCalls.get(r.client) };
-  if (r.op === "bench") return bench(r);
 
   const client = find(clients, r.client);
   const sessionName = `${r.client}/${r.session}`;
@@ -144,8 +133,6 @@ async function call(api: liana.Api, r: Request): Promise<object> {
   switch (r.op) {
     case "exercise":
       return { dump: await exercise(api, r.method, read) };
-    case "load":
-      return load(api, r, timeoutMs);
     case "add": {
       const result = await api.addEdge(edge, { ...write, quota });
       return { changed: result.changed, count: result.count, quota: describeQuota(result.quota) };
@@ -232,69 +219,6 @@ async function call(api: liana.Api, r: Request): Promise<object> {
 
 function feedQuery(viewer: liana.Vertex | undefined, type: string, metric: string) {
   return { counts: [{ type, direction: "IN" as const }], metrics: metric ? [metric] : [], viewer, viewerEdges: [type] };
-}
-
-/** Starts calls at a fixed rate, whether or not the earlier ones have ended. */
-async function load(api: liana.Api, { rate, millis }: Request, timeoutMs: number): Promise<object> {
-  const totals = { calls: 0, failures: 0 };
-
-  async function send(n: number): Promise<void> {
-    const note = liana.vertex("note", n);
-    try {
-      if (n % 10 === 0) await api.addEdge({ src: liana.vertex("user", n), type: "like", dst: note }, { timeoutMs });
-      else await api.countEdges({ vertex: note, type: "like", direction: "IN", timeoutMs });
-      totals.calls++;
-    } catch {
-      totals.failures++;
-    }
-  }
-
-  const pending = new Set<Promise<void>>();
-  const start = performance.now();
-  for (let n = 1; n <= (rate * millis) / 1000; n++) {
-    const delayMs = start + (n * 1000) / rate - performance.now();
-    if (delayMs > 0) await sleep(delayMs);
-    const done = send(n).finally(() => pending.delete(done));
-    pending.add(done);
-  }
-
-  await Promise.all(pending);
-  return totals;
-}
-
-async function bench(r: Request): Promise<object> {
-  const randomId = (max: number) => String(1 + Math.floor(Math.random() * max));
-  const stub = r.stubs ? new GraphClient(r.addrs[0]!, credentials.createInsecure()) : undefined;
-
-  // It returns the number of values that are not zero, so that both variants read every value.
-  async function readPage(): Promise<number> {
-    const query = feedQuery({ type: "user", id: randomId(r.users) }, "like", "views");
-    const ids: string[] = [];
-    while (ids.length < r.page) ids.push(randomId(r.notes));
-
-    if (!stub) {
-      const notes = ids.map((id) => ({ type: "note", id }));
-      const rows = await find(clients, r.client).getVertices(notes, query);
-      return rows.reduce((n, row) => n + +!!row.counts[0] + +!!row.metrics[0] + +!!row.viewerEdges[0], 0);
-    }
-
-    const request = GetVerticesRequest.fromPartial({ vertices: { types: ["note"], ids }, ...query });
-    const { counts, metrics, viewerEdges } = await new Promise<GetVerticesResponse>((resolve, reject) =>
-      stub.getVertices(request, (error, response) => (error ? reject(error) : resolve(response))),
-    );
-    return ids.reduce(
-      (n, _, i) => n + +!!counts[0]!.values[i] + +!!metrics[0]!.values[i] + +!!viewerEdges[0]!.exists[i],
-      0,
-    );
-  }
-
-  const start = performance.now();
-  let calls = 0;
-  const loop = async () => {
-    for (; performance.now() - start < r.millis; calls++) await readPage();
-  };
-  await Promise.all(Array.from({ length: r.callers }, loop)).finally(() => stub?.close());
-  return { calls, millis: Math.round(performance.now() - start) };
 }
 
 function describeError(error: Error): object {

@@ -49,12 +49,8 @@ public final class Driver {
 
     public static void main(String[] args) throws IOException {
         String mode = args.length == 0 ? "blocking" : String.join(" ", args);
-        if (mode.equals("jdbc")) {
-            JdbcDriver.run();
-            return;
-        }
         if (!mode.equals("blocking") && !mode.equals("async")) {
-            System.err.println("usage: driver [blocking|async|jdbc]");
+            System.err.println("usage: driver [blocking|async]");
             System.exit(2);
         }
         new Driver(mode.equals("async")).run();
@@ -218,8 +214,6 @@ public final class Driver {
                 yield Map.of("ids", map(List.of(api.getMethods()), Method::getName));
             }
             case "exercise" -> Map.of("dump", Exercise.dump(view(r), r.method));
-            case "load" -> new Load(view(r), async).run(r.rate, r.millis);
-            case "bench" -> new Bench(r, async).run(r.stubs ? null : client(r));
             default -> throw new UnsupportedOperationException("unknown op " + r.op);
         };
     }

@@ -46,16 +46,9 @@ final class Request {
     List<Request> mutations = List.of();
     long delta;
     boolean fromOldest;
-    boolean stubs;
-    int callers;
-    long millis;
-    long users;
-    long notes;
-    int page;
     int maxWaitingCalls;
     String traceparent = "";
     String method = "";
-    int rate;
 
     record QuotaFields(String name, long limit, long periodSeconds) {}
 
