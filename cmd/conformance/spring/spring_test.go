@@ -47,8 +47,8 @@ func TestSpringService(t *testing.T) {
 	sinktest.StartReal(t) // This keeps the shared broker running between the subtests.
 	t.Run("alone", func(t *testing.T) {
 		s := startSystem(t, "-jar", built(t, "likes.jar"))
-		if s.test(t) {
-			t.Run("outbox", s.testOutbox)
+		if s.test(t) && t.Run("outbox", s.testOutbox) {
+			t.Run("dual writes", s.testDualWrites)
 		}
 	})
 	t.Run("Canal, jetcd, Liana", func(t *testing.T) {

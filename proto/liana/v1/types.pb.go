@@ -84,7 +84,7 @@ const (
 	// An ordinary write of this edge or counter.
 	Cause_APPLICATION Cause = 1
 	// A write that copies data from a file or another database, such as those of `liana import` and
-	// `liana verify --repair`.
+	// `liana migrate`.
 	Cause_IMPORT Cause = 2
 	// A write of `liana undo`, which brings back deleted data.
 	Cause_UNDO Cause = 3

@@ -4,6 +4,8 @@ liana:
 likes:
   topic: liana.changes
   feed-timeout: 1s # After this time, the feed is shown without counts.
+  migration-mode: TABLE # See DualWrites.
+  copy-timeout: 2s # An outage of Liana delays each like by this time while it is copied.
 
 server:
   address: 127.0.0.1 # The service trusts the X-User header, so it must not be reachable from outside.

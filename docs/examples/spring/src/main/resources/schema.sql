@@ -22,3 +22,12 @@ CREATE TABLE IF NOT EXISTS outbox (
   present    BOOLEAN NOT NULL, -- whether to add or to delete the edge
   rejection  VARCHAR(64)       -- the reason for which Liana has rejected the write
 );
+
+-- DualWrites moves these likes to Liana.
+CREATE TABLE IF NOT EXISTS old_note (id BIGINT PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS old_like (
+  user_id    BIGINT NOT NULL,
+  note_id    BIGINT NOT NULL REFERENCES old_note (id) ON DELETE CASCADE,
+  created_at TIMESTAMP WITH TIME ZONE NOT NULL DEFAULT CURRENT_TIMESTAMP,
+  PRIMARY KEY (user_id, note_id)
+);
