@@ -214,7 +214,7 @@ func TestImportAddOptions(t *testing.T) {
 
 	// Only one row of a counter could be added, so the import must not choose by itself.
 	daily := "import counters " + writeTempFile(t, "key,value\nk,1\nk,2\n") + " --add c"
-	n.want(daily, "error:.*--duplicates sum")
+	n.want(daily, "error:(?s).*--duplicates sum")
 	n.want(daily+" --duplicates sum", "created 1")
 	want[",,k"] = 3
 

@@ -76,7 +76,8 @@ func TestImportChoosesMode(t *testing.T) {
 	auto("like").expect(t, 0, "ordinary writes", "is not empty")
 	auto("pin").expect(t, 0, "ordinary writes", "max_out_degree")
 	n.want("vertex hide note:5", "")
-	liana(importArgs(addr, large, "--edge-type", "wrote", "--mode", "bulk")...).expect(t, 1, "is hidden")
+	liana(importArgs(addr, large, "--columns", "src,dst,-", "--edge-type", "wrote", "--mode", "bulk")...).
+		expect(t, 1, "is hidden")
 
 	friends := func(text string) result {
 		return lianaWith(Config{Stdin: strings.NewReader(text)},

@@ -97,21 +97,21 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 			repair := " --full --repair --save-dir " + t.TempDir()
 			s.run("edge add user:bob like video:7") // The source has no videos.
 			for _, source := range []string{likes, friends} {
-				run(0, "existing 0 + rejected 0", "import",
+				run(0, "existing 0 + rejected 0", "migrate import",
 					source+" --batch 2 --progress-file "+filepath.Join(t.TempDir(), "progress"))
-				run(0, "no differences\n", "verify", source)
-				run(0, "no differences\n", "verify", source+repair)
+				run(0, "no differences\n", "migrate verify", source)
+				run(0, "no differences\n", "migrate verify", source+repair)
 			}
-			run(0, "6 source edges with 6 Liana edges", "verify", likes+" --full")
+			run(0, "6 source edges with 6 Liana edges", "migrate verify", likes+" --full")
 			before := s.sortedEdges()
 			s.run("edge delete user:bob like comment:007")
 			s.run("edge add user:BOB like note:7")
 			s.run("edge add user:Bob like comment:0")
 			s.run("edge add user:no-uuid friend user:no-number")
-			run(0, "3 repaired", "verify", likes+repair)
-			run(0, "1 repaired", "verify", friends+repair)
+			run(0, "3 repaired", "migrate verify", likes+repair)
+			run(0, "1 repaired", "migrate verify", friends+repair)
 			if scheme != "redis" { // A mistyped dst_type value must not make edges look like extras.
-				run(exitNotChecked, "", "verify", strings.Replace(likes, "=Note", "=note", 1)+repair)
+				run(exitNotChecked, "", "migrate verify", strings.Replace(likes, "=Note", "=note", 1)+repair)
 			} else {
 				run(0, "5", "counter get", "user:did:x visits")
 			}
@@ -142,14 +142,14 @@ func startMixedIDSource(t *testing.T, scheme string) (likes, friends string) {
 	if scheme == "redis" {
 		s := startRedis(t)
 		s.run(append(redis, "SET visits:did:x 5")...)
-		source := "redis redis://" + s.addr
+		source := "redis://" + s.addr
 		return source + " --set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --counter " +
 				"visits:{user}=user:visits",
 			source + " --set friends:{src}=user:friend:user"
 	}
 	s := databases[scheme](t)
 	s.exec("root", "shop", sql...)
-	source := scheme + " " + s.url(s.account(), "shop") + " --from user"
+	source := s.url(s.account(), "shop") + " --from user --exact-ids"
 	return source +
 			" --table likes --edge-type like --to note=Note,comment=Comment --columns " +
 			"src=who,dst_type=kind,dst=what,time_s=t",

@@ -63,7 +63,7 @@ func TestChunkedBitmaps(t *testing.T) {
 	// The last two keys have no chunk number.
 	s.run(append(lines, "SETBIT bm:like:post:1:9 5 0", "SET bm:like:post:1:count 1", "SET bm:like:post:1: 1")...)
 	keys := "--bitmap bm:like:post:{note}:{chunk}=user:like:note"
-	run("import", keys).expect(t, exitUsage, "--chunk-size", "32768")
+	run("import", keys).expect(t, exitUsage, "chunk_size", "32768")
 	run("import", keys+" --chunk-size 1000 --policy skip").expect(t, exitFailed, "larger than 1000 bits")
 	run("import", "--bitmap bm:{note}{chunk}=user:like:note --chunk-size 8").expect(t, exitUsage, "separator")
 	run("import", "--bitmap bm:{note}=user:like:note --chunk-size 8").expect(t, exitUsage, "with {chunk}")
@@ -154,7 +154,8 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 			"--vertex-type", "note"}, strings.Fields(flags)...)...)
 	}
 	check := func(when string) { t.Helper(); want.check(t, when, mustRun(t, "export", "counters", "--addr", addr)) }
-	run("import", columns+" --vertex-type=").expect(t, exitUsage, "--vertex-type is required")
+	liana("migrate", "import", s.url(s.account(), "shop"), "--table", "notes", "--columns", "vertex_id=id").
+		expect(t, exitUsage, "vertex_type is required")
 	run("import", "--columns vertex_id=id").expect(t, exitUsage, "metric:views=view_count")
 	run("import", "--columns vertex_id=id,metric:views=viewnum,time=id").expect(t, exitUsage, "for counters")
 	run("import", columns+" --edge-type like").expect(t, exitUsage, "only to edges")

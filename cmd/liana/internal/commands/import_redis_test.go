@@ -225,7 +225,8 @@ func TestImportWaitsForUnservedRedisSlots(t *testing.T) {
 		cancel() // The first message announces the retries.
 		return log.Write(p)
 	})
-	args := redisArgs(t, "import", nodes[0], addr, "--set", "likes:{user}=user:like:note")
+	args, cleanup := withMigrationFile(redisArgs(t, "import", nodes[0], addr, "--set", "likes:{user}=user:like:note"))
+	defer cleanup()
 	code := Run(ctx, args, Config{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: stderr})
 	result{code: code, stderr: log.String()}.expect(t, exitFailed, "no node serves slot 0")
 }

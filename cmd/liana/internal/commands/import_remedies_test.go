@@ -69,6 +69,9 @@ func forEachRemedy(t *testing.T, cases []remedyCase, f func(t *testing.T, c reme
 func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string) []string {
 	t.Helper()
 	command := []string{"import", "--addr", addr}
+	if urlArgument.MatchString(source[0]) {
+		command = append([]string{"migrate"}, command...)
+	}
 	progress := append([]string{"--progress-file", filepath.Join(t.TempDir(), "progress")}, c.importFlags...)
 
 	r := liana(slices.Concat(command, source, progress)...)
@@ -107,7 +110,7 @@ func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string)
 func (c remedyCase) followLive(t *testing.T, addr, edgeType string, source []string) {
 	t.Helper()
 	verify := func(source []string, flags ...string) []string {
-		return slices.Concat([]string{"verify", "--addr", addr}, source, flags)
+		return slices.Concat([]string{"migrate", "verify", "--addr", addr}, source, flags)
 	}
 
 	right := c.follow(t, addr, edgeType, source)
@@ -491,7 +494,7 @@ func tableRemedies(scheme string) []remedyCase {
 			name:   "history with a condition",
 			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
 			flags:  "--where x=0",
-			advice: []string{"id=2 of", "and id=3 of", "NOT EXISTS in --where"},
+			advice: []string{"id=2 of", "and id=3 of", "NOT EXISTS in the key where"},
 			remedy: "--where '" + latestRows("TABLE_") + "'",
 			want:   "1>7",
 			ids:    "integer",
@@ -500,37 +503,42 @@ func tableRemedies(scheme string) []remedyCase {
 			name:   "later row that cancels nothing",
 			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
 			flags:  "--where x=0",
-			advice: []string{"--duplicates first"},
+			advice: []string{"duplicates: first"},
+			remedy: "--duplicates first",
 			want:   "1>7 2>7",
 			ids:    "integer",
 		},
-		keyCase("no key", "", "name the columns that identify a row with --key-columns"),
+		keyCase("no key", "", "name the columns that identify a row in key_columns"),
 		keyCase("repeated key", "--key-columns u", "name columns that together are unique"),
 		keyCase("NULL in the key", "--key-columns u,x", "choose other columns"),
 		keyCase("inexact key", "--key-columns f", "use an integer, VARCHAR or UUID column"),
 		{
 			name:   "harmless column",
 			source: likesWith("VARCHAR(9)", "'web'", "'app'"),
-			advice: []string{"--ignore-columns x"},
+			advice: []string{"ignore_columns: x"},
+			remedy: "--ignore-columns x",
 			want:   "1>7 2>7",
 		},
 		{
 			name:   "seconds",
 			source: likesWith("BIGINT", "1500000000"),
 			flags:  "--columns src=u,dst=n,time=x",
-			advice: []string{"--columns src=u,dst=n,time_s=x"},
+			advice: []string{"columns: src=u,dst=n,time_s=x"},
+			remedy: "--columns src=u,dst=n,time_s=x",
 			want:   "1>7@2017-07-14T02:40:00",
 		},
 		{
 			name:   "JSON",
 			source: textIDs + `(1, '"1"', '"7"'), (2, '2', '"7"'), (3, '3', '7')`,
-			advice: []string{"--id-wrapper json"},
+			advice: []string{"id_wrapper: json"},
+			remedy: "--id-wrapper json",
 			want:   "1>7 2>7 3>7",
 		},
 		{
 			name:   "padding",
 			source: textIDs + `(1, '1   ', '7     '), (2, '200 ', '7     ')`,
-			advice: []string{"--id-wrapper rpad:6 --id-wrapper rpad:4"},
+			advice: []string{`id_wrapper: ["rpad:6", "rpad:4"]`},
+			remedy: "--id-wrapper rpad:6 --id-wrapper rpad:4",
 			want:   "1>7 200>7",
 		},
 	}
@@ -542,7 +550,8 @@ func tableRemedies(scheme string) []remedyCase {
 			remedyCase{
 				name:   "CHAR",
 				source: strings.ReplaceAll(textIDs, "VARCHAR", "CHAR") + "(1, '1', '7'), (2, '123456789', '7')",
-				advice: []string{"--id-wrapper rpad:9"},
+				advice: []string{"id_wrapper: rpad:9"},
+				remedy: "--id-wrapper rpad:9",
 				want:   "123456789>7 1>7",
 			})
 	}
@@ -571,7 +580,7 @@ func TestRemediesForTablesGiveRightEdges(t *testing.T) {
 				s.exec("root", "shop", strings.Split(strings.ReplaceAll(c.source, "TABLE_", edgeType), "\n")...)
 				c.remedy = strings.ReplaceAll(c.remedy, "TABLE_", edgeType)
 
-				source := []string{scheme, s.url(s.account(), "shop"), "--table", edgeType}
+				source := []string{s.url(s.account(), "shop"), "--table", edgeType}
 				flags := shellWords(t, c.flags)
 				if !slices.Contains(flags, "--columns") {
 					flags = append(flags, "--columns", "src=u,dst=n")
@@ -598,12 +607,13 @@ func testUnreadableColumns(t *testing.T, s *databaseServer) {
 
 	for account, notice := range map[string]string{s.account(): "ignoring 4 columns", "narrow": "may not read all"} {
 		_, addr := startFake(t)
-		source := []string{s.scheme, s.url(account, "shop"), "--table", "odd", "--columns", "src=u,dst=n"}
+		source := []string{s.url(account, "shop"), "--table", "odd", "--columns", "src=u,dst=n"}
 		source = slices.Concat(source, edgeFlags("like"), []string{"--addr", addr})
 
 		progress := filepath.Join(t.TempDir(), "progress")
-		liana(slices.Concat([]string{"import"}, source, []string{"--progress-file", progress})...).expect(t, 0, notice)
-		wantOutput(t, 0, "no differences", slices.Concat([]string{"verify"}, source)...)
+		liana(slices.Concat([]string{"migrate", "import"}, source, []string{"--progress-file", progress})...).
+			expect(t, 0, notice)
+		wantOutput(t, 0, "no differences", slices.Concat([]string{"migrate", "verify"}, source)...)
 	}
 }
 
@@ -632,56 +642,63 @@ var redisRemedies = []remedyCase{
 		name:   "members",
 		source: `SADD KEY:1 "7" "8"` + "\nSADD KEY:2 7",
 		flags:  "--set PATTERN",
-		advice: []string{"--id-wrapper json"},
+		advice: []string{"id_wrapper: json"},
+		remedy: "--id-wrapper json",
 		want:   "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
 	},
 	{
 		name:   "fastjson",
 		source: "SADD KEY:1 7L 8L",
 		flags:  "--set PATTERN",
-		advice: []string{"--id-wrapper '{id}L'"},
+		advice: []string{`id_wrapper: "{id}L"`},
+		remedy: "--id-wrapper '{id}L'",
 		want:   "1>7" + undated + " 1>8" + undated,
 	},
 	{
 		name:   "key names",
 		source: `SADD KEY:"1" 7` + "\nSADD KEY:1 8\nSADD KEY:2 7",
 		flags:  "--set PATTERN",
-		advice: []string{"--id-wrapper json"},
+		advice: []string{"id_wrapper: json"},
+		remedy: "--id-wrapper json",
 		want:   "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
 	},
 	{
 		name:   "key names of bitmaps",
 		source: `SETBIT KEY:"1" 7 1`,
 		flags:  "--bitmap PATTERN",
-		advice: []string{"--id-wrapper json"},
+		advice: []string{"id_wrapper: json"},
+		remedy: "--id-wrapper json",
 		want:   "1>7" + undated,
 	},
 	{
 		name:   "hash fields with types",
 		source: `HSET KEY:1 ["java.lang.Long",7] 1500000000 8 1500000000`,
 		flags:  "--hash PATTERN",
-		advice: []string{`--id-wrapper '["java.lang.Long",{id}]'`},
+		advice: []string{`id_wrapper: "[\"java.lang.Long\",{id}]"`},
+		remedy: `--id-wrapper '["java.lang.Long",{id}]'`,
 		want:   "1>7@2017-07-14T02:40:00 1>8@2017-07-14T02:40:00",
 	},
 	{
 		name:   "Java serialization and milliseconds",
 		source: "ZADD KEY:1 1500000000 \xac\xed\x00\x05t\x00\x017",
 		flags:  "--zset PATTERN --score ms",
-		advice: []string{"--id-wrapper java-string", "--score s"},
+		advice: []string{"id_wrapper: java-string", "score: s"},
+		remedy: "--id-wrapper java-string --score s",
 		want:   "1>7@2017-07-14T02:40:00",
 	},
 	{
 		name:   "scores that are not times",
 		source: "ZADD KEY:1 1 7 1 8",
 		flags:  "--zset PATTERN",
-		advice: []string{"--score none"},
+		advice: []string{"score: none"},
+		remedy: "--score none",
 		want:   "1>7" + undated + " 1>8" + undated,
 	},
 	{
 		name:   "canceled likes in a hash",
 		source: "HSET KEY:1 7 1 8 0 9 0",
 		flags:  "--hash PATTERN --score none",
-		advice: []string{"--where value=1", "value=1 (1 row)"},
+		advice: []string{"where: value=1", "value=1 (1 row)"},
 		remedy: "--where value=1",
 		want:   "1>7" + undated,
 	},
@@ -697,14 +714,16 @@ var redisRemedies = []remedyCase{
 		name:   "milliseconds",
 		source: "ZADD KEY:1 1500000000000 7",
 		flags:  "--zset PATTERN",
-		advice: []string{"--score ms"},
+		advice: []string{"ms for milliseconds"},
+		remedy: "--score ms",
 		want:   "1>7@2017-07-14T02:40:00",
 	},
 	{
 		name:   "harmless scores",
 		source: "ZADD KEY:1 1 7 2 8",
 		flags:  "--zset PATTERN --score none",
-		advice: []string{"--ignore-columns value"},
+		advice: []string{"ignore_columns: value"},
+		remedy: "--ignore-columns value",
 		want:   "1>7" + undated + " 1>8" + undated,
 	},
 }
@@ -717,7 +736,7 @@ func TestRemediesForRedisGiveRightEdges(t *testing.T) {
 		s.run(strings.Split(strings.ReplaceAll(c.source, "KEY", edgeType), "\n")...)
 
 		flags := strings.Replace(c.flags, "PATTERN", edgeType+":{user}=user:"+edgeType+":note", 1)
-		c.followLive(t, addr, edgeType, append([]string{"redis", "redis://" + s.addr}, strings.Fields(flags)...))
+		c.followLive(t, addr, edgeType, append([]string{"redis://" + s.addr}, strings.Fields(flags)...))
 	})
 }
 
@@ -732,7 +751,7 @@ func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
 	}
 
 	r, _ := run()
-	r.expect(t, 0, "--expiring skip")
+	r.expect(t, 0, "expiring: skip")
 	if _, got := run("--expiring", "skip"); got != "1>7"+undated {
 		t.Errorf("got the edges %q, want only that of the key without a TTL", got)
 	}
@@ -749,32 +768,27 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 		"CREATE VIEW sums AS SELECT note AS id, note, SUM(n) AS n FROM daily GROUP BY note")
 	const fileFlags = " --columns vertex_id=note,value=n --vertex-type note --metric views"
 
+	file := func(text string) string { return "import counters " + writeTempFile(t, text) + fileFlags }
+	table := "migrate import " + db.url("root", "shop") + " --vertex-type note --columns vertex_id=note,metric:views=n"
+
 	for _, c := range []struct{ source, advice, remedy string }{
-		{"counters " + writeTempFile(t, "note,n\n7  ,5\n8  ,6\n") + fileFlags, "--id-wrapper rpad:3", ""},
-		{"counters " + writeTempFile(t, "note,n\n7,2\n8,6\n7,3\n") + fileFlags, "--duplicates sum", ""},
-		{"counters " + writeTempFile(t, "note,n\n7,5\n8,6\n7,3\n") + fileFlags, "--duplicates first", ""},
-		{"counters " + writeTempFile(t, "note,n\n7,2\n8,6\n7,5\n") + fileFlags, "last", "--duplicates"},
+		{file("note,n\n7  ,5\n8  ,6\n"), "--id-wrapper rpad:3", "--id-wrapper rpad:3"},
+		{file("note,n\n7,2\n8,6\n7,3\n"), "--duplicates sum", "--duplicates sum"},
+		{file("note,n\n7,5\n8,6\n7,3\n"), "--duplicates first", "--duplicates first"},
+		{file("note,n\n7,2\n8,6\n7,5\n"), "last", "--duplicates last"},
+		{file("note,kind,n\n7,1,5\n8,1,6\n9,2,1\n"), "kind=1", "--where kind=1"},
 		{
-			"counters " + writeTempFile(t, "note,kind,n\n7,1,5\n8,1,6\n9,2,1\n") + fileFlags,
-			"kind=1", "--where",
+			"migrate import redis://" + redis.addr + " --counter views:{note}=note:views",
+			"id_wrapper: json", "--id-wrapper json",
 		},
-		{"redis redis://" + redis.addr + " --counter views:{note}=note:views", "--id-wrapper json", ""},
-		{
-			"postgres " + db.url("root", "shop") + " --table views --vertex-type note " +
-				"--columns vertex_id=note,metric:views=n",
-			"--id-wrapper rpad:4", "--where kind=1",
-		},
-		{
-			"postgres " + db.url("root", "shop") + " --table daily --key-columns id --vertex-type note " +
-				"--columns vertex_id=note,metric:views=n",
-			"sums", "--table", // The advice is a view that sums the rows.
-		},
+		{table + " --table views", "id_wrapper: rpad:4", "--where kind=1 --id-wrapper rpad:4"},
+		{table + " --table daily --key-columns id", "a view that sums", "--table sums"},
 	} {
 		addr := startWithSchema(t, "vertices: [{name: note, ids: string, metrics: [{name: views}]}]\n"+
 			"edges: [{name: link, from: note, to: note}]")
-		command := "import " + c.source + " --addr " + addr + " --progress-file " + filepath.Join(t.TempDir(), "p")
+		command := c.source + " --addr " + addr + " --progress-file " + filepath.Join(t.TempDir(), "p")
 		liana(strings.Fields(command)...).expect(t, exitFailed, c.advice)
-		liana(strings.Fields(command+" "+c.remedy+" "+c.advice)...).expect(t, 0)
+		liana(strings.Fields(command+" "+c.remedy)...).expect(t, 0)
 
 		want := counterValues{"note:7,views,": 5, "note:8,views,": 6}
 		want.check(t, c.source, mustRun(t, "export", "counters", "--addr", addr))
@@ -785,8 +799,8 @@ func testSupersededRows(t *testing.T, s *databaseServer) {
 	addr := startWithSchema(t, migrationSchema)
 	run := func(flags ...string) result {
 		return liana(slices.Concat([]string{
-			"import", s.scheme, s.url(s.account(), "shop"), "--addr", addr, "--table", "superseded", "--where", "x = 0",
-			"--columns", "src=u,dst=n", "--progress-file", filepath.Join(t.TempDir(), "progress"),
+			"migrate", "import", s.url(s.account(), "shop"), "--addr", addr, "--table", "superseded",
+			"--where", "x = 0", "--columns", "src=u,dst=n", "--progress-file", filepath.Join(t.TempDir(), "progress"),
 		}, edgeFlags("like"), flags)...)
 	}
 
@@ -796,7 +810,7 @@ func testSupersededRows(t *testing.T, s *databaseServer) {
 	run().expect(t, 0)
 
 	s.exec("root", "shop", "INSERT INTO superseded VALUES (6, 3, 7, 0), (7, 3, 7, 1)")
-	run().expect(t, exitFailed, "id=6 of", "and id=7 of", "only the latest row", "--duplicates first")
+	run().expect(t, exitFailed, "id=6 of", "and id=7 of", "only the latest row", "duplicates: first")
 	if got := storedEdges(t, addr, "like"); got != "1>7 2>7" {
 		t.Errorf("got the edges %q, want those of users 1 and 2", got)
 	}
@@ -807,5 +821,6 @@ func testSupersededRows(t *testing.T, s *databaseServer) {
 		"CREATE TABLE history_2025 (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
 		"INSERT INTO history_2024 VALUES (1, 1, 8, 0), (2, 2, 8, 0)",
 		"INSERT INTO history_2025 VALUES (1, 1, 8, 1), (2, 3, 8, 0)")
-	run("--table", "history_*").expect(t, exitFailed, "history_2024 and id=1 of", "only the latest row")
+	run("--table", "history_*", "--tables", "2").
+		expect(t, exitFailed, "history_2024 and id=1 of", "only the latest row")
 }

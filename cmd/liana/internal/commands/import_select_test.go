@@ -58,7 +58,6 @@ func testWhere(t *testing.T, s *databaseServer) {
 	verify := votesArgs(t, s, "verify", node.Addr, "--where", where)
 	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
 	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
-	node.run("import retire like *.votes --yes") // A view counts as another table.
 	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
 		votesArgs(t, s, "verify", node.Addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post",
 			"--full")...)
@@ -71,13 +70,14 @@ func testWhere(t *testing.T, s *databaseServer) {
 		"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id",
 	} {
 		liana(votesArgs(t, s, "import", node.Addr, "--where", bad)...).expect(t, exitFailed,
-			"--where: want an SQL condition")
+			"where: want an SQL condition")
 	}
 
 	// A selection that is doubtful or empty changes nothing.
 	before := node.sortedEdges()
 	liana(votesArgs(t, s, "import", node.Addr)...).
-		expect(t, exitFailed, `column "score"`, `column "deleted_at"`, "--where", "row 3: user:93 like note:9")
+		expect(t, exitFailed, `column "score"`, `column "deleted_at"`, `where: "score = 1"`,
+			"row 3: user:93 like note:9")
 	ignoreType := tableArgs(s, "import", node.Addr, "--table", "votes", "--columns", "src=user_id,dst=target_id",
 		"--ignore-columns", "ref,label", "--dry-run")
 	for where, want := range map[string]string{
@@ -114,7 +114,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 
 	// A checkpoint is valid only for the selection that produced it.
 	posts := votesArgs(t, s, "import", node.Addr, "--to", "note=Post", "--ignore-columns", "score,deleted_at")
-	liana(posts...).expect(t, exitFailed, `"Comment" is not listed in --to`)
+	liana(posts...).expect(t, exitFailed, `"Comment" is not listed in the key to`)
 	liana(append(posts, "--where", "id = 1")...).expect(t, 0, "starting from the beginning")
 }
 
@@ -139,8 +139,8 @@ func testKeyColumns(t *testing.T, s *databaseServer) {
 		}
 	}
 	for flags, want := range map[string]string{
-		"--table post_likes":                "with --key-columns",
-		"--key-columns nothing":             "--key-columns:",
+		"--table post_likes":                "in key_columns",
+		"--key-columns nothing":             "key columns:",
 		"--key-columns weight":              "cannot be used for pagination",
 		"--key-columns user_id":             "several rows have user_id=91",
 		"--key-columns user_id --batch 100": "several rows have user_id=91",
@@ -195,15 +195,15 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
 	t.Parallel()
 	for scheme, c := range map[string]struct{ from, to, remedy string }{
-		"postgres": {"time_s=made", "time=made", "use --columns src=a,dst=b,time_s=made"},
-		"redis":    {"--zset", "--score ms --zset", "use --score s"},
+		"postgres": {"time_s=made", "time=made", "columns: src=a,dst=b,time_s=made"},
+		"redis":    {"--zset", "--score ms --zset", "score: s\n"},
 	} {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()
 			source := strings.Join(startPairSource(t, scheme, [][3]int{{1, 2, 1378036800}})("follow"), " ")
 			f, addr := startFake(t)
 			run := func(command, flags string) result {
-				return liana(strings.Fields(command + " " + strings.Replace(source, c.from, c.to,
+				return liana(strings.Fields("migrate " + command + " " + strings.Replace(source, c.from, c.to,
 					1) + " --addr " + addr + " " + flags)...)
 			}
 			progress := "--progress-file " + filepath.Join(t.TempDir(), "progress")

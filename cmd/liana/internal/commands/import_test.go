@@ -398,7 +398,7 @@ func TestImportUsage(t *testing.T) {
 	liana(importArgs(addr, name+"x")...).expect(t, exitFailed, "no such file")
 	liana(importArgs(addr, filepath.Dir(name))...).expect(t, exitFailed, "is a directory")
 	liana("import", "edges", name, "--addr", addr, "--edge-type", "like", "--from", "note", "--to", "user").
-		expect(t, exitFailed, "--edge-type like --from note --to user: like goes from user to note")
+		expect(t, exitFailed, "the edge type like from note to user: like goes from user to note")
 	liana("import", "edges", name, "--addr", addr, "--edge-type", "love", "--from", "user", "--to", "note").
 		expect(t, exitFailed, `unknown edge type "love"`)
 	liana(importArgs(addr, writeTempFile(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us", "--allow-1970")...).

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,21 +24,25 @@ func readTextFile(t *testing.T, path string) string {
 	return string(text)
 }
 
+// urlArgument matches the address of a database, even in the syntax of the MySQL driver.
+var urlArgument = regexp.MustCompile(`^(mysql|postgres|rediss?)://|@tcp\(`)
+
 // withMigrationFile lets a test describe one source in its command line, so that a case can vary it by appending
-// arguments. If the arguments of "liana migrate" start with URLs instead of a file, it moves them to a temporary
+// arguments. If the arguments of "liana migrate" have URLs instead of a file, it moves them to a temporary
 // migration file, together with each flag that is named like a key. Other command lines stay as they are.
 func withMigrationFile(args []string) (_ []string, cleanup func()) {
-	isURL := func(arg string) bool { return strings.Contains(arg, "@") || strings.HasPrefix(arg, "redis") }
-	if len(args) < 3 || args[0] != "migrate" || !isURL(args[2]) {
+	isURL := func(arg string) bool { return !strings.HasPrefix(arg, "-") && urlArgument.MatchString(arg) }
+	start := slices.Index(args, "migrate")
+	if start < 0 || !slices.ContainsFunc(args, isURL) {
 		return args, func() {}
 	}
 
 	source := make(map[string]any)
-	var flags []string
-	for rest := args[2:]; len(rest) > 0; rest = rest[1:] {
+	flags := slices.Clone(args[:start])
+	for rest := args[start+2:]; len(rest) > 0; rest = rest[1:] {
 		key := strings.ReplaceAll(strings.TrimPrefix(rest[0], "--"), "-", "_")
 		switch {
-		case !strings.HasPrefix(rest[0], "-") && isURL(rest[0]) && !strings.HasPrefix(rest[0], "/"):
+		case isURL(rest[0]):
 			setKey(source, "urls", rest[0])
 		case !strings.HasPrefix(rest[0], "--") || !migrationfile.IsKey(key):
 			flags = append(flags, rest[0])
@@ -57,7 +62,7 @@ func withMigrationFile(args []string) (_ []string, cleanup func()) {
 	if _, err := file.Write(text); errors.Join(err, file.Close()) != nil {
 		panic("cannot write " + file.Name())
 	}
-	return slices.Concat(args[:2], []string{file.Name()}, flags), func() { _ = os.Remove(file.Name()) }
+	return slices.Concat(args[start:start+2], []string{file.Name()}, flags), func() { _ = os.Remove(file.Name()) }
 }
 
 // setKey appends a value to a key that is a list, and replaces the value of any other key.

@@ -105,7 +105,7 @@ func (f *dataFile) withFirstRows(err error) error {
 	for n := 0; n < previewRows && sampleErr == nil && sample.Next(&record) == nil; n++ {
 		var values []string
 		for _, field := range record.Fields {
-			values = append(values, string(field))
+			values = append(values, fmt.Sprintf("%.80s", field))
 		}
 		rows += fmt.Sprintf("\n  %s %d: %s", f.rowNoun(), record.Number, quoteAll(values))
 	}

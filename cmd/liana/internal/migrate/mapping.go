@@ -58,17 +58,17 @@ const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
-	name := m.spelling.name
+	s := m.spelling
 	for _, option := range [][2]string{{"edge-type", m.Type}, {"from", m.From}, {"to", m.To}} {
 		if option[1] == "" {
 			return cli.Usagef("%s is required: specify the edge type with %s, and its vertex types with %s and %s",
-				name(option[0]), name("edge-type"), name("from"), name("to"))
+				s.name(option[0]), s.mention("edge-type"), s.mention("from"), s.mention("to"))
 		}
 	}
 
-	columns := name("columns")
+	columns := s.name("columns")
 	roles := FileColumnRoles
-	if m.spelling == asKeys {
+	if s == asKeys {
 		roles = TableColumnRoles
 	}
 

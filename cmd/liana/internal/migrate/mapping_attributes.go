@@ -73,7 +73,7 @@ func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
 		}
 		if at := mutation.ExpireAt; at < graph.StartOf1971 || at >= graph.StartOf10000 {
 			return rejectf("%s: %s is not in the years 1971 to 9999; check the unit "+
-				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in %s)", name, field, m.spelling.name("columns"))
+				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in %s)", name, field, m.spelling.mention("columns"))
 		}
 		return nil
 	}
@@ -90,7 +90,8 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 		mutation.Time = m.defaultTime
 		if mutation.Time == 0 {
 			return rejectf("the row has no time, but edge type %q resolves conflicts by time; "+
-				"add a time to %s, or use %s", m.Type, m.spelling.name("columns"), m.spelling.name("default-time"))
+				"add a time to %s, or use %s", m.Type,
+				m.spelling.mention("columns"), m.spelling.mention("default-time"))
 		}
 	}
 
@@ -124,7 +125,7 @@ func (m *Mapping) warning(mutation *lianav1.Mutation) string {
 		return "the source has no timestamp; using " + cli.FormatTime(m.defaultTime)
 	case byTime && (m.duplicates == "first" || m.duplicates == "last"):
 		return "the edge type resolves conflicts by time, so the newest write wins regardless of " +
-			m.spelling.name("duplicates")
+			m.spelling.mention("duplicates")
 	}
 	return m.vertices.warning(mutation)
 }

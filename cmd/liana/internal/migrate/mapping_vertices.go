@@ -112,7 +112,7 @@ func newVertexColumns(from, to string, roles []string, s spelling) (vertexColumn
 			return c, cli.Usagef("%s: want vertex types such as note,comment or note=1,comment=2, got %q",
 				s.name("to"), to)
 		case labeled && c.dstType < 0:
-			return c, cli.Usagef("%s: %s requires a dst_type column in %s", s.name("to"), entry, s.name("columns"))
+			return c, cli.Usagef("%s: %s requires a dst_type column in %s", s.name("to"), entry, s.mention("columns"))
 		case slices.ContainsFunc(c.to, func(o endpoint) bool { return o.name == e.name || o.label == e.label }):
 			return c, cli.Usagef("%s: %s repeats an earlier type or value", s.name("to"), entry)
 		}
@@ -121,7 +121,7 @@ func newVertexColumns(from, to string, roles []string, s spelling) (vertexColumn
 
 	if len(c.to) > 1 && c.dstType < 0 && !c.prefixed {
 		return c, cli.Usagef("%s: several destination types require a dst_type column in %s, "+
-			"unless the rows come from liana export", s.name("to"), s.name("columns"))
+			"unless the rows come from liana export", s.name("to"), s.mention("columns"))
 	}
 	return c, nil
 }
@@ -147,7 +147,7 @@ func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
 		}
 	}
 	return endpoint{}, rejectf("%s: destination type %q is not listed in %s",
-		role, label, c.spelling.name("to"))
+		role, label, c.spelling.mention("to"))
 }
 
 // apply sets the vertex fields of m. On error, m keeps the fields that were parsed so far.

@@ -47,6 +47,14 @@ func (s spelling) name(option string) string {
 	return "--" + option
 }
 
+// mention is like name, but it is unambiguous within a sentence.
+func (s spelling) mention(option string) string {
+	if s == asKeys {
+		return "the key " + s.name(option)
+	}
+	return s.name(option)
+}
+
 // setting spells an option with its value.
 func (s spelling) setting(option, value string) string {
 	if s == asKeys {
