@@ -145,8 +145,8 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 	const statistics = "returns statistics that the model cannot predict"
 	excused := map[string]string{
 		"Activity.GetActivity": statistics, "Activity.ListHotVertices": statistics,
-		"Activity.ListFinishedJobs": statistics,
-		"Activity.ListLongest":      statistics, "Activity.GetListShape": statistics, "Activity.GetDiagnostics": statistics,
+		"Activity.ListFinishedJobs": statistics, "Activity.ListLongest": statistics,
+		"Activity.GetListShape": statistics, "Activity.GetDiagnostics": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Multiplexer.Multiplex": "carries the other RPCs of the Go client; see proto/callmux",
 		"Cluster.ResetClock":    "has an effect only after most clocks were wrong; see clock_test.go",

@@ -45,8 +45,11 @@ func TestHotVerticesAreMerged(t *testing.T) {
 		remote.RecordHotVertices(now, []*pb.HotVertex{{Key: "hot", Reads: 10, Writes: 49}})
 		peers.UpdateHotVertices(now, "b", remote.HotVertices(now, 2))
 	}
-	peers.UpdateHotVertices(now, "b", []*pb.HotVertex{{Minute: now.Unix() / 60, Key: "hot", Reads: 1}}) // a restart
-	for range 2 {                                                                                       // Merging must not change the stored counts.
+
+	// The peer restarts, and reports lower counts.
+	peers.UpdateHotVertices(now, "b", []*pb.HotVertex{{Minute: now.Unix() / 60, Key: "hot", Reads: 1}})
+
+	for range 2 { // Merging must not change the stored counts.
 		hot := peers.AddHotVertices(now, 2, local.HotVertices(now, 2))
 		if len(hot) != HotPerMinute || hot[0].GetReads() != 220 || hot[0].GetWrites() != 100 {
 			t.Errorf("got %v, want %d vertices, the first with 220 reads and 100 writes", hot, HotPerMinute)

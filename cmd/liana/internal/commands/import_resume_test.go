@@ -40,7 +40,8 @@ func TestImportResumes(t *testing.T) {
 			}
 			name := writeTempFile(t, text)
 			rejects := filepath.Join(t.TempDir(), "rejects")
-			args := importArgs(addr, name, "--batch", "100", "--in-flight", "1", "--policy", "skip", "--rejects", rejects)
+			args := importArgs(addr, name, "--batch", "100", "--in-flight", "1",
+				"--policy", "skip", "--rejects", rejects)
 			f.setBatchHook(failAt(31))
 			first := importJSON(t, exitFailed, args...)
 			// The first run read 30 batches of 100 valid rows, plus the 2 invalid rows among them.
