@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
 // demoResult describes the loaded data, and the vertices used in the suggested commands.
@@ -74,7 +74,7 @@ generates the same likes.`,
 
 func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoLike) error {
 	// Fail quickly if the server is unreachable or its schema has no "like" edge type.
-	if err := migrate.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
+	if err := datasource.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
 		return err
 	}
 

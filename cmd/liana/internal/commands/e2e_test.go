@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/clustertest"
@@ -194,7 +194,7 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 		t.Errorf("got %q", first.stdout)
 	}
 	again := importJSON(t, exitPartial, args...)
-	if again != (migrate.Counts{Read: n, Created: 0, Existing: n - 3, Rejected: 3}) {
+	if again != (importer.Counts{Read: n, Created: 0, Existing: n - 3, Rejected: 3}) {
 		t.Errorf("second import: got %+v", again)
 	}
 	if out := s.run("check"); !strings.Contains(out, fmt.Sprintf("%d edges: clean", 2*(n-3))) {

@@ -10,7 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 )
 
 const addHelp = `With --add NAME, the values are added to Liana's counters instead of replacing them. Each counter
@@ -19,7 +20,7 @@ machine or with other values. A counter that already has the receipt counts as e
 
 // importFlags holds the flags of all commands that import.
 type importFlags struct {
-	migrate.ImportOptions
+	importer.Options
 	ack    ackFlag
 	dryRun bool
 }
@@ -64,18 +65,18 @@ func (f *importFlags) validate(cmd *cobra.Command) (err error) {
 }
 
 // run imports a source, or shows its first rows in a dry run.
-func (f *importFlags) run(ctx context.Context, env *cli.Env, source migrate.Source, target migrate.Target) error {
+func (f *importFlags) run(ctx context.Context, env *cli.Env, source datasource.Source, target datasource.Target) error {
 	if f.dryRun {
-		return previewImport(ctx, env, source, f.ImportOptions)
+		return previewImport(ctx, env, source, f.Options)
 	}
-	if err := confirmImport(ctx, env, source, f.ImportOptions); err != nil {
+	if err := confirmImport(ctx, env, source, f.Options); err != nil {
 		return err
 	}
-	return runImport(ctx, env, source, target, f.ImportOptions)
+	return runImport(ctx, env, source, target, f.Options)
 }
 
 // configureImport turns cmd into a command that imports the file that open returns for its argument.
-func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (migrate.Source, error)) {
+func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (datasource.Source, error)) {
 	var f importFlags
 	f.register(cmd, env, "FILE")
 	cmd.Flags().StringVar(&f.Duplicates, "duplicates", "",
@@ -105,7 +106,7 @@ func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (m
 }
 
 // confirmImport asks the user if the import can overwrite stored data.
-func confirmImport(ctx context.Context, env *cli.Env, source migrate.Source, opts migrate.ImportOptions) error {
+func confirmImport(ctx context.Context, env *cli.Env, source datasource.Source, opts importer.Options) error {
 	if !env.Asks() {
 		return nil
 	}
@@ -120,9 +121,9 @@ func confirmImport(ctx context.Context, env *cli.Env, source migrate.Source, opt
 }
 
 func runImport(
-	ctx context.Context, env *cli.Env, source migrate.Source, target migrate.Target, opts migrate.ImportOptions,
+	ctx context.Context, env *cli.Env, source datasource.Source, target datasource.Target, opts importer.Options,
 ) error {
-	s, err := migrate.Import(ctx, source, target, opts, env.Console)
+	s, err := importer.Run(ctx, source, target, opts, env.Console)
 	if s == nil {
 		return err
 	}
@@ -138,8 +139,8 @@ func runImport(
 	return nil
 }
 
-func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opts migrate.ImportOptions) error {
-	preview, err := migrate.Preview(ctx, source, migrationTarget(env), opts)
+func previewImport(ctx context.Context, env *cli.Env, source datasource.Source, opts importer.Options) error {
+	preview, err := importer.Preview(ctx, source, migrationTarget(env), opts)
 	if err != nil {
 		return err
 	}
@@ -155,15 +156,15 @@ func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opt
 	})
 
 	if err == nil && slices.ContainsFunc(preview.Rows,
-		func(row migrate.PreviewRow) bool { return row.Rejected != "" }) {
+		func(row datasource.PreviewRow) bool { return row.Rejected != "" }) {
 		return &cli.ExitError{Code: exitPartial}
 	}
 	return err
 }
 
-func migrationTarget(env *cli.Env) migrate.Target {
+func migrationTarget(env *cli.Env) datasource.Target {
 	env.UseBulkMode()
-	return migrate.Target{
+	return datasource.Target{
 		Graph:        env.Graph(),
 		Counters:     env.Counters(),
 		Admin:        env.Admin(),
@@ -182,21 +183,21 @@ func newImportCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
+func addPasswordFlag(f *datasource.Credentials, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.PasswordFile, "password-file", "",
-		"file that contains the password of the source database (default: the password in $"+migrate.PasswordEnv+")")
+		"file that contains the password of the source database (default: the password in $"+datasource.PasswordEnv+")")
 }
 
 // addDoubtFlags adds the flags that settle the doubts that every kind of source can raise.
-func addDoubtFlags(f *migrate.ReadOptions, cmd *cobra.Command) {
+func addDoubtFlags(f *datasource.ReadOptions, cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&f.IgnoreColumns, "ignore-columns", nil,
 		"comma-separated columns without a role that do not decide which rows count, although their values suggest it")
 	cmd.Flags().StringArrayVar(&f.IDWrappers, "id-wrapper", nil,
-		"wrapper to remove from the IDs that have it; may be repeated; one of "+migrate.WrapperNames+
+		"wrapper to remove from the IDs that have it; may be repeated; one of "+datasource.WrapperNames+
 			" (keep the IDs as they are)")
 }
 
-func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
+func addMappingFlags(m *datasource.Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "edge-type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")
 	cmd.Flags().StringVar(&m.To, "to", "",

@@ -16,8 +16,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
@@ -163,19 +164,19 @@ func TestImportAddsOnceIfResponsesAreLost(t *testing.T) {
 		source[fmt.Sprintf("user:u%d,visits,", i)] = i + 1
 	}
 	counters := &forgetfulCounters{CountersClient: lianav1.NewCountersClient(conn)}
-	target := migrate.Target{
+	target := datasource.Target{
 		Graph: lianav1.NewGraphClient(conn), Admin: lianav1.NewAdminClient(conn), Counters: counters,
 	}
-	opts := migrate.ImportOptions{
+	opts := importer.Options{
 		BatchOptions: load.BatchOptions{BatchSize: 7, InFlight: 2}, Policy: "stop", Mode: "auto", Add: "old",
 	}
 	name := source.file(t, 0)
 	for attempt := 1; ; attempt++ {
-		file, err := migrate.OpenCounterFile(name, nil, migrate.CounterFileOptions{}, t.Logf)
+		file, err := datasource.OpenCounterFile(name, nil, datasource.CounterFileOptions{}, t.Logf)
 		if err != nil {
 			t.Fatal(err)
 		}
-		summary, err := migrate.Import(t.Context(), file, target, opts, cli.Console{Stderr: t.Output()})
+		summary, err := importer.Run(t.Context(), file, target, opts, cli.Console{Stderr: t.Output()})
 		file.Close()
 		if err == nil && summary.Read == 50 && summary.Existing > 0 {
 			break

@@ -17,7 +17,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 )
 
 // One doubt about a file can hide another: duplicates appear only once the IDs can be read. A refused import
@@ -34,20 +35,20 @@ const (
 )
 
 // openFile opens a file as the flags of a command describe it.
-type openFile func(name string, stdin io.Reader, logf func(string, ...any)) (migrate.Source, error)
+type openFile func(name string, stdin io.Reader, logf func(string, ...any)) (datasource.Source, error)
 
 // configureFileImport turns cmd into a command that imports a file. addFlags adds the flags that describe the file.
 func configureFileImport(env *cli.Env, cmd *cobra.Command, addFlags func(*cobra.Command) openFile) {
 	open := addFlags(cmd)
 	var stdin prefixBuffer
-	configureImport(env, cmd, func(name string) (migrate.Source, error) {
+	configureImport(env, cmd, func(name string) (datasource.Source, error) {
 		return open(name, io.TeeReader(env.Stdin, &stdin), env.Logf)
 	})
 
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		err := run(cmd, args)
-		refusal, ok := errors.AsType[*migrate.DoubtError](err)
+		refusal, ok := errors.AsType[*datasource.DoubtError](err)
 		if !ok {
 			return err
 		}
@@ -72,8 +73,8 @@ func (b *prefixBuffer) Write(data []byte) (int, error) {
 
 // attempt is the user's command with remedies for some doubts.
 type attempt struct {
-	settings []migrate.Setting
-	doubts   []migrate.Doubt
+	settings []datasource.Setting
+	doubts   []datasource.Doubt
 	// notes holds the condition of each remedy. After a successful dry run, its first row follows.
 	notes []string
 }
@@ -95,7 +96,7 @@ type adviser struct {
 }
 
 // advise returns the refusal with the doubts that it hid, followed by the commands.
-func (a *adviser) advise(ctx context.Context, refusal *migrate.DoubtError) error {
+func (a *adviser) advise(ctx context.Context, refusal *datasource.DoubtError) error {
 	a.deadline = time.Now().Add(searchTime)
 	a.explore(ctx, attempt{settings: givenSettings(a.cmd.Flags())}, refusal.Doubts[0], maxCommands)
 	if err := ctx.Err(); err != nil {
@@ -111,13 +112,13 @@ func (a *adviser) advise(ctx context.Context, refusal *migrate.DoubtError) error
 		}
 	}
 	for i := range doubts { // A remedy that was tried is part of a command, or cannot succeed.
-		doubts[i].Remedies = slices.DeleteFunc(doubts[i].Remedies, func(r migrate.Remedy) bool {
-			flags := migrate.FormatFlags(r.Settings)
+		doubts[i].Remedies = slices.DeleteFunc(doubts[i].Remedies, func(r datasource.Remedy) bool {
+			flags := datasource.FormatFlags(r.Settings)
 			return a.tried[flags] || hasControls(flags)
 		})
 	}
 
-	text := (&migrate.DoubtError{Doubts: doubts, Rows: refusal.Rows}).Error()
+	text := (&datasource.DoubtError{Doubts: doubts, Rows: refusal.Rows}).Error()
 	switch {
 	case len(a.succeeded) > 0 && a.file == "-":
 		text += "\npipe the same input to the command whose conditions hold, or adapt the closest one:"
@@ -128,20 +129,20 @@ func (a *adviser) advise(ctx context.Context, refusal *migrate.DoubtError) error
 	}
 	for _, next := range a.succeeded {
 		text += fmt.Sprintf("\n\n  # %s\n  %s %s %s", strings.Join(next.notes, "\n  # "),
-			a.cmd.CommandPath(), migrate.ShellWord(a.file), migrate.FormatFlags(next.settings))
+			a.cmd.CommandPath(), datasource.ShellWord(a.file), datasource.FormatFlags(next.settings))
 	}
 	return errors.New(text)
 }
 
-func hasDoubt(doubts []migrate.Doubt, doubt migrate.Doubt) bool {
-	return slices.ContainsFunc(doubts, func(other migrate.Doubt) bool { return other.Reason == doubt.Reason })
+func hasDoubt(doubts []datasource.Doubt, doubt datasource.Doubt) bool {
+	return slices.ContainsFunc(doubts, func(other datasource.Doubt) bool { return other.Reason == doubt.Reason })
 }
 
 // hasControls reports whether text from a file could control the terminal, or could not be copied from it.
 func hasControls(text string) bool { return strings.ContainsFunc(text, unicode.IsControl) }
 
 // explore tries the remedies of a doubt that stopped an attempt. It adds at most limit elements to a.succeeded.
-func (a *adviser) explore(ctx context.Context, from attempt, doubt migrate.Doubt, limit int) {
+func (a *adviser) explore(ctx context.Context, from attempt, doubt datasource.Doubt, limit int) {
 	start := len(a.succeeded)
 	for i, remedy := range doubt.Remedies {
 		found := len(a.succeeded) - start
@@ -152,7 +153,7 @@ func (a *adviser) explore(ctx context.Context, from attempt, doubt migrate.Doubt
 			return
 		}
 
-		flags := migrate.FormatFlags(remedy.Settings)
+		flags := datasource.FormatFlags(remedy.Settings)
 		if hasControls(flags) {
 			continue
 		}
@@ -179,7 +180,7 @@ func (a *adviser) try(ctx context.Context, next attempt, limit int) {
 		return
 	}
 
-	if refusal, ok := errors.AsType[*migrate.DoubtError](err); ok {
+	if refusal, ok := errors.AsType[*datasource.DoubtError](err); ok {
 		doubt := refusal.Doubts[0]
 		if len(doubt.Remedies) > 0 && !hasDoubt(next.doubts, doubt) {
 			a.explore(ctx, next, doubt, limit)
@@ -191,8 +192,8 @@ func (a *adviser) try(ctx context.Context, next attempt, limit int) {
 }
 
 // dryRun returns how the first row would be read. Unless invalid rows are skipped, they are an error.
-func (a *adviser) dryRun(ctx context.Context, settings []migrate.Setting) (firstRow string, _ error) {
-	var opts migrate.ImportOptions
+func (a *adviser) dryRun(ctx context.Context, settings []datasource.Setting) (firstRow string, _ error) {
+	var opts importer.Options
 	trial := new(cobra.Command)
 	open := a.addFlags(trial)
 	flags := trial.Flags()
@@ -214,7 +215,7 @@ func (a *adviser) dryRun(ctx context.Context, settings []migrate.Setting) (first
 	}
 	defer source.Close()
 
-	preview, err := migrate.Preview(ctx, source, migrationTarget(a.env), opts)
+	preview, err := importer.Preview(ctx, source, migrationTarget(a.env), opts)
 	if err != nil {
 		return "", err
 	}
@@ -234,11 +235,11 @@ func (a *adviser) dryRun(ctx context.Context, settings []migrate.Setting) (first
 }
 
 // apply returns settings with the changes of a remedy.
-func (a *adviser) apply(settings, changes []migrate.Setting) []migrate.Setting {
+func (a *adviser) apply(settings, changes []datasource.Setting) []datasource.Setting {
 	settings = slices.Clone(settings)
 	for _, change := range changes {
 		if _, isList := a.cmd.Flag(change.Name).Value.(pflag.SliceValue); !isList {
-			settings = slices.DeleteFunc(settings, func(s migrate.Setting) bool { return s.Name == change.Name })
+			settings = slices.DeleteFunc(settings, func(s datasource.Setting) bool { return s.Name == change.Name })
 		}
 		settings = append(settings, change)
 	}
@@ -246,7 +247,7 @@ func (a *adviser) apply(settings, changes []migrate.Setting) []migrate.Setting {
 }
 
 // givenSettings returns the flags that the user has given.
-func givenSettings(flags *pflag.FlagSet) (settings []migrate.Setting) {
+func givenSettings(flags *pflag.FlagSet) (settings []datasource.Setting) {
 	flags.Visit(func(f *pflag.Flag) {
 		values := []string{f.Value.String()}
 		switch f.Value.Type() {
@@ -256,7 +257,7 @@ func givenSettings(flags *pflag.FlagSet) (settings []migrate.Setting) {
 			values[0] = values[0][1 : len(values[0])-1]
 		}
 		for _, value := range values {
-			settings = append(settings, migrate.Setting{Name: f.Name, Value: value})
+			settings = append(settings, datasource.Setting{Name: f.Name, Value: value})
 		}
 	})
 	return settings

@@ -13,8 +13,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -163,16 +164,16 @@ const bulkModelColumns = "src,dst_type,dst,time_s"
 func loadWithHook(t *testing.T, addr, rows string, hook func()) {
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr}}
 	defer env.Conn.Close()
-	file := migrate.EdgeFileOptions{Mapping: migrate.Mapping{Type: "like", From: "user", To: "note,clip"}}
+	file := datasource.EdgeFileOptions{Mapping: datasource.Mapping{Type: "like", From: "user", To: "note,clip"}}
 	file.Columns = bulkModelColumns
-	source, err := migrate.OpenEdgeFile("-", strings.NewReader(rows), file, t.Logf)
+	source, err := datasource.OpenEdgeFile("-", strings.NewReader(rows), file, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	target := migrationTarget(env)
 	target.Uploads = &hookedLoadClient{UploadsClient: target.Uploads, hook: hook}
-	opts := migrate.ImportOptions{Mode: "bulk", Policy: "stop", BatchOptions: load.BatchOptions{BatchSize: 1000}}
-	if _, err := migrate.Import(t.Context(), source, target, opts, env.Console); err != nil {
+	opts := importer.Options{Mode: "bulk", Policy: "stop", BatchOptions: load.BatchOptions{BatchSize: 1000}}
+	if _, err := importer.Run(t.Context(), source, target, opts, env.Console); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -13,8 +13,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -115,16 +116,16 @@ func loadParts(t *testing.T, addr string, n, parts int) error {
 	}
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr}}
 	defer env.Conn.Close()
-	mapping := migrate.Mapping{Type: "like", From: "user", To: "note"}
-	source, err := migrate.OpenEdgeFile("-", strings.NewReader(text.String()),
-		migrate.EdgeFileOptions{Mapping: mapping}, t.Logf)
+	mapping := datasource.Mapping{Type: "like", From: "user", To: "note"}
+	source, err := datasource.OpenEdgeFile("-", strings.NewReader(text.String()),
+		datasource.EdgeFileOptions{Mapping: mapping}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	target := migrationTarget(env)
 	target.Uploads = &failingLoadClient{target.Uploads, parts}
-	_, err = migrate.Import(t.Context(), source, target,
-		migrate.ImportOptions{Mode: "bulk", BatchOptions: load.BatchOptions{BatchSize: 100}}, env.Console)
+	_, err = importer.Run(t.Context(), source, target,
+		importer.Options{Mode: "bulk", BatchOptions: load.BatchOptions{BatchSize: 100}}, env.Console)
 	return err
 }
 

@@ -6,11 +6,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 )
 
 // addFileFlags adds the flags that describe a file. Call the returned function after they are parsed.
-func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (finish func()) {
+func addFileFlags(f *datasource.FileOptions, cmd *cobra.Command, roles string) (finish func()) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.Columns, "columns", "",
 		"comma-separated ROLE=NAME pairs, or the role of each field in order (default: from the column names); "+
@@ -109,19 +109,19 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 }
 
 func addEdgeFileFlags(cmd *cobra.Command) openFile {
-	opts := new(migrate.EdgeFileOptions)
+	opts := new(datasource.EdgeFileOptions)
 	addMappingFlags(&opts.Mapping, cmd)
 	cmd.Flags().Lookup("label").Usage = "label of every edge, in which a comma is part of the label; " +
 		"if a column has the role label, the label for each of its values, as in up=1,down=-1"
-	finish := addFileFlags(&opts.FileOptions, cmd, migrate.FileColumnRoles)
+	finish := addFileFlags(&opts.FileOptions, cmd, datasource.FileColumnRoles)
 	cmd.Flags().StringVar(&opts.DefaultTime, "default-time", "",
 		"time for rows that have none (default: reject a NULL time, "+
 			"and use the current time if there is no time column)")
 	addAllow1970Flag(&opts.Allow1970, cmd)
 
-	return func(name string, stdin io.Reader, logf func(string, ...any)) (migrate.Source, error) {
+	return func(name string, stdin io.Reader, logf func(string, ...any)) (datasource.Source, error) {
 		finish()
-		return migrate.OpenEdgeFile(name, stdin, *opts, logf)
+		return datasource.OpenEdgeFile(name, stdin, *opts, logf)
 	}
 }
 
@@ -159,19 +159,19 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 var edgeImportFlags = []string{"mode", "temp-dir", "ack"}
 
 func addCounterFileFlags(cmd *cobra.Command) openFile {
-	opts := new(migrate.CounterFileOptions)
-	finish := addFileFlags(&opts.FileOptions, cmd, migrate.CounterColumnRoles)
+	opts := new(datasource.CounterFileOptions)
+	finish := addFileFlags(&opts.FileOptions, cmd, datasource.CounterColumnRoles)
 	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
 	cmd.Flags().StringVar(&opts.Metric, "metric", "",
 		"metric of all rows, such as views, if the file has no metric column")
 
-	return func(name string, stdin io.Reader, logf func(string, ...any)) (migrate.Source, error) {
+	return func(name string, stdin io.Reader, logf func(string, ...any)) (datasource.Source, error) {
 		for _, flag := range edgeImportFlags {
 			if cmd.Flags().Changed(flag) {
 				return nil, cli.Usagef("--%s applies only to edges", flag)
 			}
 		}
 		finish()
-		return migrate.OpenCounterFile(name, stdin, *opts, logf)
+		return datasource.OpenCounterFile(name, stdin, *opts, logf)
 	}
 }

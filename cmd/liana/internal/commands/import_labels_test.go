@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/verify"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -162,7 +162,7 @@ func verifyTableAttributes(t *testing.T, s *databaseServer) {
 		return tableArgs(s, command, n.Info().GRPCAddr, append(more, "--ignore-columns", "l,ends",
 			"--table", "marks", "--edge-type", edgeType, "--columns", "src=u,dst=n,time_s=at"+columns)...)
 	}
-	repair := func(code int, edgeType, columns string) migrate.Report {
+	repair := func(code int, edgeType, columns string) verify.Report {
 		return verifyJSON(t, code,
 			args("verify", edgeType, columns, "--full", "--repair", "--save-dir", t.TempDir())...)
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/verify"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -234,10 +234,10 @@ func TestDryRunPlansAllRepairs(t *testing.T) {
 	f, addr := startFake(t)
 	repair := redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair")
 
-	const n = migrate.MaxSuspects + 1
+	const n = verify.MaxSuspects + 1
 	s.addMembers("likes:1", n)
 	v := verifyJSON(t, exitFaults, append(repair, "--dry-run")...)
-	if *v.Plan != (migrate.RepairPlan{Add: n}) || v.DifferenceCount != n || f.size() != 0 {
+	if *v.Plan != (verify.RepairPlan{Add: n}) || v.DifferenceCount != n || f.size() != 0 {
 		t.Errorf("got the plan %+v, %d differences and %d edges", v.Plan, v.DifferenceCount, f.size())
 	}
 }

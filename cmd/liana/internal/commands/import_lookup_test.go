@@ -16,8 +16,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
+	"github.com/lianadb/liana/cmd/liana/internal/verify"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -36,13 +37,13 @@ func (h recheckHook) HasEdges(
 
 // verifyWithHook runs "liana migrate verify --full" with the URLs and flags in args. It calls afterScan when both
 // sides have been read, before the first recheck.
-func verifyWithHook(t testing.TB, args []string, afterScan func()) (migrate.Report, error) {
+func verifyWithHook(t testing.TB, args []string, afterScan func()) (verify.Report, error) {
 	t.Helper()
 	return verifyWithReadHook(t, args, sync.OnceFunc(afterScan))
 }
 
 // verifyWithReadHook is like verifyWithHook, but calls beforeRead before each lookup in Liana.
-func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (migrate.Report, error) {
+func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (verify.Report, error) {
 	t.Helper()
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Timeout: time.Minute}}
 	defer env.Conn.Close()
@@ -50,7 +51,7 @@ func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (migrate
 	args, cleanup := withMigrationFile(slices.Concat([]string{"migrate", "verify"}, args, []string{"--full"}))
 	defer cleanup()
 
-	var opts migrate.VerifyOptions
+	var opts verify.Options
 	cmd := new(cobra.Command)
 	addVerifyFlags(&opts, cmd, env)
 	cmd.Flags().StringVar(&env.Conn.Addr, "addr", "", "")
@@ -61,7 +62,7 @@ func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (migrate
 
 	target := migrationTarget(env)
 	target.Graph = recheckHook{target.Graph, beforeRead}
-	return migrate.Verify(t.Context(), source, target, opts, env.Console)
+	return verify.Run(t.Context(), source, target, opts, env.Console)
 }
 
 // lock makes every query of a user's table wait, until the returned function is called.
@@ -217,7 +218,7 @@ func TestLookupsInPostgresShards(t *testing.T) {
 }
 
 // openSource opens the first source of a migration file until the test ends.
-func openSource(t testing.TB, file string) migrate.LiveSource {
+func openSource(t testing.TB, file string) datasource.LiveSource {
 	t.Helper()
 	sources, err := migrationfile.Load(file)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 )
 
 // failAt returns a batch hook that fails permanently from batch n on. Batches are numbered as
@@ -141,7 +141,7 @@ func TestImportNoResume(t *testing.T) {
 	f.clearBatchHook()
 	got := importJSON(t, 0, append(args, "--no-resume")...)
 	_, received := f.counts()
-	if got != (migrate.Counts{Read: 300, Created: 200, Existing: 100, Rejected: 0}) || received != 300 {
+	if got != (importer.Counts{Read: 300, Created: 200, Existing: 100, Rejected: 0}) || received != 300 {
 		t.Errorf("got %+v, %d received", got, received)
 	}
 }
@@ -227,7 +227,7 @@ func TestImportInterrupted(t *testing.T) {
 	f.clearBatchHook()
 	close(ended)
 	got := importJSON(t, 0, args...)
-	if got != (migrate.Counts{Read: 5000, Created: got.Created, Existing: got.Existing, Rejected: 0}) ||
+	if got != (importer.Counts{Read: 5000, Created: got.Created, Existing: got.Existing, Rejected: 0}) ||
 		!got.Balanced() {
 		t.Errorf("got %+v", got)
 	}
@@ -254,6 +254,6 @@ func TestImportRetriesFinalRestoreCheck(t *testing.T) {
 
 // savedProgress is the part of a progress file that tests read.
 type savedProgress struct {
-	LastRow uint64         `json:"last_row"`
-	Counts  migrate.Counts `json:"counts"`
+	LastRow uint64          `json:"last_row"`
+	Counts  importer.Counts `json:"counts"`
 }

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/datafile"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -35,11 +35,11 @@ func importArgs(addr, file string, more ...string) []string {
 }
 
 // importJSON runs an import, checks its exit code and returns what it counted.
-func importJSON(t *testing.T, code int, args ...string) migrate.Counts {
+func importJSON(t *testing.T, code int, args ...string) importer.Counts {
 	t.Helper()
 	r := liana(append([]string{"-o", "json"}, args...)...)
 	r.expect(t, code)
-	var c migrate.Counts
+	var c importer.Counts
 	decoder := json.NewDecoder(strings.NewReader(r.stdout))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&c); err != nil {
@@ -58,7 +58,7 @@ func TestImportRatings(t *testing.T) {
 	if e := f.edges[edgeKey{"like", 2, 104257}]; e == nil || e.Time != 1364690142e6 {
 		t.Errorf("got %v", e)
 	}
-	if got := importJSON(t, 0, args...); got != (migrate.Counts{Read: 3, Existing: 3}) {
+	if got := importJSON(t, 0, args...); got != (importer.Counts{Read: 3, Existing: 3}) {
 		t.Errorf("second import: got %+v", got)
 	}
 	if files, _ := filepath.Glob(name + ".*"); len(files) != 0 {
@@ -71,75 +71,75 @@ func TestImportFileFormats(t *testing.T) {
 	for name, c := range map[string]struct {
 		text, columns string
 		flags         []string
-		want          migrate.Counts
+		want          importer.Counts
 	}{
 		"plain": {
-			text: "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+			text: "1,2\n3,4\n", want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"no newline at the end": {
-			text: "1,2\n3,4", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+			text: "1,2\n3,4", want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"CRLF": {
-			text: "1,2\r\n3,4\r\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+			text: "1,2\r\n3,4\r\n", want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"byte order mark": {
-			text: bom + "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+			text: bom + "1,2\n3,4\n", want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"byte order mark before a quote": {
-			text: bom + "\"1\",2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			text: bom + "\"1\",2\n", want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"blank lines": {
-			text: "\n1,2\n\n\r\n3,4\n\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+			text: "\n1,2\n\n\r\n3,4\n\n", want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
-		"empty file":    {text: "", want: migrate.Counts{}},
-		"only a header": {text: "a,b\n", flags: []string{"--header"}, want: migrate.Counts{}},
+		"empty file":    {text: "", want: importer.Counts{}},
+		"only a header": {text: "a,b\n", flags: []string{"--header"}, want: importer.Counts{}},
 		"header": {
 			text: bom + "\"a\nb\",c\n1,2\n", flags: []string{"--header"},
-			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"quoted": {
-			text: "\"1\",\"2\"\r\n\"3\",4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+			text: "\"1\",\"2\"\r\n\"3\",4\n", want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"quoted newline, quote": {
 			text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst", flags: []string{"--ignore-columns", "1"},
-			want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"quoted delimiter": {
 			text: "1,\"a,b\",2\n", columns: "src,-,dst",
-			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"other column order": {
 			text: "2013-09-01T00:00:00Z,9,x,8\n", columns: "time,dst,prop:device,src",
-			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"tab": {
 			text: "1\t2\n", flags: []string{"--delimiter", `\t`},
-			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"semicolon": {
 			text: "1;\"2\"\n", flags: []string{"--delimiter", ";"},
-			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"long delimiter": {
 			text: "1||2\r\n3||4", flags: []string{"--delimiter", "||"},
-			want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"repeated pairs": {
-			text: "1,2\n1,2\n1,2\n", want: migrate.Counts{Read: 3, Created: 1, Existing: 2, Rejected: 0},
+			text: "1,2\n1,2\n1,2\n", want: importer.Counts{Read: 3, Created: 1, Existing: 2, Rejected: 0},
 		},
 		"leading zeros": {
-			text: "0001,0104257\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			text: "0001,0104257\n", want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"largest id": {
 			text: "18446744073709551614,9223372036854775808\n",
-			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"IDs in export format": {
-			text: "user:1,note:2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+			text: "user:1,note:2\n", want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"one row per batch": {
 			text: "1,2\n3,4\n5,6\n", flags: []string{"--batch", "1", "--in-flight", "1"},
-			want: migrate.Counts{Read: 3, Created: 3, Existing: 0, Rejected: 0},
+			want: importer.Counts{Read: 3, Created: 3, Existing: 0, Rejected: 0},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -299,7 +299,7 @@ func TestImportBadRowsFirstMiddleAndLast(t *testing.T) {
 	name := writeTempFile(t, bigFile(n, 1, n/2, n))
 	rejects := filepath.Join(t.TempDir(), "rejects.csv")
 	got := importJSON(t, exitPartial, importArgs(addr, name, "--policy", "skip", "--rejects", rejects)...)
-	if want := (migrate.Counts{Read: uint64(n), Created: uint64(n - 3), Existing: 0, Rejected: 3}); got != want {
+	if want := (importer.Counts{Read: uint64(n), Created: uint64(n - 3), Existing: 0, Rejected: 3}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	text, err := os.ReadFile(rejects)
@@ -334,7 +334,7 @@ func TestImportGzip(t *testing.T) {
 	for _, flag := range []string{"--gzip", "--gzip=false"} { // Compression is also detected without the flag.
 		f.edges = map[edgeKey]*lianav1.Edge{}
 		got := importJSON(t, 0, importArgs(addr, writeTempFile(t, whole), flag)...)
-		if got != (migrate.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
+		if got != (importer.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
 			t.Errorf("%s: got %+v", flag, got)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 )
 
 // runAsCommandEnv makes the test binary act as the liana command, so that tests can kill it.
@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 		os.Exit(code)
 	}
 	// Set the password here, because parallel tests cannot call t.Setenv.
-	if err := os.Setenv(migrate.PasswordEnv, sourcePassword); err != nil {
+	if err := os.Setenv(datasource.PasswordEnv, sourcePassword); err != nil {
 		panic(err)
 	}
 	goleak.VerifyTestMain(m)

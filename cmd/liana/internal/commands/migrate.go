@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/fence"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
 )
 
@@ -36,7 +36,7 @@ runs. docs/migration.md has the steps. One file describes the sources:
       zset: 'favorites:{user}=user:favorite:note'
 
 A key outside sources applies to every source that does not have it. docs/migration-reference.md
-lists all keys. The password belongs in $` + migrate.PasswordEnv + ` or in the file that the key
+lists all keys. The password belongs in $` + datasource.PasswordEnv + ` or in the file that the key
 password_file names. Relative paths start at the current directory.
 
 Each step applies to all sources, or to those that are named after FILE.`
@@ -134,7 +134,7 @@ func fenceOf(env *cli.Env, s *migrationfile.Source) *fence.Fence {
 }
 
 // fencedTarget returns the cluster as a target that refuses a source once its migration has finished.
-func fencedTarget(env *cli.Env, s *migrationfile.Source) migrate.Target {
+func fencedTarget(env *cli.Env, s *migrationfile.Source) datasource.Target {
 	target := migrationTarget(env)
 	target.Fence = fenceOf(env, s).Check
 	return target

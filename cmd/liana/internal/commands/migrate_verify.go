@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
+	"github.com/lianadb/liana/cmd/liana/internal/verify"
 )
 
-func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) {
+func addVerifyFlags(f *verify.Options, cmd *cobra.Command, env *cli.Env) {
 	addYesFlag(cmd, env)
 	flags := cmd.Flags()
 	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
@@ -65,7 +65,7 @@ are hidden, or are being hidden, unhidden or deleted, are neither compared nor r
 Exit codes: 0 no differences or all repaired, 1 differences remain, 2 the comparison failed.`
 
 func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
-	var opts migrate.VerifyOptions
+	var opts verify.Options
 	cmd := &cobra.Command{
 		Use:   "verify FILE [SOURCE...]",
 		Short: "Compare Liana's data with the sources of a migration file, and repair it",
@@ -108,7 +108,7 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 }
 
 // checkComparable returns a usage error if a comparison with one source of a file could not be right.
-func checkComparable(s *migrationfile.Source, all []*migrationfile.Source, opts migrate.VerifyOptions) error {
+func checkComparable(s *migrationfile.Source, all []*migrationfile.Source, opts verify.Options) error {
 	if !opts.Full && len(s.Variants()) == 0 {
 		return cli.Usagef("source %s: counters are not sampled; add --full to compare them", s.Name)
 	}
@@ -125,7 +125,7 @@ func checkComparable(s *migrationfile.Source, all []*migrationfile.Source, opts 
 	return nil
 }
 
-func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts migrate.VerifyOptions) error {
+func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts verify.Options) error {
 	if !opts.Full && s.HasCounters() {
 		env.Logf("warning: counters are not sampled; add --full to compare them")
 	}
@@ -137,7 +137,7 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 	}
 	defer source.Close()
 
-	report, err := migrate.Verify(ctx, source, fencedTarget(env, s), opts, env.Console)
+	report, err := verify.Run(ctx, source, fencedTarget(env, s), opts, env.Console)
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: s.Explain(err)}
 	}
@@ -151,7 +151,7 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 	return nil
 }
 
-func printVerifyReport(w io.Writer, v migrate.Report) {
+func printVerifyReport(w io.Writer, v verify.Report) {
 	if len(v.Differences) > 0 {
 		fmt.Fprintln(w, "DIFFERENCE\tITEM\tSOURCE\tLIANA")
 		for _, d := range v.Differences {
@@ -198,7 +198,7 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 	}
 	if v.SkippedCounts > 0 {
 		fmt.Fprintf(w, "not compared: %s of lists with more than %d edges; use --full\n",
-			cli.Plural(v.SkippedCounts, "count"), migrate.MaxNeighbors)
+			cli.Plural(v.SkippedCounts, "count"), verify.MaxNeighbors)
 	}
 	if p := v.Plan; p != nil {
 		fmt.Fprintf(w, "dry run: --repair would add %d, update %d and delete %s\n",

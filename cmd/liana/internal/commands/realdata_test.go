@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/importer"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
@@ -110,7 +110,7 @@ func importAndCompare(t *testing.T, file string, likes int) (vertices int) {
 		importArgs(s.Addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
 			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)...)
 	r.expect(t, 0)
-	var c migrate.Counts
+	var c importer.Counts
 	if err := json.Unmarshal([]byte(r.stdout), &c); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/sqlsync"
 )
 
@@ -18,8 +18,8 @@ func newSyncCommand(env *cli.Env) *cobra.Command {
 }
 
 func newSyncMySQLCommand(env *cli.Env) *cobra.Command {
-	var credentials migrate.Credentials
-	config := &sqlsync.Config{Password: func() (string, error) { return credentials.Password(migrate.PasswordEnv) }}
+	var credentials datasource.Credentials
+	config := &sqlsync.Config{Password: func() (string, error) { return credentials.Password(datasource.PasswordEnv) }}
 	cmd := &cobra.Command{
 		Use:   "mysql URL...",
 		Short: "Keep count columns in MySQL or MariaDB equal to Liana",

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
+	"github.com/lianadb/liana/cmd/liana/internal/verify"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 )
@@ -99,14 +99,14 @@ func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	s := startRedis(t)
 	s.run("SADD likes:1 1")
 	f, addr := startFake(t)
-	for i := range uint64(migrate.MaxSuspects + 1) {
+	for i := range uint64(verify.MaxSuspects + 1) {
 		f.put("like", i+2, 1, 5e6, nil)
 	}
 	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair",
 		"--save-dir", t.TempDir())...)
 	r.expect(t, exitNotChecked, "nothing was repaired", "delete 10001 of")
-	if got := f.size(); got != migrate.MaxSuspects+1 {
-		t.Errorf("got %d edges, want %d", got, migrate.MaxSuspects+1)
+	if got := f.size(); got != verify.MaxSuspects+1 {
+		t.Errorf("got %d edges, want %d", got, verify.MaxSuspects+1)
 	}
 }
 
@@ -203,7 +203,7 @@ func (s hookedExport) Recv() (*lianav1.ExportEdgesResponse, error) {
 // differences, and do not count toward the limits of a repair.
 func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 	t.Parallel()
-	const keys, writes, deletes = "likers:{note}=user:like:note", migrate.MaxSuspects + 500, 50
+	const keys, writes, deletes = "likers:{note}=user:like:note", verify.MaxSuspects + 500, 50
 	s, addr := startRedis(t), startWithSchema(t, migrationSchema)
 	s.run("SADD likers:1 1")
 	s.addMembers("likers:3", deletes)
@@ -224,8 +224,8 @@ func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 		s.addMembers("likers:2", writes)
 		mustRun(t, importArgs...)
 	}}
-	opts := migrate.VerifyOptions{Full: true, Repair: true, Duplicates: "first", SaveDir: t.TempDir()}
-	report, err := migrate.Verify(t.Context(), source, target, opts, env.Console)
+	opts := verify.Options{Full: true, Repair: true, Duplicates: "first", SaveDir: t.TempDir()}
+	report, err := verify.Run(t.Context(), source, target, opts, env.Console)
 	if err != nil || report.DifferenceCount != 0 || report.Repaired != 1 || report.Resolved != writes+deletes {
 		t.Errorf("got %+v and the error %v, want 1 repair and %d resolved differences", report, err, writes+deletes)
 	}
@@ -257,7 +257,7 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 func TestRepairSkipsInactiveVertices(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.addMembers("likers:1", migrate.MaxSuspects+1)
+	s.addMembers("likers:1", verify.MaxSuspects+1)
 	s.run("SADD likers:2 1 2 3 4")
 	f, addr := startFake(t)
 	f.mu.Lock()
@@ -266,12 +266,12 @@ func TestRepairSkipsInactiveVertices(t *testing.T) {
 		"user:2": lianav1.VertexState_VERTEX_UNHIDING, "user:3": lianav1.VertexState_VERTEX_DELETING,
 	}
 	f.mu.Unlock()
-	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")
-	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != migrate.MaxSuspects+4 ||
+	verifyArgs := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")
+	if v := verifyJSON(t, 0, append(verifyArgs, "--full", "--repair")...); v.Skipped != verify.MaxSuspects+4 ||
 		v.Repaired != 1 || f.size() != 1 {
 		t.Errorf("got %+v and %d edges", v, f.size())
 	}
-	if v := verifyJSON(t, 0, append(verify, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {
+	if v := verifyJSON(t, 0, append(verifyArgs, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {
 		t.Errorf("sampled: got %+v", v)
 	}
 }
@@ -340,7 +340,7 @@ func (m *redisMigration) run(line string) string {
 }
 
 // repairWithHook runs a full repair, and calls beforeWrite before each of its writes.
-func (m *redisMigration) repairWithHook(beforeWrite func()) (migrate.Report, error) {
+func (m *redisMigration) repairWithHook(beforeWrite func()) (verify.Report, error) {
 	args, cleanup := withMigrationFile(m.args("verify"))
 	defer cleanup()
 	env := &cli.Env{Console: cli.Console{Stderr: m.Output()}, Conn: cli.Conn{Addr: m.addr, Timeout: time.Minute}}
@@ -353,6 +353,6 @@ func (m *redisMigration) repairWithHook(beforeWrite func()) (migrate.Report, err
 
 	target := fencedTarget(env, sources[0])
 	target.Graph = writeHook{target.Graph, beforeWrite}
-	opts := migrate.VerifyOptions{Full: true, Repair: true, SaveDir: m.TempDir()}
-	return migrate.Verify(m.Context(), openSource(m, args[2]), target, opts, env.Console)
+	opts := verify.Options{Full: true, Repair: true, SaveDir: m.TempDir()}
+	return verify.Run(m.Context(), openSource(m, args[2]), target, opts, env.Console)
 }

@@ -8,19 +8,19 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/verify"
 )
 
 // verifyJSON runs a verify command, checks its exit code and returns its report.
-func verifyJSON(t *testing.T, code int, args ...string) migrate.Report {
+func verifyJSON(t *testing.T, code int, args ...string) verify.Report {
 	t.Helper()
 	r := liana(append([]string{"-o", "json"}, args...)...)
 	r.expect(t, code)
-	var v migrate.Report
+	var v verify.Report
 	if err := json.Unmarshal([]byte(r.stdout), &v); err != nil {
 		t.Fatalf("%v from %q; stderr %s", err, r.stdout, r.stderr)
 	}
-	slices.SortFunc(v.Differences, func(a, b migrate.Difference) int { return strings.Compare(a.Item, b.Item) })
+	slices.SortFunc(v.Differences, func(a, b verify.Difference) int { return strings.Compare(a.Item, b.Item) })
 	return v
 }
 
@@ -34,23 +34,23 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			s.fill(n)
 			node := startLianad(t)
 			columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at"}
-			verify := tableArgs(s, "verify", node.Addr, columns...)
-			liana(append(verify, "--samples", "40")...).expect(t, exitFaults) // Nothing has been imported yet.
+			verifyArgs := tableArgs(s, "verify", node.Addr, columns...)
+			liana(append(verifyArgs, "--samples", "40")...).expect(t, exitFaults) // Nothing has been imported yet.
 			mustRun(t, tableArgs(s, "import", node.Addr,
 				append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
-			out := mustRun(t, verify...)
+			out := mustRun(t, verifyArgs...)
 			if !strings.Contains(out, "no differences") || !strings.Contains(out, " 100 edge counts") {
 				t.Errorf("got %s", out)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n ||
+			if v := verifyJSON(t, 0, append(verifyArgs, "--full")...); v.SourceEdges != n || v.LianaEdges != n ||
 				v.DifferenceCount != 0 {
 				t.Errorf("got %+v", v)
 			}
 			node.run("edge delete user:2 like note:1")
 			node.run("edge add user:3 like note:777")
 			node.run("edge update user:4 like note:1 --time 2013-01-01")
-			v := verifyJSON(t, exitFaults, append(verify, "--full")...)
-			want := []migrate.Difference{
+			v := verifyJSON(t, exitFaults, append(verifyArgs, "--full")...)
+			want := []verify.Difference{
 				{Kind: "missing", Item: "user:2 like note:1", Source: "2017-07-14T02:40:01Z", Liana: "-"},
 				{Kind: "extra", Item: "user:3 like note:777", Source: "-", Liana: ""},
 				{
@@ -64,15 +64,15 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			if v.DifferenceCount != 3 || !slices.Equal(v.Differences, want) {
 				t.Errorf("got %+v", v)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full", "--repair", "--save-dir",
+			if v := verifyJSON(t, 0, append(verifyArgs, "--full", "--repair", "--save-dir",
 				t.TempDir())...); v.Repaired != 3 || v.DifferenceCount != 0 {
 				t.Errorf("got %+v", v)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n ||
+			if v := verifyJSON(t, 0, append(verifyArgs, "--full")...); v.SourceEdges != n || v.LianaEdges != n ||
 				v.Resolved != 0 {
 				t.Errorf("got %+v", v)
 			}
-			liana(append(verify, "--table", "nothing")...).expect(t, exitNotChecked, "nothing")
+			liana(append(verifyArgs, "--table", "nothing")...).expect(t, exitNotChecked, "nothing")
 			verifyTableAttributes(t, s)
 			checkCounterColumns(t, s)
 		})
@@ -100,12 +100,12 @@ func TestVerifyRedis(t *testing.T) {
 	})
 	keys := []string{"--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views"}
 	mustRun(t, redisArgs(t, "import", s, node.Addr, keys...)...)
-	verify := redisArgs(t, "verify", s, node.Addr, keys...)
-	if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != 2000 || v.LianaEdges != 2000 ||
+	verifyArgs := redisArgs(t, "verify", s, node.Addr, keys...)
+	if v := verifyJSON(t, 0, append(verifyArgs, "--full")...); v.SourceEdges != 2000 || v.LianaEdges != 2000 ||
 		v.Counters != 1000 {
 		t.Errorf("got %+v", v)
 	}
-	if v := verifyJSON(t, 0, verify...); v.SourceEdges < 500 || v.Counts < 20 {
+	if v := verifyJSON(t, 0, verifyArgs...); v.SourceEdges < 500 || v.Counts < 20 {
 		t.Errorf("got %+v", v)
 	}
 	out := other.run("export counters")
@@ -115,13 +115,13 @@ func TestVerifyRedis(t *testing.T) {
 	node.run("edge delete user:2 like note:2")
 	node.run("edge add user:3 like note:777")
 	node.run("counter incr note:9 views")
-	v := verifyJSON(t, exitFaults, append(verify, "--full")...)
+	v := verifyJSON(t, exitFaults, append(verifyArgs, "--full")...)
 	got := fmt.Sprint(v.Differences)
 	if v.DifferenceCount != 3 || !strings.HasPrefix(got,
 		"[{counter note:9 views 8 9} {missing user:2 like note:2 present -} {extra user:3 like note:777 - ") {
 		t.Errorf("got %+v", v)
 	}
-	r := liana(append(verify, "--full")...)
+	r := liana(append(verifyArgs, "--full")...)
 	for _, want := range []string{"DIFFERENCE", "missing", "3 differences"} {
 		if !strings.Contains(r.stdout, want) {
 			t.Errorf("no %q in %s", want, r.stdout)
@@ -132,8 +132,8 @@ func TestVerifyRedis(t *testing.T) {
 func TestSampledVerifyReportsCountsThatItCannotExplain(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.addMembers("likers:1", migrate.MaxNeighbors+1)
+	s.addMembers("likers:1", verify.MaxNeighbors+1)
 	_, addr := startFake(t)
-	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note", "--samples", "1")
-	wantOutput(t, exitFaults, "not compared: 1 count ", verify...)
+	verifyArgs := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note", "--samples", "1")
+	wantOutput(t, exitFaults, "not compared: 1 count ", verifyArgs...)
 }

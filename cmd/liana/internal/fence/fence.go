@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -33,7 +33,7 @@ type Fence struct {
 }
 
 // New returns the fence of the source that has a name in the migration file, and holds some kinds of edges.
-func New(client lianav1.CountersClient, source string, variants []migrate.Variant) *Fence {
+func New(client lianav1.CountersClient, source string, variants []datasource.Variant) *Fence {
 	f := &Fence{client: client, source: source, refs: []*lianav1.CounterRef{{Key: keyPrefix + "source:" + source}}}
 	for _, v := range variants {
 		f.refs = append(f.refs, &lianav1.CounterRef{Key: keyPrefix + "edges:" + v.EdgeType + ":" + v.DstType})

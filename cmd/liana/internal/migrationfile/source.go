@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/kv/datadir"
 )
 
@@ -22,25 +22,25 @@ type Source struct {
 	Duplicates string
 
 	// Exactly one of Table and Redis is set. Its options are compiled.
-	Table *migrate.TableOptions
-	Redis *migrate.RedisOptions
+	Table *datasource.TableOptions
+	Redis *datasource.RedisOptions
 }
 
 // Open connects to the source. logf receives notices for the user. A Source can be opened only once.
-func (s *Source) Open(ctx context.Context, logf func(string, ...any)) (migrate.LiveSource, error) {
+func (s *Source) Open(ctx context.Context, logf func(string, ...any)) (datasource.LiveSource, error) {
 	if s.Redis != nil {
-		return migrate.OpenRedis(ctx, s.URLs[0], s.Redis, logf)
+		return datasource.OpenRedis(ctx, s.URLs[0], s.Redis, logf)
 	}
 
 	scheme := "mysql"
 	if strings.HasPrefix(s.URLs[0], "postgres") {
 		scheme = "postgres"
 	}
-	return migrate.OpenTable(ctx, scheme, s.URLs, s.Table, logf)
+	return datasource.OpenTable(ctx, scheme, s.URLs, s.Table, logf)
 }
 
 // Variants returns the kinds of edges that the source holds.
-func (s *Source) Variants() []migrate.Variant {
+func (s *Source) Variants() []datasource.Variant {
 	if s.Redis != nil {
 		return s.Redis.Variants()
 	}
@@ -58,7 +58,7 @@ func (s *Source) HasCounters() bool {
 // Explain returns err, unless it lists doubts about the source. It then rewrites their remedies as the keys that
 // the entry of the source must have.
 func (s *Source) Explain(err error) error {
-	if refusal, ok := errors.AsType[*migrate.DoubtError](err); ok {
+	if refusal, ok := errors.AsType[*datasource.DoubtError](err); ok {
 		return errors.New(refusal.Describe(s.formatSettings))
 	}
 	return err
@@ -66,7 +66,7 @@ func (s *Source) Explain(err error) error {
 
 // formatSettings returns one line of YAML for each setting. A line replaces the present one, so it repeats the
 // values that a setting extends.
-func (s *Source) formatSettings(settings []migrate.Setting) string {
+func (s *Source) formatSettings(settings []datasource.Setting) string {
 	lists := make(map[string][]string)
 	if s.Redis != nil {
 		lists["id-wrapper"], lists["ignore-columns"] = s.Redis.IDWrappers, s.Redis.IgnoreColumns
@@ -89,9 +89,9 @@ func (s *Source) formatSettings(settings []migrate.Setting) string {
 			lists[name] = append(slices.Clip(list), value)
 			values[name] = formatList(lists[name])
 		case name == "where" && s.Table.Where != "":
-			values[name] = migrate.YAMLWord("(" + s.Table.Where + ") AND " + value)
+			values[name] = datasource.YAMLWord("(" + s.Table.Where + ") AND " + value)
 		default:
-			values[name] = migrate.YAMLWord(value)
+			values[name] = datasource.YAMLWord(value)
 		}
 	}
 
@@ -104,7 +104,7 @@ func (s *Source) formatSettings(settings []migrate.Setting) string {
 
 func formatList(values []string) string {
 	if len(values) == 1 {
-		return migrate.YAMLWord(values[0])
+		return datasource.YAMLWord(values[0])
 	}
 
 	var quoted []string
@@ -118,7 +118,7 @@ func formatList(values []string) string {
 type commaList []string
 
 // tableFields maps each key of a source in SQL to the field that receives its value.
-func tableFields(s *Source, o *migrate.TableOptions) map[string]any {
+func tableFields(s *Source, o *datasource.TableOptions) map[string]any {
 	return map[string]any{
 		"urls":           &s.URLs,
 		"password_file":  &o.PasswordFile,
@@ -146,7 +146,7 @@ func tableFields(s *Source, o *migrate.TableOptions) map[string]any {
 }
 
 // redisFields is like tableFields for a source in Redis.
-func redisFields(s *Source, o *migrate.RedisOptions) map[string]any {
+func redisFields(s *Source, o *datasource.RedisOptions) map[string]any {
 	return map[string]any{
 		"urls":           &s.URLs,
 		"password_file":  &o.PasswordFile,
@@ -170,8 +170,8 @@ func redisFields(s *Source, o *migrate.RedisOptions) map[string]any {
 
 // IsKey reports whether a source of any kind can have a key.
 func IsKey(key string) bool {
-	return tableFields(new(Source), new(migrate.TableOptions))[key] != nil ||
-		redisFields(new(Source), new(migrate.RedisOptions))[key] != nil
+	return tableFields(new(Source), new(datasource.TableOptions))[key] != nil ||
+		redisFields(new(Source), new(datasource.RedisOptions))[key] != nil
 }
 
 // defaultTime is the time of an edge that has none. It is so early that such edges come last in their lists.
@@ -199,10 +199,10 @@ func decodeSource(name string, own, shared []entry) (*Source, error) {
 	var fields map[string]any
 	if strings.HasPrefix(s.URLs[0], "redis") {
 		kind = "Redis"
-		s.Redis = &migrate.RedisOptions{DefaultTime: defaultTime, ScoreUnit: "s", Expiring: "keep"}
+		s.Redis = &datasource.RedisOptions{DefaultTime: defaultTime, ScoreUnit: "s", Expiring: "keep"}
 		fields = redisFields(s, s.Redis)
 	} else {
-		s.Table = &migrate.TableOptions{DefaultTime: defaultTime}
+		s.Table = &datasource.TableOptions{DefaultTime: defaultTime}
 		fields = tableFields(s, s.Table)
 	}
 

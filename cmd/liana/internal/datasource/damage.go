@@ -1,0 +1,106 @@
+package datasource
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Spreadsheets, data frames and text decoders damage values in recognizable ways. The result is often
+// still a valid string, but storing it would merge different vertices or split one in two. Every source
+// therefore rejects such values, unless the user passes --allow-damaged or the source is an export.
+
+var (
+	// scientificNumber requires a fraction or a plus sign, because 1e234567 is also a hexadecimal ID.
+	scientificNumber = regexp.MustCompile(`^-?\d([.,]\d+[eE]\+?|[eE]\+)\d{1,3}$|^-?\d\.\d+E\d+[DF]$`)
+	// wholeFloat matches what pandas writes for a column of integers that has a missing value.
+	wholeFloat = regexp.MustCompile(`^-?\d+\.0+$`)
+
+	spreadsheetErrors = []string{"#DIV/0!", "#ERROR!", "#N/A", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!"}
+	// missingValues are what programs print instead of an ID that they do not have.
+	missingValues = []string{"null", "None", "undefined", "<NA>", "<nil>", "[object Object]"}
+)
+
+// Each of these constants describes one kind of damage and its remedy. It follows the value in a message.
+const (
+	floatDamage = "is a floating-point number, which may have lost digits; " +
+		"export the column from the original data as text or as integers"
+	formulaDamage  = "is the error value of a spreadsheet; export the column from the original data as text"
+	missingDamage  = "stands for a missing value; correct the row, or omit it with --policy skip"
+	encodingDamage = "contains U+FFFD, which stands for a character that another tool could not decode; " +
+		"export the original data as UTF-8"
+)
+
+// looksLikeFloat reports whether text looks like an integer that was converted to floating point.
+func looksLikeFloat(text string) bool {
+	if !strings.ContainsAny(text, ".,+") { // Most IDs need no regular expression.
+		return text == "NaN"
+	}
+	return scientificNumber.MatchString(text) || wholeFloat.MatchString(text)
+}
+
+// textDamage describes the damage to free text, such as a property. It returns "" if it sees none.
+func textDamage(text string) string {
+	if strings.Contains(text, "\ufffd") {
+		return encodingDamage
+	}
+	return ""
+}
+
+// idDamage is like textDamage for a vertex ID or a counter key.
+func idDamage(id string) string {
+	switch {
+	case looksLikeFloat(id):
+		return floatDamage
+	case slices.Contains(spreadsheetErrors, id):
+		return formulaDamage
+	case slices.Contains(missingValues, id):
+		return missingDamage
+	}
+	return textDamage(id)
+}
+
+// labelDamage is like idDamage, but accepts a rating such as 4.0 and a word such as None.
+func labelDamage(label string) string {
+	damage := idDamage(label)
+	if damage == missingDamage || wholeFloat.MatchString(label) {
+		return ""
+	}
+	return damage
+}
+
+// rejectDamaged returns a *rowError if describe finds damage in the value of a role.
+func (s spelling) rejectDamaged(role, value string, describe func(string) string) error {
+	damage := describe(value)
+	if damage == "" {
+		return nil
+	}
+	return rejectf("%s: %.80q %s, or use %s to store it as it is", role, value, damage, s.enable("allow-damaged"))
+}
+
+// rejectDamagedEdge returns a *rowError if any text of an edge is visibly damaged.
+func (m *Mapping) rejectDamagedEdge(edge *lianav1.Mutation) (err error) {
+	s := m.spelling
+	if m.vertices.hasStringIDs { // Integer IDs have been parsed.
+		err = cmp.Or(s.rejectDamaged("src", edge.SrcId, idDamage), s.rejectDamaged("dst", edge.DstId, idDamage))
+	}
+	for _, label := range edge.Labels {
+		err = cmp.Or(err, s.rejectDamaged("label", label, labelDamage))
+	}
+	for name, value := range edge.Properties {
+		err = cmp.Or(err, s.rejectDamaged("property name", name, textDamage))
+		err = cmp.Or(err, s.rejectDamaged("property", value, textDamage))
+	}
+	return err
+}
+
+// rejectDamagedCounter returns a *rowError if the key or the vertex ID of a counter is visibly damaged.
+func (s spelling) rejectDamagedCounter(ref *lianav1.CounterRef) error {
+	if ref.Vertex != nil {
+		return s.rejectDamaged("vertex", ref.Vertex.Id, idDamage)
+	}
+	return s.rejectDamaged("key", ref.Key, idDamage)
+}

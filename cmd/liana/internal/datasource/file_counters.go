@@ -1,0 +1,299 @@
+package datasource
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// CounterColumnRoles lists the valid roles in a counter file, for help and error messages.
+const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, binary_key (base64), " +
+	"value, metric:NAME (the value of that metric), expire_at or - (ignore)"
+
+// CounterFileOptions configure OpenCounterFile. The fields correspond to the flags of "liana import
+// counters".
+type CounterFileOptions struct {
+	FileOptions
+	// VertexType and Metric apply to all rows of a file that has no such columns.
+	VertexType, Metric string
+	// Duplicates is set by the import. It makes a checkpoint depend on --duplicates.
+	Duplicates string `json:",omitempty"`
+}
+
+// counterFile is a Source of counters.
+type counterFile struct {
+	*dataFile
+	opts   CounterFileOptions
+	schema *graph.Schema
+}
+
+// OpenCounterFile is like OpenEdgeFile, but for counters. Importing the source sets each counter to
+// the value in the file, or adds that value if the import has a name. It skips derived counters and
+// counters that have expired.
+func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf func(string, ...any)) (Source, error) {
+	if err := opts.expandMetricRole(); err != nil {
+		return nil, err
+	}
+
+	kind := counterKind(opts.VertexType, opts.Metric)
+	file, err := openDataFile(name, stdin, opts.FileOptions, kind, logf)
+	if err != nil {
+		return nil, err
+	}
+	if err := opts.validate(kind, file.columns.roles); err != nil {
+		return nil, errors.Join(file.withFirstRows(err), file.Close())
+	}
+	file.logNotices()
+	return &counterFile{dataFile: file, opts: opts}, nil
+}
+
+// expandMetricRole replaces the role metric:NAME, which tables have too, by the role value and a Metric.
+func (o *CounterFileOptions) expandMetricRole() error {
+	entries := strings.Split(o.Columns, ",")
+	for _, entry := range entries {
+		role, _ := splitColumn(entry)
+		metric, found := strings.CutPrefix(role, "metric:")
+		if !found {
+			continue
+		}
+
+		if o.Metric != "" && o.Metric != metric {
+			return cli.Usagef("--columns: want one metric, got %s and %s; import the file once for each",
+				o.Metric, metric)
+		}
+		o.Metric = metric
+		o.Columns = replaceRole(entries, role, "value")
+	}
+	return nil
+}
+
+func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
+	for i, role := range roles {
+		if kind.aliases[role] == nil {
+			return cli.Usagef("--columns: want roles among %s; got %q", CounterColumnRoles, role)
+		}
+		if slices.Contains(roles[:i], role) {
+			return cli.Usagef("--columns: %q is given twice", role)
+		}
+	}
+
+	has := func(role string) bool { return slices.Contains(roles, role) }
+	hasVertex := has("vertex") || has("vertex_id")
+	hasTwoVertices := has("vertex") && has("vertex_id")
+	hasType := has("vertex_type") || o.VertexType != ""
+	hasTwoTypes := has("vertex_type") && o.VertexType != ""
+	hasMetric := has("metric") || o.Metric != ""
+	hasTwoMetrics := has("metric") && o.Metric != ""
+
+	switch {
+	case !hasVertex && (o.VertexType != "" || o.Metric != ""):
+		return cli.Usagef("cannot tell which column holds the vertex IDs; choose with --columns %s "+
+			"(without a header, list the roles in order, as in vertex_id,-,value)", kind.example)
+	case !hasVertex && !has("key") && !has("binary_key"):
+		return cli.Usagef("cannot tell which column identifies the counter; choose with --columns %s", kind.example)
+	case has("vertex") && o.VertexType != "":
+		return cli.Usagef(
+			"--vertex-type: a vertex column includes the type, as in note:7; for plain IDs, use --columns %s",
+			kind.example)
+	case !has("value") || hasTwoVertices:
+		return cli.Usagef("--columns: want value, and vertex, vertex_id or key; got %q", strings.Join(roles, ","))
+	case has("vertex_id") != hasType || hasTwoTypes:
+		return cli.Usagef(
+			"--columns: vertex_id must be used together with either a vertex_type column or --vertex-type")
+	case hasVertex != hasMetric || hasTwoMetrics:
+		return cli.Usagef(
+			"--columns: vertex or vertex_id must be used together with either a metric column or --metric")
+	}
+	return nil
+}
+
+func (s *counterFile) Info() Info {
+	info := s.baseInfo(&s.opts)
+	info.bind = func(schema *graph.Schema) { s.schema = schema }
+	info.doubts = func(ctx context.Context, _ []*lianav1.Mutation) ([]Doubt, error) {
+		return s.columnDoubts(ctx, false)
+	}
+	info.parts = []sourcePart{s.part(s.newRows)}
+	info.duplicates = []string{"first", "last", "sum"}
+	info.resolveDuplicates = s.resolveDuplicates
+	info.StaticCounters = true
+	info.countersExpire = slices.Contains(s.columns.roles, "expire_at")
+	if !s.Seekable() { // Only the first of several rows of a counter would be added.
+		info.addConflict = "standard input cannot be checked for duplicate counters; save it to a file first"
+	}
+
+	info.HasCounters = true
+	info.ReadCounters = func(_ context.Context, rows []*load.CounterRow) error {
+		now := time.Now().UnixMicro()
+		for _, row := range rows {
+			row.Vanished = row.ExpireAt != 0 && row.ExpireAt <= now
+		}
+		return nil
+	}
+	return info
+}
+
+func (s *counterFile) Rows(_ context.Context, after json.RawMessage, _ int) (RowReader, error) {
+	records, err := s.records(after)
+	return s.newRows(records), err
+}
+
+func (s *counterFile) newRows(records fileRecords) RowReader {
+	return &counterRows{fileRecords: records, source: s, expiry: timeParser{unit: timeUnits["time_us"], zone: s.zone}}
+}
+
+type counterRows struct {
+	fileRecords
+	source  *counterFile
+	expiry  timeParser
+	derived uint64 // number of derived counters that were skipped
+}
+
+// errDerived marks a counter that Liana computes from edges. Exports include such counters.
+var errDerived = errors.New("derived counter")
+
+func (r *counterRows) Next(context.Context) (out Row, err error) {
+	for {
+		if err = r.read(&out); err == nil {
+			out.Counter, err = r.parse()
+		}
+		if errors.Is(err, errDerived) {
+			r.derived++
+			continue
+		}
+		if errors.Is(err, io.EOF) && r.derived > 0 && !r.sampling {
+			r.source.logf("skipped %s; Liana computes them from the edges", cli.Plural(r.derived, "derived counter"))
+		}
+		return out, err
+	}
+}
+
+// field returns the current record's value for a role. It is empty if there is no such column.
+func (r *counterRows) field(role string) string {
+	if i := slices.Index(r.source.columns.roles, role); i >= 0 {
+		return string(r.record.Fields[i])
+	}
+	return ""
+}
+
+// parse checks everything for which the server would reject a whole batch.
+func (r *counterRows) parse() (*load.CounterRow, error) {
+	ref, err := r.parseRef()
+	if err != nil {
+		return nil, err
+	}
+	if !r.source.opts.AllowDamaged && !r.source.columns.isExport {
+		if err := asFlags.rejectDamagedCounter(ref); err != nil {
+			return nil, err
+		}
+	}
+
+	out := &load.CounterRow{Ref: ref, Key: string(TruncateRow(r.record.Text))}
+	if out.Value, err = parseCounterValue(r.field("value")); err != nil {
+		return nil, rejectf("value: %v", err)
+	}
+	if sum, ok := r.source.choice.sums[r.record.Number]; ok {
+		out.Value = sum
+	}
+
+	if expiry := []byte(r.field("expire_at")); !isMissingTime(expiry) {
+		if out.ExpireAt, err = r.expiry.parse(expiry); err != nil {
+			return nil, rejectf("expire_at: %v", err)
+		}
+		if out.ExpireAt < graph.StartOf1971 || out.ExpireAt >= graph.StartOf10000 {
+			return nil, rejectf(
+				"expire_at: %s is not in the years 1971 to 9999; want a date or microseconds since 1970", expiry)
+		}
+	}
+	return out, nil
+}
+
+// namedCounter returns the reference for a free-form key, which need not be UTF-8.
+func namedCounter(key string) (*lianav1.CounterRef, error) {
+	switch {
+	case len(key) > graph.MaxCounterKey: // The server would reject the whole batch.
+		return nil, rejectf("the key is %d bytes long; the limit is %d", len(key), graph.MaxCounterKey)
+	case utf8.ValidString(key):
+		return &lianav1.CounterRef{Key: key}, nil
+	}
+	return &lianav1.CounterRef{BinaryKey: []byte(key)}, nil
+}
+
+// parseKey returns the counter's key, or "" if it has none. binary_key is in base64, except in
+// Parquet.
+func (r *counterRows) parseKey() (string, error) {
+	key := r.field("key")
+	binary := r.field("binary_key")
+	switch {
+	case !utf8.ValidString(key) && !r.source.columns.isExport: // A CSV export has no binary_key column.
+		return "", rejectf("key: not valid UTF-8; check --encoding, or use a binary_key column")
+	case binary == "":
+		return key, nil
+	case key != "":
+		return "", rejectf("want either key or binary_key")
+	case r.source.Format == datafile.Parquet:
+		return binary, nil
+	}
+	decoded, err := base64.StdEncoding.DecodeString(binary)
+	if err != nil {
+		return "", rejectf("binary_key: want base64, got %q", binary)
+	}
+	return string(decoded), nil
+}
+
+func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
+	key, err := r.parseKey()
+	if err != nil {
+		return nil, err
+	}
+
+	vertexType := cmp.Or(r.field("vertex_type"), r.source.opts.VertexType)
+	id := r.field("vertex_id")
+	if vertex := r.field("vertex"); vertex != "" {
+		var found bool
+		if vertexType, id, found = strings.Cut(vertex, ":"); !found {
+			return nil, rejectf("vertex: want type:id, such as note:7, got %q", vertex)
+		}
+	}
+
+	switch {
+	case (key == "") == (id == ""):
+		return nil, rejectf("want either a key or a vertex")
+	case key != "":
+		return namedCounter(key)
+	}
+
+	schema := r.source.schema
+	metric := cmp.Or(r.field("metric"), r.source.opts.Metric)
+	t, ok := schema.VertexType(vertexType)
+	if !ok {
+		return nil, rejectf("vertex: the schema has no vertex type %q", vertexType)
+	}
+
+	def, ok := schema.Metric(t, metric)
+	if !ok {
+		return nil, rejectf("metric: vertex type %s has no metric %q", vertexType, metric)
+	}
+	if def.Derived {
+		return nil, errDerived
+	}
+
+	id, err = r.source.ids.parse(id, schema.StringIDs(t))
+	if err != nil {
+		return nil, rejectID("vertex", err)
+	}
+	return &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: vertexType, Id: id}, Metric: metric}, nil
+}

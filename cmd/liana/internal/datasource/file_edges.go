@@ -1,0 +1,253 @@
+package datasource
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// EdgeFileOptions configure OpenEdgeFile. The fields correspond to the flags of "liana import edges".
+type EdgeFileOptions struct {
+	FileOptions
+	// Mapping supplies Type, From, To and Label. If the first three are empty, the file must have a type column.
+	// If a column has the role label, Label may translate its values, as in up=1,down=-1.
+	Mapping Mapping
+	// DefaultTime is the time for rows that have none. If it is empty, a NULL time is rejected.
+	DefaultTime string
+	// Allow1970 accepts times in 1970.
+	Allow1970 bool
+	// Newest is set by the import. It makes a checkpoint depend on --duplicates newest.
+	Newest bool `json:",omitempty"`
+}
+
+// edgeFile is a Source of edges.
+type edgeFile struct {
+	*dataFile
+	opts EdgeFileOptions
+	// mapping is the mapping of every row. It is nil if each row names its edge type. bind then
+	// fills byType.
+	mapping *Mapping
+	byType  map[string]*Mapping
+	// labels translates the values of the label column. It is nil if they are the labels.
+	labels map[string][]byte
+	// These are indexes into a row's fields, or -1.
+	typeIndex, timeIndex, labelIndex int
+	defaultTime                      int64
+	roles                            string
+}
+
+// OpenEdgeFile opens a file in any format of package datafile. The name "-" selects stdin. logf
+// receives notices about how the columns are interpreted.
+func OpenEdgeFile(name string, stdin io.Reader, opts EdgeFileOptions, logf func(string, ...any)) (Source, error) {
+	file, err := openDataFile(name, stdin, opts.FileOptions, edgeKind(opts.Mapping.From, opts.Mapping.To), logf)
+	if err != nil {
+		return nil, err
+	}
+	s := &edgeFile{dataFile: file, opts: opts}
+	if err := s.compile(time.Now()); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	if opts.TimeZone == "" && s.hasLocalTimes() {
+		file.columns.notices = append(file.columns.notices,
+			"the dates have no time zone; assuming UTC (see --time-zone)")
+	}
+	file.logNotices()
+	return s, nil
+}
+
+func (s *edgeFile) compile(now time.Time) (err error) {
+	roles := s.columns.roles
+	if s.opts.DefaultTime != "" {
+		if s.defaultTime, err = cli.ParseEdgeTime("--default-time", s.opts.DefaultTime, now); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(roles, isTimeRole) {
+			roles = append(slices.Clone(roles), "time")
+		}
+	}
+
+	s.roles = strings.Join(roles, ",")
+	s.typeIndex = slices.Index(roles, "type")
+	s.timeIndex = slices.IndexFunc(roles, isTimeRole)
+	s.labelIndex = slices.Index(roles, "label")
+
+	m := &s.opts.Mapping
+	if s.labelIndex >= 0 && strings.Contains(m.Label, "=") {
+		if s.labels, err = parseLabelValues(m.Label); err != nil {
+			return err
+		}
+	}
+	if s.typeIndex >= 0 && m.Type == "" && m.From == "" && m.To == "" {
+		_, err = s.newMapping("type", "from", "to", now) // This only validates the columns.
+		return err
+	}
+	s.mapping, err = s.newMapping(m.Type, m.From, m.To, now)
+	return err
+}
+
+// parseLabelValues parses LABEL=VALUE pairs, and returns the label of each value.
+func parseLabelValues(text string) (map[string][]byte, error) {
+	labels := make(map[string][]byte)
+	for entry := range strings.SplitSeq(text, ",") {
+		label, value, found := strings.Cut(entry, "=")
+		if _, repeats := labels[value]; !found || repeats {
+			return nil, cli.Usagef("--label: want LABEL=VALUE pairs with distinct values, as in up=1,down=-1; got %q",
+				text)
+		}
+		labels[value] = []byte(label)
+	}
+	return labels, nil
+}
+
+func (s *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mapping, error) {
+	m := &Mapping{Type: edgeType, From: from, To: to, Columns: s.roles, zone: s.zone, defaultTime: s.defaultTime}
+	if s.labels == nil {
+		m.Label = s.opts.Mapping.Label
+	}
+	m.ids = s.ids
+	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
+	m.allow1970 = s.opts.Allow1970 || s.columns.isExport
+	m.allowDamaged = s.opts.AllowDamaged || s.columns.isExport
+	return m, m.compile(now)
+}
+
+// bind creates a mapping for each edge type of the schema.
+func (s *edgeFile) bind(schema *graph.Schema) {
+	s.byType = make(map[string]*Mapping)
+	for _, def := range schema.EdgeTypes() {
+		def, _ = schema.EdgeType(def.Name)
+		var to []string
+		for _, variant := range def.Variants() {
+			to = append(to, schema.VertexTypeName(variant.To))
+		}
+		m, err := s.newMapping(def.Name, schema.VertexTypeName(def.From), strings.Join(to, ","), time.Now())
+		if err != nil {
+			panic("bug: the columns were validated when the file was opened: " + err.Error())
+		}
+		m.useSchema(schema, def)
+		s.byType[def.Name] = m
+	}
+}
+
+// hasLocalTimes reports whether the time of the first row depends on the time zone.
+func (s *edgeFile) hasLocalTimes() bool {
+	if !s.columns.hasTime() {
+		return false
+	}
+	value := s.firstValue(s.columns.selection.Columns[s.timeIndex])
+	a, _ := (&timeParser{unit: timeUnits["time"], zone: time.UTC}).parse(value)
+	b, _ := (&timeParser{unit: timeUnits["time"], zone: time.FixedZone("", 3600)}).parse(value)
+	return a != b
+}
+
+// doubts implements Info.doubts.
+func (s *edgeFile) doubts(ctx context.Context, edges []*lianav1.Mutation) ([]Doubt, error) {
+	var doubts []Doubt
+	if c := s.columns; c.inferred && s.mapping != nil && s.typeIndex >= 0 && len(edges) == 0 {
+		if value := s.firstValue(c.selection.Columns[s.typeIndex]); value != nil && string(value) != s.mapping.Type {
+			others := strings.Join(slices.Delete(slices.Clone(c.spec), s.typeIndex, s.typeIndex+1), ",")
+			doubts = []Doubt{{
+				Reason:   fmt.Sprintf("the type column has values such as %.80q instead of %s", value, s.mapping.Type),
+				Remedies: []Remedy{remedy("the type column does not hold edge types", "columns", others)},
+			}}
+		}
+	}
+
+	needsLabel := func(m *lianav1.Mutation) bool { return s.byType[m.Type].needsLabel() }
+	more, err := s.columnDoubts(ctx, s.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
+	return append(doubts, more...), err
+}
+
+func (s *edgeFile) Info() Info {
+	info := s.baseInfo(&s.opts)
+	info.Size = s.Size()
+	info.DefaultTime = s.defaultTime
+	info.doubts = s.doubts
+	info.resolveDuplicates = s.resolveDuplicates
+	info.duplicates = []string{"first", "last", "newest"}
+	if !s.columns.isExport || s.opts.Columns != "" {
+		info.UnitAdvice = columnUnitAdvice
+	}
+
+	part := s.part(s.newRows)
+	if s.columns.hasTime() {
+		part.timeRole = s.columns.roles[s.timeIndex]
+		part.useRole = func(role string) Setting {
+			return Setting{"columns", replaceRole(s.columns.spec, part.timeRole, role)}
+		}
+	}
+	info.parts = []sourcePart{part}
+
+	if s.mapping != nil {
+		info.Mappings = []*Mapping{s.mapping}
+	} else {
+		info.bind = s.bind
+		info.ByType = true
+	}
+	return info
+}
+
+func (s *edgeFile) Rows(_ context.Context, after json.RawMessage, _ int) (RowReader, error) {
+	records, err := s.records(after)
+	return s.newRows(records), err
+}
+
+func (s *edgeFile) newRows(records fileRecords) RowReader {
+	r := &edgeRows{fileRecords: records, source: s}
+	if s.defaultTime != 0 {
+		r.defaultTime = []byte(cli.FormatTime(s.defaultTime))
+		r.defaultWarning = "the row has no time; using " + string(r.defaultTime)
+	}
+	return r
+}
+
+type edgeRows struct {
+	fileRecords
+	source *edgeFile
+	// defaultTime is the formatted value of --default-time, or nil.
+	defaultTime    []byte
+	defaultWarning string
+}
+
+func (r *edgeRows) Next(context.Context) (out Row, err error) {
+	if err := r.read(&out); err != nil {
+		return out, err
+	}
+
+	s := r.source
+	out.Mapping = s.mapping
+	if out.Mapping == nil {
+		out.Mapping = s.byType[string(out.Fields[s.typeIndex])]
+		if out.Mapping == nil {
+			return out, rejectf("type: the schema has no edge type %q", out.Fields[s.typeIndex])
+		}
+	}
+
+	if s.labels != nil {
+		value := out.Fields[s.labelIndex]
+		if label, ok := s.labels[string(value)]; ok {
+			out.Fields[s.labelIndex] = label
+		} else if !out.excluded { // An excluded row needs no label to cancel another.
+			return out, rejectf("label: the value %.80q is not listed in --label", value)
+		}
+	}
+
+	if s.timeIndex == len(out.Fields) { // The file has no time column, but --default-time is set.
+		out.Fields = append(out.Fields, r.defaultTime)
+	} else if s.timeIndex >= 0 && isMissingTime(out.Fields[s.timeIndex]) {
+		if r.defaultTime == nil {
+			return out, rejectf("the time is NULL, empty or zero; use --default-time to give such rows a time")
+		}
+		out.Fields[s.timeIndex], out.Warning = r.defaultTime, r.defaultWarning
+	}
+	return out, nil
+}

@@ -1,0 +1,360 @@
+package datasource
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/extsort"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// condition is one --where flag of a file or of Redis keys.
+type condition struct {
+	value  []byte
+	negate bool
+}
+
+// parseCondition parses COLUMN=VALUE or COLUMN!=VALUE.
+func parseCondition(text string) (column string, c condition, ok bool) {
+	column, value, found := strings.Cut(text, "=")
+	column, negate := strings.CutSuffix(column, "!")
+	return column, condition{[]byte(value), negate}, found && column != ""
+}
+
+// satisfies reports whether a value equals none of the negated conditions, and one of the others if there are any.
+// NULL equals the empty string.
+func satisfies(value []byte, conditions []condition) bool {
+	var isWanted, hasWanted bool
+	for _, c := range conditions {
+		equal := bytes.Equal(value, c.value)
+		if c.negate && equal {
+			return false
+		}
+		hasWanted = hasWanted || !c.negate
+		isWanted = isWanted || equal
+	}
+	return isWanted || !hasWanted
+}
+
+// addConditions parses --where. It selects the column of each condition after those that have a role.
+func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
+	for _, text := range where {
+		name, cond, ok := parseCondition(text)
+		if !ok {
+			return cli.Usagef("--where: want COLUMN=VALUE or COLUMN!=VALUE, got %q", text)
+		}
+
+		index, err := findColumn(file.Names, name)
+		if file.Format == datafile.Delimited && !c.selection.Header {
+			n, _ := strconv.Atoi(name)
+			if n < 1 || n > c.selection.Width {
+				return cli.Usagef("--where: the file has no header, so COLUMN must be a number from 1 to %d, got %q",
+					c.selection.Width, name)
+			}
+			index = n - 1
+		} else if err == nil && index < 0 && file.Format == datafile.JSONLines {
+			c.notices = append(c.notices, fmt.Sprintf("warning: none of the first lines has the key %q", name))
+		} else if err != nil || index < 0 {
+			return cli.Usagef("--where: the file does not have exactly one column %q; its columns are %s",
+				name, quoteAll(file.Names))
+		} else {
+			name = file.Names[index]
+		}
+
+		column := datafile.Column{Name: name, Index: index}
+		if i := slices.Index(c.selection.Columns[len(c.roles):], column); i >= 0 {
+			c.conditions[i] = append(c.conditions[i], cond)
+		} else {
+			c.selection.Columns = append(c.selection.Columns, column)
+			c.conditions = append(c.conditions, []condition{cond})
+		}
+	}
+	return nil
+}
+
+// matches reports whether the fields of a record satisfy --where.
+func (c *fileColumns) matches(fields [][]byte) bool {
+	for i, conditions := range c.conditions {
+		if !satisfies(fields[len(c.roles)+i], conditions) {
+			return false
+		}
+	}
+	return true
+}
+
+// excludesBy reports whether a record fails a condition on the column that has the given index in the file.
+func (c *fileColumns) excludesBy(index int, fields [][]byte) bool {
+	for i, conditions := range c.conditions {
+		if at := len(c.roles) + i; c.selection.Columns[at].Index == index && !satisfies(fields[at], conditions) {
+			return true
+		}
+	}
+	return false
+}
+
+// edgeName identifies an edge or a counter.
+type edgeName [4]string
+
+func nameOf(m *lianav1.Mutation, symmetric bool) edgeName {
+	if symmetric && m.SrcId > m.DstId {
+		return edgeName{m.Type, m.DstId, m.DstType, m.SrcId}
+	}
+	return edgeName{m.Type, m.SrcId, m.DstType, m.DstId}
+}
+
+// occurrence is a valid row of a file.
+type occurrence struct {
+	number uint64
+	// value is the time of an edge or the value of a counter.
+	value   int64
+	matches bool // the row satisfies --where
+}
+
+// scanResult describes the rows that findDuplicates read.
+type scanResult struct {
+	matching, excluded uint64
+	// unreadable is the number of a row that --where excludes, and that names an edge but is otherwise invalid.
+	unreadable uint64
+}
+
+// findDuplicates reads all rows. For each edge or counter, it calls visit with every row after the
+// first, in file order. kept starts as the first row, and visit may change it. The rows are
+// sorted on disk by a 128-bit hash, so memory use does not depend on the size of the file.
+func findDuplicates(
+	ctx context.Context, rows RowReader, visit func(kept *occurrence, next occurrence),
+) (out scanResult, err error) {
+	sorter := extsort.New("", 16<<20)
+	defer sorter.Reset()
+
+	seeds := [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
+	var m lianav1.Mutation
+	var data []byte
+	for {
+		r, err := rows.Next(ctx)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err := ctx.Err(); err != nil {
+			return out, err
+		}
+		if err != nil && !IsRowError(err) {
+			return out, err
+		}
+
+		var flag uint64
+		if r.excluded {
+			out.excluded++
+		} else if r.Fields != nil {
+			out.matching = out.matching + 1
+			flag = 1
+		}
+
+		name, value, ok := identify(r, &m)
+		if err != nil || !ok {
+			if r.excluded && m.DstId != "" {
+				out.unreadable = r.Number
+			}
+			continue
+		}
+
+		key := extsort.Key{maphash.Comparable(seeds[0], name), maphash.Comparable(seeds[1], name)}
+		data = binary.LittleEndian.AppendUint64(data[:0], uint64(value))
+		if err := sorter.Add(extsort.Record{Key: key, Value: r.Number<<1 | flag, Data: data}); err != nil {
+			return out, err
+		}
+	}
+
+	var key extsort.Key
+	var kept occurrence
+	return out, sorter.Each(func(r *extsort.Record) error {
+		next := occurrence{r.Value >> 1, int64(binary.LittleEndian.Uint64(r.Data)), r.Value&1 == 1}
+		if r.Key != key {
+			key = r.Key
+			kept = next
+		} else {
+			visit(&kept, next)
+		}
+		return nil
+	})
+}
+
+// identify returns the name and the occurrence.value of a valid row. It overwrites m.
+func identify(r Row, m *lianav1.Mutation) (_ edgeName, value int64, ok bool) {
+	if c := r.Counter; c != nil {
+		v := c.Ref.GetVertex()
+		return edgeName{v.GetType(), v.GetId(), c.Ref.Metric, c.Ref.Key + string(c.Ref.BinaryKey)}, c.Value, true
+	}
+	m.Reset()
+	if r.Mapping == nil || r.Mapping.Apply(m, r.Fields) != nil {
+		return edgeName{}, 0, false
+	}
+	name := nameOf(m, r.Mapping.def.Symmetric)
+	if r.Mapping.def.Labels == graph.ManyLabels { // Each label has its own history.
+		name[0] += export.FormatLabels(m.Labels)
+	}
+	return name, m.Time, true
+}
+
+// rowChoice records how the duplicates of a file were resolved.
+type rowChoice struct {
+	// superseded has a bit for each row number that is not imported.
+	superseded []uint64
+	count      uint64
+	// sums replaces the values of counter rows.
+	sums map[uint64]int64
+}
+
+func (c *rowChoice) drop(number uint64) {
+	for uint64(len(c.superseded)) <= number/64 {
+		c.superseded = append(c.superseded, 0)
+	}
+	c.superseded[number/64] |= 1 << (number % 64)
+	c.count++
+}
+
+func (c *rowChoice) dropped(number uint64) bool {
+	return number/64 < uint64(len(c.superseded)) && c.superseded[number/64]&(1<<(number%64)) != 0
+}
+
+// independentRows is the remedy for a source that is not a history.
+var independentRows = remedy("no row cancels another, as a share does not cancel a like", "duplicates", "first")
+
+// scan runs findDuplicates on the rows of f. It returns a doubt if --where matches nothing.
+func (f *dataFile) scan(
+	ctx context.Context, rows RowReader, newest bool, visit func(*occurrence, occurrence),
+) (doubts []Doubt, err error) {
+	result, err := findDuplicates(ctx, rows, visit)
+	switch {
+	case err != nil || !f.Seekable():
+		return nil, err
+	case len(f.where) > 0 && result.matching == 0:
+		return []Doubt{{Reason: fmt.Sprintf("%s matches none of the %s; values are compared exactly, including case",
+			quoteAll(f.where), cli.Plural(result.excluded, "row"))}}, nil
+	case newest && result.unreadable != 0:
+		return []Doubt{{
+			Reason: fmt.Sprintf("%s %d could cancel an earlier row, but its time, type or properties are invalid",
+				f.rowNoun(), result.unreadable),
+			Remedies: []Remedy{independentRows},
+		}}, nil
+	case result.excluded > 0:
+		f.logf("skipping %s that --where excludes", cli.Plural(result.excluded, "row"))
+	}
+
+	if len(f.choice.sums) > 0 {
+		f.logf("adding %s to earlier rows of the same counters", cli.Plural(f.choice.count, "row"))
+	} else if f.choice.count > 0 {
+		f.logf("skipping %s that other rows supersede", cli.Plural(f.choice.count, "row"))
+	}
+	return nil, nil
+}
+
+// resolveDuplicates implements Info.resolveDuplicates. The first or last of several rows wins
+// when the edges are written, so only --duplicates newest and --where need a scan.
+func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []Doubt, err error) {
+	for _, m := range s.byType { // any order: the mappings are independent
+		m.duplicates = duplicates
+	}
+
+	newest := duplicates == "newest"
+	switch {
+	case newest && !s.columns.hasTime():
+		return nil, cli.Usagef("--duplicates: newest requires a time column in --columns")
+	case !s.Seekable() && newest:
+		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file")
+	case !s.Seekable() && duplicates == "" && len(s.where) > 0:
+		return []Doubt{{
+			Reason:   "an excluded row may cancel another; to have that checked, save standard input to a file",
+			Remedies: []Remedy{independentRows},
+		}}, nil
+	case !newest && len(s.where) == 0:
+		return nil, nil
+	}
+
+	s.opts.Newest = newest
+	var conflict string
+	doubts, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), newest, func(kept *occurrence, next occurrence) {
+		switch {
+		case newest:
+			if next.value >= kept.value {
+				*kept, next = next, *kept
+			}
+			if next.matches {
+				s.choice.drop(next.number)
+			}
+		case duplicates == "" && kept.matches != next.matches && conflict == "":
+			conflict = fmt.Sprintf("%ss %d and %d are the same edge, but only one is selected",
+				s.rowNoun(), kept.number, next.number)
+		}
+	})
+	if conflict == "" {
+		return doubts, err
+	}
+
+	doubt := Doubt{conflict, []Remedy{independentRows}}
+	if s.columns.hasTime() {
+		doubt.Remedies = append(doubt.Remedies,
+			remedy("a later row cancels an earlier one, as an unlike cancels a like", "duplicates", "newest"))
+	} else {
+		doubt.Reason += "; if a later row cancels an earlier one, the rows need a time"
+	}
+	return append(doubts, doubt), err
+}
+
+// resolveDuplicates implements Info.resolveDuplicates. It sees only the start of standard input.
+func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []Doubt, err error) {
+	if !s.Seekable() && duplicates != "" {
+		if duplicates == "last" { // The rows are written in order.
+			return nil, nil
+		}
+		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file")
+	}
+
+	s.opts.Duplicates = duplicates
+	s.choice.sums = make(map[uint64]int64)
+	var doubt Doubt
+	doubts, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
+		sum := kept.value + next.value
+		switch {
+		case !next.matches || doubt.Reason != "":
+			return
+		case !kept.matches:
+			*kept = next
+			return
+		case duplicates == "":
+			doubt.Reason = fmt.Sprintf("%ss %d and %d set the same counter", s.rowNoun(), kept.number, next.number)
+			doubt.Remedies = []Remedy{
+				remedy("the rows of a counter add up", "duplicates", "sum"),
+				remedy("the last row of a counter has its value", "duplicates", "last"),
+				remedy("the first row of a counter has its value", "duplicates", "first"),
+			}
+			return
+		case duplicates == "last":
+			*kept, next = next, *kept
+		case duplicates == "sum" && (sum < kept.value) != (next.value < 0):
+			doubt.Reason = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits",
+				s.rowNoun(), next.number)
+			return
+		case duplicates == "sum":
+			kept.value = sum
+			s.choice.sums[kept.number] = sum
+		}
+		s.choice.drop(next.number)
+	})
+
+	if doubt.Reason != "" {
+		doubts = append(doubts, doubt)
+	}
+	return doubts, err
+}

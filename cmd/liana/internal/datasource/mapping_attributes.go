@@ -1,0 +1,152 @@
+package datasource
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const attributeRoles = "label, labels (a JSON array), expire_at (with the same unit suffixes as time)"
+
+// compileAttributes records which attributes the roles provide.
+func (m *Mapping) compileAttributes(roles []string) error {
+	count := func(prefix string) int {
+		return len(slices.DeleteFunc(slices.Clone(roles), func(r string) bool { return !strings.HasPrefix(r, prefix) }))
+	}
+	labels := count("label")
+	expiries := count("expire_at")
+	if m.Label != "" {
+		labels++
+	}
+	if labels > 1 || expiries > 1 {
+		return cli.Usagef("%s: want at most one expire_at column, and only one of the roles label and labels, "+
+			"or else %s; got %q", m.spelling.name("columns"), m.spelling.setting("label", "NAME"), m.Columns)
+	}
+	m.provides.LabelRows = m.Label != "" || slices.Contains(roles, "label")
+	m.provides.Properties = count("prop") > 0
+	m.provides.Labels = labels > 0
+	m.provides.Expiry = expiries > 0
+	return nil
+}
+
+// needsLabel reports whether the edge type has labels that the mapping does not provide. m may be nil.
+func (m *Mapping) needsLabel() bool {
+	return m != nil && m.def.Labels != graph.NoLabels && !m.provides.Labels
+}
+
+// labelColumn parses one label. An empty field sets none.
+func labelColumn(m *lianav1.Mutation, field []byte) error {
+	if len(field) > 0 {
+		m.Labels = []string{string(field)}
+	}
+	return nil
+}
+
+// labelsColumn parses a JSON array of strings. An empty field sets no labels.
+func labelsColumn(m *lianav1.Mutation, field []byte) error {
+	if err := datafile.CheckJSONText(field); err != nil {
+		return rejectf("labels: %v", err)
+	}
+	if len(field) > 0 && json.Unmarshal(field, &m.Labels) != nil {
+		return rejectf("labels: want a JSON array of strings, got %.80q; a single label has the role label", field)
+	}
+	return nil
+}
+
+// expiryColumn returns a parser for dates, and for numbers in the given unit. A missing time sets no expiry.
+func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
+	parser := &timeParser{unit: unit, zone: m.zone}
+	return func(mutation *lianav1.Mutation, field []byte) (err error) {
+		if isMissingTime(field) {
+			return nil
+		}
+		if mutation.ExpireAt, err = parser.parse(field); err != nil {
+			return rejectf("%s: %v", name, err)
+		}
+		if at := mutation.ExpireAt; at < graph.StartOf1971 || at >= graph.StartOf10000 {
+			return rejectf("%s: %s is not in the years 1971 to 9999; check the unit "+
+				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in %s)", name, field, m.spelling.mention("columns"))
+		}
+		return nil
+	}
+}
+
+// applyOptions completes a mutation according to the options of its edge type, and checks it against them.
+func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
+	if m.Label != "" {
+		mutation.Labels = []string{m.Label}
+	}
+
+	if m.def.ConflictWindow > 0 && !m.hasTime {
+		// The time of the import would defeat every earlier write and delete of the application.
+		mutation.Time = m.defaultTime
+		if mutation.Time == 0 {
+			return rejectf("the row has no time, but edge type %q resolves conflicts by time; "+
+				"add a time to %s, or use %s", m.Type,
+				m.spelling.mention("columns"), m.spelling.mention("default-time"))
+		}
+	}
+
+	if m.def.Labels == graph.ManyLabels && m.duplicates == "last" {
+		if m.provides.LabelRows {
+			return rejectf("%s would replace all labels of an edge with the label of one row; use %s, which unites them",
+				m.spelling.setting("duplicates", "last"), m.spelling.setting("duplicates", "first"))
+		}
+		mutation.Op = lianav1.MutationOp_UPSERT // An add would keep the stored labels.
+	}
+
+	if len(mutation.Labels) == 0 && mutation.ExpireAt == 0 {
+		return nil
+	}
+	props, err := load.EncodeAttributes(mutation)
+	if err == nil {
+		err = m.def.ValidateAttributes(cmp.Or(mutation.Time, time.Now().UnixMicro()), props)
+	}
+	if err != nil {
+		return rejectf("%v", err)
+	}
+	return nil
+}
+
+// Warning describes what may surprise the user about a mutation, or returns "".
+func (m *Mapping) Warning(mutation *lianav1.Mutation) string {
+	switch byTime := m.def.ConflictWindow > 0; {
+	case HasExpired(&m.def, mutation.Time, mutation.ExpireAt):
+		return "the edge's expire_at, or its time plus the ttl, has passed, so it is deleted at once"
+	case byTime && !m.hasTime:
+		return "the source has no timestamp; using " + cli.FormatTime(m.defaultTime)
+	case byTime && (m.duplicates == "first" || m.duplicates == "last"):
+		return "the edge type resolves conflicts by time, so the newest write wins regardless of " +
+			m.spelling.mention("duplicates")
+	}
+	return m.vertices.warning(mutation)
+}
+
+// HasExpired reports whether an edge is overdue. Its time and its expiry are 0 if it has none.
+func HasExpired(def *graph.EdgeTypeDef, edgeTime, expireAt int64) bool {
+	if expireAt == 0 && edgeTime != 0 && def.TTL > 0 {
+		expireAt = edgeTime + def.TTL.Microseconds()
+	}
+	return expireAt != 0 && expireAt <= time.Now().UnixMicro()
+}
+
+// Def returns the definition of the edge type. The source must have been prepared.
+func (m *Mapping) Def() *graph.EdgeTypeDef { return &m.def }
+
+// Attributes says which attributes of an edge the rows of a mapping provide.
+type Attributes struct {
+	Properties, Labels, Expiry bool
+	// LabelRows is true if a row has one label, and not all labels of its edge.
+	LabelRows bool
+}
+
+// Attributes returns the attributes that the rows provide.
+func (m *Mapping) Attributes() Attributes { return m.provides }

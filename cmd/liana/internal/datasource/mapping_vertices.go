@@ -1,0 +1,300 @@
+package datasource
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// endpoint describes the vertex type at one end of the imported edges.
+type endpoint struct {
+	name string
+	// label is the value that selects this type in a dst_type column.
+	label string
+	// stringIDs is true if the vertex type has string IDs instead of integers. bindSchema sets it.
+	stringIDs bool
+	ids       idFormat
+}
+
+// parseID returns the canonical form of an ID, without its "type:" prefix. The prefix is optional
+// for integer IDs. A string ID could itself begin with "type:", so its prefix is removed only if
+// prefixed is true.
+func (e endpoint) parseID(text string, prefixed bool) (string, error) {
+	id, found := e.cutPrefix(text, prefixed)
+	id, err := e.ids.unwrap(id)
+	if err != nil {
+		return "", err
+	}
+	if !found { // The prefix may be inside a wrapper.
+		id, found = e.cutPrefix(id, prefixed)
+	}
+
+	if !found && prefixed && e.stringIDs {
+		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)",
+			e.name, text)
+	}
+	return e.ids.parseUnwrapped(id, e.stringIDs)
+}
+
+func (e endpoint) cutPrefix(text string, prefixed bool) (id string, found bool) {
+	if name, id, found := strings.Cut(text, ":"); found && name == e.name && (prefixed || !e.stringIDs) {
+		return id, true
+	}
+	return text, false
+}
+
+// looksPrefixed reports whether an ID begins with "type:".
+func (e endpoint) looksPrefixed(id string) bool {
+	return e.stringIDs && strings.HasPrefix(id, e.name+":")
+}
+
+// Variant is an edge type, restricted to one of its destination types.
+type Variant struct{ EdgeType, DstType string }
+
+func (v Variant) String() string { return v.EdgeType + " edges to a " + v.DstType }
+
+// Variants returns the kinds of edges that a compiled mapping produces.
+func (m *Mapping) Variants() (all []Variant) {
+	for _, to := range m.vertices.to {
+		all = append(all, Variant{m.Type, to.name})
+	}
+	return all
+}
+
+// CanLookUp reports whether a lookup of an edge finds the row from which it was read. It does not find an integer
+// that is written as 007.
+func (m *Mapping) CanLookUp(edge *lianav1.Mutation, fields [][]byte) bool {
+	return m.ids.spells(edge.SrcId, string(fields[m.vertices.src])) &&
+		m.ids.spells(edge.DstId, string(fields[m.vertices.dst]))
+}
+
+// vertexColumns reads the source and destination of an edge from a row.
+type vertexColumns struct {
+	from endpoint
+	to   []endpoint
+	// These are column indexes. dstType is -1 if there is no such column.
+	src, dst, dstType int
+	// prefixed is true if vertices are written as type:id, as they are in exported files.
+	prefixed bool
+	// hasSrcType is true if the types have their own columns, so a prefix must be part of the ID.
+	hasSrcType bool
+	// hasStringIDs is true if any endpoint has string IDs.
+	hasStringIDs bool
+	spelling     spelling
+}
+
+// newVertexColumns parses --from and --to. roles must contain "src" and "dst".
+func newVertexColumns(from, to string, roles []string, s spelling) (vertexColumns, error) {
+	c := vertexColumns{
+		from:     endpoint{name: from},
+		src:      slices.Index(roles, "src"),
+		dst:      slices.Index(roles, "dst"),
+		dstType:  slices.Index(roles, "dst_type"),
+		spelling: s,
+	}
+	c.prefixed = c.dstType < 0 && slices.Contains(roles, "type")
+	c.hasSrcType = slices.Contains(roles, "src_type")
+
+	for entry := range strings.SplitSeq(to, ",") {
+		name, label, labeled := strings.Cut(entry, "=")
+		e := endpoint{name: name, label: cmp.Or(label, name)}
+		emptyLabel := labeled && label == ""
+		switch {
+		case name == "" || emptyLabel:
+			return c, cli.Usagef("%s: want vertex types such as note,comment or note=1,comment=2, got %q",
+				s.name("to"), to)
+		case labeled && c.dstType < 0:
+			return c, cli.Usagef("%s: %s requires a dst_type column in %s", s.name("to"), entry, s.mention("columns"))
+		case slices.ContainsFunc(c.to, func(o endpoint) bool { return o.name == e.name || o.label == e.label }):
+			return c, cli.Usagef("%s: %s repeats an earlier type or value", s.name("to"), entry)
+		}
+		c.to = append(c.to, e)
+	}
+
+	if len(c.to) > 1 && c.dstType < 0 && !c.prefixed {
+		return c, cli.Usagef("%s: several destination types require a dst_type column in %s, "+
+			"unless the rows come from liana export", s.name("to"), s.mention("columns"))
+	}
+	return c, nil
+}
+
+// destination returns the destination type of a row.
+func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
+	role := "dst"
+	label := c.to[0].label
+	if c.dstType >= 0 {
+		role = "dst_type"
+		label = string(fields[c.dstType])
+	} else if c.prefixed {
+		if name, _, found := strings.Cut(string(fields[c.dst]), ":"); found {
+			label = name
+		} else if len(c.to) > 1 {
+			return endpoint{}, rejectf("dst: want type:id, got %q", name)
+		}
+	}
+
+	for _, e := range c.to {
+		if e.label == label {
+			return e, nil
+		}
+	}
+	return endpoint{}, rejectf("%s: destination type %q is not listed in %s",
+		role, label, c.spelling.mention("to"))
+}
+
+// dstEndpoint returns the destination type of one of the mapping's variants.
+func (c *vertexColumns) dstEndpoint(v Variant) endpoint {
+	return c.to[slices.IndexFunc(c.to, func(e endpoint) bool { return e.name == v.DstType })]
+}
+
+// parseNeighbors returns the valid IDs among the neighbors in a list that has the direction d.
+func (c *vertexColumns) parseNeighbors(v Variant, d lianav1.Direction, texts []string) (ids []string) {
+	neighbor := c.dstEndpoint(v)
+	if d == lianav1.Direction_IN {
+		neighbor = c.from
+	}
+
+	for _, text := range texts {
+		if id, err := neighbor.parseID(text, false); err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// PossibleDestinations returns the vertices to which an invalid row may lead. edge holds the fields that Apply could
+// parse. If the row's destination type is not recognized, there is one vertex for each type that can have its ID.
+func (m *Mapping) PossibleDestinations(edge *lianav1.Mutation, fields [][]byte) (vertices []*lianav1.Vertex) {
+	for _, to := range m.vertices.to {
+		id, err := m.vertices.parseID("dst", to, fields[m.vertices.dst])
+		if err == nil && (edge.DstType == "" || edge.DstType == to.name) {
+			vertices = append(vertices, &lianav1.Vertex{Type: to.name, Id: id})
+		}
+	}
+	return vertices
+}
+
+// apply sets the vertex fields of m. On error, m keeps the fields that were parsed so far.
+func (c *vertexColumns) apply(m *lianav1.Mutation, fields [][]byte) (err error) {
+	if m.SrcId, err = c.parseID("src", c.from, fields[c.src]); err != nil {
+		return err
+	}
+	to, err := c.destination(fields)
+	if err != nil {
+		return err
+	}
+	m.DstType = to.name
+	m.DstId, err = c.parseID("dst", to, fields[c.dst])
+	return err
+}
+
+func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, error) {
+	if field == nil {
+		return "", rejectf("%s: must not be NULL", role)
+	}
+	id, err := e.parseID(string(field), c.prefixed)
+	if err != nil {
+		return "", rejectID(role, err)
+	}
+	return id, nil
+}
+
+// wrappedIDs returns the IDs of a row that have a wrapper that --id-wrapper does not name.
+func (c *vertexColumns) wrappedIDs(fields [][]byte) (texts []string) {
+	_, srcErr := c.parseID("src", c.from, fields[c.src])
+	_, dstErr := c.parseID("dst", c.to[0], fields[c.dst])
+	for _, err := range []error{srcErr, dstErr} {
+		if wrapped, ok := errors.AsType[*wrappedIDError](err); ok {
+			texts = append(texts, wrapped.text)
+		}
+	}
+	return texts
+}
+
+// warning returns a warning if a string ID in m still begins with "type:", which suggests that an
+// exported file is being read with the wrong --columns. Otherwise it returns "".
+func (c *vertexColumns) warning(m *lianav1.Mutation) string {
+	if c.prefixed || c.hasSrcType {
+		return ""
+	}
+	prefixesDst := func(e endpoint) bool { return e.looksPrefixed(m.DstId) }
+	if !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, prefixesDst) {
+		return ""
+	}
+	return `a "type:" prefix was kept as part of a string ID; to import an export, give a column the role type`
+}
+
+// bindSchema checks an import source against the server's schema, and records which vertex types
+// have string IDs. It must be called before any row is read.
+func bindSchema(ctx context.Context, target Target, info Info) (*graph.Schema, error) {
+	schema, err := cli.FetchSchema(ctx, target.Admin)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range info.Mappings {
+		if err := m.bind(ctx, target.Graph, schema); err != nil {
+			return nil, err
+		}
+	}
+
+	mayExpire := func(m *Mapping) bool { return m.provides.Expiry || m.def.TTL > 0 }
+	if info.countersExpire || slices.ContainsFunc(info.Mappings, mayExpire) {
+		if err := cli.CheckClock(ctx, target.Admin); err != nil {
+			return nil, err
+		}
+	}
+
+	if info.bind != nil {
+		info.bind(schema)
+	}
+	return schema, checkMetrics(schema, info.metrics, false)
+}
+
+func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *graph.Schema) error {
+	for _, to := range m.vertices.to {
+		if err := CheckEdgeType(ctx, client, m.From, m.Type, to.name); err != nil {
+			return err
+		}
+	}
+	def, ok := schema.EdgeType(m.Type)
+	if !ok {
+		return fmt.Errorf("%s: %q is not the name of an edge type; an inverse name, such as liked_by for like, "+
+			"cannot be imported or verified", m.spelling.name("edge-type"), m.Type)
+	}
+	m.useSchema(schema, def)
+	return nil
+}
+
+func (m *Mapping) useSchema(schema *graph.Schema, def *graph.EdgeTypeDef) {
+	m.def = *def
+	m.vertices.from.stringIDs = cli.HasStringIDs(schema, m.From)
+	m.vertices.from.ids = m.ids
+	for i, to := range m.vertices.to {
+		m.vertices.to[i].ids = m.ids
+		m.vertices.to[i].stringIDs = cli.HasStringIDs(schema, to.name)
+	}
+	m.vertices.hasStringIDs = m.vertices.from.stringIDs ||
+		slices.ContainsFunc(m.vertices.to, func(e endpoint) bool { return e.stringIDs })
+}
+
+// CheckEdgeType verifies that the server's schema allows edgeType between the two vertex types. Mutations
+// omit the type of the source vertex, so the server could not detect a wrong type during the import.
+func CheckEdgeType(ctx context.Context, client lianav1.GraphClient, from, edgeType, to string) error {
+	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
+		Src:  &lianav1.Vertex{Type: from, Id: "1"},
+		Type: edgeType,
+		Dst:  &lianav1.Vertex{Type: to, Id: "1"},
+	})
+	if err != nil && load.IsRejected(err) {
+		return cli.Annotate(err, fmt.Sprintf("the edge type %s from %s to %s", edgeType, from, to))
+	}
+	return err
+}

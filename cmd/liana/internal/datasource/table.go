@@ -1,0 +1,385 @@
+package datasource
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+)
+
+// TableOptions select a table and map its rows to edges or to the metrics of vertices. The fields
+// correspond to the keys of a migration file.
+type TableOptions struct {
+	Credentials
+	ReadOptions
+	Mapping      Mapping
+	Table        string
+	Columns      []string
+	Where        string
+	KeyColumns   []string
+	TimeZone     string
+	DefaultTime  string
+	Allow1970    bool
+	AllowDamaged bool
+	VertexType   string
+	// Tables is the number of tables that Table matches on all servers together. It may be 0 if there is one
+	// server, and Table is not a pattern.
+	Tables int
+	// ExactIDs disables the check of string IDs in columns that ignore case.
+	ExactIDs bool
+	// AssumePrimary disables the check that a server is not a replica.
+	AssumePrimary bool
+	// ShardedBy, if not empty, is the ID column whose value alone selects the table of a row, at all times.
+	ShardedBy string
+
+	// metrics is empty if the rows are edges. Otherwise sqlColumns holds the vertex ID and then the
+	// column of each metric.
+	metrics []metricMapping
+	// sqlColumns lists the table columns to read, in the order of Mapping.Columns. Compile sets it.
+	sqlColumns []sqltable.Column
+	// shardedRole is the role of the column ShardedBy. Compile sets it.
+	shardedRole string
+	// defaultTime is DefaultTime in microseconds, or 0 if rows without a time are rejected.
+	defaultTime int64
+}
+
+// Variants returns the kinds of edges that the table holds. The options must have been compiled.
+func (o *TableOptions) Variants() []Variant { return o.Mapping.Variants() }
+
+// timeColumn returns the index of the column with the "time" role, or -1.
+func (o *TableOptions) timeColumn() int {
+	return slices.Index(strings.Split(o.Mapping.Columns, ","), "time")
+}
+
+// TableColumnRoles lists the valid roles in TableOptions.Columns, for help and error messages.
+const TableColumnRoles = "src, dst, dst_type, time (a date, or microseconds), time_s, time_ms, time_us, " +
+	"properties, prop:NAME, " + attributeRoles
+
+// Compile validates and parses the options. It must be called once, before they are used.
+func (o *TableOptions) Compile(now time.Time) error {
+	if o.Table == "" || len(o.Columns) == 0 {
+		return cli.Usagef("table and columns are required, as in table: likes and " +
+			"columns: src=user_id,dst=note_id,time=created_at")
+	}
+
+	ids, err := parseIDFormat(o.IDWrappers, asKeys)
+	if err != nil {
+		return err
+	}
+	o.Mapping.ids = ids
+	o.Mapping.spelling = asKeys
+	o.Mapping.unitAdvice = tableUnitAdvice
+
+	var roles []string
+	for _, pair := range o.Columns {
+		role, name, found := strings.Cut(pair, "=")
+		if !found || name == "" {
+			return cli.Usagef("columns: want ROLE=COLUMN, such as src=user_id, got %q", pair)
+		}
+		roles = append(roles, role)
+
+		column := sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"}
+		if role == "src" || role == "dst" {
+			column.Spellings = ids.spellings
+		}
+		o.sqlColumns = append(o.sqlColumns, column)
+
+		if name == o.ShardedBy && slices.Contains([]string{"src", "dst", "vertex_id"}, role) {
+			o.shardedRole = role
+		}
+	}
+	if o.ShardedBy != "" && o.shardedRole == "" {
+		return cli.Usagef("sharded_by: want the column that has the role src, dst or vertex_id in columns, "+
+			"got %q; omit the key if another column selects the table", o.ShardedBy)
+	}
+
+	if o.VertexType != "" || slices.Contains(roles, "vertex_id") {
+		return o.compileCounters(roles)
+	}
+	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
+		return cli.Usagef("columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)
+	}
+
+	o.Mapping.Columns = strings.Join(roles, ",")
+	if o.DefaultTime != "reject" {
+		if o.defaultTime, err = cli.ParseEdgeTime("default_time", o.DefaultTime, now); err != nil {
+			return err
+		}
+	}
+
+	o.Mapping.allow1970 = o.Allow1970
+	o.Mapping.defaultTime = o.defaultTime
+	o.Mapping.allowDamaged = o.AllowDamaged
+	return o.Mapping.compile(now)
+}
+
+// tableSource is the union of the tables that match TableOptions.Table in one or more databases.
+type tableSource struct {
+	*sqltable.Set
+	opts *TableOptions
+	// watched summarizes the values in Row.Watched, for each table. It is nil until doubts has found none.
+	watched [][]*ignoredColumn
+	// cases is nil until doubts has found none, and if no ID needs the check.
+	cases *caseCheck
+	logf  func(string, ...any)
+}
+
+// OpenTable opens a table, or all of its shards, in the databases at one or more URLs. The scheme is
+// "mysql" or "postgres". The options must have been compiled. logf receives notices about the selected
+// tables, retries and time zones.
+func OpenTable(
+	ctx context.Context, scheme string, addresses []string, opts *TableOptions, logf func(string, ...any),
+) (_ LiveSource, err error) {
+	var databases []*sqltable.Database
+	defer func() {
+		if err != nil {
+			_ = closeDatabases(databases) // Nothing was written.
+		}
+	}()
+
+	// The order of the tables decides between duplicates, so it must not depend on that of the arguments.
+	addresses = slices.Sorted(slices.Values(addresses))
+	for i, address := range addresses {
+		u, password, err := opts.ParseURL(scheme, address)
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(addresses[i+1:], address) {
+			return nil, cli.Usagef("URL: %s%s is given twice; give the URL of each shard once", u.Host, u.Path)
+		}
+
+		database, err := sqltable.Open(ctx, u, password, opts.TimeZone, logf)
+		if err != nil {
+			return nil, err
+		}
+		databases = append(databases, database)
+	}
+
+	set, err := sqltable.OpenSet(ctx, databases, sqltable.Selection{
+		Table:      opts.Table,
+		Columns:    opts.sqlColumns,
+		Where:      opts.Where,
+		KeyColumns: opts.KeyColumns,
+		ShardedBy:  opts.ShardedBy,
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	s := &tableSource{Set: set, opts: opts, logf: logf}
+	for _, database := range databases {
+		if err := s.logSelection(ctx, database, logf); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := s.checkTableCount(); err != nil {
+		return nil, err
+	}
+
+	if opts.HasCounters() {
+		return &counterTable{tableSource: s}, nil
+	}
+	return s, nil
+}
+
+// checkTableCount returns an error unless the source has the stated number of tables. A pattern does not match a
+// table that the account may not read, and a repair would delete the edges of such a table.
+func (s *tableSource) checkTableCount() error {
+	want, got := s.opts.Tables, len(s.Tables)
+	isSingle := len(s.Databases) == 1 && !sqltable.IsPattern(s.opts.Table)
+	switch {
+	case want == got, want == 0 && isSingle:
+		return nil
+	case want == 0:
+		return fmt.Errorf("a sharded source must state how many tables the application has on all servers "+
+			"together; this account can read %d, so if that is all of them, add this key:\n  tables: %[1]d", got)
+	}
+	return fmt.Errorf("tables: want %d, but %q matches %s that the account may read; check the URLs, the pattern "+
+		"and the grants, and change the number only if the application's tables have changed",
+		want, s.opts.Table, cli.Plural(got, "table"))
+}
+
+// logSelection reports which tables of a database match a pattern, and the time zone that is assumed for them.
+func (s *tableSource) logSelection(ctx context.Context, d *sqltable.Database, logf func(string, ...any)) error {
+	var names, zoneless []string
+	for _, t := range s.TablesIn(d) {
+		names = append(names, t.Name())
+		zoneless = append(zoneless, t.Zoneless...)
+	}
+
+	if len(s.Databases) > 1 || sqltable.IsPattern(s.opts.Table) {
+		logf("reading %s of %s: %s", cli.Plural(len(names), "table"), d.Address, strings.Join(names, ", "))
+	}
+
+	if len(zoneless) == 0 {
+		return nil
+	}
+	zone, err := d.Zone(ctx)
+	if err != nil {
+		return err
+	}
+	slices.Sort(zoneless)
+	logf("%s has no time zone; assuming %s", strings.Join(slices.Compact(zoneless), ", "), zone)
+	return nil
+}
+
+func closeDatabases(databases []*sqltable.Database) (err error) {
+	for _, database := range databases {
+		err = errors.Join(err, database.Close())
+	}
+	return err
+}
+
+func (s *tableSource) Close() error { return closeDatabases(s.Databases) }
+
+func (s *tableSource) Info() Info {
+	opts := s.opts
+	fileName := strings.NewReplacer("*", "_", "?", "_", "[", "_", "]", "_").Replace(opts.Table)
+	settings := []any{
+		&opts.Mapping, opts.Columns, opts.TimeZone, opts.DefaultTime, opts.Where, opts.KeyColumns, opts.IDWrappers,
+	}
+	return Info{
+		Identity:          fmt.Sprint(s.Tables),
+		Noun:              "table",
+		RowNoun:           "row",
+		ProgressFile:      fileName + ".liana-progress",
+		Settings:          settings,
+		DefaultTime:       opts.defaultTime,
+		Mappings:          []*Mapping{&opts.Mapping},
+		duplicates:        []string{"first", "last"},
+		parts:             []sourcePart{s.part()},
+		doubts:            s.doubts,
+		resolveDuplicates: s.findSuperseded,
+		UnitAdvice:        tableUnitAdvice,
+		ShardedBy:         s.shardedBy(),
+	}
+}
+
+func (s *tableSource) part() sourcePart {
+	part := sourcePart{
+		name: "the table " + s.opts.Table,
+		rows: func(_ context.Context, pageRows int) RowReader {
+			return &tableRows{table: s, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
+		},
+	}
+
+	if s.opts.Where != "" {
+		part.name += fmt.Sprintf(" with the condition %q", s.opts.Where)
+	}
+
+	roles := strings.Split(s.opts.Mapping.Columns, ",")
+	if i := slices.IndexFunc(roles, isTimeRole); i >= 0 {
+		part.timeRole = roles[i]
+		part.useRole = func(role string) Setting {
+			return Setting{"columns", replaceRole(s.opts.Columns, roles[i], role)}
+		}
+	}
+	return part
+}
+
+// tableBookmark is the position of the last row read, and the number of rows read.
+type tableBookmark struct {
+	Rows uint64 `json:"rows"`
+	sqltable.Position
+}
+
+func (s *tableSource) Rows(ctx context.Context, after json.RawMessage, pageRows int) (RowReader, error) {
+	at, err := decodeBookmark[tableBookmark](after)
+	if err != nil {
+		return nil, err
+	}
+	r := &tableRows{table: s, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), bookmark: at}
+	r.estimate, err = s.Estimate(ctx)
+	return r, err
+}
+
+// tableRows reads a table one page at a time.
+type tableRows struct {
+	table    *tableSource
+	opts     *TableOptions
+	pageRows int
+	estimate uint64
+	// timeColumn is the index of the column with the "time" role, or -1.
+	timeColumn int
+
+	bookmark tableBookmark
+	page     []sqltable.Row
+	lastPage bool
+	text     bytes.Buffer
+}
+
+func (r *tableRows) Next(ctx context.Context) (Row, error) {
+	if len(r.page) == 0 {
+		if r.lastPage {
+			return Row{}, io.EOF
+		}
+
+		page, err := r.table.Page(ctx, r.bookmark.Position, r.pageRows)
+		if err != nil {
+			return Row{}, err
+		}
+		r.page = page
+		r.lastPage = len(page) < r.pageRows
+		if len(page) == 0 {
+			return Row{}, io.EOF
+		}
+	}
+
+	read := r.page[0]
+	if err := r.table.checkWatched(read); err != nil {
+		return Row{}, err
+	}
+	if problem := r.table.checkCase(read); problem != "" {
+		return Row{}, fmt.Errorf("stopped at the row %s, because %s; if %s, add exact_ids: true",
+			r.table.Describe(read.Position), problem, exactIDsRemedy.If)
+	}
+
+	r.page = r.page[1:]
+	r.bookmark = tableBookmark{r.bookmark.Rows + 1, read.Position}
+	out := Row{Number: r.bookmark.Rows, Fields: read.Values, Mapping: &r.opts.Mapping, After: r.bookmark}
+	if len(r.table.Tables) > 1 {
+		out.Table = TableNumber(read.Table + 1)
+	}
+
+	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
+		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
+		out.Warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s",
+			r.opts.sqlColumns[i].Name, cli.FormatTime(r.opts.defaultTime))
+	}
+	out.Text = r.describe(read)
+	return out, nil
+}
+
+// isInvalidTime reports whether a decimal timestamp is NULL, zero or negative.
+func isInvalidTime(micros []byte) bool {
+	return len(micros) == 0 || string(micros) == "0" || micros[0] == '-'
+}
+
+// describe formats a row for the rejects file.
+func (r *tableRows) describe(read sqltable.Row) []byte {
+	r.text.Reset()
+	r.text.WriteString(r.table.Describe(read.Position))
+	for i, value := range read.Values {
+		for _, part := range [][]byte{{' '}, []byte(r.opts.sqlColumns[i].Name), {'='}, value} {
+			r.text.Write(part)
+		}
+	}
+	return r.text.Bytes()
+}
+
+func (r *tableRows) Fraction() float64 {
+	if r.estimate == 0 {
+		return -1
+	}
+	return min(float64(r.bookmark.Rows)/float64(r.estimate), 1)
+}

@@ -1,0 +1,224 @@
+package datasource
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// metricMapping says which column of a table, or which field of a Redis hash, holds a metric.
+type metricMapping struct{ option, vertex, metric, field string }
+
+func (m metricMapping) sameMetric(other metricMapping) bool {
+	return m.vertex == other.vertex && m.metric == other.metric
+}
+
+// checkMetrics returns an error if the schema lacks one of the metrics, or if write is true and one is derived.
+func checkMetrics(schema *graph.Schema, metrics []metricMapping, write bool) error {
+	for _, m := range metrics {
+		t, _ := schema.VertexType(m.vertex)
+		switch def, ok := schema.Metric(t, m.metric); {
+		case !ok:
+			example := "views=viewnum"
+			if m.option == "columns" {
+				example = "metric:views=view_count"
+			}
+			return fmt.Errorf(`%s: the schema has no vertex type %q with a metric %q; see "liana schema get", `+
+				"and put the metric before the name in the source, as in %s", m.option, m.vertex, m.metric, example)
+		case write && def.Derived:
+			return fmt.Errorf("%s: Liana computes %s:%s from the edges, so it cannot be imported; "+
+				`omit it here, and compare it with "liana migrate verify"`, m.option, m.vertex, m.metric)
+		}
+	}
+	return nil
+}
+
+func parseCounterValue(text string) (int64, error) {
+	value, err := strconv.ParseInt(text, 10, 64)
+	if err != nil && looksLikeFloat(text) {
+		return 0, fmt.Errorf("%q %s", text, floatDamage)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("%q is not a 64-bit integer", text)
+	}
+	return value, nil
+}
+
+// HasCounters reports whether the table holds counters instead of edges. The options must have been compiled.
+func (o *TableOptions) HasCounters() bool { return len(o.metrics) > 0 }
+
+// compileCounters is the part of Compile for a table of counters. roles has the role of each of o.sqlColumns.
+func (o *TableOptions) compileCounters(roles []string) error {
+	var ids, values []sqltable.Column
+	for i, role := range roles {
+		metric, isMetric := strings.CutPrefix(role, "metric:")
+		if role == "vertex_id" {
+			ids = append(ids, o.sqlColumns[i])
+		} else if isMetric && slices.Index(roles, role) == i {
+			values = append(values, o.sqlColumns[i])
+			o.metrics = append(o.metrics, metricMapping{"columns", o.VertexType, metric, o.sqlColumns[i].Name})
+		}
+	}
+
+	if m := &o.Mapping; m.Type+m.From+m.To+m.Label != "" {
+		return cli.Usagef("edge_type, from, to and label apply only to edges; give the counters a source of their own")
+	}
+	if o.VertexType == "" {
+		return cli.Usagef("vertex_type is required for counters, as in vertex_type: note")
+	}
+	if len(ids) != 1 || len(values) == 0 || len(values) != len(roles)-1 {
+		return cli.Usagef("columns: for counters, want vertex_id and each metric once, as in "+
+			"vertex_id=id,metric:views=view_count; got %q", strings.Join(o.Columns, ","))
+	}
+
+	o.sqlColumns = append(ids, values...)
+	return nil
+}
+
+// counterTable is a table with one row for each vertex and one column for each metric. A comparison calls
+// none of the methods that it has for edges.
+type counterTable struct {
+	*tableSource
+	stringIDs bool
+}
+
+func (s *counterTable) Info() Info {
+	info := s.tableSource.Info()
+	info.Settings = []any{info.Settings, s.opts.VertexType}
+	info.Mappings = nil
+	info.duplicates = nil
+	info.metrics = s.opts.metrics
+	info.HasCounters = true
+	info.ReadCounters = s.readCounters
+	info.resolveDuplicates = s.findRepeatedID
+	info.bind = func(schema *graph.Schema) { s.stringIDs = cli.HasStringIDs(schema, s.opts.VertexType) }
+	tableRows := info.parts[0].rows
+	info.parts[0].rows = func(ctx context.Context, pageRows int) RowReader {
+		return &metricRows{RowReader: tableRows(ctx, pageRows), source: s}
+	}
+	return info
+}
+
+// findRepeatedID implements Info.resolveDuplicates. It returns a doubt if several rows have the
+// same vertex, because only one of their values could be imported.
+func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []Doubt, err error) {
+	column := s.opts.sqlColumns[0].Name
+	if s.HasUniqueKey(column) && len(s.opts.IDWrappers) == 0 { // A key does not keep 7 and "7" apart.
+		return nil, nil
+	}
+	rows, err := s.Rows(ctx, nil, 1000)
+	if err != nil {
+		return nil, err
+	}
+	_, err = findDuplicates(ctx, rows, func(kept *occurrence, next occurrence) {
+		doubts = []Doubt{{Reason: fmt.Sprintf("rows %d and %d have the same %s; select one row for each vertex "+
+			"with the key where, or read a view that sums them", kept.number, next.number, column)}}
+	})
+	return doubts, err
+}
+
+func (s *counterTable) Rows(ctx context.Context, after json.RawMessage, pageRows int) (RowReader, error) {
+	rows, err := s.tableSource.Rows(ctx, after, pageRows)
+	return &metricRows{RowReader: rows, source: s, current: Row{After: after}}, err
+}
+
+// metricRows turns each row of a table into one row for each metric. Their values are read later,
+// by readCounters.
+type metricRows struct {
+	RowReader
+	source  *counterTable
+	current Row
+	before  any             // bookmark before current
+	left    []metricMapping // metrics of current that have not been returned
+}
+
+func (r *metricRows) Next(ctx context.Context) (out Row, err error) {
+	if len(r.left) == 0 {
+		r.before = r.current.After
+		if r.current, err = r.RowReader.Next(ctx); err != nil {
+			return out, err
+		}
+		r.left = r.source.opts.metrics
+	}
+
+	m := r.left[0]
+	text := string(r.current.Fields[0])
+	out = Row{Number: r.current.Number, Text: r.current.Text, After: r.current.After}
+	r.left = r.left[1:]
+	if len(r.left) > 0 { // A resumed import must read the remaining metrics.
+		out.After = r.before
+	}
+
+	id, err := r.source.opts.Mapping.ids.parse(text, r.source.stringIDs)
+	if err != nil {
+		return out, rejectID("vertex_id", err)
+	}
+	ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: m.vertex, Id: id}, Metric: m.metric}
+	if !r.source.opts.AllowDamaged {
+		if err := asKeys.rejectDamagedCounter(ref); err != nil {
+			return out, err
+		}
+	}
+
+	out.Counter = &load.CounterRow{Ref: ref, Key: text, Field: m.field, Tables: r.current.Table.Indexes()}
+	return out, nil
+}
+
+// readCounters updates rows with their current values in the table. NULL counts as 0, like a counter
+// that Liana does not have.
+func (s *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow) error {
+	var lookups []sqltable.Lookup
+	for i, row := range rows {
+		if i == 0 || row.Key != rows[i-1].Key {
+			lookups = append(lookups, sqltable.Lookup{Filter: sqltable.Filter{0: row.Key}, Tables: row.Tables})
+		}
+	}
+	found, err := s.findMoved(ctx, lookups)
+	if err != nil {
+		return err
+	}
+
+	byID := make(map[string][][]byte)
+	for _, row := range found {
+		byID[string(row.Values[0])] = row.Values[1:]
+	}
+
+	for _, row := range rows {
+		values := byID[row.Key]
+		row.Value = 0
+		row.Err = nil
+		row.Vanished = values == nil
+		i := slices.IndexFunc(s.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
+		if values != nil && values[i] != nil {
+			row.Value, row.Err = parseCounterValue(string(values[i]))
+		}
+	}
+	return nil
+}
+
+// findMoved is like Find, but it asks all tables for a row that may have moved since it was read.
+func (s *counterTable) findMoved(ctx context.Context, lookups []sqltable.Lookup) ([]sqltable.Row, error) {
+	found, err := s.Find(ctx, lookups)
+	if err != nil {
+		return nil, err
+	}
+	if !s.rowsMayMove() {
+		return found, nil
+	}
+
+	absent := sqltable.Unmatched(lookups, found)
+	for i := range absent {
+		absent[i].Tables = nil
+	}
+	moved, err := s.Find(ctx, absent)
+	return append(found, moved...), err
+}

@@ -1,0 +1,32 @@
+package datasource
+
+import (
+	"context"
+	"time"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Target is the Liana cluster to import into or to verify. Its clients must retry each unary
+// call and apply a deadline to it.
+type Target struct {
+	Graph    lianav1.GraphClient
+	Counters lianav1.CountersClient
+	Admin    lianav1.AdminClient
+	Uploads  lianav1.UploadsClient
+	Changes  lianav1.ChangesClient
+	// Addr is the server address. It appears in commands that are suggested to the user.
+	Addr string
+	// StallTimeout limits the wait for each message of a stream. Zero selects a default.
+	StallTimeout time.Duration
+	// Fence, if not nil, returns an error once the source may no longer change the cluster.
+	Fence func(context.Context) error
+}
+
+// CheckFence calls Fence, if there is one.
+func (t Target) CheckFence(ctx context.Context) error {
+	if t.Fence == nil {
+		return nil
+	}
+	return t.Fence(ctx)
+}

@@ -1,0 +1,126 @@
+package importer
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+)
+
+// Counts holds the row counts of an import.
+type Counts struct {
+	Read     uint64 `json:"read"`
+	Created  uint64 `json:"created"`
+	Existing uint64 `json:"existing"`
+	Rejected uint64 `json:"rejected"`
+}
+
+// Balanced reports whether the created, existing and rejected rows add up to the number of rows read.
+func (c Counts) Balanced() bool { return c.Read == c.Created+c.Existing+c.Rejected }
+
+// checkpoint is the content of a progress file. All rows before Bookmark have been imported or rejected.
+type checkpoint struct {
+	Source  string `json:"source"`
+	Mapping string `json:"mapping"`
+	// Add is the value of --add. The server's receipts, not the checkpoint, prevent a second addition.
+	Add string `json:"add,omitempty"`
+	// Cluster is the ID of the target cluster. An import into a different cluster starts from the beginning.
+	Cluster string `json:"cluster"`
+	// Token is a consistency token from the start of the import. It is used to detect a restore from
+	// a backup, after which the cluster rejects the token.
+	Token string `json:"token,omitempty"`
+	// Bookmark is where to resume reading, in a format specific to the source. Nil means the start.
+	Bookmark json.RawMessage `json:"bookmark,omitempty"`
+	Counts   Counts          `json:"counts"`
+	// Types, if not nil, lists the edge types for which the source is read in separate passes. Pass
+	// is the index of the type to which Bookmark refers.
+	Types []string `json:"types,omitempty"`
+	Pass  int      `json:"pass,omitempty"`
+	// LastRow is the number of the last row before Bookmark.
+	LastRow  uint64            `json:"last_row"`
+	Warnings map[string]uint64 `json:"warnings,omitempty"`
+	// RejectsSize is the size in bytes that the --rejects file had when the import reached Bookmark.
+	RejectsSize int64 `json:"rejects_size"`
+}
+
+// mismatch returns the reason that the current run cannot resume from the saved checkpoint c, or ""
+// if it can.
+func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
+	switch {
+	case c.Source != now.Source:
+		return "the " + noun + " has changed"
+	case c.Mapping != now.Mapping:
+		return "the column mapping has changed, or a flag that affects how rows are read"
+	case c.Add != now.Add:
+		return "--add has changed"
+	case c.Cluster != now.Cluster:
+		return "it belongs to another cluster"
+	}
+	return ""
+}
+
+// loadCheckpoint reads a progress file. It returns nil if the file does not exist.
+func loadCheckpoint(name string) (*checkpoint, error) {
+	text, err := os.ReadFile(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := new(checkpoint)
+	if err := json.Unmarshal(text, c); err != nil {
+		return nil, fmt.Errorf("invalid JSON: %w", err)
+	}
+	return c, nil
+}
+
+// saveInterval is the time between checkpoints. After a crash, the rows since the last checkpoint
+// are resent and counted as existing.
+const saveInterval = time.Second
+
+// progressFile stores the latest checkpoint. It does nothing if name is empty.
+type progressFile struct {
+	name      string
+	lastSaved time.Time
+}
+
+func (f *progressFile) tempName() string {
+	if f.name == "" {
+		return ""
+	}
+	return f.name + ".tmp"
+}
+
+func (f *progressFile) save(c *checkpoint) error {
+	f.lastSaved = time.Now()
+	if f.name == "" {
+		return nil
+	}
+	text, err := json.MarshalIndent(c, "", "  ")
+	if err != nil {
+		return fmt.Errorf("writing %s: %w", f.name, err)
+	}
+	// Write a temporary file and rename it, so that a killed process never leaves a partial checkpoint.
+	if err := os.WriteFile(f.tempName(), append(text, '\n'), 0o644); err != nil {
+		return fmt.Errorf("writing the progress file: %w", err)
+	}
+	if err := os.Rename(f.tempName(), f.name); err != nil {
+		return fmt.Errorf("writing the progress file: %w", err)
+	}
+	return nil
+}
+
+func (f *progressFile) due() bool { return time.Since(f.lastSaved) >= saveInterval }
+
+func (f *progressFile) remove() error {
+	if f.name == "" {
+		return nil
+	}
+	if err := os.Remove(f.name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("removing the progress file: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,299 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Options configure Run. The fields correspond to the flags of "liana import".
+type Options struct {
+	load.BatchOptions
+	Wait         lianav1.Wait
+	Policy       string
+	Duplicates   string // if empty, it is "first", except that doubtful duplicates stop the import
+	RejectsFile  string
+	NoResume     bool
+	ProgressFile string
+	Rate         int
+	Mode         string
+	TempDir      string
+	// Add, if not empty, names an import that adds to the counters instead of setting them. Each counter
+	// accepts a name only once.
+	Add string
+}
+
+// Validate returns a usage error for invalid options.
+func (o *Options) Validate() error {
+	if err := CheckPolicy(o.Policy); err != nil {
+		return err
+	}
+	if !slices.Contains([]string{"", "first", "last", "newest", "sum"}, o.Duplicates) {
+		return cli.Usagef(
+			"--duplicates: want first, last, newest (for a file of edges) or sum (for a file of counters), got %q",
+			o.Duplicates)
+	}
+
+	if o.Mode != "auto" && o.Mode != "bulk" && o.Mode != "online" {
+		return cli.Usagef("--mode: want auto, bulk or online, got %q", o.Mode)
+	}
+	if o.Mode == "bulk" && o.Rate > 0 {
+		return cli.Usagef("--rows-per-second: a bulk load has no rate limit; use --mode online")
+	}
+
+	if len(o.Add) > graph.MaxReceipt || !utf8.ValidString(o.Add) {
+		return cli.Usagef("--add: want a name of 1 to %d bytes of UTF-8, got %q", graph.MaxReceipt, o.Add)
+	}
+	if o.Rate < 0 {
+		return cli.Usagef("--rows-per-second: want a positive number, or 0 for no limit, got %d", o.Rate)
+	}
+	return o.BatchOptions.Validate()
+}
+
+// Overwrites reports whether an import of source can replace counters or edges that target stores.
+func (o *Options) Overwrites(ctx context.Context, source datasource.Source, target datasource.Target) (bool, error) {
+	info := source.Info()
+	setsCounters := info.HasCounters && o.Add == ""
+	hasEdges := len(info.Mappings) > 0 || info.ByType
+	rowsWin := o.Duplicates == "last" || o.Duplicates == "newest"
+	replacesEdges := hasEdges && rowsWin
+	if setsCounters || replacesEdges {
+		return true, nil
+	}
+
+	schema, err := cli.FetchSchema(ctx, target.Admin)
+	if err != nil {
+		return false, err
+	}
+
+	// If a type resolves conflicts by time, a newer row replaces the stored edge regardless of the options.
+	for _, def := range schema.EdgeTypes() {
+		isMapped := slices.ContainsFunc(info.Mappings, func(m *datasource.Mapping) bool { return m.Type == def.Name })
+		isImported := isMapped || info.ByType
+		if isImported && def.ConflictWindow > 0 && mayHaveEdges(ctx, target, def.Name) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// CheckPolicy returns a usage error unless policy is a valid value of --policy.
+func CheckPolicy(policy string) error {
+	if policy != "stop" && policy != "skip" {
+		return cli.Usagef("--policy: want stop or skip, got %q", policy)
+	}
+	return nil
+}
+
+// mayHaveEdges returns false only if an export of the edge type is empty. A failed export must not stop
+// the import, because an API key may be allowed to write but not to export.
+func mayHaveEdges(ctx context.Context, t datasource.Target, edgeType string) bool {
+	errFound := errors.New("found an edge")
+	reader := export.Reader{Admin: t.Admin, StallTimeout: t.StallTimeout, Console: cli.Console{Stderr: io.Discard}}
+	_, err := reader.Edges(ctx, edgeType, func(*lianav1.Edge) error { return errFound })
+	return err != nil
+}
+
+// Summary is the result of an import. For a resumed import, the counts include the earlier runs.
+type Summary struct {
+	Counts
+	// Warnings maps each warning to the number of rows that it applies to.
+	Warnings map[string]uint64 `json:"warnings,omitempty"`
+}
+
+// Run copies the rows of source to target. The options must be valid. The summary is nil if
+// the import failed during setup. Otherwise it is returned even if there is an error.
+func Run(
+	ctx context.Context, source datasource.Source, target datasource.Target, opts Options, console cli.Console,
+) (*Summary, error) {
+	if err := target.CheckFence(ctx); err != nil {
+		return nil, err
+	}
+
+	info := source.Info()
+	r := &importer{
+		target:       target,
+		source:       info,
+		console:      console,
+		stopAtBadRow: opts.Policy == "stop",
+		bar:          console.NewProgress("rows"),
+	}
+	if info.ProgressFile != "" {
+		r.progress.name = cmp.Or(opts.ProgressFile, info.ProgressFile)
+	}
+
+	node, err := target.Admin.GetStatus(ctx, new(lianav1.GetStatusRequest))
+	if err != nil {
+		return nil, err
+	}
+	if err := checkOutputPaths(info.Path, opts.RejectsFile, r.progress); err != nil {
+		return nil, err
+	}
+
+	first, err := datasource.PrepareImport(ctx, source, target, opts.Duplicates, opts.Add != "", opts.BatchSize)
+	if err != nil {
+		return nil, err
+	}
+	r.schema = first.Schema
+
+	if r.checkpoint, err = newCheckpoint(ctx, target, info, node.GetClusterId()); err != nil {
+		return nil, err
+	}
+	r.checkpoint.Add = opts.Add
+	if !opts.NoResume {
+		if err := r.resume(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	if opts.Duplicates == "" && r.counts.Read == 0 {
+		if err := first.CheckOverwrite(ctx, source, target); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := r.openRejects(opts.RejectsFile); err != nil {
+		return nil, err
+	}
+
+	err = r.finish(r.loadSource(ctx, source, opts))
+	if err == nil && info.MustImportRows && r.counts.Read > 0 && r.counts.Rejected == r.counts.Read {
+		err = errors.New(
+			"nothing was imported, because every row was rejected; use --dry-run to see how the rows are read")
+	}
+	if err == nil && info.Filtered && r.counts.Read == 0 {
+		err = errors.New("nothing was imported, because --where left no rows")
+	}
+	return &Summary{r.counts, r.checkpoint.Warnings}, err
+}
+
+func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts Options) error {
+	batchRows := opts.BatchSize
+	if opts.Rate > 0 {
+		// Responses are not processed while the rate limiter sleeps between batches. Limit the batch
+		// size so that each sleep lasts about 100 ms.
+		batchRows = min(batchRows, max(1, opts.Rate/10))
+	}
+
+	rows, err := source.Rows(ctx, r.checkpoint.Bookmark, batchRows)
+	if err != nil {
+		return err
+	}
+	if edgeType := r.checkpoint.currentType(); edgeType != "" {
+		rows = typeFilter{rows, edgeType, r.checkpoint.Pass == 0}
+	}
+	batches := &batcher{
+		rows:         rows,
+		stopAtBadRow: r.stopAtBadRow,
+		batchRows:    batchRows,
+		throttle:     load.NewThrottle(opts.Rate),
+	}
+
+	session, err := r.beginBulk(ctx, opts)
+	if err != nil {
+		return err
+	}
+	if session != nil {
+		return r.loadBulk(ctx, session, batches)
+	}
+
+	err = load.Run(ctx, load.Options{
+		Client: r.target.Graph,
+		Source: batches,
+		Counters: &load.CounterSync{
+			Client:     r.target.Counters,
+			ReadSource: r.source.ReadCounters,
+			Static:     r.source.StaticCounters,
+			Receipt:    opts.Add,
+		},
+		Wait:       opts.Wait,
+		InFlight:   opts.InFlight,
+		Overwrite:  r.overwriteRule(opts.Duplicates),
+		Sequential: r.hasDegreeLimit,
+		OnBatch: func(b *load.Batch, result load.Result) error {
+			// The migration may finish while an import is still running.
+			if r.progress.due() {
+				if err := r.target.CheckFence(ctx); err != nil {
+					return err
+				}
+			}
+			return r.recordBatch(b, result)
+		},
+	})
+	if err != nil {
+		return err
+	}
+	return r.checkNotRestored(ctx)
+}
+
+// hasDegreeLimit implements load.Options.Sequential. The limit must reject the last rows of a vertex.
+func (r *importer) hasDegreeLimit(m *lianav1.Mutation) bool {
+	def, ok := r.schema.EdgeType(m.Type)
+	return ok && def.MaxOutDegree > 0
+}
+
+// overwriteRule returns the value of load.Options.Overwrite.
+func (r *importer) overwriteRule(duplicates string) func(context.Context, []*lianav1.Mutation) ([]bool, error) {
+	switch duplicates {
+	case "last":
+		return func(_ context.Context, ms []*lianav1.Mutation) ([]bool, error) {
+			return slices.Repeat([]bool{true}, len(ms)), nil
+		}
+	case "newest":
+		return func(ctx context.Context, ms []*lianav1.Mutation) (newer []bool, err error) {
+			stored, err := datasource.StoredEdges(ctx, r.target, r.schema, ms)
+			for i, e := range stored {
+				def, _ := r.schema.EdgeType(ms[i].Type) // An update would remove the labels of the other rows.
+				newer = append(newer, e != nil && ms[i].Time > e.Time && def.Labels != graph.ManyLabels)
+			}
+			return newer, err
+		}
+	}
+	return nil
+}
+
+// newCheckpoint returns the checkpoint of a new import. The source must have been prepared.
+func newCheckpoint(ctx context.Context, target datasource.Target, info datasource.Info, cluster string) (checkpoint, error) {
+	settings, err := json.Marshal(info.Settings)
+	if err != nil {
+		return checkpoint{}, fmt.Errorf("encoding the import settings: %w", err)
+	}
+	resp, err := target.Counters.Get(ctx, tokenRequest(""))
+	return checkpoint{Source: info.Identity, Mapping: string(settings), Cluster: cluster, Token: resp.GetToken()}, err
+}
+
+// tokenRequest returns a dummy counter read whose response carries a current consistency token. The
+// server also validates the given token, if any. The counter does not need to exist.
+func tokenRequest(token string) *lianav1.GetCounterRequest {
+	return &lianav1.GetCounterRequest{
+		Counter:     &lianav1.CounterRef{Key: "import"},
+		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE, Token: token},
+	}
+}
+
+// Preview converts the first rows of source as Run would. It reads the schema from target, but
+// writes nothing. It does not predict the errors that depend on stored data, such as max_out_degree.
+func Preview(ctx context.Context, source datasource.Source, target datasource.Target, opts Options) (*datasource.PreviewResult, error) {
+	first, err := datasource.PrepareImport(ctx, source, target, opts.Duplicates, opts.Add != "", opts.BatchSize)
+	if err != nil {
+		return nil, err
+	}
+	if opts.Duplicates == "" {
+		if err := first.CheckOverwrite(ctx, source, target); err != nil {
+			return nil, err
+		}
+	}
+	return datasource.ReadPreview(ctx, source, opts.Add != "")
+}

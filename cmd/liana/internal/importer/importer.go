@@ -1,0 +1,298 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+)
+
+// importer tracks the counts, checkpoints and rejected rows of one import.
+type importer struct {
+	target       datasource.Target
+	source       datasource.Info
+	schema       *graph.Schema
+	console      cli.Console
+	stopAtBadRow bool
+	bar          *cli.Progress
+	progress     progressFile
+	// checkpoint is the latest resumable state. It is saved periodically.
+	checkpoint checkpoint
+	counts     Counts
+	// stopped is set when a bad row stops the import. The checkpoint then stays before that row.
+	stopped        bool
+	inversePending uint64
+	earliest       int64 // earliest time found in a row, or 0
+
+	rejectsFile *os.File
+	rejects     *csv.Writer // if nil, rejected rows go to stderr
+}
+
+// resume loads the checkpoint of an earlier run, if it matches this import.
+func (r *importer) resume(ctx context.Context) error {
+	if r.progress.name == "" {
+		return nil
+	}
+
+	earlier, err := loadCheckpoint(r.progress.name)
+	if earlier == nil && err == nil {
+		return nil
+	}
+
+	reason := ""
+	if err != nil {
+		reason = err.Error()
+	} else if reason = earlier.mismatch(&r.checkpoint, r.source.Noun); reason == "" {
+		restored, err := restoredSince(ctx, r.target, earlier.Token)
+		if err != nil {
+			return err
+		}
+		if restored {
+			reason = "the cluster has been restored from a backup"
+		}
+	}
+	if reason != "" {
+		r.logf("ignoring %s: %s; starting from the beginning", r.progress.name, reason)
+		return nil
+	}
+
+	r.checkpoint = *earlier
+	r.counts = earlier.Counts
+	r.bar.Resumed = earlier.Counts.Read
+
+	if edgeType := r.checkpoint.currentType(); edgeType != "" {
+		r.logf("resuming with edge type %q (%s already read)", edgeType, cli.Plural(r.counts.Read, "row"))
+		return nil
+	}
+	r.logf("resuming after %s %d (%s already read)",
+		r.source.RowNoun, r.checkpoint.LastRow, cli.Plural(r.counts.Read, "row"))
+	return nil
+}
+
+// restoredSince reports whether the cluster was restored from a backup after it issued token.
+func restoredSince(ctx context.Context, t datasource.Target, token string) (bool, error) {
+	_, err := t.Counters.Get(ctx, tokenRequest(token))
+	if cli.ErrorInfo(err).GetReason() == "OLD_TIMELINE" {
+		return true, nil
+	}
+	return false, err
+}
+
+// checkNotRestored returns an error if the cluster was restored from a backup during the import, which may
+// have discarded imported rows. The next run also detects the restore and starts from the beginning.
+func (r *importer) checkNotRestored(ctx context.Context) error {
+	restored, err := restoredSince(ctx, r.target, r.checkpoint.Token)
+	if restored {
+		return errors.New("the cluster was restored from a backup during the import, so rows may be missing; " +
+			"run the same command again")
+	}
+	return err
+}
+
+func (r *importer) logf(format string, args ...any) {
+	r.bar.Clear()
+	fmt.Fprintf(r.console.Stderr, format+"\n", args...)
+}
+
+// openRejects opens the --rejects file and truncates it to the size recorded in the checkpoint,
+// because the rows after the checkpoint will be read again.
+func (r *importer) openRejects(name string) error {
+	if name == "" {
+		return nil
+	}
+
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o644)
+	if err != nil {
+		return err
+	}
+	r.rejectsFile = f
+	r.rejects = csv.NewWriter(f)
+
+	size := r.checkpoint.RejectsSize
+	if info, err := f.Stat(); err != nil || info.Size() < size {
+		return errors.Join(fmt.Errorf(
+			"%s does not match the rejects file of the interrupted import; use --no-resume to start over", name),
+			err, f.Close())
+	}
+
+	if err := f.Truncate(size); err != nil {
+		return err
+	}
+	if _, err := f.Seek(size, io.SeekStart); err != nil {
+		return err
+	}
+
+	if size == 0 {
+		return r.rejects.Write([]string{r.source.RowNoun, "reason", "row"})
+	}
+	return nil
+}
+
+// recordBatch counts a completed batch and advances the checkpoint.
+func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
+	vanished := slices.Concat(b.Vanished, s.Vanished)
+	r.counts.Read += b.Rows - uint64(len(vanished))
+	b.AddWarning(load.ReasonVanished, uint64(len(vanished)))
+	r.counts.Created += s.Created
+	r.counts.Existing += s.Existing
+	r.inversePending += s.InversePending
+
+	for _, m := range b.Mutations {
+		if m.Time != 0 && m.Time != r.source.DefaultTime && (r.earliest == 0 || m.Time < r.earliest) {
+			r.earliest = m.Time
+		}
+	}
+
+	rejects := slices.Concat(b.Rejected, s.Rejected)
+	slices.SortFunc(rejects, func(a, b load.RejectedRow) int { return cmp.Compare(a.Number, b.Number) })
+	for _, reject := range rejects {
+		if err := r.reportRejected(reject); err != nil {
+			return err
+		}
+	}
+	for _, row := range vanished {
+		if err := r.writeRejected(row); err != nil {
+			return err
+		}
+	}
+
+	r.bar.Update(r.counts.Read, b.Fraction)
+	if len(rejects) > 0 && r.stopAtBadRow {
+		r.stopped = true
+		return &badRowError{rejects[0]}
+	}
+	if r.stopped {
+		return nil
+	}
+
+	r.checkpoint.Bookmark = b.Bookmark
+	r.checkpoint.Counts = r.counts
+	r.checkpoint.LastRow = b.LastRow
+	for text, times := range b.Warnings { // any order: addition is commutative
+		if r.checkpoint.Warnings == nil {
+			r.checkpoint.Warnings = make(map[string]uint64)
+		}
+		r.checkpoint.Warnings[text] += times
+	}
+
+	if r.progress.due() {
+		return r.save()
+	}
+	return nil
+}
+
+// reportRejected counts a rejected row and writes it to the rejects file or stderr.
+func (r *importer) reportRejected(bad load.RejectedRow) error {
+	r.counts.Rejected++
+	switch {
+	case r.rejects == nil && r.stopAtBadRow:
+		return nil // The final error describes the row.
+	case r.rejects == nil:
+		r.logf("%s %d: %s: %q", r.source.RowNoun, bad.Number, bad.Reason, bad.Text)
+		return nil
+	}
+	return r.writeRejected(bad)
+}
+
+// writeRejected writes a row to the rejects file, if there is one.
+func (r *importer) writeRejected(bad load.RejectedRow) error {
+	if r.rejects == nil {
+		return nil
+	}
+	err := r.rejects.Write([]string{strconv.FormatUint(bad.Number, 10), bad.Reason, string(bad.Text)})
+	if err != nil {
+		return fmt.Errorf("writing the rejects file: %w", err)
+	}
+	return nil
+}
+
+func (r *importer) save() error {
+	if r.rejects != nil && !r.stopped {
+		r.rejects.Flush()
+		size, err := r.rejectsFile.Seek(0, io.SeekCurrent)
+		if err := errors.Join(r.rejects.Error(), err); err != nil {
+			return fmt.Errorf("writing the rejects file: %w", err)
+		}
+		r.checkpoint.RejectsSize = size
+	}
+	return r.progress.save(&r.checkpoint)
+}
+
+// finish closes the import's files, prints warnings, and returns the error to show to the user.
+func (r *importer) finish(err error) error {
+	r.bar.Clear()
+
+	imported := "all earlier rows were imported"
+	if edgeType := r.checkpoint.currentType(); edgeType != "" {
+		imported = fmt.Sprintf("all earlier rows of edge type %q were imported", edgeType)
+	}
+	if r.stopped { // The server rejected the row, but applied the other rows that it had received.
+		imported += ", and so were any valid later rows in the batches already sent"
+	}
+
+	var bad *badRowError
+	if errors.As(err, &bad) && !r.stopped {
+		// The invalid row was never added to a batch, so it must be counted here.
+		r.stopped = true
+		r.counts.Read++
+		if reportErr := r.reportRejected(bad.RejectedRow); reportErr != nil {
+			err = errors.Join(err, reportErr)
+		}
+	}
+
+	closeErr := r.closeFiles(err == nil)
+	r.printWarnings()
+	switch {
+	case !r.counts.Balanced():
+		return fmt.Errorf(
+			"internal error: the row counts do not add up (read must equal created + existing + rejected): %+v",
+			r.counts)
+	case bad != nil:
+		return fmt.Errorf("stopped at a bad row (%s): %s %w", imported, r.source.RowNoun, err)
+	case errors.Is(err, context.Canceled):
+		return fmt.Errorf("interrupted after %s %d; run the same command again to resume",
+			r.source.RowNoun, r.checkpoint.LastRow)
+	}
+	return cmp.Or(err, closeErr)
+}
+
+// closeFiles removes the progress file if the import is complete, and saves it otherwise. It also
+// closes the rejects file.
+func (r *importer) closeFiles(complete bool) error {
+	var err error
+	if complete {
+		err = r.progress.remove()
+	} else {
+		err = r.save()
+	}
+	if r.rejectsFile == nil {
+		return err
+	}
+	r.rejects.Flush()
+	return errors.Join(err, r.rejects.Error(), r.rejectsFile.Close())
+}
+
+func (r *importer) printWarnings() {
+	if r.inversePending > 0 {
+		r.logf("the inverse is pending for %s and will be written automatically",
+			cli.Plural(r.inversePending, "created edge"))
+	}
+	if r.earliest != 0 && r.earliest < datasource.MinPlausibleTime && r.source.UnitAdvice != "" {
+		r.logf("warning: the earliest time is %s; a time this old suggests a wrong time unit (%s)",
+			cli.FormatTime(r.earliest), r.source.UnitAdvice)
+	}
+	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
+		r.logf("warning: %s: %s", cli.Plural(r.checkpoint.Warnings[text], "row"), text)
+	}
+}

@@ -1,0 +1,77 @@
+package verify
+
+import (
+	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	// lookupBatch is the number of edges looked up per batch. lookupConcurrency limits the parallel calls.
+	lookupBatch       = 200
+	lookupConcurrency = 16
+	// maxInactive bounds the cache of inactive vertices to a few tens of MB.
+	maxInactive = 500_000
+)
+
+type vertexID struct {
+	vertexType string
+	id         string
+}
+
+// inactiveVertices finds the vertices that are hidden, or are being hidden, unhidden or deleted.
+// Liana does not return their edges, so those edges cannot be verified. Active vertices are not
+// cached, because they may become hidden at any moment.
+type inactiveVertices struct {
+	client lianav1.GraphClient
+	known  map[vertexID]bool
+}
+
+// cached reports whether any of the vertices was found to be inactive earlier.
+func (s *inactiveVertices) cached(vertices []vertexID) bool {
+	return slices.ContainsFunc(vertices, func(v vertexID) bool { return s.known[v] })
+}
+
+// withoutInactive filters items in place. It drops each item that refers to a vertex that is
+// hidden, or is being unhidden or deleted.
+func withoutInactive[T any](
+	ctx context.Context, s *inactiveVertices, items []T, verticesOf func(T) []vertexID,
+) ([]T, error) {
+	if s.known == nil || len(s.known) > maxInactive {
+		s.known = make(map[vertexID]bool)
+	}
+
+	states := make(map[vertexID]*lianav1.VertexState)
+	workers, ctx := errgroup.WithContext(ctx)
+	workers.SetLimit(lookupConcurrency)
+	for _, item := range items {
+		vertices := verticesOf(item)
+		for _, v := range vertices {
+			if states[v] != nil || s.cached(vertices) {
+				continue
+			}
+
+			state := new(lianav1.VertexState)
+			states[v] = state
+			workers.Go(func() error {
+				job, err := s.client.GetVertexJob(ctx,
+					&lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
+				*state = job.GetState()
+				return err
+			})
+		}
+	}
+	if err := workers.Wait(); err != nil {
+		return nil, err
+	}
+
+	for v, state := range states {
+		if *state != lianav1.VertexState_VERTEX_ACTIVE {
+			s.known[v] = true
+		}
+	}
+	return slices.DeleteFunc(items, func(item T) bool { return s.cached(verticesOf(item)) }), nil
+}
