@@ -126,9 +126,8 @@ type RecoveredShard struct {
 	Newest shard.StoredReplica
 	Node   string
 	// The replicas in Learners stay in the group. All others must be destroyed. Others lists those that have data.
-	Learners   []shard.StoredReplica
-	Others     []shard.StoredReplica
-	LostVoters int
+	Learners []shard.StoredReplica
+	Others   []shard.StoredReplica
 }
 
 var (
@@ -416,12 +415,6 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, placement *catalog.S
 	newest := replicas[keeper]
 	s := RecoveredShard{ID: newest.Shard, Newest: newest, Node: kv.NodeOf(newest.Replica)}
 	surviving := survivingMembers(newest, placement, r.Survivors)
-	for _, m := range newest.Members {
-		if m.Voter && !slices.Contains(surviving, m.Node) {
-			s.LostVoters++
-		}
-	}
-
 	canElect := shard.HasQuorum(newest.Members, surviving)
 	for i, other := range replicas {
 		switch {

@@ -76,7 +76,7 @@ func TestRecoveryKeepsNewestReplica(t *testing.T) {
 	}
 	for _, s := range r.Shards {
 		want := map[bool]string{false: "n03", true: "n02"}[s.ID == 1]
-		if s.Node != want || len(s.Others)+len(s.Learners) != 1 || s.LostVoters != 3 {
+		if s.Node != want || len(s.Others)+len(s.Learners) != 1 {
 			t.Errorf("shard %d: %+v", s.ID, s)
 		}
 	}
@@ -99,7 +99,7 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range r.Shards {
-		if s.ID == catalogShard && (s.Node != "n04" || len(s.Learners) != 1 || s.LostVoters != 2) {
+		if s.ID == catalogShard && (s.Node != "n04" || len(s.Learners) != 1) {
 			t.Errorf("%+v", s)
 		}
 	}

@@ -81,17 +81,6 @@ func (m *Mark) Running() bool {
 // Clearing reports whether the vertex has an unfinished clear job.
 func (m *Mark) Clearing() bool { return m.Clear.Type != 0 }
 
-// HasNotReached reports whether the job has yet to process the edge to neighbor in list l.
-func (m *Mark) HasNotReached(l graph.ListKey, neighbor uint64) bool {
-	if m.Scanned {
-		return false
-	}
-	if m.Cursor.Type == l.Type && m.Cursor.Dir == l.Dir {
-		return m.Cursor.Next <= neighbor
-	}
-	return m.Cursor.HasNotPassed(l)
-}
-
 // RunningJob pairs a vertex with the progress of its unfinished job.
 type RunningJob struct {
 	Vertex graph.Vertex

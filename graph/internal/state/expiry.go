@@ -1,9 +1,6 @@
 package state
 
 import (
-	"cmp"
-
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
@@ -98,29 +95,4 @@ func (ew *edgeWriter) expire(f forwardEdge) error {
 		_, err = ew.delete(f, deletion{cause: graph.CauseExpiry})
 	}
 	return err
-}
-
-// ReconcileExpiry removes the queue entries of the edges that ReplaceList has left out of a list. Call it
-// after all lists have been replaced. A hidden edge is rebuilt without its properties, so it takes its
-// expiry time from its entry.
-func (m *Machine) ReconcileExpiry(key graph.ListKey) error {
-	slot := uint16(graph.SlotOf(key.Vertex))
-	keys := codec.EdgeExpiryKeys(m.meta.own, key.Type)
-	return keys.CheckEntries(m.cfg.Store, slot, func(error) {}, func(_ uint16, time int64, name []byte) error {
-		x, ok := codec.ParseEdgeExpiry(time, name)
-		if !ok || x.List != key.WithDir(graph.Out) {
-			return nil
-		}
-
-		f, _ := m.edges.resolve(key.Type, key.Vertex.ID, x.Neighbor)
-		w := write{forwardEdge: f}
-		err := m.edges.find(&w)
-		if w.hidden && len(w.old.Props) == 0 {
-			return cmp.Or(err, m.edges.setHiddenProps(f, edgelist.Attributes{ExpireAt: time}.Encode()))
-		}
-		if w.old.ExpireAt() != time {
-			m.edges.moveExpiry(f, time, 0)
-		}
-		return err
-	})
 }

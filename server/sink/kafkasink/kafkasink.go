@@ -73,8 +73,8 @@ type Destination struct {
 // String implements sink.Destination.
 func (d *Destination) String() string { return "Kafka topic " + d.Topic }
 
-// ConnectOptions returns the options that any client needs to reach the brokers, including a consumer.
-func (d *Destination) ConnectOptions() []kgo.Opt {
+// connectOptions returns the options that a client needs to reach the brokers.
+func (d *Destination) connectOptions() []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(d.Brokers...), kgo.ClientID("liana"), kgo.DialTLSConfig(d.TLS), kgo.DisableClientMetrics(),
 		kgo.MetadataMinAge(250 * time.Millisecond), kgo.FetchMaxBytes(1 << 20),
@@ -95,7 +95,7 @@ func (d *Destination) ConnectOptions() []kgo.Opt {
 
 // Open implements sink.Destination. It creates the checkpoint topic if necessary.
 func (d *Destination) Open(ctx context.Context, shard uint32) (sink.Writer, error) {
-	client, err := kgo.NewClient(append(d.ConnectOptions(), kgo.RetryTimeout(requestRetryTimeout),
+	client, err := kgo.NewClient(append(d.connectOptions(), kgo.RetryTimeout(requestRetryTimeout),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchMaxBytes(maxBatchBytes), kgo.ManualFlushing(), kgo.StopProducerOnDataLossDetected())...)
 	if err != nil {

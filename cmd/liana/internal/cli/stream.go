@@ -21,8 +21,11 @@ func Receive[Req proto.Message, Resp any](ctx context.Context, stallTimeout time
 		return err
 	}
 
-	ctx, watchdog, cancel := NewWatchdog(ctx, stallTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(context.Canceled)
+	watchdog := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, stallTimeout)) })
+	defer watchdog.Stop()
+
 	stream, err := method(ctx, req)
 	if err != nil {
 		return err
@@ -39,35 +42,13 @@ func Receive[Req proto.Message, Resp any](ctx context.Context, stallTimeout time
 			return err
 		}
 
-		watchdog.Pause()
+		watchdog.Stop()
 		if err := handle(resp); err != nil {
 			return err
 		}
-		watchdog.Reset()
+		watchdog.Reset(stallTimeout)
 	}
 }
 
-// ErrStalled is the cancellation cause of a stream whose Watchdog has fired.
+// ErrStalled means that a stream has been silent for too long.
 var ErrStalled = errors.New("no response from the server")
-
-// Watchdog cancels a stream's context with ErrStalled unless it is reset within its timeout.
-type Watchdog struct {
-	timer   *time.Timer
-	timeout time.Duration
-}
-
-// NewWatchdog starts a Watchdog and returns the context that it cancels.
-func NewWatchdog(ctx context.Context, limit time.Duration) (context.Context, *Watchdog, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	w := &Watchdog{
-		timeout: limit,
-		timer:   time.AfterFunc(limit, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, limit)) }),
-	}
-	return ctx, w, func() { w.timer.Stop(); cancel(context.Canceled) }
-}
-
-// Reset restarts the timeout.
-func (w *Watchdog) Reset() { w.timer.Reset(w.timeout) }
-
-// Pause stops the timeout until the next Reset.
-func (w *Watchdog) Pause() { w.timer.Stop() }

@@ -37,8 +37,8 @@ type Options struct {
 
 // Validate returns a usage error for invalid options.
 func (o *Options) Validate() error {
-	if err := CheckPolicy(o.Policy); err != nil {
-		return err
+	if o.Policy != "stop" && o.Policy != "skip" {
+		return cli.Usagef("--policy: want stop or skip, got %q", o.Policy)
 	}
 	if !slices.Contains([]string{"", "first", "last", "newest", "sum"}, o.Duplicates) {
 		return cli.Usagef(
@@ -87,14 +87,6 @@ func (o *Options) Overwrites(ctx context.Context, source datasource.Source, targ
 		}
 	}
 	return false, nil
-}
-
-// CheckPolicy returns a usage error unless policy is a valid value of --policy.
-func CheckPolicy(policy string) error {
-	if policy != "stop" && policy != "skip" {
-		return cli.Usagef("--policy: want stop or skip, got %q", policy)
-	}
-	return nil
 }
 
 // mayHaveEdges returns false only if an export of the edge type is empty. A failed export must not stop

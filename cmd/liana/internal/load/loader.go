@@ -70,7 +70,7 @@ type loader struct {
 	sequence uint64
 	order    edgeOrder
 	// writers has one element for each batch that can be pending.
-	writers []Writer
+	writers []writer
 }
 
 // pendingBatch is a batch that has been sent but has not completed.
@@ -83,7 +83,7 @@ type pendingBatch struct {
 // Run writes all batches of opts.Source. It returns the first error that it cannot retry.
 func Run(ctx context.Context, opts Options) error {
 	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, DefaultRetryTimeout)
-	l := &loader{opts: opts, order: newEdgeOrder(), writers: make([]Writer, opts.InFlight)}
+	l := &loader{opts: opts, order: newEdgeOrder(), writers: make([]writer, opts.InFlight)}
 
 	running, cancel := context.WithCancel(ctx)
 	defer l.senders.Wait()
@@ -180,24 +180,14 @@ func (l *loader) backOff(ctx context.Context, delay time.Duration, cause error) 
 	return wait.Sleep(ctx, delay)
 }
 
-// A Writer writes one batch at a time, under one writer ID. The zero value is ready for use.
-type Writer struct {
+// A writer writes one batch at a time, under one writer ID. The zero value is ready for use.
+type writer struct {
 	id       [16]byte
 	sequence uint64
 }
 
-// Write sends the mutations of one batch, and retries them as Run does.
-func (w *Writer) Write(ctx context.Context, client lianav1.GraphClient, b *Batch) (Result, error) {
-	l := &loader{opts: Options{Client: client, RetryTimeout: DefaultRetryTimeout}}
-	l.recordProgress()
-
-	t := &batchTally{batch: b, writer: w}
-	err := l.send(ctx, t, allIndexes(len(b.Mutations)))
-	return t.Result, err
-}
-
 // nextCall returns the writer field for a new request.
-func (w *Writer) nextCall() *lianav1.WriterCall {
+func (w *writer) nextCall() *lianav1.WriterCall {
 	if w.sequence == 0 {
 		_, _ = rand.Read(w.id[:]) // It never fails.
 	}

@@ -39,7 +39,7 @@ func isRetryable(err error) bool {
 // batchTally accumulates the result of one batch over several requests.
 type batchTally struct {
 	batch  *Batch
-	writer *Writer
+	writer *writer
 	Result
 	// existingIndexes lists the mutations whose edge already existed.
 	existingIndexes []int
