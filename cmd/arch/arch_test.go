@@ -55,7 +55,8 @@ var owners = []owner{
 	{
 		"github.com/twmb/franz-go",
 		[]string{
-			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest", "cmd/lianabench/internal/target",
+			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest",
+			"cmd/lianabench/internal/target",
 		},
 		[]string{"server/sink", "cmd/..."},
 	},

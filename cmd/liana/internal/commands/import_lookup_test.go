@@ -207,9 +207,9 @@ func TestLookupsInPostgresShards(t *testing.T) {
 		db.exec("root", "shop", fmt.Sprintf(`CREATE TABLE likes_%d (u text, n int, PRIMARY KEY (u, n));
 			INSERT INTO likes_%[1]d SELECT u, n FROM generate_series(1, 250) u, generate_series(%[1]d, 5, 3) n`, i))
 	}
-	repair := strings.Fields("migrate verify " + db.url("root", "shop") + " --table likes_* --tables 3 --columns src=u,dst=n " +
-		"--edge-type like --from user --to note --sharded-by n --full --repair --addr " + addr + " --save-dir " +
-		t.TempDir())
+	repair := strings.Fields("migrate verify " + db.url("root", "shop") + " --table likes_* --tables 3 " +
+		"--columns src=u,dst=n --edge-type like --from user --to note --sharded-by n --full --repair --addr " + addr +
+		" --save-dir " + t.TempDir())
 	liana(repair...).prints(t, 0, "1500 repaired, 0 left")
 
 	db.exec("root", "shop", "DELETE FROM likes_1 WHERE u IN ('1', '9')")

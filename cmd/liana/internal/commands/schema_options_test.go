@@ -85,7 +85,8 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			s := startWithAllOptions(t)
 			source := startPairSource(t, scheme, rows)
 			args := func(command, kind string, more ...string) []string {
-				return slices.Concat([]string{"migrate", command}, source(kind), []string{"--addr", s.Addr, "--allow-1970"}, more)
+				return slices.Concat([]string{"migrate", command}, source(kind),
+					[]string{"--addr", s.Addr, "--allow-1970"}, more)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
 			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1",

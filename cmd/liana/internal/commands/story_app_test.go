@@ -388,7 +388,8 @@ func (a *movingApp) writeEdge(e storyEdge, row storyRow, replace bool) error {
 		m.Labels = []string{row.direction}
 	}
 
-	resp, err := a.liana.MutateEdges(context.Background(), &lianav1.MutateEdgesRequest{Mutations: []*lianav1.Mutation{m}})
+	req := &lianav1.MutateEdgesRequest{Mutations: []*lianav1.Mutation{m}}
+	resp, err := a.liana.MutateEdges(context.Background(), req)
 	if failed := resp.GetErrors(); len(failed) > 0 && failed[0].GetReason() != "INVERSE_PENDING" {
 		return errors.New(failed[0].GetMessage())
 	}

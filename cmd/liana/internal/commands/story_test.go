@@ -156,7 +156,8 @@ func (s *story) createVotes(postgres *databaseServer) {
 		fmt.Sprintf(`INSERT INTO votes SELECT u, note, 'up', to_timestamp(1600000000 + u + note)
 			FROM generate_series(0, %d, 20) u, generate_series(u %% %[2]d, %[3]d, %[2]d) note`,
 			m.users-1, m.stride, m.popularNote()-1),
-		"CREATE INDEX ON votes (note_id)", "ALTER TABLE votes ADD FOREIGN KEY (note_id) REFERENCES notes ON DELETE CASCADE",
+		"CREATE INDEX ON votes (note_id)",
+		"ALTER TABLE votes ADD FOREIGN KEY (note_id) REFERENCES notes ON DELETE CASCADE",
 		"CREATE ROLE app LOGIN PASSWORD $$"+sourcePassword+"$$", "GRANT SELECT ON votes TO app", "ANALYZE")
 
 	db, err := postgres.open("root", "shop")

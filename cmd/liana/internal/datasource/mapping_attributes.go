@@ -73,7 +73,8 @@ func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
 		}
 		if at := mutation.ExpireAt; at < graph.StartOf1971 || at >= graph.StartOf10000 {
 			return rejectf("%s: %s is not in the years 1971 to 9999; check the unit "+
-				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in %s)", name, field, m.spelling.mention("columns"))
+				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in %s)",
+				name, field, m.spelling.mention("columns"))
 		}
 		return nil
 	}
@@ -97,7 +98,8 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 
 	if m.def.Labels == graph.ManyLabels && m.duplicates == "last" {
 		if m.provides.LabelRows {
-			return rejectf("%s would replace all labels of an edge with the label of one row; use %s, which unites them",
+			return rejectf("%s would replace all labels of an edge with the label of one row; "+
+				"use %s, which unites them",
 				m.spelling.setting("duplicates", "last"), m.spelling.setting("duplicates", "first"))
 		}
 		mutation.Op = lianav1.MutationOp_UPSERT // An add would keep the stored labels.

@@ -187,8 +187,9 @@ func (s *tableSource) excludedLookups(sample []sqltable.Row) (lookups []sqltable
 	return lookups
 }
 
-// historyDoubt returns a doubt if an edge has a selected row, but the condition excludes its last one. The source may then
-// be a history, in which that row takes back the earlier one. The rows of each edge must be ordered by table and key.
+// historyDoubt returns a doubt if an edge has a selected row, but the condition excludes its last one.
+// The source may then be a history, in which that row takes back the earlier one. The rows of each edge must be
+// ordered by table and key.
 func (s *tableSource) historyDoubt(rows []sqltable.Row) string {
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
 	last := make(map[string]sqltable.Row)

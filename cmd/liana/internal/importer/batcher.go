@@ -66,8 +66,11 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 
 		switch {
 		case err == nil && row.Vanished:
-			b.Vanished = append(b.Vanished,
-				load.RejectedRow{Number: row.Number, Reason: load.ReasonVanished, Text: datasource.TruncateRow(row.Text)})
+			b.Vanished = append(b.Vanished, load.RejectedRow{
+				Number: row.Number,
+				Reason: load.ReasonVanished,
+				Text:   datasource.TruncateRow(row.Text),
+			})
 		case err == nil && row.Counter != nil:
 			row.Counter.Number = row.Number
 			b.Counters = append(b.Counters, row.Counter)

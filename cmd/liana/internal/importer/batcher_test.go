@@ -47,7 +47,8 @@ func newTestBatcher(t testing.TB, file io.Reader, delimiter string, batchRows in
 	}
 
 	cluster := fakeCluster{ids: ids}
-	if _, err := datasource.Prepare(t.Context(), source, datasource.Target{Admin: cluster, Graph: cluster}, "", batchRows); err != nil {
+	target := datasource.Target{Admin: cluster, Graph: cluster}
+	if _, err := datasource.Prepare(t.Context(), source, target, "", batchRows); err != nil {
 		t.Fatal(err)
 	}
 	rows, err := source.Rows(t.Context(), nil, batchRows)

@@ -257,7 +257,9 @@ func (r *importer) overwriteRule(duplicates string) func(context.Context, []*lia
 }
 
 // newCheckpoint returns the checkpoint of a new import. The source must have been prepared.
-func newCheckpoint(ctx context.Context, target datasource.Target, info datasource.Info, cluster string) (checkpoint, error) {
+func newCheckpoint(
+	ctx context.Context, target datasource.Target, info datasource.Info, cluster string,
+) (checkpoint, error) {
 	settings, err := json.Marshal(info.Settings)
 	if err != nil {
 		return checkpoint{}, fmt.Errorf("encoding the import settings: %w", err)
@@ -277,7 +279,9 @@ func tokenRequest(token string) *lianav1.GetCounterRequest {
 
 // Preview converts the first rows of source as Run would. It reads the schema from target, but
 // writes nothing. It does not predict the errors that depend on stored data, such as max_out_degree.
-func Preview(ctx context.Context, source datasource.Source, target datasource.Target, opts Options) (*datasource.PreviewResult, error) {
+func Preview(
+	ctx context.Context, source datasource.Source, target datasource.Target, opts Options,
+) (*datasource.PreviewResult, error) {
 	first, err := datasource.PrepareImport(ctx, source, target, opts.Duplicates, opts.Add != "", opts.BatchSize)
 	if err != nil {
 		return nil, err

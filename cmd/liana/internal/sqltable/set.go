@@ -51,7 +51,8 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 			return nil, fmt.Errorf("%s: %w", d.Address, err)
 		}
 		if len(names) == 0 {
-			return nil, fmt.Errorf("%s: the pattern %q matches no table that the account may read", d.Address, s.pattern)
+			return nil, fmt.Errorf("%s: the pattern %q matches no table that the account may read",
+				d.Address, s.pattern)
 		}
 		if len(s.Tables)+len(names) > MaxTables {
 			return nil, fmt.Errorf("the pattern %q matches more than %d tables", s.pattern, MaxTables)

@@ -12,10 +12,10 @@ import (
 // compareEdges reads the given edges from the source and from Liana, and returns those that differ. A larger
 // batch costs less per edge, because more of its edges share a table.
 //
-// It first asks only the tables in edgeState.tables. If their rows equal Liana's edge, rows in other tables cannot change
-// that, unless they have changed and get a comparison of their own. If Liana lacks the edge, any of its rows may
-// add it. In all other cases the row may have moved, or another table may have a row that takes precedence, so
-// compareEdges asks every table. sharded_by rules that out.
+// It first asks only the tables in edgeState.tables. If their rows equal Liana's edge, rows in other tables
+// cannot change that, unless they have changed and get a comparison of their own. If Liana lacks the edge, any of its
+// rows may add it. In all other cases the row may have moved, or another table may have a row that takes precedence,
+// so compareEdges asks every table. The key sharded_by rules that out.
 func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, error) {
 	// These rows may already have been counted as rejected, so undo any change to that count on return.
 	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)

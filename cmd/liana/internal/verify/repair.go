@@ -79,7 +79,8 @@ func (v *verifier) repairEdges(ctx context.Context, ids []edgeID) ([]edgeID, err
 			return nil, err
 		}
 
-		if agreeing := uint64(len(ids) - len(mismatches)); attempt == 0 {
+		agreeing := uint64(len(ids) - len(mismatches))
+		if attempt == 0 {
 			v.report.Resolved += agreeing
 		} else {
 			v.report.Repaired += agreeing

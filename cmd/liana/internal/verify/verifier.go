@@ -54,7 +54,12 @@ type edgeState struct {
 
 // mayHaveRow reports whether the source may have a row of an edge for which a lookup has just found no valid one.
 // Until a lookup has returned the row that the scan saw, the row may be one that no lookup can find.
-func (s *edgeState) mayHaveRow() bool { return s.hasInvalidRow || (s.hasRow && !s.lookedUp) }
+func (s *edgeState) mayHaveRow() bool {
+	if s.hasInvalidRow {
+		return true
+	}
+	return s.hasRow && !s.lookedUp
+}
 
 // state returns the state of an edge. Changes to that of an edge outside the batch have no effect.
 func (v *verifier) state(id edgeID) *edgeState {

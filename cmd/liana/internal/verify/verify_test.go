@@ -52,7 +52,13 @@ func TestEdgeJoin(t *testing.T) {
 		for i := range 3000 {
 			src := strings.Repeat("0", rng.IntN(2)) + lianav1.FormatID(rng.Uint64N(40))
 			id := edgeID{rng.IntN(2), src, strings.Repeat("x", 256-rng.IntN(10))}
-			r := edgeRecord{id, int64(-i), lianav1.FormatID(rng.Uint64()), datasource.TableNumber(300 + len(src)), rng.IntN(2) == 0}
+			r := edgeRecord{
+				edgeID:     id,
+				time:       int64(-i),
+				props:      lianav1.FormatID(rng.Uint64()),
+				table:      datasource.TableNumber(300 + len(src)),
+				unfindable: src[0] == '0',
+			}
 			side, sides := rng.IntN(2), want[r.edgeID]
 			if sides[side] == nil || last || side == storedSide {
 				sides[side] = &r
