@@ -100,6 +100,8 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"import", head + "  a: {where: }", "want a value"},
 		{"import", head + "  a:\n    where: !deleted", "line 4: quote a value"},
 		{"import", head + "  a: {table: t, where: ! deleted}", "line 3: quote a value"},
+		{"import", head + "  a: {table: '表', where: &w ! deleted}", "line 3: quote a value"},
+		{"import", head + "  a:\n    where: # only live likes\n      ! deleted", "line 5: quote a value"},
 		{"import", head + "  a: {where: [x, y]}", "where: want one value"},
 		{"import", head + "  a: {add: x}", "belong on the command line"},
 		{"import", head + "  a: {zset: x}", "does not apply to a source in SQL"},

@@ -70,8 +70,27 @@ func Load(path string) ([]*Source, error) {
 	return sources, nil
 }
 
-// taggedValue matches the start of a line up to a value that has a YAML tag. The parser does not report the tag "!".
-var taggedValue = regexp.MustCompile(`(?m)^[^#"'\n]*:\s+!`)
+// taggedNode matches the start of a node that has a YAML tag.
+var taggedNode = regexp.MustCompile(`^(&\S+\s+)?!`)
+
+// rejectTags returns an error if a node or one of its descendants has a tag. YAML would turn the SQL condition
+// "!deleted" into the empty one, and "! deleted" into its opposite. The parser does not report the tag "!", so the
+// check looks at the lines of the file.
+func rejectTags(node *yaml.Node, lines []string) error {
+	if node.Line <= len(lines) {
+		line := []rune(lines[node.Line-1])
+		if taggedNode.MatchString(string(line[min(node.Column-1, len(line)):])) {
+			return fmt.Errorf("line %d: quote a value that starts with ! because YAML reads it as a tag", node.Line)
+		}
+	}
+
+	for _, child := range node.Content {
+		if err := rejectTags(child, lines); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 func readDocument(path string) (*yaml.Node, error) {
 	f, err := os.Open(path)
@@ -88,12 +107,6 @@ func readDocument(path string) (*yaml.Node, error) {
 		return nil, errors.New("the file is larger than 1 MiB")
 	}
 
-	// YAML would turn the SQL condition "!deleted" into the empty one, and "! deleted" into its opposite.
-	if at := taggedValue.FindIndex(text); at != nil {
-		line := 1 + bytes.Count(text[:at[0]], []byte("\n"))
-		return nil, fmt.Errorf("line %d: quote a value that starts with ! because YAML reads it as a tag", line)
-	}
-
 	var document yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
@@ -104,7 +117,9 @@ func readDocument(path string) (*yaml.Node, error) {
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return nil, errors.New(`the file has a second document; remove the line "---"`)
 	}
-	return document.Content[0], nil
+
+	root := document.Content[0]
+	return root, rejectTags(root, strings.Split(strings.TrimPrefix(string(text), "\ufeff"), "\n"))
 }
 
 // entry is a key of a YAML mapping, and its value.
