@@ -122,22 +122,29 @@ func importSource(ctx context.Context, env *cli.Env, s *migrationfile.Source, fl
 	}
 	defer source.Close()
 
-	target := fencedTarget(env, s)
-	if flags.Add != "" && len(s.Variants()) == 0 {
-		target.Fence = nil // Old values are added once the source has stopped counting.
+	fenced := s.Contents()
+	if flags.Add != "" { // Old values are added once the source has stopped counting.
+		fenced = datasource.Contents{Variants: fenced.Variants}
+	}
+	target, err := fencedTarget(ctx, env, s.Name, fenced)
+	if err != nil {
+		return err
 	}
 	return s.Explain(flags.run(ctx, env, source, target))
 }
 
-func fenceOf(env *cli.Env, s *migrationfile.Source) *fence.Fence {
-	return fence.New(env.Counters(), s.Name, s.Variants())
-}
-
-// fencedTarget returns the cluster as a target that refuses a source once its migration has finished.
-func fencedTarget(env *cli.Env, s *migrationfile.Source) datasource.Target {
+// fencedTarget returns the cluster as a target that refuses a source once the migration of its contents has finished.
+func fencedTarget(
+	ctx context.Context, env *cli.Env, name string, contents datasource.Contents,
+) (datasource.Target, error) {
 	target := migrationTarget(env)
-	target.Fence = fenceOf(env, s).Check
-	return target
+	schema, err := cli.FetchSchema(ctx, target.Admin)
+	if err != nil {
+		return target, err
+	}
+
+	target.Fence = fence.New(target.Counters, schema, name, contents).Check
+	return target, nil
 }
 
 func newMigrateFinishCommand(env *cli.Env) *cobra.Command {
@@ -150,8 +157,9 @@ frozen table would delete every new edge, so from then on, "liana migrate" refus
 sources or to repair from them. Running commands stop too. A comparison without --repair and an
 import of counters with --add stay allowed.
 
-The command compares nothing, and does not connect to the sources. It records its decision in
-counters whose keys start with "liana:migrated:".`,
+The command compares nothing, and does not connect to the sources. It applies to their edge types
+and metrics, and records them in counters whose keys start with "liana:migrated:". It is safe to
+repeat.`,
 		Example: `  liana migrate finish migration.yaml
   liana migrate finish migration.yaml likes --revert`,
 		Args: cobra.MinimumNArgs(1),
@@ -180,17 +188,22 @@ func finishSources(ctx context.Context, env *cli.Env, sources []*migrationfile.S
 		}
 	}
 
+	schema, err := cli.FetchSchema(ctx, env.Admin())
+	if err != nil {
+		return err
+	}
+
 	finished := make(map[string]bool)
 	for _, s := range sources {
-		if err := change(fenceOf(env, s), ctx); err != nil {
-			return cli.Annotate(err, "source "+s.Name+" (it is safe to repeat the command)")
+		if err := change(fence.New(env.Counters(), schema, s.Name, s.Contents()), ctx); err != nil {
+			return cli.Annotate(err, "source "+s.Name)
 		}
 		finished[s.Name] = !revert
 	}
 
 	return env.Out.Value(map[string]any{"finished": finished}, func(w io.Writer) {
 		for _, s := range sources {
-			fmt.Fprintf(w, "%s: imports and repairs are now %s\n", s.Name, effect)
+			fmt.Fprintf(w, "%s: imports and repairs are now %s in the cluster at %s\n", s.Name, effect, env.Conn.Addr)
 		}
 	})
 }

@@ -18,6 +18,7 @@ func TestFinishRefusesImportsAndRepairs(t *testing.T) {
 		liana(m.args("import")...).expect(t, exitFailed, finishedMessage)
 	}
 
+	liana(m.args("finish", "--set", "x:{user}=user:typo:note")...).expect(t, exitFailed, "no typo edges", "--addr")
 	liana(m.args("finish")...).prints(t, 0, "now refused")
 	m.run("edge add user:b like note:1")
 	wantRefusal()
@@ -28,7 +29,10 @@ func TestFinishRefusesImportsAndRepairs(t *testing.T) {
 	liana("migrate", "verify", writeTempFile(t, other), "--repair", "--addr", m.addr).
 		expect(t, exitNotChecked, finishedMessage)
 
-	// So is the same source, after its edge type has been renamed.
+	// A source of other edges is not, although it has the same name.
+	mustRun(t, redisArgs(t, "import", m.source, m.addr, "--set", "likes:{user}=user:like:comment")...)
+
+	// The fence follows an edge type that is renamed.
 	m.run("schema put " + writeTempFile(t, strings.Replace(migrationSchema, "like,", "love, renamed_from: like,", 1)))
 	liana(redisArgs(t, "verify", m.source, m.addr, "--set", "likes:{user}=user:love:note", "--repair")...).
 		expect(t, exitNotChecked, finishedMessage)
@@ -39,8 +43,9 @@ func TestFinishRefusesImportsAndRepairs(t *testing.T) {
 	m.run("restore --yes --temp-dir " + t.TempDir() + " " + backup)
 	wantRefusal()
 
-	liana(m.args("finish", "--revert")...).prints(t, 0, "now allowed")
-	mustRun(t, redisArgs(t, "import", m.source, m.addr, "--set", "likes:{user}=user:love:note")...)
+	run := redisCommand(t, m.source, m.addr)
+	run("finish", "--set likes:{user}=user:love:note --revert").prints(t, 0, "now allowed")
+	run("import", "--set likes:{user}=user:love:note").expect(t, 0)
 }
 
 func TestFinishStopsRunningRepair(t *testing.T) {
@@ -62,17 +67,23 @@ func TestFinishStopsRunningRepair(t *testing.T) {
 func TestFinishStopsRunningImport(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.addMembers("likes:1", 100_000)
+	s.addMembers("likes:1", 1000)
 	f, addr := startFake(t)
 	args := func(step string, flags ...string) []string {
 		return redisArgs(t, step, s, addr, append(flags, "--set", "likes:{user}=user:like:note")...)
 	}
 
-	done := make(chan result)
-	go func() { done <- liana(args("import", "--rows-per-second", "1000")...) }()
-	poll.Until(t, "the import has started", func() bool { return f.size() > 0 })
-	mustRun(t, args("finish")...)
-	(<-done).expect(t, exitFailed, finishedMessage)
+	// The import has read at most two more batches when it sends the first.
+	f.setBatchHook(func(batch int) error {
+		if batch == 1 {
+			liana(args("finish")...).expect(t, 0)
+		}
+		return nil
+	})
+	liana(args("import", "--batch", "100", "--in-flight", "1")...).expect(t, exitFailed, finishedMessage)
+	if got := f.size(); got > 300 {
+		t.Errorf("got %d edges, want only those that were read before the migration finished", got)
+	}
 }
 
 func TestFinishAllowsOnlyAddingCounters(t *testing.T) {
@@ -86,6 +97,10 @@ func TestFinishAllowsOnlyAddingCounters(t *testing.T) {
 	run("finish", "").expect(t, 0)
 	node.run("counter incr note:7 views 5")
 	run("import", "").expect(t, exitFailed, finishedMessage)
+	other := fmt.Sprintf("sources: {other: {urls: 'redis://%s', counter: 'views:{note}=note:views'}}", s.addr)
+	liana("migrate", "import", writeTempFile(t, other), "--addr", node.Addr, "--no-resume").
+		expect(t, exitFailed, finishedMessage)
+
 	run("import", "--add old").expect(t, 0)
 	if got := node.run("counter get note:7 views"); !strings.Contains(got, "105") {
 		t.Errorf("got %q, want 105 views", got)

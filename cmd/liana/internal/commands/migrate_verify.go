@@ -109,13 +109,13 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 
 // checkComparable returns a usage error if a comparison with one source of a file could not be right.
 func checkComparable(s *migrationfile.Source, all []*migrationfile.Source, opts verify.Options) error {
-	if !opts.Full && len(s.Variants()) == 0 {
+	if !opts.Full && len(s.Contents().Variants) == 0 {
 		return cli.Usagef("source %s: counters are not sampled; add --full to compare them", s.Name)
 	}
 
 	for _, other := range all {
-		for _, variant := range s.Variants() {
-			if other != s && slices.Contains(other.Variants(), variant) {
+		for _, variant := range s.Contents().Variants {
+			if other != s && slices.Contains(other.Contents().Variants, variant) {
 				return cli.Usagef("the sources %s and %s both have %s, so the edges of each would look deleted "+
 					"from the other; describe them as one source, with a pattern in table, a view, or a list of "+
 					"key patterns", s.Name, other.Name, variant)
@@ -126,7 +126,7 @@ func checkComparable(s *migrationfile.Source, all []*migrationfile.Source, opts 
 }
 
 func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts verify.Options) error {
-	if !opts.Full && s.HasCounters() {
+	if !opts.Full && s.Contents().HasCounters() {
 		env.Logf("warning: counters are not sampled; add --full to compare them")
 	}
 	opts.Duplicates = s.Duplicates
@@ -137,7 +137,11 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 	}
 	defer source.Close()
 
-	report, err := verify.Run(ctx, source, fencedTarget(env, s), opts, env.Console)
+	target, err := fencedTarget(ctx, env, s.Name, s.Contents())
+	if err != nil {
+		return &cli.ExitError{Code: exitNotChecked, Err: err}
+	}
+	report, err := verify.Run(ctx, source, target, opts, env.Console)
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: s.Explain(err)}
 	}

@@ -351,7 +351,10 @@ func (m *redisMigration) repairWithHook(beforeWrite func()) (verify.Report, erro
 		m.Fatal(err)
 	}
 
-	target := fencedTarget(env, sources[0])
+	target, err := fencedTarget(m.Context(), env, "test", sources[0].Contents())
+	if err != nil {
+		m.Fatal(err)
+	}
 	target.Graph = writeHook{target.Graph, beforeWrite}
 	opts := verify.Options{Full: true, Repair: true, SaveDir: m.TempDir()}
 	return verify.Run(m.Context(), openSource(m, args[2]), target, opts, env.Console)

@@ -34,19 +34,19 @@ type RedisOptions struct {
 	scoreMicros float64 // microseconds per score unit, or 0 if scores are not times
 }
 
-// Variants returns the kinds of edges that the keys hold. The options must have been compiled.
-func (o *RedisOptions) Variants() (all []Variant) {
+// Contents returns what the keys hold. The options must have been compiled.
+func (o *RedisOptions) Contents() (c Contents) {
 	for _, key := range o.keys {
-		if key.edges != nil {
-			all = append(all, key.edges.Variants()...)
+		switch {
+		case key.edges != nil:
+			c.Variants = append(c.Variants, key.edges.Variants()...)
+		case key.vertex == "":
+			c.KeyPrefixes = append(c.KeyPrefixes, key.Prefix)
+		default:
+			c.addMetrics(key.metrics)
 		}
 	}
-	return all
-}
-
-// HasCounters reports whether any Redis key pattern maps to counters. The options must have been compiled.
-func (o *RedisOptions) HasCounters() bool {
-	return slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.edges == nil })
+	return c
 }
 
 // Compile validates and parses the options. It must be called once, before they are used.
@@ -171,7 +171,7 @@ func (s *redisSource) Info() Info {
 		countersExpire: true,
 		duplicates:     []string{"first", "last"},
 		UnitAdvice:     scoreUnitAdvice,
-		HasCounters:    opts.HasCounters(),
+		HasCounters:    opts.Contents().HasCounters(),
 	}
 
 	for i, key := range opts.keys {
@@ -192,7 +192,7 @@ func (s *redisSource) Info() Info {
 		}
 	}
 
-	if !opts.HasCounters() {
+	if !opts.Contents().HasCounters() {
 		info.addConflict = "applies only to counters, but the source has none"
 	}
 	return info

@@ -96,6 +96,26 @@ type LiveSource interface {
 	Neighbors(ctx context.Context, v Variant, d lianav1.Direction, id string, limit int) ([]string, error)
 }
 
+// Contents lists what a live source holds. It is known without a connection to the source.
+type Contents struct {
+	Variants []Variant
+	Metrics  []Metric
+	// KeyPrefixes selects counters that belong to no vertex.
+	KeyPrefixes []string
+}
+
+// Metric names a metric of a vertex type.
+type Metric struct{ VertexType, Name string }
+
+// HasCounters reports whether the source holds counters of any kind.
+func (c Contents) HasCounters() bool { return len(c.Metrics)+len(c.KeyPrefixes) > 0 }
+
+func (c *Contents) addMetrics(metrics []metricMapping) {
+	for _, m := range metrics {
+		c.Metrics = append(c.Metrics, Metric{m.vertex, m.metric})
+	}
+}
+
 // EdgeLookup asks for the rows of an edge.
 type EdgeLookup struct {
 	Src, Dst string

@@ -52,8 +52,12 @@ type TableOptions struct {
 	defaultTime int64
 }
 
-// Variants returns the kinds of edges that the table holds. The options must have been compiled.
-func (o *TableOptions) Variants() []Variant { return o.Mapping.Variants() }
+// Contents returns what the table holds. The options must have been compiled.
+func (o *TableOptions) Contents() Contents {
+	c := Contents{Variants: o.Mapping.Variants()}
+	c.addMetrics(o.metrics)
+	return c
+}
 
 // timeColumn returns the index of the column with the "time" role, or -1.
 func (o *TableOptions) timeColumn() int {
@@ -186,7 +190,7 @@ func OpenTable(
 		return nil, err
 	}
 
-	if opts.HasCounters() {
+	if opts.hasCounters() {
 		return &counterTable{tableSource: s}, nil
 	}
 	return s, nil

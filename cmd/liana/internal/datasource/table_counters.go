@@ -53,8 +53,8 @@ func parseCounterValue(text string) (int64, error) {
 	return value, nil
 }
 
-// HasCounters reports whether the table holds counters instead of edges. The options must have been compiled.
-func (o *TableOptions) HasCounters() bool { return len(o.metrics) > 0 }
+// hasCounters reports whether the table holds counters instead of edges. The options must have been compiled.
+func (o *TableOptions) hasCounters() bool { return len(o.metrics) > 0 }
 
 // compileCounters is the part of Compile for a table of counters. roles has the role of each of o.sqlColumns.
 func (o *TableOptions) compileCounters(roles []string) error {

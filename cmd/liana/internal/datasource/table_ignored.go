@@ -63,7 +63,7 @@ func (s *tableSource) ignoredDoubts(ctx context.Context) ([]Doubt, error) {
 		}
 
 		// A row that has a vertex ID as its key is that vertex, whatever its other columns say.
-		isVertexTable := s.opts.HasCounters() && t.HasUniqueKey(s.opts.sqlColumns[0].Name)
+		isVertexTable := s.opts.hasCounters() && t.HasUniqueKey(s.opts.sqlColumns[0].Name)
 		for _, column := range columns {
 			if byName[column.Name] == nil {
 				byName[column.Name] = &ignoredColumn{

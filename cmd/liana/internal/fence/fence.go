@@ -5,8 +5,9 @@
 // that, because operators have keys of their own, and a cluster may have none.
 //
 // A fence consists of ordinary counters, whose values are the time at which it was raised. The server does not
-// interpret them, but it replicates them and backs them up like any other data. One counter names the source, and
-// one names each of its edge types. The fence therefore holds if either the source or an edge type is renamed.
+// interpret them, but it replicates them and backs them up like any other data. Each edge type and each metric of a
+// source has one counter for its name and one for its numeric ID. The fence therefore holds if the type is renamed,
+// and if it is dropped and recovered.
 //
 // A command checks the fence after it has read the source, and before it writes. What it then writes was read while
 // the application still wrote to the source.
@@ -19,6 +20,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -30,19 +32,58 @@ type Fence struct {
 	client lianav1.CountersClient
 	source string
 	refs   []*lianav1.CounterRef
+	// unknown describes an edge type or a metric of the source that the schema lacks, if there is one.
+	unknown string
 }
 
-// New returns the fence of the source that has a name in the migration file, and holds some kinds of edges.
-func New(client lianav1.CountersClient, source string, variants []datasource.Variant) *Fence {
-	f := &Fence{client: client, source: source, refs: []*lianav1.CounterRef{{Key: keyPrefix + "source:" + source}}}
-	for _, v := range variants {
-		f.refs = append(f.refs, &lianav1.CounterRef{Key: keyPrefix + "edges:" + v.EdgeType + ":" + v.DstType})
+// New returns the fence for the contents of a source. name is that of the source in its migration file.
+func New(client lianav1.CountersClient, schema *graph.Schema, name string, contents datasource.Contents) *Fence {
+	f := &Fence{client: client, source: name}
+	for _, v := range contents.Variants {
+		f.add("edges:%s:%s", v.EdgeType, v.DstType)
+		if def := findVariant(schema, v); def != nil {
+			f.add("edge-id:%d", def.ID)
+		} else {
+			f.unknown = v.String()
+		}
+	}
+
+	for _, m := range contents.Metrics {
+		f.add("metric:%s:%s", m.VertexType, m.Name)
+		vertexType, _ := schema.VertexType(m.VertexType)
+		if def, ok := schema.Metric(vertexType, m.Name); ok {
+			f.add("metric-id:%d:%d", vertexType, def.ID)
+		} else {
+			f.unknown = fmt.Sprintf("metric %s of a %s", m.Name, m.VertexType)
+		}
+	}
+
+	for _, prefix := range contents.KeyPrefixes {
+		f.add("keys:%x", prefix) // A prefix need not be valid UTF-8.
 	}
 	return f
 }
 
+func (f *Fence) add(format string, args ...any) {
+	f.refs = append(f.refs, &lianav1.CounterRef{Key: keyPrefix + fmt.Sprintf(format, args...)})
+}
+
+func findVariant(schema *graph.Schema, v datasource.Variant) *graph.EdgeTypeDef {
+	for _, def := range schema.EdgeTypes() {
+		if def.Name == v.EdgeType && schema.VertexTypeName(def.To) == v.DstType {
+			return def
+		}
+	}
+	return nil
+}
+
 // Raise makes Check fail from now on. It is safe to repeat.
 func (f *Fence) Raise(ctx context.Context) error {
+	// Fencing another cluster by mistake would leave the right one open.
+	if f.unknown != "" {
+		return fmt.Errorf("the schema has no %s; check --addr and the migration file", f.unknown)
+	}
+
 	for _, ref := range f.refs {
 		req := &lianav1.SetCounterRequest{Counter: ref, Value: time.Now().UnixMicro(), Cause: lianav1.Cause_IMPORT}
 		if _, err := f.client.Set(ctx, req); err != nil {
@@ -65,6 +106,10 @@ func (f *Fence) Lower(ctx context.Context) error {
 
 // Check returns an error if the fence is raised, or if that cannot be determined.
 func (f *Fence) Check(ctx context.Context) error {
+	if len(f.refs) == 0 {
+		return nil
+	}
+
 	resp, err := f.client.BatchGet(ctx, &lianav1.BatchGetCountersRequest{
 		Counters:    f.refs,
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
@@ -75,9 +120,9 @@ func (f *Fence) Check(ctx context.Context) error {
 
 	for _, counter := range resp.GetCounters() {
 		if counter.GetExists() {
-			return fmt.Errorf("the migration of %s finished at %s, so its source may no longer change Liana; only if "+
-				"the application has never stopped writing to that source, run `liana migrate finish FILE %[1]s "+
-				"--revert`", f.source, cli.FormatTime(counter.GetValue()))
+			return fmt.Errorf("the migration of the data in %s finished at %s, so that source may no longer change "+
+				"Liana; only if the application has never stopped writing to it, run "+
+				"`liana migrate finish FILE %[1]s --revert`", f.source, cli.FormatTime(counter.GetValue()))
 		}
 	}
 	return nil

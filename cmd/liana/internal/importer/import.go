@@ -203,10 +203,10 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 
 	err = load.Run(ctx, load.Options{
 		Client: r.target.Graph,
-		Source: batches,
+		Source: fencedBatches{batches, r.target},
 		Counters: &load.CounterSync{
 			Client:     r.target.Counters,
-			ReadSource: r.source.ReadCounters,
+			ReadSource: r.readCounters,
 			Static:     r.source.StaticCounters,
 			Receipt:    opts.Add,
 		},
@@ -214,20 +214,37 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		InFlight:   opts.InFlight,
 		Overwrite:  r.overwriteRule(opts.Duplicates),
 		Sequential: r.hasDegreeLimit,
-		OnBatch: func(b *load.Batch, result load.Result) error {
-			// The migration may finish while an import is still running.
-			if r.progress.due() {
-				if err := r.target.CheckFence(ctx); err != nil {
-					return err
-				}
-			}
-			return r.recordBatch(b, result)
-		},
+		OnBatch:    r.recordBatch,
 	})
 	if err != nil {
 		return err
 	}
 	return r.checkNotRestored(ctx)
+}
+
+// fencedBatches checks the fence after each read, because the migration may finish while an import is still running.
+type fencedBatches struct {
+	source load.BatchSource
+	target datasource.Target
+}
+
+func (f fencedBatches) Next(ctx context.Context) (*load.Batch, error) {
+	b, err := f.source.Next(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.target.CheckFence(ctx); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// readCounters implements load.CounterSync.ReadSource. It checks the fence as fencedBatches does.
+func (r *importer) readCounters(ctx context.Context, rows []*load.CounterRow) error {
+	if err := r.source.ReadCounters(ctx, rows); err != nil {
+		return err
+	}
+	return r.target.CheckFence(ctx)
 }
 
 // hasDegreeLimit implements load.Options.Sequential. The limit must reject the last rows of a vertex.

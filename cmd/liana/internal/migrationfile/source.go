@@ -39,20 +39,12 @@ func (s *Source) Open(ctx context.Context, logf func(string, ...any)) (datasourc
 	return datasource.OpenTable(ctx, scheme, s.URLs, s.Table, logf)
 }
 
-// Variants returns the kinds of edges that the source holds.
-func (s *Source) Variants() []datasource.Variant {
+// Contents returns what the source holds.
+func (s *Source) Contents() datasource.Contents {
 	if s.Redis != nil {
-		return s.Redis.Variants()
+		return s.Redis.Contents()
 	}
-	return s.Table.Variants()
-}
-
-// HasCounters reports whether the source holds counters.
-func (s *Source) HasCounters() bool {
-	if s.Redis != nil {
-		return s.Redis.HasCounters()
-	}
-	return s.Table.HasCounters()
+	return s.Table.Contents()
 }
 
 // Explain returns err, unless it lists doubts about the source. It then rewrites their remedies as the keys that
