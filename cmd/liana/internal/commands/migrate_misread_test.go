@@ -3,6 +3,7 @@ package commands
 import (
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -86,4 +87,46 @@ func TestLateIDInOtherCaseStopsImport(t *testing.T) {
 	liana(likesArgs(t, db, "import", addr, "--where", "id % 100 = 0", "--mode", "bulk")...).
 		expect(t, exitFailed, "stopped at the row id=50100", "exact_ids: true")
 	wantEdges(t, addr, "like", nil)
+}
+
+func TestTablesThatWouldBeMisread(t *testing.T) {
+	t.Parallel()
+	for scheme, start := range databases {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			db := start(t)
+			addr := startWithSchema(t, "vertices: [{name: user, ids: string}, {name: note}]\n"+
+				"edges: [{name: like, from: user, to: note, ttl: 30d}]")
+			run := func(flags ...string) result { return liana(likesArgs(t, db, "import", addr, flags...)...) }
+
+			// The like is older than the ttl, so it would be deleted if its own expiry were lost.
+			dateType, never := "datetime", "2099-12-31"
+			if scheme == "postgres" {
+				dateType, never = "timestamp", "infinity"
+			}
+			db.exec("root", "shop", "CREATE TABLE likes (u int PRIMARY KEY, n int, t "+dateType+", x "+dateType+")",
+				"INSERT INTO likes VALUES (1, 7, '2024-01-01', '"+never+"')")
+			run("--columns", "time=t,expire_at=x").expect(t, 0)
+			wantEdges(t, addr, "like", []string{"1>7@2023-12-31T18:30:00"})
+
+			alias := strings.Replace(db.url(db.account(), "shop"), "127.0.0.1", "localhost", 1)
+			run(alias, "--tables", "2").expect(t, exitFailed, "are the same table")
+			if scheme != "postgres" {
+				return
+			}
+
+			db.exec("root", "shop", "CREATE TABLE child () INHERITS (likes)", "INSERT INTO child (u, n) VALUES (1, 8)")
+			run().expect(t, exitFailed, "parent table", "key_columns")
+
+			db.exec("root", "shop", "CREATE EXTENSION postgres_fdw",
+				"CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw", "CREATE USER MAPPING FOR root SERVER s",
+				"CREATE FOREIGN TABLE remote (u int, n int) SERVER s")
+			run("--table", "remote", "--key-columns", "u").expect(t, exitFailed, "foreign table")
+
+			db.exec("root", "shop", "CREATE EXTENSION citext", "CREATE DOMAIN user_name AS citext",
+				"CREATE TABLE named (u user_name, n int PRIMARY KEY)",
+				"INSERT INTO named VALUES ('ann', 1), ('Ann', 2)")
+			run("--table", "named").expect(t, exitFailed, "exact_ids")
+		})
+	}
 }

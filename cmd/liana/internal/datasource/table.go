@@ -92,6 +92,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 		roles = append(roles, role)
 
 		column := sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"}
+		column.IsExpiry = role == "expire_at"
 		if role == "src" || role == "dst" {
 			column.Spellings = ids.spellings
 		}

@@ -51,7 +51,7 @@ type dialect interface {
 	// toMicros returns an expression that converts a date column to microseconds since 1970, or to
 	// NULL or 0 for invalid dates. Other columns are unchanged. zoneless reports that the column
 	// type has no time zone.
-	toMicros(column, sqlType string) (expression string, zoneless bool)
+	toMicros(column, sqlType string, isExpiry bool) (expression string, zoneless bool)
 	// toText returns an expression that converts a column of any type to text.
 	toText(column, sqlType string) string
 	// literal returns the SQL constant that equals a value that toText returned.
@@ -73,8 +73,8 @@ type dialect interface {
 	columnsQuery() string
 	// currentSchema returns an expression for the default schema.
 	currentSchema() string
-	// locationQuery selects the database and the schema of a table. Its arguments are the schema, which
-	// is NULL for the default, and the name. In MySQL, the two results are the same.
+	// locationQuery selects (server, schema, is foreign) for a table. server is a text that identifies the server
+	// and the database at any address. The arguments are the schema, which is NULL for the default, and the name.
 	locationQuery() string
 	// rowEstimateQuery selects the approximate number of rows in a table.
 	rowEstimateQuery() string

@@ -68,8 +68,8 @@ func (t *Table) findKey(ctx context.Context) error {
 		return nil
 	}
 	return errors.New("pagination needs a primary key, or a unique key whose columns are all NOT NULL, " +
-		"but there is no usable one; for a view, name the columns that identify a row in key_columns " +
-		"(--key-columns for a sync)")
+		"but there is no usable one; for a view or a parent table, " +
+		"name the columns that identify a row in key_columns (--key-columns for a sync)")
 }
 
 // HasUniqueKey reports whether the table's key is the given column alone, and a constraint guarantees

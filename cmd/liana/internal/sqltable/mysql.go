@@ -66,8 +66,9 @@ func (mysqlDialect) quote(name string) string { return "`" + strings.ReplaceAll(
 func (mysqlDialect) currentSchema() string { return "DATABASE()" }
 
 func (mysqlDialect) locationQuery() string {
-	return `SELECT table_schema, table_schema FROM information_schema.tables
-		WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?`
+	return `SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir, @@server_id /*!50700 , @@server_uuid */),
+			table_schema, FALSE
+		FROM information_schema.tables WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?`
 }
 
 func (mysqlDialect) placeholder(int) string { return "?" }
@@ -87,11 +88,14 @@ func (mysqlDialect) keyAfter(key []string, values []any) (string, []any) {
 	return strings.Join(alternatives, " OR "), args
 }
 
-// toMicros uses UNIX_TIMESTAMP, which interprets DATETIME values in the session's time zone.
-func (mysqlDialect) toMicros(column, sqlType string) (string, bool) {
+// toMicros uses UNIX_TIMESTAMP, which interprets DATETIME values in the session's time zone. It returns NULL
+// or 0 for late dates, from 2038 on in MariaDB, so those are counted from the start of that year.
+func (mysqlDialect) toMicros(column, sqlType string, _ bool) (string, bool) {
 	switch sqlType {
 	case "DATETIME", "TIMESTAMP", "DATE":
-		return "CAST(UNIX_TIMESTAMP(" + column + ") * 1000000 AS SIGNED)", sqlType != "TIMESTAMP"
+		return fmt.Sprintf(`IF(YEAR(%[1]s) >= 2038 AND COALESCE(UNIX_TIMESTAMP(%[1]s), 0) = 0,
+			2145916800000000 + TIMESTAMPDIFF(MICROSECOND, FROM_UNIXTIME(2145916800), %[1]s),
+			CAST(UNIX_TIMESTAMP(%[1]s) * 1000000 AS SIGNED))`, column), sqlType != "TIMESTAMP"
 	}
 	return column, false
 }

@@ -44,7 +44,9 @@ func (postgresDialect) quote(name string) string { return pgx.Identifier{name}.S
 func (postgresDialect) currentSchema() string { return "current_schema()" }
 
 func (postgresDialect) locationQuery() string {
-	return `SELECT current_database(), n.nspname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+	return `SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), current_database()),
+			n.nspname, c.relkind = 'f'
+		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.oid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))`
 }
 
@@ -59,15 +61,21 @@ func (d postgresDialect) keyAfter(key []string, values []any) (string, []any) {
 }
 
 // toMicros returns a SQL expression that converts the column to Unix microseconds. Values without a
-// time zone use the session's time zone, and infinity becomes NULL. Extreme dates are clamped,
-// because one value that overflows the conversion would fail the query for the whole page.
-func (postgresDialect) toMicros(column, sqlType string) (string, bool) {
+// time zone use the session's time zone. Extreme dates are clamped, because one value that overflows
+// the conversion would fail the query for the whole page.
+func (postgresDialect) toMicros(column, sqlType string, isExpiry bool) (string, bool) {
+	infinity := "NULL"
+	if isExpiry { // Without an expiry of its own, the edge would get that of its type.
+		infinity = "253402214400000000" // 9999-12-31
+	}
+
 	switch sqlType {
 	case "TIMESTAMP", "TIMESTAMPTZ", "DATE":
-		return fmt.Sprintf(`CASE WHEN NOT isfinite(%[1]s) THEN NULL
+		return fmt.Sprintf(`CASE WHEN %[1]s = 'infinity' THEN %[2]s
 			WHEN %[1]s < '1900-01-01' THEN 0
 			WHEN %[1]s >= '10000-01-01' THEN 253402300800000000
-			ELSE (extract(epoch FROM %[1]s::timestamptz) * 1000000)::bigint END`, column), sqlType != "TIMESTAMPTZ"
+			ELSE (extract(epoch FROM %[1]s::timestamptz) * 1000000)::bigint END`, column, infinity),
+			sqlType != "TIMESTAMPTZ"
 	}
 	return column, false
 }
@@ -126,6 +134,7 @@ func (d postgresDialect) lookupArgument(sqlType, value string) (any, error) {
 // equality byte by byte.
 func (postgresDialect) bytewise(column, _ string) string { return column }
 
+// uniqueKeysQuery selects nothing for a table from which others inherit, because its keys do not cover their rows.
 func (postgresDialect) uniqueKeysQuery() string {
 	return `SELECT i.indexrelid::regclass::text, coalesce(a.attname, ''), coalesce(format_type(a.atttypid, NULL), ''),
 		NOT coalesce(a.attnotnull, false)
@@ -134,12 +143,15 @@ func (postgresDialect) uniqueKeysQuery() string {
 		LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.number
 		WHERE i.indrelid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))
 			AND i.indisunique AND i.indisvalid AND i.indpred IS NULL AND k.place <= i.indnkeyatts
+			AND NOT EXISTS (SELECT FROM pg_inherits h JOIN pg_class c ON c.oid = h.inhparent
+				WHERE h.inhparent = i.indrelid AND c.relkind = 'r')
 		ORDER BY NOT i.indisprimary, 1, k.place`
 }
 
+// columnsQuery recognizes citext by a function of the type, because a domain inherits that.
 func (postgresDialect) columnsQuery() string {
 	return `SELECT attname, format_type(atttypid, atttypmod), attcollation::text,
-			t.typname = 'citext' OR c.collisdeterministic IS FALSE
+			t.typsend::text LIKE '%citextsend' OR c.collisdeterministic IS FALSE
 		FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation c ON c.oid = attcollation
 		WHERE attrelid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))
 			AND attnum > 0 AND NOT attisdropped

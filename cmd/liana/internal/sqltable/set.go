@@ -45,6 +45,9 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 		pattern:     selection.Table,
 		shardColumn: slices.IndexFunc(selection.Columns, func(c Column) bool { return c.Name == selection.ShardedBy }),
 	}
+
+	// A server that is listed twice would make up for one that is missing.
+	opened := make(map[[2]string]*Table)
 	for _, d := range databases {
 		names, err := d.matchTables(ctx, s.pattern)
 		if err != nil {
@@ -64,6 +67,12 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", d.Address, err)
 			}
+
+			key := [2]string{t.server, t.Name()}
+			if same := opened[key]; same != nil {
+				return nil, fmt.Errorf("%s and %s are the same table; give the URL of each server once", same, t)
+			}
+			opened[key] = t
 			s.add(t)
 		}
 	}

@@ -18,8 +18,10 @@ var errInexactType = errors.New("the column type cannot be compared exactly")
 type Column struct {
 	Name string
 	// IsTime, if true, causes dates in the column to be read as microseconds since 1970. Invalid
-	// dates, such as '0000-00-00' and infinity, become 0 or NULL.
+	// dates, such as '0000-00-00', become 0 or NULL.
 	IsTime bool
+	// IsExpiry, if true, causes infinity to be read as a date in the year 9999 instead of NULL.
+	IsExpiry bool
 	// Spellings, if non-nil, returns all texts that the column may have for the value in a Filter.
 	Spellings func(value string) []string
 }
@@ -60,8 +62,8 @@ type Table struct {
 	db *Database
 	// index is the position of the table in its Set.
 	index int
-	// In MySQL, database and schema are the same.
-	database, schema, name string
+	// server identifies the server and the database at any of its addresses.
+	server, schema, name string
 	// condition is Selection.Where.
 	condition string
 	// These are the quoted names, plain names and types of the key columns.
@@ -109,10 +111,15 @@ func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
 	return t, nil
 }
 
-// locate records the database and the schema to which the server resolves the table's name.
+// locate records the server and the schema to which the server resolves the table's name.
 func (t *Table) locate(ctx context.Context) error {
 	each := func(values [][]byte) error {
-		t.database = string(values[0])
+		if string(values[2]) == "true" {
+			return errors.New("the server of a foreign table could hide rows with row-level security; " +
+				"give the URL of that server instead")
+		}
+
+		t.server = string(values[0])
 		t.schema = string(values[1])
 		return nil
 	}
@@ -239,7 +246,7 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) (err error) {
 		expression := t.names[i]
 		if column.IsTime {
 			var zoneless bool
-			expression, zoneless = t.db.toMicros(t.names[i], t.types[i])
+			expression, zoneless = t.db.toMicros(t.names[i], t.types[i], column.IsExpiry)
 			if zoneless {
 				t.Zoneless = append(t.Zoneless, column.Name)
 			}
