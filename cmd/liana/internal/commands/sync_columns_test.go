@@ -102,6 +102,9 @@ func testSyncRefusesToChangeOtherColumns(c *syncCluster, db syncDatabase) {
 	c.syncOnce(source, "--policy", "skip").expect(c.T, 1, "a trigger changes the column `revision`")
 	db.want(contents, "1 2022")
 
+	db.exec("DROP TRIGGER revise", trigger+"SET NEW.likes = OLD.likes")
+	c.syncOnce(source).expect(c.T, 1, "a trigger changes the counts")
+
 	db.exec("DROP TRIGGER revise",
 		trigger+"IF NEW.likes <=> OLD.likes THEN SET NEW.revision = OLD.revision + 1; END IF")
 	c.syncOnce(source).expect(c.T, 0)

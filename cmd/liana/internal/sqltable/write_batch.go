@@ -98,7 +98,22 @@ func (b batch) apply(ctx context.Context, tx *sql.Tx, values map[string][]int64)
 		return result, t.explainDenial(err, other)
 	}
 	result.updated = uint64(len(locked))
-	return result, t.checkUnchanged(ctx, tx, other, locked, rows)
+	if err := t.checkUnchanged(ctx, tx, other, locked, rows); err != nil {
+		return result, err
+	}
+	return result, batch{table: t, ids: locked}.checkWritten(ctx, tx, values)
+}
+
+// checkWritten returns an error if the rows of the batch do not hold the values that have just been written to them.
+func (b batch) checkWritten(ctx context.Context, tx *sql.Tx, values map[string][]int64) error {
+	stale, _, err := b.findStale(ctx, tx, values)
+	if err != nil {
+		return err
+	}
+	if len(stale) > 0 {
+		return b.table.triggerError("changes the counts that are written")
+	}
+	return nil
 }
 
 // findStale returns the number of rows of each ID that needs an update, and the number of IDs that have a row. It

@@ -125,10 +125,19 @@ func (t *Table) checkUnchanged(
 
 		for i, name := range other.stored {
 			if string(row[keyEnd+i]) != string(old[keyEnd+i]) {
-				return fmt.Errorf("a trigger changes the column %s, so the update was rolled back; let the trigger "+
-					"ignore updates of the counts, as in IF NEW.%[2]s <=> OLD.%[2]s THEN ... END IF", name, t.names[1])
+				return t.triggerError("changes the column " + name)
 			}
 		}
 	}
 	return nil
+}
+
+// triggerError returns the error for an update that a trigger has interfered with.
+func (t *Table) triggerError(effect string) error {
+	var unchanged []string
+	for _, name := range t.names[1:] {
+		unchanged = append(unchanged, fmt.Sprintf("NEW.%s <=> OLD.%[1]s", name))
+	}
+	return fmt.Errorf("a trigger %s, so the update was rolled back; let the trigger ignore updates of the counts, "+
+		"as in IF %s THEN ... END IF", effect, strings.Join(unchanged, " AND "))
 }
