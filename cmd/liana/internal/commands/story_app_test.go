@@ -350,8 +350,8 @@ func (a *movingApp) writeRow(e storyEdge, request storyRow) error {
 			e.user, e.note)
 	}
 	return execSQL(a.votes, `INSERT INTO votes SELECT $1, id, $3, to_timestamp($4) FROM notes WHERE id = $2 FOR KEY SHARE
-		ON CONFLICT (user_id, note_id) DO UPDATE SET direction = $3, created_at = to_timestamp($4), deleted_at = NULL`,
-		e.user, e.note, request.direction, request.seconds)
+		ON CONFLICT (user_id, note_id) DO UPDATE SET score = $3, created_at = to_timestamp($4), deleted_at = NULL`,
+		e.user, e.note, map[string]int{"up": 1, "down": -1}[request.direction], request.seconds)
 }
 
 func (a *movingApp) readRow(e storyEdge) (row storyRow, err error) {
@@ -360,8 +360,9 @@ func (a *movingApp) readRow(e storyEdge) (row storyRow, err error) {
 		err = server.DB.QueryRow("SELECT UNIX_TIMESTAMP(created_at) FROM "+table+" WHERE user_id = ? AND note_id = ?",
 			e.user, e.note).Scan(&row.seconds)
 	} else {
-		err = a.votes.QueryRow(`SELECT extract(epoch FROM created_at)::bigint, direction FROM votes
-			WHERE user_id = $1 AND note_id = $2 AND deleted_at IS NULL`, e.user, e.note).
+		err = a.votes.QueryRow(`SELECT extract(epoch FROM created_at)::bigint,
+				CASE score WHEN 1 THEN 'up' ELSE 'down' END
+			FROM votes WHERE user_id = $1 AND note_id = $2 AND deleted_at IS NULL`, e.user, e.note).
 			Scan(&row.seconds, &row.direction)
 	}
 

@@ -151,9 +151,9 @@ func (s *story) createVotes(postgres *databaseServer) {
 	m := s.app.model
 	postgres.exec("root", "shop", "CREATE TABLE notes (id bigint PRIMARY KEY)",
 		fmt.Sprintf("INSERT INTO notes SELECT generate_series(0, %d)", m.popularNote()),
-		`CREATE TABLE votes (user_id bigint, note_id bigint, direction text, created_at timestamptz,
+		`CREATE TABLE votes (user_id bigint, note_id bigint, score int, created_at timestamptz,
 			deleted_at timestamptz, PRIMARY KEY (user_id, note_id))`,
-		fmt.Sprintf(`INSERT INTO votes SELECT u, note, 'up', to_timestamp(1600000000 + u + note)
+		fmt.Sprintf(`INSERT INTO votes SELECT u, note, 1, to_timestamp(1600000000 + u + note)
 			FROM generate_series(0, %d, 20) u, generate_series(u %% %[2]d, %[3]d, %[2]d) note`,
 			m.users-1, m.stride, m.popularNote()-1),
 		"CREATE INDEX ON votes (note_id)",

@@ -37,8 +37,6 @@ type edgeFile struct {
 	// fills byType.
 	mapping *Mapping
 	byType  map[string]*Mapping
-	// labels translates the values of the label column. It is nil if they are the labels.
-	labels map[string][]byte
 	// These are indexes into a row's fields, or -1.
 	typeIndex, timeIndex, labelIndex int
 	defaultTime                      int64
@@ -81,11 +79,6 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 	s.labelIndex = slices.Index(roles, "label")
 
 	m := &s.opts.Mapping
-	if s.labelIndex >= 0 && strings.Contains(m.Label, "=") {
-		if s.labels, err = parseLabelValues(m.Label); err != nil {
-			return err
-		}
-	}
 	if s.typeIndex >= 0 && m.Type == "" && m.From == "" && m.To == "" {
 		_, err = s.newMapping("type", "from", "to", now) // This only validates the columns.
 		return err
@@ -94,25 +87,9 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 	return err
 }
 
-// parseLabelValues parses LABEL=VALUE pairs, and returns the label of each value.
-func parseLabelValues(text string) (map[string][]byte, error) {
-	labels := make(map[string][]byte)
-	for entry := range strings.SplitSeq(text, ",") {
-		label, value, found := strings.Cut(entry, "=")
-		if _, repeats := labels[value]; !found || repeats {
-			return nil, cli.Usagef("--label: want LABEL=VALUE pairs with distinct values, as in up=1,down=-1; got %q",
-				text)
-		}
-		labels[value] = []byte(label)
-	}
-	return labels, nil
-}
-
 func (s *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mapping, error) {
 	m := &Mapping{Type: edgeType, From: from, To: to, Columns: s.roles, zone: s.zone, defaultTime: s.defaultTime}
-	if s.labels == nil {
-		m.Label = s.opts.Mapping.Label
-	}
+	m.Label = s.opts.Mapping.Label
 	m.ids = s.ids
 	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
 	m.allow1970 = s.opts.Allow1970 || s.columns.isExport
@@ -232,13 +209,8 @@ func (r *edgeRows) Next(context.Context) (out Row, err error) {
 		}
 	}
 
-	if s.labels != nil {
-		value := out.Fields[s.labelIndex]
-		if label, ok := s.labels[string(value)]; ok {
-			out.Fields[s.labelIndex] = label
-		} else if !out.excluded { // An excluded row needs no label to cancel another.
-			return out, rejectf("label: the value %.80q is not listed in --label", value)
-		}
+	if out.excluded && s.labelIndex >= 0 && strings.Contains(s.opts.Mapping.Label, "=") {
+		out.Fields[s.labelIndex] = nil // An excluded row needs no translation of its label to cancel another.
 	}
 
 	if s.timeIndex == len(out.Fields) { // The file has no time column, but --default-time is set.

@@ -31,11 +31,13 @@ type Mapping struct {
 	From    string `json:"from"`
 	To      string `json:"to"` // comma-separated TYPE or TYPE=VALUE entries
 	Columns string `json:"columns"`
-	Label   string `json:"label,omitempty"` // the label of every row
+	Label   string `json:"label,omitempty"` // the label of every row, or LABEL=VALUE pairs for the label column
 
 	zone     *time.Location // see timeParser.zone
 	ids      idFormat
 	spelling spelling
+	// labelOf translates the values of the label column. It is nil if they are the labels.
+	labelOf map[string]string
 	// allowDamaged accepts text that looks as if another tool had damaged it.
 	allowDamaged bool
 	// allow1970 accepts times in 1970. defaultTime, which stands in for a missing time, is always accepted.
@@ -118,7 +120,7 @@ func (m *Mapping) parserFor(name string) columnParser {
 	case "properties":
 		return propertiesColumn
 	case "label":
-		return labelColumn
+		return m.labelColumn
 	case "labels":
 		return labelsColumn
 	}

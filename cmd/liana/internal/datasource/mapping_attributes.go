@@ -23,9 +23,14 @@ func (m *Mapping) compileAttributes(roles []string) error {
 	}
 	labels := count("label")
 	expiries := count("expire_at")
-	if m.Label != "" {
+	if slices.Contains(roles, "label") && strings.Contains(m.Label, "=") {
+		if err := m.parseLabelValues(); err != nil {
+			return err
+		}
+	} else if m.Label != "" {
 		labels++
 	}
+
 	if labels > 1 || expiries > 1 {
 		return cli.Usagef("%s: want at most one expire_at column, and only one of the roles label and labels, "+
 			"or else %s; got %q", m.spelling.name("columns"), m.spelling.setting("label", "NAME"), m.Columns)
@@ -42,10 +47,32 @@ func (m *Mapping) needsLabel() bool {
 	return m != nil && m.def.Labels != graph.NoLabels && !m.provides.Labels
 }
 
-// labelColumn parses one label. An empty field sets none.
-func labelColumn(m *lianav1.Mutation, field []byte) error {
-	if len(field) > 0 {
-		m.Labels = []string{string(field)}
+// parseLabelValues reads m.Label as LABEL=VALUE pairs.
+func (m *Mapping) parseLabelValues() error {
+	m.labelOf = make(map[string]string)
+	for entry := range strings.SplitSeq(m.Label, ",") {
+		label, value, found := strings.Cut(entry, "=")
+		if _, repeats := m.labelOf[value]; !found || repeats {
+			return cli.Usagef("%s: want LABEL=VALUE pairs with distinct values, as in up=1,down=-1; got %q",
+				m.spelling.name("label"), m.Label)
+		}
+		m.labelOf[value] = label
+	}
+	return nil
+}
+
+// labelColumn parses one label. NULL and an empty label set none.
+func (m *Mapping) labelColumn(mutation *lianav1.Mutation, field []byte) error {
+	label := string(field)
+	if m.labelOf != nil && field != nil {
+		var ok bool
+		if label, ok = m.labelOf[label]; !ok {
+			return rejectf("label: the value %.80q is not listed in %s", field, m.spelling.mention("label"))
+		}
+	}
+
+	if label != "" {
+		mutation.Labels = []string{label}
 	}
 	return nil
 }
@@ -82,7 +109,7 @@ func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
 
 // applyOptions completes a mutation according to the options of its edge type, and checks it against them.
 func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
-	if m.Label != "" {
+	if m.Label != "" && m.labelOf == nil {
 		mutation.Labels = []string{m.Label}
 	}
 
