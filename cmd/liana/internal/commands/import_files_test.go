@@ -200,3 +200,11 @@ func TestBulkImportOfSeveralTypesResumes(t *testing.T) {
 		t.Errorf("got %q\n%s", r.stdout, r.stderr)
 	}
 }
+
+// Some publishers turn the size of the matrix into a comment, so that the first row is an edge.
+func TestMatrixMarketFileWithoutSizeKeepsFirstEdge(t *testing.T) {
+	t.Parallel()
+	_, addr := startFake(t)
+	file := writeTempFile(t, "%MatrixMarket matrix coordinate pattern general\n%9 9 2\n1 7\n2 7\n")
+	liana(importArgs(addr, file, "--columns", "src,dst")...).prints(t, 0, "created 2")
+}

@@ -72,8 +72,12 @@ var textFormats = []struct {
 		"convert it to CSV or to that form, but not with jq before 1.7, which rounds long IDs",
 	},
 	{regexp.MustCompile(`^\s*<(\?xml|(?i:!doctype|html)|graphml|gexf)`), "XML or HTML", convertRemedy},
-	{regexp.MustCompile(`^%%?MatrixMarket`), "a Matrix Market file, whose first row is not an edge",
-		pipeRemedy("grep -v ^% FILE | tail -n +2")},
+	{
+		// The row with the size of the matrix has three numbers. Some publishers turn it into a comment.
+		regexp.MustCompile(`^%%?MatrixMarket.*\n(%.*\n)*\s*\d+[ \t]+\d+[ \t]+\d+\s`), "a Matrix Market file",
+		"if its first row is the size of the matrix, " + pipeRemedy("grep -v ^% FILE | tail -n +2") +
+			"; if that row is an edge, omit the tail",
+	},
 	{regexp.MustCompile(`^(%.*\n)*\*(?i:vertices|network)\s`), "a Pajek file", edgeRemedy},
 	{regexp.MustCompile(`^(Creator .*\n)?\s*graph\s*\[`), "a GML file", edgeRemedy},
 	{regexp.MustCompile(`^(c( .*)?\n)*p [a-z]+ \d+ \d+\s`), "a DIMACS file", edgeRemedy},
