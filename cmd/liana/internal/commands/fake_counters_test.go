@@ -183,3 +183,9 @@ func (f *fakeServer) ExportCounters(
 	}
 	return stream.Send(part)
 }
+
+func (f *fakeServer) ListHiddenVertices(
+	*lianav1.ListHiddenVerticesRequest, grpc.ServerStreamingServer[lianav1.ListHiddenVerticesResponse],
+) error {
+	return nil
+}

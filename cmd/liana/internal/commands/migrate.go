@@ -73,7 +73,7 @@ If it is doubtful how a source should be read, nothing is imported, and the erro
 add to the file. Use --dry-run to see the tables that match, and how the first rows are read.
 
 --mode bulk is much faster, but needs an empty edge type and the admin role. Until the load ends,
-the edge type reads as empty and rejects writes.
+the edge type reads as empty and rejects writes. Counters and Redis keys always get ordinary writes.
 
 A counter is incremented by the difference between its values in the source and in Liana.
 
@@ -99,8 +99,18 @@ See "liana import edges --help" for the summary and for rejected rows.`,
 				}
 			}
 
-			return eachSource(env, sources, func(s *migrationfile.Source) error {
-				return importSource(cmd.Context(), env, s, flags)
+			if flags.Mode == "bulk" {
+				if err := checkBulkSources(sources); err != nil {
+					return err
+				}
+			}
+
+			return eachSource(env, sources, func(i int, s *migrationfile.Source) error {
+				err := importSource(cmd.Context(), env, s, flags)
+				if err != nil && !isFinding(err) && !flags.dryRun {
+					logRemaining(env, sources, i, flags.Mode == "bulk")
+				}
+				return err
 			})
 		},
 	}
@@ -110,8 +120,41 @@ See "liana import edges --help" for the summary and for rejected rows.`,
 	return cmd
 }
 
+func allowsBulk(s *migrationfile.Source) bool { return s.Table != nil && !s.Contents().HasCounters() }
+
+// checkBulkSources returns a usage error if one source would fill an edge type that a later one needs empty.
+func checkBulkSources(sources []*migrationfile.Source) error {
+	first := make(map[string]*migrationfile.Source)
+	for _, s := range sources {
+		for _, v := range s.Contents().Variants {
+			if other := first[v.EdgeType]; other != nil && other != s && allowsBulk(s) {
+				return cli.Usagef("--mode bulk: only one of the sources %s and %s can be loaded in bulk, because both "+
+					"have %s edges; name the larger one after the file, and then import the other with --mode online",
+					other.Name, s.Name, v.EdgeType)
+			}
+			first[v.EdgeType] = s
+		}
+	}
+	return nil
+}
+
+// logRemaining says how to continue after the import of sources[failed] has failed.
+func logRemaining(env *cli.Env, sources []*migrationfile.Source, failed int, bulk bool) {
+	if failed > 0 {
+		env.Logf("to continue without the finished sources, add after the file: %s", namesOf(sources[failed:]))
+	}
+	if bulk && failed+1 < len(sources) { // A bulk load refuses a source that it has loaded before.
+		env.Logf("if an earlier run has loaded %s, add after the file: %s",
+			sources[failed].Name, namesOf(sources[failed+1:]))
+	}
+}
+
 func importSource(ctx context.Context, env *cli.Env, s *migrationfile.Source, flags importFlags) error {
 	flags.Duplicates = s.Duplicates
+	if flags.Mode == "bulk" && !allowsBulk(s) {
+		env.Logf("importing with ordinary writes, because a bulk load takes only a table of edges")
+		flags.Mode = "online"
+	}
 	if flags.ProgressFile == "" {
 		flags.ProgressFile = s.Name + ".liana-progress"
 	}
@@ -228,28 +271,27 @@ func loadSources(path string, names []string) (all, selected []*migrationfile.So
 	return all, slices.DeleteFunc(slices.Clone(all), isOther), nil
 }
 
-// eachSource runs a step for each source. A step that has finished with findings, such as differences or skipped
-// rows, sets the exit code but does not stop the others.
-func eachSource(env *cli.Env, sources []*migrationfile.Source, step func(*migrationfile.Source) error) error {
+// eachSource runs a step for each source. Findings set the exit code, but do not stop the other sources.
+func eachSource(env *cli.Env, sources []*migrationfile.Source, step func(int, *migrationfile.Source) error) error {
 	var findings error
 	for i, s := range sources {
 		if len(sources) > 1 {
 			env.Logf("source %s:", s.Name)
 		}
 
-		err := step(s)
-		if exit, ok := errors.AsType[*cli.ExitError](err); ok && exit.Err == nil {
+		if err := step(i, s); isFinding(err) {
 			findings = err
-			continue
-		}
-		if err != nil && i > 0 {
-			env.Logf("to continue without the finished sources, add after the file: %s", namesOf(sources[i:]))
-		}
-		if err != nil {
+		} else if err != nil {
 			return err
 		}
 	}
 	return findings
+}
+
+// isFinding reports whether err is the exit code of a step that has finished, but found differences or skipped rows.
+func isFinding(err error) bool {
+	exit, ok := errors.AsType[*cli.ExitError](err)
+	return ok && exit.Err == nil
 }
 
 func namesOf(sources []*migrationfile.Source) string {

@@ -82,8 +82,12 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			hasEdges := func(s *migrationfile.Source) bool { return len(s.Contents().Variants) > 0 }
+			if !opts.Full && !slices.ContainsFunc(sources, hasEdges) {
+				return cli.Usagef("counters are not sampled; add --full to compare them")
+			}
 			for _, s := range sources {
-				if err := checkComparable(s, all, opts); err != nil {
+				if err := checkComparable(s, all); err != nil {
 					return err
 				}
 			}
@@ -97,7 +101,7 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 				}
 			}
 
-			return eachSource(env, sources, func(s *migrationfile.Source) error {
+			return eachSource(env, sources, func(_ int, s *migrationfile.Source) error {
 				return runVerify(cmd.Context(), env, s, opts)
 			})
 		},
@@ -108,11 +112,7 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 }
 
 // checkComparable returns a usage error if a comparison with one source of a file could not be right.
-func checkComparable(s *migrationfile.Source, all []*migrationfile.Source, opts verify.Options) error {
-	if !opts.Full && len(s.Contents().Variants) == 0 {
-		return cli.Usagef("source %s: counters are not sampled; add --full to compare them", s.Name)
-	}
-
+func checkComparable(s *migrationfile.Source, all []*migrationfile.Source) error {
 	for _, other := range all {
 		for _, variant := range s.Contents().Variants {
 			if other != s && slices.Contains(other.Contents().Variants, variant) {
@@ -128,6 +128,9 @@ func checkComparable(s *migrationfile.Source, all []*migrationfile.Source, opts 
 func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts verify.Options) error {
 	if !opts.Full && s.Contents().HasCounters() {
 		env.Logf("warning: counters are not sampled; add --full to compare them")
+	}
+	if !opts.Full && len(s.Contents().Variants) == 0 {
+		return nil
 	}
 	opts.Duplicates = s.Duplicates
 
@@ -193,8 +196,15 @@ func printVerifyReport(w io.Writer, v verify.Report) {
 	fmt.Fprintln(w)
 
 	if v.Lost > 0 {
-		fmt.Fprintf(w, "not repaired: %s that Liana wrote or deleted at the same or a later time than the source\n",
-			cli.Plural(v.Lost, "edge"))
+		fmt.Fprintf(w, "not repaired: %s that Liana wrote or deleted at the same or a later time than the source; "+
+			"remove conflicts from the edge type until the migration has finished\n", cli.Plural(v.Lost, "edge"))
+	}
+	if slices.ContainsFunc(v.Differences, func(d verify.Difference) bool { return d.Kind == "counter" }) {
+		fmt.Fprintln(w, "not repaired: counters; if the source has the right values, import it again")
+	}
+	if v.HiddenVertices > 0 {
+		fmt.Fprintf(w, "not compared: any hidden edges without a row; hidden vertices of these types: %d\n",
+			v.HiddenVertices)
 	}
 	if v.Skipped > 0 {
 		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, unhidden or deleted\n",

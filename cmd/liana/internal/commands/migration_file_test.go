@@ -112,6 +112,7 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"import", head + "  a: {urls: [redis://a, redis://b]}", "want one URL for Redis"},
 		{"import b", head + "  a: " + valid, `no source "b"; its sources are: a`},
 		{"import --rejects x", head + "  a: " + valid + "  b: " + valid, "--rejects applies to one source"},
+		{"import --mode bulk", head + "  a: " + valid + "  b: " + valid, "only one of the sources a and b"},
 		{"verify a", head + "  a: " + valid + "  b: " + valid, "a and b both have like edges to a note"},
 		{"verify --table u", head + "  a: " + valid, "add the key table"},
 		{"verify", head + "  a: {repair: true}", "belong on the command line"},
@@ -145,7 +146,8 @@ sources:
 	}
 
 	// A difference in one source neither stops nor hides the others.
-	migrate("import", "stars", "views").expect(t, 0)
+	migrate("import", "stars", "views", "--mode", "bulk").expect(t, 0)
+	migrate("verify", "stars", "views").expect(t, 0, "counters are not sampled")
 	r := migrate("verify", "--full")
 	r.expect(t, exitFaults, "source views")
 	if got := strings.Count(r.stdout, "no differences"); got != 2 {

@@ -137,6 +137,18 @@ func TestVerifyReportsMissingEdgeThatCannotBeLookedUp(t *testing.T) {
 	liana(m.repairArgs()...).prints(t, 0, "no differences")
 }
 
+// Neither side shows a hidden edge whose row is gone, so the comparison must say that it may have missed one.
+func TestVerifyReportsHiddenVertices(t *testing.T) {
+	t.Parallel()
+	m := startRedisMigration(t)
+	m.run("vertex hide note:1 --wait")
+	m.source.run("SREM likes:a 1")
+	liana(m.repairArgs()...).prints(t, 0, "not compared: any hidden edges")
+
+	m.run("vertex unhide note:1 --wait")
+	liana(m.repairArgs()...).prints(t, 0, "1 repaired")
+}
+
 // writeHook calls a function before each batch of writes.
 type writeHook struct {
 	lianav1.GraphClient

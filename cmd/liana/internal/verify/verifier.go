@@ -196,6 +196,9 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	if err := v.readStored(ctx, join); err != nil {
 		return err
 	}
+	if err := v.countHidden(ctx); err != nil {
+		return err
+	}
 
 	rows, err := v.source.Rows(ctx, nil, pageRows)
 	if err != nil {

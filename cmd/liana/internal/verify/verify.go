@@ -67,6 +67,9 @@ type Report struct {
 	Differences     []Difference `json:"differences"`
 	// Skipped counts the edges not compared because a vertex is hidden, or is being unhidden or deleted.
 	Skipped uint64 `json:"skipped_edges"`
+	// HiddenVertices counts the hidden vertices of the compared types, in a full comparison. Liana does not return
+	// their edges, so it may keep some that the source no longer has.
+	HiddenVertices uint64 `json:"hidden_vertices"`
 	// SkippedCounts is the number of edge lists whose length was not verified because it exceeds
 	// MaxNeighbors.
 	SkippedCounts uint64 `json:"skipped_counts"`

@@ -1,11 +1,14 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -74,4 +77,23 @@ func withoutInactive[T any](
 		}
 	}
 	return slices.DeleteFunc(items, func(item T) bool { return s.cached(verticesOf(item)) }), nil
+}
+
+// countHidden sets Report.HiddenVertices.
+func (v *verifier) countHidden(ctx context.Context) error {
+	if len(v.types) == 0 {
+		return nil
+	}
+
+	count := func(resp *lianav1.ListHiddenVerticesResponse) error {
+		for _, hidden := range resp.GetVertices() {
+			name := hidden.GetVertex().GetType()
+			if slices.ContainsFunc(v.types, func(t comparedType) bool { return t.from == name || t.to == name }) {
+				v.report.HiddenVertices++
+			}
+		}
+		return nil
+	}
+	return cli.Receive(ctx, cmp.Or(v.target.StallTimeout, time.Minute), v.target.Admin.ListHiddenVertices,
+		new(lianav1.ListHiddenVerticesRequest), count)
 }
