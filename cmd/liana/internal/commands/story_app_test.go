@@ -158,7 +158,7 @@ func (a *movingApp) setMode(mode writeMode) {
 	}
 }
 
-// start makes about perSecond requests, until stop is called.
+// start calls act perSecond times per second, until stop is called.
 func (a *movingApp) start(perSecond int) (stop func()) {
 	ctx, cancel := context.WithCancel(a.t.Context())
 	limiter := rate.NewLimiter(rate.Limit(perSecond), perSecond)

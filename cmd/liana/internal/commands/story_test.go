@@ -29,17 +29,19 @@ import (
 // with cascades, and the import is killed.
 func TestMoveIn(t *testing.T) {
 	t.Parallel()
-	newStory(t, 2560, 16).run(100)
+	newStory(t, 2560, 16, 3).run(100)
 }
 
 // BenchmarkMoveIn reports the time of each step of TestMoveIn, with about LIANA_LIKES likes and 500 requests per
-// second.
+// second, on one node with four shards.
 func BenchmarkMoveIn(b *testing.B) {
 	likes, err := strconv.Atoi(cmp.Or(os.Getenv("LIANA_LIKES"), "20000000"))
 	if err != nil || likes < 100_000 {
 		b.Fatal("LIANA_LIKES: want a number of at least 100000")
 	}
-	newStory(b, likes/notesPerUser, 128).run(500)
+
+	// Every fifth action has two requests. Three nodes would leave a small machine little time for the migration.
+	newStory(b, likes/notesPerUser, 128, 1).run(425)
 }
 
 const storySchema = `
@@ -58,7 +60,7 @@ type story struct {
 	guide, dir string
 }
 
-func newStory(t testing.TB, users, writers int) *story {
+func newStory(t testing.TB, users, writers, nodes int) *story {
 	guide, err := os.ReadFile("../../../../docs/migration.md")
 	if err != nil {
 		t.Fatal(err)
@@ -84,12 +86,24 @@ func newStory(t testing.TB, users, writers int) *story {
 		t.Fatal(err)
 	}
 
-	nodes := startThreeNodes(t, "--schema", testenv.WriteFile(t, "schema.yaml", storySchema))
-	addrs := nodes[0].Addr + "," + nodes[1].Addr + "," + nodes[2].Addr
+	addrs := startStoryNodes(t, nodes)
 	s.env = &cli.Env{Conn: cli.Conn{Addr: addrs, Timeout: time.Minute}, Console: cli.Console{Stderr: io.Discard}}
 	t.Cleanup(func() { s.env.Conn.Close() })
 	s.app.liana = s.env.Graph()
 	return s
+}
+
+// startStoryNodes starts a cluster of one or three nodes, and returns their addresses.
+func startStoryNodes(t testing.TB, n int) string {
+	schema := testenv.WriteFile(t, "schema.yaml", storySchema)
+	if n == 1 {
+		node := startLianad(t, "--schema", schema)
+		node.WaitReady(t)
+		return node.Addr
+	}
+
+	nodes := startThreeNodes(t, "--schema", schema)
+	return nodes[0].Addr + "," + nodes[1].Addr + "," + nodes[2].Addr
 }
 
 // createLikes fills the tables with the initial likes of the model. Each server has all notes.
@@ -244,9 +258,9 @@ func (s *story) repair() {
 	}
 }
 
-func (s *story) run(requestsPerSecond int) {
+func (s *story) run(actionsPerSecond int) {
 	app := s.app
-	stop := app.start(requestsPerSecond)
+	stop := app.start(actionsPerSecond)
 
 	s.step("dry run", func() { s.must("migrate import migration.yaml --dry-run") })
 	s.step("import that is killed", s.killImport)

@@ -149,6 +149,22 @@ func TestVerifyReportsHiddenVertices(t *testing.T) {
 	liana(m.repairArgs()...).prints(t, 0, "1 repaired")
 }
 
+// The scan sees a row that Liana lacks. The application then copies it, deletes it, and fails to copy the deletion.
+func TestRepairDeletesEdgeWhoseRowIsDeletedAfterScan(t *testing.T) {
+	t.Parallel()
+	m := startRedisMigration(t)
+	m.source.run("SADD likes:a 5")
+
+	report, err := verifyWithHook(t, m.repairArgs()[2:], func() {
+		m.run("edge add user:a like note:5")
+		m.source.run("SREM likes:a 5")
+	})
+	if err != nil || report.Repaired != 1 || report.DifferenceCount != 0 {
+		t.Errorf("got %+v and the error %v, want one repair", report, err)
+	}
+	wantEdges(t, m.addr, "like", []string{"a>1", "a>2", "a>3", "a>4"})
+}
+
 // writeHook calls a function before each batch of writes.
 type writeHook struct {
 	lianav1.GraphClient

@@ -152,9 +152,7 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 	m := &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: t.name, SrcId: id.src, DstType: t.to, DstId: id.dst}
 	switch {
 	case source == nil && v.state(id).mayHaveRow():
-		// The source scan found this edge, but the later lookup by ID did not. The row may have been
-		// deleted, but it may also still exist with an ID such as 007 instead of 7. Deleting the edge
-		// from Liana is not safe.
+		// The row is invalid, or has an ID such as 007 instead of 7, so the lookup says nothing about it.
 		return nil
 	case source == nil:
 		m.Op = lianav1.MutationOp_DELETE

@@ -107,7 +107,6 @@ func (v *verifier) lookupRows(ctx context.Context, ids []edgeID, scope lookupSco
 		}
 		err = v.readSource(ctx, rows, func(f edgeRecord, row *lianav1.Mutation) error {
 			if f.typeIndex == typeIndex {
-				v.state(f.edgeID).lookedUp = true
 				found[f.edgeID] = append(found[f.edgeID], sourceEdge{&f, row.SrcId != f.src})
 			}
 			return nil

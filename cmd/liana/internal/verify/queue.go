@@ -14,6 +14,13 @@ type suspect struct {
 	inSource bool
 	// table is where the rows of the edge are expected.
 	table datasource.TableNumber
+	// unfindable is as in edgeRecord.
+	unfindable bool
+}
+
+// suspectOf returns the suspect for a record of the source.
+func suspectOf(r *edgeRecord) suspect {
+	return suspect{edgeID: r.edgeID, inSource: true, table: r.table, unfindable: r.unfindable}
 }
 
 // suspectQueue keeps suspects on disk, so memory use does not depend on their number.
@@ -45,7 +52,7 @@ func (q *suspectQueue) add(s suspect) error {
 		side = sourceSide
 	}
 	q.len++
-	return q.sides[side].add(side, edgeRecord{edgeID: s.edgeID, table: s.table})
+	return q.sides[side].add(side, edgeRecord{edgeID: s.edgeID, table: s.table, unfindable: s.unfindable})
 }
 
 // eachBatch passes all suspects to fn, up to MaxSuspects at a time. The edges that only Liana has come first,
@@ -54,7 +61,9 @@ func (q *suspectQueue) eachBatch(fn func([]suspect) error) error {
 	var batch []suspect
 	for _, side := range []int{storedSide, sourceSide} {
 		err := q.sides[side].each(nil, func(p edgePair) error {
-			batch = append(batch, suspect{p.edgeID, side == sourceSide, p.sides[side].table})
+			s := suspectOf(p.sides[side])
+			s.inSource = side == sourceSide
+			batch = append(batch, s)
 			if len(batch) < MaxSuspects {
 				return nil
 			}

@@ -40,7 +40,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 		sampled[f.edgeID] = true
 		ids = append(ids, f.edgeID)
 		v.tallies[f.typeIndex].addSource(f.edgeID)
-		return suspects.add(suspect{f.edgeID, true, f.table})
+		return suspects.add(suspectOf(&f))
 	})
 	if err != nil {
 		return err

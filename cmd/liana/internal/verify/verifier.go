@@ -46,20 +46,14 @@ type edgeState struct {
 	tables []int
 	// hasRow is true if a row of the edge has been read, and hasInvalidRow if one of them was invalid.
 	hasRow, hasInvalidRow bool
-	// lookedUp is true if a lookup has returned a row of the edge.
-	lookedUp bool
+	// unfindable is true if the scan has seen a row of the edge that no lookup can find.
+	unfindable bool
 	// lost is true if the last repair has lost against a write or delete that is at least as new.
 	lost bool
 }
 
 // mayHaveRow reports whether the source may have a row of an edge for which a lookup has just found no valid one.
-// Until a lookup has returned the row that the scan saw, the row may be one that no lookup can find.
-func (s *edgeState) mayHaveRow() bool {
-	if s.hasInvalidRow {
-		return true
-	}
-	return s.hasRow && !s.lookedUp
-}
+func (s *edgeState) mayHaveRow() bool { return s.hasInvalidRow || s.unfindable }
 
 // state returns the state of an edge. Changes to that of an edge outside the batch have no effect.
 func (v *verifier) state(id edgeID) *edgeState {
@@ -284,7 +278,7 @@ func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
 			return nil
 		}
 		if isMissing || differs {
-			return suspects.add(suspect{p.edgeID, true, source.table})
+			return suspects.add(suspectOf(source))
 		}
 		return nil
 	})
@@ -344,7 +338,7 @@ func (v *verifier) beginBatch(batch []suspect) (ids []edgeID) {
 	clear(v.batch)
 	for _, s := range batch {
 		ids = append(ids, s.edgeID)
-		v.batch[s.edgeID] = &edgeState{tables: s.table.Indexes(), hasRow: s.inSource}
+		v.batch[s.edgeID] = &edgeState{tables: s.table.Indexes(), hasRow: s.inSource, unfindable: s.unfindable}
 	}
 	return ids
 }
@@ -392,8 +386,6 @@ func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *susp
 		if !differs[s.edgeID] {
 			continue
 		}
-
-		s.inSource = v.state(s.edgeID).hasRow // The recheck may have found an invalid row.
 		if err := confirmed.add(s); err != nil {
 			return err
 		}
@@ -453,8 +445,8 @@ func (v *verifier) recheck(
 		}
 		matched += uint64(len(ids) - len(mismatches))
 
-		// The first check saves further lookups. The last one finds the vertices that were hidden meanwhile.
-		if attempt == 1 || attempt >= maxRechecks {
+		// This check takes a call for each vertex, so it waits until the other differences have gone.
+		if attempt == maxRechecks {
 			all := len(mismatches)
 			endpoints := func(d mismatch) []vertexID { return v.endpoints(d.id) }
 			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, endpoints)

@@ -31,13 +31,13 @@ func TestRepairMutation(t *testing.T) {
 	if m := v.repairMutation(id, nil, stored); m.Op != lianav1.MutationOp_DELETE {
 		t.Errorf("extra edge: got %v, want a delete", m)
 	}
-	v.batch = map[edgeID]*edgeState{id: {hasRow: true}}
+	v.batch = map[edgeID]*edgeState{id: {hasRow: true, unfindable: true}}
 	if v.repairMutation(id, nil, stored) != nil {
-		t.Error("got a repair for an edge that was seen in the source, want none")
+		t.Error("got a repair for an edge whose row cannot be looked up, want none")
 	}
-	v.batch[id].lookedUp = true
+	v.batch[id].unfindable = false
 	if m := v.repairMutation(id, nil, stored); m.GetOp() != lianav1.MutationOp_DELETE {
-		t.Errorf("edge whose row a lookup has found earlier: got %v, want a delete", m)
+		t.Errorf("edge whose row has been deleted since the scan: got %v, want a delete", m)
 	}
 }
 
