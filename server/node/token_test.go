@@ -74,7 +74,7 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 	for _, w := range [][2]string{
 		{"Graph.AddEdge", `"edge": {` + edge + `}`}, {"Graph.UpdateEdge", `"edge": {` + edge + `}`},
 		{"Graph.ToggleEdge", `"edge": {` + edge + `}`}, {"Graph.DeleteEdge", edge},
-		{"Graph.MutateEdges", mutations},
+		{"Graph.MutateEdges", mutations}, {"Graph.MutateEdges", strings.ReplaceAll(mutations, "ADD", "DELETE")},
 		{"Counters.IncrBy", `"increment": {"delta": 1, ` + counter + `}`},
 		{"Counters.IncrByBatch", `"increments": [{"delta": 1, ` + counter + `}]`},
 		{"Counters.Set", counter}, {"Counters.Delete", counter},
