@@ -282,13 +282,13 @@ groups:
         annotations:
           summary: 'No consistency check of the cluster has succeeded for three scrub intervals.'
           description: 'liana cluster status shows what the scrub is waiting for. A clean liana check --repair also ends this alert.'
-      - alert: LianaShardsUnverified
-        expr: 'count by (job) (max by (job, shard) (liana_shard_unverified) > 0)'
-        for: 2h
+      - alert: LianaRepairUnfinished
+        expr: 'max by (job) (liana_health_problems{condition="needs_repair"}) > 0'
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value }} shards have had no clean check since a recovery.'
-          description: 'Edges may exist in only one direction, and adds are slower. Run liana check --repair.'
+          summary: 'Shards have needed a repair for 10 minutes, so counts may be wrong and vertex jobs wait.'
+          description: 'liana status shows the step of the repair, and liana cluster status what it is waiting for.'
       - alert: LianaBackupTooOld
         expr: 'time() - max by (job) (liana_backup_last_success_timestamp_seconds) > 25 * 3600'
         for: 1h

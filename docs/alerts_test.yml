@@ -212,25 +212,23 @@ tests:
               summary: 'No consistency check of the cluster has succeeded for three scrub intervals.'
               description: 'liana cluster status shows what the scrub is waiting for. A clean liana check --repair also ends this alert.'
       - {eval_time: 11h10m, alertname: LianaScrubOverdue, exp_alerts: []}
-  - name: unverified shards cause one alert for the cluster, until a check is clean
+  - name: a long repair causes one alert for the cluster, until it has ended
     interval: 5m
     input_series:
-      - series: 'liana_shard_unverified{job="liana",instance="a",shard="0"}'
-        values: '1x30 0x5'
-      - series: 'liana_shard_unverified{job="liana",instance="b",shard="0"}'
-        values: '1x30 0x5'
-      - series: 'liana_shard_unverified{job="liana",instance="a",shard="1"}'
-        values: '1x30 0x5'
+      - series: 'liana_health_problems{job="liana",instance="a",condition="needs_repair"}'
+        values: '1x4 0x5'
+      - series: 'liana_health_problems{job="liana",instance="b",condition="needs_repair"}'
+        values: '1x4 0x5'
     alert_rule_test:
-      - {eval_time: 1h50m, alertname: LianaShardsUnverified, exp_alerts: []}
-      - eval_time: 2h10m
-        alertname: LianaShardsUnverified
+      - {eval_time: 5m, alertname: LianaRepairUnfinished, exp_alerts: []}
+      - eval_time: 15m
+        alertname: LianaRepairUnfinished
         exp_alerts:
           - exp_labels: {job: liana, severity: warning}
             exp_annotations:
-              summary: '2 shards have had no clean check since a recovery.'
-              description: 'Edges may exist in only one direction, and adds are slower. Run liana check --repair.'
-      - {eval_time: 2h45m, alertname: LianaShardsUnverified, exp_alerts: []}
+              summary: 'Shards have needed a repair for 10 minutes, so counts may be wrong and vertex jobs wait.'
+              description: 'liana status shows the step of the repair, and liana cluster status what it is waiting for.'
+      - {eval_time: 30m, alertname: LianaRepairUnfinished, exp_alerts: []}
   - name: a lasting expiry lag causes a warning, until the shard has caught up
     interval: 5m
     input_series:

@@ -39,8 +39,8 @@ type ReplicaHealth struct {
 	LogAhead time.Duration
 	// HoldUsage is ChangeLogSize.HoldUsage. It is 0 on a follower.
 	HoldUsage float64
-	// Unverified is true from a recovery until the next clean check of the cluster.
-	Unverified bool
+	// NeedsRepair is true while the shard may disagree with the others, as after a recovery.
+	NeedsRepair bool
 	// Mismatches counts the changes that have contradicted a list since the last clean check.
 	Mismatches uint64
 }

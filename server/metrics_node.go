@@ -72,8 +72,6 @@ func (e emitter) shard(st replica.Status) {
 	e.counter("liana_shard_inverse_mismatches_total",
 		"Inverse edges (destination copies) corrected because they conflicted with an update from the source shard.",
 		float64(st.InverseMismatches), "shard", id)
-	e.gauge("liana_shard_unverified", "1 if the shard has had no clean and complete check since a recovery.",
-		boolToFloat(st.Unverified), "shard", id)
 	e.counter("liana_shard_early_deliveries_total",
 		"Deliveries from other shards that arrived out of order and waited for an earlier one.",
 		float64(st.EarlyDeliveries), "shard", id)

@@ -75,6 +75,28 @@ func (a *Archive) Check(ctx context.Context, progress func(check.Progress)) (che
 	return check.Offline(ctx, a.store, progress)
 }
 
+// NeedsRepair reports whether the backup was taken before the repair after a recovery had ended.
+func (a *Archive) NeedsRepair() (bool, error) {
+	for id := range a.shards { // any order: one match is enough
+		row, err := a.store.Get(nil, codec.AppendLocalKey(nil, id, codec.LocalRecoveries))
+		if errors.Is(err, kv.ErrNotFound) {
+			continue
+		}
+		if err != nil {
+			return false, err
+		}
+
+		recoveries, err := codec.DecodeRecoveries(row)
+		if err != nil {
+			return false, err
+		}
+		if recoveries.NeedsRepair() {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
 // Schema returns the newest schema of any shard in encoded form, and the highest position
 // that any shard has reached.
 func (a *Archive) Schema() (schema []byte, last graph.Position, err error) {

@@ -2,7 +2,6 @@ package check
 
 import (
 	"encoding/binary"
-	"fmt"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -38,46 +37,6 @@ func (b *buckets) addEdge(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.E
 func (b *buckets) addDerived(p DerivedPart) {
 	h := p.hash(b.seed)
 	b.sums[h%numBuckets] += (h | 1) * uint64(p.Sum-p.Value) // An odd factor keeps the product nonzero.
-}
-
-// Sums holds the totals of the hash buckets of several shards. Its length is 0 or a power of two. If it is less
-// than the number of buckets, several buckets share an element, so a mismatch makes all of them suspect.
-type Sums []uint64
-
-// Add returns the sum of s and a shard's buckets. It may modify s.
-func (s Sums) Add(buckets []uint64) (Sums, error) {
-	if len(buckets) != numBuckets {
-		return nil, fmt.Errorf("got %d hash buckets, want %d: the nodes run different versions",
-			len(buckets), numBuckets)
-	}
-	if len(s) == 0 {
-		s = make(Sums, numBuckets)
-	}
-
-	for i, sum := range buckets {
-		s[i%len(s)] += sum
-	}
-	return s, nil
-}
-
-// Fold returns a copy of s that takes only 8 KiB.
-func (s Sums) Fold() Sums {
-	const foldedLen = 1024
-	folded := make(Sums, min(len(s), foldedLen))
-	for i, sum := range s {
-		folded[i%foldedLen] += sum
-	}
-	return folded
-}
-
-// Suspects returns the buckets that may have a mismatch.
-func (s Sums) Suspects() (buckets []uint32) {
-	for _, first := range nonzero(s) {
-		for i := int(first); i < numBuckets; i += len(s) {
-			buckets = append(buckets, uint32(i))
-		}
-	}
-	return buckets
 }
 
 // nonzero returns the indexes of the hash buckets whose sum is not zero, which indicates a mismatch.

@@ -34,18 +34,23 @@ type Replica struct {
 type Host interface {
 	Replicas() []*Replica
 	Replica(shard uint32) (*Replica, error)
-	// Execute sends a command to the leader of a shard and waits until it is applied.
-	Execute(ctx context.Context, shard uint32, cmd []byte) error
+	// Execute sends a command to the leader of a shard and waits until it is applied. It returns the shard's position.
+	Execute(ctx context.Context, shard uint32, cmd []byte) (graph.Position, error)
 }
 
 // A Checker verifies and repairs the replicas of a running node. It is safe for concurrent use.
 type Checker struct {
 	host Host
 	meta *graph.Metadata
+	// scanning holds a value during a scan for a Comparison. The scans of a comparison need views from the same
+	// moment, but must not use one core each.
+	scanning chan struct{}
 }
 
 // New returns a Checker for the replicas of host.
-func New(host Host, meta *graph.Metadata) *Checker { return &Checker{host, meta} }
+func New(host Host, meta *graph.Metadata) *Checker {
+	return &Checker{host: host, meta: meta, scanning: make(chan struct{}, 1)}
+}
 
 // Check verifies the data on this node, concurrently with reads and writes. A stuck outbox counts as
 // a fault. progress, if non-nil, is called periodically.
@@ -135,5 +140,21 @@ func (c *Checker) withView(shard uint32, fn func(*view.View) error) error {
 		return fmt.Errorf("shard %d: %w", shard, err)
 	}
 	defer v.Release()
-	return fn(v)
+
+	return errors.Join(fn(v), v.Validate())
+}
+
+// scanInTurn calls scan once no other call of it is running.
+func (c *Checker) scanInTurn(ctx context.Context, scan func(context.Context) error) error {
+	select {
+	case c.scanning <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-c.scanning }()
+
+	if wait.IsBackground(ctx) {
+		ctx = wait.Background(ctx) // The wait must not count as work.
+	}
+	return scan(ctx)
 }

@@ -31,7 +31,8 @@ type Checksum struct {
 // be compared while writes continue. checkpoint is a nonzero ID that the caller chooses and later
 // passes to Checksum.
 func (c *Checker) Checkpoint(ctx context.Context, id uint32, checkpoint uint64) error {
-	return c.host.Execute(ctx, id, codec.EncodeCheckpoint(checkpoint))
+	_, err := c.host.Execute(ctx, id, codec.EncodeCheckpoint(checkpoint))
+	return err
 }
 
 // Checksum waits for the local replica of a shard to reach a checkpoint, and then hashes and

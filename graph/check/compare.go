@@ -4,29 +4,38 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 )
 
-// maxRechecks limits how often a mismatched edge is read again before it counts as skipped.
-const maxRechecks = 100
+const (
+	// maxRechecks limits how often a mismatched edge is read again before it counts as skipped.
+	maxRechecks = 100
+	// stableRechecks is how often in a row the same mismatch must be seen if other data in its slots keeps changing.
+	// To cause that, a client would have to add and delete one edge, with one time, in step with the check.
+	stableRechecks = 20
+)
 
 // A Source reads from a replica of the given shard. A [Checker] is the Source for local replicas.
 type Source interface {
 	// SumEdges assigns the shard's edges to hash buckets and returns the sum of the edge hashes in
 	// each bucket.
 	SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	// FindEdges returns up to 50,000 forward or inverse edges that hash to the given buckets.
-	FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]Entry, error)
+	// FindEdges calls found with batches of all forward and inverse edges that hash to the given buckets.
+	FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32, found func([]Entry) error) error
 	// ObserveEdges reads the given edges, and how far outbox delivery to and from the shard has progressed.
 	ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []Entry) (*Observation, error)
 	// SumDerived returns one checksum per hash bucket. The shard's derived counters are subtracted
 	// from the checksums, and the edge counts that such counters are derived from are added.
 	SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	// FindDerived returns the derived counters in the requested hash buckets. Each result holds the
-	// value that the shard stores and the number of the shard's edges that count toward that counter.
-	FindDerived(ctx context.Context, req DerivedRequest) (*DerivedParts, error)
+	// FindDerived calls found with the derived counters in the requested hash buckets. See DerivedParts.
+	FindDerived(ctx context.Context, req DerivedRequest, found func(*DerivedParts) error) error
+	// ReadLog returns the next rows of the shard's change log after a position.
+	ReadLog(ctx context.Context, shard uint32, after graph.Position) (*LogPage, error)
 }
 
 // A Comparison verifies the invariants that span shards and adds its results to Report.
@@ -37,6 +46,9 @@ type Comparison struct {
 	Schema  *graph.Schema
 	Seed    uint64 // hash seed; should be random
 	Report  *Report
+
+	// reached holds a position that each shard is known to have reached. A replica that is behind it is not read.
+	reached map[uint32]graph.Position
 }
 
 // A suspect is an edge whose forward and inverse copies differed when they were last read. Its
@@ -45,70 +57,112 @@ type suspect struct {
 	name   graph.EdgeName
 	at     [2]location
 	states [2]EntryState
+	stable int // consecutive rechecks that have seen the same mismatch, although pending deliveries had arrived
 }
 
-// CheckEdges compares all forward edges with their inverse edges.
+// suspectsOf returns a suspect for each edge whose type has not been dropped.
+func (c *Comparison) suspectsOf(names []graph.EdgeName) ([]suspect, error) {
+	var edges []suspect
+	for _, name := range names {
+		if c.Schema.EdgeTypeDropped(name.Type) {
+			continue
+		}
+
+		at, err := locate(c.Schema, name)
+		if err != nil {
+			return nil, err
+		}
+		edges = append(edges, suspect{name: name, at: at})
+	}
+	return edges, nil
+}
+
+// CheckEdges compares all forward edges with their inverse edges. Its memory does not depend on their number.
 func (c *Comparison) CheckEdges(ctx context.Context) error {
 	buckets, err := c.suspectBuckets(ctx, c.Source.SumEdges)
 	if err != nil {
 		return err
 	}
-	return c.CheckEdgeBuckets(ctx, buckets)
-}
-
-// CheckEdgeBuckets is the part of CheckEdges that follows the calls of Source.SumEdges.
-func (c *Comparison) CheckEdgeBuckets(ctx context.Context, buckets []uint32) error {
 	if len(buckets) == 0 {
 		return nil
 	}
 
-	var edges []suspect
-	index := map[graph.EdgeName]int{}
 	for _, id := range c.Shards {
-		entries, err := c.Source.FindEdges(ctx, id, c.Seed, buckets)
+		err := c.Source.FindEdges(ctx, id, c.Seed, buckets, func(entries []Entry) error {
+			return c.checkEntries(ctx, entries)
+		})
 		if err != nil {
 			return err
 		}
-		if len(entries) == maxResults {
-			c.Report.Skipped++ // The response may be truncated.
-		}
-
-		for _, e := range entries {
-			if c.Schema.EdgeTypeDropped(e.Type) {
-				continue // The shard has not applied the drop yet.
-			}
-			if _, ok := index[e.EdgeName]; !ok {
-				at, err := locate(c.Schema, e.EdgeName)
-				if err != nil {
-					return err
-				}
-				index[e.EdgeName] = len(edges)
-				edges = append(edges, suspect{name: e.EdgeName, at: at})
-			}
-			edges[index[e.EdgeName]].states[e.side()].Hash = e.Hash
-		}
 	}
-
-	return c.confirmEdges(ctx, slices.DeleteFunc(edges, suspect.matches))
+	return nil
 }
 
-func (e suspect) matches() bool { return e.states[forward].Hash == e.states[inverse].Hash }
+// checkEntries reports the entries that differ from the other copy of their edge.
+func (c *Comparison) checkEntries(ctx context.Context, entries []Entry) error {
+	var names []graph.EdgeName
+	isForward := map[graph.EdgeName]bool{}
+	for _, e := range entries {
+		if _, seen := isForward[e.EdgeName]; !seen {
+			names = append(names, e.EdgeName)
+		}
+		isForward[e.EdgeName] = isForward[e.EdgeName] || e.Forward
+	}
 
-// suspectBuckets adds up the bucket sums of all shards and returns the nonzero buckets.
+	edges, err := c.suspectsOf(names)
+	if err != nil {
+		return err
+	}
+	if _, err := c.observe(ctx, edges); err != nil {
+		return err
+	}
+
+	// If both copies exist, the comparison finds the edge twice. It reports the mismatch only for the forward copy.
+	edges = slices.DeleteFunc(edges, func(e suspect) bool {
+		return e.matches() || !isForward[e.name] && e.states[forward].Hash != 0
+	})
+	return c.confirmEdges(ctx, edges)
+}
+
+// matches reports whether both copies of the edge were read, and need no repair.
+func (e suspect) matches() bool {
+	fwd, inv := e.states[forward], e.states[inverse]
+	return fwd.Hash == inv.Hash && !fwd.Moved && !inv.Moved && !inv.LostID
+}
+
+// suspectBuckets adds up the bucket sums of all shards and returns the nonzero buckets. It starts all scans at once,
+// because every write between their starts makes another bucket suspect.
 func (c *Comparison) suspectBuckets(
 	ctx context.Context, sum func(ctx context.Context, shard uint32, seed uint64) ([]uint64, error),
 ) ([]uint32, error) {
-	var total Sums
+	var mu sync.Mutex
+	total := make([]uint64, numBuckets)
+
+	scans, ctx := errgroup.WithContext(ctx)
 	for _, id := range c.Shards {
-		sums, err := sum(ctx, id, c.Seed)
-		if err != nil {
-			return nil, err
-		}
-		if total, err = total.Add(sums); err != nil {
-			return nil, fmt.Errorf("shard %d: %w", id, err)
-		}
+		scans.Go(func() error {
+			sums, err := sum(ctx, id, c.Seed)
+			if err != nil {
+				return err
+			}
+			if len(sums) != numBuckets {
+				return fmt.Errorf("shard %d: got %d hash buckets, want %d: the nodes run different versions",
+					id, len(sums), numBuckets)
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			for i, sum := range sums {
+				total[i] += sum
+			}
+			return nil
+		})
 	}
-	return total.Suspects(), nil
+
+	if err := scans.Wait(); err != nil {
+		return nil, err
+	}
+	return nonzero(total), nil
 }
 
 // confirmEdges rereads each edge until it matches its inverse, is confirmed as a fault or is skipped.
@@ -128,11 +182,18 @@ func (c *Comparison) confirmEdges(ctx context.Context, edges []suspect) error {
 		undecided := edges[:0]
 		for i, e := range edges {
 			src, dst := c.shardAt(e.at[forward]), c.shardAt(e.at[inverse])
+			delivered := caughtUp(prev, cur, src, dst) && caughtUp(prev, cur, dst, src)
+			if !e.hasContentOf(before[i]) {
+				e.stable = 0
+			} else if delivered {
+				e.stable++
+			}
+
 			switch {
 			case e.states[forward].Moved || e.states[inverse].Moved:
 				c.Report.Skipped++
 			case e.matches():
-			case e.unchangedSince(before[i]) && caughtUp(prev, cur, src, dst) && caughtUp(prev, cur, dst, src):
+			case delivered && e.unchangedSince(before[i]), e.stable == stableRechecks:
 				c.reportEdge(e)
 			default:
 				undecided = append(undecided, e)
@@ -158,6 +219,10 @@ func (c *Comparison) shardAt(at location) uint32 { return c.ShardOf(graph.SlotOf
 func (e suspect) unchangedSince(old suspect) bool {
 	return old.states[forward].Before == e.states[forward].After &&
 		old.states[inverse].Before == e.states[inverse].After
+}
+
+func (e suspect) hasContentOf(old suspect) bool {
+	return old.states[forward].Hash == e.states[forward].Hash && old.states[inverse].Hash == e.states[inverse].Hash
 }
 
 // caughtUp reports whether a mismatch between two shards can no longer be explained by outbox records in
@@ -187,6 +252,10 @@ func (c *Comparison) observe(ctx context.Context, edges []suspect) (map[uint32]*
 		if err != nil {
 			return nil, err
 		}
+		if obs.Position < c.reached[id] {
+			return nil, fmt.Errorf("shard %d: %w", id, graph.ErrReplicaBehind)
+		}
+
 		responses[id] = obs
 		for i, target := range targets[id] {
 			*target = obs.Entries[i]
@@ -202,6 +271,8 @@ func (c *Comparison) reportEdge(e suspect) {
 	switch fwd, inv := e.states[forward], e.states[inverse]; {
 	case fwd.Hash == 0:
 		problem = "the inverse edge has no forward edge"
+	case inv.LostID:
+		problem = "a recovery has lost the string ID of the destination"
 	case inv.Hash == 0:
 		problem = "the inverse edge is missing"
 	case fwd.Time != inv.Time:
@@ -213,37 +284,51 @@ func (c *Comparison) reportEdge(e suspect) {
 		kind = "hidden " + kind
 	}
 	src, dst := e.at[forward], e.at[inverse]
-	c.Report.Faultf("%s edge %s -> %s: %s (source in shard %d, destination in shard %d)",
+	c.Report.repairableFaultf("%s edge %s -> %s: %s (source in shard %d, destination in shard %d)",
 		kind, c.Schema.DescribeVertex(src.list.Vertex), c.Schema.DescribeVertex(dst.list.Vertex), problem,
 		c.shardAt(src), c.shardAt(dst))
 	c.Report.Repairs.addEdge(e.name)
 }
 
-// WaitForDeliveries waits until every outbox record that the shards had queued for each other
-// before the call has been delivered.
-func WaitForDeliveries(ctx context.Context, src Source, shards []uint32) error {
-	sent := map[uint32]map[uint32]graph.Position{}
-	for _, id := range shards {
-		obs, err := src.ObserveEdges(ctx, id, 0, nil)
-		if err != nil {
-			return err
-		}
-		sent[id] = obs.Sent
+// WaitForDeliveries waits until every outbox record that the shards had queued for each other before the call has
+// been delivered. It returns an observation of each shard from after that. It fails with graph.ErrReplicaBehind if
+// a split has created a shard that c lacks.
+func (c *Comparison) WaitForDeliveries(ctx context.Context) (map[uint32]*Observation, error) {
+	senders, err := c.observeUntil(ctx, func(id uint32, obs *Observation) bool { return obs.Position >= c.reached[id] })
+	if err != nil {
+		return nil, err
 	}
 
-	for _, to := range shards {
-		for {
-			obs, err := src.ObserveEdges(ctx, to, 0, nil)
+	return c.observeUntil(ctx, func(to uint32, obs *Observation) bool {
+		isPending := func(from uint32) bool { return obs.Received[from] < senders[from].Sent[to] }
+		return obs.Position >= senders[to].Position && !slices.ContainsFunc(c.Shards, isPending)
+	})
+}
+
+// observeUntil returns an observation of each shard for which ok is true.
+func (c *Comparison) observeUntil(
+	ctx context.Context, ok func(shard uint32, obs *Observation) bool,
+) (map[uint32]*Observation, error) {
+	all := map[uint32]*Observation{}
+	slots := 0
+	for _, id := range c.Shards {
+		for all[id] == nil {
+			obs, err := c.Source.ObserveEdges(ctx, id, 0, nil)
 			if err != nil {
-				return err
+				return nil, err
 			}
-			if !slices.ContainsFunc(shards, func(from uint32) bool { return obs.Received[from] < sent[from][to] }) {
-				break
-			}
-			if err := wait.Sleep(ctx, pollInterval); err != nil {
-				return err
+
+			if ok(id, obs) {
+				all[id] = obs
+				slots += obs.Slots
+			} else if err := wait.Sleep(ctx, pollInterval); err != nil {
+				return nil, fmt.Errorf("waiting for the deliveries to shard %d: %w", id, err)
 			}
 		}
 	}
-	return nil
+
+	if slots != graph.NumSlots {
+		return nil, fmt.Errorf("a shard is being split: %w", graph.ErrReplicaBehind)
+	}
+	return all, nil
 }

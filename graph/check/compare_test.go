@@ -70,8 +70,11 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 			[]Observation{observed(7, 9, 0, 5, 1)}, 0, 0, "",
 		},
 		"never delivered": {[]Observation{observed(7, 5, 5, 0, 2)}, []Observation{observed(0, 9, 0, 4, 1)}, 0, 1, ""},
-		"always changing": {alwaysChanging(), []Observation{observed(0, 9, 0, 100, 1)}, 0, 1, ""},
-		"slot moved":      {[]Observation{moved}, []Observation{observed(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"always changing": {changingSlot(1), []Observation{observed(0, 9, 0, 100, 1)}, 0, 1, ""},
+		"lost in a busy slot": {
+			changingSlot(0), []Observation{observed(0, 9, 0, 100, 1)}, 1, 0, "inverse edge is missing",
+		},
+		"slot moved": {[]Observation{moved}, []Observation{observed(0, 9, 0, 4, 1)}, 0, 1, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			comparison := newComparison(scriptedSource{script: map[uint32][]Observation{1: c.src, 2: c.dst}})
@@ -91,9 +94,10 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 	}
 }
 
-func alwaysChanging() (out []Observation) {
+// changingSlot returns observations of a slot that changes each time. The edge's content changes by step.
+func changingSlot(step uint64) (out []Observation) {
 	for i := range uint64(maxRechecks + 2) {
-		out = append(out, observed(7, graph.Position(i), graph.Position(i), 0, 2))
+		out = append(out, observed(7+i*step, graph.Position(i), 100, 0, 2))
 	}
 	return out
 }

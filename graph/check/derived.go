@@ -3,10 +3,13 @@ package check
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"time"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -21,11 +24,10 @@ const (
 	// maxDerivedBuckets limits the mismatched hash buckets of derived counters that one check
 	// examines. The next check uses a different hash seed and therefore examines different counters.
 	maxDerivedBuckets = 4096
-	// slowDerivedAttempt limits retries of the check of derived counters. An inconclusive attempt
-	// that took longer than this is not retried. The retry would be just as slow, so the outbox
-	// records that it needs would again be deleted before it could read them.
-	slowDerivedAttempt = 2 * time.Second
 )
+
+// errRetry ends an attempt to compare derived counters that cannot be conclusive.
+var errRetry = errors.New("the shards' views do not fit together")
 
 // A DerivedPart holds one shard's data for a derived counter, which is a counter computed from edge counts.
 type DerivedPart struct {
@@ -55,15 +57,14 @@ type DerivedRequest struct {
 	Received map[uint32]graph.Position
 }
 
-// DerivedParts is the response to a DerivedRequest. All its fields are read from the same snapshot
-// of the shard.
+// DerivedParts is a part of the response to a DerivedRequest, all of which is read from one view of the shard. The
+// first one precedes the scan, and has all fields but Parts. The others have only Parts.
 type DerivedParts struct {
 	Parts    []DerivedPart
 	Received map[uint32]graph.Position // last outbox position applied, by sending shard
 	Slots    int                       // number of slots that the shard owns
-	// Retry reports that Parts is empty and the comparison must start over. It is set if the outbox
-	// records after the positions in DerivedRequest.Received have been deleted, if this replica has
-	// not reached those positions yet, or if the response would be too large.
+	// Retry reports that the comparison must start over. It is set if the outbox records after the positions in
+	// DerivedRequest.Received have been deleted, or if this replica has not reached those positions yet.
 	Retry bool
 }
 
@@ -118,7 +119,7 @@ func (c *Comparison) CheckDerivedBuckets(ctx context.Context, buckets []uint32) 
 	}
 
 	for _, p := range wrong.sorted() {
-		c.Report.Faultf("%s %s: the derived counter is %d, but its edges add up to %d",
+		c.Report.repairableFaultf("%s %s: the derived counter is %d, but its edges add up to %d",
 			c.Schema.DescribeVertex(p.Owner), metricName(c.Schema, p.Owner.Type, p.Metric), p.Value, p.Sum)
 		c.Report.Repairs.Derived = append(c.Report.Repairs.Derived, DerivedFault(p))
 	}
@@ -133,20 +134,18 @@ func (c *Comparison) findWrongDerived(
 ) (wrong derivedSums, conclusive bool, err error) {
 	var prev derivedSums
 	for range maxDerivedAttempts {
-		start := time.Now()
-		cur, ok, err := c.diffDerived(ctx, buckets)
+		cur, err := c.diffDerived(ctx, buckets)
 		switch {
+		case errors.Is(err, errRetry):
 		case err != nil:
 			return nil, false, err
-		case ok && (len(cur) == 0 || prev != nil):
+		case len(cur) == 0 || prev != nil:
 			maps.DeleteFunc(cur, func(k derivedKey, p DerivedPart) bool {
 				return prev[k].Value-prev[k].Sum != p.Value-p.Sum
 			})
 			return cur, true, nil
-		case ok:
+		default:
 			prev = cur
-		case time.Since(start) > slowDerivedAttempt:
-			return nil, false, nil
 		}
 
 		if err := wait.Sleep(ctx, pollInterval); err != nil {
@@ -156,111 +155,167 @@ func (c *Comparison) findWrongDerived(
 	return nil, false, nil
 }
 
-// diffDerived makes one attempt to find the derived counters whose stored values differ from their edge counts.
-func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (diff derivedSums, conclusive bool, err error) {
-	diff = derivedSums{}
-	cursors := map[uint32]map[uint32]graph.Position{} // by receiver, then sender
-	for _, outgoing := range []bool{false, true} {
-		slots := 0
+// diffDerived makes one attempt to find the derived counters whose stored values differ from their edge counts. It
+// returns errRetry if another attempt is needed.
+//
+// An outbox keeps a delivered record for at most a second. The senders therefore take their views as soon as the
+// receivers have taken theirs, and do not wait for the receivers' scans.
+func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (derivedSums, error) {
+	var mu sync.Mutex
+	diff := derivedSums{}
+	scans, ctx := errgroup.WithContext(ctx)
+
+	// start starts a scan of each shard, and returns the first response of each.
+	start := func(request func(shard uint32) DerivedRequest) (map[uint32]*DerivedParts, error) {
+		starts := map[uint32]chan *DerivedParts{}
 		for _, id := range c.Shards {
-			req := DerivedRequest{Shard: id, Seed: c.Seed, Buckets: buckets, Outgoing: outgoing}
-			if outgoing {
-				req.Received = map[uint32]graph.Position{}
-				for _, to := range c.Shards {
-					req.Received[to] = cursors[to][id]
-				}
-			}
+			started := make(chan *DerivedParts, 1)
+			starts[id] = started
+			scans.Go(func() error {
+				return c.Source.FindDerived(ctx, request(id), func(resp *DerivedParts) error {
+					if len(resp.Parts) == 0 {
+						started <- resp
+					}
 
-			resp, err := c.Source.FindDerived(ctx, req)
-			if err != nil {
-				return nil, false, err
-			}
-			if resp.Retry {
-				return nil, false, nil
-			}
-
-			if !outgoing {
-				cursors[id] = resp.Received
-			}
-			slots += resp.Slots
-			diff.add(resp.Parts...)
+					mu.Lock()
+					defer mu.Unlock()
+					diff.add(resp.Parts...)
+					return nil
+				})
+			})
 		}
+		return awaitStarts(ctx, starts)
+	}
 
-		if slots != graph.NumSlots {
-			return nil, false, nil // A shard was split, and its child is not in c.Shards.
-		}
+	receivers, err := start(func(id uint32) DerivedRequest {
+		return DerivedRequest{Shard: id, Seed: c.Seed, Buckets: buckets}
+	})
+	if err == nil {
+		_, err = start(func(id uint32) DerivedRequest {
+			received := map[uint32]graph.Position{}
+			for _, to := range c.Shards {
+				received[to] = receivers[to].Received[id]
+			}
+			return DerivedRequest{Shard: id, Seed: c.Seed, Buckets: buckets, Outgoing: true, Received: received}
+		})
+	}
+
+	// This ends the scans if err is not nil. The group keeps the first error, which is that of a scan if one failed.
+	scans.Go(func() error { return err })
+	if err := scans.Wait(); err != nil {
+		return nil, err
 	}
 
 	maps.DeleteFunc(diff, func(_ derivedKey, p DerivedPart) bool {
 		return p.Value == p.Sum || c.Schema.MetricDropped(p.Owner.Type, p.Metric)
 	})
-	return diff, true, nil
+	return diff, nil
+}
+
+// awaitStarts receives the first response of each shard.
+func awaitStarts(ctx context.Context, starts map[uint32]chan *DerivedParts) (map[uint32]*DerivedParts, error) {
+	first := map[uint32]*DerivedParts{}
+	slots := 0
+	for id, started := range starts { // any order: all of them are needed
+		select {
+		case first[id] = <-started:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+
+		if first[id].Retry {
+			return nil, errRetry
+		}
+		slots += first[id].Slots
+	}
+
+	if slots != graph.NumSlots {
+		return nil, errRetry // A shard was split, and its child is not among the shards.
+	}
+	return first, nil
 }
 
 // SumDerived implements [Source].
 func (c *Checker) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
 	b := newBuckets(seed)
-	return b.sums, c.withView(shard, func(v *view.View) error { return forEachPart(ctx, v, b.addDerived) })
+	return b.sums, c.withView(shard, func(v *view.View) error {
+		return c.scanInTurn(ctx, func(ctx context.Context) error { return forEachPart(ctx, v, b.addDerived) })
+	})
 }
 
 // FindDerived implements [Source].
-func (c *Checker) FindDerived(ctx context.Context, req DerivedRequest) (*DerivedParts, error) {
-	resp := &DerivedParts{}
-	return resp, c.withView(req.Shard, func(v *view.View) error { return resp.read(ctx, v, req) })
-}
-
-func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedRequest) error {
-	streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
-	if err != nil {
-		return fmt.Errorf("shard %d: %w", v.Shard, err)
-	}
-	_, r.Received = streamPositions(streams)
-	if v.Descriptor != nil {
-		r.Slots = int(v.Descriptor.Last-v.Descriptor.First) + 1
-	}
-
-	wanted := bucketSet(req.Buckets)
+func (c *Checker) FindDerived(ctx context.Context, req DerivedRequest, found func(*DerivedParts) error) error {
 	sums := derivedSums{}
-	add := func(p DerivedPart) {
-		if !r.Retry && wanted[p.hash(req.Seed)%numBuckets] && v.Descriptor.Owns(graph.SlotOf(p.Owner)) != req.Outgoing {
-			sums.add(p)
-			r.Retry = len(sums) > maxResults
+	wanted := bucketSet(req.Buckets)
+	err := c.withView(req.Shard, func(v *view.View) error {
+		add := func(p DerivedPart) {
+			if wanted[p.hash(req.Seed)%numBuckets] && v.Descriptor.Owns(graph.SlotOf(p.Owner)) != req.Outgoing {
+				sums.add(p)
+			}
+		}
+
+		first, err := subtractUndelivered(v, req.Received, add)
+		if err != nil {
+			return err
+		}
+		if err := found(first); err != nil {
+			return err
+		}
+		if first.Retry {
+			clear(sums)
+			return nil
+		}
+
+		return c.scanInTurn(ctx, func(ctx context.Context) error { return forEachPart(ctx, v, add) })
+	})
+	if err != nil {
+		return err
+	}
+
+	for parts := range slices.Chunk(sums.sorted(), suspectBatchSize) {
+		if err := found(&DerivedParts{Parts: parts}); err != nil {
+			return err
 		}
 	}
+	return nil
+}
 
-	// Subtract the counter updates in the outbox that their destination shards had not yet applied.
-	for to, cursor := range req.Received { // any order: addition commutes
+// subtractUndelivered calls add with the negated counter updates in v's outbox that follow the given positions of
+// their receivers. It returns the first response to a DerivedRequest.
+func subtractUndelivered(
+	v *view.View, received map[uint32]graph.Position, add func(DerivedPart),
+) (*DerivedParts, error) {
+	streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
+	if err != nil {
+		return nil, fmt.Errorf("shard %d: %w", v.Shard, err)
+	}
+
+	for to, cursor := range received { // any order: addition commutes
 		s := streams[to]
 		trimmed := s != nil && cursor < s.Trimmed
 		if trimmed || cursor > v.Position {
-			r.Retry = true
-			return nil
+			return &DerivedParts{Retry: true}, nil
 		}
+
 		err := forEachOutboxRecord(v, to, cursor, func(rec *codec.Record) {
 			if rec.Kind == codec.RecDerived && !v.Schema.MetricDropped(rec.List.Vertex.Type, rec.Metric) {
 				add(DerivedPart{Owner: rec.List.Vertex, Metric: rec.Metric, Sum: -rec.Value})
 			}
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
 
-	if err := forEachPart(ctx, v, add); err != nil {
-		return err
-	}
-	if r.Retry {
-		return nil
-	}
-
-	r.Parts = sums.sorted()
-	return nil
+	first := &DerivedParts{Slots: ownedSlots(v)}
+	_, first.Received = streamPositions(streams)
+	return first, nil
 }
 
 // forEachPart calls fn for each derived counter that v stores, and for each edge count in v that
 // contributes to a derived counter.
 func forEachPart(ctx context.Context, v *view.View, fn func(DerivedPart)) error {
-	if v.Schema == nil || v.Descriptor == nil {
+	if v.Schema == nil || v.Descriptor == nil || len(v.Schema.DerivedCounters()) == 0 {
 		return nil
 	}
 	return v.Scan(ctx, func(row *view.StoredRow) error { return forEachPartInRow(ctx, v, row, fn) })

@@ -3,6 +3,7 @@ package check
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
@@ -11,8 +12,10 @@ import (
 
 // derivedStub is a shard that stores or contributes to one derived counter.
 type derivedStub struct {
-	own      DerivedParts // the counters that the shard stores
-	others   DerivedParts // its contributions to other shards
+	own    DerivedParts // the counters that the shard stores
+	others DerivedParts // its contributions to other shards
+
+	mu       sync.Mutex
 	requests []DerivedRequest
 }
 
@@ -27,13 +30,26 @@ func (derivedSource) SumDerived(context.Context, uint32, uint64) ([]uint64, erro
 	return sums, nil
 }
 
-func (d derivedSource) FindDerived(_ context.Context, req DerivedRequest) (*DerivedParts, error) {
+func (d derivedSource) FindDerived(_ context.Context, req DerivedRequest, found func(*DerivedParts) error) error {
 	s := d.shards[req.Shard]
+	s.mu.Lock()
 	s.requests = append(s.requests, req)
+	s.mu.Unlock()
+
+	first := s.own
 	if req.Outgoing {
-		return &s.others, nil
+		first = s.others
 	}
-	return &s.own, nil
+	parts := first.Parts
+	first.Parts = nil
+	if err := found(&first); err != nil {
+		return err
+	}
+
+	if len(parts) == 0 {
+		return nil
+	}
+	return found(&DerivedParts{Parts: parts})
 }
 
 // Contributions must be read at the stream positions that the counter's shard has received.

@@ -24,6 +24,9 @@
 //   - Everything received at the first observation was sent by the second, which rules out a
 //     lagging replica of the sender.
 //
+// The slot of a popular vertex changes all the time. There, 20 observations of the same mismatch replace the first
+// condition.
+//
 // # Derived counters
 //
 // Derived counters use buckets too: each shard adds what its lists contribute to a counter and
@@ -36,5 +39,15 @@
 //
 // Repairs are Raft commands, so they are ordered with concurrent writes. The forward edge is the
 // source of truth. An unreadable forward list can only be replaced from another replica, or by a
-// restore. The same holds for an inverse list that has stopped its replica.
+// restore.
+//
+// # Repair after a recovery
+//
+// A recovery cuts the log of each shard at a different moment, so some outbox records survive at only one of their
+// two ends. Each shard notes which positions those are, and both ends log every record. [Checker.RepairFromLogs]
+// therefore reads only the last moments of the change logs. It repeats the deletions of jobs, sends the forward copy
+// of each edge that differs, and adds or subtracts the lost changes of derived counters.
+//
+// The shards then pass through a last stage together, so that an interrupted repair can still read what each has
+// lost. If the logs do not name everything, the shards wait for a clean check of all data instead.
 package check

@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/lianadb/liana/edgelist"
@@ -10,12 +9,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 )
-
-// maxResults limits the number of edges or counters in one FindEdges or FindDerived response.
-const maxResults = 50_000
-
-// errEnoughResults ends a scan that has found maxResults edges.
-var errEnoughResults = errors.New("enough results")
 
 // An Entry is the forward or the inverse copy of an edge.
 type Entry struct {
@@ -86,48 +79,55 @@ type EntryState struct {
 	// Moved reports that the edge could not be read, because the shard does not serve its hash slot
 	// or its edge type was dropped.
 	Moved bool
+	// LostID reports that a recovery has lost the string ID of the vertex that stores the entry.
+	LostID bool
 }
 
 // An Observation holds the state of some edges and of outbox delivery, read from one snapshot of a shard.
 type Observation struct {
 	Entries        []EntryState              // in request order
 	Sent, Received map[uint32]graph.Position // position of the last outbox record, by remote shard
-	// Incident is nonzero if a recovery may have lost changes since the last clean check. See Checker.MarkVerified.
-	Incident uint64
+	Position       graph.Position            // of the shard's last change
+	Slots          int                       // number of slots that the shard owns
+	Recoveries     Recoveries
 }
 
 // SumEdges implements [Source].
 func (c *Checker) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
 	b := newBuckets(seed)
+	add := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
+		b.addEdge(def, l, e)
+		return nil
+	}
+
 	return b.sums, c.withView(shard, func(v *view.View) error {
-		return forEachEntry(ctx, v, nil, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
-			b.addEdge(def, l, e)
-			return nil
-		})
+		return c.scanInTurn(ctx, func(ctx context.Context) error { return forEachEntry(ctx, v, nil, add) })
 	})
 }
 
 // FindEdges implements [Source].
 func (c *Checker) FindEdges(
-	ctx context.Context, shard uint32, seed uint64, buckets []uint32,
-) (found []Entry, err error) {
+	ctx context.Context, shard uint32, seed uint64, buckets []uint32, found func([]Entry) error,
+) error {
 	wanted := bucketSet(buckets)
-	err = c.withView(shard, func(v *view.View) error {
-		return forEachEntry(ctx, v, nil, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
-			if entry, bucket, paired := newEntry(seed, def, l, e); paired && wanted[bucket] {
-				found = append(found, entry)
-			}
-			if len(found) == maxResults {
-				return errEnoughResults
-			}
+	var batch []Entry
+	add := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
+		if entry, bucket, paired := newEntry(seed, def, l, e); paired && wanted[bucket] {
+			batch = append(batch, entry)
+		}
+		if len(batch) < suspectBatchSize {
 			return nil
-		})
-	})
+		}
 
-	if errors.Is(err, errEnoughResults) {
-		return found, nil
+		full := batch
+		batch = nil
+		return found(full)
 	}
-	return found, err
+
+	if err := c.withView(shard, func(v *view.View) error { return forEachEntry(ctx, v, nil, add) }); err != nil {
+		return err
+	}
+	return found(batch)
 }
 
 // ObserveEdges implements [Source].
@@ -176,9 +176,9 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 		return nil, fmt.Errorf("shard %d: %w", shard, err)
 	}
 	obs.Sent, obs.Received = streamPositions(streams)
-	if v.Recoveries.Unverified {
-		obs.Incident = v.Recoveries.Incident
-	}
+	obs.Position = v.Position
+	obs.Slots = ownedSlots(v)
+	obs.Recoveries = v.Recoveries
 
 	for i, at := range locations {
 		entry := &obs.Entries[i]
@@ -203,9 +203,15 @@ func (s *EntryState) read(v *view.View, seed uint64, name graph.EdgeName, at loc
 		return err
 	}
 	e, ok, err := list.Get(at.neighbor)
-	if ok {
-		s.Hash = hashContent(hashName(seed, name), &e, name.Hidden)
-		s.Time = e.Time
+	if err != nil {
+		return err
 	}
+	if !ok {
+		return nil
+	}
+
+	s.Hash = hashContent(hashName(seed, name), &e, name.Hidden)
+	s.Time = e.Time
+	s.LostID, err = hasLostStringID(v, at.list.Vertex)
 	return err
 }

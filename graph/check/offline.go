@@ -113,7 +113,9 @@ func (h offlineHost) Replica(id uint32) (*Replica, error) {
 	return &Replica{Views: h[id].Views(), Acquire: h[id].Views().Acquire}, nil
 }
 
-func (offlineHost) Execute(context.Context, uint32, []byte) error { return errors.ErrUnsupported }
+func (offlineHost) Execute(context.Context, uint32, []byte) (graph.Position, error) {
+	return 0, errors.ErrUnsupported
+}
 
 // forEachUndelivered calls fn with the outbox records that their receivers have not applied. All
 // records for a shard on another node count as undelivered.

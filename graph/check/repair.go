@@ -69,7 +69,7 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 		if err != nil {
 			return
 		}
-		if err = c.host.Execute(ctx, shard, cmd); err != nil {
+		if _, err = c.host.Execute(ctx, shard, cmd); err != nil {
 			err = fmt.Errorf("shard %d: %w", shard, err)
 			return
 		}
@@ -109,13 +109,6 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 		}
 	}
 	return applied, err
-}
-
-// MarkVerified lets a shard add inverse edges without looking them up again, which it stops doing after a recovery.
-// incident must be from an Observation that preceded a check of the whole cluster. That check must have found no
-// fault and skipped nothing, and WaitForDeliveries must have followed it.
-func (c *Checker) MarkVerified(ctx context.Context, shard uint32, incident uint64) error {
-	return c.host.Execute(ctx, shard, codec.EncodeVerified(incident))
 }
 
 func (c *Checker) shardOf(v graph.Vertex) uint32 { return c.meta.ShardOf(graph.SlotOf(v)) }

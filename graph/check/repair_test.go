@@ -3,8 +3,9 @@ package check_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -27,10 +28,15 @@ func repairAll(t *testing.T, s *store.Store) (done int) {
 	t.Helper()
 	ctx := context.Background()
 	for range 6 {
-		waitForDeliveries(t, s)
+		_, err := s.Checker.RepairFromLogs(ctx, newComparison(s))
+		graphtest.Must(t, err)
+		shards, err := newComparison(s).WaitForDeliveries(ctx)
+		graphtest.Must(t, err)
+
 		r, err := s.Checker.Check(ctx, nil)
 		graphtest.Must(t, err)
 		if r.Faults == 0 {
+			graphtest.Must(t, s.Checker.FinishRepair(ctx, newComparison(s), shards))
 			return done
 		}
 		n, err := s.Checker.Repair(ctx, &r)
@@ -51,8 +57,8 @@ func repairAll(t *testing.T, s *store.Store) (done int) {
 // flight after a write is acknowledged.
 func waitForDeliveries(t *testing.T, s *store.Store) {
 	t.Helper()
-	c := newComparison(s)
-	graphtest.Must(t, check.WaitForDeliveries(t.Context(), c.Source, c.Shards))
+	_, err := newComparison(s).WaitForDeliveries(t.Context())
+	graphtest.Must(t, err)
 }
 
 // Each kind of fault is repaired without losing concurrent writes to the affected lists.
@@ -155,7 +161,9 @@ func TestTotalsOfSplitShardsAreRepaired(t *testing.T) {
 	f.node.SplitRandomShard(rand.New(rand.NewSource(1)), child)
 	g, err := f.node.Store.Replicas.Group(child)
 	graphtest.Must(t, err)
-	_, err = g.Propose(t.Context(), []byte{codec.CmdRecover})
+	_, err = g.Propose(t.Context(), codec.EncodeRecover(0))
+	graphtest.Must(t, err)
+	_, err = f.node.Store.Checker.RepairFromLogs(t.Context(), newComparison(f.node.Store))
 	graphtest.Must(t, err)
 	wrong := codec.Adjustment{ID: "fault", Type: f.like.ID, TotalDeltas: [4]int64{-3, 5}}
 	_, err = g.Propose(t.Context(), wrong.Encode())
@@ -168,28 +176,77 @@ func TestTotalsOfSplitShardsAreRepaired(t *testing.T) {
 	repairAll(t, f.node.Store)
 }
 
-// Hiding or deleting a vertex with an unreadable list is rejected until the list is repaired. The
-// shard's only replica keeps serving.
-func TestVertexJobRequiresRepairOfCorruptList(t *testing.T) {
-	f := newFaultFixture(t)
-	note, ctx := f.like.InverseList(1).Vertex, context.Background()
-	f.write(func(b kv.Batch) {
-		graphtest.Must(t, b.Set(codec.AppendHeadKey(nil, f.like.InverseList(1)), []byte("no head")))
-	})
-	f.node.Open()
-	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexDelete} {
-		_, err := storetest.VertexJob(ctx, f.node.Store, graph.JobRequest{Op: op, Vertex: note})
-		if err == nil || !strings.Contains(err.Error(), "liana check --repair first") {
-			t.Errorf("operation %d: got %v, want an error that suggests a repair", op, err)
+// A job waits until an unreadable list of its vertex is repaired. The shard's only replica keeps serving meanwhile.
+func TestVertexJobWaitsForRepairOfCorruptList(t *testing.T) {
+	damages := map[string]func(*faultFixture, kv.Batch) error{
+		"head": func(f *faultFixture, b kv.Batch) error {
+			return b.Set(codec.AppendHeadKey(nil, f.like.InverseList(1)), []byte("no head"))
+		},
+		"pages": func(f *faultFixture, b kv.Batch) (err error) {
+			for _, row := range f.rows(f.store, f.like.InverseList(1))[1:] {
+				err = errors.Join(err, b.Delete(row[0]))
+			}
+			return err
+		},
+	}
+
+	for name, damage := range damages {
+		for _, op := range []graph.VertexOp{graph.VertexDelete, graph.VertexClear, graph.VertexHide} {
+			t.Run(fmt.Sprint(name, " ", op), func(t *testing.T) {
+				t.Parallel()
+				f := newFaultFixture(t)
+				f.write(func(b kv.Batch) { graphtest.Must(t, damage(f, b)) })
+				f.node.Open()
+
+				req := graph.JobRequest{Op: op, Vertex: f.like.InverseList(1).Vertex}
+				if op == graph.VertexClear {
+					req.Clear = graph.Clear{Type: f.like.ID, Dir: graph.In}
+				}
+				_, err := storetest.VertexJob(t.Context(), f.node.Store, req)
+				graphtest.Must(t, err)
+
+				shard := f.node.Store.Replicas.Get(f.node.Store.Meta().ShardOf(graph.SlotOf(req.Vertex)))
+				poll.Until(t, "the job has met the damage", func() bool { return shard.Views.Mismatches.Load() > 1 })
+				if !f.has(f.like, 1, 1) {
+					t.Error("the job has passed the unreadable list")
+				}
+
+				repairAll(t, f.node.Store)
+				poll.Until(t, "the job has ended", func() bool { return len(shard.Views.Peek().Jobs) == 0 })
+				for user := uint64(1); user <= 100; user++ {
+					if f.has(f.like, user, 1) {
+						t.Fatalf("user %d still likes the note", user)
+					}
+				}
+			})
 		}
 	}
-	if !f.has(f.like, 1, 1) {
-		t.Error("the edge is missing after the rejected operations")
+}
+
+// The mismatches fill several batches, and the writers keep some of their slots busy.
+func TestComparisonFindsEveryMismatchUnderWrites(t *testing.T) {
+	const likes = 2*check.SuspectBatchSize + 1
+	f := newFaultFixture(t)
+	f.node.Open()
+	var batch []graph.Mutation
+	for user := range uint64(likes) {
+		batch = append(batch, graph.Mutation{Op: graph.OpAdd, Type: f.like.ID, Src: 1000 + user, Dst: 77, Time: 1})
 	}
-	repairAll(t, f.node.Store)
-	runVertexJob(t, f.node.Store, graph.VertexDelete, note, graph.VertexActive)
-	if f.has(f.like, 1, 1) {
-		t.Error("the edge still exists after its vertex was deleted")
+	for batch := range slices.Chunk(batch, 1000) {
+		_, _, err := f.node.Store.Mutate(t.Context(), batch, graph.WaitBoth)
+		graphtest.Must(t, err)
+	}
+	f.node.Check() // This also flushes all writes.
+	f.node.Close()
+
+	f.deleteList(f.like.InverseList(77))
+	f.node.Open()
+	defer startLikeWriters(t, f)()
+
+	c := newComparison(f.node.Store)
+	graphtest.Must(t, c.CheckEdges(t.Context()))
+	if c.Report.Faults != likes || c.Report.Skipped > 0 {
+		t.Errorf("got %d faults and %d skipped items, want %d faults", c.Report.Faults, c.Report.Skipped, likes)
 	}
 }
 
@@ -271,16 +328,4 @@ func currentChecksum(t *testing.T, s *store.Store) check.Checksum {
 	sum, err := c.Checksum(t.Context(), 0, 1)
 	graphtest.Must(t, err)
 	return sum
-}
-
-// runVertexJob starts a job and waits until the vertex reaches the given state.
-func runVertexJob(t *testing.T, s *store.Store, op graph.VertexOp, v graph.Vertex, want graph.VertexState) {
-	t.Helper()
-	_, err := storetest.VertexJob(t.Context(), s, graph.JobRequest{Op: op, Vertex: v})
-	graphtest.Must(t, err)
-	poll.Until(t, "the vertex job finishes", func() bool {
-		job, err := storetest.VertexJob(t.Context(), s, graph.JobRequest{Op: graph.VertexGet, Vertex: v})
-		graphtest.Must(t, err)
-		return job.State == want
-	})
 }

@@ -94,9 +94,12 @@ func hostOf(machines ...*state.Machine) (h fakeHost) {
 	return h
 }
 
-func (h fakeHost) Replicas() []*Replica                        { return h }
-func (h fakeHost) Replica(id uint32) (*Replica, error)         { return h[id], nil }
-func (fakeHost) Execute(context.Context, uint32, []byte) error { return errors.ErrUnsupported }
+func (h fakeHost) Replicas() []*Replica                { return h }
+func (h fakeHost) Replica(id uint32) (*Replica, error) { return h[id], nil }
+
+func (fakeHost) Execute(context.Context, uint32, []byte) (graph.Position, error) {
+	return 0, errors.ErrUnsupported
+}
 
 func (h fakeHost) checker() *Checker {
 	meta := graph.NewMetadata(0, graph.InitialOwners(2), nil, time.Now)

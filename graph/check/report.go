@@ -14,6 +14,7 @@ const MaxFindings = 1000
 type Progress struct {
 	Lists, Edges uint64
 	ListsTotal   uint64 // estimated
+	Step         string // what a check of the cluster is doing, for people
 }
 
 // A Report is the result of a check.
@@ -29,9 +30,9 @@ type Report struct {
 	Faults   uint64
 	Findings []string // descriptions of the first MaxFindings faults
 	Repairs  Repairs
-	// LostStringIDs counts the faults in which a vertex's string ID is missing from the dictionary.
-	// Only a check of a single node sets it.
-	LostStringIDs uint64
+	// Repairable counts the faults of the kinds that a recovery can leave, all of which have a repair. Only a check of
+	// a single node sets it.
+	Repairable uint64
 	// StaleTotals counts the faults in the combined edge totals of split shards that a recovery has affected.
 	// A running cluster finds them only if one node has all those shards. Only a check of a single node sets it.
 	StaleTotals uint64
@@ -48,6 +49,11 @@ func (r *Report) Faultf(format string, args ...any) {
 	if len(r.Findings) < MaxFindings {
 		r.Findings = append(r.Findings, fmt.Sprintf(format, args...))
 	}
+}
+
+func (r *Report) repairableFaultf(format string, args ...any) {
+	r.Repairable++
+	r.Faultf(format, args...)
 }
 
 func edgeTypeName(s *graph.Schema, t graph.EdgeType) string {

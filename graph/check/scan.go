@@ -32,8 +32,8 @@ type scan struct {
 	derived *buckets               // nil if a corrupt list has made the sums meaningless
 	corrupt map[graph.ListKey]bool // unreadable lists, which have been reported
 	report  Report
-	// lastOwner is the last vertex whose string ID was verified.
-	lastOwner graph.Vertex
+	// lastOwner is the last vertex whose string ID was verified, and lostOwner the last whose ID a recovery has lost.
+	lastOwner, lostOwner graph.Vertex
 
 	progress     func(Progress)
 	lastProgress time.Time
@@ -178,6 +178,10 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		} else {
 			s.edges.addEdge(def, l, e)
 		}
+		if l.Vertex == s.lostOwner {
+			entry, _, _ := newEntry(s.edges.seed, def, l, e)
+			s.report.Repairs.addEdge(entry.EdgeName)
+		}
 		if x, ok := codec.ExpiryOf(def, l, *e); ok {
 			_, err := v.Snapshot.Get(nil, x.Key())
 			if !errors.Is(err, kv.ErrNotFound) {
@@ -218,7 +222,7 @@ func (s *scan) verifyCounterSlots(v *view.View) (err error) {
 
 // findMismatches is the second pass of a check. It compares the forward and inverse copies of each
 // edge whose hash bucket has a nonzero sum, and passes the mismatches to confirm in batches. Both
-// copies are on this node, so unlike FindEdges it needs no limit on the number of edges.
+// copies are on this node, so it compares them in its own views first.
 func (s *scan) findMismatches(ctx context.Context, confirm confirmFunc) error {
 	var batch []suspect
 	visit := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
@@ -303,7 +307,7 @@ func (s *scan) reportDuplicate(v *view.View, l graph.ListKey, neighbor uint64) {
 		return
 	}
 
-	s.report.Faultf("%s: the edge to ID %d is stored twice", listName(v.Schema, l), neighbor)
+	s.report.repairableFaultf("%s: the edge to ID %d is stored twice", listName(v.Schema, l), neighbor)
 	s.report.Repairs.addEdge(graph.EdgeName{Type: l.Type, Src: neighbor, Dst: l.Vertex.ID})
 }
 

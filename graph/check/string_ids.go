@@ -31,8 +31,11 @@ func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
 	switch text, err := codec.ReadStringID(v.Snapshot, owner); {
 	case err != nil:
 		return err
+	case text == "" && v.Recoveries.MayHaveLostStringIDs():
+		s.lostOwner = owner
+		s.report.repairableFaultf("%s: a recovery of shard %d has lost the string ID of the vertex",
+			v.Schema.DescribeVertex(owner), v.Shard)
 	case text == "":
-		s.report.LostStringIDs++
 		s.report.Faultf("%s: the string ID of the vertex is missing from the dictionary of shard %d; "+
 			"add one of its edges or set one of its counters again to restore the ID",
 			v.Schema.DescribeVertex(owner), v.Shard)
@@ -41,6 +44,16 @@ func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
 			v.Schema.DescribeVertex(owner), v.Shard)
 	}
 	return nil
+}
+
+// hasLostStringID reports whether a recovery has lost the string ID of a vertex that has edges in v.
+func hasLostStringID(v *view.View, vertex graph.Vertex) (bool, error) {
+	if !v.Recoveries.MayHaveLostStringIDs() || !v.Schema.StringIDs(vertex.Type) {
+		return false, nil
+	}
+
+	text, err := codec.ReadStringID(v.Snapshot, vertex)
+	return text == "", err
 }
 
 // internalID matches the result of Schema.DescribeVertex for a type with string IDs.

@@ -60,7 +60,7 @@ func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
 
 	repairs := &c.report.Repairs
 	for _, t := range slices.Sorted(maps.Keys(deltas)) {
-		c.report.Faultf("shard %d: %s", v.Shard, describeTotals(c.schema, t, deltas[t]))
+		c.report.repairableFaultf("shard %d: %s", v.Shard, describeTotals(c.schema, t, deltas[t]))
 		// Do not repair the totals of a shard with a corrupt list, because some edges were not counted.
 		if !slices.Contains(repairs.CorruptShards, v.Shard) {
 			repairs.Totals = append(repairs.Totals, TotalsFault{Shard: v.Shard, Type: t, Deltas: deltas[t]})
@@ -93,7 +93,7 @@ func (c *totalsCheck) finish() {
 			if c.schema.EdgeTypeDropped(t) {
 				continue // Lineage.Base still counts its edges.
 			}
-			c.report.Faultf("shard %d and the shards split from it: %s",
+			c.report.repairableFaultf("shard %d and the shards split from it: %s",
 				f.lineage.Root, describeTotals(c.schema, t, f.deltas[t]))
 			if f.recovered {
 				c.report.StaleTotals++

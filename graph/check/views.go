@@ -67,6 +67,13 @@ func newerSchema(a, b *graph.Schema) *graph.Schema {
 	return a
 }
 
+func ownedSlots(v *view.View) int {
+	if v.Descriptor == nil {
+		return 0
+	}
+	return int(v.Descriptor.Last-v.Descriptor.First) + 1
+}
+
 // openList bypasses the page cache, so that a check sees what is stored and evicts nothing.
 func openList(v *view.View, l graph.ListKey) (*edgelist.List, error) {
 	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: v.Snapshot})

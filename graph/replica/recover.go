@@ -10,8 +10,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// RecoverCommand returns the first command that a shard applies after the loss of its quorum.
-func RecoverCommand() []byte { return []byte{codec.CmdRecover} }
+// RecoverCommand returns the first command that a shard applies after it may have lost the end of its log.
+// clusterEpoch is the number of the epoch that the recovery starts, or 0 if it starts none.
+func RecoverCommand(clusterEpoch uint32) []byte { return codec.EncodeRecover(clusterEpoch) }
 
 // RecoverOwners returns a command that records which shard owns each slot. The caller must put it in the
 // same Raft log entry as RecoverCommand. A shard that lost its quorum may also have lost the log entry of a

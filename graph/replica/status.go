@@ -35,7 +35,7 @@ type Status struct {
 	OutboxPending     uint64 // unacknowledged outbox rows
 	ApplyReads        uint64 // rows that the state machine read from the store itself
 	InverseMismatches uint64 // delivered records that did not match their inverse list
-	Unverified        bool   // see graph.ReplicaHealth
+	NeedsRepair       bool   // see graph.ReplicaHealth
 	EarlyDeliveries   uint64 // deliveries from other nodes that arrived before an earlier one
 	Fault             string // empty unless the replica has failed
 	ExpiryLag         time.Duration
@@ -116,7 +116,7 @@ func (r *Replica) status() Status {
 
 	st.ApplyReads = r.Views.ApplyReads.Load()
 	st.OutboxPending, st.InverseMismatches = r.Outbox.Pending(), r.Views.Mismatches.Load()
-	st.Unverified = r.unverified()
+	st.NeedsRepair = r.needsRepair()
 	st.EarlyDeliveries = r.arrivals.early.Load()
 	return st
 }
@@ -186,7 +186,7 @@ func (r *Replica) health(slowDisk string) graph.ReplicaHealth {
 		ExpiryLag:         r.ExpiryLag(),
 		LogAhead:          r.LogAhead(),
 		HoldUsage:         r.holdUsage(),
-		Unverified:        r.unverified(),
+		NeedsRepair:       r.needsRepair(),
 		Mismatches:        r.Views.UncheckedMismatches(),
 	}
 }
@@ -204,9 +204,9 @@ func (r *Replica) keptForQuorum() bool {
 	return r.Views.Fault() != nil && group != nil && group.Fault() == nil
 }
 
-func (r *Replica) unverified() bool {
+func (r *Replica) needsRepair() bool {
 	v := r.Views.Peek()
-	return v != nil && v.Recoveries.Unverified
+	return v != nil && v.Recoveries.NeedsRepair()
 }
 
 func (r *Replica) holdUsage() float64 {

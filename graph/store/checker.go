@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/replica"
 )
@@ -32,7 +33,7 @@ func (h checkHost) Replica(id uint32) (*check.Replica, error) {
 	return toCheckReplica(r), nil
 }
 
-func (h checkHost) Execute(ctx context.Context, id uint32, cmd []byte) error {
-	_, err := h.transport.Execute(ctx, id, cmd)
-	return err
+func (h checkHost) Execute(ctx context.Context, id uint32, cmd []byte) (graph.Position, error) {
+	res, err := h.transport.Execute(ctx, id, cmd)
+	return res.Cursor, err
 }

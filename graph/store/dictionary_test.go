@@ -105,7 +105,7 @@ func TestLostDictionaryRowIsReportedAndRestoredByWrite(t *testing.T) {
 	graphtest.Must(t, errors.Join(b.Delete(codec.StringIDKey(lost)), b.Commit(kv.NoSync)))
 	node.Add(1, ids[0], ids[1], 5)
 	report, err := node.Store.Checker.Check(t.Context(), nil)
-	if err != nil || report.Faults != 1 || report.LostStringIDs != 1 {
+	if err != nil || report.Faults != 1 || !strings.Contains(report.Findings[0], "string ID") {
 		t.Fatalf("got %+v, %v; want one lost string ID", report, err)
 	}
 	if resolveUsers(t, d, true, "bob")[0] != lost.ID { // The ID is still in the cache.

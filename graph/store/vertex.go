@@ -35,11 +35,8 @@ func (w *Writer) startVertexJobs(ctx context.Context, reqs []graph.JobRequest) (
 	results := make([]graph.JobResult, len(reqs))
 	byShard := map[uint32][]int{}
 	for i := range reqs {
-		results[i].Err = w.checkListsReadable(reqs[i].Vertex)
-		if results[i].Err == nil {
-			id := w.meta.ShardOf(graph.SlotOf(reqs[i].Vertex))
-			byShard[id] = append(byShard[id], i)
-		}
+		id := w.meta.ShardOf(graph.SlotOf(reqs[i].Vertex))
+		byShard[id] = append(byShard[id], i)
 	}
 
 	var shards sync.WaitGroup
@@ -82,21 +79,6 @@ func (w *Writer) startOnShard(
 		}
 		indexes = indexes[len(applied):]
 	}
-}
-
-// checkListsReadable returns an error if any edge list of the vertex is corrupt. A job must not start in
-// that case, because reading the list would make the replica fail, again after every restart.
-func (w *Writer) checkListsReadable(vertex graph.Vertex) error {
-	id := w.meta.ShardOf(graph.SlotOf(vertex))
-	v, err := w.replicas.CurrentView(id)
-	if err != nil {
-		return w.replicas.WithLeaderHint(id, err)
-	}
-	defer v.Release()
-	if _, err := v.Counts(vertex); err != nil {
-		return fmt.Errorf("shard %d: the vertex has an unreadable list; run liana check --repair first: %w", id, err)
-	}
-	return nil
 }
 
 func (r *Reader) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {

@@ -62,8 +62,6 @@ type Config struct {
 	Guard *auth.Authenticator
 	// ScrubInterval is the time between background checks of the cluster. 0 disables them.
 	ScrubInterval time.Duration
-	// Promoted is true if a promotion has started the epoch. See clustercheck.ScrubConfig.
-	Promoted bool
 	// Schema, if non-nil, is the configured schema file. It is only compared with the cluster's schema.
 	Schema *graph.Schema
 
@@ -142,7 +140,7 @@ func (m *Member) Attach(shards Shards) {
 	m.service = &service{catalog: m.catalog, replicas: replicas, reporter: m.reporter, epoch: cfg.Epoch}
 
 	nodes := &nodeClients{self: cfg.Self.ID, maps: cfg.Maps, pool: cfg.Pool, replicas: replicas, reporter: m.reporter}
-	checker := clustercheck.New(nodes, shards)
+	checker := clustercheck.New(nodes, shards, cfg.Log)
 	clocks := &clockSync{self: cfg.Self.ID, clock: cfg.Clock, log: cfg.Log}
 
 	m.api = adminAPI{
@@ -152,12 +150,10 @@ func (m *Member) Attach(shards Shards) {
 		healthPoller:  &healthPoller{catalog: m.catalog, nodes: nodes, clocks: clocks},
 	}
 	m.api.Scrubber = clustercheck.NewScrubber(checker, clustercheck.ScrubConfig{
-		Catalog:    scrubCatalog{m.catalog},
-		Interval:   cfg.ScrubInterval,
-		Now:        nodes.now,
-		Unverified: m.api.healthPoller.hasUnverifiedShards,
-		Promoted:   cfg.Promoted,
-		Log:        cfg.Log,
+		Catalog:     scrubCatalog{m.catalog},
+		Interval:    cfg.ScrubInterval,
+		Now:         nodes.now,
+		NeedsRepair: m.api.healthPoller.needsRepair,
 	})
 
 	m.api.autoSplitter = newAutoSplitter(cfg.AutoSplit, m.api.admin, cfg.Log)

@@ -63,8 +63,8 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 	}
 
 	for _, replica := range self.Replicas {
-		if replica.Unverified {
-			report.UnverifiedShards = append(report.UnverifiedShards, replica.Shard)
+		if replica.NeedsRepair {
+			report.ShardsToRepair = append(report.ShardsToRepair, replica.Shard)
 		}
 	}
 	if disk := r.disk; disk != nil {

@@ -23,28 +23,29 @@ func (c scrubCatalog) SaveScrub(ctx context.Context, encoded []byte) error {
 
 // checkHealth describes the consistency checks of the cluster. now is the cluster time.
 func checkHealth(mp *catalog.Map, reports nodeReports, now time.Time) health.Checks {
-	unverified := map[uint32]bool{}
+	toRepair := map[uint32]bool{}
 	for node, report := range reports { // any order: fills a set
-		if mp.IsNonVotingStandby(node) { // It may not have learned of a clean check yet.
+		if mp.IsNonVotingStandby(node) { // It may not have learned of the end of a repair yet.
 			continue
 		}
-		for _, id := range report.GetUnverifiedShards() {
-			unverified[id] = true
+		for _, id := range report.GetShardsToRepair() {
+			toRepair[id] = true
 		}
 	}
 
 	state := clustercheck.DecodeScrub(mp.Scrub)
 	return health.Checks{
-		Success:          state.GetSuccessTime(),
-		RunningSince:     state.GetProgress().GetStartTime(),
-		Now:              now.Unix(),
-		Faults:           state.GetFaults(),
-		Skipped:          state.GetSkipped(),
-		UnverifiedShards: len(unverified),
+		Success:        state.GetSuccessTime(),
+		RunningSince:   state.GetProgress().GetStartTime(),
+		Step:           state.GetProgress().GetStep(),
+		Now:            now.Unix(),
+		Faults:         state.GetFaults(),
+		Skipped:        state.GetSkipped(),
+		ShardsToRepair: len(toRepair),
 	}
 }
 
-func (h *healthPoller) hasUnverifiedShards() bool {
+func (h *healthPoller) needsRepair() bool {
 	cluster := h.LastPoll()
-	return cluster != nil && cluster.Checks.UnverifiedShards > 0
+	return cluster != nil && cluster.Checks.ShardsToRepair > 0
 }

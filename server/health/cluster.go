@@ -64,7 +64,7 @@ func (c *Cluster) problems() []Problem {
 		return []Problem{{Condition: Unconfirmed, Message: noRecentPoll}}
 	}
 
-	out := slices.Concat(c.Reported, c.Backups.problems())
+	out := slices.Concat(c.Reported, c.Backups.problems(), c.Checks.problems())
 	for _, id := range c.Unreachable {
 		out = append(out, Problem{Condition: NodeUnreachable, Node: id, Message: "the node does not respond"})
 	}

@@ -65,6 +65,7 @@ const (
 	StandbyNotReady    Condition = "standby_not_ready"
 	StandbyLagging     Condition = "standby_lagging"
 	StandbyNodeProblem Condition = "standby_node_problem"
+	NeedsRepair        Condition = "needs_repair"
 	EdgeMismatch       Condition = "edge_mismatch"
 	DiskSlow           Condition = "disk_slow"
 	ApplySlow          Condition = "apply_slow"
@@ -84,8 +85,8 @@ func Conditions() []Condition {
 	return []Condition{
 		EpochConflict, PrimaryUnreachable,
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
-		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, EdgeMismatch, DiskSlow, ApplySlow, ClockOffset,
-		NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
+		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, NeedsRepair, EdgeMismatch, DiskSlow, ApplySlow,
+		ClockOffset, NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
 		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, ReadsSlow, NotServing, BulkLoad,
 	}
 }
@@ -97,8 +98,8 @@ func (c Condition) State() State {
 	case EpochConflict, PrimaryUnreachable,
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
-	case NodeUnreachable, LinkBroken, UnderReplicated, EdgeMismatch, DiskSlow, ApplySlow, ClockOffset,
-		NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
+	case NodeUnreachable, LinkBroken, UnderReplicated, NeedsRepair, EdgeMismatch, DiskSlow, ApplySlow,
+		ClockOffset, NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
 		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, ReadsSlow, NotServing, BulkLoad:
 		return Degraded
 	}

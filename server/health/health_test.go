@@ -75,12 +75,13 @@ func TestEvaluate(t *testing.T) {
 		{"failed replica that the quorum needs", func(n *Node, _ *Cluster) {
 			n.Replicas[0] = graph.ReplicaHealth{Failed: true, KeptForQuorum: true, NotServing: cause}
 		}, Unhealthy, true, "[replica_failed]"},
+		{"repair", func(_ *Node, c *Cluster) { c.Checks.ShardsToRepair = 1 }, Degraded, true, "[needs_repair]"},
 		{"mismatch", func(n *Node, _ *Cluster) { n.Replicas[0].Mismatches = 1 }, Degraded, true, "[edge_mismatch]"},
 		{"too many vertex jobs", func(n *Node, _ *Cluster) {
 			n.Replicas[0].ExhaustedJobShare = "889 by first"
 		}, Degraded, true, "[limit_exhausted]"},
 		{"mismatch after a recovery", func(n *Node, _ *Cluster) {
-			n.Replicas[0] = graph.ReplicaHealth{Mismatches: 1, Unverified: true}
+			n.Replicas[0] = graph.ReplicaHealth{Mismatches: 1, NeedsRepair: true}
 		}, Healthy, true, "[]"},
 		{"rejected deliveries", func(n *Node, _ *Cluster) {
 			n.Replicas[0].Stuck = &graph.StuckOutbox{}

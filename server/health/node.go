@@ -100,7 +100,7 @@ func (n Node) Problems() []Problem {
 			// case, and removing them all from the load balancer would cause a total outage.
 			add(OutboxStuck, &r.Shard, !r.Stuck.NoLeader, r.Stuck)
 		}
-		if r.Mismatches > 0 && !r.Unverified { // Mismatches are expected after a recovery.
+		if r.Mismatches > 0 && !r.NeedsRepair { // Mismatches are expected after a recovery.
 			add(EdgeMismatch, &r.Shard, false, fmt.Sprintf("%d changes did not match the stored edges, "+
 				"so counts may be wrong; run `liana check --repair`", r.Mismatches))
 		}

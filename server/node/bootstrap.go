@@ -19,8 +19,6 @@ func (n *instance) openCatalog(ctx context.Context, schema *graph.Schema) ([]uin
 	d := n.discovery
 	id := n.dir.Identity()
 	cfg := n.cfg.Cluster
-	// The nodes of a failback have joined after the promotion, and know only its epoch.
-	hasFailedOver := !id.Epoch.IsZero() && cfg.Region != ""
 
 	n.member = cluster.New(cluster.Config{
 		Self:               d.self,
@@ -37,7 +35,6 @@ func (n *instance) openCatalog(ctx context.Context, schema *graph.Schema) ([]uin
 		MaxDead:            cfg.MaxDeadNodes,
 		MaxConcurrentMoves: cfg.MaxConcurrentMoves,
 		ScrubInterval:      cfg.ScrubInterval,
-		Promoted:           n.agent.Promoted() || hasFailedOver,
 		AutoSplit:          cfg.AutoSplit,
 		SpreadLeaders:      cfg.SpreadLeaders,
 		FeatureLevelDelay:  cfg.FeatureLevelDelay,

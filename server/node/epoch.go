@@ -84,12 +84,12 @@ func (n *instance) endpoint(node string) peer.Endpoint {
 }
 
 // overview implements quorum.Running.Overview.
-func (n *instance) overview(ctx context.Context) (_ *pb.GetClusterResponse, unverifiedShards int) {
+func (n *instance) overview(ctx context.Context) (_ *pb.GetClusterResponse, shardsToRepair int) {
 	overview, polled := n.member.Admin().Overview(ctx)
 	if polled == nil {
 		return overview, 0
 	}
-	return overview, polled.Checks.UnverifiedShards
+	return overview, polled.Checks.ShardsToRepair
 }
 
 // resolvePromotion lets the agent work on the stores while no replica is running.

@@ -2,7 +2,10 @@ package peer
 
 import (
 	"context"
+	"errors"
+	"io"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/lianadb/liana/graph"
@@ -91,9 +94,13 @@ func (a *checkServer) SumEdges(ctx context.Context, req *peerv1.SumRequest) (*pe
 	return &peerv1.SumResponse{Sums: buckets}, err
 }
 
-func (a *checkServer) FindEdges(ctx context.Context, req *peerv1.FindEdgesRequest) (*peerv1.FindEdgesResponse, error) {
-	entries, err := a.local.FindEdges(withCallerPriority(ctx), req.GetShard(), req.GetSeed(), req.GetBuckets())
-	return &peerv1.FindEdgesResponse{Entries: mapSlice(entries, entryToProto)}, err
+func (a *checkServer) FindEdges(
+	req *peerv1.FindEdgesRequest, stream grpc.ServerStreamingServer[peerv1.FindEdgesResponse],
+) error {
+	ctx := withCallerPriority(stream.Context())
+	return a.local.FindEdges(ctx, req.GetShard(), req.GetSeed(), req.GetBuckets(), func(entries []check.Entry) error {
+		return stream.Send(&peerv1.FindEdgesResponse{Entries: mapSlice(entries, entryToProto)})
+	})
 }
 
 func (a *checkServer) ObserveEdges(
@@ -105,9 +112,11 @@ func (a *checkServer) ObserveEdges(
 	}
 
 	return &peerv1.ObserveEdgesResponse{
-		Sent:     convertValues[uint64](seen.Sent),
-		Received: convertValues[uint64](seen.Received),
-		Incident: seen.Incident,
+		Sent:       convertValues[uint64](seen.Sent),
+		Received:   convertValues[uint64](seen.Received),
+		Position:   uint64(seen.Position),
+		Slots:      uint32(seen.Slots),
+		Recoveries: seen.Recoveries.Encode(),
 		Entries: mapSlice(seen.Entries, func(e check.EntryState) *peerv1.EntryState {
 			return &peerv1.EntryState{
 				Hash:   e.Hash,
@@ -115,6 +124,7 @@ func (a *checkServer) ObserveEdges(
 				Before: uint64(e.Before),
 				After:  uint64(e.After),
 				Moved:  e.Moved,
+				LostId: e.LostID,
 			}
 		}),
 	}, nil
@@ -126,25 +136,32 @@ func (a *checkServer) SumDerived(ctx context.Context, req *peerv1.SumRequest) (*
 }
 
 func (a *checkServer) FindDerived(
-	ctx context.Context, req *peerv1.FindDerivedRequest,
-) (*peerv1.FindDerivedResponse, error) {
-	found, err := a.local.FindDerived(withCallerPriority(ctx), check.DerivedRequest{
+	req *peerv1.FindDerivedRequest, stream grpc.ServerStreamingServer[peerv1.FindDerivedResponse],
+) error {
+	request := check.DerivedRequest{
 		Shard:    req.GetShard(),
 		Seed:     req.GetSeed(),
 		Buckets:  req.GetBuckets(),
 		Outgoing: req.GetOutgoing(),
 		Received: convertValues[graph.Position](req.GetReceived()),
+	}
+
+	return a.local.FindDerived(withCallerPriority(stream.Context()), request, func(found *check.DerivedParts) error {
+		return stream.Send(&peerv1.FindDerivedResponse{
+			Parts:    mapSlice(found.Parts, derivedPartToProto),
+			Received: convertValues[uint64](found.Received),
+			Retry:    found.Retry,
+			Slots:    uint32(found.Slots),
+		})
 	})
+}
+
+func (a *checkServer) ReadLog(ctx context.Context, req *peerv1.ReadLogRequest) (*peerv1.ReadLogResponse, error) {
+	page, err := a.local.ReadLog(ctx, req.GetShard(), graph.Position(req.GetAfter()))
 	if err != nil {
 		return nil, err
 	}
-
-	return &peerv1.FindDerivedResponse{
-		Parts:    mapSlice(found.Parts, derivedPartToProto),
-		Received: convertValues[uint64](found.Received),
-		Retry:    found.Retry,
-		Slots:    uint32(found.Slots),
-	}, nil
+	return &peerv1.ReadLogResponse{Rows: page.Rows, Through: uint64(page.Through), Trimmed: page.Trimmed}, nil
 }
 
 func (a *checkServer) MarkCorrupt(
@@ -199,10 +216,41 @@ func (c *Client) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uin
 }
 
 // FindEdges implements Checker.
-func (c *Client) FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]check.Entry, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindEdges,
-		&peerv1.FindEdgesRequest{Shard: shard, Seed: seed, Buckets: buckets})
-	return mapSlice(r.GetEntries(), entryFromProto), err
+func (c *Client) FindEdges(
+	ctx context.Context, shard uint32, seed uint64, buckets []uint32, found func([]check.Entry) error,
+) error {
+	req := &peerv1.FindEdgesRequest{Shard: shard, Seed: seed, Buckets: buckets}
+	return callStreaming(c.sendPriority(ctx), c, c.check.FindEdges, req, func(r *peerv1.FindEdgesResponse) error {
+		return found(mapSlice(r.GetEntries(), entryFromProto))
+	})
+}
+
+// callStreaming invokes a server-streaming RPC that changes nothing, and calls receive with each response.
+func callStreaming[Req, Res any](
+	ctx context.Context, c *Client,
+	method func(context.Context, Req, ...grpc.CallOption) (grpc.ServerStreamingClient[Res], error),
+	req Req, receive func(*Res) error,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	stream, err := method(ctx, req)
+	if err != nil {
+		return fromStatus(c.node, err, false, false)
+	}
+
+	for {
+		res, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return fromStatus(c.node, err, false, true)
+		}
+		if err := receive(res); err != nil {
+			return err
+		}
+	}
 }
 
 // ObserveEdges implements Checker.
@@ -215,10 +263,17 @@ func (c *Client) ObserveEdges(
 		return nil, err
 	}
 
+	recoveries, err := check.DecodeRecoveries(r.GetRecoveries())
+	if err != nil {
+		return nil, err
+	}
+
 	return &check.Observation{
-		Sent:     convertValues[graph.Position](r.GetSent()),
-		Received: convertValues[graph.Position](r.GetReceived()),
-		Incident: r.GetIncident(),
+		Sent:       convertValues[graph.Position](r.GetSent()),
+		Received:   convertValues[graph.Position](r.GetReceived()),
+		Position:   graph.Position(r.GetPosition()),
+		Slots:      int(r.GetSlots()),
+		Recoveries: recoveries,
 		Entries: mapSlice(r.GetEntries(), func(e *peerv1.EntryState) check.EntryState {
 			return check.EntryState{
 				Hash:   e.GetHash(),
@@ -226,6 +281,7 @@ func (c *Client) ObserveEdges(
 				Before: graph.Position(e.GetBefore()),
 				After:  graph.Position(e.GetAfter()),
 				Moved:  e.GetMoved(),
+				LostID: e.GetLostId(),
 			}
 		}),
 	}, c.checkLen(len(r.GetEntries()), len(entries))
@@ -238,23 +294,34 @@ func (c *Client) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]u
 }
 
 // FindDerived implements Checker.
-func (c *Client) FindDerived(ctx context.Context, req check.DerivedRequest) (*check.DerivedParts, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindDerived, &peerv1.FindDerivedRequest{
+func (c *Client) FindDerived(
+	ctx context.Context, req check.DerivedRequest, found func(*check.DerivedParts) error,
+) error {
+	request := &peerv1.FindDerivedRequest{
 		Shard:    req.Shard,
 		Seed:     req.Seed,
 		Buckets:  req.Buckets,
 		Outgoing: req.Outgoing,
 		Received: convertValues[uint64](req.Received),
+	}
+
+	return callStreaming(c.sendPriority(ctx), c, c.check.FindDerived, request, func(r *peerv1.FindDerivedResponse) error {
+		return found(&check.DerivedParts{
+			Parts:    mapSlice(r.GetParts(), derivedPartFromProto),
+			Received: convertValues[graph.Position](r.GetReceived()),
+			Retry:    r.GetRetry(),
+			Slots:    int(r.GetSlots()),
+		})
 	})
+}
+
+// ReadLog implements Checker.
+func (c *Client) ReadLog(ctx context.Context, shard uint32, after graph.Position) (*check.LogPage, error) {
+	r, err := callUnary(ctx, c, false, c.check.ReadLog, &peerv1.ReadLogRequest{Shard: shard, After: uint64(after)})
 	if err != nil {
 		return nil, err
 	}
-	return &check.DerivedParts{
-		Parts:    mapSlice(r.GetParts(), derivedPartFromProto),
-		Received: convertValues[graph.Position](r.GetReceived()),
-		Retry:    r.GetRetry(),
-		Slots:    int(r.GetSlots()),
-	}, nil
+	return &check.LogPage{Rows: r.GetRows(), Through: graph.Position(r.GetThrough()), Trimmed: r.GetTrimmed()}, nil
 }
 
 // MarkCorrupt implements Checker.

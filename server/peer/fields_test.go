@@ -60,6 +60,8 @@ type sampleCall struct {
 	method  string
 	args    []any
 	results []any
+	// callback is the type of the last parameter if the method passes its results to a function, or nil.
+	callback reflect.Type
 }
 
 // newSampleCall returns a call whose values depend only on the arguments.
@@ -71,6 +73,11 @@ func newSampleCall(method reflect.Method, seed uint64) *sampleCall {
 
 	call := &sampleCall{method: method.Name}
 	for i := 1; i < method.Type.NumIn(); i++ {
+		if in := method.Type.In(i); in.Kind() == reflect.Func && method.Type.NumOut() == 1 {
+			call.callback = in
+			call.results = append(call.results, s.sample(in.In(0)))
+			continue
+		}
 		call.args = append(call.args, s.sample(method.Type.In(i)))
 	}
 	for i := range method.Type.NumOut() - 1 {
@@ -150,13 +157,23 @@ func (c *sampleCall) invoke(t *testing.T, client *Client) []any {
 		}
 	}
 
+	var received []reflect.Value
+	if c.callback != nil {
+		args = append(args, reflect.MakeFunc(c.callback, func(in []reflect.Value) []reflect.Value {
+			received = append(received, in...)
+			return []reflect.Value{reflect.Zero(c.callback.Out(0))}
+		}))
+	}
+
 	results := reflect.ValueOf(client).MethodByName(c.method).Call(args)
-	if err := results[len(c.results)]; !err.IsNil() {
+	last := len(results) - 1
+	if err := results[last]; !err.IsNil() {
 		t.Fatal(err)
 	}
 
-	for i := range c.results {
-		c.results[i] = results[i].Interface()
+	c.results = nil
+	for _, result := range append(results[:last], received...) {
+		c.results = append(c.results, result.Interface())
 	}
 	return c.outputs()
 }
@@ -259,7 +276,7 @@ func (s sampler) adjust(pointer any) {
 		p.SlotFraction = 0 // The router sets it.
 	case *check.Report:
 		// Only the node that coordinates a check sets these.
-		p.LostStringIDs = 0
+		p.Repairable = 0
 		p.StaleTotals = 0
 		p.RepairedFaults = 0
 		p.Repaired = nil
@@ -413,8 +430,11 @@ func (n *mirrorNode) SumEdges(_ context.Context, shard uint32, seed uint64) ([]u
 	return answer[[]uint64](n, shard, seed)
 }
 
-func (n *mirrorNode) FindEdges(_ context.Context, shard uint32, seed uint64, buckets []uint32) ([]check.Entry, error) {
-	return answer[[]check.Entry](n, shard, seed, buckets)
+func (n *mirrorNode) FindEdges(
+	_ context.Context, shard uint32, seed uint64, buckets []uint32, found func([]check.Entry) error,
+) error {
+	entries, _ := answer[[]check.Entry](n, shard, seed, buckets)
+	return found(entries)
 }
 
 func (n *mirrorNode) ObserveEdges(
@@ -427,8 +447,15 @@ func (n *mirrorNode) SumDerived(_ context.Context, shard uint32, seed uint64) ([
 	return answer[[]uint64](n, shard, seed)
 }
 
-func (n *mirrorNode) FindDerived(_ context.Context, req check.DerivedRequest) (*check.DerivedParts, error) {
-	return answer[*check.DerivedParts](n, req)
+func (n *mirrorNode) FindDerived(
+	_ context.Context, req check.DerivedRequest, found func(*check.DerivedParts) error,
+) error {
+	parts, _ := answer[*check.DerivedParts](n, req)
+	return found(parts)
+}
+
+func (n *mirrorNode) ReadLog(_ context.Context, shard uint32, after graph.Position) (*check.LogPage, error) {
+	return answer[*check.LogPage](n, shard, after)
 }
 
 func (n *mirrorNode) MarkCorrupt(_ context.Context, shard uint32, reason string) error {

@@ -649,8 +649,13 @@ func (e *fakeNode) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]u
 	return []uint64{0, 7, 1 << 63}, e.record(ctx, []any{shard, seed})
 }
 
-func (e *fakeNode) FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]check.Entry, error) {
-	return testEntries(), e.record(ctx, []any{shard, seed, buckets})
+func (e *fakeNode) FindEdges(
+	ctx context.Context, shard uint32, seed uint64, buckets []uint32, found func([]check.Entry) error,
+) error {
+	if err := e.record(ctx, []any{shard, seed, buckets}); err != nil {
+		return err
+	}
+	return found(testEntries())
 }
 
 func (e *fakeNode) ObserveEdges(
@@ -663,8 +668,13 @@ func (e *fakeNode) SumDerived(ctx context.Context, shard uint32, seed uint64) ([
 	return []uint64{1 << 63, 3}, e.record(ctx, []any{shard, seed})
 }
 
-func (e *fakeNode) FindDerived(ctx context.Context, want check.DerivedRequest) (*check.DerivedParts, error) {
-	return testParts(), e.record(ctx, []any{want})
+func (e *fakeNode) FindDerived(
+	ctx context.Context, want check.DerivedRequest, found func(*check.DerivedParts) error,
+) error {
+	if err := e.record(ctx, []any{want}); err != nil {
+		return err
+	}
+	return found(testParts())
 }
 
 func (e *fakeNode) MarkCorrupt(ctx context.Context, shard uint32, reason string) error {
@@ -730,13 +740,17 @@ func TestCheckCallsRoundTrip(t *testing.T) {
 		"SumEnds": {func() (any, error) { return c.SumEdges(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{0, 7, 1 << 63}},
 		"FindEnds": {func() (any, error) {
-			return c.FindEdges(ctx, 8, 6, []uint32{1, 2})
+			var got []check.Entry
+			err := c.FindEdges(ctx, 8, 6, []uint32{1, 2}, func(found []check.Entry) error { got = found; return nil })
+			return got, err
 		}, []any{uint32(8), uint64(6), []uint32{1, 2}},
 			testEntries()},
 		"SumDerived": {func() (any, error) { return c.SumDerived(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{1 << 63, 3}},
 		"FindDerived": {func() (any, error) {
-			return c.FindDerived(ctx, testDerivedRequest())
+			var got *check.DerivedParts
+			err := c.FindDerived(ctx, testDerivedRequest(), func(p *check.DerivedParts) error { got = p; return nil })
+			return got, err
 		}, []any{testDerivedRequest()}, testParts()},
 		"LookAtEnds": {func() (any, error) {
 			return c.ObserveEdges(ctx, 8, 6, testEntries())

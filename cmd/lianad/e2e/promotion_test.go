@@ -89,8 +89,8 @@ func TestPromotionCopiesNothingAndFailsBack(t *testing.T) {
 		if elapsed := time.Since(start); elapsed > 15*time.Second {
 			t.Errorf("the first write succeeded after %v", elapsed)
 		}
-		if again := tc.promote(west[2]); again.GetEpoch() != done.GetEpoch() || done.GetUnverifiedShards() != 4 {
-			t.Errorf("got %v and then %v, want one epoch and four unverified shards", done, again)
+		if again := tc.promote(west[2]); again.GetEpoch() != done.GetEpoch() || done.GetShardsToRepair() != 4 {
+			t.Errorf("got %v and then %v, want one epoch and four shards to repair", done, again)
 		}
 
 		tc.waitForRegions("west", "east", 0)
@@ -100,8 +100,8 @@ func TestPromotionCopiesNothingAndFailsBack(t *testing.T) {
 				t.Errorf("replica %s is a new copy", id)
 			}
 		}
-		tc.await("all shards are verified", func(a *pb.GetClusterResponse) bool {
-			return a.GetHealth().GetCheck().GetUnverifiedShards() == 0
+		tc.await("the repair has ended", func(a *pb.GetClusterResponse) bool {
+			return a.GetHealth().GetCheck().GetShardsToRepair() == 0
 		})
 
 		for _, p := range east {

@@ -457,7 +457,7 @@ func (r *regionBench) measurePromotion(primary, standby *benchRegion) {
 	defer r.startCalls(r.rate, r.liker(standby))()
 	r.await(standby, "the repair has finished", func(a *pb.GetClusterResponse) bool {
 		check := a.GetHealth().GetCheck()
-		return check != nil && check.GetUnverifiedShards() == 0
+		return check != nil && check.GetShardsToRepair() == 0
 	})
 	r.report(time.Since(start).Seconds(), "repaired-s")
 }

@@ -343,7 +343,7 @@ func (r *regionRun) checkSettled(ctx context.Context, d *daemon) error {
 	}
 
 	// A later split can make shards unverified again. That needs no repair, so it may last for an hour.
-	isVerified := health.GetCheck() != nil && health.GetCheck().GetUnverifiedShards() == 0
+	isVerified := health.GetCheck() != nil && health.GetCheck().GetShardsToRepair() == 0
 	if r.isUnverified.Load() && !isVerified {
 		return fmt.Errorf("the repair has not finished: %v", health)
 	}

@@ -8,12 +8,13 @@ import (
 
 // ForEachChange calls fn for each change in row with a position > after. The changes share
 // memory with row, and fn must not retain the pointer. It skips the records that only the change
-// archive reads.
+// archive or a repair reads.
 func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) (err error) {
 	r := ReadRow(row)
 	var c graph.Change
 	for r.Next() {
-		if k := r.Rec.Kind; r.Rec.Position <= after || k == RecState || k == RecHide || k == RecDeleteHidden {
+		k := r.Rec.Kind
+		if r.Rec.Position <= after || k == RecState || k == RecHide || k == RecDeleteHidden || k.isForRepair() {
 			continue
 		}
 		if c, err = changeOf(&r.Rec); err != nil {

@@ -26,7 +26,7 @@ const (
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // Split
 	CmdRaiseLevel    byte = 0x0c // feature level
-	CmdRecover       byte = 0x20 // empty
+	CmdRecover       byte = 0x20 // number of the cluster's epoch
 	CmdSkip          byte = 0x21 // Skip
 	CmdSetRetention  byte = 0x29 // SetRetention
 	CmdBackfill      byte = 0x30 // BackfillStep
@@ -42,7 +42,9 @@ const (
 	CmdAdjust        byte = 0x41 // Adjustment
 	CmdCheckpoint    byte = 0x42 // Checkpoint
 	CmdClearList     byte = 0x43 // ClearList
-	CmdVerified      byte = 0x44 // Recoveries.Incident
+	CmdSetStage      byte = 0x44 // StageChange
+	CmdErase         byte = 0x45 // []Erasure
+	CmdCorrect       byte = 0x46 // Corrections
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
 	CmdGuard         byte = 0x51 // schema revision | another command
 

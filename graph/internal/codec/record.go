@@ -24,7 +24,8 @@ import (
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
 //	         | ±change of the value                if RecCounter
 //	         | ±expiration time                    if flagExpires
-//	state  = "key" | "value"                       for RecState
+//	         | sending shard | its position        if flagSource
+//	state  = "key" | "value"                       for RecState and RecJobEnded
 //
 // Deltas are relative to the previous record. Positions increase and may have gaps. A row is keyed
 // by its last position, so seeking to a position finds the row that contains it. The version byte
@@ -43,17 +44,18 @@ const (
 	RecDelete
 	RecUpdate
 	RecCounter
+	// RecDerived adds to a derived counter of another shard. Both shards also log it, for a repair.
 	RecDerived
 
 	// Only the shard of an edge's source vertex may change the edge, so the shard of the destination
 	// vertex sends it these requests. A request identifies the edge but carries no copy of its data,
-	// so a late or repeated request is harmless.
+	// so a late or repeated request is harmless. The sender also logs it, for a repair.
 	RecRequestDelete
 	RecRequestHide
 	RecRequestShow
 	// The shard of an edge's source vertex sends these records to update the copy of the edge that is
 	// stored with the destination vertex. In a change log, RecHide holds the new state of a hidden forward
-	// edge, and RecDeleteHidden removes it. Only the change archive reads these two.
+	// edge, and RecDeleteHidden removes a forward or inverse one. Only the change archive and a repair read these two.
 	RecHide         // the edge was hidden
 	RecShow         // the edge is visible again
 	RecDeleteHidden // a hidden edge was deleted
@@ -70,7 +72,19 @@ const (
 	// the row's key. Props holds the encoded schema or feature level, a string ID, a Mark (empty if it was
 	// removed), or the result of EncodeCounterState for a tombstone, a receipt or the usage of a quota.
 	RecState
+	// RecJobEnded logs the end of a job that has deleted edges, for a repair. List.Vertex is the job's vertex, Key is
+	// the key of its Mark, and Props holds the last value of that Mark.
+	RecJobEnded
 )
+
+// IsRequest reports whether k asks the shard of a forward edge to delete, hide or unhide it.
+func (k RecordKind) IsRequest() bool { return k >= RecRequestDelete && k <= RecRequestShow }
+
+// NamesEdge reports whether a record of kind k has a list and a neighbor.
+func (k RecordKind) NamesEdge() bool { return k.body() == edgeBody }
+
+// isForRepair reports whether only a repair reads the change log records of kind k.
+func (k RecordKind) isForRepair() bool { return k == RecDerived || k.IsRequest() || k == RecJobEnded }
 
 // recordBody identifies the part of a record's layout that depends on its kind.
 type recordBody uint8
@@ -89,7 +103,7 @@ func (k RecordKind) body() recordBody {
 		return edgeBody
 	case RecCounter, RecDerived, RecSplit:
 		return valueBody
-	case RecState:
+	case RecState, RecJobEnded:
 		return stateBody
 	}
 	return unknownBody
@@ -113,12 +127,13 @@ const (
 	flagDeleted
 	flagNewest
 	flagOldLabels
+	flagSource
 )
 
 // bodyFlags holds the flags that a record with each body may have.
 var bodyFlags = [...]uint64{
 	edgeBody:  flagProps | flagCause | flagNewest | flagOldLabels,
-	valueBody: flagCause | flagKey | flagExpires | flagDeleted,
+	valueBody: flagCause | flagKey | flagExpires | flagDeleted | flagSource,
 	stateBody: 0,
 }
 
@@ -147,6 +162,9 @@ type Record struct {
 	Bits     byte   // HiddenBy flags for RecHide, a Sync constant for RecSync, or a Delete constant
 	Deleted  bool   // for RecCounter, the counter was removed
 	ExpireAt int64  // for RecCounter, in Unix microseconds; 0 if the counter does not expire
+
+	// Source identifies the outbox record in a RecDerived that its receiver has logged. It is zero otherwise.
+	Source StreamPosition
 }
 
 func (r *Record) flags() uint64 {
@@ -156,7 +174,8 @@ func (r *Record) flags() uint64 {
 		flagIf(len(r.OldLabels) > 0, flagOldLabels) |
 		flagIf(r.Key != "", flagKey) |
 		flagIf(r.ExpireAt != 0, flagExpires) |
-		flagIf(r.Deleted, flagDeleted)
+		flagIf(r.Deleted, flagDeleted) |
+		flagIf(r.Source.Position != 0, flagSource)
 }
 
 // Slot returns the slot of the changed data. It is graph.NumSlots or more for a shard-local row.
@@ -183,7 +202,7 @@ func (r *Record) LocalFamily() byte {
 // IsArchived reports whether the change archive needs r, a record of a change log. Inverse edges are
 // rebuilt from forward edges, and repairs change no forward edge.
 func (r *Record) IsArchived() bool {
-	return r.List.Dir == graph.Out && (r.Kind < RecSplit || r.Kind == RecState)
+	return r.List.Dir == graph.Out && !r.Kind.isForRepair() && (r.Kind < RecSplit || r.Kind == RecState)
 }
 
 // CounterState is the value and expiry time of a tombstone, or of the usage of a quota.
@@ -278,6 +297,9 @@ func appendValueBody(b []byte, r *Record, flags uint64) []byte {
 	}
 	if flags&flagExpires != 0 {
 		b = binary.AppendVarint(b, r.ExpireAt)
+	}
+	if flags&flagSource != 0 {
+		b = appendUvarints(b, uint64(r.Source.Shard), uint64(r.Source.Position))
 	}
 	return b
 }
@@ -437,6 +459,9 @@ func (r *RowReader) readValue(flags uint64) {
 	}
 	if flags&flagExpires != 0 {
 		rec.ExpireAt = in.Varint()
+	}
+	if flags&flagSource != 0 {
+		rec.Source = StreamPosition{Shard: in.Uint32(), Position: graph.Position(in.Uvarint())}
 	}
 }
 

@@ -1,6 +1,8 @@
 package codec
 
 import (
+	"cmp"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 )
@@ -10,8 +12,58 @@ import (
 // ordinary writes, so the repair is safe at any time and can be repeated.
 func EncodeRepairInverse(edges []graph.EdgeName) []byte { return encode(CmdRepairInverse, edges) }
 
-// EncodeVerified returns the command that clears Recoveries.Unverified, unless the shard has had another incident.
-func EncodeVerified(incident uint64) []byte { return encode(CmdVerified, incident) }
+// StageChange is the command that moves a shard to another RepairStage. The shard ignores it unless it still has
+// the stage From and the given Recoveries.Incident, on which the decision was based.
+type StageChange struct {
+	Incident uint64
+	From, To RepairStage
+}
+
+// Encode returns the command encoded for the Raft log.
+func (c StageChange) Encode() []byte { return encode(CmdSetStage, c) }
+
+func (c StageChange) validate() error {
+	if c.To > RepairEnding {
+		return kv.Corruptionf("unknown repair stage %d", c.To)
+	}
+	return nil
+}
+
+// An Erasure repeats the deletion of a forward edge, which its shard may have lost. Scope and Time have the meaning of
+// Record.Bits and Record.Time in a RecRequestDelete.
+type Erasure struct {
+	Edge  graph.EdgeName
+	Scope uint8
+	Time  int64
+}
+
+// EncodeErasures returns the command that applies erasures. It can be repeated.
+func EncodeErasures(erasures []Erasure) []byte { return encode(CmdErase, erasures) }
+
+// Corrections is the command that corrects derived counters for the outbox records that a recovery has lost. The shard
+// applies it only in the stage RepairFromLogs of the given Recoveries.Incident.
+//
+// All commands of an incident must list their counters in the order of CompareCounters. The shard can then ignore
+// those up to Loss.Corrected, so an interrupted repair can start again.
+type Corrections struct {
+	Incident uint64
+	Deltas   []Correction
+}
+
+// A Correction is the amount that a derived counter lacks.
+type Correction struct {
+	Counter graph.CounterRef
+	Delta   int64
+}
+
+// Encode returns the command encoded for the Raft log.
+func (c Corrections) Encode() []byte { return encode(CmdCorrect, c) }
+
+// CompareCounters orders the counters of vertices. The zero value comes first.
+func CompareCounters(a, b graph.CounterRef) int {
+	return cmp.Or(cmp.Compare(a.Vertex.Type, b.Vertex.Type), cmp.Compare(a.Vertex.ID, b.Vertex.ID),
+		cmp.Compare(a.Metric, b.Metric))
+}
 
 // ClearList is the command that empties a corrupt inverse list, so that a repair can rebuild it.
 type ClearList struct{ List graph.ListKey }

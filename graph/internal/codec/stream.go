@@ -179,15 +179,10 @@ func DeliveryVersion(b []byte) (uint64, error) {
 // covers all previously acknowledged writes.
 func EncodeStreamEnd(slot graph.Slot) []byte { return encode(CmdStreamEnd, slot) }
 
-// RecoveryGap is how many positions a shard skips when it is recovered from a single
-// replica. Other shards may have applied records that this replica lost, and would drop new records
-// with the same numbers as duplicates.
-const RecoveryGap = 1 << 40
-
 // Skip is the command that advances a receiving shard past records that cannot be resent: the
 // receiver lost them while recovering from quorum loss, and the sender has already deleted them.
-// Without it, the receiver would reject all later deliveries because of the gap. A consistency
-// check finds the missing inverse edges.
+// Without it, the receiver would reject all later deliveries because of the gap. A repair makes up for
+// the skipped records.
 type Skip struct {
 	From       uint32
 	Epoch      Epoch

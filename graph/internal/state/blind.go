@@ -18,7 +18,7 @@ import (
 //
 //   - For a forward edge, package edgefilter proves that. In a replay, the archived record does.
 //   - For an inverse edge, the forward edge was new, and its records arrive exactly once and in order. That argument
-//     fails while the shard is unverified; see recover.go.
+//     fails while the shard needs a repair; see recover.go.
 //
 // A sample of the adds reads the head, so that a packed list is split and a full tail is merged according to its
 // stored size. A keyed hash of the edge selects the sample. A prefetch can predict it, a client cannot avoid it, and

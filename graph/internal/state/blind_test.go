@@ -84,7 +84,7 @@ func TestEdgeSentAgainAfterRecoveryCountsOnce(t *testing.T) {
 	const likes = 100
 	for name, lose := range map[string]func(*likeReceiver){
 		"sender":   func(r *likeReceiver) { r.sent += codec.RecoveryGap },
-		"receiver": func(r *likeReceiver) { graphtest.MustApply(r.t, r.Machine, 1, []byte{codec.CmdRecover}) },
+		"receiver": func(r *likeReceiver) { graphtest.MustApply(r.t, r.Machine, 1, codec.EncodeRecover(0)) },
 		"third shard": func(r *likeReceiver) { // It may have lost a delete that it owed for the sender after a split.
 			d := codec.Delivery{From: 2, SchemaVersion: 1, UpTo: codec.RecoveryGap}
 			graphtest.MustApply(r.t, r.Machine, 1, d.Encode())
@@ -118,7 +118,7 @@ func TestEdgeSentAgainAfterRecoveryCountsOnce(t *testing.T) {
 	}
 }
 
-func TestBlindAddsResumeAfterTheLastIncidentIsVerified(t *testing.T) {
+func TestBlindAddsResumeAfterTheLastIncidentIsRepaired(t *testing.T) {
 	r := newLikeReceiver(t, 0, 512)
 	var incidents []uint64
 	for user := range 2 {
@@ -127,11 +127,11 @@ func TestBlindAddsResumeAfterTheLastIncidentIsVerified(t *testing.T) {
 		incidents = append(incidents, r.Applied().Recoveries.Incident)
 	}
 	for i, incident := range incidents {
-		graphtest.MustApply(t, r.Machine, 1, codec.EncodeVerified(incident))
+		graphtest.MustApply(t, r.Machine, 1, codec.StageChange{Incident: incident, From: codec.RepairFromLogs}.Encode())
 		r.restart()
 		r.deliver(10+i, 1)
 		if got, want := r.HasBlindAdds(r.list), i == 1; got != want {
-			t.Errorf("after verifying incident %d of %v: blind add = %t, want %t", incident, incidents, got, want)
+			t.Errorf("after repairing incident %d of %v: blind add = %t, want %t", incident, incidents, got, want)
 		}
 	}
 }

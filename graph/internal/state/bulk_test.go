@@ -62,7 +62,7 @@ func newClusterWithLostPart(t *testing.T) *testCluster {
 	}
 	s.machines[0].Close()
 	s.open(0)
-	s.apply(s.machines[0], false, []byte{codec.CmdRecover})
+	s.apply(s.machines[0], false, codec.EncodeRecover(0))
 	s.restart(0)
 	return s
 }

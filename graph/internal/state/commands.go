@@ -59,10 +59,10 @@ var commands = [256]command{
 	codec.CmdSplit: decoded(0, func(m *Machine, c codec.Split) (any, error) {
 		return m.applySplit(c), nil
 	}),
-	codec.CmdRecover: {
-		apply: func(m *Machine, _ []byte) (any, error) { m.applyRecover(); return nil, nil },
-		flags: beforeInit,
-	},
+	codec.CmdRecover: decoded(beforeInit, func(m *Machine, clusterEpoch uint32) (any, error) {
+		m.applyRecover(clusterEpoch)
+		return nil, nil
+	}),
 	codec.CmdMutate: {
 		apply: func(m *Machine, b []byte) (any, error) { return m.edges.applyMutate(b) },
 		flags: deferrable | fromClients,
@@ -124,8 +124,14 @@ var commands = [256]command{
 	codec.CmdAdjust: decoded(fromPeers, func(m *Machine, c codec.Adjustment) (any, error) {
 		return m.repairResult(m.applyAdjust(c))
 	}),
-	codec.CmdVerified: decoded(fromPeers, func(m *Machine, incident uint64) (any, error) {
-		m.meta.applyVerified(incident)
+	codec.CmdErase: decoded(fromPeers, func(m *Machine, c []codec.Erasure) (any, error) {
+		return m.repairResult(applyEach(c, m.edges.applyErasure))
+	}),
+	codec.CmdCorrect: decoded(fromPeers, func(m *Machine, c codec.Corrections) (any, error) {
+		return m.repairResult(m.applyCorrections(c))
+	}),
+	codec.CmdSetStage: decoded(fromPeers, func(m *Machine, c codec.StageChange) (any, error) {
+		m.applySetStage(c)
 		return m.repairResult(nil)
 	}),
 	codec.CmdCheckpoint: decoded(fromPeers, func(m *Machine, c codec.Checkpoint) (any, error) {

@@ -52,8 +52,8 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 
 			applied++
 			m.work.charge(1)
-			m.noticeRecovery(max(s.Cursor, d.Predecessor.Base), r.Rec.Position)
-			if err := m.applyRecord(&r.Rec); err != nil {
+			m.noticeRecovery(d, s, r.Rec.Position)
+			if err := m.applyRecord(d.From, &r.Rec); err != nil {
 				return codec.DeliverResult{}, err
 			}
 			m.streams.setCursor(s, r.Rec.Position)
@@ -61,7 +61,7 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 	}
 
 	if !s.HasCursor || d.UpTo > s.Cursor {
-		m.noticeRecovery(max(s.Cursor, d.Predecessor.Base), d.UpTo)
+		m.noticeRecovery(d, s, d.UpTo)
 		m.streams.setCursor(s, d.UpTo)
 	}
 	return codec.DeliverResult{Cursor: s.Cursor}, nil
@@ -97,7 +97,7 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 	return res, nil
 }
 
-func (m *Machine) applyRecord(rec *codec.Record) error {
+func (m *Machine) applyRecord(from uint32, rec *codec.Record) error {
 	if m.meta.schema.EdgeTypeDropped(rec.List.Type) {
 		return nil // The sender wrote the record before it learned of the drop.
 	}
@@ -109,6 +109,9 @@ func (m *Machine) applyRecord(rec *codec.Record) error {
 		return m.edges.applyRequest(rec)
 	case codec.RecDerived:
 		m.work.charge(seekWork)
+		logged := *rec
+		logged.Source = codec.StreamPosition{Shard: from, Position: rec.Position}
+		m.log.appendInternal(logged)
 		return m.counters.addDerived(graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric}, rec.Value)
 	}
 	return kv.Corruptionf("unexpected record kind %d in a delivery", rec.Kind)

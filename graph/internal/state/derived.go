@@ -189,13 +189,15 @@ func (dc *derivedCounters) finishEntry() error {
 		}
 
 		if shard, local := dc.meta.shardOf(c.Vertex); !local {
-			dc.streams.send(shard, &codec.Record{
+			rec := codec.Record{
 				Kind:     codec.RecDerived,
 				Position: dc.log.reserve(),
 				List:     graph.ListKey{Vertex: c.Vertex},
 				Metric:   c.Metric,
 				Value:    delta,
-			})
+			}
+			dc.log.add(&rec)
+			dc.streams.send(shard, &rec)
 		} else if err := dc.counters.addDerived(c, delta); err != nil {
 			return err
 		}
@@ -313,7 +315,8 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) (reached codec.Vert
 		if sum != 0 {
 			err = dc.addToOwners(d, v, sum)
 		}
-		if err != nil {
+		// The vertex then adds nothing. The repair of its list also corrects the counters.
+		if err := dc.lists.tolerate(inList(v, d.Sum), err); err != nil {
 			return reached, err
 		}
 

@@ -73,7 +73,7 @@ func TestMismatchAfterARecoveryNeedsNoCheck(t *testing.T) {
 	for recovered, want := range map[bool]uint64{false: 1, true: 0} {
 		r := newLikeReceiver(t, 0, 512)
 		if recovered {
-			graphtest.MustApply(t, r.Machine, 1, []byte{codec.CmdRecover})
+			graphtest.MustApply(t, r.Machine, 1, codec.EncodeRecover(0))
 		}
 
 		r.receive(codec.Record{Kind: codec.RecDelete, List: r.list, Neighbor: 7, Time: 1})
@@ -96,7 +96,14 @@ func TestAdjustmentAppliesOncePerRecovery(t *testing.T) {
 			t.Fatalf("got a total of %d edges, want %d", got, want)
 		}
 
-		graphtest.MustApply(t, m, 1, []byte{codec.CmdRecover})
+		// A shard ignores adjustments until the repair from the change logs has ended.
+		graphtest.MustApply(t, m, 1, codec.EncodeRecover(0), adjust)
+		end := codec.StageChange{Incident: m.Applied().Recoveries.Incident, From: codec.RepairFromLogs}
+		graphtest.MustApply(t, m, 1, end.Encode())
+		graphtest.Commit(t, m)
+		if got := m.Applied().Totals.Of(1).Edges[graph.Out]; got != want {
+			t.Fatalf("got a total of %d edges after an adjustment during the repair, want %d", got, want)
+		}
 	}
 }
 

@@ -54,6 +54,7 @@ func (ew *edgeWriter) request(rec codec.Record, l graph.ListKey, src uint64) err
 	if local {
 		return ew.applyRequest(&rec)
 	}
+	ew.log.add(&rec)
 	ew.streams.send(shard, &rec)
 	return nil
 }

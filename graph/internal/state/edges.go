@@ -15,6 +15,7 @@ type edgeWriter struct {
 	streams  *streamSet
 	lists    *listSet
 	marks    *markSet
+	ids      *dictionary
 	counters *counterSet
 	derived  *derivedCounters
 	work     *workBudget
@@ -198,7 +199,7 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 		}
 		return ew.enforceMark(rec)
 
-	case !ew.meta.recoveries.Unverified && ew.lists.canAddBlind(rec):
+	case !ew.meta.recoveries.NeedsRepair() && ew.lists.canAddBlind(rec):
 		ew.lists.addBlind(rec, ew.logRecord(rec))
 
 	default:
@@ -242,7 +243,7 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	var old edgelist.Edge
 	switch rec.Kind {
 	case codec.RecAdd:
-		if isNewInverse(rec, ew.meta.recoveries) {
+		if isNewInverse(rec, &ew.meta.recoveries) {
 			matched, err = true, ew.lists.insertNew(l, edgeOf(rec))
 		} else {
 			matched, err = l.w.Insert(edgeOf(rec))
@@ -255,13 +256,22 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 
 	if err == nil && matched {
 		ew.work.chargeAttributes(old.Props)
+		ew.useStoredLabels(rec, old)
 		ew.logChange(l, *rec)
 	}
 	return matched, l.wrap(err)
 }
 
+// useStoredLabels gives rec the labels of the inverse edge that it replaces, if a recovery may have lost a change of
+// those labels. Derived counters have counted the labels of the inverse edge.
+func (ew *edgeWriter) useStoredLabels(rec *codec.Record, old edgelist.Edge) {
+	if ew.meta.recoveries.RepairsFromLogs() {
+		rec.OldLabels = onlyLabels(old.Props)
+	}
+}
+
 // isNewInverse reports whether rec adds an edge that its inverse list cannot have yet. The lists of a symmetric
 // type also hold forward edges, so they are treated as forward lists.
-func isNewInverse(rec *codec.Record, r codec.Recoveries) bool {
-	return rec.Kind == codec.RecAdd && rec.List.Dir == graph.In && !r.Unverified
+func isNewInverse(rec *codec.Record, r *codec.Recoveries) bool {
+	return rec.Kind == codec.RecAdd && rec.List.Dir == graph.In && !r.NeedsRepair()
 }

@@ -64,7 +64,7 @@ func TestFeatureLevelNeverFalls(t *testing.T) {
 	s.wantLevel("a late command", nextLevel)
 	s.restoreAtLevel(graph.FirstFeatureLevel)
 	s.wantLevel("the restore of an older backup", nextLevel)
-	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
+	s.apply(s.machines[0], true, codec.EncodeRecover(0))
 	s.wantLevel("a recovery", nextLevel)
 	s.split(0, 1, graphtest.HalfSlot)
 	s.wantLevel("a split", nextLevel)

@@ -164,8 +164,19 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("row with old labels", w.Buf)
 	line("totals hidden", codec.Totals{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.Encode())
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
-	line("cmd verified", codec.EncodeVerified(7))
-	line("cmd recover", []byte{codec.CmdRecover})
+	line("cmd set stage", codec.StageChange{Incident: 7, From: codec.RepairFromLogs, To: codec.RepairEnding}.Encode())
+	line("cmd recover", codec.EncodeRecover(3))
+	derived := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 2}, Metric: 3}
+	line("cmd correct", codec.Corrections{Incident: 7, Deltas: []codec.Correction{{Counter: derived, Delta: -2}}}.Encode())
+	erasure := codec.Erasure{Edge: graph.EdgeName{Type: 1, Src: 2, Dst: 3}, Scope: codec.DeleteUpToTime, Time: 300}
+	line("cmd erase", codec.EncodeErasures([]codec.Erasure{erasure}))
+	w = codec.RowWriter{ChangeLog: true, CommitTime: 9}
+	w.Add(&codec.Record{
+		Position: 5, Kind: codec.RecDerived, List: graph.ListKey{Vertex: derived.Vertex}, Metric: 3, Value: -1,
+		Source: codec.StreamPosition{Shard: 2, Position: 300},
+	})
+	w.Add(&codec.Record{Position: 6, Kind: codec.RecJobEnded, Key: "key", Props: []byte("mark")})
+	line("row for repairs", w.Buf)
 	line("cmd retain", encodeRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
 	log := codec.LogRetention{
 		Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70,
@@ -175,7 +186,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	log.Hold = codec.LogHold{After: 300, Bytes: 4096}
 	line("retained with hold", log.Encode())
 	line("cmd retain with hold", codec.SetRetention{Bounds: log.Bounds, Hold: log.Hold}.Encode())
-	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70}.Encode())
+	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70, KeptFloor: 1}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
 	line("cmd repair inverse", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
 	line("cmd adjust", sampleAdjustment().Encode())
@@ -193,7 +204,15 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd discard", codec.UploadCommand{Op: codec.UploadOpDiscard, UploadID: loadID(1), Until: []byte{7}}.Encode())
 	line("cmd raise level", codec.EncodeRaiseLevel(2))
 	line("feature level", codec.EncodeFeatureLevel(2))
-	line("recoveries", codec.Recoveries{Count: 300, Unverified: true, Incident: 7}.Encode())
+	loss := codec.Loss{
+		FirstLost: 9,
+		Cursors:   []codec.StreamPosition{{Shard: 1, Position: 5}},
+		Received:  []codec.StreamPosition{{Shard: 2, Position: 6}},
+		Skipped:   []codec.Skip{{From: 1, Cursor: 5, To: 8}},
+		Corrected: derived,
+	}
+	line("recoveries",
+		codec.Recoveries{Count: 300, ClusterEpoch: 4, Stage: codec.RepairFromLogs, Incident: 7, Loss: loss}.Encode())
 	line("cmd clear list", codec.EncodeClearList(l))
 	line("cmd guard", codec.Guard(1<<48|2, codec.EncodeCheckpoint(300)))
 	line("cmd checkpoint", codec.EncodeCheckpoint(300))
@@ -566,7 +585,7 @@ func FuzzSchema(f *testing.F) {
 func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
 	for _, seed := range [][]byte{
-		inc, codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover},
+		inc, codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, codec.EncodeRecover(0),
 		codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}),
 		codec.EncodeJobSteps(codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}), codec.EncodeStreamEnd(3),
 		codec.Drain{Position: 3}.Encode(), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}),

@@ -69,7 +69,7 @@ func (ew *edgeWriter) deleteHidden(f forwardEdge) (old edgelist.Edge, found bool
 
 	rec := codec.Record{Kind: codec.RecDeleteHidden, Time: old.Time}
 	rec.Position = ew.countHiddenChange(hidden, codec.RecDelete)
-	ew.log.appendForArchive(codec.Record{Kind: rec.Kind, List: f.list(), Neighbor: f.dst, Time: old.Time})
+	ew.log.appendInternal(codec.Record{Kind: rec.Kind, List: f.list(), Neighbor: f.dst, Time: old.Time})
 	return old, true, ew.sendInverse(f, rec)
 }
 
@@ -101,7 +101,7 @@ func (ew *edgeWriter) updateHidden(f forwardEdge, l *openList, h codec.HiddenEdg
 func (ew *edgeWriter) logHidden(f forwardEdge, stored edgelist.Edge) {
 	ew.work.charge(1 + len(stored.Props)/bytesPerUnit)
 	h := codec.DecodeHiddenEdge(stored)
-	ew.log.appendForArchive(codec.Record{
+	ew.log.appendInternal(codec.Record{
 		Kind:     codec.RecHide,
 		List:     f.list(),
 		Neighbor: f.dst,
@@ -273,10 +273,13 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 		if _, _, err := hidden.w.Delete(rec.Neighbor); err != nil {
 			return hidden.wrap(err)
 		}
-		ew.countHiddenChange(hidden, codec.RecDelete)
+		logged := codec.Record{Kind: rec.Kind, List: rec.List.WithDir(graph.In), Neighbor: rec.Neighbor, Time: rec.Time}
+		logged.Position = ew.countHiddenChange(hidden, codec.RecDelete)
+		ew.log.add(&logged)
 		return nil
 	}
 
+	ew.useStoredLabels(rec, old)
 	if _, err := ew.move(rec.List, graph.HiddenIn, rec.Kind, edgeOf(rec)); err != nil {
 		return err
 	}

@@ -25,6 +25,9 @@ const (
 // shard. Each step includes its starting cursor, so a duplicate step is detected and ignored.
 // CmdJobEnd finishes the job once all lists are scanned and other shards have applied its records.
 //
+// A job waits while its result is not final: at an unreadable list of incoming edges, and at its end while the shard
+// needs a repair.
+//
 // Each of these commands lists many vertices, which share its Raft entry and its write to the store. Their
 // jobs are otherwise independent, so a split or a later request can separate them.
 type jobRunner struct {
@@ -155,7 +158,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 		return res, err
 	}
 
-	n, err := jr.countEdges(v, &mark)
+	n, _, err := jr.countEdges(v, &mark) // The total only describes the progress.
 	mark.Total = mark.Done + n
 	jr.setAndLog(v, mark)
 	return codec.MarkResult{Job: mark.Describe(v)}, err
@@ -225,7 +228,10 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 		q := edgelist.Query{Order: edgelist.ByTime, Descending: true, Since: since, Until: math.MaxInt64}
 		edges, err := jr.readEdges(l, q, remaining+1)
 		if err != nil {
-			return err
+			if err := jr.lists.tolerate(l, err); err != nil {
+				return err
+			}
+			continue // A higher bound would delete the edges that are added while the job waits for the repair.
 		}
 
 		for _, e := range edges {
@@ -268,23 +274,37 @@ func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) e
 	return nil
 }
 
-// countEdges returns the number of edges that a job would process if it scanned its lists now.
-func (jr *jobRunner) countEdges(v graph.Vertex, mark *codec.Mark) (total uint64, _ error) {
+// countEdges returns the number of edges that a job would process if it scanned its lists now. complete is false if it
+// had to omit an unreadable list.
+func (jr *jobRunner) countEdges(v graph.Vertex, mark *codec.Mark) (total uint64, complete bool, _ error) {
+	complete = true
 	for _, key := range listsToScan(jr.meta.schema, v, mark) {
-		l, err := jr.lists.openExact(key)
-		if err != nil {
-			return 0, err
-		}
 		jr.work.charge(seekWork)
-		n := l.w.Count()
-		if mark.Clearing() {
-			if n, err = l.w.CountWindow(mark.Clear.Since, mark.Clear.Before); err != nil {
-				return 0, l.wrap(err)
-			}
+		n, err := jr.countList(key, mark)
+		if err == nil {
+			total += n
+			continue
 		}
-		total += n
+
+		if err := jr.lists.tolerate(key, err); err != nil {
+			return 0, false, err
+		}
+		complete = false
 	}
-	return total, nil
+	return total, complete, nil
+}
+
+func (jr *jobRunner) countList(key graph.ListKey, mark *codec.Mark) (uint64, error) {
+	l, err := jr.lists.openExact(key)
+	if err != nil {
+		return 0, err
+	}
+	if !mark.Clearing() {
+		return l.w.Count(), nil
+	}
+
+	n, err := l.w.CountWindow(mark.Clear.Since, mark.Clear.Before)
+	return n, l.wrap(err)
 }
 
 func nextVertexState(s graph.VertexState, op graph.VertexOp) (graph.VertexState, error) {
@@ -353,7 +373,11 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 		}
 		edges, err := jr.readEdges(l, jobQuery(&mark), limit-done)
 		if err != nil {
-			return err
+			if err := jr.lists.tolerate(l, err); err != nil {
+				return err
+			}
+			mark.Scanned = false
+			break
 		}
 
 		for _, e := range edges {
@@ -447,7 +471,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 	if !ok || mark.Job != cmd.Job || !mark.Running() || !mark.Scanned || !jr.streams.trimmedUpTo(mark.LastRequest) {
 		return nil
 	}
-	if !jr.work.allows(0) {
+	if jr.meta.recoveries.NeedsRepair() || !jr.work.allows(0) {
 		return nil // The leader repeats the command until the job has ended.
 	}
 	if mark.Clearing() {
@@ -461,10 +485,9 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 		jr.work.charge(seekWork)
 		n, err := jr.lists.count(l)
 		if err != nil {
-			return err
+			return jr.lists.tolerate(l, err)
 		}
 		if n > 0 {
-			jr.rescanAfterRecovery(cmd.Vertex, mark)
 			return nil
 		}
 	}
@@ -482,6 +505,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 		if !removed {
 			return nil
 		}
+		jr.logEnd(cmd.Vertex, mark)
 		finished.Kind = graph.JobDeleteVertex
 		mark = codec.Mark{}
 	default:
@@ -494,27 +518,39 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 	return nil
 }
 
-// rescanAfterRecovery restarts the scan of a job that has left edges behind, because a recovery of another shard may
-// have lost the job's requests. No check notices that, since both copies of such an edge agree. It waits until the
-// shard is verified, because no scan can remove an inverse edge whose forward edge was lost.
-func (jr *jobRunner) rescanAfterRecovery(v graph.Vertex, mark codec.Mark) {
-	if r := jr.meta.recoveries; r.Incident == 0 || r.Unverified {
-		return
+// restartScans makes all running jobs scan their lists again.
+func (jr *jobRunner) restartScans() {
+	for _, job := range jr.marks.shareJobs() {
+		mark := job.Mark
+		mark.Scanned = false
+		mark.Cursor = codec.JobCursor{}
+		jr.marks.set(job.Vertex, mark)
 	}
+}
 
-	mark.Scanned = false
-	jr.marks.set(v, mark)
+// logEnd lets a repair repeat the deletions of a job that has ended, in case the shards of the forward edges lose them.
+func (jr *jobRunner) logEnd(v graph.Vertex, mark codec.Mark) {
+	jr.log.appendInternal(codec.Record{
+		Kind:  codec.RecJobEnded,
+		List:  graph.ListKey{Vertex: v},
+		Key:   string(codec.MarkKey(nil, v)),
+		Props: mark.Encode(),
+	})
 }
 
 // endClear ends a clear job, unless edges that it covers have been added, hidden or unhidden behind its
 // cursor. It then scans the lists again. Writes therefore need not check for a clear job.
 func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
-	n, err := jr.countEdges(v, &mark)
+	n, complete, err := jr.countEdges(v, &mark)
 	if err != nil {
 		return err
 	}
+	if !complete {
+		return nil
+	}
 
 	if mark.Scanned = n == 0; mark.Scanned {
+		jr.logEnd(v, mark)
 		finished := graph.FinishedJob{
 			Kind:      graph.JobClearEdges,
 			Vertex:    v,

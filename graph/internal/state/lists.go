@@ -225,11 +225,13 @@ func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 // duplicate at different times, or not at all.
 func (ls *listSet) reportMismatch(key graph.ListKey, format string, args ...any) {
 	ls.views.Mismatches.Add(1)
-	// A mismatch is expected until the shard is verified, also if a replica replays that part of the log later.
-	if !ls.meta.recoveries.Unverified {
-		ls.views.UnexpectedMismatches.Add(1)
+
+	// A mismatch is expected while the shard needs a repair, also if a replica replays that part of the log later.
+	if ls.meta.recoveries.NeedsRepair() {
+		return
 	}
 
+	ls.views.UnexpectedMismatches.Add(1)
 	if ls.cfg.OnMismatch != nil {
 		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v: %s", ls.rows.shard, key, fmt.Sprintf(format, args...)))
 	}

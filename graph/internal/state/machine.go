@@ -190,6 +190,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		streams:   m.streams,
 		lists:     m.lists,
 		marks:     m.marks,
+		ids:       m.ids,
 		counters:  m.counters,
 		derived:   m.derived,
 		work:      &m.work,

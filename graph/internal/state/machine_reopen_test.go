@@ -251,9 +251,18 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		return encodeRetention(graph.Retention{Entries: 5000, Age: time.Duration(rng.Intn(60)) * time.Second})
 	case 20:
 		if rng.Intn(4) == 0 {
-			return []byte{codec.CmdRecover}
+			return codec.EncodeRecover(0)
 		}
-		return codec.EncodeVerified(view.Recoveries.Incident)
+		r := view.Recoveries
+		switch rng.Intn(3) {
+		case 0:
+			edge := graph.EdgeName{Type: 1, Src: uint64(rng.Intn(30)), Dst: uint64(rng.Intn(12))}
+			return codec.EncodeErasures([]codec.Erasure{{Edge: edge, Scope: codec.DeleteUpToTime, Time: 25}})
+		case 1:
+			correction := codec.Correction{Counter: graph.CounterRef{Vertex: vertex, Metric: 1}, Delta: 1}
+			return codec.Corrections{Incident: r.Incident, Deltas: []codec.Correction{correction}}.Encode()
+		}
+		return codec.StageChange{Incident: r.Incident, From: r.Stage, To: codec.RepairStage(rng.Intn(4))}.Encode()
 	case 21:
 		if remote != m.Config().ID {
 			return codec.Skip{From: remote, Epoch: m.Epoch(), To: 1}.Encode()

@@ -67,7 +67,7 @@ func (md *metadata) write(b kv.Batch) error {
 	if md.featureLevel > graph.FirstFeatureLevel {
 		rows = append(rows, md.rows.row(codec.LocalLevel, codec.EncodeFeatureLevel(md.featureLevel)))
 	}
-	if md.recoveries != (codec.Recoveries{}) {
+	if md.recoveries.Count > 0 || md.recoveries.Incident > 0 {
 		rows = append(rows, md.rows.row(codec.LocalRecoveries, md.recoveries.Encode()))
 	}
 	if md.lineage != nil {
@@ -100,25 +100,25 @@ func (md *metadata) setSchema(s *graph.Schema) { md.schema, md.dirty = s, true }
 
 func (md *metadata) setLineage(l *codec.Lineage) { md.lineage, md.dirty = l, true }
 
-func (md *metadata) countRecovery(pos graph.Position) {
-	md.recoveries.Count++
-	md.markUnverified(pos)
+// requireRepair starts an incident that needs at least the given stage. pos is the shard's position, which keeps the
+// incident's number unique even if a recovery has lost earlier ones.
+func (md *metadata) requireRepair(stage codec.RepairStage, pos graph.Position) {
+	r := &md.recoveries
+
+	// The logs do not show which counters have been corrected, so corrections cannot be computed a second time.
+	hasCorrected := r.Stage == codec.RepairEnding || r.Loss.Corrected != graph.CounterRef{}
+	if hasCorrected || r.Stage == codec.RepairByCheck {
+		stage = codec.RepairByCheck
+	}
+
+	r.Stage = stage
+	md.renewIncident(pos)
 }
 
-// markUnverified records that inverse lists may have edges that their forward lists lack. pos is the shard's
-// position, which keeps the incident's number unique even if a recovery has lost earlier ones.
-func (md *metadata) markUnverified(pos graph.Position) {
-	md.recoveries.Unverified = true
+// renewIncident makes the shard ignore the commands that a repair has based on its earlier state.
+func (md *metadata) renewIncident(pos graph.Position) {
 	md.recoveries.Incident = max(md.recoveries.Incident, uint64(pos)) + 1
 	md.dirty = true
-}
-
-// applyVerified applies CmdVerified. It ignores the result of a check that began before the last incident.
-func (md *metadata) applyVerified(incident uint64) {
-	if incident == md.recoveries.Incident {
-		md.recoveries.Unverified = false
-		md.dirty = true
-	}
 }
 
 func (md *metadata) setOwners(o graph.Owners) {
@@ -151,6 +151,14 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos graph.Position, to
 		{First: at, Last: own.Last, Shard: child.shard, Version: own.Version + 1},
 	}))
 
+	// A repair in progress does not know the child. The positions that were lost or received before the split
+	// stay with the parent, as its change log does.
+	if md.recoveries.NeedsRepair() {
+		md.renewIncident(pos)
+	}
+	recoveries := md.recoveries
+	recoveries.Loss = codec.Loss{Skipped: recoveries.Loss.Skipped, Corrected: recoveries.Loss.Corrected}
+
 	lineage := *md.lineage
 	lineage.Base = totals
 	return &metadata{
@@ -158,7 +166,7 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos graph.Position, to
 		schema:       md.schema,
 		owners:       md.owners,
 		lineage:      &lineage,
-		recoveries:   md.recoveries,
+		recoveries:   recoveries,
 		origin:       &graph.SplitOrigin{Parent: own.Shard, Base: pos},
 		featureLevel: md.featureLevel,
 		dirty:        true,

@@ -178,11 +178,11 @@ func (p planner) inverse(rec *codec.Record) {
 		return
 	}
 
-	if isNewInverse(rec, p.View.Recoveries) && len(rec.Props) <= edgelist.MaxTailProps {
+	if isNewInverse(rec, &p.View.Recoveries) && len(rec.Props) <= edgelist.MaxTailProps {
 		if p.lists.mayNeedRead(rec) {
 			p.head(rec.List)
 		}
-	} else if p.View.Recoveries.Unverified || p.lists.mayNeedRead(rec) {
+	} else if p.View.Recoveries.NeedsRepair() || p.lists.mayNeedRead(rec) {
 		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}
 

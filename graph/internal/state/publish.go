@@ -137,6 +137,7 @@ func (m *Machine) newView() *view.View {
 		Timeline:       m.log.timeline,
 		Position:       m.log.pos,
 		ChangesTrimmed: m.log.trimmed,
+		ChangesKept:    m.log.kept,
 		Retention:      m.log.retention,
 		Totals:         slices.Clone(m.lists.totals),
 		Purge:          m.purge.running,

@@ -1,28 +1,50 @@
 package state
 
 import (
+	"slices"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
-// applyRecover is the first command after a shard has lost its quorum and continues from one replica.
-// That replica may lack the last entries, which breaks two assumptions of the streams:
+// A recovery continues a shard from one replica, which may lack the last entries. That breaks two assumptions of the
+// streams:
 //
 //   - Receivers may have applied positions that the replica would assign again. They would drop the
 //     new records as duplicates, so the shard skips codec.RecoveryGap positions.
 //   - Senders may have trimmed records that the replica has lost. It would reject all later
 //     deliveries, so senders may move its cursor forward with a skip command.
 //
-// The lost changes stay missing at one end of their edges until a check repairs them. Until then, an
-// inverse list may already have an edge that a record adds, and a blind add would count it twice. The shard
-// is therefore marked as unverified, which makes it look up each inverse edge before adding it. All other shards
-// do the same once they see the skipped positions; see noticeRecovery. A clean check removes the marks.
-func (m *Machine) applyRecover() {
+// Either way, a change has survived at only one end of its edge. The recovered shard then needs a repair, and so does
+// each shard that sees the skipped positions. Both note in a codec.Loss which records are affected, so that package
+// check can find them in the change logs. Until the repair has ended:
+//
+//   - The shard looks up each inverse edge before adding it, because the list may already have the edge.
+//   - No vertex job ends, because the repair can bring back edges that the job has processed.
+//
+// A codec.Loss describes one recovery. After another one, only a check of all data can finish the repair.
+
+// maxRecoveryGaps limits the gaps of one recovery, so that positions cannot overflow.
+const maxRecoveryGaps = 1024
+
+// applyRecover applies CmdRecover.
+func (m *Machine) applyRecover(clusterEpoch uint32) {
 	m.entry.recovered = true
+	r := &m.meta.recoveries
+	r.Count++
+	m.meta.dirty = true
+
+	// The replica may have lost earlier recoveries too, so it skips one gap for each epoch that it has missed.
+	gaps := graph.Position(1)
+	if clusterEpoch > r.ClusterEpoch {
+		gaps = graph.Position(min(clusterEpoch-r.ClusterEpoch, maxRecoveryGaps))
+		r.ClusterEpoch = clusterEpoch
+	}
+
 	// Watchers and caches may have seen changes that the recovery lost. Restart the change log to
 	// force them to resynchronize.
-	m.log.restartAt(m.log.pos+codec.RecoveryGap, m.meta.clock.Now)
-	m.meta.countRecovery(m.log.pos)
+	firstLost := m.log.pos + 1
+	m.log.restartForReaders(m.log.pos+gaps*codec.RecoveryGap, m.meta.clock.Now)
 	for s := range graph.Slot(graph.NumSlots) {
 		if m.meta.serves(s) {
 			m.log.touch(s)
@@ -30,13 +52,40 @@ func (m *Machine) applyRecover() {
 	}
 	m.extendAllStreams()
 	m.bulk.abortIfPartsMayBeLost()
+
+	// A single shard changes both copies of an edge in one entry, so it loses both or neither.
+	if len(m.meta.owners) == 1 {
+		m.log.dropKeptRows()
+		return
+	}
+
+	m.log.reserve() // An empty log is never trimmed, so an idle shard would keep the old rows for good.
+	if r.Loss.FirstLost == 0 {
+		r.Loss.FirstLost = firstLost
+		r.Loss.Cursors = m.streams.cursors()
+	}
+	if r.NeedsRepair() {
+		m.meta.requireRepair(codec.RepairByCheck, m.log.pos)
+		return
+	}
+	m.meta.requireRepair(codec.RepairFromLogs, m.log.pos)
 }
 
-// noticeRecovery marks the shard as unverified if a stream's next position shows that the sender was recovered.
-// The first delivery after a split or a restore can make an old recovery look new, which only costs time.
-func (m *Machine) noticeRecovery(cursor, next graph.Position) {
-	if next/codec.RecoveryGap > cursor/codec.RecoveryGap {
-		m.meta.markUnverified(m.log.pos)
+// noticeRecovery requires a repair if the next position of a delivery's stream shows that the sender was recovered.
+func (m *Machine) noticeRecovery(d *codec.Delivery, s *stream, next graph.Position) {
+	known := max(s.Cursor, d.Predecessor.Base)
+	if !s.HasCursor {
+		// After a split or a restore, both shards have the gaps of earlier recoveries.
+		known = max(known, m.log.pos)
+	}
+	if next/codec.RecoveryGap <= known/codec.RecoveryGap {
+		return
+	}
+
+	m.meta.requireRepair(codec.RepairFromLogs, m.log.pos)
+	if s.HasCursor {
+		loss := &m.meta.recoveries.Loss
+		loss.Received = append(slices.Clip(loss.Received), codec.StreamPosition{Shard: d.From, Position: s.Cursor})
 	}
 }
 
@@ -57,10 +106,63 @@ func (m *Machine) extendAllStreams() {
 // command is ignored if there has been no such recovery or if the command is outdated.
 func (m *Machine) applySkip(skip codec.Skip) codec.DeliverResult {
 	s := m.streams.get(skip.From)
+	r := &m.meta.recoveries
 	current := m.restore.epoch() == skip.Epoch && s.Cursor == skip.Cursor
-	if m.meta.recoveries.Count > 0 && current && skip.To > skip.Cursor {
-		m.meta.markUnverified(m.log.pos)
-		m.streams.setCursor(s, skip.To)
+	if r.Count == 0 || !current || skip.To <= skip.Cursor {
+		return codec.DeliverResult{Cursor: s.Cursor}
 	}
+
+	// A skip that passes a recovery of the sender hides that recovery from noticeRecovery.
+	stage := codec.RepairFromLogs
+	if skip.To/codec.RecoveryGap > skip.Cursor/codec.RecoveryGap {
+		stage = codec.RepairByCheck
+	}
+
+	m.meta.requireRepair(stage, m.log.pos)
+	r.Loss.Skipped = append(slices.Clip(r.Loss.Skipped), skip)
+	m.streams.setCursor(s, skip.To)
 	return codec.DeliverResult{Cursor: s.Cursor}
+}
+
+// applySetStage applies CmdSetStage.
+func (m *Machine) applySetStage(c codec.StageChange) {
+	r := &m.meta.recoveries
+	if c.Incident != r.Incident || c.From != r.Stage {
+		return
+	}
+
+	if c.From == codec.NoRepair {
+		m.meta.renewIncident(m.log.pos)
+	}
+	r.Stage = c.To
+	m.meta.dirty = true
+	if c.To != codec.RepairEnding {
+		r.Loss = codec.Loss{}
+	}
+
+	// Another shard may have lost a job's requests. No check notices that, because both copies of such an edge agree.
+	if c.From == codec.RepairByCheck && c.To == codec.NoRepair {
+		m.jobs.restartScans()
+	}
+}
+
+// applyCorrections applies CmdCorrect.
+func (m *Machine) applyCorrections(c codec.Corrections) error {
+	r := &m.meta.recoveries
+	if c.Incident != r.Incident || r.Stage != codec.RepairFromLogs {
+		return nil
+	}
+
+	for _, d := range c.Deltas {
+		if codec.CompareCounters(d.Counter, r.Loss.Corrected) <= 0 || !m.servesDerived(d.Counter) {
+			continue
+		}
+		if err := m.counters.addDerived(d.Counter, d.Delta); err != nil {
+			return err
+		}
+
+		r.Loss.Corrected = d.Counter
+		m.meta.dirty = true
+	}
+	return nil
 }

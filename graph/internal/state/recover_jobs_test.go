@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
@@ -56,29 +55,14 @@ func (s likeCluster) wantLike(when, want string) {
 	}
 }
 
-// promote recovers both shards, loses all acknowledged records that they lack, and repairs what a check would find.
+// promote recovers both shards, loses all acknowledged records that they lack, and repairs the result.
 func (s likeCluster) promote() {
-	for _, id := range s.ids() {
-		from := 1 - id
-		skip := codec.Skip{From: from, Cursor: s.machines[id].Stream(from).Cursor, To: s.acked[[2]uint32{from, id}]}
-		s.apply(s.machines[id], true, []byte{codec.CmdRecover}, skip.Encode())
-	}
-	s.drain()
-
-	if forward, inverse := s.copies(); forward != inverse {
-		like := graph.EdgeName{Type: 1, Src: s.user.ID, Dst: s.note.ID}
-		s.apply(s.machines[0], true, codec.EncodeRepairInverse([]graph.EdgeName{like}))
-		s.drain()
-	}
-
-	for _, id := range s.ids() {
-		m := s.machines[id]
-		s.apply(m, true, codec.EncodeVerified(m.Applied().Recoveries.Incident))
-	}
+	s.recoverShards(1, s.ids())
+	s.repairAll(nil)
 	s.finishJobs()
 }
 
-// This test covers the table in "Repeat recent vertex jobs" in docs/recovery.md.
+// A job that has survived on the shard of its vertex gets its full effect. One that is lost there must be repeated.
 func TestVertexJobThatOneShardHasLost(t *testing.T) {
 	const hide, unhide, remove = graph.VertexHide, graph.VertexUnhide, graph.VertexDelete
 	goals := map[graph.VertexOp]string{hide: "hidden", unhide: "visible", remove: "absent"}
@@ -93,9 +77,9 @@ func TestVertexJobThatOneShardHasLost(t *testing.T) {
 		{hide, 0, true, "hidden"},
 		{hide, 1, true, "visible"},
 		{remove, 0, false, "absent"},
-		{remove, 0, true, "visible"},
+		{remove, 0, true, "absent"},
 		{remove, 1, true, "absent"},
-		{unhide, 0, false, "hidden"},
+		{unhide, 0, false, "visible"},
 		{unhide, 0, true, "visible"},
 		{unhide, 1, true, "hidden"},
 	} {
@@ -108,15 +92,13 @@ func TestVertexJobThatOneShardHasLost(t *testing.T) {
 				s.stepJob(s.machines[1], 0, 10, true)
 				s.deliver(0, s.nextDelivery(1, 0, 100), false)
 			}
+			s.trimAll()
 
 			old := newLikeCluster(t, c.op == unhide)
 			s.machines[c.loser], old.machines[c.loser] = old.machines[c.loser], s.machines[c.loser]
 			s.promote()
 			s.wantLike("after the repair", c.want)
 
-			if c.op == unhide {
-				s.runJob(hide)
-			}
 			s.runJob(c.op)
 			s.wantLike("after the remedy", goals[c.op])
 		})

@@ -23,7 +23,7 @@ func TestSkipRequiresRecovery(t *testing.T) {
 	if got := res[0].(codec.DeliverResult).Cursor; got != 0 {
 		t.Errorf("cursor before recovery = %d, want 0", got)
 	}
-	res, err = graphtest.ApplyCommands(m, 2, []byte{codec.CmdRecover}, k.Encode(), k.Encode())
+	res, err = graphtest.ApplyCommands(m, 2, codec.EncodeRecover(0), k.Encode(), k.Encode())
 	graphtest.Must(t, err)
 	if got := res[2].(codec.DeliverResult).Cursor; got != 9 {
 		t.Errorf("cursor after recovery = %d, want 9", got)
@@ -45,10 +45,11 @@ func TestJobsFinishAfterRecovery(t *testing.T) {
 	in := s.machines[1].Stream(0)
 	s.machines[1].SetCursor(0, in.Cursor+5) // Simulate five records that the sender has lost.
 	s.acked[[2]uint32{0, 1}] = in.Cursor
-	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
+	s.apply(s.machines[0], true, codec.EncodeRecover(0))
 	localNote := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
 	s.mutateEdge(s.like(graph.OpAdd, x, localNote), true)
 	s.markVertex(graph.VertexHide, graph.Vertex{Type: 2, ID: localNote}, true)
+	s.repairAll(nil)
 	s.finishJobs()
 }
 
@@ -58,7 +59,7 @@ func TestRecoverUninitializedShard(t *testing.T) {
 		pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer m.Close()
-	_, err = graphtest.ApplyCommands(m, 1, []byte{codec.CmdRecover},
+	_, err = graphtest.ApplyCommands(m, 1, codec.EncodeRecover(0),
 		codec.EncodeSetOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))
 	graphtest.Must(t, err)
 	_, err = graphtest.ApplyCommands(m, 2, codec.EncodeInit(77, graph.DefaultSchema(), 1))

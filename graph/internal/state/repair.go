@@ -20,6 +20,8 @@ import (
 //   - Writes do not change the error of a derived counter or an edge total. The difference that a check
 //     has measured can therefore be added later, but only once.
 //   - A corrupt inverse list is cleared. The next check finds its edges missing and repairs them.
+//
+// See recover.go for the commands that only the repair after a recovery uses.
 
 func (m *Machine) repairResult(err error) (codec.DeliverResult, error) {
 	return codec.DeliverResult{Cursor: m.log.pos, Owners: m.meta.owners}, err
@@ -39,14 +41,18 @@ func (m *Machine) applyAdjust(a codec.Adjustment) error {
 		return nil
 	}
 
+	// The corrections from the change logs would correct the same error again.
+	if m.meta.recoveries.Stage == codec.RepairFromLogs {
+		return nil
+	}
+
 	// Each recovery can cause the same error again, and the ID depends only on the error.
 	if incident := m.meta.recoveries.Incident; incident != 0 {
 		a.ID = fmt.Sprintf("fix:%x:%x", incident, xxhash.Sum64String(a.ID))
 	}
 
 	if c := a.Counter; c != (graph.CounterRef{}) {
-		def, ok := m.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
-		if !ok || !def.Derived || !m.meta.serves(c.Slot()) {
+		if !m.servesDerived(c) {
 			return nil
 		}
 
@@ -77,6 +83,12 @@ func (m *Machine) applyAdjust(a codec.Adjustment) error {
 	return err
 }
 
+// servesDerived reports whether c is a derived counter of this shard.
+func (m *Machine) servesDerived(c graph.CounterRef) bool {
+	def, ok := m.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
+	return ok && def.Derived && c.Key == "" && m.meta.serves(c.Slot())
+}
+
 // applyClearList empties a list of incoming edges so that a repair can rebuild it. It does not decrement
 // edge totals or counters, because the repair adds the edges back without incrementing them.
 func (ew *edgeWriter) applyClearList(key graph.ListKey) error {
@@ -89,7 +101,21 @@ func (ew *edgeWriter) applyClearList(key graph.ListKey) error {
 		return err
 	}
 	l.w.SetVersion(uint64(ew.log.append(graph.SlotOf(key.Vertex), codec.Record{Kind: codec.RecRepaired, List: key})))
+
+	// A job must not take the empty list for its result.
+	ew.meta.requireRepair(codec.RepairByCheck, ew.log.pos)
 	return nil
+}
+
+// applyErasure applies one item of a CmdErase.
+func (ew *edgeWriter) applyErasure(e codec.Erasure) error {
+	f, ok := ew.resolve(e.Edge.Type, e.Edge.Src, e.Edge.Dst)
+	if !ok || ew.meta.bulk.Fences(f.def.ID) {
+		return nil
+	}
+
+	request := deleteRequest(e.Scope, e.Time)
+	return ew.changeOnBehalfOf(codec.HiddenByDestination, &request, f)
 }
 
 func (ew *edgeWriter) applyRepairInverse(edges []graph.EdgeName) (err error) {
@@ -157,8 +183,7 @@ func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
 }
 
 // syncInverse repairs one edge in a vertex's visible and hidden incoming lists to match rec, a
-// RecSync record. It does not adjust edge totals or counters, because those are usually correct
-// even when the list is wrong.
+// RecSync record.
 func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
 	if _, err := ew.lists.openExact(rec.List); err != nil { // This repairs a duplicate.
 		return err
@@ -183,26 +208,60 @@ func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
 	if rec.Bits == codec.SyncAbsent {
 		return nil
 	}
+
+	// The write that added the edge has lost the string ID of its destination, so the rest of it counts as lost too.
+	lost, err := ew.hasLostStringID(rec.List.Vertex)
+	if err != nil {
+		return err
+	}
+	if lost {
+		return ew.request(deleteRequest(codec.DeleteAtTime, rec.Time), rec.List, rec.Neighbor)
+	}
 	return ew.enforceMark(rec)
+}
+
+// hasLostStringID reports whether a recovery has lost the string ID of a vertex that has edges. An ID is stored before
+// any edge of its vertex is proposed, so it cannot still be on its way.
+func (ew *edgeWriter) hasLostStringID(v graph.Vertex) (bool, error) {
+	if !ew.meta.recoveries.MayHaveLostStringIDs() || !ew.meta.schema.StringIDs(v.Type) {
+		return false, nil
+	}
+
+	text, err := ew.ids.stringID(v)
+	return text == "", err
 }
 
 // syncList makes a list contain e if want is true, and removes e otherwise.
 func (ew *edgeWriter) syncList(key graph.ListKey, e edgelist.Edge, want bool) (changed bool, err error) {
 	l, old, found, err := ew.lists.get(key, e.Neighbor)
+	change := codec.Record{List: key, Neighbor: e.Neighbor, Props: e.Props, OldLabels: onlyLabels(old.Props)}
 	switch {
 	case err != nil:
 		return false, err
 	case found && !want:
+		change.Kind = codec.RecDelete
 		_, _, err = l.w.Delete(e.Neighbor)
 	case !found && want:
+		change.Kind = codec.RecAdd
 		_, err = l.w.Insert(e)
 	case found && (old.Time != e.Time || !bytes.Equal(old.Props, e.Props)):
+		change.Kind = codec.RecUpdate
 		_, _, err = l.w.Update(e)
 	default:
 		return false, nil
 	}
+	if err != nil {
+		return false, l.wrap(err)
+	}
+
 	ew.work.chargeAttributes(old.Props)
 	ew.work.chargeAttributes(e.Props)
 	l.w.SetVersion(uint64(ew.log.pos + 1)) // syncInverse logs the change at this position.
-	return true, l.wrap(err)
+
+	// A recovery loses a change together with its effect on totals and counters. Damage affects only the list.
+	if !ew.meta.recoveries.RepairsFromLogs() {
+		return true, nil
+	}
+	ew.lists.totals.Add(key, change.Kind)
+	return true, ew.derived.edgeChanged(&change)
 }

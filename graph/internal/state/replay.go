@@ -59,7 +59,7 @@ func (ew *edgeWriter) replay(rec *codec.Record) error {
 	}
 
 	var err error
-	if rec.Kind == codec.RecAdd && !ew.meta.recoveries.Unverified {
+	if rec.Kind == codec.RecAdd && !ew.meta.recoveries.NeedsRepair() {
 		err = ew.deleteIfHidden(f) // The edge was not visible, so the add need not read its list.
 	} else {
 		_, err = ew.delete(f, deletion{})
@@ -170,8 +170,8 @@ func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
 func (m *Machine) RestartJobs(unhidden []graph.Vertex) error {
 	for _, v := range slices.Concat(slices.SortedFunc(maps.Keys(m.marks.byVertex), compareVertices), unhidden) {
 		mark := m.marks.byVertex[v]
-		hidden, hiddenErr := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexUnhiding})
-		all, err := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexHiding})
+		hidden, _, hiddenErr := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexUnhiding})
+		all, _, err := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexHiding})
 		if err = cmp.Or(hiddenErr, err); err == nil && m.bufferFull() {
 			err = m.Commit()
 		}

@@ -178,10 +178,11 @@ func (m *Machine) startNewTimeline() error {
 
 	m.meta.setSchema(backupSchema)
 	m.derived.startBackfills(backupSchema)
-	m.purge.start(0)                                     // The backup may contain rows of any dropped type.
-	if m.restore.Restore.Position >= codec.RecoveryGap { // Only the client has checked the backup.
-		m.meta.markUnverified(m.log.pos)
-	}
+	m.purge.start(0) // The backup may contain rows of any dropped type.
+
+	// The client has repaired and checked the backup.
+	m.meta.recoveries.Stage = codec.NoRepair
+	m.meta.recoveries.Loss = codec.Loss{}
 
 	m.restore.finishSwitch()
 	m.log.timeline = consistency.NextTimeline(m.log.timeline)

@@ -86,7 +86,7 @@ func TestSchemaChangeAbortsPendingRestore(t *testing.T) {
 func TestRestoreResetsStreams(t *testing.T) {
 	s := newTestCluster(t, 2)
 	m := s.machines[0]
-	s.apply(m, true, []byte{codec.CmdRecover})
+	s.apply(m, true, codec.EncodeRecover(0))
 	var b backup.Builder
 	list := graph.ListKey{
 		Vertex: graph.Vertex{Type: 1, ID: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1)}, Type: 1, Dir: graph.Out,

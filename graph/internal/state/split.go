@@ -161,6 +161,7 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 		// ancestor. The recovery lost a split, so the combined counts are wrong. Clear the split
 		// history so that this shard's counts are verified and repaired separately.
 		m.meta.setLineage(nil)
+		m.meta.requireRepair(codec.RepairByCheck, m.log.pos)
 		m.batch.lostSlots = true
 	}
 

@@ -146,7 +146,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.apply(s.machines[0], true, encodeRetention(graph.Retention{Entries: 9}))
 	s.upgrade()
 	s.apply(s.machines[0], true, codec.EncodeRaiseLevel(nextLevel))
-	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
+	s.apply(s.machines[0], true, codec.EncodeRecover(0))
 	s.apply(s.machines[0], true, (&codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: loadID(1)}).Encode())
 	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
@@ -359,7 +359,7 @@ func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 	if !parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) {
 		t.Fatal("test setup: the parent did not lose the split")
 	}
-	s.apply(parent, false, []byte{codec.CmdRecover}, codec.EncodeSetOwners(owners))
+	s.apply(parent, false, codec.EncodeRecover(0), codec.EncodeSetOwners(owners))
 	if parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) || !parent.WasSplit() {
 		t.Fatal("recovered parent did not learn of the split")
 	}

@@ -101,6 +101,16 @@ func (ss *streamSet) states() (states []*codec.Stream) {
 	return states
 }
 
+// cursors returns the last position that the shard has applied from each shard that has sent one.
+func (ss *streamSet) cursors() (cursors []codec.StreamPosition) {
+	for _, s := range ss.states() {
+		if s.HasCursor {
+			cursors = append(cursors, codec.StreamPosition{Shard: s.Remote, Position: s.Cursor})
+		}
+	}
+	return cursors
+}
+
 // discard drops the in-memory state of all streams. The caller must delete their stored rows.
 func (ss *streamSet) discard() { *ss = streamSet{rows: ss.rows} }
 

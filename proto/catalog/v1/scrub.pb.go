@@ -25,7 +25,7 @@ const (
 // field needs no feature level. Times are in seconds since the Unix epoch.
 type Scrub struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When the last check that left no fault ended, or 0.
+	// When the last check that skipped nothing and left no fault ended, or 0.
 	SuccessTime int64 `protobuf:"varint,1,opt,name=success_time,json=successTime,proto3" json:"success_time,omitempty"`
 	// These fields describe the last check that ended.
 	StartTime int64  `protobuf:"varint,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
@@ -118,11 +118,11 @@ type ScrubProgress struct {
 	Incidents uint64 `protobuf:"fixed64,2,opt,name=incidents,proto3" json:"incidents,omitempty"`
 	// By node ID.
 	Nodes map[string]*ScrubNode `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// A node has checked all shards at once, so edges and derived counters need no steps of their own.
-	CheckedTogether bool       `protobuf:"varint,4,opt,name=checked_together,json=checkedTogether,proto3" json:"checked_together,omitempty"`
-	Edges           *ScrubSums `protobuf:"bytes,5,opt,name=edges,proto3" json:"edges,omitempty"`
-	Derived         *ScrubSums `protobuf:"bytes,6,opt,name=derived,proto3" json:"derived,omitempty"`
-	Skipped         uint64     `protobuf:"varint,7,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// A node has skipped edges because it did not read both of their copies.
+	SkippedCrossNode bool `protobuf:"varint,4,opt,name=skipped_cross_node,json=skippedCrossNode,proto3" json:"skipped_cross_node,omitempty"`
+	// What the scrub is doing, for people.
+	Step    string `protobuf:"bytes,5,opt,name=step,proto3" json:"step,omitempty"`
+	Skipped uint64 `protobuf:"varint,7,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// The lowest number of faults before a repair, and the number of repairs that have not lowered it.
 	MinFaults     uint64 `protobuf:"varint,8,opt,name=min_faults,json=minFaults,proto3" json:"min_faults,omitempty"`
 	FutileRepairs uint32 `protobuf:"varint,9,opt,name=futile_repairs,json=futileRepairs,proto3" json:"futile_repairs,omitempty"`
@@ -181,25 +181,18 @@ func (x *ScrubProgress) GetNodes() map[string]*ScrubNode {
 	return nil
 }
 
-func (x *ScrubProgress) GetCheckedTogether() bool {
+func (x *ScrubProgress) GetSkippedCrossNode() bool {
 	if x != nil {
-		return x.CheckedTogether
+		return x.SkippedCrossNode
 	}
 	return false
 }
 
-func (x *ScrubProgress) GetEdges() *ScrubSums {
+func (x *ScrubProgress) GetStep() string {
 	if x != nil {
-		return x.Edges
+		return x.Step
 	}
-	return nil
-}
-
-func (x *ScrubProgress) GetDerived() *ScrubSums {
-	if x != nil {
-		return x.Derived
-	}
-	return nil
+	return ""
 }
 
 func (x *ScrubProgress) GetSkipped() uint64 {
@@ -287,77 +280,6 @@ func (x *ScrubNode) GetInterrupted() bool {
 	return false
 }
 
-// ScrubSums is the progress of a comparison across shards.
-type ScrubSums struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Seed  uint64                 `protobuf:"fixed64,1,opt,name=seed,proto3" json:"seed,omitempty"`
-	// The sums include the shards below this slot.
-	Slots uint32 `protobuf:"varint,2,opt,name=slots,proto3" json:"slots,omitempty"`
-	// A folded check.Sums.
-	Sums          []uint64 `protobuf:"fixed64,3,rep,packed,name=sums,proto3" json:"sums,omitempty"`
-	Done          bool     `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ScrubSums) Reset() {
-	*x = ScrubSums{}
-	mi := &file_catalog_v1_scrub_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ScrubSums) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ScrubSums) ProtoMessage() {}
-
-func (x *ScrubSums) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_scrub_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ScrubSums.ProtoReflect.Descriptor instead.
-func (*ScrubSums) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_scrub_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *ScrubSums) GetSeed() uint64 {
-	if x != nil {
-		return x.Seed
-	}
-	return 0
-}
-
-func (x *ScrubSums) GetSlots() uint32 {
-	if x != nil {
-		return x.Slots
-	}
-	return 0
-}
-
-func (x *ScrubSums) GetSums() []uint64 {
-	if x != nil {
-		return x.Sums
-	}
-	return nil
-}
-
-func (x *ScrubSums) GetDone() bool {
-	if x != nil {
-		return x.Done
-	}
-	return false
-}
-
 var File_catalog_v1_scrub_proto protoreflect.FileDescriptor
 
 const file_catalog_v1_scrub_proto_rawDesc = "" +
@@ -371,15 +293,14 @@ const file_catalog_v1_scrub_proto_rawDesc = "" +
 	"\bend_time\x18\x03 \x01(\x03R\aendTime\x12\x16\n" +
 	"\x06faults\x18\x04 \x01(\x04R\x06faults\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\x04R\askipped\x125\n" +
-	"\bprogress\x18\x06 \x01(\v2\x19.catalog.v1.ScrubProgressR\bprogress\"\xc2\x03\n" +
+	"\bprogress\x18\x06 \x01(\v2\x19.catalog.v1.ScrubProgressR\bprogress\"\xfb\x02\n" +
 	"\rScrubProgress\x12\x1d\n" +
 	"\n" +
 	"start_time\x18\x01 \x01(\x03R\tstartTime\x12\x1c\n" +
 	"\tincidents\x18\x02 \x01(\x06R\tincidents\x12:\n" +
-	"\x05nodes\x18\x03 \x03(\v2$.catalog.v1.ScrubProgress.NodesEntryR\x05nodes\x12)\n" +
-	"\x10checked_together\x18\x04 \x01(\bR\x0fcheckedTogether\x12+\n" +
-	"\x05edges\x18\x05 \x01(\v2\x15.catalog.v1.ScrubSumsR\x05edges\x12/\n" +
-	"\aderived\x18\x06 \x01(\v2\x15.catalog.v1.ScrubSumsR\aderived\x12\x18\n" +
+	"\x05nodes\x18\x03 \x03(\v2$.catalog.v1.ScrubProgress.NodesEntryR\x05nodes\x12,\n" +
+	"\x12skipped_cross_node\x18\x04 \x01(\bR\x10skippedCrossNode\x12\x12\n" +
+	"\x04step\x18\x05 \x01(\tR\x04step\x12\x18\n" +
 	"\askipped\x18\a \x01(\x04R\askipped\x12\x1d\n" +
 	"\n" +
 	"min_faults\x18\b \x01(\x04R\tminFaults\x12%\n" +
@@ -391,12 +312,7 @@ const file_catalog_v1_scrub_proto_rawDesc = "" +
 	"\tScrubNode\x12%\n" +
 	"\x0ecompared_slots\x18\x01 \x01(\rR\rcomparedSlots\x12#\n" +
 	"\rchecked_slots\x18\x02 \x01(\rR\fcheckedSlots\x12 \n" +
-	"\vinterrupted\x18\x03 \x01(\bR\vinterrupted\"]\n" +
-	"\tScrubSums\x12\x12\n" +
-	"\x04seed\x18\x01 \x01(\x06R\x04seed\x12\x14\n" +
-	"\x05slots\x18\x02 \x01(\rR\x05slots\x12\x12\n" +
-	"\x04sums\x18\x03 \x03(\x06R\x04sums\x12\x12\n" +
-	"\x04done\x18\x04 \x01(\bR\x04doneB5Z3github.com/lianadb/liana/proto/catalog/v1;catalogv1b\x06proto3"
+	"\vinterrupted\x18\x03 \x01(\bR\vinterruptedB5Z3github.com/lianadb/liana/proto/catalog/v1;catalogv1b\x06proto3"
 
 var (
 	file_catalog_v1_scrub_proto_rawDescOnce sync.Once
@@ -410,25 +326,22 @@ func file_catalog_v1_scrub_proto_rawDescGZIP() []byte {
 	return file_catalog_v1_scrub_proto_rawDescData
 }
 
-var file_catalog_v1_scrub_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_catalog_v1_scrub_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_catalog_v1_scrub_proto_goTypes = []any{
 	(*Scrub)(nil),         // 0: catalog.v1.Scrub
 	(*ScrubProgress)(nil), // 1: catalog.v1.ScrubProgress
 	(*ScrubNode)(nil),     // 2: catalog.v1.ScrubNode
-	(*ScrubSums)(nil),     // 3: catalog.v1.ScrubSums
-	nil,                   // 4: catalog.v1.ScrubProgress.NodesEntry
+	nil,                   // 3: catalog.v1.ScrubProgress.NodesEntry
 }
 var file_catalog_v1_scrub_proto_depIdxs = []int32{
 	1, // 0: catalog.v1.Scrub.progress:type_name -> catalog.v1.ScrubProgress
-	4, // 1: catalog.v1.ScrubProgress.nodes:type_name -> catalog.v1.ScrubProgress.NodesEntry
-	3, // 2: catalog.v1.ScrubProgress.edges:type_name -> catalog.v1.ScrubSums
-	3, // 3: catalog.v1.ScrubProgress.derived:type_name -> catalog.v1.ScrubSums
-	2, // 4: catalog.v1.ScrubProgress.NodesEntry.value:type_name -> catalog.v1.ScrubNode
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	3, // 1: catalog.v1.ScrubProgress.nodes:type_name -> catalog.v1.ScrubProgress.NodesEntry
+	2, // 2: catalog.v1.ScrubProgress.NodesEntry.value:type_name -> catalog.v1.ScrubNode
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_catalog_v1_scrub_proto_init() }
@@ -442,7 +355,7 @@ func file_catalog_v1_scrub_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_catalog_v1_scrub_proto_rawDesc), len(file_catalog_v1_scrub_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -358,8 +358,11 @@ type CheckResponse struct {
 	Repaired []string `protobuf:"bytes,9,rep,name=repaired,proto3" json:"repaired,omitempty"`
 	// The total number of repaired faults.
 	RepairedFaults uint64 `protobuf:"varint,10,opt,name=repaired_faults,json=repairedFaults,proto3" json:"repaired_faults,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// What a check of the cluster is doing, for people. The server repeats its last progress every
+	// 5 seconds, so a stream that is silent for much longer has failed.
+	Step          string `protobuf:"bytes,11,opt,name=step,proto3" json:"step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckResponse) Reset() {
@@ -460,6 +463,13 @@ func (x *CheckResponse) GetRepairedFaults() uint64 {
 		return x.RepairedFaults
 	}
 	return 0
+}
+
+func (x *CheckResponse) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
 }
 
 type ExportEdgesRequest struct {
@@ -1469,7 +1479,7 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\bwarnings\x18\x06 \x03(\tR\bwarnings\"@\n" +
 	"\fCheckRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\bR\acluster\x12\x16\n" +
-	"\x06repair\x18\x02 \x01(\bR\x06repair\"\x9f\x02\n" +
+	"\x06repair\x18\x02 \x01(\bR\x06repair\"\xb3\x02\n" +
 	"\rCheckResponse\x12\x14\n" +
 	"\x05lists\x18\x01 \x01(\x04R\x05lists\x12\x14\n" +
 	"\x05edges\x18\x02 \x01(\x04R\x05edges\x12\x1f\n" +
@@ -1482,7 +1492,8 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\askipped\x18\b \x01(\x04R\askipped\x12\x1a\n" +
 	"\brepaired\x18\t \x03(\tR\brepaired\x12'\n" +
 	"\x0frepaired_faults\x18\n" +
-	" \x01(\x04R\x0erepairedFaults\"R\n" +
+	" \x01(\x04R\x0erepairedFaults\x12\x12\n" +
+	"\x04step\x18\v \x01(\tR\x04step\"R\n" +
 	"\x12ExportEdgesRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12(\n" +
 	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"O\n" +

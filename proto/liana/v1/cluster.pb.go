@@ -1346,10 +1346,10 @@ type PromoteRegionResponse struct {
 	LostNodes []string `protobuf:"bytes,5,rep,name=lost_nodes,json=lostNodes,proto3" json:"lost_nodes,omitempty"`
 	// The shards that continue from one replica. The catalog comes last.
 	Shards []*PromotedShard `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`
-	// The number of shards that have had no clean check since. Set only if the state is DONE.
-	UnverifiedShards uint32 `protobuf:"varint,7,opt,name=unverified_shards,json=unverifiedShards,proto3" json:"unverified_shards,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The number of shards whose repair has not ended yet. Set only if the state is DONE.
+	ShardsToRepair uint32 `protobuf:"varint,7,opt,name=shards_to_repair,json=shardsToRepair,proto3" json:"shards_to_repair,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PromoteRegionResponse) Reset() {
@@ -1424,9 +1424,9 @@ func (x *PromoteRegionResponse) GetShards() []*PromotedShard {
 	return nil
 }
 
-func (x *PromoteRegionResponse) GetUnverifiedShards() uint32 {
+func (x *PromoteRegionResponse) GetShardsToRepair() uint32 {
 	if x != nil {
-		return x.UnverifiedShards
+		return x.ShardsToRepair
 	}
 	return 0
 }
@@ -1710,7 +1710,7 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x14PromoteRegionRequest\x12\x14\n" +
 	"\x05apply\x18\x01 \x01(\bR\x05apply\x12\x12\n" +
 	"\x04lost\x18\x02 \x03(\tR\x04lost\x12\x16\n" +
-	"\x06region\x18\x03 \x01(\tR\x06region\"\xe8\x02\n" +
+	"\x06region\x18\x03 \x01(\tR\x06region\"\xe5\x02\n" +
 	"\x15PromoteRegionResponse\x12;\n" +
 	"\x05state\x18\x01 \x01(\x0e2%.liana.v1.PromoteRegionResponse.StateR\x05state\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x14\n" +
@@ -1719,8 +1719,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"mapVersion\x12\x1d\n" +
 	"\n" +
 	"lost_nodes\x18\x05 \x03(\tR\tlostNodes\x12/\n" +
-	"\x06shards\x18\x06 \x03(\v2\x17.liana.v1.PromotedShardR\x06shards\x12+\n" +
-	"\x11unverified_shards\x18\a \x01(\rR\x10unverifiedShards\"F\n" +
+	"\x06shards\x18\x06 \x03(\v2\x17.liana.v1.PromotedShardR\x06shards\x12(\n" +
+	"\x10shards_to_repair\x18\a \x01(\rR\x0eshardsToRepair\"F\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aPREVIEW\x10\x01\x12\x0f\n" +

@@ -179,7 +179,7 @@ func (x *StandbyStatus) GetProblem() string {
 // `liana check --cluster` both count. Times are in seconds since the Unix epoch.
 type CheckStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When the last check that left no fault ended, or 0 if there has been none.
+	// When the last check that skipped nothing and left no fault ended, or 0 if there has been none.
 	SuccessTime int64 `protobuf:"varint,1,opt,name=success_time,json=successTime,proto3" json:"success_time,omitempty"`
 	// The seconds since success_time, or 0 if there has been no such check.
 	SuccessAgeSeconds int64 `protobuf:"varint,2,opt,name=success_age_seconds,json=successAgeSeconds,proto3" json:"success_age_seconds,omitempty"`
@@ -189,11 +189,11 @@ type CheckStatus struct {
 	Faults uint64 `protobuf:"varint,4,opt,name=faults,proto3" json:"faults,omitempty"`
 	// The items that the last check could not compare, because they kept changing.
 	Skipped uint64 `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`
-	// The number of shards that have had no clean and complete check since a recovery. Their edges
-	// may exist in only one direction, and adds are slower.
-	UnverifiedShards uint32 `protobuf:"varint,6,opt,name=unverified_shards,json=unverifiedShards,proto3" json:"unverified_shards,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The number of shards that need a repair, which runs by itself. Their edges may exist in only
+	// one direction, their vertex jobs do not end, and adds are slower.
+	ShardsToRepair uint32 `protobuf:"varint,6,opt,name=shards_to_repair,json=shardsToRepair,proto3" json:"shards_to_repair,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CheckStatus) Reset() {
@@ -261,9 +261,9 @@ func (x *CheckStatus) GetSkipped() uint64 {
 	return 0
 }
 
-func (x *CheckStatus) GetUnverifiedShards() uint32 {
+func (x *CheckStatus) GetShardsToRepair() uint32 {
 	if x != nil {
-		return x.UnverifiedShards
+		return x.ShardsToRepair
 	}
 	return 0
 }
@@ -413,14 +413,14 @@ const file_liana_v1_health_proto_rawDesc = "" +
 	"\vlag_seconds\x18\x03 \x01(\x01H\x00R\n" +
 	"lagSeconds\x88\x01\x01\x12\x18\n" +
 	"\aproblem\x18\x04 \x01(\tR\aproblemB\x0e\n" +
-	"\f_lag_seconds\"\xe4\x01\n" +
+	"\f_lag_seconds\"\xe1\x01\n" +
 	"\vCheckStatus\x12!\n" +
 	"\fsuccess_time\x18\x01 \x01(\x03R\vsuccessTime\x12.\n" +
 	"\x13success_age_seconds\x18\x02 \x01(\x03R\x11successAgeSeconds\x12#\n" +
 	"\rrunning_since\x18\x03 \x01(\x03R\frunningSince\x12\x16\n" +
 	"\x06faults\x18\x04 \x01(\x04R\x06faults\x12\x18\n" +
-	"\askipped\x18\x05 \x01(\x04R\askipped\x12+\n" +
-	"\x11unverified_shards\x18\x06 \x01(\rR\x10unverifiedShards\"L\n" +
+	"\askipped\x18\x05 \x01(\x04R\askipped\x12(\n" +
+	"\x10shards_to_repair\x18\x06 \x01(\rR\x0eshardsToRepair\"L\n" +
 	"\x10RecoverableRange\x12\x1d\n" +
 	"\n" +
 	"start_time\x18\x01 \x01(\x03R\tstartTime\x12\x19\n" +

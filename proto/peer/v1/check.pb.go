@@ -722,8 +722,12 @@ type ObserveEdgesResponse struct {
 	// Stream positions, keyed by the other shard's ID.
 	Sent     map[uint32]uint64 `protobuf:"bytes,2,rep,name=sent,proto3" json:"sent,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Received map[uint32]uint64 `protobuf:"bytes,3,rep,name=received,proto3" json:"received,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Nonzero if a recovery may have lost changes since the last clean check.
-	Incident      uint64 `protobuf:"varint,4,opt,name=incident,proto3" json:"incident,omitempty"`
+	// The position of the shard's last change.
+	Position uint64 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
+	// The number of slots that the shard owns.
+	Slots uint32 `protobuf:"varint,5,opt,name=slots,proto3" json:"slots,omitempty"`
+	// An encoded check.Recoveries.
+	Recoveries    []byte `protobuf:"bytes,6,opt,name=recoveries,proto3" json:"recoveries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -779,11 +783,25 @@ func (x *ObserveEdgesResponse) GetReceived() map[uint32]uint64 {
 	return nil
 }
 
-func (x *ObserveEdgesResponse) GetIncident() uint64 {
+func (x *ObserveEdgesResponse) GetPosition() uint64 {
 	if x != nil {
-		return x.Incident
+		return x.Position
 	}
 	return 0
+}
+
+func (x *ObserveEdgesResponse) GetSlots() uint32 {
+	if x != nil {
+		return x.Slots
+	}
+	return 0
+}
+
+func (x *ObserveEdgesResponse) GetRecoveries() []byte {
+	if x != nil {
+		return x.Recoveries
+	}
+	return nil
 }
 
 type EntryState struct {
@@ -795,7 +813,9 @@ type EntryState struct {
 	// The shard no longer owns the slot.
 	Moved bool `protobuf:"varint,4,opt,name=moved,proto3" json:"moved,omitempty"`
 	// The time of the edge in Unix microseconds.
-	Time          int64 `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
+	Time int64 `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
+	// A recovery has lost the string ID of the vertex that stores the entry.
+	LostId        bool `protobuf:"varint,6,opt,name=lost_id,json=lostId,proto3" json:"lost_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -865,6 +885,127 @@ func (x *EntryState) GetTime() int64 {
 	return 0
 }
 
+func (x *EntryState) GetLostId() bool {
+	if x != nil {
+		return x.LostId
+	}
+	return false
+}
+
+type ReadLogRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	After         uint64                 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadLogRequest) Reset() {
+	*x = ReadLogRequest{}
+	mi := &file_peer_v1_check_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadLogRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadLogRequest) ProtoMessage() {}
+
+func (x *ReadLogRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_check_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadLogRequest.ProtoReflect.Descriptor instead.
+func (*ReadLogRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_check_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ReadLogRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ReadLogRequest) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+type ReadLogResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Rows  [][]byte               `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"`
+	// The next request continues after this position.
+	Through uint64 `protobuf:"varint,2,opt,name=through,proto3" json:"through,omitempty"`
+	// The first of the requested changes are missing.
+	Trimmed       bool `protobuf:"varint,3,opt,name=trimmed,proto3" json:"trimmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadLogResponse) Reset() {
+	*x = ReadLogResponse{}
+	mi := &file_peer_v1_check_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadLogResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadLogResponse) ProtoMessage() {}
+
+func (x *ReadLogResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_check_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadLogResponse.ProtoReflect.Descriptor instead.
+func (*ReadLogResponse) Descriptor() ([]byte, []int) {
+	return file_peer_v1_check_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ReadLogResponse) GetRows() [][]byte {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+func (x *ReadLogResponse) GetThrough() uint64 {
+	if x != nil {
+		return x.Through
+	}
+	return 0
+}
+
+func (x *ReadLogResponse) GetTrimmed() bool {
+	if x != nil {
+		return x.Trimmed
+	}
+	return false
+}
+
 type FindDerivedRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Shard   uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -880,7 +1021,7 @@ type FindDerivedRequest struct {
 
 func (x *FindDerivedRequest) Reset() {
 	*x = FindDerivedRequest{}
-	mi := &file_peer_v1_check_proto_msgTypes[13]
+	mi := &file_peer_v1_check_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +1033,7 @@ func (x *FindDerivedRequest) String() string {
 func (*FindDerivedRequest) ProtoMessage() {}
 
 func (x *FindDerivedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_check_proto_msgTypes[13]
+	mi := &file_peer_v1_check_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1046,7 @@ func (x *FindDerivedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindDerivedRequest.ProtoReflect.Descriptor instead.
 func (*FindDerivedRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_check_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_check_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FindDerivedRequest) GetShard() uint32 {
@@ -943,6 +1084,7 @@ func (x *FindDerivedRequest) GetReceived() map[uint32]uint64 {
 	return nil
 }
 
+// The first response precedes the scan, and has all fields but parts. The others have only parts.
 type FindDerivedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Parts []*DerivedPart         `protobuf:"bytes,1,rep,name=parts,proto3" json:"parts,omitempty"`
@@ -958,7 +1100,7 @@ type FindDerivedResponse struct {
 
 func (x *FindDerivedResponse) Reset() {
 	*x = FindDerivedResponse{}
-	mi := &file_peer_v1_check_proto_msgTypes[14]
+	mi := &file_peer_v1_check_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1112,7 @@ func (x *FindDerivedResponse) String() string {
 func (*FindDerivedResponse) ProtoMessage() {}
 
 func (x *FindDerivedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_check_proto_msgTypes[14]
+	mi := &file_peer_v1_check_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1125,7 @@ func (x *FindDerivedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindDerivedResponse.ProtoReflect.Descriptor instead.
 func (*FindDerivedResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_check_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_check_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FindDerivedResponse) GetParts() []*DerivedPart {
@@ -1024,7 +1166,7 @@ type MarkCorruptRequest struct {
 
 func (x *MarkCorruptRequest) Reset() {
 	*x = MarkCorruptRequest{}
-	mi := &file_peer_v1_check_proto_msgTypes[15]
+	mi := &file_peer_v1_check_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1178,7 @@ func (x *MarkCorruptRequest) String() string {
 func (*MarkCorruptRequest) ProtoMessage() {}
 
 func (x *MarkCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_check_proto_msgTypes[15]
+	mi := &file_peer_v1_check_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1191,7 @@ func (x *MarkCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkCorruptRequest.ProtoReflect.Descriptor instead.
 func (*MarkCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_check_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_check_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MarkCorruptRequest) GetShard() uint32 {
@@ -1074,7 +1216,7 @@ type MarkCorruptResponse struct {
 
 func (x *MarkCorruptResponse) Reset() {
 	*x = MarkCorruptResponse{}
-	mi := &file_peer_v1_check_proto_msgTypes[16]
+	mi := &file_peer_v1_check_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1228,7 @@ func (x *MarkCorruptResponse) String() string {
 func (*MarkCorruptResponse) ProtoMessage() {}
 
 func (x *MarkCorruptResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_check_proto_msgTypes[16]
+	mi := &file_peer_v1_check_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1241,7 @@ func (x *MarkCorruptResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkCorruptResponse.ProtoReflect.Descriptor instead.
 func (*MarkCorruptResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_check_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_check_proto_rawDescGZIP(), []int{18}
 }
 
 // DerivedPart is one shard's contribution to a derived counter (sum), and the counter's value if
@@ -1117,7 +1259,7 @@ type DerivedPart struct {
 
 func (x *DerivedPart) Reset() {
 	*x = DerivedPart{}
-	mi := &file_peer_v1_check_proto_msgTypes[17]
+	mi := &file_peer_v1_check_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1129,7 +1271,7 @@ func (x *DerivedPart) String() string {
 func (*DerivedPart) ProtoMessage() {}
 
 func (x *DerivedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_check_proto_msgTypes[17]
+	mi := &file_peer_v1_check_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1142,7 +1284,7 @@ func (x *DerivedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DerivedPart.ProtoReflect.Descriptor instead.
 func (*DerivedPart) Descriptor() ([]byte, []int) {
-	return file_peer_v1_check_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_check_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DerivedPart) GetVertexType() uint32 {
@@ -1237,25 +1379,37 @@ const file_peer_v1_check_proto_rawDesc = "" +
 	"\x13ObserveEdgesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\x06R\x04seed\x12,\n" +
-	"\aentries\x18\x03 \x03(\v2\x12.peer.v1.EdgeEntryR\aentries\"\xdd\x02\n" +
+	"\aentries\x18\x03 \x03(\v2\x12.peer.v1.EdgeEntryR\aentries\"\x93\x03\n" +
 	"\x14ObserveEdgesResponse\x12-\n" +
 	"\aentries\x18\x01 \x03(\v2\x13.peer.v1.EntryStateR\aentries\x12;\n" +
 	"\x04sent\x18\x02 \x03(\v2'.peer.v1.ObserveEdgesResponse.SentEntryR\x04sent\x12G\n" +
 	"\breceived\x18\x03 \x03(\v2+.peer.v1.ObserveEdgesResponse.ReceivedEntryR\breceived\x12\x1a\n" +
-	"\bincident\x18\x04 \x01(\x04R\bincident\x1a7\n" +
+	"\bposition\x18\x04 \x01(\x04R\bposition\x12\x14\n" +
+	"\x05slots\x18\x05 \x01(\rR\x05slots\x12\x1e\n" +
+	"\n" +
+	"recoveries\x18\x06 \x01(\fR\n" +
+	"recoveries\x1a7\n" +
 	"\tSentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +
 	"\rReceivedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"x\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x91\x01\n" +
 	"\n" +
 	"EntryState\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\x06R\x04hash\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\x04R\x06before\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x14\n" +
 	"\x05moved\x18\x04 \x01(\bR\x05moved\x12\x12\n" +
-	"\x04time\x18\x05 \x01(\x03R\x04time\"\xf8\x01\n" +
+	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x17\n" +
+	"\alost_id\x18\x06 \x01(\bR\x06lostId\"<\n" +
+	"\x0eReadLogRequest\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\x04R\x05after\"Y\n" +
+	"\x0fReadLogResponse\x12\x12\n" +
+	"\x04rows\x18\x01 \x03(\fR\x04rows\x12\x18\n" +
+	"\athrough\x18\x02 \x01(\x04R\athrough\x12\x18\n" +
+	"\atrimmed\x18\x03 \x01(\bR\atrimmed\"\xf8\x01\n" +
 	"\x12FindDerivedRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\x06R\x04seed\x12\x18\n" +
@@ -1283,16 +1437,17 @@ const file_peer_v1_check_proto_rawDesc = "" +
 	"\tvertex_id\x18\x02 \x01(\x06R\bvertexId\x12\x16\n" +
 	"\x06metric\x18\x03 \x01(\rR\x06metric\x12\x10\n" +
 	"\x03sum\x18\x04 \x01(\x12R\x03sum\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\x12R\x05value2\xb6\x04\n" +
+	"\x05value\x18\x05 \x01(\x12R\x05value2\xf8\x04\n" +
 	"\x05Check\x12N\n" +
 	"\rCheckReplicas\x12\x1d.peer.v1.CheckReplicasRequest\x1a\x1e.peer.v1.CheckReplicasResponse\x12H\n" +
 	"\vGetChecksum\x12\x1b.peer.v1.GetChecksumRequest\x1a\x1c.peer.v1.GetChecksumResponse\x125\n" +
-	"\bSumEdges\x12\x13.peer.v1.SumRequest\x1a\x14.peer.v1.SumResponse\x12B\n" +
-	"\tFindEdges\x12\x19.peer.v1.FindEdgesRequest\x1a\x1a.peer.v1.FindEdgesResponse\x12K\n" +
+	"\bSumEdges\x12\x13.peer.v1.SumRequest\x1a\x14.peer.v1.SumResponse\x12D\n" +
+	"\tFindEdges\x12\x19.peer.v1.FindEdgesRequest\x1a\x1a.peer.v1.FindEdgesResponse0\x01\x12K\n" +
 	"\fObserveEdges\x12\x1c.peer.v1.ObserveEdgesRequest\x1a\x1d.peer.v1.ObserveEdgesResponse\x127\n" +
 	"\n" +
-	"SumDerived\x12\x13.peer.v1.SumRequest\x1a\x14.peer.v1.SumResponse\x12H\n" +
-	"\vFindDerived\x12\x1b.peer.v1.FindDerivedRequest\x1a\x1c.peer.v1.FindDerivedResponse\x12H\n" +
+	"SumDerived\x12\x13.peer.v1.SumRequest\x1a\x14.peer.v1.SumResponse\x12J\n" +
+	"\vFindDerived\x12\x1b.peer.v1.FindDerivedRequest\x1a\x1c.peer.v1.FindDerivedResponse0\x01\x12<\n" +
+	"\aReadLog\x12\x17.peer.v1.ReadLogRequest\x1a\x18.peer.v1.ReadLogResponse\x12H\n" +
 	"\vMarkCorrupt\x12\x1b.peer.v1.MarkCorruptRequest\x1a\x1c.peer.v1.MarkCorruptResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
 
 var (
@@ -1307,7 +1462,7 @@ func file_peer_v1_check_proto_rawDescGZIP() []byte {
 	return file_peer_v1_check_proto_rawDescData
 }
 
-var file_peer_v1_check_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_peer_v1_check_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_peer_v1_check_proto_goTypes = []any{
 	(*CheckReplicasRequest)(nil),  // 0: peer.v1.CheckReplicasRequest
 	(*CheckReplicasResponse)(nil), // 1: peer.v1.CheckReplicasResponse
@@ -1322,48 +1477,52 @@ var file_peer_v1_check_proto_goTypes = []any{
 	(*ObserveEdgesRequest)(nil),   // 10: peer.v1.ObserveEdgesRequest
 	(*ObserveEdgesResponse)(nil),  // 11: peer.v1.ObserveEdgesResponse
 	(*EntryState)(nil),            // 12: peer.v1.EntryState
-	(*FindDerivedRequest)(nil),    // 13: peer.v1.FindDerivedRequest
-	(*FindDerivedResponse)(nil),   // 14: peer.v1.FindDerivedResponse
-	(*MarkCorruptRequest)(nil),    // 15: peer.v1.MarkCorruptRequest
-	(*MarkCorruptResponse)(nil),   // 16: peer.v1.MarkCorruptResponse
-	(*DerivedPart)(nil),           // 17: peer.v1.DerivedPart
-	nil,                           // 18: peer.v1.ObserveEdgesResponse.SentEntry
-	nil,                           // 19: peer.v1.ObserveEdgesResponse.ReceivedEntry
-	nil,                           // 20: peer.v1.FindDerivedRequest.ReceivedEntry
-	nil,                           // 21: peer.v1.FindDerivedResponse.ReceivedEntry
-	(*List)(nil),                  // 22: peer.v1.List
+	(*ReadLogRequest)(nil),        // 13: peer.v1.ReadLogRequest
+	(*ReadLogResponse)(nil),       // 14: peer.v1.ReadLogResponse
+	(*FindDerivedRequest)(nil),    // 15: peer.v1.FindDerivedRequest
+	(*FindDerivedResponse)(nil),   // 16: peer.v1.FindDerivedResponse
+	(*MarkCorruptRequest)(nil),    // 17: peer.v1.MarkCorruptRequest
+	(*MarkCorruptResponse)(nil),   // 18: peer.v1.MarkCorruptResponse
+	(*DerivedPart)(nil),           // 19: peer.v1.DerivedPart
+	nil,                           // 20: peer.v1.ObserveEdgesResponse.SentEntry
+	nil,                           // 21: peer.v1.ObserveEdgesResponse.ReceivedEntry
+	nil,                           // 22: peer.v1.FindDerivedRequest.ReceivedEntry
+	nil,                           // 23: peer.v1.FindDerivedResponse.ReceivedEntry
+	(*List)(nil),                  // 24: peer.v1.List
 }
 var file_peer_v1_check_proto_depIdxs = []int32{
 	7,  // 0: peer.v1.CheckReplicasResponse.repair_edges:type_name -> peer.v1.EdgeEntry
-	17, // 1: peer.v1.CheckReplicasResponse.repair_derived:type_name -> peer.v1.DerivedPart
+	19, // 1: peer.v1.CheckReplicasResponse.repair_derived:type_name -> peer.v1.DerivedPart
 	2,  // 2: peer.v1.CheckReplicasResponse.repair_totals:type_name -> peer.v1.Totals
-	22, // 3: peer.v1.CheckReplicasResponse.corrupt_lists:type_name -> peer.v1.List
+	24, // 3: peer.v1.CheckReplicasResponse.corrupt_lists:type_name -> peer.v1.List
 	7,  // 4: peer.v1.FindEdgesResponse.entries:type_name -> peer.v1.EdgeEntry
 	7,  // 5: peer.v1.ObserveEdgesRequest.entries:type_name -> peer.v1.EdgeEntry
 	12, // 6: peer.v1.ObserveEdgesResponse.entries:type_name -> peer.v1.EntryState
-	18, // 7: peer.v1.ObserveEdgesResponse.sent:type_name -> peer.v1.ObserveEdgesResponse.SentEntry
-	19, // 8: peer.v1.ObserveEdgesResponse.received:type_name -> peer.v1.ObserveEdgesResponse.ReceivedEntry
-	20, // 9: peer.v1.FindDerivedRequest.received:type_name -> peer.v1.FindDerivedRequest.ReceivedEntry
-	17, // 10: peer.v1.FindDerivedResponse.parts:type_name -> peer.v1.DerivedPart
-	21, // 11: peer.v1.FindDerivedResponse.received:type_name -> peer.v1.FindDerivedResponse.ReceivedEntry
+	20, // 7: peer.v1.ObserveEdgesResponse.sent:type_name -> peer.v1.ObserveEdgesResponse.SentEntry
+	21, // 8: peer.v1.ObserveEdgesResponse.received:type_name -> peer.v1.ObserveEdgesResponse.ReceivedEntry
+	22, // 9: peer.v1.FindDerivedRequest.received:type_name -> peer.v1.FindDerivedRequest.ReceivedEntry
+	19, // 10: peer.v1.FindDerivedResponse.parts:type_name -> peer.v1.DerivedPart
+	23, // 11: peer.v1.FindDerivedResponse.received:type_name -> peer.v1.FindDerivedResponse.ReceivedEntry
 	0,  // 12: peer.v1.Check.CheckReplicas:input_type -> peer.v1.CheckReplicasRequest
 	3,  // 13: peer.v1.Check.GetChecksum:input_type -> peer.v1.GetChecksumRequest
 	5,  // 14: peer.v1.Check.SumEdges:input_type -> peer.v1.SumRequest
 	8,  // 15: peer.v1.Check.FindEdges:input_type -> peer.v1.FindEdgesRequest
 	10, // 16: peer.v1.Check.ObserveEdges:input_type -> peer.v1.ObserveEdgesRequest
 	5,  // 17: peer.v1.Check.SumDerived:input_type -> peer.v1.SumRequest
-	13, // 18: peer.v1.Check.FindDerived:input_type -> peer.v1.FindDerivedRequest
-	15, // 19: peer.v1.Check.MarkCorrupt:input_type -> peer.v1.MarkCorruptRequest
-	1,  // 20: peer.v1.Check.CheckReplicas:output_type -> peer.v1.CheckReplicasResponse
-	4,  // 21: peer.v1.Check.GetChecksum:output_type -> peer.v1.GetChecksumResponse
-	6,  // 22: peer.v1.Check.SumEdges:output_type -> peer.v1.SumResponse
-	9,  // 23: peer.v1.Check.FindEdges:output_type -> peer.v1.FindEdgesResponse
-	11, // 24: peer.v1.Check.ObserveEdges:output_type -> peer.v1.ObserveEdgesResponse
-	6,  // 25: peer.v1.Check.SumDerived:output_type -> peer.v1.SumResponse
-	14, // 26: peer.v1.Check.FindDerived:output_type -> peer.v1.FindDerivedResponse
-	16, // 27: peer.v1.Check.MarkCorrupt:output_type -> peer.v1.MarkCorruptResponse
-	20, // [20:28] is the sub-list for method output_type
-	12, // [12:20] is the sub-list for method input_type
+	15, // 18: peer.v1.Check.FindDerived:input_type -> peer.v1.FindDerivedRequest
+	13, // 19: peer.v1.Check.ReadLog:input_type -> peer.v1.ReadLogRequest
+	17, // 20: peer.v1.Check.MarkCorrupt:input_type -> peer.v1.MarkCorruptRequest
+	1,  // 21: peer.v1.Check.CheckReplicas:output_type -> peer.v1.CheckReplicasResponse
+	4,  // 22: peer.v1.Check.GetChecksum:output_type -> peer.v1.GetChecksumResponse
+	6,  // 23: peer.v1.Check.SumEdges:output_type -> peer.v1.SumResponse
+	9,  // 24: peer.v1.Check.FindEdges:output_type -> peer.v1.FindEdgesResponse
+	11, // 25: peer.v1.Check.ObserveEdges:output_type -> peer.v1.ObserveEdgesResponse
+	6,  // 26: peer.v1.Check.SumDerived:output_type -> peer.v1.SumResponse
+	16, // 27: peer.v1.Check.FindDerived:output_type -> peer.v1.FindDerivedResponse
+	14, // 28: peer.v1.Check.ReadLog:output_type -> peer.v1.ReadLogResponse
+	18, // 29: peer.v1.Check.MarkCorrupt:output_type -> peer.v1.MarkCorruptResponse
+	21, // [21:30] is the sub-list for method output_type
+	12, // [12:21] is the sub-list for method input_type
 	12, // [12:12] is the sub-list for extension type_name
 	12, // [12:12] is the sub-list for extension extendee
 	0,  // [0:12] is the sub-list for field type_name
@@ -1382,7 +1541,7 @@ func file_peer_v1_check_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_check_proto_rawDesc), len(file_peer_v1_check_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const (
 	Check_ObserveEdges_FullMethodName  = "/peer.v1.Check/ObserveEdges"
 	Check_SumDerived_FullMethodName    = "/peer.v1.Check/SumDerived"
 	Check_FindDerived_FullMethodName   = "/peer.v1.Check/FindDerived"
+	Check_ReadLog_FullMethodName       = "/peer.v1.Check/ReadLog"
 	Check_MarkCorrupt_FullMethodName   = "/peer.v1.Check/MarkCorrupt"
 )
 
@@ -44,12 +45,14 @@ type CheckClient interface {
 	// unless it contains a mismatched edge.
 	SumEdges(ctx context.Context, in *SumRequest, opts ...grpc.CallOption) (*SumResponse, error)
 	// Returns the edge entries in the given buckets.
-	FindEdges(ctx context.Context, in *FindEdgesRequest, opts ...grpc.CallOption) (*FindEdgesResponse, error)
+	FindEdges(ctx context.Context, in *FindEdgesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FindEdgesResponse], error)
 	// Returns the current state of edge entries and the shard's stream positions.
 	ObserveEdges(ctx context.Context, in *ObserveEdgesRequest, opts ...grpc.CallOption) (*ObserveEdgesResponse, error)
 	// SumDerived and FindDerived are the equivalents for derived counters.
 	SumDerived(ctx context.Context, in *SumRequest, opts ...grpc.CallOption) (*SumResponse, error)
-	FindDerived(ctx context.Context, in *FindDerivedRequest, opts ...grpc.CallOption) (*FindDerivedResponse, error)
+	FindDerived(ctx context.Context, in *FindDerivedRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FindDerivedResponse], error)
+	// Returns a part of a shard's change log, including the part from before a recovery.
+	ReadLog(ctx context.Context, in *ReadLogRequest, opts ...grpc.CallOption) (*ReadLogResponse, error)
 	// Marks a replica as corrupt, so that it is rebuilt from the others.
 	MarkCorrupt(ctx context.Context, in *MarkCorruptRequest, opts ...grpc.CallOption) (*MarkCorruptResponse, error)
 }
@@ -92,15 +95,24 @@ func (c *checkClient) SumEdges(ctx context.Context, in *SumRequest, opts ...grpc
 	return out, nil
 }
 
-func (c *checkClient) FindEdges(ctx context.Context, in *FindEdgesRequest, opts ...grpc.CallOption) (*FindEdgesResponse, error) {
+func (c *checkClient) FindEdges(ctx context.Context, in *FindEdgesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FindEdgesResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(FindEdgesResponse)
-	err := c.cc.Invoke(ctx, Check_FindEdges_FullMethodName, in, out, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Check_ServiceDesc.Streams[0], Check_FindEdges_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	return out, nil
+	x := &grpc.GenericClientStream[FindEdgesRequest, FindEdgesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
 }
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Check_FindEdgesClient = grpc.ServerStreamingClient[FindEdgesResponse]
 
 func (c *checkClient) ObserveEdges(ctx context.Context, in *ObserveEdgesRequest, opts ...grpc.CallOption) (*ObserveEdgesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -122,10 +134,29 @@ func (c *checkClient) SumDerived(ctx context.Context, in *SumRequest, opts ...gr
 	return out, nil
 }
 
-func (c *checkClient) FindDerived(ctx context.Context, in *FindDerivedRequest, opts ...grpc.CallOption) (*FindDerivedResponse, error) {
+func (c *checkClient) FindDerived(ctx context.Context, in *FindDerivedRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FindDerivedResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(FindDerivedResponse)
-	err := c.cc.Invoke(ctx, Check_FindDerived_FullMethodName, in, out, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Check_ServiceDesc.Streams[1], Check_FindDerived_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FindDerivedRequest, FindDerivedResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Check_FindDerivedClient = grpc.ServerStreamingClient[FindDerivedResponse]
+
+func (c *checkClient) ReadLog(ctx context.Context, in *ReadLogRequest, opts ...grpc.CallOption) (*ReadLogResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadLogResponse)
+	err := c.cc.Invoke(ctx, Check_ReadLog_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -157,12 +188,14 @@ type CheckServer interface {
 	// unless it contains a mismatched edge.
 	SumEdges(context.Context, *SumRequest) (*SumResponse, error)
 	// Returns the edge entries in the given buckets.
-	FindEdges(context.Context, *FindEdgesRequest) (*FindEdgesResponse, error)
+	FindEdges(*FindEdgesRequest, grpc.ServerStreamingServer[FindEdgesResponse]) error
 	// Returns the current state of edge entries and the shard's stream positions.
 	ObserveEdges(context.Context, *ObserveEdgesRequest) (*ObserveEdgesResponse, error)
 	// SumDerived and FindDerived are the equivalents for derived counters.
 	SumDerived(context.Context, *SumRequest) (*SumResponse, error)
-	FindDerived(context.Context, *FindDerivedRequest) (*FindDerivedResponse, error)
+	FindDerived(*FindDerivedRequest, grpc.ServerStreamingServer[FindDerivedResponse]) error
+	// Returns a part of a shard's change log, including the part from before a recovery.
+	ReadLog(context.Context, *ReadLogRequest) (*ReadLogResponse, error)
 	// Marks a replica as corrupt, so that it is rebuilt from the others.
 	MarkCorrupt(context.Context, *MarkCorruptRequest) (*MarkCorruptResponse, error)
 	mustEmbedUnimplementedCheckServer()
@@ -184,8 +217,8 @@ func (UnimplementedCheckServer) GetChecksum(context.Context, *GetChecksumRequest
 func (UnimplementedCheckServer) SumEdges(context.Context, *SumRequest) (*SumResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SumEdges not implemented")
 }
-func (UnimplementedCheckServer) FindEdges(context.Context, *FindEdgesRequest) (*FindEdgesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method FindEdges not implemented")
+func (UnimplementedCheckServer) FindEdges(*FindEdgesRequest, grpc.ServerStreamingServer[FindEdgesResponse]) error {
+	return status.Error(codes.Unimplemented, "method FindEdges not implemented")
 }
 func (UnimplementedCheckServer) ObserveEdges(context.Context, *ObserveEdgesRequest) (*ObserveEdgesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ObserveEdges not implemented")
@@ -193,8 +226,11 @@ func (UnimplementedCheckServer) ObserveEdges(context.Context, *ObserveEdgesReque
 func (UnimplementedCheckServer) SumDerived(context.Context, *SumRequest) (*SumResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SumDerived not implemented")
 }
-func (UnimplementedCheckServer) FindDerived(context.Context, *FindDerivedRequest) (*FindDerivedResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method FindDerived not implemented")
+func (UnimplementedCheckServer) FindDerived(*FindDerivedRequest, grpc.ServerStreamingServer[FindDerivedResponse]) error {
+	return status.Error(codes.Unimplemented, "method FindDerived not implemented")
+}
+func (UnimplementedCheckServer) ReadLog(context.Context, *ReadLogRequest) (*ReadLogResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadLog not implemented")
 }
 func (UnimplementedCheckServer) MarkCorrupt(context.Context, *MarkCorruptRequest) (*MarkCorruptResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MarkCorrupt not implemented")
@@ -274,23 +310,16 @@ func _Check_SumEdges_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Check_FindEdges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(FindEdgesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
+func _Check_FindEdges_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FindEdgesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
 	}
-	if interceptor == nil {
-		return srv.(CheckServer).FindEdges(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Check_FindEdges_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CheckServer).FindEdges(ctx, req.(*FindEdgesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
+	return srv.(CheckServer).FindEdges(m, &grpc.GenericServerStream[FindEdgesRequest, FindEdgesResponse]{ServerStream: stream})
 }
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Check_FindEdgesServer = grpc.ServerStreamingServer[FindEdgesResponse]
 
 func _Check_ObserveEdges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ObserveEdgesRequest)
@@ -328,20 +357,31 @@ func _Check_SumDerived_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Check_FindDerived_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(FindDerivedRequest)
+func _Check_FindDerived_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FindDerivedRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(CheckServer).FindDerived(m, &grpc.GenericServerStream[FindDerivedRequest, FindDerivedResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Check_FindDerivedServer = grpc.ServerStreamingServer[FindDerivedResponse]
+
+func _Check_ReadLog_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadLogRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(CheckServer).FindDerived(ctx, in)
+		return srv.(CheckServer).ReadLog(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Check_FindDerived_FullMethodName,
+		FullMethod: Check_ReadLog_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CheckServer).FindDerived(ctx, req.(*FindDerivedRequest))
+		return srv.(CheckServer).ReadLog(ctx, req.(*ReadLogRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -384,10 +424,6 @@ var Check_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Check_SumEdges_Handler,
 		},
 		{
-			MethodName: "FindEdges",
-			Handler:    _Check_FindEdges_Handler,
-		},
-		{
 			MethodName: "ObserveEdges",
 			Handler:    _Check_ObserveEdges_Handler,
 		},
@@ -396,14 +432,25 @@ var Check_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Check_SumDerived_Handler,
 		},
 		{
-			MethodName: "FindDerived",
-			Handler:    _Check_FindDerived_Handler,
+			MethodName: "ReadLog",
+			Handler:    _Check_ReadLog_Handler,
 		},
 		{
 			MethodName: "MarkCorrupt",
 			Handler:    _Check_MarkCorrupt_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "FindEdges",
+			Handler:       _Check_FindEdges_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "FindDerived",
+			Handler:       _Check_FindDerived_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "peer/v1/check.proto",
 }

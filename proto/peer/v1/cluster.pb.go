@@ -910,8 +910,8 @@ type GetReplicasResponse struct {
 	Problems []*v11.HealthProblem `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
 	// The node is configured to publish the changes of the shards that it leads.
 	HasSink bool `protobuf:"varint,9,opt,name=has_sink,json=hasSink,proto3" json:"has_sink,omitempty"`
-	// The shards that have had no clean check since a recovery, according to the node's replicas.
-	UnverifiedShards []uint32 `protobuf:"varint,40,rep,packed,name=unverified_shards,json=unverifiedShards,proto3" json:"unverified_shards,omitempty"`
+	// The shards that need a repair, according to the node's replicas.
+	ShardsToRepair []uint32 `protobuf:"varint,40,rep,packed,name=shards_to_repair,json=shardsToRepair,proto3" json:"shards_to_repair,omitempty"`
 	// "a restore" or "a bulk load" if one keeps a shard that the node leads from being split.
 	Upload string `protobuf:"bytes,19,opt,name=upload,proto3" json:"upload,omitempty"`
 	// A backup, an export or a sink is reading a snapshot on the node.
@@ -1026,9 +1026,9 @@ func (x *GetReplicasResponse) GetHasSink() bool {
 	return false
 }
 
-func (x *GetReplicasResponse) GetUnverifiedShards() []uint32 {
+func (x *GetReplicasResponse) GetShardsToRepair() []uint32 {
 	if x != nil {
-		return x.UnverifiedShards
+		return x.ShardsToRepair
 	}
 	return nil
 }
@@ -1613,7 +1613,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\xc9\x05\n" +
+	"\x12GetReplicasRequest\"\xc6\x05\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1624,8 +1624,8 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\bdisk_low\x18\a \x01(\bR\adiskLow\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x123\n" +
 	"\bproblems\x18\b \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\x12\x19\n" +
-	"\bhas_sink\x18\t \x01(\bR\ahasSink\x12+\n" +
-	"\x11unverified_shards\x18( \x03(\rR\x10unverifiedShards\x12\x16\n" +
+	"\bhas_sink\x18\t \x01(\bR\ahasSink\x12(\n" +
+	"\x10shards_to_repair\x18( \x03(\rR\x0eshardsToRepair\x12\x16\n" +
 	"\x06upload\x18\x13 \x01(\tR\x06upload\x120\n" +
 	"\x14has_pinned_snapshots\x18\x14 \x01(\bR\x12hasPinnedSnapshots\x12\x1f\n" +
 	"\vspare_cores\x18\x15 \x01(\x01R\n" +

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -12,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -109,15 +111,10 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	}
 	defer end()
 
-	ctx, cancel := context.WithCancelCause(stream.Context())
-	defer cancel(nil)
-	report, err := runCheck(ctx, func(p check.Progress) {
-		if err := stream.Send(&pb.CheckResponse{Lists: p.Lists, Edges: p.Edges, ListsTotal: p.ListsTotal}); err != nil {
-			cancel(err)
-		}
-	})
+	ctx := stream.Context()
+	report, err := sendProgressDuring(stream, runCheck)
 	if err != nil {
-		return cmp.Or(context.Cause(ctx), err)
+		return err
 	}
 
 	report.ResolveStringIDs(s.schema(), func(vertices []graph.Vertex) []string {
@@ -139,6 +136,50 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 		Repaired:       encodeFindings(report.Repaired),
 		RepairedFaults: report.RepairedFaults,
 	})
+}
+
+// checkHeartbeat is the longest silence of a check. Most of its steps have no progress to report.
+const checkHeartbeat = 5 * time.Second
+
+// sendProgressDuring runs a check, and sends its latest progress whenever that changes and at each heartbeat.
+func sendProgressDuring(
+	stream grpc.ServerStreamingServer[pb.CheckResponse],
+	runCheck func(context.Context, func(check.Progress)) (check.Report, error),
+) (check.Report, error) {
+	ctx, cancel := context.WithCancelCause(stream.Context())
+	var heartbeats sync.WaitGroup
+	defer heartbeats.Wait()
+	defer cancel(nil)
+
+	var mu wait.Mutex
+	var last check.Progress
+	send := func(p check.Progress) {
+		mu.Lock()
+		defer mu.Unlock()
+
+		// A progress has either a step or numbers.
+		last.Step = cmp.Or(p.Step, last.Step)
+		if p.Lists > 0 {
+			last.Lists, last.Edges, last.ListsTotal = p.Lists, p.Edges, p.ListsTotal
+		}
+
+		resp := &pb.CheckResponse{Lists: last.Lists, Edges: last.Edges, ListsTotal: last.ListsTotal, Step: last.Step}
+		if err := stream.Send(resp); err != nil {
+			cancel(err)
+		}
+	}
+
+	heartbeats.Go(func() {
+		for wait.Sleep(ctx, checkHeartbeat) == nil {
+			send(check.Progress{})
+		}
+	})
+
+	report, err := runCheck(ctx, send)
+	if err != nil {
+		return report, cmp.Or(context.Cause(ctx), err)
+	}
+	return report, nil
 }
 
 func encodeFindings(all []string) []string {

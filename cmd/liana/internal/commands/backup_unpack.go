@@ -100,17 +100,57 @@ func unpackPoint(
 
 	r.bar.Clear()
 	env.Logf("checking the data of backup %s", m.Name)
-	// Tolerate faults that are lost string IDs. They cannot be repaired, so rejecting them would make
-	// every later backup of the cluster unusable. The same can hold for stale totals, which a restore recounts.
-	a.report, err = a.Check(ctx, nil)
-	if err == nil && a.report.Faults > a.report.LostStringIDs+a.report.StaleTotals {
-		err = fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
-	} else if err == nil && a.report.Skipped > 0 {
-		err = fmt.Errorf("%s could not be verified by the consistency check of the backup's data",
-			cli.Plural(a.report.Skipped, "item"))
-	} else if err == nil && a.report.LostStringIDs > 0 {
-		env.Logf("warning: the cluster had lost %s before the backup; see liana check",
-			cli.Plural(a.report.LostStringIDs, "string ID"))
+	return a, a.check(ctx)
+}
+
+// check sets a.report, and returns an error if the backup cannot be restored.
+func (a *unpackedBackup) check(ctx context.Context) error {
+	needsRepair, err := a.NeedsRepair()
+	if err != nil {
+		return err
 	}
-	return a, err
+	if a.report, err = a.Check(ctx, nil); err != nil {
+		return err
+	}
+
+	tolerated := a.report.StaleTotals // A restore counts the edges again.
+	if needsRepair {
+		tolerated = a.report.Repairable
+	}
+	if a.report.Faults > tolerated {
+		return fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
+	}
+	if a.report.Skipped > 0 {
+		return fmt.Errorf("%s could not be verified by the consistency check of the backup's data",
+			cli.Plural(a.report.Skipped, "item"))
+	}
+	return nil
+}
+
+// repair repairs what a recovery had lost when the backup was taken.
+func (a *unpackedBackup) repair(ctx context.Context, env *cli.Env) error {
+	// The repair of the edges reveals wrong counters, so one round may find more faults than the one before.
+	const maxFutileRounds = 5
+
+	fewest := a.report.Faults
+	for futile := 0; a.report.Faults > a.report.StaleTotals; futile++ {
+		if futile == maxFutileRounds {
+			return fmt.Errorf("%s could not be repaired; the first is: %s",
+				cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
+		}
+
+		env.Logf("repairing %s that a recovery had left in the backup", cli.Plural(a.report.Faults, "fault"))
+		if err := a.Repair(ctx, &a.report); err != nil {
+			return err
+		}
+		if err := a.check(ctx); err != nil {
+			return err
+		}
+
+		if a.report.Faults < fewest {
+			fewest = a.report.Faults
+			futile = 0
+		}
+	}
+	return nil
 }

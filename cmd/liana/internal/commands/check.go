@@ -20,8 +20,11 @@ const (
 	exitNotChecked = 2
 )
 
-// checkStallTimeout limits the wait for a progress message. Checking one long edge list can take minutes.
-const checkStallTimeout = 10 * time.Minute
+// checkStallTimeout limits the wait for a progress message. The server sends one at least every 5 seconds.
+const checkStallTimeout = time.Minute
+
+// quietCheckTime is how long a check runs before it names its steps.
+const quietCheckTime = 3 * time.Second
 
 const checkHelp = `Check that every edge list is well formed, and that forward edges, inverse edges, counts and
 derived counters are consistent. By default, only the replicas on the node at --addr are checked.
@@ -33,7 +36,7 @@ vertices are on different nodes.
 --repair implies --cluster and fixes faults while writes continue. Each edge is stored with
 its source vertex (forward) and with its destination vertex (inverse). If the two copies
 disagree, the forward edge wins. If replicas disagree, the majority wins. Derived
-counters are corrected. The cluster also runs this repair periodically (cluster.scrub_interval).
+counters are corrected. After a promotion, the cluster runs a repair by itself.
 
 Each shard queues updates for other shards, such as inverse edges, in an outbox. An outbox that
 has pending updates but delivers none for 10 seconds is a fault. A check is also incomplete if some
@@ -54,7 +57,14 @@ func newCheckCommand(env *cli.Env) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			bar := env.NewProgress("lists")
+			start := time.Now()
+			step := ""
 			report := func(r *lianav1.CheckResponse) {
+				if r.GetStep() != step && r.GetStep() != "" && time.Since(start) > quietCheckTime {
+					step = r.GetStep()
+					bar.Clear()
+					env.Logf("%s", step)
+				}
 				bar.Update(r.GetLists(), cli.Fraction(r.GetLists(), r.GetListsTotal()))
 			}
 

@@ -139,8 +139,7 @@ func printPromotion(w io.Writer, resp *lianav1.PromoteRegionResponse) {
 	}
 
 	fmt.Fprintf(w, "%s, in epoch %s, and accepts writes.\n", result, resp.GetEpoch())
-	if resp.GetUnverifiedShards() > 0 {
-		fmt.Fprintln(w, "The repair of inverse edges runs by itself. "+
-			"`liana status` shows unverified shards until it has finished.")
+	if resp.GetShardsToRepair() > 0 {
+		fmt.Fprintln(w, "The repair runs by itself. `liana status` reports needs_repair until it has ended.")
 	}
 }

@@ -68,10 +68,6 @@ func describeCheck(c *lianav1.CheckStatus) string {
 	if n := c.GetFaults(); n > 0 {
 		parts = append(parts, fmt.Sprintf(`%d faults remain (see "liana check --cluster")`, n))
 	}
-	if n := c.GetUnverifiedShards(); n > 0 {
-		parts = append(parts, fmt.Sprintf("shards unverified since a recovery: %d "+
-			`(a promotion repairs them by itself; otherwise run "liana check --repair")`, n))
-	}
 	return strings.Join(parts, "; ")
 }
 

@@ -11,10 +11,6 @@ func TestDescribeCheck(t *testing.T) {
 		"unknown":                   nil,
 		"none has succeeded yet":    {},
 		"last succeeded 2h0m0s ago": {SuccessTime: 1, SuccessAgeSeconds: 7200},
-		"none has succeeded yet; shards unverified since a recovery: 3 " +
-			`(a promotion repairs them by itself; otherwise run "liana check --repair")`: {
-			UnverifiedShards: 3,
-		},
 	} {
 		if got := describeCheck(status); got != want {
 			t.Errorf("describeCheck(%v) = %q, want %q", status, got, want)

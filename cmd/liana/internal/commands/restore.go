@@ -116,6 +116,10 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 		return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", point.Name, err)
 	}
 
+	if err := a.repair(ctx, env); err != nil {
+		return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", point.Name, errors.Join(err, a.close()))
+	}
+
 	env.Logf("uploading the data to the cluster")
 	plan, err := runRestore(ctx, env, a, f.skipSpaceCheck)
 	if err := errors.Join(err, a.close()); err != nil {

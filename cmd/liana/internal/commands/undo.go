@@ -196,7 +196,11 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) 
 		if err != nil {
 			return nil, err
 		}
+
 		unpacked = data
+		if err := data.repair(ctx, env); err != nil {
+			return nil, err
+		}
 		return data.Archive, nil
 	}
 

@@ -1,15 +1,15 @@
 // Package clustercheck verifies and repairs the data of a running cluster.
 //
-// Each node first checks its own replicas. The replicas of each shard are then compared by a
-// checksum taken at the same log index. Finally, edges and derived counters that span nodes are
-// hashed into buckets in such a way that matching data cancels out when a bucket is summed over all
-// shards. Only buckets with a nonzero sum are examined in detail.
+// Each node first checks its own replicas. Edges and derived counters that span nodes are then hashed into buckets in
+// such a way that matching data cancels out when a bucket is summed over all shards. Only buckets with a nonzero sum
+// are examined in detail. Finally, the replicas of each shard are compared by a checksum taken at the same log index.
 //
-// A repair alternates between checking and fixing. It fixes corrupt replicas first, then unreadable
-// lists, then edges and then counters.
+// A repair first reads from the change logs what a recovery has lost. It then alternates between checking and fixing.
+// It fixes corrupt replicas first, then unreadable lists, then edges and then counters.
 //
-// A [Checker] does all of this in one call, and needs every voter. A [Scrubber] does it in steps that
-// survive failures. Neither needs a read replica, or waits long for a standby region.
+// A [Checker] does this for a caller who waits, and needs every voter. A [Scrubber] does it in the background, and
+// resumes after failures. Both run the steps in steps.go. Neither needs a read replica, or waits long for a standby
+// region.
 package clustercheck
 
 import (
@@ -17,6 +17,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math"
 	"math/rand/v2"
@@ -28,6 +29,7 @@ import (
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wait"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/peer"
@@ -70,22 +72,26 @@ type Shards interface {
 	Schema() *graph.Schema
 	Checkpoint(ctx context.Context, id uint32, name uint64) error
 	Repair(ctx context.Context, r *check.Report) (int, error)
-	MarkVerified(ctx context.Context, id uint32, incident uint64) error
+	RepairFromLogs(ctx context.Context, c *check.Comparison) (check.LogRepair, error)
+	FinishRepair(ctx context.Context, c *check.Comparison, shards map[uint32]*check.Observation) error
 }
 
 // Checker checks and repairs a cluster. It is safe for concurrent use.
 type Checker struct {
 	cluster   Cluster
 	shards    Shards
+	log       *slog.Logger
 	repairing sync.Mutex
 }
 
 // New returns a Checker.
-func New(cluster Cluster, shards Shards) *Checker { return &Checker{cluster: cluster, shards: shards} }
+func New(cluster Cluster, shards Shards, log *slog.Logger) *Checker {
+	return &Checker{cluster: cluster, shards: shards, log: log}
+}
 
 // Check verifies the whole cluster. All nodes with voters must be reachable. If repair is true, it repairs the
-// faults that it finds and checks again. The progress callback, if non-nil, receives the progress
-// of the local node only.
+// faults that it finds and checks again. The progress callback, if non-nil, receives each step, and the
+// lists that the local node has read.
 func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
 	if repair {
 		if !k.repairing.TryLock() {
@@ -98,7 +104,7 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 	var repaired check.Report
 	minFaults := uint64(math.MaxUint64)
 	for attempt := 1; ; attempt++ {
-		c, err := k.runPass(ctx, progress)
+		c, err := k.runPass(ctx, repair, progress)
 		if err != nil {
 			return c.report, err
 		}
@@ -129,10 +135,11 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 // runPass checks the cluster once. The cluster moves and rebuilds replicas on its own, so runPass
 // starts again with the new topology if a replica disappears while it is being read. It also starts
 // again if a node is unreachable, because a busy node can miss a single status poll.
-func (k *Checker) runPass(ctx context.Context, progress func(check.Progress)) (*pass, error) {
+func (k *Checker) runPass(ctx context.Context, repair bool, progress func(check.Progress)) (*pass, error) {
 	for restarts := 0; ; restarts++ {
 		c := k.newPass()
-		err := c.run(ctx, progress)
+		c.onProgress = progress
+		err := c.runForCaller(ctx, repair)
 		interrupted := graph.IsWrongReplica(err) || errors.Is(err, graph.ErrReplicaBehind) ||
 			errors.Is(err, graph.ErrUnreachable)
 		if !interrupted || restarts == maxRestarts {
@@ -145,24 +152,33 @@ func (k *Checker) runPass(ctx context.Context, progress func(check.Progress)) (*
 }
 
 func (k *Checker) newPass() *pass {
-	return &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, seed: rand.Uint64()}
+	return &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, log: k.log, seed: rand.Uint64()}
 }
 
-// pass holds the state of one check of the cluster.
+// pass holds the state of one attempt to check the cluster, with one view of its topology.
 type pass struct {
-	topology       func(context.Context) Topology
-	shards         Shards
-	mp             *catalog.Map
-	seed           uint64
-	nodes          map[uint32][]string // nodes with a replica, by shard
-	learners       map[uint32][]string // those of the nodes whose replica does not vote
-	standby        map[string]bool
-	unreachable    []string // includes the standby nodes that have failed a step
-	leaders        map[uint32]string
-	incidents      map[uint32]uint64 // of the shards that were unverified when the pass began
-	crossNodeEdges uint64
-	node           func(node string) (peer.Checker, error)
+	topology func(context.Context) Topology
+	node     func(node string) (peer.Checker, error)
+	shards   Shards
+	log      *slog.Logger
+	seed     uint64
+	// These callbacks may be nil.
+	onProgress func(check.Progress)
+	store      func(context.Context, *catalogv1.ScrubProgress) error
 
+	mp          *catalog.Map
+	nodes       map[uint32][]string // nodes with a replica, by shard
+	learners    map[uint32][]string // those of the nodes whose replica does not vote
+	standby     map[string]bool
+	unreachable []string // includes the standby nodes that have failed a step
+	leaders     map[uint32]string
+	incidents   map[uint32]*check.Observation // of the shards that needed a repair when the steps began
+
+	progressMu wait.Mutex // held while the progress is stored
+	progress   *catalogv1.ScrubProgress
+	advanced   bool // a step or a repair has finished
+
+	// The report covers only the steps of this pass.
 	mu         sync.Mutex
 	report     check.Report
 	corrupt    []replicaLocation // replicas that are unreadable or differ from the majority
@@ -196,27 +212,25 @@ func (c *pass) requireVoters() error {
 	return nil
 }
 
-func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
+// runForCaller runs all steps from the start. It counts a voter that could not be compared as skipped.
+func (c *pass) runForCaller(ctx context.Context, repair bool) error {
 	err := c.loadTopology(ctx)
 	if err = cmp.Or(c.requireVoters(), err); err != nil {
 		return err
 	}
 
-	for _, step := range []func(context.Context) error{
-		func(ctx context.Context) error {
-			_ = c.findIncidents(ctx) // The remaining shards stay unverified, and the later steps report why.
-			return ctx.Err()
-		},
-		func(ctx context.Context) error { return c.checkNodes(ctx, progress) },
-		c.checkReplicas,
-		c.checkAcrossNodes,
-		c.markVerified,
-	} {
-		if err := step(ctx); err != nil {
+	// A shard that cannot be read must not prevent the steps that find out why, so it only keeps its incident.
+	if c.findIncidents(ctx) == nil && repair {
+		if err := c.repairFromLogs(ctx); err != nil {
 			return err
 		}
 	}
-	return nil
+
+	uncompared, err := c.runSteps(ctx, true)
+	if uncompared != nil && c.report.Faults == 0 {
+		c.report.Skipped++
+	}
+	return err
 }
 
 // callNodes calls fn for all nodes concurrently, and returns the error of each. It cancels the calls to standby
@@ -253,38 +267,6 @@ func (c *pass) callNodes(ctx context.Context, nodes []string, fn func(ctx contex
 // may be older.
 func (c *pass) isOptional(node string) bool { return c.standby[node] && !c.hasVoters(node) }
 
-// checkNodes runs the local check concurrently on all reachable nodes.
-func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) error {
-	var nodes []string
-	for _, n := range c.mp.Nodes {
-		if n.State != catalog.Removed && !slices.Contains(c.unreachable, n.ID) {
-			nodes = append(nodes, n.ID)
-		}
-	}
-
-	errs := c.callNodes(ctx, nodes, func(ctx context.Context, i int) error {
-		checker, err := c.node(nodes[i])
-		if err != nil {
-			return err
-		}
-		r, err := checker.Check(ctx, progress)
-		if err != nil {
-			return err
-		}
-
-		c.mergeReport(nodes[i], r)
-		return nil
-	})
-
-	var failures []error
-	for i, node := range nodes {
-		if errs[i] != nil && !c.hasOnlyLearners(node) && !c.isOptional(node) {
-			failures = append(failures, fmt.Errorf("node %s: %w", node, errs[i]))
-		}
-	}
-	return errors.Join(failures...)
-}
-
 func (c *pass) mergeReport(node string, r check.Report) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -294,7 +276,6 @@ func (c *pass) mergeReport(node string, r check.Report) {
 	c.report.Counters += r.Counters
 	if !c.hasOnlyLearners(node) && !c.isOptional(node) { // The nodes with voters have the same edges.
 		c.report.Skipped += skippedOnNode(r)
-		c.crossNodeEdges += r.CrossNode
 	}
 
 	for _, f := range r.Findings {
@@ -354,17 +335,6 @@ func (c *pass) shardIDs() []uint32 { return slices.Sorted(maps.Keys(c.nodes)) }
 func (c *pass) voters(id uint32) []string {
 	isLearner := func(node string) bool { return slices.Contains(c.learners[id], node) }
 	return slices.DeleteFunc(slices.Clone(c.nodes[id]), isLearner)
-}
-
-func (c *pass) checkReplicas(ctx context.Context) error {
-	for _, id := range c.shardIDs() {
-		compared, err := c.compareReplicas(ctx, id)
-		if err != nil {
-			return fmt.Errorf("shard %d: %w", id, err)
-		}
-		c.report.Skipped += uint64(len(c.voters(id)) - len(compared))
-	}
-	return nil
 }
 
 // compareReplicas compares the checksums of a shard's replicas at the same log index. A replica

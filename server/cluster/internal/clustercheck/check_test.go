@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -40,8 +41,45 @@ func newScriptedPass(nodes map[string]*scriptedNode, shards map[uint32][]string)
 	return &pass{
 		nodes: shards, leaders: map[uint32]string{},
 		node: func(node string) (peer.Checker, error) { return nodes[node], nil },
+		mp:   oneShardMap(3),
 	}
 }
+
+func oneShardMap(id uint32, nodes ...string) *catalog.Map {
+	mp := &catalog.Map{Shards: []catalog.Shard{{ID: id, Last: graph.NumSlots - 1}}}
+	for _, node := range nodes {
+		mp.Nodes = append(mp.Nodes, catalog.Node{ID: node})
+	}
+	return mp
+}
+
+// oneShardTopology has shard 0 on the given nodes, the first of which leads.
+func oneShardTopology(members ...string) Topology {
+	return Topology{
+		Map:     oneShardMap(0, members...),
+		Members: map[uint32][]string{0: members},
+		Leaders: map[uint32]string{0: members[0]},
+	}
+}
+
+// compare runs only the comparison of replicas, and returns the number of shards that it has left unfinished.
+func compare(t *testing.T, c *pass) (unfinished uint64) {
+	t.Helper()
+	if err := c.resume(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	uncompared, err := c.compareShards(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if uncompared != nil {
+		return 1
+	}
+	return 0
+}
+
+var noLog = slog.New(slog.DiscardHandler)
 
 // checkpointRecorder records the shards for which a checksum was requested.
 type checkpointRecorder struct {
@@ -62,11 +100,11 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 		damaged         string
 	}{
 		"all agree":                      {[]uint64{1, 1, 1}, 0, 0, "[]"},
-		"one differs":                    {[]uint64{1, 2, 1}, 1, 0, "[{3 b}]"},
+		"one differs":                    {[]uint64{1, 2, 1}, 1, 1, "[{3 b}]"},
 		"one is unavailable":             {[]uint64{1, 0, 1}, 0, 1, "[]"},
-		"two replicas differ":            {[]uint64{1, 2}, 2, 0, "[]"},
+		"two replicas differ":            {[]uint64{1, 2}, 2, 1, "[]"},
 		"two differ, one is unavailable": {[]uint64{1, 2, 0}, 2, 1, "[]"},
-		"all differ":                     {[]uint64{1, 2, 3}, 3, 0, "[]"},
+		"all differ":                     {[]uint64{1, 2, 3}, 3, 1, "[]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -77,13 +115,11 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 			k := newScriptedPass(nodes, map[uint32][]string{3: names})
 			s := &checkpointRecorder{}
 			k.shards = s
-			if err := k.checkReplicas(context.Background()); err != nil {
-				t.Fatal(err)
-			}
-			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || fmt.Sprint(k.corrupt) != c.damaged ||
+			skipped := compare(t, k)
+			if k.report.Faults != c.faults || skipped != c.skipped || fmt.Sprint(k.corrupt) != c.damaged ||
 				len(s.shards) != 1 {
 				t.Errorf("unexpected report: %d faults, %d skipped, corrupt replicas %v: %q",
-					k.report.Faults, k.report.Skipped, k.corrupt, k.report.Findings)
+					k.report.Faults, skipped, k.corrupt, k.report.Findings)
 			}
 		})
 	}
@@ -99,9 +135,7 @@ func TestReadReplicasDoNotOutvoteVoters(t *testing.T) {
 		}
 		k := newScriptedPass(nodes, map[uint32][]string{3: names})
 		k.shards, k.learners = &checkpointRecorder{}, map[uint32][]string{3: names[:2]}
-		if err := k.checkReplicas(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		compare(t, k)
 		if got := fmt.Sprint(k.replicasToRebuild()); got != want {
 			t.Errorf("checksums %v: rebuilding %s, want %s", hashes, got, want)
 		}
@@ -136,7 +170,7 @@ type flakyNode struct {
 }
 
 func (c *flakyCluster) Topology(context.Context) Topology {
-	return Topology{Map: &catalog.Map{Nodes: []catalog.Node{{ID: "a"}}}}
+	return oneShardTopology("a")
 }
 
 func (c *flakyCluster) Checker(string) (peer.Checker, error) { return flakyNode{cluster: c}, nil }
@@ -146,6 +180,10 @@ func (n flakyNode) Check(context.Context, func(check.Progress)) (r check.Report,
 		err, c.errs = c.errs[0], c.errs[1:]
 	}
 	return check.Report{Lists: 7}, err
+}
+
+func (flakyNode) ObserveEdges(context.Context, uint32, uint64, []check.Entry) (*check.Observation, error) {
+	return new(check.Observation), nil
 }
 
 func TestCheckRestartsWhenAReplicaMoves(t *testing.T) {
@@ -162,7 +200,7 @@ func TestCheckRestartsWhenAReplicaMoves(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := &flakyCluster{errs: c.errs}
-			report, err := New(cluster, cluster).Check(t.Context(), false, nil)
+			report, err := New(cluster, cluster, noLog).Check(t.Context(), false, nil)
 			incomplete := err == nil && report.Lists != 7
 			if !errors.Is(err, c.want) || incomplete {
 				t.Errorf("%s: got %d lists and error %v, want error %v", name, report.Lists, err, c.want)
@@ -185,16 +223,29 @@ type recoveredNode struct {
 }
 
 func (c *recoveredCluster) Topology(context.Context) Topology {
-	return Topology{Map: &catalog.Map{Nodes: []catalog.Node{{ID: "a"}}}, Members: map[uint32][]string{0: {"a"}}}
+	return oneShardTopology("a")
 }
 
 func (c *recoveredCluster) Checker(string) (peer.Checker, error) {
 	return recoveredNode{cluster: c}, nil
 }
 
-func (c *recoveredCluster) MarkVerified(_ context.Context, _ uint32, incident uint64) error {
-	c.verified = incident
+func (c *recoveredCluster) Schema() *graph.Schema { return nil }
+
+func (c *recoveredCluster) FinishRepair(
+	_ context.Context, _ *check.Comparison, shards map[uint32]*check.Observation,
+) error {
+	c.verified = shards[0].Recoveries.Incident
 	return nil
+}
+
+// observeIncident returns the observation of a shard that needs a check, unless incident is 0.
+func observeIncident(incident uint64) *check.Observation {
+	obs := &check.Observation{Recoveries: check.Recoveries{Incident: incident}}
+	for incident != 0 && !obs.NeedsCheck() {
+		obs.Recoveries.Stage++
+	}
+	return obs
 }
 
 func (n recoveredNode) Check(context.Context, func(check.Progress)) (check.Report, error) {
@@ -203,16 +254,16 @@ func (n recoveredNode) Check(context.Context, func(check.Progress)) (check.Repor
 }
 
 func (n recoveredNode) ObserveEdges(context.Context, uint32, uint64, []check.Entry) (*check.Observation, error) {
-	return &check.Observation{Incident: n.cluster.incident}, nil
+	return observeIncident(n.cluster.incident), nil
 }
 
-func TestOnlyACompleteCleanCheckVerifiesEarlierIncidents(t *testing.T) {
+func TestOnlyACompleteCleanCheckEndsEarlierIncidents(t *testing.T) {
 	for _, c := range []struct {
 		report check.Report
 		want   uint64
 	}{{check.Report{}, 7}, {check.Report{Faults: 1}, 0}, {check.Report{Skipped: 1}, 0}} {
 		cluster := &recoveredCluster{report: c.report, incident: 7}
-		_, err := New(cluster, cluster).Check(t.Context(), false, nil)
+		_, err := New(cluster, cluster, noLog).Check(t.Context(), false, nil)
 		if err != nil || cluster.verified != c.want {
 			t.Errorf("%+v: verified incident %d with error %v, want %d", c.report, cluster.verified, err, c.want)
 		}
@@ -239,21 +290,21 @@ type clusterWithDownNode struct {
 }
 
 func (c *clusterWithDownNode) Topology(context.Context) Topology {
-	return Topology{
-		Map:     &catalog.Map{Nodes: []catalog.Node{{ID: "a"}, {ID: "down"}}},
-		Members: map[uint32][]string{0: c.members}, Unreachable: []string{"down"},
-	}
+	t := oneShardTopology(c.members...)
+	t.Map = oneShardMap(0, "a", "down")
+	t.Unreachable = []string{"down"}
+	return t
 }
 
 func TestCheckNeedsOnlyTheNodesWithData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := &clusterWithDownNode{}
-		report, err := New(cluster, cluster).Check(t.Context(), false, nil)
+		cluster := &clusterWithDownNode{members: []string{"a"}}
+		report, err := New(cluster, cluster, noLog).Check(t.Context(), false, nil)
 		if err != nil || report.Lists != 7 {
 			t.Errorf("got %d lists and error %v, want the 7 lists of the reachable node", report.Lists, err)
 		}
 		cluster.members = []string{"a", "down"}
-		if _, err := New(cluster, cluster).Check(t.Context(), false, nil); !errors.Is(err, graph.ErrUnreachable) {
+		if _, err := New(cluster, cluster, noLog).Check(t.Context(), false, nil); !errors.Is(err, graph.ErrUnreachable) {
 			t.Errorf("got %v with a replica on the unreachable node, want %v", err, graph.ErrUnreachable)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 
 // checkAcrossNodes verifies the edges and derived counters whose data is spread over several nodes.
 func (c *pass) checkAcrossNodes(ctx context.Context) error {
-	if c.crossNodeEdges == 0 {
+	if !c.progress.SkippedCrossNode {
 		return nil
 	}
 	if c.unreadable {
@@ -20,20 +20,27 @@ func (c *pass) checkAcrossNodes(ctx context.Context) error {
 		return nil
 	}
 
-	comparison := c.comparison(c.seed)
+	comparison := c.comparison()
+	if err := c.beginStep(ctx, "comparing the edges of different nodes"); err != nil {
+		return err
+	}
 	if err := comparison.CheckEdges(ctx); err != nil {
+		return err
+	}
+
+	if err := c.beginStep(ctx, "comparing derived counters with the edges of all nodes"); err != nil {
 		return err
 	}
 	return comparison.CheckDerived(ctx)
 }
 
-func (c *pass) comparison(seed uint64) *check.Comparison {
+func (c *pass) comparison() *check.Comparison {
 	return &check.Comparison{
 		Source:  c.source(),
 		Shards:  c.shardIDs(),
 		ShardOf: func(slot graph.Slot) uint32 { return c.mp.ShardOf(uint16(slot)).ID },
 		Schema:  c.shards.Schema(),
-		Seed:    seed,
+		Seed:    c.seed,
 		Report:  &c.report,
 	}
 }
@@ -55,8 +62,14 @@ func (s shardSource) SumEdges(ctx context.Context, id uint32, seed uint64) ([]ui
 	return callShard(s, id, func(n peer.Checker) ([]uint64, error) { return n.SumEdges(ctx, id, seed) })
 }
 
-func (s shardSource) FindEdges(ctx context.Context, id uint32, seed uint64, buckets []uint32) ([]check.Entry, error) {
-	return callShard(s, id, func(n peer.Checker) ([]check.Entry, error) { return n.FindEdges(ctx, id, seed, buckets) })
+func (s shardSource) FindEdges(
+	ctx context.Context, id uint32, seed uint64, buckets []uint32, found func([]check.Entry) error,
+) error {
+	n, err := s.leader(id)
+	if err != nil {
+		return err
+	}
+	return n.FindEdges(ctx, id, seed, buckets, found)
 }
 
 func (s shardSource) ObserveEdges(
@@ -71,9 +84,22 @@ func (s shardSource) SumDerived(ctx context.Context, id uint32, seed uint64) ([]
 	return callShard(s, id, func(n peer.Checker) ([]uint64, error) { return n.SumDerived(ctx, id, seed) })
 }
 
-func (s shardSource) FindDerived(ctx context.Context, req check.DerivedRequest) (*check.DerivedParts, error) {
-	return callShard(s, req.Shard, func(n peer.Checker) (*check.DerivedParts, error) { return n.FindDerived(ctx, req) })
+func (s shardSource) FindDerived(
+	ctx context.Context, req check.DerivedRequest, found func(*check.DerivedParts) error,
+) error {
+	n, err := s.leader(req.Shard)
+	if err != nil {
+		return err
+	}
+	return n.FindDerived(ctx, req, found)
 }
+
+func (s shardSource) ReadLog(ctx context.Context, id uint32, after graph.Position) (*check.LogPage, error) {
+	return callShard(s, id, func(n peer.Checker) (*check.LogPage, error) { return n.ReadLog(ctx, id, after) })
+}
+
+// leader returns the node for a call with several responses. Another replica could not continue such a call.
+func (s shardSource) leader(id uint32) (peer.Checker, error) { return s.node(s.leaders[id]) }
 
 // callShard calls the leader of a shard, and falls back to its other replicas on error.
 func callShard[T any](s shardSource, id uint32, call func(peer.Checker) (T, error)) (out T, err error) {

@@ -51,7 +51,8 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 
 	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()
-	return true, check.WaitForDeliveries(ctx, c.source(), c.shardIDs())
+	_, err = c.comparison().WaitForDeliveries(ctx)
+	return true, err
 }
 
 // listsToClear returns the inverse lists that at least half of the voters have reported as corrupt. They are
@@ -67,39 +68,50 @@ func (c *pass) listsToClear() (lists []graph.ListKey) {
 	return lists
 }
 
-// findIncidents finds the shards that wait for a clean check after a recovery.
+// findIncidents finds the shards that need a repair.
 func (c *pass) findIncidents(ctx context.Context) error {
-	c.incidents = map[uint32]uint64{}
+	c.incidents = map[uint32]*check.Observation{}
 	for _, id := range c.shardIDs() {
 		obs, err := c.source().ObserveEdges(ctx, id, c.seed, nil)
 		if err != nil {
 			return err
 		}
-		if obs.Incident != 0 {
-			c.incidents[id] = obs.Incident
+		if obs.Recoveries.NeedsRepair() {
+			c.incidents[id] = obs
 		}
 	}
 	return nil
 }
 
-// markVerified lets the shards in c.incidents add inverse edges without reading again. It does nothing unless the
-// pass has checked every edge and found no fault.
-func (c *pass) markVerified(ctx context.Context) error {
-	if len(c.incidents) == 0 || c.report.Faults > 0 || c.report.Skipped > 0 {
+// repairFromLogs repairs what recoveries have lost. Afterward, c.incidents holds the shards that also need a check.
+func (c *pass) repairFromLogs(ctx context.Context) error {
+	if len(c.incidents) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
-	defer cancel()
-	// An edge that was added again can match its old inverse while the new one is still on its way.
-	if err := check.WaitForDeliveries(ctx, c.source(), c.shardIDs()); err != nil {
-		return fmt.Errorf("waiting for the deliveries after a recovery: %w", err)
+
+	start := time.Now()
+	done, err := c.shards.RepairFromLogs(ctx, c.comparison())
+	if err != nil {
+		return fmt.Errorf("repair from the change logs: %w", err)
 	}
-	for id, incident := range c.incidents { // any order: the shards are independent
-		if err := c.shards.MarkVerified(ctx, id, incident); err != nil {
-			return fmt.Errorf("shard %d: %w", id, err)
-		}
+
+	if done != (check.LogRepair{}) {
+		c.log.Info("repaired what the change logs name", "compared_edges", done.Compared, "resent_edges", done.Resent,
+			"repeated_deletions", done.Erased, "corrected_counters", done.Counters, "duration", time.Since(start))
 	}
-	return nil
+	if done.Incomplete != "" {
+		c.log.Warn("the repair needs a check of all data", "reason", done.Incomplete)
+	}
+	return c.findIncidents(ctx)
+}
+
+// finishRepair ends the repair of the shards in c.incidents. It does nothing unless the steps have checked every edge
+// and found no fault.
+func (c *pass) finishRepair(ctx context.Context) error {
+	if len(c.incidents) == 0 || c.report.Faults > 0 || c.report.Skipped > 0 || c.progress.Skipped > 0 {
+		return nil
+	}
+	return c.shards.FinishRepair(ctx, c.comparison(), c.incidents)
 }
 
 // replicasToRebuild returns the corrupt replicas to rebuild in this pass. It selects replicas from

@@ -2,8 +2,8 @@ package clustercheck
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -16,13 +16,12 @@ import (
 )
 
 const (
-	scrubPollInterval = 10 * time.Second
+	// scrubPollInterval is short, because it delays the repair after a recovery.
+	scrubPollInterval = time.Second
 	// maxScrubRetryDelay limits the wait after attempts that finish no step.
 	maxScrubRetryDelay = 5 * time.Minute
 	// firstScrubDelay is how long a node runs before it begins a scrub. It resumes one at once.
 	firstScrubDelay = 10 * time.Minute
-	// unverifiedScrubInterval replaces a longer interval while a shard is unverified.
-	unverifiedScrubInterval = time.Hour
 	// recordTimeout limits how long a check waits for the catalog to record its result.
 	recordTimeout = 2 * time.Second
 )
@@ -42,15 +41,12 @@ type ScrubConfig struct {
 	Interval time.Duration
 	// Now returns the cluster time.
 	Now func() time.Time
-	// Unverified reports whether any shard has had no clean check since a recovery.
-	Unverified func() bool
-	// Promoted makes the Scrubber check unverified shards at once, even if Interval is 0.
-	Promoted bool
-	Log      *slog.Logger
+	// NeedsRepair reports whether any shard needs a repair. That starts at once, even if Interval is 0.
+	NeedsRepair func() bool
 }
 
 // Scrubber periodically checks and repairs the cluster while this node is the catalog leader. It
-// throttles its reads to limit the effect on clients. See scrub_steps.go for how it resumes.
+// throttles its reads to limit the effect on clients. It also runs the repair after a recovery.
 type Scrubber struct {
 	checker  *Checker
 	cfg      ScrubConfig
@@ -100,7 +96,7 @@ func (s *Scrubber) Check(ctx context.Context, repair bool, progress func(check.P
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	if err := s.update(ctx, func(state *catalogv1.Scrub) { s.setResult(state, start, 0, 0) }); err != nil {
-		s.cfg.Log.Warn("failed to record a clean check in the cluster map", "error", err)
+		s.checker.log.Warn("failed to record a clean check in the cluster map", "error", err)
 	}
 	return r, nil
 }
@@ -110,17 +106,13 @@ func (s *Scrubber) setResult(state *catalogv1.Scrub, start int64, faults, skippe
 	state.EndTime = s.cfg.Now().Unix()
 	state.Faults = faults
 	state.Skipped = skipped
-	if faults == 0 {
+	if faults == 0 && skipped == 0 {
 		state.SuccessTime = state.EndTime
 	}
 }
 
-// Run scrubs until ctx ends.
+// Run scrubs and repairs until ctx ends.
 func (s *Scrubber) Run(ctx context.Context) {
-	if s.cfg.Interval <= 0 && !s.cfg.Promoted {
-		return
-	}
-
 	started := time.Now()
 	longest := maxScrubRetryDelay
 	if s.cfg.Interval > 0 {
@@ -128,50 +120,39 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 
 	poll := min(scrubPollInterval, longest)
-	verified := started // when this node last had no unverified shards to check
 	for delay := poll; wait.Sleep(ctx, delay) == nil; {
-		if !s.cfg.Catalog.IsLeader() || !s.cfg.Unverified() {
-			verified = time.Now()
-		}
-
 		state := s.load()
-		hasWork := state.Progress != nil || s.isDue(state, time.Since(started), time.Since(verified))
-		if !s.cfg.Catalog.IsLeader() || !hasWork {
+		isDue := state.Progress != nil || s.isDue(state, time.Since(started))
+		if !s.cfg.Catalog.IsLeader() || !isDue && !s.cfg.NeedsRepair() {
 			s.obstacle.Store(nil)
 			delay = poll
 			continue
 		}
 
-		advanced, err := s.attempt(ctx, state.Progress)
+		start := time.Now()
+		advanced, err := s.attempt(ctx, state.Progress, isDue)
 		s.reportObstacle(ctx, err)
-		if advanced {
+
+		switch {
+		case advanced:
 			delay = poll
-		} else {
+		case s.cfg.NeedsRepair(): // Leaders move right after a promotion, so the first attempts may fail at once.
+			delay = min(max(time.Since(start), poll), longest)
+		default:
 			delay = min(2*delay, longest)
 		}
 	}
 }
 
-// isDue reports whether a scrub should begin on a node that has been running for the given time. unverifiedFor
-// is how long the node has seen unverified shards as the catalog leader.
-func (s *Scrubber) isDue(state *catalogv1.Scrub, uptime, unverifiedFor time.Duration) bool {
-	// The end is far in the future if the clock has been reset.
-	idle := s.cfg.Now().Sub(time.Unix(state.EndTime, 0)).Abs()
-	unverified := s.cfg.Unverified()
-
-	// A shard can learn of a promotion after the first scrub has begun, so the scrubs repeat at growing intervals.
-	if unverified && s.cfg.Promoted && idle >= min(unverifiedFor/2, unverifiedScrubInterval) {
-		return true
-	}
-
+// isDue reports whether a scrub should begin on a node that has been running for the given time.
+func (s *Scrubber) isDue(state *catalogv1.Scrub, uptime time.Duration) bool {
 	interval := s.cfg.Interval
 	if interval <= 0 || uptime < min(firstScrubDelay, interval) {
 		return false
 	}
-	if unverified {
-		interval = min(interval, unverifiedScrubInterval)
-	}
-	return idle >= interval
+
+	// The end is far in the future if the clock has been reset.
+	return s.cfg.Now().Sub(time.Unix(state.EndTime, 0)).Abs() >= interval
 }
 
 func (s *Scrubber) reportObstacle(ctx context.Context, err error) {
@@ -179,13 +160,19 @@ func (s *Scrubber) reportObstacle(ctx context.Context, err error) {
 		s.obstacle.Store(nil)
 		return
 	}
-	s.obstacle.Store(&err)
-	s.cfg.Log.Warn("scrub (periodic consistency check) is interrupted; it will resume", "error", err)
+
+	if last := s.obstacle.Swap(&err); last == nil || (*last).Error() != err.Error() {
+		s.checker.log.Warn("the scrub (periodic consistency check) or repair is interrupted; it will resume",
+			"error", err)
+	}
 }
 
-// attempt runs the steps that are possible now. progress is nil to begin a scrub.
-func (s *Scrubber) attempt(ctx context.Context, progress *catalogv1.ScrubProgress) (advanced bool, err error) {
-	ctx, cancel := context.WithCancel(wait.Background(ctx))
+// attempt repairs what recoveries have lost. If a scrub is due or the repair needs one, it then runs the steps that
+// are possible now. progress is nil to begin a scrub.
+func (s *Scrubber) attempt(
+	ctx context.Context, progress *catalogv1.ScrubProgress, isDue bool,
+) (advanced bool, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() { // The next catalog leader continues the scrub.
 		for s.cfg.Catalog.IsLeader() && wait.Sleep(ctx, time.Second) == nil {
@@ -193,27 +180,122 @@ func (s *Scrubber) attempt(ctx context.Context, progress *catalogv1.ScrubProgres
 		cancel()
 	}()
 
-	a := &scrubAttempt{pass: s.checker.newPass(), scrubber: s, progress: progress}
-	err = a.run(ctx)
-	return a.advanced, err
-}
-
-// finish records the end of a scrub. r holds the faults that remain.
-func (s *Scrubber) finish(ctx context.Context, progress *catalogv1.ScrubProgress, r *check.Report) error {
-	for _, f := range r.Findings {
-		s.cfg.Log.Error("scrub found a fault that it could not repair", "finding", f)
+	c := s.checker.newPass()
+	c.progress = progress
+	c.store = s.storeProgress
+	if err := c.loadTopology(ctx); err != nil {
+		return false, err
+	}
+	if err := c.findIncidents(ctx); err != nil {
+		return false, err
+	}
+	if err := c.repairFromLogs(ctx); err != nil {
+		return false, err
 	}
 
+	needsCheck := len(c.incidents) > 0
+	if !isDue && !needsCheck {
+		return true, nil
+	}
+
+	uncompared, err := c.runSteps(wait.Background(ctx), needsCheck)
+	switch {
+	case c.report.Faults > 0:
+		err = s.repairFaults(ctx, c)
+	case err == nil && uncompared == nil:
+		err = s.finish(ctx, c)
+	default:
+		err = errors.Join(err, uncompared)
+	}
+	return c.advanced, err
+}
+
+func (s *Scrubber) storeProgress(ctx context.Context, progress *catalogv1.ScrubProgress) error {
+	if progress.StartTime == 0 {
+		progress.StartTime = s.cfg.Now().Unix()
+	}
+	return s.update(ctx, func(state *catalogv1.Scrub) { state.Progress = progress })
+}
+
+// repairFaults repairs the faults of a pass. It ends the scrub if repairs no longer reduce them.
+func (s *Scrubber) repairFaults(ctx context.Context, c *pass) error {
+	if err := c.requireVoters(); err != nil && (c.disputed || len(c.corrupt) > 0) {
+		return err // The missing voter may decide which replica is right.
+	}
+
+	p := c.progress
+	p.FutileRepairs++
+	if p.MinFaults == 0 || c.report.Faults < p.MinFaults {
+		p.MinFaults = c.report.Faults
+		p.FutileRepairs = 0
+	}
+	if p.FutileRepairs >= maxPasses {
+		return s.finish(ctx, c)
+	}
+
+	// Manual repairs on this node must not run concurrently.
+	if !s.checker.repairing.TryLock() {
+		return errors.New("another repair is running")
+	}
+	defer s.checker.repairing.Unlock()
+
+	// After a recovery, the repair of an edge makes the totals of its shard wrong, which only step 1 finds.
+	err := c.save(ctx, func() {
+		if len(c.incidents) == 0 {
+			return
+		}
+		for _, node := range p.Nodes { // any order: the nodes are independent
+			node.CheckedSlots = 0
+		}
+		p.Skipped = 0
+	})
+	if err != nil {
+		return err
+	}
+
+	recheck, err := c.repair(ctx)
+	if err != nil {
+		return fmt.Errorf("repair: %w", err)
+	}
+	if !recheck && p.FutileRepairs > 0 {
+		return s.finish(ctx, c)
+	}
+	if !recheck { // The fault may be a stuck outbox, which can end by itself.
+		return fmt.Errorf("found %d faults that have no repair; checking them again", c.report.Faults)
+	}
+
+	if len(c.corrupt) == 0 && c.report.Repairs.IsEmpty() {
+		return errors.New("some items kept changing; checking them again")
+	}
+
+	for _, f := range c.report.Findings {
+		s.checker.log.Warn("scrub repaired a fault", "finding", f)
+	}
+	s.repaired.Add(c.report.Faults)
+	c.advanced = true
+	return nil
+}
+
+// finish records the end of a scrub. The report of its last pass holds the faults that remain.
+func (s *Scrubber) finish(ctx context.Context, c *pass) error {
+	for _, f := range c.report.Findings {
+		s.checker.log.Error("scrub found a fault that it could not repair", "finding", f)
+	}
+
+	// The progress has the items that the nodes have skipped, and the report also those of step 2.
+	faults, skipped := c.report.Faults, max(c.progress.Skipped, c.report.Skipped)
 	err := s.update(ctx, func(state *catalogv1.Scrub) {
-		s.setResult(state, progress.StartTime, r.Faults, progress.Skipped)
+		s.setResult(state, c.progress.StartTime, faults, skipped)
 		state.Progress = nil
 	})
 	if err != nil {
 		return err
 	}
 
-	s.cfg.Log.Info("scrub finished", "faults", r.Faults, "skipped", progress.Skipped,
-		"duration", s.cfg.Now().Sub(time.Unix(progress.StartTime, 0)).Round(time.Second))
+	// A repair that this scrub has not ended begins another one, which must wait.
+	c.advanced = faults == 0 && skipped == 0
+	s.checker.log.Info("scrub finished", "faults", faults, "skipped", skipped,
+		"duration", s.cfg.Now().Sub(time.Unix(c.progress.StartTime, 0)).Round(time.Second))
 	return nil
 }
 
@@ -230,8 +312,8 @@ func (s *Scrubber) ScrubStats() backend.ScrubStats {
 	}
 }
 
-// Warning describes the faults that the last scrub did not repair, or else what has held up the current one for
-// longer than the interval. It returns "" if there is neither.
+// Warning describes the faults that the last scrub did not repair, what holds up a repair, or else what has held up
+// the current scrub for longer than the interval. It returns "" if there is none of those.
 func (s *Scrubber) Warning() string {
 	state := s.load()
 	if state.Faults > 0 {
@@ -241,6 +323,9 @@ func (s *Scrubber) Warning() string {
 
 	start := state.Progress.GetStartTime()
 	obstacle := s.obstacle.Load()
+	if obstacle != nil && s.cfg.NeedsRepair() {
+		return fmt.Sprintf("the repair cannot finish yet: %v", *obstacle)
+	}
 	if start == 0 || obstacle == nil || s.cfg.Now().Sub(time.Unix(start, 0)) < s.cfg.Interval {
 		return ""
 	}

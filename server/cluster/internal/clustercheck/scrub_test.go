@@ -2,7 +2,6 @@ package clustercheck
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -32,6 +31,9 @@ type slowCluster struct {
 	incident uint64
 	faults   uint64 // reported by each check of node a
 	repairs  bool   // whether Repair removes the faults
+	skipped  uint64 // reported by each check of node a
+
+	logsSuffice bool // whether RepairFromLogs ends the incident
 }
 
 func (c *slowCluster) do(f func()) {
@@ -78,13 +80,27 @@ func (c *slowCluster) Repair(context.Context, *check.Report) (applied int, _ err
 	return applied, nil
 }
 
-func (c *slowCluster) MarkVerified(_ context.Context, _ uint32, incident uint64) error {
+func (c *slowCluster) RepairFromLogs(context.Context, *check.Comparison) (check.LogRepair, error) {
 	c.do(func() {
-		if incident == c.incident {
+		if c.logsSuffice {
+			c.incident = 0
+		}
+	})
+	return check.LogRepair{}, nil
+}
+
+func (c *slowCluster) FinishRepair(_ context.Context, _ *check.Comparison, shards map[uint32]*check.Observation) error {
+	c.do(func() {
+		if shards[0].Recoveries.Incident == c.incident {
 			c.incident = 0
 		}
 	})
 	return nil
+}
+
+func (c *slowCluster) needsRepair() (needs bool) {
+	c.do(func() { needs = c.incident != 0 })
+	return needs
 }
 
 func (c *slowCluster) IsLeader() bool { return true }
@@ -103,12 +119,11 @@ func (c *slowCluster) SaveScrub(ctx context.Context, encoded []byte) error {
 
 // newScrubber returns a Scrubber that knows only what the catalog has stored.
 func (c *slowCluster) newScrubber() *Scrubber {
-	return NewScrubber(New(c, c), ScrubConfig{
-		Catalog:    c,
-		Interval:   1000 * time.Hour,
-		Now:        time.Now,
-		Unverified: func() bool { return false },
-		Log:        slog.New(slog.DiscardHandler),
+	return NewScrubber(New(c, c, noLog), ScrubConfig{
+		Catalog:     c,
+		Interval:    1000 * time.Hour,
+		Now:         time.Now,
+		NeedsRepair: c.needsRepair,
 	})
 }
 
@@ -149,6 +164,9 @@ func (n slowNode) report() (r check.Report) {
 			r.Faults = n.cluster.faults
 			r.Repairs.Edges = []graph.EdgeName{{}}
 		}
+		if n.id == "a" {
+			r.Skipped = n.cluster.skipped
+		}
 	})
 	return r
 }
@@ -165,20 +183,10 @@ func (n slowNode) Checksum(ctx context.Context, _ uint32, _ uint64) (check.Check
 	return check.Checksum{Hash: 1}, n.scan(ctx, 1)
 }
 
-// SumEdges returns sums that cancel out only if each shard is added exactly once.
-func (n slowNode) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
-	sums := make([]uint64, 1<<18)
-	sums[5000] = seed * uint64([testShards]int64{1, 2, 4, -7}[shard])
-	return sums, n.scan(ctx, 1)
-}
-
-func (n slowNode) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
-	return n.SumEdges(ctx, shard, seed)
-}
-
 func (n slowNode) ObserveEdges(context.Context, uint32, uint64, []check.Entry) (*check.Observation, error) {
-	obs := new(check.Observation)
-	n.cluster.do(func() { obs.Incident = n.cluster.incident })
+	var obs *check.Observation
+	n.cluster.do(func() { obs = observeIncident(n.cluster.incident) })
+	obs.Slots = graph.NumSlots / testShards
 	return obs, nil
 }
 
@@ -195,7 +203,7 @@ func TestScrubFinishesAlthoughNodesKeepFailing(t *testing.T) {
 		}
 
 		if c.incident != 0 {
-			t.Error("the shards are still unverified")
+			t.Error("the shards still need a repair")
 		}
 	})
 }
@@ -220,45 +228,52 @@ func TestScrubWaitsForAVoterWithoutRepeatingSteps(t *testing.T) {
 func TestRecoveryRestartsTheScrub(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &slowCluster{}
-		c.lead(3*scanTime + scanTime/2)
+		c.lead(5 * scanTime)
 		c.incident = 7
 
-		c.lead(7 * scanTime)
+		c.lead(3 * scanTime)
 		if c.incident == 0 {
-			t.Fatal("steps from before the recovery have verified it")
+			t.Fatal("steps from before the recovery have ended its repair")
 		}
 		c.lead(20 * scanTime)
 		if c.incident != 0 {
-			t.Error("the shards are still unverified")
+			t.Error("the shards still need a repair")
 		}
 	})
 }
 
-// A split can make shards unverified again long after a promotion.
-func TestUnverifiedShardsAreCheckedPromptlyAtAnyUptime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &slowCluster{}
-		s := c.newScrubber()
-		s.cfg.Interval = 0
-		s.cfg.Promoted = true
-		s.cfg.Unverified = func() (unverified bool) {
-			c.do(func() { unverified = c.incident != 0 })
-			return unverified
-		}
-		go s.Run(t.Context())
-		time.Sleep(3 * time.Hour)
-
-		for incident := uint64(1); incident <= 2; incident++ {
-			c.do(func() { c.incident = incident })
-			time.Sleep(2 * scrubPollInterval)
-			if s.load().Progress == nil {
-				t.Fatalf("no scrub has begun after incident %d", incident)
-			}
-
-			for s.load().Progress != nil {
-				time.Sleep(time.Minute)
-			}
+func TestRepairStartsAtOnceEvenWithoutScrubs(t *testing.T) {
+	for _, logsSuffice := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &slowCluster{logsSuffice: logsSuffice}
+			s := c.newScrubber()
+			s.cfg.Interval = 0
+			go s.Run(t.Context())
 			time.Sleep(time.Minute)
+
+			c.do(func() { c.incident = 7 })
+			time.Sleep(2 * scrubPollInterval)
+			if isChecking := s.load().Progress != nil; isChecking == logsSuffice || c.needsRepair() == logsSuffice {
+				t.Errorf("the logs suffice: %t; a check has begun: %t", logsSuffice, isChecking)
+			}
+		})
+	}
+}
+
+func TestRepairEndsAlthoughAVoterIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowCluster{incident: 7, down: []string{"c"}}
+		if stats := c.lead(5 * scanTime).ScrubStats(); c.incident != 0 || stats.SuccessTime != 0 {
+			t.Errorf("got incident %d and %+v, want a finished repair and an unfinished scrub", c.incident, stats)
+		}
+	})
+}
+
+func TestScrubThatSkipsItemsIsNoSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowCluster{incident: 7, skipped: 1}
+		if stats := c.lead(9 * scanTime).ScrubStats(); stats.EndTime == 0 || stats.SuccessTime != 0 || c.incident == 0 {
+			t.Errorf("got incident %d and %+v, want a scrub that has ended without success", c.incident, stats)
 		}
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -38,7 +37,7 @@ func TestCheckWaitsOnlyOnceForAStalledStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		delays := map[string]time.Duration{"voter": time.Minute, "standby": time.Minute, "stalled": time.Hour}
 		c := &pass{
-			mp:       &catalog.Map{Nodes: []catalog.Node{{ID: "voter"}, {ID: "standby"}, {ID: "stalled"}}},
+			mp:       oneShardMap(0, "voter", "standby", "stalled"),
 			shards:   new(checkpointRecorder),
 			nodes:    map[uint32][]string{0: {"voter", "standby", "stalled"}},
 			learners: map[uint32][]string{0: {"standby", "stalled"}},
@@ -47,11 +46,8 @@ func TestCheckWaitsOnlyOnceForAStalledStandby(t *testing.T) {
 		}
 
 		start := time.Now()
-		if err := c.checkNodes(t.Context(), nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.checkReplicas(t.Context()); err != nil {
-			t.Fatal(err)
+		if uncompared, err := c.runSteps(t.Context(), true); err != nil || uncompared != nil {
+			t.Fatal(uncompared, err)
 		}
 
 		if took, want := time.Since(start), 3*time.Minute+standbyGrace; took != want {

@@ -65,7 +65,7 @@ type Config struct {
 type Running struct {
 	Stores *storage.Stores
 	// Overview polls all nodes of the epoch, on indirect paths too.
-	Overview func(context.Context) (_ *pb.GetClusterResponse, unverifiedShards int)
+	Overview func(context.Context) (_ *pb.GetClusterResponse, shardsToRepair int)
 }
 
 // Agent takes part in promotions on behalf of one node. Call Resolve before the node opens its replicas, and
@@ -113,9 +113,6 @@ func (a *Agent) update(f func(*State)) {
 
 // Attach lets the agent report on the running replicas.
 func (a *Agent) Attach(r Running) { a.update(func(*State) { a.running = &r }) }
-
-// Promoted reports whether a promotion that included this node has started its epoch.
-func (a *Agent) Promoted() bool { return a.currentPromotion() != nil }
 
 func (a *Agent) currentPromotion() (p *cluster.Promotion) {
 	a.update(func(s *State) {

@@ -68,7 +68,10 @@ func applyToReplica(
 }
 
 func makeSoleVoter(stores *storage.Stores, plan *cluster.Recovery, s cluster.RecoveredShard) (err error) {
-	commands := [][]byte{replica.RecoverCommand(), replica.RecoverOwners(cluster.ShardDescriptors(plan.Map))}
+	commands := [][]byte{
+		replica.RecoverCommand(plan.Epoch.Number),
+		replica.RecoverOwners(cluster.ShardDescriptors(plan.Map)),
+	}
 	if s.ID == catalog.CatalogShard {
 		if commands, err = plan.CatalogCommands(); err != nil {
 			return err

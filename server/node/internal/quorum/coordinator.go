@@ -81,7 +81,7 @@ func (a *Agent) promote(
 ) (*pb.PromoteRegionResponse, error) {
 	// The overview comes first. A shard that has a leader in it has applied its log, so the reports include the
 	// child of any split in that log, which needs a promotion of its own.
-	overview, unverified := a.running.Overview(ctx)
+	overview, shardsToRepair := a.running.Overview(ctx)
 	nodes := a.storageNodes()
 	survivors, silent, err := a.survey(ctx, nodes)
 	if err != nil {
@@ -91,7 +91,7 @@ func (a *Agent) promote(
 	promotion := cluster.NewPromotion(cluster.NextEpochNumber(survivors), region, survivors)
 	plan, planErr := promotion.Plan()
 	if errors.Is(planErr, cluster.ErrQuorumIntact) {
-		return a.describeIntact(overview, unverified, region, req.GetLost())
+		return a.describeIntact(overview, shardsToRepair, region, req.GetLost())
 	}
 	if err := a.checkLost(promotion, overview, silent, req.GetLost()); err != nil {
 		return nil, err
@@ -263,7 +263,7 @@ func (a *Agent) isPresumedLost(node string) bool {
 
 // describeIntact returns the response for a cluster that needs no promotion, perhaps because it has had one.
 func (a *Agent) describeIntact(
-	overview *pb.GetClusterResponse, unverified int, region string, lost []string,
+	overview *pb.GetClusterResponse, shardsToRepair int, region string, lost []string,
 ) (*pb.PromoteRegionResponse, error) {
 	if region != overview.GetPrimaryRegion() {
 		return nil, rejectf("the primary region %s is reachable, and every shard has a quorum; "+
@@ -288,7 +288,7 @@ func (a *Agent) describeIntact(
 	res := describe(plan, pb.PromoteRegionResponse_DONE)
 	res.Region = region
 	res.Epoch = plan.Epoch.String()
-	res.UnverifiedShards = uint32(unverified)
+	res.ShardsToRepair = uint32(shardsToRepair)
 	return res, nil
 }
 

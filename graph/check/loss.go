@@ -1,0 +1,280 @@
+package check
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+)
+
+// maxLostEdges limits the memory of a repair from the change logs.
+const maxLostEdges = 1 << 21
+
+// A LogPage is a part of a shard's change log.
+type LogPage struct {
+	Rows    [][]byte
+	Through graph.Position // the next page starts after this position
+	// Trimmed reports that the first of the requested changes are missing.
+	Trimmed bool
+}
+
+// ReadLog implements [Source]. Unlike a watcher, it can read the changes from before a recovery.
+func (c *Checker) ReadLog(ctx context.Context, shard uint32, after graph.Position) (*LogPage, error) {
+	page := new(LogPage)
+	return page, c.withView(shard, func(v *view.View) (err error) {
+		// The changes from before a split are in the parent's log, which the caller reads too.
+		startsAtSplit := v.Origin != nil && v.ChangesKept == v.Origin.Base
+		page.Trimmed = after < v.ChangesKept && !startsAtSplit
+
+		page.Rows, page.Through, err = v.ChangeRows(ctx, max(after, v.ChangesKept))
+		return err
+	})
+}
+
+// A loss holds what the change logs say about the outbox records that recoveries have lost at one end.
+type loss struct {
+	cmp    *Comparison
+	shards map[uint32]*Observation
+
+	// edges holds the edges that may be wrong, as visible ones. The value is true if a request for the edge may have
+	// been lost, which leaves both copies wrong in the same way.
+	edges    map[graph.EdgeName]bool
+	erasures map[graph.EdgeName]codec.Erasure
+	deltas   map[graph.CounterRef]int64 // what derived counters lack
+	// incomplete says why more than that may be wrong, or is empty.
+	incomplete string
+}
+
+// A window holds the positions of a change log in (after, through].
+type window struct{ after, through graph.Position }
+
+// readLoss reads the parts of the change logs that the shards' recoveries have affected.
+func readLoss(ctx context.Context, c *Comparison, shards map[uint32]*Observation) (*loss, error) {
+	l := &loss{
+		cmp:      c,
+		shards:   shards,
+		edges:    map[graph.EdgeName]bool{},
+		erasures: map[graph.EdgeName]codec.Erasure{},
+		deltas:   map[graph.CounterRef]int64{},
+	}
+
+	for id, w := range l.windows() { // any order: the logs are independent
+		if err := l.readLog(ctx, id, w); err != nil {
+			return nil, err
+		}
+	}
+	return l, nil
+}
+
+func (l *loss) markIncomplete(format string, args ...any) {
+	l.incomplete = cmp.Or(l.incomplete, fmt.Sprintf(format, args...))
+}
+
+// windows returns the part of each log that may have the surviving end of a lost record. It uses no clock:
+//
+//   - A record that its receiver has skipped is in the sender's log, at the record's own position.
+//   - A record that its sender has lost is in the receiver's log. The receiver applied it after everything that the
+//     sender still has from the receiver, and before it noticed the recovery.
+func (l *loss) windows() map[uint32]window {
+	windows := map[uint32]window{}
+	extend := func(id uint32, after, through graph.Position) {
+		if old, ok := windows[id]; ok {
+			after = min(after, old.after)
+			through = max(through, old.through)
+		}
+		windows[id] = window{after, through}
+	}
+
+	for _, id := range l.cmp.Shards {
+		r := &l.shards[id].Recoveries
+		if l.shards[id].NeedsCheck() {
+			l.markIncomplete("shard %d has lost a split, or has had another incident before its repair ended", id)
+		}
+
+		for _, skip := range r.Loss.Skipped {
+			if l.shards[skip.From] == nil {
+				l.markIncomplete("shard %d has lost changes from shard %d, which no longer exists", id, skip.From)
+				continue
+			}
+			// The change of a hidden edge is logged one position after its outbox record.
+			extend(skip.From, skip.Cursor, skip.To+1)
+		}
+
+		for _, received := range r.Loss.Received {
+			sender := l.lossOf(received.Shard)
+			if sender.FirstLost == 0 || received.Position/codec.RecoveryGap != sender.FirstLost/codec.RecoveryGap {
+				l.markIncomplete("shards %d and %d know of different recoveries", id, received.Shard)
+			}
+			if sender.FirstLost != 0 && received.Position >= sender.FirstLost {
+				extend(id, cursorOf(sender.Cursors, id), graph.Position(r.Incident))
+			}
+		}
+	}
+	return windows
+}
+
+func (l *loss) lossOf(shard uint32) codec.Loss {
+	if obs := l.shards[shard]; obs != nil {
+		return obs.Recoveries.Loss
+	}
+	return codec.Loss{}
+}
+
+func cursorOf(cursors []codec.StreamPosition, shard uint32) graph.Position {
+	for _, c := range cursors {
+		if c.Shard == shard {
+			return c.Position
+		}
+	}
+	return 0
+}
+
+// readLog reads a window of a shard's log. It continues to the end of the log, where an edge may have been added again.
+func (l *loss) readLog(ctx context.Context, shard uint32, w window) error {
+	r := logReader{loss: l, shard: shard, window: w, deleted: map[graph.Vertex]map[graph.EdgeName]int64{}}
+	for after := w.after; after < l.shards[shard].Position; {
+		page, err := l.cmp.Source.ReadLog(ctx, shard, after)
+		if err != nil {
+			return err
+		}
+		if page.Through <= after {
+			return fmt.Errorf("shard %d: %w", shard, graph.ErrReplicaBehind)
+		}
+		if page.Trimmed {
+			l.markIncomplete("the loss is older than the change log of shard %d", shard)
+		}
+
+		for _, row := range page.Rows {
+			if err := r.addRow(row, after); err != nil {
+				return fmt.Errorf("the change log of shard %d: %w", shard, err)
+			}
+		}
+		after = page.Through
+	}
+	return nil
+}
+
+// corrections returns the deltas that are not zero, in the order that codec.Corrections requires.
+func (l *loss) corrections() (all []codec.Correction) {
+	for _, counter := range slices.SortedFunc(maps.Keys(l.deltas), codec.CompareCounters) {
+		if delta := l.deltas[counter]; delta != 0 {
+			all = append(all, codec.Correction{Counter: counter, Delta: delta})
+		}
+	}
+	return all
+}
+
+// A logReader adds the records of one shard's log to a loss.
+type logReader struct {
+	*loss
+	shard  uint32
+	window window
+	// deleted holds the inverse edges that have left the lists of each vertex within the window, and their times.
+	deleted map[graph.Vertex]map[graph.EdgeName]int64
+}
+
+func (r *logReader) addRow(row []byte, after graph.Position) error {
+	in := codec.ReadRow(row)
+	for in.Next() {
+		if in.Rec.Position <= after {
+			continue
+		}
+		if err := r.add(&in.Rec); err != nil {
+			return err
+		}
+	}
+	return in.Err()
+}
+
+func (r *logReader) add(rec *codec.Record) error {
+	switch {
+	case rec.Kind == codec.RecDerived:
+		r.addDelta(rec)
+		return nil
+	case rec.Kind == codec.RecJobEnded:
+		return r.addErasures(rec)
+	case !rec.Kind.NamesEdge() || r.cmp.Schema.EdgeTypeDropped(rec.List.Type):
+		return nil
+	}
+
+	def, ok := r.cmp.Schema.EdgeTypeByID(rec.List.Type)
+	if !ok {
+		return fmt.Errorf("edge type %d is not in this node's schema yet", rec.List.Type)
+	}
+
+	name := graph.EdgeName{Type: def.ID, Src: rec.List.Vertex.ID, Dst: rec.Neighbor}
+	isInverse := rec.List.Dir == graph.In || def.Symmetric && name.Src > name.Dst
+	if isInverse {
+		name.Src, name.Dst = name.Dst, name.Src
+	}
+
+	// Such an edge is newer than the job, even if it has an old time.
+	if isInverse && rec.Kind == codec.RecAdd {
+		delete(r.erasures, name)
+		delete(r.deleted[rec.List.Vertex], name)
+	}
+
+	if rec.Position > r.window.through {
+		return nil
+	}
+	if len(r.edges) >= maxLostEdges {
+		r.markIncomplete("more than %d edges may be wrong", maxLostEdges)
+		return nil
+	}
+	r.edges[name] = r.edges[name] || rec.Kind.IsRequest()
+
+	switch {
+	case rec.Kind == codec.RecRequestDelete && rec.Bits != codec.DeleteAnyTime:
+		// A request for any time could delete a newer edge. Its job is either running or has logged its end.
+		r.erasures[name] = codec.Erasure{Edge: name, Scope: rec.Bits, Time: rec.Time}
+	case isInverse && (rec.Kind == codec.RecDelete || rec.Kind == codec.RecDeleteHidden):
+		if r.deleted[rec.List.Vertex] == nil {
+			r.deleted[rec.List.Vertex] = map[graph.EdgeName]int64{}
+		}
+		r.deleted[rec.List.Vertex][name] = rec.Time
+	}
+	return nil
+}
+
+// addErasures handles the end of a job. No edge that the job covers may return, whoever has deleted it.
+func (r *logReader) addErasures(end *codec.Record) error {
+	mark, err := codec.DecodeMark(end.Props)
+	if err != nil {
+		return err
+	}
+
+	for name, time := range r.deleted[end.List.Vertex] { // any order: the edges are independent
+		def, _ := r.cmp.Schema.EdgeTypeByID(name.Type)
+		c := mark.Clear
+		isCleared := def.HasVariant(c.Type) && (c.Dir == graph.In || def.Symmetric) && c.Since <= time && time < c.Before
+		if !mark.Clearing() || isCleared {
+			r.erasures[name] = codec.Erasure{Edge: name, Scope: codec.DeleteUpToTime, Time: time}
+		}
+	}
+	return nil
+}
+
+// addDelta handles a change of a derived counter that the shard has sent or received.
+func (r *logReader) addDelta(rec *codec.Record) {
+	counter := graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric}
+
+	if from := rec.Source; from.Position != 0 {
+		first := r.lossOf(from.Shard).FirstLost
+		if first != 0 && from.Position >= first && from.Position < first+codec.RecoveryGap {
+			r.deltas[counter] -= rec.Value
+		}
+		return
+	}
+
+	wasSkipped := func(s codec.Skip) bool {
+		return s.From == r.shard && rec.Position > s.Cursor && rec.Position <= s.To
+	}
+	if slices.ContainsFunc(r.lossOf(r.cmp.ShardOf(counter.Slot())).Skipped, wasSkipped) {
+		r.deltas[counter] += rec.Value
+	}
+}

@@ -1,0 +1,452 @@
+package state_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
+)
+
+// trimAll deletes all acknowledged outbox records, so that a receiver that loses them cannot get them again.
+func (s *testCluster) trimAll() {
+	for _, from := range s.ids() {
+		for _, to := range s.ids() {
+			if acked := s.acked[[2]uint32{from, to}]; acked > 0 {
+				s.apply(s.machines[from], true, trimCommand(0, to, acked))
+			}
+		}
+	}
+}
+
+// recoverShards recovers the given shards, and resumes all streams as their outboxes would.
+func (s *testCluster) recoverShards(clusterEpoch uint32, ids []uint32) {
+	for _, id := range ids {
+		s.apply(s.machines[id], true, codec.EncodeRecover(clusterEpoch))
+	}
+
+	for _, from := range s.ids() {
+		for _, to := range s.ids() {
+			trimmed, cursor := s.machines[from].Stream(to).Trimmed, s.machines[to].Stream(from).Cursor
+			if cursor < trimmed {
+				s.apply(s.machines[to], true, codec.Skip{From: from, Cursor: cursor, To: trimmed}.Encode())
+			}
+			s.acked[[2]uint32{from, to}] = trimmed
+		}
+	}
+}
+
+// repairHost lets package check repair a testCluster.
+type repairHost struct {
+	*testCluster
+	// disturb, if non-nil, is called before and after each command. An error interrupts the repair.
+	disturb func() error
+}
+
+func (h repairHost) Replicas() (all []*check.Replica) {
+	for _, id := range h.ids() {
+		r, _ := h.Replica(id)
+		all = append(all, r)
+	}
+	return all
+}
+
+func (h repairHost) Replica(id uint32) (*check.Replica, error) {
+	views := h.machines[id].Views()
+	return &check.Replica{Views: views, Outbox: outbox.New(views, nil), Acquire: views.Acquire}, nil
+}
+
+func (h repairHost) Execute(_ context.Context, id uint32, cmd []byte) (graph.Position, error) {
+	if h.disturb != nil {
+		if err := h.disturb(); err != nil {
+			return 0, err
+		}
+	}
+
+	res := h.apply(h.machines[id], true, cmd)[0].(codec.DeliverResult)
+	if h.disturb != nil {
+		if err := h.disturb(); err != nil {
+			return 0, err
+		}
+	}
+
+	h.drain()
+	return res.Cursor, nil
+}
+
+func (h repairHost) checker() (*check.Checker, *check.Comparison) {
+	meta := graph.NewMetadata(0, h.owners(), nil, time.Now)
+	meta.ObserveSchema(h.machines[0].Applied().Schema)
+	checker := check.New(h, meta)
+	return checker, &check.Comparison{
+		Source:  checker,
+		Shards:  h.ids(),
+		ShardOf: meta.ShardOf,
+		Schema:  meta.Schema(),
+		Report:  new(check.Report),
+	}
+}
+
+var errInterrupted = errors.New("the test has interrupted the repair")
+
+// repairAll repairs the cluster as the server does, and reports whether that took a check of all data.
+func (s *testCluster) repairAll(disturb func() error) (checked bool) {
+	s.t.Helper()
+	ctx := s.t.Context()
+	for attempt := 0; ; attempt++ {
+		checker, comparison := repairHost{s, disturb}.checker()
+		_, err := checker.RepairFromLogs(ctx, comparison)
+		if err == nil {
+			break
+		}
+		if attempt == 100 || !errors.Is(err, errInterrupted) && !errors.Is(err, graph.ErrReplicaBehind) {
+			s.t.Fatal(err)
+		}
+	}
+
+	checker, comparison := repairHost{testCluster: s}.checker()
+	shards, err := comparison.WaitForDeliveries(ctx)
+	graphtest.Must(s.t, err)
+	if !slices.ContainsFunc(slices.Collect(maps.Values(shards)), (*check.Observation).NeedsCheck) {
+		return false
+	}
+
+	for range 6 {
+		report, err := checker.Check(ctx, nil)
+		graphtest.Must(s.t, err)
+		if report.Faults == 0 {
+			graphtest.Must(s.t, checker.FinishRepair(ctx, comparison, shards))
+			return true
+		}
+
+		_, err = checker.Repair(ctx, &report)
+		graphtest.Must(s.t, err)
+	}
+	s.t.Fatal("the repairs do not end")
+	return true
+}
+
+// lossyCluster records what its shards apply, so that each can lose a different end of its log.
+type lossyCluster struct {
+	*jobCluster
+	rng     *rand.Rand
+	logs    map[uint32][]kv.LogEntry
+	epoch   uint32
+	history []historyEvent
+	// hasDeletions holds the vertices that have ever had a job that deletes edges.
+	hasDeletions map[graph.Vertex]bool
+}
+
+// historyEvent is a write that has changed an edge, or the end of the deletion of a vertex.
+type historyEvent struct {
+	shard  uint32
+	index  uint64
+	edge   graphtest.EdgeKey
+	exists bool
+	erased graph.Vertex
+}
+
+func newLossyCluster(t *testing.T, seed int64) *lossyCluster {
+	c := &lossyCluster{rng: rand.New(rand.NewSource(seed)), hasDeletions: map[graph.Vertex]bool{}}
+	c.start(t, 2+c.rng.Intn(3))
+
+	text := strings.NewReplacer(
+		"    - name: note\n",
+		"        - {name: score, derived: {sum: favorite, over: published, weights: {'1': 5, '2': -2}}}\n    - name: note\n",
+		"- name: favorite\n", "- name: favorite\n      labels: one\n",
+		"version: 2\n", "",
+	).Replace(graphtest.WithFriends().YAML())
+	file, err := graph.ParseSchema([]byte(text))
+	graphtest.Must(t, err)
+	schema, err := graphtest.WithFriends().Successor(file)
+	graphtest.Must(t, err)
+
+	for _, id := range c.ids() {
+		c.apply(c.machines[id], true, codec.EncodeInit(77, schema, 1))
+	}
+	return c
+}
+
+// start replaces the shards with empty ones.
+func (c *lossyCluster) start(t *testing.T, shards int) {
+	fresh := newJobCluster(t, shards)
+	if c.jobCluster == nil {
+		c.jobCluster = fresh
+	} else {
+		c.store, c.machines, c.acked = fresh.store, fresh.machines, fresh.acked
+	}
+
+	c.logs = map[uint32][]kv.LogEntry{}
+	c.onApply = func(id uint32, e kv.LogEntry, _ []any) { c.logs[id] = append(c.logs[id], e) }
+}
+
+func (c *lossyCluster) randomWrite() {
+	mu := randomLabeledMutation(c.rng, []graph.EdgeType{1, 2, 2, 4, graphtest.FriendType})
+	mu.Src %= 10
+	mu.Dst %= 6
+	if mu.Type == graphtest.FriendType {
+		mu.Src, mu.Dst = min(mu.Src, mu.Dst), max(mu.Src, mu.Dst)+1
+	}
+
+	edge := graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}
+	if src, _ := edge.Ends(); c.write(mu, true) == graph.Changed && mu.Op != graph.OpUpdate {
+		event := historyEvent{shard: c.owner(src).Config().ID, index: c.index, edge: edge, exists: mu.Op == graph.OpAdd}
+		c.history = append(c.history, event)
+	}
+}
+
+func (c *lossyCluster) randomJob() {
+	v := graph.Vertex{Type: graph.VertexType(1 + c.rng.Intn(2)), ID: uint64(c.rng.Intn(6))}
+	req := graph.JobRequest{Vertex: v, Op: []graph.VertexOp{graph.VertexHide, graph.VertexUnhide}[c.rng.Intn(2)]}
+	switch c.rng.Intn(5) {
+	case 0:
+		req.Op = graph.VertexDelete
+	case 1:
+		req.Op = graph.VertexClear
+		req.Vertex, req.Clear = randomClear(c.rng, 1, 2, graphtest.FriendType)
+	}
+
+	c.hasDeletions[req.Vertex] = c.hasDeletions[req.Vertex] || req.Op == graph.VertexDelete || req.Op == graph.VertexClear
+	c.startJob(req, true)
+}
+
+func (c *lossyCluster) randomJobStep() {
+	m := c.randomMachine(c.rng)
+	before := m.Applied().Jobs
+	c.stepJob(m, c.rng.Intn(3), uint64(1+c.rng.Intn(20)), true)
+
+	for _, job := range before {
+		if job.State == graph.VertexDeleting && m.VertexState(job.Vertex) == graph.VertexActive {
+			c.history = append(c.history, historyEvent{shard: m.Config().ID, index: c.index, erased: job.Vertex})
+		}
+	}
+}
+
+func (c *lossyCluster) run(steps int) {
+	for range steps {
+		switch n := c.rng.Intn(24); {
+		case n < 9:
+			c.randomWrite()
+		case n < 10:
+			c.randomJob()
+		case n < 16:
+			c.randomJobStep()
+		case n < 20:
+			from, to := c.randomMachine(c.rng).Config().ID, c.randomMachine(c.rng).Config().ID
+			if d := c.nextDelivery(from, to, 1+c.rng.Intn(5)); d != nil && from != to {
+				c.deliver(to, d, true)
+			}
+		case n < 22:
+			c.drain()
+		default:
+			c.trimAll()
+		}
+	}
+}
+
+// promote makes most shards lose the entries after a random index, which is at most maxLoss entries old.
+func (c *lossyCluster) promote(maxLoss int) {
+	logs := c.logs
+	c.start(c.t, len(logs))
+
+	var recovered []uint32
+	for _, id := range c.ids() {
+		last := c.index
+		if len(recovered) == 0 || c.rng.Intn(4) > 0 {
+			recovered = append(recovered, id)
+			last -= uint64(c.rng.Intn(1 + c.rng.Intn(maxLoss)))
+		}
+
+		c.logs[id] = slices.DeleteFunc(logs[id], func(e kv.LogEntry) bool { return e.Index > last })
+		c.history = slices.DeleteFunc(c.history, func(e historyEvent) bool { return e.shard == id && e.index > last })
+		for _, e := range c.logs[id] {
+			_, err := c.machines[id].Apply(e)
+			graphtest.Must(c.t, err)
+			graphtest.Commit(c.t, c.machines[id])
+		}
+	}
+
+	c.epoch++
+	c.recoverShards(c.epoch, recovered)
+}
+
+func (c *lossyCluster) has(l graph.ListKey, neighbor uint64) bool {
+	list, err := c.view(l).List(l)
+	graphtest.Must(c.t, err)
+	_, found, err := list.Get(neighbor)
+	graphtest.Must(c.t, err)
+	return found
+}
+
+// verifyHistory compares the forward edges with the writes and the erasures that have survived.
+func (c *lossyCluster) verifyHistory() {
+	exists := map[graphtest.EdgeKey]bool{}
+	for _, e := range c.history {
+		if e.erased == (graph.Vertex{}) {
+			exists[e.edge] = e.exists
+			continue
+		}
+		for edge := range exists {
+			exists[edge] = exists[edge] && !edge.Touches(e.erased)
+		}
+	}
+
+	for edge, want := range exists {
+		src, dst := edge.Ends()
+		l := graphtest.EdgeDef(edge.Type).ForwardList(edge.Src)
+		visible, hidden := c.has(l, edge.Dst), c.has(l.WithDir(graph.HiddenOut), edge.Dst)
+		wantHidden := c.owner(src).VertexState(src).HidesEdges() || c.owner(dst).VertexState(dst).HidesEdges()
+
+		switch found := visible || hidden; {
+		case found && !want:
+			c.t.Errorf("the edge %+v has returned", edge)
+		case !found && want && !c.hasDeletions[src] && !c.hasDeletions[dst]:
+			c.t.Errorf("the edge %+v is lost", edge)
+		case found && hidden != wantHidden:
+			c.t.Errorf("the edge %+v: hidden = %t, want %t", edge, hidden, wantHidden)
+		}
+	}
+}
+
+// Each shard loses a different end of its log during writes and jobs. The repair runs beside more of those, and meets
+// interruptions and either splits or a second promotion. Only the latter may make it check all data.
+func TestRepairAfterRandomLosses(t *testing.T) {
+	t.Parallel()
+	seeds := testscale.LowerForShort[int64](150, 10)
+	if testscale.Long() {
+		seeds = 3000
+	}
+
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { repairRandomLosses(t, seed) })
+		})
+	}
+}
+
+func repairRandomLosses(t *testing.T, seed int64) {
+	c := newLossyCluster(t, seed)
+	c.run(300)
+	c.promote(200)
+
+	allowsSplits, allowsPromotion := seed%3 == 1, seed%3 == 2
+	checked := c.repairAll(func() error {
+		switch n := c.rng.Intn(120); {
+		case n < 20:
+			c.run(2)
+		case n == 20:
+			return errInterrupted
+		case n < 23 && allowsSplits && len(c.machines) < 6:
+			m := c.randomMachine(c.rng)
+			own := m.Applied().Descriptor
+			c.apply(m, true, codec.Split{Child: uint32(len(c.machines)), At: (own.First + own.Last) / 2}.Encode())
+		case n < 23 && allowsPromotion && c.epoch == 1:
+			c.promote(60)
+			return errInterrupted
+		}
+		return nil
+	})
+	if checked && c.epoch == 1 {
+		t.Error("the repair of one promotion needed a check of all data")
+	}
+
+	c.finishJobs()
+	for _, id := range c.ids() {
+		c.restart(id)
+		if r := c.machines[id].Applied().Recoveries; r.NeedsRepair() {
+			t.Errorf("shard %d still needs a repair: %+v", id, r)
+		}
+	}
+
+	report, err := check.Offline(t.Context(), c.store, nil)
+	if err != nil || report.Faults > 0 || report.Skipped > 0 {
+		t.Errorf("the check found %q, skipped %d items, and ended with %v", report.Findings, report.Skipped, err)
+	}
+	c.verifyHistory()
+}
+
+func TestSingleShardNeedsNoRepair(t *testing.T) {
+	s := newJobCluster(t, 1)
+	s.recoverShards(1, s.ids())
+	if r := s.machines[0].Applied().Recoveries; r.NeedsRepair() {
+		t.Errorf("got %+v, want no repair", r)
+	}
+}
+
+func TestJobEndsOnlyAfterTheRepair(t *testing.T) {
+	s := newLikeCluster(t, false)
+	s.markVertex(graph.VertexDelete, s.note, true)
+	s.recoverShards(1, s.ids())
+	for range 5 {
+		s.stepJob(s.machines[1], 0, 10, true)
+		s.drain()
+	}
+	if got := s.machines[1].VertexState(s.note); got != graph.VertexDeleting {
+		t.Fatalf("the vertex is %v before the repair", got)
+	}
+
+	s.repairAll(nil)
+	s.finishJobs()
+}
+
+func TestLossThatIsOlderThanTheLogNeedsACheck(t *testing.T) {
+	c := newLossyCluster(t, 1)
+	for _, id := range c.ids() {
+		c.apply(c.machines[id], true, encodeRetention(graph.Retention{Age: time.Second}))
+	}
+
+	// Only shard 0 loses these entries.
+	kept := len(c.logs[0])
+	for range 4 {
+		c.run(50)
+		c.clockOffset += 2 * time.Second.Microseconds()
+	}
+	c.logs[0] = c.logs[0][:kept]
+	c.history = nil
+	c.promote(1)
+
+	if !c.repairAll(nil) {
+		t.Error("the repair ended without a check")
+	}
+	c.finishJobs()
+	c.runOfflineCheck()
+}
+
+// The edge's own shard has kept the write, and the shard of the destination has lost the string ID.
+func TestRepairDeletesEdgeWhoseStringIDIsLost(t *testing.T) {
+	schema, err := graph.DecodeSchema([]byte(strings.Replace(
+		strings.Replace(string(graphtest.WithFriends().Encode()), `"version":2`, `"version":3`, 1),
+		`{"name":"note",`, `{"name":"note","ids":"string",`, 1)))
+	graphtest.Must(t, err)
+
+	for name, recoveries := range map[string]uint32{"from the logs": 1, "by a check": 2} {
+		t.Run(name, func(t *testing.T) {
+			s := newLikeCluster(t, false)
+			old := newJobCluster(t, 2)
+			s.trimAll()
+			s.machines[1], old.machines[1] = old.machines[1], s.machines[1]
+			for _, id := range s.ids() {
+				s.apply(s.machines[id], true, codec.EncodeInit(77, schema, 2))
+			}
+
+			for epoch := range recoveries {
+				s.recoverShards(epoch+1, s.ids())
+			}
+			s.repairAll(nil)
+			s.wantLike("after the repair", "absent")
+		})
+	}
+}
