@@ -39,16 +39,9 @@ var benchPoll = polltest.Poller{Interval: 250 * time.Millisecond, Timeout: 30 * 
 // trip of 100 ms between them. It loads LIANA_LIKES likes, and then writes LIANA_RATE likes per second. Each steady
 // measurement lasts LIANA_SECONDS. Use -benchtime 1x, and -v to see each figure as soon as it is known.
 func BenchmarkRegions(b *testing.B) {
-	r := &regionBench{
-		b:      b,
-		cli:    testenv.Binary(b, "liana"),
-		likes:  benchSetting(b, "LIANA_LIKES", 10_000_000, 1000),
-		rate:   benchSetting(b, "LIANA_RATE", 1000, 1),
-		period: time.Duration(benchSetting(b, "LIANA_SECONDS", 10, 1)) * time.Second,
-	}
-	b.ReportMetric(0, "ns/op")
-
-	east, west := r.start()
+	r := newRegionBench(b)
+	east, west := r.start(3, "--replication", "3")
+	r.awaitCopies(east, west)
 	r.load(east)
 	r.setLinks(linkFault{delay: regionDelay})
 	r.awaitCopies(east, west)
@@ -59,6 +52,17 @@ func BenchmarkRegions(b *testing.B) {
 	r.measureReads(east, west, "")
 	r.measureSwitch(east, west)
 	r.measurePromotion(west, east)
+}
+
+func newRegionBench(b *testing.B) *regionBench {
+	b.ReportMetric(0, "ns/op")
+	return &regionBench{
+		b:      b,
+		cli:    testenv.Binary(b, "liana"),
+		likes:  benchSetting(b, "LIANA_LIKES", 10_000_000, 1000),
+		rate:   benchSetting(b, "LIANA_RATE", 1000, 1),
+		period: time.Duration(benchSetting(b, "LIANA_SECONDS", 10, 1)) * time.Second,
+	}
 }
 
 func benchSetting(b *testing.B, name string, preset, least int) int {
@@ -77,8 +81,10 @@ type regionBench struct {
 	rate   int
 	period time.Duration
 
-	proxy   *faultProxy
-	written atomic.Uint64 // the number of new likes that have been sent
+	nodeFlags []string // of every node
+	nodes     int      // in each region
+	proxy     *faultProxy
+	written   atomic.Uint64 // the number of new likes that have been sent
 }
 
 // benchRegion is the nodes of a region, and an application that knows only those.
@@ -90,27 +96,28 @@ type benchRegion struct {
 	cluster pb.ClusterClient
 }
 
-func (r *regionBench) start() (east, west *benchRegion) {
+// start starts the given number of nodes in each region. flags are those of the node that creates the cluster.
+func (r *regionBench) start(nodes int, flags ...string) (east, west *benchRegion) {
 	var err error
 	if r.proxy, err = newFaultProxy(); err != nil {
 		r.b.Fatal(err)
 	}
 	r.b.Cleanup(r.proxy.close)
 
-	// The proxy knows the nodes of a region by one name, so a fault applies to all links between the regions.
 	r.b.Setenv(daemonEnv, "1")
 	r.b.Setenv(proxyAddrEnv, r.proxy.listener.Addr().String())
 
 	east = &benchRegion{name: "east"}
 	west = &benchRegion{name: "west"}
-	flags := []string{"--replication", "3", "--shards", "4"}
+	flags = append(flags, "--shards", "4")
 	for _, region := range []*benchRegion{east, west} {
-		r.b.Setenv(proxyNameEnv, region.name)
-		for range 3 {
+		for i := range nodes {
+			name := fmt.Sprint(region.name, i)
+			r.b.Setenv(proxyNameEnv, name)
 			n := testenv.NewLianad(r.b, os.Args[0], filepath.Join(r.b.TempDir(), "data"))
-			n.Start(r.b, append(flags, "--region", region.name)...)
+			n.Start(r.b, slices.Concat(flags, r.nodeFlags, []string{"--region", region.name})...)
 			addrs := n.WaitJoined(r.b).Fields
-			r.proxy.register(region.name, addrs["peer"])
+			r.proxy.register(name, addrs["peer"])
 			region.nodes = append(region.nodes, n)
 			region.addrs = append(region.addrs, addrs["grpc"])
 			flags = []string{"--join", addrs["peer"]}
@@ -126,13 +133,22 @@ func (r *regionBench) start() (east, west *benchRegion) {
 		region.cluster = pb.NewClusterClient(conn)
 	}
 
-	r.awaitCopies(east, west)
+	r.nodes = nodes
 	return east, west
 }
 
 func (r *regionBench) setLinks(f linkFault) {
-	r.proxy.set("east", "west", f)
-	r.proxy.set("west", "east", f)
+	for i := range r.nodes {
+		for j := range r.nodes {
+			r.setLink(i, j, f)
+		}
+	}
+}
+
+// setLink sets both directions between one node of each region.
+func (r *regionBench) setLink(east, west int, f linkFault) {
+	r.proxy.set(fmt.Sprint("east", east), fmt.Sprint("west", west), f)
+	r.proxy.set(fmt.Sprint("west", west), fmt.Sprint("east", east), f)
 }
 
 // await waits until the cluster's status, as a region reports it, meets a condition.
@@ -143,12 +159,13 @@ func (r *regionBench) await(region *benchRegion, what string, ok func(*pb.GetClu
 	})
 }
 
-// awaitCopies waits until the primary has all voters, and the standby has three current copies of each shard.
+// awaitCopies waits until the primary has all voters, and the standby has as many current copies.
 func (r *regionBench) awaitCopies(primary, standby *benchRegion) {
 	isBehind := func(replica *pb.ClusterReplica) bool { return replica.GetCatchingUp() || replica.GetLag() > 100 }
 	r.await(primary, "the standby has caught up", func(a *pb.GetClusterResponse) bool {
+		voters := len(a.GetShards()[0].GetReplicas())
 		return clustertest.IsStable(a) && !slices.ContainsFunc(a.GetShards(), func(s *pb.ClusterShard) bool {
-			return len(slices.DeleteFunc(replicasIn(a, s.GetReadReplicas(), standby.name), isBehind)) < 3
+			return len(slices.DeleteFunc(replicasIn(a, s.GetReadReplicas(), standby.name), isBehind)) < voters
 		})
 	})
 }
@@ -419,15 +436,20 @@ func (r *regionBench) measureSwitch(primary, standby *benchRegion) {
 	r.awaitCopies(standby, primary)
 }
 
-// measurePromotion destroys the primary and the packets that it has sent, and promotes the standby.
+// destroy destroys a region and the packets that it has sent.
+func (r *regionBench) destroy(region *benchRegion) {
+	r.setLinks(linkFault{delay: regionDelay, blocked: true})
+	for _, n := range region.nodes {
+		_ = n.Cmd.Process.Kill() // Kill of testenv.Process would let the other nodes run until this one has exited.
+	}
+}
+
+// measurePromotion destroys the primary, and promotes the standby.
 func (r *regionBench) measurePromotion(primary, standby *benchRegion) {
 	stop := r.startCalls(r.rate, r.liker(primary))
 	time.Sleep(r.period)
 
-	r.setLinks(linkFault{delay: regionDelay, blocked: true})
-	for _, n := range primary.nodes {
-		_ = n.Cmd.Process.Kill() // Kill of testenv.Process would let the other nodes run until this one has exited.
-	}
+	r.destroy(primary)
 	loss := time.Now()
 	before := stop()
 
@@ -453,11 +475,4 @@ func (r *regionBench) measurePromotion(primary, standby *benchRegion) {
 	}
 	r.report(float64(len(lost)), "promote-lost")
 	r.report(age.Seconds(), "oldest-lost-s")
-
-	defer r.startCalls(r.rate, r.liker(standby))()
-	r.await(standby, "the repair has finished", func(a *pb.GetClusterResponse) bool {
-		check := a.GetHealth().GetCheck()
-		return check != nil && check.GetShardsToRepair() == 0
-	})
-	r.report(time.Since(start).Seconds(), "repaired-s")
 }
