@@ -118,7 +118,7 @@ func (r *Reader) MayContain(
 
 // bypasses reports whether a read must be linearizable, and if so counts its queries.
 func (r *Reader) bypasses(ro graph.ReadOptions, queries int) bool {
-	if ro.Level <= graph.AtLeastAsFresh && (ro.Token == nil || !ro.Token.Overflow) {
+	if ro.Level != graph.Linearizable && (ro.Token == nil || !ro.Token.Overflow) {
 		return false
 	}
 	r.stats.Linearizable.Add(uint64(queries))

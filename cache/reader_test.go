@@ -93,7 +93,7 @@ type listStorage struct {
 	idShift  int // spreads the neighbor IDs
 	timeline graph.Timeline
 	requests map[Kind]int
-	level    graph.ReadLevel // of the last Lookup call
+	opts     graph.ReadOptions // of the last Lookup call
 }
 
 func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error {
@@ -119,7 +119,7 @@ func (l *listStorage) Lookup(
 	_ context.Context, ro graph.ReadOptions, qs []graph.Lookup, _ graph.Window, _ []graph.LookupResult,
 ) (*graph.Token, error) {
 	l.requests[0] += len(qs)
-	l.level = ro.Level
+	l.opts = ro
 	return &graph.Token{Timeline: 1}, nil
 }
 
@@ -132,13 +132,13 @@ func hasNeighbor(t *testing.T, r *Reader, ro graph.ReadOptions, neighbor uint64)
 	return r.Lookup(t.Context(), ro, qs, graph.AllTime(), make([]graph.LookupResult, 1))
 }
 
-// A cache miss must pass the read level to storage, because it decides if a leaderless follower may respond.
-func TestFallbackKeepsReadLevel(t *testing.T) {
+// A cache miss must pass the staleness limit to storage, because it decides if a leaderless follower may respond.
+func TestFallbackKeepsMaxStaleness(t *testing.T) {
 	l := &listStorage{requests: map[Kind]int{}}
-	for _, level := range []graph.ReadLevel{graph.AtLeastAsFresh, graph.MinimizeLatency} {
-		_, err := hasNeighbor(t, NewReader(l, l, NewPoller(time.Hour)), graph.ReadOptions{Level: level}, 1)
-		if err != nil || l.level != level {
-			t.Errorf("storage got level %v and the read got error %v; want level %v", l.level, err, level)
+	for _, limit := range []time.Duration{time.Hour, 0} {
+		_, err := hasNeighbor(t, NewReader(l, l, NewPoller(time.Hour)), graph.ReadOptions{MaxStaleness: limit}, 1)
+		if err != nil || l.opts.MaxStaleness != limit {
+			t.Errorf("storage got the limit %v and the read got error %v; want %v", l.opts.MaxStaleness, err, limit)
 		}
 	}
 }

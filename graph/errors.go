@@ -89,7 +89,7 @@ var (
 	ErrConnectionLost = errors.New("connection to the node was lost")
 	// ErrPrimaryUnreachable means that a node in a standby region cannot serve a read without the primary region.
 	ErrPrimaryUnreachable = fmt.Errorf("the primary region is unreachable, and no copy in this region is known "+
-		"to be recent enough; accept older data with consistency.max_staleness_ms or a token, "+
+		"to be recent enough; accept older data with consistency.max_staleness_ms, "+
 		"or promote this region if the primary is lost%.0w", kv.ErrNotLeader)
 )
 

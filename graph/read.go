@@ -11,11 +11,11 @@ type ReadLevel uint8
 // Read levels.
 const (
 	MinimizeLatency ReadLevel = iota // may be stale, up to a configured bound
-	AtLeastAsFresh                   // reflects everything that the token covers
 	Linearizable                     // reflects every acknowledged write
 )
 
-// ReadOptions sets the consistency of a read. The token is honored at every level.
+// ReadOptions sets the consistency of a read. The token is honored at every level. It only adds a requirement, and
+// never lets older data pass.
 type ReadOptions struct {
 	Level ReadLevel
 	Token *Token // may be nil
@@ -25,15 +25,16 @@ type ReadOptions struct {
 	MaxStaleness time.Duration
 }
 
-// These constants limit ReadOptions.MaxStaleness. A default read can already be as old as the lower limit.
 const (
+	// minMaxStaleness is the lowest ReadOptions.MaxStaleness. A default read can already be this old.
 	minMaxStaleness = time.Second
-	maxMaxStaleness = 24 * time.Hour
+	// MaxStalenessLimit is the highest ReadOptions.MaxStaleness.
+	MaxStalenessLimit = 24 * time.Hour
 )
 
 // ParseMaxStaleness validates a client's ReadOptions.MaxStaleness, which is given in milliseconds.
 func ParseMaxStaleness(field string, millis int64) (time.Duration, error) {
-	low, high := minMaxStaleness.Milliseconds(), maxMaxStaleness.Milliseconds()
+	low, high := minMaxStaleness.Milliseconds(), MaxStalenessLimit.Milliseconds()
 	if millis != 0 && (millis < low || millis > high) {
 		return 0, Invalidf(field, fmt.Sprintf("0, or %d to %d", low, high), "%d ms is out of range", millis)
 	}

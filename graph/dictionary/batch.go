@@ -94,8 +94,8 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 	return changed, nil
 }
 
-// load returns the internal ID of each miss. It tries the cheapest source first. A read takes
-// at most one round of calls to other nodes, unless it is linearizable and this node is in a standby region.
+// load returns the internal ID of each miss. It tries the cheapest source first. A read takes at most one round
+// of calls to other nodes, unless it accepts older data, or is linearizable and this node is in a standby region.
 func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, error) {
 	ids := make([]graph.StringID, len(b.misses))
 	internal := make([]uint64, len(b.misses))
@@ -110,7 +110,7 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 			func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, opts, part) })
 	}
 
-	first := graph.ReadOptions{Level: min(opts.Level, graph.AtLeastAsFresh), MaxStaleness: opts.MaxStaleness}
+	first := graph.ReadOptions{MaxStaleness: opts.MaxStaleness}
 	confirm := opts.Level == graph.Linearizable || opts.Token != nil
 	isStandby := store.IsStandby()
 	if isStandby && opts.Level != graph.Linearizable {
@@ -120,7 +120,9 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 		confirm = false
 	}
 
-	tryStale := func(i int) bool { return !confirm || isStandby || b.misses[i].create || store.IsLocal(ids[i].Slot()) }
+	// A read that accepts older data must find the known IDs even if their shard has no leader.
+	avoidsLeader := !confirm || isStandby || opts.MaxStaleness > 0
+	tryStale := func(i int) bool { return avoidsLeader || b.misses[i].create || store.IsLocal(ids[i].Slot()) }
 	if err := lookup(first, tryStale); err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 // Store accesses the dictionary rows of all shards. Lookups and writes return one result per item.
 // If they find that a backup was restored, they update the timeline in the metadata before they return.
 type Store interface {
-	// IsLocal reports whether this node can look up a slot at level AtLeastAsFresh without a round trip.
+	// IsLocal reports whether this node can look up a slot at level MinimizeLatency without a round trip.
 	IsLocal(graph.Slot) bool
 	// IsStandby reports whether the leaders are in another region.
 	IsStandby() bool
@@ -83,19 +83,21 @@ func (d *Dictionary) Strings(ctx context.Context, timeline graph.Timeline, verti
 		texts[i] = d.texts.get(timeline, v, "")
 	}
 
-	levels := []graph.ReadLevel{graph.AtLeastAsFresh, graph.Linearizable}
+	// A string ID never changes, so a copy of any age can supply it. Only the leader can confirm that it is missing.
+	anyCopy := graph.ReadOptions{MaxStaleness: graph.MaxStalenessLimit}
+	attempts := []graph.ReadOptions{anyCopy, {Level: graph.Linearizable}}
 	if d.store.IsStandby() {
-		levels = slices.Insert(levels, 1, graph.AtLeastAsFresh)
+		attempts = slices.Insert(attempts, 1, anyCopy)
 	}
 
-	for attempt, level := range levels {
+	for attempt, opts := range attempts {
 		missing := func(i int) bool { return texts[i] == "" && !vertices[i].IsPlaceholder() }
 		err := fetch(vertices, texts, missing, func(part []graph.Vertex) ([]string, error) {
-			if attempt > 0 && level != graph.Linearizable {
+			if attempt > 0 && opts.Level != graph.Linearizable {
 				_ = wait.Sleep(ctx, standbyDelay) // The lookup fails if ctx has ended.
 			}
 
-			found, err := d.store.LookupStrings(ctx, graph.ReadOptions{Level: level}, part)
+			found, err := d.store.LookupStrings(ctx, opts, part)
 			if err = cmp.Or(err, d.meta.RequireTimeline(timeline)); err != nil {
 				return nil, err
 			}

@@ -40,7 +40,7 @@ func TestRoutersMatchModel(t *testing.T) {
 			}
 		}
 		// The other router must see both the forward and the inverse edges.
-		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
+		ro := graph.ReadOptions{Token: token}
 		compareWithModel(t, pair.Routers[1-step%2], m, ms, ro)
 	}
 }

@@ -3,7 +3,6 @@ package router
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
@@ -18,12 +17,7 @@ type dictionaryStore struct{ router *Router }
 func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
 	local := d.router.cfg.Local
 	shard := d.router.meta.ShardOf(slot)
-	if local.IsLeader(shard) || local.CanServeStale(shard) {
-		return true
-	}
-
-	// A replica without a leader still knows the IDs that it has, and a linearizable lookup would fail.
-	return local.LeaderOf(shard) == "" && slices.Contains(d.router.allReplicas(shard), d.router.cfg.Self)
+	return local.IsLeader(shard) || local.CanServeStale(shard)
 }
 
 func (d dictionaryStore) IsStandby() bool { return d.router.IsStandby() }

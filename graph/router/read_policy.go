@@ -51,12 +51,11 @@ func (p *readPolicy[I, R]) chooseNode(shard uint32) string {
 	return r.chooseNode(shard, p.attempt, kindLocalRead)
 }
 
-// triesReadReplicas reports whether the attempt goes to a read replica, which may be the last copy that satisfies
-// the token. Only AtLeastAsFresh and MaxStaleness allow a replica without a leader to respond. The voters get the
-// fast attempts and every other later one, because they have the newer data. A standby has its own order.
+// triesReadReplicas reports whether the attempt goes to a read replica, which may be the last copy of the shard.
+// Only MaxStaleness allows a replica without a leader to respond. The voters get the fast attempts and every other
+// later one, because they have the newer data. A standby has its own order.
 func (p *readPolicy[I, R]) triesReadReplicas(shard uint32) bool {
-	acceptsOld := p.call.opts.Level == graph.AtLeastAsFresh || p.call.opts.MaxStaleness > 0
-	if !acceptsOld || p.isStandby || p.attempt < fastAttempts || p.attempt%2 != 0 {
+	if p.call.opts.MaxStaleness == 0 || p.isStandby || p.attempt < fastAttempts || p.attempt%2 != 0 {
 		return false
 	}
 	return !p.call.router.Leads(shard) && p.call.router.knownLeader(shard) == ""
@@ -81,9 +80,7 @@ func (p *readPolicy[I, R]) mergedBytes(req *readRequest[R]) (bytes int, ok bool)
 func (p *readPolicy[I, R]) optionsFor(req *readRequest[R]) graph.ReadOptions {
 	opts := p.call.opts
 	if p.triesFollowers() || req.hedgeOf != nil {
-		// This level honors the token too. Unlike AtLeastAsFresh, it makes a stale follower refuse the read.
-		opts.Level = graph.MinimizeLatency
-		opts.MaxStaleness = 0
+		opts.MaxStaleness = 0 // Older data is acceptable only if no fresh copy responds.
 	}
 	return opts
 }

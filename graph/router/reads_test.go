@@ -78,7 +78,7 @@ func (f *fakeReplica) LookupVersioned(
 }
 
 func (f *fakeReplica) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
-	position, err := f.serve(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh}, len(reqs))
+	position, err := f.serve(ctx, graph.ReadOptions{}, len(reqs))
 	for i, q := range reqs {
 		fills[i] = graph.Fill{Timeline: fakeTimeline, Position: position, Total: q.List.Vertex.ID}
 	}
@@ -182,7 +182,7 @@ func (s *fakeShard) tryRead(ctx context.Context, token *graph.Token, w graph.Win
 	}
 	start := time.Now()
 	r.results = make([]graph.LookupResult, len(qs))
-	r.token, r.err = s.Lookup(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, qs, w, r.results)
+	r.token, r.err = s.Lookup(ctx, graph.ReadOptions{Token: token}, qs, w, r.results)
 	r.took = time.Since(start)
 	return r
 }
@@ -341,8 +341,9 @@ func TestStaleFollowerDoesNotServeSessions(t *testing.T) {
 	}
 }
 
-// A read replica without a leader refuses the first attempts, but it is the last copy that satisfies the token.
-func TestTokenReadUsesReadReplicaWithoutVoters(t *testing.T) {
+// A read replica without a leader refuses the first attempts, but it is the last copy. A token does not make its
+// age acceptable.
+func TestOnlyMaxStalenessUsesReadReplicaWithoutVoters(t *testing.T) {
 	for _, w := range mergedAndAlone() {
 		withFakeShard(t, func(t *testing.T, s *fakeShard) {
 			for _, voter := range []string{"leader", "a", "b"} {
@@ -351,8 +352,15 @@ func TestTokenReadUsesReadReplicaWithoutVoters(t *testing.T) {
 			s.nodes["copy"].tooStale.Store(true)
 			s.nodes["copy"].position.Store(7)
 
-			if r := s.tryRead(t.Context(), tokenAt(1, 5), w, 1); r.err != nil || r.results[0].Time != 7 {
-				t.Errorf("got %+v, want a result at position 7", r)
+			if r := s.tryRead(t.Context(), tokenAt(1, 5), w, 1); r.err == nil {
+				t.Errorf("with only a token: got %+v, want an error", r)
+			}
+
+			opts := graph.ReadOptions{Token: tokenAt(1, 5), MaxStaleness: time.Minute}
+			qs := []graph.Lookup{{Kind: graph.LookupCount, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 1}}}}
+			results := make([]graph.LookupResult, 1)
+			if _, err := s.Lookup(t.Context(), opts, qs, w, results); err != nil || results[0].Time != 7 {
+				t.Errorf("with a staleness limit: got %+v, %v, want a result at position 7", results, err)
 			}
 		})
 	}

@@ -99,7 +99,7 @@ func (r *Router) chooseHedge(shard uint32, slow string, recent bool) string {
 }
 
 // chooseReadReplica returns a node with a read replica of a shard, or "" if there is none. After trying
-// this node, it chooses at random, because any of them may be the only one that satisfies a token.
+// this node, it chooses at random, because any of them may be the only one that is recent enough.
 func (r *Router) chooseReadReplica(shard uint32, attempt int) string {
 	nodes := r.readReplicas(shard)
 	if attempt < lateAttempt {

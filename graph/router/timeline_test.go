@@ -45,7 +45,7 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 	empty := graph.Token{Timeline: storetest.Timeline} // Mutate returns such a token if it rejects all mutations.
 	for _, token := range []*graph.Token{token, &empty} {
 		if _, _, err := storetest.GetCounters(t.Context(), r,
-			graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, []graph.CounterRef{key}); err != nil {
+			graph.ReadOptions{Token: token}, []graph.CounterRef{key}); err != nil {
 			t.Errorf("read with token %v: %v", token, err)
 		}
 	}
@@ -79,7 +79,7 @@ func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 		t.Error("the session would be discarded, and with it the position of its write")
 	}
 	if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{
-		Level: graph.AtLeastAsFresh, Token: s.TokenFor(nil, []graph.Lookup{graph.CounterLookup(keys[0])}),
+		Token: s.TokenFor(nil, []graph.Lookup{graph.CounterLookup(keys[0])}),
 	}, keys); err != nil {
 		t.Errorf("reading the session's own write: %v", err)
 	}

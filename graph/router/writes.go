@@ -79,7 +79,7 @@ func (r *Router) awaitNextLeaders(
 
 	// A read with the token waits for the deliveries that the token lists as pending, but only briefly.
 	for {
-		for _, p := range r.positionsAfter(ctx, graph.AtLeastAsFresh, pending, slices.Sorted(maps.Keys(bySlot))) {
+		for _, p := range r.positionsAfter(ctx, graph.MinimizeLatency, pending, slices.Sorted(maps.Keys(bySlot))) {
 			for _, i := range bySlot[p.Slot] {
 				markDelivered(&results[i])
 			}

@@ -92,11 +92,6 @@ func (r *Reader) checkLevel(
 	switch {
 	case level == graph.Linearizable:
 		return rep.ReadIndex(ctx)
-	case level != graph.MinimizeLatency:
-		if group := rep.Group(); group != nil && !group.HasJoined() {
-			return fmt.Errorf("shard %d: the replica is new and still incomplete: %w", rep.ID, kv.ErrNotLeader)
-		}
-		return nil
 	case rep.Views.IsLeader():
 		if group := rep.Group(); group != nil && !group.WasPaused() {
 			return nil

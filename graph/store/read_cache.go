@@ -14,7 +14,7 @@ func (r *Reader) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 	if err := graph.ValidateFills(requests); err != nil {
 		return err
 	}
-	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, nil)
+	tx, err := r.newReadTxn(graph.ReadOptions{}, nil)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (r *Reader) LongestLists(n int) []graph.ListCount {
 
 // ListShape returns the page layout of a list in the local replica. Other replicas may differ.
 func (r *Reader) ListShape(ctx context.Context, key graph.ListKey) (shape edgelist.Shape, err error) {
-	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh}
+	opts := graph.ReadOptions{MaxStaleness: graph.MaxStalenessLimit}
 	_, err = r.forEachList(ctx, opts, []graph.ListKey{key}, func(_ int, list *edgelist.List) (err error) {
 		shape, err = list.Shape()
 		return err

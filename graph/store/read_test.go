@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -45,9 +46,11 @@ func TestStaleReplicaRejectsMinimizeLatencyReads(t *testing.T) {
 	if !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
-	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1},
-		[]uint64{2}, exists[:]); err != nil || !exists[0] {
-		t.Errorf("HasEdges at AtLeastAsFresh = %v, %v, want true", exists, err)
+
+	satisfied := graph.ReadOptions{Token: &graph.Token{Timeline: g.Meta().Timeline()}}
+	_, err = storetest.HasEdges(t.Context(), g, satisfied, 1, []uint64{1}, []uint64{2}, exists[:])
+	if !errors.Is(err, kv.ErrNotLeader) {
+		t.Errorf("Lookup with a token = %v, %v, want a retryable error", exists, err)
 	}
 }
 
@@ -66,10 +69,11 @@ func TestLinearizableReadNeedsReadIndex(t *testing.T) {
 }
 
 func TestReplicaBehindTokenRejectsRead(t *testing.T) {
-	g := store.OpenWithoutRaft(t, 1, nil)
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	g := node.Store
+	g.SetTokenWaitTimeout(time.Millisecond)
+	node.Add(1, 1, 2, 3)
 	m := g.Replicas.Get(0).Machine
-	graphtest.MustApply(t, m, 1,
-		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 
 	// The token describes a write that only other replicas have applied so far.
 	written := graph.SlotPosition{
@@ -77,7 +81,6 @@ func TestReplicaBehindTokenRejectsRead(t *testing.T) {
 		Position: m.Views().Peek().Position + 1,
 	}
 	opts := graph.ReadOptions{
-		Level: graph.AtLeastAsFresh,
 		Token: &graph.Token{Timeline: g.Meta().Timeline(), Seen: []graph.SlotPosition{written}},
 	}
 	var exists [1]bool
@@ -86,8 +89,7 @@ func TestReplicaBehindTokenRejectsRead(t *testing.T) {
 		t.Fatalf("before the write: HasEdges = %v, %v, want ErrNotFresh", exists, err)
 	}
 
-	graphtest.MustApply(t, m, 2,
-		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 3, Time: 4}))
+	node.Add(1, 1, 3, 4)
 	_, err = storetest.HasEdges(t.Context(), g, opts, 1, []uint64{1}, []uint64{3}, exists[:])
 	if err != nil || !exists[0] {
 		t.Errorf("after the write: HasEdges = %v, %v, want true", exists, err)
@@ -96,13 +98,13 @@ func TestReplicaBehindTokenRejectsRead(t *testing.T) {
 
 // A replica may close just after a read has found it, for example because it moves to another node.
 func TestReadOfClosedReplicaIsRetryable(t *testing.T) {
-	g := store.OpenWithoutRaft(t, 1, nil)
-	m := g.Replicas.Get(0).Machine
-	graphtest.MustApply(t, m, 1,
-		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
-	m.Close()
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	g := node.Store
+	node.Add(1, 1, 2, 3)
+	g.Replicas.Get(0).Views.Close()
+
 	var exists [1]bool
-	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1},
+	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{}, 1, []uint64{1},
 		[]uint64{2}, exists[:]); !graph.CanRetryRead(err) {
 		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
@@ -114,7 +116,7 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	node.Add(1, 1, 2, 1)
 	graphtest.Must(t, node.WrittenState().Flush())
 	m := node.Store.Replicas.Get(0).Machine
-	r, err := node.Store.NewReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, nil)
+	r, err := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
 	graphtest.Must(t, err)
 	defer r.Close()
 	_, err = store.SlotView(r, t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.HotKey{})

@@ -156,7 +156,7 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 		t.Fatalf("got timeline %d, want the successor of %d", now, timeline)
 	}
 	if _, err := storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{
-		Level: graph.AtLeastAsFresh, Token: token,
+		Token: token,
 	}, like, []uint64{1}, []uint64{2}, make([]bool, 1)); !errors.Is(err, graph.ErrOldTimeline) {
 		t.Fatalf("token from before the restore: got %v, want ErrOldTimeline", err)
 	}

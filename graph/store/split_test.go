@@ -133,7 +133,7 @@ func writeAndVerify(
 		if has[0] != exists {
 			return fmt.Errorf("step %d, %+v: exists = %v, which differs from the model", step, ms[i], has[0])
 		}
-		page, err := r.ListEdges(context.Background(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token},
+		page, err := r.ListEdges(context.Background(), graph.ReadOptions{Token: token},
 			graph.ListQuery{List: def.InverseList(ms[i].Dst), Window: graph.AllTime()})
 		if err != nil {
 			return fmt.Errorf("step %d: list: %w", step, err)
@@ -202,7 +202,7 @@ func TestParentTokenIsValidOnChild(t *testing.T) {
 	after := add(low, graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 600))
 	for name, token := range map[string]*graph.Token{"before": before, "after": after} {
 		var has [1]bool
-		_, err := storetest.HasEdges(ctx, node.Router(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token},
+		_, err := storetest.HasEdges(ctx, node.Router(), graph.ReadOptions{Token: token},
 			like, []uint64{high}, []uint64{note}, has[:])
 		if err != nil || !has[0] {
 			t.Errorf("token from %s the split: got %v, %v, want true", name, has[0], err)

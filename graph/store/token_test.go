@@ -327,7 +327,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 	graphtest.Must(t, err)
 	node.Store.SetTokenWaitTimeout(time.Millisecond)
 	for name, read := range reads {
-		for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.AtLeastAsFresh, graph.Linearizable} {
+		for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.Linearizable} {
 			if _, err := read(graph.ReadOptions{Level: level, Token: token}); !errors.Is(err, graph.ErrNotFresh) {
 				t.Errorf("%s at level %d before the delivery: got %v, want ErrNotFresh", name, level, err)
 			}
@@ -336,7 +336,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 	node.Store.SetTokenWaitTimeout(time.Minute)
 	setDelivering(node, true)
 	for name, read := range reads {
-		if seen, err := read(graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}); err != nil || !seen {
+		if seen, err := read(graph.ReadOptions{Token: token}); err != nil || !seen {
 			t.Errorf("%s after the delivery: saw the like: %v, error: %v", name, seen, err)
 		}
 	}
@@ -368,7 +368,7 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 	tokens := map[string]*graph.Token{"batch": batch, "merged": merged, "session": session.Token()}
 	count := func(token *graph.Token) (uint64, error) {
 		var n [1]uint64
-		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
+		ro := graph.ReadOptions{Token: token}
 		_, err := storetest.CountEdges(ctx, node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(note)},
 			graph.AllTime(), n[:])
 		return n[0], err
@@ -404,7 +404,7 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 			lists = append(lists, graphtest.LikesOfNote(id+1))
 		}
 		before := node.Store.Replicas.Status()[0].Raft.ReadIndexRounds
-		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: &token}
+		ro := graph.ReadOptions{Token: &token}
 		_, err := storetest.CountEdges(context.Background(), node.Store, ro, lists, graph.AllTime(), make([]uint64, n))
 		graphtest.Must(t, err)
 		// Allow extra ReadIndex rounds, because a round is repeated if the process stalls during it.
@@ -420,7 +420,7 @@ func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	node.Add(1, 1, 1, 5)
 	node.Store.Meta().ObserveTimeline(consistency.NextTimeline(node.Store.Meta().Timeline()))
-	ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: (&graph.Token{Timeline: node.Store.Meta().Timeline()})}
+	ro := graph.ReadOptions{Token: (&graph.Token{Timeline: node.Store.Meta().Timeline()})}
 	_, err := storetest.CountEdges(context.Background(), node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(1)},
 		graph.AllTime(), make([]uint64, 1))
 	if !errors.Is(err, graph.ErrNotFresh) {
@@ -455,7 +455,7 @@ func TestFloorAcrossSplit(t *testing.T) {
 	} {
 		before := node.Store.Replicas.Status()
 		_, _, err := storetest.GetCounters(t.Context(), node.Store,
-			graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: text}, refs[:])
+			graph.ReadOptions{Token: text}, refs[:])
 		graphtest.Must(t, err)
 		for i, after := range node.Store.Replicas.Status() {
 			if confirmed := after.Raft.ReadIndexRounds > before[i].Raft.ReadIndexRounds; confirmed != (i == 1) {

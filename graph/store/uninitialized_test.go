@@ -27,7 +27,7 @@ func TestReplicaWithoutSchemaDoesNotPanic(t *testing.T) {
 		graph.CounterEdit{Counter: views, Kind: counter.Add, Value: 1},
 		graph.ListQuery{List: list, Window: graph.AllTime()}, graph.Lookup{Kind: graph.LookupCount, List: list},
 		graph.FillRequest{Kind: graph.FillCounts, List: list}, graph.StringID{Type: 1, Text: "a"},
-		graph.ReadOptions{Level: graph.AtLeastAsFresh}, graph.AtLeastAsFresh, graph.ChangesRequest{},
+		graph.ReadOptions{}, graph.MinimizeLatency, graph.ChangesRequest{},
 	} {
 		valid[reflect.TypeOf(arg)] = reflect.ValueOf(arg)
 	}

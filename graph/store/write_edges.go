@@ -389,7 +389,7 @@ func (p *pendingWrite) count(ctx context.Context, i int) *uint64 {
 	def, _ := p.schema.EdgeTypeByID(m.Type)
 	qs := []graph.Lookup{{Kind: graph.LookupCount, List: def.InverseList(m.Dst)}}
 	results := [1]graph.LookupResult{}
-	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: r.Token}
+	opts := graph.ReadOptions{Token: r.Token}
 	if _, err := p.writer.reader.Lookup(ctx, opts, qs, graph.AllTime(), results[:]); err != nil {
 		return nil
 	}

@@ -46,12 +46,6 @@ func (f *freshness) setApplied(applied uint64) {
 	f.advance()
 }
 
-func (f *freshness) hasApplied(index uint64) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.applied >= index
-}
-
 func (f *freshness) advance() {
 	n := 0
 	for n < len(f.marks) && f.marks[n].applied <= f.applied {

@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
 // Member is a replica in a shard's Raft configuration.
@@ -45,23 +44,6 @@ func (s *Shard) IsLearner() bool { return s.raft().IsLearner() }
 // IsVoter reports whether this replica votes. It is false for a learner, and for a replica that is not a member.
 func (s *Shard) IsVoter() bool {
 	return slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Voter && m.Replica == s.replica })
-}
-
-// HasJoined reports whether readers of this replica see every write from before it became a member. A new replica
-// may replay the whole log, so until then it shows a state of any age. Unlike that of CaughtUp, the result
-// survives a restart, because it follows from the stored state.
-func (s *Shard) HasJoined() bool {
-	if s.CaughtUp() {
-		return true
-	}
-
-	written := s.fsm.Written()
-	if !s.fsm.freshness.hasApplied(written.ConfigurationIndex) {
-		return false // The entry is stored, but not visible to readers yet.
-	}
-
-	members, _ := raftlog.DecodeConfiguration(written.Configuration) // It was validated before it was stored.
-	return slices.ContainsFunc(members.Servers, func(m raft.Server) bool { return string(m.ID) == s.replica })
 }
 
 // Progress is like Members, but also sets LastIndex for the replicas that respond before ctx ends.

@@ -155,7 +155,7 @@ type StorageConfig struct {
 
 // CacheConfig configures the read cache, which is enabled by Config.Redis.
 type CacheConfig struct {
-	// Staleness is the maximum age of a cached result for a read without a consistency token.
+	// Staleness is the maximum age of a cached result.
 	Staleness time.Duration `yaml:"staleness"`
 	// MemoryPercent is the share of Config.Memory for the in-process cache in front of Redis; 0 disables it.
 	MemoryPercent int           `yaml:"memory_percent"`

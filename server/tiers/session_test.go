@@ -68,7 +68,7 @@ func (s *cachedSession) poll() {
 func (s *cachedSession) call(write bool, do func(*Reader, graph.ReadOptions) (*graph.Token, error)) {
 	s.calls++
 	r := s.readers[s.calls%2]
-	result, err := do(r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.token})
+	result, err := do(r, graph.ReadOptions{Token: s.token})
 	must(s.T, err)
 	if s.token == nil && !write {
 		return

@@ -43,7 +43,7 @@ func TestFullDiskOfReadReplicaCostsNoUnpublishedChanges(t *testing.T) {
 	})
 }
 
-func TestReadReplicaServesTokenReadsWithoutVoters(t *testing.T) {
+func TestReadReplicaServesOlderDataWithoutVoters(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const schema = "{vertices: [{name: user, ids: string}, {name: note}],\n" +
 			"edges: [{name: like, from: user, to: note}]}"
@@ -60,7 +60,7 @@ func TestReadReplicaServesTokenReadsWithoutVoters(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 
-		session := &pb.Consistency{Token: added.GetToken()}
+		session := &pb.Consistency{Token: added.GetToken(), MaxStalenessMs: 60_000}
 		has, err := tc.node(3).graph.HasEdge(testCtx(t),
 			&pb.HasEdgeRequest{Src: user(42), Type: "like", Dst: note(7), Consistency: session})
 		if err != nil || !has.GetExists() {

@@ -72,7 +72,7 @@ func plantedBugs() []plantedBug {
 		{name: "node without voters claims to reject writes", procedure: laggingArchiveName, edits: []sourceEdit{
 			{"server/health/node.go", "return !r.NonVoter })", "$OLD || $BUG"},
 		}},
-		{name: "token read skips read replicas", procedure: lostVotersName, edits: []sourceEdit{
+		{name: "read of older data skips read replicas", procedure: lostVotersName, edits: []sourceEdit{
 			{"graph/router/read_policy.go", "case p.triesReadReplicas(shard)", "$OLD && !$BUG"},
 		}},
 		bug("restart forgets writers", "kv/dedupe/writers.go",

@@ -213,7 +213,7 @@ func TestStandbyServesReadsWithoutThePrimary(t *testing.T) {
 
 		const refused = "accept older data with consistency.max_staleness_ms"
 		wantReads(nil, refused)
-		wantReads(&pb.Consistency{Token: token}, "")
+		wantReads(&pb.Consistency{Token: token}, refused)
 		wantReads(&pb.Consistency{MaxStalenessMs: 60_000}, "")
 		wantReads(&pb.Consistency{MaxStalenessMs: 60_000, Token: token}, "")
 		wantReads(&pb.Consistency{MaxStalenessMs: 19_000}, refused)
@@ -245,7 +245,7 @@ func TestStandbyServesReadsWithoutThePrimary(t *testing.T) {
 			p.waitForStart(launched[i])
 		}
 		time.Sleep(10 * time.Second)
-		wantReads(&pb.Consistency{Token: token}, "")
+		wantReads(&pb.Consistency{Token: token}, refused)
 		wantReads(&pb.Consistency{MaxStalenessMs: 86_400_000}, refused)
 
 		tc.connectRegions()

@@ -11,8 +11,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// listLikers returns the number of likes of a note on one page, as a session with the given token sees them.
-func (d *daemon) listLikers(token string, id uint64) (int, error) {
+// listLikers returns the number of likes of a note on one page, as a read with the given options sees them.
+func (d *daemon) listLikers(c *pb.Consistency, id uint64) (int, error) {
 	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Second)
 	defer cancel()
 
@@ -21,7 +21,7 @@ func (d *daemon) listLikers(token string, id uint64) (int, error) {
 		Type:        "like",
 		Direction:   pb.Direction_IN,
 		PageSize:    onePage,
-		Consistency: &pb.Consistency{Token: token},
+		Consistency: c,
 	})
 	return len(resp.GetEdges()), err
 }
@@ -58,7 +58,8 @@ func TestNewReplicaDoesNotServeHistory(t *testing.T) {
 		wantRefusal := func(when string) {
 			t.Helper()
 			time.Sleep(10 * time.Second)
-			if got, err := gateway.listLikers(token, 7); !isTransient(err) {
+			session := &pb.Consistency{Token: token, MaxStalenessMs: 86_400_000}
+			if got, err := gateway.listLikers(session, 7); !isTransient(err) {
 				t.Errorf("%s: got %d of %d likes and the error %v, want a retryable error", when, got, likes, err)
 			}
 		}
@@ -86,10 +87,50 @@ func TestSessionReadsPreferFreshCopies(t *testing.T) {
 		time.Sleep(5 * time.Second)
 
 		for i := range 600 {
-			if got, err := gateway.listLikers(token, 7); err != nil || got != 1 {
+			if got, err := gateway.listLikers(&pb.Consistency{Token: token}, 7); err != nil || got != 1 {
 				t.Fatalf("read %d: got %d likes and the error %v, want 1 like", i, got, err)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
+	})
+}
+
+// A voter that is cut off from the others satisfies an old token. While the shard elects a leader, it is the only
+// replica that could respond, but it lacks a like from long ago.
+func TestTokenDoesNotAdmitOlderData(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startOneShard(t, "")
+		gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
+		leader := tc.leaderOfShard(tc.overview(), 0)
+		token := tc.node(leader).likeInSession("", 1, 1)
+		time.Sleep(staleness)
+
+		stale := (leader + 1) % 3
+		tc.partition(stale, leader)
+		tc.partition(stale, (leader+2)%3)
+		tc.node(leader).addLike(2, 7)
+		time.Sleep(30 * time.Second)
+		tc.nodes[leader].stop()
+		time.Sleep(5 * time.Second)
+
+		for _, d := range []*daemon{gateway, tc.node(stale)} {
+			for _, c := range []*pb.Consistency{nil, {Token: token}, {Token: token, MaxStalenessMs: 2000}} {
+				if got, err := d.listLikers(c, 7); !isTransient(err) {
+					t.Errorf("%v: got %d likes and the error %v, want a retryable error", c, got, err)
+				}
+			}
+			if _, err := d.listLikers(&pb.Consistency{Token: token, MaxStalenessMs: 600_000}, 7); err != nil {
+				t.Errorf("a read that accepts older data: %v", err)
+			}
+		}
+
+		tc.nodes[leader].restart()
+		poll.UntilSuccess(t, "token reads work again", func() error {
+			got, err := gateway.listLikers(&pb.Consistency{Token: token}, 7)
+			if err == nil && got != 1 {
+				t.Fatalf("got %d likes, want 1", got)
+			}
+			return err
+		})
 	})
 }

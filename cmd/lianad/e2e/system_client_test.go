@@ -152,19 +152,8 @@ func (c *systemClient) view(level pb.ReadLevel) modelView {
 		v.consistency.Level = pb.ReadLevel_MINIMIZE_LATENCY
 	default:
 		v.consistency.Token, v.covered = c.token, c.covered
-		v.cutoff = c.tokenReadCutoff()
 	}
 	return v
-}
-
-// tokenReadCutoff returns the cutoff for the writes that a read's token does not cover. Any replica that has
-// reached the token may serve the read if the leader is unavailable. The faults of a simulated cluster follow each
-// other closely enough to prolong that, so there is no cutoff.
-func (c *systemClient) tokenReadCutoff() time.Time {
-	if simulation != nil && len(*c.s.nodes.Load()) > 1 {
-		return time.Time{}
-	}
-	return time.Now().Add(-3 * staleness)
 }
 
 func drawFrom[T any](rng *rand.Rand, from ...T) T { return from[rng.Intn(len(from))] }

@@ -199,7 +199,7 @@ func (c *systemClient) writeEdges(w edgeWrite, send edgeSender) error {
 	if resp.count != nil {
 		c.s.count("return_count")
 		l, v := modelList{kind: m.edge.kind, id: vertexOf(m.dst).id, in: true}, c.view(pb.ReadLevel_MINIMIZE_LATENCY)
-		v.covered, v.cutoff = c.covered, c.tokenReadCutoff()
+		v.covered = c.covered
 		err = errors.Join(err, v.peers(l, nil).checkCount(l, *resp.count))
 	}
 	if w.requestID != "" {

@@ -342,7 +342,8 @@ func lostVotersProcedure() procedure {
 	return procedure{name: lostVotersName, needs: systemConfig{cluster: true}, rounds: rounds}
 }
 
-// readWithoutVoters requires that a read replica serves the token that it satisfies, and no other read.
+// readWithoutVoters requires that a read replica serves only the reads that accept older data, and honors their
+// tokens.
 func (s *systemRun) readWithoutVoters(rng *rand.Rand) error {
 	voters, survivor, err := s.awaitLayout(rng)
 	if err != nil {
@@ -400,16 +401,17 @@ func checkReadsWithoutVoters(ctx context.Context, d *daemon, key, satisfied, mis
 		return resp.GetCounters()[0].GetValue(), nil
 	}
 
+	const day = 86_400_000
 	for range 10 {
-		if value, err := read(&pb.Consistency{Token: satisfied}); err != nil || value < 1 {
+		if value, err := read(&pb.Consistency{Token: satisfied, MaxStalenessMs: day}); err != nil || value < 1 {
 			return fmt.Errorf("a read with a satisfied token returned %d, %v", value, err)
 		}
 	}
 
-	if value, err := read(&pb.Consistency{Token: missed}); err == nil && value != 2 {
+	if value, err := read(&pb.Consistency{Token: missed, MaxStalenessMs: day}); err == nil && value != 2 {
 		return fmt.Errorf("a read with a newer token returned %d", value)
 	}
-	for _, level := range []pb.ReadLevel{pb.ReadLevel_MINIMIZE_LATENCY, pb.ReadLevel_LINEARIZABLE} {
+	for _, level := range []pb.ReadLevel{pb.ReadLevel_AT_LEAST_AS_FRESH, pb.ReadLevel_LINEARIZABLE} {
 		if value, err := read(&pb.Consistency{Level: level, Token: satisfied}); err == nil {
 			return fmt.Errorf("a read at level %v returned %d", level, value)
 		}

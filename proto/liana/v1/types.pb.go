@@ -161,8 +161,8 @@ const (
 	ReadLevel_READ_LEVEL_UNSPECIFIED ReadLevel = 0
 	// The result may come from a cache or a follower. By default it is at most 1 second old.
 	ReadLevel_MINIMIZE_LATENCY ReadLevel = 1
-	// The result is at least as new as the token, which is required. Use this level to read your own
-	// writes.
+	// Like MINIMIZE_LATENCY, but a token is required. The result is also at least as new as the token.
+	// Use this level to read your own writes.
 	ReadLevel_AT_LEAST_AS_FRESH ReadLevel = 2
 	// The result includes every write that was acknowledged before the read started.
 	ReadLevel_LINEARIZABLE ReadLevel = 3

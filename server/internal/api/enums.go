@@ -97,17 +97,12 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 	}
 
 	switch c.GetLevel() {
-	case pb.ReadLevel_READ_LEVEL_UNSPECIFIED:
-		if token != nil {
-			opts.Level = graph.AtLeastAsFresh
-		}
-	case pb.ReadLevel_MINIMIZE_LATENCY:
+	case pb.ReadLevel_READ_LEVEL_UNSPECIFIED, pb.ReadLevel_MINIMIZE_LATENCY:
 	case pb.ReadLevel_AT_LEAST_AS_FRESH:
 		if token == nil {
 			return opts, graph.Invalidf("consistency.token", "a token from an earlier response",
 				"is required for AT_LEAST_AS_FRESH")
 		}
-		opts.Level = graph.AtLeastAsFresh
 	case pb.ReadLevel_LINEARIZABLE:
 		opts.Level = graph.Linearizable
 	default:
@@ -117,15 +112,10 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 
 	const field = "consistency.max_staleness_ms"
 	opts.MaxStaleness, err = graph.ParseMaxStaleness(field, int64(c.GetMaxStalenessMs()))
-	switch {
-	case err != nil || opts.MaxStaleness == 0:
-		return opts, err
-	case opts.Level == graph.Linearizable:
+	if opts.MaxStaleness > 0 && opts.Level == graph.Linearizable {
 		return opts, graph.Invalidf(field, "0 with LINEARIZABLE", "a linearizable read cannot return older data")
 	}
-
-	opts.Level = graph.MinimizeLatency // This level honors the token too, but limits the age of the other data.
-	return opts, nil
+	return opts, err
 }
 
 func decodeWindow(w *pb.Window) (graph.Window, error) {

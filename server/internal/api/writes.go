@@ -280,7 +280,7 @@ func (s *graphService) countAfterWrite(
 	b := s.lookups.newBatch()
 	defer b.release()
 	b.addList(listLookup{kind: graph.LookupCount, dir: graph.In}, []*graph.EdgeTypeDef{def}, dst)
-	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token, PreferLeader: true}
+	opts := graph.ReadOptions{Token: token, PreferLeader: true}
 	if _, err := b.run(ctx, opts); err != nil {
 		rpcerr.Report(ctx, s.log, err) // This logs bugs and corruption.
 		return nil

@@ -28,7 +28,7 @@ export interface ReadOptions extends CallOptions {
   readonly linearizable?: boolean | undefined;
   /**
    * Lets the result be up to this old while no newer copy can be reached, such as during the loss of the primary
-   * region. It is 1,000 to 86,400,000. With 0, a read without a token needs a current copy. The default is that of the
+   * region. It is 1,000 to 86,400,000. With 0, a read needs a current copy. The default is that of the
    * client. The reads of a session still include its writes, and linearizable reads ignore the limit.
    */
   readonly maxStalenessMs?: number | undefined;

@@ -44,7 +44,7 @@ public class Liana {
 
     /**
      * Returns a view whose reads may return data that is up to this old while no newer copy can be reached, such as
-     * during the loss of the primary region. The limit must be 1 second to 24 hours. With zero, a read without a token
+     * during the loss of the primary region. The limit must be 1 second to 24 hours. With zero, a read
      * needs a current copy. The reads of a session still include its writes, and linearizable reads ignore the limit.
      */
     public Liana withMaxStaleness(Duration limit) {
