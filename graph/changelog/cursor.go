@@ -21,6 +21,7 @@ import (
 	"sort"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
 )
 
 var (
@@ -54,6 +55,12 @@ func (c *Cursor) Check(b *Batch) error {
 		return &graph.TrimmedError{Shard: b.Shard, Requested: c.After, Oldest: b.Trimmed}
 	}
 	return nil
+}
+
+// PrecedesRecovery reports whether the shard that b comes from has been recovered since it was at the cursor's
+// position. The reader may then have seen changes that the shard has lost. The timelines must be equal.
+func (c *Cursor) PrecedesRecovery(b *Batch) bool {
+	return c.After/codec.RecoveryGap < b.Through/codec.RecoveryGap
 }
 
 // Advance moves the cursor to the end of b, but not beyond the position end. It returns the

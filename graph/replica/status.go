@@ -204,6 +204,12 @@ func (r *Replica) keptForQuorum() bool {
 	return r.Views.Fault() != nil && group != nil && group.Fault() == nil
 }
 
+// NeedsRepair returns graph.ReplicaHealth.NeedsRepair for the local replica of a shard, or false if there is none.
+func (s *Set) NeedsRepair(id uint32) bool {
+	r := s.Get(id)
+	return r != nil && r.needsRepair()
+}
+
 func (r *Replica) needsRepair() bool {
 	v := r.Views.Peek()
 	return v != nil && v.Recoveries.NeedsRepair()

@@ -81,8 +81,7 @@ func (a *attempt) loadCheckpoint(ctx context.Context) error {
 		}
 
 		if r := a.request; r != nil && (stopped || r.force) {
-			a.at.Start = r.start
-			a.at.Pending = true
+			a.at = Checkpoint{Start: r.start, Pending: true}
 			return nil
 		}
 
@@ -108,9 +107,16 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 	a.timeline = head.Timeline
 	a.origin = head.Origin
 	a.at, err = plan(ctx, a.checkpoints(), a.shard, head, a.cfg.Start, a.seen)
-	if a.at.Timeline != head.Timeline || a.at.Position <= head.Through {
+	switch {
+	case a.at.Timeline != head.Timeline:
+		return err
+	case a.cfg.Epoch.After(a.at.Epoch) || a.at.cursor().PrecedesRecovery(head):
+		a.at, err = planRecovered(ctx, a.checkpoints(), a.at, head, a.cfg.Start)
+		return err
+	case a.at.Position <= head.Through:
 		return err
 	}
+
 	// A former leader may have published newer changes since head was read. Only a head that is read
 	// after the checkpoint can show that the change log has lost them.
 	if head, err = a.head(ctx); err != nil {

@@ -41,6 +41,9 @@ type Writer interface {
 	// Publish stores the events in order, and then the checkpoint. It may postpone storing a
 	// checkpoint in which only Position has changed. Even without events, it eventually detects that
 	// the destination has lost data or that another Writer has taken over, and returns ErrConflict.
+	//
+	// The pending checkpoint of a new generation does not conflict with another Writer's progress in an
+	// older one. A busy node of an earlier epoch could otherwise keep the recovered shard from ever starting.
 	Publish(ctx context.Context, events []Event, next Checkpoint) error
 	// Saved returns the position of the last checkpoint that Publish has stored. A new Writer continues there.
 	Saved() graph.Position
@@ -62,6 +65,9 @@ const (
 	StartOldest   Start = "oldest"   // from the creation of the shard, whose change log must be complete
 	StartSnapshot Start = "snapshot" // with all existing edges and counters
 	StartNow      Start = "now"      // with a gap, followed by new changes
+	// StartCatchUp starts with a gap, followed by the changes that no generation has published. A snapshot replaces
+	// the generation as soon as the shard needs no repair.
+	StartCatchUp Start = "catch-up"
 )
 
 // Checkpoint records how far a shard has been published.
@@ -74,9 +80,12 @@ type Checkpoint struct {
 	Start      Start       `json:"start"`
 	// Pending is true until the events that start the generation have been published.
 	Pending bool `json:"pending"`
+	// Continuous is true if the generation must not skip changes that the change log has. If its start is
+	// interrupted, the next one first publishes the changes after Position.
+	Continuous bool `json:"continuous,omitempty"`
 	// Since is the position at which the generation started.
 	Since graph.Position `json:"since"`
-	// All events up to Position have been published.
+	// All events up to Position have been published. If Pending is true, the generation will start there.
 	Position graph.Position `json:"position"`
 	// Schema is the graph.Schema.Revision at the start of the generation.
 	Schema uint64 `json:"schema"`

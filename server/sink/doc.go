@@ -22,7 +22,9 @@
 //  5. It publishes the first events, and then stores a checkpoint that is not pending.
 //
 // A worker that finds a pending checkpoint starts another generation, because the pinned snapshot
-// of the previous attempt is no longer available.
+// of the previous attempt is no longer available. If step 2 applied, the next snapshot must not hide
+// the changes since then either. The worker first publishes them in a catch-up generation, which starts
+// with a GAP event.
 //
 // A generation number exceeds those of all checkpoints in the destination, so it also increases if a
 // backup is restored into a cluster with different shards. It is at least the cluster time in
@@ -38,10 +40,16 @@
 //
 // # Epochs
 //
-// After a recovery, the nodes that were declared lost may still reach the destination. A checkpoint
-// therefore has the epoch of its writer, and a worker never replaces one from a later epoch. The old
-// nodes can continue a generation until the recovered shard has been resumed. Consumers drop the
-// rest of that generation when they see the new one.
+// After a recovery, consumers may have seen changes that the cluster has lost. A worker that finds a
+// checkpoint from before the recovery therefore starts a catch-up generation at the oldest change that
+// it has not published, and replaces that with a snapshot. The snapshot waits for the repair, because
+// an edge whose string ID was lost has no name until then. A shard that kept its quorum can have such
+// edges too, so every shard does this in a new epoch.
+//
+// The nodes that were declared lost may still reach the destination. A checkpoint therefore has the
+// epoch of its writer, and a worker never replaces one from a later epoch. The old nodes can continue a
+// generation until they see such a checkpoint. Consumers drop the rest of that generation when they see
+// the new one.
 //
 // # Splits
 //

@@ -16,6 +16,8 @@ import (
 var (
 	errGap = errors.New("a GAP was published instead of a snapshot, so no consumer has an exact copy; " +
 		"to publish a snapshot, run `liana sink resume --all`")
+	errCatchingUp = errors.New("the consumers' copy may be wrong until the next snapshot, " +
+		"which starts when the shard needs no repair")
 	errRemoved = errors.New("the oldest events were removed, so a consumer that has not read them has no exact copy; " +
 		"to publish a snapshot, run `liana sink resume --all`")
 )
@@ -27,6 +29,12 @@ func (a *attempt) check(ctx context.Context) (Start, error) {
 	switch schema, err := a.schema(); {
 	case err != nil:
 		return "", err
+	case a.at.Start == StartCatchUp:
+		a.reportMissing(false)
+		if a.cfg.Source.NeedsRepair(a.shard) {
+			return "", nil
+		}
+		return StartSnapshot, nil
 	case schema.CheckRevision(a.at.Schema) != nil:
 		return a.cfg.Start, nil
 	case time.Since(a.checkedAt) < changeWait:
@@ -57,6 +65,8 @@ func (a *attempt) reportMissing(trimmed bool) {
 	switch {
 	case a.at.Start == StartNow:
 		a.progress.setMissing(errGap)
+	case a.at.Start == StartCatchUp:
+		a.progress.setMissing(errCatchingUp)
 	case trimmed:
 		a.progress.setMissing(errRemoved)
 	default:
@@ -74,12 +84,20 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 		start = a.cfg.Start
 	}
 
+	// The changes after a pending checkpoint have no generation that could publish them before a snapshot.
+	hasBacklog := a.at.Pending && a.at.Continuous
+	if hasBacklog && start == StartSnapshot {
+		start = StartCatchUp
+	}
+
 	id := snapshot.ID{Backup: rand.Uint64(), Shard: a.shard}
 	from := snapshot.Info{Timeline: head.Timeline, Owners: head.Owners}
-	switch start {
-	case StartNow:
+	switch {
+	case hasBacklog:
+		from.Position = min(max(a.at.Position, head.Trimmed), head.Through)
+	case start == StartNow:
 		from.Position = head.Through
-	case StartSnapshot:
+	case start == StartSnapshot:
 		if from, err = a.cfg.Snapshots.PinShard(ctx, id); err != nil {
 			return err
 		}
@@ -97,12 +115,12 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 	}
 
 	slots := graph.Owners(from.Owners).OfShard(a.shard)
-	if err := a.claimGeneration(ctx, start, slots); err != nil {
+	if err := a.claimGeneration(ctx, start, from.Position, slots); err != nil {
 		return err
 	}
 
 	switch start {
-	case StartNow:
+	case StartNow, StartCatchUp:
 		return a.finishStart(ctx, a.control(Gap, from.Position, slots), from.Position)
 	case StartOldest:
 		return a.finishStart(ctx, a.control(Reset, 0, slots), 0)
@@ -112,7 +130,9 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 
 // claimGeneration stores a pending checkpoint for a new generation of the given slots, and confirms
 // that no other worker can publish these slots without noticing it.
-func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph.ShardDescriptor) error {
+func (a *attempt) claimGeneration(
+	ctx context.Context, start Start, position graph.Position, slots *graph.ShardDescriptor,
+) error {
 	if slots == nil {
 		return fmt.Errorf("the shard owns no slots yet: %w", graph.ErrNotFresh)
 	}
@@ -139,6 +159,8 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 		Generation: a.generation,
 		Start:      start,
 		Pending:    true,
+		Continuous: a.at.Continuous || !a.at.Pending,
+		Position:   position,
 		Schema:     schema.Revision(),
 	}
 	if err := a.publish(ctx, nil, pending); err != nil {

@@ -115,7 +115,7 @@ func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *c
 	}
 
 	base := head.Origin.Base
-	// A pending checkpoint has no positions yet.
+	// A pending generation may still be replaced by one that starts at another position.
 	started := parent != nil && parent.Timeline == head.Timeline && !parent.Pending
 	switch {
 	// If the parent started its generation in this timeline before the split, own was left by an
@@ -125,10 +125,32 @@ func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *c
 	case !started || parent.Position < base:
 		return Checkpoint{}, fmt.Errorf("%w (shard %d)", errWaiting, head.Origin.Parent)
 	case parent.Since >= base:
-		return Checkpoint{Start: parent.Start, Pending: true}, nil
+		return Checkpoint{Start: parent.Start, Pending: true, Continuous: parent.Continuous, Position: base}, nil
 	}
 
 	inherited := *parent
 	inherited.Position = base
 	return inherited, checkContinues(inherited, head)
+}
+
+// planRecovered returns the pending checkpoint that replaces old, which is from before a recovery.
+func planRecovered(
+	ctx context.Context, r checkpointReader, old Checkpoint, head *changelog.Batch, start Start,
+) (Checkpoint, error) {
+	if origin := head.Origin; origin != nil {
+		// old may belong to a shard whose split was lost, and whose ID a later split has used again.
+		parent, err := r.Checkpoint(ctx, origin.Parent)
+		if err != nil {
+			return Checkpoint{}, err
+		}
+		if parent != nil && parent.Timeline == head.Timeline && parent.Position < origin.Base {
+			return Checkpoint{}, fmt.Errorf("%w (shard %d)", errWaiting, origin.Parent)
+		}
+	}
+
+	next := Checkpoint{Start: start, Pending: true, Continuous: true}
+	if old.Position <= head.Through { // Otherwise a second recovery has lost the first, and reuses its positions.
+		next.Position = old.Position
+	}
+	return next, nil
 }

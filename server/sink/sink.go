@@ -21,6 +21,8 @@ type Source interface {
 	// NowMicros returns the cluster time in Unix microseconds.
 	NowMicros() int64
 	LeaderShards() []graph.ShardDescriptor
+	// NeedsRepair reports whether a shard still needs the repair that follows a recovery.
+	NeedsRepair(shard uint32) bool
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 }
 
@@ -32,7 +34,7 @@ type Config struct {
 	// Epoch is the epoch of this node.
 	Epoch epoch.Epoch
 	// Start is StartSnapshot or StartNow. It applies to a shard that has no checkpoint and whose
-	// change log does not hold its whole history, and to all shards after a rename or drop.
+	// change log does not hold its whole history, and to all shards after a rename, a drop or a recovery.
 	Start Start
 	// OnError is called for each failed attempt, which is retried, and when a shard stops until it
 	// is resumed.

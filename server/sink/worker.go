@@ -25,7 +25,7 @@ const (
 // These errors stop a shard until it is resumed, because consumers would otherwise miss changes.
 var (
 	errTrimmed = errors.New("unpublished changes are not in the change log, because of its retention limits, " +
-		"a bulk load, a recovery or a clock reset")
+		"a bulk load or a clock reset")
 	errRestored = errors.New("the destination holds changes from before a restore or from another cluster")
 )
 

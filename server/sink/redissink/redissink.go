@@ -12,7 +12,8 @@
 //
 // One script appends entries and replaces the checkpoint, provided that neither of the two has changed
 // since the writer last saw it. Another leader, a lost reply or a Redis failover therefore cannot
-// cause a duplicate or a gap. Consumers may delete entries that they have read.
+// cause a duplicate or a gap. Another script starts a generation, even if the previous one has advanced in the
+// meantime. Consumers may delete entries that they have read.
 //
 // An entry's ID is "<generation>-<number>", where the numbers of each generation count up from 1. A
 // consumer can therefore detect missing entries, and receives a new generation even if the stream was
@@ -56,7 +57,7 @@ func (d Destination) keys(shard uint32) []string {
 	return []string{stream, d.Prefix + ":checkpoint:{" + stream + "}"}
 }
 
-// readState is the start of both scripts. It reads the checkpoint key and three IDs of the stream: the
+// readState is the start of all scripts. It reads the checkpoint key and three IDs of the stream: the
 // last one, the first one that still exists, and the highest one that XDEL removed (since Redis 7).
 const readState = `
 local info, last, first, deleted = redis.pcall('XINFO', 'STREAM', KEYS[1]), '0-0', '0-0', '0-0'
@@ -89,17 +90,27 @@ end
 if stored ~= ARGV[3] then redis.call('SET', KEYS[2], ARGV[3]) end
 return 1`
 
+// claimScript takes the expected value of the checkpoint key, and a new checkpoint. It ignores the last ID and the
+// position in the comparison. It returns the stream's last ID, or nil after a conflict.
+const claimScript = readState + `
+local function withoutProgress(value)
+  return (value:gsub('^%S+', ''):gsub('"position":%d+', ''))
+end
+if withoutProgress(stored) ~= withoutProgress(ARGV[1]) then return false end
+redis.call('SET', KEYS[2], last .. ' ' .. ARGV[2])
+return last`
+
 type writer struct {
 	Destination
 	shard  uint32
 	script *redis.Script
 
-	last   entryID // the stream's last ID
-	stored string  // the value of the checkpoint key
-	saved  graph.Position
+	last   entryID         // the stream's last ID
+	stored string          // the value of the checkpoint key
+	saved  sink.Checkpoint // of the last call to Publish
 }
 
-func (w *writer) Saved() graph.Position { return w.saved }
+func (w *writer) Saved() graph.Position { return w.saved.Position }
 
 func (w *writer) Close() {}
 
@@ -213,6 +224,10 @@ func (w *writer) Trimmed(ctx context.Context, generation sink.Generation) (bool,
 }
 
 func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Checkpoint) error {
+	if len(events) == 0 && next.Pending && next.Generation != w.saved.Generation {
+		return w.claim(ctx, next)
+	}
+
 	args := []any{w.last.String(), w.stored, nil, w.MaxLen}
 	last := w.last
 	for i := range events {
@@ -235,7 +250,27 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 
 	w.last = last
 	w.stored = stored
-	w.saved = next.Position
+	w.saved = next
+	return nil
+}
+
+// claim stores the first checkpoint of a generation.
+func (w *writer) claim(ctx context.Context, next sink.Checkpoint) error {
+	keys := w.keys(w.shard)
+	checkpoint := string(next.Encode())
+	last, err := w.Client.Eval(ctx, claimScript, keys, w.stored, checkpoint).Text()
+	if errors.Is(err, redis.Nil) {
+		return sink.ErrConflict
+	}
+	if err == nil {
+		w.last, err = parseID(last)
+	}
+	if err != nil {
+		return fmt.Errorf("write the Redis key %s: %w", keys[1], err)
+	}
+
+	w.stored = last + " " + checkpoint
+	w.saved = next
 	return nil
 }
 

@@ -77,6 +77,7 @@ type Copy struct {
 	expireAt      map[string]int64 // by counter, in Unix microseconds; 0 for none
 	// faults holds the first event since the last RESET that did not follow from the earlier ones.
 	faults map[source]error
+	hasGap map[source]bool // a GAP has followed the last RESET
 	missed map[string]bool // the generations of which the consumer has missed events
 }
 
@@ -93,6 +94,7 @@ func NewCopy() *Copy {
 		counterSource: map[string]source{},
 		expireAt:      map[string]int64{},
 		faults:        map[source]error{},
+		hasGap:        map[source]bool{},
 		missed:        map[string]bool{},
 	}
 }
@@ -124,7 +126,7 @@ var ErrMissed = errors.New("the consumer has missed events")
 
 // Err returns an error if the consumer has noticed that its copy is not exact. That is the case if it
 // has missed events, or if an event did not follow from the earlier ones, such as the deletion of a
-// missing edge. After a GAP event, the second check is disabled.
+// missing edge. A GAP event disables the second check until the next RESET.
 func (c *Copy) Err() error {
 	for _, id := range c.lastID {
 		if len(c.missed) > 0 && c.missed[generationOf(id)] {
@@ -174,7 +176,7 @@ func (c *Copy) Apply(partition int, value []byte) error {
 	}
 
 	c.Kinds[e.Kind]++
-	if !consistent && c.Kinds["GAP"] == 0 && c.faults[from] == nil {
+	if !consistent && !c.hasGap[from] && c.faults[from] == nil {
 		c.faults[from] = fmt.Errorf("%s: the event does not follow from the earlier ones", value)
 	}
 	return nil
@@ -185,6 +187,7 @@ func (c *Copy) startGeneration(partition int, e *event) {
 	for slot := e.Slot; slot <= e.LastSlot; slot++ {
 		if s := (source{partition, slot}); e.ID > c.lastID[s] {
 			c.lastID[s], discard[s] = e.ID, e.Kind == "RESET"
+			c.hasGap[s] = e.Kind == "GAP"
 		}
 	}
 	maps.DeleteFunc(c.faults, func(s source, _ error) bool { return discard[s] })
