@@ -49,8 +49,9 @@ func ReadStringID(store kv.Reader, v graph.Vertex) (string, error) {
 type StoredLog struct {
 	Schema   *graph.Schema
 	Timeline graph.Timeline
-	Trimmed  graph.Position     // the log has the changes after this position
-	Origin   *graph.SplitOrigin // nil unless a split has created the shard
+	Trimmed  graph.Position         // the log has the changes after this position
+	Origin   *graph.SplitOrigin     // nil unless a split has created the shard
+	Slots    *graph.ShardDescriptor // nil if the shard owns none
 
 	machine *state.Machine
 }
@@ -88,19 +89,14 @@ func OpenStoredLog(
 		Timeline: v.Timeline,
 		Trimmed:  v.ChangesTrimmed,
 		Origin:   v.Origin,
+		Slots:    v.Descriptor,
 		machine:  m,
 	}, nil
 }
 
 // ForEachBatch calls fn with the retained changes after a position, in order.
 func (l *StoredLog) ForEachBatch(ctx context.Context, after graph.Position, fn func([]graph.Change) error) error {
-	v := l.machine.Views().Peek()
-	for after = max(after, l.Trimmed); after < v.Position; {
-		rows, through, err := v.ChangeRows(ctx, after)
-		if err != nil {
-			return err
-		}
-
+	return l.ForEachRows(ctx, after, func(rows [][]byte) error {
 		var changes []graph.Change
 		for _, row := range rows {
 			err := codec.ForEachChange(row, after, func(c *graph.Change) { changes = append(changes, *c) })
@@ -108,7 +104,19 @@ func (l *StoredLog) ForEachBatch(ctx context.Context, after graph.Position, fn f
 				return err
 			}
 		}
-		if err := fn(changes); err != nil {
+		return fn(changes)
+	})
+}
+
+// ForEachRows is like ForEachBatch, but passes the encoded rows. The first one may include earlier changes.
+func (l *StoredLog) ForEachRows(ctx context.Context, after graph.Position, fn func(rows [][]byte) error) error {
+	v := l.machine.Views().Peek()
+	for after = max(after, l.Trimmed); after < v.Position; {
+		rows, through, err := v.ChangeRows(ctx, after)
+		if err != nil {
+			return err
+		}
+		if err := fn(rows); err != nil {
 			return err
 		}
 		after = through

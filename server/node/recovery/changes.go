@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -32,9 +33,9 @@ const (
 	scratchDir = "changes.tmp"
 )
 
-// WriteLostChanges prints the changes of this node that a later epoch lacks, as one sink.Event per line. It asks the
-// other nodes for their promotion. If some changes are not available, it prints the others and then returns an
-// error.
+// WriteLostChanges prints the changes of this node that a later epoch lacks, as one sink.Event per line, and then
+// one JobEvent for each vertex job that must be repeated. It asks the other nodes for their promotion. If some changes
+// are not available, it prints the others and then returns an error.
 //
 // It changes no replica, and its requests do not state an epoch, so they cannot make a node stop.
 func (d *Dir) WriteLostChanges(ctx context.Context) (err error) {
@@ -179,6 +180,10 @@ func (d *Dir) writeShards(
 		}
 	}
 
+	if err := d.writeLostJobs(ctx, logs, end, names); err != nil {
+		return err
+	}
+
 	if names.missing > 0 {
 		gaps = append(gaps, fmt.Errorf("%d string IDs are on neither this node nor the promoted ones, and were "+
 			"printed as %s followed by the internal ID", names.missing, unknownIDPrefix))
@@ -212,7 +217,12 @@ func (d *Dir) writeBatch(
 		return err
 	}
 
-	out := bufio.NewWriter(d.out)
+	return writeLines(d.out, events)
+}
+
+// writeLines prints each event as a line of JSON.
+func writeLines[E any](w io.Writer, events []E) error {
+	out := bufio.NewWriter(w)
 	encoder := json.NewEncoder(out)
 	for i := range events {
 		if err := encoder.Encode(&events[i]); err != nil {

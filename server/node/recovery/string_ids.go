@@ -38,7 +38,7 @@ type wantedID struct {
 }
 
 // annotate fills in the string IDs of changes to counters and forward edges.
-func (s *stringIDs) annotate(ctx context.Context, schema *graph.Schema, changes []graph.Change) (err error) {
+func (s *stringIDs) annotate(ctx context.Context, schema *graph.Schema, changes []graph.Change) error {
 	var wanted []wantedID
 	for i := range changes {
 		c := &changes[i]
@@ -49,6 +49,11 @@ func (s *stringIDs) annotate(ctx context.Context, schema *graph.Schema, changes 
 			wanted = append(wanted, wantedID{c.List.Vertex, &c.StringID}, wantedID{neighbor, &c.NeighborStringID})
 		}
 	}
+	return s.find(ctx, schema, wanted)
+}
+
+// find fills in the string IDs of the vertices whose types have them.
+func (s *stringIDs) find(ctx context.Context, schema *graph.Schema, wanted []wantedID) (err error) {
 	wanted = slices.DeleteFunc(wanted, func(w wantedID) bool { return !schema.StringIDs(w.vertex.Type) })
 
 	remote := map[uint32][]wantedID{}

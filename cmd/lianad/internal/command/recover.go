@@ -43,7 +43,8 @@ func newRecoverChangesCommand(host node.Host) *cobra.Command {
 		Use:   "changes",
 		Short: "Print the changes that the cluster lost when it continued without this node",
 		Long: `Print the changes of a stopped node that the promoted cluster lacks, as one JSON event per
-line in the format of the sink. The last ones may never have been acknowledged. The command
+line in the format of the sink. The last ones may never have been acknowledged. Events of the
+kind JOB_LOST follow, and name the deletes, hides, unhides and clears to repeat. The command
 changes no data, and exits with code 1 if its output is incomplete.
 
 It asks the promoted nodes where each shard continued, so it must reach their peer ports.`,

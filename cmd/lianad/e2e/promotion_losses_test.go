@@ -1,0 +1,143 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/node/recovery"
+	"github.com/lianadb/liana/server/sink/sinktest"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// lostJobs returns the jobs that `lianad recover changes` prints, such as "DELETE note:7".
+func lostJobs(t *testing.T, p *clusterNode) (jobs []string) {
+	t.Helper()
+	out, err := p.recoverCommandOn(node.Host{Dial: dialNode}, "changes")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for line := range strings.Lines(out) {
+		var e recovery.JobEvent
+		if err := json.Unmarshal([]byte(line), &e); err != nil {
+			t.Fatalf("%q: %v", line, err)
+		}
+		if e.Kind == recovery.JobEventKind {
+			jobs = append(jobs, strings.TrimSpace(fmt.Sprintln(e.Operation, e.Vertex, e.Type, e.Direction)))
+		}
+	}
+	return jobs
+}
+
+func TestLostChangesNameLostJobs(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startRegions(t, 3)
+		east, west := tc.nodesIn("east"), tc.nodesIn("west")
+		d := east[0].daemon()
+
+		// The notes are on shards whose links stay fast. Their likes come from all shards.
+		const slow = 2
+		like, _ := graph.DefaultSchema().EdgeType("like")
+		var notes []uint64
+		for id := uint64(1); len(notes) < 6; id++ {
+			if tc.leaderOfVertex(graph.Vertex{Type: like.To, ID: id}) != slow {
+				notes = append(notes, id)
+				for user := range uint64(20) {
+					d.addLike(user+1, id)
+				}
+			}
+		}
+
+		run := func(operation string, id uint64) string {
+			t.Helper()
+			var err error
+			description := fmt.Sprint(operation, " note:", id)
+			switch ctx := testCtx(t); operation {
+			case "DELETE":
+				_, err = d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: note(id)})
+			case "HIDE":
+				_, err = d.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: note(id)})
+			case "UNHIDE":
+				_, err = d.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: note(id)})
+			case "CLEAR":
+				req := &pb.ClearEdgesRequest{Vertex: note(id), Type: "like", Direction: pb.Direction_IN}
+				_, err = d.graph.ClearEdges(ctx, req)
+				description += " like IN"
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			poll.Until(t, description+" has ended", func() bool {
+				job := d.job(id)
+				isSettled := job.GetState() == pb.VertexState_VERTEX_ACTIVE || job.GetState() == pb.VertexState_VERTEX_HIDDEN
+				return isSettled && !job.GetClearing()
+			})
+			return description
+		}
+
+		// These jobs reach the standby.
+		run("DELETE", notes[0])
+		run("HIDE", notes[1])
+		time.Sleep(5 * time.Second)
+
+		// The standby gets the start and the end of this job, but not all its changes.
+		for _, p := range west {
+			tc.proxy.set(east[slow].name, p.name, linkFault{delay: 3 * time.Second})
+		}
+		want := []string{run("DELETE", notes[2])}
+		time.Sleep(4 * regionDelay)
+
+		// It gets nothing of these.
+		tc.setRegionLinks(linkFault{blocked: true})
+		want = append(want, run("UNHIDE", notes[1]), run("HIDE", notes[3]), run("CLEAR", notes[4]), run("DELETE", notes[5]))
+
+		tc.killRegion("east")
+		tc.promote(west[0])
+		tc.connectRegions()
+		if state := west[0].daemon().job(notes[2]).GetState(); state != pb.VertexState_VERTEX_ACTIVE {
+			t.Errorf("the deletion that had ended has the state %v after the promotion", state)
+		}
+
+		for _, p := range east {
+			if got := lostJobs(t, p); !slices.Equal(got, want) {
+				t.Errorf("node %s prints the jobs %q, want %q", p.name, got, want)
+			}
+		}
+	})
+}
+
+// The old primary is only cut off, and keeps publishing likes that the promotion loses.
+func TestSinkContinuesAfterAPromotion(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		broker := sinktest.StartSimulated(t, simulation.Network)
+		tc := startRegions(t, 3, "--config", testenv.WriteFile(t, "liana.yaml", broker.Config()))
+		east, west := tc.nodesIn("east"), tc.nodesIn("west")
+		addLikes(east[0].daemon(), 1, 10)
+
+		tc.setRegionLinks(linkFault{blocked: true})
+		addLikes(east[0].daemon(), 11, 20)
+		tc.promote(west[0])
+		addLikes(west[0].daemon(), 101, 130)
+		tc.await("all shards are verified", func(a *pb.GetClusterResponse) bool {
+			return a.GetHealth().GetCheck().GetUnverifiedShards() == 0
+		})
+		addLikes(east[0].daemon(), 21, 30)
+		addLikes(west[0].daemon(), 131, 140)
+
+		broker.Replay(t, func(c *sinktest.Copy) error {
+			likes, announced := c.Count("like", "note:1"), c.Causes["APPLICATION"]
+			if likes != 50 || announced != 60 {
+				return fmt.Errorf("the copy has %d likes, and %d were announced; want 50 and 60", likes, announced)
+			}
+			return c.Err()
+		})
+	})
+}
