@@ -157,15 +157,20 @@ func TestReadsStayInTheirRegion(t *testing.T) {
 			t.Error("the metric does not count a linearizable read")
 		}
 
-		// The last voter serves the primary region, first while the others fail and then without a quorum.
-		for _, p := range tc.nodes[:2] {
-			p.kill()
-			for range 30 {
-				if err := primaryGateway.checkFeed(&pb.Consistency{Token: token}, 1, 2); err != nil {
-					t.Fatalf("without node %s: %v", p.name, err)
-				}
-				time.Sleep(100 * time.Millisecond)
+		// The other voters serve the primary region while one fails.
+		session := &pb.Consistency{Token: token}
+		tc.nodes[0].kill()
+		for range 30 {
+			if err := primaryGateway.checkFeed(session, 1, 2); err != nil {
+				t.Fatalf("without one voter: %v", err)
 			}
+			time.Sleep(100 * time.Millisecond)
+		}
+
+		tc.nodes[1].kill()
+		time.Sleep(3 * time.Second)
+		if err := primaryGateway.checkFeed(session, 1, 2); !isTransient(err) {
+			t.Errorf("a read with a token and no quorum: got %v, want a retryable error", err)
 		}
 		if n := primaryGateway.crossRegionReads(); n != 0 {
 			t.Errorf("the primary region has sent %d reads to the standby", n)
