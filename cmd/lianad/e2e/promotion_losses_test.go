@@ -124,20 +124,30 @@ func TestSinkContinuesAfterAPromotion(t *testing.T) {
 
 		tc.setRegionLinks(linkFault{blocked: true})
 		addLikes(east[0].daemon(), 11, 20)
+
+		// wantCopy waits for the number of likes in a consumer's copy, and of those announced, including lost ones.
+		wantCopy := func(wantLikes, wantAnnounced int) {
+			t.Helper()
+			broker.Replay(t, func(c *sinktest.Copy) error {
+				likes, announced := c.Count("like", "note:1"), c.Causes["APPLICATION"]
+				if likes != wantLikes || announced != wantAnnounced {
+					return fmt.Errorf("the copy has %d likes and %d were announced, want %d and %d",
+						likes, announced, wantLikes, wantAnnounced)
+				}
+				return c.Err()
+			})
+		}
+		wantCopy(20, 20)
+
+		// These likes exist before the promoted region reaches the broker.
+		broker.SetDown(true)
 		tc.promote(west[0])
 		addLikes(west[0].daemon(), 101, 130)
-		tc.await("all shards are verified", func(a *pb.GetClusterResponse) bool {
-			return a.GetHealth().GetCheck().GetUnverifiedShards() == 0
-		})
+		broker.SetDown(false)
+		wantCopy(40, 50)
+
 		addLikes(east[0].daemon(), 21, 30)
 		addLikes(west[0].daemon(), 131, 140)
-
-		broker.Replay(t, func(c *sinktest.Copy) error {
-			likes, announced := c.Count("like", "note:1"), c.Causes["APPLICATION"]
-			if likes != 50 || announced != 60 {
-				return fmt.Errorf("the copy has %d likes, and %d were announced; want 50 and 60", likes, announced)
-			}
-			return c.Err()
-		})
+		wantCopy(50, 60)
 	})
 }
