@@ -59,7 +59,8 @@ func TestLostChangesNameLostJobs(t *testing.T) {
 			t.Helper()
 			var err error
 			description := fmt.Sprint(operation, " note:", id)
-			switch ctx := testCtx(t); operation {
+			ctx := testCtx(t)
+			switch operation {
 			case "DELETE":
 				_, err = d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: note(id)})
 			case "HIDE":
@@ -77,8 +78,8 @@ func TestLostChangesNameLostJobs(t *testing.T) {
 
 			poll.Until(t, description+" has ended", func() bool {
 				job := d.job(id)
-				isSettled := job.GetState() == pb.VertexState_VERTEX_ACTIVE || job.GetState() == pb.VertexState_VERTEX_HIDDEN
-				return isSettled && !job.GetClearing()
+				settled := []pb.VertexState{pb.VertexState_VERTEX_ACTIVE, pb.VertexState_VERTEX_HIDDEN}
+				return slices.Contains(settled, job.GetState()) && !job.GetClearing()
 			})
 			return description
 		}
@@ -97,7 +98,8 @@ func TestLostChangesNameLostJobs(t *testing.T) {
 
 		// It gets nothing of these.
 		tc.setRegionLinks(linkFault{blocked: true})
-		want = append(want, run("UNHIDE", notes[1]), run("HIDE", notes[3]), run("CLEAR", notes[4]), run("DELETE", notes[5]))
+		want = append(want, run("UNHIDE", notes[1]), run("HIDE", notes[3]))
+		want = append(want, run("CLEAR", notes[4]), run("DELETE", notes[5]))
 
 		tc.killRegion("east")
 		tc.promote(west[0])

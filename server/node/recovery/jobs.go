@@ -132,7 +132,8 @@ func (f *jobFinder) addJobRecord(c *archive.Change, isLost bool) {
 func (f *jobFinder) lostJobs(isLocal func(graph.Vertex) bool) (lost []*loggedJob) {
 	for v, jobs := range f.jobs { // any order: the result is sorted
 		first := slices.IndexFunc(jobs, func(j *loggedJob) bool {
-			return j.isStartLost || j.isEndKept && f.hasLostChangeDuring(v, j)
+			isPartlyLost := j.isEndKept && f.hasLostChangeDuring(v, j)
+			return j.isStartLost || isPartlyLost
 		})
 		if first >= 0 { // A repeated job could undo a later one, so those are repeated too.
 			lost = append(lost, jobs[first:]...)

@@ -25,7 +25,8 @@ func TestJobFinder(t *testing.T) {
 		return c
 	}
 	deleteEdge := func(cause graph.Cause) archive.Change {
-		return archive.Change{Kind: archive.EdgeDeleted, Cause: cause, List: like.ForwardList(user.ID), Neighbor: note.ID}
+		list := like.ForwardList(user.ID)
+		return archive.Change{Kind: archive.EdgeDeleted, Cause: cause, List: list, Neighbor: note.ID}
 	}
 
 	// A history is a sequence of these records, 10 seconds apart. The prefix "!" marks a lost one.
