@@ -37,6 +37,19 @@ func (r *Reader) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*ch
 // ChangeRows returns encoded change log rows. The local replica must be the leader, or a follower
 // within the staleness limit.
 func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	return r.changeRows(ctx, req, func(v *view.View) graph.Position { return v.ChangesTrimmed })
+}
+
+// KeptChangeRows is like ChangeRows, but also returns the changes from before a recovery while the shard keeps them.
+// The result then shows no gap, so the caller must notice the recovery with changelog.Cursor.PrecedesRecovery.
+func (r *Reader) KeptChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	return r.changeRows(ctx, req, func(v *view.View) graph.Position { return v.ChangesKept })
+}
+
+// changeRows treats the changes up to floor as trimmed.
+func (r *Reader) changeRows(
+	ctx context.Context, req graph.ChangesRequest, floor func(*view.View) graph.Position,
+) (graph.ChangeRows, error) {
 	rep, err := r.replicas.Lookup(req.Shard)
 	if err != nil {
 		return graph.ChangeRows{}, err
@@ -61,10 +74,10 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 		Timeline: v.Timeline,
 		Owners:   v.Owners,
 		Origin:   v.Origin,
-		Trimmed:  v.ChangesTrimmed,
+		Trimmed:  floor(v),
 		Through:  req.After,
 	}
-	if v.ChangesTrimmed > 0 {
+	if out.Trimmed > 0 {
 		out.TrimmedTime = math.MaxInt64 // The time is unknown until the leader has proposed retention limits.
 		if marks := v.Retention.Marks; len(marks) > 0 {
 			out.TrimmedTime = marks[0].Time
@@ -76,7 +89,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 		out.Through = v.Position
 		out.Time = v.Now
 		return out, nil
-	case req.After < v.ChangesTrimmed || req.After >= v.Position:
+	case req.After < out.Trimmed || req.After >= v.Position:
 		return out, nil
 	}
 

@@ -16,8 +16,18 @@ import (
 
 // recoverShard applies the command that follows the loss of a quorum to shard 0.
 func (m *model) recoverShard() {
-	_, err := m.Store.Replicas.Get(0).Propose(replica.RecoverCommand())
+	_, err := m.Store.Replicas.Get(0).Propose(replica.RecoverCommand(0))
 	must(m.t, err)
+}
+
+// awaitCheckpoint waits until the checkpoint of shard 0 covers its log, so that no event is published again.
+func (m *model) awaitCheckpoint(s *sink.Sink) {
+	bounds, err := m.Store.ChangeBounds(0)
+	must(m.t, err)
+	poll.Until(m.t, "the checkpoint is current", func() bool {
+		saved, _ := s.Saved(0)
+		return saved >= bounds.Last
+	})
 }
 
 // repairableSource lets a test decide when the repair ends.
@@ -58,6 +68,7 @@ func TestRecoveredShardAnnouncesNewWritesAndReplacesLostOnes(t *testing.T) {
 		old.like(1, 10)
 		oldSink, _ := run(t, old.Store, sink.Config{Destination: b})
 		b.replay(t, old.matches)
+		old.awaitCheckpoint(oldSink)
 
 		recovered.like(1, 5)
 		recovered.recoverShard()
@@ -77,6 +88,7 @@ func TestRecoveredShardAnnouncesNewWritesAndReplacesLostOnes(t *testing.T) {
 		}
 
 		// The next leader knows that a snapshot is due.
+		recovered.awaitCheckpoint(s)
 		stop()
 		recovered.like(14, 15)
 		s, _ = run(t, recovered.Store, cfg)
@@ -91,18 +103,22 @@ func TestRecoveredShardAnnouncesNewWritesAndReplacesLostOnes(t *testing.T) {
 	})
 }
 
-// A repair of a corrupt log recovers the shard without a new epoch. The snapshot that follows is interrupted, and the
-// shard is split before the next leader takes over.
+// The shard is recovered twice while it publishes nothing. The snapshot that follows is interrupted, and the shard is
+// split before the next leader takes over.
 func TestInterruptedSnapshotAfterRecoveryHidesNoWrite(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b backend) {
 		m := newModel(t, 1, 1)
 		m.like(1, 5)
-		_, stop := run(t, m.Store, sink.Config{Destination: b})
+		s, stop := run(t, m.Store, sink.Config{Destination: b})
 		b.replay(t, m.matches)
+		m.awaitCheckpoint(s)
 		stop()
 
+		m.like(6, 7)
 		m.recoverShard()
-		m.like(6, 10)
+		m.like(8, 9)
+		m.recoverShard()
+		m.like(10, 10)
 		source := &repairableSource{Source: sourceOf(m.Store)}
 		source.isRepaired.Store(true)
 		d, paused, _ := pauseAt(b, isSnapshot)
@@ -122,15 +138,16 @@ func TestRecoveryWithoutSnapshots(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b backend) {
 		m := newModel(t, 1, 1)
 		m.like(1, 5)
-		_, stop := run(t, m.Store, sink.Config{Destination: b})
+		s, stop := run(t, m.Store, sink.Config{Destination: b})
 		b.replay(t, m.matches)
+		m.awaitCheckpoint(s)
 		stop()
 
 		m.recoverShard()
 		m.like(6, 10)
 		source := &repairableSource{Source: sourceOf(m.Store)}
 		source.isRepaired.Store(true)
-		s, _ := run(t, m.Store, sink.Config{Destination: b, Source: source, Start: sink.StartNow})
+		s, _ = run(t, m.Store, sink.Config{Destination: b, Source: source, Start: sink.StartNow})
 		b.replay(t, announced(10))
 
 		m.like(11, 15)

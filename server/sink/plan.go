@@ -93,7 +93,8 @@ func isLost(own *Checkpoint, timeline graph.Timeline, seen Generation) bool {
 // hasWholeHistory reports whether the change log alone can rebuild exactly the shard's current slots.
 func hasWholeHistory(shard uint32, head *changelog.Batch) bool {
 	own := head.Owners.OfShard(shard)
-	return head.Trimmed == 0 && own != nil && own.Version == 0
+	isRecovered := new(changelog.Cursor).PrecedesRecovery(head)
+	return head.Trimmed == 0 && !isRecovered && own != nil && own.Version == 0
 }
 
 // checkContinues returns an error unless the change log continues where c ends.
@@ -148,9 +149,5 @@ func planRecovered(
 		}
 	}
 
-	next := Checkpoint{Start: start, Pending: true, Continuous: true}
-	if old.Position <= head.Through { // Otherwise a second recovery has lost the first, and reuses its positions.
-		next.Position = old.Position
-	}
-	return next, nil
+	return Checkpoint{Start: start, Pending: true, Continuous: true, Position: old.Position}, nil
 }

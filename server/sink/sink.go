@@ -23,7 +23,8 @@ type Source interface {
 	LeaderShards() []graph.ShardDescriptor
 	// NeedsRepair reports whether a shard still needs the repair that follows a recovery.
 	NeedsRepair(shard uint32) bool
-	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
+	// KeptChangeRows reads a change log, including the changes from before a recovery.
+	KeptChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 }
 
 // Config configures a Sink.

@@ -206,11 +206,11 @@ type deposedSource struct {
 
 var errDeposed = errors.New("not the leader")
 
-func (d *deposedSource) ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+func (d *deposedSource) KeptChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
 	if req.After == graph.ChangesNow && d.confirmations.Add(1) > 2 {
 		return graph.ChangeRows{}, errDeposed
 	}
-	return d.Source.ChangeRows(ctx, req)
+	return d.Source.KeptChangeRows(ctx, req)
 }
 
 // Consumers would drop the events of the real leader if a deposed one could start a newer generation.
@@ -234,8 +234,8 @@ type delayedSource struct {
 	afterHead func()
 }
 
-func (d delayedSource) ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
-	rows, err := d.Source.ChangeRows(ctx, req)
+func (d delayedSource) KeptChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	rows, err := d.Source.KeptChangeRows(ctx, req)
 	if req.After == graph.ChangesNow {
 		d.afterHead()
 	}

@@ -170,5 +170,5 @@ func (w *worker) head(ctx context.Context) (*changelog.Batch, error) {
 // read returns the changes after a position. It waits briefly if there are none.
 func (w *worker) read(ctx context.Context, after graph.Position) (*changelog.Batch, error) {
 	req := graph.ChangesRequest{Shard: w.shard, After: after, Wait: changeWait}
-	return changelog.Read(ctx, w.cfg.Source.ChangeRows, req, changelog.OutgoingLists)
+	return changelog.Read(ctx, w.cfg.Source.KeptChangeRows, req, changelog.OutgoingLists)
 }

@@ -31,7 +31,7 @@ func staleSurvivorsProcedure() procedure {
 		op := adminOp{name: "recover from stale survivors", before: (*systemRun).recoverFromStaleSurvivors}
 		return []systemRound{{admin: op, fault: faults}}
 	}
-	return procedure{name: staleSurvivorsName, needs: systemConfig{cluster: true}, rounds: rounds}
+	return procedure{name: staleSurvivorsName, needs: systemConfig{cluster: true, sink: true}, rounds: rounds}
 }
 
 // mapAge compares the cluster map of the nodes that return with that of the survivors at the time of the recovery.
@@ -54,7 +54,7 @@ func returningNodesProcedure() procedure {
 		}
 		return rounds
 	}
-	return procedure{name: returningNodesName, needs: systemConfig{cluster: true}, rounds: rounds}
+	return procedure{name: returningNodesName, needs: systemConfig{cluster: true, sink: true}, rounds: rounds}
 }
 
 // recoverFromStaleSurvivors keeps one catalog voter, which has missed writes and the revocation of a key. Only a

@@ -12,7 +12,7 @@ type Meta struct {
 	ChangeBytes uint64         // total size of all rows ever added to the change log
 	EdgeTime    int64          // latest time that was assigned to a write, in Unix microseconds
 	RewoundFrom int64          // latest log time from which the clock was set back, or 0
-	KeptFloor   graph.Position // the rows after this position are stored; only a repair reads those up to ChangeFloor
+	KeptFloor   graph.Position // the rows after this position are stored; see view.View.ChangesKept
 }
 
 const metaVersion = 4

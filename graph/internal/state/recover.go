@@ -52,14 +52,13 @@ func (m *Machine) applyRecover(clusterEpoch uint32) {
 	}
 	m.extendAllStreams()
 	m.bulk.abortIfPartsMayBeLost()
+	m.log.reserve() // An empty log is never trimmed, so an idle shard would keep the old rows for good.
 
 	// A single shard changes both copies of an edge in one entry, so it loses both or neither.
 	if len(m.meta.owners) == 1 {
-		m.log.dropKeptRows()
 		return
 	}
 
-	m.log.reserve() // An empty log is never trimmed, so an idle shard would keep the old rows for good.
 	if r.Loss.FirstLost == 0 {
 		r.Loss.FirstLost = firstLost
 		r.Loss.Cursors = m.streams.cursors()
