@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// lostJobs returns the jobs that `lianad recover changes` prints, such as "DELETE note:7".
+// lostJobs returns the jobs that `lianad recover changes` prints, such as "JOB_LOST DELETE note:7".
 func lostJobs(t *testing.T, p *clusterNode) (jobs []string) {
 	t.Helper()
 	out, err := p.recoverCommandOn(node.Host{Dial: dialNode}, "changes")
@@ -29,8 +29,8 @@ func lostJobs(t *testing.T, p *clusterNode) (jobs []string) {
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			t.Fatalf("%q: %v", line, err)
 		}
-		if e.Kind == recovery.JobEventKind {
-			jobs = append(jobs, strings.TrimSpace(fmt.Sprintln(e.Operation, e.Vertex, e.Type, e.Direction)))
+		if e.Kind == recovery.JobLost || e.Kind == recovery.JobPartlyLost {
+			jobs = append(jobs, strings.TrimSpace(fmt.Sprintln(e.Kind, e.Operation, e.Vertex, e.Type, e.Direction)))
 		}
 	}
 	return jobs
@@ -86,25 +86,26 @@ func TestLostChangesNameLostJobs(t *testing.T) {
 
 		// These jobs reach the standby.
 		run("DELETE", notes[0])
-		run("HIDE", notes[1])
+		run("HIDE", notes[2])
 		time.Sleep(5 * time.Second)
 
 		// The standby gets the start and the end of this job, but not all its changes.
 		for _, p := range west {
 			tc.proxy.set(east[slow].name, p.name, linkFault{delay: 3 * time.Second})
 		}
-		want := []string{run("DELETE", notes[2])}
+		want := []string{"JOB_PARTLY_LOST " + run("DELETE", notes[1])}
 		time.Sleep(4 * regionDelay)
 
 		// It gets nothing of these.
 		tc.setRegionLinks(linkFault{blocked: true})
-		want = append(want, run("UNHIDE", notes[1]), run("HIDE", notes[3]))
-		want = append(want, run("CLEAR", notes[4]), run("DELETE", notes[5]))
+		for i, operation := range []string{"UNHIDE", "HIDE", "CLEAR", "DELETE"} {
+			want = append(want, "JOB_LOST "+run(operation, notes[i+2]))
+		}
 
 		tc.killRegion("east")
 		tc.promote(west[0])
 		tc.connectRegions()
-		if state := west[0].daemon().job(notes[2]).GetState(); state != pb.VertexState_VERTEX_ACTIVE {
+		if state := west[0].daemon().job(notes[1]).GetState(); state != pb.VertexState_VERTEX_ACTIVE {
 			t.Errorf("the deletion that had ended has the state %v after the promotion", state)
 		}
 
@@ -140,6 +141,7 @@ func TestSinkContinuesAfterAPromotion(t *testing.T) {
 			})
 		}
 		wantCopy(20, 20)
+		time.Sleep(3 * time.Second) // Without current checkpoints, the last events would be announced again.
 
 		// These likes exist before the promoted region reaches the broker.
 		broker.SetDown(true)

@@ -34,7 +34,7 @@ const (
 )
 
 // WriteLostChanges prints the changes of this node that a later epoch lacks, as one sink.Event per line, and then
-// one JobEvent for each vertex job that must be repeated. It asks the other nodes for their promotion. If some changes
+// one JobEvent for each vertex job that the epoch lacks. It asks the other nodes for their promotion. If some changes
 // are not available, it prints the others and then returns an error.
 //
 // It changes no replica, and its requests do not state an epoch, so they cannot make a node stop.

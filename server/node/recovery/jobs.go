@@ -16,8 +16,14 @@ import (
 	"github.com/lianadb/liana/server/cluster"
 )
 
-// JobEventKind is the Kind of every JobEvent. No sink.Event has it.
-const JobEventKind = "JOB_LOST"
+// These are the kinds of a JobEvent. No sink.Event has them.
+const (
+	// JobLost means that the later epoch does not know the job.
+	JobLost = "JOB_LOST"
+	// JobPartlyLost means that it lacks only some effects. A repair from the change logs restores those, but a check
+	// of all data cannot.
+	JobPartlyLost = "JOB_PARTLY_LOST"
+)
 
 // JobEvent names a vertex job that a later epoch lacks, in whole or in part. Times are in Unix microseconds.
 type JobEvent struct {
@@ -69,8 +75,8 @@ type lostEdgeChange struct {
 //
 //   - The job's shard has lost its start. The job must be repeated.
 //   - It has kept the start and lost the end. The job continues by itself.
-//   - It has kept the end. The job must be repeated if another shard has lost one of its changes, or the
-//     deletion of an edge that the job therefore did not find.
+//   - It has kept the end. The job is partly lost if another shard has lost one of its changes, or the deletion of
+//     an edge that the job therefore did not find.
 type jobFinder struct {
 	jobs        map[graph.Vertex][]*loggedJob     // oldest first
 	lostChanges map[graph.Vertex][]lostEdgeChange // by the destination of the edge
@@ -223,9 +229,12 @@ func (d *Dir) writeLostJobs(
 func (j *loggedJob) describe(schema *graph.Schema, stringID string) JobEvent {
 	e := JobEvent{
 		ID:         fmt.Sprintf("job-%016x-%03x", j.position, uint16(graph.SlotOf(j.vertex))),
-		Kind:       JobEventKind,
+		Kind:       JobPartlyLost,
 		CommitTime: j.commitTime,
 		Vertex:     schema.VertexTypeName(j.vertex.Type) + ":" + cmp.Or(stringID, strconv.FormatUint(j.vertex.ID, 10)),
+	}
+	if j.isStartLost {
+		e.Kind = JobLost
 	}
 
 	switch {

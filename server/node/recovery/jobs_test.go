@@ -52,14 +52,14 @@ func TestJobFinder(t *testing.T) {
 		{history: "delete !delete"},
 		{history: "delete end !unlike"},
 		{history: "!delete", want: "note:7 DELETE"},
-		{history: "delete !step end", want: "note:7 DELETE"},
-		{history: "!unlike delete end", want: "note:7 DELETE"},
+		{history: "delete !step end", want: "note:7 DELETE partly"},
+		{history: "!unlike delete end", want: "note:7 DELETE partly"},
 		{history: "hide step end !unhide !end", want: "note:7 UNHIDE"},
-		{history: "hide !step end unhide", want: "note:7 HIDE, note:7 UNHIDE"},
+		{history: "hide !step end unhide", want: "note:7 HIDE partly, note:7 UNHIDE partly"},
 		{history: "clear !clear"},
 		{history: "clear !clear !clear-longer", want: "note:7 CLEAR"},
-		{history: "!step end", want: "note:7 UNKNOWN"},
-		{history: "!step", isNoteRemote: true, want: "note:7 UNKNOWN"},
+		{history: "!step end", want: "note:7 UNKNOWN partly"},
+		{history: "!step", isNoteRemote: true, want: "note:7 UNKNOWN partly"},
 		{history: "!unlike", isNoteRemote: true},
 		{history: "!delete-user !step", isNoteRemote: true, want: "user:1 DELETE"},
 	} {
@@ -75,7 +75,11 @@ func TestJobFinder(t *testing.T) {
 		var got []string
 		for _, job := range f.lostJobs(func(v graph.Vertex) bool { return v != note || !test.isNoteRemote }) {
 			e := job.describe(schema, "")
-			got = append(got, e.Vertex+" "+e.Operation)
+			text := e.Vertex + " " + e.Operation
+			if e.Kind == JobPartlyLost {
+				text += " partly"
+			}
+			got = append(got, text)
 		}
 		if strings.Join(got, ", ") != test.want {
 			t.Errorf("%+v: got %q", test, got)
