@@ -32,10 +32,11 @@ func (o *Observation) NeedsCheck() bool { return o.Recoveries.Stage == codec.Rep
 
 // LogRepair describes what [Checker.RepairFromLogs] has done.
 type LogRepair struct {
-	Compared int // edges that the change logs named
-	Resent   int // edges whose forward copy was sent to the inverse one again
-	Erased   int // deletions of jobs that were repeated
-	Counters int // derived counters that were corrected
+	Ran      bool // a shard had a loss that had not been repaired
+	Compared int  // edges that the change logs named
+	Resent   int  // edges whose forward copy was sent to the inverse one again
+	Erased   int  // deletions of jobs that were repeated
+	Counters int  // derived counters that were corrected
 	// Incomplete says why the shards need a check of all data. It is empty if this call has not decided that.
 	Incomplete string
 }
@@ -153,6 +154,7 @@ func (c *Checker) repairLoss(
 		return err
 	}
 
+	done.Ran = true
 	done.Compared += len(loss.edges)
 	done.Resent += len(wrong)
 	done.Erased += len(erasures)

@@ -81,6 +81,17 @@ func (p *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []
 
 // overwriteStoredList is like overwriteList for a node that has stopped. It returns the number of rows.
 func (p *clusterNode) overwriteStoredList(v graph.Vertex, dir graph.Direction, with []byte) int {
+	p.cluster.t.Helper()
+	return p.editStoredList(v, dir, func(b kv.Batch, key []byte) error {
+		if with == nil {
+			return b.Delete(key)
+		}
+		return b.Set(key, with)
+	})
+}
+
+// editStoredList calls edit with each row of a vertex's lists in one direction, and returns the number of rows.
+func (p *clusterNode) editStoredList(v graph.Vertex, dir graph.Direction, edit func(kv.Batch, []byte) error) int {
 	t := p.cluster.t
 	t.Helper()
 	dd, err := datadir.Open(p.dir, datadir.Options{})
@@ -103,11 +114,7 @@ func (p *clusterNode) overwriteStoredList(v graph.Vertex, dir graph.Direction, w
 	for ok := it.First(); ok; ok = it.Next() {
 		if k := it.Key(); len(k) >= 16 && k[12] == 0x10 && k[15] == byte(dir) {
 			lost++
-			err := b.Delete(k)
-			if with != nil {
-				err = b.Set(k, with)
-			}
-			if err != nil {
+			if err := edit(b, k); err != nil {
 				t.Fatal(err)
 			}
 		}

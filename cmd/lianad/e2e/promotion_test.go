@@ -89,8 +89,8 @@ func TestPromotionCopiesNothingAndFailsBack(t *testing.T) {
 		if elapsed := time.Since(start); elapsed > 15*time.Second {
 			t.Errorf("the first write succeeded after %v", elapsed)
 		}
-		if again := tc.promote(west[2]); again.GetEpoch() != done.GetEpoch() || done.GetShardsToRepair() != 4 {
-			t.Errorf("got %v and then %v, want one epoch and four shards to repair", done, again)
+		if again := tc.promote(west[2]); again.GetEpoch() != done.GetEpoch() {
+			t.Errorf("got %v and then %v, want one epoch", done, again)
 		}
 
 		tc.waitForRegions("west", "east", 0)
@@ -103,6 +103,12 @@ func TestPromotionCopiesNothingAndFailsBack(t *testing.T) {
 		tc.await("the repair has ended", func(a *pb.GetClusterResponse) bool {
 			return a.GetHealth().GetCheck().GetShardsToRepair() == 0
 		})
+		hasRepaired := func(p *clusterNode) bool {
+			return strings.Contains(p.daemon().stderr.String(), "repaired what the change logs name")
+		}
+		if !slices.ContainsFunc(west, hasRepaired) {
+			t.Error("no node has run the repair")
+		}
 
 		for _, p := range east {
 			if err := checkSuperseded(p.relaunch()); err != nil {

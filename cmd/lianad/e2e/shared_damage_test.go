@@ -4,14 +4,22 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 )
 
 // overwriteListEverywhere gives all replicas the same damage, and restarts the nodes. A nil value deletes the list.
 func (tc *testCluster) overwriteListEverywhere(v graph.Vertex, dir graph.Direction, with []byte) {
+	tc.t.Helper()
+	tc.damageEverywhere(func(p *clusterNode) int { return p.overwriteStoredList(v, dir, with) })
+}
+
+// damageEverywhere stops the nodes, calls damage with each, and restarts them. damage returns the rows that it saw.
+func (tc *testCluster) damageEverywhere(damage func(*clusterNode) int) {
 	tc.t.Helper()
 	for _, p := range tc.nodes {
 		p.stop()
@@ -20,7 +28,7 @@ func (tc *testCluster) overwriteListEverywhere(v graph.Vertex, dir graph.Directi
 	rows := 0
 	var launched []*process
 	for _, p := range tc.nodes {
-		rows += p.overwriteStoredList(v, dir, with)
+		rows += damage(p)
 		launched = append(launched, p.launch("--peer-addr", p.peer))
 	}
 	for i, p := range tc.nodes {
@@ -28,7 +36,7 @@ func (tc *testCluster) overwriteListEverywhere(v graph.Vertex, dir graph.Directi
 	}
 
 	if rows == 0 {
-		tc.t.Fatalf("no node has a list of vertex %v", v)
+		tc.t.Fatal("no node has the list")
 	}
 }
 
@@ -163,6 +171,60 @@ func TestListThatIsCorruptOnAllReplicasKeepsTheQuorum(t *testing.T) {
 		tc.node(0).addLike(5000, 1)
 		tc.repairUntilHealthy(1, 911)
 	})
+}
+
+// deleteOnePage deletes a page from the middle of each tree of a note's incoming likes.
+func deleteOnePage(p *clusterNode, noteID uint64) int {
+	const orderOffset = 16 // The key of a page has its tree after the key of the head.
+	pages := map[byte]int{}
+	return p.editStoredList(graph.Vertex{Type: 2, ID: noteID}, graph.In, func(b kv.Batch, key []byte) error {
+		if len(key) == orderOffset {
+			return nil
+		}
+		if pages[key[orderOffset]]++; pages[key[orderOffset]] == 3 {
+			return b.Delete(key)
+		}
+		return nil
+	})
+}
+
+func TestJobWaitsAtAPageThatAllReplicasLack(t *testing.T) {
+	for name, start := range map[string]func(context.Context, *daemon) error{
+		"delete": func(ctx context.Context, d *daemon) error {
+			_, err := d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: note(1)})
+			return err
+		},
+		"clear": func(ctx context.Context, d *daemon) error {
+			req := &pb.ClearEdgesRequest{Vertex: note(1), Type: "like", Direction: pb.Direction_IN}
+			_, err := d.graph.ClearEdges(ctx, req)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				tc := startThreeNodes(t)
+				for first := uint64(1); first < 4000; first += 1000 {
+					tc.node(0).addLikes(1, first, 1000)
+				}
+				tc.verifyConsistent()
+				tc.damageEverywhere(func(p *clusterNode) int { return deleteOnePage(p, 1) })
+				tc.waitForStable()
+
+				slowPoll.UntilSuccess(t, "the job starts", func() error { return start(testCtx(t), tc.node(0)) })
+				tc.waitForCondition(health.ReplicaFailed)
+				time.Sleep(10 * time.Second)
+				tc.node(0).addLikes(2, 1, 100)
+				tc.node(0).addLikes(3, 1, 100)
+
+				r, err := tc.node(0).runCheck(t.Context(), &pb.CheckRequest{Repair: true})
+				if err != nil || r.GetFaults() > 0 {
+					t.Fatalf("repair: %v, %v", r, err)
+				}
+				slowPoll.UntilSuccess(t, "the job has ended", func() error { return checkIdle(testCtx(t), tc.node(0)) })
+				tc.repairUntilHealthy(1, 0)
+			})
+		})
+	}
 }
 
 // A replica cannot apply a like if the user's list is unreadable, but the other voter still needs its vote.

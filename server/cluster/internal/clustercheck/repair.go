@@ -95,7 +95,7 @@ func (c *pass) repairFromLogs(ctx context.Context) error {
 		return fmt.Errorf("repair from the change logs: %w", err)
 	}
 
-	if done != (check.LogRepair{}) {
+	if done.Ran {
 		c.log.Info("repaired what the change logs name", "compared_edges", done.Compared, "resent_edges", done.Resent,
 			"repeated_deletions", done.Erased, "corrected_counters", done.Counters, "duration", time.Since(start))
 	}

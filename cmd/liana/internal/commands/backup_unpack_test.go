@@ -1,0 +1,75 @@
+package commands
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/server/node"
+)
+
+// loseInverseEdges deletes the lists of a note from a backup, as if its shard had lost them.
+func loseInverseEdges(a *unpackedBackup, note uint64) error {
+	v := graph.Vertex{Type: 2, ID: note}
+	prefix := binary.BigEndian.AppendUint16(nil, uint16(graph.SlotOf(v)))
+	prefix = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(prefix, uint16(v.Type)), v.ID)
+
+	b := a.store.Store.NewBatch()
+	defer b.Close()
+	return errors.Join(b.DeleteRange(kv.PrefixSpan(prefix)), b.Commit(kv.NoSync))
+}
+
+// markRecovered makes shard 0 of a backup need a repair.
+func markRecovered(a *unpackedBackup) error {
+	b := a.store.Store.NewBatch()
+	defer b.Close()
+
+	row := check.Recoveries{Count: 1, Stage: 1, Incident: 1}.Encode()
+	return errors.Join(b.Set([]byte("\xff\xf0\x00\x00\x00\x00r"), row), b.Commit(kv.NoSync))
+}
+
+func TestBackupThatNeedsARepairIsAcceptedAndRepaired(t *testing.T) {
+	t.Parallel()
+	const likes = 10
+	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
+	n.want("edge add user:99 published note:1", "")
+	for user := range likes {
+		n.want(fmt.Sprintf("edge add user:%d like note:1", user), "")
+	}
+	n.want("backup create "+location, "")
+
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	repo, err := backup.OpenDir(location, backup.ReadOnly)
+	must(err)
+	defer repo.Close()
+	m, err := repo.Load(t.Context(), listBackups(t, location)[0].Name)
+	must(err)
+
+	env := &cli.Env{Console: cli.Console{Stderr: t.Output(), HideProgress: true}}
+	a, err := unpackPoint(t.Context(), env, repo, restorePoint{Manifest: m}, t.TempDir())
+	must(err)
+	defer a.close()
+
+	must(loseInverseEdges(a, 1))
+	if a.check(t.Context()) == nil {
+		t.Fatal("a backup with missing edges was accepted, although no recovery explains them")
+	}
+
+	must(markRecovered(a))
+	must(a.check(t.Context()))
+	must(a.repair(t.Context(), env))
+	if r := a.report; r.Faults > 0 || r.Edges != 2*(likes+1) {
+		t.Errorf("got %d edges and the faults %q, want %d edges", r.Edges, r.Findings, 2*(likes+1))
+	}
+}
