@@ -119,7 +119,8 @@ func (c *Comparison) checkEntries(ctx context.Context, entries []Entry) error {
 
 	// If both copies exist, the comparison finds the edge twice. It reports the mismatch only for the forward copy.
 	edges = slices.DeleteFunc(edges, func(e suspect) bool {
-		return e.matches() || !isForward[e.name] && e.states[forward].Hash != 0
+		isSecond := !isForward[e.name] && e.states[forward].Hash != 0
+		return e.matches() || isSecond
 	})
 	return c.confirmEdges(ctx, edges)
 }

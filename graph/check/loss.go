@@ -208,7 +208,8 @@ func (r *logReader) add(rec *codec.Record) error {
 	}
 
 	name := graph.EdgeName{Type: def.ID, Src: rec.List.Vertex.ID, Dst: rec.Neighbor}
-	isInverse := rec.List.Dir == graph.In || def.Symmetric && name.Src > name.Dst
+	isMirror := def.Symmetric && name.Src > name.Dst
+	isInverse := rec.List.Dir == graph.In || isMirror
 	if isInverse {
 		name.Src, name.Dst = name.Dst, name.Src
 	}
@@ -251,7 +252,8 @@ func (r *logReader) addErasures(end *codec.Record) error {
 	for name, time := range r.deleted[end.List.Vertex] { // any order: the edges are independent
 		def, _ := r.cmp.Schema.EdgeTypeByID(name.Type)
 		c := mark.Clear
-		isCleared := def.HasVariant(c.Type) && (c.Dir == graph.In || def.Symmetric) && c.Since <= time && time < c.Before
+		isInList := def.HasVariant(c.Type) && (c.Dir == graph.In || def.Symmetric)
+		isCleared := isInList && c.Since <= time && time < c.Before
 		if !mark.Clearing() || isCleared {
 			r.erasures[name] = codec.Erasure{Edge: name, Scope: codec.DeleteUpToTime, Time: time}
 		}

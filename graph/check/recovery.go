@@ -79,9 +79,12 @@ func (c *Checker) FinishRepair(ctx context.Context, cmp *Comparison, shards map[
 }
 
 func hasUnreadLoss(obs *Observation) bool {
+	if !obs.NeedsCheck() {
+		return isFromLogs(obs)
+	}
+
 	loss := &obs.Recoveries.Loss
-	hasLoss := loss.FirstLost != 0 || len(loss.Received) > 0 || len(loss.Skipped) > 0
-	return isFromLogs(obs) || obs.NeedsCheck() && hasLoss
+	return loss.FirstLost != 0 || len(loss.Received) > 0 || len(loss.Skipped) > 0
 }
 
 func isFromLogs(obs *Observation) bool { return obs.Recoveries.Stage == codec.RepairFromLogs }

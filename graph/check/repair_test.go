@@ -206,7 +206,7 @@ func TestVertexJobWaitsForRepairOfCorruptList(t *testing.T) {
 				graphtest.Must(t, err)
 
 				shard := f.node.Store.Replicas.Get(f.node.Store.Meta().ShardOf(graph.SlotOf(req.Vertex)))
-				poll.Until(t, "the job has met the damage", func() bool { return shard.Views.Mismatches.Load() > 1 })
+				poll.Until(t, "the job has met the damage", func() bool { return shard.Views.Fault() != nil })
 				if !f.has(f.like, 1, 1) {
 					t.Error("the job has passed the unreadable list")
 				}

@@ -176,18 +176,25 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 
 	w.hasLongList = w.hasLongList || len(v.Jobs) > maxJobsPerCommand
 
-	return edges + w.advanceJobs(ctx, r, v.Jobs), true
+	return edges + w.advanceJobs(ctx, r, v), true
 }
 
 // advanceJobs ends some of a shard's vertex jobs and continues others. It returns the number of edges to charge to
 // the rate limit.
-func (w *jobWorker) advanceJobs(ctx context.Context, r *replica.Replica, jobs []*codec.RunningJob) int {
+func (w *jobWorker) advanceJobs(ctx context.Context, r *replica.Replica, v *view.View) int {
 	// Each pass starts at another job, so that none has to wait for the others to finish.
-	first := rand.IntN(len(jobs))
-	jobs = slices.Concat(jobs[first:], jobs[:first])
+	first := rand.IntN(len(v.Jobs))
+	jobs := slices.Concat(v.Jobs[first:], v.Jobs[:first])
 	n := min(maxEdgesPerStep, max(1, w.edgesPerSecond/minStepsPerSecond))
 	ends := w.chooseEnds(r.ID, jobs)
-	steps := chooseSteps(jobs, n)
+
+	var steps []codec.JobStep
+	for _, job := range chooseScans(jobs, n) {
+		// An unreadable list is a fault of the replica, which status reports. The job waits for its repair.
+		if step, err := v.NextJobStep(job, n); err == nil {
+			steps = append(steps, step)
+		}
+	}
 
 	// The worker waits only for the last command, so that all of them can share a round of Raft.
 	if len(ends) > 0 {
@@ -216,9 +223,9 @@ func (w *jobWorker) advanceJobs(ctx context.Context, r *replica.Replica, jobs []
 	return 0
 }
 
-// chooseSteps returns steps of at most n edges for the first jobs that are still scanning. All callers get the same
+// chooseScans returns the first jobs that are still scanning, for steps of at most n edges. All callers get the same
 // share of the command, so that one caller's long list does not delay the jobs of others.
-func chooseSteps(jobs []*codec.RunningJob, n int) (steps []codec.JobStep) {
+func chooseScans(jobs []*codec.RunningJob, n int) (chosen []*codec.RunningJob) {
 	used := map[string]int{} // edges by caller
 	for _, job := range jobs {
 		if !job.Scanned {
@@ -242,9 +249,9 @@ func chooseSteps(jobs []*codec.RunningJob, n int) (steps []codec.JobStep) {
 		}
 		used[job.Caller] += int(edges) + vertexStepEdges
 		total += int(edges) + vertexStepEdges
-		steps = append(steps, codec.JobStep{Vertex: job.Vertex, Job: job.Job, From: job.Cursor, Edges: uint64(n)})
+		chosen = append(chosen, job)
 	}
-	return steps
+	return chosen
 }
 
 // purge deletes a batch of rows whose types were dropped from the schema. It returns the number of

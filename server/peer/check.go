@@ -305,7 +305,8 @@ func (c *Client) FindDerived(
 		Received: convertValues[uint64](req.Received),
 	}
 
-	return callStreaming(c.sendPriority(ctx), c, c.check.FindDerived, request, func(r *peerv1.FindDerivedResponse) error {
+	ctx = c.sendPriority(ctx)
+	return callStreaming(ctx, c, c.check.FindDerived, request, func(r *peerv1.FindDerivedResponse) error {
 		return found(&check.DerivedParts{
 			Parts:    mapSlice(r.GetParts(), derivedPartFromProto),
 			Received: convertValues[graph.Position](r.GetReceived()),

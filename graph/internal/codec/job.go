@@ -3,6 +3,7 @@ package codec
 import (
 	"slices"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 )
@@ -80,6 +81,52 @@ func (m *Mark) Running() bool {
 
 // Clearing reports whether the vertex has an unfinished clear job.
 func (m *Mark) Clearing() bool { return m.Clear.Type != 0 }
+
+// ListsToScan returns the edge lists that the job must scan, in order. For
+// each edge type, the lists of hidden edges come first. Hiding an edge moves it to one of those
+// lists, so scanning them later would visit the edge twice.
+func (m *Mark) ListsToScan(schema *graph.Schema, v graph.Vertex) (lists []graph.ListKey) {
+	for _, def := range schema.EdgeTypes() {
+		add := func(dir graph.Direction, include bool) {
+			if include {
+				lists = append(lists, graph.ListKey{Vertex: v, Type: def.ID, Dir: dir})
+			}
+		}
+
+		isSrc := def.From == v.Type
+		isDst := def.To == v.Type
+		if m.Clearing() {
+			if !def.HasVariant(m.Clear.Type) {
+				continue
+			}
+			isSrc = isSrc && m.Clear.Dir == graph.Out
+			isDst = isDst && (m.Clear.Dir == graph.In || def.Symmetric)
+		}
+
+		add(graph.HiddenOut, isSrc)
+		add(graph.HiddenIn, isDst)
+		if m.State != graph.VertexUnhiding {
+			add(graph.Out, isSrc)
+			add(graph.In, isDst && !def.Symmetric)
+		}
+	}
+
+	return lists
+}
+
+// Query selects the edges of l that follow the job's cursor. A clear job scans in order of time, so that it does not
+// visit the edges that remain.
+func (m *Mark) Query(l graph.ListKey) (q edgelist.Query) {
+	if m.Clearing() {
+		q.Order = edgelist.ByTime
+		q.Since = m.Clear.Since
+		q.Until = m.Clear.Before
+	}
+	if c := m.Cursor; c.Type == l.Type && c.Dir == l.Dir && c.Next > 0 {
+		q.From = &edgelist.Key{Time: c.Time, ID: c.Next - 1}
+	}
+	return q
+}
 
 // RunningJob pairs a vertex with the progress of its unfinished job.
 type RunningJob struct {
@@ -180,6 +227,9 @@ func DecodeMarkResult(v graph.Vertex, saved []byte) (MarkResult, error) {
 	return MarkResult{Job: effect.Job, Rejected: rejections[effect.Rejection]}, nil
 }
 
+// MaxStepEdges limits the edges that one step of a job processes.
+const MaxStepEdges = 512
+
 // JobStep continues a vertex's job. From is the cursor to start at, and Edges is the maximum number of edges to
 // process.
 type JobStep struct {
@@ -187,6 +237,17 @@ type JobStep struct {
 	Job    uint64
 	From   JobCursor
 	Edges  uint64
+	// Incoming holds the next Edges edges of the vertex's inverse lists, or all that remain. A replica keeps running
+	// if it cannot read such a list, so it must not need the list to agree with the others.
+	Incoming []JobEdge
+}
+
+// JobEdge is an edge in a list of a job's vertex.
+type JobEdge struct {
+	Type     graph.EdgeType
+	Dir      graph.Direction
+	Neighbor uint64
+	Time     int64
 }
 
 // EncodeJobSteps returns the command that continues jobs.

@@ -77,3 +77,11 @@ func EditCommand(requestID string, es ...graph.CounterEdit) []byte {
 	}
 	return codec.EncodeEdits(es, indexes)
 }
+
+// JobStep returns the next step of a job of m, as its leader would. The job must be in the published view.
+func JobStep(t testing.TB, m *state.Machine, job *codec.RunningJob, edges int) codec.JobStep {
+	t.Helper()
+	step, err := m.Views().Peek().NextJobStep(job, edges)
+	Must(t, err)
+	return step
+}

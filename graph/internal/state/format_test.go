@@ -143,6 +143,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	})
 	line("saved mark result", savedMark)
 	line("cmd step", codec.EncodeJobSteps(codec.JobStep{
+		Incoming: []codec.JobEdge{{Type: 1, Dir: graph.In, Neighbor: 300, Time: 5}},
 		Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128,
 	}))
 	line("cmd end", codec.EncodeJobEnds(codec.JobEnd{Vertex: note, Job: 77}))
@@ -167,7 +168,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd set stage", codec.StageChange{Incident: 7, From: codec.RepairFromLogs, To: codec.RepairEnding}.Encode())
 	line("cmd recover", codec.EncodeRecover(3))
 	derived := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 2}, Metric: 3}
-	line("cmd correct", codec.Corrections{Incident: 7, Deltas: []codec.Correction{{Counter: derived, Delta: -2}}}.Encode())
+	corrections := codec.Corrections{Incident: 7, Deltas: []codec.Correction{{Counter: derived, Delta: -2}}}
+	line("cmd correct", corrections.Encode())
 	erasure := codec.Erasure{Edge: graph.EdgeName{Type: 1, Src: 2, Dst: 3}, Scope: codec.DeleteUpToTime, Time: 300}
 	line("cmd erase", codec.EncodeErasures([]codec.Erasure{erasure}))
 	w = codec.RowWriter{ChangeLog: true, CommitTime: 9}

@@ -65,7 +65,7 @@ func (s *jobCluster) stepAllJobs(edges uint64) {
 	for _, id := range s.ids() {
 		var steps []codec.JobStep
 		for _, j := range s.machines[id].Applied().Jobs {
-			steps = append(steps, codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: edges})
+			steps = append(steps, graphtest.JobStep(s.t, s.machines[id], j, int(edges)))
 		}
 		s.apply(s.machines[id], true, codec.EncodeJobSteps(steps...))
 	}

@@ -12,10 +12,8 @@ import (
 	"github.com/lianadb/liana/kv/dedupe"
 )
 
-const (
-	maxStepEdges = 512  // edges that one step of a job processes
-	maxStepRows  = 4096 // receipts and quotas of a deleted vertex that one command removes
-)
+// maxStepRows limits the receipts and quotas of a deleted vertex that one command removes.
+const maxStepRows = 4096
 
 // jobRunner applies the Raft commands of background jobs that delete, hide or unhide all edges of a vertex,
 // or that clear one of its lists.
@@ -25,8 +23,8 @@ const (
 // shard. Each step includes its starting cursor, so a duplicate step is detected and ignored.
 // CmdJobEnd finishes the job once all lists are scanned and other shards have applied its records.
 //
-// A job waits while its result is not final: at an unreadable list of incoming edges, and at its end while the shard
-// needs a repair.
+// A job waits while its result is not final. The leader proposes no step for a list of incoming edges that it cannot
+// read, and no job ends while the shard needs a repair.
 //
 // Each of these commands lists many vertices, which share its Raft entry and its write to the store. Their
 // jobs are otherwise independent, so a split or a later request can separate them.
@@ -222,8 +220,8 @@ func (jr *jobRunner) startClear(v graph.Vertex, c graph.Clear, old, mark *codec.
 // clearFutureEdges deletes the existing edges whose time is beyond the bound of a new clear job. Raising
 // the bound would also delete edges that are added later, so it does that only if there are too many.
 func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
-	remaining := maxStepEdges
-	for _, l := range listsToScan(jr.meta.schema, v, mark) {
+	remaining := codec.MaxStepEdges
+	for _, l := range mark.ListsToScan(jr.meta.schema, v) {
 		since := max(mark.Clear.Since, mark.Clear.Before)
 		q := edgelist.Query{Order: edgelist.ByTime, Descending: true, Since: since, Until: math.MaxInt64}
 		edges, err := jr.readEdges(l, q, remaining+1)
@@ -253,7 +251,7 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 
 // rememberJob leaves a tombstone for each list from which a job deletes the edges up to the given time.
 func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) error {
-	for _, l := range listsToScan(jr.meta.schema, v, mark) {
+	for _, l := range mark.ListsToScan(jr.meta.schema, v) {
 		if l.Dir.IsHidden() {
 			continue
 		}
@@ -274,37 +272,43 @@ func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) e
 	return nil
 }
 
-// countEdges returns the number of edges that a job would process if it scanned its lists now. complete is false if it
-// had to omit an unreadable list.
-func (jr *jobRunner) countEdges(v graph.Vertex, mark *codec.Mark) (total uint64, complete bool, _ error) {
-	complete = true
-	for _, key := range listsToScan(jr.meta.schema, v, mark) {
+// countEdges returns the number of edges that a job would process if it scanned its lists now. If exact is false, a
+// list was unreadable, and counts with the length in its head.
+func (jr *jobRunner) countEdges(v graph.Vertex, mark *codec.Mark) (total uint64, exact bool, _ error) {
+	exact = true
+	for _, key := range mark.ListsToScan(jr.meta.schema, v) {
 		jr.work.charge(seekWork)
 		n, err := jr.countList(key, mark)
-		if err == nil {
-			total += n
-			continue
-		}
-
 		if err := jr.lists.tolerate(key, err); err != nil {
 			return 0, false, err
 		}
-		complete = false
+
+		total += n
+		exact = exact && err == nil
 	}
-	return total, complete, nil
+	return total, exact, nil
 }
 
+// countList returns the length in the list's head together with an error from another page.
 func (jr *jobRunner) countList(key graph.ListKey, mark *codec.Mark) (uint64, error) {
-	l, err := jr.lists.openExact(key)
+	l, err := jr.lists.open(key)
 	if err != nil {
 		return 0, err
+	}
+
+	inHead := l.w.Count()
+	if _, err := jr.lists.openExact(key); err != nil {
+		return inHead, err
 	}
 	if !mark.Clearing() {
 		return l.w.Count(), nil
 	}
 
 	n, err := l.w.CountWindow(mark.Clear.Since, mark.Clear.Before)
-	return n, l.wrap(err)
+	if err != nil {
+		return inHead, l.wrap(err)
+	}
+	return n, nil
 }
 
 func nextVertexState(s graph.VertexState, op graph.VertexOp) (graph.VertexState, error) {
@@ -321,49 +325,17 @@ func nextVertexState(s graph.VertexState, op graph.VertexOp) (graph.VertexState,
 	return s, nil
 }
 
-// listsToScan returns the edge lists that the job of a mark must scan, in order. For
-// each edge type, the lists of hidden edges come first. Hiding an edge moves it to one of those
-// lists, so scanning them later would visit the edge twice.
-func listsToScan(schema *graph.Schema, v graph.Vertex, mark *codec.Mark) (lists []graph.ListKey) {
-	for _, def := range schema.EdgeTypes() {
-		add := func(dir graph.Direction, include bool) {
-			if include {
-				lists = append(lists, graph.ListKey{Vertex: v, Type: def.ID, Dir: dir})
-			}
-		}
-
-		isSrc := def.From == v.Type
-		isDst := def.To == v.Type
-		if mark.Clearing() {
-			if !def.HasVariant(mark.Clear.Type) {
-				continue
-			}
-			isSrc = isSrc && mark.Clear.Dir == graph.Out
-			isDst = isDst && (mark.Clear.Dir == graph.In || def.Symmetric)
-		}
-
-		add(graph.HiddenOut, isSrc)
-		add(graph.HiddenIn, isDst)
-		if mark.State != graph.VertexUnhiding {
-			add(graph.Out, isSrc)
-			add(graph.In, isDst && !def.Symmetric)
-		}
-	}
-
-	return lists
-}
-
 func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	mark, ok := jr.marks.byVertex[step.Vertex]
 	if !ok || mark.Job != step.Job || mark.Cursor != step.From || mark.Scanned || !mark.Running() {
 		return nil
 	}
 
-	limit := int(min(step.Edges, maxStepEdges))
+	limit := int(min(step.Edges, codec.MaxStepEdges))
 	start := jr.log.pos
 	done := 0
 	mark.Scanned = true
-	for _, l := range listsToScan(jr.meta.schema, step.Vertex, &mark) {
+	for _, l := range mark.ListsToScan(jr.meta.schema, step.Vertex) {
 		if !mark.Cursor.HasNotPassed(l) {
 			continue
 		}
@@ -371,13 +343,9 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 		if mark.Cursor.Type != l.Type || mark.Cursor.Dir != l.Dir {
 			mark.Cursor = codec.JobCursor{Type: l.Type, Dir: l.Dir}
 		}
-		edges, err := jr.readEdges(l, jobQuery(&mark), limit-done)
+		edges, err := jr.nextEdges(&step, &mark, l, limit-done)
 		if err != nil {
-			if err := jr.lists.tolerate(l, err); err != nil {
-				return err
-			}
-			mark.Scanned = false
-			break
+			return err
 		}
 
 		for _, e := range edges {
@@ -410,18 +378,21 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	return nil
 }
 
-// jobQuery selects the edges after a job's cursor in the current list. A clear job scans in order of time,
-// so that it does not visit the edges that remain.
-func jobQuery(mark *codec.Mark) (q edgelist.Query) {
-	if mark.Clearing() {
-		q.Order = edgelist.ByTime
-		q.Since = mark.Clear.Since
-		q.Until = mark.Clear.Before
+// nextEdges returns the first limit edges of l that a step has yet to process. The leader has read the inverse edges
+// earlier, but after the job's start. An edge that has arrived since is handled as one that arrives behind the cursor.
+func (jr *jobRunner) nextEdges(
+	step *codec.JobStep, mark *codec.Mark, l graph.ListKey, limit int,
+) (edges []edgelist.Key, _ error) {
+	if !l.IsInverse() {
+		return jr.readEdges(l, mark.Query(l), limit)
 	}
-	if mark.Cursor.Next > 0 {
-		q.From = &edgelist.Key{Time: mark.Cursor.Time, ID: mark.Cursor.Next - 1}
+
+	for _, e := range step.Incoming {
+		if e.Type == l.Type && e.Dir == l.Dir && len(edges) < limit {
+			edges = append(edges, edgelist.Key{Time: e.Time, ID: e.Neighbor})
+		}
 	}
-	return q
+	return edges, nil
 }
 
 // readEdges returns the neighbors and times of the first limit edges that q selects.
@@ -478,7 +449,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 		return jr.endClear(cmd.Vertex, mark)
 	}
 
-	for _, l := range listsToScan(jr.meta.schema, cmd.Vertex, &mark) {
+	for _, l := range mark.ListsToScan(jr.meta.schema, cmd.Vertex) {
 		if mark.State != graph.VertexDeleting && l.Dir > graph.In {
 			continue
 		}
@@ -541,11 +512,11 @@ func (jr *jobRunner) logEnd(v graph.Vertex, mark codec.Mark) {
 // endClear ends a clear job, unless edges that it covers have been added, hidden or unhidden behind its
 // cursor. It then scans the lists again. Writes therefore need not check for a clear job.
 func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
-	n, complete, err := jr.countEdges(v, &mark)
+	n, exact, err := jr.countEdges(v, &mark)
 	if err != nil {
 		return err
 	}
-	if !complete {
+	if !exact {
 		return nil
 	}
 

@@ -135,7 +135,7 @@ func (s *jobCluster) stepJob(m *state.Machine, n int, edges uint64, commit bool)
 	}
 	j := v.Jobs[n%len(v.Jobs)]
 	if !j.Scanned {
-		step := codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: edges}
+		step := graphtest.JobStep(s.t, m, j, int(edges))
 		s.apply(m, commit, codec.EncodeJobSteps(step))
 		return
 	}
@@ -636,7 +636,7 @@ func TestJobStepsAreIdempotent(t *testing.T) {
 	note, m := graph.Vertex{Type: 2, ID: 7}, s.machines[0]
 	s.markVertex(graph.VertexHide, note, true)
 	mk := m.Marks()[note]
-	step := codec.JobStep{Vertex: note, Job: mk.Job, From: mk.Cursor, Edges: 2}
+	step := graphtest.JobStep(t, m, &codec.RunningJob{Vertex: note, Mark: mk}, 2)
 	other := step
 	other.Job++
 	for range 3 {

@@ -215,7 +215,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 			if j.Scanned {
 				return codec.EncodeJobEnds(codec.JobEnd{Vertex: j.Vertex, Job: j.Job})
 			}
-			return codec.EncodeJobSteps(codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: 4})
+			return codec.EncodeJobSteps(graphtest.JobStep(r.t, m, j, 4))
 		}
 	case 12:
 		if rng.Intn(4) == 0 {

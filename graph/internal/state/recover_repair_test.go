@@ -112,7 +112,8 @@ func (s *testCluster) repairAll(disturb func() error) (checked bool) {
 		if err == nil {
 			break
 		}
-		if attempt == 100 || !errors.Is(err, errInterrupted) && !errors.Is(err, graph.ErrReplicaBehind) {
+		isTransient := errors.Is(err, errInterrupted) || errors.Is(err, graph.ErrReplicaBehind)
+		if attempt == 100 || !isTransient {
 			s.t.Fatal(err)
 		}
 	}
@@ -163,9 +164,9 @@ func newLossyCluster(t *testing.T, seed int64) *lossyCluster {
 	c := &lossyCluster{rng: rand.New(rand.NewSource(seed)), hasDeletions: map[graph.Vertex]bool{}}
 	c.start(t, 2+c.rng.Intn(3))
 
+	const score = "        - {name: score, derived: {sum: favorite, over: published, weights: {'1': 5, '2': -2}}}\n"
 	text := strings.NewReplacer(
-		"    - name: note\n",
-		"        - {name: score, derived: {sum: favorite, over: published, weights: {'1': 5, '2': -2}}}\n    - name: note\n",
+		"    - name: note\n", score+"    - name: note\n",
 		"- name: favorite\n", "- name: favorite\n      labels: one\n",
 		"version: 2\n", "",
 	).Replace(graphtest.WithFriends().YAML())
@@ -202,7 +203,8 @@ func (c *lossyCluster) randomWrite() {
 	}
 
 	edge := graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}
-	if src, _ := edge.Ends(); c.write(mu, true) == graph.Changed && mu.Op != graph.OpUpdate {
+	src, _ := edge.Ends()
+	if c.write(mu, true) == graph.Changed && mu.Op != graph.OpUpdate {
 		event := historyEvent{shard: c.owner(src).Config().ID, index: c.index, edge: edge, exists: mu.Op == graph.OpAdd}
 		c.history = append(c.history, event)
 	}
@@ -219,7 +221,9 @@ func (c *lossyCluster) randomJob() {
 		req.Vertex, req.Clear = randomClear(c.rng, 1, 2, graphtest.FriendType)
 	}
 
-	c.hasDeletions[req.Vertex] = c.hasDeletions[req.Vertex] || req.Op == graph.VertexDelete || req.Op == graph.VertexClear
+	if req.Op == graph.VertexDelete || req.Op == graph.VertexClear {
+		c.hasDeletions[req.Vertex] = true
+	}
 	c.startJob(req, true)
 }
 

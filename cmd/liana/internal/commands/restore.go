@@ -117,7 +117,8 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	}
 
 	if err := a.repair(ctx, env); err != nil {
-		return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", point.Name, errors.Join(err, a.close()))
+		err = errors.Join(err, a.close())
+		return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", point.Name, err)
 	}
 
 	env.Logf("uploading the data to the cluster")

@@ -152,7 +152,13 @@ func (k *Checker) runPass(ctx context.Context, repair bool, progress func(check.
 }
 
 func (k *Checker) newPass() *pass {
-	return &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, log: k.log, seed: rand.Uint64()}
+	return &pass{
+		topology: k.cluster.Topology,
+		node:     k.cluster.Checker,
+		shards:   k.shards,
+		log:      k.log,
+		seed:     rand.Uint64(),
+	}
 }
 
 // pass holds the state of one attempt to check the cluster, with one view of its topology.

@@ -304,7 +304,8 @@ func TestCheckNeedsOnlyTheNodesWithData(t *testing.T) {
 			t.Errorf("got %d lists and error %v, want the 7 lists of the reachable node", report.Lists, err)
 		}
 		cluster.members = []string{"a", "down"}
-		if _, err := New(cluster, cluster, noLog).Check(t.Context(), false, nil); !errors.Is(err, graph.ErrUnreachable) {
+		_, err = New(cluster, cluster, noLog).Check(t.Context(), false, nil)
+		if !errors.Is(err, graph.ErrUnreachable) {
 			t.Errorf("got %v with a replica on the unreachable node, want %v", err, graph.ErrUnreachable)
 		}
 	})

@@ -123,7 +123,8 @@ func (s *Scrubber) Run(ctx context.Context) {
 	for delay := poll; wait.Sleep(ctx, delay) == nil; {
 		state := s.load()
 		isDue := state.Progress != nil || s.isDue(state, time.Since(started))
-		if !s.cfg.Catalog.IsLeader() || !isDue && !s.cfg.NeedsRepair() {
+		hasWork := isDue || s.cfg.NeedsRepair()
+		if !s.cfg.Catalog.IsLeader() || !hasWork {
 			s.obstacle.Store(nil)
 			delay = poll
 			continue

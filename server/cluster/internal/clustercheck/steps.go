@@ -221,7 +221,9 @@ func (c *pass) checkNode(ctx context.Context, node string) error {
 // noteCrossNode records whether a node's report makes step 2 necessary. A node without voters has fewer shards than
 // those that it copies from, so it does not count. c.progressMu must be held.
 func (c *pass) noteCrossNode(node string, r check.Report) {
-	c.progress.SkippedCrossNode = c.progress.SkippedCrossNode || r.CrossNode > 0 && c.hasVoters(node)
+	if r.CrossNode > 0 && c.hasVoters(node) {
+		c.progress.SkippedCrossNode = true
+	}
 }
 
 func (c *pass) checkNodeByShard(ctx context.Context, node string, checker peer.Checker) error {
