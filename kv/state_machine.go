@@ -92,8 +92,8 @@ type Splitter interface {
 	AfterEntry() Effects
 	// IsSplitCommand reports whether applying command could split the shard.
 	IsSplitCommand(command []byte) bool
-	// WasSplit reports whether the current state is the result of a split.
-	WasSplit() bool
+	// ForbidsReplay reports whether a new replica must start from a snapshot, as it must after a split.
+	ForbidsReplay() bool
 	// PartsToReplace takes the key spans of an incoming Raft snapshot and returns the spans of this
 	// node's store that installing the snapshot overwrites. It returns an error if the snapshot cannot
 	// be installed now.

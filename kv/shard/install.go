@@ -163,7 +163,7 @@ func (s *fsm) reload(p snapshot.Applied) error {
 	if err == nil {
 		s.machine.Publish(p.Index)
 		s.updateParts()
-		s.updateWasSplit()
+		s.updateForbidsReplay()
 		s.freshness.setApplied(p.Index)
 		err = s.onInstall(s.installedAt)
 	}

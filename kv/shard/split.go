@@ -74,12 +74,12 @@ func (s *fsm) MaySplit(log *raftlog.Log) bool {
 	return false
 }
 
-// WasSplit implements override.State.
-func (s *fsm) WasSplit() bool { return s.wasSplit.Load() }
+// ForbidsReplay implements override.State.
+func (s *fsm) ForbidsReplay() bool { return s.forbidsReplay.Load() }
 
-func (s *fsm) updateWasSplit() {
+func (s *fsm) updateForbidsReplay() {
 	if sp, ok := s.machine.(kv.Splitter); ok {
-		s.wasSplit.Store(sp.WasSplit())
+		s.forbidsReplay.Store(sp.ForbidsReplay())
 	}
 }
 

@@ -61,7 +61,7 @@ func (m *splitMachine) WriteBatch(b kv.Batch) error {
 
 func (m *splitMachine) IsSplitCommand(command []byte) bool { return string(command) == "split" }
 
-func (m *splitMachine) WasSplit() bool { return m.values["split"] > 0 }
+func (m *splitMachine) ForbidsReplay() bool { return m.values["split"] > 0 }
 
 func (m *splitMachine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) { return in, nil }
 

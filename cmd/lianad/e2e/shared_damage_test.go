@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"testing"
@@ -170,6 +171,28 @@ func TestListThatIsCorruptOnAllReplicasKeepsTheQuorum(t *testing.T) {
 		tc.waitForCondition(health.ReplicaFailed)
 		tc.node(0).addLike(5000, 1)
 		tc.repairUntilHealthy(1, 911)
+	})
+}
+
+// The replica that stops first is rebuilt after the repair. It must not apply the change that the others have skipped.
+func TestRebuiltReplicaAgreesAfterASkippedChange(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startThreeNodes(t)
+		tc.node(0).addLikes(1, 1, 10)
+		tc.verifyConsistent()
+		tc.overwriteListEverywhere(graph.Vertex{Type: 2, ID: 1}, graph.In, []byte("not a list"))
+		tc.waitForStable()
+
+		slowPoll.UntilSuccess(t, "the users are hidden", func() (err error) {
+			for id := range uint64(3) {
+				_, hideErr := tc.node(0).graph.HideVertex(testCtx(t), &pb.HideVertexRequest{Vertex: user(id + 1)})
+				err = cmp.Or(err, hideErr)
+			}
+			return err
+		})
+		tc.waitForCondition(health.ReplicaFailed)
+		slowPoll.UntilSuccess(t, "the jobs have ended", func() error { return checkIdle(testCtx(t), tc.node(0)) })
+		tc.repairUntilHealthy(1, 7)
 	})
 }
 

@@ -15,7 +15,7 @@ func (m *Machine) applyDeliver(body []byte) ([]codec.DeliverResult, error) {
 		results = append(results, res)
 		return err
 	})
-	if len(results) > 0 && m.WasSplit() {
+	if len(results) > 0 && m.wasSplit() {
 		// A cursor covers only the slots that this shard still owns, so a sender needs the slot owners
 		// even if its delivery is accepted. To keep the response small, only the first result has them.
 		results[0].Owners = m.meta.owners

@@ -25,8 +25,11 @@ type childShard struct {
 // IsSplitCommand implements kv.Splitter.
 func (m *Machine) IsSplitCommand(cmd []byte) bool { return len(cmd) > 0 && cmd[0] == codec.CmdSplit }
 
-// WasSplit implements kv.Splitter.
-func (m *Machine) WasSplit() bool { return m.meta.own != nil && m.meta.own.Version > 0 }
+// ForbidsReplay implements kv.Splitter. It also holds once the shard has needed a repair. Its replicas may have skipped
+// changes to a list that was damaged on all of them, and a replica that replayed the log would apply those.
+func (m *Machine) ForbidsReplay() bool { return m.wasSplit() || m.meta.recoveries.Incident > 0 }
+
+func (m *Machine) wasSplit() bool { return m.meta.own != nil && m.meta.own.Version > 0 }
 
 // applySplit validates a split and schedules it for the end of the entry.
 func (m *Machine) applySplit(s codec.Split) (res codec.SplitResult) {

@@ -360,7 +360,7 @@ func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 		t.Fatal("test setup: the parent did not lose the split")
 	}
 	s.apply(parent, false, codec.EncodeRecover(0), codec.EncodeSetOwners(owners))
-	if parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) || !parent.WasSplit() {
+	if parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) || !parent.ForbidsReplay() {
 		t.Fatal("recovered parent did not learn of the split")
 	}
 	for n := 2; n < 10; n++ {

@@ -361,7 +361,7 @@ func (s *fakeState) ApplyBatch(logs []*raft.Log) []any { return make([]any, len(
 func (s *fakeState) Restore(io.ReadCloser) error       { return nil }
 func (s *fakeState) AppliedIndex() uint64              { return s.Written().Index }
 func (s *fakeState) Written() snapshot.Applied         { return *s.written.Load() }
-func (s *fakeState) WasSplit() bool                    { return s.split.Load() }
+func (s *fakeState) ForbidsReplay() bool               { return s.split.Load() }
 func (s *fakeState) MaySplit(*raftlog.Log) bool        { return false }
 func (s *fakeState) ObserveLeader(uint64, time.Time)   {}
 func (s *fakeState) IsVoterIn([]byte) bool             { return true }

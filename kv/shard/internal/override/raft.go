@@ -26,9 +26,9 @@ type State interface {
 	Prefetch([]*raft.Log)
 	// Written returns the index of the last log entry whose effects are written to the state store.
 	Written() snapshot.Applied
-	// WasSplit reports whether the state store already reflects a split of this shard. MaySplit reports
-	// whether the Raft log may contain a split command that the state store does not reflect yet.
-	WasSplit() bool
+	// ForbidsReplay reports whether a new replica must start from a snapshot, as it must after a split. MaySplit
+	// reports whether the Raft log may contain a split command that the state store does not reflect yet.
+	ForbidsReplay() bool
 	MaySplit(*raftlog.Log) bool
 	OpenSnapshot() (*snapshot.Outgoing, error)
 	ReceiveSnapshot(conn net.Conn, term func() uint64) error

@@ -26,14 +26,14 @@ type splitFence struct {
 
 // hides reports whether to pretend that the log entry at index was truncated, so that
 // hashicorp/raft sends a snapshot instead.
-func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.WasSplit() }
+func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.ForbidsReplay() }
 
 // allowsReplay reports whether the leader may send a follower the log from entry 1, which is safe
 // only if the shard has never split. A new leader may have an unapplied split command, so it also
 // scans its log for one. The leader cannot wait until the log is applied, because committing the
 // log may require this follower's acknowledgment.
 func (f splitFence) allowsReplay(term uint64) bool {
-	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.WasSplit()
+	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.ForbidsReplay()
 }
 
 // allowsSnapshot reports whether r may send a snapshot. It returns false if r is a new leader whose
