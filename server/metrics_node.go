@@ -145,7 +145,8 @@ func (e emitter) autoSplits(s backend.AutoSplitStats) {
 func (e emitter) scrub(s backend.ScrubStats) {
 	e.gauge("liana_scrub_interval_seconds", "Time between scrubs, or 0 if they are disabled.", s.Interval.Seconds())
 	e.gauge("liana_scrub_last_success_timestamp_seconds",
-		"Unix time at which the last scrub that left no fault finished, or 0 if there is none.", float64(s.SuccessTime))
+		"Unix time at which the last complete scrub without faults finished, or 0 if there is none.",
+		float64(s.SuccessTime))
 	e.gauge("liana_scrub_ended_timestamp_seconds",
 		"Unix time at which the last scrub finished, or 0 if there is none.", float64(s.EndTime))
 	e.gauge("liana_scrub_duration_seconds", "Duration of the last scrub.", s.Duration.Seconds())
