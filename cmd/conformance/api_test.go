@@ -356,11 +356,6 @@ func testTLSAndKeys(sc *scenario) {
 			a.connect(untrusted[i]).within(time.Second).failure(a.incr(1))
 		})
 
-		// The certificate of a fallback node must match the fallback address, and not the first one.
-		withFallback := untrusted[1]
-		withFallback.FallbackAddrs = c.Addrs()[1:2]
-		a.connect(withFallback).call(a.views(1))
-
 		a.linearizable().want(a.views(1), response{Value: "1"})
 	})
 }

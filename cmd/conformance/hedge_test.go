@@ -40,17 +40,13 @@ func startStallingNode(a actor) *stallingNode {
 
 // serveFakeNode serves unary and multiplexed calls until the test ends.
 func serveFakeNode(a actor, n pb.GraphServer) (addr string) {
-	return serveFakeNodeWithHealth(a, n, health.NewServer())
-}
-
-func serveFakeNodeWithHealth(a actor, n pb.GraphServer, h *health.Server) (addr string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	a.check(err)
 	server, mux := grpc.NewServer(), callmux.NewServer(callmux.ServerConfig{})
 	pb.RegisterGraphServer(server, n)
 	pb.RegisterGraphServer(mux, n)
 	pb.RegisterMultiplexerServer(server, mux)
-	healthpb.RegisterHealthServer(server, h)
+	healthpb.RegisterHealthServer(server, health.NewServer())
 	go func() { _ = server.Serve(listener) }()
 	a.t.Cleanup(server.Stop)
 	return listener.Addr().String()

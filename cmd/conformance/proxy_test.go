@@ -14,11 +14,10 @@ type proxy struct {
 	// redirect, if set, is the node that gets all new connections.
 	redirect atomic.Pointer[string]
 
-	mu         sync.Mutex
-	refusing   bool
-	swallowing bool
-	listeners  []net.Listener
-	links      []*link
+	mu        sync.Mutex
+	refusing  bool
+	listeners []net.Listener
+	links     []*link
 }
 
 // A trap waits for requests that contain a marker, such as a vertex ID. The connection of such a request
@@ -76,8 +75,6 @@ func (p *proxy) forward(client net.Conn, addr string) {
 	p.mu.Lock()
 	p.links = append(p.links, l)
 	refusing := p.refusing
-	l.dropping.Store(p.swallowing)
-	l.silent.Store(p.swallowing)
 	p.mu.Unlock()
 	if refusing {
 		return
@@ -151,21 +148,6 @@ func (p *proxy) silence() {
 	for _, l := range p.links {
 		l.dropping.Store(true)
 		l.silent.Store(true)
-	}
-}
-
-// swallow is like silence, but also applies to new connections until restore is called.
-func (p *proxy) swallow() (restore func()) {
-	p.mu.Lock()
-	p.swallowing = true
-	p.mu.Unlock()
-	p.silence()
-
-	return func() {
-		p.mu.Lock()
-		p.swallowing = false
-		p.mu.Unlock()
-		p.cut()
 	}
 }
 

@@ -73,7 +73,6 @@ func TestClients(t *testing.T) {
 		s.run(t, "Fields", testFields)
 		s.run(t, "MaxStaleness", testMaxStaleness)
 		s.run(t, "JobOfList", testJobOfList)
-		s.run(t, "Fallback", testFallback)
 		s.run(t, "SharedWaiting", testSharedWaiting)
 		s.run(t, "OneShardDown", testOneShardDown)
 	})

@@ -142,7 +142,6 @@ func (d *driver) lookUp(req protocol.Request) (*namedClient, *client.Session, er
 func (d *driver) connect(req protocol.Request) error {
 	cfg := client.Config{
 		Addrs:           req.Addrs,
-		FallbackAddrs:   req.FallbackAddrs,
 		APIKey:          req.APIKey,
 		MaxWaitingCalls: req.MaxWaitingCalls,
 	}

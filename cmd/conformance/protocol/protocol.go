@@ -18,11 +18,10 @@ type Request struct {
 	// MaxStalenessMillis is the client's default in a "connect" request. In other requests, even 0 overrides that.
 	MaxStalenessMillis *int64 `json:"max_staleness_ms,omitempty"`
 
-	Addrs         []string `json:"addrs,omitempty"`
-	FallbackAddrs []string `json:"fallback_addrs,omitempty"`
-	CAFile        string   `json:"ca_file,omitempty"`
-	APIKey        string   `json:"api_key,omitempty"`
-	Token         string   `json:"token,omitempty"`
+	Addrs  []string `json:"addrs,omitempty"`
+	CAFile string   `json:"ca_file,omitempty"`
+	APIKey string   `json:"api_key,omitempty"`
+	Token  string   `json:"token,omitempty"`
 
 	MaxWaitingCalls int    `json:"max_waiting_calls,omitempty"`
 	Traceparent     string `json:"traceparent,omitempty"`

@@ -111,8 +111,8 @@ func (f *fan) verify() error {
 	return nil
 }
 
-// TestSpringServiceInTwoRegions runs one process of the service in the region west. That region starts as the
-// standby, becomes the primary one in a switch, and then falls silent, so east is promoted.
+// TestSpringServiceInTwoRegions runs one process of the service in the region east. That region starts as the
+// primary one, becomes the standby in a switch, and is promoted after west has fallen silent.
 func TestSpringServiceInTwoRegions(t *testing.T) {
 	requireExample(t)
 
@@ -121,8 +121,7 @@ func TestSpringServiceInTwoRegions(t *testing.T) {
 	east, west := cluster.Nodes[0], cluster.Nodes[1]
 
 	s := startService(t, "-jar", built(t, "likes.jar"),
-		"--liana.addresses="+west.Addr,
-		"--liana.fallback-addresses="+east.Addr,
+		"--liana.addresses="+east.Addr,
 		"--liana.max-staleness=1h",
 		"--liana.timeout=10s",
 		patientFeed,
@@ -131,9 +130,6 @@ func TestSpringServiceInTwoRegions(t *testing.T) {
 	// This user is idle until the promotion, so the cookie keeps a token from before the switch.
 	idle := s.user("1")
 	must(t, idle.expect("PUT", "/notes/1/like", `{"changed": true, "likes": 1}`))
-	poll.UntilSuccess(t, "the service uses only its own region", func() error {
-		return servedOnlyBy(t, west, func() error { return idle.expect("GET", "/feed?notes=1", `[{"liked": true}]`) })
-	})
 
 	var phase atomic.Int32
 	fans, stop := startFans(t, s, &phase)
@@ -178,25 +174,6 @@ func TestSpringServiceInTwoRegions(t *testing.T) {
 	poll.UntilSuccess(t, "the service is healthy", func() error {
 		return idle.expect("GET", "/actuator/health", `{"status": "UP"}`)
 	})
-}
-
-// servedOnlyBy returns an error unless the node serves the feed page of each of many requests.
-func servedOnlyBy(t *testing.T, node *clustertest.Node, request func() error) error {
-	const requests = 80 // A client that used all nodes would change to another after 32.
-	served := func() int {
-		calls, err := node.Metric("liana_grpc_calls_total", "GetVertices")
-		must(t, err)
-		return int(calls)
-	}
-
-	before := served()
-	for range requests {
-		must(t, request())
-	}
-	if got := served() - before; got < requests {
-		return fmt.Errorf("the node served %d of %d pages", got, requests)
-	}
-	return nil
 }
 
 // startFans starts users who like notes until stop is called.

@@ -2,7 +2,6 @@ package client
 
 import (
 	"cmp"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,8 +27,7 @@ type requiredNode struct{}
 var errNodeNotReady = status.Error(codes.Unavailable, "the node is not ready")
 
 // preferringBuilder builds a round-robin balancer that sends a call to its preferredNode if that is ready.
-// The balancer also reports the ready nodes to the nodeSet that it gets from a nodeSetResolver. If there are
-// fallback nodes, it balances over and reports only the nodes of the region that chooseRegion returns.
+// The balancer also reports the ready nodes to the nodeSet that it gets from a nodeSetResolver.
 type preferringBuilder struct{}
 
 func (preferringBuilder) Name() string { return "liana_round_robin" }
@@ -53,61 +51,26 @@ func (b preferringBalancer) UpdateClientConnState(s balancer.ClientConnState) er
 
 func (b preferringBalancer) Close() {
 	b.Balancer.Close()
-
-	b.conn.mu.Lock()
-	defer b.conn.mu.Unlock()
-	b.conn.closed = true
 	b.conn.report(nil)
 }
 
 type preferringConn struct {
 	balancer.ClientConn
 	nodes atomic.Pointer[nodeSet]
-
-	mu     sync.Mutex
-	state  balancer.State // the latest one of the round-robin balancer
-	lostAt time.Time      // since when no node of Config.Addrs has been ready, or zero
-	closed bool
 }
 
 func (c *preferringConn) UpdateState(s balancer.State) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.state = s
-	c.publishLocked()
-}
-
-// publishLocked passes c.state to gRPC and the nodeSet.
-func (c *preferringConn) publishLocked() {
-	if c.closed {
-		return
-	}
-
-	s := c.state
-	all := endpointsharding.ChildStatesFromPicker(s.Picker)
-	used := all
-	if slices.ContainsFunc(all, isFallback) {
-		used = c.chooseRegion(all)
-		s = combinedState(used)
-	}
-
 	var ready []string
-	for _, child := range used {
-		if isReady(child) {
+	for _, child := range endpointsharding.ChildStatesFromPicker(s.Picker) {
+		if child.State.ConnectivityState == connectivity.Ready {
 			ready = append(ready, child.Endpoint.Addresses[0].Addr)
 		}
 	}
-
 	// Install the picker first. The old one would send a new node's stream to another node.
-	s.Picker = preferringPicker{all, s.Picker}
+	s.Picker = preferringPicker{s.Picker}
 	c.ClientConn.UpdateState(s)
 	c.report(ready)
 }
-
-// childState is gRPC's state of the connection to one node.
-type childState = endpointsharding.ChildState
-
-func isReady(c childState) bool { return c.State.ConnectivityState == connectivity.Ready }
 
 func (c *preferringConn) report(ready []string) {
 	if nodes := c.nodes.Load(); nodes != nil {
@@ -167,10 +130,7 @@ func (s *subConn) RegisterHealthListener(listener func(balancer.SubConnState)) {
 	})
 }
 
-type preferringPicker struct {
-	children   []childState
-	roundRobin balancer.Picker
-}
+type preferringPicker struct{ roundRobin balancer.Picker }
 
 func (p preferringPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	result, err := p.pick(info)
@@ -183,8 +143,8 @@ func (p preferringPicker) Pick(info balancer.PickInfo) (balancer.PickResult, err
 func (p preferringPicker) pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	required := info.Ctx.Value(requiredNode{})
 	addr := cmp.Or(required, info.Ctx.Value(preferredNode{}))
-	for _, c := range p.children {
-		if isReady(c) && addr == c.Endpoint.Addresses[0].Addr {
+	for _, c := range endpointsharding.ChildStatesFromPicker(p.roundRobin) {
+		if c.State.ConnectivityState == connectivity.Ready && addr == c.Endpoint.Addresses[0].Addr {
 			return c.State.Picker.Pick(info)
 		}
 	}

@@ -100,9 +100,15 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 		opts = append(opts, grpc.WithPerRPCCredentials(apiKey(cfg.APIKey)))
 	}
 
-	builder := newResolver(cfg.Addrs)
-	if len(cfg.FallbackAddrs) > 0 && serviceConfig != firstNode {
-		builder = fallbackResolver{builder, cfg.FallbackAddrs}
+	builder := resolver.Get("dns")
+	if len(cfg.Addrs) > 1 {
+		var state resolver.State
+		for _, addr := range cfg.Addrs {
+			state.Addresses = append(state.Addresses, resolver.Address{Addr: addr, ServerName: addr})
+		}
+		static := manual.NewBuilderWithScheme("liana")
+		static.InitialState(state)
+		builder = static
 	}
 
 	opts = append(opts, cfg.DialOptions...)
@@ -113,21 +119,6 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 		return nil, fmt.Errorf("liana: %w", err)
 	}
 	return ch, nil
-}
-
-// newResolver returns the resolver for a target whose endpoint is addrs[0].
-func newResolver(addrs []string) resolver.Builder {
-	if len(addrs) == 1 {
-		return resolver.Get("dns")
-	}
-
-	var state resolver.State
-	for _, addr := range addrs {
-		state.Addresses = append(state.Addresses, resolver.Address{Addr: addr, ServerName: addr})
-	}
-	static := manual.NewBuilderWithScheme("liana")
-	static.InitialState(state)
-	return static
 }
 
 func dialTCP(ctx context.Context, addr string) (net.Conn, error) {

@@ -17,10 +17,6 @@ type Config struct {
 	// Addrs lists the gRPC addresses of the nodes as host:port. If it has one element, calls are
 	// balanced over all IP addresses of that host.
 	Addrs []string
-	// FallbackAddrs lists the nodes of other regions, in the form of Addrs. They get calls only after no node of
-	// Addrs has been ready for half a second, and until one is ready again. The administrative services never
-	// use them.
-	FallbackAddrs []string
 	// TLS, if non-nil, enables TLS. An empty tls.Config trusts the system's certificate authorities.
 	TLS *tls.Config
 	// APIKey is sent with every call. It requires TLS unless all addresses are loopback addresses.
@@ -78,18 +74,11 @@ func (c *Config) validate() error {
 		return errors.New("liana: APIKey must be printable ASCII without spaces or line breaks")
 	}
 
-	if err := c.validateAddrs("Addrs", c.Addrs); err != nil {
-		return err
-	}
-	return c.validateAddrs("FallbackAddrs", c.FallbackAddrs)
-}
-
-func (c *Config) validateAddrs(field string, addrs []string) error {
-	for i, addr := range addrs {
+	for i, addr := range c.Addrs {
 		host, port, err := net.SplitHostPort(addr)
 		if err != nil || port == "" || strings.ContainsAny(addr, "/@, ") {
 			// Omit the address from the error, because it may be a URL that contains a password.
-			return fmt.Errorf("liana: %s[%d] must have the form host:port, such as 127.0.0.1:7400", field, i)
+			return fmt.Errorf("liana: Addrs[%d] must have the form host:port, such as 127.0.0.1:7400", i)
 		}
 		if c.loopbackOnly() && host != "" && host != "localhost" && !net.ParseIP(host).IsLoopback() {
 			return fmt.Errorf("liana: %s: %w", addr, ErrInsecureAPIKey)

@@ -133,7 +133,6 @@ class Driver:
                 tls = liana.TLS(ca=Path(r["ca_file"]).read_bytes()) if r.get("ca_file") else None  # noqa: ASYNC240
                 cls = liana.Client if self.blocking else liana.AsyncClient
                 options: Json = {"tls": tls, "api_key": r.get("api_key")}
-                options["fallback_addrs"] = r.get("fallback_addrs", [])
                 options["max_staleness"] = timedelta(milliseconds=r.get("max_staleness_ms", 0))
                 if r.get("max_waiting_calls"):
                     options["max_waiting_calls"] = r["max_waiting_calls"]

@@ -15,7 +15,6 @@ interface Request {
   timeout_ms?: number;
   max_staleness_ms?: number;
   addrs: string[];
-  fallback_addrs?: string[];
   ca_file?: string;
   api_key?: string;
   max_waiting_calls?: number;
@@ -89,7 +88,6 @@ function connect(r: Request): liana.Client {
   const end = () => observedCalls.set(r.client, observedCalls.get(r.client)! + 1);
   return new liana.Client({
     addresses: r.addrs,
-    fallbackAddresses: r.fallback_addrs,
     maxStalenessMs: r.max_staleness_ms,
     tls: r.ca_file ? { ca: readFileSync(r.ca_file) } : false,
     apiKey: r.api_key,

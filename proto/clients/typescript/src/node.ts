@@ -68,7 +68,6 @@ export class Node implements Member {
     readonly host: string,
     readonly ip: string,
     readonly port: string,
-    readonly fallback: boolean,
     options: NodeOptions,
   ) {
     this.#options = options;

@@ -13,11 +13,6 @@ import { type CallObserver, guardObserver } from "./observer";
 export interface ClientOptions {
   /** The gRPC addresses of 1 to 1,024 nodes, as host:port. A DNS name stands for all of its IP addresses. */
   readonly addresses: readonly string[];
-  /**
-   * Up to 1,024 addresses of nodes in other regions. They get calls only after no node of `addresses` has been serving
-   * for half a second, and until one is serving again.
-   */
-  readonly fallbackAddresses?: readonly string[] | undefined;
   /** The default of the read option `maxStalenessMs`, which is otherwise 0. */
   readonly maxStalenessMs?: number | undefined;
   /** Enables TLS. `true` trusts the default certificate authorities. */
@@ -50,7 +45,6 @@ export interface TlsOptions {
 
 const optionNames = [
   "addresses",
-  "fallbackAddresses",
   "maxStalenessMs",
   "tls",
   "apiKey",
@@ -73,15 +67,12 @@ const shortAttempts = 6;
 const healthTicks = 8;
 /** An idle client ends its streams, because they would keep the process from exiting. */
 const idleAfterTicks = 2;
-/** This delay keeps calls in the client's region while it opens or replaces its connections. */
-const fallbackAfterTicks = 4;
 const resolveIntervalMs = 30_000;
 const resolveAfterFailureMs = 1000;
 
 interface Target {
   readonly host: string;
   readonly port: string;
-  readonly fallback: boolean;
   nodes: Node[];
   resolving: boolean;
   resolvedAt: number;
@@ -103,8 +94,6 @@ const insecureKey = "without TLS, the API key is sent only to loopback addresses
  *
  * The monitor also drives three other mechanisms. A Witness finds dead connections to live nodes, Probes find a paused
  * node behind a proxy, and the Gate holds the calls during an outage.
- *
- * Fallback nodes are monitored like the others, but get calls only while none of the others is healthy.
  */
 export class Pool {
   protected readonly gate: Gate;
@@ -120,8 +109,6 @@ export class Pool {
   #monitor: NodeJS.Timeout | undefined;
   #ticks = 0;
   #idleTicks = 0;
-  /** The last tick in which a node other than a fallback node was healthy. */
-  #lastHealthyTick = 0;
   #closed = false;
 
   constructor(options: ClientOptions) {
@@ -131,7 +118,7 @@ export class Pool {
     }
 
     const { addresses, tls, apiKey, allowInsecureApiKey, timeoutMs, multiplexing } = options;
-    const { maxWaitingCalls = 1000, observer, fallbackAddresses = [] } = options;
+    const { maxWaitingCalls = 1000, observer } = options;
     if (!Number.isInteger(maxWaitingCalls) || maxWaitingCalls < 1) {
       throw invalid("maxWaitingCalls", `must be an integer of at least 1, got ${maxWaitingCalls}`);
     }
@@ -142,16 +129,13 @@ export class Pool {
     if (!Array.isArray(addresses) || addresses.length === 0 || addresses.length > maxAddresses) {
       throw invalid("addresses", `must be an array of 1 to ${maxAddresses} host:port addresses`);
     }
-    if (!Array.isArray(fallbackAddresses) || fallbackAddresses.length > maxAddresses) {
-      throw invalid("fallbackAddresses", `must be an array of at most ${maxAddresses} host:port addresses`);
-    }
     if (apiKey && /[^!-~]/.test(apiKey))
       throw invalid("apiKey", "must be printable ASCII without spaces or line breaks");
 
     this.#loopbackOnly = Boolean(apiKey) && !tls && !allowInsecureApiKey;
     this.#timeoutMs = checkTimeout(timeoutMs ?? 30_000);
     this.maxStalenessMs = checkMaxStaleness(options.maxStalenessMs ?? 0);
-    this.#targets = [...this.#parse(addresses, false), ...this.#parse(fallbackAddresses, true)];
+    this.#targets = this.#parse(addresses);
 
     const metadata = new Metadata();
     if (apiKey) metadata.set("authorization", `Bearer ${apiKey}`);
@@ -165,16 +149,16 @@ export class Pool {
     };
   }
 
-  #parse(addresses: readonly string[], fallback: boolean): Target[] {
+  #parse(addresses: readonly string[]): Target[] {
     return addresses.map((address, i) => {
-      const field = `${fallback ? "fallbackAddresses" : "addresses"}[${i}]`;
+      const field = `addresses[${i}]`;
       const [, ipv6, name, port] = /^(?:\[([\w:.]+)\]|([\w.-]+)):(\d{1,5})$/.exec(address) ?? [];
       const host = ipv6 ?? name;
       // The error omits the address, because it may be a URL that contains a password.
       if (!host || !port || +port > 65535) throw invalid(field, "must have the form host:port");
       if (this.#loopbackOnly && host !== "localhost" && !isLoopback(host)) throw invalid(field, insecureKey);
       const problem = "resolving the name";
-      return { host, port, fallback, nodes: [], resolving: false, resolvedAt: -Infinity, problem };
+      return { host, port, nodes: [], resolving: false, resolvedAt: -Infinity, problem };
     });
   }
 
@@ -232,7 +216,7 @@ export class Pool {
 
   /** Selects another node for a slow read, if one is serving and the budget allows it. */
   pickForHedge(slow: Node, policy: HedgePolicy): Node | undefined {
-    const usable = (node: Node) => node !== slow && this.#canUse(node, Health.Serving);
+    const usable = (node: Node) => node !== slow && node.is(Health.Serving);
     if (!this.#nodes.some(usable) || !policy.spend()) return undefined;
     return this.#balancer.pick(this.#nodes, true, usable, performance.now());
   }
@@ -241,23 +225,17 @@ export class Pool {
     this.#balancer.avoid(slow, performance.now());
   }
 
-  /** Reports whether a node has the given health and is in a region that may get calls. */
-  #canUse(node: Node, health: Health): boolean {
-    const fallingBack = this.#ticks - this.#lastHealthyTick >= fallbackAfterTicks;
-    return (!node.fallback || fallingBack) && node.is(health);
-  }
-
   #choose(kind: CallKind, leader: Node | undefined, failed: Node | undefined): Node {
-    if (leader && this.#canUse(leader, Health.Serving)) {
+    if (leader && leader.is(Health.Serving)) {
       this.#balancer.countWrite(leader);
       return leader;
     }
     const nodes = this.#nodes;
     for (let health = Health.Serving; health >= Health.Down; health--) {
-      const usable = (node: Node) => node !== failed && this.#canUse(node, health);
+      const usable = (node: Node) => node !== failed && node.is(health);
       const node = this.#balancer.pick(nodes, kind === "read", usable, performance.now());
       if (node) return node;
-      if (failed && this.#canUse(failed, health)) return failed;
+      if (failed && failed.is(health)) return failed;
     }
     // The server may have ended an old connection, so the retry should not have to wait for the monitor.
     for (const node of nodes) if (!node.reconnecting) node.probe();
@@ -305,7 +283,6 @@ export class Pool {
 
     const anyConnected = nodes.some((node) => node.connected);
     const healthy = nodes.filter((node) => node.is(Health.Serving) && node.silentTicks <= probeAfterTicks);
-    if (healthy.some((node) => !node.fallback)) this.#lastHealthyTick = this.#ticks;
     this.gate.tick(anyConnected, healthy.length > 0);
     this.#resolve();
   }
@@ -387,9 +364,9 @@ export class Pool {
   }
 
   #update(target: Target, ips: string[]): void {
-    const { host, port, fallback, nodes: old } = target;
+    const { host, port, nodes: old } = target;
     target.nodes = ips.map(
-      (ip) => old.find((node) => node.ip === ip) ?? new Node(host, ip, port, fallback, this.#nodeOptions),
+      (ip) => old.find((node) => node.ip === ip) ?? new Node(host, ip, port, this.#nodeOptions),
     );
     this.#nodes = this.#targets.flatMap(({ nodes }) => nodes);
     for (const node of target.nodes) if (!old.includes(node)) node.probe();

@@ -796,8 +796,6 @@ class Client(_BaseClient):
 
     Args:
         addrs: The nodes as host:port, in a list or separated by commas. A name may resolve to several nodes.
-        fallback_addrs: The nodes of other regions. They get calls only after no node of `addrs` has been up for
-            half a second, and until one is up again.
         max_staleness: The default of `with_max_staleness`.
         tls: Enables TLS.
         api_key: The key to send with every call. Without TLS, it is sent only to loopback addresses.
@@ -814,9 +812,9 @@ class Client(_BaseClient):
         self, addrs: str | Sequence[str], *, tls: TLS | None = None, api_key: str | None = None,
         allow_insecure_api_key: bool = False, timeout: float | timedelta = DEFAULT_TIMEOUT,
         max_waiting_calls: int | None = None, observer: CallObserver | None = None,
-        fallback_addrs: str | Sequence[str] = (), max_staleness: float | timedelta = 0,
+        max_staleness: float | timedelta = 0,
     ) -> None:
-        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, fallback_addrs, blocking=True)
+        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, blocking=True)
         super().__init__(Transport(pool), timeout, max_staleness, observer)
 
     def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
@@ -865,9 +863,9 @@ class AsyncClient(_BaseClient):
         self, addrs: str | Sequence[str], *, tls: TLS | None = None, api_key: str | None = None,
         allow_insecure_api_key: bool = False, timeout: float | timedelta = DEFAULT_TIMEOUT, multiplex: bool = True,
         max_waiting_calls: int | None = None, observer: CallObserver | None = None,
-        fallback_addrs: str | Sequence[str] = (), max_staleness: float | timedelta = 0,
+        max_staleness: float | timedelta = 0,
     ) -> None:
-        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, fallback_addrs)
+        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls)
         super().__init__(AsyncTransport(pool, multiplex), timeout, max_staleness, observer)
 
     async def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:

@@ -52,7 +52,6 @@ class Address(NamedTuple):
     host: str  # the name that the user gave, which TLS verifies
     port: int
     ip: str  # empty if the host is a name that has not been resolved
-    fallback: bool = False
 
 
 class CallStream(Protocol):

@@ -14,8 +14,6 @@ channel to each silent node, called a witness. A witness that responds replaces 
 Behind a proxy that balances calls, one channel reaches several nodes. If some probes get no response while later
 ones do, the channel is partly down, and attempts on it get a short time limit. gRPC cannot cancel a blocking call,
 so the monitor replaces the channel once to end the attempts that have no limit yet.
-
-Fallback nodes are monitored like the others, but get calls only while none of the others is up and responds.
 """
 
 import atexit
@@ -47,7 +45,6 @@ WITNESS_LIFE_TICKS = 24
 WITNESS_LEAD_TICKS = 3  # A node that resumes answers on both connections, but not at the same instant.
 PARTLY_DOWN_SECONDS = 60
 IDLE_AFTER_TICKS = 20
-FALLBACK_AFTER_TICKS = 4  # This keeps calls in the client's region while it opens or replaces its connections.
 # These are the seconds between DNS lookups if all nodes are up, and otherwise.
 RESOLVE_INTERVAL = 30
 RESOLVE_INTERVAL_AFTER_FAILURE = 1
@@ -56,9 +53,9 @@ DISCONNECT_SECONDS = 5
 _ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([\w.-]{1,253})):(\d{1,5})", re.ASCII)
 
 
-def _parse_addresses(addrs: str | Sequence[str], field: str) -> list[Address]:
+def _parse_addresses(addrs: str | Sequence[str]) -> list[Address]:
     texts = addrs.split(",") if addrs and isinstance(addrs, str) else addrs
-    return [_parse_address(text.strip(), f"{field}[{i}]") for i, text in enumerate(texts)]
+    return [_parse_address(text.strip(), f"addrs[{i}]") for i, text in enumerate(texts)]
 
 
 def _parse_address(text: str, field: str) -> Address:
@@ -82,18 +79,16 @@ class Pool:
 
     def __init__(
         self, addrs: str | Sequence[str], tls: TLS | None, api_key: str | None, allow_insecure: bool,
-        max_waiting_calls: int | None, fallback_addrs: str | Sequence[str] = (), blocking: bool = False,
+        max_waiting_calls: int | None, blocking: bool = False,
     ) -> None:
         if max_waiting_calls is not None and max_waiting_calls < 1:
             raise invalid("max_waiting_calls", f"got {max_waiting_calls}, but it must be at least 1")
         self._max_waiting_calls = max_waiting_calls
         self._blocking = blocking
 
-        self._seeds = _parse_addresses(addrs, "addrs")
+        self._seeds = _parse_addresses(addrs)
         if not self._seeds:
             raise invalid("addrs", "must contain at least one host:port address")
-        self._seeds += [seed._replace(fallback=True) for seed in _parse_addresses(fallback_addrs, "fallback_addrs")]
-        self._has_fallback = bool(fallback_addrs)
 
         if api_key and not re.fullmatch(r"[!-~]+", api_key):
             raise invalid("api_key", "must be printable ASCII without spaces or line breaks")
@@ -126,7 +121,6 @@ class Pool:
         self.hedging = HedgePolicy()
         self.gate = Gate(self._max_waiting_calls, holds_threads=self._blocking and not _gevent.active())
         self._active = self._monitoring = self._resolving = False
-        self._unhealthy_ticks = 0  # since a node other than a fallback node was up and responded
         self._monitor_id: object = None
         self._resolved_at = float("-inf")
         self._pid = os.getpid()
@@ -161,13 +155,9 @@ class Pool:
                     self._monitoring = True
                 nodes = self._nodes
 
-        leader = self.routes.leader(request) if write else None
-        if self._has_fallback and self._unhealthy_ticks < FALLBACK_AFTER_TICKS:
-            nodes = [node for node in nodes if not node.address.fallback]
-            leader = leader if leader in nodes else None
-
         if not nodes:
             return unavailable(f"no node has an address: {self._resolve_error}", sent=False)
+        leader = self.routes.leader(request) if write else None
         return self.balancer.pick(nodes, write, exclude, time.monotonic(), leader)
 
     def has_several_nodes(self) -> bool:
@@ -269,10 +259,6 @@ class Pool:
             if node not in self._nodes:
                 node.close()
         self._connect()
-
-        own = [node for node in self._nodes if not node.address.fallback]
-        healthy = any(node.up and node.silent_ticks <= PROBE_AFTER_TICKS for node in own)
-        self._unhealthy_ticks = 0 if healthy else self._unhealthy_ticks + 1
 
         usable = [node for node in self._nodes if not node.down and node.silent_ticks < UNREACHABLE_TICKS]
         self.gate.tick(disconnected=bool(self._nodes) and not usable)

@@ -50,8 +50,6 @@ import java.util.stream.Collectors;
  *
  * <p>If no node responds, the connections themselves may be dead, as after a NAT timeout. Each silent node then opens
  * a second connection, called a witness. It replaces the first one only if it responds while that stays silent.
- *
- * <p>Fallback nodes are monitored like the others, but get calls only while none of the others is healthy.
  */
 final class Cluster {
     static final int MAX_NODES = 1024;
@@ -59,8 +57,6 @@ final class Cluster {
     static final int PROBE_AFTER_TICKS = 3;
     private static final int RESET_AFTER_TICKS = 10;
     private static final int IDLE_AFTER_TICKS = 20;
-    /** This delay keeps calls in the client's region while it opens or replaces its connections. */
-    private static final int FALLBACK_AFTER_TICKS = 4;
     private static final int RESOLVE_TICKS = 240;
     static final int TICKS_PER_SECOND = 1000 / TICK_MILLIS;
     private static final Metadata.Key<String> AUTHORIZATION =
@@ -91,20 +87,17 @@ final class Cluster {
     private final SecureRandom random = new SecureRandom();
     private long ticks;
     private long lastBusyTick = -IDLE_AFTER_TICKS;
-    private long lastHealthyTick; // the last one in which a node other than a fallback node was healthy
     private boolean closed;
 
     Cluster(LianaClient.Builder config) {
         if (config.addresses.isEmpty() || config.addresses.size() > MAX_NODES) {
             throw new IllegalArgumentException("addresses: must have 1 to " + MAX_NODES + " host:port elements");
         }
-        if (config.fallbackAddresses.size() > MAX_NODES) {
-            throw new IllegalArgumentException("fallbackAddresses: must have at most " + MAX_NODES + " elements");
-        }
 
         boolean loopbackOnly = !config.apiKey.isEmpty() && config.tls == null && !config.allowInsecureApiKey;
-        addEndpoints(config.addresses, false, loopbackOnly);
-        addEndpoints(config.fallbackAddresses, true, loopbackOnly);
+        for (int i = 0; i < config.addresses.size(); i++) {
+            endpoints.add(new Endpoint(i, config.addresses.get(i), loopbackOnly));
+        }
         credentials = config.tls != null ? config.tls : InsecureChannelCredentials.create();
         apiKey = config.apiKey;
         observer = config.observer;
@@ -121,12 +114,6 @@ final class Cluster {
         gate = new Gate(loop, config.maxWaitingCalls, this::disconnected);
         loop.execute(() -> endpoints.forEach(this::resolve));
         loop.scheduleWithFixedDelay(this::tick, TICK_MILLIS, TICK_MILLIS, MILLISECONDS);
-    }
-
-    private void addEndpoints(List<String> addresses, boolean fallback, boolean loopbackOnly) {
-        for (int i = 0; i < addresses.size(); i++) {
-            endpoints.add(new Endpoint(i, addresses.get(i), fallback, loopbackOnly));
-        }
     }
 
     /** The pool adds a thread while a callback waits for a call or a future, so such callbacks cannot exhaust it. */
@@ -273,26 +260,20 @@ final class Cluster {
 
     /** Returns the node for an attempt. If none is reachable, it returns null and retries the task when one is. */
     Node pick(Task task, boolean read, Node leader, Node failed) {
-        if (leader != null && canUse(leader, State.SERVING)) {
+        if (leader != null && leader.is(State.SERVING)) {
             balancer.countWrite(leader);
             return leader;
         }
         long now = System.nanoTime();
-        Node node = balancer.pick(read, n -> canUse(n, State.SERVING), failed, now);
+        Node node = balancer.pick(read, n -> n.is(State.SERVING), failed, now);
         if (node == null) {
             // A node that is not serving may still serve some shards, or can at least return a more specific error.
-            node = balancer.pick(read, n -> canUse(n, State.NOT_SERVING), failed, now);
+            node = balancer.pick(read, n -> n.is(State.NOT_SERVING), failed, now);
         }
         if (node == null) {
             waiting.add(task);
         }
         return node;
-    }
-
-    /** Reports whether a node is in a state and in a region that may get calls. */
-    private boolean canUse(Node node, State state) {
-        boolean fallingBack = ticks - lastHealthyTick >= FALLBACK_AFTER_TICKS;
-        return (!node.fallback || fallingBack) && node.is(state);
     }
 
     /** A client that is still making its first attempt to connect does not count, so it accepts any burst. */
@@ -309,7 +290,7 @@ final class Cluster {
     boolean onlyUnhealthyNodes() {
         boolean connected = false;
         for (Node node : nodes) {
-            if (node.healthy()) {
+            if (node.state == State.SERVING && node.silentTicks <= PROBE_AFTER_TICKS) {
                 return false;
             }
             connected |= node.state != State.UNREACHABLE;
@@ -323,7 +304,7 @@ final class Cluster {
 
     /** Returns another node for a slow read, or null if there is none or the budget is used up. */
     Node pickForHedge(Node slow) {
-        Predicate<Node> usable = n -> n != slow && canUse(n, State.SERVING);
+        Predicate<Node> usable = n -> n != slow && n.is(State.SERVING);
         if (nodes.stream().noneMatch(usable) || !hedging.spend()) {
             return null;
         }
@@ -430,7 +411,7 @@ final class Cluster {
         }
 
         for (InetAddress ip : added) {
-            var node = new Node(this, new InetSocketAddress(ip, endpoint.port), endpoint);
+            var node = new Node(this, new InetSocketAddress(ip, endpoint.port), endpoint.address);
             endpoint.nodes.add(node);
             // A random order keeps clients from visiting the nodes in step.
             nodes.add(ThreadLocalRandom.current().nextInt(nodes.size() + 1), node);
@@ -468,12 +449,6 @@ final class Cluster {
             }
             anySilent |= n.silentTicks >= PROBE_AFTER_TICKS;
             n.received = n.responded = false;
-        }
-
-        if (nodes.stream().anyMatch(n -> !n.fallback && n.healthy())) {
-            lastHealthyTick = ticks;
-        } else if (ticks - lastHealthyTick == FALLBACK_AFTER_TICKS) {
-            wakeWaiting();
         }
 
         gate.tick(responding);

@@ -18,23 +18,21 @@ final class Endpoint {
     final String address;
     final int port;
     final boolean literal;
-    final boolean fallback;
     final List<Node> nodes = new ArrayList<>();
     boolean resolving;
     String error = "the name has not been resolved yet";
     private final String host;
     private final boolean loopbackOnly;
 
-    Endpoint(int index, String address, boolean fallback, boolean loopbackOnly) {
+    Endpoint(int index, String address, boolean loopbackOnly) {
         Matcher m = ADDRESS.matcher(address);
         port = m.matches() ? Integer.parseInt(m.group(3)) : 0;
         if (port < 1 || port > 65535) {
             // The error omits the address, because that may be a URL with a password.
-            String field = (fallback ? "fallbackAddresses[" : "addresses[") + index + "]";
-            throw new IllegalArgumentException(field + ": must have the form host:port, such as 127.0.0.1:7400");
+            throw new IllegalArgumentException(
+                    "addresses[" + index + "]: must have the form host:port, such as 127.0.0.1:7400");
         }
         this.address = address;
-        this.fallback = fallback;
         this.loopbackOnly = loopbackOnly;
         host = m.group(1) != null ? m.group(1) : m.group(2);
         InetAddress ip = NetUtil.createInetAddressFromIpAddressString(host);

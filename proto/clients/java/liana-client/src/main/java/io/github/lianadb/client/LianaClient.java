@@ -84,7 +84,6 @@ public class LianaClient extends Liana implements AutoCloseable {
     /** Configures a client. An invalid setting throws {@link IllegalArgumentException}. */
     public static final class Builder {
         final List<String> addresses;
-        List<String> fallbackAddresses = List.of();
         CallObserver observer;
         int maxWaitingCalls; // It is 0 if the defaults apply.
         ChannelCredentials tls;
@@ -97,15 +96,6 @@ public class LianaClient extends Liana implements AutoCloseable {
 
         private Builder(List<String> addresses) {
             this.addresses = List.copyOf(addresses);
-        }
-
-        /**
-         * Sets the addresses of the nodes in other regions. They get calls only after none of the builder's own
-         * addresses has been serving for half a second, and until one is serving again.
-         */
-        public Builder fallbackAddresses(List<String> addresses) {
-            fallbackAddresses = List.copyOf(addresses);
-            return this;
         }
 
         /** Enables TLS with the JVM's certificate authorities. */

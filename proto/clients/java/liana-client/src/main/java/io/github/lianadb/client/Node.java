@@ -59,7 +59,6 @@ final class Node extends Balancer.Member {
     private static final int MAX_PROBES = 12;
 
     final InetSocketAddress address;
-    final boolean fallback;
     State state = State.UNREACHABLE;
     String detail = "no response yet";
     int calls; // calls and watches in flight
@@ -83,11 +82,10 @@ final class Node extends Balancer.Member {
     private int failedProbes;
     private boolean closed;
 
-    Node(Cluster cluster, InetSocketAddress address, Endpoint endpoint) {
+    Node(Cluster cluster, InetSocketAddress address, String authority) {
         this.cluster = cluster;
         this.address = address;
-        fallback = endpoint.fallback;
-        authority = endpoint.address;
+        this.authority = authority;
         channel = cluster.newChannel(address, authority);
         probe();
     }
@@ -100,11 +98,6 @@ final class Node extends Balancer.Member {
             probe();
         }
         return state == wanted;
-    }
-
-    /** Reports whether the node is serving and has responded recently. */
-    boolean healthy() {
-        return state == State.SERVING && silentTicks <= Cluster.PROBE_AFTER_TICKS;
     }
 
     /** Starts a gRPC call. If the request is null, the stream stays open for sending. */

@@ -137,7 +137,7 @@ public final class Driver {
     }
 
     private void connect(Request r) {
-        var builder = LianaClient.builder(r.addrs).fallbackAddresses(r.fallbackAddrs).apiKey(r.apiKey);
+        var builder = LianaClient.builder(r.addrs).apiKey(r.apiKey);
         if (r.maxStalenessMs != null) {
             builder.maxStaleness(Duration.ofMillis(r.maxStalenessMs));
         }

@@ -20,7 +20,6 @@ final class Request {
     long timeoutMs;
     Long maxStalenessMs;
     List<String> addrs = List.of();
-    List<String> fallbackAddrs = List.of();
     String caFile = "";
     String apiKey = "";
     String token = "";

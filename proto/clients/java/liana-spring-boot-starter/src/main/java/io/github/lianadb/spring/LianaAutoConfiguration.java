@@ -29,7 +29,6 @@ public class LianaAutoConfiguration {
     LianaClient lianaClient(LianaProperties properties, MicrometerObserver observer, Environment environment,
             ObjectProvider<LianaClientCustomizer> customizers) {
         var builder = LianaClient.builder(properties.addresses())
-                .fallbackAddresses(properties.fallbackAddresses())
                 .maxStaleness(properties.maxStaleness())
                 .timeout(properties.timeout())
                 .apiKey(properties.apiKey())

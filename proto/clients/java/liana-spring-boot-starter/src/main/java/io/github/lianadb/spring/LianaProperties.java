@@ -11,7 +11,6 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * The settings under "liana". An unknown setting stops the application, because a misspelled one could disable TLS.
  *
  * @param addresses The gRPC addresses of the nodes as host:port. A DNS name stands for all of its IP addresses.
- * @param fallbackAddresses The addresses of the nodes in other regions. They get calls only while no other is serving.
  * @param maxStaleness How old the result of a read may be while no newer copy can be reached: 0, or 1s to 24h.
  * @param timeout The time limit of a call, including its retries. Allow 5 seconds or more for a leader election.
  * @param apiKey The API key. It requires TLS or loopback addresses.
@@ -25,7 +24,6 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 @ConfigurationProperties(prefix = "liana", ignoreUnknownFields = false)
 public record LianaProperties(
         @DefaultValue("127.0.0.1:7400") List<String> addresses,
-        @DefaultValue List<String> fallbackAddresses,
         @DefaultValue("0s") Duration maxStaleness,
         @DefaultValue("30s") Duration timeout,
         @DefaultValue("") String apiKey,

@@ -193,7 +193,6 @@ class StarterTest {
         "liana.api-key=two words, apiKey",
         "liana.session-header=two words, liana.session-header",
         "liana.max-waiting-calls=-1, maxWaitingCalls",
-        "liana.fallback-addresses=nowhere, fallbackAddresses[0]",
         "liana.max-staleness=2d, maxStaleness",
         "liana.timeout=0s, timeout"})
     void invalidPropertyStopsTheApplication(String property, String message) {
