@@ -57,7 +57,6 @@ type backlog struct {
 	limit               int // the client's max_waiting_calls
 	calls               sync.WaitGroup
 	succeeded, rejected atomic.Int64
-	unknown             atomic.Int64 // writes that a blocking client has shed after it had sent them
 }
 
 func newBacklog(a actor, limit int, addrs ...string) *backlog {
@@ -86,20 +85,14 @@ func (b *backlog) send(req request) {
 		return
 	}
 	e, ok := errors.AsType[*protocol.Error](err)
-	unknown := ok && e.Kind == "outcome_unknown"
-	rejected := ok && e.Kind == "unavailable" && e.Reason == "TOO_MANY_WAITING_CALLS"
-	if !unknown && !rejected {
+	if !ok || e.Kind != "unavailable" || e.Reason != "TOO_MANY_WAITING_CALLS" {
 		b.fatalf("%s: got the error %v, want success or TOO_MANY_WAITING_CALLS", describe(req), err)
 	}
 	message := strings.ToLower(strings.ReplaceAll(e.Message, "_", ""))
 	if !strings.Contains(message, strconv.Itoa(b.limit)) || !strings.Contains(message, "maxwaitingcalls") {
 		b.fatalf("the error does not name the limit and its option: %v", e)
 	}
-	if unknown {
-		b.unknown.Add(1)
-	} else {
-		b.rejected.Add(1)
-	}
+	b.rejected.Add(1)
 }
 
 // burst reports whether three times as many concurrent calls as the limit have all succeeded.
@@ -123,8 +116,8 @@ func (b *backlog) drain() int {
 	return succeeded
 }
 
-// During an outage, a client rejects the calls above its limit without sending them. A blocking client also
-// sheds those that it has sent, and reports their unknown outcome. The others succeed when the cluster returns.
+// During an outage, a client rejects the calls above its limit without sending them. The others succeed when
+// the cluster returns.
 func testWaitingLimit(sc *scenario) {
 	const limit = 7
 	addrs := sc.cluster.Addrs()
@@ -157,58 +150,38 @@ func testWaitingLimit(sc *scenario) {
 	sc.each(func(a actor) {
 		for i, b := range backlogs[a.index] {
 			applied := b.drain()
-			unknown := int(b.unknown.Load())
-			value, err := strconv.Atoi(b.call(a.incr(i)).Value)
-			a.check(err)
-			if got := value - 1; got < applied || got > applied+unknown {
-				a.fatalf("%d increments were applied, but %d have succeeded and %d have an unknown outcome",
-					got, applied, unknown)
-			}
+			b.want(a.incr(i), response{Value: strconv.Itoa(applied + 1)})
 		}
 	})
 }
 
-// A leaderlessNode counts the attempts that it rejects until it recovers. It always answers reads of
+// A leaderlessNode rejects reads until it recovers. It always answers reads of
 // favorites, as if they were on another shard.
 type leaderlessNode struct {
 	pb.UnimplementedGraphServer
 	recovered atomic.Bool
-	attempts  atomic.Int64
 }
 
 func (n *leaderlessNode) HasEdge(_ context.Context, req *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
 	if n.recovered.Load() || req.GetType() == "favorite" {
 		return &pb.HasEdgeResponse{}, nil
 	}
-	n.attempts.Add(1)
-	rejection, err := status.New(codes.Unavailable, "the shard has no leader").WithDetails(&errdetails.ErrorInfo{
-		Domain: "liana.dev", Reason: "NO_LEADER", Metadata: map[string]string{"retryable": "true"},
+	return nil, retryableError("NO_LEADER")
+}
+
+// retryableError returns the error with which a node reports a reason that has the code UNAVAILABLE.
+func retryableError(reason string) error {
+	rejection, err := status.New(codes.Unavailable, "the shard is unavailable").WithDetails(&errdetails.ErrorInfo{
+		Domain: "liana.dev", Reason: reason, Metadata: map[string]string{"retryable": "true"},
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return nil, rejection.Err()
+	return rejection.Err()
 }
 
-// Waiting calls do not poll separately, and all of them continue when one gets an answer.
-func testSharedWaiting(sc *scenario) {
-	const waiting = 80
-	sc.each(func(a actor) {
-		n := &leaderlessNode{}
-		b := newBacklog(a, waiting, serveFakeNode(a, n))
-		b.fill(a.edge("has", 0, "like", 0))
-		a.eventually("most waiting calls make no attempt for a second", func() bool {
-			before := n.attempts.Load()
-			time.Sleep(time.Second)
-			return n.attempts.Load()-before < waiting/2
-		})
-		n.recovered.Store(true)
-		b.drain()
-	})
-}
-
-// The calls that wait for one shard do not block the calls to another.
-func testOneShardDown(sc *scenario) {
+// The calls that wait for the election of one shard succeed, and do not block the calls to another.
+func testSlowElection(sc *scenario) {
 	sc.each(func(a actor) {
 		n := &leaderlessNode{}
 		a = a.connectTo(serveFakeNode(a, n))

@@ -73,8 +73,8 @@ func TestClients(t *testing.T) {
 		s.run(t, "Fields", testFields)
 		s.run(t, "MaxStaleness", testMaxStaleness)
 		s.run(t, "JobOfList", testJobOfList)
-		s.run(t, "SharedWaiting", testSharedWaiting)
-		s.run(t, "OneShardDown", testOneShardDown)
+		s.run(t, "SlowElection", testSlowElection)
+		s.run(t, "ShardDownRetry", testShardDownRetry)
 	})
 	t.Run("Plain", func(t *testing.T) {
 		traces := startCollector(t)
@@ -122,6 +122,10 @@ func TestClients(t *testing.T) {
 			})}
 			s.run(t, "ConnectionAge", testConnectionAge)
 		})
+	})
+	t.Run("Unreplicated", func(t *testing.T) {
+		s.cluster = clustertest.Start(t, clustertest.Options{Schema: schema(), Shards: 3, Replication: 1})
+		s.run(t, "ShardDown", testShardDown)
 	})
 	t.Run("Secure", func(t *testing.T) {
 		s.cluster = clustertest.Start(t, clustertest.Options{

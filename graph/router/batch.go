@@ -86,6 +86,10 @@ func (r *Router) routeItems(
 			}
 		}
 
+		if len(remaining) > 0 && r.allDown(remaining, slotAt) {
+			err = graph.ErrShardDown
+			break
+		}
 		if len(remaining) == 0 || !retries.next(ctx) {
 			break
 		}

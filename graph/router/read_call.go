@@ -61,10 +61,18 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 		if len(remaining) == 0 {
 			break
 		}
+		slices.Sort(remaining)
+
+		if r.allDown(remaining, c.slotAt) {
+			retries.attempt++ // The read tries the remaining copies without waiting for a leader.
+			if retries.attempt >= downAttempts {
+				return nil, graph.ErrShardDown
+			}
+			continue
+		}
 		if err := r.retryRead(ctx, &retries, a.progress.retryErr); err != nil {
 			return nil, err
 		}
-		slices.Sort(remaining)
 	}
 
 	return r.mergeTokens(readKind(c.opts), c.tokens)

@@ -43,6 +43,8 @@ type Config struct {
 	Zone func(node string) string
 	// Regions may be nil if the cluster never has regions.
 	Regions Regions
+	// IsDown, if non-nil, reports whether another node has been failing for some time. It must not block.
+	IsDown func(node string) bool
 	// Service returns a client for another node.
 	Service func(node string) (Service, error)
 	// Writable, if non-nil, is called before a write is routed. Its error rejects the write.
@@ -67,7 +69,7 @@ type Router struct {
 	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking]
 	started    time.Time // base of the monotonic times in marks, choices and remotes
 
-	leadsAll, servesAll, cutOff recentAnswer
+	leadsAll, servesAll, cutOff, haveQuorum recentAnswer
 
 	choices      [graph.MaxShards]atomic.Pointer[replicaChoice]
 	remotes      sync.Map // maps a node ID to its *remoteNode
@@ -267,6 +269,9 @@ func (r *Router) routeOne(
 		}
 
 		r.observeResponse(id, node, err)
+		if r.isDown(slot) {
+			return graph.ErrShardDown
+		}
 		if !retries.next(ctx) {
 			return err
 		}

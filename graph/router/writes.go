@@ -27,6 +27,11 @@ func (r *Router) Mutate(
 	if err := r.meta.NormalizeMutations(s, ms); err != nil {
 		return nil, nil, err
 	}
+	if wait == graph.WaitBoth {
+		if err := r.checkDestinations(s, ms); err != nil {
+			return nil, nil, err
+		}
+	}
 	// Shed load before the check for hidden vertices, because that check may call other nodes.
 	if err := r.admission.limiter(len(ms), ms[0].Single).Shed(ctx); err != nil {
 		return nil, nil, err

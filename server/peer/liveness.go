@@ -34,6 +34,8 @@ type liveness struct {
 	responsive atomic.Pointer[responsivePeriod]
 	// confirmed is true from a successful probe until one fails or gets no response in time.
 	confirmed atomic.Bool
+	// failingSince is when the first probe started that has failed or is overdue. A successful probe resets it to nil.
+	failingSince atomic.Pointer[time.Time]
 	// late is signaled when a probe has waited for one probeInterval.
 	late chan struct{}
 	stop context.CancelFunc
@@ -71,11 +73,12 @@ func (l *liveness) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		// Ignore connection errors, which calls detect on their own. Marking the node as unresponsive
 		// would cancel the calls in flight, which a node that is shutting down can still complete.
-		err := l.probe(ctx)
+		start := time.Now()
+		err := l.probe(ctx, start)
 		if status.Code(err) != codes.Unavailable && l.unresponsive() {
 			l.markResponsive()
 		}
-		l.confirmed.Store(err == nil)
+		l.record(start, err == nil)
 
 		pause := probeInterval
 		if l.unresponsive() {
@@ -85,10 +88,20 @@ func (l *liveness) run(ctx context.Context) {
 	}
 }
 
+// record notes whether the probe that began at start has succeeded.
+func (l *liveness) record(start time.Time, ok bool) {
+	l.confirmed.Store(ok)
+	if ok {
+		l.failingSince.Store(nil)
+	} else {
+		l.failingSince.CompareAndSwap(nil, &start)
+	}
+}
+
 // probe sends a health check and marks the node as unresponsive if the response is late. It uses
 // several short timers instead of one deadline, so that a pause of the local process expires only
 // one timer and is not mistaken for a failure of the remote node.
-func (l *liveness) probe(ctx context.Context) error {
+func (l *liveness) probe(ctx context.Context, start time.Time) error {
 	result := make(chan error, 1)
 	go func() {
 		_, err := healthpb.NewHealthClient(l.conn).Check(ctx, &healthpb.HealthCheckRequest{})
@@ -106,7 +119,7 @@ func (l *liveness) probe(ctx context.Context) error {
 		}
 	}
 
-	l.confirmed.Store(false)
+	l.record(start, false)
 	l.responsive.Load().end()
 	return <-result
 }

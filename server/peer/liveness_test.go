@@ -89,8 +89,11 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 		})
 	}
 	wg.Wait()
+	poll.Until(t, "the node is down", func() bool { return pool.IsDown("b") })
+
 	resume()
 	awaitWrite()
+	poll.Until(t, "the node is no longer down", func() bool { return !pool.IsDown("b") })
 }
 
 func TestIdleConnectionsDoNotLockOutNodes(t *testing.T) {

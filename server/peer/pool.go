@@ -106,6 +106,17 @@ func (p *Pool) IsReachable(node string) bool {
 	return err == nil && c.liveness.confirmed.Load()
 }
 
+// IsDown reports whether a node has answered no liveness probe for graph.LeaderTimeout.
+func (p *Pool) IsDown(node string) bool {
+	c, err := p.Client(node)
+	if err != nil {
+		return false
+	}
+
+	since := c.liveness.failingSince.Load()
+	return since != nil && time.Since(*since) >= graph.LeaderTimeout
+}
+
 // Service returns the client of a node as a router.Service.
 func (p *Pool) Service(node string) (router.Service, error) {
 	c, err := p.Client(node)

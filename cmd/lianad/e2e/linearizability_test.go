@@ -176,6 +176,7 @@ func nothingChanged(err error) bool {
 	reason, _ := reasonOf(err)
 	return slices.Contains([]string{
 		"UNREACHABLE", "OVERLOADED", "NO_LEADER", "SHARD_FAILED", "NOT_READY", "STOPPING", "DEADLINE_EXCEEDED",
+		"SHARD_DOWN",
 	}, reason)
 }
 

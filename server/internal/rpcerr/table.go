@@ -118,6 +118,7 @@ var rules = []rule{
 	{graph.ErrTrimmed, "CHANGES_TRIMMED", codes.OutOfRange, never, short},
 	{graph.ErrSchemaChanged, "SCHEMA_CHANGED", codes.Unavailable, soon, hidden},
 	{graph.ErrNotFresh, "TOKEN_NOT_REACHED", codes.Unavailable, soon, short},
+	{graph.ErrShardDown, "SHARD_DOWN", codes.Unavailable, later, hidden},
 	{graph.ErrPrimaryUnreachable, "NO_LEADER/primary_unreachable", codes.Unavailable, soon, hidden},
 	{graph.ErrUnreachable, "UNREACHABLE", codes.Unavailable, soon, hidden},
 	{graph.ErrConnectionLost, "CONNECTION_LOST", codes.Unavailable, soon, hidden},

@@ -10,6 +10,7 @@ package clustertest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"os"
@@ -28,6 +29,8 @@ import (
 type Options struct {
 	// Shards is the number of shards, or 0 for the default.
 	Shards int
+	// Replication is the number of replicas of each shard. The default is 3, which gives every node one.
+	Replication int
 	// Args holds additional flags of "lianad start", such as "--redis" and its value.
 	Args []string
 	// Config is the text of a configuration file. It must not set "tls" or "auth" if Secure is true.
@@ -39,8 +42,8 @@ type Options struct {
 	Secure bool
 }
 
-// Cluster is a running cluster in which every node has a replica of every shard. Call its methods from
-// the goroutine of the test that started it, or of a subtest that is not parallel.
+// Cluster is a running cluster. Call its methods from the goroutine of the test that started it, or of a subtest
+// that is not parallel.
 type Cluster struct {
 	Nodes []*Node
 	Credentials
@@ -74,7 +77,8 @@ func Start(t testing.TB, opts Options) *Cluster {
 		common = append(common, "--schema", testenv.WriteFile(t, "schema.yaml", opts.Schema))
 	}
 
-	c.Nodes = Form(t, Layout{Nodes: 3, Replication: 3, Shards: opts.Shards}, func(flags ...string) *Node {
+	layout := Layout{Nodes: 3, Replication: cmp.Or(opts.Replication, 3), Shards: opts.Shards}
+	c.Nodes = Form(t, layout, func(flags ...string) *Node {
 		return startNode(t, c.Credentials, slices.Concat(flags, common, opts.Args))
 	})
 	c.Client = c.Connect(t, client.Config{Addrs: c.Addrs()})

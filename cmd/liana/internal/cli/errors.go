@@ -133,7 +133,7 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	case reason == "NO_LEADER" && info.Metadata["cause"] == "primary_unreachable":
 		return "to accept older data, use --max-staleness with more than the lag that liana status shows; " +
 			"if the primary region is lost, see: liana cluster promote --help"
-	case reason == "NO_LEADER" || reason == "UNREACHABLE":
+	case reason == "NO_LEADER" || reason == "UNREACHABLE" || reason == "SHARD_DOWN":
 		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: " +
 			"liana cluster status"
 	case reason == "OUTCOME_UNKNOWN":

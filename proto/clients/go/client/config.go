@@ -26,9 +26,9 @@ type Config struct {
 	// RetryTimeout is how long a call is retried if its context has no deadline. It does not
 	// interrupt an attempt. The default is 30 seconds.
 	RetryTimeout time.Duration
-	// MaxWaitingCalls limits the pending calls while no node is connected or no call has been answered for a
-	// second. Further calls are not sent, and fail with ErrUnavailable and the reason TOO_MANY_WAITING_CALLS.
-	// The default is 1,000. There is no limit while the cluster responds.
+	// MaxWaitingCalls limits the pending calls once no call has been answered for a second. Further calls are
+	// not sent, and fail with ErrUnavailable and the reason TOO_MANY_WAITING_CALLS. The default is 1,000.
+	// There is no limit while the cluster answers.
 	MaxWaitingCalls int
 	// MaxStaleness is the default of [Client.WithMaxStaleness]. It does not apply to generated stubs.
 	MaxStaleness time.Duration

@@ -40,7 +40,7 @@ type Conn struct {
 	routes            routeTable
 	writers           writerPool
 	attempts          attemptSet
-	gate              gate
+	limit             callLimit
 	reached           atomic.Bool // a call has reached a node
 	stop              context.CancelFunc
 	monitors          goroutines.Group
@@ -98,12 +98,12 @@ func (c *Conn) Invoke(ctx context.Context, name string, req, reply any, opts ...
 }
 
 // run makes all attempts of a unary call.
-func (c *call) run(ctx context.Context, req, reply any) error {
-	if c.gated {
-		if err := c.enter(ctx); err != nil {
+func (c *call) run(ctx context.Context, req, reply any) (err error) {
+	if c.limited {
+		if err := c.conn.limit.enter(c.conn.cfg.MaxWaitingCalls); err != nil {
 			return err
 		}
-		defer c.leave()
+		defer func() { c.conn.limit.leave(err) }()
 	}
 
 	if !c.readOnly {
@@ -133,7 +133,7 @@ type call struct {
 
 	abandoned   int  // the retries that followed an abandoned attempt
 	hasID       bool // the request has a request ID or a writer
-	isBatch     bool // a successful response may hold nothing but failed items
+	shardDown   bool // a node has answered with SHARD_DOWN
 	traceparent string
 }
 
@@ -178,15 +178,9 @@ func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure 
 		if failure = requestError(req, err); failure.temporary() || failure.ambiguous() {
 			c.conn.routes.update(req, used, "", nil) // Let the next attempt go to any node.
 		}
-		if c.gated {
-			c.conn.gate.record(failure)
-		}
 		return sent, failure
 	}
 
-	if c.gated && !c.isBatch {
-		c.conn.gate.record(nil)
-	}
 	if routed && c.node != nil {
 		c.conn.routes.update(req, used, c.node.addr, response.GetHint())
 	}
@@ -281,7 +275,7 @@ func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err 
 // method describes how an RPC is routed and retried.
 type method struct {
 	balanced    bool
-	gated       bool // retries wait at the gate
+	limited     bool // the call counts toward Config.MaxWaitingCalls, and does not wait for a shard that is down
 	readOnly    bool
 	repeatable  bool                         // the write is safe to retry without a writer
 	writerField protoreflect.FieldDescriptor // nil if the request has no such field
@@ -313,7 +307,7 @@ func loadMethods() map[string]method {
 					repeatable:  slices.Contains(repeatable, m.Name()),
 					writerField: m.Input().Fields().ByName("writer"),
 				}
-				entry.gated = entry.balanced && service.Name() != "Changes"
+				entry.limited = entry.balanced && service.Name() != "Changes"
 				if entry.balanced && entry.readOnly {
 					entry.latency = newLatencyAverage()
 				}

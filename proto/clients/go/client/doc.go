@@ -41,7 +41,8 @@
 // proxy that balances calls, it notices a paused node by its unanswered health checks. For the next minute, it
 // retries reads and writes with an ID if an attempt takes half a second.
 //
-// While the cluster is down, calls wait together instead of retrying separately. See Config.MaxWaitingCalls.
+// While the whole cluster is down, up to Config.MaxWaitingCalls calls wait for it. If only some shards are
+// down, the calls that need them fail promptly with [ErrUnavailable] and the reason SHARD_DOWN.
 //
 // # Retries
 //

@@ -44,8 +44,8 @@ var (
 	ErrVertexBusy = errors.New("the vertex has another job")
 	// ErrUnauthorized means that the API key is missing, is invalid or does not permit the call.
 	ErrUnauthorized = errors.New("unauthorized")
-	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended, or that
-	// Config.MaxWaitingCalls calls were already waiting for it.
+	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended, that a
+	// shard is down, or that Config.MaxWaitingCalls calls were already waiting for it.
 	ErrUnavailable = errors.New("the cluster is unavailable")
 	// ErrOldTimeline means that a page or resume token is from before a restore or from another cluster.
 	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
@@ -154,10 +154,9 @@ func (e *Error) temporary() bool {
 	return e.Code == codes.Unavailable || e.Metadata["retryable"] == "true"
 }
 
-// conclusive reports whether e, which may be nil, shows that the cluster serves calls. That includes a rejection
-// because of a limit, since such a call must follow the server's retry delay instead of the gate.
+// conclusive reports whether e, which may be nil, shows that the cluster serves calls.
 func (e *Error) conclusive() bool {
-	if e == nil || e.Code == codes.ResourceExhausted {
+	if e == nil {
 		return true
 	}
 	return !e.temporary() && !e.ambiguous()

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
@@ -26,16 +25,15 @@ const (
 	proxyProbes = 3
 )
 
-// monitor detects failures that gRPC does not report, until ctx is done. See channel, attemptSet and gate.
+// monitor detects failures that gRPC does not report, until ctx is done. See channel, attemptSet and callLimit.
 func (c *Conn) monitor(ctx context.Context) {
 	defer c.ready.witness.close()
 	defer c.all.witness.close()
-	defer c.gate.open()
 	for sleep(ctx, monitorTick) == nil {
 		c.checkChannel(ctx, c.ready)
 		c.checkChannel(ctx, c.all)
 		c.attempts.tick()
-		c.gate.tick(c.all.GetState() == connectivity.TransientFailure && c.ready.GetState() != connectivity.Ready)
+		c.limit.tick()
 	}
 }
 

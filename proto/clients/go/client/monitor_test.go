@@ -178,8 +178,8 @@ func TestWaitingCallsEnd(t *testing.T) {
 		bounded.Wait()
 		_ = c.Close()
 		patient.Wait()
-		if took := time.Since(start); took > 3*time.Second || c.conn.gate.pending.Load() != 0 {
-			t.Errorf("the calls took %v, and %d are still pending", took, c.conn.gate.pending.Load())
+		if took := time.Since(start); took > 3*time.Second || c.conn.limit.pending.Load() != 0 {
+			t.Errorf("the calls took %v, and %d are still pending", took, c.conn.limit.pending.Load())
 		}
 	})
 }

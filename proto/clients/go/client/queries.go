@@ -258,11 +258,12 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (TraversalResult, er
 
 // traverse makes all attempts of a traversal. An interrupted stream cannot be resumed, so each retry starts
 // from the beginning.
-func (c *call) traverse(ctx context.Context, req *pb.TraverseRequest) ([]Reached, *pb.TraverseEnd, error) {
-	if err := c.enter(ctx); err != nil {
+func (c *call) traverse(ctx context.Context, req *pb.TraverseRequest) (_ []Reached, _ *pb.TraverseEnd, err error) {
+	if err := c.conn.limit.enter(c.conn.cfg.MaxWaitingCalls); err != nil {
 		return nil, nil, err
 	}
-	defer c.leave()
+	defer func() { c.conn.limit.leave(err) }()
+
 	for {
 		vertices, end, err := c.traverseOnce(ctx, req)
 		if e, ok := asError(err); !ok || !e.temporary() || !c.wait(ctx, e) {
@@ -290,7 +291,6 @@ func (c *call) traverseOnce(ctx context.Context, req *pb.TraverseRequest) ([]Rea
 		if err := s.RecvMsg(&resp); err != nil {
 			return nil, nil, err
 		}
-		c.conn.gate.record(nil)
 
 		for _, v := range resp.Vertices {
 			vertices = append(vertices, Reached{fromVertex(v.Vertex), fromVertex(v.From), int(v.Depth)})

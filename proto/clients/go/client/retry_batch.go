@@ -23,14 +23,9 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 		indexes[i] = i
 	}
 
-	w.isBatch = true
 	var whole writeState
 	for {
 		items, sent, err := send(indexes)
-		if slices.ContainsFunc(items, (*Error).conclusive) {
-			w.conn.gate.record(nil)
-		}
-
 		w.record(&whole, err, sent)
 		for j, i := range indexes {
 			if err != nil {

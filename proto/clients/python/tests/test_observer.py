@@ -83,7 +83,7 @@ def test_observer_sees_a_cancellation() -> None:
         async with liana.AsyncClient("127.0.0.1:1", observer=observe) as client:
             with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(client.incr_by(key="k"), 0.01)
-            assert not client._transport.pool.gate.pending
+            assert not client._transport.pool.limit.pending
 
     asyncio.run(cancel())
     assert errors == [asyncio.CancelledError]

@@ -87,4 +87,4 @@ def test_other_pages_are_served_during_an_outage(liana_server: Server, site: Sit
 
     sources = [("user", user) for user in range(users)]
     exists = site.client.linearizable().has_edges(sources, "like", ["note:1"] * users).exists
-    assert set(zip(statuses, exists, strict=True)) <= {(200, True), (503, False), (504, True), (504, False)}
+    assert set(zip(statuses, exists, strict=True)) <= {(200, True), (503, False)}

@@ -15,8 +15,8 @@ const stalenessLimitMs = 86_400_000;
 const minBackoffMs = 10;
 /** Keeps the retry delay below half a second, so that a call completes soon after a leader election. */
 const maxBackoffDoublings = 5;
-/** After these errors another node can serve the call at once, so the suggested delay does not apply. */
-const nodeReasons = ["STOPPING", "REPLICA_BEHIND", "SHARD_FAILED"];
+/** After these errors another node may serve the call at once, so the suggested delay does not apply. */
+const nodeReasons = ["STOPPING", "REPLICA_BEHIND", "SHARD_FAILED", "SHARD_DOWN"];
 
 export function checkTimeout(timeoutMs: number): number {
   if (timeoutMs > 0 && timeoutMs <= maxTimeoutMs) return timeoutMs;
@@ -60,6 +60,8 @@ export class Call<Node = unknown> {
   /** How many attempts the client gave up because they may have reached a paused node behind a proxy. */
   abandoned = 0;
   retryAtOnce = false;
+  /** Whether a node has answered with SHARD_DOWN. */
+  shardDown = false;
   /** The node to which the latest attempt was sent, or undefined if it was not sent. */
   node: Node | undefined;
   /** The latest node that the call has used, which a retry avoids. */

@@ -106,11 +106,11 @@ export class Connection extends Pool {
             ? merge(await this.#collect(call, method, encoded))
             : decode(method, await this.#sendRead(call, method.path, encoded));
           tracker?.update(version, response.token);
-          this.gate.answered();
+          this.limit.answered();
           return response;
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
-          if (isConclusive(error)) this.gate.answered();
+          if (isConclusive(error)) this.limit.answered();
 
           const unusableToken = error instanceof OldTimelineError || isBadToken(error);
           if (token && !discarded && unusableToken) {
@@ -174,7 +174,7 @@ export class Connection extends Pool {
           const results = batch.results(response);
           if (results.length !== items.length) throw malformed();
 
-          if (results.some(isConclusive)) this.gate.answered();
+          if (results.some(isConclusive)) this.limit.answered();
           whole.record(response, true);
           results.forEach((result, i) => items[i]!.record(result, true));
           token = response.token;
@@ -183,7 +183,7 @@ export class Connection extends Pool {
           else if ("hint" in response) this.#routes.forget(request, node);
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
-          if (isConclusive(error)) this.gate.answered();
+          if (isConclusive(error)) this.limit.answered();
 
           if (tracker && !discarded && isBadToken(error)) {
             tracker.discard(version);

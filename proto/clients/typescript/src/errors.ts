@@ -49,7 +49,7 @@ export class QuotaExceededError extends LianaError {
 export class ConditionFailedError extends LianaError {}
 /** The API key is missing, is invalid or does not permit the call. */
 export class UnauthorizedError extends LianaError {}
-/** The cluster was unreachable or overloaded until the retries ended, or too many calls were waiting for it. */
+/** The cluster was unreachable or overloaded until the retries ended, a shard is down, or too many calls waited. */
 export class UnavailableError extends LianaError {}
 /** The deadline passed while the call waited for a response. */
 export class TimeoutError extends LianaError {}

@@ -19,8 +19,6 @@ export interface NodeOptions {
   readonly credentials: ChannelCredentials;
   readonly metadata: Metadata;
   readonly multiplexing: boolean;
-  /** Called when a node answers a probe. */
-  readonly onReachable: () => void;
 }
 
 /** The result of the latest health check. Calls go to the connected nodes that have the highest value. */
@@ -128,7 +126,6 @@ export class Node implements Member {
         this.health = serving ? Health.Serving : Health.NotServing;
         this.problem = serving ? "no response" : "not serving";
         this.received();
-        this.#options.onReachable();
       }
     });
   }

@@ -3,8 +3,8 @@ import { isIP } from "node:net";
 import { credentials, Metadata, status } from "@grpc/grpc-js";
 import { Balancer } from "./balancer";
 import { Call, type CallKind, type CallOptions, checkMaxStaleness, checkTimeout, suggestedDelayMs } from "./call";
+import { CallLimit } from "./call-limit";
 import { AbortError, invalid, type LianaError, unavailable } from "./errors";
-import { Gate } from "./gate";
 import type { HedgePolicy } from "./hedge-policy";
 import { Health, Node, type NodeOptions } from "./node";
 import { type CallObserver, guardObserver } from "./observer";
@@ -93,10 +93,10 @@ const insecureKey = "without TLS, the API key is sent only to loopback addresses
  * are interrupted, and it gets no new ones until it responds. The monitor runs only while there are calls.
  *
  * The monitor also drives three other mechanisms. A Witness finds dead connections to live nodes, Probes find a paused
- * node behind a proxy, and the Gate holds the calls during an outage.
+ * node behind a proxy, and the CallLimit rejects calls during an outage.
  */
 export class Pool {
-  protected readonly gate: Gate;
+  protected readonly limit: CallLimit;
   protected readonly observer: CallObserver | undefined;
   protected readonly maxStalenessMs: number;
   readonly #targets: Target[];
@@ -123,7 +123,7 @@ export class Pool {
       throw invalid("maxWaitingCalls", `must be an integer of at least 1, got ${maxWaitingCalls}`);
     }
     if (observer && typeof observer !== "function") throw invalid("observer", "must be a function");
-    this.gate = new Gate(maxWaitingCalls);
+    this.limit = new CallLimit(maxWaitingCalls);
     this.observer = observer && guardObserver(observer);
 
     if (!Array.isArray(addresses) || addresses.length === 0 || addresses.length > maxAddresses) {
@@ -145,7 +145,6 @@ export class Pool {
       credentials: tls ? credentials.createSsl(pem(ca), pem(key), pem(cert)) : credentials.createInsecure(),
       metadata,
       multiplexing: multiplexing ?? true,
-      onReachable: () => this.gate.releaseUnlessStalled(),
     };
   }
 
@@ -165,9 +164,9 @@ export class Pool {
   /** Starts a call, which must be passed to `finish`. */
   begin(kind: CallKind, { timeoutMs, signal }: CallOptions, traceparent?: string): Call<Node> {
     if (this.#closed) throw closedError();
-    if (awaitsAnswer(kind)) this.gate.checkLimit();
+    if (awaitsAnswer(kind)) this.limit.check();
     const call = new Call<Node>(kind, checkTimeout(timeoutMs ?? this.#timeoutMs), signal, traceparent);
-    if (awaitsAnswer(kind)) this.gate.addPending(1);
+    if (awaitsAnswer(kind)) this.limit.addPending(1);
     this.#calls.add(call);
     this.#idleTicks = 0;
     if (!this.#monitor) {
@@ -179,7 +178,7 @@ export class Pool {
   }
 
   finish(call: Call<Node>): void {
-    if (awaitsAnswer(call.kind)) this.gate.addPending(-1);
+    if (awaitsAnswer(call.kind)) this.limit.addPending(-1);
     call.release();
     this.#calls.delete(call);
   }
@@ -188,7 +187,6 @@ export class Pool {
   pick(call: Call<Node>, leader?: Node): Node {
     call.node = undefined;
     if (call.ended) throw call.ended;
-    if (call.retries === 0 && !this.gate.allowFirstAttempt()) throw this.#unreachable();
     call.waitedTicks = 0;
     call.retryAtOnce = false;
     call.node = this.#choose(call.kind, leader, call.lastNode);
@@ -198,16 +196,15 @@ export class Pool {
 
   /** Waits until a call that failed with `error` may try again. It returns false if the call cannot be retried. */
   async awaitRetry(call: Call, error: LianaError): Promise<boolean> {
-    const delayMs = Math.max(this.#inOutage ? 0 : call.backoffMs, suggestedDelayMs(error));
-    call.retries++;
-    if (!(await call.sleepWithJitter(delayMs))) return false;
-    if (!this.#inOutage) return true;
-    this.#monitor?.ref(); // A watch has no timer that would keep the process running.
-    return this.gate.wait(call);
-  }
+    // One node may just be cut off from the shard, so the call ends only when a second one agrees.
+    if (error.reason === "SHARD_DOWN" && call.kind !== "watch") {
+      if (call.shardDown) return false;
+      call.shardDown = true;
+    }
 
-  get #inOutage(): boolean {
-    return this.gate.stalled || !this.#nodes.some((node) => node.connected);
+    const delayMs = Math.max(call.backoffMs, suggestedDelayMs(error));
+    call.retries++;
+    return call.sleepWithJitter(delayMs);
   }
 
   get hasSeveralNodes(): boolean {
@@ -281,9 +278,7 @@ export class Pool {
       if (node.probes.partlyDown) this.#abandonSlowAttempts(node);
     }
 
-    const anyConnected = nodes.some((node) => node.connected);
-    const healthy = nodes.filter((node) => node.is(Health.Serving) && node.silentTicks <= probeAfterTicks);
-    this.gate.tick(anyConnected, healthy.length > 0);
+    this.limit.tick();
     this.#resolve();
   }
 
@@ -365,9 +360,7 @@ export class Pool {
 
   #update(target: Target, ips: string[]): void {
     const { host, port, nodes: old } = target;
-    target.nodes = ips.map(
-      (ip) => old.find((node) => node.ip === ip) ?? new Node(host, ip, port, this.#nodeOptions),
-    );
+    target.nodes = ips.map((ip) => old.find((node) => node.ip === ip) ?? new Node(host, ip, port, this.#nodeOptions));
     this.#nodes = this.#targets.flatMap(({ nodes }) => nodes);
     for (const node of target.nodes) if (!old.includes(node)) node.probe();
     for (const node of old.filter(({ ip }) => !ips.includes(ip))) {

@@ -1,22 +1,17 @@
-"""The state of a call, and the gate at which calls wait together during an outage."""
+"""The state of a call, and the limit on the calls that wait during an outage."""
 
 import asyncio
 import contextlib
-import random
+import queue
 import time
-from collections.abc import Callable
 
-from liana._errors import Code, LianaError, UnavailableError
-from liana._node import PROBE_AFTER_TICKS, Node
+from liana._errors import Code, UnavailableError
+from liana._node import PROBE_AFTER_TICKS, TICK, Node
 
 STALL_TICKS = 8
-STALL_TICKS_WITHOUT_NODES = 2
 
 DEFAULT_MAX_CALLS = 1000
 DEFAULT_MAX_THREADS = 16  # This is half of the largest default pool of concurrent.futures, and 40% of Starlette's.
-SILENT_TICKS = 3  # After this time without any response, not even to a probe, the cluster counts as silent.
-STUCK_TICKS = 16  # While nodes respond, calls are stuck if they are this old and no slow call has ended in that time.
-DOWN_TICKS = 40  # After this much silence, only one thread waits by default, because the caller's pool may be small.
 
 # On a connection that is partly down, each attempt may reach the paused node again. Many short attempts make it
 # unlikely that all do. The limit then doubles with each attempt, so that slow calls finish.
@@ -35,15 +30,10 @@ class Call:
     abandoned = 0  # the number of attempts that reached their time limit
     abandon_at: float | None = None  # when the current attempt ends, if that is before the deadline
     ticks: int | None = 0  # the age of the current attempt, or None between attempts
-    age = 0  # in ticks
-    shed: LianaError | None = None  # the error with which the gate has ended the call
-    interrupt: Callable[[], object] | None = None  # ends the current attempt, unless that blocks inside gRPC
+    shard_down = False  # A node has answered with SHARD_DOWN.
 
     def __init__(self, deadline: float) -> None:
         self.deadline = deadline
-
-    def blocked_in_grpc(self) -> bool:
-        return self.interrupt is None and self.node is not None and self.ticks is not None
 
     def attempt_seconds(self) -> float:
         doublings = max(self.abandoned + 1 - SHORT_ATTEMPTS, 0)
@@ -56,153 +46,83 @@ class Call:
         return min(end, self.deadline)
 
 
-class Gate:
-    """Parks calls while the client is stalled, which means that calls are pending and none gets a conclusive answer.
+class CallLimit:
+    """Bounds the calls that pile up during an outage.
 
-    Each tick of the monitor releases one call as a scout, and a conclusive answer releases all. New calls bypass
-    the gate while any node is usable, so a dead shard does not block the calls to other shards.
+    The client is stalled if calls have been pending for a second and none has had a conclusive answer. It then
+    rejects the calls above its limit. It never ends a call that it has begun to send.
 
-    A stalled client rejects the new calls that exceed its limit. That is too late for calls that hold a thread,
-    because a busy web server runs out of threads in less than a second. The gate therefore also sheds such calls
-    after they have started, the newest first, once it has evidence that they are not merely slow.
+    A busy web server runs out of threads in less than a second. A call that holds a thread is therefore never sent
+    above the limit. It waits for its turn, and a stall can still reject it meanwhile.
 
-    Threads share a gate without a lock, which a signal handler or a fork could leave held. The next tick corrects
-    the result of any race.
+    Threads share this object without a lock, which a signal handler or a fork could leave held.
     """
 
     def __init__(self, max_waiting_calls: int | None, holds_threads: bool = False) -> None:
-        self.pending: set[Call] = set()
-        self._answered = False  # A call has got a conclusive answer since the last tick.
-        self.stalled = False
-        self.disconnected = False  # No node is usable.
-        self.last_failure = "no node responds"
+        self.pending: dict[Call, None] = {}  # in order of arrival, including the calls that wait for their turn
         self.loop: asyncio.AbstractEventLoop | None = None  # the loop of the latest call
         self._busy_loop: asyncio.AbstractEventLoop | None = None
-        self._max_waiting_calls = max_waiting_calls
+        self._limit = max_waiting_calls or (DEFAULT_MAX_THREADS if holds_threads else DEFAULT_MAX_CALLS)
         self._holds_threads = holds_threads
-        self.shedding = False  # Calls may soon be shed, so their attempts must be interruptible.
-        self.silent = False
-        self.silent_ticks = 0
-        self._ever_responded = False
-        self._ticks_since_slow_answer = STUCK_TICKS
-        self._parked: dict[Call, Callable[[], object]] = {}
+        self._wakeups: dict[Call, queue.SimpleQueue[None]] = {}  # of the calls that wait for their turn
         self._quiet_ticks = 0
-        self._admitted_tick = STALL_TICKS  # when a call last exceeded the limit
 
-    def _limit(self) -> int:
-        if self._max_waiting_calls is not None:
-            return self._max_waiting_calls
-        if not self._holds_threads:
-            return DEFAULT_MAX_CALLS
-        return 1 if self.silent_ticks >= DOWN_TICKS else DEFAULT_MAX_THREADS
+    @property
+    def stalled(self) -> bool:
+        return self._quiet_ticks >= STALL_TICKS
 
-    def _too_many_calls(self) -> LianaError:
-        limit = self._limit()
-        message = (
-            f"the cluster is not answering, and the limit of {limit} waiting calls is reached; "
-            "try again later or raise max_waiting_calls"
-        )
-        return UnavailableError(message, "TOO_MANY_WAITING_CALLS", Code.UNAVAILABLE, {"limit": str(limit)})
-
-    def check_limit(self) -> None:
-        """Raises an error if a stalled client has no room for another call."""
-        if len(self.pending) < self._limit() or (self._quiet_ticks < STALL_TICKS and not self.silent):
+    def enter(self, call: Call) -> None:
+        """Returns when a new call may be sent. The call must leave, even if this raises an error."""
+        self.pending[call] = None
+        if len(self.pending) <= self._limit:
             return
-        # The waiting calls may all need one dead shard, so one new call per second may try another.
-        if not self.disconnected and self._quiet_ticks >= self._admitted_tick + STALL_TICKS:
-            self._admitted_tick = self._quiet_ticks
+
+        admitted = self._await_turn(call) if self._holds_threads else not self.stalled
+        if not admitted:
+            message = (
+                f"the call was not sent, because the limit of {self._limit} waiting calls is reached; "
+                "try again later or raise max_waiting_calls"
+            )
+            raise UnavailableError(message, "TOO_MANY_WAITING_CALLS", Code.UNAVAILABLE, {"limit": str(self._limit)})
+
+    def _await_turn(self, call: Call) -> bool:
+        """Blocks until the call is among the oldest ones. It returns False after a stall or the call's deadline."""
+        wakeup = self._wakeups[call] = queue.SimpleQueue()
+        try:
+            while call not in self._oldest():
+                remaining = call.deadline - time.monotonic()
+                if self.stalled or remaining <= 0:
+                    return False
+                with contextlib.suppress(queue.Empty):
+                    wakeup.get(timeout=min(remaining, TICK))
+            return True
+        finally:
+            del self._wakeups[call]
+
+    def _oldest(self) -> list[Call]:
+        return list(self.pending)[: self._limit]
+
+    def leave(self, call: Call) -> None:
+        self.pending.pop(call, None)
+        if not self._wakeups:
             return
-        raise self._too_many_calls()
+        for other in self._oldest():
+            if wakeup := self._wakeups.get(other):
+                wakeup.put(None)
 
-    def park(self, call: Call, wake: Callable[[], object]) -> None:
-        """Arranges for some thread to run `wake` once, when the call may try again."""
-        self._parked[call] = wake
-        if not self.stalled or call.shed:
-            self._wake(call)
-
-    def unpark(self, call: Call) -> None:
-        self._parked.pop(call, None)
-
-    def answer(self, call: Call) -> None:
-        """Records the conclusive answer to a call."""
-        self._answered = True
-        if call.age >= STUCK_TICKS // 2:  # A fast answer proves nothing about the calls to another shard.
-            self._ticks_since_slow_answer = 0
-        if self.stalled:
-            self.open()
-
-    def open(self) -> None:
-        self.stalled = self.silent = False
+    def answered(self) -> None:
+        """Records a result that a retry would not change."""
         self._quiet_ticks = 0
-        self._admitted_tick = STALL_TICKS
-        for call in list(self._parked):
-            self._wake(call)
 
-    def _wake(self, call: Call) -> None:
-        if wake := self._parked.pop(call, None):
-            wake()
-
-    def tick(self, disconnected: bool) -> None:
+    def tick(self) -> None:
         self._age_attempts()
-        self.disconnected = disconnected
-        if self._answered or not self.pending:
-            self._answered = False
-            self.open()
-            return
-        if self._loop_has_run():
+        if not self.pending:
+            self._quiet_ticks = 0
+        elif self._loop_has_run():
             self._quiet_ticks += 1
-        if self._quiet_ticks >= (STALL_TICKS_WITHOUT_NODES if disconnected else STALL_TICKS):
-            self.stalled = True
-        if parked := list(self._parked):
-            # The oldest call has little time left, and the newest may be the previous scout.
-            self._wake(random.choice(parked))
-
-    def shed(self, responding: bool) -> set[Node]:
-        """Ends the calls that hold a thread in excess of the limit, unless they may just be slow.
-
-        It follows each tick, and takes whether any node has responded since the last one. It returns the silent
-        nodes whose channel must be closed, because nothing else interrupts some of those calls.
-        """
-        if not self._holds_threads:
-            return set()
-
-        self._ticks_since_slow_answer += 1
-        self._ever_responded |= responding
-        if responding:
-            self.silent_ticks = 0
-        elif self.pending:
-            self.silent_ticks += 1
-
-        # A new client gets more time, because it is still connecting.
-        patience = SILENT_TICKS if self._ever_responded else STUCK_TICKS
-        self.silent = self.silent_ticks >= patience and self._quiet_ticks >= SILENT_TICKS - 1
-        self.stalled |= self.silent
-
-        # A call that was shed stays pending until its thread runs. It comes first, so that no other takes its place.
-        calls = sorted(self.pending.copy(), key=lambda call: (call.shed is None, call.age))
-        excess = len(calls) - self._limit()
-        self.shedding = excess > 0 and calls[-1].age >= SILENT_TICKS
-        if self.silent:
-            victims = [call for call in calls if call.age >= SILENT_TICKS]
-        elif self._ticks_since_slow_answer >= STUCK_TICKS:
-            # Closing the channel of a node that responds would also fail the calls to other shards.
-            victims = [call for call in calls if call.age >= STUCK_TICKS and not call.blocked_in_grpc()]
-        else:
-            return set()
-
-        blocked = set[Node]()
-        for call in victims[: max(excess, 0)]:
-            call.shed = self._too_many_calls()
-            self._wake(call)
-            if interrupt := call.interrupt:
-                interrupt()
-            elif call.blocked_in_grpc() and call.node:
-                blocked.add(call.node)
-        return blocked
 
     def _age_attempts(self) -> None:
-        for call in self.pending.copy():
-            call.age += 1
+        for call in list(self.pending):
             ticks = call.ticks
             if ticks is None or call.node is None:
                 continue

@@ -801,9 +801,9 @@ class Client(_BaseClient):
         api_key: The key to send with every call. Without TLS, it is sent only to loopback addresses.
         allow_insecure_api_key: Allows sending the key in clear text to any address.
         timeout: The time that a call may take, including its retries. A number is in seconds.
-        max_waiting_calls: How many calls may wait while the cluster does not answer. Further calls fail, even if they
-            have started. The default is 16, and 1 after no node has responded for 5 seconds. Set it to half the size
-            of your thread pool. Under gevent and in an AsyncClient, the default is 1,000, and only new calls fail.
+        max_waiting_calls: How many calls may be in flight. Further calls wait for their turn, and fail unsent once
+            the cluster has answered no call for a second. The default is 16. Set it to half the size of your thread
+            pool. Under gevent and in an AsyncClient, the default is 1,000, and applies only after that second.
         observer: Takes the name of each call's method, and returns a context manager that surrounds the call. Its
             value is a W3C traceparent for the server, or None.
     """

@@ -92,7 +92,7 @@ class UnauthorizedError(LianaError):
 
 
 class UnavailableError(LianaError):
-    """The cluster was unreachable, overloaded or too slow until the timeout, or too many calls were waiting for it."""
+    """The cluster was unreachable, overloaded or too slow, a shard is down, or too many calls were waiting."""
 
 
 class OldTimelineError(LianaError):

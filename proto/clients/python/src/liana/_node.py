@@ -100,10 +100,8 @@ class Node(Member):
         self.multiplexer: CallStream | None = None
         self.next_open = float("-inf")  # the earliest time at which another multiplexer may start
         self.heard = False  # The node has responded since the last tick.
-        self.probe_answered = False  # A probe has got a response since the last tick, even NOT_SERVING.
         self.suspect = False  # The node's health may have changed.
         self.silent_ticks = 0
-        self.down = False  # The node has failed. A new node is neither up nor down.
         self.slow = False  # A call has waited long for a response.
         self.partly_down_until = 0.0  # It is 0 unless the channel is partly down.
         self.witness: Witness | None = None
@@ -145,7 +143,7 @@ class Node(Member):
         if error.code is Code.UNAVAILABLE:
             self.suspect = True
             if error.reason in ("", "STOPPING", "NOT_READY"):
-                self.up, self.down = False, True
+                self.up = False
         return error
 
     def probe(self) -> None:
@@ -165,10 +163,8 @@ class Node(Member):
             # Other errors show that the node responds, for example by rejecting the API key. A node that is
             # not serving counts as silent, so that the calls that are stuck there move to another node.
             self.up = call.result() == _SERVING if code is Code.OK else code is not Code.UNAVAILABLE
-            self.down = not self.up
             self.heard = self.heard or self.up
             if code is not Code.UNAVAILABLE:
-                self.probe_answered = True
                 self._last_answered_probe = max(self._last_answered_probe, number)
         self._probes.discard(number)
 

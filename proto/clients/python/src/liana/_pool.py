@@ -32,7 +32,7 @@ import grpc
 import liana._gevent as _gevent
 import liana.pb as pb
 from liana._balancer import Balancer, HedgePolicy
-from liana._call import Gate
+from liana._call import CallLimit
 from liana._errors import ClosedError, Code, LianaError, invalid, unavailable
 from liana._node import CLOSE_AFTER_TICKS, PROBE_AFTER_TICKS, TICK, TLS, Address, Node, Stream, Witness
 from liana._routes import RouteTable
@@ -119,7 +119,7 @@ class Pool:
         self.balancer: Balancer[Node] = Balancer()
         self.routes: RouteTable[Node] = RouteTable()
         self.hedging = HedgePolicy()
-        self.gate = Gate(self._max_waiting_calls, holds_threads=self._blocking and not _gevent.active())
+        self.limit = CallLimit(self._max_waiting_calls, holds_threads=self._blocking and not _gevent.active())
         self._active = self._monitoring = self._resolving = False
         self._monitor_id: object = None
         self._resolved_at = float("-inf")
@@ -177,7 +177,6 @@ class Pool:
         with self._lock:
             self.closed = True
             self._disconnect()
-            self.gate.open()
 
     def _disconnect(self) -> None:
         nodes, self._nodes = self._nodes, []
@@ -229,7 +228,7 @@ class Pool:
         idle_ticks = 0
         while self._monitor_id is monitor_id:  # Unlike a thread, a greenlet survives a fork.
             with self._lock:
-                busy = self._active or bool(self.gate.pending) or any(node.calls for node in self._nodes)
+                busy = self._active or bool(self.limit.pending) or any(node.calls for node in self._nodes)
                 self._active = False
                 idle_ticks = 0 if busy else idle_ticks + 1
                 if self.closed or idle_ticks > IDLE_AFTER_TICKS:
@@ -244,10 +243,8 @@ class Pool:
             time.sleep(TICK)
 
     def _tick(self) -> None:
-        responding = probe_answered = False
+        responding = False
         for node in self._nodes:
-            if node.probe_answered:
-                node.probe_answered, probe_answered = False, True
             if node.heard:
                 node.heard, node.silent_ticks, responding = False, 0, True
             elif not node.up and not node.calls:
@@ -259,14 +256,9 @@ class Pool:
             if node not in self._nodes:
                 node.close()
         self._connect()
+        self.limit.tick()
 
-        usable = [node for node in self._nodes if not node.down and node.silent_ticks < UNREACHABLE_TICKS]
-        self.gate.tick(disconnected=bool(self._nodes) and not usable)
-        for node in self.gate.shed(responding or probe_answered):
-            self._replace(node)
-
-        # The gate needs probes to tell a silent cluster from slow calls.
-        probe_all = self.gate.silent_ticks > 0 or any(node.silent_ticks >= PROBE_AFTER_TICKS for node in self._nodes)
+        probe_all = any(node.silent_ticks >= PROBE_AFTER_TICKS for node in self._nodes)
         for node in self._nodes:
             node.check_streams()
             if node.slow:  # Behind a proxy, consecutive probes reach different nodes.
@@ -276,12 +268,6 @@ class Pool:
                 node.probe()
             if responding or node.silent_ticks < UNREACHABLE_TICKS:
                 node.silent_ticks += 1
-
-    def _replace(self, old: Node) -> None:
-        """Gives a node a new channel, which fails the attempts on the old one."""
-        if old in self._nodes:
-            self._nodes = [self._open(old.address) if node is old else node for node in self._nodes]
-            old.close()
 
     def _check(self, node: Node, responding: bool) -> Node:
         """Returns the node, or a new one that must replace it."""

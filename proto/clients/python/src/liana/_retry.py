@@ -25,6 +25,7 @@ MAX_BACKOFF_DOUBLINGS = 5  # The delay stays below 0.5 s, so a call completes so
 MAX_RETRY_SECONDS = 300  # The server does not apply a writer's call after this time.
 MAX_TRAVERSAL_BYTES = 128 << 20  # This exceeds the size of 100,000 vertices with the longest IDs.
 MIN_ATTEMPT_SECONDS = 0.005  # An attempt without any time would turn a clean failure into an unknown outcome.
+UNSENT_ATTEMPTS_PER_SECOND = 500  # Many calls that retry without a connection would otherwise keep a core busy.
 HEARTBEAT_GRACE_SECONDS = 1
 WATCH_PATH = "/liana.v1.Changes/Watch"
 
@@ -45,7 +46,7 @@ class Emit(Generic[T]):
 def backoff(error: LianaError, retries: int, deadline: float) -> float | None:
     """Returns the seconds to wait before the next attempt, or None if the deadline allows no attempt."""
     delay = MIN_BACKOFF * (1 << min(retries, MAX_BACKOFF_DOUBLINGS))
-    if error.reason not in ("STOPPING", "REPLICA_BEHIND", "SHARD_FAILED"):  # Another node can serve these now.
+    if error.reason not in ("STOPPING", "REPLICA_BEHIND", "SHARD_FAILED", "SHARD_DOWN"):  # Another node may serve it.
         delay = max(delay, error.retry_after.total_seconds())
     delay *= random.uniform(1, 1.5)
     return delay if time.monotonic() + delay < deadline else None
@@ -60,41 +61,32 @@ def _decode(response_type: Any, result: bytes | LianaError) -> Any:
         return LianaError(f"cannot decode the response: {error}", code=Code.INTERNAL)
 
 
-def _park(transport: Transport, call: Call, deadline: float) -> Steps[bool]:
-    """Waits while the client is stalled, and reports whether an attempt may follow."""
-    if transport.pool.gate.stalled:
-        yield transport.park(call, deadline)
-    return not call.shed and time.monotonic() + MIN_ATTEMPT_SECONDS < deadline
-
-
-def _admit(transport: Transport, call: Call) -> Steps[None]:
-    """Adds a new call to those of a stalled client. It returns when the call may be sent."""
-    gate = transport.pool.gate
-    gate.check_limit()
-    gate.pending.add(call)
-    if gate.disconnected and not (yield from _park(transport, call, call.deadline)):
-        raise call.shed or unavailable(f"no node was available until the timeout: {gate.last_failure}", sent=False)
-
-
 def _wait_for_retry(transport: Transport, call: Call, error: LianaError, deadline: float) -> Steps[bool]:
     """Waits after a failed attempt, and reports whether another one may follow."""
-    if call.shed:
-        return False
     call.ticks = 0
     if error._abandoned:
         return time.monotonic() < deadline
-    gate = transport.pool.gate
-    gate.last_failure = str(error)
-    call.ticks = None
-    if not gate.stalled or error.code is Code.RESOURCE_EXHAUSTED:  # A scout must obey a rate limit too.
-        delay = backoff(error, call.retries, deadline)
-        if delay is None:
+
+    # One node may just be cut off from the shard, so the call ends only when a second one agrees.
+    if error.reason == "SHARD_DOWN":
+        if call.shard_down:
             return False
-        yield transport.sleep(delay)
-        call.retries += 1
-    in_time = yield from _park(transport, call, deadline)
+        call.shard_down = True
+
+    delay = backoff(error, call.retries, deadline)
+    if delay is None:
+        return False
+
+    limit = transport.pool.limit
+    if limit.stalled and not error._sent:
+        spread = len(limit.pending) / UNSENT_ATTEMPTS_PER_SECOND
+        delay = max(delay, min(spread, deadline - time.monotonic()))
+
+    call.ticks = None
+    yield transport.sleep(delay)
+    call.retries += 1
     call.ticks = 0
-    return in_time
+    return time.monotonic() + MIN_ATTEMPT_SECONDS < deadline
 
 
 def _check_abandoned(call: Call, result: Any) -> Any:
@@ -117,14 +109,13 @@ def _read_all(transport: Transport, path: str, request: bytes, call: Call) -> St
     stream = transport.open(path, request, call, call.deadline - time.monotonic())
     if isinstance(stream, LianaError):
         return stream
-    call.interrupt = stream.close
     try:
         merged = bytearray()
         while isinstance(message := (yield transport.read(stream)), bytes):
             merged += message
             if len(merged) > MAX_TRAVERSAL_BYTES:
                 return LianaError(f"the result exceeds {MAX_TRAVERSAL_BYTES} bytes; lower the limit of the request")
-        return call.shed or message or bytes(merged)  # An interrupted stream seems to have ended normally.
+        return message or bytes(merged)
     finally:
         call.abandoned += stream.abandoned
         stream.close()
@@ -132,11 +123,9 @@ def _read_all(transport: Transport, path: str, request: bytes, call: Call) -> St
 
 def read(transport: Transport, method: rpc.Method[Any, Any], request: Any, call: Call) -> Steps[Any]:
     """Sends a read until it succeeds or cannot be retried."""
-    encoded, gate = request.SerializeToString(), transport.pool.gate
+    encoded, limit = request.SerializeToString(), transport.pool.limit
     try:
-        if gate.stalled:
-            yield from _admit(transport, call)
-        gate.pending.add(call)
+        limit.enter(call)
 
         while True:
             if method is rpc.Traverse:
@@ -146,16 +135,16 @@ def read(transport: Transport, method: rpc.Method[Any, Any], request: Any, call:
 
             response = _decode(method.response, result)
             if not isinstance(response, LianaError):
-                gate.answer(call)
+                limit.answered()
                 return response
 
             error = _check_abandoned(call, response)
             if conclusive(error):
-                gate.answer(call)
+                limit.answered()
             if not temporary(error) or not (yield from _wait_for_retry(transport, call, error, call.deadline)):
-                raise call.shed or error
+                raise error
     finally:
-        gate.pending.discard(call)
+        limit.leave(call)
 
 
 class _Progress(enum.IntEnum):
@@ -292,12 +281,10 @@ class _Batch:
 def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, call: Call) -> Steps[Any]:
     """Sends a write until it succeeds or cannot be retried. It modifies the request."""
     idle = transport.pool.writers()
-    gate = transport.pool.gate
+    limit = transport.pool.limit
     writer = None
     try:
-        if gate.stalled:
-            yield from _admit(transport, call)
-        gate.pending.add(call)
+        limit.enter(call)
 
         has_request_id = method.has_request_id and request.request_id
         if not has_request_id and not request.HasField("writer"):
@@ -310,7 +297,7 @@ def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, call
 
         return (yield from _write(transport, method, request, call))
     finally:
-        gate.pending.discard(call)
+        limit.leave(call)
         if writer is not None:
             request.ClearField("writer")
             idle.append(writer)
@@ -354,12 +341,10 @@ def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, cal
         cause = batch.retry_cause() if batch else state.retry_cause()
         if cause is None:
             if not isinstance(result, LianaError) or conclusive(result):
-                transport.pool.gate.answer(call)
+                transport.pool.limit.answered()
             break
 
         if not (yield from _wait_for_retry(transport, call, cause, min(call.deadline, start + MAX_RETRY_SECONDS))):
-            if call.shed:
-                state.record(call.shed)  # The outcome stays unknown if an attempt may have been applied.
             break
         if writer:
             writer.age_millis = min(initial_age + int((time.monotonic() - start) * 1000), (1 << 32) - 1)

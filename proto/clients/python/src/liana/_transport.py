@@ -33,10 +33,6 @@ def _channel_closed() -> LianaError:
     return unavailable("the connection was closed", sent=False)
 
 
-def _interrupted() -> LianaError:
-    return unavailable("the client has stopped waiting for the response")
-
-
 def _call(node: Node, path: str, request: bytes, deadline: float, trace: str) -> bytes | LianaError:
     """Makes a unary call on this thread. `trace` is a traceparent, or is empty."""
     if node.under_gevent:
@@ -81,13 +77,9 @@ def _start_call(
     return cancel
 
 
-def _call_with_future(
-    node: Node, path: str, request: bytes, deadline: float, trace: str, call: Call | None = None
-) -> bytes | LianaError:
-    """Is like _call, but waits outside of gRPC, where the gate can interrupt the call. It costs more to start."""
+def _call_with_future(node: Node, path: str, request: bytes, deadline: float, trace: str) -> bytes | LianaError:
+    """Is like _call, but waits outside of gRPC, which lets other greenlets run. It costs more to start."""
     results: queue.SimpleQueue[bytes | LianaError] = queue.SimpleQueue()
-    if call:
-        call.interrupt = lambda: results.put(_interrupted())
     cancel = _start_call(node, path, request, deadline, trace, results.put)
     try:
         return results.get()
@@ -107,18 +99,6 @@ class Transport:
         time.sleep(seconds)
         return None
 
-    def park(self, call: Call, until: float) -> object:
-        """Waits until the gate releases the call, or at most until the given time."""
-        gate = self.pool.gate
-        released = threading.Lock()
-        released.acquire()
-        try:
-            gate.park(call, released.release)
-            released.acquire(timeout=max(until - time.monotonic(), 0))
-        finally:
-            gate.unpark(call)
-        return None
-
     def send(self, method: Method[Any, Any], request: bytes, call: Call, multiplex: bool = True) -> object:
         """Produces a Result. It is None only if the call was multiplexed."""
         node = self.pool.pick(method.write, call.node, call.request)
@@ -131,10 +111,6 @@ class Transport:
         if node.partly_down_until:
             deadline = call.limit_attempt()
 
-        gate = self.pool.gate
-        if gate.stalled or gate.shedding:  # A thread that waits in gRPC also wakes up five times per second.
-            return _call_with_future(node, method.path, request, deadline, trace, call)
-        call.interrupt = None
         if method.write or retry or not self.pool.has_several_nodes():
             return _call(node, method.path, request, deadline, trace)
 
@@ -161,13 +137,12 @@ class Transport:
         other = self.pool.pick_for_hedge(node)
         hedging.spend()  # The repeated request is extra load too.
         if other is None:
-            return _call_with_future(node, path, request, deadline, trace, call)
+            return _call(node, path, request, deadline, trace)
         return self._race(node, other, path, request, deadline, call)
 
     def _race(self, slow: Node, other: Node, path: str, request: bytes, deadline: float, call: Call) -> Result:
         """Returns the result of the slow node, unless the other one succeeds earlier."""
         results: queue.SimpleQueue[tuple[Node, Result]] = queue.SimpleQueue()
-        call.interrupt = lambda: results.put((slow, _interrupted()))
         trace = call.traceparent
         cancel_first = _start_call(slow, path, request, deadline, trace, lambda result: results.put((slow, result)))
         cancel_hedge = _start_call(other, path, request, deadline, trace, lambda result: results.put((other, result)))
@@ -227,20 +202,8 @@ class AsyncTransport(Transport):
     def sleep(self, seconds: float) -> object:
         return asyncio.sleep(seconds)
 
-    async def park(self, call: Call, until: float) -> None:
-        gate = self.pool.gate
-        loop = asyncio.get_running_loop()
-        released: asyncio.Future[Result] = loop.create_future()
-        timer = loop.call_later(until - time.monotonic(), resolve, released, None)
-        try:
-            gate.park(call, lambda: post(loop, resolve, released, None))
-            await released
-        finally:
-            timer.cancel()
-            gate.unpark(call)
-
     def send(self, method: Method[Any, Any], request: bytes, call: Call, multiplex: bool = True) -> object:
-        self.pool.gate.loop = loop = asyncio.get_running_loop()
+        self.pool.limit.loop = loop = asyncio.get_running_loop()
         # A declined call has not failed, so it may use the same node again.
         node = self.pool.pick(method.write, call.node if multiplex else None, call.request)
         if isinstance(node, LianaError):
@@ -259,7 +222,7 @@ class AsyncTransport(Transport):
         if future is None:
             future = self._send_unary(loop, node, method.path, request, deadline, trace)
 
-        if not method.write and self.pool.has_several_nodes() and not self.pool.gate.stalled:
+        if not method.write and self.pool.has_several_nodes():
             self._hedge_if_slow(future, node, method.path, request, deadline, trace)
         return future
 
@@ -310,7 +273,7 @@ class AsyncTransport(Transport):
         return future
 
     def read(self, stream: Any) -> object:
-        self.pool.gate.loop = loop = asyncio.get_running_loop()
+        self.pool.limit.loop = loop = asyncio.get_running_loop()
         future = loop.create_future()
         stream.reads.put(future)
         return future

@@ -38,7 +38,6 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     private final Batch batch;
 
     Message request;
-    long entryTick; // The gate sets it.
     private Attempt current; // It is the attempt in flight, or null.
     private Attempt hedge; // It repeats the current attempt on another node, or is null.
     private Future<?> hedgeTimer;
@@ -47,6 +46,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     private Future<?> retryTimer;
     private int retries;
     private int abandonedAttempts;
+    private boolean shardDown; // A node has answered with SHARD_DOWN.
     private Tokens.Token sentToken; // It is null if the session does not apply to this call.
     private WriterCall writer;
     private boolean pooledWriter;
@@ -126,30 +126,22 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
 
     @Override
     public void start() {
-        if (!cluster.gate.enter(this)) {
-            cluster.remove(this, null);
-            return;
-        }
+        deadlineTimer = cluster.loop.schedule(this::expire, remainingNanos(), NANOSECONDS);
+        cluster.limit.enter(this);
+    }
+
+    /** Makes the first attempt, once the limit allows it. */
+    void begin() {
         if (rpc.writer() != null && original.hasField(rpc.writer())) {
             writer = (WriterCall) original.getField(rpc.writer());
         } else if (rpc.writer() != null && !rpc.hasRequestId(original)) {
             writer = cluster.takeWriter();
             pooledWriter = true;
         }
-        deadlineTimer = cluster.loop.schedule(this::expire, remainingNanos(), NANOSECONDS);
-        if (cluster.gate.stalled() && cluster.onlyUnhealthyNodes() && !cluster.gate.takePass()) {
-            cluster.gate.park(this);
-        } else {
-            attempt();
-        }
+        attempt();
     }
 
     private void expire() {
-        boolean attempted = error != null || hasBatchResponse();
-        if (attempted && cluster.gate.isParked(this)) {
-            finish(); // The error of the last attempt says more than a timeout.
-            return;
-        }
         if (current != null) {
             forgetRoute(current.node);
         }
@@ -201,8 +193,6 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
 
         if (!record(LianaException.of(Code.UNAVAILABLE, "a node behind the proxy did not respond"), true)) {
             finish();
-        } else if (cluster.gate.stalled()) {
-            cluster.gate.park(this);
         } else {
             attempt();
         }
@@ -265,8 +255,8 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         LianaException cause = batch == null ? null : batch.retryCause();
         if (cause == null) {
             response = received;
+            cluster.limit.answered();
             finish();
-            cluster.gate.open(this);
             return;
         }
 
@@ -287,11 +277,9 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         boolean retryable = record(e, true);
         if (retryable) {
             forgetRoute(failedNode);
-            if (!cluster.gate.stalled()) {
-                failedNode.probe();
-            }
+            failedNode.probe();
         } else if (!e.temporary() && e.code() != Code.DEADLINE_EXCEEDED) {
-            cluster.gate.open(this);
+            cluster.limit.answered();
         }
 
         if (sentToken != null && e instanceof LianaException.InversePending) {
@@ -353,11 +341,15 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     }
 
     private void retry(LianaException cause) {
-        // A server that sheds load has said when to try again, and a scout would come earlier.
-        if (cause.code() != Code.RESOURCE_EXHAUSTED && cluster.gate.stalled()) {
-            cluster.gate.park(this);
-            return;
+        // One node may just be cut off from the shard, so the call ends only when a second one agrees.
+        if (cause.reason().equals("SHARD_DOWN")) {
+            if (shardDown) {
+                finish();
+                return;
+            }
+            shardDown = true;
         }
+
         long delay = Task.backoffNanos(retries++, cause);
         if (delay >= remainingNanos()) {
             finish();
@@ -383,8 +375,8 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         finished = true;
         if (deadlineTimer != null) {
             deadlineTimer.cancel(false);
-            cluster.gate.leave(this);
             cluster.remove(this, pooledWriter ? writer : null);
+            cluster.limit.leave(this);
         }
         if (retryTimer != null) {
             retryTimer.cancel(false);

@@ -65,7 +65,7 @@ final class Cluster {
             Metadata.Key.of("traceparent", Metadata.ASCII_STRING_MARSHALLER);
 
     final EventLoop loop;
-    final Gate gate;
+    final CallLimit limit;
     final HedgePolicy hedging = new HedgePolicy();
     final RouteTable routes = new RouteTable();
     final boolean multiplexing;
@@ -111,7 +111,7 @@ final class Cluster {
         }
 
         loop = new NioEventLoopGroup(1, new DefaultThreadFactory("liana-io", true)).next();
-        gate = new Gate(loop, config.maxWaitingCalls, this::disconnected);
+        limit = new CallLimit(config.maxWaitingCalls);
         loop.execute(() -> endpoints.forEach(this::resolve));
         loop.scheduleWithFixedDelay(this::tick, TICK_MILLIS, TICK_MILLIS, MILLISECONDS);
     }
@@ -276,28 +276,6 @@ final class Cluster {
         return node;
     }
 
-    /** A client that is still making its first attempt to connect does not count, so it accepts any burst. */
-    private boolean disconnected() {
-        for (Node node : nodes) {
-            if (!node.failedToConnect()) {
-                return false;
-            }
-        }
-        return !nodes.isEmpty();
-    }
-
-    /** Reports whether some nodes are connected, but each of them is silent or not serving. */
-    boolean onlyUnhealthyNodes() {
-        boolean connected = false;
-        for (Node node : nodes) {
-            if (node.state == State.SERVING && node.silentTicks <= PROBE_AFTER_TICKS) {
-                return false;
-            }
-            connected |= node.state != State.UNREACHABLE;
-        }
-        return connected;
-    }
-
     boolean hasSeveralNodes() {
         return nodes.size() > 1;
     }
@@ -328,9 +306,6 @@ final class Cluster {
         if (waiting.contains(task)) {
             return LianaException.of(Code.UNAVAILABLE, text + ", because no node is reachable: " + snapshot(n -> true)
                     .stream().limit(5).map(n -> n.address() + ": " + n.detail()).collect(Collectors.joining("; ")));
-        }
-        if (gate.isParked(task)) {
-            return LianaException.of(Code.UNAVAILABLE, text + ", because no node is serving");
         }
         return LianaException.of(Code.DEADLINE_EXCEEDED, last == null ? text : text + "; last error: " + last.text());
     }
@@ -451,11 +426,11 @@ final class Cluster {
             n.received = n.responded = false;
         }
 
-        gate.tick(responding);
+        limit.tick();
 
         boolean newSecond = ticks % TICKS_PER_SECOND == 0;
         for (Node n : nodes) {
-            n.tick(anySilent || busy && newSecond || gate.needsHealthChecks());
+            n.tick(anySilent || busy && newSecond);
         }
 
         List.copyOf(tasks).forEach(Task::tick);

@@ -167,14 +167,12 @@ public class LianaClient extends Liana implements AutoCloseable {
         }
 
         /**
-         * Limits the calls that wait while the cluster is not answering. There is no limit while it answers. Further
-         * calls fail with {@link LianaException.Unavailable} and the reason TOO_MANY_WAITING_CALLS. That includes
-         * calls that already block a platform thread. If such a write was sent, it fails with
-         * {@link LianaException.OutcomeUnknown} instead.
+         * Limits the pending calls once the cluster has answered none for a second. Further calls are not sent, and
+         * fail with {@link LianaException.Unavailable} and the reason TOO_MANY_WAITING_CALLS. While the cluster
+         * answers, calls above the limit that block a platform thread wait for their turn, and others are sent at once.
          *
-         * <p>By default, 1,000 calls may wait, and 128 of them may block a platform thread. After no node has
-         * responded for 5 seconds, only one may. Set a limit if your thread pool has fewer than 200 threads, or if a
-         * batch job must wait until its timeout.
+         * <p>By default, 1,000 calls may be pending, and 128 of them may block a platform thread. Set a limit if your
+         * thread pool has fewer than 200 threads, or if a batch job with more threads must wait until its timeout.
          */
         public Builder maxWaitingCalls(int limit) {
             if (limit < 1) {

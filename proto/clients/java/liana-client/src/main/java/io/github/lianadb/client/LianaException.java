@@ -19,7 +19,6 @@ import java.util.Map;
 public class LianaException extends RuntimeException {
     static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
     static final String INVERSE_PENDING = "INVERSE_PENDING";
-    static final String TOO_MANY_WAITING_CALLS = "TOO_MANY_WAITING_CALLS";
 
     /** The status codes of gRPC. */
     public enum Code {
@@ -104,7 +103,8 @@ public class LianaException extends RuntimeException {
     }
 
     /**
-     * The cluster was unreachable, overloaded or too slow until the timeout, or too many calls were waiting for it.
+     * The cluster was unreachable, overloaded or too slow until the timeout, a shard is down, or too many calls were
+     * waiting.
      * The call changed nothing.
      */
     public static final class Unavailable extends LianaException {

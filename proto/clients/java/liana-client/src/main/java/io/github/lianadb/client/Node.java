@@ -198,10 +198,6 @@ final class Node extends Balancer.Member {
         return e != null && e.code() == Code.UNAVAILABLE && e.reason().isEmpty();
     }
 
-    boolean failedToConnect() {
-        return state == State.UNREACHABLE && failedProbes > 0;
-    }
-
     /** Notes how long an attempt has waited, and reports whether to abandon it. */
     boolean reportWait(int ticks, int abandonedAttempts) {
         slow |= ticks >= Cluster.PROBE_AFTER_TICKS;

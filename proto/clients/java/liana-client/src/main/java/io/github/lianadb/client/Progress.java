@@ -54,7 +54,6 @@ final class Progress {
     private static boolean ambiguous(LianaException e) {
         return switch (e.reason()) {
             case LianaException.OUTCOME_UNKNOWN, "CONNECTION_LOST", "INTERNAL", "DEADLINE_EXCEEDED", "CANCELED" -> true;
-            case LianaException.TOO_MANY_WAITING_CALLS -> true; // The gate has ended an attempt in flight.
             case "" -> switch (e.code()) { // The error is from this client, gRPC or a proxy.
                 case UNAVAILABLE, UNKNOWN, INTERNAL, DEADLINE_EXCEEDED, CANCELLED -> true;
                 default -> false;

@@ -19,7 +19,7 @@ interface Task {
     static long backoffNanos(int retries, LianaException cause) {
         long delay = 10_000_000L << Math.min(retries, 5);
         switch (cause.reason()) {
-            case "STOPPING", "REPLICA_BEHIND", "SHARD_FAILED" -> { } // Another node can serve the call now.
+            case "STOPPING", "REPLICA_BEHIND", "SHARD_FAILED", "SHARD_DOWN" -> { } // Another node may serve it now.
             default -> delay = Math.max(delay, cause.retryAfter().toNanos());
         }
         return delay + ThreadLocalRandom.current().nextLong(delay / 2);

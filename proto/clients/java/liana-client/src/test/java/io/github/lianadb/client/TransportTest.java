@@ -295,21 +295,6 @@ class TransportTest {
     }
 
     @Test
-    void aWriteThatIsShedAfterItWasSentHasAnUnknownOutcome() {
-        try (var limited = builder().maxWaitingCalls(1).build()) {
-            var results = Stream.generate(() -> CompletableFuture.supplyAsync(
-                    () -> assertThrows(LianaException.class, () -> limited.incrBy(COUNTER, HOLD)),
-                    task -> new Thread(task).start()));
-            var shed = (LianaException) CompletableFuture.anyOf(results.limit(2).toArray(CompletableFuture[]::new))
-                    .join();
-
-            // On a busy machine, the gate may end the second call before it is sent.
-            assertTrue(shed.getMessage().contains("limit of 1 waiting calls"), shed.getMessage());
-            assertTrue(shed instanceof LianaException.OutcomeUnknown || unary.size() < 2, shed.toString());
-        }
-    }
-
-    @Test
     void anEmptyBatchReturnsNothingWithoutACall() {
         ListKind likes = ListKind.in("like");
         var intersect = IntersectQuery.of(Vertex.of("user", 1).out("follow"), likes, List.of());
