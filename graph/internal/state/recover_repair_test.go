@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -452,5 +453,71 @@ func TestRepairDeletesEdgeWhoseStringIDIsLost(t *testing.T) {
 			s.repairAll(nil)
 			s.wantLike("after the repair", "absent")
 		})
+	}
+}
+
+// The author's counter has counted a label that the forward edge has lost.
+func TestDeleteDuringRepairSubtractsTheLabelThatWasCounted(t *testing.T) {
+	c := newLossyCluster(t, 1)
+	user := graphtest.IDInSlots(1, 0, 10, 1)
+	note := graphtest.IDInSlots(2, graph.NumSlots-10, graph.NumSlots-1, 1)
+	write := func(op graph.Op, edgeType graph.EdgeType, labels ...string) {
+		props := edgelist.Attributes{Labels: labels}.Encode()
+		c.write(graph.Mutation{Op: op, Type: edgeType, Src: user, Dst: note, Time: 1, Props: props}, true)
+		c.drain()
+	}
+	write(graph.OpAdd, 4)
+	write(graph.OpAdd, 2, "1")
+
+	kept := len(c.logs[0])
+	write(graph.OpUpdate, 2, "2")
+	c.logs[0] = c.logs[0][:kept]
+	c.promote(1)
+
+	write(graph.OpDelete, 2)
+	c.repairAll(nil)
+	if r := c.runOfflineCheck(); r.Faults > 0 {
+		t.Errorf("got the faults %q", r.Findings)
+	}
+}
+
+// A check cannot find a request that both shards have lost the record of.
+func TestJobScansAgainAfterACheck(t *testing.T) {
+	s := newLikeCluster(t, false)
+	s.markVertex(graph.VertexHide, s.note, true)
+	s.finishScan(1)
+
+	m := s.machines[1]
+	for _, to := range []codec.RepairStage{codec.RepairByCheck, codec.NoRepair} {
+		r := m.Applied().Recoveries
+		s.apply(m, true, codec.StageChange{Incident: r.Incident, From: r.Stage, To: to}.Encode())
+	}
+	if m.Applied().Jobs[0].Scanned {
+		t.Error("the job does not scan its lists again")
+	}
+}
+
+func TestJobDoesNotEndOnAListThatIsBeingRefilled(t *testing.T) {
+	s := newLikeCluster(t, false)
+	s.markVertex(graph.VertexDelete, s.note, true)
+	s.apply(s.machines[1], true, codec.EncodeClearList(graphtest.LikesOfNote(s.note.ID)))
+	for range 3 {
+		s.stepJob(s.machines[1], 0, 10, true)
+	}
+
+	s.repairAll(nil)
+	s.finishJobs()
+	s.wantLike("after the job", "absent")
+}
+
+// Other shards have seen the positions that followed the first recovery.
+func TestRecoveryPassesThePositionsOfALostRecovery(t *testing.T) {
+	first, second := newJobCluster(t, 2), newJobCluster(t, 2)
+	first.recoverShards(1, first.ids())
+	second.recoverShards(2, second.ids())
+
+	seen, next := first.machines[0].Applied().Position, second.machines[0].Applied().Position
+	if next < seen+codec.RecoveryGap {
+		t.Errorf("the second recovery continues at %d, and the first at %d", next, seen)
 	}
 }
