@@ -41,10 +41,10 @@ type loss struct {
 	cmp    *Comparison
 	shards map[uint32]*Observation
 
-	// edges holds the edges that may be wrong, as visible ones. The value is true if a request for the edge may have
-	// been lost, which leaves both copies wrong in the same way.
+	// edges holds the edges that may be wrong, as visible ones. The value is true if both copies may be wrong in the
+	// same way, because a request for the edge, or the job that has hidden it, may be lost.
 	edges    map[graph.EdgeName]bool
-	erasures map[graph.EdgeName]codec.Erasure
+	erasures map[graph.EdgeName][]codec.Erasure
 	deltas   map[graph.CounterRef]int64 // what derived counters lack
 	// incomplete says why more than that may be wrong, or is empty.
 	incomplete string
@@ -59,7 +59,7 @@ func readLoss(ctx context.Context, c *Comparison, shards map[uint32]*Observation
 		cmp:      c,
 		shards:   shards,
 		edges:    map[graph.EdgeName]bool{},
-		erasures: map[graph.EdgeName]codec.Erasure{},
+		erasures: map[graph.EdgeName][]codec.Erasure{},
 		deltas:   map[graph.CounterRef]int64{},
 	}
 
@@ -80,6 +80,7 @@ func (l *loss) markIncomplete(format string, args ...any) {
 //   - A record that its receiver has skipped is in the sender's log, at the record's own position.
 //   - A record that its sender has lost is in the receiver's log. The receiver applied it after everything that the
 //     sender still has from the receiver, and before it noticed the recovery.
+//   - An edge whose destination has lost its string ID can arrive after the recovery, from the sender's outbox.
 func (l *loss) windows() map[uint32]window {
 	windows := map[uint32]window{}
 	extend := func(id uint32, after, through graph.Position) {
@@ -90,8 +91,15 @@ func (l *loss) windows() map[uint32]window {
 		windows[id] = window{after, through}
 	}
 
+	hasStringIDs := slices.ContainsFunc(l.cmp.Schema.VertexTypes(), func(d *graph.VertexTypeDef) bool {
+		return d.StringIDs
+	})
+
 	for _, id := range l.cmp.Shards {
 		r := &l.shards[id].Recoveries
+		if hasStringIDs && r.MayHaveLostStringIDs() {
+			extend(id, r.Loss.FirstLost, l.shards[id].Position)
+		}
 		if l.shards[id].NeedsCheck() {
 			l.markIncomplete("shard %d has lost a split, or has had another incident before its repair ended", id)
 		}
@@ -136,7 +144,7 @@ func cursorOf(cursors []codec.StreamPosition, shard uint32) graph.Position {
 
 // readLog reads a window of a shard's log. It continues to the end of the log, where an edge may have been added again.
 func (l *loss) readLog(ctx context.Context, shard uint32, w window) error {
-	r := logReader{loss: l, shard: shard, window: w, deleted: map[graph.Vertex]map[graph.EdgeName]int64{}}
+	r := logReader{loss: l, shard: shard, window: w, inverses: map[graph.Vertex]map[graph.EdgeName]int64{}}
 	for after := w.after; after < l.shards[shard].Position; {
 		page, err := l.cmp.Source.ReadLog(ctx, shard, after)
 		if err != nil {
@@ -174,8 +182,8 @@ type logReader struct {
 	*loss
 	shard  uint32
 	window window
-	// deleted holds the inverse edges that have left the lists of each vertex within the window, and their times.
-	deleted map[graph.Vertex]map[graph.EdgeName]int64
+	// inverses holds the inverse edges of each vertex that have changed within the window, and the latest of their times.
+	inverses map[graph.Vertex]map[graph.EdgeName]int64
 }
 
 func (r *logReader) addRow(row []byte, after graph.Position) error {
@@ -184,20 +192,20 @@ func (r *logReader) addRow(row []byte, after graph.Position) error {
 		if in.Rec.Position <= after {
 			continue
 		}
-		if err := r.add(&in.Rec); err != nil {
+		if err := r.add(&in.Rec, in.CommitTime); err != nil {
 			return err
 		}
 	}
 	return in.Err()
 }
 
-func (r *logReader) add(rec *codec.Record) error {
+func (r *logReader) add(rec *codec.Record, commitTime int64) error {
 	switch {
 	case rec.Kind == codec.RecDerived:
 		r.addDelta(rec)
 		return nil
 	case rec.Kind == codec.RecJobEnded:
-		return r.addErasures(rec)
+		return r.addErasures(rec, commitTime)
 	case !rec.Kind.NamesEdge() || r.cmp.Schema.EdgeTypeDropped(rec.List.Type):
 		return nil
 	}
@@ -214,10 +222,10 @@ func (r *logReader) add(rec *codec.Record) error {
 		name.Src, name.Dst = name.Dst, name.Src
 	}
 
-	// Such an edge is newer than the job, even if it has an old time.
-	if isInverse && rec.Kind == codec.RecAdd {
-		delete(r.erasures, name)
-		delete(r.deleted[rec.List.Vertex], name)
+	// This version of the edge is newer than the erasures, even if it has an old time.
+	isStored := rec.Kind == codec.RecAdd || rec.Kind == codec.RecUpdate
+	if isInverse && isStored && len(r.erasures[name]) > 0 {
+		r.erasures[name] = withoutTime(r.erasures[name], rec.Time)
 	}
 
 	if rec.Position > r.window.through {
@@ -227,36 +235,60 @@ func (r *logReader) add(rec *codec.Record) error {
 		r.markIncomplete("more than %d edges may be wrong", maxLostEdges)
 		return nil
 	}
-	r.edges[name] = r.edges[name] || rec.Kind.IsRequest()
+	r.edges[name] = r.edges[name] || rec.Kind.IsRequest() || rec.Kind == codec.RecHide
 
-	switch {
-	case rec.Kind == codec.RecRequestDelete && rec.Bits != codec.DeleteAnyTime:
-		// A request for any time could delete a newer edge. Its job is either running or has logged its end.
-		r.erasures[name] = codec.Erasure{Edge: name, Scope: rec.Bits, Time: rec.Time}
-	case isInverse && (rec.Kind == codec.RecDelete || rec.Kind == codec.RecDeleteHidden):
-		if r.deleted[rec.List.Vertex] == nil {
-			r.deleted[rec.List.Vertex] = map[graph.EdgeName]int64{}
+	// A request for any time could delete a newer edge. Its job is either running or has logged its end.
+	switch isDelete := rec.Kind == codec.RecRequestDelete; {
+	case isDelete && rec.Bits == codec.DeleteAtTime:
+		r.addErasure(codec.Erasure{Edge: name, Since: rec.Time, Until: rec.Time})
+	case isDelete && rec.Bits == codec.DeleteUpToTime:
+		r.addErasure(codec.Erasure{Edge: name, Until: rec.Time})
+	case isInverse:
+		if r.inverses[rec.List.Vertex] == nil {
+			r.inverses[rec.List.Vertex] = map[graph.EdgeName]int64{}
 		}
-		r.deleted[rec.List.Vertex][name] = rec.Time
+		times := r.inverses[rec.List.Vertex]
+		times[name] = max(times[name], rec.Time)
 	}
 	return nil
 }
 
-// addErasures handles the end of a job. No edge that the job covers may return, whoever has deleted it.
-func (r *logReader) addErasures(end *codec.Record) error {
+func (r *logReader) addErasure(e codec.Erasure) { r.erasures[e.Edge] = append(r.erasures[e.Edge], e) }
+
+// withoutTime returns erasures that cover the same times, except for one.
+func withoutTime(erasures []codec.Erasure, time int64) (rest []codec.Erasure) {
+	for _, e := range erasures {
+		if e.Since < time {
+			rest = append(rest, codec.Erasure{Edge: e.Edge, Since: e.Since, Until: min(e.Until, time-1)})
+		}
+		if e.Until > time {
+			rest = append(rest, codec.Erasure{Edge: e.Edge, Since: max(e.Since, time+1), Until: e.Until})
+		}
+	}
+	return rest
+}
+
+// addErasures handles the end of a job. No edge that the job covers may return, whichever change has removed it.
+func (r *logReader) addErasures(end *codec.Record, commitTime int64) error {
 	mark, err := codec.DecodeMark(end.Props)
 	if err != nil {
 		return err
 	}
 
-	for name, time := range r.deleted[end.List.Vertex] { // any order: the edges are independent
-		def, _ := r.cmp.Schema.EdgeTypeByID(name.Type)
-		c := mark.Clear
-		isInList := def.HasVariant(c.Type) && (c.Dir == graph.In || def.Symmetric)
-		isCleared := isInList && c.Since <= time && time < c.Before
-		if !mark.Clearing() || isCleared {
-			r.erasures[name] = codec.Erasure{Edge: name, Scope: codec.DeleteUpToTime, Time: time}
+	for name, time := range r.inverses[end.List.Vertex] { // any order: the edges are independent
+		// The forward copy may be an earlier version of the edge, and a client's clock may have been ahead.
+		e := codec.Erasure{Edge: name, Until: max(time, commitTime)}
+
+		if c := mark.Clear; mark.Clearing() {
+			def, _ := r.cmp.Schema.EdgeTypeByID(name.Type)
+			coversInverses := c.Dir == graph.In || def.Symmetric
+			if !def.HasVariant(c.Type) || !coversInverses {
+				continue
+			}
+			e.Since = c.Since
+			e.Until = min(e.Until, c.Before-1)
 		}
+		r.addErasure(e)
 	}
 	return nil
 }

@@ -137,7 +137,7 @@ func (c *Checker) repairLoss(
 
 	// The erasures come first, because a forward edge that remains gets its inverse back. They are applied even if
 	// the logs are incomplete, because no check can tell a lost deletion from a lost inverse edge.
-	erasures := slices.Collect(maps.Values(loss.erasures))
+	erasures := slices.Concat(slices.Collect(maps.Values(loss.erasures))...)
 	edgeOf := func(e codec.Erasure) graph.EdgeName { return e.Edge }
 	if err := sendToSources(ctx, c.host, cmp, erasures, edgeOf, codec.EncodeErasures); err != nil {
 		return err

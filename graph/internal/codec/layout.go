@@ -22,7 +22,7 @@ var layouts = indexLayouts(
 	layoutOf[CounterState]("Value ExpireAt"),
 	layoutOf[DerivedName]("Vertex Metric Over"),
 	layoutOf[Drain]("Position EdgeTime"),
-	layoutOf[Erasure]("Edge Scope Time"),
+	layoutOf[Erasure]("Edge Since Until"),
 	layoutOf[FanOut]("Key Cursor Current Next"),
 	layoutOf[FanOutKey]("Counter Vertex"),
 	layoutOf[initCommand]("Timeline Schema Shards"),

@@ -29,12 +29,11 @@ func (c StageChange) validate() error {
 	return nil
 }
 
-// An Erasure repeats the deletion of a forward edge, which its shard may have lost. Scope and Time have the meaning of
-// Record.Bits and Record.Time in a RecRequestDelete.
+// An Erasure repeats the deletion of a forward edge, which its shard may have lost. It applies only if the edge's time
+// is in [Since, Until], so that it spares an edge that was added again.
 type Erasure struct {
-	Edge  graph.EdgeName
-	Scope uint8
-	Time  int64
+	Edge         graph.EdgeName
+	Since, Until int64
 }
 
 // EncodeErasures returns the command that applies erasures. It can be repeated.

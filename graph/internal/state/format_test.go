@@ -170,7 +170,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	derived := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 2}, Metric: 3}
 	corrections := codec.Corrections{Incident: 7, Deltas: []codec.Correction{{Counter: derived, Delta: -2}}}
 	line("cmd correct", corrections.Encode())
-	erasure := codec.Erasure{Edge: graph.EdgeName{Type: 1, Src: 2, Dst: 3}, Scope: codec.DeleteUpToTime, Time: 300}
+	erasure := codec.Erasure{Edge: graph.EdgeName{Type: 1, Src: 2, Dst: 3}, Since: 5, Until: 300}
 	line("cmd erase", codec.EncodeErasures([]codec.Erasure{erasure}))
 	w = codec.RowWriter{ChangeLog: true, CommitTime: 9}
 	w.Add(&codec.Record{

@@ -257,7 +257,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		switch rng.Intn(3) {
 		case 0:
 			edge := graph.EdgeName{Type: 1, Src: uint64(rng.Intn(30)), Dst: uint64(rng.Intn(12))}
-			return codec.EncodeErasures([]codec.Erasure{{Edge: edge, Scope: codec.DeleteUpToTime, Time: 25}})
+			return codec.EncodeErasures([]codec.Erasure{{Edge: edge, Until: 25}})
 		case 1:
 			correction := codec.Correction{Counter: graph.CounterRef{Vertex: vertex, Metric: 1}, Delta: 1}
 			return codec.Corrections{Incident: r.Incident, Deltas: []codec.Correction{correction}}.Encode()

@@ -94,8 +94,7 @@ func TestVertexJobThatOneShardHasLost(t *testing.T) {
 			}
 			s.trimAll()
 
-			old := newLikeCluster(t, c.op == unhide)
-			s.machines[c.loser], old.machines[c.loser] = old.machines[c.loser], s.machines[c.loser]
+			s.lose(c.loser, newLikeCluster(t, c.op == unhide).jobCluster)
 			s.promote()
 			s.wantLike("after the repair", c.want)
 

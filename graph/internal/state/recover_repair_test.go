@@ -150,6 +150,13 @@ type lossyCluster struct {
 	history []historyEvent
 	// hasDeletions holds the vertices that have ever had a job that deletes edges.
 	hasDeletions map[graph.Vertex]bool
+	// lastUse holds the index of the last write, lost or not, that gave an edge a time.
+	lastUse map[edgeVersion]uint64
+}
+
+type edgeVersion struct {
+	edge graphtest.EdgeKey
+	time int64
 }
 
 // historyEvent is a write that has changed an edge, or the end of the deletion of a vertex.
@@ -163,6 +170,7 @@ type historyEvent struct {
 
 func newLossyCluster(t *testing.T, seed int64) *lossyCluster {
 	c := &lossyCluster{rng: rand.New(rand.NewSource(seed)), hasDeletions: map[graph.Vertex]bool{}}
+	c.lastUse = map[edgeVersion]uint64{}
 	c.start(t, 2+c.rng.Intn(3))
 
 	const score = "        - {name: score, derived: {sum: favorite, over: published, weights: {'1': 5, '2': -2}}}\n"
@@ -204,8 +212,13 @@ func (c *lossyCluster) randomWrite() {
 	}
 
 	edge := graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}
-	src, _ := edge.Ends()
-	if c.write(mu, true) == graph.Changed && mu.Op != graph.OpUpdate {
+	if c.write(mu, true) != graph.Changed {
+		return
+	}
+
+	c.lastUse[edgeVersion{edge, mu.Time}] = c.index
+	if mu.Op != graph.OpUpdate {
+		src, _ := edge.Ends()
 		event := historyEvent{shard: c.owner(src).Config().ID, index: c.index, edge: edge, exists: mu.Op == graph.OpAdd}
 		c.history = append(c.history, event)
 	}
@@ -288,35 +301,45 @@ func (c *lossyCluster) promote(maxLoss int) {
 	c.recoverShards(c.epoch, recovered)
 }
 
-func (c *lossyCluster) has(l graph.ListKey, neighbor uint64) bool {
+func (c *lossyCluster) find(l graph.ListKey, neighbor uint64) (time int64, found bool) {
 	list, err := c.view(l).List(l)
 	graphtest.Must(c.t, err)
-	_, found, err := list.Get(neighbor)
+	e, found, err := list.Get(neighbor)
 	graphtest.Must(c.t, err)
-	return found
+	return e.Time, found
 }
 
 // verifyHistory compares the forward edges with the writes and the erasures that have survived.
 func (c *lossyCluster) verifyHistory() {
 	exists := map[graphtest.EdgeKey]bool{}
+	erasedAt := map[graphtest.EdgeKey]uint64{}
 	for _, e := range c.history {
 		if e.erased == (graph.Vertex{}) {
 			exists[e.edge] = e.exists
+			delete(erasedAt, e.edge)
 			continue
 		}
 		for edge := range exists {
-			exists[edge] = exists[edge] && !edge.Touches(e.erased)
+			if exists[edge] && edge.Touches(e.erased) {
+				exists[edge] = false
+				erasedAt[edge] = e.index
+			}
 		}
 	}
 
 	for edge, want := range exists {
 		src, dst := edge.Ends()
 		l := graphtest.EdgeDef(edge.Type).ForwardList(edge.Src)
-		visible, hidden := c.has(l, edge.Dst), c.has(l.WithDir(graph.HiddenOut), edge.Dst)
+		visibleTime, visible := c.find(l, edge.Dst)
+		hiddenTime, hidden := c.find(l.WithDir(graph.HiddenOut), edge.Dst)
+
+		// A write after the erasure has stored the same version again, so that write has survived after all.
+		at, erased := erasedAt[edge]
+		isRestored := erased && c.lastUse[edgeVersion{edge, max(visibleTime, hiddenTime)}] > at
 		wantHidden := c.owner(src).VertexState(src).HidesEdges() || c.owner(dst).VertexState(dst).HidesEdges()
 
 		switch found := visible || hidden; {
-		case found && !want:
+		case found && !want && !isRestored:
 			c.t.Errorf("the edge %+v has returned", edge)
 		case !found && want && !c.hasDeletions[src] && !c.hasDeletions[dst]:
 			c.t.Errorf("the edge %+v is lost", edge)
@@ -437,20 +460,83 @@ func TestRepairDeletesEdgeWhoseStringIDIsLost(t *testing.T) {
 		`{"name":"note",`, `{"name":"note","ids":"string",`, 1)))
 	graphtest.Must(t, err)
 
-	for name, recoveries := range map[string]uint32{"from the logs": 1, "by a check": 2} {
+	for name, c := range map[string]struct {
+		recoveries uint32
+		trimmed    bool // the sender cannot deliver the edge again
+	}{
+		"skipped":         {1, true},
+		"delivered again": {1, false},
+		"by a check":      {2, true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			s := newLikeCluster(t, false)
-			old := newJobCluster(t, 2)
-			s.trimAll()
-			s.machines[1], old.machines[1] = old.machines[1], s.machines[1]
+			if c.trimmed {
+				s.trimAll()
+			}
+			s.lose(1, newJobCluster(t, 2))
 			for _, id := range s.ids() {
 				s.apply(s.machines[id], true, codec.EncodeInit(77, schema, 2))
 			}
 
-			for epoch := range recoveries {
+			for epoch := range c.recoveries {
 				s.recoverShards(epoch+1, s.ids())
 			}
 			s.repairAll(nil)
+			s.wantLike("after the repair", "absent")
+		})
+	}
+}
+
+// lose takes a shard back to its state in another cluster.
+func (s likeCluster) lose(id uint32, old *jobCluster) {
+	s.machines[id], old.machines[id] = old.machines[id], s.machines[id]
+}
+
+// Both copies are hidden, each for a reason that no longer exists.
+func TestRepairShowsEdgeThatALostJobHasHidden(t *testing.T) {
+	s, old := newLikeCluster(t, false), newLikeCluster(t, false)
+	for _, c := range []likeCluster{s, old} {
+		c.markVertex(graph.VertexHide, c.user, true)
+		c.finishJobs()
+	}
+
+	s.markVertex(graph.VertexUnhide, s.user, true)
+	s.finishJobs()
+	s.runJob(graph.VertexHide)
+	s.trimAll()
+
+	s.lose(1, old.jobCluster)
+	s.promote()
+	s.wantLike("after the repair", "visible")
+}
+
+// The shard of the forward edge loses everything since the like was added.
+func TestErasureCoversEveryVersionOfAnEdge(t *testing.T) {
+	write := func(s likeCluster, op graph.Op, time int64) {
+		s.write(graph.Mutation{Op: op, Type: 1, Src: s.user.ID, Dst: s.note.ID, Time: time}, true)
+		s.drain()
+	}
+
+	for name, run := range map[string]func(likeCluster){
+		"with an older time": func(s likeCluster) {
+			write(s, graph.OpUpdate, 2)
+			s.runJob(graph.VertexDelete)
+		},
+		"added and deleted again": func(s likeCluster) {
+			s.runJob(graph.VertexDelete)
+			write(s, graph.OpAdd, s.now()+1)
+			write(s, graph.OpDelete, 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, old := newLikeCluster(t, false), newLikeCluster(t, false)
+			write(s, graph.OpUpdate, 5)
+			write(old, graph.OpUpdate, 5)
+			run(s)
+			s.trimAll()
+
+			s.lose(0, old.jobCluster)
+			s.promote()
 			s.wantLike("after the repair", "absent")
 		})
 	}

@@ -114,8 +114,16 @@ func (ew *edgeWriter) applyErasure(e codec.Erasure) error {
 		return nil
 	}
 
-	request := deleteRequest(e.Scope, e.Time)
-	return ew.changeOnBehalfOf(codec.HiddenByDestination, &request, f)
+	w := write{forwardEdge: f}
+	if err := ew.find(&w); err != nil {
+		return err
+	}
+	if !w.exists() || w.old.Time < e.Since || w.old.Time > e.Until {
+		return nil
+	}
+
+	_, err := ew.delete(f, deletion{time: e.Until, cause: graph.CauseJob})
+	return err
 }
 
 func (ew *edgeWriter) applyRepairInverse(edges []graph.EdgeName) (err error) {
