@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 )
 
 func newBackupCreateCommand(env *cli.Env) *cobra.Command {
@@ -77,6 +78,8 @@ func addRateFlag(cmd *cobra.Command, rateMiB *int) {
 func copyCluster(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, rateMiB int, full bool,
 ) (m *backup.Manifest, bytesWritten int64, err error) {
+	awaitRepair(ctx, env)
+
 	s := backupWriter{
 		client:   env.Backup(),
 		repo:     repo,
@@ -92,6 +95,27 @@ func copyCluster(
 	}
 	m, err = s.run(ctx)
 	return m, s.bytesWritten, err
+}
+
+// awaitRepair gives the repair after a recovery the time that it needs if the change logs suffice. A backup has no
+// change logs, so its own repair could not repeat the deletions that the recovery has lost.
+func awaitRepair(ctx context.Context, env *cli.Env) {
+	const limit, interval = 20 * time.Second, 250 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+
+	for first := true; ; first = false {
+		// If the status is unavailable, the backup either works or reports the cause.
+		status, err := env.Admin().GetStatus(ctx, &lianav1.GetStatusRequest{})
+		if err != nil || !health.HasCondition(status.GetHealth(), health.NeedsRepair) {
+			return
+		}
+
+		if first {
+			env.Logf("waiting up to %v for the repair of the cluster", limit)
+		}
+		_ = wait.Sleep(ctx, interval) // The next call fails if ctx has ended.
+	}
 }
 
 // backupWriter copies a cluster snapshot into a repository.
