@@ -33,6 +33,9 @@ type unreliableRemote struct{ replica.Remote }
 func newUnreliableRemote(r replica.Remote) replica.Remote { return unreliableRemote{r} }
 
 func (r unreliableRemote) Deliver(ctx context.Context, to uint32, cmd []byte) (result []byte, err error) {
+	if isStalled(cmd) {
+		return nil, fmt.Errorf("the test stalls the repair: %w", kv.ErrOutcomeUnknown)
+	}
 	if deliveryFaults.Load() == 0 {
 		return r.Remote.Deliver(ctx, to, cmd)
 	}

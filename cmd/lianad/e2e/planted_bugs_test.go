@@ -98,7 +98,7 @@ func plantedBugs() []plantedBug {
 			"edgelist/tail.go", "mergeDuplicate(r row) error {", `$OLD if $BUG { return corruptf("duplicate") }`,
 		}}},
 		{name: "scrub starts over", procedure: "scrub", edits: []sourceEdit{{
-			"server/cluster/internal/clustercheck/scrub_steps.go", "if a.progress == nil", "$OLD || $BUG",
+			"server/cluster/internal/clustercheck/steps.go", "if c.progress == nil", "$OLD || $BUG",
 		}}},
 		bug("window count ignores the tail", "edgelist/list.go",
 			"upto := l.head.tree.count", "if $BUG { inHead = 0 }; $OLD"),

@@ -142,7 +142,7 @@ func (c *regionClient) increment(ctx context.Context, u *modelUser) error {
 	}
 
 	return c.call(ctx, func(ctx context.Context, d *daemon) error {
-		visits, err := u.readVisits(ctx, d, &pb.Consistency{Token: c.token})
+		visits, err := readMetric(ctx, d, u.vertexName, "visits", &pb.Consistency{Token: c.token})
 		return cmp.Or(err, checkOneOf(fmt.Sprint("a token read of the visits of ", u), visits, u.state.visits))
 	})
 }
@@ -173,6 +173,9 @@ func (c *regionClient) drawEdgeWrite(u *modelUser) *userWrite {
 
 	if w.kind == upsertWrite {
 		w.tag = fmt.Sprintf("%d/%d", c.id, c.sequence+1)
+		if w.edge.kind == "like" {
+			w.tag = withRandomLabel(c.rng, w.tag)
+		}
 	}
 	return w
 }
@@ -181,6 +184,7 @@ func (c *regionClient) drawEdgeWrite(u *modelUser) *userWrite {
 func (c *regionClient) write(ctx context.Context, u *modelUser, w *userWrite) error {
 	c.sequence++
 	w.writer, w.sequence, w.started = c.id, c.sequence, time.Now()
+	w.duringJob = u.hasJob
 	u.writes = append(u.writes, w)
 	c.r.logf("  client %d in %s: %v: %v", c.id, c.home, u, w)
 
@@ -195,6 +199,9 @@ func (c *regionClient) write(ctx context.Context, u *modelUser, w *userWrite) er
 	u.hasJob = u.hasJob || w.kind == hideWrite || w.kind == unhideWrite
 	if stored, isPost := c.posts[w.edge.dst]; isPost && stored.IsZero() && w.kind == upsertWrite {
 		c.posts[w.edge.dst] = w.acknowledged
+	}
+	if w.kind == upsertWrite {
+		c.r.announced.expect(w.tag)
 	}
 	c.r.count("write")
 	return nil
@@ -231,6 +238,7 @@ func (c *regionClient) attempt(ctx context.Context, d *daemon, u *modelUser, w *
 	case upsertWrite:
 		edge := &pb.Edge{Src: u.ref(), Type: w.edge.kind, Dst: w.edge.dst.ref()}
 		edge.Properties = map[string]string{"tag": w.tag}
+		edge.Labels = labelsOf(w.tag)
 		resp, err = d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: edge, Upsert: true, Writer: writer, Token: c.token})
 	case deleteWrite:
 		resp, err = d.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{
@@ -261,17 +269,18 @@ func (c *regionClient) checkEdgeWrite(ctx context.Context, d *daemon, u *modelUs
 		return err
 	}
 
-	var want []string
+	outgoing = slices.DeleteFunc(outgoing, func(e *pb.Edge) bool { return c.r.doubtful[e.GetProperties()["tag"]] })
+	var want []taggedEdge
 	for e, tag := range u.state.edges {
-		if e.kind == w.edge.kind {
-			want = append(want, edgeLine(u.vertexName, e, tag))
+		if e.kind == w.edge.kind && !c.r.doubtful[tag] {
+			want = append(want, taggedEdge{u.vertexName, e, tag})
 		}
 	}
 	if err := checkEdgeLines(fmt.Sprint("a token read of ", u), outgoing, want); err != nil {
 		return err
 	}
 
-	if w.kind == deleteWrite && c.r.isUnverified.Load() { // The delete of a lost edge leaves its inverse to the repair.
+	if w.kind == deleteWrite && c.r.mayNeedRepair.Load() { // The delete of a lost edge leaves its inverse to the repair.
 		return nil
 	}
 	incoming, err := listAllEdges(ctx, d, w.edge.dst, w.edge.kind, pb.Direction_IN, consistency)
@@ -282,7 +291,7 @@ func (c *regionClient) checkEdgeWrite(ctx context.Context, d *daemon, u *modelUs
 	incoming = slices.DeleteFunc(incoming, func(e *pb.Edge) bool { return vertexOf(e.GetSrc()) != u.vertexName })
 	want = nil
 	if w.kind == upsertWrite {
-		want = append(want, edgeLine(u.vertexName, w.edge, w.tag))
+		want = append(want, taggedEdge{u.vertexName, w.edge, w.tag})
 	}
 	if err := checkEdgeLines(fmt.Sprint("a token read of ", w.edge.dst), incoming, want); err != nil {
 		return err
@@ -329,14 +338,22 @@ func (c *regionClient) call(ctx context.Context, do nodeCall) error {
 }
 
 // resolve checks what a promotion has left of the client's users, and continues from there. The client must be
-// stopped. It returns the acknowledged writes that were lost.
-func (c *regionClient) resolve(window lossWindow) (lost []*userWrite, _ error) {
+// stopped. restored must be from before any later write. It returns the acknowledged writes that were lost.
+func (c *regionClient) resolve(window lossWindow, restored *restoredData) (lost []*userWrite, _ error) {
 	c.nodes, c.limit = slices.Clone(c.r.cluster.nodes), 0
+	for post, stored := range c.posts {
+		if !window.mustKeep(stored) {
+			c.posts[post] = time.Time{}
+		}
+	}
 
 	var doubts []func() error
 	for _, u := range c.users {
-		prefixes, err := c.matchingPrefixes(u, window)
+		got, prefixes, err := c.matchingPrefixes(u, window)
 		if err != nil {
+			return nil, err
+		}
+		if err := restored.checkUser(u, prefixes, c.mayLack); err != nil {
 			return nil, err
 		}
 
@@ -348,6 +365,7 @@ func (c *regionClient) resolve(window lossWindow) (lost []*userWrite, _ error) {
 		}
 		u.reset(newest.userState)
 		u.hasJob = true
+		c.doubtLostPosts(u, got)
 		doubts = append(doubts, func() error { return c.deleteDoubtfulFollows(u, prefixes) })
 
 		if len(writes) > 0 {
@@ -362,39 +380,59 @@ func (c *regionClient) resolve(window lossWindow) (lost []*userWrite, _ error) {
 			return nil, err
 		}
 	}
-	return lost, c.restoreStringIDs(window)
+	return lost, nil
 }
 
-// matchingPrefixes returns the states that the promotion may have left, and that explain what reads return.
-func (c *regionClient) matchingPrefixes(u *modelUser, window lossWindow) ([]survivingPrefix, error) {
+// mayLack reports whether a repair may delete an edge, because the string ID of its destination may be lost.
+func (c *regionClient) mayLack(e userEdge, tag string) bool {
+	stored, isPost := c.posts[e.dst]
+	return isPost && stored.IsZero() || c.r.doubtful[tag]
+}
+
+// doubtLostPosts marks the edges whose destination may have lost its string ID. The repair deletes such an edge,
+// unless the ID is written again first.
+func (c *regionClient) doubtLostPosts(u *modelUser, got observedUser) {
+	for e, tag := range u.state.edges {
+		switch {
+		case !c.mayLack(e, tag) || c.r.doubtful[tag]:
+		case got.destinations[tag] == e.dst:
+			c.posts[e.dst] = time.Now()
+		default:
+			c.r.doubtful[tag] = true
+		}
+	}
+}
+
+// matchingPrefixes reads a user, and returns the states that the promotion may have left and that explain the result.
+func (c *regionClient) matchingPrefixes(
+	u *modelUser, window lossWindow,
+) (got observedUser, matching []survivingPrefix, _ error) {
 	kinds := c.r.edgeKinds.kinds()
-	var got observedUser
 	err := c.call(c.r.ctx, func(ctx context.Context, d *daemon) (err error) {
 		got, err = u.observe(ctx, d, kinds)
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("reading %v: %w", u, err)
+		return got, nil, fmt.Errorf("reading %v: %w", u, err)
 	}
 
 	allowed := u.survivingPrefixes(window)
-	var matching []survivingPrefix
 	for _, p := range allowed {
 		for e := range p.edges {
 			if !slices.Contains(kinds, e.kind) { // The promotion has lost the edge type.
 				delete(p.edges, e)
 			}
 		}
-		if p.explains(got, func(post vertexName) bool { return !window.mustKeep(c.posts[post]) }) {
+		if p.explains(got, c.mayLack) {
 			matching = append(matching, p)
 		}
 	}
 
 	if len(matching) == 0 {
-		return nil, fmt.Errorf("%v has %+v; want %+v, followed by a prefix of %v",
+		return got, nil, fmt.Errorf("%v has %+v; want %+v, followed by a prefix of %v",
 			u, got, allowed[0].userState, u.writes[allowed[0].writes:allowed[len(allowed)-1].writes])
 	}
-	return matching, nil
+	return got, matching, nil
 }
 
 // retryIncrement repeats w if it is an increment whose outcome is unknown. It must be applied exactly once.
@@ -426,26 +464,6 @@ func (c *regionClient) deleteDoubtfulFollows(u *modelUser, possible []survivingP
 		if err := c.write(c.r.ctx, u, &userWrite{kind: deleteWrite, edge: e}); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// restoreStringIDs writes to the posts whose ID may have been lost, as docs/string-ids.md advises.
-func (c *regionClient) restoreStringIDs(window lossWindow) error {
-	for post, stored := range c.posts {
-		if window.mustKeep(stored) {
-			continue
-		}
-
-		increment := &pb.Increment{Counter: &pb.CounterRef{Vertex: post.ref(), Metric: "visits"}, Delta: 1}
-		err := c.call(c.r.ctx, func(ctx context.Context, d *daemon) error {
-			_, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: increment})
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		c.posts[post] = time.Now()
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math/rand"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +26,39 @@ type userEdge struct {
 
 // isFollow reports whether the destination is another user, which hides the edge while it is hidden.
 func (e userEdge) isFollow() bool { return e.kind == "follow" }
+
+// taggedEdge is an edge with its property "tag", which is unique and determines the label.
+type taggedEdge struct {
+	src vertexName
+	userEdge
+	tag string
+}
+
+// String describes the edge, so that sets of edges are easy to compare and to print.
+func (e taggedEdge) String() string { return e.describe(labelsOf(e.tag)) }
+
+func (e taggedEdge) describe(labels []string) string {
+	return fmt.Sprintf("%v %s %v %s %v", e.src, e.kind, e.dst, e.tag, labels)
+}
+
+// edgeLineOf is like taggedEdge.String.
+func edgeLineOf(e *pb.Edge) string {
+	edge := taggedEdge{vertexOf(e.GetSrc()), userEdge{e.GetType(), vertexOf(e.GetDst())}, e.GetProperties()["tag"]}
+	return edge.describe(e.GetLabels())
+}
+
+// withRandomLabel completes the tag of a like.
+func withRandomLabel(rng *rand.Rand, tag string) string {
+	return tag + drawFrom(rng, "", "=up", "=up", "=down")
+}
+
+func labelsOf(tag string) []string { return strings.Split(tag, "=")[1:] }
+
+// weightOf returns what a like adds to the metric "score".
+func weightOf(tag string) int64 {
+	_, label, _ := strings.Cut(tag, "=")
+	return map[string]int64{"up": 3, "down": -1}[label]
+}
 
 // userState is the data of a user.
 type userState struct {
@@ -54,6 +88,8 @@ type userWrite struct {
 	edge  userEdge
 	tag   string // unique, so that it identifies the write
 	delta int64
+	// duringJob is true if the user's last job may have been running when the write began.
+	duringJob bool
 
 	writer, sequence uint64
 	started          time.Time
@@ -133,13 +169,15 @@ func (l lossWindow) mustLose(started time.Time) bool { return l.isOldSite && sta
 // survivingPrefix is a state that a promotion may leave.
 type survivingPrefix struct {
 	userState
-	writes int // the length of the prefix
+	writes    int  // the length of the prefix
+	mayUnhide bool // a job may still be unhiding the user's edges
 }
 
 // survivingPrefixes returns the states that a promotion may leave, from the oldest to the newest.
 func (u *modelUser) survivingPrefixes(window lossWindow) []survivingPrefix {
 	state := u.base.clone()
-	prefixes := []survivingPrefix{{state.clone(), 0}}
+	prefixes := []survivingPrefix{{state.clone(), 0, true}}
+	mayUnhide := true
 	for i, w := range u.writes {
 		if window.mustLose(w.started) {
 			break
@@ -149,36 +187,45 @@ func (u *modelUser) survivingPrefixes(window lossWindow) []survivingPrefix {
 		}
 
 		state.apply(w)
-		prefixes = append(prefixes, survivingPrefix{state.clone(), i + 1})
+		mayUnhide = w.kind == unhideWrite || mayUnhide && w.duringJob
+		prefixes = append(prefixes, survivingPrefix{state.clone(), i + 1, mayUnhide})
 	}
 	return prefixes
 }
 
-// explains reports whether reads may return got in state s. A follow may be missing, because its destination is
-// hidden or was so before the promotion. An edge to a post for which mayLackID is true may have an empty ID.
-func (s userState) explains(got observedUser, mayLackID func(post vertexName) bool) bool {
-	if s.visits != got.visits || s.hidden != got.hidden {
-		return false
-	}
-	if s.hidden { // Each hide comes after an increment, so the counter identifies the state.
-		return true
-	}
+// An edgePredicate selects outgoing edges of a user.
+type edgePredicate func(e userEdge, tag string) bool
 
+// explains reports whether reads may return got before the repair has ended. A follow may be missing, because its
+// destination is hidden or was so before the promotion.
+func (p survivingPrefix) explains(got observedUser, mayLack edgePredicate) bool {
+	switch {
+	case p.visits != got.visits || p.hidden != got.hidden:
+		return false
+	case p.hidden: // Each hide comes after an increment, so the counter identifies the state.
+		return true
+	case got.unhiding:
+		return p.mayUnhide
+	}
+	return p.hasEdges(got.destinations, func(e userEdge, tag string) bool { return e.isFollow() || mayLack(e, tag) })
+}
+
+// hasEdges reports whether s has exactly the edges with the given tags and destinations. An edge for which mayLack is
+// true may be missing, or point to a post without an ID.
+func (s userState) hasEdges(destinations map[string]vertexName, mayLack edgePredicate) bool {
 	found := 0
 	for e, tag := range s.edges {
-		dst, ok := got.destinations[tag]
-		lacksID := dst == lostPost() && mayLackID(e.dst)
-		switch {
-		case ok && (dst == e.dst || lacksID):
+		switch dst, ok := destinations[tag]; {
+		case ok && (dst == e.dst || dst == lostPost() && mayLack(e, tag)):
 			found++
-		case ok || !e.isFollow():
+		case ok || !mayLack(e, tag):
 			return false
 		}
 	}
-	return found == len(got.destinations)
+	return found == len(destinations)
 }
 
-// lostPost is what reads return for a post whose string ID was lost.
+// lostPost is what reads return for a post whose string ID was lost, until the repair deletes its edges.
 func lostPost() vertexName { return vertexOf(&pb.Vertex{Type: stringVertexType}) }
 
 // observedUser is what reads return about a user.
@@ -186,18 +233,17 @@ type observedUser struct {
 	destinations map[string]vertexName // of the visible edges, by tag
 	visits       int64
 	hidden       bool
+	unhiding     bool // any edge may still be hidden
 }
 
-// observe reads the data of a user. It fails while the user's edges are being unhidden.
+// observe reads the data of a user.
 func (u *modelUser) observe(ctx context.Context, d *daemon, kinds []string) (got observedUser, _ error) {
 	job, err := d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: u.ref()})
 	if err != nil {
 		return got, err
 	}
-	if job.GetState() == pb.VertexState_VERTEX_UNHIDING {
-		return got, fmt.Errorf("%w: %v is being unhidden", errTransient, u)
-	}
-	got.hidden = job.GetState() != pb.VertexState_VERTEX_ACTIVE
+	got.unhiding = job.GetState() == pb.VertexState_VERTEX_UNHIDING
+	got.hidden = job.GetState() != pb.VertexState_VERTEX_ACTIVE && !got.unhiding
 
 	linearizable := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
 	got.destinations = map[string]vertexName{}
@@ -211,7 +257,7 @@ func (u *modelUser) observe(ctx context.Context, d *daemon, kinds []string) (got
 		}
 	}
 
-	got.visits, err = u.readVisits(ctx, d, linearizable)
+	got.visits, err = readMetric(ctx, d, u.vertexName, "visits", linearizable)
 	return got, err
 }
 
@@ -219,8 +265,9 @@ func (u *modelUser) counter() *pb.CounterRef {
 	return &pb.CounterRef{Vertex: u.ref(), Metric: "visits"}
 }
 
-func (u *modelUser) readVisits(ctx context.Context, d *daemon, consistency *pb.Consistency) (int64, error) {
-	resp, err := d.counters.Get(ctx, &pb.GetCounterRequest{Counter: u.counter(), Consistency: consistency})
+func readMetric(ctx context.Context, d *daemon, v vertexName, metric string, c *pb.Consistency) (int64, error) {
+	counter := &pb.CounterRef{Vertex: v.ref(), Metric: metric}
+	resp, err := d.counters.Get(ctx, &pb.GetCounterRequest{Counter: counter, Consistency: c})
 	if err != nil {
 		return 0, err
 	}
@@ -244,29 +291,24 @@ func listAllEdges(
 	}
 }
 
-// edgeLine describes an edge, so that sets of edges are easy to compare and to print.
-func edgeLine(src vertexName, e userEdge, tag string) string {
-	return fmt.Sprintf("%v %s %v %s", src, e.kind, e.dst, tag)
-}
-
-func edgeLineOf(e *pb.Edge) string {
-	return edgeLine(vertexOf(e.GetSrc()), userEdge{e.GetType(), vertexOf(e.GetDst())}, e.GetProperties()["tag"])
-}
-
 // checkEdgeLines returns an error unless got has exactly the wanted edges, each of them once.
-func checkEdgeLines(what any, got []*pb.Edge, want []string) error {
-	missing := slices.Clone(want)
+func checkEdgeLines(what any, got []*pb.Edge, want []taggedEdge) error {
+	missing := map[string]bool{}
+	for _, e := range want {
+		missing[e.String()] = true
+	}
+
 	var unexpected []string
 	for _, e := range got {
-		if i := slices.Index(missing, edgeLineOf(e)); i >= 0 {
-			missing = slices.Delete(missing, i, i+1)
-		} else {
-			unexpected = append(unexpected, edgeLineOf(e))
+		line := edgeLineOf(e)
+		if !missing[line] {
+			unexpected = append(unexpected, line)
 		}
+		delete(missing, line)
 	}
 
 	if len(missing)+len(unexpected) > 0 {
-		return fmt.Errorf("%v: missing edges %q, unexpected edges %q", what, missing, unexpected)
+		return fmt.Errorf("%v: missing edges %q, unexpected edges %q", what, slices.Sorted(maps.Keys(missing)), unexpected)
 	}
 	return nil
 }
@@ -291,11 +333,15 @@ func (s *regionSchema) yaml() string {
 	defer s.mu.Unlock()
 
 	text := `vertices:
-- {name: user, metrics: [{name: visits}, {name: liked, derived: {sum: like, over: publish}}]}
-- {name: note}
-- {name: post, ids: string, metrics: [{name: visits}]}
+- name: user
+  metrics:
+  - {name: visits}
+  - {name: liked, derived: {sum: like, over: publish}}
+  - {name: score, derived: {sum: like, over: publish, weights: {up: 3, down: -1}}}
+- {name: note, metrics: [{name: visits}]}
+- {name: post, ids: string}
 edges:
-- {name: like, from: user, to: [note, post]}
+- {name: like, from: user, to: [note, post], labels: one}
 - {name: publish, from: user, to: note}
 - {name: follow, from: user, to: user}
 `

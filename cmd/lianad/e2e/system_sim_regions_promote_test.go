@@ -52,6 +52,7 @@ type outage struct {
 	age       mapAge // of the old site when it returns
 	losesNode bool   // the surviving region loses a node too
 	crash     promotionCrash
+	repair    repairFault
 }
 
 func (o outage) isDuringSwitch() bool {
@@ -63,8 +64,9 @@ func drawOutage(rng *rand.Rand) outage {
 		end: drawFrom(rng, siteKilled, siteLostPower, siteCutOff, siteCutOff),
 		during: drawFrom(rng, duringWrites, duringWrites, duringFaults, duringSplit, duringSchemaChange,
 			duringSwitchAway, duringSwitchToIt),
-		age:   drawFrom(rng, olderMap, equalMap, newerMap),
-		crash: drawFrom(rng, noCrash, noCrash, coordinatorCrash, otherNodeCrash, regionCrash),
+		age:    drawFrom(rng, olderMap, equalMap, newerMap),
+		crash:  drawFrom(rng, noCrash, noCrash, coordinatorCrash, otherNodeCrash, regionCrash),
+		repair: drawFrom(rng, noRepairFault, repairCrash, repairCrash, secondPromotion),
 	}
 
 	// Other faults can leave only one current copy of a shard.
@@ -75,49 +77,103 @@ func drawOutage(rng *rand.Rand) outage {
 	return o
 }
 
-// maxLoss is the age of the oldest write that a promotion may lose if nothing else had failed before.
+// maxLoss is the age of the oldest write that a promotion may lose if nothing else had failed before, and if no link
+// is slow.
 const maxLoss = time.Second
 
 // promotionRound loses a region, promotes the other one, and lets the old site return and rejoin.
 func promotionRound(o outage) regionRound {
 	return regionRound{fmt.Sprintf("promotion %+v", o), func(r *regionRun) error {
+		fullRepairs := r.fullRepairs()
 		r.startClients(0)
-		if err := r.prepareOutage(o); err != nil {
+
+		watchers := r.newBackground()
+		defer func() { watchers.stop() }()
+		if promoted, err := r.failOver(o, watchers); err != nil || !promoted {
 			return err
 		}
 
-		window, oldSite, err := r.loseRegion(o)
-		if err != nil {
-			return err
+		if o.repair == secondPromotion {
+			err := r.waitFor("a new standby", func(ctx context.Context, d *daemon) error {
+				_, err := r.checkLayout(ctx, d)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+
+			watchers.stop()
+			watchers = r.newBackground()
+			second := outage{end: drawFrom(r.rng, siteKilled, siteCutOff), during: duringWrites, age: equalMap}
+			if _, err := r.failOver(second, watchers); err != nil {
+				return err
+			}
 		}
 
-		var lost []string
-		if o.losesNode {
-			lost = append(lost, r.nodeIDs[oldSite[len(oldSite)-1].peer])
-		}
-		switch err := r.previewPromotion(lost); {
-		case o.isDuringSwitch() && hasReason(err, "CLUSTER_OPERATION_REJECTED") &&
-			strings.Contains(err.Error(), "every shard has a quorum"):
-			return r.resumeWithoutPromotion(oldSite)
-		case err != nil:
-			return fmt.Errorf("the preview of the promotion: %w", err)
-		}
-
-		if err := r.promoteSurvivors(o, lost); err != nil {
+		if err := r.waitFor("the repair", r.checkSettled); err != nil {
 			return err
 		}
-		if err := r.resolveLoss(window); err != nil {
-			return err
-		}
-
-		// The repair has to cope with writes and faults.
-		r.startClients(0)
-		r.injectFaults(r.rng.Intn(3), true, r.primary)
-		if err := r.returnOldSite(o, oldSite); err != nil {
-			return err
-		}
-		return r.rejoin(oldSite)
+		return r.checkRepairMethod(o, fullRepairs)
 	}}
+}
+
+// failOver takes the cluster through an outage, until the old site has rejoined. It adds the checks that must run
+// until the repair has ended to watchers. promoted is false if the survivors needed no promotion.
+func (r *regionRun) failOver(o outage, watchers *background) (promoted bool, _ error) {
+	notes, err := r.addPopularNotes()
+	if err != nil {
+		return false, err
+	}
+	if err := r.prepareOutage(o); err != nil {
+		return false, err
+	}
+
+	window, oldSite, err := r.loseRegion(o, notes)
+	if err != nil {
+		return false, err
+	}
+
+	var lost []string
+	if o.losesNode {
+		lost = append(lost, r.nodeIDs[oldSite[len(oldSite)-1].peer])
+	}
+	switch err := r.previewPromotion(lost); {
+	case o.isDuringSwitch() && hasReason(err, "CLUSTER_OPERATION_REJECTED") &&
+		strings.Contains(err.Error(), "every shard has a quorum"):
+		return false, r.resumeWithoutPromotion(oldSite, notes)
+	case err != nil:
+		return false, fmt.Errorf("the preview of the promotion: %w", err)
+	}
+
+	if resumeRepair() {
+		r.count("second promotion during a repair")
+	}
+	if o.repair != noRepairFault {
+		stallRepair(r.rng.Int63n(drawFrom[int64](r.rng, 1, 4, 12)))
+	}
+
+	watchers.start(func(ctx context.Context, rng *rand.Rand) error { return r.watchJobs(ctx, rng, notes) })
+	restored, err := r.promoteSurvivors(o, lost, watchers)
+	if err != nil {
+		return false, err
+	}
+	if err := r.resolveLoss(window, notes, restored); err != nil {
+		return false, err
+	}
+
+	// The repair has to cope with writes and faults.
+	r.startClients(0)
+	if o.repair == repairCrash {
+		r.raiseLoad(500 * time.Millisecond)
+		sleepBetween(r.rng, 0, 2000)
+		r.crashDuringRepair()
+	}
+	r.injectFaults(r.rng.Intn(3), true, r.primary)
+
+	if err := r.returnOldSite(o, oldSite); err != nil {
+		return false, err
+	}
+	return true, r.rejoin(oldSite)
 }
 
 // prepareOutage brings the cluster into the state in which it loses the region r.primary.
@@ -148,13 +204,31 @@ func (r *regionRun) prepareOutage(o outage) error {
 	if o.during == duringSwitchAway {
 		r.primary, r.standby = r.standby, r.primary
 	}
-	sleepBetween(r.rng, 0, 8000)
 	return nil
+}
+
+// slowDownOneNode delays the messages from one node of a site to the other region. The shards that it leads then lose
+// more than the others.
+func (r *regionRun) slowDownOneNode(site []*clusterNode) (delay time.Duration) {
+	delay = drawFrom[time.Duration](r.rng, 0, 300, 500, 500, 900) * time.Millisecond
+	if delay == 0 {
+		return 0
+	}
+
+	slow := drawFrom(r.rng, site...)
+	r.record("slow link before an outage")()
+	r.logf("fault: messages from node %s to the other region take %v longer", slow.peer, delay)
+	for _, far := range r.cluster.nodesIn(r.standby) {
+		r.cluster.proxy.set(slow.name, far.name, linkFault{delay: regionDelay + delay})
+	}
+	return delay
 }
 
 // loseRegion cuts off the region r.primary, and ends it. Only the survivors then belong to r.cluster. It returns
 // the limits of the loss, and the other nodes.
-func (r *regionRun) loseRegion(o outage) (window lossWindow, oldSite []*clusterNode, _ error) {
+func (r *regionRun) loseRegion(
+	o outage, notes []*popularNote,
+) (window lossWindow, oldSite []*clusterNode, _ error) {
 	defer r.record(fmt.Sprint("loss of a region that ", o.end))()
 	r.count(fmt.Sprint("loss during ", o.during))
 	oldSite = r.cluster.nodesIn(r.primary)
@@ -169,6 +243,15 @@ func (r *regionRun) loseRegion(o outage) (window lossWindow, oldSite []*clusterN
 			return window, nil, err
 		}
 	}
+
+	due := jobLeadTime
+	if o.isDuringSwitch() {
+		due = time.Duration(r.rng.Intn(8000)) * time.Millisecond
+	}
+	delay := r.slowDownOneNode(oldSite)
+	defer r.startJobs(notes, oldSite, due)()
+	time.Sleep(due)
+
 	interrupt := r.startDoomedOperation(o, oldSite)
 	defer interrupt()
 
@@ -176,7 +259,7 @@ func (r *regionRun) loseRegion(o outage) (window lossWindow, oldSite []*clusterN
 	r.raiseLoad(1500 * time.Millisecond)
 	sleepBetween(r.rng, 100, 700)
 	if o.during != duringFaults {
-		window.keepBefore(time.Now().Add(-maxLoss))
+		window.keepBefore(time.Now().Add(-maxLoss - delay))
 	}
 	r.cutOff(oldSite, drawFrom(r.rng, 1, 300, 600))
 	window.cut = time.Now()
@@ -310,7 +393,7 @@ func (r *regionRun) previewPromotion(lost []string) error {
 }
 
 // resumeWithoutPromotion brings the old site back into a cluster whose survivors have kept every quorum.
-func (r *regionRun) resumeWithoutPromotion(oldSite []*clusterNode) error {
+func (r *regionRun) resumeWithoutPromotion(oldSite []*clusterNode, notes []*popularNote) error {
 	r.count("loss that needs no promotion")
 	for _, p := range oldSite {
 		r.cluster.readmit(p)
@@ -321,20 +404,34 @@ func (r *regionRun) resumeWithoutPromotion(oldSite []*clusterNode) error {
 	r.publishNodes()
 	r.healLinks()
 
+	for _, n := range notes {
+		if err := r.resolveJob(n, lossWindow{safeBefore: time.Now()}); err != nil {
+			return err
+		}
+	}
+
 	r.primary, r.standby = r.standby, r.primary
 	return r.switchRegions()
 }
 
-// promoteSurvivors promotes the region of r.cluster. The old site's clients keep writing to it meanwhile.
-func (r *regionRun) promoteSurvivors(o outage, lost []string) error {
+// promoteSurvivors promotes the region of r.cluster. The old site's clients keep writing to it meanwhile. It
+// returns the data of the first backup, and adds the check of the status to watchers.
+func (r *regionRun) promoteSurvivors(o outage, lost []string, watchers *background) (*restoredData, error) {
 	defer r.record("promotion")()
 	for _, c := range r.apps {
 		if c.home == r.primary {
 			c.abandon()
 		}
 	}
-	r.hasLostWrites = true
-	r.isUnverified.Store(true)
+	r.mayNeedRepair.Store(true)
+
+	var restored *restoredData
+	backups := r.newBackground()
+	defer backups.stop()
+	backups.start(func(_ context.Context, rng *rand.Rand) (err error) {
+		restored, err = r.restoreFirstBackup(rng)
+		return err
+	})
 
 	stopProbe := r.startProbe()
 	if o.crash != noCrash {
@@ -345,11 +442,16 @@ func (r *regionRun) promoteSurvivors(o outage, lost []string) error {
 		r.logf("fault: promotion via %s: error %v", d.peer, err)
 		return err
 	})
+	watchers.start(r.watchHealth)
 
 	for _, c := range r.apps {
 		c.abandon()
 	}
-	return cmp.Or(r.abortOn(err), stopProbe())
+	r.announced.forgive()
+
+	err = cmp.Or(r.abortOn(err), stopProbe())
+	backups.stop()
+	return restored, r.abortOn(err)
 }
 
 // interruptPromotion starts a promotion, and cuts the power of nodes at one of their next disk operations.
@@ -382,6 +484,8 @@ func (r *regionRun) interruptPromotion(crash promotionCrash, lost []string) {
 
 // startProbe increments the counters of new users through the survivors, even before they have been promoted. No
 // acknowledged increment may be lost or applied twice. stop waits for the current one, and checks that.
+//
+// It also adds likes, so that the sink has to announce the very first writes after the promotion.
 func (r *regionRun) startProbe() (stop func() error) {
 	c := newRegionClient(r, r.primary)
 	c.nodes = slices.Clone(r.cluster.nodes)
@@ -398,9 +502,24 @@ func (r *regionRun) startProbe() (stop func() error) {
 		})
 	}
 
+	var likes []taggedEdge
+	running.Go(func() {
+		for ; more.Err() == nil; time.Sleep(100 * time.Millisecond) {
+			src := vertexName{"user", uint64(c.rng.Int63n(1e12))}
+			e := taggedEdge{src, userEdge{"like", vertexName{"note", 1}}, withRandomLabel(c.rng, src.String())}
+			likes = append(likes, e)
+			_ = r.abortOn(c.call(r.ctx, func(ctx context.Context, d *daemon) error { return addTaggedEdges(ctx, d, e) }))
+		}
+	})
+
 	return func() (err error) {
 		finish()
 		running.Wait()
+
+		r.probeLikes = append(r.probeLikes, likes...)
+		for _, e := range likes {
+			r.announced.expect(e.tag)
+		}
 		for _, u := range c.users {
 			err = cmp.Or(err, c.increment(r.ctx, u))
 		}
@@ -409,7 +528,7 @@ func (r *regionRun) startProbe() (stop func() error) {
 }
 
 // resolveLoss checks that the promotion has lost only what it may, and removes that from the model.
-func (r *regionRun) resolveLoss(window lossWindow) error {
+func (r *regionRun) resolveLoss(window lossWindow, notes []*popularNote, restored *restoredData) error {
 	var schema *pb.GetSchemaResponse
 	err := r.retry(r.rng, func(ctx context.Context, d *daemon) (err error) {
 		// The response to a linearizable read updates the node's schema.
@@ -428,9 +547,18 @@ func (r *regionRun) resolveLoss(window lossWindow) error {
 		return err
 	}
 
+	for _, n := range notes {
+		if err := r.resolveJob(n, window); err != nil {
+			return err
+		}
+		if err := r.checkRestoredNote(restored, n); err != nil {
+			return err
+		}
+	}
+
 	for _, c := range r.apps {
 		window.isOldSite = c.home != r.primary
-		lost, err := c.resolve(window)
+		lost, err := c.resolve(window, restored)
 		if err != nil {
 			return fmt.Errorf("client %d after the promotion: %w", c.id, err)
 		}
@@ -499,7 +627,21 @@ func regionBugs() []plantedBug {
 		return plantedBug{name: name, edits: []sourceEdit{{file, old, new}}, needsRegions: true}
 	}
 	return []plantedBug{
-		bug("promotion starts no repair", "server/cluster/member.go", "cfg.Promoted", "$OLD && !$BUG"),
+		bug("promotion starts no repair", "server/cluster/scrub.go",
+			"cluster.Checks.ShardsToRepair > 0", "$OLD && !$BUG"),
+		bug("status ignores the repair", "server/health/checks.go", "if c.ShardsToRepair == 0", "$OLD || $BUG"),
+		bug("repair always checks all data", "graph/check/loss.go", "if page.Trimmed", "$OLD || $BUG"),
+		bug("repair skips derived counters", "graph/check/loss.go", "delta != 0", "$OLD && !$BUG"),
+		bug("job ends before the repair", "graph/internal/state/jobs.go",
+			"if jr.meta.recoveries.NeedsRepair()", "$OLD && !$BUG"),
+		bug("repair repeats no erasure", "graph/internal/state/repair.go",
+			"applyErasure(e codec.Erasure) error {", "$OLD if $BUG { return nil }"),
+		bug("edge outlives its string ID", "graph/internal/state/repair.go", "if lost", "$OLD && !$BUG"),
+		bug("backup that needs a repair is rejected", "graph/archive/archive.go",
+			"if recoveries.NeedsRepair()", "$OLD && !$BUG"),
+		bug("restore repairs nothing", "graph/archive/repair.go", "n := newNetwork()", "if $BUG { return nil }; $OLD"),
+		bug("likes after a promotion are not announced", "server/sink/plan.go",
+			"Pending: true, Continuous: true", "$OLD && !$BUG"),
 		bug("old site is not fenced", "server/peer/fence.go", "|| other.epoch == own.epoch", "$OLD || $BUG"),
 		bug("health understates the lag", "server/cluster/standby_health.go",
 			"s.Lag = max(s.Lag, now.Sub(at))", "if !$BUG { $OLD }"),

@@ -58,8 +58,15 @@ type regionRun struct {
 	apps      []*regionClient
 	clientIDs uint64 // the last one
 	edgeKinds regionSchema
-	// isUnverified is true from a promotion until its repair has ended.
-	isUnverified atomic.Bool
+	notes     []*popularNote
+	// probeLikes holds the likes that were written during promotions.
+	probeLikes []taggedEdge
+	// doubtful holds the tags of the edges that may or may not exist after the repair. It changes only while the
+	// clients are stopped.
+	doubtful  map[string]bool
+	announced announcements
+	// mayNeedRepair is true from a promotion until the cluster has settled.
+	mayNeedRepair atomic.Bool
 	// settledAt is the last time at which every standby copy was known to have all writes.
 	settledAt time.Time
 }
@@ -76,7 +83,7 @@ func regionPlan(seed int64) []regionRound {
 	if seed == 0 { // The default seed must be short.
 		return []regionRound{
 			standbyFaultsRound(2),
-			promotionRound(outage{end: siteCutOff, age: newerMap, during: duringFaults}),
+			promotionRound(outage{end: siteCutOff, age: newerMap, during: duringFaults, repair: repairCrash}),
 			plannedSwitchRound(),
 		}
 	}
@@ -93,15 +100,24 @@ func regionPlan(seed int64) []regionRound {
 func startRegionRun(t *testing.T, seed int64) *regionRun {
 	r := &regionRun{systemRun: newSystemRun(t, seed), primary: "east", standby: "west", shards: 4}
 	r.nodeIDs = map[string]string{}
+	r.doubtful = map[string]bool{}
+	r.announced.received = map[string]bool{}
+	t.Cleanup(func() { resumeRepair() })
 	t.Setenv(simulateDiskEnv, "1")
 	t.Setenv(smallPagesEnv, drawFrom(r.rng, "", "1"))
 
 	// With a fourth node, no node of the standby has all shards.
 	standbyNodes := drawFrom(r.rng, 3, 3, 4)
-	storage := drawFrom(r.rng, "", smallRaftLog)
-	t.Logf("%d standby nodes, storage: {%s}", standbyNodes, storage)
+	storage := fmt.Sprintf("job_edges_per_second: %d, %s", jobEdgesPerSecond, drawFrom(r.rng, "", smallRaftLog))
+	hasSink := seed%2 == 0
+	t.Logf("%d standby nodes, sink: %t, storage: {%s}", standbyNodes, hasSink, storage)
+
+	config := r.startSink(seed, systemConfig{sink: hasSink}) + "storage: {" + storage + "}"
+	if hasSink {
+		r.sink.first.OnEdge = r.announced.receive
+	}
 	r.cluster = startRegions(t, standbyNodes,
-		"--config", testenv.WriteFile(t, "liana.yaml", "storage: {"+storage+"}"),
+		"--config", testenv.WriteFile(t, "liana.yaml", config),
 		"--schema", testenv.WriteFile(t, "schema.yaml", r.edgeKinds.yaml()),
 		fmt.Sprint("--spread-leaders=", seed%3 != 2))
 	r.publishNodes()
@@ -274,8 +290,11 @@ func (r *regionRun) settleAndVerify() error {
 		return err
 	}
 	r.stopClients()
-	r.isUnverified.Store(false)
+	r.mayNeedRepair.Store(false)
 	stopped := time.Now()
+	if err := r.waitFor("the end of the jobs", r.resolveDoubts); err != nil {
+		return err
+	}
 
 	for _, region := range []string{r.primary, r.standby} {
 		p := drawFrom(r.rng, r.cluster.nodesIn(region)...)
@@ -283,6 +302,12 @@ func (r *regionRun) settleAndVerify() error {
 			return r.checkData(ctx, p.daemon())
 		})
 		if err != nil {
+			return err
+		}
+	}
+
+	if r.sink.broker != nil {
+		if err := r.waitFor("the sink", r.checkPublished); err != nil {
 			return err
 		}
 	}
@@ -310,12 +335,21 @@ func (r *regionRun) settleAndVerify() error {
 	return nil
 }
 
-// checkSettled returns an error unless all voters are in the primary region, the standby has all its copies, and
-// the cluster is healthy. The repair after a promotion must have finished.
+// checkSettled returns an error unless the cluster has its layout and is healthy.
 func (r *regionRun) checkSettled(ctx context.Context, d *daemon) error {
+	health, err := r.checkLayout(ctx, d)
+	if err == nil && health.GetState() != "healthy" {
+		return fmt.Errorf("the health is %v", health)
+	}
+	return err
+}
+
+// checkLayout returns an error unless all voters are in the primary region, and the standby is ready and has all its
+// copies.
+func (r *regionRun) checkLayout(ctx context.Context, d *daemon) (*pb.Health, error) {
 	cluster, err := d.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	for _, n := range cluster.GetNodes() {
@@ -328,26 +362,19 @@ func (r *regionRun) checkSettled(ctx context.Context, d *daemon) error {
 		voters := replicasIn(cluster, s.GetReplicas(), r.primary)
 		copies := replicasIn(cluster, s.GetReadReplicas(), r.standby)
 		if len(voters) != 3 || len(copies) != 3 {
-			return fmt.Errorf("shard %d has %d voters in %s and %d copies in %s: %v",
+			return nil, fmt.Errorf("shard %d has %d voters in %s and %d copies in %s: %v",
 				s.GetId(), len(voters), r.primary, len(copies), r.standby, cluster)
 		}
 	}
 	if !clustertest.IsStable(cluster) || !readReplicasCaughtUp(cluster) {
-		return fmt.Errorf("replicas are moving or catching up: %v", cluster)
+		return nil, fmt.Errorf("replicas are moving or catching up: %v", cluster)
 	}
 
 	health := cluster.GetHealth()
-	_, isReady := standbyLag(health, r.standby)
-	if health.GetState() != "healthy" || !isReady {
-		return fmt.Errorf("the health is %v", health)
+	if _, isReady := standbyLag(health, r.standby); !isReady {
+		return nil, fmt.Errorf("the health is %v", health)
 	}
-
-	// A later split can make shards unverified again. That needs no repair, so it may last for an hour.
-	isVerified := health.GetCheck() != nil && health.GetCheck().GetShardsToRepair() == 0
-	if r.isUnverified.Load() && !isVerified {
-		return fmt.Errorf("the repair has not finished: %v", health)
-	}
-	return checkOneOf("the primary region", cluster.GetPrimaryRegion(), r.primary)
+	return health, checkOneOf("the primary region", cluster.GetPrimaryRegion(), r.primary)
 }
 
 // standbyLag returns what a promotion of a region would lose, and whether it would work.
@@ -367,66 +394,108 @@ func (r *regionRun) checkData(ctx context.Context, d *daemon) error {
 		return err
 	}
 
-	outgoing, incoming := r.expectedEdges()
+	edges := r.visibleEdges()
 	messages, err := receiveAll(d.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{}))
 	var exported []*pb.Edge
 	for _, m := range messages {
 		exported = append(exported, m.GetEdges()...)
 	}
-	if err := cmp.Or(err, checkEdgeLines("the export", exported, outgoing)); err != nil {
+	if err := cmp.Or(err, checkEdgeLines("the export", exported, edges)); err != nil {
 		return err
 	}
 
-	for list, want := range incoming {
+	for list, want := range r.incomingLists(edges) {
 		got, err := listAllEdges(ctx, d, list.dst, list.kind, pb.Direction_IN, nil)
 		if err := cmp.Or(err, checkEdgeLines(fmt.Sprint("the incoming edges of ", list), got, want)); err != nil {
 			return err
 		}
 	}
 
-	for _, c := range r.apps {
-		for _, u := range c.users {
-			visits, err := u.readVisits(ctx, d, nil)
-			if err := cmp.Or(err, checkOneOf(fmt.Sprint("the visits of ", u), visits, u.state.visits)); err != nil {
-				return err
-			}
+	for name, want := range r.expectedCounters(edges) {
+		got, err := readMetric(ctx, d, name.vertex, name.metric, nil)
+		if err := cmp.Or(err, checkOneOf(fmt.Sprintf("the %s of %v", name.metric, name.vertex), got, want)); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// expectedEdges returns the visible edges, and the contents of every incoming list that a client may have written.
-func (r *regionRun) expectedEdges() (all []string, incoming map[userEdge][]string) {
-	incoming = map[userEdge][]string{}
+func (r *regionRun) users() (all []*modelUser) {
+	for _, c := range r.apps {
+		all = append(all, c.users...)
+	}
+	return all
+}
+
+// visibleEdges returns the edges of the model that reads must return.
+func (r *regionRun) visibleEdges() []taggedEdge {
+	edges := slices.Clone(r.probeLikes)
+	isHidden := map[vertexName]bool{}
+	for _, n := range r.notes {
+		edges = append(edges, n.edges...)
+		isHidden[n.vertexName] = n.hidden
+	}
+	for _, u := range r.users() {
+		for e, tag := range u.state.edges {
+			edges = append(edges, taggedEdge{u.vertexName, e, tag})
+		}
+		isHidden[u.vertexName] = u.state.hidden
+	}
+
+	return slices.DeleteFunc(edges, func(e taggedEdge) bool { return isHidden[e.src] || isHidden[e.dst] })
+}
+
+// incomingLists groups edges by incoming list. It includes the empty lists that may once have had edges.
+func (r *regionRun) incomingLists(edges []taggedEdge) map[userEdge][]taggedEdge {
+	lists := map[userEdge][]taggedEdge{}
 	for _, kind := range r.edgeKinds.kinds() {
 		for id := range uint64(sharedNotes) {
 			if e := (userEdge{kind, vertexName{"note", id + 1}}); !e.isFollow() {
-				incoming[e] = nil
+				lists[e] = nil
 			}
 		}
 	}
-
-	isHidden := map[vertexName]bool{}
 	for _, c := range r.apps {
 		for post := range c.posts {
-			incoming[userEdge{"like", post}] = nil
+			lists[userEdge{"like", post}] = nil
 		}
-		for _, u := range c.users {
-			incoming[userEdge{"follow", u.vertexName}] = nil
-			isHidden[u.vertexName] = u.state.hidden
-		}
+	}
+	for _, u := range r.users() {
+		lists[userEdge{"follow", u.vertexName}] = nil
+	}
+	for _, n := range r.notes {
+		lists[userEdge{"like", n.vertexName}] = nil
 	}
 
-	for _, c := range r.apps {
-		for _, u := range c.users {
-			for e, tag := range u.state.edges {
-				if !u.state.hidden && !isHidden[e.dst] {
-					line := edgeLine(u.vertexName, e, tag)
-					all = append(all, line)
-					incoming[e] = append(incoming[e], line)
-				}
-			}
+	for _, e := range edges {
+		lists[e.userEdge] = append(lists[e.userEdge], e)
+	}
+	return lists
+}
+
+// expectedCounters returns the counters of all users who may have published a note. edges must be the visible ones.
+func (r *regionRun) expectedCounters(edges []taggedEdge) map[counterName]int64 {
+	counters := map[counterName]int64{}
+	add := func(v vertexName, liked, score int64) {
+		counters[counterName{vertex: v, metric: "liked"}] += liked
+		counters[counterName{vertex: v, metric: "score"}] += score
+	}
+	for _, u := range r.users() {
+		counters[counterName{vertex: u.vertexName, metric: "visits"}] = u.state.visits
+		add(u.vertexName, 0, 0)
+	}
+	for i := range min(len(r.notes), notesPerOutage) {
+		add(fan(i), 0, 0)
+	}
+
+	lists := r.incomingLists(edges)
+	for _, e := range edges {
+		if e.kind != "publish" {
+			continue
+		}
+		for _, like := range lists[userEdge{"like", e.dst}] {
+			add(e.src, 1, weightOf(like.tag))
 		}
 	}
-	return all, incoming
+	return counters
 }

@@ -110,7 +110,6 @@ type systemRun struct {
 
 	isDefaultSeed bool // the run must be short
 	isLastRound   bool
-	hasLostWrites bool         // a promotion may have left edges in only one direction
 	faults        atomic.Int64 // how many faultSequence has injected
 
 	countsMu sync.Mutex

@@ -448,10 +448,9 @@ func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
 
 // checkLogs fails if a node has logged corruption or a bug. No fault of this test damages synced data.
 func (s *systemRun) checkLogs() error {
-	forbidden := []string{"kv: corruption", "replica is corrupt", "DATA RACE", "panic: ", "bug: "}
-	if !s.hasLostWrites {
-		// A metric counts these too, but a restart resets it.
-		forbidden = append(forbidden, "inverse edge did not match")
+	// A metric counts the mismatches too, but a restart resets it.
+	forbidden := []string{
+		"kv: corruption", "replica is corrupt", "DATA RACE", "panic: ", "bug: ", "inverse edge did not match",
 	}
 	for _, p := range s.cluster.launched {
 		log := withoutOrphanReports(p.stderr.String())

@@ -70,6 +70,8 @@ type Copy struct {
 	// Kinds and Causes count the applied events, and Duplicates counts the dropped ones.
 	Kinds, Causes map[string]int
 	Duplicates    int
+	// OnEdge, if not nil, is called with each applied event of an edge.
+	OnEdge func(cause string, e Edge)
 
 	lastID        map[source]string
 	edgeSource    map[EdgeKey]source
@@ -199,6 +201,9 @@ func (c *Copy) applyEdge(from source, e *event) (consistent bool) {
 	key := EdgeKey{e.Src, e.Type, e.Dst}
 	old, existed := c.Edges[key]
 	c.Edges[key], c.edgeSource[key] = Edge{e.Time, e.Properties, e.Labels, e.ExpireAt}, from
+	if c.OnEdge != nil {
+		c.OnEdge(e.Cause, c.Edges[key])
+	}
 
 	matches := existed && slices.Equal(old.Labels, e.OldLabels)
 	switch e.Kind {
