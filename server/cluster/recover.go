@@ -156,7 +156,7 @@ func (p *Promotion) Plan() (*Recovery, error) {
 		}
 	}
 
-	if mp, err = withMissedSplits(mp, survivors); err != nil {
+	if mp, err = withMissedSplits(withoutLostSplits(mp, survivors), survivors); err != nil {
 		return nil, err
 	}
 
@@ -173,6 +173,36 @@ func (p *Promotion) Plan() (*Recovery, error) {
 		return nil, fmt.Errorf("%w: %v", ErrUnrecoverable, err)
 	}
 	return r, nil
+}
+
+// withoutLostSplits returns a map in which the splits that no survivor has applied are still in progress. The catalog
+// can reach a standby sooner than the log of the shard that was split.
+func withoutLostSplits(mp *catalog.Map, survivors []Survivor) *catalog.Map {
+	next := *mp
+	next.Shards = slices.Clone(mp.Shards)
+
+	for i := len(next.Shards) - 1; i > 0; i-- {
+		parent, child := &next.Shards[i-1], next.Shards[i]
+		hasChildSlots := func(s Survivor) bool { return s.Heads[parent.ID].LastSlot == graph.Slot(child.Last) }
+		if len(survivingReplicas(child.ID, survivors)) > 0 || !newestReplicaIs(parent.ID, survivors, hasChildSlots) {
+			continue
+		}
+
+		parent.Last = child.Last
+		parent.Version--
+		parent.Splitting = &catalog.Split{At: child.First, New: child.ID}
+		parent.Moving = nil
+		next.Shards = slices.Delete(next.Shards, i, i+1)
+	}
+	return &next
+}
+
+// newestReplicaIs reports whether the survivor with the newest replica of a shard exists and matches.
+func newestReplicaIs(id uint32, survivors []Survivor, matches func(Survivor) bool) bool {
+	replicas := survivingReplicas(id, survivors)
+	return len(replicas) > 0 && slices.ContainsFunc(survivors, func(s Survivor) bool {
+		return s.Node == kv.NodeOf(replicas[0].Replica) && matches(s)
+	})
 }
 
 // withMissedSplits returns a map that knows all shards of the survivors. A shard's replicas may have applied a split

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
@@ -139,6 +141,40 @@ func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 	}
 	if got := plan(); got[99] != "n02" {
 		t.Errorf("unexpected recovered shards: %v", got)
+	}
+}
+
+// The catalog has finished a split, but the survivors lack its entry in the shard's own log.
+func TestRecoveryRepeatsALostSplit(t *testing.T) {
+	before := testMap(t, 3)
+	parent := before.Shards[0]
+	split := catalog.Split{At: parent.Last, New: 99}
+	after, err := before.WithEdits([]catalog.Edit{
+		&catalogv1.StartSplit{Shard: parent.ID, At: uint32(split.At), New: split.New},
+		&catalogv1.FinishSplit{Shard: parent.ID, At: uint32(split.At), New: split.New},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	nodes := []string{parent.Replicas[0].Node}
+	survivors := survivorsOf(before, nodes, func(uint32, string) (uint64, uint64) { return 8, 60 })
+	survivors[0].Map = after.Encode()
+	survivors[0].Heads = map[uint32]replica.Head{parent.ID: {LastSlot: graph.Slot(parent.Last)}}
+
+	r, err := planRecovery(survivors)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := r.Map.Shard(parent.ID)
+	if got.Last != parent.Last || got.Version != parent.Version || got.Splitting == nil || *got.Splitting != split {
+		t.Errorf("got the shard %+v, want %+v with the split %+v", got, parent, split)
+	}
+
+	// A replica that has applied the split no longer has the data of the new shard.
+	survivors[0].Heads[parent.ID] = replica.Head{LastSlot: graph.Slot(split.At - 1)}
+	if _, err := planRecovery(survivors); !errors.Is(err, ErrUnrecoverable) {
+		t.Errorf("got error %v, want %v", err, ErrUnrecoverable)
 	}
 }
 
