@@ -186,7 +186,6 @@ func (w *jobWorker) advanceJobs(ctx context.Context, r *replica.Replica, v *view
 	first := rand.IntN(len(v.Jobs))
 	jobs := slices.Concat(v.Jobs[first:], v.Jobs[:first])
 	n := min(maxEdgesPerStep, max(1, w.edgesPerSecond/minStepsPerSecond))
-	ends := w.chooseEnds(r.ID, jobs)
 
 	var steps []codec.JobStep
 	for _, job := range chooseScans(jobs, n) {
@@ -194,6 +193,12 @@ func (w *jobWorker) advanceJobs(ctx context.Context, r *replica.Replica, v *view
 		if step, err := v.NextJobStep(job, n); err == nil {
 			steps = append(steps, step)
 		}
+	}
+
+	// The shard would refuse the ends, and a repair can take hours.
+	var ends []codec.JobEnd
+	if !v.Recoveries.NeedsRepair() {
+		ends = w.chooseEnds(r.ID, jobs)
 	}
 
 	// The worker waits only for the last command, so that all of them can share a round of Raft.

@@ -189,3 +189,21 @@ func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 		return nil
 	})
 }
+
+func TestJobThatWaitsForARepairProposesNothing(t *testing.T) {
+	t.Parallel()
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
+	recoverShard(node, 0)
+
+	user := graph.Vertex{Type: 1, ID: nthIDInShard(1, 0, 1)}
+	_, err := storetest.VertexJob(t.Context(), node.Store, graph.JobRequest{Op: graph.VertexHide, Vertex: user})
+	graphtest.Must(t, err)
+
+	// A job that repeats its end leaves no pause of this length.
+	shard := node.Store.Replicas.Get(0)
+	poll.Until(t, "the shard is idle", func() bool {
+		before := shard.Group().Status().Applied
+		time.Sleep(2 * time.Second)
+		return len(shard.Views.Peek().Jobs) == 1 && shard.Group().Status().Applied == before
+	})
+}
