@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -63,12 +64,13 @@ func (n *popularNote) erases(e taggedEdge) bool {
 	return n.job == deleteJob || n.job == clearJob && e.kind == "like"
 }
 
-// addPopularNotes creates the notes for the next outage, and gives the standby time to copy them.
-func (r *regionRun) addPopularNotes() (notes []*popularNote, _ error) {
-	for i := range notesPerOutage {
+// addPopularNotes creates up to notesPerOutage notes for random ones of the given jobs, and gives the standby time
+// to copy them.
+func (r *regionRun) addPopularNotes(count int, jobs ...jobKind) (notes []*popularNote, _ error) {
+	for i := range count {
 		n := &popularNote{
 			vertexName: vertexName{"note", firstPopularNote + uint64(len(r.notes))},
-			job:        drawFrom(r.rng, hideJob, unhideJob, deleteJob, deleteJob, clearJob, clearJob),
+			job:        drawFrom(r.rng, jobs...),
 		}
 		n.hidden = n.job == unhideJob
 
@@ -275,4 +277,39 @@ func (r *regionRun) checkNoLikes(rng *rand.Rand, notes map[vertexName]jobKind) e
 		}
 	}
 	return nil
+}
+
+// damagedListRound starts a job at a list of incoming edges that no replica can read. The shard must keep its quorum,
+// and the job must wait until a repair has rebuilt the list.
+func damagedListRound() regionRound {
+	return regionRound{"job at a damaged list", func(r *regionRun) error {
+		defer r.record("damaged list")()
+		notes, err := r.addPopularNotes(1, deleteJob, clearJob)
+		if err != nil {
+			return err
+		}
+
+		n := notes[0]
+		r.hasDamage = true
+		r.cluster.overwriteListEverywhere(graph.Vertex{Type: 2, ID: n.id}, graph.In, []byte("not a list"))
+		if err := r.waitFor("the start of the job", n.startJob); err != nil {
+			return err
+		}
+		time.Sleep(5 * time.Second)
+
+		err = r.waitFor("a job that waits at a damaged list", func(ctx context.Context, d *daemon) error {
+			job, err := d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: n.ref()})
+			isRunning := job.GetClearing() || job.GetState() == pb.VertexState_VERTEX_DELETING
+			return cmp.Or(err, checkOneOf(job, isRunning, true))
+		})
+		if err != nil {
+			return err
+		}
+
+		n.edges = slices.DeleteFunc(n.edges, n.erases)
+		return r.waitFor("the repair of a damaged list", func(_ context.Context, d *daemon) error {
+			report, err := d.runCheck(r.ctx, &pb.CheckRequest{Repair: true})
+			return cmp.Or(err, checkOneOf(report, report.GetFaults(), 0))
+		})
+	}}
 }

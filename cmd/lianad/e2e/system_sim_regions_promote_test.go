@@ -120,7 +120,7 @@ func promotionRound(o outage) regionRound {
 // failOver takes the cluster through an outage, until the old site has rejoined. It adds the checks that must run
 // until the repair has ended to watchers. promoted is false if the survivors needed no promotion.
 func (r *regionRun) failOver(o outage, watchers *background) (promoted bool, _ error) {
-	notes, err := r.addPopularNotes()
+	notes, err := r.addPopularNotes(notesPerOutage, hideJob, unhideJob, deleteJob, deleteJob, clearJob, clearJob)
 	if err != nil {
 		return false, err
 	}
@@ -632,14 +632,18 @@ func regionBugs() []plantedBug {
 		bug("status ignores the repair", "server/health/checks.go", "if c.ShardsToRepair == 0", "$OLD || $BUG"),
 		bug("repair always checks all data", "graph/check/loss.go", "if page.Trimmed", "$OLD || $BUG"),
 		bug("repair skips derived counters", "graph/check/loss.go", "delta != 0", "$OLD && !$BUG"),
-		bug("job ends before the repair", "graph/internal/state/jobs.go",
-			"if jr.meta.recoveries.NeedsRepair()", "$OLD && !$BUG"),
+		{name: "job ends before the repair", needsRegions: true, edits: []sourceEdit{
+			{"graph/store/jobs.go", "if !v.Recoveries.NeedsRepair()", "$OLD || $BUG"},
+			{"graph/internal/state/jobs.go", "if jr.meta.recoveries.NeedsRepair()", "$OLD && !$BUG"},
+		}},
 		bug("repair repeats no erasure", "graph/internal/state/repair.go",
 			"applyErasure(e codec.Erasure) error {", "$OLD if $BUG { return nil }"),
 		bug("edge outlives its string ID", "graph/internal/state/repair.go", "if lost", "$OLD && !$BUG"),
 		bug("backup that needs a repair is rejected", "graph/archive/archive.go",
 			"if recoveries.NeedsRepair()", "$OLD && !$BUG"),
 		bug("restore repairs nothing", "graph/archive/repair.go", "n := newNetwork()", "if $BUG { return nil }; $OLD"),
+		bug("job stops the replicas at a damaged list", "graph/internal/state/jobs.go",
+			"edges, err := jr.readEdges(l, jobQuery(&mark), limit-done)", "$OLD; if $BUG && err != nil { return err }"),
 		bug("likes after a promotion are not announced", "server/sink/plan.go",
 			"Pending: true, Continuous: true", "$OLD && !$BUG"),
 		bug("old site is not fenced", "server/peer/fence.go", "|| other.epoch == own.epoch", "$OLD || $BUG"),

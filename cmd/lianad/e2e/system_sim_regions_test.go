@@ -67,6 +67,7 @@ type regionRun struct {
 	announced announcements
 	// mayNeedRepair is true from a promotion until the cluster has settled.
 	mayNeedRepair atomic.Bool
+	hasDamage     bool // the logs may report corruption
 	// settledAt is the last time at which every standby copy was known to have all writes.
 	settledAt time.Time
 }
@@ -93,6 +94,9 @@ func regionPlan(seed int64) []regionRound {
 	for _, failback := range switches {
 		faults := drawFrom(rng, standbyFaultsRound(6), randomFaultsRound(6), randomFaultsRound(6))
 		rounds = append(rounds, faults, promotionRound(drawOutage(rng)), failback)
+	}
+	if seed%3 == 1 { // This round must be the last, because it ends the check of the logs.
+		rounds = append(rounds, damagedListRound())
 	}
 	return rounds
 }
@@ -318,7 +322,10 @@ func (r *regionRun) settleAndVerify() error {
 		report, err = d.runCheck(ctx, &pb.CheckRequest{Cluster: true})
 		return cmp.Or(err, checkOneOf("skipped items", report.GetSkipped(), 0))
 	})
-	if err := cmp.Or(err, checkOneOf(report, report.GetFaults(), 0), r.checkLogs()); err != nil {
+	if err := cmp.Or(err, checkOneOf(report, report.GetFaults(), 0)); err != nil {
+		return err
+	}
+	if err := r.checkLogs(); err != nil && !r.hasDamage {
 		return err
 	}
 
