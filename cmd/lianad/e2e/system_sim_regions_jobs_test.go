@@ -279,37 +279,26 @@ func (r *regionRun) checkNoLikes(rng *rand.Rand, notes map[vertexName]jobKind) e
 	return nil
 }
 
-// damagedListRound starts a job at a list of incoming edges that no replica can read. The shard must keep its quorum,
-// and the job must wait until a repair has rebuilt the list.
-func damagedListRound() regionRound {
-	return regionRound{"job at a damaged list", func(r *regionRun) error {
-		defer r.record("damaged list")()
-		notes, err := r.addPopularNotes(1, deleteJob, clearJob)
-		if err != nil {
-			return err
-		}
+// checkJobAtDamagedList starts a job at a list of incoming edges that no replica can read. The shard must keep its
+// quorum, and the job must wait. The cluster does not settle afterward, because a new replica would replay the Raft
+// log without the damage, and so differ from the others.
+func (r *regionRun) checkJobAtDamagedList() error {
+	defer r.record("damaged list")()
+	notes, err := r.addPopularNotes(1, deleteJob, clearJob)
+	if err != nil {
+		return err
+	}
 
-		n := notes[0]
-		r.hasDamage = true
-		r.cluster.overwriteListEverywhere(graph.Vertex{Type: 2, ID: n.id}, graph.In, []byte("not a list"))
-		if err := r.waitFor("the start of the job", n.startJob); err != nil {
-			return err
-		}
-		time.Sleep(5 * time.Second)
+	n := notes[0]
+	r.cluster.overwriteListEverywhere(graph.Vertex{Type: 2, ID: n.id}, graph.In, []byte("not a list"))
+	if err := r.waitFor("the start of a job at a damaged list", n.startJob); err != nil {
+		return err
+	}
+	time.Sleep(5 * time.Second)
 
-		err = r.waitFor("a job that waits at a damaged list", func(ctx context.Context, d *daemon) error {
-			job, err := d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: n.ref()})
-			isRunning := job.GetClearing() || job.GetState() == pb.VertexState_VERTEX_DELETING
-			return cmp.Or(err, checkOneOf(job, isRunning, true))
-		})
-		if err != nil {
-			return err
-		}
-
-		n.edges = slices.DeleteFunc(n.edges, n.erases)
-		return r.waitFor("the repair of a damaged list", func(_ context.Context, d *daemon) error {
-			report, err := d.runCheck(r.ctx, &pb.CheckRequest{Repair: true})
-			return cmp.Or(err, checkOneOf(report, report.GetFaults(), 0))
-		})
-	}}
+	return r.waitFor("a job that waits at a damaged list", func(ctx context.Context, d *daemon) error {
+		job, err := d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: n.ref()})
+		isRunning := job.GetClearing() || job.GetState() == pb.VertexState_VERTEX_DELETING
+		return cmp.Or(err, checkOneOf(job, isRunning, true))
+	})
 }

@@ -102,6 +102,7 @@ func promotionRound(o outage) regionRound {
 				return err
 			}
 
+			time.Sleep(3 * time.Second) // Only the repair now keeps the status from being healthy.
 			watchers.stop()
 			watchers = r.newBackground()
 			second := outage{end: drawFrom(r.rng, siteKilled, siteCutOff), during: duringWrites, age: equalMap}

@@ -67,7 +67,6 @@ type regionRun struct {
 	announced announcements
 	// mayNeedRepair is true from a promotion until the cluster has settled.
 	mayNeedRepair atomic.Bool
-	hasDamage     bool // the logs may report corruption
 	// settledAt is the last time at which every standby copy was known to have all writes.
 	settledAt time.Time
 }
@@ -95,14 +94,12 @@ func regionPlan(seed int64) []regionRound {
 		faults := drawFrom(rng, standbyFaultsRound(6), randomFaultsRound(6), randomFaultsRound(6))
 		rounds = append(rounds, faults, promotionRound(drawOutage(rng)), failback)
 	}
-	if seed%3 == 1 { // This round must be the last, because it ends the check of the logs.
-		rounds = append(rounds, damagedListRound())
-	}
 	return rounds
 }
 
 func startRegionRun(t *testing.T, seed int64) *regionRun {
 	r := &regionRun{systemRun: newSystemRun(t, seed), primary: "east", standby: "west", shards: 4}
+	r.isDefaultSeed = seed == 0
 	r.nodeIDs = map[string]string{}
 	r.doubtful = map[string]bool{}
 	r.announced.received = map[string]bool{}
@@ -155,6 +152,12 @@ func (r *regionRun) run(rounds []regionRound) {
 			err = r.abortOn(r.settleAndVerify())
 		}
 		if err != nil {
+			r.t.Fatal(violationPrefix, err)
+		}
+	}
+
+	if !r.isDefaultSeed {
+		if err := r.abortOn(r.checkJobAtDamagedList()); err != nil {
 			r.t.Fatal(violationPrefix, err)
 		}
 	}
@@ -322,10 +325,7 @@ func (r *regionRun) settleAndVerify() error {
 		report, err = d.runCheck(ctx, &pb.CheckRequest{Cluster: true})
 		return cmp.Or(err, checkOneOf("skipped items", report.GetSkipped(), 0))
 	})
-	if err := cmp.Or(err, checkOneOf(report, report.GetFaults(), 0)); err != nil {
-		return err
-	}
-	if err := r.checkLogs(); err != nil && !r.hasDamage {
+	if err := cmp.Or(err, checkOneOf(report, report.GetFaults(), 0), r.checkLogs()); err != nil {
 		return err
 	}
 
