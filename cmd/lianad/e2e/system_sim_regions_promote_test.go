@@ -211,11 +211,7 @@ func (r *regionRun) prepareOutage(o outage) error {
 // slowDownOneNode delays the messages from one node of a site to the other region. The shards that it leads then lose
 // more than the others.
 func (r *regionRun) slowDownOneNode(site []*clusterNode) (delay time.Duration) {
-	delay = drawFrom[time.Duration](r.rng, 0, 300, 500, 500, 900) * time.Millisecond
-	if delay == 0 {
-		return 0
-	}
-
+	delay = drawFrom[time.Duration](r.rng, 300, 500, 500, 900) * time.Millisecond
 	slow := drawFrom(r.rng, site...)
 	r.record("slow link before an outage")()
 	r.logf("fault: messages from node %s to the other region take %v longer", slow.peer, delay)
