@@ -280,7 +280,8 @@ func (c *regionClient) checkEdgeWrite(ctx context.Context, d *daemon, u *modelUs
 		return err
 	}
 
-	if w.kind == deleteWrite && c.r.mayNeedRepair.Load() { // The delete of a lost edge leaves its inverse to the repair.
+	// The delete of a lost edge leaves its inverse to the repair.
+	if w.kind == deleteWrite && c.r.mayNeedRepair.Load() {
 		return nil
 	}
 	incoming, err := listAllEdges(ctx, d, w.edge.dst, w.edge.kind, pb.Direction_IN, consistency)

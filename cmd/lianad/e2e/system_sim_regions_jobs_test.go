@@ -17,9 +17,9 @@ import (
 // any part of a job.
 
 const (
-	// jobEdgesPerSecond makes the scan of a popular note outlast a job's other waits. The job then ends right after
-	// its last change, so a promotion can lose that change and keep the end.
-	jobEdgesPerSecond = 20
+	// jobEdgesPerSecond makes the scan of a popular note last about as long as a job's other waits. The job then
+	// ends soon after its last change, so a promotion can lose that change and keep the end.
+	jobEdgesPerSecond = 40
 	fans              = 32
 	notesPerOutage    = 12
 	// jobLeadTime is how long before an outage the first job may start.

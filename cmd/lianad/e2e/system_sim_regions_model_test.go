@@ -308,7 +308,8 @@ func checkEdgeLines(what any, got []*pb.Edge, want []taggedEdge) error {
 	}
 
 	if len(missing)+len(unexpected) > 0 {
-		return fmt.Errorf("%v: missing edges %q, unexpected edges %q", what, slices.Sorted(maps.Keys(missing)), unexpected)
+		return fmt.Errorf("%v: missing edges %q, unexpected edges %q",
+			what, slices.Sorted(maps.Keys(missing)), unexpected)
 	}
 	return nil
 }

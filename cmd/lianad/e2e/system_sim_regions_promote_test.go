@@ -211,7 +211,7 @@ func (r *regionRun) prepareOutage(o outage) error {
 // slowDownOneNode delays the messages from one node of a site to the other region. The shards that it leads then lose
 // more than the others.
 func (r *regionRun) slowDownOneNode(site []*clusterNode) (delay time.Duration) {
-	delay = drawFrom[time.Duration](r.rng, 300, 500, 500, 900) * time.Millisecond
+	delay = drawFrom[time.Duration](r.rng, 300, 500, 900, 1500) * time.Millisecond
 	slow := drawFrom(r.rng, site...)
 	r.record("slow link before an outage")()
 	r.logf("fault: messages from node %s to the other region take %v longer", slow.peer, delay)
@@ -256,7 +256,8 @@ func (r *regionRun) loseRegion(
 	r.raiseLoad(1500 * time.Millisecond)
 	sleepBetween(r.rng, 100, 700)
 	if o.during != duringFaults {
-		window.keepBefore(time.Now().Add(-maxLoss - delay))
+		// A write may have to wait for the response to the previous message on the slow link.
+		window.keepBefore(time.Now().Add(-maxLoss - 2*delay))
 	}
 	r.cutOff(oldSite, drawFrom(r.rng, 1, 300, 600))
 	window.cut = time.Now()
@@ -505,7 +506,9 @@ func (r *regionRun) startProbe() (stop func() error) {
 			src := vertexName{"user", uint64(c.rng.Int63n(1e12))}
 			e := taggedEdge{src, userEdge{"like", vertexName{"note", 1}}, withRandomLabel(c.rng, src.String())}
 			likes = append(likes, e)
-			_ = r.abortOn(c.call(r.ctx, func(ctx context.Context, d *daemon) error { return addTaggedEdges(ctx, d, e) }))
+
+			err := c.call(r.ctx, func(ctx context.Context, d *daemon) error { return addTaggedEdges(ctx, d, e) })
+			_ = r.abortOn(err)
 		}
 	})
 

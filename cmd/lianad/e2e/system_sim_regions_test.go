@@ -420,7 +420,7 @@ func (r *regionRun) checkData(ctx context.Context, d *daemon) error {
 
 	for name, want := range r.expectedCounters(edges) {
 		got, err := readMetric(ctx, d, name.vertex, name.metric, nil)
-		if err := cmp.Or(err, checkOneOf(fmt.Sprintf("the %s of %v", name.metric, name.vertex), got, want)); err != nil {
+		if err := cmp.Or(err, checkOneOf(fmt.Sprint(name.vertex, " ", name.metric), got, want)); err != nil {
 			return err
 		}
 	}
