@@ -142,12 +142,12 @@ func (r *regionRun) startJobs(notes []*popularNote, site []*clusterNode, due tim
 	var running sync.WaitGroup
 	for _, n := range notes {
 		d := r.runningNode(site)
-		earliest, spread := jobLeadTime, 3000
+		spread := 3000
 		if (n.job == deleteJob || n.job == clearJob) && r.rng.Intn(3) > 0 { // Such a job ends just before the outage.
-			earliest, spread = 1800*time.Millisecond, 600
+			spread = 1200
 		}
 
-		delay := due - earliest + time.Duration(r.rng.Intn(spread))*time.Millisecond
+		delay := due - jobLeadTime + time.Duration(r.rng.Intn(spread))*time.Millisecond
 		running.Go(func() {
 			time.Sleep(delay)
 			err := n.startJob(ctx, d)
