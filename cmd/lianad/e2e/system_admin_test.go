@@ -266,6 +266,9 @@ func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []
 		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", columns,
 		"--where", "5=up", "--duplicates", "first", "--id-wrapper", "none",
 	}
+	if t.labels == "" {
+		args = append(args, "--ignore-columns", "7")
+	}
 	return args, os.WriteFile(filepath.Join(s.dir, "edges.csv"), file.Bytes(), 0o600)
 }
 
