@@ -285,8 +285,7 @@ func (r *regionRun) checkNoLikes(rng *rand.Rand, notes map[vertexName]jobKind) e
 }
 
 // checkJobAtDamagedList starts a job at a list of incoming edges that no replica can read. The shard must keep its
-// quorum, and the job must wait. The cluster does not settle afterward, because a new replica would replay the Raft
-// log without the damage, and so differ from the others.
+// quorum, and the job must wait until the list is repaired.
 func (r *regionRun) checkJobAtDamagedList() error {
 	defer r.record("damaged list")()
 	notes, err := r.addPopularNotes(1, deleteJob, clearJob)
@@ -301,9 +300,24 @@ func (r *regionRun) checkJobAtDamagedList() error {
 	}
 	time.Sleep(5 * time.Second)
 
-	return r.waitFor("a job that waits at a damaged list", func(ctx context.Context, d *daemon) error {
+	err = r.waitFor("a job that waits at a damaged list", func(ctx context.Context, d *daemon) error {
 		job, err := d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: n.ref()})
 		isRunning := job.GetClearing() || job.GetState() == pb.VertexState_VERTEX_DELETING
 		return cmp.Or(err, checkOneOf(job, isRunning, true))
 	})
+	if err != nil {
+		return err
+	}
+
+	// The first check repairs the list, and the second one must find nothing after the job has ended.
+	for _, req := range []*pb.CheckRequest{{Repair: true}, {Cluster: true}} {
+		err := r.waitFor("a check of the damaged list", func(ctx context.Context, d *daemon) error {
+			report, err := d.runCheck(ctx, req)
+			return cmp.Or(err, checkOneOf(report, report.GetFaults()+report.GetSkipped(), 0))
+		})
+		if err := cmp.Or(err, r.waitFor("the end of the job", checkIdle)); err != nil {
+			return err
+		}
+	}
+	return r.checkNoLikes(r.rng, map[vertexName]jobKind{n.vertexName: n.job})
 }

@@ -642,8 +642,10 @@ func regionBugs() []plantedBug {
 		bug("backup that needs a repair is rejected", "graph/archive/archive.go",
 			"if recoveries.NeedsRepair()", "$OLD && !$BUG"),
 		bug("restore repairs nothing", "graph/archive/repair.go", "n := newNetwork()", "if $BUG { return nil }; $OLD"),
-		bug("job stops the replicas at a damaged list", "graph/internal/state/jobs.go",
-			"edges, err := jr.readEdges(l, jobQuery(&mark), limit-done)", "$OLD; if $BUG && err != nil { return err }"),
+		{name: "job stops the replicas at a damaged list", needsRegions: true, edits: []sourceEdit{
+			{"graph/store/jobs.go", "v.NextJobStep(job, n); err == nil", "$OLD || $BUG"},
+			{"graph/internal/state/jobs.go", "if !l.IsInverse()", "$OLD || $BUG"},
+		}},
 		bug("likes after a promotion are not announced", "server/sink/plan.go",
 			"Pending: true, Continuous: true", "$OLD && !$BUG"),
 		bug("old site is not fenced", "server/peer/fence.go", "|| other.epoch == own.epoch", "$OLD || $BUG"),

@@ -144,7 +144,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("saved mark result", savedMark)
 	line("cmd step", codec.EncodeJobSteps(codec.JobStep{
 		Incoming: []codec.JobEdge{{Type: 1, Dir: graph.In, Neighbor: 300, Time: 5}},
-		Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128,
+		Vertex:   note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128,
 	}))
 	line("cmd end", codec.EncodeJobEnds(codec.JobEnd{Vertex: note, Job: 77}))
 	periodStart, periodEnd := codec.PeriodTombstoneRefs(graph.ListKey{Vertex: note, Type: 3, Dir: graph.In}, 1)
