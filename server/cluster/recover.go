@@ -183,7 +183,16 @@ func withoutLostSplits(mp *catalog.Map, survivors []Survivor) *catalog.Map {
 
 	for i := len(next.Shards) - 1; i > 0; i-- {
 		parent, child := &next.Shards[i-1], next.Shards[i]
-		hasChildSlots := func(s Survivor) bool { return s.Heads[parent.ID].LastSlot == graph.Slot(child.Last) }
+
+		// A young replica that has crashed may have stored nothing but its log.
+		isSplit := child.Version > 0 && child.Version == parent.Version && child.ID > parent.ID
+		hasChildSlots := func(s Survivor) bool {
+			head := s.Heads[parent.ID]
+			if head == (replica.Head{}) {
+				return isSplit
+			}
+			return head.LastSlot == graph.Slot(child.Last)
+		}
 		if len(survivingReplicas(child.ID, survivors)) > 0 || !newestReplicaIs(parent.ID, survivors, hasChildSlots) {
 			continue
 		}

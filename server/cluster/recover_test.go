@@ -171,6 +171,11 @@ func TestRecoveryRepeatsALostSplit(t *testing.T) {
 		t.Errorf("got the shard %+v, want %+v with the split %+v", got, parent, split)
 	}
 
+	survivors[0].Heads[parent.ID] = replica.Head{}
+	if _, err := planRecovery(survivors); err != nil {
+		t.Errorf("with a replica that has only its log: %v", err)
+	}
+
 	// A replica that has applied the split no longer has the data of the new shard.
 	survivors[0].Heads[parent.ID] = replica.Head{LastSlot: graph.Slot(split.At - 1)}
 	if _, err := planRecovery(survivors); !errors.Is(err, ErrUnrecoverable) {
