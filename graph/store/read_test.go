@@ -230,6 +230,11 @@ func TestHotKeyAndListStats(t *testing.T) {
 	if hot := node.Store.TakeHotKeys(); !slices.ContainsFunc(hot, isNote) {
 		t.Errorf("TakeHotKeys = %+v, want writes to the note", hot)
 	}
+
+	// A blind write does not learn the length of its list, so only a read is sure to record it.
+	_, err = storetest.CountEdges(t.Context(), node.Store, graph.ReadOptions{Level: graph.Linearizable},
+		[]graph.ListKey{note}, graph.AllTime(), make([]uint64, 1))
+	graphtest.Must(t, err)
 	long := node.Store.LongestLists(10)
 	if len(long) != 1 || long[0].List != note || long[0].Count != 300 {
 		t.Errorf("LongestLists = %+v, want one list of 300 edges", long)
