@@ -261,8 +261,8 @@ func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 
 	return fmt.Sprintf("%s has lost quorum: %d of its %d replicas are reachable, and it needs %d to elect a leader. "+
 		"Unreachable nodes: %s. Bring %s back with the original data directory (the address may change), "+
-		"and the shard "+
-		"recovers automatically. If the data directories are lost, run `liana cluster promote` or restore a backup",
+		"and the shard recovers automatically. If the data directories are lost, run `liana cluster promote` "+
+		"if another node has a copy of the shard, and otherwise restore a backup into a new cluster",
 		ShardName(s.ID), live, n, quorum(n), strings.Join(unreachable, ", "), which)
 }
 

@@ -248,7 +248,8 @@ func (r *Recovery) addShards() error {
 		replicas := survivingReplicas(s.ID, r.Survivors)
 		if len(replicas) == 0 {
 			return fmt.Errorf("%w: among the surviving nodes, none has a replica of %s; "+
-				"start a node that has one", ErrUnrecoverable, catalog.ShardName(s.ID))
+				"start a node that has one, or restore a backup into a new cluster",
+				ErrUnrecoverable, catalog.ShardName(s.ID))
 		}
 
 		groups := [][]shard.StoredReplica{replicas}

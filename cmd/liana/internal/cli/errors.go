@@ -131,8 +131,8 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	case reason == "DISK_FULL":
 		return "free up space on the server's data disk; it rejects writes when less than disk.reserve_bytes is free"
 	case reason == "NO_LEADER" && info.Metadata["cause"] == "primary_unreachable":
-		return "to accept older data, use --max-staleness with more than the lag that liana status shows; " +
-			"if the primary region is lost, see: liana cluster promote --help"
+		return "if the primary region is lost, see: liana cluster promote --help; until then, only reads can work, " +
+			"with --max-staleness of more than the lag that liana status shows, unless that lag is unknown"
 	case reason == "NO_LEADER" || reason == "UNREACHABLE" || reason == "SHARD_DOWN":
 		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: " +
 			"liana cluster status"

@@ -28,7 +28,7 @@ const quietCheckTime = 3 * time.Second
 
 const checkHelp = `Check that every edge list is well formed, and that forward edges, inverse edges, counts and
 derived counters are consistent. By default, only the replicas on the node at --addr are checked.
-The report counts each edge twice, once in each direction.
+The report counts each edge once in each direction, and in each replica.
 
 --cluster checks all nodes. It also compares the replicas of each shard, and edges whose
 vertices are on different nodes.

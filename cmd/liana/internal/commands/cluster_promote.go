@@ -142,4 +142,6 @@ func printPromotion(w io.Writer, resp *lianav1.PromoteRegionResponse) {
 	if resp.GetShardsToRepair() > 0 {
 		fmt.Fprintln(w, "The repair runs by itself. `liana status` reports needs_repair until it has ended.")
 	}
+	fmt.Fprintln(w, "Deletions and key revocations after the times above are lost too, so repeat them; "+
+		"see docs/recovery.md.")
 }
