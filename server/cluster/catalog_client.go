@@ -73,6 +73,7 @@ func (c *catalogClient) copyFromReplica(ctx context.Context, local *catalog.MapC
 	}
 	if err := c.maps.Apply(local.Map().Since(have)); err != nil {
 		c.log.Error("failed to update the cluster map from the local catalog replica", "error", err)
+		_ = wait.Sleep(ctx, watchRetryDelay) // The replica's map stays newer, so nothing else delays the retry.
 	}
 }
 
