@@ -101,7 +101,7 @@ func (l *loss) windows() map[uint32]window {
 			extend(id, r.Loss.FirstLost, l.shards[id].Position)
 		}
 		if l.shards[id].NeedsCheck() {
-			l.markIncomplete("shard %d has lost a split, or has had another incident before its repair ended", id)
+			l.markIncomplete("shard %d was split, or has had another incident before its repair ended", id)
 		}
 
 		for _, skip := range r.Loss.Skipped {
@@ -182,7 +182,7 @@ type logReader struct {
 	*loss
 	shard  uint32
 	window window
-	// inverses holds the inverse edges of each vertex that have changed within the window, and the latest of their times.
+	// inverses holds the inverse edges of each vertex that have changed within the window, with their latest times.
 	inverses map[graph.Vertex]map[graph.EdgeName]int64
 }
 
@@ -279,7 +279,8 @@ func (r *logReader) addErasures(end *codec.Record, commitTime int64) error {
 		// The forward copy may be an earlier version of the edge, and a client's clock may have been ahead.
 		e := codec.Erasure{Edge: name, Until: max(time, commitTime)}
 
-		if c := mark.Clear; mark.Clearing() {
+		if mark.Clearing() {
+			c := mark.Clear
 			def, _ := r.cmp.Schema.EdgeTypeByID(name.Type)
 			coversInverses := c.Dir == graph.In || def.Symmetric
 			if !def.HasVariant(c.Type) || !coversInverses {

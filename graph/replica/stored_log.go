@@ -14,8 +14,8 @@ import (
 
 // Head describes the stored state of a replica.
 type Head struct {
-	Position            graph.Position // of the last change
-	FirstSlot, LastSlot graph.Slot
+	Position graph.Position // of the last change
+	LastSlot graph.Slot
 }
 
 // ReadHead returns the Head of a shard, which is zero if the replica is empty.
@@ -37,7 +37,7 @@ func ReadHead(store kv.Reader, id uint32) (head Head, _ error) {
 	if err != nil {
 		return head, fmt.Errorf("shard %d: %w", id, err)
 	}
-	return Head{Position: meta.Position, FirstSlot: own.First, LastSlot: own.Last}, nil
+	return Head{Position: meta.Position, LastSlot: own.Last}, nil
 }
 
 // ReadStringID returns the string ID of a vertex, or "" if the store lacks it.

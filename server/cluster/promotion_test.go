@@ -62,7 +62,7 @@ func TestRecoveryIncludesASplitThatTheMapHasMissed(t *testing.T) {
 	child.Shard = 99
 	at := m.Shards[0].Last
 	survivors[0].Shards = append(survivors[0].Shards, child)
-	survivors[0].Heads = map[uint32]replica.Head{99: {FirstSlot: graph.Slot(at)}}
+	survivors[0].FirstSlots = map[uint32]graph.Slot{99: graph.Slot(at)}
 
 	r, err := planRecovery(survivors)
 	if err != nil {
@@ -86,6 +86,7 @@ func TestGoldenPromotion(t *testing.T) {
 		Heads:     map[uint32]replica.Head{0: {Position: 7}},
 		Restores:  map[uint32]replica.RestoreForecast{0: {Committed: 1}},
 	}
+	s.FirstSlots = map[uint32]graph.Slot{1: 2048}
 	s.Epoch = epoch.Epoch{Number: 1, ID: 7}
 	s.Reserved = 2
 

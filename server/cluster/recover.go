@@ -35,6 +35,8 @@ type Survivor struct {
 	// Heads and Restores describe the node's replicas of data shards, by shard ID.
 	Heads    map[uint32]replica.Head            `json:"heads"`
 	Restores map[uint32]replica.RestoreForecast `json:"restores"`
+	// FirstSlots has the first slot of each shard that those replicas know of, by shard ID.
+	FirstSlots map[uint32]graph.Slot `json:"first_slots"`
 	// EpochEnds is Recovery.EpochEnds of the node's last promotion. The nodes that it left out may ask for their
 	// lost changes only after the next one.
 	EpochEnds []EpochEnd `json:"epoch_ends,omitempty"`
@@ -214,13 +216,13 @@ func newestReplicaIs(id uint32, survivors []Survivor, matches func(Survivor) boo
 	})
 }
 
-// withMissedSplits returns a map that knows all shards of the survivors. A shard's replicas may have applied a split
-// although no surviving map has its start.
+// withMissedSplits returns a map that has all shards that the survivors know of. A replica may have applied a split,
+// or have learned of one, although no surviving map has its start. It would send requests to the new shard forever.
 func withMissedSplits(mp *catalog.Map, survivors []Survivor) (*catalog.Map, error) {
 	for _, s := range survivors {
-		for _, id := range slices.Sorted(maps.Keys(s.Heads)) {
-			first := s.Heads[id].FirstSlot
-			if first == 0 || mp.Shard(id) != nil {
+		for _, id := range slices.Sorted(maps.Keys(s.FirstSlots)) {
+			first := s.FirstSlots[id]
+			if mp.Shard(id) != nil {
 				continue
 			}
 
@@ -230,8 +232,8 @@ func withMissedSplits(mp *catalog.Map, survivors []Survivor) (*catalog.Map, erro
 				&catalogv1.StartSplit{Shard: parent, At: uint32(first), New: id},
 			})
 			if err != nil {
-				return nil, fmt.Errorf("%w: node %s has shard %d, but the surviving maps have missed more than its "+
-					"split; restore a backup into a new cluster: %v", ErrUnrecoverable, s.Node, id, err)
+				return nil, fmt.Errorf("%w: node %s knows of shard %d, but the surviving maps have missed more than "+
+					"its split; restore a backup into a new cluster: %v", ErrUnrecoverable, s.Node, id, err)
 			}
 			mp = edited
 		}

@@ -151,13 +151,14 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos graph.Position, to
 		{First: at, Last: own.Last, Shard: child.shard, Version: own.Version + 1},
 	}))
 
-	// A repair in progress does not know the child. The positions that were lost or received before the split
-	// stay with the parent, as its change log does.
+	// This split may repeat one that the recovery has lost. No log tells what the first child has sent or received.
 	if md.recoveries.NeedsRepair() {
-		md.renewIncident(pos)
+		md.requireRepair(codec.RepairByCheck, pos)
 	}
+
+	// The loss stays with the parent, as its change log does.
 	recoveries := md.recoveries
-	recoveries.Loss = codec.Loss{Skipped: recoveries.Loss.Skipped, Corrected: recoveries.Loss.Corrected}
+	recoveries.Loss = codec.Loss{}
 
 	lineage := *md.lineage
 	lineage.Base = totals

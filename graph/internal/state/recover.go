@@ -22,7 +22,8 @@ import (
 //   - The shard looks up each inverse edge before adding it, because the list may already have the edge.
 //   - No vertex job ends, because the repair can bring back edges that the job has processed.
 //
-// A codec.Loss describes one recovery. After another one, only a check of all data can finish the repair.
+// A codec.Loss describes one recovery. After another one, or after a split, only a check of all data can finish the
+// repair.
 
 // maxRecoveryGaps limits the gaps of one recovery, so that positions cannot overflow.
 const maxRecoveryGaps = 1024
@@ -63,7 +64,10 @@ func (m *Machine) applyRecover(clusterEpoch uint32) {
 		r.Loss.FirstLost = firstLost
 		r.Loss.Cursors = m.streams.cursors()
 	}
-	if r.NeedsRepair() {
+
+	// A sender that is not among the owners comes from a split, which its parent may have lost.
+	isUnknown := func(c codec.StreamPosition) bool { return m.meta.owners.OfShard(c.Shard) == nil }
+	if r.NeedsRepair() || slices.ContainsFunc(r.Loss.Cursors, isUnknown) {
 		m.meta.requireRepair(codec.RepairByCheck, m.log.pos)
 		return
 	}

@@ -350,7 +350,7 @@ func (c *lossyCluster) verifyHistory() {
 }
 
 // Each shard loses a different end of its log during writes and jobs. The repair runs beside more of those, and meets
-// interruptions and either splits or a second promotion. Only the latter may make it check all data.
+// interruptions and either splits or a second promotion. Only the last two may make it check all data.
 func TestRepairAfterRandomLosses(t *testing.T) {
 	t.Parallel()
 	seeds := testscale.LowerForShort[int64](150, 10)
@@ -370,6 +370,7 @@ func repairRandomLosses(t *testing.T, seed int64) {
 	c.run(300)
 	c.promote(200)
 
+	shards := len(c.machines)
 	allowsSplits, allowsPromotion := seed%3 == 1, seed%3 == 2
 	checked := c.repairAll(func() error {
 		switch n := c.rng.Intn(120); {
@@ -387,7 +388,7 @@ func repairRandomLosses(t *testing.T, seed int64) {
 		}
 		return nil
 	})
-	if checked && c.epoch == 1 {
+	if checked && c.epoch == 1 && len(c.machines) == shards {
 		t.Error("the repair of one promotion needed a check of all data")
 	}
 
@@ -605,5 +606,49 @@ func TestRecoveryPassesThePositionsOfALostRecovery(t *testing.T) {
 	seen, next := first.machines[0].Applied().Position, second.machines[0].Applied().Position
 	if next < seen+codec.RecoveryGap {
 		t.Errorf("the second recovery continues at %d, and the first at %d", next, seen)
+	}
+}
+
+func TestSplitNearALossNeedsACheck(t *testing.T) {
+	wantCheck := func(t *testing.T, s *jobCluster, id uint32) {
+		if got := s.machines[id].Applied().Recoveries.Stage; got != codec.RepairByCheck {
+			t.Errorf("shard %d is in stage %d, want %d", id, got, codec.RepairByCheck)
+		}
+	}
+
+	t.Run("repeated split", func(t *testing.T) {
+		s := newJobCluster(t, 2)
+		s.recoverShards(1, s.ids())
+		s.split(0, 2, graph.NumSlots/4)
+		wantCheck(t, s, 0)
+		wantCheck(t, s, 2)
+	})
+
+	t.Run("unknown sender", func(t *testing.T) {
+		s := newJobCluster(t, 2)
+		d := codec.Delivery{From: 2, UpTo: 5}
+		s.apply(s.machines[1], true, d.Encode())
+		s.recoverShards(1, s.ids())
+		wantCheck(t, s, 1)
+	})
+}
+
+// The receiver has heard from the child of a split that was lost and then repeated.
+func TestChildOfARepeatedSplitWaitsForItsParent(t *testing.T) {
+	s := newJobCluster(t, 2)
+	deliver := func(d codec.Delivery) (rejected string) {
+		res := s.apply(s.machines[1], true, d.Encode())
+		return codec.DeliverResults(res[0])[0].Rejected
+	}
+	deliver(codec.Delivery{From: 2, UpTo: 5})
+
+	next := codec.Delivery{From: 2, UpTo: 101, Predecessor: codec.Predecessor{Shard: 0, Base: 100}}
+	if deliver(next) == "" {
+		t.Error("the child has overtaken its parent")
+	}
+
+	deliver(codec.Delivery{From: 0, UpTo: 100})
+	if rejected := deliver(next); rejected != "" {
+		t.Error(rejected)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -88,6 +89,9 @@ func (c *pass) repairFromLogs(ctx context.Context) error {
 	if len(c.incidents) == 0 {
 		return nil
 	}
+	if err := c.requireNoSplit(); err != nil {
+		return err
+	}
 
 	start := time.Now()
 	done, err := c.shards.RepairFromLogs(ctx, c.comparison())
@@ -105,11 +109,25 @@ func (c *pass) repairFromLogs(ctx context.Context) error {
 	return c.findIncidents(ctx)
 }
 
+// requireNoSplit returns an error while a shard is being split. A recovery may have lost that split. Repeating it
+// can then drop changes from other shards, so the repair must come afterward.
+func (c *pass) requireNoSplit() error {
+	for _, s := range c.mp.Shards {
+		if s.Splitting != nil {
+			return fmt.Errorf("the repair waits for the split of shard %d%.0w", s.ID, kv.ErrNotLeader)
+		}
+	}
+	return nil
+}
+
 // finishRepair ends the repair of the shards in c.incidents. It does nothing unless the steps have checked every edge
 // and found no fault.
 func (c *pass) finishRepair(ctx context.Context) error {
 	if len(c.incidents) == 0 || c.report.Faults > 0 || c.report.Skipped > 0 || c.progress.Skipped > 0 {
 		return nil
+	}
+	if err := c.requireNoSplit(); err != nil {
+		return err
 	}
 	return c.shards.FinishRepair(ctx, c.comparison(), c.incidents)
 }

@@ -33,7 +33,8 @@ type slowCluster struct {
 	repairs  bool   // whether Repair removes the faults
 	skipped  uint64 // reported by each check of node a
 
-	logsSuffice bool // whether RepairFromLogs ends the incident
+	logsSuffice bool           // whether RepairFromLogs ends the incident
+	splitting   *catalog.Split // of shard 0
 }
 
 func (c *slowCluster) do(f func()) {
@@ -60,6 +61,7 @@ func (c *slowCluster) Topology(context.Context) Topology {
 		t.Members[id] = []string{"a", "b", "c", "r"}
 		t.Learners[id] = []string{"r"}
 	}
+	c.do(func() { t.Map.Shards[0].Splitting = c.splitting })
 	return t
 }
 
@@ -255,6 +257,24 @@ func TestRepairStartsAtOnceEvenWithoutScrubs(t *testing.T) {
 			time.Sleep(2 * scrubPollInterval)
 			if isChecking := s.load().Progress != nil; isChecking == logsSuffice || c.needsRepair() == logsSuffice {
 				t.Errorf("the logs suffice: %t; a check has begun: %t", logsSuffice, isChecking)
+			}
+		})
+	}
+}
+
+func TestRepairWaitsForASplit(t *testing.T) {
+	for _, logsSuffice := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &slowCluster{logsSuffice: logsSuffice, incident: 7, splitting: &catalog.Split{At: 1, New: 99}}
+			c.lead(24 * time.Hour)
+			if !c.needsRepair() {
+				t.Error("the repair has ended during the split")
+			}
+
+			c.splitting = nil
+			c.lead(24 * time.Hour)
+			if c.needsRepair() {
+				t.Error("the repair has not ended after the split")
 			}
 		})
 	}

@@ -3,8 +3,10 @@ package quorum
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
@@ -39,6 +41,7 @@ func Report(dir *datadir.Dir, stores *storage.Stores, saved *catalog.Map) (clust
 	}
 
 	report.Heads = map[uint32]replica.Head{}
+	report.FirstSlots = map[uint32]graph.Slot{}
 	for _, r := range replicas {
 		if r.Shard == catalog.CatalogShard {
 			continue
@@ -46,6 +49,14 @@ func Report(dir *datadir.Dir, stores *storage.Stores, saved *catalog.Map) (clust
 		if report.Heads[r.Shard], err = replica.ReadHead(stores.State, r.Shard); err != nil {
 			return cluster.Survivor{}, err
 		}
+
+		known, err := replica.KnownShards(stores.State, r.Shard, func(visit func([]byte) error) error {
+			return stores.Shards.ForEachUnapplied(r.Shard, visit)
+		})
+		if err != nil {
+			return cluster.Survivor{}, err
+		}
+		maps.Copy(report.FirstSlots, known)
 	}
 
 	report.Restores, err = forecastRestores(stores, replicas)
