@@ -68,10 +68,12 @@ func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv
 	if s.meta == nil || req.GetSchemaRevision() == 0 {
 		return s.serve(ctx, req)
 	}
-	if err = checkSchema(s.meta.Schema(), req); err == nil {
+
+	before := s.meta.Schema()
+	if err = checkSchema(before, req); err == nil {
 		res, err = s.serve(ctx, req)
 	}
-	return withSchema(s.meta.Schema(), req, res, err)
+	return withSchema(s.meta.Schema(), req, res, retryIfOlder(before, req, err))
 }
 
 func (s *callsServer) serve(ctx context.Context, req *peerv1.Request) (*peerv1.Response, error) {

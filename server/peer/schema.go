@@ -63,14 +63,22 @@ func checkSchema(schema *graph.Schema, req *peerv1.Request) error {
 	return nil // The sender of a read discards the result itself if its names have changed.
 }
 
-// withSchema adds schema to the result of req if the sender has an older one. If the sender has a newer one, a
-// write that is invalid here may be valid for the leader, so the sender must try again.
-func withSchema(schema *graph.Schema, req *peerv1.Request, res *peerv1.Response, err error) (*peerv1.Response, error) {
-	isWrite := req.GetClass() == peerv1.Request_WRITE
-	if isWrite && errors.Is(err, graph.ErrInvalid) && schema.OlderThan(req.GetSchemaRevision()) {
-		return nil, fmt.Errorf("this node does not have the schema of the request yet: %w", kv.ErrNotLeader)
+// retryIfOlder returns the error for a request that was served with the given schema or a later one. A request that
+// is invalid here may be valid in the sender's schema, if that is newer. The sender must then try again.
+func retryIfOlder(schema *graph.Schema, req *peerv1.Request, err error) error {
+	if !errors.Is(err, graph.ErrInvalid) || !schema.OlderThan(req.GetSchemaRevision()) {
+		return err
 	}
 
+	cause := graph.ErrNotFresh
+	if req.GetClass() == peerv1.Request_WRITE {
+		cause = kv.ErrNotLeader
+	}
+	return fmt.Errorf("this node does not have the schema of the request yet: %w", cause)
+}
+
+// withSchema adds schema to the result of req if the sender has an older one.
+func withSchema(schema *graph.Schema, req *peerv1.Request, res *peerv1.Response, err error) (*peerv1.Response, error) {
 	if schema.Revision() <= req.GetSchemaRevision() {
 		return res, err
 	}

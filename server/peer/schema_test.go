@@ -58,14 +58,19 @@ func TestResponsesCarryNewerSchema(t *testing.T) {
 }
 
 // A standby node can miss a schema change, and then gets writes from nodes that are looking for a leader.
-func TestOlderSchemaDoesNotRejectAWriteForGood(t *testing.T) {
+func TestOlderSchemaDoesNotRejectARequestForGood(t *testing.T) {
 	schema := graph.DefaultSchema()
 	invalid := graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type 10")
 
 	for newer, wantRetry := range map[uint64]bool{0: false, 1: true} {
 		req := &peerv1.Request{Class: peerv1.Request_WRITE, SchemaRevision: schema.Revision() + newer}
-		if _, err := withSchema(schema, req, nil, invalid); graph.CanRetryWrite(err) != wantRetry {
-			t.Errorf("a sender that is %d versions ahead got %v; want a retry to be %t", newer, err, wantRetry)
+		if err := retryIfOlder(schema, req, invalid); graph.CanRetryWrite(err) != wantRetry {
+			t.Errorf("a writer that is %d versions ahead got %v; want a retry to be %t", newer, err, wantRetry)
+		}
+
+		req.Class = peerv1.Request_READ
+		if err := retryIfOlder(schema, req, invalid); graph.CanRetryRead(err) != wantRetry {
+			t.Errorf("a reader that is %d versions ahead got %v; want a retry to be %t", newer, err, wantRetry)
 		}
 	}
 }
