@@ -387,7 +387,8 @@ func (c *regionClient) resolve(window lossWindow, restored *restoredData) (lost 
 // mayLack reports whether a repair may delete an edge, because the string ID of its destination may be lost.
 func (c *regionClient) mayLack(e userEdge, tag string) bool {
 	stored, isPost := c.posts[e.dst]
-	return isPost && stored.IsZero() || c.r.doubtful[tag]
+	isNewPost := isPost && stored.IsZero()
+	return isNewPost || c.r.doubtful[tag]
 }
 
 // doubtLostPosts marks the edges whose destination may have lost its string ID. The repair deletes such an edge,

@@ -61,7 +61,10 @@ func fan(i int) vertexName { return vertexName{"user", firstFan + uint64(i)} }
 
 // erases reports whether the note's job deletes e.
 func (n *popularNote) erases(e taggedEdge) bool {
-	return n.job == deleteJob || n.job == clearJob && e.kind == "like"
+	if n.job == clearJob {
+		return e.kind == "like"
+	}
+	return n.job == deleteJob
 }
 
 // addPopularNotes creates up to notesPerOutage notes for random ones of the given jobs, and gives the standby time

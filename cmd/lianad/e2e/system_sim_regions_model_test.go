@@ -187,7 +187,8 @@ func (u *modelUser) survivingPrefixes(window lossWindow) []survivingPrefix {
 		}
 
 		state.apply(w)
-		mayUnhide = w.kind == unhideWrite || mayUnhide && w.duringJob
+		isStillUnhiding := mayUnhide && w.duringJob
+		mayUnhide = w.kind == unhideWrite || isStillUnhiding
 		prefixes = append(prefixes, survivingPrefix{state.clone(), i + 1, mayUnhide})
 	}
 	return prefixes
@@ -216,7 +217,7 @@ func (s userState) hasEdges(destinations map[string]vertexName, mayLack edgePred
 	found := 0
 	for e, tag := range s.edges {
 		switch dst, ok := destinations[tag]; {
-		case ok && (dst == e.dst || dst == lostPost() && mayLack(e, tag)):
+		case ok && dst == e.dst, ok && dst == lostPost() && mayLack(e, tag):
 			found++
 		case ok || !mayLack(e, tag):
 			return false
