@@ -240,7 +240,7 @@ func (c *systemClient) contestEdge(e modelEdge) (contestOp, error) {
 		apply: func(c *systemClient) error { return c.applyMutation(w, resp, 0, false) },
 	}
 	if err == nil && resp.results[0].changed {
-		op.mutation = &m
+		op.mutation = &w.mutations[0] // Unlike m, it has the mask that drawWrite has added.
 	}
 	return op, err
 }
