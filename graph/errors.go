@@ -73,8 +73,8 @@ var (
 	ErrSnapshotExpired = errors.New("the snapshot for this backup or export has expired; start again")
 	// ErrSnapshotUnavailable means that no backup snapshot can be taken at the moment.
 	ErrSnapshotUnavailable = errors.New("cannot take a consistent snapshot of the cluster right now")
-	// ErrRestore means that a restore cannot start or continue. The cluster keeps its data.
-	ErrRestore = errors.New("the restore was rejected; nothing was changed")
+	// ErrRestore means that a restore cannot start or continue.
+	ErrRestore = errors.New("the restore was rejected")
 	// ErrLoadRejected means that a bulk load cannot start or continue.
 	ErrLoadRejected = errors.New("the bulk load was rejected")
 	// ErrLoading means that a request must wait until a bulk load has ended. It changed nothing.

@@ -37,18 +37,8 @@ func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 
 // ObserveSchema makes s the node's schema if its revision is higher than the current one. Package
 // store then proposes the new schema to the shards that this node leads.
-//
-// If s comes from a restore, ObserveSchema first advances the timeline. Replicas and cache entries
-// from before the restore are therefore never read with the IDs of s.
 func (md *Metadata) ObserveSchema(s *Schema) {
 	for old := md.schema.Load(); old == nil || s.Revision() > old.Revision(); old = md.schema.Load() {
-		if old == nil || s.Restores > old.Restores {
-			timeline := md.firstTimeline
-			for range s.Restores {
-				timeline = consistency.NextTimeline(timeline)
-			}
-			md.ObserveTimeline(timeline)
-		}
 		if md.schema.CompareAndSwap(old, s) {
 			return
 		}

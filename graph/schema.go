@@ -10,11 +10,11 @@ import (
 // Schema declares vertex types, edge types, metrics and derived counters. It is immutable.
 type Schema struct {
 	Version uint64
-	// Restores is the number of backups that have been restored into the cluster. Schemas that
-	// differ in it may use the same numeric IDs for different types.
-	Restores uint64
+	// AwaitsRestore marks the placeholder with which a cluster is created for a restore. Nothing is served with it.
+	AwaitsRestore bool
+	// RestoredFrom is the ID of the cluster from whose backup this one was created, if any.
+	RestoredFrom string
 
-	cluster    string // ID of the cluster, or "" in a schema file
 	namesSince uint64 // version of the last rename, drop or restore, or 0
 
 	vertices []*VertexTypeDef
@@ -73,9 +73,7 @@ type EdgeTypeDef struct {
 	MaxOutDegree uint64
 	EdgeOptions
 
-	// origin is assigned when the type is added, and stays the same in backups and in the clusters
-	// that they are restored into. A restore uses it to recognize the types that keep their identity.
-	origin, identity uint64
+	identity uint64 // see Identity
 
 	variants        []*EdgeTypeDef
 	droppedVariants []EdgeType // set in the first variant only

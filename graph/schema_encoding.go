@@ -12,15 +12,14 @@ import (
 // schemaDoc is the serialized form of a schema. Users write it as YAML, and shards store it as
 // JSON.
 type schemaDoc struct {
-	Version    uint64        `yaml:"version,omitempty" json:"version,omitempty"`
-	Restores   uint64        `yaml:"-" json:"restores,omitempty"`
-	NamesSince uint64        `yaml:"-" json:"names_since,omitempty"`
-	Cluster    string        `yaml:"-" json:"cluster,omitempty"`
-	Retired    []retiredName `yaml:"-" json:"retired,omitempty"`
-	Vertices   []vertexDoc   `yaml:"vertices" json:"vertices"`
-	Rankings   []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
-	Edges      []edgeDoc     `yaml:"edges" json:"edges"` // last, so that a script can append an edge type
-
+	Version       uint64        `yaml:"version,omitempty" json:"version,omitempty"`
+	NamesSince    uint64        `yaml:"-" json:"names_since,omitempty"`
+	AwaitsRestore bool          `yaml:"-" json:"awaits_restore,omitempty"`
+	RestoredFrom  string        `yaml:"-" json:"restored_from,omitempty"`
+	Retired       []retiredName `yaml:"-" json:"retired,omitempty"`
+	Vertices      []vertexDoc   `yaml:"vertices" json:"vertices"`
+	Rankings      []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
+	Edges         []edgeDoc     `yaml:"edges" json:"edges"` // last, so that a script can append an edge type
 }
 
 type vertexDoc struct {
@@ -59,8 +58,7 @@ type edgeDoc struct {
 	AllowedLabels oneOrMore[string] `yaml:"allowed_labels,omitempty,flow" json:"allowed_labels,omitempty"`
 	TTL           string            `yaml:"ttl,omitempty" json:"ttl,omitempty"`
 	Conflicts     *conflictsDoc     `yaml:"conflicts,omitempty,flow" json:"conflicts,omitempty"`
-	Origin        uint64            `yaml:"-" json:"origin,omitempty"`   // the default is the first ID
-	Identity      uint64            `yaml:"-" json:"identity,omitempty"` // the default is the origin
+	Identity      uint64            `yaml:"-" json:"identity,omitempty"` // the default is the first ID
 }
 
 const defaultSchema = `
@@ -129,11 +127,11 @@ func DecodeSchema(b []byte) (*Schema, error) {
 
 func (s *Schema) doc() schemaDoc {
 	doc := schemaDoc{
-		Version:    s.Version,
-		Restores:   s.Restores,
-		NamesSince: s.namesSince,
-		Cluster:    s.cluster,
-		Retired:    s.retired,
+		Version:       s.Version,
+		NamesSince:    s.namesSince,
+		AwaitsRestore: s.AwaitsRestore,
+		RestoredFrom:  s.RestoredFrom,
+		Retired:       s.retired,
 	}
 
 	for _, v := range s.vertices {
@@ -162,10 +160,7 @@ func (s *Schema) doc() schemaDoc {
 			ed.ID = append(ed.ID, uint32(v.ID))
 			ed.To = append(ed.To, s.VertexTypeName(v.To))
 		}
-		if e.origin != uint64(e.ID) {
-			ed.Origin = e.origin
-		}
-		if e.identity != e.origin {
+		if e.identity != uint64(e.ID) {
 			ed.Identity = e.identity
 		}
 		doc.Edges = append(doc.Edges, ed)

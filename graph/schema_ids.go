@@ -155,9 +155,8 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 
 	if s.Version > 0 {
 		doc.Version = s.Version + 1
-		doc.Restores = s.Restores
 		doc.NamesSince = s.namesSince
-		doc.Cluster = s.cluster
+		doc.RestoredFrom = s.RestoredFrom
 		s.assignIdentities(&doc)
 	}
 

@@ -61,7 +61,7 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 
 	d.doc = doc
 	d.doc.Vertex, d.doc.Window = s.VertexTypeName(d.Vertex), formatDuration(d.Window)
-	d.Key = fmt.Sprint(s.Restores, d.Vertex, d.Metric, uint8(d.Dir), int64(d.Window))
+	d.Key = fmt.Sprint(d.Vertex, d.Metric, uint8(d.Dir), int64(d.Window))
 	for _, e := range d.Edges {
 		d.Key += fmt.Sprint(" ", e.ID)
 	}

@@ -24,9 +24,9 @@ var ErrSchema = errors.New("schema")
 func newSchema(doc schemaDoc) (*Schema, error) {
 	s := &Schema{
 		Version:            max(doc.Version, 1),
-		Restores:           doc.Restores,
+		AwaitsRestore:      doc.AwaitsRestore,
+		RestoredFrom:       doc.RestoredFrom,
 		namesSince:         doc.NamesSince,
-		cluster:            doc.Cluster,
 		source:             doc,
 		edgeByInverse:      map[string]*EdgeTypeDef{},
 		edgeNameByIdentity: map[uint64]string{},
@@ -186,8 +186,7 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		return err
 	}
 
-	origin := cmp.Or(e.Origin, uint64(e.ID[0]))
-	identity := cmp.Or(e.Identity, origin)
+	identity := cmp.Or(e.Identity, uint64(e.ID[0]))
 	variants := make([]*EdgeTypeDef, len(e.To))
 	for i, name := range e.To {
 		if err := validateNameAndID(path, e.Name, e.ID[i]); err != nil {
@@ -218,7 +217,6 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 			Symmetric:    e.Symmetric,
 			MaxOutDegree: e.MaxOutDegree,
 			EdgeOptions:  options,
-			origin:       origin,
 			identity:     identity,
 			variants:     variants,
 		}

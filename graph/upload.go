@@ -19,14 +19,12 @@ type UploadKind byte
 
 // The numeric values of the kinds are stored and must not change.
 const (
-	// UploadRestore replaces the data and the schema of all shards with a backup.
+	// UploadRestore fills a new cluster with the data and the schema of a backup.
 	//
-	// The rows are staged under separate keys, while the shards serve their old data. A shard may
-	// abort the restore until it is prepared. It does so if the schema changes, if another restore
-	// begins, or if it is split after the client has disappeared. A prepared shard serves nothing
-	// until it is released, so clients never see a mix of old and new data. The commit starts a new
-	// timeline, which invalidates tokens and cache entries, and a new delivery epoch, which
-	// invalidates updates on their way between shards. It also cancels a bulk load.
+	// The cluster must have been created with RestorePlaceholder. Its shards are closed until they are
+	// released from a committed restore: they serve nothing, and do no background work. The rows can
+	// therefore go straight to their final keys. A restore that begins replaces any other that is not
+	// prepared yet, and deletes its rows.
 	UploadRestore UploadKind = iota + 1
 
 	// UploadLoad fills an empty edge type with prebuilt lists.
@@ -62,7 +60,7 @@ func (k UploadKind) Rejectf(format string, args ...any) error {
 //     their own. A shard that has aborted or lacks parts does not promise.
 //  4. Decide. The first shard commits if all shards have promised. It aborts if one has not, or if the
 //     client asks for that. The first of these commands in its log wins.
-//  5. Finish. The other shards apply the decision, which may take many commands.
+//  5. Finish. The other shards apply the decision. An abort may take many commands.
 //  6. Release. The upload becomes inactive on the other shards and then on the first.
 //
 // These invariants hold unless a shard loses log entries in a recovery from quorum loss:
@@ -79,20 +77,19 @@ type UploadPhase byte
 
 // The numeric values of the phases are stored and must not change.
 const (
-	UploadNone       UploadPhase = iota
-	UploadWaiting                // a bulk load waits for earlier updates between shards
-	UploadStaging                // parts are arriving
-	UploadStaged                 // all parts have arrived
-	UploadPrepared               // the shard waits for the decision
-	UploadCommitting             // the staged rows are being moved into place
-	UploadAborting               // the staged rows are being deleted
-	UploadAborted                // the data is unchanged
-	UploadCommitted              // the rows are in place
+	UploadNone      UploadPhase = iota
+	UploadWaiting               // a bulk load waits for earlier updates between shards
+	UploadStaging               // parts are arriving
+	UploadStaged                // all parts have arrived
+	UploadPrepared              // the shard waits for the decision
+	UploadAborting              // the staged rows are being deleted
+	UploadAborted               // the data is unchanged
+	UploadCommitted             // the rows are in place
 )
 
 func (p UploadPhase) String() string {
 	return [...]string{
-		"none", "draining", "staging", "staged", "prepared", "committing", "aborting", "aborted", "committed",
+		"none", "draining", "staging", "staged", "prepared", "aborting", "aborted", "committed",
 	}[min(p, UploadCommitted)]
 }
 
@@ -113,7 +110,7 @@ type Upload struct {
 	Time          int64      // start of the upload in Unix microseconds
 	Parts         uint64     // number of staged parts
 	Digest        uint64     // UploadPart.Digest of those parts
-	LastCommitted uint64     // ID of the last upload that the shard has committed or is committing
+	LastCommitted uint64     // ID of the last upload that the shard has committed
 	NextDiscard   []byte     // key at which an aborting bulk load continues to delete its rows
 }
 

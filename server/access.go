@@ -18,7 +18,6 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // callerKey is the context key of the *auth.Caller that checkHeaders has authorized. Admission control
@@ -76,7 +75,7 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	if v := header["authorization"]; len(v) > 0 {
 		authorization = v[0]
 	}
-	caller, err := c.authenticate(authorization, func() bool {
+	caller, err := c.authenticate(method, authorization, func() bool {
 		p, ok := peer.FromContext(ctx)
 		return ok && auth.IsLocal(p.Addr, p.LocalAddr) && !isForwarded(header)
 	})
@@ -87,15 +86,19 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	if err := c.admitConn(ctx, caller, method); err != nil {
 		return caller, err
 	}
-	return caller, caller.CheckRole(c.methods.requiredRole(method))
+	if err := caller.CheckRole(c.methods.requiredRole(method)); err != nil {
+		return caller, err
+	}
+	return caller, c.checkRestore(method)
 }
 
 // authenticate returns the caller of a gRPC or HTTP request with the given Authorization header.
-func (c *interceptor) authenticate(authorization string, isLocal func() bool) (*auth.Caller, error) {
-	if !c.serving.Load() {
-		return nil, rpcerr.ErrNotReady // The API keys are not loaded yet.
+func (c *interceptor) authenticate(method, authorization string, isLocal func() bool) (*auth.Caller, error) {
+	a, err := c.authenticatorFor(method)
+	if err != nil {
+		return nil, err
 	}
-	return c.authenticator.Authenticate(auth.SecretFromHeader(authorization), isLocal)
+	return a.Authenticate(auth.SecretFromHeader(authorization), isLocal)
 }
 
 // isForwarded reports whether a request came through a proxy. Such a request is treated as remote,

@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -10,6 +11,10 @@ import (
 func (s *Server) NodeHealth(a *Attachment) health.Node {
 	n := health.Node{ID: a.Node.NodeID, NotServing: a.Backend.Ready(), Replicas: a.Backend.ReplicaHealth()}
 	n.Bootstrapping = a.Cluster.Bootstrapped()
+	if n.Bootstrapping == nil && a.Backend.Schema().AwaitsRestore {
+		n.Bootstrapping = backend.ErrRestoring
+	}
+
 	if a.Disk != nil {
 		free, level := a.Disk.State()
 		n.DiskLow = level != diskspace.OK
@@ -40,7 +45,7 @@ func (s *Server) recentHealth() health.Report {
 	case s.interceptor.stopping.Err() != nil:
 		return health.Evaluate(health.Node{NotServing: rpcerr.ErrStopping}, nil)
 	case a == nil:
-		return health.Evaluate(health.Node{NotServing: rpcerr.ErrNotReady}, nil)
+		return health.Evaluate(health.Node{NotServing: s.interceptor.notReady()}, nil)
 	}
 	return health.Evaluate(s.NodeHealth(a), a.Cluster.LastPoll())
 }

@@ -39,8 +39,11 @@ type interceptor struct {
 	audit         *auditLog
 	services      *api.Services
 	// serving is set once the storage backend is available. Until then, API calls are rejected.
-	serving atomic.Bool
-	schema  func() *graph.Schema // set before serving
+	serving       atomic.Bool
+	backendSchema func() *graph.Schema // set before serving
+
+	empty            atomic.Pointer[EmptyNode] // nil unless the node waits for a cluster
+	newAuthenticator func() (*auth.Authenticator, error)
 
 	shared sharedLimits
 
@@ -82,7 +85,17 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 		methods:       methods,
 		audit:         audit,
 		shared:        newSharedLimits(cfg.Limits),
+
+		newAuthenticator: cfg.newAuthenticator,
 	}, nil
+}
+
+// schema returns the current schema. It is empty for the call that creates the cluster.
+func (c *interceptor) schema() *graph.Schema {
+	if !c.serving.Load() {
+		return new(graph.Schema)
+	}
+	return c.backendSchema()
 }
 
 // isLianaMethod reports whether method belongs to Liana's own API instead of the gRPC health or

@@ -72,7 +72,7 @@ func (c *interceptor) auditRESPCommand(caller *auth.Caller, from net.Addr, comma
 }
 
 func (s *Server) respBackend() resp.Backend {
-	if a := s.attached.Load(); a != nil {
+	if a := s.attached.Load(); a != nil && !a.Backend.Schema().AwaitsRestore {
 		return pacedRESPBackend{a.Backend, s.interceptor}
 	}
 	return nil

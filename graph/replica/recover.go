@@ -63,18 +63,3 @@ func StoredSpans(store kv.Store, id uint32) (kv.SpanSet, error) {
 	defer m.Close()
 	return m.Parts(), nil
 }
-
-// RestoreForecast describes the restores of a stopped replica once it has applied its log.
-type RestoreForecast = state.RestoreForecast
-
-// ForecastRestores returns the forecast for a shard in the store of a stopped node. forEachUnapplied must visit the
-// commands that the stored state lacks, in order.
-func ForecastRestores(
-	store kv.Store, id uint32, forEachUnapplied func(visit func(cmd []byte) error) error,
-) (RestoreForecast, error) {
-	f, err := state.ForecastRestores(store, id, forEachUnapplied)
-	if err != nil {
-		return f, fmt.Errorf("shard %d: %w", id, err)
-	}
-	return f, nil
-}

@@ -300,8 +300,14 @@ func (s *Set) CheckServing() error {
 		return fmt.Errorf("shard %d: %w", id, failed[id])
 	}
 	for _, r := range s.All() {
-		if _, err := r.state(); err != nil && !r.IsNonVoter() {
+		if r.IsNonVoter() {
+			continue
+		}
+		if _, err := r.state(); err != nil {
 			return fmt.Errorf("shard %d: %w", r.ID, err)
+		}
+		if v := r.Views.Peek(); v != nil && v.Restoring {
+			return fmt.Errorf("shard %d has not completed the restore that creates the cluster", r.ID)
 		}
 	}
 	return nil

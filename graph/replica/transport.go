@@ -258,7 +258,7 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 	case cmd[0] == codec.CmdDrain && r.Views.IsLeader():
 		_, _ = r.Propose(r.Outbox.Trim().Encode()) // This only saves the wait for the periodic trim.
 	case codec.IsUploadPart(cmd):
-		err = t.admit(false) // A restore or bulk load must not fill the disk that holds the live data.
+		err = t.admit(false) // A restore or bulk load must not fill the disk.
 	}
 	if err != nil {
 		return nil, err

@@ -53,23 +53,9 @@ func (s *Set) UploadInProgress() string {
 		case v == nil || !r.Views.IsLeader():
 		case v.Load.InProgress():
 			return "a bulk load"
-		case v.Restoring, v.Restore != nil && s.cfg.Meta.NowMicros() < v.RestoreIdleAt:
+		case v.Restoring:
 			return "a restore"
 		}
 	}
 	return ""
-}
-
-// RestoresOf returns the number of restores that this node's replica of a shard has applied, or 0 if none is running.
-func (s *Set) RestoresOf(id uint32) uint64 {
-	r := s.Get(id)
-	if r == nil {
-		return 0
-	}
-
-	v := r.Views.Peek()
-	if v == nil || v.Schema == nil {
-		return 0
-	}
-	return v.Schema.Restores
 }

@@ -142,6 +142,10 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	}
 	defer v.Release()
 
+	if v.Restoring {
+		return 0, false
+	}
+
 	edges = w.purge(ctx, r, v) + w.discardLoad(ctx, r, v)
 	if len(v.Backfills)+len(v.FanOuts)+len(v.Jobs) == 0 {
 		return edges, false
@@ -262,7 +266,7 @@ func chooseScans(jobs []*codec.RunningJob, n int) (chosen []*codec.RunningJob) {
 // purge deletes a batch of rows whose types were dropped from the schema. It returns the number of
 // edges to charge to the rate limit.
 func (w *jobWorker) purge(ctx context.Context, r *replica.Replica, v *view.View) int {
-	if v.Purge == nil || v.Restoring {
+	if v.Purge == nil {
 		return 0
 	}
 	step, err := v.NextPurge(min(purgeKeysPerStep, max(1, w.edgesPerSecond/minStepsPerSecond)), purgeScansPerStep)
@@ -277,7 +281,7 @@ func (w *jobWorker) purge(ctx context.Context, r *replica.Replica, v *view.View)
 // discardLoad deletes a batch of the rows of a bulk load that is aborting. It charges only one edge to the rate
 // limit, because the edge type rejects writes until all rows are gone.
 func (w *jobWorker) discardLoad(ctx context.Context, r *replica.Replica, v *view.View) int {
-	if v.Load == nil || v.Load.Phase != graph.UploadAborting || v.Restoring {
+	if v.Load == nil || v.Load.Phase != graph.UploadAborting {
 		return 0
 	}
 	step, err := v.NextDiscard(discardScansPerStep)

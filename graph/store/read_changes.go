@@ -70,6 +70,11 @@ func (r *Reader) changeRows(
 	}
 	defer v.Release()
 
+	// A reader that started at the position of an empty shard would miss the restored rows.
+	if v.Restoring {
+		return graph.ChangeRows{}, fmt.Errorf("shard %d is being restored: %w", req.Shard, kv.ErrNotLeader)
+	}
+
 	out := graph.ChangeRows{
 		Timeline: v.Timeline,
 		Owners:   v.Owners,

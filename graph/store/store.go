@@ -188,11 +188,10 @@ func assemble(cfg *Config) *Store {
 	}
 
 	s.Uploader = &Uploader{
-		meta:         meta,
-		replicas:     replicas,
-		transport:    transport,
-		maxStaleness: cfg.MaxStaleness,
-		log:          cfg.Logger,
+		meta:      meta,
+		replicas:  replicas,
+		transport: transport,
+		log:       cfg.Logger,
 	}
 
 	s.Checker = check.New(checkHost{replicas, transport}, meta)

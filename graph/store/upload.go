@@ -28,11 +28,10 @@ const (
 //
 // A call that cannot succeed fails with graph.ErrRestore or graph.ErrLoadRejected.
 type Uploader struct {
-	meta         *graph.Metadata
-	replicas     *replica.Set
-	transport    *replica.Transport
-	maxStaleness time.Duration
-	log          *slog.Logger
+	meta      *graph.Metadata
+	replicas  *replica.Set
+	transport *replica.Transport
+	log       *slog.Logger
 }
 
 // Status returns each shard's current or last upload of a kind, ordered by slot.
@@ -95,7 +94,7 @@ func (u *Uploader) begin(
 	}
 
 	// Only a bulk load that was interrupted can be resumed. If the abort fails, a load remains visible
-	// in the status, and a restore expires.
+	// in the status, and a restore is replaced by the next one.
 	if kind == graph.UploadRestore || errors.Is(err, graph.ErrLoadRejected) {
 		_ = u.Abort(context.WithoutCancel(ctx), cmd.UploadID)
 	}
@@ -170,7 +169,7 @@ func (u *Uploader) Commit(ctx context.Context, id graph.UploadID, digest uint64)
 	}
 
 	if err == nil && first.LastCommitted != id.ID {
-		err = id.Kind.Rejectf("it was aborted, for example by a shard split, a schema change or a restore")
+		err = id.Kind.Rejectf("it was aborted or replaced by another")
 	}
 	return err
 }
@@ -236,10 +235,8 @@ func (u *Uploader) run(ctx context.Context) {
 			if v == nil || !r.Views.IsLeader() {
 				continue
 			}
-			err := u.resume(ctx, r, v.Descriptor, v.Restore)
-			if !v.Restoring {
-				err = errors.Join(err, u.resume(ctx, r, v.Descriptor, v.Load))
-			}
+
+			err := errors.Join(u.resume(ctx, r, v.Descriptor, v.Restore), u.resume(ctx, r, v.Descriptor, v.Load))
 			if err != nil && ctx.Err() == nil {
 				u.log.Warn("failed to finish a restore or bulk load; retrying", "error", err)
 			}
@@ -266,11 +263,10 @@ func (u *Uploader) resume(ctx context.Context, r *replica.Replica, own *graph.Sh
 // finish applies the first shard's decision to all shards and then releases them. It releases the
 // first shard last, because that shard's leader retries a failed finish only until then.
 func (u *Uploader) finish(ctx context.Context, id graph.UploadID, committed bool) error {
-	commit := uploadCommand(codec.UploadOpCommit, id)
 	abort := uploadCommand(codec.UploadOpAbort, id)
 	outcome := abort
 	if committed {
-		outcome = commit
+		outcome = uploadCommand(codec.UploadOpCommit, id)
 	}
 
 	shards, err := u.broadcast(ctx, outcome)
@@ -278,30 +274,29 @@ func (u *Uploader) finish(ctx context.Context, id graph.UploadID, committed bool
 		return err
 	}
 
-	err = forEachShard(shards, func(s *graph.UploadShard) (err error) {
+	err = forEachShard(shards, func(s *graph.UploadShard) error {
 		// A shard disagrees only if log entries were lost. It then aborts its part of a bulk load, which
 		// a consistency check can repair. Nothing can repair a partial restore.
 		if id.Kind == graph.UploadRestore && committed != (s.LastCommitted == id.ID) {
 			return fmt.Errorf("shard %d cannot follow the outcome of the restore after a recovery from quorum loss; "+
-				"start a new cluster and run `liana restore` again", s.Shard)
+				"empty the data directories and run `liana restore` again", s.Shard)
 		}
 
-		for err == nil && s.ID == id.ID && s.Active && s.Phase < graph.UploadAborted {
-			if s.Phase == graph.UploadCommitting {
-				err = u.step(ctx, s, commit)
-			} else {
-				err = u.step(ctx, s, abort)
+		for s.ID == id.ID && s.Active && s.Phase < graph.UploadAborted {
+			if err := u.step(ctx, s, abort); err != nil {
+				return err
 			}
-			if err == nil && s.Phase == graph.UploadAborting {
-				err = wait.Sleep(ctx, uploadPollInterval) // The shard's jobWorker is deleting the rows.
+			if s.Phase != graph.UploadAborting {
+				continue
+			}
+
+			// The shard's jobWorker is deleting the rows.
+			if err := wait.Sleep(ctx, uploadPollInterval); err != nil {
+				return err
 			}
 		}
-		return err
+		return nil
 	})
-
-	if err == nil && committed && id.Kind == graph.UploadRestore {
-		err = wait.Sleep(ctx, 2*u.maxStaleness) // No follower can serve stale reads of the old data after this.
-	}
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,8 @@
 //	2026-12-17T06-01-02.345Z  manifest, named after the backup's start time
 //	blocks/3f/3f9a…           block, named after the SHA-256 of its content
 //	changes/CLUSTER/…         segment of the change archive; see [Segment]
-//	NAME.1234.part            temporary file for the manifest, block or segment NAME
+//	revoked-keys/ID           empty file that records the revocation of an API key
+//	NAME.1234.part            temporary file for NAME
 //
 // Integers are big-endian, and each checksum covers all preceding bytes of its file.
 //

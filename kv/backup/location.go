@@ -62,12 +62,13 @@ func findFile(
 	return "", err
 }
 
-// isOwnFile reports whether name is that of a manifest, a block or a segment, or of a temporary file for one.
+// isOwnFile reports whether name is that of a file of a repository other than a lock, or of a temporary file
+// for one.
 func isOwnFile(name string) bool {
 	name = partialName.ReplaceAllString(name, "$1")
 	_, isBlock := parseBlockName(name)
 	_, isSegment := parseSegmentName(name)
-	return isBlock || isSegment || isManifestName(name)
+	return isBlock || isSegment || isManifestName(name) || revokedKeyName.MatchString(name)
 }
 
 func isLockName(name string) bool {

@@ -22,6 +22,8 @@ type Manifest struct {
 	// write that was acknowledged before then.
 	StartTime time.Time `json:"start_time"`
 	ClusterID string    `json:"cluster_id"`
+	// RestoredFrom is the ID of the cluster from whose backup this cluster was created, if any.
+	RestoredFrom string `json:"restored_from,omitempty"`
 	// Epoch is the cluster's epoch. Only the segments of the same epoch can roll the backup forward.
 	Epoch epoch.Epoch `json:"epoch,omitzero"`
 	// FeatureLevel is the cluster's feature level, which versions its data formats. A binary with a

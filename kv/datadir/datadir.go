@@ -53,6 +53,7 @@ type Options struct {
 	DefaultShards int
 	// Join, if non-nil, registers a new node with an existing cluster and returns the cluster's
 	// identity. If Join is nil or returns ErrNoCluster, a new directory bootstraps its own cluster.
+	// With that error, only Identity.ForRestore is used.
 	//
 	// The node ID is saved before the call and reused after a failure, so retries do not register
 	// several nodes. After ErrJoinRejected, the next attempt uses a new ID.
@@ -174,9 +175,12 @@ func findIdentityFile(path string) error {
 func create(path string, opts Options) (Identity, error) {
 	id := newIdentity(cmp.Or(opts.Shards, opts.DefaultShards, 1), time.Now())
 	if opts.Join != nil {
-		if joined, err := join(path, opts.Join); err == nil {
+		switch joined, err := join(path, opts.Join); {
+		case err == nil:
 			id = joined
-		} else if !errors.Is(err, ErrNoCluster) {
+		case errors.Is(err, ErrNoCluster):
+			id.ForRestore = joined.ForRestore
+		default:
 			return Identity{}, err
 		}
 	}

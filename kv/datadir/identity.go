@@ -35,19 +35,23 @@ type Identity struct {
 	Created   time.Time
 	// Joined is set if the node joined an existing cluster. Such a node never bootstraps one.
 	Joined bool
+	// ForRestore is set if the node created its cluster for a restore. It must remember that across a crash,
+	// because it would otherwise finish creating an empty cluster that serves requests.
+	ForRestore bool
 	EpochState
 }
 
 // identityJSON is the stored form of an Identity.
 type identityJSON struct {
-	Format    int       `json:"format"`
-	ClusterID string    `json:"cluster_id"`
-	NodeID    string    `json:"node_id"`
-	Timeline  string    `json:"timeline"`
-	TokenKey  []byte    `json:"token_key"`
-	Shards    int       `json:"shards"`
-	Created   time.Time `json:"created"`
-	Joined    bool      `json:"joined,omitempty"`
+	Format     int       `json:"format"`
+	ClusterID  string    `json:"cluster_id"`
+	NodeID     string    `json:"node_id"`
+	Timeline   string    `json:"timeline"`
+	TokenKey   []byte    `json:"token_key"`
+	Shards     int       `json:"shards"`
+	Created    time.Time `json:"created"`
+	Joined     bool      `json:"joined,omitempty"`
+	ForRestore bool      `json:"for_restore,omitempty"`
 	EpochState
 }
 
@@ -76,15 +80,15 @@ func newUUID() string {
 
 func (id Identity) encode() ([]byte, error) {
 	b, err := json.MarshalIndent(identityJSON{
-		Format:    Format,
-		ClusterID: id.ClusterID,
-		NodeID:    id.NodeID,
-		Timeline:  fmt.Sprintf("%016x", id.Timeline),
-		TokenKey:  id.TokenKey,
-		Shards:    id.Shards,
-		Created:   id.Created,
-		Joined:    id.Joined,
-
+		Format:     Format,
+		ClusterID:  id.ClusterID,
+		NodeID:     id.NodeID,
+		Timeline:   fmt.Sprintf("%016x", id.Timeline),
+		TokenKey:   id.TokenKey,
+		Shards:     id.Shards,
+		Created:    id.Created,
+		Joined:     id.Joined,
+		ForRestore: id.ForRestore,
 		EpochState: id.EpochState,
 	}, "", "  ")
 	return append(b, '\n'), err
@@ -172,6 +176,7 @@ func (r identityJSON) identity() (Identity, error) {
 		Shards:     r.Shards,
 		Created:    r.Created,
 		Joined:     r.Joined,
+		ForRestore: r.ForRestore,
 		EpochState: r.EpochState,
 	}, nil
 }

@@ -42,6 +42,7 @@ type Authenticator struct {
 type keyring struct {
 	version uint64
 	keys    []Key
+	revoked []string           // IDs
 	callers map[string]*Caller // by key ID
 	// anonymous is the identity given to clients without an API key. It is nil if a key is required.
 	anonymous *Caller
@@ -77,8 +78,9 @@ func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 		return nil
 	}
 
-	keys, err := Parse(encoded)
-	next := &keyring{version: version, keys: keys, callers: make(map[string]*Caller, len(keys))}
+	set, err := parseSet(encoded)
+	keys := set.Keys
+	next := &keyring{version: version, keys: keys, revoked: set.Revoked, callers: make(map[string]*Caller, len(keys))}
 	if err != nil {
 		next.keys = nil
 	}
@@ -111,6 +113,9 @@ func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 
 // Keys returns the current keys. The slice must not be modified.
 func (a *Authenticator) Keys() []Key { return a.keyring.Load().keys }
+
+// RevokedKeys returns the IDs of the last MaxKeys keys that were revoked. The slice must not be modified.
+func (a *Authenticator) RevokedKeys() []string { return a.keyring.Load().revoked }
 
 // Usage counts the requests of one API key on this node.
 type Usage struct {

@@ -116,9 +116,7 @@ func (c *nodeClients) healthOf(mp *catalog.Map, reports nodeReports) *health.Clu
 			Now:     c.now().Unix(),
 		}
 		cluster.Checks = checkHealth(mp, reports, c.now())
-
-		restores := c.replicas.shards.Schema().Restores
-		cluster.Standbys = c.standbys.describe(mp, reports, restores, time.Now())
+		cluster.Standbys = c.standbys.describe(mp, reports, time.Now())
 	}
 	return cluster
 }

@@ -31,7 +31,7 @@ func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth
 			return err
 		}
 
-		text, err := auth.Encode(keys)
+		text, err := auth.Replace(mp.Keys, keys)
 		if err != nil {
 			return err
 		}

@@ -1,12 +1,8 @@
 package cluster
 
 import (
-	"context"
-	"fmt"
 	"slices"
 
-	"github.com/lianadb/liana/kv/wait"
-	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	"github.com/lianadb/liana/server/catalog"
 )
 
@@ -62,51 +58,4 @@ func promotableReplicas(groups map[uint32]raftGroup) map[uint32][]string {
 		}
 	}
 	return nodes
-}
-
-// DropReadReplicas implements clusterbackup.Admin. Only an upload in progress keeps readReplicaPolicy from
-// adding the replicas again.
-func (a *admin) DropReadReplicas(ctx context.Context, nodes []string) error {
-	if len(nodes) > 0 {
-		a.catalog.log.Warn("dropping read replicas for a restore, because their nodes lack disk space or "+
-			"do not respond; they return afterward if they fit", "nodes", abbreviate(nodes))
-	}
-
-	for len(nodes) > 0 {
-		err := a.catalog.retryIfStale(ctx, func() error { return a.unlistReadReplicas(ctx, nodes) })
-		if err != nil {
-			return fmt.Errorf("drop the read replicas of nodes %s: %w", abbreviate(nodes), err)
-		}
-
-		mp := a.nodes.Map()
-		reports := a.nodes.Poll(ctx, mp)
-		nodes = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
-			return mp.IsNonVotingStandby(node) || !slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool {
-				return !s.HasVoter(node) && replicaOf(reports[node], s.ID) != nil
-			})
-		})
-
-		if err := wait.Sleep(ctx, roundInterval); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// unlistReadReplicas removes the read replicas of the given nodes from the map.
-func (a *admin) unlistReadReplicas(ctx context.Context, nodes []string) error {
-	isDropped := func(node string) bool { return slices.Contains(nodes, node) }
-	mp := a.nodes.Map()
-	for _, s := range mp.Shards {
-		kept := slices.DeleteFunc(slices.Clone(s.ReadReplicas), isDropped)
-		if len(kept) == len(s.ReadReplicas) {
-			continue
-		}
-
-		err := a.catalog.editForOperator(ctx, mp.Version, &catalogv1.SetReadReplicas{Shard: s.ID, Nodes: kept})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

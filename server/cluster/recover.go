@@ -32,9 +32,8 @@ type Survivor struct {
 	// that are older than Map. They may not have been committed.
 	LogMaps [][]byte              `json:"log_maps"`
 	Shards  []shard.StoredReplica `json:"shards"`
-	// Heads and Restores describe the node's replicas of data shards, by shard ID.
-	Heads    map[uint32]replica.Head            `json:"heads"`
-	Restores map[uint32]replica.RestoreForecast `json:"restores"`
+	// Heads describes the node's replicas of data shards, by shard ID.
+	Heads map[uint32]replica.Head `json:"heads"`
 	// FirstSlots has the first slot of each shard that those replicas know of, by shard ID.
 	FirstSlots map[uint32]graph.Slot `json:"first_slots"`
 	// EpochEnds is Recovery.EpochEnds of the node's last promotion. The nodes that it left out may ask for their
@@ -142,7 +141,7 @@ var (
 )
 
 // Plan returns a plan that turns the surviving nodes into a working cluster. It fails if a data shard or the
-// catalog has no surviving replica, or if a shard has missed a restore.
+// catalog has no surviving replica.
 func (p *Promotion) Plan() (*Recovery, error) {
 	survivors := p.Survivors
 	mp, err := newestMap(survivors)
@@ -164,9 +163,6 @@ func (p *Promotion) Plan() (*Recovery, error) {
 
 	r := &Recovery{Promotion: p, Newest: mp}
 	if err := r.addShards(); err != nil {
-		return nil, err
-	}
-	if err := checkRestores(mp, survivors); err != nil {
 		return nil, err
 	}
 
@@ -307,40 +303,6 @@ func (r *Recovery) addEdits() {
 			r.Edits = append(r.Edits, &catalogv1.DeleteGateway{Id: n.ID})
 		}
 	}
-}
-
-// checkRestores returns an error if the newest replica of a shard lacks a restore that the map or another shard
-// has. No node could read that shard again. Every shard must have a surviving replica.
-func checkRestores(mp *catalog.Map, survivors []Survivor) error {
-	var required uint64
-	if schema, err := graph.DecodeSchema(mp.Schema); err == nil { // Without a schema, only the shards count.
-		required = schema.Restores
-	}
-
-	forecasts := make([]replica.RestoreForecast, len(mp.Shards))
-	finishing := false
-	for i, sh := range mp.Shards {
-		node := kv.NodeOf(survivingReplicas(sh.ID, survivors)[0].Replica)
-		if j := slices.IndexFunc(survivors, func(s Survivor) bool { return s.Node == node }); j >= 0 {
-			forecasts[i] = survivors[j].Restores[sh.ID]
-		}
-		required = max(required, forecasts[i].Committed)
-		if sh.First == 0 {
-			finishing = forecasts[i].Finishing
-		}
-	}
-
-	for i, f := range forecasts {
-		if f.Staged && finishing {
-			f.Committed++
-		}
-		if f.Committed < required {
-			return fmt.Errorf("%w: the newest surviving replica of %s has missed a restore; "+
-				"include a node that has a newer replica, or restore the backup into a new cluster",
-				ErrUnrecoverable, catalog.ShardName(mp.Shards[i].ID))
-		}
-	}
-	return nil
 }
 
 // newestMap returns the newest cluster map stored on any surviving node.

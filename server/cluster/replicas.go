@@ -30,7 +30,6 @@ type Shards interface {
 	ObserveDescriptors(claims []graph.ShardDescriptor) error
 	Split(ctx context.Context, id, child uint32, at graph.Slot) error
 	SplitPoint(id uint32) (graph.Slot, error)
-	RestoresOf(id uint32) uint64
 	Usage() map[uint32]replica.Usage
 	UploadInProgress() string
 	HasPinnedSnapshots() bool
@@ -152,9 +151,6 @@ func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 			setStatus(rep, g)
 		}
 
-		if id != catalogShard {
-			rep.Restores = r.shards.RestoresOf(id)
-		}
 		rep.AgeSeconds = r.ageSeconds(rep.Replica)
 		out = append(out, rep)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	"github.com/lianadb/liana/server/catalog"
+	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // schemaManager edits the schema stored in the cluster map and passes each new version to this
@@ -42,6 +43,9 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 		}
 		if local := m.shards.Schema(); local.Revision() > current.Revision() {
 			current = local
+		}
+		if current.AwaitsRestore {
+			return backend.ErrRestoring
 		}
 
 		next, err := edit(current)
@@ -115,7 +119,7 @@ func (m *schemaManager) run(ctx context.Context) {
 }
 
 // reportDifferences logs a warning if the configured schema file differs from the cluster's schema.
-// The file only creates a cluster. Applying it at a later start could undo a schema change or a restore.
+// The file only creates a cluster. Applying it at a later start could undo a schema change.
 func (m *schemaManager) reportDifferences(ctx context.Context, file *graph.Schema) {
 	const maxLines = 20
 	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, schemaRetryDelay) {

@@ -90,14 +90,12 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// describe returns the state of each standby region. restores is the number of restores that this node knows of.
-func (t *standbyTracker) describe(
-	mp *catalog.Map, reports nodeReports, restores uint64, now time.Time,
-) (standbys []health.Standby) {
+// describe returns the state of each standby region.
+func (t *standbyTracker) describe(mp *catalog.Map, reports nodeReports, now time.Time) (standbys []health.Standby) {
 	for _, region := range mp.StandbyRegions() {
 		s := health.Standby{
 			Region:   region,
-			Problem:  promotionProblem(mp, reports, region, restores),
+			Problem:  promotionProblem(mp, reports, region),
 			LagKnown: true,
 		}
 		for _, shard := range mp.Groups() {
@@ -149,14 +147,10 @@ func withWorkingCopy(shard uint32, holders []string, reports nodeReports) []stri
 // promotionProblem returns why Promotion.Plan would reject the nodes of a region that respond, or why they could not
 // serve afterward. It returns "" if there is no such reason. A copy that has missed a split shows as a missing copy
 // of the new shard.
-func promotionProblem(mp *catalog.Map, reports nodeReports, region string, restores uint64) string {
+func promotionProblem(mp *catalog.Map, reports nodeReports, region string) string {
 	responding := 0
 	wrongClocks := 0
-	for node, report := range reports { // any order: counts, and computes a maximum
-		for _, r := range report.GetReplicas() {
-			restores = max(restores, r.GetRestores())
-		}
-
+	for node, report := range reports { // any order: counts
 		if mp.RegionOf(node) != region || !mp.Node(node).Storage {
 			continue
 		}
@@ -166,10 +160,9 @@ func promotionProblem(mp *catalog.Map, reports nodeReports, region string, resto
 		}
 	}
 
-	var missing, outdated, full []string
+	var missing, full []string
 	for _, s := range mp.Groups() {
 		nodes := withWorkingCopy(s.ID, holdersIn(mp, s, region), reports)
-		isRestored := func(node string) bool { return replicaOf(reports[node], s.ID).GetRestores() == restores }
 		hasSpace := func(node string) bool { return !reports[node].GetDiskLow() }
 
 		name := catalog.ShardName(s.ID)
@@ -177,8 +170,6 @@ func promotionProblem(mp *catalog.Map, reports nodeReports, region string, resto
 		case len(nodes) == 0:
 			missing = append(missing, name)
 		case s.ID == catalogShard:
-		case !slices.ContainsFunc(nodes, isRestored):
-			outdated = append(outdated, name)
 		case !slices.ContainsFunc(nodes, hasSpace):
 			full = append(full, name)
 		}
@@ -189,8 +180,6 @@ func promotionProblem(mp *catalog.Map, reports nodeReports, region string, resto
 		return "none of its nodes responds"
 	case len(missing) > 0:
 		return "no node that responds has a copy of " + abbreviate(missing)
-	case len(outdated) > 0:
-		return "it has not applied the last restore to " + abbreviate(outdated)
 	case len(full) > 0:
 		return "only nodes that are low on disk space have " + abbreviate(full)
 	case 2*wrongClocks > responding:

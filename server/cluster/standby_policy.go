@@ -138,7 +138,7 @@ func standbyRegions(
 
 // loadShards sets r.shards from the map. The catalog comes first, because no promotion works without it.
 func (r *standbyRegion) loadShards(mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup) {
-	// Sizes are misleading during an upload, and a restore has dropped the copies that could not take it.
+	// Sizes are misleading during an upload.
 	isStable := !mp.Bootstrapping && uploadInProgress(mp, reports) == ""
 	loads := append([]*peerv1.ShardLoad{{}}, shardLoads(mp, reports, groups)...)
 

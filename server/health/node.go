@@ -16,8 +16,8 @@ type Node struct {
 	ID string
 	// NotServing, if non-nil, says why the node does not serve, for example because it is starting.
 	NotServing error
-	// Bootstrapping is non-nil while a new cluster rejects writes because its shards do not have
-	// enough Raft voters yet.
+	// Bootstrapping is non-nil while a new cluster rejects writes, because its shards do not have enough
+	// Raft voters yet or because it awaits a restore.
 	Bootstrapping error
 	// DiskLow is true while the free disk space is below the reserve.
 	DiskLow  bool

@@ -106,7 +106,10 @@ func (n *instance) fetchMap(ctx context.Context) error {
 
 // firstSchema returns the schema with which a cluster is created. file may be nil.
 func firstSchema(id datadir.Identity, file *graph.Schema) *graph.Schema {
-	return cmp.Or(file, graph.DefaultSchema()).ForCluster(id.ClusterID)
+	if id.ForRestore {
+		return graph.RestorePlaceholder()
+	}
+	return cmp.Or(file, graph.DefaultSchema()).First()
 }
 
 // readInitialKeys returns the encoded API keys with which a cluster is created, or nil if it gets none.

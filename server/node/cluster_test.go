@@ -46,7 +46,11 @@ func (c *simCluster) add(configure func(*simtest.Machine)) feedNode {
 	}
 	c.machines = append(c.machines, m)
 
-	n := checked(m.Start().Node())(t)
+	process := m.Start()
+	if len(c.machines) == 1 && m.Config.Cluster.Replication > 1 {
+		c.Init(m)
+	}
+	n := checked(process.Node())(t)
 	checked(n.WaitJoined(testContext(t)))(t)
 
 	conn := checked(grpc.NewClient(m.Config.GRPCAddr,

@@ -27,7 +27,7 @@ import (
 // Config configures a node. docs/configuration.md describes each field under its YAML key.
 type Config struct {
 	DataDir   string `yaml:"data_dir"` // may be empty on a node without the storage role
-	Shards    int    `yaml:"shards"`   // initial shard count of a new cluster; 0 means one per set of replicas
+	Shards    int    `yaml:"shards"`   // initial shard count of a new cluster; 0 means 1
 	Schema    string `yaml:"schema"`   // path of the schema of a new cluster
 	LogFormat string `yaml:"log_format"`
 	LogLevel  string `yaml:"log_level"`
@@ -66,10 +66,10 @@ const (
 
 // ClusterConfig configures membership and replica placement.
 type ClusterConfig struct {
-	// Join is a comma-separated list of peer addresses. If it is empty, a node with an empty data
-	// directory bootstraps a new cluster. If Replication is also set, the first listed node
-	// bootstraps the cluster once all other listed nodes have confirmed that they are empty.
+	// Join is a comma-separated list of peer addresses, through which an empty node joins a cluster.
 	Join string `yaml:"join"`
+	// AwaitInit makes an empty node wait for Admin.InitCluster even if it has no peers.
+	AwaitInit bool `yaml:"await_init"`
 	// Replication is the number of replicas per shard in a new cluster; 0 means 1.
 	Replication int `yaml:"replication"`
 	// ReadReplicas limits the nodes that get non-voting replicas. The catalog leader's value applies.
@@ -108,11 +108,6 @@ type ClusterConfig struct {
 // HasRole reports whether the node has the given role.
 func (c ClusterConfig) HasRole(role string) bool {
 	return slices.Contains(strings.Split(c.Roles, ","), role)
-}
-
-// mayBootstrap reports whether an empty node may take part in creating a cluster.
-func (c ClusterConfig) mayBootstrap() bool {
-	return c.HasRole(RoleStorage) && (c.Join == "" || c.Replication > 0)
 }
 
 // moveRate returns the snapshot rate limit. The default scales with the number of cores, because
@@ -215,6 +210,9 @@ func (c Config) MemoryBudget() memory.Budget {
 }
 
 func (c Config) expectsPeers() bool { return c.Cluster.Join != "" || c.Cluster.Replication > 1 }
+
+// isStandalone reports whether an empty node creates a cluster by itself.
+func (c Config) isStandalone() bool { return !c.expectsPeers() && !c.Cluster.AwaitInit }
 
 // readSchema returns the configured schema, or nil if there is none.
 func (c Config) readSchema() (*graph.Schema, error) {

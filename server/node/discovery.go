@@ -132,7 +132,7 @@ func (d *discovery) fetchMap(ctx context.Context, clusterID string) error {
 		return fmt.Errorf("this node has lost the map of cluster %s (its membership data) and cannot rebuild "+
 			"it locally: start it with --join and the peer address of another node", clusterID)
 	}
-	joined, err := d.register(ctx, d.joinRequest(d.self.ID, clusterID), nil)
+	joined, err := d.register(ctx, d.joinRequest(d.self.ID, clusterID), func() {})
 	if err != nil {
 		return fmt.Errorf("fetch the cluster map from %s: %w", strings.Join(d.seeds, ","), err)
 	}

@@ -21,9 +21,8 @@
 // # Cluster membership
 //
 // A node with an empty data directory joins a cluster through the addresses in cluster.join. It
-// bootstraps a new cluster if there are none, or if it is the first listed node and all others
-// confirm that they are empty too (see bootstrapVote). A gateway may run without a data directory.
-// It then joins with a new ID at every start.
+// creates one only at an operator's request (see emptyNode), unless it is standalone. A gateway may
+// run without a data directory. It then joins with a new ID at every start.
 //
 // A node with data finds its peers in its saved cluster map. If that map is corrupt, the node
 // reloads it from its catalog replica or from a peer. It never bootstraps again, because that would

@@ -24,6 +24,9 @@ type Host struct {
 	// OnFatal is called when a storage engine cannot continue. It runs with the engine's locks held
 	// and should exit the process. The engine panics if OnFatal is nil or if the call returns.
 	OnFatal func(error)
+	// OnEmpty is called during Start if the node has no data and finds no cluster to join. The node then waits for
+	// one, and accepts Admin.InitCluster at the given addresses.
+	OnEmpty func(Info)
 
 	// The remaining fields override defaults in tests.
 

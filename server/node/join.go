@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -26,93 +25,10 @@ const (
 	rejoinInterval     = 2 * time.Second
 )
 
-// join adds a new node to the cluster and returns the identity for its data directory. It returns
-// datadir.ErrNoCluster if this node must bootstrap the cluster instead.
-func (n *instance) join(ctx context.Context, nodeID string) (datadir.Identity, error) {
-	d := n.discovery
-	cfg := n.cfg.Cluster
-
-	var vote *bootstrapVote
-	if cfg.mayBootstrap() {
-		self := &peerv1.WaitingNode{NodeId: nodeID, JoinAddrs: splitAddrs(cfg.Join)}
-		vote = &bootstrapVote{self: self, selfAddr: d.self.PeerAddr, replication: cfg.Replication}
-		// The deferred stop ensures that this node no longer reports itself as empty by the time it
-		// writes its identity file.
-		stop := n.peerPort.ServeWaiting(self)
-		defer stop()
-	} else if n.cfg.Shards != 0 {
-		return datadir.Identity{}, configErrorf("shards: cannot be set on a node that joins an existing cluster")
-	}
-
-	if len(d.seeds) == 0 && (vote == nil || vote.check(nil) != nil) {
-		return datadir.Identity{}, configErrorf("cluster.join: must contain the address of another node")
-	}
-
-	joined, err := d.register(ctx, d.joinRequest(nodeID, ""), vote)
-	if err != nil {
-		return datadir.Identity{}, fmt.Errorf("join %s: %w", strings.Join(d.seeds, ","), err)
-	}
-
-	m := joined.Map
-	d.joinedMap = m
-	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
-	return datadir.Identity{
-		ClusterID:  m.ClusterID,
-		Timeline:   m.Timeline,
-		TokenKey:   m.PageKey,
-		Shards:     len(m.Shards),
-		EpochState: datadir.EpochState{Epoch: joined.Epoch},
-	}, nil
-}
-
 // membership describes the cluster that has accepted a join request.
 type membership struct {
 	Map   *catalog.Map
 	Epoch epoch.Epoch
-}
-
-// bootstrapVote decides whether an empty node bootstraps a new cluster.
-//
-// The vote must be unanimous. A node that does not respond may hold the data of an existing cluster,
-// so it prevents bootstrapping for as long as it is down. Only the node at the first join address
-// may bootstrap, and all nodes must have the same list, so two nodes cannot both win.
-type bootstrapVote struct {
-	self        *peerv1.WaitingNode
-	selfAddr    string
-	replication int
-}
-
-// check returns nil if this node must bootstrap the cluster, and otherwise the reason to keep
-// waiting. waiting holds the responses of the empty nodes by address. It may include this node,
-// which can be listed under an address other than selfAddr.
-func (v *bootstrapVote) check(waiting map[string]*peerv1.WaitingNode) error {
-	addrs := v.self.GetJoinAddrs()
-	nodes := map[string]bool{}
-	for i, addr := range addrs {
-		node := waiting[addr]
-		if addr == v.selfAddr {
-			node = v.self
-		}
-
-		switch {
-		case node == nil:
-			return fmt.Errorf("cannot create a cluster, because %s has not confirmed that it is empty", addr)
-		case !slices.Equal(node.GetJoinAddrs(), addrs):
-			return fmt.Errorf(
-				"cannot create a cluster, because %s has a different cluster.join; use the same list on all nodes",
-				addr)
-		case i == 0 && node.GetNodeId() != v.self.GetNodeId():
-			return fmt.Errorf("only the first node in cluster.join, %s, may create the cluster", addr)
-		}
-
-		nodes[node.GetNodeId()] = true
-	}
-
-	if len(nodes) < v.replication {
-		return fmt.Errorf("cannot create a cluster with %d replicas, because cluster.join lists only %d nodes",
-			v.replication, len(nodes))
-	}
-	return nil
 }
 
 // joinRequest returns a request to register this node. clusterID is empty if the node is new.
@@ -123,15 +39,14 @@ func (d *discovery) joinRequest(nodeID, clusterID string) *peerv1.JoinRequest {
 }
 
 // register repeats an idempotent join request until a seed accepts or rejects it. The error wraps
-// datadir.ErrJoinRejected only if it is certain that no attempt registered the node. If vote is not
-// nil and selects this node, register returns datadir.ErrNoCluster.
+// datadir.ErrJoinRejected only if it is certain that no attempt registered the node. It calls onWait after each
+// round in which no seed has done either.
 //
 // There is no timeout. If nodes exited while they wait for each other, a supervisor's restart delay
 // could keep them from ever running at the same time.
-func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote *bootstrapVote) (*membership, error) {
+func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, onWait func()) (*membership, error) {
 	ambiguous := false
 	for nextLog, delay := time.Now(), minJoinRetryDelay; ; delay = min(delay*3/2, maxJoinRetryDelay) {
-		waiting := map[string]*peerv1.WaitingNode{}
 		var reasons []string
 		for _, seed := range d.seeds {
 			m, node, err := d.registerVia(ctx, seed, req)
@@ -139,7 +54,6 @@ func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote 
 
 			switch {
 			case node != nil:
-				waiting[seed] = node
 				err = fmt.Errorf("node %s has not joined a cluster", seed)
 			case err == nil:
 				return m, nil
@@ -157,16 +71,8 @@ func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote 
 			reasons = append(reasons, err.Error())
 		}
 
-		if vote != nil {
-			err := vote.check(waiting)
-			if err == nil {
-				d.log.Info("creating a new cluster, because all nodes in cluster.join are empty")
-				return nil, datadir.ErrNoCluster
-			}
-			reasons = append(reasons, err.Error())
-		}
-
-		if !time.Now().Before(nextLog) {
+		onWait()
+		if len(reasons) > 0 && !time.Now().Before(nextLog) {
 			d.log.Warn("waiting to join a cluster", "reason", strings.Join(reasons, "; "))
 			nextLog = time.Now().Add(joinLogInterval)
 		}

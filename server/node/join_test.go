@@ -3,48 +3,26 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
-	"strings"
 	"testing"
 	"time"
 
-	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/proto/clients/go/client"
+	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
-func TestBootstrapVoteMustBeUnanimous(t *testing.T) {
-	empty := func(id string, addrs ...string) *peerv1.WaitingNode {
-		if addrs == nil {
-			addrs = []string{"a:1", "b:1", "c:1"}
-		}
-		return &peerv1.WaitingNode{NodeId: id, JoinAddrs: addrs}
+// InitCluster creates an empty cluster at a node that waits for one.
+func InitCluster(t testing.TB, info Info) {
+	conn, err := client.Dial(client.Config{Addrs: []string{info.GRPCAddr}})
+	if err != nil {
+		t.Error(err)
+		return
 	}
-	type responses = map[string]*peerv1.WaitingNode
-	for name, c := range map[string]struct {
-		selfAddr string
-		waiting  responses
-		want     string
-	}{
-		"all are empty": {"a:1", responses{"b:1": empty("b"), "c:1": empty("c")}, "<nil>"},
-		"listed under a name": {
-			"10.0.0.1:1", responses{"a:1": empty("self"), "b:1": empty("b"), "c:1": empty("c")}, "<nil>",
-		},
-		"all others are down": {"a:1", nil, "b:1 has not confirmed"},
-		"a majority is empty": {"a:1", responses{"b:1": empty("b")}, "c:1 has not confirmed"},
-		"not the first":       {"b:1", responses{"a:1": empty("a"), "c:1": empty("c")}, "only the first node"},
-		"not listed": {
-			"d:1", responses{"a:1": empty("a"), "b:1": empty("b"), "c:1": empty("c")}, "only the first node",
-		},
-		"different order": {
-			"a:1", responses{"b:1": empty("b", "b:1", "a:1", "c:1"), "c:1": empty("c")}, "different cluster.join",
-		},
-		"one node, two names": {"a:1", responses{"b:1": empty("b"), "c:1": empty("b")}, "lists only 2 nodes"},
-	} {
-		vote := bootstrapVote{self: empty("self"), selfAddr: c.selfAddr, replication: 3}
-		if err := vote.check(c.waiting); !strings.Contains(fmt.Sprint(err), c.want) {
-			t.Errorf("%s: got %v, want %q", name, err, c.want)
-		}
+	defer conn.Close()
+
+	if _, err := pb.NewAdminClient(conn).InitCluster(t.Context(), &pb.InitClusterRequest{}); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -74,6 +52,7 @@ func TestGatewayWithoutDataDirLeavesOnClose(t *testing.T) {
 	_, port, _ := net.SplitHostPort(cfg.PeerAddr)
 	cfg.Cluster.Join, cfg.Cluster.Replication, cfg.Cluster.GatewayTimeout = "localhost:"+port, 1, time.Hour
 	cfg.Host.Logger = NewLogger(cfg, t.Output())
+	cfg.Host.OnEmpty = func(info Info) { go InitCluster(t, info) }
 	storage := newInstance(cfg)
 	if err := storage.start(ctx, nil); err != nil {
 		t.Fatal(err)
@@ -81,6 +60,7 @@ func TestGatewayWithoutDataDirLeavesOnClose(t *testing.T) {
 	t.Cleanup(func() { _ = errors.Join(storage.abort(), storage.dir.Close()) })
 	maps := storage.discovery.maps
 
+	cfg.Host.OnEmpty = nil
 	cfg.DataDir, cfg.PeerAddr, cfg.Cluster.Roles = "", anyPort, RoleGateway
 	gateway := start(cfg)
 	if nodes := maps.Map().Nodes; len(nodes) != 2 {

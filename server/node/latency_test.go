@@ -20,7 +20,11 @@ import (
 
 // startReplicatedNodes is like simCluster.startVoters, but uses the real clock.
 func startReplicatedNodes(b *testing.B, configure func(*node.Config)) []feedNode {
-	nodes := []feedNode{startFeedNode(b, func(c *node.Config) { configure(c); c.Cluster.Replication = 3 })}
+	nodes := []feedNode{startFeedNode(b, func(c *node.Config) {
+		configure(c)
+		c.Cluster.Replication = 3
+		c.Host.OnEmpty = func(info node.Info) { go node.InitCluster(b, info) }
+	})}
 	for range 2 {
 		join := nodes[0].Info().PeerAddr
 		nodes = append(nodes, startFeedNode(b, func(c *node.Config) { configure(c); c.Cluster.Join = join }))

@@ -55,8 +55,6 @@ func checkSchema(schema *graph.Schema, req *peerv1.Request) error {
 	switch {
 	case req.GetClass() == peerv1.Request_CONTROL || req.GetDeliver() != nil:
 		return nil
-	case schema.MissedRestore(req.GetSchemaRevision()):
-		return fmt.Errorf("this node has not yet applied the latest restore from a backup: %w", graph.ErrNotFresh)
 	case req.GetClass() == peerv1.Request_WRITE:
 		return schema.CheckRevision(req.GetSchemaRevision())
 	}

@@ -171,15 +171,15 @@ func (p *Server) Serve(s Services) {
 }
 
 // ServeWaiting serves the port of a node that does not belong to a cluster yet. It responds to Join
-// requests with node, and to all other requests with graph.ErrUnreachable. The caller must call stop
-// before Serve or Stop.
-func (p *Server) ServeWaiting(node *peerv1.WaitingNode) (stop func()) {
+// requests with the result of describe, and to all other requests with graph.ErrUnreachable. The caller
+// must call stop before Serve or Stop.
+func (p *Server) ServeWaiting(describe func() *peerv1.WaitingNode) (stop func()) {
 	s := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		if method, _ := grpc.MethodFromServerStream(stream); method != peerv1.Cluster_Join_FullMethodName {
 			return toStatus(fmt.Errorf("%w: the node at this address has not joined a cluster yet",
 				graph.ErrUnreachable))
 		}
-		return stream.SendMsg(&peerv1.JoinResponse{Waiting: node})
+		return stream.SendMsg(&peerv1.JoinResponse{Waiting: describe()})
 	}), grpc.ConnectionTimeout(firstByteTimeout))
 	p.serveGRPC(s)
 	return s.Stop

@@ -51,7 +51,7 @@ type Startup struct {
 	exited <-chan struct{}
 
 	mu     sync.Mutex
-	status *Status // the latest one that was read
+	status *Status // the latest one that was read; nil before the first
 }
 
 // NewStartup returns a Startup that reads the lines of a node's standard output.
@@ -59,24 +59,32 @@ func NewStartup(lines <-chan string, exited <-chan struct{}) *Startup {
 	return &Startup{lines: lines, exited: exited}
 }
 
+// WaitListening waits for the first status line, which may say that the node is empty. It ends the test if the node
+// exits first.
+func (s *Startup) WaitListening(t testing.TB) *Status {
+	t.Helper()
+	return s.waitFor(t, func(*Status) bool { return true })
+}
+
 // WaitJoined waits until the node is ready, or is waiting for the other nodes of a new cluster. It ends the
 // test if the node exits first.
 func (s *Startup) WaitJoined(t testing.TB) *Status {
 	t.Helper()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.status == nil {
-		s.status = readStatus(t, s.lines, s.exited)
-	}
-	return s.status
+	return s.waitFor(t, func(status *Status) bool { return !status.Empty })
 }
 
 // WaitReady waits until the node accepts writes. It ends the test if the node exits first.
 func (s *Startup) WaitReady(t testing.TB) *Status {
 	t.Helper()
+	return s.waitFor(t, func(status *Status) bool { return status.Ready })
+}
+
+func (s *Startup) waitFor(t testing.TB, done func(*Status) bool) *Status {
+	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.status == nil || !s.status.Ready {
+
+	for s.status == nil || !done(s.status) {
 		s.status = readStatus(t, s.lines, s.exited)
 	}
 	return s.status
@@ -84,8 +92,8 @@ func (s *Startup) WaitReady(t testing.TB) *Status {
 
 // Status is a line that lianad prints while it starts.
 type Status struct {
-	// Ready is true for "liana ready", and false for "liana waiting".
-	Ready bool
+	// Ready is true for "liana ready", and Empty for "liana empty". Both are false for "liana waiting".
+	Ready, Empty bool
 	// Fields has the rest of the line, including the addresses "grpc", "http", "resp" and "peer".
 	Fields map[string]string
 }
@@ -107,11 +115,12 @@ func readStatus(t testing.TB, lines <-chan string, exited <-chan struct{}) *Stat
 
 	rest, ready := strings.CutPrefix(line, "liana ready ")
 	rest, waiting := strings.CutPrefix(rest, "liana waiting ")
-	if !ready && !waiting {
+	rest, empty := strings.CutPrefix(rest, "liana empty ")
+	if !ready && !waiting && !empty {
 		t.Fatalf("lianad printed %q, want a status line", line)
 	}
 
-	status := &Status{Ready: ready, Fields: map[string]string{}}
+	status := &Status{Ready: ready, Empty: empty, Fields: map[string]string{}}
 	for field := range strings.FieldsSeq(rest) {
 		name, value, _ := strings.Cut(field, "=")
 		status.Fields[name] = value

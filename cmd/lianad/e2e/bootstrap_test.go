@@ -44,7 +44,7 @@ func TestNewClusterRejectsWritesUntilItIsReplicated(t *testing.T) {
 
 func testNewClusterRejectsWritesUntilItIsReplicated(t *testing.T) {
 	tc := newEmptyCluster(t)
-	first := tc.addNode("--replication", "3", "--shards", "2")
+	first := tc.create("--replication", "3", "--shards", "2")
 	wantBootstrapping(t, first.daemon())
 	wantBootstrapping(t, tc.join().daemon())
 	first.kill()

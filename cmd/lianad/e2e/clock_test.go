@@ -45,7 +45,7 @@ func startClockCluster(t *testing.T, nodes int, offset time.Duration) *clockClus
 	for i := range nodes {
 		simulation.Machine(fmt.Sprint(i)).SetClockOffset(offset)
 	}
-	c.addNode("--replication", fmt.Sprint(nodes), "--shards", "4")
+	c.create("--replication", fmt.Sprint(nodes), "--shards", "4")
 	for range nodes - 1 {
 		c.join()
 	}
@@ -280,7 +280,7 @@ func TestFirstNodeWithWrongClock(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		simulation.Machine("0").SetClockOffset(oneYear)
 		c := &clockCluster{testCluster: newEmptyCluster(t)}
-		c.addNode("--replication", "3")
+		c.create("--replication", "3")
 		launch(t, testenv.StartArgs(t.TempDir(), "--join", c.nodes[0].peer)...).
 			wantExit(exitFailed, "behind", "reset-clock")
 		c.skew(0, 0)

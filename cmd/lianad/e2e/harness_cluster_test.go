@@ -111,6 +111,14 @@ func (tc *testCluster) addNode(args ...string) *clusterNode {
 	return p
 }
 
+// create adds the first node, and creates an empty cluster from its arguments.
+func (tc *testCluster) create(args ...string) *clusterNode {
+	tc.t.Helper()
+	p := tc.addNode(append(args, "--await-init")...)
+	p.Init(tc.t)
+	return p
+}
+
 // join adds a node that joins through the first running node.
 func (tc *testCluster) join() *clusterNode {
 	tc.t.Helper()
@@ -148,7 +156,12 @@ func (p *clusterNode) destroy() {
 
 func (p *clusterNode) start(args ...string) {
 	p.cluster.t.Helper()
-	p.waitForStart(p.launch(args...))
+	launched := p.launch(args...)
+	if slices.Contains(args, "--await-init") {
+		p.adopt(launched.listening())
+		return
+	}
+	p.waitForStart(launched)
 }
 
 func (p *clusterNode) launch(args ...string) *process {
@@ -170,7 +183,10 @@ func (p *clusterNode) launch(args ...string) *process {
 // waitForStart waits for the startup line of a process and makes it the node's current process.
 func (p *clusterNode) waitForStart(launched *process) {
 	p.cluster.t.Helper()
-	d := launched.daemon()
+	p.adopt(launched.daemon())
+}
+
+func (p *clusterNode) adopt(d *daemon) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d.clustered, d.peer = true, d.info["peer"]
@@ -199,6 +215,11 @@ func (p *clusterNode) Running() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.up
+}
+
+func (p *clusterNode) Init(t testing.TB) {
+	t.Helper()
+	p.daemon().initCluster()
 }
 
 func (p *clusterNode) AwaitReady(t testing.TB) {

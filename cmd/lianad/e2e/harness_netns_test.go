@@ -94,7 +94,12 @@ func (nc netnsCluster) startNode(t *testing.T, i int) {
 	args := testenv.StartArgs(p.dir, "--spread-leaders", "--insecure", "--grpc-addr", ip+":7400",
 		"--http-addr", ip+":7401", "--peer-addr", ip+":"+peerPort)
 	args = append(append([]string{"netns", "exec", p.name, os.Args[0]}, args...), p.args...)
-	d := launchCommand(t, nil, exec.Command("ip", args...)).daemon()
+	launched := launchCommand(t, nil, exec.Command("ip", args...))
+	if i == 0 && p.d == nil {
+		launched.listening().initCluster()
+	}
+
+	d := launched.daemon()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d.clustered = true

@@ -27,7 +27,8 @@ func startRegions(t *testing.T, standbyNodes int, args ...string) *testCluster {
 	}
 
 	tc := newEmptyCluster(t, args...)
-	first := tc.addNodeIn("east", "--replication", "3", "--shards", "4")
+	first := tc.addNodeIn("east", "--await-init", "--replication", "3", "--shards", "4")
+	first.Init(t)
 	for range 2 {
 		tc.addNodeIn("east", "--join", first.peer)
 	}

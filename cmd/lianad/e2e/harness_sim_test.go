@@ -77,7 +77,8 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 		cfg.Host.DiskFree = func(string) (uint64, error) { return diskFree(cfg.DataDir) }
 	}
 	cfg.Host.WrapRemote = newUnreliableRemote
-	lines := make(chan string, 2)
+	lines := make(chan string, 3)
+	cfg.Host.OnEmpty = func(info node.Info) { lines <- "liana empty " + startupFields(info, cfg.DataDir) }
 	exited := make(chan struct{})
 	p := &process{t: t, lines: lines, stderr: new(testenv.Buffer), exited: exited}
 	p.startup = testenv.NewStartup(lines, exited)
@@ -105,15 +106,18 @@ func printStartupLines(p *simtest.Process, dataDir string, lines chan<- string) 
 	if err != nil {
 		return
 	}
-	info := n.Info()
-	fields := fmt.Sprintf("grpc=%s http=%s resp=%s peer=%s data-dir=%s shards=%d",
-		info.GRPCAddr, info.HTTPAddr, info.RESPAddr, info.PeerAddr, dataDir, info.InitialShards)
+	fields := startupFields(n.Info(), dataDir)
 	if bootstrapping, _ := n.WaitJoined(context.Background()); bootstrapping {
 		lines <- "liana waiting " + fields
 	}
 	if n.WaitReady(context.Background()) == nil {
 		lines <- "liana ready " + fields
 	}
+}
+
+func startupFields(info node.Info, dataDir string) string {
+	return fmt.Sprintf("grpc=%s http=%s resp=%s peer=%s data-dir=%s shards=%d",
+		info.GRPCAddr, info.HTTPAddr, info.RESPAddr, info.PeerAddr, dataDir, info.InitialShards)
 }
 
 func exitCodeOf(err error) int {

@@ -167,6 +167,21 @@ func (p *process) daemon() *daemon {
 	return p.connect(p.startup.WaitJoined(p.t).Fields)
 }
 
+// listening is like daemon, but does not wait for an empty node to get a cluster.
+func (p *process) listening() *daemon {
+	p.t.Helper()
+	return p.connect(p.startup.WaitListening(p.t).Fields)
+}
+
+// initCluster creates an empty cluster at a node that waits for one.
+func (d *daemon) initCluster() {
+	d.t.Helper()
+	if _, err := d.admin.InitCluster(testCtx(d.t), &pb.InitClusterRequest{}); err != nil {
+		d.t.Fatal(err)
+	}
+	d.info = d.startup.WaitJoined(d.t).Fields
+}
+
 // connect creates the clients of a process that has, or will have, the given fields in its startup line.
 func (p *process) connect(info map[string]string) *daemon {
 	t := p.t

@@ -34,7 +34,7 @@ func (tc *testCluster) waitForReadReplicas(n int) {
 // startOneShard starts three nodes with the default shard count and read replicas.
 func startOneShard(t *testing.T, config string) *testCluster {
 	tc := newEmptyCluster(t, "--config", testenv.WriteFile(t, "liana.yaml", config))
-	tc.addNode("--replication", "3")
+	tc.create("--replication", "3")
 	tc.join()
 	tc.join()
 	tc.waitForStable()

@@ -109,13 +109,17 @@ func (r *regionBench) start(nodes int, flags ...string) (east, west *benchRegion
 
 	east = &benchRegion{name: "east"}
 	west = &benchRegion{name: "west"}
-	flags = append(flags, "--shards", "4")
+	flags = append(flags, "--shards", "4", "--await-init")
 	for _, region := range []*benchRegion{east, west} {
 		for i := range nodes {
 			name := fmt.Sprint(region.name, i)
 			r.b.Setenv(proxyNameEnv, name)
 			n := testenv.NewLianad(r.b, os.Args[0], filepath.Join(r.b.TempDir(), "data"))
 			n.Start(r.b, slices.Concat(flags, r.nodeFlags, []string{"--region", region.name})...)
+			if len(east.nodes) == 0 {
+				r.initCluster(n.WaitListening(r.b).Fields["grpc"])
+			}
+
 			addrs := n.WaitJoined(r.b).Fields
 			r.proxy.register(name, addrs["peer"])
 			region.nodes = append(region.nodes, n)
@@ -135,6 +139,18 @@ func (r *regionBench) start(nodes int, flags ...string) (east, west *benchRegion
 
 	r.nodes = nodes
 	return east, west
+}
+
+func (r *regionBench) initCluster(addr string) {
+	conn, err := client.Dial(client.Config{Addrs: []string{addr}})
+	if err != nil {
+		r.b.Fatal(err)
+	}
+	defer conn.Close()
+
+	if _, err := pb.NewAdminClient(conn).InitCluster(r.b.Context(), &pb.InitClusterRequest{}); err != nil {
+		r.b.Fatal(err)
+	}
 }
 
 func (r *regionBench) setLinks(f linkFault) {

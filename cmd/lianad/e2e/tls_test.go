@@ -108,7 +108,7 @@ func testClusterWithMutualTLS(t *testing.T) {
 	a := newTestCA(t)
 	tc := newEmptyCluster(t)
 	confs := []string{a.nodeConfig("one"), a.nodeConfig("two"), a.nodeConfig("three")}
-	tc.addNode("--replication", "3", "--shards", "3", "--config", confs[0])
+	tc.create("--replication", "3", "--shards", "3", "--config", confs[0])
 	for _, conf := range confs[1:] {
 		tc.addNode("--join", tc.nodes[0].peer, "--config", conf)
 	}

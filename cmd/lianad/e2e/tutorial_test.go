@@ -59,7 +59,7 @@ func TestTutorialSurvivesNodeFailure(t *testing.T) {
 	}{{"integers", "", strconv.Itoa}, {"UUIDs", ", ids: string", uuid}} {
 		t.Run(test.name, func(t *testing.T) {
 			tc := newEmptyCluster(t, "--redis", redistest.Start(t).Addr, "--spread-leaders=false")
-			tc.addNode("--replication", "3", "--shards", "4",
+			tc.create("--replication", "3", "--shards", "4",
 				"--schema", testenv.WriteFile(t, "schema.yaml", fmt.Sprintf(tutorialSchema, test.option)))
 			tc.join()
 			tc.join()

@@ -24,7 +24,7 @@ func TestUpgradeAndRollbackBetweenReleases(t *testing.T) {
 	older, newer := buildThisRelease(t), buildNextRelease(t)
 	tc := newEmptyCluster(t)
 	tc.binary = older.lianad
-	tc.addNode("--replication", "3", "--shards", "4")
+	tc.create("--replication", "3", "--shards", "4")
 	tc.join()
 	tc.join()
 	tc.waitForStable()

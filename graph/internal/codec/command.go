@@ -18,7 +18,7 @@ import (
 const (
 	CmdInit   byte = 0x01 // see EncodeInit
 	CmdMutate byte = 0x02 // n | n × (write ID | mutation); see EncodeMutate
-	// repeated (feature level | schema version | from | epoch | after | up to | predecessor | base | n | n × "row")
+	// repeated (feature level | schema version | from | after | up to | predecessor | base | n | n × "row")
 	CmdDeliver       byte = 0x03
 	CmdTrim          byte = 0x04 // Trim
 	CmdEdit          byte = 0x05 // n | n × (write ID | edit); see EncodeEdits

@@ -33,7 +33,6 @@ const (
 	LocalPurge       = 'g' // Purge
 	LocalLoad        = 'l' // UploadState of the current or last bulk load
 	LocalRestore     = 'x' // UploadState of the current or last restore
-	LocalStaged      = 'z' // + data key: a row staged for a restore
 	LocalChange      = 'c' // + last position [8]: a change log row
 	LocalOutbox      = 'o' // + destination shard or SharedOutbox [4] + last position [8]: an outbox row
 	LocalStreams     = 's' // + remote shard / StreamsPerRow [4]: see EncodeStreams
@@ -45,7 +44,7 @@ const (
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
 	LocalPurge, LocalLoad, LocalWriters, LocalLevel,
-	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalChange, LocalOutbox, LocalStreams,
+	LocalRetention, LocalBackfills, LocalRestore, LocalChange, LocalOutbox, LocalStreams,
 }
 
 // AppendVertexKey appends the prefix of all keys of a vertex.
@@ -224,12 +223,12 @@ func IsKnownKey(k []byte) bool {
 	return k[12] == FamilyCounter || k[12] == FamilyStringID
 }
 
-// InBackup reports whether backups include a row. They omit the change log, staged restore rows,
-// the state of bulk loads, request IDs and writers.
+// InBackup reports whether backups include a row. They omit the change log, the state of bulk loads,
+// request IDs and writers.
 func InBackup(key []byte) bool {
 	switch {
 	case binary.BigEndian.Uint16(key) == LocalPrefix:
-		return key[6] != LocalChange && key[6] != LocalStaged && key[6] != LocalLoad && key[6] != LocalWriters
+		return key[6] != LocalChange && key[6] != LocalLoad && key[6] != LocalWriters
 	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe && len(key) >= kindPrefixSize:
 		return key[4] != slotRequestExpiry && key[4] != slotRequest
 	}

@@ -45,7 +45,6 @@ func ForEachOutboxRow(shared []byte, fn func(OutboxRow)) error {
 
 // Trim is the command that deletes acknowledged outbox records, for all destinations at once.
 type Trim struct {
-	Epoch Epoch
 	// UpTo is the position up to which shared rows are deleted. If a destination has not
 	// acknowledged its part of such a row, that part is first copied to a separate row for that
 	// destination. This is called spilling. It ensures that one unavailable shard does not prevent

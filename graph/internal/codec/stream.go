@@ -9,9 +9,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Stream tracks the delivery of outbox records in both directions between a shard and one remote shard
+// Stream tracks the delivery of outbox records in both directions between a shard and one remote
 // shard. Each record carries a position of the sending shard.
-// All streams of a shard share an epoch, which restoring a backup increments.
 //
 // Invariant: Trimmed <= the remote shard's cursor <= Last.
 type Stream struct {
@@ -107,7 +106,6 @@ func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 // accepted or rejected independently. Its result is a []DeliverResult in the same order.
 type Delivery struct {
 	From          uint32
-	Epoch         Epoch
 	After         graph.Position
 	UpTo          graph.Position // if not 0, the stream has no other records up to this position
 	Predecessor   Predecessor
@@ -122,7 +120,7 @@ func (v *Delivery) Encode() []byte { return v.AppendTo([]byte{CmdDeliver}) }
 // AppendTo appends v to a CmdDeliver.
 func (v *Delivery) AppendTo(cmd []byte) []byte {
 	cmd = appendUvarints(cmd, uint64(v.FeatureLevel),
-		v.SchemaVersion, uint64(v.From), uint64(v.Epoch), uint64(v.After), uint64(v.UpTo), uint64(v.Predecessor.Shard),
+		v.SchemaVersion, uint64(v.From), uint64(v.After), uint64(v.UpTo), uint64(v.Predecessor.Shard),
 		uint64(v.Predecessor.Base), uint64(len(v.Rows)))
 	for _, r := range v.Rows {
 		cmd = wire.AppendBytes(cmd, r)
@@ -144,7 +142,6 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 		v.FeatureLevel = d.Uint32()
 		v.SchemaVersion = d.Uvarint()
 		v.From = d.Uint32()
-		v.Epoch = Epoch(d.Uvarint())
 		v.After = graph.Position(d.Uvarint())
 		v.UpTo = graph.Position(d.Uvarint())
 		v.Predecessor = Predecessor{d.Uint32(), graph.Position(d.Uvarint())}
@@ -185,12 +182,8 @@ func EncodeStreamEnd(slot graph.Slot) []byte { return encode(CmdStreamEnd, slot)
 // the skipped records.
 type Skip struct {
 	From       uint32
-	Epoch      Epoch
 	Cursor, To graph.Position
 }
 
 // Encode returns the command encoded for the Raft log.
 func (s Skip) Encode() []byte { return encode(CmdSkip, s) }
-
-// An Epoch counts the restores that a shard has applied. A shard rejects a delivery from another epoch.
-type Epoch uint64

@@ -16,7 +16,7 @@ const (
 	UploadOpStart            // ends the waiting phase
 	UploadOpStage            // stages one part
 	UploadOpPrepare          // promises not to abort
-	UploadOpCommit           // commits, or continues to do so
+	UploadOpCommit           // commits
 	UploadOpAbort            // aborts, or starts to do so
 	UploadOpRelease          // makes the upload inactive
 	UploadOpDiscard          // deletes some rows of a bulk load that is aborting
@@ -63,17 +63,8 @@ func EncodeUploadStatus(s graph.UploadShard) []byte { return encode(0, s)[1:] }
 // UploadState is the row that holds a shard's current or last upload of one kind.
 type UploadState struct {
 	graph.Upload
-	Restore RestoreProgress
-	Load    LoadProgress
-}
-
-// RestoreProgress is the part of an UploadState that only restores use.
-type RestoreProgress struct {
-	Epoch      Epoch          // number of committed restores; deliveries from another epoch are rejected
-	Position   graph.Position // highest position in the backup
-	Schema     []byte         // schema to install with the rows
-	LastKey    []byte         // key of the last row that was moved into place
-	LastActive int64          // log time of the client's last command
+	Schema []byte // for a restore: the schema to install at the commit
+	Load   LoadProgress
 }
 
 // LoadProgress is the part of an UploadState that only bulk loads use.
@@ -82,7 +73,7 @@ type LoadProgress struct {
 	Totals        Totals         // edges in the staged parts
 }
 
-const uploadVersion = 4
+const uploadVersion = 5
 
 // Encode returns the encoded row value.
 func (s UploadState) Encode() []byte { return encode(uploadVersion, s) }

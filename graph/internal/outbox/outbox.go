@@ -21,7 +21,6 @@ type Outbox struct {
 
 	mu      sync.Mutex // serializes changes to streams and guards the other fields
 	running bool
-	epoch   codec.Epoch
 	streams atomic.Pointer[[]*Stream] // copy-on-write and indexed by destination; unused elements are nil
 	// lastTrim is the last periodic trim command, and lastEnd is the outbox's last position at that time.
 	lastTrim codec.Trim
@@ -38,11 +37,10 @@ func New(views *view.Publisher, sender *Sender) *Outbox {
 
 // Start resumes each stream at its oldest stored row. A stream skips the rows that its receiver
 // reports as applied. Start must not be called while the outbox is running.
-func (o *Outbox) Start(epoch codec.Epoch, streams []*codec.Stream) {
+func (o *Outbox) Start(streams []*codec.Stream) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.running = true
-	o.epoch = epoch
 	o.lastTrim = codec.Trim{}
 	o.lastEnd = 0
 	for _, st := range streams {
@@ -137,7 +135,6 @@ func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
 	s := &Stream{
 		dest:    o.sender.destination(st.Remote),
 		views:   o.views,
-		epoch:   o.epoch,
 		pred:    st.Predecessor,
 		trimmed: st.Trimmed,
 		acked:   st.Trimmed,
@@ -235,7 +232,7 @@ func (o *Outbox) Trim() codec.Trim {
 // trim returns a command that deletes the shared rows that all their destinations have
 // acknowledged. It also returns the position of the outbox's last record. o.mu must be held.
 func (o *Outbox) trim() (t codec.Trim, end graph.Position) {
-	t = codec.Trim{Epoch: o.epoch, UpTo: math.MaxUint64}
+	t = codec.Trim{UpTo: math.MaxUint64}
 	o.forEachStream(func(s *Stream) {
 		s.trimmed = s.acked
 		end = max(end, s.last)

@@ -27,7 +27,7 @@ func (s *Stream) handleLostRecords(cursor graph.Position) {
 		s.fail(fmt.Errorf("shard %d lost acknowledged records; resending them", s.To()))
 		return
 	}
-	skip := skipCommand{From: s.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}
+	skip := skipCommand{From: s.views.Shard(), Cursor: cursor, To: s.trimmed}
 	sender := s.dest.sender
 	s.remedy = func() { sender.transport.Send(sender.ctx, s.To(), skip) }
 	s.fail(fmt.Errorf(

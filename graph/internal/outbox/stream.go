@@ -19,7 +19,6 @@ import (
 type Stream struct {
 	dest  *destination
 	views *view.Publisher // views of the sending shard
-	epoch codec.Epoch
 	pred  codec.Predecessor
 
 	// Invariant: trimmed <= acked <= sent <= loaded.
@@ -139,7 +138,6 @@ func (s *Stream) advance() {
 func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel uint32) []byte {
 	d := codec.Delivery{
 		From:          s.views.Shard(),
-		Epoch:         s.epoch,
 		After:         s.sent,
 		SchemaVersion: schemaVersion,
 		Rows:          s.dest.rows[:0],

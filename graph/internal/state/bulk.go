@@ -45,19 +45,10 @@ func (bl *bulkLoader) finishEntry() {
 		return
 	}
 	if bl.Phase == graph.UploadCommitted && bl.meta.bulk.Phase != graph.UploadCommitted {
-		bl.commit()
+		bl.finishCommit()
 	}
 	bl.released = !bl.Active
 	bl.meta.bulk = bl.shared()
-}
-
-// cancel ends the load without deleting its rows, because a restore is deleting all data.
-func (bl *bulkLoader) cancel() {
-	if bl.Active {
-		bl.Active = false
-		bl.clearing = nil
-		bl.setPhase(graph.UploadAborted)
-	}
 }
 
 // abortIfPartsMayBeLost aborts a load that counts no parts. It is called when the shard may have
@@ -164,13 +155,13 @@ func (bl *bulkLoader) stage(content []byte) (rejected string, err error) {
 	return "", bl.ingester.ingest(bl.rows.store, rows)
 }
 
-// commitStep leaves the work to finishEntry.
-func (bl *bulkLoader) commitStep() error {
+// commit leaves the work to finishEntry.
+func (bl *bulkLoader) commit() error {
 	bl.setPhase(graph.UploadCommitted)
 	return nil
 }
 
-func (bl *bulkLoader) commit() {
+func (bl *bulkLoader) finishCommit() {
 	bl.staleCache = true
 	bl.lists.filter.Reset()
 	for _, total := range bl.Load.Totals {
@@ -182,8 +173,8 @@ func (bl *bulkLoader) commit() {
 	bl.log.leaveGap(bl.meta.own, bl.meta.clock.Now) // The change log has no records of the loaded edges.
 }
 
-// abortStep leaves the staged rows to discard.
-func (bl *bulkLoader) abortStep() {
+// abort leaves the staged rows to discard.
+func (bl *bulkLoader) abort() {
 	switch {
 	case bl.Phase == graph.UploadAborting: // There may be rows even without parts; see abortIfPartsMayBeLost.
 	case bl.Parts > 0:

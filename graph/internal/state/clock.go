@@ -30,9 +30,8 @@ func (c *edgeClock) observe(t, now int64) {
 func (m *Machine) rewindClock(from int64) {
 	m.log.clock = edgeClock{rewoundFrom: max(from, m.log.clock.rewoundFrom)}
 	m.batch.deferrable = false
-	// Retention and point-in-time recovery need commit times that never decrease. A restore that has
-	// closed the shard discards the change log anyway.
-	if m.meta.own != nil && !m.restore.closed() {
+	// Retention and point-in-time recovery need commit times that never decrease.
+	if m.meta.own != nil {
 		m.log.leaveGap(m.meta.own, m.meta.clock.Now)
 	}
 }

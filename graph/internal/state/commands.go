@@ -23,7 +23,7 @@ type commandFlags uint8
 const (
 	// deferrable means that views can show the command's effects before they are in the store.
 	deferrable commandFlags = 1 << iota
-	// droppedInRestore means that a shard ignores the command while it is offline for a restore.
+	// droppedInRestore means that a shard ignores the command while it is closed for a restore.
 	// That is safe only for a command that needs no result and is proposed again later.
 	droppedInRestore
 	// beforeInit means that a shard applies the command even if it is not initialized.
@@ -84,8 +84,8 @@ var commands = [256]command{
 		flags:  deferrable,
 		remote: checkWith(codec.DeliveryVersion),
 	},
-	codec.CmdTrim: decoded(deferrable|droppedInRestore, func(m *Machine, c codec.Trim) (any, error) {
-		return nil, m.streams.applyTrim(c, m.restore.epoch())
+	codec.CmdTrim: decoded(deferrable, func(m *Machine, c codec.Trim) (any, error) {
+		return nil, m.streams.applyTrim(c)
 	}),
 	codec.CmdStreamEnd: decoded(deferrable|fromPeers, func(m *Machine, c graph.Slot) (any, error) {
 		return m.applyStreamEnd(c), nil
@@ -207,7 +207,7 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 	c := commands[kind]
 	m.batch.deferrable = m.batch.deferrable && c.flags&deferrable != 0
 	switch {
-	case c.flags&droppedInRestore != 0 && m.restore.closed(), c.flags&droppedBeforeInit != 0 && !initialized:
+	case c.flags&droppedInRestore != 0 && m.meta.closed(), c.flags&droppedBeforeInit != 0 && !initialized:
 		return nil, nil
 	case c.flags&beforeInit == 0 && !initialized:
 		return nil, kv.Corruptionf("received a command of kind %d before the shard was initialized", kind)

@@ -71,8 +71,6 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverResult, error) {
 	res := codec.DeliverResult{Cursor: s.Cursor}
 	switch {
-	case d.Epoch != m.restore.epoch():
-		res.Rejected = "only one of the two shards has applied the latest backup restore"
 	case s.Cursor < d.Predecessor.Base && m.streams.get(d.Predecessor.Shard).Cursor < d.Predecessor.Base:
 		// The stream has a lower cursor, rather than none, if the split was lost and has been repeated.
 		res.Rejected = "earlier records from the shard that the sender was split from have not arrived yet"

@@ -11,7 +11,7 @@
 // the batch. A component uses only components that come earlier in this list, and none refers to
 // the Machine.
 //
-//	restoreState     progress of a restore, and the rows staged for it
+//	restoreState     progress of a restore
 //	metadata         schema, slot owners, split history and log time
 //	changeLog        timeline, positions, edge times, change records and their retention
 //	streamSet        outbox rows for other shards, and cursors of the streams from them

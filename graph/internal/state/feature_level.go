@@ -11,7 +11,7 @@ import (
 //
 // Invariant: the level never falls, and it covers the formats of all rows that the shard holds. The leader
 // proposes the cluster's level. Rows from elsewhere can arrive before that command, so deliveries and uploads
-// carry a level too. A split passes the level to the new shard, and restores and recoveries keep it.
+// carry a level too. A split passes the level to the new shard, and a recovery keeps it.
 
 // checkLevel returns an error if this binary does not support a level. The error is not kv.ErrCorruption,
 // because the replica must be opened by a newer binary instead of being rebuilt.
@@ -33,10 +33,9 @@ func (m *Machine) loadLevel() error {
 	return m.checkLevel(level)
 }
 
-// raiseLevel raises the shard's level if it is lower. It does nothing while a restore replaces the shard's
-// data and change log. The shard accepts no other rows then, and its leader proposes the level again.
+// raiseLevel raises the shard's level if it is lower.
 func (m *Machine) raiseLevel(level uint32) error {
-	if level <= m.meta.featureLevel || m.restore.closed() {
+	if level <= m.meta.featureLevel {
 		return nil
 	}
 	if err := m.checkLevel(level); err != nil {
@@ -45,6 +44,10 @@ func (m *Machine) raiseLevel(level uint32) error {
 	m.meta.featureLevel = level
 	m.meta.dirty = true
 	m.batch.deferrable = false
-	m.log.appendState(m.log.rows.key(codec.LocalLevel), codec.EncodeFeatureLevel(level))
+
+	// The change log of a restored shard starts at the commit.
+	if !m.meta.closed() {
+		m.log.appendState(m.log.rows.key(codec.LocalLevel), codec.EncodeFeatureLevel(level))
+	}
 	return nil
 }

@@ -272,7 +272,7 @@ func (m *Machine) SetLeader(leader bool) {
 	m.views.SetLeader(leader)
 	m.outbox.Stop()
 	if leader {
-		m.outbox.Start(m.restore.epoch(), m.streams.states())
+		m.outbox.Start(m.streams.states())
 	}
 }
 
@@ -316,7 +316,6 @@ func (m *Machine) applyInit(body []byte) error {
 		m.log.appendState(m.log.rows.key(codec.LocalSchema), schema.Encode())
 		m.derived.startBackfills(old)
 		m.purge.start(old.Version)
-		m.restore.schemaChanged(schema)
 		return nil
 	}
 
@@ -359,8 +358,8 @@ func (m *Machine) finishEntry() error {
 	m.bulk.finishEntry()
 	m.prefetcher.FinishEntry()
 
-	// Write the batch now if this entry requested a checksum or advanced a restore. Both the checksum
-	// and the next restore step read from the store, so they would miss buffered changes.
+	// Write the batch now if this entry requested a checksum, which reads from the store, or advanced a restore,
+	// whose next part bypasses the batch.
 	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty
 	m.entry.effects.Write = m.entry.effects.Write || m.streams.needsWrite() || m.bulk.dirty || m.bufferFull()
 
@@ -381,8 +380,7 @@ func (m *Machine) AfterEntry() kv.Effects { return m.entry.effects }
 // WriteBatch implements kv.StateMachine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
 	m.prefetchTailMerges(m.lists.chooseTailMerges())
-	// Write the restore state first, so that its range deletions do not erase the other writes. Write
-	// the new shard of a split last, because it takes over rows that the other components write.
+	// Write the new shard of a split last, because it takes over rows that the other components write.
 	for _, write := range [...]func(kv.Batch) error{
 		m.restore.write, m.writeLists, m.counters.write, m.marks.write, m.ids.write, m.log.write, m.streams.write,
 		m.derived.write, m.purge.write, m.bulk.write, m.meta.write, m.writeChild,

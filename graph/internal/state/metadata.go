@@ -79,9 +79,13 @@ func (md *metadata) write(b kv.Batch) error {
 	return setRows(b, rows)
 }
 
-// serves reports whether the shard accepts writes to slot s: it owns the slot, and no restore is
-// blocking writes.
-func (md *metadata) serves(s graph.Slot) bool { return md.own.Owns(s) && !md.restore.closed() }
+// closed reports whether the shard was created for a restore that has not ended yet. See graph.UploadRestore.
+func (md *metadata) closed() bool {
+	return md.restore.Active || md.schema != nil && md.schema.AwaitsRestore
+}
+
+// serves reports whether the shard accepts writes to slot s.
+func (md *metadata) serves(s graph.Slot) bool { return md.own.Owns(s) && !md.closed() }
 
 // loadConnects reports whether a bulk load in progress may add edges to vertices of type t.
 func (md *metadata) loadConnects(t graph.VertexType) bool {

@@ -122,10 +122,9 @@ func (m *Machine) RenewView() error {
 
 func (m *Machine) newView() *view.View {
 	v := &view.View{
-		Restoring:      m.restore.closed(),
+		Restoring:      m.meta.closed(),
 		Restore:        m.restore.shared(),
 		Load:           m.meta.bulk,
-		RestoreIdleAt:  m.restore.idleAt(),
 		FeatureLevel:   m.meta.featureLevel,
 		Schema:         m.meta.schema,
 		Owners:         m.meta.owners,

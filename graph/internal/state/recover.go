@@ -110,8 +110,7 @@ func (m *Machine) extendAllStreams() {
 func (m *Machine) applySkip(skip codec.Skip) codec.DeliverResult {
 	s := m.streams.get(skip.From)
 	r := &m.meta.recoveries
-	current := m.restore.epoch() == skip.Epoch && s.Cursor == skip.Cursor
-	if r.Count == 0 || !current || skip.To <= skip.Cursor {
+	if r.Count == 0 || s.Cursor != skip.Cursor || skip.To <= skip.Cursor {
 		return codec.DeliverResult{Cursor: s.Cursor}
 	}
 

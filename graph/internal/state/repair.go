@@ -37,7 +37,7 @@ func (m *Machine) applyCheckpoint(id codec.Checkpoint) codec.DeliverResult {
 // applyAdjust applies a repair command that corrects either a counter computed from edges or the
 // shard's total edge counts for one edge type.
 func (m *Machine) applyAdjust(a codec.Adjustment) error {
-	if m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Fences(a.Type) {
+	if m.meta.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Fences(a.Type) {
 		return nil
 	}
 

@@ -45,13 +45,9 @@ func (m *Machine) applySplit(s codec.Split) (res codec.SplitResult) {
 		res.Rejected = "another split of the shard is in progress"
 	case m.meta.bulk.InProgress():
 		res.Rejected = graph.ErrLoading.Error()
-	case m.restore.blocksSplit(m.meta.clock.Now):
-		res.Rejected = fmt.Sprintf("a backup is being restored; retry when `liana restore` has finished, "+
-			"or %.0f minutes after it was interrupted", restoreIdleTimeout.Minutes())
+	case m.meta.closed():
+		res.Rejected = "a backup is being restored; retry when `liana restore` has finished"
 	default:
-		if m.restore.staging() {
-			m.restore.abort()
-		}
 		m.entry.split = &s
 	}
 
@@ -71,7 +67,7 @@ func (m *Machine) split(s codec.Split) {
 			totals:    totals,
 			unwritten: new(view.Unwritten),
 		},
-		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
+		m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
 	m.batch.child = child
 	m.batch.lostSlots = true
 	m.entry.effects = kv.Effects{Write: true, Split: true, Child: s.Child}

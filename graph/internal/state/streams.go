@@ -19,7 +19,7 @@ import (
 type OutboxListener interface {
 	// Start is called when the replica becomes the leader. streams describes the update stream to
 	// each other shard.
-	Start(epoch codec.Epoch, streams []*codec.Stream)
+	Start(streams []*codec.Stream)
 	// Stop is called when the replica stops leading or its streams are discarded.
 	Stop()
 	// Append is called with each new shared outbox row, once the row is visible to readers.
@@ -30,10 +30,10 @@ type OutboxListener interface {
 
 type noOutbox struct{}
 
-func (noOutbox) Start(codec.Epoch, []*codec.Stream) {}
-func (noOutbox) Stop()                              {}
-func (noOutbox) Append([]byte)                      {}
-func (noOutbox) Reroute(*codec.Stream, uint64)      {}
+func (noOutbox) Start([]*codec.Stream)         {}
+func (noOutbox) Stop()                         {}
+func (noOutbox) Append([]byte)                 {}
+func (noOutbox) Reroute(*codec.Stream, uint64) {}
 
 // streamSet tracks the ordered streams of updates that this shard exchanges with each other shard.
 // Applying a Raft entry visits only the streams that the entry uses, so its cost does not grow with
@@ -110,9 +110,6 @@ func (ss *streamSet) cursors() (cursors []codec.StreamPosition) {
 	}
 	return cursors
 }
-
-// discard drops the in-memory state of all streams. The caller must delete their stored rows.
-func (ss *streamSet) discard() { *ss = streamSet{rows: ss.rows} }
 
 func (ss *streamSet) markDirty(s *stream) {
 	if !s.dirty {
@@ -213,10 +210,7 @@ func (ss *streamSet) hasSharedUpTo(pos graph.Position) (found bool, err error) {
 	return found, err
 }
 
-func (ss *streamSet) applyTrim(t codec.Trim, epoch codec.Epoch) error {
-	if t.Epoch != epoch {
-		return nil
-	}
+func (ss *streamSet) applyTrim(t codec.Trim) error {
 	for _, acked := range t.Acked {
 		if s := ss.get(acked.Shard); acked.Position > s.Trimmed && acked.Position <= s.Last {
 			if s.Spilled > s.Trimmed {

@@ -27,9 +27,9 @@ type uploadTarget interface {
 	begin(cmd *codec.UploadCommand) (rejected string)
 	// stage validates the rows of the next part and stores them where readers do not see them.
 	stage(rows []byte) (rejected string, err error)
-	// commitStep and abortStep do a bounded amount of work and set the resulting phase.
-	commitStep() error
-	abortStep()
+	// commit and abort do a bounded amount of work and set the resulting phase.
+	commit() error
+	abort()
 }
 
 func (u *upload) setPhase(p graph.UploadPhase) { u.Phase, u.dirty = p, true }
@@ -71,8 +71,7 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 	case cmd.Kind == graph.UploadRestore:
 		u = &m.restore.upload
 		res.Rejected, err = u.step(&cmd, restorer{m})
-		m.restore.touch(m.meta.clock.Now)
-	case cmd.Op != codec.UploadOpStatus && m.restore.closed():
+	case cmd.Op != codec.UploadOpStatus && m.meta.closed():
 		res.Rejected = "a backup is being restored"
 	case cmd.Op == codec.UploadOpStart && cmd.ID == u.ID && u.Phase == graph.UploadWaiting:
 		res.Rejected, err = m.bulk.start()
@@ -107,12 +106,12 @@ func (u *upload) step(cmd *codec.UploadCommand, target uploadTarget) (rejected s
 	case cmd.ID != u.ID || !u.Active:
 	case op == codec.UploadOpPrepare && u.Phase == graph.UploadStaged:
 		u.setPhase(graph.UploadPrepared)
-	case op == codec.UploadOpCommit && u.Phase >= graph.UploadStaged && u.Phase <= graph.UploadCommitting:
+	case op == codec.UploadOpCommit && (u.Phase == graph.UploadStaged || u.Phase == graph.UploadPrepared):
 		// A shard is still in UploadStaged only if it has lost its promise in a recovery.
 		u.LastCommitted = u.ID
-		err = target.commitStep()
-	case op == codec.UploadOpAbort && u.Phase < graph.UploadAborted && u.Phase != graph.UploadCommitting:
-		target.abortStep()
+		err = target.commit()
+	case op == codec.UploadOpAbort && u.Phase < graph.UploadAborted:
+		target.abort()
 	case op == codec.UploadOpRelease && u.Phase >= graph.UploadAborted:
 		u.Active = false
 		u.dirty = true

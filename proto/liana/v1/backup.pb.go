@@ -66,7 +66,9 @@ type BeginBackupResponse struct {
 	Level  uint32         `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	Shards []*BackupShard `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
 	// The cluster's epoch, which changes with each recovery from a lost quorum.
-	Epoch         string `protobuf:"bytes,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch string `protobuf:"bytes,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The ID of the cluster from whose backup this one was created, if any.
+	RestoredFrom  string `protobuf:"bytes,6,opt,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -132,6 +134,13 @@ func (x *BeginBackupResponse) GetShards() []*BackupShard {
 func (x *BeginBackupResponse) GetEpoch() string {
 	if x != nil {
 		return x.Epoch
+	}
+	return ""
+}
+
+func (x *BeginBackupResponse) GetRestoredFrom() string {
+	if x != nil {
+		return x.RestoredFrom
 	}
 	return ""
 }
@@ -546,7 +555,10 @@ func (x *RecordBackupRequest) GetRetire() bool {
 }
 
 type RecordBackupResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The IDs of the API keys that were revoked last, at most 1,000. The caller must save them in the backup
+	// location, so that a restore can revoke them in the new cluster too.
+	RevokedKeys   []string `protobuf:"bytes,1,rep,name=revoked_keys,json=revokedKeys,proto3" json:"revoked_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -579,6 +591,13 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_backup_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RecordBackupResponse) GetRevokedKeys() []string {
+	if x != nil {
+		return x.RevokedKeys
+	}
+	return nil
 }
 
 // ChangeLogPosition is the position up to which the changes of a range of slots have been read.
@@ -714,7 +733,7 @@ type ReadChangeLogsResponse struct {
 	// A commit time in microseconds since the Unix epoch. It is the same in all responses.
 	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
 	// The stream does not start at the requested positions, because changes after them were trimmed, or
-	// because of a bulk load, a restore or a recovery.
+	// because of a bulk load or a recovery.
 	Gap bool `protobuf:"varint,4,opt,name=gap,proto3" json:"gap,omitempty"`
 	// Change log rows in the internal storage format.
 	Rows [][]byte `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
@@ -810,14 +829,15 @@ var File_liana_v1_backup_proto protoreflect.FileDescriptor
 const file_liana_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"\x15liana/v1/backup.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"\x14\n" +
-	"\x12BeginBackupRequest\"\xa7\x01\n" +
+	"\x12BeginBackupRequest\"\xcc\x01\n" +
 	"\x13BeginBackupResponse\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12-\n" +
 	"\x06shards\x18\x04 \x03(\v2\x15.liana.v1.BackupShardR\x06shards\x12\x14\n" +
-	"\x05epoch\x18\x05 \x01(\tR\x05epoch\"\x9d\x01\n" +
+	"\x05epoch\x18\x05 \x01(\tR\x05epoch\x12#\n" +
+	"\rrestored_from\x18\x06 \x01(\tR\frestoredFrom\"\x9d\x01\n" +
 	"\vBackupShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -846,8 +866,9 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\farchive_time\x18\x01 \x01(\x03R\varchiveTime\x12#\n" +
 	"\rarchive_start\x18\x02 \x01(\x03R\farchiveStart\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x16\n" +
-	"\x06retire\x18\x04 \x01(\bR\x06retire\"\x16\n" +
-	"\x14RecordBackupResponse\"\x87\x01\n" +
+	"\x06retire\x18\x04 \x01(\bR\x06retire\"9\n" +
+	"\x14RecordBackupResponse\x12!\n" +
+	"\frevoked_keys\x18\x01 \x03(\tR\vrevokedKeys\"\x87\x01\n" +
 	"\x11ChangeLogPosition\x12\x1d\n" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +

@@ -134,7 +134,9 @@ type BeginRestoreRequest struct {
 	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	// Total size of the keys and values in each of the 4,096 slots. The restore is rejected unless
 	// every node with a replica has the disk space for its slots. If empty, space is not checked.
-	SlotBytes     []uint64 `protobuf:"varint,4,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
+	SlotBytes []uint64 `protobuf:"varint,4,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
+	// The ID of the cluster that was backed up.
+	ClusterId     string `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -197,18 +199,20 @@ func (x *BeginRestoreRequest) GetSlotBytes() []uint64 {
 	return nil
 }
 
+func (x *BeginRestoreRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
 type BeginRestoreResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Upload *UploadId              `protobuf:"bytes,1,opt,name=upload,proto3" json:"upload,omitempty"`
 	// The slot ranges, which determine the shard to which each row must be uploaded.
 	Shards []*UploadShard `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
-	// One line of text for each of the first 5,000 differences between the cluster's schema and the
-	// backup's, which replaces it when the restore is committed.
-	SchemaChanges []string `protobuf:"bytes,3,rep,name=schema_changes,json=schemaChanges,proto3" json:"schema_changes,omitempty"`
-	// One line of text for each edge type to which an API key loses access when the restore is committed.
-	RevokedGrants []string `protobuf:"bytes,4,rep,name=revoked_grants,json=revokedGrants,proto3" json:"revoked_grants,omitempty"`
 	// The size in bytes at which the client must end a part, so that the request fits the server's limit.
-	PartBytes     uint32 `protobuf:"varint,5,opt,name=part_bytes,json=partBytes,proto3" json:"part_bytes,omitempty"`
+	PartBytes     uint32 `protobuf:"varint,3,opt,name=part_bytes,json=partBytes,proto3" json:"part_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -253,20 +257,6 @@ func (x *BeginRestoreResponse) GetUpload() *UploadId {
 func (x *BeginRestoreResponse) GetShards() []*UploadShard {
 	if x != nil {
 		return x.Shards
-	}
-	return nil
-}
-
-func (x *BeginRestoreResponse) GetSchemaChanges() []string {
-	if x != nil {
-		return x.SchemaChanges
-	}
-	return nil
-}
-
-func (x *BeginRestoreResponse) GetRevokedGrants() []string {
-	if x != nil {
-		return x.RevokedGrants
 	}
 	return nil
 }
@@ -441,7 +431,7 @@ type UploadShard struct {
 	Type string `protobuf:"bytes,5,opt,name=type,proto3" json:"type,omitempty"`
 	// True until the upload has ended in the shard.
 	Active bool `protobuf:"varint,6,opt,name=active,proto3" json:"active,omitempty"`
-	// One of none, draining, staging, staged, prepared, committing, aborting, aborted and committed.
+	// One of none, draining, staging, staged, prepared, aborting, aborted and committed.
 	Phase string `protobuf:"bytes,7,opt,name=phase,proto3" json:"phase,omitempty"`
 	// The number of parts that the shard has staged, and their digest.
 	Parts  uint64 `protobuf:"varint,8,opt,name=parts,proto3" json:"parts,omitempty"`
@@ -778,10 +768,7 @@ type CommitUploadRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Upload *UploadId              `protobuf:"bytes,1,opt,name=upload,proto3" json:"upload,omitempty"`
 	// The digest of the staged parts.
-	Digest uint64 `protobuf:"fixed64,2,opt,name=digest,proto3" json:"digest,omitempty"`
-	// For a restore only, as in BeginRestoreRequest. The space is checked again, because a commit cannot
-	// be undone. The restore is aborted if the check fails.
-	SlotBytes     []uint64 `protobuf:"varint,3,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
+	Digest        uint64 `protobuf:"fixed64,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -828,13 +815,6 @@ func (x *CommitUploadRequest) GetDigest() uint64 {
 		return x.Digest
 	}
 	return 0
-}
-
-func (x *CommitUploadRequest) GetSlotBytes() []uint64 {
-	if x != nil {
-		return x.SlotBytes
-	}
-	return nil
 }
 
 type CommitUploadResponse struct {
@@ -1049,20 +1029,20 @@ const file_liana_v1_upload_proto_rawDesc = "" +
 	"\x15liana/v1/upload.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"D\n" +
 	"\bUploadId\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.UploadKindR\x04kind\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x04R\x02id\"~\n" +
+	"\x02id\x18\x02 \x01(\x04R\x02id\"\x9d\x01\n" +
 	"\x13BeginRestoreRequest\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\fR\x06schema\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1d\n" +
 	"\n" +
-	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"\xde\x01\n" +
+	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x05 \x01(\tR\tclusterId\"\x90\x01\n" +
 	"\x14BeginRestoreResponse\x12*\n" +
 	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12-\n" +
-	"\x06shards\x18\x02 \x03(\v2\x15.liana.v1.UploadShardR\x06shards\x12%\n" +
-	"\x0eschema_changes\x18\x03 \x03(\tR\rschemaChanges\x12%\n" +
-	"\x0erevoked_grants\x18\x04 \x03(\tR\rrevokedGrants\x12\x1d\n" +
+	"\x06shards\x18\x02 \x03(\v2\x15.liana.v1.UploadShardR\x06shards\x12\x1d\n" +
 	"\n" +
-	"part_bytes\x18\x05 \x01(\rR\tpartBytes\"V\n" +
+	"part_bytes\x18\x03 \x01(\rR\tpartBytes\"V\n" +
 	"\x10BeginLoadRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\x06R\x06source\x12\x16\n" +
@@ -1102,12 +1082,10 @@ const file_liana_v1_upload_proto_rawDesc = "" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12\x16\n" +
 	"\x06digest\x18\x05 \x01(\x06R\x06digest\x12\x12\n" +
 	"\x04rows\x18\x06 \x01(\fR\x04rows\"\x15\n" +
-	"\x13StageUploadResponse\"x\n" +
+	"\x13StageUploadResponse\"Y\n" +
 	"\x13CommitUploadRequest\x12*\n" +
 	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\x06R\x06digest\x12\x1d\n" +
-	"\n" +
-	"slot_bytes\x18\x03 \x03(\x04R\tslotBytes\"\x16\n" +
+	"\x06digest\x18\x02 \x01(\x06R\x06digest\"\x16\n" +
 	"\x14CommitUploadResponse\"@\n" +
 	"\x12AbortUploadRequest\x12*\n" +
 	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\"\x15\n" +

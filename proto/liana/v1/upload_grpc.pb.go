@@ -38,8 +38,8 @@ const (
 // cannot affect a later upload. A call that cannot succeed fails with RESTORE_REJECTED or
 // BULK_LOAD_REJECTED.
 type UploadsClient interface {
-	// Starts a restore, which replaces all data. The cluster serves its current data until the commit.
-	// An earlier restore that is still staging is discarded.
+	// Starts a restore into a cluster that Admin.InitCluster has created for one. The rows of an earlier
+	// restore that was not committed are discarded.
 	BeginRestore(ctx context.Context, in *BeginRestoreRequest, opts ...grpc.CallOption) (*BeginRestoreResponse, error)
 	// Starts or resumes a bulk load, which fills an empty edge type. Until the load ends, the edge type
 	// reads as empty and writes to it fail with BULK_LOAD_IN_PROGRESS. A cluster runs one load at a time.
@@ -53,8 +53,7 @@ type UploadsClient interface {
 	CommitUpload(ctx context.Context, in *CommitUploadRequest, opts ...grpc.CallOption) (*CommitUploadResponse, error)
 	// Aborts an uncommitted upload. The cluster then deletes the rows without the client.
 	AbortUpload(ctx context.Context, in *AbortUploadRequest, opts ...grpc.CallOption) (*AbortUploadResponse, error)
-	// Returns the progress of the current or last upload of a kind. A shard may abort a restore that is
-	// still staging if it gets no call for ten minutes. This call reaches every shard.
+	// Returns the progress of the current or last upload of a kind.
 	GetUpload(ctx context.Context, in *GetUploadRequest, opts ...grpc.CallOption) (*GetUploadResponse, error)
 }
 
@@ -146,8 +145,8 @@ func (c *uploadsClient) GetUpload(ctx context.Context, in *GetUploadRequest, opt
 // cannot affect a later upload. A call that cannot succeed fails with RESTORE_REJECTED or
 // BULK_LOAD_REJECTED.
 type UploadsServer interface {
-	// Starts a restore, which replaces all data. The cluster serves its current data until the commit.
-	// An earlier restore that is still staging is discarded.
+	// Starts a restore into a cluster that Admin.InitCluster has created for one. The rows of an earlier
+	// restore that was not committed are discarded.
 	BeginRestore(context.Context, *BeginRestoreRequest) (*BeginRestoreResponse, error)
 	// Starts or resumes a bulk load, which fills an empty edge type. Until the load ends, the edge type
 	// reads as empty and writes to it fail with BULK_LOAD_IN_PROGRESS. A cluster runs one load at a time.
@@ -161,8 +160,7 @@ type UploadsServer interface {
 	CommitUpload(context.Context, *CommitUploadRequest) (*CommitUploadResponse, error)
 	// Aborts an uncommitted upload. The cluster then deletes the rows without the client.
 	AbortUpload(context.Context, *AbortUploadRequest) (*AbortUploadResponse, error)
-	// Returns the progress of the current or last upload of a kind. A shard may abort a restore that is
-	// still staging if it gets no call for ten minutes. This call reaches every shard.
+	// Returns the progress of the current or last upload of a kind.
 	GetUpload(context.Context, *GetUploadRequest) (*GetUploadResponse, error)
 	mustEmbedUnimplementedUploadsServer()
 }

@@ -226,8 +226,8 @@ func (x *JoinResponse) GetEpoch() string {
 type WaitingNode struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The node's cluster.join setting.
-	JoinAddrs     []string `protobuf:"bytes,2,rep,name=join_addrs,json=joinAddrs,proto3" json:"join_addrs,omitempty"`
+	// The node is handling a request to create a cluster.
+	Initializing  bool `protobuf:"varint,2,opt,name=initializing,proto3" json:"initializing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -269,11 +269,11 @@ func (x *WaitingNode) GetNodeId() string {
 	return ""
 }
 
-func (x *WaitingNode) GetJoinAddrs() []string {
+func (x *WaitingNode) GetInitializing() bool {
 	if x != nil {
-		return x.JoinAddrs
+		return x.Initializing
 	}
-	return nil
+	return false
 }
 
 type WatchMapRequest struct {
@@ -1188,8 +1188,6 @@ type Replica struct {
 	LogAhead bool `protobuf:"varint,13,opt,name=log_ahead,json=logAhead,proto3" json:"log_ahead,omitempty"`
 	// The replica has every write that was acknowledged more than this long ago. Absent if that is unknown.
 	StalenessMs *uint64 `protobuf:"varint,30,opt,name=staleness_ms,json=stalenessMs,proto3,oneof" json:"staleness_ms,omitempty"`
-	// The number of restores that the replica has applied.
-	Restores uint64 `protobuf:"varint,31,opt,name=restores,proto3" json:"restores,omitempty"`
 	// The last entry of the log, or 0 if it is empty.
 	LastIndex     uint64 `protobuf:"varint,32,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1320,13 +1318,6 @@ func (x *Replica) GetLogAhead() bool {
 func (x *Replica) GetStalenessMs() uint64 {
 	if x != nil && x.StalenessMs != nil {
 		return *x.StalenessMs
-	}
-	return 0
-}
-
-func (x *Replica) GetRestores() uint64 {
-	if x != nil {
-		return x.Restores
 	}
 	return 0
 }
@@ -1570,11 +1561,10 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12.\n" +
 	"\awaiting\x18\x02 \x01(\v2\x14.peer.v1.WaitingNodeR\awaiting\x12+\n" +
 	"\x05clock\x18\x03 \x01(\v2\x15.peer.v1.ClockReadingR\x05clock\x12\x14\n" +
-	"\x05epoch\x18\x04 \x01(\tR\x05epoch\"E\n" +
+	"\x05epoch\x18\x04 \x01(\tR\x05epoch\"J\n" +
 	"\vWaitingNode\x12\x17\n" +
-	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1d\n" +
-	"\n" +
-	"join_addrs\x18\x02 \x03(\tR\tjoinAddrs\"4\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\"\n" +
+	"\finitializing\x18\x02 \x01(\bR\finitializing\"4\n" +
 	"\x0fWatchMapRequest\x12!\n" +
 	"\fhave_version\x18\x01 \x01(\x04R\vhaveVersion\"$\n" +
 	"\x10WatchMapResponse\x12\x10\n" +
@@ -1644,7 +1634,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04wall\x18\x02 \x01(\x03R\x04wall\x12\x12\n" +
 	"\x04vote\x18\x03 \x01(\x03R\x04vote\x12\x1c\n" +
-	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xed\x03\n" +
+	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xd1\x03\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
@@ -1662,8 +1652,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\vage_seconds\x18\f \x01(\rR\n" +
 	"ageSeconds\x12\x1b\n" +
 	"\tlog_ahead\x18\r \x01(\bR\blogAhead\x12&\n" +
-	"\fstaleness_ms\x18\x1e \x01(\x04H\x00R\vstalenessMs\x88\x01\x01\x12\x1a\n" +
-	"\brestores\x18\x1f \x01(\x04R\brestores\x12\x1d\n" +
+	"\fstaleness_ms\x18\x1e \x01(\x04H\x00R\vstalenessMs\x88\x01\x01\x12\x1d\n" +
 	"\n" +
 	"last_index\x18  \x01(\x04R\tlastIndexB\x0f\n" +
 	"\r_staleness_ms\"y\n" +

@@ -20,12 +20,14 @@ type changeLogReader interface {
 // backupService implements liana.v1.Backup.
 type backupService struct {
 	pb.UnimplementedBackupServer
-	backup    backend.Backup
-	cluster   backend.Cluster
-	logs      changeLogReader
-	owners    func() graph.Owners
-	clusterID string
-	epoch     epoch.Epoch
+	backup      backend.Backup
+	cluster     backend.Cluster
+	logs        changeLogReader
+	schema      schemaFunc
+	owners      func() graph.Owners
+	revokedKeys func() []string
+	clusterID   string
+	epoch       epoch.Epoch
 }
 
 func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {
@@ -34,6 +36,7 @@ func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupReques
 		return nil, err
 	}
 	resp.Epoch = s.epoch.String()
+	resp.RestoredFrom = s.schema().RestoredFrom
 	return resp, nil
 }
 
@@ -52,13 +55,15 @@ func (s *backupService) RecordBackup(
 	end := req.GetArchiveTime()
 	problem := req.GetProblem()
 	isReport := start != 0 || end != 0 || problem != ""
+	resp := &pb.RecordBackupResponse{RevokedKeys: s.revokedKeys()}
+
 	switch {
 	case isReport && req.GetRetire():
 		return nil, graph.Invalidf("retire", "no other field", "is combined with a report")
 	case isReport || req.GetRetire():
-		return &pb.RecordBackupResponse{}, s.cluster.RecordArchive(ctx, start, end, problem)
+		return resp, s.cluster.RecordArchive(ctx, start, end, problem)
 	}
-	return &pb.RecordBackupResponse{}, s.cluster.RecordBackup(ctx)
+	return resp, s.cluster.RecordBackup(ctx)
 }
 
 const maxChangeLogDelay = time.Minute

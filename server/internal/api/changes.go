@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -88,9 +87,6 @@ func (s *changeService) watch(
 		}
 		started = true
 
-		if current.Restores != sc.Restores {
-			return fmt.Errorf("a backup was restored during the watch: %w", graph.ErrOldTimeline)
-		}
 		if err := sc.checkFilterNames(req, current); err != nil {
 			return err
 		}

@@ -95,9 +95,6 @@ func (s *adminService) export(
 		}
 
 		sc := s.ids.codec()
-		if sc.Restores != first.Restores {
-			return graph.ErrSchemaChanged
-		}
 		usesNames := q.Edges != 0 || q.Vertices != 0 || q.Owner.Type != 0
 		if !started && usesNames && sc.CheckRevision(first.Revision()) != nil {
 			return graph.ErrSchemaChanged

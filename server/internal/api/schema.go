@@ -93,7 +93,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	})
 
 	if err == nil && !req.GetDryRun() {
-		resp.Pending, err = s.awaitSchema(ctx, applied)
+		resp.Pending = s.awaitSchema(ctx, applied)
 	}
 	if err == nil && !resp.Changed && s.schema().Version > firstVersion {
 		err = graph.ErrSchemaChanged // The file was compared with an outdated schema.
@@ -106,16 +106,10 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 
 // awaitSchema waits for all shards to apply a schema, so that no later write can use the previous
 // names or limits. It reports whether a shard has not confirmed that in time.
-func (s *adminService) awaitSchema(ctx context.Context, applied *graph.Schema) (pending bool, err error) {
+func (s *adminService) awaitSchema(ctx context.Context, applied *graph.Schema) (pending bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*graph.LeaderTimeout)
 	defer cancel()
-	pending = s.schemas.AwaitSchema(ctx, applied.Revision()) != nil
-	if s.schema().Restores != applied.Restores {
-		err = fmt.Errorf(
-			"%w: a restore has replaced the schema during this call; review the change again with a dry run",
-			graph.ErrSchema)
-	}
-	return pending, err
+	return s.schemas.AwaitSchema(ctx, applied.Revision()) != nil
 }
 
 // confirmationReason returns why the user must confirm the schema change from current to next, or

@@ -1,9 +1,7 @@
 package api
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -40,14 +38,15 @@ type uploadService struct {
 func (s *uploadService) BeginRestore(
 	ctx context.Context, req *pb.BeginRestoreRequest,
 ) (*pb.BeginRestoreResponse, error) {
-	res, shards, err := s.backup.BeginRestore(ctx, req)
+	shards, err := s.backup.BeginRestore(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	res.Upload, res.Shards = &pb.UploadId{Kind: pb.UploadKind_UPLOAD_RESTORE, Id: shards[0].ID}, s.encodeShards(shards)
-	res.SchemaChanges = abbreviate(res.GetSchemaChanges(), maxListedChanges)
-	res.PartBytes = s.partBytes()
-	return res, nil
+	return &pb.BeginRestoreResponse{
+		Upload:    &pb.UploadId{Kind: pb.UploadKind_UPLOAD_RESTORE, Id: shards[0].ID},
+		Shards:    s.encodeShards(shards),
+		PartBytes: s.partBytes(),
+	}, nil
 }
 
 // partBytes returns the largest target size of a part.
@@ -124,21 +123,6 @@ func (s *uploadService) CommitUpload(
 	if err != nil {
 		return nil, err
 	}
-
-	if len(req.GetSlotBytes()) > 0 {
-		if id.Kind != graph.UploadRestore {
-			return nil, graph.Invalidf("slot_bytes", "empty for a bulk load", "got %d values", len(req.GetSlotBytes()))
-		}
-		if noSpace := s.backup.CheckCommitSpace(ctx, req.GetSlotBytes()); errors.Is(noSpace, graph.ErrRestore) {
-			// The abort is rejected if an earlier request has already committed the restore.
-			if err := s.uploader.Abort(ctx, id); !errors.Is(err, graph.ErrRestore) {
-				return nil, cmp.Or(err, noSpace)
-			}
-		} else if noSpace != nil {
-			return nil, noSpace
-		}
-	}
-
 	return &pb.CommitUploadResponse{}, s.uploader.Commit(ctx, id, req.GetDigest())
 }
 

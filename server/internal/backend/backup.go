@@ -18,12 +18,6 @@ type Backup interface {
 	BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error)
 	ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error)
 	KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error
-	// BeginRestore starts a restore and returns the status of the shards. It leaves the Upload and
-	// Shards fields of the response unset.
-	BeginRestore(
-		ctx context.Context, req *pb.BeginRestoreRequest,
-	) (*pb.BeginRestoreResponse, []graph.UploadShard, error)
-	// CheckCommitSpace returns graph.ErrRestore unless every voter has the disk space to commit a restore
-	// with the given size per slot.
-	CheckCommitSpace(ctx context.Context, slotBytes []uint64) error
+	// BeginRestore starts a restore and returns the status of the shards.
+	BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) ([]graph.UploadShard, error)
 }

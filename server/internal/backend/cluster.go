@@ -5,6 +5,7 @@ package backend
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -87,6 +88,16 @@ var (
 	// ErrBootstrapping is returned for a write to a new cluster whose shards do not have all their
 	// Raft voters yet. The write had no effect.
 	ErrBootstrapping = errors.New("the new cluster does not accept writes yet")
+	// ErrRestoring is returned by a cluster that was created for a restore, until that is committed.
+	ErrRestoring = fmt.Errorf("the new cluster serves nothing until `liana restore` has finished; "+
+		"if that command has failed, run it again%.0w", ErrBootstrapping)
+	// ErrNoCluster is returned by an empty node that has found no cluster to join.
+	ErrNoCluster = errors.New("this node is empty and has found no cluster to join; " +
+		"to create one, run `liana restore` with a backup, or `liana cluster init` for an empty one")
+	// ErrClusterExists rejects a request to create a cluster.
+	ErrClusterExists = errors.New("a cluster exists already")
+	// ErrPeerUnconfirmed rejects a request to create a cluster because a peer may belong to one.
+	ErrPeerUnconfirmed = errors.New("a peer has not confirmed that it is empty")
 	// ErrOperationRejected means that a cluster operation is not possible. The wrapping error
 	// explains the cause and the remedy.
 	ErrOperationRejected = errors.New("operation rejected")

@@ -138,6 +138,9 @@ var rules = []rule{
 
 	{backend.ErrOperationRejected, "CLUSTER_OPERATION_REJECTED", codes.FailedPrecondition, never, long},
 	{backend.ErrBootstrapping, "BOOTSTRAPPING", codes.Unavailable, later, short},
+	{backend.ErrClusterExists, "CLUSTER_EXISTS", codes.FailedPrecondition, never, long},
+	{backend.ErrNoCluster, "NOT_READY/no_cluster", codes.Unavailable, later, hidden},
+	{backend.ErrPeerUnconfirmed, "NOT_READY/peer", codes.Unavailable, later, long},
 	{backend.ErrCacheUnavailable, "CACHE_UNAVAILABLE", codes.Unavailable, later, short},
 	{backend.ErrCacheDisabled, "CACHE_DISABLED", codes.FailedPrecondition, never, short},
 	{backend.ErrSinkDisabled, "SINK_DISABLED", codes.FailedPrecondition, never, short},

@@ -27,6 +27,8 @@ type Member interface {
 	Peer() string
 	// Running reports whether the node should respond.
 	Running() bool
+	// Init creates an empty cluster at a node that waits for one.
+	Init(testing.TB)
 	// AwaitReady waits until the running node accepts writes.
 	AwaitReady(testing.TB)
 	// GetCluster asks the node for the status of its cluster.
@@ -44,14 +46,18 @@ type Layout struct {
 // return once the node has printed a status line.
 func Form[M Member](t testing.TB, layout Layout, add func(flags ...string) M) []M {
 	t.Helper()
-	flags := []string{"--replication", fmt.Sprint(layout.Replication)}
+	flags := []string{"--await-init", "--replication", fmt.Sprint(layout.Replication)}
 	if layout.Shards != 0 {
 		flags = append(flags, "--shards", fmt.Sprint(layout.Shards))
 	}
 
 	members := []M{add(flags...)}
+	members[0].Init(t)
 	for range layout.Nodes - 1 {
 		members = append(members, add("--join", members[0].Peer()))
+	}
+	for _, m := range members {
+		m.AwaitReady(t)
 	}
 
 	WaitStable(t, members)

@@ -33,7 +33,7 @@ type Node struct {
 }
 
 // StartNode starts lianad with a new data directory on free loopback ports. It returns once the node is
-// ready, or is waiting for the other nodes of a new cluster.
+// ready, is waiting for the other nodes of a new cluster, or has found no cluster.
 func StartNode(t testing.TB, flags ...string) *Node {
 	t.Helper()
 	return startNode(t, Credentials{}, flags)
@@ -58,7 +58,7 @@ func startNode(t testing.TB, credentials Credentials, flags []string) *Node {
 
 	n.Lianad = testenv.NewLianad(t, program(t, "lianad"), n.Dir)
 	n.Launch(t)
-	n.WaitJoined(t)
+	n.WaitListening(t)
 	return n
 }
 
@@ -88,20 +88,41 @@ func (n *Node) AwaitReady(t testing.TB) {
 	n.WaitReady(t)
 }
 
+// Init implements Member.
+func (n *Node) Init(t testing.TB) {
+	t.Helper()
+	conn, err := n.dial()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+
+	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
+	defer cancel()
+	if _, err := pb.NewAdminClient(conn).InitCluster(ctx, &pb.InitClusterRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	n.WaitJoined(t)
+}
+
 // GetCluster implements Member.
 func (n *Node) GetCluster(ctx context.Context) (*pb.GetClusterResponse, error) {
-	conn, err := client.Dial(client.Config{
-		Addrs:          []string{n.Addr},
-		TLS:            n.credentials.tls,
-		APIKey:         n.credentials.AdminKey,
-		DisableRetries: true,
-	})
+	conn, err := n.dial()
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
 
 	return pb.NewClusterClient(conn).GetCluster(ctx, &pb.GetClusterRequest{})
+}
+
+func (n *Node) dial() (*client.Conn, error) {
+	return client.Dial(client.Config{
+		Addrs:          []string{n.Addr},
+		TLS:            n.credentials.tls,
+		APIKey:         n.credentials.AdminKey,
+		DisableRetries: true,
+	})
 }
 
 // Metric returns the sum of the node's Prometheus series that have the given name and whose labels

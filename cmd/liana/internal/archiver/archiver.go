@@ -152,7 +152,7 @@ func (a *archiver) store(ctx context.Context, s *backup.Segment, more bool) erro
 	if s.Parent == "" {
 		a.chain++
 		if a.last.ID != "" {
-			a.Logf("warning: the archive has a gap after %s, because of a bulk load, a restore, a recovery, "+
+			a.Logf("warning: the archive has a gap after %s, because of a bulk load, a recovery, "+
 				"a clock reset, or changes that were trimmed before they were archived", cli.FormatTime(a.last.Time))
 		}
 	}

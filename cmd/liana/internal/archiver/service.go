@@ -83,6 +83,7 @@ type Service struct {
 	// verdicts says by name whether a backup can be restored. It overrides Manifest.Verified.
 	verdicts map[string]bool
 	failures map[string]failure // by task name
+	keysErr  error              // from the last attempt to save the revoked API keys
 	warning  string             // the last problem that was logged
 }
 
@@ -239,6 +240,9 @@ func (s *Service) problem() string {
 	if s.loss != "" {
 		problems = append(problems, "a new backup is needed, because "+s.loss)
 	}
+	if s.keysErr != nil {
+		problems = append(problems, s.keysErr.Error())
+	}
 	for _, name := range slices.Sorted(maps.Keys(s.failures)) {
 		problems = append(problems, fmt.Sprintf("%s failed: %v", name, s.failures[name].err))
 	}
@@ -252,8 +256,14 @@ func (s *Service) report(ctx context.Context, problem string) error {
 	end := s.survey.end / 1e6
 	start := min(end, (s.survey.start+1e6-1)/1e6)
 	req := &lianav1.RecordBackupRequest{ArchiveStart: start, ArchiveTime: end, Problem: problem}
-	if _, err := s.cfg.Client.RecordBackup(ctx, req); err != nil {
+	resp, err := s.cfg.Client.RecordBackup(ctx, req)
+	if err != nil {
 		return fmt.Errorf("reporting to the cluster failed: %w", err)
+	}
+
+	// The location is only written to after a good round, which has checked that it is still a repository.
+	if s.round.err == nil {
+		s.keysErr = s.cfg.Repo.AddRevokedKeys(ctx, resp.GetRevokedKeys())
 	}
 	return nil
 }

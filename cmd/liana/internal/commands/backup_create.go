@@ -54,9 +54,16 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			if err != nil {
 				return fmt.Errorf("backup failed: %w", err)
 			}
-			if _, err := env.Backup().RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{}); err != nil {
-				env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated: %v", err)
+
+			resp, err := env.Backup().RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{})
+			if err != nil {
+				env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated, "+
+					"and the API keys that it has revoked were not saved: %v", err)
 			}
+			if err := repo.AddRevokedKeys(cmd.Context(), resp.GetRevokedKeys()); err != nil {
+				return fmt.Errorf("backup %s is complete, but a restore could bring back revoked keys: %w", m.Name, err)
+			}
+
 			info := newBackupInfo(m)
 			info.WrittenBytes = &written
 			return env.Out.Value(info, func(w io.Writer) {
@@ -164,6 +171,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		return nil, err
 	}
 	m.ClusterID, m.FeatureLevel = start.GetClusterId(), start.GetLevel()
+	m.RestoredFrom = start.GetRestoredFrom()
 	if m.Epoch, err = epoch.Parse(start.GetEpoch()); err != nil {
 		return nil, err
 	}

@@ -21,8 +21,8 @@ import (
 
 func newClusterCommand(env *cli.Env) *cobra.Command {
 	return newGroup("cluster", "Manage nodes, replicas and shards",
-		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env),
-		newClusterActivateCommand(env),
+		newClusterInitCommand(env), newClusterStatusCommand(env), newClusterAddCommand(env),
+		newClusterDrainCommand(env), newClusterActivateCommand(env),
 		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env),
 		newClusterReplicationCommand(env), newClusterSwitchCommand(env), newClusterPromoteCommand(env),
 		newResetClockCommand(env))

@@ -63,12 +63,15 @@ func (d *Deployment) Restore(ctx context.Context) (_ *client.Client, err error) 
 	o := d.opts
 	o.Args = nil
 	o.Cached = false
-	if d.restored, err = StartCluster(ctx, name, filepath.Join(d.dir, name), replicas, o); err != nil {
-		return nil, fmt.Errorf("start a new cluster: %w", err)
-	}
 
-	_, err = d.RunCLI(ctx, "restore", d.BackupDir(), "--yes", "--addr", d.restored.addr, "--timeout", "10m")
-	return d.restored.conns[0], err
+	d.restored, err = startCluster(ctx, name, filepath.Join(d.dir, name), replicas, o, func(c *Cluster) error {
+		_, err := d.RunCLI(ctx, "restore", d.BackupDir(), "--addr", c.addr, "--timeout", "10m")
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("restore into a new cluster: %w", err)
+	}
+	return d.restored.conns[0], nil
 }
 
 // ReplicaIDs returns the sorted IDs of all replicas in both regions. A replica that is rebuilt gets a new ID.

@@ -36,6 +36,16 @@ const replicas = 3
 // StartCluster starts nodes with empty stores and the same flags, as docs/cluster.md recommends. It
 // waits until the replicas and leaders have settled.
 func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptions) (*Cluster, error) {
+	return startCluster(ctx, name, dir, nodes, o, func(c *Cluster) error {
+		_, err := lianav1.NewAdminClient(c.conns[0].Conn()).InitCluster(ctx, &lianav1.InitClusterRequest{})
+		return err
+	})
+}
+
+// startCluster is like StartCluster, but calls create to make a cluster of the empty nodes.
+func startCluster(
+	ctx context.Context, name, dir string, nodes int, o LianaOptions, create func(*Cluster) error,
+) (*Cluster, error) {
 	c := &Cluster{lianaServer: &lianaServer{name: name, dir: dir, opts: o}}
 
 	var peers []string
@@ -66,6 +76,9 @@ func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptio
 	}
 
 	err := c.Restart(ctx)
+	if err == nil {
+		err = create(c)
+	}
 	if err == nil {
 		err = c.forEachNode(func(n *lianaServer) error { return n.awaitServing(ctx) })
 	}

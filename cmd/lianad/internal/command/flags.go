@@ -73,6 +73,8 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	set.IntVar(&c.Shards, "shards", c.Shards, "initial shard count of a new cluster (default 1)")
 	set.IntVar(&c.Cluster.Replication, "replication", c.Cluster.Replication,
 		"replicas per shard in a new cluster: 1, 3, 5 or 7 (default 1)")
+	set.BoolVar(&c.Cluster.AwaitInit, "await-init", c.Cluster.AwaitInit,
+		`with an empty data directory, wait for "liana cluster init" or "liana restore" even without peers`)
 	set.TextVar(&c.Cluster.ReadReplicas, "read-replicas", c.Cluster.ReadReplicas,
 		"`number` of storage nodes that get non-voting copies of all shards; auto uses every node that has room")
 	set.BoolVar(&c.Cluster.SpreadLeaders, "spread-leaders", c.Cluster.SpreadLeaders,

@@ -40,12 +40,10 @@ requests, and logs to standard error. On SIGINT or SIGTERM it finishes in-flight
 requests and exits. A second signal exits immediately. Acknowledged writes are
 safe in both cases.
 
-A new cluster with --replication 3 is not ready and rejects writes until three
-nodes have joined and hold every shard. Its nodes print "liana waiting" first.
-
-All storage nodes can use the same --replication and --join flags. The first node
-in --join then creates the cluster, but only after all the others have confirmed
-that their data directories are empty.
+An empty node creates a cluster by itself only if it is standalone. With --join,
+--replication 3 or --await-init, it joins a cluster, or prints "liana empty" and
+waits for "liana cluster init" or "liana restore". The nodes of a new cluster
+then print "liana waiting" until every shard has all its replicas.
 
 Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
 3 forced shutdown.`,
@@ -138,6 +136,7 @@ func runNode(ctx context.Context, stopping func(), cfg node.Config, stdout io.Wr
 		return err
 	}
 
+	cfg.Host.OnEmpty = func(info node.Info) { printStatus(stdout, "empty", info) }
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
 		return unlessCanceled(err)
@@ -145,7 +144,7 @@ func runNode(ctx context.Context, stopping func(), cfg node.Config, stdout io.Wr
 
 	// Errors from WaitJoined and WaitReady can be ignored, because n.Wait returns them below.
 	if bootstrapping, _ := n.WaitJoined(ctx); bootstrapping {
-		printStatus(stdout, "waiting", n.Info()) // The other nodes need this one's address.
+		printStatus(stdout, "waiting", n.Info())
 	}
 	if n.WaitReady(ctx) == nil {
 		printStatus(stdout, "ready", n.Info())

@@ -36,9 +36,6 @@ type Cluster interface {
 // Admin has the cluster operations that a restore needs.
 type Admin interface {
 	Bootstrapped() error
-	// DropReadReplicas returns once those of the nodes that respond have deleted their read replicas. It does
-	// not wait for the nodes of a standby region.
-	DropReadReplicas(ctx context.Context, nodes []string) error
 }
 
 // Coordinator implements backend.Backup.

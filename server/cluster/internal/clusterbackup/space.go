@@ -13,11 +13,8 @@ import (
 )
 
 const (
-	// These are the numbers of copies of each row that remain to be written when a restore begins and
-	// when it commits. A row is written to the Raft log and the staging area before the commit, and
-	// to its final key afterward.
-	copiesAtBegin  = 3
-	copiesAtCommit = 1
+	// copies is the number of times that a restore writes each row: to the Raft log, and to its final key.
+	copies = 2
 	// copyOverhead caps the extra disk space that is budgeted for write-ahead logs and compactions,
 	// per copy of the restored data.
 	copyOverhead = 192 << 20
@@ -31,27 +28,14 @@ const (
 	spaceAttempts = 3
 )
 
-// CheckCommitSpace implements backend.Backup.
-func (c *Coordinator) CheckCommitSpace(ctx context.Context, slotBytes []uint64) error {
-	short, err := c.checkRestoreSpace(ctx, slotBytes, copiesAtCommit)
-	if err != nil {
-		return err
-	}
-	return c.admin.DropReadReplicas(ctx, short)
-}
-
-// checkRestoreSpace checks that each node has disk space for its share of the restored data,
-// multiplied by copies. It returns graph.ErrRestore if the space for a voter is too small or unknown.
-// Otherwise it returns the nodes that must give up their read replicas for one of those reasons.
-// It checks nothing if slotBytes is empty.
-func (c *Coordinator) checkRestoreSpace(
-	ctx context.Context, slotBytes []uint64, copies uint64,
-) (short []string, err error) {
+// checkRestoreSpace returns graph.ErrRestore if the disk of a node is too small for its share of the restored data,
+// or if its size is unknown. It checks nothing if slotBytes is empty.
+func (c *Coordinator) checkRestoreSpace(ctx context.Context, slotBytes []uint64) error {
 	if len(slotBytes) == 0 {
-		return nil, nil
+		return nil
 	}
 	if len(slotBytes) != graph.NumSlots || slices.Max(slotBytes) > maxSlotBytes {
-		return nil, fmt.Errorf("%w: slot_bytes must have %d values of at most %d bytes (one value per slot)",
+		return fmt.Errorf("%w: slot_bytes must have %d values of at most %d bytes (one value per slot)",
 			graph.ErrRestore, graph.NumSlots, uint64(maxSlotBytes))
 	}
 
@@ -60,43 +44,36 @@ func (c *Coordinator) checkRestoreSpace(
 	var problems []string
 	for range spaceAttempts {
 		maps.Copy(reports, c.cluster.Poll(ctx, mp))
-		problems = restoreSpaceProblems(mp, reports, slotBytes, copies)
-		short = nodesShortOfSpace(mp, reports, slotBytes, copies)
-		if len(problems)+len(short) == 0 {
-			return nil, nil
+		if problems = restoreSpaceProblems(mp, reports, slotBytes); len(problems) == 0 {
+			return nil
 		}
 	}
 
 	if err := ctx.Err(); err != nil {
-		return nil, err
+		return err
 	}
-	if len(problems) > 0 {
-		return nil, fmt.Errorf("%w: %s", graph.ErrRestore, strings.Join(problems, "; "))
-	}
-	return short, nil
+	return fmt.Errorf("%w: %s", graph.ErrRestore, strings.Join(problems, "; "))
 }
 
 // restoreSpaceProblems returns a message for each node whose free disk space is unknown or too
-// small for its voters.
+// small for its voters. The cluster adds other replicas only after the restore, and only if they fit.
 func restoreSpaceProblems(
-	mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, slotBytes []uint64, copies uint64,
+	mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, slotBytes []uint64,
 ) (problems []string) {
 	for i := range mp.Nodes {
 		node := &mp.Nodes[i]
-		share := shareOf(mp, node, slotBytes)
+		share, hasVoter := shareOf(mp, node, slotBytes)
 		report := reports[node.ID]
 
 		switch {
-		case !share.hasVoter, report == nil && node.State == catalog.Leaving:
+		case !hasVoter, report == nil && node.State == catalog.Leaving:
 		case report == nil:
 			problems = append(problems, fmt.Sprintf("node %s does not respond, so its free disk space is unknown: "+
 				"start the node, remove it from the cluster, or use --skip-space-check", node.ID))
 		default:
-			free := report.GetDiskFreeBytes()
-			if copies == copiesAtBegin { // The space returns too late for a commit, but in time for an upload.
-				free += readReplicaBytes(mp, node.ID, report)
-			}
-			if need := neededBytes(report, share.voterBytes, copies); free < need {
+			free := report.GetDiskFreeBytes() + replicaBytes(report)
+			need := copies*(share+min(share, copyOverhead)) + max(report.GetDiskReserveBytes(), minRestoreReserve)
+			if free < need {
 				problems = append(problems,
 					fmt.Sprintf("node %s has %d MiB of free disk space and needs %d MiB including "+
 						"disk.reserve_bytes: free up space or enlarge its disk", node.ID, free>>20, need>>20+1))
@@ -106,65 +83,32 @@ func restoreSpaceProblems(
 	return problems
 }
 
-// nodesShortOfSpace returns the nodes with read replicas whose free disk space is unknown or too small for
-// all their replicas.
-func nodesShortOfSpace(
-	mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, slotBytes []uint64, copies uint64,
-) (nodes []string) {
-	for i := range mp.Nodes {
-		node := &mp.Nodes[i]
-		share := shareOf(mp, node, slotBytes)
-		report := reports[node.ID] // A missing report shows no free space.
-		if share.hasReadReplica && report.GetDiskFreeBytes() < neededBytes(report, share.totalBytes, copies) {
-			nodes = append(nodes, node.ID)
-		}
-	}
-	return nodes
-}
-
-// neededBytes returns the free disk space that a node needs to restore rows of the given size.
-func neededBytes(report *peerv1.GetReplicasResponse, rows, copies uint64) uint64 {
-	return copies*(rows+min(rows, copyOverhead)) + max(report.GetDiskReserveBytes(), minRestoreReserve)
-}
-
-// readReplicaBytes returns the disk space that a node would gain by dropping its read replicas.
-func readReplicaBytes(mp *catalog.Map, node string, report *peerv1.GetReplicasResponse) (bytes uint64) {
+// replicaBytes returns the disk space of a node's replicas. They hold only the rows of a failed restore, which the
+// next one deletes.
+func replicaBytes(report *peerv1.GetReplicasResponse) (bytes uint64) {
 	for _, r := range report.GetReplicas() {
-		if s := mp.Shard(r.GetShard()); s != nil && s.HasReadReplica(node) {
-			bytes += r.GetLoad().GetDiskBytes() + r.GetLoad().GetLocalBytes()
-		}
+		bytes += r.GetLoad().GetDiskBytes()
 	}
 	return bytes
 }
 
-// nodeShare is the part of the restored data that a node will store.
-type nodeShare struct {
-	hasVoter       bool // also true if the node may soon get one
-	hasReadReplica bool
-	voterBytes     uint64
-	totalBytes     uint64 // includes the read replicas
-}
-
-func shareOf(mp *catalog.Map, node *catalog.Node, slotBytes []uint64) (share nodeShare) {
+// shareOf returns the size of the restored data that a node will store, and whether it has a voter or may soon
+// get one.
+func shareOf(mp *catalog.Map, node *catalog.Node, slotBytes []uint64) (bytes uint64, hasVoter bool) {
 	for i := range mp.Shards {
 		s := &mp.Shards[i]
-		var bytes uint64
-		for _, n := range slotBytes[s.First : s.Last+1] {
-			bytes += n
-		}
 
 		// An under-replicated shard may get a new replica on any active storage node of the primary region.
 		candidate := len(s.Replicas) < int(mp.Replication) && node.Storage && node.State == catalog.Active &&
 			!mp.IsStandby(node.ID)
-		switch {
-		case candidate || s.HasVoter(node.ID):
-			share.hasVoter = true
-			share.voterBytes += bytes
-			share.totalBytes += bytes
-		case s.HasReadReplica(node.ID):
-			share.hasReadReplica = true
-			share.totalBytes += bytes
+		if !candidate && !s.HasVoter(node.ID) {
+			continue
+		}
+
+		hasVoter = true
+		for _, n := range slotBytes[s.First : s.Last+1] {
+			bytes += n
 		}
 	}
-	return share
+	return bytes, hasVoter
 }

@@ -59,11 +59,6 @@ func Report(dir *datadir.Dir, stores *storage.Stores, saved *catalog.Map) (clust
 		maps.Copy(report.FirstSlots, known)
 	}
 
-	report.Restores, err = forecastRestores(stores, replicas)
-	if err != nil {
-		return cluster.Survivor{}, err
-	}
-
 	report.EpochEnds, err = loadEpochEnds(dir)
 	if err != nil {
 		return cluster.Survivor{}, err
@@ -86,27 +81,6 @@ func loadEpochEnds(dir *datadir.Dir) ([]cluster.EpochEnd, error) {
 		return nil, err
 	}
 	return plan.EpochEnds(), nil
-}
-
-// forecastRestores returns cluster.Survivor.Restores. It reads the logs too, because the stored state lags behind
-// them after a crash.
-func forecastRestores(
-	stores *storage.Stores, replicas []shard.StoredReplica,
-) (map[uint32]replica.RestoreForecast, error) {
-	forecasts := map[uint32]replica.RestoreForecast{}
-	for _, r := range replicas {
-		if r.Shard == catalog.CatalogShard {
-			continue
-		}
-		f, err := replica.ForecastRestores(stores.State, r.Shard, func(visit func([]byte) error) error {
-			return stores.Shards.ForEachUnapplied(r.Shard, visit)
-		})
-		if err != nil {
-			return nil, err
-		}
-		forecasts[r.Shard] = f
-	}
-	return forecasts, nil
 }
 
 // ReadCatalog returns the newest map that the node knows to be committed. It also returns the maps that the log

@@ -1,0 +1,273 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/clock"
+	"github.com/lianadb/liana/kv/epoch"
+)
+
+// choosePoint returns the moment that the command line asks for.
+func (f *restoreFlags) choosePoint(
+	cmd *cobra.Command, env *cli.Env, repo *backup.Repository, args []string,
+) (restorePoint, error) {
+	ctx := cmd.Context()
+	named := len(args) > 1
+	hasTime := cmd.Flags().Changed("to-time")
+
+	names, err := backupNames(ctx, repo, args)
+	if err != nil {
+		return restorePoint{}, err
+	}
+	m, err := loadFirstIntact(ctx, env, repo, names)
+	if err != nil {
+		return restorePoint{}, err
+	}
+	if !named {
+		if err := checkSingleHistory(ctx, repo, args[0]); err != nil {
+			return restorePoint{}, err
+		}
+	}
+
+	switch {
+	case hasTime && f.toTime != latestTime:
+		return findRestorePoint(ctx, repo, args[1:], f.toTime)
+	case named && !hasTime:
+		env.Logf("archived changes are not applied to a named backup unless you add --to-time latest")
+		return restorePoint{Manifest: m, time: m.Time()}, nil
+	}
+
+	p, err := latestRestorePoint(ctx, repo, m)
+	if err == nil && m.Name != names[0] && backup.NameAt(time.UnixMicro(p.time)) < names[0] {
+		err = fmt.Errorf("the newest backup, %s, is damaged, and the last recoverable moment before it is %s",
+			names[0], cli.FormatTime(p.time))
+	}
+	if err != nil {
+		return p, fmt.Errorf("nothing was changed: %w; choose an earlier moment with --to-time, "+
+			"or add %s after the location to restore only that backup", err, m.Name)
+	}
+	return p, nil
+}
+
+// loadFirstIntact returns the first of the named manifests that is not damaged. names must not be empty.
+func loadFirstIntact(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, names []string,
+) (*backup.Manifest, error) {
+	for ; ; names = names[1:] {
+		m, err := loadBackup(ctx, repo, names[0])
+		if !backup.IsDamage(err) || len(names) == 1 {
+			return m, err
+		}
+		env.Logf("warning: trying an older backup: %v", err)
+	}
+}
+
+// latestRestorePoint returns the end of a backup's recoverable range. It fails if the archive goes on after a gap.
+func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (restorePoint, error) {
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return restorePoint{}, err
+	}
+
+	var archived int64
+	for _, c := range chains[m.ClusterID] {
+		if c.Last().Epoch == m.Epoch { // The nodes that a recovery has left behind may have gone on for longer.
+			archived = max(archived, c.End())
+		}
+	}
+
+	chain, err := repo.ChainAfter(ctx, chains, m)
+	endsEarly := err == nil && chain.End() < archived
+	if endsEarly || backup.IsDamage(err) {
+		chain, err = repo.SalvageChain(ctx, chains, m, archived)
+	}
+	if err != nil {
+		return restorePoint{}, err
+	}
+	if isInFuture(chain.End()) { // See findRestorePoint.
+		return restorePoint{}, fmt.Errorf("the archive ends at %s, which is in the future", cli.FormatTime(chain.End()))
+	}
+
+	p := restorePoint{Manifest: m, time: max(m.Time(), chain.End())}
+	p.chain = chain.Until(p.time)
+
+	for _, c := range chains[m.ClusterID] {
+		switch e := c.Last().Epoch; {
+		case e.After(m.Epoch):
+			return p, fmt.Errorf("the cluster was recovered after backup %s, and the changes of epoch %v "+
+				"have no backup to start from; the last recoverable moment before the recovery is %s",
+				m.Name, e, cli.FormatTime(p.time))
+		case e.Conflicts(m.Epoch) && c.End() > p.time:
+			return p, fmt.Errorf("backup %s is of epoch %v, but the archive has later changes from a separate "+
+				"recovery, epoch %v", m.Name, m.Epoch, e)
+		}
+	}
+	if archived > p.time {
+		return p, fmt.Errorf("the archive has a gap or a damaged file, so the last recoverable moment is %s, "+
+			"although changes go on until %s (see \"liana backup verify\")",
+			cli.FormatTime(p.time), cli.FormatTime(archived))
+	}
+
+	return p, nil
+}
+
+// restorePoint is a backup, and optionally the segments that roll it forward to a commit time.
+type restorePoint struct {
+	*backup.Manifest
+	chain backup.Chain
+	time  int64 // Unix microseconds
+	// rollForward, if not nil, replays the changes instead of chain.
+	rollForward func(*archive.Archive) error
+}
+
+// findRestorePoint returns the newest of the named backups whose recoverable range includes toTime. Without
+// names, it considers all backups.
+func findRestorePoint(
+	ctx context.Context, repo *backup.Repository, names []string, toTime string,
+) (p restorePoint, err error) {
+	named := len(names) > 0
+	if p.time, err = cli.ParseEdgeTime("--to-time", toTime, time.Now()); err == nil && !named {
+		names, err = repo.Names(ctx)
+	}
+	if err != nil {
+		return p, err
+	}
+
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return p, err
+	}
+
+	var ranges strings.Builder
+	salvaged := map[epoch.Epoch]bool{}
+	for _, name := range slices.Backward(names) {
+		if p.Manifest, err = repo.Load(ctx, name); err != nil {
+			fmt.Fprintf(&ranges, "\n  %s: %v", name, err)
+			continue
+		}
+
+		p.chain, err = repo.ChainAfter(ctx, chains, p.Manifest)
+		// One attempt is enough, because older backups need the same changes.
+		if p.Time() <= p.time && p.chain.End() < p.time && !salvaged[p.Epoch] {
+			salvaged[p.Epoch] = true
+			if c, salvageErr := repo.SalvageChain(ctx, chains, p.Manifest, p.time); salvageErr != nil || c != nil {
+				p.chain, err = c, salvageErr
+			}
+		}
+
+		switch {
+		case err != nil:
+			fmt.Fprintf(&ranges, "\n  %s: %v", name, err)
+		case p.chain == nil:
+			fmt.Fprintf(&ranges, "\n  %s: no archived changes follow it", name)
+		case p.time < p.Time() || p.time > p.chain.End():
+			fmt.Fprintf(&ranges, "\n  %s: %s to %s", name, cli.FormatTime(p.Time()), cli.FormatTime(p.chain.End()))
+		case !named && wasRecoveredBy(p.time, chains[p.ClusterID], p.Manifest):
+			fmt.Fprintf(&ranges, "\n  %s: at that time, it continues only with the changes of nodes that a "+
+				"recovery had left behind; name the backup to restore those", name)
+		case isInFuture(p.chain.Until(p.time).End()):
+			// The clock may have been set back since. The chain then lacks later changes with earlier times.
+			fmt.Fprintf(&ranges, "\n  %s: the archive continues at %s, which is in the future; "+
+				"choose a time before the cluster's clock was wrong, or correct this machine's clock",
+				name, cli.FormatTime(p.chain.Until(p.time).End()))
+		default:
+			p.chain = p.chain.Until(p.time)
+			return p, checkLevel("backup "+name, p.FeatureLevel)
+		}
+	}
+
+	return p, fmt.Errorf("--to-time: %s is not in a recoverable range, so nothing was changed. "+
+		"If the time is recent, wait for \"liana backup run\" and try again. The range of each backup is:%s",
+		cli.FormatTime(p.time), &ranges)
+}
+
+// wasRecoveredBy reports whether the archive shows that a later epoch than that of m had begun at the given time.
+func wasRecoveredBy(micros int64, chains []backup.Chain, m *backup.Manifest) bool {
+	return slices.ContainsFunc(chains, func(c backup.Chain) bool {
+		return c[0].Epoch.After(m.Epoch) && c[0].Time <= micros
+	})
+}
+
+func isInFuture(micros int64) bool { return time.Until(time.UnixMicro(micros)) > clock.MaxCorrection }
+
+// checkSingleHistory returns an error if repo has backups of several clusters, unless each of them but one was
+// succeeded by a cluster that was restored from it. The newest backup may otherwise be that of a rehearsal, or of an
+// empty cluster that was created in place of a lost one.
+func checkSingleHistory(ctx context.Context, repo *backup.Repository, location string) error {
+	clusters, err := listClusters(ctx, repo)
+	if err != nil {
+		return err
+	}
+
+	var candidates []string
+	for _, c := range clusters {
+		// Clusters that ran at the same time have different writes, so neither succeeds the other.
+		succeeds := func(next *clusterHistory) bool {
+			return next.newest.RestoredFrom == c.newest.ClusterID && next.start > c.end
+		}
+		if !slices.ContainsFunc(clusters, succeeds) {
+			m := c.newest
+			rows, _, _ := m.Size()
+			candidates = append(candidates, fmt.Sprintf("%s (cluster %s, %d rows)", m.Name, m.ClusterID, rows))
+		}
+	}
+
+	if len(candidates) > 1 {
+		return fmt.Errorf("%s has backups of %d clusters, so nothing was changed; "+
+			"add the name of a backup and --to-time latest after the location. "+
+			"The newest backup of each cluster is:\n  %s", location, len(candidates), strings.Join(candidates, "\n  "))
+	}
+	return nil
+}
+
+// clusterHistory describes what a location has of one cluster.
+type clusterHistory struct {
+	newest     *backup.Manifest
+	start, end int64 // of its oldest backup and its last backup or change, in Unix microseconds
+}
+
+// listClusters returns the clusters that have an intact backup in repo, starting with the newest.
+func listClusters(ctx context.Context, repo *backup.Repository) (clusters []*clusterHistory, _ error) {
+	names, err := repo.Names(ctx)
+	if err != nil {
+		return nil, err
+	}
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	byID := map[string]*clusterHistory{}
+	for _, name := range slices.Backward(names) {
+		m, err := repo.Load(ctx, name)
+		if errors.Is(err, kv.ErrCorruption) || errors.Is(err, backup.ErrFormat) { // It cannot be restored.
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		c := byID[m.ClusterID]
+		if c == nil {
+			c = &clusterHistory{newest: m, end: m.Time()}
+			for _, chain := range chains[m.ClusterID] {
+				c.end = max(c.end, chain.End())
+			}
+			byID[m.ClusterID] = c
+			clusters = append(clusters, c)
+		}
+		c.start = m.Time()
+	}
+	return clusters, nil
+}
