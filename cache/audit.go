@@ -76,7 +76,7 @@ func (a *Auditor) Load(ctx context.Context, reqs []Request, got []Entry) error {
 		return nil
 	}
 	i := rand.IntN(len(reqs))
-	if got[i].IsZero() || !got[i].At.Covers(reqs[i].Min) || !a.sampleNext.CompareAndSwap(true, false) {
+	if got[i].IsZero() || got[i].At < reqs[i].Min || !a.sampleNext.CompareAndSwap(true, false) {
 		return nil
 	}
 	a.samples <- sample{reqs[i].Key, got[i], a.poller.maxStaleness(reqs[i].Key.Slot, got[i].At)}
@@ -133,7 +133,7 @@ func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	before, ok := a.lastChange(ctx, s.key.Slot)
-	if !ok || !s.entry.At.Covers(before) {
+	if !ok || s.entry.At < before {
 		return Entry{}, false
 	}
 	got := make([]Entry, 1)
@@ -141,10 +141,10 @@ func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 		return Entry{}, false
 	}
 	after, ok := a.lastChange(ctx, s.key.Slot)
-	return got[0], ok && after == before && got[0].At.Timeline == before.Timeline
+	return got[0], ok && after == before
 }
 
-func (a *Auditor) lastChange(ctx context.Context, s graph.Slot) (Version, bool) {
+func (a *Auditor) lastChange(ctx context.Context, s graph.Slot) (graph.Position, bool) {
 	at, err := Positions(ctx, a.storage, []graph.Slot{s})
 	p, ok := at[s]
 	return p, ok && err == nil

@@ -23,14 +23,14 @@ func (s *auditStorage) Load(_ context.Context, reqs []Request, got []Entry) erro
 	}
 	for i := range reqs {
 		got[i] = s.entry
-		got[i].At = Version{1, graph.Position(s.last.Load() + 5)}
+		got[i].At = graph.Position(s.last.Load() + 5)
 	}
 	return nil
 }
 
 func (s *auditStorage) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	for _, slot := range slots {
-		emit(slot, Version{1, graph.Position(s.last.Load())}, 0)
+		emit(slot, graph.Position(s.last.Load()), 0)
 	}
 	return nil
 }
@@ -113,9 +113,9 @@ func runAudit(
 ) (equal, wrong, skipped uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		s.last.Store(last)
-		cached.At = Version{1, at}
+		cached.At = at
 		poller := NewPoller(time.Second)
-		poller.record(3, time.Now(), Version{1, 5}, 0)
+		poller.record(3, time.Now(), 5, 0)
 		a := NewAuditor(&fixedSource{cached}, s, poller)
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
@@ -127,7 +127,7 @@ func runAudit(
 			}
 		})
 		for ctx.Err() == nil {
-			if err := a.Load(ctx, []Request{{Key: CountsKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, 5}}},
+			if err := a.Load(ctx, []Request{{Key: CountsKey(3, graph.Vertex{Type: 1, ID: 1}), Min: 5}},
 				make([]Entry, 1)); err != nil {
 				t.Fatal(err)
 			}
@@ -149,7 +149,7 @@ func runAudit(
 
 func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		right := Entry{At: Version{1, 5}, Counts: NewCounts(1)}
+		right := Entry{At: 5, Counts: NewCounts(1)}
 		storage := &auditStorage{entry: right}
 		storage.last.Store(5)
 		cached := &fixedSource{right}

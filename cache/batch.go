@@ -55,8 +55,8 @@ type slotState struct {
 	required graph.Requirement // by the token
 	bypass   bool              // only storage may serve the slot
 	hit      bool              // an entry has served a query
-	min      Version           // oldest position at which a cache entry may serve a query
-	served   Version           // position of the newest entry that has served a query
+	min      graph.Position    // oldest position at which a cache entry may serve a query
+	served   graph.Position    // position of the newest entry that has served a query
 }
 
 // newBatch returns a batch, which the caller must release.
@@ -106,7 +106,7 @@ func (b *batch) list(q *query) graph.ListKey {
 // may be nil.
 func (b *batch) read(ctx context.Context, token *graph.Token) (misses int) {
 	b.assignSlots(token)
-	b.setMinPositions(token)
+	b.setMinPositions()
 
 	for _, first := range [...]bool{true, false} {
 		if err := b.readFromCache(ctx, first); err != nil {
@@ -159,15 +159,11 @@ func (b *batch) continuesList(i int) bool {
 
 // setMinPositions sets, for each slot, the change log position that a cache entry must have
 // reached to satisfy both the staleness bound and the request's consistency token.
-func (b *batch) setMinPositions(token *graph.Token) {
+func (b *batch) setMinPositions() {
 	b.r.poller.setMinPositions(b.slots)
-
-	timeline := b.r.storage.Timeline()
 	for i := range b.slots {
 		s := &b.slots[i]
-		isCurrent := timeline == 0 || timeline == s.min.Timeline
-		accepted := token == nil || token.Timeline == 0 || token.Accepts(s.min.Timeline)
-		s.bypass = s.bypass || !isCurrent || !accepted || !s.required.IsPositional()
+		s.bypass = s.bypass || !s.required.IsPositional()
 	}
 }
 
@@ -177,10 +173,10 @@ func (b *batch) buildToken() (t *graph.Token) {
 		s := &b.slots[i]
 		if t == nil && s.hit {
 			seen := make([]graph.SlotPosition, 0, min(len(b.slots), graph.MaxTokenSlots))
-			t = &graph.Token{Timeline: s.served.Timeline, Seen: seen}
+			t = &graph.Token{Seen: seen}
 		}
-		if s.hit && t.Timeline == s.served.Timeline { // Otherwise a backup was restored during the read.
-			t.Observe(s.slot, s.served.Position)
+		if s.hit {
+			t.Observe(s.slot, s.served)
 		}
 	}
 	return t
@@ -302,7 +298,7 @@ func (b *batch) resolve(q *query, counts *queryCounts) {
 		}
 	}
 
-	if e.IsZero() || !e.At.Covers(req.Min) {
+	if e.IsZero() || e.At < req.Min {
 		return
 	}
 	if !b.evaluate(q, e) {
@@ -312,7 +308,7 @@ func (b *batch) resolve(q *query, counts *queryCounts) {
 
 	q.done = true
 	slot.hit = true
-	slot.served = Version{e.At.Timeline, max(slot.served.Position, e.At.Position)}
+	slot.served = max(slot.served, e.At)
 	if e.FromStorage {
 		counts.loads += uint64(q.columns)
 	} else {
@@ -409,9 +405,7 @@ func (b *batch) readFromStorage(
 	for j, i := range indexes {
 		b.results[i] = results[j]
 	}
-	if t.Timeline == b.token.Timeline {
-		t.Merge(b.token)
-	}
+	t.Merge(b.token)
 	return t, nil
 }
 

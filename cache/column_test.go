@@ -38,7 +38,7 @@ func TestColumnsShareTheirCounts(t *testing.T) {
 	s := &metricStorage{listStorage: listStorage{requests: map[Kind]int{}}}
 	poller := NewPoller(time.Hour)
 	for slot := range graph.Slot(4) {
-		poller.record(slot, time.Now(), Version{1, 1}, 0)
+		poller.record(slot, time.Now(), 1, 0)
 	}
 	reader := NewReader(s, s, poller)
 	check := func(qs []graph.Lookup) {

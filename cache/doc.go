@@ -2,7 +2,7 @@
 // bound. DESIGN.md describes the protocol and its invariants.
 //
 // An [Entry] holds a vertex's packed counts ([Counts]), the newest edges of a list ([NewestEdges]) or a
-// membership bitmap ([Bitmap]), as of some [Version] in the change log. For each query, a
+// membership bitmap ([Bitmap]), as of some position in the change log. For each query, a
 // [Reader] derives a minimum position from the request's token and from recent polls of shard
 // leaders. Any entry at or after that position can serve the query, regardless of its age. Other
 // queries go directly to storage.

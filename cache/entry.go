@@ -27,18 +27,6 @@ func (e Edge) Compare(o Edge) int {
 	return 0
 }
 
-// Version identifies the changes that an entry includes. Positions of different timelines are not
-// comparable. Timeline 0 means unset.
-type Version struct {
-	Timeline graph.Timeline
-	Position graph.Position
-}
-
-// Covers reports whether p has the same Timeline as required and an equal or higher Position.
-func (p Version) Covers(required Version) bool {
-	return p.Timeline == required.Timeline && p.Position >= required.Position
-}
-
 // MaxPosition is the largest cacheable position. Lua scripts in Redis use doubles, which represent
 // integers exactly only up to this value.
 const MaxPosition = 1<<53 - 1
@@ -92,7 +80,7 @@ func (k Key) String() string {
 // Entry is an immutable cached value that includes all changes up to change log position At.
 // Exactly one pointer is set, except in the zero Entry, which represents a miss.
 type Entry struct {
-	At          Version
+	At          graph.Position
 	Counts      *Counts
 	NewestEdges *NewestEdges
 	Bitmap      *Bitmap

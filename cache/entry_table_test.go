@@ -25,13 +25,13 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 	for n := range uint64(20_000) {
 		k := CountsKey(graph.Slot(r.IntN(4)), graph.Vertex{Type: 1, ID: r.Uint64N(400)})
 		switch item := c.get(&k); {
-		case item != nil && item.entry.At.Position != last[k]:
-			t.Fatalf("%v has position %d, want %d", k, item.entry.At.Position, last[k])
+		case item != nil && item.entry.At != last[k]:
+			t.Fatalf("%v has position %d, want %d", k, item.entry.At, last[k])
 		case item != nil:
 			found++
 		}
 		e := counts(make([]Field, r.IntN(30))...)
-		e.At.Position, last[k] = graph.Position(n), graph.Position(n)
+		e.At, last[k] = graph.Position(n), graph.Position(n)
 		c.put(k, e, now)
 		if c.bytes.Load() > c.maxBytes || c.bytes.Load() != c.recountBytes() {
 			t.Fatalf("size = %d, want at most %d and equal to the recount %d",

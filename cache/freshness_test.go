@@ -16,7 +16,7 @@ import (
 // blockingSource returns entries at a preset position, optionally after blocking.
 type blockingSource struct {
 	mu      sync.Mutex
-	at      Version
+	at      graph.Position
 	loads   int
 	err     error
 	release chan struct{} // if non-nil, loads block until it is closed
@@ -34,7 +34,7 @@ func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) 
 		return err
 	}
 	for i := range reqs {
-		got[i] = Entry{At: at, Counts: NewCounts(Field(at.Position))}
+		got[i] = Entry{At: at, Counts: NewCounts(Field(at))}
 	}
 	return nil
 }
@@ -42,7 +42,7 @@ func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) 
 func (g *blockingSource) set(number graph.Position, release chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.at, g.release = Version{1, number}, release
+	g.at, g.release = number, release
 }
 
 func (g *blockingSource) count() int {
@@ -52,7 +52,7 @@ func (g *blockingSource) count() int {
 }
 
 func requestAt(number graph.Position) []Request {
-	return []Request{{Key: CountsKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, number}}}
+	return []Request{{Key: CountsKey(3, graph.Vertex{Type: 1, ID: 1}), Min: number}}
 }
 
 // A reader that requires position 11 must not use a load in progress that started at position 10.
@@ -71,7 +71,7 @@ func TestSingleFlightRejectsStaleResult(t *testing.T) {
 		synctest.Wait()
 		close(slow)
 		synctest.Wait()
-		if errs[0] != nil || errs[1] != nil || first[0].At.Position != 10 || second[0].At.Position != 11 {
+		if errs[0] != nil || errs[1] != nil || first[0].At != 10 || second[0].At != 11 {
 			t.Errorf("first %+v, second %+v, errors %v; want positions 10 and 11", first[0].At, second[0].At, errs)
 		}
 	})
@@ -86,7 +86,7 @@ func TestSingleFlightSharesLoad(t *testing.T) {
 		for range 50 {
 			go func() {
 				got := make([]Entry, 1)
-				if err := f.Load(t.Context(), requestAt(9), got); err != nil || got[0].At.Position != 10 {
+				if err := f.Load(t.Context(), requestAt(9), got); err != nil || got[0].At != 10 {
 					t.Errorf("got %+v, %v", got[0], err)
 				}
 			}()
@@ -129,7 +129,7 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 		g := &blockingSource{}
 		g.set(10, nil)
 		h := NewMemoryTier(g, NewTopK(8, 1), 1, 1<<16, 0)
-		load := func(number graph.Position) Version {
+		load := func(number graph.Position) graph.Position {
 			got := make([]Entry, 1)
 			if err := h.Load(t.Context(), requestAt(number), got); err != nil {
 				t.Fatal(err)
@@ -142,8 +142,8 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 			t.Fatalf("got %d loads, want 1", g.count())
 		}
 		g.set(11, nil)
-		if at := load(11); at.Position != 11 {
-			t.Errorf("got position %d, want 11", at.Position)
+		if at := load(11); at != 11 {
+			t.Errorf("got position %d, want 11", at)
 		}
 		time.Sleep(2 * memoryTTL)
 		load(11)
@@ -168,7 +168,7 @@ func TestMemoryTierSkipsColdKeys(t *testing.T) {
 }
 
 // requiredPosition returns the slot's minimum position, or false if reads must bypass the cache.
-func requiredPosition(p *Poller, slot graph.Slot) (Version, bool) {
+func requiredPosition(p *Poller, slot graph.Slot) (graph.Position, bool) {
 	a := []slotState{{slot: slot}}
 	p.setMinPositions(a)
 	return a[0].min, !a[0].bypass
@@ -181,16 +181,16 @@ func TestPollerUsesOldestPollWithinBound(t *testing.T) {
 			t.Error("cache is usable before the first poll")
 		}
 		for i := range uint64(20) {
-			p.record(5, time.Now(), Version{1, graph.Position(100 + i)}, 0)
+			p.record(5, time.Now(), graph.Position(100+i), 0)
 			time.Sleep(250 * time.Millisecond)
 			at, ok := requiredPosition(p, 5)
-			if want := 100 + max(i, 3) - 3; !ok || at.Position != graph.Position(want) {
-				t.Errorf("after poll %d: got position %d, %v; want %d", i, at.Position, ok, want)
+			if want := 100 + max(i, 3) - 3; !ok || at != graph.Position(want) {
+				t.Errorf("after poll %d: got position %d, %v; want %d", i, at, ok, want)
 			}
 		}
 		time.Sleep(751 * time.Millisecond)
 		if at, ok := requiredPosition(p, 5); ok {
-			t.Errorf("got position %d after all polls expired, want a bypass", at.Position)
+			t.Errorf("got position %d after all polls expired, want a bypass", at)
 		}
 	})
 }
@@ -198,12 +198,12 @@ func TestPollerUsesOldestPollWithinBound(t *testing.T) {
 // A token must not require more than the slot's last change, or entries that miss nothing would be stale.
 func TestTokenPositionIsLimitedToLastChange(t *testing.T) {
 	p := NewPoller(time.Hour)
-	p.record(5, time.Now(), Version{1, 10}, 20)
-	p.record(5, time.Now(), Version{1, 30}, 40)
+	p.record(5, time.Now(), 10, 20)
+	p.record(5, time.Now(), 30, 40)
 	for seen, want := range map[graph.Position]graph.Position{0: 10, 15: 10, 20: 10, 21: 21, 35: 30, 40: 30, 41: 41} {
 		s := []slotState{{slot: 5, required: graph.Requirement{Position: seen}}}
 		p.setMinPositions(s)
-		if s[0].bypass || s[0].min.Position != want {
+		if s[0].bypass || s[0].min != want {
 			t.Errorf("token at position %d: got %+v, want position %d", seen, s[0], want)
 		}
 	}
@@ -233,22 +233,14 @@ func TestPollerHandlesReorderedResponses(t *testing.T) {
 		p := NewPoller(time.Second)
 		early := time.Now()
 		time.Sleep(600 * time.Millisecond)
-		p.record(5, time.Now(), Version{1, 20}, 0)
-		p.record(5, early, Version{1, 10}, 0)
-		if at, _ := requiredPosition(p, 5); at.Position != 10 {
-			t.Errorf("got position %d, want 10 from the oldest poll", at.Position)
+		p.record(5, time.Now(), 20, 0)
+		p.record(5, early, 10, 0)
+		if at, _ := requiredPosition(p, 5); at != 10 {
+			t.Errorf("got position %d, want 10 from the oldest poll", at)
 		}
 		time.Sleep(600 * time.Millisecond)
-		if at, _ := requiredPosition(p, 5); at.Position != 20 {
-			t.Errorf("got position %d, want 20 after the older poll expired", at.Position)
-		}
-		// After a restore, responses from the old timeline are ignored even if they arrive late.
-		late := time.Now()
-		time.Sleep(time.Millisecond)
-		p.record(5, time.Now(), Version{2, 3}, 0)
-		p.record(5, late, Version{1, 30}, 0)
-		if at, _ := requiredPosition(p, 5); at != (Version{2, 3}) {
-			t.Errorf("got %+v after a restore, want position 3 on timeline 2", at)
+		if at, _ := requiredPosition(p, 5); at != 20 {
+			t.Errorf("got position %d, want 20 after the older poll expired", at)
 		}
 	})
 }
@@ -261,7 +253,7 @@ type countingLeaders struct {
 func (l *countingLeaders) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	n := l.poller.Add(1)
 	for _, s := range slots {
-		emit(s, Version{1, graph.Position(n)}, 0)
+		emit(s, graph.Position(n), 0)
 	}
 	return nil
 }
@@ -285,7 +277,7 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 		if n < 40 || n > 43 {
 			t.Errorf("got %d polls in 10s, want 40 to 43", n)
 		}
-		if at, ok := requiredPosition(p, 7); !ok || graph.Position(n)-at.Position > 4 {
+		if at, ok := requiredPosition(p, 7); !ok || graph.Position(n)-at > 4 {
 			t.Errorf("got position %+v, %v after %d polls; want one of the last five", at, ok, n)
 		}
 		time.Sleep(time.Minute)
@@ -402,7 +394,7 @@ type partialLeaders struct{ calls atomic.Int64 }
 
 func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
 	l.calls.Add(1)
-	emit(1, Version{1, graph.Position(time.Now().UnixMilli())}, 0)
+	emit(1, graph.Position(time.Now().UnixMilli()), 0)
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -420,7 +412,7 @@ func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 			p.setMinPositions(results)
 			time.Sleep(time.Millisecond)
 		}
-		if age := time.Now().UnixMilli() - int64(results[0].min.Position); l.calls.Load() > 25 || age < 750 {
+		if age := time.Now().UnixMilli() - int64(results[0].min); l.calls.Load() > 25 || age < 750 {
 			t.Errorf("got %d polls in 5s and an effective bound of %d ms, want at most 25 and at least 750",
 				l.calls.Load(), age)
 		}

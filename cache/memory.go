@@ -138,7 +138,7 @@ func (m *MemoryTier) lookup(reqs []Request, got []Entry) (remaining []int) {
 	for i := range reqs {
 		c := m.table.get(&reqs[i].Key)
 		if c != nil && now.Sub(c.storedAt) <= memoryTTL {
-			if c.entry.At.Covers(reqs[i].Min) {
+			if c.entry.At >= reqs[i].Min {
 				got[i] = c.entry
 				continue
 			}

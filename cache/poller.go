@@ -16,7 +16,7 @@ const maxPollHistory = 8
 // poll records the change log position that a shard leader reported and when the request for it was sent.
 type poll struct {
 	sent monoTime
-	at   Version
+	at   graph.Position
 	head graph.Position // see PollFunc
 }
 
@@ -59,7 +59,7 @@ func NewPoller(bound time.Duration) *Poller {
 }
 
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
-func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head graph.Position) {
+func (p *Poller) record(slot graph.Slot, sentAt time.Time, at graph.Position, head graph.Position) {
 	sent := p.toMono(sentAt)
 
 	p.mu.Lock()
@@ -69,14 +69,6 @@ func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head grap
 	i := s.n
 	for i > 0 && s.history[i-1].sent > sent {
 		i--
-	}
-
-	if i < s.n && s.history[i].at.Timeline != at.Timeline {
-		return // This is a late response from before a restore.
-	}
-	if i > 0 && s.history[i-1].at.Timeline != at.Timeline {
-		s.n = copy(s.history[:], s.history[i:s.n])
-		i = 0
 	}
 
 	if s.n == maxPollHistory {
@@ -121,11 +113,11 @@ func (p *Poller) setMinPositions(states []slotState) {
 
 		// A token's position may be that of the whole shard when an entry was loaded. Other entries
 		// of the slot stay behind that position, although they miss no change.
-		if seen := state.required.Position; seen > at.Position {
+		if seen := state.required.Position; seen > at {
 			if last, known := s.positionAtFloor(seen); known {
-				seen = min(seen, last.Position)
+				seen = min(seen, last)
 			}
-			at.Position = max(at.Position, seen)
+			at = max(at, seen)
 		}
 
 		state.min = at
@@ -146,7 +138,7 @@ func (p *Poller) setMinPositions(states []slotState) {
 // minPosition returns the change log position that a cache entry must have reached to be fresh
 // enough. That is the position reported by the oldest poll whose age is within bound. It returns
 // false if there is no such poll.
-func (s *slotPolls) minPosition(now, bound monoTime) (Version, bool) {
+func (s *slotPolls) minPosition(now, bound monoTime) (graph.Position, bool) {
 	if s.lastRead == 0 || now-s.lastRead > bound/pollsPerBound { // Write rarely to avoid cache line contention.
 		s.lastRead = now
 	}
@@ -158,7 +150,7 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Version, bool) {
 		s.n = copy(s.history[:], s.history[expired:s.n])
 	}
 	if s.n == 0 {
-		return Version{}, false
+		return 0, false
 	}
 	return s.history[0].at, true
 }
@@ -166,24 +158,24 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Version, bool) {
 // positionAtFloor returns the slot's change log position from the oldest poll at which the whole shard had
 // reached floor, a position required by a consistency token. Cache entries are compared with this result
 // instead of floor, because an up-to-date entry of a rarely written slot can be far behind floor.
-func (s *slotPolls) positionAtFloor(floor graph.Position) (Version, bool) {
+func (s *slotPolls) positionAtFloor(floor graph.Position) (graph.Position, bool) {
 	for _, p := range s.history[:s.n] {
 		if p.head >= floor {
 			return p.at, true
 		}
 	}
-	return Version{}, false
+	return 0, false
 }
 
 // maxStaleness returns an upper bound on the staleness of an entry at the given position. The bound
 // is the age of the newest poll that returned this position or an earlier one.
-func (p *Poller) maxStaleness(slot graph.Slot, at Version) time.Duration {
+func (p *Poller) maxStaleness(slot graph.Slot, at graph.Position) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.slot(slot)
 	now := p.now()
 	for i := s.n - 1; i >= 0; i-- {
-		if at.Covers(s.history[i].at) {
+		if at >= s.history[i].at {
 			return min(time.Duration(now-s.history[i].sent), p.bound)
 		}
 	}
@@ -258,7 +250,7 @@ func (p *Poller) pollSlots(ctx context.Context, leaders Leaders, slots []graph.S
 	ctx, cancel := context.WithTimeout(ctx, p.bound)
 	defer cancel()
 	sent := time.Now()
-	return leaders.Poll(ctx, slots, func(s graph.Slot, at Version, head graph.Position) { p.record(s, sent, at, head) })
+	return leaders.Poll(ctx, slots, func(s graph.Slot, at graph.Position, head graph.Position) { p.record(s, sent, at, head) })
 }
 
 // Run polls until ctx is done and passes errors to onError. A slow poll does not delay the next

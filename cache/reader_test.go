@@ -91,7 +91,6 @@ type listStorage struct {
 	edges    int
 	bitmaps  bool
 	idShift  int // spreads the neighbor IDs
-	timeline graph.Timeline
 	requests map[Kind]int
 	opts     graph.ReadOptions // of the last Lookup call
 }
@@ -120,11 +119,10 @@ func (l *listStorage) Lookup(
 ) (*graph.Token, error) {
 	l.requests[0] += len(qs)
 	l.opts = ro
-	return &graph.Token{Timeline: 1}, nil
+	return &graph.Token{}, nil
 }
 
 func (*listStorage) SlotOf(graph.Vertex) graph.Slot { return 0 }
-func (l *listStorage) Timeline() graph.Timeline     { return l.timeline }
 
 // hasNeighbor looks up a neighbor in the list of vertex 0.
 func hasNeighbor(t *testing.T, r *Reader, ro graph.ReadOptions, neighbor uint64) (*graph.Token, error) {
@@ -146,9 +144,9 @@ func TestFallbackKeepsMaxStaleness(t *testing.T) {
 // An overflowed token may have lost the position of any slot, so the cache cannot honor it.
 func TestOverflowedTokenBypassesCache(t *testing.T) {
 	l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
-	poller.record(0, time.Now(), Version{1, 1}, 0)
+	poller.record(0, time.Now(), 1, 0)
 	_, err := hasNeighbor(t, NewReader(l, l, poller),
-		graph.ReadOptions{Token: &graph.Token{Timeline: 1, Overflow: true}}, 2)
+		graph.ReadOptions{Token: &graph.Token{Overflow: true}}, 2)
 	if err != nil || l.requests[0] != 1 || l.requests[KindNewestEdges] != 0 {
 		t.Errorf("got requests %v and error %v, want only a storage read", l.requests, err)
 	}
@@ -159,14 +157,13 @@ func TestTokenMinPosition(t *testing.T) {
 		token graph.Token
 		want  graph.Position // position of the entry that serves the read, or 0 if storage serves it
 	}{
-		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Position: 9}, {Slot: 0, Position: 4}}}, 4},
-		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Position: 9}}}, 1},
-		{graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Position: 5, Dst: 9}}}, 1},
-		{graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Position: 5, Dst: 0}}}, 0},
-		{graph.Token{Timeline: 8, Seen: []graph.SlotPosition{{Slot: 0, Position: 4}}}, 0},
+		{graph.Token{Seen: []graph.SlotPosition{{Slot: 3, Position: 9}, {Slot: 0, Position: 4}}}, 4},
+		{graph.Token{Seen: []graph.SlotPosition{{Slot: 3, Position: 9}}}, 1},
+		{graph.Token{Pending: []graph.PendingInverse{{Src: 1, Position: 5, Dst: 9}}}, 1},
+		{graph.Token{Pending: []graph.PendingInverse{{Src: 1, Position: 5, Dst: 0}}}, 0},
 	} {
 		l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
-		poller.record(0, time.Now(), Version{1, 1}, 0)
+		poller.record(0, time.Now(), 1, 0)
 		got, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{Token: &c.token}, 2)
 		if err != nil || got.Position(0) != c.want {
 			t.Errorf("token %+v: got %+v, %v; want position %d", c.token, got, err, c.want)
@@ -176,7 +173,7 @@ func TestTokenMinPosition(t *testing.T) {
 
 func (l *listStorage) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	for _, s := range slots {
-		emit(s, Version{1, 1}, 0)
+		emit(s, 1, 0)
 	}
 	return nil
 }
@@ -192,24 +189,10 @@ func (leaderlessStorage) Load(context.Context, []Request, []Entry) error {
 func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	l := leaderlessStorage{&listStorage{requests: map[Kind]int{}}}
 	poller := NewPoller(time.Hour)
-	poller.record(0, time.Now(), Version{1, 1}, 0)
+	poller.record(0, time.Now(), 1, 0)
 	_, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{}, 5)
 	if err != nil || l.requests[0] != 1 {
 		t.Errorf("got %d storage reads, error %v; want 1, nil", l.requests[0], err)
-	}
-}
-
-// A node can get a restored schema while its last poll is still recent. The entries that the poll
-// covers may then belong to other types.
-func TestReadSkipsEntriesOfOtherTimeline(t *testing.T) {
-	for timeline, want := range map[uint64]int{1: 0, 2: 1} {
-		l := &listStorage{edges: 5, timeline: graph.Timeline(timeline), requests: map[Kind]int{}}
-		poller := NewPoller(time.Hour)
-		poller.record(0, time.Now(), Version{1, 1}, 0)
-		_, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{}, 2)
-		if err != nil || l.requests[0] != want {
-			t.Errorf("timeline %d: got %d storage reads, error %v; want %d, nil", timeline, l.requests[0], err, want)
-		}
 	}
 }
 
@@ -228,7 +211,7 @@ func (h partialSource) Load(ctx context.Context, reqs []Request, got []Entry) er
 func TestReadUsesPartialLoad(t *testing.T) {
 	l := &listStorage{edges: 5, requests: map[Kind]int{}}
 	poller := NewPoller(time.Hour)
-	poller.record(0, time.Now(), Version{1, 1}, 0)
+	poller.record(0, time.Now(), 1, 0)
 	var qs []graph.Lookup
 	for id := range uint64(10) {
 		qs = append(qs, graph.Lookup{
@@ -265,7 +248,7 @@ func TestLongListsPreferBitmaps(t *testing.T) {
 			l := &listStorage{edges: c.edges, bitmaps: c.bitmaps, requests: map[Kind]int{}}
 			poller := NewPoller(time.Hour)
 			r := NewReader(l, l, poller)
-			poller.record(0, time.Now(), Version{1, 1}, 0)
+			poller.record(0, time.Now(), 1, 0)
 			for range 1000 {
 				if _, err := hasNeighbor(t, r, graph.ReadOptions{}, 5); err != nil {
 					t.Fatal(err)
@@ -284,7 +267,7 @@ func TestBitmapsAreRequestedByDensity(t *testing.T) {
 	for idShift, want := range map[int]int{0: 10, 5: 10, 8: 0, 50: 0} {
 		l := &listStorage{edges: MaxNewestEdges + 1, bitmaps: true, idShift: idShift, requests: map[Kind]int{}}
 		poller := NewPoller(time.Hour)
-		poller.record(0, time.Now(), Version{1, 1}, 0)
+		poller.record(0, time.Now(), 1, 0)
 		r := NewReader(l, l, poller)
 		for range 10 {
 			if _, err := hasNeighbor(t, r, graph.ReadOptions{}, 5); err != nil {

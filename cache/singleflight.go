@@ -4,8 +4,6 @@ import (
 	"context"
 	"hash/maphash"
 	"sync"
-
-	"github.com/lianadb/liana/graph"
 )
 
 const flightStripes = 64
@@ -26,10 +24,9 @@ type flightStripe struct {
 
 // flight is a load in progress. Its entry and failed fields are valid once done is closed.
 type flight struct {
-	timeline graph.Timeline
-	done     chan struct{}
-	entry    Entry
-	failed   bool
+	done   chan struct{}
+	entry  Entry
+	failed bool
 }
 
 // NewSingleFlight returns a SingleFlight that loads from next.
@@ -113,7 +110,7 @@ func (f *SingleFlight) loadOrJoin(
 			return nil, ctx.Err()
 		}
 
-		stale := !fl.entry.IsZero() && !fl.entry.At.Covers(reqs[i].Min)
+		stale := !fl.entry.IsZero() && fl.entry.At < reqs[i].Min
 		if fl.failed || stale {
 			retry = append(retry, i)
 		} else {
@@ -130,10 +127,10 @@ func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
 	p := f.stripe(req.Key)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if fl := p.inFlight[req.Key]; fl != nil && fl.timeline == req.Min.Timeline {
+	if fl := p.inFlight[req.Key]; fl != nil {
 		return fl, false
 	}
-	fl = &flight{timeline: req.Min.Timeline, done: make(chan struct{}), failed: true}
+	fl = &flight{done: make(chan struct{}), failed: true}
 	p.inFlight[req.Key] = fl
 	return fl, true
 }
@@ -149,9 +146,7 @@ func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entr
 
 			p := f.stripe(reqs[i].Key)
 			p.mu.Lock()
-			if p.inFlight[reqs[i].Key] == flights[j] {
-				delete(p.inFlight, reqs[i].Key)
-			}
+			delete(p.inFlight, reqs[i].Key)
 			p.mu.Unlock()
 			close(flights[j].done)
 		}

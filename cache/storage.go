@@ -9,7 +9,7 @@ import (
 // Request identifies a cache entry and the change log position that the entry must have reached.
 type Request struct {
 	Key Key
-	Min Version
+	Min graph.Position
 }
 
 // Source provides entries. A cache tier is a Source that wraps another Source.
@@ -36,8 +36,6 @@ type Storage interface {
 	) (*graph.Token, error)
 	// SlotOf returns the slot of a vertex.
 	SlotOf(v graph.Vertex) graph.Slot
-	// Timeline returns the timeline whose type IDs the queries use, or 0 if any timeline will do.
-	Timeline() graph.Timeline
 }
 
 // MaxNewestEdges is the maximum number of a list's newest edges that a NewestEdges entry caches.
@@ -53,7 +51,7 @@ const (
 
 // PollFunc receives the result of polling one slot. The argument at is the slot's change log position, and
 // head is a position that the whole shard has reached. The slot has no changes in the range (at, head].
-type PollFunc func(slot graph.Slot, at Version, head graph.Position)
+type PollFunc func(slot graph.Slot, at graph.Position, head graph.Position)
 
 // Leaders queries shard leaders for the current change log positions of slots.
 type Leaders interface {

@@ -13,10 +13,10 @@ const warmBatch = MaxLists
 
 // Positions returns the position of each slot's last change. It omits slots whose leader did not
 // respond.
-func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[graph.Slot]Version, error) {
+func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[graph.Slot]graph.Position, error) {
 	var mu sync.Mutex
-	at := make(map[graph.Slot]Version, len(slots))
-	err := leaders.Poll(ctx, slots, func(s graph.Slot, p Version, _ graph.Position) {
+	at := make(map[graph.Slot]graph.Position, len(slots))
+	err := leaders.Poll(ctx, slots, func(s graph.Slot, p graph.Position, _ graph.Position) {
 		mu.Lock()
 		defer mu.Unlock()
 		at[s] = p

@@ -63,7 +63,6 @@ type Change struct {
 
 // ChangeBounds is the range of positions (Trimmed, Last] that a shard's change log retains.
 type ChangeBounds struct {
-	Timeline      Timeline
 	Descriptor    *ShardDescriptor // the slots that the shard currently owns, or nil
 	Trimmed, Last Position
 }
@@ -124,9 +123,8 @@ const MaxChangeBytes = 128 << 10
 
 // ChangeRows holds encoded change log rows and the shard's metadata, all read from one consistent view.
 type ChangeRows struct {
-	Timeline Timeline
-	Owners   Owners       // the owners of all slots, as known to the shard
-	Origin   *SplitOrigin // nil unless a split created the shard
+	Owners Owners       // the owners of all slots, as known to the shard
+	Origin *SplitOrigin // nil unless a split created the shard
 	// Trimmed is the position up to which the log has been trimmed. Rows is empty if the
 	// requested start position is less than Trimmed.
 	Trimmed Position
@@ -152,11 +150,9 @@ func (r *ChangeRows) Size() (n int) {
 // More reports whether the response reached its size limit, in which case more rows may be available.
 func (r *ChangeRows) More() bool { return r.Size() >= MaxChangeBytes }
 
-// ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup
-// is restored, and Position is that of the shard's last change. SchemaRevision identifies
-// the schema that the shard has applied.
+// ShardHead identifies the current state of a shard. Position is that of the shard's last change.
+// SchemaRevision identifies the schema that the shard has applied.
 type ShardHead struct {
-	Timeline       Timeline
 	Position       Position
 	SchemaRevision uint64
 }

@@ -3,7 +3,6 @@ package graph
 import (
 	"fmt"
 
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 )
 
@@ -65,33 +64,20 @@ type EditResult struct {
 	// Position locates the edit in the shard's change log, or 0 if unknown. A replica that has reached
 	// Position has applied the edit.
 	Position Position
-	// Timeline is the one that Position belongs to, or 0 if unknown. Restoring a
-	// backup starts a new history.
-	Timeline Timeline
 	// Quota is set if the edit has a quota, unless it failed with an error other than ErrQuotaExceeded.
 	Quota QuotaStatus
 	Err   error
 }
 
-// EditsToken returns a consistency token that covers the results of es, or nil if no shard applied
-// or rejected any of them.
-func EditsToken(es []CounterEdit, results []EditResult) (*Token, error) {
-	var t *Token
+// EditsToken returns a consistency token that covers the results of es.
+func EditsToken(es []CounterEdit, results []EditResult) *Token {
+	t := new(Token)
 	for i := range results {
-		r := &results[i]
-		if r.Timeline == 0 {
-			continue
+		if pos := results[i].Position; pos != 0 {
+			t.Observe(es[i].Counter.Slot(), pos)
 		}
-		if t == nil {
-			t = &Token{Timeline: r.Timeline}
-		}
-		if r.Timeline != t.Timeline {
-			return nil, fmt.Errorf("the cluster was restored from a backup during the request: %w",
-				kv.ErrOutcomeUnknown)
-		}
-		t.Observe(es[i].Counter.Slot(), r.Position)
 	}
-	return t, nil
+	return t
 }
 
 // ValidateCounter checks a counter against the schema. It returns ErrDerived if write is true and

@@ -12,7 +12,6 @@
 // A vertex hashes to a [Slot], and each shard owns a range of slots. A shard numbers its changes
 // with increasing positions. The child of a split continues from its parent's position, so the
 // positions of a slot never decrease. A [Token] holds the positions that a client has seen.
-// Positions are comparable only within a timeline, and restoring a backup starts a new one.
 //
 // # Packages
 //

@@ -19,9 +19,9 @@ var (
 	// ErrBacklogged means that too many edge writes are waiting for delivery to the destination
 	// vertex's shard.
 	ErrBacklogged = errors.New("the destination shard is falling behind; nothing was changed")
-	// ErrOldTimeline means that a token was issued by another cluster, or before this cluster was
-	// restored from a backup.
-	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
+	// ErrWrongCluster means that a token was issued by another cluster, or by the other side of two
+	// separate recoveries.
+	ErrWrongCluster = errors.New("the token is from another cluster")
 	// ErrNotFresh means that a replica or node did not catch up in time. The request can be
 	// retried.
 	ErrNotFresh = errors.New("the replica has not yet applied the changes that the request depends on")

@@ -37,7 +37,7 @@ type FillRequest struct {
 
 // Fill is the data for one cache entry, read from a single view of a shard.
 type Fill struct {
-	Timeline Timeline // 0 if the fill was omitted
+	Present  bool     // false if the fill was omitted
 	Position Position // the shard's change log position when the data was read
 
 	Metrics []CounterValue // for FillCounts

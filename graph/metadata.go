@@ -5,29 +5,24 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv"
 )
 
-// Metadata is what a node knows about the cluster as a whole: the schema, the timeline, the owners
+// Metadata is what a node knows about the cluster as a whole: the schema, the owners
 // of the slots and the key that signs page tokens. Each part only moves forward, so updates may
 // come from any source in any order. Metadata is safe for concurrent use.
 type Metadata struct {
-	schema        atomic.Pointer[Schema]
-	owners        atomic.Pointer[Owners]
-	timeline      atomic.Uint64
-	featureLevel  atomic.Uint32
-	firstTimeline Timeline // the timeline before any restore
-	pageKey       []byte
-	clock         func() time.Time
-	checkClock    func() error // may be nil
+	schema       atomic.Pointer[Schema]
+	owners       atomic.Pointer[Owners]
+	featureLevel atomic.Uint32
+	pageKey      []byte
+	clock        func() time.Time
+	checkClock   func() error // may be nil
 }
 
-// NewMetadata returns a Metadata that has no schema yet. timeline is the one with which the cluster
-// was created. The clock returns the cluster time.
-func NewMetadata(timeline Timeline, o Owners, pageKey []byte, clock func() time.Time) *Metadata {
-	md := &Metadata{firstTimeline: timeline, pageKey: pageKey, clock: clock}
-	md.timeline.Store(uint64(timeline))
+// NewMetadata returns a Metadata that has no schema yet. The clock returns the cluster time.
+func NewMetadata(o Owners, pageKey []byte, clock func() time.Time) *Metadata {
+	md := &Metadata{pageKey: pageKey, clock: clock}
 	md.owners.Store(&o)
 	return md
 }
@@ -37,59 +32,12 @@ func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 
 // ObserveSchema makes s the node's schema if its revision is higher than the current one. Package
 // store then proposes the new schema to the shards that this node leads.
-//
-// If s comes from a restore, ObserveSchema first advances the timeline. Replicas and cache entries
-// from before the restore are therefore never read with the IDs of s.
 func (md *Metadata) ObserveSchema(s *Schema) {
 	for old := md.schema.Load(); old == nil || s.Revision() > old.Revision(); old = md.schema.Load() {
-		if old == nil || s.Restores > old.Restores {
-			timeline := md.firstTimeline
-			for range s.Restores {
-				timeline = consistency.NextTimeline(timeline)
-			}
-			md.ObserveTimeline(timeline)
-		}
 		if md.schema.CompareAndSwap(old, s) {
 			return
 		}
 	}
-}
-
-// Timeline returns the ID of the cluster's current history. Restoring a backup changes the ID.
-// Every consistency token carries it, so that tokens from before the restore can be rejected.
-func (md *Metadata) Timeline() Timeline { return Timeline(md.timeline.Load()) }
-
-// ObserveTimeline sets the node's timeline to timeline if that ID is newer. Each restore
-// from a backup creates a new ID.
-func (md *Metadata) ObserveTimeline(timeline Timeline) {
-	for current := md.timeline.Load(); timeline != Timeline(current) &&
-		consistency.TimelineAfter(timeline, Timeline(current)); current = md.timeline.Load() {
-		if md.timeline.CompareAndSwap(current, uint64(timeline)) {
-			return
-		}
-	}
-}
-
-// CheckTimeline compares t with the node's timeline. It returns nil if they match, the retryable
-// ErrNotFresh if t comes from a restore that this node has not learned of yet, and ErrOldTimeline
-// otherwise.
-func (md *Metadata) CheckTimeline(t Timeline) error {
-	switch current := md.Timeline(); {
-	case t == current:
-		return nil
-	case consistency.TimelineAfter(t, current):
-		return fmt.Errorf("this node has not yet applied the latest restore from a backup: %w", ErrNotFresh)
-	}
-	return ErrOldTimeline
-}
-
-// RequireTimeline returns the retryable ErrNotFresh unless t equals the node's timeline,
-// which changes when a backup is restored.
-func (md *Metadata) RequireTimeline(t Timeline) error {
-	if t != md.Timeline() {
-		return fmt.Errorf("the cluster was restored from a backup during the request: %w", ErrNotFresh)
-	}
-	return nil
 }
 
 // Owners returns the latest slot-to-shard table that this node knows. The caller must not modify it.

@@ -43,9 +43,8 @@ func ParseMaxStaleness(field string, millis int64) (time.Duration, error) {
 
 // ReadVersion describes the state from which one value was read.
 type ReadVersion struct {
-	Timeline Timeline
-	Applied  Position // the value reflects all of its shard's changes up to this position
-	Changed  Position // the value reflects no change to its slot after this position
+	Applied Position // the value reflects all of its shard's changes up to this position
+	Changed Position // the value reflects no change to its slot after this position
 }
 
 // ReadStats counts what a router has done with reads. A read is the part of a call that goes to one node.

@@ -57,6 +57,9 @@ func (d *EdgeTypeDef) Identity() uint64 { return d.identity }
 // EdgeNameByIdentity returns the name of the edge type with the given identity, or "" if there is none.
 func (s *Schema) EdgeNameByIdentity(identity uint64) string { return s.edgeNameByIdentity[identity] }
 
+// ClusterID returns the ID of the cluster that s belongs to, or "" for a schema file.
+func (s *Schema) ClusterID() string { return s.cluster }
+
 // ForCluster returns s, a schema file, as the first schema of a new cluster.
 func (s *Schema) ForCluster(id string) *Schema {
 	doc := s.doc()

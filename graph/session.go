@@ -11,34 +11,14 @@ import (
 // For each hash slot, it remembers the latest position that a connection has seen. Unlike a
 // Token, a Session has no limit on the number of slots that it tracks. It is not safe for concurrent use.
 type Session struct {
-	timeline Timeline
-	sparse   map[Slot]Position
-	dense    *[NumSlots]Position // replaces the sparse map once that holds denseThreshold slots
-	// rest accumulates the tokens passed to Join, except for their Timeline and Seen fields, which
-	// the session stores separately.
+	sparse map[Slot]Position
+	dense  *[NumSlots]Position // replaces the sparse map once that holds denseThreshold slots
+	// rest accumulates the tokens passed to Join, except for their Seen fields.
 	rest Token
 }
 
-// NewSession returns an empty session. Pass the result of Metadata.Timeline.
-func NewSession(timeline Timeline) *Session {
-	return &Session{timeline: timeline, sparse: map[Slot]Position{}}
-}
-
-// ValidFor reports whether the session's timeline is at least as new as timeline. Each
-// restore from a backup creates a new ID.
-func (s *Session) ValidFor(timeline Timeline) bool {
-	return s.timeline == timeline || consistency.TimelineAfter(s.timeline, timeline)
-}
-
-// advance resets the session if the given timeline is newer than the session's, which
-// means that a backup was restored. It reports whether the session now has that ID. The given ID
-// can also be older, because a session can learn of a restore before the node that serves it does.
-func (s *Session) advance(timeline Timeline) bool {
-	if timeline != 0 && timeline != s.timeline && consistency.TimelineAfter(timeline, s.timeline) {
-		*s = *NewSession(timeline)
-	}
-	return timeline == s.timeline
-}
+// NewSession returns an empty session.
+func NewSession() *Session { return &Session{sparse: map[Slot]Position{}} }
 
 // ObserveEdit records the position of a counter edit, so that later reads in the
 // session see the edit.
@@ -46,7 +26,6 @@ func (s *Session) ObserveEdit(c *CounterRef, r *EditResult) {
 	if r.Err != nil {
 		return
 	}
-	s.advance(r.Timeline)
 	if r.Position == 0 {
 		s.rest.Overflow = s.rest.Overflow || r.Changed
 		return
@@ -84,7 +63,7 @@ func (s *Session) position(slot Slot) Position {
 // in the token (Token.Overflow), they are ignored. That is safe because a session guarantees only
 // read-your-writes, not monotonic reads.
 func (s *Session) ObserveRead(t *Token) {
-	if t == nil || !s.advance(t.Timeline) {
+	if t == nil {
 		return
 	}
 	for _, p := range t.Seen {
@@ -92,30 +71,21 @@ func (s *Session) ObserveRead(t *Token) {
 	}
 }
 
-// Join merges a token into the session. It returns ErrOldTimeline for a token from before a
-// restore.
-func (s *Session) Join(t *Token) error {
-	if t == nil {
-		return nil
-	}
-	if t.IsEmpty() && s.ValidFor(t.Timeline) {
-		return nil
-	}
-	if !s.advance(t.Timeline) {
-		return ErrOldTimeline
+// Join merges a token, which may be nil, into the session.
+func (s *Session) Join(t *Token) {
+	if t.IsEmpty() {
+		return
 	}
 	s.ObserveRead(t)
 	rest := *t
-	rest.Timeline = 0
 	rest.Seen = nil
 	s.rest.Merge(&rest)
-	return nil
 }
 
 // Token returns a token that covers everything the session has seen.
 func (s *Session) Token() *Token {
 	t := s.rest
-	t.Timeline, t.Pending = s.timeline, slices.Clone(t.Pending)
+	t.Pending = slices.Clone(t.Pending)
 	for slot := Slot(0); slot < NumSlots && !t.Overflow; slot++ { // An overflowed token needs no more positions.
 		if pos := s.position(slot); pos > 0 {
 			t.Observe(slot, pos)
@@ -135,7 +105,7 @@ func (s *Session) TokenFor(owners Owners, qs []Lookup) *Token {
 		return nil
 	}
 
-	t := Token{Timeline: s.timeline, Overflow: s.rest.Overflow}
+	t := Token{Overflow: s.rest.Overflow}
 	if len(qs) > MaxTokenSlots && len(owners) > 0 {
 		t.Floors = s.floors(owners, qs)
 	} else {
@@ -147,7 +117,7 @@ func (s *Session) TokenFor(owners Owners, qs []Lookup) *Token {
 		}
 	}
 
-	t.Merge(&Token{Timeline: s.timeline, Floors: s.rest.Floors})
+	t.Merge(&Token{Floors: s.rest.Floors})
 	if t.IsEmpty() {
 		return nil
 	}

@@ -1,7 +1,6 @@
 package graph_test
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 
@@ -11,8 +10,7 @@ import (
 )
 
 func TestSession(t *testing.T) {
-	const timeline = 7
-	s := graph.NewSession(timeline)
+	s := graph.NewSession()
 	refs := make([]graph.CounterRef, 100)
 	for i := range refs {
 		refs[i] = graph.CounterRef{Key: fmt.Sprint("key", i)}
@@ -26,7 +24,7 @@ func TestSession(t *testing.T) {
 	}
 	tok, err := graph.ParseToken(s.TokenFor(nil, counterLookups(refs[40:42])).Encode())
 	graphtest.Must(t, err)
-	if tok.Overflow || len(tok.Seen) != 2 || tok.Position(refs[41].Slot()) != 42 || tok.Timeline != timeline {
+	if tok.Overflow || len(tok.Seen) != 2 || tok.Position(refs[41].Slot()) != 42 {
 		t.Errorf("token for two counters = %+v, want exactly their positions", tok)
 	}
 	tok, err = graph.ParseToken(s.Token().Encode())
@@ -36,17 +34,14 @@ func TestSession(t *testing.T) {
 	if got := s.TokenFor(nil, counterLookups([]graph.CounterRef{{Key: "elsewhere"}})); got != nil {
 		t.Errorf("token for an unseen counter = %v, want none", got)
 	}
-	other := graph.NewSession(timeline)
-	graphtest.Must(t, other.Join(s.Token()))
+	other := graph.NewSession()
+	other.Join(s.Token())
 	tok, err = graph.ParseToken(other.TokenFor(nil, counterLookups(refs[:1])).Encode())
 	if err != nil || !tok.Overflow {
 		t.Errorf("after joining an overflowed token: got %+v, %v; want overflow", tok, err)
 	}
-	if err := graph.NewSession(8).Join(s.Token()); !errors.Is(err, graph.ErrOldTimeline) {
-		t.Errorf("joining another cluster's token: got %v, want ErrOldTimeline", err)
-	}
 	// After a change with an unknown position, every read must be linearizable.
-	s = graph.NewSession(timeline)
+	s = graph.NewSession()
 	s.ObserveEdit(&refs[0], &graph.EditResult{EditResult: counter.EditResult{Changed: true}})
 	if tok, err = graph.ParseToken(s.TokenFor(nil, counterLookups(refs[1:2])).Encode()); err != nil || !tok.Overflow {
 		t.Errorf("after a change without a position: got %+v, %v; want overflow", tok, err)
@@ -79,14 +74,9 @@ func counterLookups(refs []graph.CounterRef) (qs []graph.Lookup) {
 }
 
 func TestMergeTokens(t *testing.T) {
-	a := &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Position: 5}}}
-	b := &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Position: 9}, {Slot: 2, Position: 3}}}
-	got, err := graph.MergeTokens(1, nil, a, &graph.Token{Timeline: 2}, b)
-	if err != nil || got.Encode() != b.Encode() || a.Position(1) != 5 {
-		t.Errorf("MergeTokens = %+v, %v and left %+v; want %+v and unchanged arguments", got, err, a, b)
-	}
-	_, err = graph.MergeTokens(77, a, &graph.Token{Timeline: 78, Seen: a.Seen})
-	if !errors.Is(err, graph.ErrOldTimeline) {
-		t.Errorf("tokens of two timelines: got %v, want ErrOldTimeline", err)
+	a := &graph.Token{Seen: []graph.SlotPosition{{Slot: 1, Position: 5}}}
+	b := &graph.Token{Seen: []graph.SlotPosition{{Slot: 1, Position: 9}, {Slot: 2, Position: 3}}}
+	if got := graph.MergeTokens(nil, a, new(graph.Token), b); got.Encode() != b.Encode() || a.Position(1) != 5 {
+		t.Errorf("MergeTokens = %+v and left %+v; want %+v and unchanged arguments", got, a, b)
 	}
 }

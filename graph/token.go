@@ -18,8 +18,8 @@ type (
 	Token = consistency.Token
 	// Position numbers the changes of a shard.
 	Position = consistency.Position
-	// Timeline identifies the history that a Position belongs to.
-	Timeline = consistency.Timeline
+	// ClusterTag identifies the cluster that a Position belongs to.
+	ClusterTag = consistency.ClusterTag
 	// SlotPosition pairs a slot with a position in its shard's change log.
 	SlotPosition = consistency.SlotPosition
 	// PendingInverse identifies an edge write that may not have reached the destination vertex's
@@ -29,73 +29,77 @@ type (
 	Requirement = consistency.Requirement
 )
 
-// ParseToken decodes a token. It returns nil for "" and an *InvalidError for malformed text.
+// ParseToken decodes a token that a node of this cluster has sent or signed. It returns nil for "" and
+// an *InvalidError for malformed text. The token of a client needs Issuer.Parse.
 func ParseToken(text string) (*Token, error) {
 	t, err := consistency.Parse(text)
 	if err != nil {
-		return nil, Invalidf("token", "an unmodified token from an earlier response", "%v", err)
+		return nil, invalidToken(err)
 	}
 	return t, nil
 }
 
-// MergeTokens returns a consistency token that combines the requirements of all the given tokens, which
-// may be nil. It returns ErrOldTimeline if they have different timelines, for example because a backup was
-// restored between them. The result has the given timeline only if all tokens are empty.
-func MergeTokens(timeline Timeline, tokens ...*Token) (*Token, error) {
-	if len(tokens) == 1 {
-		return tokens[0], nil
-	}
-	out := &Token{Timeline: timeline}
-	for _, t := range tokens {
-		if t.IsEmpty() {
-			continue
-		}
-		if !out.IsEmpty() && t.Timeline != out.Timeline {
-			return nil, ErrOldTimeline
-		}
-		out.Merge(t)
-	}
-	return out, nil
+func invalidToken(err error) error {
+	return Invalidf("token", "an unmodified token from an earlier response", "%v", err)
 }
 
-// StampToken makes t require s or a later schema. The first schema of a cluster is left out, because
-// no node has an older one.
-func (s *Schema) StampToken(t *Token) {
+// MergeTokens returns a consistency token that combines the requirements of all the given tokens, which
+// may be nil.
+func MergeTokens(tokens ...*Token) *Token {
+	if len(tokens) == 1 {
+		return tokens[0]
+	}
+	out := new(Token)
+	for _, t := range tokens {
+		out.Merge(t)
+	}
+	return out
+}
+
+// An Issuer is the cluster and the epoch of a node that exchanges consistency tokens with clients.
+type Issuer struct {
+	Cluster ClusterTag
+	Epoch   epoch.Epoch
+}
+
+// Stamp prepares t for a client, and makes it require s or a later schema. The first schema of a cluster is left
+// out, because no node has an older one.
+func (is Issuer) Stamp(t *Token, s *Schema) {
+	t.Cluster = is.Cluster
+	t.Epoch = is.Epoch
 	if s.Revision() > 1 {
 		t.SchemaRevision = max(t.SchemaRevision, s.Revision())
 	}
 }
 
-// AdmitToken returns an error if a client's token may cover writes that a node of the given timeline and
-// epoch will never have. t may be nil. A token from an earlier epoch passes, although the recovery may have lost
-// its writes, because every session would otherwise fail. AdmitToken then calls Token.DropLost.
+// Parse decodes the token of a client. It returns nil if there is none, and an *InvalidError for malformed text.
+//
+// A restore or a recovery may have lost a token's writes, but must not make every session fail. Parse therefore
+// ignores a token from another cluster, and accepts one from an earlier epoch.
 //
 // For a later epoch, the error matches the retryable ErrNotFresh, because the client may also know a node of the
-// recovered cluster. For the epoch of a separate recovery, it matches ErrOldTimeline.
-func AdmitToken(t *Token, timeline Timeline, current epoch.Epoch) error {
-	if t == nil || t.Epoch == current {
-		return nil
+// recovered cluster. For the epoch of a separate recovery, it matches ErrWrongCluster.
+func (is Issuer) Parse(text string) (*Token, error) {
+	switch t, err := consistency.ParseFor(is.Cluster, text); {
+	case err != nil:
+		return nil, invalidToken(err)
+	case t == nil || t.Epoch == is.Epoch:
+		return t, nil
+	case is.Epoch.After(t.Epoch):
+		t.SchemaRevision = 0 // Unless the recovery has lost that schema, every node has started with it.
+		return t, nil
+	case t.Epoch.Conflicts(is.Epoch):
+		return nil, fmt.Errorf("the token is from epoch %v, but a separate recovery has put this node in epoch %v: %w",
+			t.Epoch, is.Epoch, ErrWrongCluster)
+	default:
+		return nil, fmt.Errorf("the token is from epoch %v, so the cluster was recovered without this node: %w",
+			t.Epoch, ErrNotFresh)
 	}
-	if current.After(t.Epoch) {
-		t.DropLost(timeline, current)
-		return nil
-	}
-	if t.Timeline != timeline && !consistency.TimelineAfter(t.Timeline, timeline) {
-		return nil // The token is from another cluster or predates a restore, which a read reports.
-	}
-
-	if t.Epoch.Conflicts(current) {
-		return fmt.Errorf("the token is from epoch %v, but a separate recovery has put this node in epoch %v: %w",
-			t.Epoch, current, ErrOldTimeline)
-	}
-	return fmt.Errorf("the token is from epoch %v, so the cluster was recovered without this node: %w",
-		t.Epoch, ErrNotFresh)
 }
 
 // SchemaSource is a node that can bring its schema up to date.
 type SchemaSource interface {
 	Schema() *Schema
-	Timeline() Timeline
 	// SyncSchema fetches the cluster's current schema, which takes a round trip.
 	SyncSchema(ctx context.Context) error
 }
@@ -112,9 +116,6 @@ const (
 func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error {
 	if t == nil || t.SchemaRevision <= node.Schema().Revision() {
 		return nil
-	}
-	if current := node.Timeline(); t.Timeline != current && !consistency.TimelineAfter(t.Timeline, current) {
-		return nil // The token is from another cluster or predates a restore, which the read reports.
 	}
 
 	// The token may come from a node that got a schema change a moment before the shard that SyncSchema asks.

@@ -4,81 +4,62 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv/epoch"
 )
 
-func TestAdmitToken(t *testing.T) {
-	const timeline = 7
+func TestIssuerChecksClusterAndEpoch(t *testing.T) {
+	const own, other = 7, 8
 	current, sibling, later := epoch.Epoch{Number: 1, ID: 1}, epoch.Epoch{Number: 1, ID: 2}, epoch.Epoch{Number: 2}
-	text := func(t Timeline, e epoch.Epoch) string {
-		return (&Token{Timeline: t, Epoch: e, Seen: []SlotPosition{{Slot: 1, Position: 1}}}).Encode()
+	text := func(cluster ClusterTag, e epoch.Epoch) string {
+		return (&Token{Cluster: cluster, Epoch: e, Seen: []SlotPosition{{Slot: 1, Position: 1}}}).Encode()
 	}
 
 	for name, test := range map[string]struct {
-		token string
-		want  error
+		token    string
+		required bool
+		want     error
 	}{
-		"none":                {"", nil},
-		"earlier":             {text(timeline, epoch.Epoch{}), nil},
-		"current":             {text(timeline, current), nil},
-		"later":               {text(timeline, later), ErrNotFresh},
-		"later, and restored": {text(consistency.NextTimeline(timeline), later), ErrNotFresh},
-		"other cluster":       {text(timeline+1, later), nil},
-		"separate recovery":   {text(timeline, sibling), ErrOldTimeline},
-		"joined with later":   {text(timeline, later) + "." + text(timeline, current), ErrNotFresh},
-		"joined with sibling": {text(timeline, current) + "." + text(timeline, sibling), ErrOldTimeline},
+		"none":                      {"", false, nil},
+		"earlier":                   {text(own, epoch.Epoch{}), true, nil},
+		"current":                   {text(own, current), true, nil},
+		"later":                     {text(own, later), false, ErrNotFresh},
+		"other cluster":             {text(other, later), false, nil},
+		"separate recovery":         {text(own, sibling), false, ErrWrongCluster},
+		"joined with later":         {text(own, later) + "." + text(own, current), false, ErrNotFresh},
+		"joined with sibling":       {text(own, current) + "." + text(own, sibling), false, ErrWrongCluster},
+		"joined with other cluster": {text(own, current) + "." + text(other, later), true, nil},
 	} {
-		token, err := ParseToken(test.token)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := AdmitToken(token, timeline, current); !errors.Is(got, test.want) {
-			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		token, err := Issuer{Cluster: own, Epoch: current}.Parse(test.token)
+		if !errors.Is(err, test.want) || token.IsEmpty() == test.required {
+			t.Errorf("%s: got %+v, %v; want error %v and a requirement: %t", name, token, err, test.want, test.required)
 		}
 	}
 }
 
-// A token that follows a lost restore would otherwise wait forever for a timeline that the cluster never reaches.
-func TestTokenOfALostRestoreRequiresNothing(t *testing.T) {
-	const timeline = 7
-	current := epoch.Epoch{Number: 1, ID: 1}
-	lost := Token{
-		Timeline:       consistency.NextTimeline(timeline),
-		SchemaRevision: 3,
-		Seen:           []SlotPosition{{Slot: 1, Position: 9}},
-	}
-	recent := Token{
-		Timeline: timeline,
-		Epoch:    current,
-		Seen:     []SlotPosition{{Slot: 2, Position: 5}},
-	}
-	notReached := lost
-	notReached.Epoch = current
+// A recovery may have lost the schema change that an earlier token requires.
+func TestTokenOfEarlierEpochRequiresNoSchema(t *testing.T) {
+	issuer := Issuer{Epoch: epoch.Epoch{Number: 1, ID: 1}}
+	earlier := (&Token{SchemaRevision: 9}).Encode()
+	later := (&Token{SchemaRevision: 2, Epoch: issuer.Epoch}).Encode()
 
-	for name, test := range map[string]struct {
-		token string
-		want  Token
-	}{
-		"alone":           {lost.Encode(), Token{Timeline: timeline}},
-		"joined first":    {lost.Encode() + "." + recent.Encode(), recent},
-		"joined last":     {recent.Encode() + "." + lost.Encode(), recent},
-		"a later restore": {notReached.Encode(), notReached},
+	for text, want := range map[string]uint64{
+		earlier:               0,
+		later:                 2,
+		earlier + "." + later: 2,
+		later + "." + earlier: 2,
 	} {
-		token, err := ParseToken(test.token)
+		token, err := issuer.Parse(text)
 		if err != nil {
 			t.Fatal(err)
 		}
-
-		token.DropLost(timeline, current)
-		if token.Encode() != test.want.Encode() {
-			t.Errorf("%s: got %+v, want %+v", name, *token, test.want)
+		if token.SchemaRevision != want {
+			t.Errorf("%s requires revision %d, want %d", text, token.SchemaRevision, want)
 		}
 	}
 }
 
 func TestGoldenTokenWithEpoch(t *testing.T) {
-	token := Token{Timeline: 7, SchemaRevision: 3, Epoch: epoch.Epoch{Number: 2, ID: 0xab}}
+	token := Token{Cluster: 7, SchemaRevision: 3, Epoch: epoch.Epoch{Number: 2, ID: 0xab}}
 	const want = "AgwAAAAAAAAABwAAAAMCAAAAAAAAAKsV1e83"
 	if got := token.Encode(); got != want {
 		t.Errorf("got %s, want %s; released formats must not change", got, want)

@@ -14,8 +14,7 @@ type lateSchema struct {
 	arrival time.Time
 }
 
-func (s *lateSchema) Schema() *Schema    { return &s.schema }
-func (s *lateSchema) Timeline() Timeline { return 0 }
+func (s *lateSchema) Schema() *Schema { return &s.schema }
 
 func (s *lateSchema) SyncSchema(context.Context) error {
 	if !time.Now().Before(s.arrival) {

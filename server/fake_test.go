@@ -67,7 +67,7 @@ func (f *fakeBackend) hook(set func(*fakeBackend)) {
 
 func (f *fakeBackend) token() *graph.Token {
 	f.calls++
-	return &graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Position: graph.Position(f.calls)}}}
+	return &graph.Token{Seen: []graph.SlotPosition{{Position: graph.Position(f.calls)}}}
 }
 
 func (f *fakeBackend) ExtendToken(_ context.Context, session, result *graph.Token, _ bool) bool {
@@ -237,7 +237,7 @@ func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 		v := f.counters[e.Counter]
 		edit := counter.Edit{Kind: e.Kind, If: e.If, Value: e.Value, Bounds: e.Bounds, ExpireAt: e.ExpireAt}
 		res, next := edit.Evaluate(counter.Counter{Value: v.Value, Exists: v.Exists, ExpireAt: v.ExpireAt}, 0)
-		out[i] = graph.EditResult{EditResult: res, Position: token.Seen[0].Position, Timeline: token.Timeline}
+		out[i] = graph.EditResult{EditResult: res, Position: token.Seen[0].Position}
 		if res.Outcome == counter.Overflow {
 			out[i].Err = graph.ErrOverflow
 		}
@@ -253,8 +253,6 @@ func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 
 func (f *fakeBackend) Owners() graph.Owners { return graph.InitialOwners(2) }
 func (f *fakeBackend) NowMicros() int64     { return time.Now().UnixMicro() }
-
-func (f *fakeBackend) Timeline() graph.Timeline { return 7 }
 
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 
@@ -381,7 +379,7 @@ func (fakeCluster) EditKeys(_ context.Context, edit func([]auth.Key) ([]auth.Key
 
 // hookToken returns the token of a write that onMutate has handled.
 func hookToken() *graph.Token {
-	return &graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Position: 2, Dst: 3}}}
+	return &graph.Token{Pending: []graph.PendingInverse{{Src: 1, Position: 2, Dst: 3}}}
 }
 
 func (*fakeBackend) SyncSchema(context.Context) error          { return nil }

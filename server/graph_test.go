@@ -30,7 +30,7 @@ func openGraph(t *testing.T) routedStore {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := store.Open(store.Config{Node: node, Store: state, Timeline: 7, PageKey: make([]byte, 32)})
+	g, err := store.Open(store.Config{Node: node, Store: state, PageKey: make([]byte, 32)})
 	if err != nil {
 		t.Fatal(err)
 	}

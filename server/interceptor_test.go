@@ -18,6 +18,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/freeport"
@@ -195,11 +196,13 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 	})
 	_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 1)})
 	info := wantError(t, err, codes.Aborted, "INVERSE_PENDING", "")
-	if info.Metadata["changed"] != "true" || info.Metadata["token"] != hookToken().Encode() ||
+	want := hookToken()
+	want.Cluster = consistency.TagOf("c")
+	if info.Metadata["changed"] != "true" || info.Metadata["token"] != want.Encode() ||
 		info.Metadata["remaining"] != "3" || info.Metadata["reset_at"] != "4" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
-	session := graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 5, Position: 6}}}
+	session := graph.Token{Cluster: want.Cluster, Seen: []graph.SlotPosition{{Slot: 5, Position: 6}}}
 	_, err = r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 1), Token: session.Encode()})
 	session.Pending = hookToken().Pending
 	if info := wantError(t, err, codes.Aborted, "INVERSE_PENDING", ""); info.Metadata["token"] != session.Encode() {

@@ -8,8 +8,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/dictionary"
-	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/resp"
 	"github.com/lianadb/liana/server/internal/rpcerr"
@@ -22,7 +23,10 @@ func (s *Server) listenRESP(listen ListenFunc) (*resp.Server, error) {
 		Authenticator: s.interceptor.authenticator,
 		TLS:           s.certs.ServerConfig(),
 		Dictionary:    func() *dictionary.Dictionary { return s.attached.Load().Dictionary },
-		Epoch:         func() epoch.Epoch { return s.attached.Load().Node.Epoch },
+		Issuer: func() graph.Issuer {
+			node := s.attached.Load().Node
+			return graph.Issuer{Cluster: consistency.TagOf(node.ClusterID), Epoch: node.Epoch}
+		},
 		FormatError: func(err error) string {
 			return rpcerr.Report(context.Background(), s.log, err, "method", "resp").RESP()
 		},

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sort"
 	"sync"
@@ -19,8 +18,7 @@ import (
 
 // Bugs makes a Model violate the storage contract, to verify that tests detect the violation.
 type Bugs struct {
-	SplitResetsPosition  bool // a shard created by a split restarts its change log at position 1
-	RestoreKeepsTimeline bool // a restore does not start a new timeline
+	SplitResetsPosition bool // a shard created by a split restarts its change log at position 1
 }
 
 // Model is an in-memory cache.Storage and rediscache.Log. A vertex belongs to slot ID % Slots.
@@ -35,16 +33,15 @@ type Model struct {
 	// storage does for counter updates.
 	SharedPositions bool
 
-	mu       sync.Mutex
-	timeline graph.Timeline
-	shards   []*shard
-	lists    map[graph.ListKey]map[uint64]edgeValue
-	metrics  map[graph.Vertex]map[graph.Metric]cache.Field
-	last     map[graph.Slot]graph.Position
-	history  map[graph.ListKey][]version
-	values   map[metricKey][]version
-	loads    int
-	reads    int
+	mu      sync.Mutex
+	shards  []*shard
+	lists   map[graph.ListKey]map[uint64]edgeValue
+	metrics map[graph.Vertex]map[graph.Metric]cache.Field
+	last    map[graph.Slot]graph.Position
+	history map[graph.ListKey][]version
+	values  map[metricKey][]version
+	loads   int
+	reads   int
 }
 
 type edgeValue struct {
@@ -67,7 +64,7 @@ type metricKey struct {
 // version is one state of an edge list or counter, with the change log position and time at which
 // that state took effect.
 type version struct {
-	at    cache.Version
+	at    graph.Position
 	since time.Time
 	edges []cache.Edge // oldest first
 	value cache.Field
@@ -77,7 +74,6 @@ type version struct {
 func NewModel(slots int) *Model {
 	m := &Model{
 		Slots:          slots,
-		timeline:       1,
 		MaxNewestEdges: cache.MaxNewestEdges,
 		MinBitmapEdges: 2,
 		lists:          map[graph.ListKey]map[uint64]edgeValue{},
@@ -197,7 +193,7 @@ func (m *Model) record(c *graph.Change) {
 		return
 	}
 
-	at := cache.Version{Timeline: m.timeline, Position: c.Position}
+	at := c.Position
 	now := time.Now()
 
 	if c.Kind == graph.CounterChanged {
@@ -224,10 +220,10 @@ func (m *Model) edges(l graph.ListKey) []cache.Edge {
 }
 
 // Last returns the position of the slot's last change.
-func (m *Model) Last(s graph.Slot) cache.Version {
+func (m *Model) Last(s graph.Slot) graph.Position {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return cache.Version{Timeline: m.timeline, Position: m.last[s]}
+	return m.last[s]
 }
 
 // Calls returns the number of entries loaded and queries executed so far.
@@ -268,7 +264,7 @@ func (m *Model) Entry(k *cache.Key) cache.Entry {
 }
 
 func (m *Model) entry(k *cache.Key) cache.Entry {
-	e := cache.Entry{At: cache.Version{Timeline: m.timeline, Position: m.owner(k.Slot).counter}}
+	e := cache.Entry{At: m.owner(k.Slot).counter}
 
 	switch k.Kind {
 	case cache.KindCounts:
@@ -330,23 +326,17 @@ func (m *Model) newestEdges(l graph.ListKey) *cache.NewestEdges {
 	return w
 }
 
-// ErrOldTimeline is returned for a token that was issued before a restore.
-var ErrOldTimeline = fmt.Errorf("token is from before a restore")
-
 // Read implements cache.Storage.
 func (m *Model) Read(_ context.Context, opt Options, qs []Query, results []Result) (graph.Token, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if opt.Token.Timeline != 0 && opt.Token.Timeline != m.timeline {
-		return graph.Token{}, ErrOldTimeline
-	}
 	t := opt.Token
 	t.Seen = slices.Clone(t.Seen)
 	for i := range qs {
 		m.reads++
 		q := &qs[i]
 		results[i] = evaluate(q, m.edges(q.List), m.value(q))
-		Observe(&t, q.Slot, cache.Version{Timeline: m.timeline, Position: m.last[q.Slot]})
+		t.Observe(q.Slot, m.last[q.Slot])
 	}
 	return t, nil
 }
@@ -386,7 +376,6 @@ func (m *Model) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 		return graph.ChangeBounds{}, err
 	}
 	return graph.ChangeBounds{
-		Timeline:   m.timeline,
 		Descriptor: new(sh.ShardDescriptor),
 		Trimmed:    sh.trimmed,
 		Last:       sh.counter,
@@ -403,7 +392,6 @@ func (m *Model) ReadChanges(_ context.Context, req graph.ChangesRequest) (*chang
 		return nil, err
 	}
 	b := &changelog.Batch{Shard: req.Shard, After: req.After}
-	b.Timeline = m.timeline
 	b.Owners = graph.Owners{sh.ShardDescriptor}
 	b.Trimmed = sh.trimmed
 	from := sort.Search(len(sh.log), func(i int) bool { return sh.log[i].Position > req.After })
@@ -415,13 +403,31 @@ func (m *Model) ReadChanges(_ context.Context, req graph.ChangesRequest) (*chang
 // StaleLeader returns a copy of the current state. It acts like a deposed leader that keeps serving
 // requests but sees no further writes.
 func (m *Model) StaleLeader() *Model {
-	b := m.Backup().m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b.Slots = m.Slots
-	b.MaxNewestEdges = m.MaxNewestEdges
-	b.MinBitmapEdges = m.MinBitmapEdges
-	b.timeline = m.timeline
+
+	b := &Model{
+		Slots:          m.Slots,
+		MaxNewestEdges: m.MaxNewestEdges,
+		MinBitmapEdges: m.MinBitmapEdges,
+		last:           maps.Clone(m.last),
+		lists:          map[graph.ListKey]map[uint64]edgeValue{},
+		metrics:        map[graph.Vertex]map[graph.Metric]cache.Field{},
+	}
+
+	for l, s := range m.lists {
+		b.lists[l] = maps.Clone(s)
+	}
+	for v, r := range m.metrics {
+		b.metrics[v] = maps.Clone(r)
+	}
+
+	for _, sh := range m.shards {
+		c := *sh
+		c.log = slices.Clone(sh.log)
+		b.shards = append(b.shards, &c)
+	}
+
 	return b
 }
 
@@ -465,66 +471,5 @@ func (m *Model) Split(at graph.Slot) {
 	child.trimmed = child.counter
 	for s := child.First; s <= child.Last; s++ {
 		m.last[s] = child.counter
-	}
-}
-
-// Backup is a saved state that can be passed to Restore.
-type Backup struct{ m *Model }
-
-// Backup returns a copy of the current state.
-func (m *Model) Backup() Backup {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	b := &Model{
-		last:    maps.Clone(m.last),
-		lists:   map[graph.ListKey]map[uint64]edgeValue{},
-		metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
-	}
-
-	for l, s := range m.lists {
-		b.lists[l] = maps.Clone(s)
-	}
-	for v, r := range m.metrics {
-		b.metrics[v] = maps.Clone(r)
-	}
-
-	for _, sh := range m.shards {
-		c := *sh
-		c.log = slices.Clone(sh.log)
-		b.shards = append(b.shards, &c)
-	}
-
-	return Backup{b}
-}
-
-// Restore replaces the state with b. It starts a new timeline, so change log positions from before
-// and after the restore are not comparable.
-func (m *Model) Restore(b Backup, r *rand.Rand) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	if !m.Bugs.RestoreKeepsTimeline {
-		m.timeline = graph.Timeline(r.Uint64() | 1)
-	}
-
-	m.lists = b.m.lists
-	m.metrics = b.m.metrics
-	m.last = b.m.last
-	m.shards = b.m.shards
-
-	now := time.Now()
-	for l := range m.history {
-		at := cache.Version{Timeline: m.timeline, Position: m.last[m.SlotOf(l.Vertex)]}
-		m.history[l] = append(m.history[l], version{at: at, since: now, edges: m.edges(l)})
-	}
-
-	for k := range m.values {
-		v := cache.Absent
-		if f, ok := m.metrics[k.vertex][k.metric]; ok {
-			v = f
-		}
-		at := cache.Version{Timeline: m.timeline, Position: m.last[m.SlotOf(k.vertex)]}
-		m.values[k] = append(m.values[k], version{at: at, since: now, value: v})
 	}
 }

@@ -96,8 +96,8 @@ func (m *Model) Check(inv *Invocation, a *Result, t *graph.Token) error {
 		}
 
 		existed = true
-		if m.withinBound(inv, states, i) && covers(states, i, inv.Token.Timeline, numberOf(&inv.Token, q.Slot)) &&
-			covers(states, i, t.Timeline, number) {
+		if m.withinBound(inv, states, i) && covers(states, i, numberOf(&inv.Token, q.Slot)) &&
+			covers(states, i, number) {
 			valid = true
 		}
 	}
@@ -141,10 +141,9 @@ func (m *Model) withinBound(inv *Invocation, states []version, i int) bool {
 }
 
 // covers reports whether state i includes all changes up to the given position.
-func covers(states []version, i int, timeline graph.Timeline, number graph.Position) bool {
-	if number == 0 || timeline == 0 || i+1 == len(states) {
+func covers(states []version, i int, number graph.Position) bool {
+	if number == 0 || i+1 == len(states) {
 		return true
 	}
-	next := states[i+1].at
-	return next.Timeline != timeline || next.Position > number
+	return states[i+1].at > number
 }

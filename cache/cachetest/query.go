@@ -92,7 +92,7 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 		}
 
 		for _, s := range t.Seen {
-			Observe(&out, s.Slot, cache.Version{Timeline: t.Timeline, Position: s.Position})
+			out.Observe(s.Slot, s.Position)
 		}
 		out.Overflow = out.Overflow || t.Overflow
 	}
@@ -159,8 +159,6 @@ func (r *Reader) readPages(
 // lookupStorage implements cache.Storage.
 type lookupStorage struct{ Storage }
 
-func (lookupStorage) Timeline() graph.Timeline { return 0 }
-
 func (s lookupStorage) Lookup(
 	ctx context.Context, ro graph.ReadOptions, lookups []graph.Lookup, w graph.Window, found []graph.LookupResult,
 ) (*graph.Token, error) {
@@ -186,14 +184,4 @@ func (s lookupStorage) Lookup(
 		}
 	}
 	return &t, err
-}
-
-// Observe records in t that slot was read at the given position. It leaves t unchanged if t has another timeline.
-func Observe(t *graph.Token, slot graph.Slot, at cache.Version) {
-	if t.Timeline == 0 {
-		t.Timeline = at.Timeline
-	}
-	if t.Timeline == at.Timeline {
-		t.Observe(slot, at.Position)
-	}
 }

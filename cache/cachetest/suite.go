@@ -74,7 +74,7 @@ func (w *harness) write(cs ...graph.Change) {
 func (w *harness) seeAll(cs []graph.Change) {
 	for _, c := range cs {
 		s := w.m.SlotOf(c.List.Vertex)
-		Observe(&w.token, s, w.m.Last(s))
+		w.token.Observe(s, w.m.Last(s))
 	}
 }
 
@@ -364,7 +364,7 @@ func testBigBatch(t *testing.T, w *harness) {
 	for i := range uint64(300) {
 		w.m.Apply(Add(Like(i), i+1, int64(i)), Set(Like(i).Vertex, 1, cache.Field(i)))
 		qs = append(qs, has(Like(i), i+1), count(Like(i)), value(Like(i).Vertex, 1), has(Like(i), 7))
-		Observe(&w.token, w.m.SlotOf(Like(i).Vertex), w.m.Last(w.m.SlotOf(Like(i).Vertex)))
+		w.token.Observe(w.m.SlotOf(Like(i).Vertex), w.m.Last(w.m.SlotOf(Like(i).Vertex)))
 	}
 	w.read(qs...)
 	w.sync()

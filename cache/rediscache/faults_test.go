@@ -139,7 +139,7 @@ func TestAuthErrorIsReported(t *testing.T) {
 					"requirepass", "secret").Err())
 			}
 			o.Password = "wrong"
-			client, key := newClient(t, o), layout.HeaderKey(1, 0)
+			client, key := newClient(t, o), layout.HeaderKey(0, 0)
 			for _, r := range newRedisConn(client).do(t.Context(),
 				[]call{{keys: []string{key}}, {scriptInit, []string{key}, []string{"p"}}}) {
 				if r.err == nil || !strings.Contains(r.err.Error(), "WRONGPASS") {

@@ -28,8 +28,9 @@ type Log interface {
 
 // FeederConfig configures a Feeder.
 type FeederConfig struct {
-	// Epoch is the epoch of this node. Each epoch has its own keys.
-	Epoch epoch.Epoch
+	// Cluster and Epoch are those of this node. Each cluster and each of its epochs has its own keys.
+	Cluster graph.ClusterTag
+	Epoch   epoch.Epoch
 	// Tick is how often the Feeder sends new changes to Redis. It should be at most a tenth of the
 	// staleness bound. The default is 100 ms.
 	Tick time.Duration
@@ -152,16 +153,16 @@ func (f *Feeder) Sync(ctx context.Context) error {
 		start := time.Now()
 		b, err := f.log.ChangeBounds(sh.Shard)
 		if err != nil || b.Descriptor == nil {
-			continue // The replica is being restored or removed.
+			continue // The replica is starting or being removed.
 		}
 		leading[sh.Shard] = true
 
 		s := f.shards[sh.Shard]
-		// Start over after a split or a restore. The slot headers in Redis hold the progress.
+		// Start over after a split. The slot headers in Redis hold the progress.
 		first, last := b.Descriptor.First, b.Descriptor.Last
-		if s == nil || s.Timeline != b.Timeline || s.First != first || s.Last != last {
+		if s == nil || s.First != first || s.Last != last {
 			s = &shardFeeder{
-				Cursor:   changelog.Cursor{Timeline: b.Timeline, First: first, Last: last},
+				Cursor:   changelog.Cursor{First: first, Last: last},
 				shard:    sh.Shard,
 				cfg:      &f.cfg,
 				log:      f.log,

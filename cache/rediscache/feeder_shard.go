@@ -55,7 +55,7 @@ type slotState struct {
 func (s *shardFeeder) slot(i int) graph.Slot { return s.First + graph.Slot(i) }
 
 func (s *shardFeeder) headerKey(i int) string {
-	return layout.HeaderKey(layout.InEpoch(s.Timeline, s.cfg.Epoch), s.slot(i))
+	return layout.HeaderKey(layout.NamespaceOf(s.cfg.Cluster, s.cfg.Epoch), s.slot(i))
 }
 
 // sync pushes the changes within the bounds b, which were read after the time start.

@@ -51,7 +51,7 @@ func TestFeederReportsLag(t *testing.T) {
 			t.Errorf("Lag() = %v after Sync, want 0", f.Lag())
 		}
 		m.Apply(graph.Change{Kind: graph.EdgeAdded, List: cachetest.Like(3), Edge: edgelist.Edge{Neighbor: 1}})
-		delete(c.keys, layout.HeaderKey(1, 3))
+		delete(c.keys, layout.HeaderKey(0, 3))
 		time.Sleep(headerCheckInterval)
 		must(t, f.Sync(t.Context()))
 		s := f.Stats()

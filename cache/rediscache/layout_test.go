@@ -57,8 +57,8 @@ func TestKeyRoundTrip(t *testing.T) {
 	}
 	for _, slot := range []graph.Slot{0, 77, graph.NumSlots - 1} {
 		key := layout.HeaderKey(1<<64-1, slot)
-		if timeline, s, ok := layout.ParseHeaderKey(key); !ok || timeline != 1<<64-1 || s != slot {
-			t.Errorf("header key of slot %d parsed as slot %d, timeline %d", slot, s, timeline)
+		if namespace, s, ok := layout.ParseHeaderKey(key); !ok || namespace != 1<<64-1 || s != slot {
+			t.Errorf("header key of slot %d parsed as slot %d, namespace %d", slot, s, namespace)
 		}
 	}
 	for _, key := range []string{
@@ -82,7 +82,7 @@ func TestGoldenLayout(t *testing.T) {
 			header := layout.SlotHeader{Nonce: 1<<layout.NonceBits - 1, Applied: 5}
 			fmt.Fprintf(&out, "%s\n  %x\n", layout.HeaderKey(1<<63, 4095), header.Encode())
 			for _, g := range goldenEntries() {
-				g.entry.At.Position = 258
+				g.entry.At = 258
 				fmt.Fprintf(&out, "%s\n", layout.EntryKey(35, &g.key))
 				text := hex.EncodeToString([]byte(layout.EncodeEntry(&g.entry)))
 				if len(text) > 400 {
@@ -121,7 +121,7 @@ func TestGoldenLayout(t *testing.T) {
 
 func TestEntryRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
-		g.entry.At.Position = 258
+		g.entry.At = 258
 		text := layout.EncodeEntry(&g.entry)
 		e, err := layout.DecodeEntry(g.key.Kind, []byte(text))
 		if err != nil || layout.EncodeEntry(&e) != text {
@@ -156,7 +156,7 @@ func TestNewestEdgesMemoryUsage(t *testing.T) {
 	c := clientOf(t, redistest.Start(t))
 	conn, ctx := newRedisConn(c), context.Background()
 	p := layout.SlotHeader{Nonce: 1<<47 + 1, Applied: 10}
-	must(t, c.Set(ctx, layout.HeaderKey(1<<63, 5), p.Encode(), 0).Err())
+	must(t, c.Set(ctx, layout.HeaderKey(0, 5), p.Encode(), 0).Err())
 	for _, n := range []int{0, 4, 10, 100, 500, 999, 1000} {
 		l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1<<60 + uint64(n)}, Type: 1}
 		w := &cache.NewestEdges{Total: uint64(n)}
@@ -167,17 +167,17 @@ func TestNewestEdgesMemoryUsage(t *testing.T) {
 		key := layout.EntryKey(p.Nonce, &k)
 		r := conn.do(ctx, []call{
 			{
-				scriptFill, []string{layout.HeaderKey(1<<63, 5), key},
+				scriptFill, []string{layout.HeaderKey(0, 5), key},
 				[]string{
 					layout.EncodeNumber(uint64(p.Nonce)),
-					layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: p.Applied}, NewestEdges: w}), "3600000",
+					layout.EncodeEntry(&cache.Entry{At: p.Applied, NewestEdges: w}), "3600000",
 				},
 			},
 		})
 		must(t, r[0].err)
 		filled := c.MemoryUsage(ctx, key).Val()
 		sh := &shardFeeder{
-			Cursor: changelog.Cursor{Timeline: 1 << 63, First: 5, Last: 5},
+			Cursor: changelog.Cursor{First: 5, Last: 5},
 			cfg:    &newFeeder(FeederConfig{}, nil, nil).cfg,
 		}
 		push := sh.pushCall(0, p, p.Applied+1, []graph.Change{

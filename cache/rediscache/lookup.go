@@ -56,10 +56,8 @@ func (l *lookup) fetchAll(ctx context.Context) {
 
 // cutSlot splits off the leading requests that share a slot header.
 func (l *lookup) cutSlot(indexes []int) (group, rest []int) {
-	first := &l.reqs[indexes[0]]
 	n := 1
-	for n < len(indexes) && l.reqs[indexes[n]].Key.Slot == first.Key.Slot &&
-		l.reqs[indexes[n]].Min.Timeline == first.Min.Timeline {
+	for n < len(indexes) && l.reqs[indexes[n]].Key.Slot == l.reqs[indexes[0]].Key.Slot {
 		n++
 	}
 	return indexes[:n], indexes[n:]
@@ -77,7 +75,7 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 		group, rest = l.cutSlot(rest)
 		first := &l.reqs[group[0]]
 		from := len(keys.Keys())
-		keys.AddHeader(layout.InEpoch(first.Min.Timeline, l.t.cfg.Epoch), first.Key.Slot)
+		keys.AddHeader(l.t.namespace(), first.Key.Slot)
 
 		guess := layout.Nonce(l.t.nonces[first.Key.Slot].Load())
 		for _, i := range group {
@@ -140,8 +138,8 @@ func (l *lookup) decodeValue(i int, header layout.SlotHeader, value []byte) outc
 	}
 	// The entry is up to date through header.Applied even if its own position is older, because the
 	// feeder rewrites only the entries that a change affects.
-	e.At = cache.Version{Timeline: w.Min.Timeline, Position: max(e.At.Position, header.Applied)}
-	if !e.At.Covers(w.Min) {
+	e.At = max(e.At, header.Applied)
+	if e.At < w.Min {
 		return stale
 	}
 	l.got[i] = e
@@ -180,8 +178,7 @@ func (l *lookup) loadMissing(ctx context.Context) error {
 // fillable reports whether the entry loaded for request i may be stored.
 func (l *lookup) fillable(i int) bool {
 	e := &l.got[i]
-	return !e.IsZero() && l.outcomes[i] != unavailable && e.At.Timeline == l.reqs[i].Min.Timeline &&
-		e.At.Position <= cache.MaxPosition
+	return !e.IsZero() && l.outcomes[i] != unavailable && e.At <= cache.MaxPosition
 }
 
 // selectLoads returns the indexes of the missing entries to load from storage. It applies the load
@@ -234,7 +231,7 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 		called = append(called, i)
 		calls = append(calls, call{
 			scriptFill,
-			[]string{layout.HeaderKey(layout.InEpoch(w.Min.Timeline, l.t.cfg.Epoch), w.Key.Slot), l.entryKey(i)},
+			[]string{layout.HeaderKey(l.t.namespace(), w.Key.Slot), l.entryKey(i)},
 			[]string{layout.EncodeNumber(uint64(l.nonces[i])), value, millis(l.t.randomTTL())},
 		})
 	}

@@ -139,13 +139,13 @@ func (r *modelRedis) apply(v string, kind byte, ops string, limit, minEdges int)
 	if err != nil {
 		return "", false
 	}
-	a := e.At.Position
+	a := e.At
 	for ; len(ops) > 0; ops = ops[sizes[kind]:] {
 		op := ops[:sizes[kind]]
 		if bigEndian(op) <= a && !r.bugs.reapplyOldChanges {
 			continue
 		}
-		e.At.Position = max(e.At.Position, bigEndian(op))
+		e.At = max(e.At, bigEndian(op))
 		consistent := false
 		switch kind {
 		case 'c':

@@ -88,7 +88,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 				set(l.Vertex, 1, cache.Field(r.IntN(100))),
 			}[r.IntN(3)])
 			if len(applied) > 0 {
-				cachetest.Observe(&tok, applied[0].Slot, cache.Version{Timeline: 1, Position: applied[0].Position})
+				tok.Observe(applied[0].Slot, applied[0].Position)
 			}
 		}
 		q := cachetest.Query{
@@ -114,7 +114,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			return
 		}
 		for _, p := range got.Seen {
-			cachetest.Observe(&tok, p.Slot, cache.Version{Timeline: got.Timeline, Position: p.Position})
+			tok.Observe(p.Slot, p.Position)
 		}
 	}
 }
@@ -215,7 +215,7 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 	o.t.Helper()
 	poll.UntilSuccess(o.t, "the feeder catches up", func() error {
 		for slot := range graph.Slot(16) {
-			v, err := admin.Get(ctx, layout.HeaderKey(1, slot)).Bytes()
+			v, err := admin.Get(ctx, layout.HeaderKey(0, slot)).Bytes()
 			if err != nil {
 				return err
 			}

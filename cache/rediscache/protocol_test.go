@@ -34,7 +34,6 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":    func(f *simFaults) { f.storage.SplitResetsPosition = true },
-		"restore starts a timeline":      func(f *simFaults) { f.storage.RestoreKeepsTimeline = true },
 		"leaders are polled":             func(f *simFaults) { f.noPolls = true },
 		"polls are linearizable":         func(f *simFaults) { f.unconfirmed = true },
 		"memory tier checks positions":   func(f *simFaults) { f.naiveMemory = true },

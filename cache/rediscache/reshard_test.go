@@ -117,7 +117,7 @@ func TestReshardingUnderChanges(t *testing.T) {
 				must(t, round())
 			}
 			before := w.feeder.shards[1].slots[5].header
-			m := startMigration(t, cl, layout.HeaderKey(1, 5))
+			m := startMigration(t, cl, layout.HeaderKey(0, 5))
 			m.move(first)
 			faults := 0
 			for neighbor := range uint64(4) {
@@ -143,12 +143,12 @@ func TestReshardingUnderChanges(t *testing.T) {
 func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
 	w.t.Helper()
 	ctx, last := context.Background(), w.m.Last(slot)
-	v, err := c.Get(ctx, layout.HeaderKey(last.Timeline, slot)).Bytes()
+	v, err := c.Get(ctx, layout.HeaderKey(0, slot)).Bytes()
 	must(w.t, err)
 	p, err := layout.DecodeHeader(v)
 	must(w.t, err)
-	if p.Applied < last.Position {
-		w.t.Errorf("slot %d is at position %d, want %d", slot, p.Applied, last.Position)
+	if p.Applied < last {
+		w.t.Errorf("slot %d is at position %d, want %d", slot, p.Applied, last)
 	}
 	for id := uint64(slot); id < 200; id += uint64(w.m.Slots) {
 		k := cache.CountsKey(slot, cachetest.Like(id).Vertex)

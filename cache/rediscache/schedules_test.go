@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"math"
-	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -148,16 +147,6 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(cachetest.Like(3))
 		}, func(f *simFaults) { f.storage.SplitResetsPosition = true }},
-		"restore": {func(w *scenario) {
-			b := w.m.Backup()
-			w.m.Apply(cachetest.Add(l, 1, 1))
-			w.feed()
-			w.checkAllReads(l)
-			w.m.Restore(b, rand.New(rand.NewPCG(1, 1)))
-			w.m.Apply(cachetest.Add(l, 2, 1), cachetest.Add(l, 3, 1))
-			w.feed()
-			w.checkAllReads(l)
-		}, func(f *simFaults) { f.storage.RestoreKeepsTimeline = true }},
 		"token is newer than an idle list": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
@@ -165,7 +154,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(cachetest.Like(5), 1, 1)) // This list is in the same slot as l.
 			w.feed()
 			var tok graph.Token
-			cachetest.Observe(&tok, 1, w.m.Last(1))
+			tok.Observe(1, w.m.Last(1))
 			if w.hits(func() {
 				w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, tok)
 			}) == 0 {
@@ -293,7 +282,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
-			delete(w.redis.keys, layout.HeaderKey(1, 1))
+			delete(w.redis.keys, layout.HeaderKey(0, 1))
 			w.m.Apply(cachetest.Add(l, 2, 2))
 			w.m.Trim(0)
 			w.feed()
@@ -304,7 +293,7 @@ func TestCounterexamples(t *testing.T) {
 			in.Dir = graph.In
 			w.feed()
 			w.checkAllReads(in)
-			tok := graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 3, Position: 1, Dst: 1}}}
+			tok := graph.Token{Pending: []graph.PendingInverse{{Src: 3, Position: 1, Dst: 1}}}
 			if w.hits(func() {
 				w.checkRead(cachetest.Query{
 					Kind: cachetest.CountEdges, List: in, Page: cache.PageQuery{}.AllTime(),
@@ -366,7 +355,7 @@ func TestCounterexamples(t *testing.T) {
 		}, nil},
 		"counts entry predates a metric": {func(w *scenario) {
 			w.checkAllReads(l)
-			if _, ok := w.redis.keys[layout.HeaderKey(1, 1)]; !ok {
+			if _, ok := w.redis.keys[layout.HeaderKey(0, 1)]; !ok {
 				w.t.Fatal("slot header is missing")
 			}
 			storageReads := w.reads(func() {
@@ -476,20 +465,20 @@ func (c *partialOutageConn) do(ctx context.Context, calls []call) []reply {
 func TestInvalidateSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, l := newScenario(t, simFaults{}), cachetest.Like(1)
-		must(t, w.tier.InvalidateSlot(t.Context(), 1, 3))
+		must(t, w.tier.InvalidateSlot(t.Context(), 3))
 		w.m.Apply(cachetest.Add(l, 1, 1))
 		w.feed()
 		w.checkAllReads(l)
-		before := w.redis.keys[layout.HeaderKey(1, 1)]
+		before := w.redis.keys[layout.HeaderKey(0, 1)]
 		for k := range maps.Clone(w.redis.keys) { // Overwrite the counts entries with wrong values.
 			if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindCounts {
 				w.redis.keys[k] = layout.EncodeEntry(&cache.Entry{
-					At: cache.Version{Position: 1}, Counts: cache.NewCounts(make([]cache.Field, 12)...),
+					At: 1, Counts: cache.NewCounts(make([]cache.Field, 12)...),
 				})
 			}
 		}
-		must(t, w.tier.InvalidateSlot(t.Context(), 1, 1))
-		if after := w.redis.keys[layout.HeaderKey(1, 1)]; after == before || after[8:] != before[8:] {
+		must(t, w.tier.InvalidateSlot(t.Context(), 1))
+		if after := w.redis.keys[layout.HeaderKey(0, 1)]; after == before || after[8:] != before[8:] {
 			t.Errorf("header went from %x to %x, want a new nonce at the same position", before, after)
 		}
 		w.checkAllReads(l)
@@ -505,12 +494,12 @@ func TestInvalidateSlot(t *testing.T) {
 func TestHugePositionsAreNotCached(t *testing.T) {
 	c, far := newModelRedis(), graph.Position(math.MaxUint64/4)
 	l := cachetest.Like(1)
-	tier := newTier(testTierConfig(), c, fixedSource(cache.Version{Timeline: 1, Position: far}))
-	c.keys[layout.HeaderKey(1, 1)] = layout.SlotHeader{Nonce: 3, Applied: 5}.Encode()
+	tier := newTier(testTierConfig(), c, fixedSource(far))
+	c.keys[layout.HeaderKey(0, 1)] = layout.SlotHeader{Nonce: 3, Applied: 5}.Encode()
 	for range 3 {
 		got := make([]cache.Entry, 1)
 		must(t, tier.Load(t.Context(), []cache.Request{
-			{Key: cache.NewestEdgesKey(1, l), Min: cache.Version{Timeline: 1, Position: far}},
+			{Key: cache.NewestEdgesKey(1, l), Min: far},
 		}, got))
 		time.Sleep(2 * time.Millisecond)
 	}
@@ -519,11 +508,11 @@ func TestHugePositionsAreNotCached(t *testing.T) {
 	}
 }
 
-type fixedSource cache.Version
+type fixedSource graph.Position
 
 func (s fixedSource) Load(_ context.Context, reqs []cache.Request, got []cache.Entry) error {
 	for i := range reqs {
-		got[i] = cache.Entry{At: cache.Version(s), NewestEdges: &cache.NewestEdges{}}
+		got[i] = cache.Entry{At: graph.Position(s), NewestEdges: &cache.NewestEdges{}}
 	}
 	return nil
 }

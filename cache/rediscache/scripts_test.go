@@ -58,7 +58,7 @@ func (s *callGenerator) change() graph.Change {
 
 // entry returns a random entry at or shortly after the last change.
 func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
-	e := cache.Entry{At: cache.Version{Position: s.at + 2 - min(s.at, graph.Position(s.r.Uint64N(3)))}}
+	e := cache.Entry{At: s.at + 2 - min(s.at, graph.Position(s.r.Uint64N(3)))}
 	switch kind {
 	case cache.KindCounts:
 		e.Counts = cache.NewCounts()
@@ -99,7 +99,7 @@ func (s *callGenerator) key() cache.Key {
 
 // next returns a random call, given the slot's current header.
 func (s *callGenerator) next(now []byte) call {
-	hdrKey := layout.HeaderKey(1, s.slot)
+	hdrKey := layout.HeaderKey(0, s.slot)
 	p, _ := layout.DecodeHeader(now)
 	switch n := s.r.IntN(20); {
 	case n == 0:
@@ -128,7 +128,7 @@ func (s *callGenerator) next(now []byte) call {
 		from = p.Applied
 	}
 	sh := &shardFeeder{
-		Cursor: changelog.Cursor{Timeline: 1, First: s.slot, Last: s.slot},
+		Cursor: changelog.Cursor{First: s.slot, Last: s.slot},
 		cfg:    &newFeeder(FeederConfig{MaxListEdges: 6, MinListEdges: 3}, nil, nil).cfg,
 	}
 	return sh.pushCall(0, layout.SlotHeader{Nonce: p.Nonce, Applied: from}, s.at+graph.Position(s.r.Uint64N(2)), cs)
@@ -160,7 +160,7 @@ func TestScriptsMatchModel(t *testing.T) {
 		model := newModelRedis()
 		s := &callGenerator{r: rand.New(rand.NewPCG(seed, 1)), slot: 77, gens: [2]layout.Nonce{1<<47 + 5, 9}, at: 10}
 		for step := range 300 {
-			call := s.next(model.get(layout.HeaderKey(1, s.slot)).values[0])
+			call := s.next(model.get(layout.HeaderKey(0, s.slot)).values[0])
 			before := dump(t, c)
 			got, want := real.do(ctx, []call1{call})[0], model.do(ctx, []call1{call})[0]
 			must(t, got.err)
@@ -213,9 +213,9 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 	c := clientOf(t, redistest.Start(t))
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p := layout.SlotHeader{Nonce: 3, Applied: 10}
-	must(t, c.Set(ctx, layout.HeaderKey(1, 5), p.Encode(), 0).Err())
+	must(t, c.Set(ctx, layout.HeaderKey(0, 5), p.Encode(), 0).Err())
 	sh := &shardFeeder{
-		Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
+		Cursor: changelog.Cursor{First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
 	}
 	for _, foreign := range []string{
 		"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02" + string(make([]byte, 23)),
@@ -235,13 +235,13 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 			scriptFill, []string{call.keys[0], call.keys[1]},
 			[]string{
 				layout.EncodeNumber(3),
-				layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: 1 << 52}, Counts: &cache.Counts{}}), "1000",
+				layout.EncodeEntry(&cache.Entry{At: 1 << 52, Counts: &cache.Counts{}}), "1000",
 			},
 		}
 		if r := conn.do(ctx, []call1{fill})[0]; r.err != nil {
 			t.Errorf("%q: FILL: %v", foreign, r.err)
 		}
-		must(t, c.Set(ctx, layout.HeaderKey(1, 5), p.Encode(), 0).Err())
+		must(t, c.Set(ctx, layout.HeaderKey(0, 5), p.Encode(), 0).Err())
 	}
 }
 
@@ -253,9 +253,9 @@ func TestScriptsAreReloaded(t *testing.T) {
 		must(t, c.ScriptFlush(ctx).Err())
 		header := layout.SlotHeader{Nonce: 3, Applied: graph.Position(i)}
 		calls := []call{
-			{scriptInit, []string{layout.HeaderKey(1, 5)}, []string{header.Encode()}},
+			{scriptInit, []string{layout.HeaderKey(0, 5)}, []string{header.Encode()}},
 			{scriptInit, []string{fmt.Sprint("x", i)}, []string{"1"}},
-			{keys: []string{layout.HeaderKey(1, 5)}},
+			{keys: []string{layout.HeaderKey(0, 5)}},
 		}
 		for j, r := range conn.do(ctx, calls) {
 			if r.err != nil {
@@ -272,18 +272,18 @@ func TestPushKeepsTTL(t *testing.T) {
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := layout.SlotHeader{Nonce: 3, Applied: 10}, cache.NewestEdgesKey(5, l)
 	sh := &shardFeeder{
-		Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
+		Cursor: changelog.Cursor{First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
 	}
 	push := sh.pushCall(0, p, 11, []graph.Change{
 		{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}},
 	})
 	for _, call := range []call{
-		{scriptInit, []string{layout.HeaderKey(1, 5)}, []string{p.Encode()}},
+		{scriptInit, []string{layout.HeaderKey(0, 5)}, []string{p.Encode()}},
 		{
-			scriptFill, []string{layout.HeaderKey(1, 5), layout.EntryKey(3, &k)},
+			scriptFill, []string{layout.HeaderKey(0, 5), layout.EntryKey(3, &k)},
 			[]string{
 				layout.EncodeNumber(3),
-				layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: 10}, NewestEdges: &cache.NewestEdges{}}),
+				layout.EncodeEntry(&cache.Entry{At: 10, NewestEdges: &cache.NewestEdges{}}),
 				"60000",
 			},
 		},
@@ -298,7 +298,7 @@ func TestPushKeepsTTL(t *testing.T) {
 	if ttl := c.PTTL(ctx, layout.EntryKey(3, &k)).Val(); ttl <= 0 || ttl > time.Minute {
 		t.Errorf("cached list TTL = %v, want up to 1m", ttl)
 	}
-	if ttl := c.PTTL(ctx, layout.HeaderKey(1, 5)).Val(); ttl != -1 {
+	if ttl := c.PTTL(ctx, layout.HeaderKey(0, 5)).Val(); ttl != -1 {
 		t.Errorf("header TTL = %v, want none", ttl)
 	}
 }

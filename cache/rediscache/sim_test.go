@@ -33,7 +33,6 @@ type simFaults struct {
 	failover      bool // a Redis failover loses up to ten writes; the old master stays reachable
 	split, trim   bool
 	oldLeader     bool // a deposed leader keeps feeding Redis
-	restore       bool
 	groupCommit   bool
 	slowLoads     bool // loaded entries take long to reach the gateway
 	countsWriters bool // writers update counts entries directly
@@ -52,7 +51,7 @@ type simFaults struct {
 func allFaults() simFaults {
 	return simFaults{
 		lose: true, repeat: true, evict: true, flush: true, failover: true, split: true, trim: true, oldLeader: true,
-		restore: true, groupCommit: true,
+		groupCommit: true,
 	}
 }
 
@@ -82,8 +81,7 @@ type sim struct {
 	gateways []*gateway
 	feeders  []*simFeeder
 	old      *cachetest.Model // state of the deposed leader
-	backup   *cachetest.Backup
-	tokens   []graph.Token // one per client session
+	tokens   []graph.Token    // one per client session
 
 	mu        sync.Mutex
 	messages  []*message
@@ -308,14 +306,14 @@ func (st *simStorage) Read(
 }
 
 func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
-	at, heads := make([]cache.Version, len(slots)), make([]graph.Position, len(slots))
+	at, heads := make([]graph.Position, len(slots)), make([]graph.Position, len(slots))
 	err := st.s.call(ctx, st.name+" poll", func() {
 		m := st.s.m
 		if st.s.old != nil && st.s.faults.unconfirmed && st.s.r.IntN(2) == 0 {
 			m = st.s.old
 		}
 		for i, slot := range slots {
-			_ = m.Poll(ctx, []graph.Slot{slot}, func(_ graph.Slot, last cache.Version, head graph.Position) {
+			_ = m.Poll(ctx, []graph.Slot{slot}, func(_ graph.Slot, last graph.Position, head graph.Position) {
 				at[i], heads[i] = last, head
 			})
 			if st.s.faults.noPolls {
@@ -508,11 +506,10 @@ func (s *sim) writeCounts(ctx context.Context, c *graph.Change) {
 		return
 	}
 	g := s.gateways[0]
-	at := s.m.Last(c.Slot)
 	guess := layout.Nonce(g.tier.nonces[c.Slot].Load())
 	key := cache.CountsKey(c.Slot, c.List.Vertex)
 	s.send(g.name+" counts entry", nil, []func(){func() {
-		r := s.nodes[nodeOf(layout.HeaderKey(at.Timeline, c.Slot), len(s.nodes))].master
+		r := s.nodes[nodeOf(layout.HeaderKey(0, c.Slot), len(s.nodes))].master
 		name := layout.EntryKey(guess, &key)
 		if v, ok := r.keys[name]; ok {
 			if v, ok = r.apply(v, 'c', string(appendCountsOp(nil, c)), 3, 1); ok {
@@ -556,13 +553,7 @@ func (s *sim) read(ctx context.Context) {
 	s.spawn(func() {
 		results := make([]cachetest.Result, 1)
 		tok, err := g.reader.Read(ctx, cachetest.Options{Token: k.Token}, []cachetest.Query{k.Query}, results)
-		switch {
-		case errors.Is(err, cachetest.ErrOldTimeline):
-			if session < len(s.tokens) {
-				s.see(session, graph.Token{}, true)
-			}
-			return
-		case err != nil:
+		if err != nil {
 			return
 		}
 		s.logf("%s: %+v -> %+v with %+v", g.name, k, results[0], tok)
@@ -570,20 +561,17 @@ func (s *sim) read(ctx context.Context) {
 			s.fail(fmt.Errorf("%s: %w", g.name, err))
 		}
 		if session < len(s.tokens) {
-			s.see(session, tok, false)
+			s.see(session, tok)
 		}
 	})
 }
 
-func (s *sim) see(session int, tok graph.Token, reset bool) {
+func (s *sim) see(session int, tok graph.Token) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := &s.tokens[session]
-	if reset {
-		*t = graph.Token{}
-	}
 	for _, p := range tok.Seen {
-		cachetest.Observe(t, p.Slot, cache.Version{Timeline: tok.Timeline, Position: p.Position})
+		t.Observe(p.Slot, p.Position)
 	}
 }
 
@@ -640,35 +628,6 @@ func (s *sim) injectFault() {
 		s.logf("old leader")
 		s.old = s.m.StaleLeader()
 		s.addFeeder(s.old)
-	case n == 7 && s.faults.restore:
-		if s.backup == nil {
-			s.logf("backup")
-			b := s.m.Backup()
-			s.backup = &b
-			return
-		}
-		s.logf("restore")
-		s.m.Restore(*s.backup, s.r)
-		s.backup = nil
-	}
-}
-
-// failover promotes a replica that lacks some recent writes. Some clients keep using the old
-// master.
-func (s *sim) failover(node *simNode) {
-	n := slices.Index(s.nodes, node)
-	lost := 1 + s.r.IntN(len(node.history))
-	s.logf("failover of node %d loses %d writes", n, lost)
-	node.oldMaster = node.master
-	node.master = newModelRedis()
-	node.master.bugs = s.faults.redis
-	node.master.keys = maps.Clone(node.history[len(node.history)-lost])
-	node.history = nil
-	for _, g := range s.gateways {
-		g.conn.usesOldMaster[n] = s.r.IntN(2) == 0
-	}
-	for _, f := range s.feeders {
-		f.conn.usesOldMaster[n] = s.r.IntN(4) == 0
 	}
 }
 
@@ -677,7 +636,7 @@ func (s *sim) compare() error {
 	for _, node := range s.nodes {
 		for slot := range graph.Slot(3) {
 			last := s.m.Last(slot)
-			v, ok := node.master.keys[layout.HeaderKey(last.Timeline, slot)]
+			v, ok := node.master.keys[layout.HeaderKey(0, slot)]
 			if !ok {
 				continue
 			}
@@ -690,7 +649,7 @@ func (s *sim) compare() error {
 				if !ok {
 					continue
 				}
-				if err := s.compareEntry(&k, v, uint64(p.Applied), last.Position); err != nil {
+				if err := s.compareEntry(&k, v, uint64(p.Applied), last); err != nil {
 					return fmt.Errorf("final state of %v: %w", k, err)
 				}
 			}
@@ -718,7 +677,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position
 	if err != nil {
 		return err
 	}
-	if max(e.At.Position, graph.Position(h)) < last {
+	if max(e.At, graph.Position(h)) < last {
 		return nil // Readers would reject this entry as stale.
 	}
 	want := s.m.Entry(k)
@@ -732,7 +691,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position
 		}
 		want.NewestEdges.Cutoff = w.Cutoff
 	}
-	e.At, want.At = cache.Version{}, cache.Version{}
+	e.At, want.At = 0, 0
 	if w := e.NewestEdges; w != nil && w.Complete() {
 		want.NewestEdges.Cutoff = w.Cutoff
 	}

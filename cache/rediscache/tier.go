@@ -16,8 +16,9 @@ import (
 
 // TierConfig configures a Tier.
 type TierConfig struct {
-	// Epoch is the epoch of this node. Each epoch has its own keys.
-	Epoch epoch.Epoch
+	// Cluster and Epoch are those of this node. Each cluster and each of its epochs has its own keys.
+	Cluster graph.ClusterTag
+	Epoch   epoch.Epoch
 	// TTL is the average time to live of entries. It only reclaims memory and does not affect
 	// consistency. The default is 1 hour.
 	TTL time.Duration
@@ -175,13 +176,15 @@ func (t *Tier) randomTTL() time.Duration {
 // invalidateTimeout is much longer than the read timeout, to allow time to establish a connection.
 const invalidateTimeout = 5 * time.Second
 
+func (t *Tier) namespace() layout.Namespace { return layout.NamespaceOf(t.cfg.Cluster, t.cfg.Epoch) }
+
 // InvalidateSlot invalidates all entries of a slot by changing the nonce used to build
 // their Redis keys. It does nothing if Redis has no header for the slot.
-func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot graph.Slot) error {
+func (t *Tier) InvalidateSlot(ctx context.Context, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
 
-	key := layout.HeaderKey(layout.InEpoch(timeline, t.cfg.Epoch), slot)
+	key := layout.HeaderKey(t.namespace(), slot)
 	c := t.conn
 	if shared, ok := c.(*sharedConn); ok {
 		c = shared.conn // A shared pipeline has the short timeout of reads.

@@ -117,7 +117,7 @@ func TestCallsPerPage(t *testing.T) {
 			t.Errorf("%s: got %v round trips, MGETs and scripts, want %v", step.desc, c.counts, want)
 		}
 		for i := range got {
-			if stored := m.Entry(&reqs[i].Key); !got[i].At.Covers(reqs[i].Min) || got[i].Verify(&stored) != nil {
+			if stored := m.Entry(&reqs[i].Key); got[i].At < reqs[i].Min || got[i].Verify(&stored) != nil {
 				t.Errorf("%s: counts entry %d is %+v, want %+v", step.desc, i, got[i], stored)
 			}
 		}

@@ -2,7 +2,8 @@ package conformance
 
 import (
 	"context"
-	"errors"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -11,7 +12,7 @@ import (
 	"github.com/lianadb/liana/cmd/conformance/protocol"
 	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/proto/clients/go/client"
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 var cookieSafe = regexp.MustCompile(`^[A-Za-z0-9._~-]+$`)
@@ -141,49 +142,55 @@ func testDamagedToken(sc *scenario) {
 	})
 }
 
-// After a restore, sessions continue with the restored data, and watches end with a typed error.
-func testRestore(sc *scenario) {
+// A new cluster takes over the address, as after a restore. Sessions continue, and watches end with a typed error.
+func testNewCluster(sc *scenario) {
 	type state struct {
 		reader, writer actor
 		token          string
 		watch          *watch
 	}
-	states, backups := make([]state, len(sc.actors)), sc.t.TempDir()
-	sc.each(func(a actor) { a.call(a.edge("add", 1, "like", 1)) })
-	sc.cluster.CLI(sc.t, "backup", "create", backups)
+	states := make([]state, len(sc.actors))
+
+	schemaFile := filepath.Join(sc.t.TempDir(), "schema.yaml")
+	if err := os.WriteFile(schemaFile, []byte(schema()), 0o600); err != nil {
+		sc.t.Fatal(err)
+	}
+	node := clustertest.StartNode(sc.t, "--schema", schemaFile)
 	sc.each(func(a actor) {
+		a = a.connectTo(node.Addr)
 		s := &states[a.index]
 		s.reader, s.writer, s.watch = a.resume(""), a.resume(""), a.watch(false)
 		s.reader.call(a.edge("add", 1, "like", 2))
 		s.writer.call(a.incr(1))
 		s.token = s.reader.token()
 	})
-	sc.cluster.CLI(sc.t, "restore", backups, "--yes")
+
+	node.Kill()
+	if err := os.RemoveAll(node.Dir); err != nil {
+		sc.t.Fatal(err)
+	}
+	node.Restart(sc.t)
+
 	sc.each(func(a actor) {
 		s := states[a.index]
-		// This call bypasses the session, to show that the clients really meet the error.
-		_, err := pb.NewCountersClient(sc.cluster.Client.Conn()).Get(sc.t.Context(), &pb.GetCounterRequest{
-			Counter: &pb.CounterRef{Key: "any"}, Consistency: &pb.Consistency{Token: s.token},
-		})
-		if !errors.Is(err, client.ErrOldTimeline) {
-			a.fatalf("a read with a token from before the restore returned %v, want OLD_TIMELINE", err)
-		}
-		restored := response{Counts: []string{"1", "0"}, Exists: []bool{true, false}, Metrics: []string{"0", "0"}}
-		concurrently(4, func(int) { s.reader.want(a.feed(1, 1, 2), restored) })
-		a.resume(s.token).want(request{Op: "list", Vertex: a.user(1), Type: "like"}, response{IDs: []string{a.id(1)}})
+		empty := response{Counts: []string{"0"}, Exists: []bool{false}, Metrics: []string{"0"}}
+		concurrently(4, func(int) { s.reader.want(a.feed(1, 2), empty) })
+		s.reader.resume(s.token).want(a.feed(1, 2), empty)
+
 		s.writer.want(a.incr(1), response{Value: "1"})
 		s.writer.want(a.views(1), response{Value: "1"})
 		s.reader.want(a.edge("add", 1, "like", 2), response{Changed: true})
 		if parts := strings.Split(s.reader.token(), "."); slices.Contains(parts, s.token) {
-			a.fatalf("the session still has its token from before the restore")
+			a.fatalf("the session still has its token of the old cluster")
 		}
+
 		var ended *protocol.Error
 		a.eventually("the watch ends", func() bool {
 			_, ended = s.watch.state()
 			return ended != nil
 		})
-		if ended.Kind != "old_timeline" {
-			a.fatalf("the watch ended with %v, want the kind old_timeline", ended)
+		if ended.Kind != "wrong_cluster" {
+			a.fatalf("the watch ended with %v, want the kind wrong_cluster", ended)
 		}
 	})
 }

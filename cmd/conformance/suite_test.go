@@ -75,6 +75,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "JobOfList", testJobOfList)
 		s.run(t, "SlowElection", testSlowElection)
 		s.run(t, "ShardDownRetry", testShardDownRetry)
+		s.run(t, "NewCluster", testNewCluster)
 	})
 	t.Run("Plain", func(t *testing.T) {
 		traces := startCollector(t)
@@ -110,7 +111,6 @@ func TestClients(t *testing.T) {
 		s.run(t, "PausedNode", testPausedNode)
 		s.run(t, "BehindNginx", testBehindNginx)
 		s.run(t, "WaitingLimit", testWaitingLimit)
-		s.run(t, "Restore", testRestore)
 	})
 	// This scenario mostly waits, so it runs together with the next ones. It needs other client names.
 	var balanced sync.WaitGroup

@@ -19,9 +19,8 @@ type ScanFunc func(ctx context.Context, shard uint32, span kv.Span, fn func(key,
 // A Lookup reads the data of single vertices from a backup, without loading the backup. It is safe for
 // concurrent use.
 type Lookup struct {
-	// Schema and Timeline are those of the cluster at the time of the backup.
-	Schema   *graph.Schema
-	Timeline graph.Timeline
+	// Schema is that of the cluster at the time of the backup.
+	Schema *graph.Schema
 
 	scan   ScanFunc
 	shards [graph.NumSlots]*Shard
@@ -52,7 +51,7 @@ func NewLookup(ctx context.Context, shards []Shard, scan ScanFunc) (*Lookup, err
 		}
 	}
 
-	id := shards[0].ID // All shards of a backup have the same schema and timeline.
+	id := shards[0].ID // All shards of a backup have the same schema.
 	row, err := l.get(ctx, id, codec.AppendLocalKey(nil, id, codec.LocalSchema))
 	if err != nil {
 		return nil, err
@@ -60,16 +59,6 @@ func NewLookup(ctx context.Context, shards []Shard, scan ScanFunc) (*Lookup, err
 	if l.Schema, err = graph.DecodeSchema(row); err != nil {
 		return nil, kv.Corruptionf("%w", err)
 	}
-
-	row, err = l.get(ctx, id, codec.AppendLocalKey(nil, id, codec.LocalMeta))
-	if err != nil {
-		return nil, err
-	}
-	meta, err := codec.DecodeMeta(row)
-	if err != nil {
-		return nil, err
-	}
-	l.Timeline = meta.Timeline
 	return l, nil
 }
 

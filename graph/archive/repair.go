@@ -23,7 +23,7 @@ func (a *Archive) Repair(ctx context.Context, report *check.Report) error {
 	for id, r := range n.replicas { // any order: keeps the newest of each
 		v := r.machine.Views().Peek()
 		if meta == nil {
-			meta = graph.NewMetadata(v.Timeline, v.Owners, nil, time.Now)
+			meta = graph.NewMetadata(v.Owners, nil, time.Now)
 		}
 		meta.ObserveOwners(v.Owners)
 		meta.ObserveSchema(v.Schema)

@@ -148,7 +148,7 @@ func (r *replayer) setSchema(encoded []byte) error {
 	}
 	r.schema = s
 	return r.forEachShard(func(_ uint32, replica *replica) error {
-		_, err := r.apply(replica, codec.EncodeInit(0, s, 1)) // An initialized shard uses only the schema.
+		_, err := r.apply(replica, codec.EncodeInit(s, 1)) // An initialized shard uses only the schema.
 		return err
 	})
 }

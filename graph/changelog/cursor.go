@@ -2,21 +2,19 @@
 // change archive.
 //
 // A reader fetches a [Batch] with [Read] and passes it to its [Cursor], which returns each change
-// once and in order. The cursor never skips a change silently. Three events can interrupt a log:
+// once and in order. The cursor never skips a change silently. Two events can interrupt a log:
 //
-//   - A restore reuses positions in a new timeline. The cursor returns [ErrRestored].
 //   - Retention limits, a bulk load or a recovery remove unread changes. The cursor returns a
 //     [graph.TrimmedError].
 //   - A split moves slots to a new shard, whose log continues the parent's positions. The
 //     cursor returns [ErrSplit]. A cursor refers to slots instead of a shard, so it remains valid:
 //     [Cursor.Divide] and [Cursor.Locate] find the logs in which it continues.
 //
-// Each reader stores its cursor in its own way, and decides how to recover from the first two.
+// Each reader stores its cursor in its own way, and decides how to recover from a trimmed log.
 package changelog
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"sort"
 
@@ -24,12 +22,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
-var (
-	// ErrRestored means that a cursor's position belongs to another timeline.
-	ErrRestored = fmt.Errorf("the change log ended because a backup was restored: %w", graph.ErrOldTimeline)
-	// ErrSplit means that a shard no longer owns all slots of a cursor.
-	ErrSplit = errors.New("a split has moved slots to another shard")
-)
+// ErrSplit means that a shard no longer owns all slots of a cursor.
+var ErrSplit = errors.New("a split has moved slots to another shard")
 
 // NoEnd is the end of a log that is still receiving the changes of a cursor's slots.
 const NoEnd = math.MaxUint64
@@ -37,7 +31,6 @@ const NoEnd = math.MaxUint64
 // Cursor records that the changes of the slots [First, Last] have been read up to the position
 // After.
 type Cursor struct {
-	Timeline    graph.Timeline
 	First, Last graph.Slot
 	After       graph.Position
 }
@@ -45,20 +38,16 @@ type Cursor struct {
 // Covers reports whether the slot is in the cursor's range.
 func (c *Cursor) Covers(s graph.Slot) bool { return s >= c.First && s <= c.Last }
 
-// Check returns ErrRestored or a *graph.TrimmedError unless the log that b comes from can continue
-// at the cursor.
+// Check returns a *graph.TrimmedError unless the log that b comes from can continue at the cursor.
 func (c *Cursor) Check(b *Batch) error {
-	switch {
-	case b.Timeline != c.Timeline:
-		return ErrRestored
-	case b.Trimmed > c.After:
+	if b.Trimmed > c.After {
 		return &graph.TrimmedError{Shard: b.Shard, Requested: c.After, Oldest: b.Trimmed}
 	}
 	return nil
 }
 
 // PrecedesRecovery reports whether the shard that b comes from has been recovered since it was at the cursor's
-// position. The reader may then have seen changes that the shard has lost. The timelines must be equal.
+// position. The reader may then have seen changes that the shard has lost.
 func (c *Cursor) PrecedesRecovery(b *Batch) bool {
 	return c.After/codec.RecoveryGap < b.Through/codec.RecoveryGap
 }
@@ -71,7 +60,7 @@ func (c *Cursor) PrecedesRecovery(b *Batch) bool {
 // pass positions that the new owner uses too. After an error, the cursor has not moved.
 func (c *Cursor) Advance(b *Batch, end graph.Position) (from, to int, err error) {
 	own := b.Owners.OfShard(b.Shard)
-	if end == NoEnd && b.Timeline == c.Timeline && !(own.Owns(c.First) && own.Owns(c.Last)) {
+	if end == NoEnd && !(own.Owns(c.First) && own.Owns(c.Last)) {
 		return 0, 0, ErrSplit
 	}
 	if err := c.Check(b); err != nil {

@@ -100,12 +100,11 @@ func TestCursorDoesNotSkipChanges(t *testing.T) {
 		rows graph.ChangeRows
 		want error
 	}{
-		{graph.ChangeRows{Timeline: 2, Owners: half, Trimmed: 6, Through: 9}, ErrRestored},
-		{graph.ChangeRows{Timeline: 1, Owners: half, Trimmed: 6, Through: 9}, ErrSplit},
-		{graph.ChangeRows{Timeline: 1, Owners: whole, Trimmed: 6, Through: 9}, graph.ErrTrimmed},
-		{graph.ChangeRows{Timeline: 1, Owners: whole, Through: 3}, nil}, // The replica lags behind.
+		{graph.ChangeRows{Owners: half, Trimmed: 6, Through: 9}, ErrSplit},
+		{graph.ChangeRows{Owners: whole, Trimmed: 6, Through: 9}, graph.ErrTrimmed},
+		{graph.ChangeRows{Owners: whole, Through: 3}, nil}, // The replica lags behind.
 	} {
-		c := Cursor{Timeline: 1, Last: graph.NumSlots - 1, After: 5}
+		c := Cursor{Last: graph.NumSlots - 1, After: 5}
 		if _, _, err := c.Advance(&Batch{ChangeRows: test.rows}, NoEnd); !errors.Is(err, test.want) || c.After != 5 {
 			t.Errorf("%+v: got %v at position %d, want %v at 5", test.rows, err, c.After, test.want)
 		}

@@ -32,7 +32,7 @@ type Round struct {
 	Cursors []Cursor
 	// Time is a commit time in Unix microseconds.
 	Time int64
-	// Gap reports that Begin has moved a cursor past changes that are no longer available.
+	// Gap reports that the round had no cursors, or that Begin has moved one past changes that are no longer available.
 	Gap bool
 
 	source Source
@@ -43,7 +43,8 @@ type Round struct {
 // NewRound returns a round that continues at the cursors. Without cursors, it starts at the oldest retained
 // changes. owners may be out of date.
 func NewRound(source Source, owners graph.Owners, cursors []Cursor) (*Round, error) {
-	if len(cursors) == 0 {
+	isFirst := len(cursors) == 0
+	if isFirst {
 		cursors = []Cursor{{Last: graph.NumSlots - 1}}
 	}
 	next := graph.Slot(0)
@@ -55,7 +56,7 @@ func NewRound(source Source, owners graph.Owners, cursors []Cursor) (*Round, err
 		}
 		next = c.Last + 1
 	}
-	return &Round{Cursors: cursors, source: source, owners: owners}, nil
+	return &Round{Cursors: cursors, Gap: isFirst, source: source, owners: owners}, nil
 }
 
 // Begin waits for the given delay, or until a shard has a large backlog. It then sets Time and Gap.
@@ -130,8 +131,7 @@ func (r *Round) locate(c *Cursor) (shard uint32, end graph.Position, err error) 
 // skipGap moves c to the oldest retained change if it cannot continue. The archive then covers as many
 // backups as possible.
 func (r *Round) skipGap(c *Cursor) error {
-	if head := r.head(c); c.Timeline != head.Timeline || c.After > head.Through {
-		c.Timeline = head.Timeline
+	if c.After > r.head(c).Through {
 		c.After = 0
 		r.Gap = true
 	}

@@ -22,7 +22,7 @@ type splitLogs struct {
 const splitBase = 4
 
 func (l *splitLogs) source(_ context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
-	out := graph.ChangeRows{Timeline: 7, Trimmed: l.trimmed[req.Shard], Through: req.After, Owners: graph.Owners{
+	out := graph.ChangeRows{Trimmed: l.trimmed[req.Shard], Through: req.After, Owners: graph.Owners{
 		{Last: 2047, Version: 1}, {First: 2048, Last: 4095, Shard: 1, Version: 1},
 	}}
 	if req.Shard == 1 {

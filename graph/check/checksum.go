@@ -120,7 +120,6 @@ func (h *hasher) addSpan(ctx context.Context, span kv.Span) (err error) {
 			if err != nil {
 				return err
 			}
-			h.addUint64(uint64(meta.Timeline))
 			h.addUint64(uint64(meta.Position))
 		default:
 			value, err := it.Value()

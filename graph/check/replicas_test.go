@@ -102,7 +102,7 @@ func (fakeHost) Execute(context.Context, uint32, []byte) (graph.Position, error)
 }
 
 func (h fakeHost) checker() *Checker {
-	meta := graph.NewMetadata(0, graph.InitialOwners(2), nil, time.Now)
+	meta := graph.NewMetadata(graph.InitialOwners(2), nil, time.Now)
 	meta.ObserveSchema(graph.DefaultSchema())
 	return New(h, meta)
 }

@@ -1,7 +1,6 @@
 package consistency
 
 import (
-	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -20,8 +19,6 @@ const (
 	// Neither of these characters occurs in base64url, and both are safe in URLs and cookies.
 	separator     = "."
 	omittedTokens = "~"
-	// maxJoinedTimelines bounds the time to parse a list, because comparing unrelated timelines is slow.
-	maxJoinedTimelines = 4
 
 	// Flag bits.
 	tokenOverflow    = 1
@@ -45,7 +42,7 @@ func (t *Token) Encode() string {
 			short.Floors = coarsen(short.Floors)
 		default:
 			short = Token{
-				Timeline:       t.Timeline,
+				Cluster:        t.Cluster,
 				Epoch:          t.Epoch,
 				SchemaRevision: t.SchemaRevision,
 				Overflow:       true,
@@ -64,7 +61,7 @@ func (t *Token) encode() string {
 	if t.Undelivered {
 		b[1] |= tokenUndelivered
 	}
-	b = binary.BigEndian.AppendUint64(b, uint64(t.Timeline))
+	b = binary.BigEndian.AppendUint64(b, uint64(t.Cluster))
 
 	b = binary.AppendUvarint(b, uint64(len(t.Seen)))
 	for _, s := range t.Seen {
@@ -129,57 +126,42 @@ func DecodeText(text string, version byte, maxLen int) ([]byte, error) {
 // IsJoined reports whether text is a list of tokens instead of the result of Token.Encode.
 func IsJoined(text string) bool { return strings.Contains(text, separator) }
 
-// Parse decodes a token, or merges a list of them that is joined as the package comment describes. It
-// returns nil for "".
-func Parse(text string) (*Token, error) {
-	switch {
-	case text == "":
-		return nil, nil
-	case !IsJoined(text):
-		return parseOne(text)
-	case len(text) > MaxJoinedBytes:
+// ParseFor decodes the token of a client, or merges a list of them that is joined as the package comment
+// describes. It ignores the tokens of other clusters, and returns nil for a single such token and for "".
+func ParseFor(cluster ClusterTag, text string) (*Token, error) {
+	if !IsJoined(text) {
+		t, err := Parse(text)
+		if t == nil || t.Cluster != cluster {
+			return nil, err
+		}
+		return t, nil
+	}
+	if len(text) > MaxJoinedBytes {
 		return nil, fmt.Errorf("the joined tokens are too long: %d bytes, limit is %d", len(text), MaxJoinedBytes)
 	}
-	var merged *Token
-	omitted := false
-	timelines := 1
+
+	merged := &Token{Cluster: cluster}
 	for part := range strings.SplitSeq(text, separator) {
-		if part == "" {
-			continue
-		}
 		if part == omittedTokens {
-			omitted = true
+			merged.Overflow = true
+			merged.Undelivered = true
 			continue
 		}
-		t, err := parseOne(part)
+
+		t, err := ParseFor(cluster, part)
 		if err != nil {
 			return nil, err
 		}
-		merged = cmp.Or(merged, &Token{Timeline: t.Timeline})
-		before := merged.Timeline
-
-		// Merge prefers the later timeline, even if a recovery has lost it.
-		merged.DropLost(t.Timeline, t.Epoch)
-		t.DropLost(merged.Timeline, merged.Epoch)
 		merged.Merge(t)
-		if merged.Timeline != before {
-			timelines++
-		}
-		if timelines > maxJoinedTimelines {
-			return nil, fmt.Errorf("the joined tokens are from more than %d clusters or restores", maxJoinedTimelines)
-		}
 	}
-	if omitted {
-		if merged == nil { // Without a token, the timeline is unknown.
-			return nil, fmt.Errorf("%q must be joined with at least one token", omittedTokens)
-		}
-		merged.Overflow = true
-		merged.Undelivered = true
-	}
-	return cmp.Or(merged, new(Token)), nil
+	return merged, nil
 }
 
-func parseOne(text string) (*Token, error) {
+// Parse is the inverse of Token.Encode. It does not check the token's cluster.
+func Parse(text string) (*Token, error) {
+	if text == "" {
+		return nil, nil
+	}
 	body, err := DecodeText(text, tokenVersion, MaxTextBytes)
 	if err != nil {
 		return nil, err
@@ -188,7 +170,7 @@ func parseOne(text string) (*Token, error) {
 	d := wire.Decoder{Rest: body}
 	flags := d.Byte()
 	t := &Token{
-		Timeline:    Timeline(d.Fixed64()),
+		Cluster:     ClusterTag(d.Fixed64()),
 		Overflow:    flags&tokenOverflow != 0,
 		Undelivered: flags&tokenUndelivered != 0,
 	}

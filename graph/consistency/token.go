@@ -2,7 +2,7 @@
 //
 // In the encoding, fields without a size in bytes are uvarints:
 //
-//	base64url( version [1] | flags [1] | timeline [8] | n | n × (slot, position)
+//	base64url( version [1] | flags [1] | cluster tag [8] | n | n × (slot, position)
 //	           | n | n × (source shard, position, destination slot)
 //	           | n | n × (first slot minus that of the previous floor, position)
 //	           | schema revision, if a flag says so | epoch number and ID [8], if a flag says so
@@ -13,6 +13,8 @@
 package consistency
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"slices"
 
 	"github.com/lianadb/liana/kv/epoch"
@@ -34,20 +36,26 @@ const (
 type Slot uint16
 
 // A Position numbers the changes of a shard in the order in which they were applied. It is not a Raft
-// index. Positions increase but may have gaps, and they are comparable only within one Timeline.
+// index. Positions increase but may have gaps, and they are comparable only within one cluster.
 type Position uint64
 
-// A Timeline identifies one history of a cluster's data. A restore from a backup reuses positions, so it
-// starts a new timeline. Zero means that the timeline is unknown.
-type Timeline uint64
+// A ClusterTag is the short form of a cluster ID that tokens and cache keys carry. Another cluster may use the
+// same positions for different changes, even if it was restored from a backup of this one.
+type ClusterTag uint64
+
+// TagOf returns the tag of the cluster with the given ID.
+func TagOf(clusterID string) ClusterTag {
+	sum := sha256.Sum256([]byte(clusterID))
+	return ClusterTag(binary.BigEndian.Uint64(sum[:]))
+}
 
 // Token is a decoded consistency token. It lists the latest position that a client has seen for each
 // slot, and the inverse edges that were still pending when the client's writes returned. A read with
 // the token reflects all of those changes.
 type Token struct {
-	Timeline Timeline
-	// Epoch is that of the node that returned the token to a client. Tokens between nodes need none.
-	Epoch epoch.Epoch
+	// Cluster and Epoch are those of the node that returned the token to a client. Tokens between nodes need neither.
+	Cluster ClusterTag
+	Epoch   epoch.Epoch
 	// SchemaRevision is the oldest schema with which a read may resolve its names, or 0 for any schema.
 	SchemaRevision uint64
 	// Overflow is set if an entry was dropped because Seen or Pending was full. It is unknown which
@@ -135,8 +143,7 @@ type Requirement struct {
 	Linearizable bool
 }
 
-// Requirement returns what t demands of the slots from first to last. t may be nil. The result applies only to
-// data whose timeline t accepts.
+// Requirement returns what t demands of the slots from first to last. t may be nil.
 func (t *Token) Requirement(first, last Slot) Requirement {
 	if t == nil {
 		return Requirement{}
@@ -168,18 +175,7 @@ func (r Requirement) MetAt(pos Position) bool {
 	return r.IsPositional() && max(r.Position, r.Floor) <= pos
 }
 
-// Accepts reports whether data of the given timeline can satisfy t, which may be nil. Only an empty token stays
-// valid after a restore.
-func (t *Token) Accepts(timeline Timeline) bool {
-	if t == nil || t.Timeline == timeline {
-		return true
-	}
-	return t.IsEmpty() && TimelineAfter(timeline, t.Timeline)
-}
-
-// IsEmpty reports whether t is nil or places no requirement on reads. Unlike other tokens, an empty
-// one stays valid after a backup is restored, because it may come from a node that has no replicas
-// and is unaware of the restore.
+// IsEmpty reports whether t is nil or places no requirement on reads.
 func (t *Token) IsEmpty() bool {
 	if t == nil {
 		return true
@@ -187,27 +183,20 @@ func (t *Token) IsEmpty() bool {
 	return !t.Overflow && len(t.Seen)+len(t.Pending)+len(t.Floors) == 0
 }
 
-// Merge adds the read requirements of another token, which may be nil, to t. Tokens with different
-// Timeline values cannot be combined. In that case t is kept if it is from a later backup restore,
-// and is overwritten otherwise.
+// Merge adds the read requirements of another token, which may be nil, to t.
 func (t *Token) Merge(other *Token) {
 	if other == nil {
 		return
 	}
-	if t.Timeline != other.Timeline {
-		if !t.IsEmpty() && (other.IsEmpty() || TimelineAfter(t.Timeline, other.Timeline)) {
-			return
-		}
-		*t = Token{Timeline: other.Timeline}
-	}
 
-	t.DropLost(other.Timeline, other.Epoch)
+	// A recovery may have lost the schema revision of an earlier epoch.
 	if !t.Epoch.After(other.Epoch) {
 		t.SchemaRevision = max(t.SchemaRevision, other.SchemaRevision)
 	}
 	switch {
 	case other.Epoch.After(t.Epoch):
 		t.Epoch = other.Epoch
+		t.SchemaRevision = other.SchemaRevision
 	case other.Epoch.Conflicts(t.Epoch):
 		t.Epoch.ID = 0 // Neither side has all changes, so the result conflicts with both.
 	}
@@ -227,22 +216,6 @@ func (t *Token) Merge(other *Token) {
 
 	for _, p := range other.Pending {
 		t.AddPending(p)
-	}
-}
-
-// DropLost removes the requirements of a client's token that a cluster in the given timeline and epoch may never
-// meet. It changes only a token from an earlier epoch.
-//
-// The recovery may have lost the token's schema revision. If it has not, every node of the later epoch started with
-// it. If the recovery has lost a restore that the token follows, the token becomes empty.
-func (t *Token) DropLost(timeline Timeline, e epoch.Epoch) {
-	if !e.After(t.Epoch) {
-		return
-	}
-
-	t.SchemaRevision = 0
-	if t.Timeline != timeline && TimelineAfter(t.Timeline, timeline) {
-		*t = Token{Timeline: timeline, Epoch: t.Epoch}
 	}
 }
 

@@ -34,7 +34,7 @@ func TestMergeKeepsEveryRequirement(t *testing.T) {
 		var pending []PendingInverse
 		merged := &Token{}
 		for range seed * 8 {
-			next := Token{Timeline: 7}
+			next := Token{}
 			slot, pos := Slot(rng.IntN(numSlots)), rng.Uint64()>>(seed%4*16)
 			switch rng.IntN(16) {
 			case 0:
@@ -68,7 +68,7 @@ func TestMergeKeepsEveryRequirement(t *testing.T) {
 }
 
 func TestLargestTokenFitsInCookie(t *testing.T) {
-	token := &Token{Timeline: 7, Undelivered: true}
+	token := &Token{Cluster: 7, Undelivered: true}
 	for s := Slot(numSlots - MaxSlots); s < numSlots; s++ {
 		token.Observe(s, math.MaxUint64)
 		token.AddPending(PendingInverse{math.MaxUint32, math.MaxUint64, s})
@@ -76,16 +76,16 @@ func TestLargestTokenFitsInCookie(t *testing.T) {
 	for s := range Slot(numSlots) {
 		token.Floors = append(token.Floors, Floor{s, Position(math.MaxUint64 - uint64(s))})
 	}
-	if got := roundTrip(t, token); !got.Overflow || !got.Undelivered || got.Timeline != 7 {
+	if got := roundTrip(t, token); !got.Overflow || !got.Undelivered || got.Cluster != 7 {
 		t.Errorf("got %+v, want an overflowed token with undelivered edges", got)
 	}
 }
 
 func TestSchemaRevisionSurvivesMergeAndOverflow(t *testing.T) {
 	const revision = 1<<48 | 3
-	token := &Token{Timeline: 7, SchemaRevision: 2}
-	token.Merge(&Token{Timeline: 7, SchemaRevision: revision})
-	token.Merge(&Token{Timeline: 7})
+	token := &Token{SchemaRevision: 2}
+	token.Merge(&Token{SchemaRevision: revision})
+	token.Merge(&Token{})
 	for i := range Slot(MaxSlots) {
 		token.Observe(4000+i, 1<<63)
 		token.AddPending(PendingInverse{Src: 1 << 31, Position: 1 << 63, Dst: 4000 + i})
@@ -104,38 +104,34 @@ func TestParseRejectsInvalidFloors(t *testing.T) {
 }
 
 func TestParseJoinedTokens(t *testing.T) {
-	seen := func(timeline Timeline, slots ...Slot) *Token {
-		token := &Token{Timeline: timeline}
+	seen := func(cluster ClusterTag, slots ...Slot) *Token {
+		token := &Token{Cluster: cluster}
 		for _, s := range slots {
 			token.Observe(s, 9)
 		}
 		return token
 	}
-	a, b := seen(7, 1).Encode(), seen(7, 2).Encode()
-	var unrelated string
-	for i := range Timeline(maxJoinedTimelines + 1) {
-		unrelated += seen(i+1, 1).Encode() + "."
-	}
-	restored := seen(NextTimeline(7), 3)
+	a, b, other := seen(7, 1).Encode(), seen(7, 2).Encode(), seen(8, 3).Encode()
 	strictest := seen(7, 1)
 	strictest.Overflow, strictest.Undelivered = true, true
 	for text, want := range map[string]*Token{
-		".":                                     {},
+		".":                                     seen(7),
 		a + "." + b:                             seen(7, 1, 2),
 		"." + a + "..":                          seen(7, 1),
 		a + "." + new(Token).Encode():           seen(7, 1),
 		a + ".~":                                strictest,
 		"~." + a:                                strictest,
-		a + "." + restored.Encode() + "." + b:   restored,
-		unrelated:                               nil,
+		a + "." + other + "." + b:               seen(7, 1, 2),
+		a + "." + other:                         seen(7, 1),
+		other + ".":                             seen(7),
+		other + ".~":                            {Cluster: 7, Overflow: true, Undelivered: true},
 		"~":                                     nil,
-		".~":                                    nil,
 		a + "." + b[1:]:                         nil,
 		a + strings.Repeat(".", MaxJoinedBytes): nil,
 	} {
-		got, err := Parse(text)
+		got, err := ParseFor(7, text)
 		if (err != nil) != (want == nil) || got.Encode() != want.Encode() {
-			t.Errorf("Parse(%.80q) = %+v, %v; want %+v", text, got, err, want)
+			t.Errorf("ParseFor(%.80q) = %+v, %v; want %+v", text, got, err, want)
 		}
 	}
 }

@@ -10,7 +10,6 @@ import (
 // Batch resolves the string IDs of one request together. It is not safe for concurrent use.
 type Batch struct {
 	dict     *Dictionary
-	timeline graph.Timeline
 	internal []uint64 // one per call to Add
 	misses   []miss
 }
@@ -23,7 +22,7 @@ type miss struct {
 }
 
 // NewBatch returns an empty batch.
-func (d *Dictionary) NewBatch() *Batch { return &Batch{dict: d, timeline: d.meta.Timeline()} }
+func (d *Dictionary) NewBatch() *Batch { return &Batch{dict: d} }
 
 // Add adds a valid string ID to the batch and returns its cached integer ID. If the ID is not
 // cached or create is set, Add returns a placeholder ID, and Resolve finds the real one. With
@@ -46,14 +45,10 @@ func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
 // cached finds the vertex of a string ID in the cache.
 func (b *Batch) cached(id graph.StringID) (graph.Vertex, bool) {
 	v, found, _ := id.Probe(func(candidate graph.Vertex) (string, error) {
-		return b.dict.texts.get(b.timeline, candidate, id.Text), nil
+		return b.dict.texts.get(candidate, id.Text), nil
 	})
 	return v, found
 }
-
-// Timeline returns the timeline for which the batch's integer IDs are valid. Restoring a
-// backup changes it.
-func (b *Batch) Timeline() graph.Timeline { return b.timeline }
 
 // IDs returns the internal IDs in the order of the calls to Add.
 func (b *Batch) IDs() []uint64 { return b.internal }
@@ -66,17 +61,7 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 		return false, nil
 	}
 
-	d := b.dict
 	internal, err := b.load(ctx, opts)
-	if current := d.meta.Timeline(); err == nil && current != b.timeline && len(b.misses) == len(b.internal) {
-		// The lookup revealed that a backup was restored, which a gateway may not have known yet. None
-		// of the batch's IDs came from the now outdated cache, so repeating the lookup is enough.
-		b.timeline = current
-		internal, err = b.load(ctx, opts)
-	}
-	if err == nil {
-		err = d.meta.RequireTimeline(b.timeline)
-	}
 	if err != nil {
 		return false, err
 	}
@@ -85,7 +70,7 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 		switch v := (graph.Vertex{Type: m.id.Type, ID: internal[i]}); {
 		case !v.IsPlaceholder():
 			b.internal[m.index], changed = v.ID, true
-			d.texts.put(b.timeline, v, m.id.Text)
+			b.dict.texts.put(v, m.id.Text)
 		case m.create:
 			return false, graph.Invalidf("id", fmt.Sprintf("%d IDs with the same hash", graph.MaxProbes),
 				"the hash of %.64q collides with too many other IDs; use a different ID", m.id.Text)

@@ -3,25 +3,20 @@ package dictionary
 import (
 	"encoding/binary"
 	"math/rand/v2"
-	"sync/atomic"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/bytecache"
 )
 
-// cache maps the vertices of one timeline to their string IDs.
+// cache maps vertices to their string IDs.
 type cache struct {
-	seed     uint64 // keeps clients from choosing IDs with equal hashes
-	maxBytes int
-	current  atomic.Pointer[timelineCache] // nil until the first put
+	seed  uint64 // keeps clients from choosing IDs with equal hashes
+	texts *bytecache.Cache
 }
 
-type timelineCache struct {
-	timeline graph.Timeline
-	*bytecache.Cache
+func newCache(maxBytes int64) *cache {
+	return &cache{seed: rand.Uint64(), texts: bytecache.New(int(maxBytes))}
 }
-
-func newCache(maxBytes int64) *cache { return &cache{seed: rand.Uint64(), maxBytes: int(maxBytes)} }
 
 func (c *cache) keyOf(v graph.Vertex) (key [10]byte, hash uint64) {
 	binary.LittleEndian.PutUint64(key[:], v.ID)
@@ -31,13 +26,9 @@ func (c *cache) keyOf(v graph.Vertex) (key [10]byte, hash uint64) {
 
 // get returns the string ID of v, or "" if it is not cached. It does not allocate if the result
 // equals expected.
-func (c *cache) get(timeline graph.Timeline, v graph.Vertex, expected string) string {
-	current := c.current.Load()
-	if current == nil || current.timeline != timeline {
-		return ""
-	}
+func (c *cache) get(v graph.Vertex, expected string) string {
 	key, hash := c.keyOf(v)
-	s := current.Lock(hash)
+	s := c.texts.Lock(hash)
 	text := s.Get(hash, key[:])
 	s.Unlock()
 	if string(text) == expected {
@@ -46,14 +37,10 @@ func (c *cache) get(timeline graph.Timeline, v graph.Vertex, expected string) st
 	return string(text)
 }
 
-// put caches the string ID of v. It discards the entries of any other timeline.
-func (c *cache) put(timeline graph.Timeline, v graph.Vertex, text string) {
-	current := c.current.Load()
-	for ; current == nil || current.timeline != timeline; current = c.current.Load() {
-		c.current.CompareAndSwap(current, &timelineCache{timeline, bytecache.New(c.maxBytes)})
-	}
+// put caches the string ID of v.
+func (c *cache) put(v graph.Vertex, text string) {
 	key, hash := c.keyOf(v)
-	s := current.Lock(hash)
+	s := c.texts.Lock(hash)
 	defer s.Unlock()
 	// The string differs from a cached one only if recovery from a lost quorum has reassigned the vertex.
 	if string(s.Get(hash, key[:])) != text {

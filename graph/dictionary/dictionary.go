@@ -13,7 +13,6 @@ import (
 )
 
 // Store accesses the dictionary rows of all shards. Lookups and writes return one result per item.
-// If they find that a backup was restored, they update the timeline in the metadata before they return.
 type Store interface {
 	// IsLocal reports whether this node can look up a slot at level MinimizeLatency without a round trip.
 	IsLocal(graph.Slot) bool
@@ -74,13 +73,13 @@ func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
 // of its neighbor, because each shard sends its own batches, up to 40 ms apart.
 const standbyDelay = 50 * time.Millisecond
 
-// Strings returns the string IDs of vertices. timeline must be the one in which they were
-// read. A vertex that is not in the dictionary, such as a placeholder or one whose entry was lost, yields
-// "" instead of an error, so that it cannot make a whole list unreadable or block a change stream.
-func (d *Dictionary) Strings(ctx context.Context, timeline graph.Timeline, vertices []graph.Vertex) ([]string, error) {
+// Strings returns the string IDs of vertices. A vertex that is not in the dictionary, such as a placeholder or
+// one whose entry was lost, yields "" instead of an error, so that it cannot make a whole list unreadable or block
+// a change stream.
+func (d *Dictionary) Strings(ctx context.Context, vertices []graph.Vertex) ([]string, error) {
 	texts := make([]string, len(vertices))
 	for i, v := range vertices {
-		texts[i] = d.texts.get(timeline, v, "")
+		texts[i] = d.texts.get(v, "")
 	}
 
 	// A string ID never changes, so a copy of any age can supply it. Only the leader can confirm that it is missing.
@@ -98,12 +97,12 @@ func (d *Dictionary) Strings(ctx context.Context, timeline graph.Timeline, verti
 			}
 
 			found, err := d.store.LookupStrings(ctx, opts, part)
-			if err = cmp.Or(err, d.meta.RequireTimeline(timeline)); err != nil {
+			if err != nil {
 				return nil, err
 			}
 			for i, text := range found {
 				if text != "" {
-					d.texts.put(timeline, part[i], text)
+					d.texts.put(part[i], text)
 				}
 			}
 			return found, nil
@@ -116,7 +115,7 @@ func (d *Dictionary) Strings(ctx context.Context, timeline graph.Timeline, verti
 }
 
 // AnnotateChanges fills in the string vertex IDs in each change that concerns a forward edge or a counter.
-func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline graph.Timeline, changes []graph.Change) error {
+func (d *Dictionary) AnnotateChanges(ctx context.Context, changes []graph.Change) error {
 	schema := d.meta.Schema()
 	var vertices []graph.Vertex
 	var targets []*string
@@ -143,7 +142,7 @@ func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline graph.Timelin
 		}
 	}
 
-	texts, err := d.Strings(ctx, timeline, vertices)
+	texts, err := d.Strings(ctx, vertices)
 	for i, text := range texts {
 		*targets[i] = text
 	}

@@ -2,14 +2,12 @@ package dictionary
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"testing"
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/consistency"
 )
 
 // laggingStore has an empty follower, so only linearizable reads find its rows.
@@ -62,7 +60,7 @@ func (s *laggingStore) LookupStrings(
 }
 
 func (s *laggingStore) newNode() *Dictionary {
-	return New(Config{}, graph.NewMetadata(1, nil, nil, time.Now), s)
+	return New(Config{}, graph.NewMetadata(nil, nil, time.Now), s)
 }
 
 func resolve(t *testing.T, d *Dictionary, text string, create bool, opts graph.ReadOptions) graph.Vertex {
@@ -110,24 +108,6 @@ func TestUnknownIDTakesOneRoundTrip(t *testing.T) {
 	}
 }
 
-func TestLookupLearnsOfRestore(t *testing.T) {
-	s := &laggingStore{rows: map[graph.Vertex]string{}}
-	d := s.newNode()
-	resolve(t, d, "alice", true, graph.ReadOptions{})
-	mixed := d.NewBatch()
-	mixed.Add(1, "alice", false)
-	mixed.Add(1, "bob", false)
-	clear(s.rows)
-	s.onCall = func() { d.meta.ObserveTimeline(consistency.NextTimeline(1)) }
-	resolve(t, d, "bob", true, graph.ReadOptions{})
-	if _, err := mixed.Resolve(t.Context(), graph.ReadOptions{}); !errors.Is(err, graph.ErrNotFresh) {
-		t.Errorf("batch with an ID from before the restore: got %v, want ErrNotFresh", err)
-	}
-	if v := resolve(t, d, "alice", false, graph.ReadOptions{}); !v.IsPlaceholder() {
-		t.Error("the cache kept an ID from before the restore")
-	}
-}
-
 // Stored data depends on these values.
 func TestInternalIDsAreStable(t *testing.T) {
 	id := new(laggingStore).newNode().StringID(1, "alice")
@@ -167,23 +147,19 @@ func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 
 func TestCacheReturnsTheLatestStringOrNothing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	c, model, timeline := newCache(512<<10), map[graph.Vertex]string{}, graph.Timeline(1)
+	c, model := newCache(512<<10), map[graph.Vertex]string{}
 	vertex := func() graph.Vertex { return graph.Vertex{Type: graph.VertexType(rng.IntN(2)), ID: rng.Uint64N(2000)} }
 	for i := range 50_000 {
-		if i%20_000 == 0 {
-			timeline++
-			clear(model)
-		}
 		v := vertex()
 		if model[v] == "" || rng.IntN(100) == 0 {
 			model[v] = fmt.Sprintf("%0*d", rng.IntN(graph.MaxStringID+1), i)
 		}
-		c.put(timeline, v, model[v])
-		if got := c.get(timeline, v, model[v]); got != model[v] {
+		c.put(v, model[v])
+		if got := c.get(v, model[v]); got != model[v] {
 			t.Fatalf("step %d: got %q directly after adding %q", i, got, model[v])
 		}
 		v = vertex()
-		if got := c.get(timeline, v, "other"); got != "" && got != model[v] {
+		if got := c.get(v, "other"); got != "" && got != model[v] {
 			t.Fatalf("step %d: got %q for vertex %v, want %q", i, got, v, model[v])
 		}
 	}

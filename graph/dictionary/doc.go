@@ -13,16 +13,15 @@
 //
 // # Consistency
 //
-// A row never changes within a timeline, so a row from any replica or from the cache is correct.
+// A row never changes, so a row from any replica or from the cache is correct.
 // Only the absence of a row can be stale. A linearizable read confirms the absence for writes,
 // reverse lookups and reads with a token. Waiting for the token would not be enough, because it may
 // cover only the slot of the other endpoint of an edge.
 //
 // A row is committed before the first write that refers to it is sent. A backup pauses writes before
-// it pins any shard, so it has the rows of all IDs in its data. A restore replaces the rows, so a
-// write is rejected if a restore follows the resolution of its IDs (see [graph.WithSchemaRevision]).
+// it pins any shard, so it has the rows of all IDs in its data.
 //
-// Recovery from a lost quorum can lose rows without changing the timeline. Writes that add data
-// therefore bypass this package's cache and ask a replica, which has its own. They add a lost row
-// again, which reconnects the string to its data.
+// Recovery from a lost quorum can lose rows. Writes that add data therefore bypass this package's
+// cache and ask a replica, which has its own. They add a lost row again, which reconnects the string
+// to its data.
 package dictionary

@@ -95,9 +95,7 @@ func Combine(
 		c.page.ByB = from.ByB
 		c.from = &listEntry{neighbor: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
 		// Later pages must be at least as fresh as the first.
-		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), ro.Token, from.Token); err != nil {
-			return SetPage{}, err
-		}
+		c.ro.Token = graph.MergeTokens(ro.Token, from.Token)
 		c.addToken(c.ro.Token)
 	} else if q.Op == Intersect {
 		if c.page.ByB, err = c.isBShorter(ctx); err != nil {
@@ -115,7 +113,7 @@ func Combine(
 		return SetPage{}, err
 	}
 
-	return c.finish(more)
+	return c.finish(more), nil
 }
 
 // pageBuilder computes one SetPage.
@@ -133,12 +131,8 @@ type pageBuilder struct {
 func (c *pageBuilder) addToken(token *graph.Token) { c.tokens = append(c.tokens, token) }
 
 // finish sets the consistency token and page token and returns the page.
-func (c *pageBuilder) finish(more bool) (SetPage, error) {
-	meta := c.meta
-	var err error
-	if c.page.Token, err = graph.MergeTokens(meta.Timeline(), c.tokens...); err != nil {
-		return SetPage{}, err
-	}
+func (c *pageBuilder) finish(more bool) SetPage {
+	c.page.Token = graph.MergeTokens(c.tokens...)
 	if more {
 		first := cmp.Or(c.firstToken, c.page.Token)
 		next := setCursor{
@@ -148,9 +142,9 @@ func (c *pageBuilder) finish(more bool) (SetPage, error) {
 			Type:  c.from.neighbor.Type,
 			Token: first,
 		}
-		c.page.Next = next.Encode(meta.PageKey(), &c.q)
+		c.page.Next = next.Encode(c.meta.PageKey(), &c.q)
 	}
-	return c.page, nil
+	return c.page
 }
 
 func (c *pageBuilder) isBShorter(ctx context.Context) (bool, error) {

@@ -66,8 +66,7 @@ func IntersectMany(
 		return nil, nil, err
 	}
 
-	token, err := graph.MergeTokens(meta.Timeline(), m.tokens...)
-	return m.results, token, err
+	return m.results, graph.MergeTokens(m.tokens...), nil
 }
 
 // multiIntersection is the state of a running ManyQuery.

@@ -215,7 +215,7 @@ func FuzzSetCursor(f *testing.F) {
 	q := query.SetQuery{
 		Op: query.Intersect, A: query.SetSide{Window: graph.AllTime()}, B: query.SetSide{Window: graph.AllTime()},
 	}
-	f.Add(query.SetCursor{ByB: true, Time: -1, ID: 9, Token: &graph.Token{Timeline: 7}}.Encode(graphtest.PageKey, &q))
+	f.Add(query.SetCursor{ByB: true, Time: -1, ID: 9, Token: &graph.Token{}}.Encode(graphtest.PageKey, &q))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
 		q := q

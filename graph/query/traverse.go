@@ -97,7 +97,6 @@ func Traverse(
 
 	w := traversal{
 		lister:   lister,
-		timeline: meta.Timeline(),
 		ro:       ro,
 		q:        q,
 		emit:     emit,
@@ -112,18 +111,17 @@ func Traverse(
 		}
 	}
 
-	token, err := graph.MergeTokens(meta.Timeline(), w.tokens...)
-	return TraverseResult{Query: q, Truncations: w.truncations, Edges: w.edges, Token: token}, err
+	token := graph.MergeTokens(w.tokens...)
+	return TraverseResult{Query: q, Truncations: w.truncations, Edges: w.edges, Token: token}, nil
 }
 
 // traversal is the state of a running TraverseQuery.
 type traversal struct {
-	lister   Lister
-	timeline graph.Timeline
-	ro       graph.ReadOptions
-	q        TraverseQuery
-	emit     func([]Reached) error
-	schema   *graph.Schema
+	lister Lister
+	ro     graph.ReadOptions
+	q      TraverseQuery
+	emit   func([]Reached) error
+	schema *graph.Schema
 
 	seen     map[graph.Vertex]struct{} // the start and all emitted vertices
 	frontier []graph.Vertex            // vertices reached by the last hop
@@ -191,9 +189,7 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 		}
 
 		if w.tokens = append(w.tokens, token); len(w.tokens) > graph.MaxTokenSlots {
-			if token, err = graph.MergeTokens(w.timeline, w.tokens...); err != nil {
-				return err
-			}
+			token = graph.MergeTokens(w.tokens...)
 			w.tokens = append(w.tokens[:0], token)
 		}
 

@@ -172,7 +172,6 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 		Activity:        &s.activity,
 		Seed:            rand.Uint64(),
 		OnOwnersChanged: s.cfg.Meta.ObserveOwners,
-		OnTimeline:      s.cfg.Meta.ObserveTimeline,
 		OnSchema:        s.cfg.Meta.ObserveSchema,
 		OnSplit:         func(id uint32) { s.children.add(childShard{id: id, campaign: r.Views.IsLeader()}) },
 		OnCorrupt:       r.StopIfCorrupt,

@@ -47,11 +47,10 @@ func ReadStringID(store kv.Reader, v graph.Vertex) (string, error) {
 
 // StoredLog is the change log of a replica that has no Raft group.
 type StoredLog struct {
-	Schema   *graph.Schema
-	Timeline graph.Timeline
-	Trimmed  graph.Position         // the log has the changes after this position
-	Origin   *graph.SplitOrigin     // nil unless a split has created the shard
-	Slots    *graph.ShardDescriptor // nil if the shard owns none
+	Schema  *graph.Schema
+	Trimmed graph.Position         // the log has the changes after this position
+	Origin  *graph.SplitOrigin     // nil unless a split has created the shard
+	Slots   *graph.ShardDescriptor // nil if the shard owns none
 
 	machine *state.Machine
 }
@@ -85,12 +84,11 @@ func OpenStoredLog(
 
 	v := m.Views().Peek()
 	return &StoredLog{
-		Schema:   v.Schema,
-		Timeline: v.Timeline,
-		Trimmed:  v.ChangesTrimmed,
-		Origin:   v.Origin,
-		Slots:    v.Descriptor,
-		machine:  m,
+		Schema:  v.Schema,
+		Trimmed: v.ChangesTrimmed,
+		Origin:  v.Origin,
+		Slots:   v.Descriptor,
+		machine: m,
 	}, nil
 }
 

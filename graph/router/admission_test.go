@@ -150,7 +150,7 @@ func TestLargeTraversalResultsNeedASlot(t *testing.T) {
 
 // Validation must be cheap, because it runs even for writes that admission control then rejects.
 func TestValidationDoesNotAllocatePerItem(t *testing.T) {
-	g := graph.NewMetadata(0, nil, nil, time.Now)
+	g := graph.NewMetadata(nil, nil, time.Now)
 	g.ObserveSchema(graph.DefaultSchema())
 	ms, ins := edgesFromOneSource(1, 1000), make([]graph.CounterEdit, 1000)
 	for i := range ins {

@@ -2,14 +2,11 @@ package router
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
-	"github.com/lianadb/liana/kv"
 )
 
 // batchFunc sends the items at the given indexes to a node. It returns the consistency token and
@@ -75,7 +72,6 @@ func (r *Router) routeItems(
 				remaining = append(remaining, s.indexes...)
 				err = s.err
 			case s.err != nil:
-				r.refreshTimeline(ctx, s.err)
 				return nil, nil, s.err
 			default:
 				tokens = append(tokens, s.token)
@@ -96,26 +92,7 @@ func (r *Router) routeItems(
 		slices.Sort(remaining) // Mutations of one source must keep their order.
 	}
 
-	token, mergeErr := r.mergeTokens(kind, tokens)
-	if mergeErr != nil {
-		return nil, nil, mergeErr
-	}
-	return token, remaining, err
-}
-
-// mergeTokens combines the consistency tokens of the parts of a request.
-func (r *Router) mergeTokens(kind requestKind, tokens []*graph.Token) (*graph.Token, error) {
-	token, err := graph.MergeTokens(r.meta.Timeline(), tokens...)
-	if !errors.Is(err, graph.ErrOldTimeline) {
-		return token, err
-	}
-	// A backup was restored during the request. ErrOldTimeline would be misleading here, because
-	// the caller's token was valid and a write may have been partly applied.
-	err = graph.ErrNotFresh
-	if kind == kindWrite {
-		err = kv.ErrOutcomeUnknown
-	}
-	return nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", err)
+	return graph.MergeTokens(tokens...), remaining, err
 }
 
 func (r *Router) groupByNode(items []int, attempt int, kind requestKind, slotAt func(i int) graph.Slot) []nodeBatch {

@@ -50,7 +50,6 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 }
 
 // LastChanges reads the position of each slot's last change from the leader of the slot's shard.
-// Positions are comparable only within a timeline, an ID that changes when a backup is restored.
 // LastChanges calls emit concurrently as responses arrive, so an unavailable shard does not delay the
 // others.
 func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit PositionFunc) error {
@@ -135,22 +134,16 @@ func (r *Router) lastChangesAt(
 		head, err = s.LastChanges(ctx, ro, id, slots, positions)
 		return err
 	})
-	if err == nil {
-		r.meta.ObserveTimeline(head.Timeline)
-	}
 	return head, err
 }
 
 // Watch streams the committed changes of all shards to emit. See [watch.Hub.Watch].
 func (r *Router) Watch(ctx context.Context, q watch.Query, emit func(watch.Batch) error) error {
-	if timeline, ok := q.Timeline(); ok {
-		r.refreshTimeline(ctx, r.meta.CheckTimeline(timeline))
-	}
 	return r.hub.Watch(ctx, q, emit)
 }
 
-// SyncSchema updates this node's schema to at least the one that the last completed schema change or
-// restore has installed. It takes a round trip. Ordinary reads and writes do not need it, because
+// SyncSchema updates this node's schema to at least the one that the last completed schema change
+// has installed. It takes a round trip. Ordinary reads and writes do not need it, because
 // their own responses carry a newer schema.
 func (r *Router) SyncSchema(ctx context.Context) error {
 	return r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, graph.ShardHead, graph.Position) {})

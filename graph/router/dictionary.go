@@ -38,7 +38,7 @@ func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([
 	_, _, err := d.router.routeBatch(ctx, len(ids), kindWrite, slotAt,
 		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
 			part := make([]uint64, len(indexes))
-			timeline, err := s.InternIDs(ctx, selectItems(ids, indexes), part)
+			err := s.InternIDs(ctx, selectItems(ids, indexes), part)
 			if graph.IsOutcomeUnknown(err) {
 				// Report a retryable error. Adding IDs to the dictionary is idempotent, and the write that
 				// needs the IDs has not been sent yet.
@@ -51,17 +51,16 @@ func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([
 			for j, i := range indexes {
 				internal[i] = part[j]
 			}
-			return nil, nil, d.router.adoptTimeline(timeline)
+			return nil, nil, nil
 		})
 
 	return internal, err
 }
 
-// readDictionary routes a read of the dictionary of string IDs. read must return the timeline that it read
-// from, which is an ID that changes when a backup is restored.
+// readDictionary routes a read of the dictionary of string IDs.
 func readDictionary[I, R any](
 	ctx context.Context, r *Router, ro graph.ReadOptions, items []I, slotOf func(I) graph.Slot,
-	read func(Service, context.Context, graph.ReadOptions, []I, []R) (graph.Timeline, error),
+	read func(Service, context.Context, graph.ReadOptions, []I, []R) error,
 ) ([]R, error) {
 	call := readCall[I, R]{
 		router:  r,
@@ -70,20 +69,10 @@ func readDictionary[I, R any](
 		results: make([]R, len(items)),
 		slotOf:  func(item *I) graph.Slot { return slotOf(*item) },
 		read: func(ctx context.Context, s Service, ro graph.ReadOptions, items []I, results []R) (*graph.Token, error) {
-			timeline, err := read(s, ctx, ro, items, results)
-			if err != nil {
-				return nil, err
-			}
-			return nil, r.adoptTimeline(timeline)
+			return nil, read(s, ctx, ro, items, results)
 		},
 	}
 
 	_, err := call.run(ctx)
 	return call.results, err
-}
-
-// adoptTimeline records the timeline of a response. It returns a retryable error if that is outdated.
-func (r *Router) adoptTimeline(timeline graph.Timeline) error {
-	r.meta.ObserveTimeline(timeline)
-	return r.meta.RequireTimeline(timeline)
 }

@@ -16,7 +16,7 @@ import (
 // routerWithoutLeaders returns a router for two shards, whose voters are 0a, 0b, 0c and 1a, 1b, 1c. All of its
 // requests fail. It adds the node of each to tried.
 func routerWithoutLeaders(down []string, tried map[string]bool) *router.Router {
-	g := gateway{meta: graph.NewMetadata(0, graph.InitialOwners(2), nil, time.Now)}
+	g := gateway{meta: graph.NewMetadata(graph.InitialOwners(2), nil, time.Now)}
 	g.meta.ObserveSchema(graph.DefaultSchema())
 
 	return router.New(router.Config{

@@ -30,7 +30,7 @@ func (n rankingNode) ShardRanking(_ context.Context, q graph.RankingQuery) (grap
 func TestRankingUsesAnyReplicaThatIsReady(t *testing.T) {
 	schema, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML() + "rankings: [{name: a, count: like}]"))
 	graphtest.Must(t, err)
-	meta := graph.NewMetadata(1, graph.InitialOwners(2), graphtest.PageKey, time.Now)
+	meta := graph.NewMetadata(graph.InitialOwners(2), graphtest.PageKey, time.Now)
 	meta.ObserveSchema(schema)
 	read := func(timeout time.Duration, replicas ...string) (graph.Ranking, error) {
 		return router.New(router.Config{

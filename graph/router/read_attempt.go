@@ -233,8 +233,7 @@ func (a *readAttempt[I, R]) settle(req *readRequest[R]) error {
 
 		a.progress.settle(i)
 		c.results[i] = req.results[j]
-		if req.merged && req.versions[j].Timeline != 0 {
-			token.Timeline = req.versions[j].Timeline
+		if req.merged && req.versions[j].Changed != 0 {
 			token.Observe(c.slots[i], req.versions[j].Changed)
 		}
 	}

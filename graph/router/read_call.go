@@ -53,7 +53,6 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 	for retries := newRetrier(r.cfg.Timeout); len(remaining) > 0; {
 		a := newReadAttempt(c, retries.attempt)
 		if err := a.run(ctx, remaining); err != nil {
-			r.refreshTimeline(ctx, err)
 			return nil, err
 		}
 
@@ -75,7 +74,7 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 		}
 	}
 
-	return r.mergeTokens(readKind(c.opts), c.tokens)
+	return graph.MergeTokens(c.tokens...), nil
 }
 
 // execute performs a request that is not merged.
@@ -122,8 +121,7 @@ func (c *readCall[I, R]) isFresh(i int, v graph.ReadVersion) bool {
 		return false
 	}
 
-	t := c.opts.Token
-	return t.Accepts(v.Timeline) && t.Requirement(c.slots[i], c.slots[i]).MetAt(v.Applied)
+	return c.opts.Token.Requirement(c.slots[i], c.slots[i]).MetAt(v.Applied)
 }
 
 // allFresh reports whether all results of a successful request are recent enough for this call.

@@ -37,15 +37,10 @@ type Service interface {
 	VertexStates(
 		ctx context.Context, vs []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
 	) ([]graph.ShardMarks, error)
-	// These methods access the dictionary of string IDs. Their uint64 result is the timeline, an ID
-	// that changes when a backup is restored.
-	LookupIDs(
-		ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
-	) (graph.Timeline, error)
-	LookupStrings(
-		ctx context.Context, ro graph.ReadOptions, vertices []graph.Vertex, texts []string,
-	) (graph.Timeline, error)
-	InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error)
+	// These methods access the dictionary of string IDs.
+	LookupIDs(ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64) error
+	LookupStrings(ctx context.Context, ro graph.ReadOptions, vertices []graph.Vertex, texts []string) error
+	InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) error
 	// ChangeRows reads the change log of a shard.
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 	// Caches call LastChanges to validate entries and ReadFills to load them.
@@ -115,7 +110,6 @@ func (r *Router) tryLocally(
 	if canRetry(err, kind) {
 		return false, err
 	}
-	r.refreshTimeline(ctx, err)
 	return true, err
 }
 
@@ -246,7 +240,7 @@ func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills 
 }
 
 // sendFills reads merged fills. It removes their minimum positions, so that no fill makes the others wait.
-// The versions have no timeline, because fills produce no consistency token.
+// It leaves ReadVersion.Changed unset, because fills produce no consistency token.
 func sendFills(
 	ctx context.Context, s Service, reqs []graph.FillRequest, fills []graph.Fill, versions []graph.ReadVersion,
 ) error {
@@ -257,7 +251,7 @@ func sendFills(
 	err := s.ReadFills(ctx, reqs, fills)
 	for i := range fills {
 		versions[i].Applied = fills[i].Position
-		if fills[i].Timeline == 0 { // An omitted fill has no data that could be stale.
+		if !fills[i].Present { // An omitted fill has no data that could be stale.
 			versions[i].Applied = math.MaxUint64
 		}
 	}

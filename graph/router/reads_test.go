@@ -18,10 +18,7 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 )
 
-const (
-	fakeTimeline = 1
-	invalidNote  = 1 << 40
-)
+const invalidNote = 1 << 40
 
 // fakeReplica answers each lookup with the vertex ID as its value and the replica's position as its time.
 type fakeReplica struct {
@@ -56,15 +53,12 @@ func (f *fakeReplica) Lookup(
 		if q.List.Vertex.ID == invalidNote {
 			return nil, graph.ErrInvalid
 		}
-		if ro.Token != nil && ro.Token.Timeline != fakeTimeline {
-			return nil, graph.ErrOldTimeline
-		}
 		if ro.Token != nil && ro.Token.Position(q.Slot()) > position {
 			return nil, graph.ErrNotFresh
 		}
 		results[i] = graph.LookupResult{Value: int64(q.List.Vertex.ID), Time: int64(position), Found: ro.Token != nil}
 	}
-	return &graph.Token{Timeline: fakeTimeline}, nil
+	return &graph.Token{}, nil
 }
 
 func (f *fakeReplica) LookupVersioned(
@@ -72,7 +66,7 @@ func (f *fakeReplica) LookupVersioned(
 ) error {
 	_, err := f.Lookup(ctx, graph.ReadOptions{}, qs, graph.AllTime(), results)
 	for i, r := range results {
-		versions[i] = graph.ReadVersion{Timeline: fakeTimeline, Applied: graph.Position(r.Time), Changed: 3}
+		versions[i] = graph.ReadVersion{Applied: graph.Position(r.Time), Changed: 3}
 	}
 	return err
 }
@@ -80,7 +74,7 @@ func (f *fakeReplica) LookupVersioned(
 func (f *fakeReplica) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
 	position, err := f.serve(ctx, graph.ReadOptions{}, len(reqs))
 	for i, q := range reqs {
-		fills[i] = graph.Fill{Timeline: fakeTimeline, Position: position, Total: q.List.Vertex.ID}
+		fills[i] = graph.Fill{Present: true, Position: position, Total: q.List.Vertex.ID}
 	}
 	return err
 }
@@ -88,7 +82,7 @@ func (f *fakeReplica) ReadFills(ctx context.Context, reqs []graph.FillRequest, f
 func (*fakeReplica) LastChanges(
 	context.Context, graph.ReadOptions, uint32, []graph.Slot, []graph.Position,
 ) (graph.ShardHead, error) {
-	return graph.ShardHead{Timeline: fakeTimeline}, nil
+	return graph.ShardHead{}, nil
 }
 
 // fakeShard is a router and the replicas of its only shard. They start at position 10 and answer in 1 ms.
@@ -128,7 +122,7 @@ func withFakeShard(t *testing.T, test func(*testing.T, *fakeShard)) {
 		}
 		s.setDelay(time.Millisecond)
 		s.nodes["self"].tooStale.Store(true)
-		g := gateway{meta: graph.NewMetadata(fakeTimeline, graph.InitialOwners(1), nil, time.Now)}
+		g := gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}
 		s.Router = router.New(router.Config{
 			Local: fakeStore{s.nodes["self"], embeddedGateway{g}, s.nodes["leader"]}, Self: "self",
 			Replicas:     func(uint32) []string { return []string{"leader", "a", "b"} },
@@ -210,7 +204,7 @@ func inOrder(n uint64, call func(i uint64)) {
 func noteSlot(id uint64) graph.Slot { return graph.SlotOf(graphtest.LikesOfNote(id).Vertex) }
 
 func tokenAt(note uint64, position graph.Position) *graph.Token {
-	return &graph.Token{Timeline: fakeTimeline, Seen: []graph.SlotPosition{{Slot: noteSlot(note), Position: position}}}
+	return &graph.Token{Seen: []graph.SlotPosition{{Slot: noteSlot(note), Position: position}}}
 }
 
 // mergedAndAlone returns a time window that allows merging and one that does not.
@@ -282,21 +276,16 @@ func TestOnlyLookupsBehindTokenGoToLeader(t *testing.T) {
 
 func TestReplicaGetsTokensThatVersionsCannotSatisfy(t *testing.T) {
 	withFakeShard(t, func(t *testing.T, s *fakeShard) {
-		floor := &graph.Token{Timeline: fakeTimeline}
+		floor := &graph.Token{}
 		floor.RaiseFloor(0, graph.NumSlots-1, 11)
 		for _, token := range []*graph.Token{
 			floor,
-			{Timeline: fakeTimeline, Overflow: true},
-			{Timeline: fakeTimeline, Pending: []graph.PendingInverse{{Src: 1, Position: 1, Dst: noteSlot(1)}}},
+			{Overflow: true},
+			{Pending: []graph.PendingInverse{{Src: 1, Position: 1, Dst: noteSlot(1)}}},
 		} {
 			if sawToken := s.read(token, 1).results[0].Found; !sawToken {
 				t.Errorf("no replica has checked %+v", token)
 			}
-		}
-		restored := tokenAt(1, 1)
-		restored.Timeline++
-		if err := s.tryRead(t.Context(), restored, graph.AllTime(), 1).err; !errors.Is(err, graph.ErrOldTimeline) {
-			t.Errorf("a token of another timeline: got %v, want ErrOldTimeline", err)
 		}
 	})
 }

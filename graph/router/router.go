@@ -262,28 +262,16 @@ func (r *Router) routeOne(
 		}
 		permit.Release() // Do not hold an admission permit while retries wait for a leader.
 
+		r.observeResponse(id, node, err)
 		if !canRetry(err, kind) {
-			r.observeResponse(id, node, err)
-			r.refreshTimeline(ctx, err)
 			return err
 		}
-
-		r.observeResponse(id, node, err)
 		if r.isDown(slot) {
 			return graph.ErrShardDown
 		}
 		if !retries.next(ctx) {
 			return err
 		}
-	}
-}
-
-// refreshTimeline fetches the current timeline, the ID that changes when a backup is restored, if
-// err suggests that this node has missed a restore. A gateway node has no replicas, so it must
-// learn of a restore from other nodes.
-func (r *Router) refreshTimeline(ctx context.Context, err error) {
-	if errors.Is(err, graph.ErrOldTimeline) || errors.Is(err, graph.ErrNotFresh) {
-		_ = r.SyncSchema(ctx) // If this fails, the next rejected token causes another refresh.
 	}
 }
 

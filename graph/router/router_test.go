@@ -26,7 +26,7 @@ func TestRandomReplicaIsTriedIfLeaderIsUnknown(t *testing.T) {
 
 func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}
+		g := gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}
 		g.meta.ObserveSchema(graph.DefaultSchema())
 		r := router.New(router.Config{
 			Local: g, Self: "gateway",
@@ -126,7 +126,7 @@ func (s *markedShard) VertexStates(
 
 func TestHiddenVerticesCostOnlyTheWritesThatNameThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}
+		g := gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}
 		g.meta.ObserveSchema(graph.DefaultSchema())
 		leader := &markedShard{hidden: map[graph.Vertex]bool{}}
 		r := router.New(router.Config{
@@ -175,7 +175,7 @@ func TestHiddenVerticesCostOnlyTheWritesThatNameThem(t *testing.T) {
 // Writers skip the check of a shard that does not respond, but not because one writer was in a hurry.
 func TestShortDeadlineDoesNotDisableVertexStateChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}
+		g := gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}
 		g.meta.ObserveSchema(graph.DefaultSchema())
 		r := router.New(router.Config{
 			Local: g, Self: "gateway",

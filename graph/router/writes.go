@@ -67,7 +67,7 @@ func (r *Router) awaitNextLeaders(
 
 		if bySlot == nil {
 			bySlot = map[graph.Slot][]int{}
-			pending = &graph.Token{Timeline: own.Timeline}
+			pending = new(graph.Token)
 		}
 		pending.Merge(own)
 
@@ -205,7 +205,6 @@ func routeWrites[I, R any, W writeKind[I, R]](
 		results, token, err = w.send(inner, r.cfg.Local, items)
 		step.End()
 		if err != nil && !canRetry(err, kindWrite) {
-			r.refreshTimeline(ctx, err)
 			return nil, nil, err
 		}
 

@@ -61,7 +61,7 @@ func TestLocalWriteIsRetriedOnlyIfSafe(t *testing.T) {
 		"expired call":    {"id", script{{Outcome: graph.Unknown, Err: graph.ErrCallExpired}}, graph.ErrCallExpired},
 		"final rejection": {"id", script{unknown, {Outcome: graph.Failed, Err: graph.ErrHidden}}, graph.ErrHidden},
 	} {
-		l := &scriptedLeader{gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}, tc.script}
+		l := &scriptedLeader{gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}, tc.script}
 		l.meta.ObserveSchema(graph.DefaultSchema())
 		ms := []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, ID: graph.WriteID{Request: tc.requestID}}}
 		res, _, err := router.New(router.Config{Local: l}).Mutate(t.Context(), ms, graph.WaitBoth)
@@ -94,7 +94,7 @@ func TestVertexJobIsRetriedOnlyIfSafe(t *testing.T) {
 			graph.WriterCall(0, 1, 1, 0), []error{kv.ErrOutcomeUnknown, graph.ErrVertexBusy}, graph.ErrVertexBusy,
 		},
 	} {
-		l := &scriptedLeader{gateway: gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}}
+		l := &scriptedLeader{gateway: gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}}
 		l.meta.ObserveSchema(graph.DefaultSchema())
 		for _, err := range tc.errors {
 			l.script = append(l.script, graph.MutationResult{Err: err})
@@ -170,7 +170,7 @@ func TestOnlyUnfinishedWritesOfBatchAreRetried(t *testing.T) {
 		},
 	} {
 		l := &scriptedEditor{steps: tc.steps}
-		l.meta = graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)
+		l.meta = graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)
 		l.meta.ObserveSchema(graph.DefaultSchema())
 		var es []graph.CounterEdit
 		for _, key := range []string{"a", "b", "c"} {
@@ -207,7 +207,7 @@ func (e recordingEditor) EditCounters(_ context.Context, es []graph.CounterEdit)
 
 // The retries of a batch are collected from several nodes, and must still arrive in the caller's order.
 func TestRetriedWritesKeepTheirOrder(t *testing.T) {
-	g := gateway{meta: graph.NewMetadata(0, graph.InitialOwners(3), nil, time.Now)}
+	g := gateway{meta: graph.NewMetadata(graph.InitialOwners(3), nil, time.Now)}
 	g.meta.ObserveSchema(graph.DefaultSchema())
 
 	var edits []graph.CounterEdit

@@ -48,8 +48,7 @@ type Info struct {
 	Position    graph.Position
 	Time        int64  // the shard's Raft log timestamp, in Unix microseconds
 	Schema      uint64 // schema version
-	Timeline    graph.Timeline
-	Backfilling bool // a derived counter is being backfilled
+	Backfilling bool   // a derived counter is being backfilled
 	// These maps hold positions of outbox records, keyed by the ID of the other shard. Queued
 	// is the last record queued for that shard, Trimmed is the last one removed from the outbox, and
 	// Received is the last one applied from that shard.
@@ -213,7 +212,6 @@ func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
 		Position:    v.Position,
 		Time:        v.Now,
 		Schema:      v.Schema.Version,
-		Timeline:    v.Timeline,
 		Backfilling: len(v.Backfills) > 0,
 		Queued:      map[uint32]graph.Position{},
 		Trimmed:     map[uint32]graph.Position{},
@@ -321,9 +319,8 @@ func CheckCut(snapshots map[uint32]Info) error {
 			if !ok || len(other.Owners) != len(info.Owners) || graph.Owners(other.Owners).OlderThan(info.Owners) {
 				return fmt.Errorf("shards %d and %d disagree about slot ownership", id, desc.Shard)
 			}
-			if other.Schema != info.Schema || other.Timeline != info.Timeline {
-				return fmt.Errorf(
-					"shards %d and %d disagree about the last restore or the schema (schema versions %d and %d)",
+			if other.Schema != info.Schema {
+				return fmt.Errorf("shards %d and %d disagree about the schema (versions %d and %d)",
 					id, desc.Shard, info.Schema, other.Schema)
 			}
 

@@ -17,11 +17,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/replica"
-	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/snapshot"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
-	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
@@ -286,17 +283,17 @@ type testArchive struct {
 	store kv.Store
 }
 
-func TestCheckCutRequiresSameSchemaAndTimeline(t *testing.T) {
+func TestCheckCutRequiresSameSchema(t *testing.T) {
 	all := []graph.ShardDescriptor{
 		{Last: graphtest.HalfSlot - 1}, {First: graphtest.HalfSlot, Last: graph.NumSlots - 1, Shard: 1},
 	}
 	cut := func(other snapshot.Info) error {
 		other.Owners = all
-		return snapshot.CheckCut(map[uint32]snapshot.Info{0: {Owners: all, Schema: 2, Timeline: 7}, 1: other})
+		return snapshot.CheckCut(map[uint32]snapshot.Info{0: {Owners: all, Schema: 2}, 1: other})
 	}
-	graphtest.Must(t, cut(snapshot.Info{Schema: 2, Timeline: 7}))
-	if cut(snapshot.Info{Schema: 3, Timeline: 7}) == nil || cut(snapshot.Info{Schema: 2, Timeline: 8}) == nil {
-		t.Error("CheckCut accepted snapshots with different schemas or timelines")
+	graphtest.Must(t, cut(snapshot.Info{Schema: 2}))
+	if cut(snapshot.Info{Schema: 3}) == nil {
+		t.Error("CheckCut accepted snapshots with different schemas")
 	}
 }
 
@@ -317,34 +314,5 @@ func TestDeliverOutboxesCanBeCanceled(t *testing.T) {
 			t.Error(err)
 		}
 		cancel()
-	}
-}
-
-// A restarted gateway has not learned of a restore, but must accept a watch token issued after that restore.
-func TestWatchResumesOnGatewayAfterRestore(t *testing.T) {
-	t.Parallel()
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })
-	initialTimeline := node.Store.Meta().Timeline()
-	commitRestore(node, stageRestore(node, verifiedArchive(t, takeBackup(node, 1)), 1<<20))
-	r := router.New(router.Config{
-		Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} },
-	})
-	errStop := errors.New("stop")
-	token := ""
-	first := func(x watch.Batch) error { token = x.Token; return errStop }
-	if err := r.Watch(context.Background(), watch.Query{}, first); !errors.Is(err, errStop) {
-		t.Fatal(err)
-	}
-	gateway := storetest.NewNode(t, true, func(c *store.Config) {
-		c.Timeline = initialTimeline
-		c.Replicas = []uint32{}
-	})
-	r = router.New(router.Config{
-		Local: gateway.Store, Self: gateway.Raft.ID(),
-		Replicas: func(uint32) []string { return []string{node.Raft.ID()} },
-		Service:  func(string) (router.Service, error) { return node.Store, nil },
-	})
-	if err := r.Watch(context.Background(), watch.Query{Token: token}, first); !errors.Is(err, errStop) {
-		t.Error(err)
 	}
 }

@@ -233,7 +233,7 @@ func TestDailyLikeLimit(t *testing.T) {
 	now := func() time.Time { return start.Add(time.Duration(passed.Load())) }
 	node := &storetest.Node{
 		T: t, Dir: t.TempDir(), InMemory: true,
-		Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey, Now: now},
+		Config: store.Config{PageKey: graphtest.PageKey, Now: now},
 		Clock:  func() (time.Time, time.Duration) { return now(), time.Duration(passed.Load()) },
 	}
 	node.Open()

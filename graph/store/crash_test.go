@@ -118,7 +118,7 @@ func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 	images := testscale.RaiseForLong(6, 200)
 	fs := pebbletest.NewCrashFS()
 	node := &storetest.Node{
-		T: t, Dir: t.TempDir(), FS: fs, Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey},
+		T: t, Dir: t.TempDir(), FS: fs, Config: store.Config{PageKey: graphtest.PageKey},
 	}
 	node.Open()
 	j := newWriteHistory()

@@ -10,10 +10,8 @@ import (
 )
 
 // LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the ID
-// of StringID.Placeholder. LookupIDs returns the timeline for which the results are valid.
-func (r *Reader) LookupIDs(
-	ctx context.Context, opts graph.ReadOptions, ids []graph.StringID, internal []uint64,
-) (graph.Timeline, error) {
+// of StringID.Placeholder.
+func (r *Reader) LookupIDs(ctx context.Context, opts graph.ReadOptions, ids []graph.StringID, internal []uint64) error {
 	return readDictionary(ctx, r, opts, ids, graph.StringID.Slot, func(i int, v *view.View) error {
 		vertex, found, err := ids[i].Probe(v.StringID)
 		if !found {
@@ -24,11 +22,10 @@ func (r *Reader) LookupIDs(
 	})
 }
 
-// LookupStrings sets texts[i] to the string ID of vertices[i], or to "" if it has none. It returns
-// the timeline for which the results are valid.
+// LookupStrings sets texts[i] to the string ID of vertices[i], or to "" if it has none.
 func (r *Reader) LookupStrings(
 	ctx context.Context, opts graph.ReadOptions, vertices []graph.Vertex, texts []string,
-) (graph.Timeline, error) {
+) error {
 	return readDictionary(ctx, r, opts, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
 		if v.Schema.VertexTypeDropped(vertices[i].Type) {
 			return fmt.Errorf(
@@ -43,15 +40,12 @@ func (r *Reader) LookupStrings(
 func readDictionary[T any](
 	ctx context.Context, r *Reader, opts graph.ReadOptions, items []T, slotOf func(T) graph.Slot,
 	read func(int, *view.View) error,
-) (timeline graph.Timeline, err error) {
+) error {
 	if err := graph.ValidateBatchSize("ids", len(items)); err != nil {
-		return 0, err
+		return err
 	}
 
-	tx, err := r.newReadTxn(opts, nil)
-	if err != nil {
-		return 0, err
-	}
+	tx := r.newReadTxn(opts, nil)
 	defer tx.close()
 
 	for i, item := range items {
@@ -60,51 +54,48 @@ func readDictionary[T any](
 			err = read(i, v)
 		}
 		if err != nil {
-			return 0, err
+			return err
 		}
 	}
 
-	_, err = tx.finish()
-	return tx.token.timeline(), err
+	_, err := tx.finish()
+	return err
 }
 
 // InternIDs is like LookupIDs, but assigns integer IDs to unknown strings. A string gets a
 // placeholder ID only if hash collisions leave no free integer for it. InternIDs is idempotent. A
 // failed call may have assigned some IDs.
-func (w *Writer) InternIDs(
-	ctx context.Context, ids []graph.StringID, internal []uint64,
-) (timeline graph.Timeline, err error) {
+func (w *Writer) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) error {
 	if err := graph.ValidateBatchSize("ids", len(ids)); err != nil {
-		return 0, err
+		return err
 	}
 	for _, id := range ids {
 		if err := graph.ValidateStringID("id", id.Text); err != nil {
-			return 0, err
+			return err
 		}
 	}
 
 	if err := w.admit(ctx, false); err != nil {
-		return 0, err
+		return err
 	}
 
-	timeline = w.meta.Timeline()
 	batches := w.proposeByShard(ctx, len(ids), func(i int) graph.Slot { return ids[i].Slot() },
 		func(indexes []int) []byte { return codec.EncodeIntern(ids, indexes) })
 
 	for _, b := range batches {
 		res, err := b.wait(ctx, w.replicas)
 		if err != nil {
-			return 0, err
+			return err
 		}
 
 		assigned := res.(codec.InternResult).IDs
 		for j, i := range b.indexes {
 			if j == len(assigned) {
-				return 0, w.errNotOwned(b.shard, ids[i].Slot())
+				return w.errNotOwned(b.shard, ids[i].Slot())
 			}
 			internal[i] = assigned[j]
 		}
 	}
 
-	return timeline, nil
+	return nil
 }

@@ -114,7 +114,7 @@ func TestLostDictionaryRowIsReportedAndRestoredByWrite(t *testing.T) {
 	node.Check()
 	resolved := check.Report{Findings: report.Findings}
 	resolved.ResolveStringIDs(node.Store.Meta().Schema(), func(vertices []graph.Vertex) []string {
-		texts, err := node.Router().Dictionary().Strings(t.Context(), storetest.Timeline, vertices)
+		texts, err := node.Router().Dictionary().Strings(t.Context(), vertices)
 		graphtest.Must(t, err)
 		return texts
 	})

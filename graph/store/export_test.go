@@ -65,7 +65,7 @@ func OpenWithoutRaft(t *testing.T, shards uint32, transport outbox.Transport) *S
 	db := kvtest.NewMem(graph.Merger())
 	graphtest.OpenInitialized(t, db, 0, shards).Close()
 	cfg, err := Config{
-		Node: &shard.Node{}, Store: db, Shards: int(shards), Timeline: 77, PageKey: graphtest.PageKey,
+		Node: &shard.Node{}, Store: db, Shards: int(shards), PageKey: graphtest.PageKey,
 	}.withDefaults()
 	graphtest.Must(t, err)
 	s := assemble(&cfg)
@@ -78,7 +78,7 @@ func OpenWithoutRaft(t *testing.T, shards uint32, transport outbox.Transport) *S
 // OpenUninitialized returns a store whose only replica has neither a schema nor a Raft group.
 func OpenUninitialized(t *testing.T) *Store {
 	cfg, err := Config{
-		Node: &shard.Node{}, Store: kvtest.NewMem(graph.Merger()), Shards: 1, Timeline: 77, PageKey: graphtest.PageKey,
+		Node: &shard.Node{}, Store: kvtest.NewMem(graph.Merger()), Shards: 1, PageKey: graphtest.PageKey,
 	}.withDefaults()
 	graphtest.Must(t, err)
 	s := assemble(&cfg)

@@ -236,7 +236,7 @@ func TestBulkLoadRejectsMalformedLists(t *testing.T) {
 func TestBulkLoadSurvivesPowerLoss(t *testing.T) {
 	t.Parallel()
 	node := &storetest.Node{T: t, Dir: t.TempDir(), StoreDir: "/", FS: pebbletest.NewCrashFS(),
-		Config: store.Config{Shards: 2, Timeline: storetest.Timeline, PageKey: graphtest.PageKey}}
+		Config: store.Config{Shards: 2, PageKey: graphtest.PageKey}}
 	node.Open()
 	t.Cleanup(node.Close)
 	crash := func() {

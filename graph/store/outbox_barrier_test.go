@@ -31,7 +31,7 @@ func (f *fakeOutboxes) execute(_ context.Context, shard uint32, cmd []byte) (cod
 func newFakeOutboxes() (*fakeOutboxes, *jobWorker) {
 	f := &fakeOutboxes{owners: graph.InitialOwners(2)}
 	d := outboxBarrier{
-		meta: graph.NewMetadata(0, f.owners, nil, time.Now), execute: f.execute,
+		meta: graph.NewMetadata(f.owners, nil, time.Now), execute: f.execute,
 		now: func() time.Time { return f.clock },
 	}
 	return f, &jobWorker{barrier: d, hasPeers: func() bool { return false }}

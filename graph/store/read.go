@@ -32,15 +32,13 @@ type Reader struct {
 func (r *Reader) forEachList(
 	ctx context.Context, opts graph.ReadOptions, keys []graph.ListKey, read func(i int, list *edgelist.List) error,
 ) (*graph.Token, error) {
-	tx, err := r.newReadTxn(opts, nil)
-	if err != nil {
-		return nil, err
-	}
+	tx := r.newReadTxn(opts, nil)
 	defer tx.close()
 
 	schema := r.meta.Schema()
 	for i, key := range keys {
-		if key, err = resolveList(schema, key); err != nil {
+		key, err := resolveList(schema, key)
+		if err != nil {
 			return nil, err
 		}
 

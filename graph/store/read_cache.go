@@ -14,10 +14,7 @@ func (r *Reader) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 	if err := graph.ValidateFills(requests); err != nil {
 		return err
 	}
-	tx, err := r.newReadTxn(graph.ReadOptions{}, nil)
-	if err != nil {
-		return err
-	}
+	tx := r.newReadTxn(graph.ReadOptions{}, nil)
 	defer tx.close()
 	return tx.readFills(ctx, requests, fills)
 }
@@ -44,10 +41,7 @@ func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, 
 func (r *Reader) LastChanges(
 	ctx context.Context, opts graph.ReadOptions, id uint32, slots []graph.Slot, positions []graph.Position,
 ) (head graph.ShardHead, err error) {
-	tx, err := r.newReadTxn(opts, nil)
-	if err != nil {
-		return head, err
-	}
+	tx := r.newReadTxn(opts, nil)
 	defer tx.close()
 
 	var v *view.View
@@ -68,7 +62,7 @@ func (r *Reader) LastChanges(
 		}
 
 		if i == 0 {
-			head = graph.ShardHead{Timeline: v.Timeline, Position: v.Position, SchemaRevision: v.Schema.Revision()}
+			head = graph.ShardHead{Position: v.Position, SchemaRevision: v.Schema.Revision()}
 		}
 		positions[i] = v.Publisher().LastChange(slot)
 	}

@@ -42,7 +42,7 @@ func TestFillsMatchReads(t *testing.T) {
 	want := node.List(graph.ListQuery{List: l, PageSize: graph.MaxPageSize, Window: graph.AllTime()})
 
 	e := readFill(node, graph.FillRequest{Kind: graph.FillNewest, List: l, Edges: 500})
-	if e.Total != uint64(len(want)) || e.Props || e.Timeline != 77 ||
+	if e.Total != uint64(len(want)) || e.Props || !e.Present ||
 		!slices.EqualFunc(e.Edges, want[:500], func(a, b edgelist.Edge) bool {
 			return a.Neighbor == b.Neighbor && a.Time == b.Time
 		}) {
@@ -61,13 +61,13 @@ func TestFillsMatchReads(t *testing.T) {
 				}
 			}
 		}
-		if countBits(e.Bits) != n || (n == 0) != (e.Timeline == 0) {
+		if countBits(e.Bits) != n || (n > 0) != e.Present {
 			t.Errorf("neighbors starting at %d: got %d, want %d", first, countBits(e.Bits), n)
 		}
 	}
 	if e := readFill(node, graph.FillRequest{
 		Kind: graph.FillNeighbors, List: l, First: 32768, Span: graph.MaxFillSpan, MinNeighbors: uint64(len(want)) + 1,
-	}); e.Timeline != 0 {
+	}); e.Present {
 		t.Error("got a fill for a range with fewer than MinNeighbors neighbors")
 	}
 }
@@ -165,23 +165,15 @@ func TestLastChanges(t *testing.T) {
 
 func lastChanges(t *testing.T, r *router.Router, slots ...graph.Slot) map[graph.Slot]graph.Position {
 	t.Helper()
-	type slotResult struct {
-		slot     graph.Slot
-		timeline graph.Timeline
-		pos      graph.Position
-	}
-	emitted := make(chan slotResult, len(slots))
+	emitted := make(chan graph.SlotPosition, len(slots))
 	graphtest.Must(t,
-		r.LastChanges(context.Background(), slots, func(s graph.Slot, head graph.ShardHead, pos graph.Position) {
-			emitted <- slotResult{s, head.Timeline, pos}
+		r.LastChanges(context.Background(), slots, func(s graph.Slot, _ graph.ShardHead, pos graph.Position) {
+			emitted <- graph.SlotPosition{Slot: s, Position: pos}
 		}))
 	close(emitted)
 	got := map[graph.Slot]graph.Position{}
 	for s := range emitted {
-		if s.timeline != 77 {
-			t.Errorf("timeline %d", s.timeline)
-		}
-		got[s.slot] = s.pos
+		got[s.Slot] = s.Position
 	}
 	return got
 }

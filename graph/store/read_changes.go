@@ -22,7 +22,6 @@ func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 	}
 	defer v.Release()
 	return graph.ChangeBounds{
-		Timeline:   v.Timeline,
 		Descriptor: v.Descriptor,
 		Trimmed:    v.ChangesTrimmed,
 		Last:       v.Position,
@@ -71,11 +70,10 @@ func (r *Reader) changeRows(
 	defer v.Release()
 
 	out := graph.ChangeRows{
-		Timeline: v.Timeline,
-		Owners:   v.Owners,
-		Origin:   v.Origin,
-		Trimmed:  floor(v),
-		Through:  req.After,
+		Owners:  v.Owners,
+		Origin:  v.Origin,
+		Trimmed: floor(v),
+		Through: req.After,
 	}
 	if out.Trimmed > 0 {
 		out.TrimmedTime = math.MaxInt64 // The time is unknown until the leader has proposed retention limits.

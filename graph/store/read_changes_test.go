@@ -30,7 +30,7 @@ func readChanges(
 		if err != nil {
 			return after, err
 		}
-		cursor := changelog.Cursor{Timeline: b.Timeline, After: after}
+		cursor := changelog.Cursor{After: after}
 		if _, _, err := cursor.Advance(b, b.Through); err != nil || cursor.After == after {
 			return after, err
 		}

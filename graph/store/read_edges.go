@@ -23,10 +23,7 @@ func (r *Reader) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.
 	if from != nil {
 		firstPage = from.Token
 	}
-	tx, err := r.newReadTxn(opts, firstPage)
-	if err != nil {
-		return graph.ListPage{}, err
-	}
+	tx := r.newReadTxn(opts, firstPage)
 	defer tx.close()
 
 	page, more, err := tx.readPage(ctx, &q, from)
@@ -165,10 +162,7 @@ func (r *Reader) ReadLists(
 		return nil, err
 	}
 
-	tx, err := r.newReadTxn(opts, nil)
-	if err != nil {
-		return nil, err
-	}
+	tx := r.newReadTxn(opts, nil)
 	defer tx.close()
 
 	schema := r.meta.Schema()

@@ -25,21 +25,13 @@ type readRequirements struct {
 	floorsWaived []uint32
 }
 
-// init sets the requirements from the arguments of newReadTxn. It checks each token against the
-// timeline at which the read started.
-func (q *readRequirements) init(
-	meta *graph.Metadata, timeline graph.Timeline, opts graph.ReadOptions, firstPage *graph.Token,
-) error {
+// init sets the requirements from the arguments of newReadTxn.
+func (q *readRequirements) init(opts graph.ReadOptions, firstPage *graph.Token) {
 	q.level = opts.Level
 	q.maxStaleness = opts.MaxStaleness
 	for _, t := range [...]*graph.Token{opts.Token, firstPage} {
 		if t == nil {
 			continue
-		}
-		if !t.Accepts(timeline) {
-			if err := meta.CheckTimeline(t.Timeline); err != nil {
-				return err
-			}
 		}
 
 		q.tokens = append(q.tokens, t)
@@ -48,7 +40,6 @@ func (q *readRequirements) init(
 			q.awaitAllInverses = q.awaitAllInverses || t.Undelivered
 		}
 	}
-	return nil
 }
 
 // reset removes all requirements and keeps the buffer of tokens.

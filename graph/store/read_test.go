@@ -47,7 +47,7 @@ func TestStaleReplicaRejectsMinimizeLatencyReads(t *testing.T) {
 		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
 
-	satisfied := graph.ReadOptions{Token: &graph.Token{Timeline: g.Meta().Timeline()}}
+	satisfied := graph.ReadOptions{Token: &graph.Token{}}
 	_, err = storetest.HasEdges(t.Context(), g, satisfied, 1, []uint64{1}, []uint64{2}, exists[:])
 	if !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("Lookup with a token = %v, %v, want a retryable error", exists, err)
@@ -81,7 +81,7 @@ func TestReplicaBehindTokenRejectsRead(t *testing.T) {
 		Position: m.Views().Peek().Position + 1,
 	}
 	opts := graph.ReadOptions{
-		Token: &graph.Token{Timeline: g.Meta().Timeline(), Seen: []graph.SlotPosition{written}},
+		Token: &graph.Token{Seen: []graph.SlotPosition{written}},
 	}
 	var exists [1]bool
 	_, err := storetest.HasEdges(t.Context(), g, opts, 1, []uint64{1}, []uint64{3}, exists[:])

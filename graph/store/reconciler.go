@@ -29,14 +29,13 @@ const (
 // reconciler applies this node's schema and configuration to the shards that the node leads. It
 // ignores failed proposals, because the next pass repeats them.
 type reconciler struct {
-	meta            *graph.Metadata
-	replicas        *replica.Set
-	nodeID          string
-	log             *slog.Logger
-	initialTimeline graph.Timeline
-	initialShards   int
-	retention       graph.Retention
-	logReaders      func(shard uint32) (LogReaders, bool) // may be nil
+	meta          *graph.Metadata
+	replicas      *replica.Set
+	nodeID        string
+	log           *slog.Logger
+	initialShards int
+	retention     graph.Retention
+	logReaders    func(shard uint32) (LogReaders, bool) // may be nil
 
 	initialized atomic.Bool // set once all voters have the schema and a leader
 }
@@ -89,7 +88,7 @@ func (c *reconciler) syncSchema(ctx context.Context, r *replica.Replica) bool {
 		leader, _ := group.Leader()
 		return leader != "" && (leader != c.nodeID || r.Views.IsLeader())
 	}
-	_, err := group.Propose(ctx, codec.EncodeInit(c.initialTimeline, c.meta.Schema(), c.initialShards))
+	_, err := group.Propose(ctx, codec.EncodeInit(c.meta.Schema(), c.initialShards))
 	return err == nil
 }
 

@@ -16,7 +16,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/store"
@@ -124,7 +123,7 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 }
 
 // A backup is restored to a cluster with a different number of shards. The old state remains until
-// the commit, which replaces it completely and starts a new timeline.
+// the commit, which replaces it completely.
 func TestRestoreReplacesAllShards(t *testing.T) {
 	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
@@ -138,10 +137,10 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 1 + n%40, Dst: 1 + n, Time: 5})
 	}
 	node.Mutate(ms...)
-	_, token, err := node.Store.Mutate(context.Background(),
+	_, _, err := node.Store.Mutate(context.Background(),
 		[]graph.Mutation{{Op: graph.OpAdd, Type: like, Src: 1, Dst: 2, Time: 5}}, graph.WaitBoth)
 	graphtest.Must(t, err)
-	before, timeline := dumpContent(t, node.WrittenState()), node.Store.Meta().Timeline()
+	before := dumpContent(t, node.WrittenState())
 
 	id := stageRestore(node, a, 20<<10)
 	node.Reopen()
@@ -151,14 +150,6 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	commitRestore(node, id)
 	if got, want := dumpContent(t, node.WrittenState()), dumpContent(t, a.store); got != want {
 		t.Fatalf("restored:\n%.3000s\nin the backup:\n%.3000s", got, want)
-	}
-	if now := node.Store.Meta().Timeline(); now != consistency.NextTimeline(timeline) {
-		t.Fatalf("got timeline %d, want the successor of %d", now, timeline)
-	}
-	if _, err := storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{
-		Token: token,
-	}, like, []uint64{1}, []uint64{2}, make([]bool, 1)); !errors.Is(err, graph.ErrOldTimeline) {
-		t.Fatalf("token from before the restore: got %v, want ErrOldTimeline", err)
 	}
 	node.Reopen() // The restored state must be durable.
 	for i := range ms {

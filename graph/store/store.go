@@ -12,7 +12,6 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/ranking"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/snapshot"
@@ -37,9 +36,6 @@ type Config struct {
 	// Schema is used if no replica has stored a schema. The default is graph.DefaultSchema. Later
 	// versions arrive through Metadata.ObserveSchema.
 	Schema *graph.Schema
-	// Timeline is the initial, random ID of the cluster's data history. Restoring a backup changes
-	// the ID. Tokens carry it, so that tokens from before a restore can be rejected.
-	Timeline graph.Timeline
 	// PageKey signs page tokens. It must have at least 16 bytes.
 	PageKey []byte
 	// CacheBytes limits the cache of pages, including the edge filters. The default is 128 MiB.
@@ -151,7 +147,7 @@ func Open(cfg Config) (*Store, error) {
 
 // assemble connects the components without starting them.
 func assemble(cfg *Config) *Store {
-	meta := graph.NewMetadata(cfg.Timeline, cfg.Owners, cfg.PageKey, cfg.Now)
+	meta := graph.NewMetadata(cfg.Owners, cfg.PageKey, cfg.Now)
 	meta.SetClockCheck(cfg.CheckClock)
 	replicas := replica.NewSet(replica.Config{
 		Node:             cfg.Node,
@@ -197,14 +193,13 @@ func assemble(cfg *Config) *Store {
 
 	s.Checker = check.New(checkHost{replicas, transport}, meta)
 	s.reconciler = &reconciler{
-		meta:            meta,
-		replicas:        replicas,
-		nodeID:          cfg.Node.ID(),
-		log:             cfg.Logger,
-		initialTimeline: cfg.Timeline,
-		initialShards:   cfg.Shards,
-		retention:       cfg.Retention,
-		logReaders:      cfg.LogReaders,
+		meta:          meta,
+		replicas:      replicas,
+		nodeID:        cfg.Node.ID(),
+		log:           cfg.Logger,
+		initialShards: cfg.Shards,
+		retention:     cfg.Retention,
+		logReaders:    cfg.LogReaders,
 	}
 
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -217,12 +212,8 @@ func (s *Store) start(cfg *Config) error {
 	}
 
 	for _, r := range s.Replicas.All() {
-		v := r.Views.Peek()
-		if v.Schema == nil {
-			continue
-		}
-		if v.Timeline != cfg.Timeline && !consistency.TimelineAfter(v.Timeline, cfg.Timeline) {
-			return fmt.Errorf("shard %d has a different timeline ID than this node: "+
+		if schema := r.Views.Peek().Schema; schema != nil && schema.ClusterID() != cfg.Schema.ClusterID() {
+			return fmt.Errorf("shard %d has a different cluster ID than this node: "+
 				"the data directory mixes files from different clusters", r.ID)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
 	"github.com/lianadb/liana/graph/store"
@@ -126,11 +125,6 @@ func TestReadTokens(t *testing.T) {
 	_, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:])
 	if err != nil {
 		t.Errorf("read while the shard catches up: %v", err)
-	}
-	tok.Timeline++
-	_, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:])
-	if !errors.Is(err, graph.ErrOldTimeline) {
-		t.Errorf("token from another timeline: got %v, want ErrOldTimeline", err)
 	}
 	encoded := tok.Encode()
 	for _, bad := range []string{"x", encoded[:len(encoded)-2], "B" + encoded[1:], string(make([]byte, 1<<16))} {
@@ -353,16 +347,15 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note})
 	}
 	setDelivering(node, false)
-	session := graph.NewSession(node.Store.Meta().Timeline())
+	session := graph.NewSession()
 	var singles []*graph.Token
 	for i := range ms {
 		_, token, err := node.Store.Mutate(ctx, ms[i:i+1], graph.WaitForward)
 		graphtest.Must(t, err)
-		graphtest.Must(t, session.Join(token))
+		session.Join(token)
 		singles = append(singles, token)
 	}
-	merged, err := graph.MergeTokens(node.Store.Meta().Timeline(), singles...)
-	graphtest.Must(t, err)
+	merged := graph.MergeTokens(singles...)
 	_, batch, err := node.Store.Mutate(ctx, ms, graph.WaitForward)
 	graphtest.Must(t, err)
 	tokens := map[string]*graph.Token{"batch": batch, "merged": merged, "session": session.Token()}
@@ -395,8 +388,8 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	node.Add(1, 1, 1, 5)
 	token := graph.Token{
-		Timeline: node.Store.Meta().Timeline(), Overflow: true,
-		Seen: []graph.SlotPosition{{Slot: graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), Position: 1}},
+		Overflow: true,
+		Seen:     []graph.SlotPosition{{Slot: graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), Position: 1}},
 	}
 	for _, n := range []uint64{1, 100} {
 		var lists []graph.ListKey
@@ -411,20 +404,6 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 		if rounds := node.Store.Replicas.Status()[0].Raft.ReadIndexRounds - before; rounds == 0 || rounds > 10 {
 			t.Errorf("reading %d lists took %d confirmation rounds, want 1", n, rounds)
 		}
-	}
-}
-
-// A node learns of a restore from its first replica that applies it. Its other replicas must not
-// return the old data with a token of the new timeline.
-func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
-	node := storetest.NewNode(t, true, nil)
-	node.Add(1, 1, 1, 5)
-	node.Store.Meta().ObserveTimeline(consistency.NextTimeline(node.Store.Meta().Timeline()))
-	ro := graph.ReadOptions{Token: (&graph.Token{Timeline: node.Store.Meta().Timeline()})}
-	_, err := storetest.CountEdges(context.Background(), node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(1)},
-		graph.AllTime(), make([]uint64, 1))
-	if !errors.Is(err, graph.ErrNotFresh) {
-		t.Errorf("got %v, want ErrNotFresh", err)
 	}
 }
 
@@ -445,10 +424,10 @@ func TestFloorAcrossSplit(t *testing.T) {
 		_, err := storetest.SetCounter(t.Context(), node.Store, refs[0], i, 0)
 		graphtest.Must(t, err)
 	}
-	token := graph.Token{Timeline: node.Store.Meta().Timeline()}
+	token := graph.Token{}
 	token.RaiseFloor(0, graph.NumSlots-1, lastChange(node, refs[0].Slot()))
-	session := graph.NewSession(token.Timeline) // The Redis protocol must keep floors too.
-	graphtest.Must(t, session.Join(&token))
+	session := graph.NewSession() // The Redis protocol must keep floors too.
+	session.Join(&token)
 	for _, text := range []*graph.Token{
 		&token, session.Token(),
 		session.TokenFor(nil, []graph.Lookup{graph.CounterLookup(refs[0]), graph.CounterLookup(refs[1])}),

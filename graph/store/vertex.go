@@ -82,10 +82,7 @@ func (w *Writer) startOnShard(
 }
 
 func (r *Reader) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
-	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
-	if err != nil {
-		return nil, err
-	}
+	tx := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
 	defer tx.close()
 
 	results := make([]graph.JobResult, len(reqs))
@@ -128,10 +125,7 @@ const maxMarksBytes = 4 * graph.MaxVertexFilterBytes
 func (r *Reader) VertexStates(
 	ctx context.Context, vertices []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
 ) (marks []graph.ShardMarks, err error) {
-	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
-	if err != nil {
-		return nil, err
-	}
+	tx := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
 	defer tx.close()
 
 	wantMarks = slices.Clone(wantMarks)

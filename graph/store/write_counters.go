@@ -54,7 +54,7 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 			if r.Outcome == 0 && r.Err == nil {
 				r.Err = w.errNotOwned(b.shard, slot)
 			} else {
-				r.Position, r.Timeline = w.replicas.LastChange(b.shard, slot), w.meta.Timeline()
+				r.Position = w.replicas.LastChange(b.shard, slot)
 			}
 		}
 	}

@@ -324,7 +324,7 @@ func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
 // lists that edge as pending, so that a read waits for its delivery.
 func (p *pendingWrite) token(start, end int) *graph.Token {
 	replicas := p.writer.replicas
-	t := graph.Token{Timeline: p.writer.meta.Timeline(), Seen: make([]graph.SlotPosition, 0, 2)}
+	t := graph.Token{Seen: make([]graph.SlotPosition, 0, 2)}
 	t.Undelivered = p.hasUndelivered(start, end)
 
 	for i := start; i < end && !t.Overflow; i++ {

@@ -19,7 +19,7 @@ import (
 // A large write becomes several commands. If one overtook a rejected one, a retry would reverse their order.
 func TestCommandsAfterRejectedCommandAreNotProposed(t *testing.T) {
 	node := &storetest.Node{T: t, Dir: t.TempDir(), InMemory: true, Limits: shard.Limits{QueueBytes: 800 << 10}}
-	node.Config = store.Config{Shards: 1, Timeline: storetest.Timeline, PageKey: graphtest.PageKey}
+	node.Config = store.Config{Shards: 1, PageKey: graphtest.PageKey}
 	node.Open()
 	t.Cleanup(node.Close)
 	ms := make([]graph.Mutation, 1100) // two full commands and a small one

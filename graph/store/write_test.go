@@ -374,7 +374,7 @@ func TestCanceledWritesStayConsistent(t *testing.T) {
 func TestWriteBeforeInitializationIsRetryable(t *testing.T) {
 	for range 3 {
 		node := &storetest.Node{T: t, Dir: t.TempDir(), InMemory: true}
-		node.Config = store.Config{Shards: 1, Timeline: storetest.Timeline, PageKey: graphtest.PageKey}
+		node.Config = store.Config{Shards: 1, PageKey: graphtest.PageKey}
 		graphtest.Must(t, node.TryOpen())
 		t.Cleanup(node.Close)
 		poll.Until(t, "a write succeeds", func() bool {

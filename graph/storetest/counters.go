@@ -1,7 +1,6 @@
 package storetest
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -25,8 +24,7 @@ func IncrBy(
 		es[i].ID.Ordinal = uint32(i)
 	}
 	results, err := to.EditCounters(ctx, es)
-	token, tokenErr := graph.EditsToken(es, results)
-	return results, token, cmp.Or(err, tokenErr)
+	return results, graph.EditsToken(es, results), err
 }
 
 // SetCounter sets a counter and its expiry time.
@@ -53,6 +51,5 @@ func editOne(ctx context.Context, to CounterEditor, e graph.CounterEdit) (*graph
 	if err != nil {
 		return nil, err
 	}
-	token, err := graph.EditsToken(es, results)
-	return token, cmp.Or(results[0].Err, err)
+	return graph.EditsToken(es, results), results[0].Err
 }

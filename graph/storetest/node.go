@@ -32,9 +32,6 @@ import (
 
 var poll = polltest.Poller{Interval: 2 * time.Millisecond, Timeout: time.Minute}
 
-// Timeline is the value of store.Config.Timeline, the ID of the data history, for test nodes.
-const Timeline = 77
-
 // Node is a store together with its storage engines and Raft node. It can be closed and reopened.
 type Node struct {
 	T        testing.TB
@@ -61,7 +58,7 @@ func NewNode(t testing.TB, inMemory bool, configure func(*store.Config)) *Node {
 		T:        t,
 		Dir:      t.TempDir(),
 		InMemory: inMemory,
-		Config:   store.Config{Timeline: Timeline, PageKey: graphtest.PageKey},
+		Config:   store.Config{PageKey: graphtest.PageKey},
 	}
 	if configure != nil {
 		configure(&n.Config)

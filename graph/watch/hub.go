@@ -24,10 +24,9 @@ type Hub struct {
 	origins map[uint32]*graph.SplitOrigin // the value is nil for a shard created at bootstrap
 }
 
-// An Annotator fills in the string IDs of the vertices in changes. The timeline argument identifies
-// the data history that the changes belong to.
+// An Annotator fills in the string IDs of the vertices in changes.
 type Annotator interface {
-	AnnotateChanges(ctx context.Context, timeline graph.Timeline, changes []graph.Change) error
+	AnnotateChanges(ctx context.Context, changes []graph.Change) error
 }
 
 // NewHub returns a Hub that calls the read function to fetch changes. Canceling ctx stops the Hub's
@@ -102,15 +101,14 @@ func (h *Hub) head(ctx context.Context, shard uint32) (*changeBatch, error) {
 	return h.readBatch(ctx, graph.ChangesRequest{Shard: shard, After: graph.ChangesNow})
 }
 
-// readBatch reads changes directly from a shard. It updates the node's timeline and slot owners.
+// readBatch reads changes directly from a shard. It updates the node's slot owners.
 func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeBatch, error) {
 	b, err := changelog.Read(ctx, h.read, req, changelog.OutgoingLists)
 	if err != nil {
 		return nil, err
 	}
-	h.meta.ObserveTimeline(b.Timeline)
 	h.meta.ObserveOwners(b.Owners)
-	if err := h.ids.AnnotateChanges(ctx, b.Timeline, b.Changes); err != nil {
+	if err := h.ids.AnnotateChanges(ctx, b.Changes); err != nil {
 		return nil, err
 	}
 	size := b.Size()
@@ -124,15 +122,12 @@ func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeB
 // startCursors returns the cursors at which a watch starts. They come from the resume token. Without
 // a token, there is one cursor per shard.
 func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
-	t, err := parseResumeToken(q.Token)
+	t, err := parseResumeToken(q.Cluster, q.Token)
 	if err != nil {
 		return nil, err
 	}
 
 	if t != nil {
-		if err := h.meta.CheckTimeline(t[0].Timeline); err != nil {
-			return nil, err
-		}
 		// Each range costs a goroutine. A real token has one range per shard, so reject a token
 		// with many more. The margin allows for splits that this node has not seen yet.
 		if limit := 2*len(h.meta.Owners()) + 64; len(t) > limit {
@@ -157,22 +152,21 @@ func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
 	}
 }
 
-var errShardsChanged = fmt.Errorf("a shard was split or restored while the watch was starting: %w",
+var errShardsChanged = fmt.Errorf("a shard was split while the watch was starting: %w",
 	graph.ErrUnreachable)
 
 // logCursors returns a cursor at the newest or the oldest position of each shard, depending on q.Start.
 func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, err error) {
-	timeline := h.meta.Timeline()
 	for _, owner := range h.meta.Owners() {
 		head, err := h.head(ctx, owner.Shard)
 		if err != nil {
 			return nil, err
 		}
-		if now := head.Owners.OfShard(owner.Shard); now == nil || *now != owner || head.Timeline != timeline {
+		if now := head.Owners.OfShard(owner.Shard); now == nil || *now != owner {
 			return nil, errShardsChanged
 		}
 
-		c := changelog.Cursor{Timeline: timeline, First: owner.First, Last: owner.Last, After: head.Through}
+		c := changelog.Cursor{First: owner.First, Last: owner.Last, After: head.Through}
 		if q.Start == StartOldest {
 			if head, err = h.oldestLog(ctx, head); err != nil {
 				return nil, err

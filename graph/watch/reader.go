@@ -58,9 +58,6 @@ func (w *watch) readNext(
 	if err != nil {
 		return out, err
 	}
-	if b.Timeline != w.hub.meta.Timeline() { // The batch was buffered before a restore.
-		return out, changelog.ErrRestored
-	}
 
 	from, to, err := at.Advance(b.Batch, end)
 	if err != nil {

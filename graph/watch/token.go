@@ -2,6 +2,8 @@ package watch
 
 import (
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"sort"
 
 	"github.com/lianadb/liana/graph"
@@ -10,9 +12,9 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// resumeToken holds cursors of one timeline for ascending ranges that cover all slots. Its encoding is
+// resumeToken holds cursors for ascending ranges that cover all slots. Its encoding is
 //
-//	base64url( version [1] | timeline [8] | n × (slot count, position) (uvarint) | CRC-32C [4] )
+//	base64url( version [1] | cluster tag [8] | n × (slot count, position) (uvarint) | CRC-32C [4] )
 type resumeToken []changelog.Cursor
 
 const (
@@ -20,9 +22,9 @@ const (
 	maxWatchToken     = 96 << 10 // characters; enough for one range per slot
 )
 
-func (t resumeToken) Encode() string {
+func (t resumeToken) Encode(cluster graph.ClusterTag) string {
 	b := []byte{watchTokenVersion}
-	b = binary.BigEndian.AppendUint64(b, uint64(t[0].Timeline))
+	b = binary.BigEndian.AppendUint64(b, uint64(cluster))
 	for _, p := range t {
 		b = binary.AppendUvarint(b, uint64(p.Last-p.First)+1)
 		b = binary.AppendUvarint(b, uint64(p.After))
@@ -31,10 +33,16 @@ func (t resumeToken) Encode() string {
 }
 
 // TokenAt returns the resume token that continues at the cursors, which must cover all slots in order.
-func TokenAt(cursors []changelog.Cursor) string { return resumeToken(cursors).Encode() }
+func TokenAt(cluster graph.ClusterTag, cursors []changelog.Cursor) string {
+	return resumeToken(cursors).Encode(cluster)
+}
 
-// parseResumeToken decodes a token. It returns nil for "".
-func parseResumeToken(text string) (t resumeToken, err error) {
+// errWrongCluster rejects a resume token, because the cluster may lack changes that the consumer has seen.
+var errWrongCluster = fmt.Errorf("%w; discard the data that was built from its changes, and start again without it",
+	graph.ErrWrongCluster)
+
+// parseResumeToken decodes a token of the given cluster. It returns nil for "".
+func parseResumeToken(cluster graph.ClusterTag, text string) (t resumeToken, err error) {
 	if text == "" {
 		return nil, nil
 	}
@@ -48,7 +56,7 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 	}
 
 	d := wire.Decoder{Rest: body}
-	timeline := d.Fixed64()
+	issuer := graph.ClusterTag(d.Fixed64())
 	next := uint64(0)
 	for len(d.Rest) > 0 && d.Err == nil {
 		n := d.Uvarint()
@@ -57,10 +65,9 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 			return nil, invalid("the token's slot ranges are malformed")
 		}
 		t = append(t, changelog.Cursor{
-			Timeline: graph.Timeline(timeline),
-			First:    graph.Slot(next),
-			Last:     graph.Slot(next + n - 1),
-			After:    graph.Position(pos),
+			First: graph.Slot(next),
+			Last:  graph.Slot(next + n - 1),
+			After: graph.Position(pos),
 		})
 		next += n
 	}
@@ -68,18 +75,21 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 	if d.Err != nil || next != graph.NumSlots {
 		return nil, invalid("the token's slot ranges are malformed")
 	}
+	if issuer != cluster {
+		return nil, errWrongCluster
+	}
 	return t, nil
 }
 
 // RequireUnchanged makes each mutation fail if its edge has a change that a watch would return after the resume
 // token. The mutations must be valid in the schema.
-func RequireUnchanged(ms []graph.Mutation, token string, schema *graph.Schema, timeline graph.Timeline) error {
-	cursors, err := parseResumeToken(token)
+func RequireUnchanged(ms []graph.Mutation, token string, schema *graph.Schema, cluster graph.ClusterTag) error {
+	cursors, err := parseResumeToken(cluster, token)
+	if errors.Is(err, graph.ErrWrongCluster) {
+		return graph.ErrWrongCluster
+	}
 	if err != nil || cursors == nil {
 		return graph.Invalidf("unchanged_since", "an unmodified resume token of a watch", "the token is malformed")
-	}
-	if cursors[0].Timeline != timeline {
-		return changelog.ErrRestored
 	}
 
 	for i, m := range ms {

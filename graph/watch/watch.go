@@ -22,7 +22,8 @@ const (
 
 // Query configures a watch.
 type Query struct {
-	Token     string // resumes after the Batch that carried this token
+	Cluster   graph.ClusterTag // of this node; resume tokens carry it
+	Token     string           // resumes after the Batch that carried this token
 	Start     Start
 	Filter    Filter
 	Heartbeat time.Duration // 100 ms to 1 min, or 0 for DefaultHeartbeat
@@ -38,16 +39,6 @@ type Query struct {
 	// Convert, if non-nil, converts each change for Batch.Converted. The results are shared, so all
 	// watches of a Hub must use the same function and must not modify its results.
 	Convert func(*graph.Change) (any, error)
-}
-
-// Timeline returns the ID of the data history that the resume token belongs to, or false if the
-// query has no valid token. That ID changes when a backup is restored.
-func (q *Query) Timeline() (graph.Timeline, bool) {
-	t, err := parseResumeToken(q.Token)
-	if err != nil || t == nil {
-		return 0, false
-	}
-	return t[0].Timeline, true
 }
 
 // DefaultHeartbeat is the default interval between batches of an idle watch.
@@ -67,7 +58,7 @@ func (w *Batch) size() int { return len(w.Changes) + len(w.Converted) }
 // batch holds only the starting token. Changes of one slot arrive in position order. Watch
 // continues across leader changes, replica moves and splits until ctx ends, emit fails or
 // Query.UntilCaughtUp is satisfied. It returns graph.ErrTrimmed if the next changes are no longer
-// retained, and graph.ErrOldTimeline after a restore.
+// retained, and graph.ErrWrongCluster if the token is from another cluster.
 func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error {
 	if q.Rows != nil {
 		return h.decode(ctx, &q, emit)
@@ -97,9 +88,6 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 		if w.end, err = h.startCursors(ctx, &Query{Start: StartNow}); err != nil {
 			return err
 		}
-		if w.end[0].Timeline != cursors[0].Timeline {
-			return changelog.ErrRestored
-		}
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -117,7 +105,7 @@ func (h *Hub) decode(ctx context.Context, q *Query, emit func(Batch) error) erro
 		return graph.Invalidf("rows", "unmodified rows of the change archive", "%v", err)
 	}
 
-	if err := h.ids.AnnotateChanges(ctx, h.meta.Timeline(), b.Changes); err != nil {
+	if err := h.ids.AnnotateChanges(ctx, b.Changes); err != nil {
 		return err
 	}
 
@@ -177,7 +165,7 @@ const (
 )
 
 func (w *watch) run(ctx context.Context) error {
-	if err := w.emit(Batch{Token: w.cursors.Encode()}); err != nil {
+	if err := w.emit(Batch{Token: w.cursors.Encode(w.query.Cluster)}); err != nil {
 		return err
 	}
 
@@ -201,7 +189,7 @@ func (w *watch) run(ctx context.Context) error {
 		case <-heartbeat.C:
 		}
 
-		next.Token = w.cursors.Encode()
+		next.Token = w.cursors.Encode(w.query.Cluster)
 		if err := w.emit(next); err != nil {
 			return err
 		}

@@ -395,17 +395,17 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 	if !errors.As(err, &trimmed) || !errors.Is(err, graph.ErrTrimmed) || trimmed.Oldest != b.Trimmed {
 		t.Errorf("got %v, want a TrimmedError with oldest position %d", err, b.Trimmed)
 	}
-	// Tokens of another timeline and malformed tokens are rejected too.
-	other := watch.ResumeToken{{Timeline: 1, Last: graph.NumSlots - 1}}
-	if err := w.Router().Watch(ctx, watch.Query{Token: other.Encode()}, nil); !errors.Is(err, graph.ErrOldTimeline) {
+	// Tokens of another cluster and malformed tokens are rejected too.
+	other := watch.ResumeToken{{Last: graph.NumSlots - 1}}
+	if err := w.Router().Watch(ctx, watch.Query{Token: other.Encode(1)}, nil); !errors.Is(err, graph.ErrWrongCluster) {
 		t.Error(err)
 	}
 	var invalid *graph.InvalidError
 	var slots watch.ResumeToken
 	for s := range graph.Slot(graph.NumSlots) {
-		slots = append(slots, changelog.Cursor{Timeline: w.Store.Meta().Timeline(), First: s, Last: s, After: 1 << 40})
+		slots = append(slots, changelog.Cursor{First: s, Last: s, After: 1 << 40})
 	}
-	err = w.Router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil)
+	err = w.Router().Watch(ctx, watch.Query{Token: slots.Encode(0)}, nil)
 	if !errors.As(err, &invalid) || invalid.Field != "resume_token" {
 		t.Errorf("token with one range per slot: got %v, want an invalid resume_token", err)
 	}

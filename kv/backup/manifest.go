@@ -61,7 +61,7 @@ type Block struct {
 
 const (
 	manifestMagic      = "LIANABAK"
-	manifestFormat     = 7 // also covers the encoding of the rows in the blocks
+	manifestFormat     = 8 // also covers the encoding of the rows in the blocks
 	manifestHeaderSize = len(manifestMagic) + 1
 	// maxManifest limits the size of a manifest. It allows about 130,000 index blocks, or 500
 	// million data blocks.

@@ -107,7 +107,6 @@ type salvager struct {
 
 	chain   Chain
 	reached slotPositions   // The backup and chain have all changes up to here.
-	last    []LogPosition   // the end of the last segment in chain
 	done    map[string]bool // the IDs of the segments that are in chain, redundant or damaged
 }
 
@@ -137,17 +136,8 @@ func (s *salvager) follow(ctx context.Context, c Chain) error {
 	return nil
 }
 
-// connectsTo reports whether no change is missing before a segment. A new timeline is a gap, whatever the
-// positions are.
+// connectsTo reports whether no change is missing before a segment.
 func (s *salvager) connectsTo(segment *Segment) bool {
-	for _, p := range s.last {
-		for _, q := range segment.Start {
-			if p.FirstSlot <= q.LastSlot && q.FirstSlot <= p.LastSlot && p.Timeline != q.Timeline {
-				return false
-			}
-		}
-	}
-
 	behind, _ := s.reached.compare(segment.Start)
 	return !behind
 }
@@ -176,7 +166,6 @@ func (s *salvager) add(segment *Segment) {
 	if hasNewChanges || isLater {
 		s.chain = append(s.chain, segment.SegmentInfo)
 		s.reached.advance(segment.End)
-		s.last = segment.End
 	}
 }
 

@@ -73,18 +73,3 @@ func TestSalvageSkipsLostSegmentWithoutChanges(t *testing.T) {
 		t.Errorf("the chain %v ends at %d, want 30", chain, chain.End())
 	}
 }
-
-func TestSalvageStaysInOneTimeline(t *testing.T) {
-	f := newArchiveFixture(t)
-	f.segment(SegmentInfo{}, 9000, 0, 40) // The clock was set back after this segment.
-	m := f.backup("c", 5, 50)
-	f.segment(SegmentInfo{}, 10, 50, 100)
-	must(t, f.PutSegment(t.Context(), &Segment{
-		SegmentInfo: SegmentInfo{ClusterID: "c", Time: 20},
-		Start:       []LogPosition{{LastSlot: 4095, Timeline: 1, Position: 100}},
-		End:         []LogPosition{{LastSlot: 4095, Timeline: 1, Position: 200}},
-	}))
-	if chain := f.salvage(m, 20); chain.End() != 10 {
-		t.Errorf("the chain %v ends at %d, want 10", chain, chain.End())
-	}
-}

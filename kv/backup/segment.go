@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	segmentFormat     = 1 // also covers the encoding of the rows
+	segmentFormat     = 2 // also covers the encoding of the rows
 	segmentTimeLayout = "2006-01-02T15-04-05.000000Z"
 )
 
@@ -25,7 +25,6 @@ const (
 type LogPosition struct {
 	FirstSlot uint16 `json:"first_slot"`
 	LastSlot  uint16 `json:"last_slot"`
-	Timeline  uint64 `json:"timeline"`
 	Position  uint64 `json:"position"`
 }
 

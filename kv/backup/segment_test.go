@@ -23,7 +23,7 @@ func TestGoldenSegment(t *testing.T) {
 	}
 	content, err := want.encode()
 	must(t, err)
-	goldentest.Check(t, "segment.v1", content)
+	goldentest.Check(t, "segment.v2", content)
 	want.ID = segmentID(content)
 	goldentest.Check(t, "segment-name.v1", []byte(want.name()+"\n"))
 	if got, err := decodeSegment(content); err != nil || !reflect.DeepEqual(got, want) {

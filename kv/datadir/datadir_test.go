@@ -91,8 +91,7 @@ func TestIdentitiesAreUnique(t *testing.T) {
 	defer mustClose(t, a)
 	defer mustClose(t, b)
 	x, y := a.Identity(), b.Identity()
-	if x.ClusterID == y.ClusterID || x.NodeID == y.NodeID || x.Timeline == y.Timeline ||
-		bytes.Equal(x.TokenKey, y.TokenKey) {
+	if x.ClusterID == y.ClusterID || x.NodeID == y.NodeID || bytes.Equal(x.TokenKey, y.TokenKey) {
 		t.Errorf("identities %+v and %+v have a random field in common", x, y)
 	}
 }
@@ -138,10 +137,10 @@ func TestOpenErrors(t *testing.T) {
 		wantErr  error
 		wantText string
 	}{
-		{"newer format", edit(`"format": 9`, `"format": 10`), Options{}, ErrFormat, "format 10, written by a newer"},
+		{"newer format", edit(`"format": 10`, `"format": 11`), Options{}, ErrFormat, "format 11, written by a newer"},
 		{
-			"newer format with unknown fields", content(identityFile, `{"format": 10, "nodes": []}`), Options{},
-			ErrFormat, "format 9",
+			"newer format with unknown fields", content(identityFile, `{"format": 11, "nodes": []}`), Options{},
+			ErrFormat, "format 10",
 		},
 		{"unknown key", edit(`"shards"`, `"shads"`), Options{}, kv.ErrCorruption, `unknown field "shads"`},
 		{"shard count mismatch", valid, Options{Shards: 3}, ErrShardCount, "has 2, but 3 were requested"},
@@ -149,12 +148,11 @@ func TestOpenErrors(t *testing.T) {
 		{"data without identity", content("raft.db", "x"), Options{}, ErrNotDataDir, `"raft.db"`},
 		{"empty identity", content(identityFile, ""), Options{}, kv.ErrCorruption, "JSON"},
 		{
-			"truncated identity", content(identityFile, `{"format": 9, "cluster_id": "`), Options{},
+			"truncated identity", content(identityFile, `{"format": 10, "cluster_id": "`), Options{},
 			kv.ErrCorruption, "JSON",
 		},
 		{"no format", content(identityFile, `{"shards": 2}`), Options{}, kv.ErrCorruption, "no format"},
 		{"bad cluster id", edit(`"cluster_id": "`, `"cluster_id": "x`), Options{}, kv.ErrCorruption, "cluster_id"},
-		{"bad timeline", edit(`"timeline": "`, `"timeline": "x`), Options{}, kv.ErrCorruption, "timeline"},
 		{"short token key", edit(`"token_key": "`, `"token_key": "AAAA`), Options{}, kv.ErrCorruption, "token_key"},
 		{"no shards", edit(`"shards": 2`, `"shards": 0`), Options{}, kv.ErrCorruption, "shards"},
 		{
@@ -225,7 +223,7 @@ func TestOpenRejectsRegularFile(t *testing.T) {
 func TestOpenAfterInterruptedCreation(t *testing.T) {
 	path := t.TempDir()
 	writeFile(t, filepath.Join(path, lockFile), "")
-	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 9, "clus`)
+	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 10, "clus`)
 	mustClose(t, mustOpen(t, path, Options{}))
 	mustClose(t, mustOpen(t, path, Options{}))
 }
@@ -318,7 +316,7 @@ func FuzzDecodeIdentity(f *testing.F) {
 			t.Fatal(err)
 		}
 		got, err := decodeIdentity(again)
-		if err != nil || !got.Created.Equal(id.Created) || got.Timeline != id.Timeline {
+		if err != nil || !got.Created.Equal(id.Created) || got.ClusterID != id.ClusterID {
 			t.Fatalf("%+v became %+v, %v", id, got, err)
 		}
 	})

@@ -14,7 +14,6 @@
 //	format      version of the stored formats; see Format
 //	cluster_id  UUID of the cluster
 //	node_id     UUID of the node
-//	timeline    16 hex digits; initial ID of the data's history, carried in consistency tokens
 //	token_key   32 bytes in base64; the secret that signs client tokens
 //	shards      initial number of shards
 //	created     RFC 3339, UTC

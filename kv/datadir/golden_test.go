@@ -22,7 +22,6 @@ func TestGoldenIdentity(t *testing.T) {
 	id := Identity{
 		ClusterID: "00112233-4455-4677-8899-aabbccddeeff",
 		NodeID:    "ffeeddcc-bbaa-4988-b766-554433221100",
-		Timeline:  0x0123456789abcdef,
 		TokenKey:  bytes.Repeat([]byte{0xa5}, tokenKeyBytes),
 		Shards:    4,
 		Created:   identityTime,
@@ -31,7 +30,7 @@ func TestGoldenIdentity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	goldentest.Check(t, "LIANA.v9", golden)
+	goldentest.Check(t, "LIANA.v10", golden)
 	if got, err := decodeIdentity(golden); err != nil || !reflect.DeepEqual(got, id) {
 		t.Errorf("decoded %+v, %v", got, err)
 	}

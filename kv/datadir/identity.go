@@ -3,13 +3,11 @@ package datadir
 import (
 	"bytes"
 	"crypto/rand"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
-	"strconv"
 	"time"
 
 	"github.com/lianadb/liana/kv"
@@ -17,7 +15,7 @@ import (
 
 // Format is the only data directory version that this binary can open. It covers the layout of the
 // directory and the encoding of the rows and log entries in it.
-const Format = 9
+const Format = 10
 
 // MaxShards is the maximum number of shards. Each shard owns at least one of the 4,096 slots.
 const MaxShards = 4096
@@ -29,7 +27,6 @@ const tokenKeyBytes = 32
 type Identity struct {
 	ClusterID string
 	NodeID    string
-	Timeline  uint64
 	TokenKey  []byte // 32 bytes; a secret
 	Shards    int
 	Created   time.Time
@@ -43,7 +40,6 @@ type identityJSON struct {
 	Format    int       `json:"format"`
 	ClusterID string    `json:"cluster_id"`
 	NodeID    string    `json:"node_id"`
-	Timeline  string    `json:"timeline"`
 	TokenKey  []byte    `json:"token_key"`
 	Shards    int       `json:"shards"`
 	Created   time.Time `json:"created"`
@@ -53,13 +49,12 @@ type identityJSON struct {
 
 // newIdentity returns a random identity for the first node of a new cluster.
 func newIdentity(shards int, now time.Time) Identity {
-	random := make([]byte, 8+tokenKeyBytes)
-	rand.Read(random) // crypto/rand.Read never returns an error
+	key := make([]byte, tokenKeyBytes)
+	rand.Read(key) // crypto/rand.Read never returns an error
 	return Identity{
 		ClusterID: newUUID(),
 		NodeID:    newUUID(),
-		Timeline:  binary.BigEndian.Uint64(random),
-		TokenKey:  random[8:],
+		TokenKey:  key,
 		Shards:    shards,
 		Created:   now.UTC().Truncate(time.Second),
 	}
@@ -79,7 +74,6 @@ func (id Identity) encode() ([]byte, error) {
 		Format:    Format,
 		ClusterID: id.ClusterID,
 		NodeID:    id.NodeID,
-		Timeline:  fmt.Sprintf("%016x", id.Timeline),
 		TokenKey:  id.TokenKey,
 		Shards:    id.Shards,
 		Created:   id.Created,
@@ -146,14 +140,11 @@ var unknownFieldPattern = regexp.MustCompile(`unknown field "[a-z_]{1,40}"$`)
 var uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
 
 func (r identityJSON) identity() (Identity, error) {
-	timeline, err := strconv.ParseUint(r.Timeline, 16, 64)
 	switch {
 	case !uuidPattern.MatchString(r.ClusterID):
 		return Identity{}, kv.Corruptionf("identity file: cluster_id is not a UUID")
 	case !uuidPattern.MatchString(r.NodeID):
 		return Identity{}, kv.Corruptionf("identity file: node_id is not a UUID")
-	case err != nil || len(r.Timeline) != 16:
-		return Identity{}, kv.Corruptionf("identity file: field timeline is not 16 hexadecimal digits")
 	case len(r.TokenKey) != tokenKeyBytes:
 		return Identity{}, kv.Corruptionf("identity file: token_key has %d bytes, expected %d",
 			len(r.TokenKey), tokenKeyBytes)
@@ -167,7 +158,6 @@ func (r identityJSON) identity() (Identity, error) {
 	return Identity{
 		ClusterID:  r.ClusterID,
 		NodeID:     r.NodeID,
-		Timeline:   timeline,
 		TokenKey:   r.TokenKey,
 		Shards:     r.Shards,
 		Created:    r.Created,

@@ -60,7 +60,6 @@ func (m *Map) Proto() *catalogv1.Map {
 	return &catalogv1.Map{
 		Version:         m.Version,
 		ClusterId:       m.ClusterID,
-		Timeline:        m.Timeline,
 		PageKey:         m.PageKey,
 		SettingsVersion: m.SettingsVersion,
 		Replication:     int32(m.Replication),
@@ -90,7 +89,6 @@ func mapFromProto(p *catalogv1.Map) Map {
 	m := Map{
 		Version:         p.Version,
 		ClusterID:       p.ClusterId,
-		Timeline:        p.Timeline,
 		PageKey:         p.PageKey,
 		SettingsVersion: p.SettingsVersion,
 		Replication:     int(p.Replication),

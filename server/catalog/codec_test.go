@@ -308,12 +308,8 @@ func TestMismatchedDeltasAreRejected(t *testing.T) {
 	m := sample()
 	other := *m
 	other.ClusterID = "another"
-	restored := *m
-	restored.Timeline++
-	for _, d := range []Delta{other.Since(0), restored.Since(0)} {
-		if _, err := m.Advance(d); !errors.Is(err, ErrWrongCluster) {
-			t.Error(err)
-		}
+	if _, err := m.Advance(other.Since(0)); !errors.Is(err, ErrWrongCluster) {
+		t.Error(err)
 	}
 	later := *m
 	later.Version = 1000

@@ -12,8 +12,7 @@ import (
 
 // Errors returned by Map.Advance. Test for them with errors.Is.
 var (
-	// ErrWrongCluster means that a delta's ClusterID or Timeline differs from that of the map to
-	// which it is applied.
+	// ErrWrongCluster means that a delta's ClusterID differs from that of the map to which it is applied.
 	ErrWrongCluster = errors.New("the cluster map belongs to another cluster")
 	// ErrGap means that the delta starts from a version that the map has not reached. The caller
 	// should request a delta that starts from the map's current version.
@@ -75,9 +74,8 @@ func (m *Map) Advance(d Delta) (*Map, error) {
 		m = &Map{}
 	}
 	switch {
-	case m.Version != 0 && (m.ClusterID != d.Part.ClusterID || m.Timeline != d.Part.Timeline):
-		return nil, fmt.Errorf("%w: got cluster %q, timeline %016x; want cluster %q, timeline %016x",
-			ErrWrongCluster, d.Part.ClusterID, d.Part.Timeline, m.ClusterID, m.Timeline)
+	case m.Version != 0 && m.ClusterID != d.Part.ClusterID:
+		return nil, fmt.Errorf("%w: got cluster %q, want %q", ErrWrongCluster, d.Part.ClusterID, m.ClusterID)
 	case d.Part.Version <= m.Version:
 		return m, nil
 	case d.Base > m.Version:

@@ -38,7 +38,6 @@ type Map struct {
 	// are zero.
 	Version   uint64
 	ClusterID string
-	Timeline  uint64 // identifies the history of the data
 	PageKey   []byte // signs page tokens; a secret
 
 	// SettingsVersion is the map version at which Replication or Schema last changed.

@@ -16,7 +16,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func sample() *Map {
 	replica := func(node string, n uint64) Replica { return Replica{Node: node, ID: kv.ReplicaID(node, n)} }
 	return &Map{
-		Version: 900, ClusterID: "00112233-4455-4677-8899-aabbccddeeff", Timeline: 0x0123456789abcdef,
+		Version: 900, ClusterID: "00112233-4455-4677-8899-aabbccddeeff",
 		PageKey: []byte("0123456789abcdef0123456789abcdef"), SettingsVersion: 7, Replication: 3,
 		Schema: []byte("vertices: [user]\n"),
 		Level:  2,

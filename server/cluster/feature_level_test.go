@@ -15,7 +15,7 @@ import (
 func TestFeatureLevelPassesBetweenMapAndShards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		maps := catalog.NewMapCache(&catalog.Map{Version: 1, Level: 2})
-		shards := graph.NewMetadata(1, nil, nil, time.Now)
+		shards := graph.NewMetadata(nil, nil, time.Now)
 		proposed := make(chan uint32, 10)
 		edit := func(_ context.Context, _ uint64, e catalog.Edit) error {
 			proposed <- e.(*catalogv1.RaiseLevel).GetLevel()

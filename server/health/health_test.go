@@ -127,7 +127,7 @@ func TestEvaluate(t *testing.T) {
 			n.Sinks[0] = Sink{State: SinkTrimmed, Err: cause}
 		}, Unhealthy, true, "[sink_resume_required]"},
 		{"restored sink", func(n *Node, _ *Cluster) {
-			n.Sinks[0] = Sink{State: SinkRestored, Stalled: time.Hour, Err: cause}
+			n.Sinks[0] = Sink{State: SinkWrongCluster, Stalled: time.Hour, Err: cause}
 		}, Unhealthy, true, "[sink_resume_required]"},
 		{"lagging sink", func(n *Node, _ *Cluster) {
 			n.Sinks[0] = Sink{State: SinkSnapshot, Lag: time.Minute}

@@ -10,18 +10,18 @@ type SinkState string
 
 // The sink states. docs/sinks.md describes each one.
 const (
-	SinkStarting   SinkState = "starting"
-	SinkPublishing SinkState = "publishing"
-	SinkPartial    SinkState = "partial"
-	SinkSnapshot   SinkState = "snapshot"
-	SinkWaiting    SinkState = "waiting"
-	SinkRetrying   SinkState = "retrying"
-	SinkTrimmed    SinkState = "trimmed"
-	SinkRestored   SinkState = "restored"
+	SinkStarting     SinkState = "starting"
+	SinkPublishing   SinkState = "publishing"
+	SinkPartial      SinkState = "partial"
+	SinkSnapshot     SinkState = "snapshot"
+	SinkWaiting      SinkState = "waiting"
+	SinkRetrying     SinkState = "retrying"
+	SinkTrimmed      SinkState = "trimmed"
+	SinkWrongCluster SinkState = "wrong_cluster"
 )
 
 // NeedsResume reports whether the shard has stopped publishing until an operator resumes it.
-func (s SinkState) NeedsResume() bool { return s == SinkTrimmed || s == SinkRestored }
+func (s SinkState) NeedsResume() bool { return s == SinkTrimmed || s == SinkWrongCluster }
 
 // Sink describes the publishing of changes, for one shard that the node leads.
 type Sink struct {

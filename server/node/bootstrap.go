@@ -139,7 +139,6 @@ func initialMap(
 	local := []catalog.Replica{{Node: self.ID}}
 	m := catalog.Map{
 		ClusterID:     id.ClusterID,
-		Timeline:      id.Timeline,
 		PageKey:       id.TokenKey,
 		Schema:        schema.Encode(),
 		Replication:   max(1, replication),

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/server/peer"
 	"github.com/lianadb/liana/server/tiers"
 )
@@ -70,7 +71,11 @@ func (n *instance) openCache() error {
 		client := newRedisClient(rediscache.FeederOptions(opts))
 		c.clients = append(c.clients, client)
 
-		cfg := rediscache.FeederConfig{Epoch: n.dir.Identity().Epoch, Tick: n.cfg.Cache.Staleness / feedsPerStaleness}
+		cfg := rediscache.FeederConfig{
+			Cluster: consistency.TagOf(n.dir.Identity().ClusterID),
+			Epoch:   n.dir.Identity().Epoch,
+			Tick:    n.cfg.Cache.Staleness / feedsPerStaleness,
+		}
 		log := storeSource{Reader: n.graph.Reader, Set: n.graph.Replicas}
 		c.admin.Feeder = rediscache.NewFeeder(cfg, client, log)
 		c.workers.Go(func() {
@@ -89,6 +94,7 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 	a := &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
 	a.Tier = rediscache.NewTier(rediscache.TierConfig{
+		Cluster:       consistency.TagOf(n.dir.Identity().ClusterID),
 		Epoch:         n.dir.Identity().Epoch,
 		TTL:           cfg.TTL,
 		Timeout:       cfg.RedisTimeout,

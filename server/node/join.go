@@ -58,7 +58,6 @@ func (n *instance) join(ctx context.Context, nodeID string) (datadir.Identity, e
 	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
 	return datadir.Identity{
 		ClusterID:  m.ClusterID,
-		Timeline:   m.Timeline,
 		TokenKey:   m.PageKey,
 		Shards:     len(m.Shards),
 		EpochState: datadir.EpochState{Epoch: joined.Epoch},

@@ -70,7 +70,7 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 	)
 	previous := call("Counters.Set", `{"counter": {"key": "earlier"}, "value": 1}`)
 	covers := func(a, b *graph.Token) bool { return a.Position(b.Seen[0].Slot) >= b.Seen[0].Position }
-	obsolete := graph.Token{Timeline: previous.Timeline + 1, Seen: previous.Seen}
+	obsolete := graph.Token{Cluster: previous.Cluster + 1, Seen: previous.Seen}
 	for _, w := range [][2]string{
 		{"Graph.AddEdge", `"edge": {` + edge + `}`}, {"Graph.UpdateEdge", `"edge": {` + edge + `}`},
 		{"Graph.ToggleEdge", `"edge": {` + edge + `}`}, {"Graph.DeleteEdge", edge},
@@ -97,8 +97,8 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 			t.Errorf("%s: token %+v does not cover both writes", name, got)
 		}
 		got := call(name, `{"token": %q, %s}`, obsolete.Encode(), fields)
-		if got.Timeline != previous.Timeline || covers(got, previous) || !covers(got, state()) {
-			t.Errorf("%s with a token of another timeline: got %+v, want only the new write", name, got)
+		if got.Cluster != previous.Cluster || covers(got, previous) || !covers(got, state()) {
+			t.Errorf("%s with a token of another cluster: got %+v, want only the new write", name, got)
 		}
 	}
 

@@ -51,7 +51,6 @@ func (k *backupServer) PinSnapshot(
 		Trimmed:       convertValues[uint64](f.Trimmed),
 		Received:      convertValues[uint64](f.Received),
 		SchemaVersion: f.Schema,
-		Timeline:      uint64(f.Timeline),
 		Backfilling:   f.Backfilling,
 	}, nil
 }
@@ -165,7 +164,6 @@ func (c *Client) PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.In
 		Trimmed:     convertValues[graph.Position](r.GetTrimmed()),
 		Received:    convertValues[graph.Position](r.GetReceived()),
 		Schema:      r.GetSchemaVersion(),
-		Timeline:    graph.Timeline(r.GetTimeline()),
 		Backfilling: r.GetBackfilling(),
 	}, err
 }

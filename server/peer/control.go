@@ -26,7 +26,6 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		})
 
 		out := &peerv1.ChangeRowsResponse{
-			Timeline:  uint64(rows.Timeline),
 			Owners:    mapSlice(rows.Owners, descriptorToProto),
 			Floor:     uint64(rows.Trimmed),
 			FloorTime: rows.TrimmedTime,
@@ -49,7 +48,6 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 
 		head, err := local.LastChanges(ctx, ro, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
 		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
-			Timeline:       uint64(head.Timeline),
 			Head:           uint64(head.Position),
 			SchemaRevision: head.SchemaRevision,
 			Positions:      convertAll[uint64](positions),
@@ -122,7 +120,6 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 
 	rows := res.GetChangeRows()
 	out := graph.ChangeRows{
-		Timeline:    graph.Timeline(rows.GetTimeline()),
 		Owners:      mapSlice(rows.GetOwners(), descriptorFromProto),
 		Trimmed:     graph.Position(rows.GetFloor()),
 		Through:     graph.Position(rows.GetThrough()),
@@ -157,7 +154,6 @@ func (c *Client) LastChanges(
 	last := res.GetLastChanges()
 	copy(at, convertAll[graph.Position](last.GetPositions()))
 	head := graph.ShardHead{
-		Timeline:       graph.Timeline(last.GetTimeline()),
 		Position:       graph.Position(last.GetHead()),
 		SchemaRevision: last.GetSchemaRevision(),
 	}

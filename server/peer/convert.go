@@ -271,7 +271,6 @@ func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 		Outcome:  uint32(r.Outcome),
 		Changed:  r.Changed,
 		Position: uint64(r.Position),
-		Timeline: uint64(r.Timeline),
 		Quota:    quotaStatusToProto(r.Quota),
 		Error:    encodeError(r.Err),
 	}
@@ -428,7 +427,7 @@ func fillRequestToProto(w graph.FillRequest) *peerv1.FillRequest {
 
 func fillToProto(e graph.Fill) *peerv1.Fill {
 	out := &peerv1.Fill{
-		Timeline:   uint64(e.Timeline),
+		Present:    e.Present,
 		Position:   uint64(e.Position),
 		Total:      e.Total,
 		Properties: e.Props,
@@ -458,7 +457,7 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 // of one cache entry.
 func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill, error) {
 	out := graph.Fill{
-		Timeline: graph.Timeline(e.GetTimeline()),
+		Present:  e.GetPresent(),
 		Position: graph.Position(e.GetPosition()),
 		Total:    e.GetTotal(),
 		Props:    e.GetProperties(),
@@ -482,7 +481,7 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 		}),
 	}
 
-	hasBitmap := w.Kind == graph.FillNeighbors && e.GetTimeline() != 0
+	hasBitmap := w.Kind == graph.FillNeighbors && e.GetPresent()
 	wrongBitmapSize := hasBitmap && uint64(len(e.GetBits()))*8 != w.Span
 	if len(e.GetTimes()) != len(e.GetNeighbors()) || wrongBitmapSize {
 		return out, &remoteError{

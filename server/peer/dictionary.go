@@ -19,18 +19,14 @@ func serveLookupIDs(
 	ctx context.Context, local Local, ro graph.ReadOptions, r *peerv1.StringIDsRequest,
 ) (*peerv1.Response, error) {
 	internal := make([]uint64, len(r.GetIds()))
-	timeline, err := local.LookupIDs(ctx, ro, mapSlice(r.GetIds(), stringIDFromProto), internal)
-	return &peerv1.Response{
-		Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), InternalIds: internal},
-	}, err
+	err := local.LookupIDs(ctx, ro, mapSlice(r.GetIds(), stringIDFromProto), internal)
+	return &peerv1.Response{Dictionary: &peerv1.DictionaryResponse{InternalIds: internal}}, err
 }
 
 func serveInternIDs(ctx context.Context, local Local, r *peerv1.StringIDsRequest) (*peerv1.Response, error) {
 	internal := make([]uint64, len(r.GetIds()))
-	timeline, err := local.InternIDs(ctx, mapSlice(r.GetIds(), stringIDFromProto), internal)
-	return &peerv1.Response{
-		Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), InternalIds: internal},
-	}, err
+	err := local.InternIDs(ctx, mapSlice(r.GetIds(), stringIDFromProto), internal)
+	return &peerv1.Response{Dictionary: &peerv1.DictionaryResponse{InternalIds: internal}}, err
 }
 
 func serveLookupStrings(
@@ -40,45 +36,40 @@ func serveLookupStrings(
 		return graph.Vertex{Type: graph.VertexType(id.GetVertexType()), ID: id.GetId()}
 	})
 	texts := make([]string, len(vertices))
-	timeline, err := local.LookupStrings(ctx, ro, vertices, texts)
-	return &peerv1.Response{Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), Texts: texts}}, err
+	err := local.LookupStrings(ctx, ro, vertices, texts)
+	return &peerv1.Response{Dictionary: &peerv1.DictionaryResponse{Texts: texts}}, err
 }
 
 // LookupIDs implements router.Service.
-func (c *Client) LookupIDs(
-	ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
-) (graph.Timeline, error) {
+func (c *Client) LookupIDs(ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64) error {
 	req := &peerv1.StringIDsRequest{Ids: mapSlice(ids, stringIDToProto)}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_LookupIds{LookupIds: req}})
 	if err != nil {
-		return 0, err
+		return err
 	}
-	d := res.GetDictionary()
-	return graph.Timeline(d.GetTimeline()), c.checkLen(copy(internal, d.GetInternalIds()), len(ids))
+	return c.checkLen(copy(internal, res.GetDictionary().GetInternalIds()), len(ids))
 }
 
 // InternIDs implements router.Service.
-func (c *Client) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
+func (c *Client) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) error {
 	req := &peerv1.StringIDsRequest{Ids: mapSlice(ids, stringIDToProto)}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_InternIds{InternIds: req}})
 	if err != nil {
-		return 0, err
+		return err
 	}
-	d := res.GetDictionary()
-	return graph.Timeline(d.GetTimeline()), c.checkLen(copy(internal, d.GetInternalIds()), len(ids))
+	return c.checkLen(copy(internal, res.GetDictionary().GetInternalIds()), len(ids))
 }
 
 // LookupStrings implements router.Service.
 func (c *Client) LookupStrings(
 	ctx context.Context, ro graph.ReadOptions, vertices []graph.Vertex, texts []string,
-) (graph.Timeline, error) {
+) error {
 	req := &peerv1.LookupStringsRequest{Ids: mapSlice(vertices, func(v graph.Vertex) *peerv1.InternalID {
 		return &peerv1.InternalID{VertexType: uint32(v.Type), Id: v.ID}
 	})}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_LookupStrings{LookupStrings: req}})
 	if err != nil {
-		return 0, err
+		return err
 	}
-	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(texts, res.GetDictionary().GetTexts()),
-		len(vertices))
+	return c.checkLen(copy(texts, res.GetDictionary().GetTexts()), len(vertices))
 }

@@ -8,19 +8,19 @@ import (
 
 func (e *fakeNode) LookupIDs(
 	ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
-) (graph.Timeline, error) {
+) error {
 	internal[0] = graph.MaxID
-	return 78, e.record(ctx, []any{ro.Level, ids})
+	return e.record(ctx, []any{ro.Level, ids})
 }
 
 func (e *fakeNode) LookupStrings(
 	ctx context.Context, ro graph.ReadOptions, vs []graph.Vertex, texts []string,
-) (graph.Timeline, error) {
+) error {
 	texts[0] = "alice"
-	return 78, e.record(ctx, []any{ro.Level, vs})
+	return e.record(ctx, []any{ro.Level, vs})
 }
 
-func (e *fakeNode) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
+func (e *fakeNode) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) error {
 	internal[0] = graph.MaxID
-	return 78, e.record(ctx, []any{graph.SchemaRevisionFrom(ctx), ids})
+	return e.record(ctx, []any{graph.SchemaRevisionFrom(ctx), ids})
 }

@@ -100,8 +100,6 @@ func (c *sampleCall) relateValues() {
 
 	case "LookupVersioned":
 		removeIDs(c.args[0].([]graph.Lookup))
-		versions := c.args[2].([]graph.ReadVersion)
-		versions[1].Timeline = versions[0].Timeline
 
 	case "ReadFills":
 		// A fill describes the vertex of its request.
@@ -245,7 +243,7 @@ func (s sampler) fillOpaque(pointer any) bool {
 	case *error:
 		*p = &graph.MovedError{Shard: s.rng.Uint32(), Leader: "b"}
 	case **graph.Token:
-		*p = testToken(graph.Timeline(s.rng.Uint64() | 1))
+		*p = testToken(graph.Position(s.rng.Uint64() | 1))
 	case **graph.Schema:
 		*p = graph.DefaultSchema()
 	case *time.Time:
@@ -382,18 +380,21 @@ func (n *mirrorNode) VertexStates(
 
 func (n *mirrorNode) LookupIDs(
 	_ context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
-) (graph.Timeline, error) {
-	return answer[graph.Timeline](n, ro, ids, internal)
+) error {
+	_, err := answer[any](n, ro, ids, internal)
+	return err
 }
 
 func (n *mirrorNode) LookupStrings(
 	_ context.Context, ro graph.ReadOptions, vs []graph.Vertex, texts []string,
-) (graph.Timeline, error) {
-	return answer[graph.Timeline](n, ro, vs, texts)
+) error {
+	_, err := answer[any](n, ro, vs, texts)
+	return err
 }
 
-func (n *mirrorNode) InternIDs(_ context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
-	return answer[graph.Timeline](n, ids, internal)
+func (n *mirrorNode) InternIDs(_ context.Context, ids []graph.StringID, internal []uint64) error {
+	_, err := answer[any](n, ids, internal)
+	return err
 }
 
 func (n *mirrorNode) ChangeRows(_ context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {

@@ -39,9 +39,8 @@ func (c *Client) LookupVersioned(
 
 	for i := range qs {
 		versions[i] = graph.ReadVersion{
-			Timeline: graph.Timeline(r.Timeline),
-			Applied:  graph.Position(r.Applied[i]),
-			Changed:  graph.Position(r.Changed[i]),
+			Applied: graph.Position(r.Applied[i]),
+			Changed: graph.Position(r.Changed[i]),
 		}
 	}
 	return nil
@@ -137,7 +136,6 @@ func serveVersionedLookup(
 	res.Applied = make([]uint64, len(qs))
 	res.Changed = make([]uint64, len(qs))
 	for i, v := range versions {
-		res.Timeline = uint64(v.Timeline) // One read has only one timeline.
 		res.Applied[i], res.Changed[i] = uint64(v.Applied), uint64(v.Changed)
 	}
 	return &peerv1.Response{Lookup: res}, nil

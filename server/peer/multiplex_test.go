@@ -38,7 +38,7 @@ func (*sourceEcho) Lookup(
 		return nil, fmt.Errorf("%w: %d", graph.ErrNoEdge, src)
 	}
 	results[0].Found = src%2 == 0
-	return testToken(graph.Timeline(src)), nil
+	return testToken(graph.Position(src)), nil
 }
 
 func TestBatchedResponsesReachTheirCallers(t *testing.T) {
@@ -56,7 +56,7 @@ func TestBatchedResponsesReachTheirCallers(t *testing.T) {
 				token, err := c.Lookup(ctx, graph.ReadOptions{}, qs, graph.AllTime(), exists)
 				switch {
 				case src%7 == 0 && errors.Is(err, graph.ErrNoEdge):
-				case src%7 == 0 || err != nil || token.Timeline != graph.Timeline(src) ||
+				case src%7 == 0 || err != nil || token.Position(0) != graph.Position(src) ||
 					exists[0].Found != (src%2 == 0):
 					t.Errorf("wrong response for source %d: %v, %v, %v", src, exists[0], token, err)
 				}
@@ -116,7 +116,7 @@ func TestLargeRequest(t *testing.T) {
 		}
 	}
 	res, token, err := c.Mutate(testCtx(t), ms, graph.WaitBoth)
-	if err != nil || len(res) != len(ms) || token.Timeline != 1 {
+	if err != nil || len(res) != len(ms) || token.Position(0) != 1 {
 		t.Errorf("got %d results, token %v and error %v; want one result per mutation", len(res), token, err)
 	}
 }

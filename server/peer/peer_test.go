@@ -77,11 +77,13 @@ func (e *fakeNode) LookupVersioned(
 	ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
 ) error {
 	results[0].Value = 4
-	versions[0] = graph.ReadVersion{Timeline: 1, Applied: 3, Changed: 2}
+	versions[0] = graph.ReadVersion{Applied: 3, Changed: 2}
 	return e.record(ctx, []any{qs})
 }
 
-func testToken(timeline graph.Timeline) *graph.Token { return &graph.Token{Timeline: timeline} }
+func testToken(pos graph.Position) *graph.Token {
+	return &graph.Token{Seen: []graph.SlotPosition{{Position: pos}}}
+}
 
 // lookupOne sends a small read.
 func lookupOne(ctx context.Context, c *Client) (*graph.Token, error) {
@@ -110,7 +112,7 @@ func (e *fakeNode) FindNeighbors(
 
 func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 	return graph.ChangeRows{
-		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
+		Owners:  []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
 		Origin:  &graph.SplitOrigin{Parent: 1, Base: 8},
 		Trimmed: 5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, TrimmedTime: 12,
 	}, e.record(ctx, []any{want})
@@ -131,7 +133,7 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: int64(i),
 			Outcome: counter.ConditionFailed, Changed: i == 0,
 		}
-		res[i].Position, res[i].Timeline = 77, 78
+		res[i].Position = 77
 	}
 	res[0].Err = &graph.MovedError{Shard: 3, Leader: "b"}
 	return res, e.record(ctx, []any{es})
@@ -141,7 +143,7 @@ func (e *fakeNode) LastChanges(
 	ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position,
 ) (graph.ShardHead, error) {
 	copy(at, []graph.Position{5, 1 << 60})
-	return graph.ShardHead{Timeline: 77, Position: 9}, e.record(ctx, []any{ro, shard, slots})
+	return graph.ShardHead{Position: 9}, e.record(ctx, []any{ro, shard, slots})
 }
 
 // testFills returns a cache fill of each kind, followed by a zero Fill, which means that no data was returned.
@@ -151,17 +153,17 @@ func testFills() []graph.Fill {
 	bits[1] = 0x81
 	return []graph.Fill{
 		{
-			Timeline: 77, Position: 5,
+			Present: true, Position: 5,
 			Metrics: []graph.CounterValue{
 				{Counter: graph.CounterRef{Vertex: note, Metric: 3}, Value: -4, Exists: true, ExpireAt: 8},
 			},
 			Counts: []graph.ListCount{{List: graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, Count: 12}},
 		},
 		{
-			Timeline: 77, Position: 6, Total: 3, Props: true,
+			Present: true, Position: 6, Total: 3, Props: true,
 			Edges: []edgelist.Edge{{Neighbor: 1 << 63, Time: 9}, {Neighbor: 3, Time: -2}},
 		},
-		{Timeline: 77, Position: 7, Bits: bits},
+		{Present: true, Position: 7, Bits: bits},
 		{},
 	}
 }
@@ -391,30 +393,30 @@ func TestCallsRoundTrip(t *testing.T) {
 		}, []any{
 			graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second, Tick: true},
 		}, []any{graph.ChangeRows{
-			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
+			Owners:  []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
 			Origin:  &graph.SplitOrigin{Parent: 1, Base: 8},
 			Trimmed: 5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, TrimmedTime: 12,
 		}}},
 		{"LookupIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
-			timeline, err := c.LookupIDs(ctx, graph.ReadOptions{Level: graph.Linearizable},
+			err := c.LookupIDs(ctx, graph.ReadOptions{Level: graph.Linearizable},
 				[]graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
-			return []any{timeline, out[0]}, err
+			return []any{out[0]}, err
 		}, []any{graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}},
-			[]any{graph.Timeline(78), uint64(graph.MaxID)}},
+			[]any{uint64(graph.MaxID)}},
 		{"LookupStrings", func() ([]any, error) {
 			out := make([]string, 1)
-			timeline, err := c.LookupStrings(ctx, graph.ReadOptions{Level: graph.Linearizable},
+			err := c.LookupStrings(ctx, graph.ReadOptions{Level: graph.Linearizable},
 				[]graph.Vertex{{Type: 2, ID: 9}}, out)
-			return []any{timeline, out[0]}, err
-		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{graph.Timeline(78), "alice"}},
+			return []any{out[0]}, err
+		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{"alice"}},
 		{"InternIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
-			timeline, err := c.InternIDs(graph.WithSchemaRevision(ctx, 5),
+			err := c.InternIDs(graph.WithSchemaRevision(ctx, 5),
 				[]graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
-			return []any{timeline, out[0]}, err
+			return []any{out[0]}, err
 		}, []any{uint64(5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}},
-			[]any{graph.Timeline(78), uint64(graph.MaxID)}},
+			[]any{uint64(graph.MaxID)}},
 		{"EditCounters", func() ([]any, error) {
 			res, err := c.EditCounters(ctx, edits)
 			var moved *graph.MovedError
@@ -422,7 +424,7 @@ func TestCallsRoundTrip(t *testing.T) {
 				t.Errorf("EditCounters: %v", res[0].Err)
 			}
 			return []any{res[1]}, err
-		}, []any{edits}, []any{graph.EditResult{Position: 77, Timeline: 78, EditResult: counter.EditResult{
+		}, []any{edits}, []any{graph.EditResult{Position: 77, EditResult: counter.EditResult{
 			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: 1, Outcome: counter.ConditionFailed,
 		}}}},
 		{"LastChanges", func() ([]any, error) {
@@ -430,7 +432,7 @@ func TestCallsRoundTrip(t *testing.T) {
 			head, err := c.LastChanges(ctx, ro, 3, []graph.Slot{0, 4095}, at)
 			return []any{head, at}, err
 		}, []any{ro, uint32(3), []graph.Slot{0, 4095}},
-			[]any{graph.ShardHead{Timeline: 77, Position: 9}, []graph.Position{5, 1 << 60}}},
+			[]any{graph.ShardHead{Position: 9}, []graph.Position{5, 1 << 60}}},
 		{"VertexJobs", func() ([]any, error) {
 			results, err := c.VertexJobs(ctx, []graph.JobRequest{{
 				Op: graph.VertexClear, Vertex: vertex, Clear: graph.Clear{Type: 3, Dir: graph.In, Before: 1 << 50},
@@ -818,7 +820,7 @@ func TestLookupReturnsVersions(t *testing.T) {
 	_, c := serve(t, &fakeNode{}, nil)
 	results, versions := make([]graph.LookupResult, 1), make([]graph.ReadVersion, 1)
 	err := c.LookupVersioned(testCtx(t), make([]graph.Lookup, 1), results, versions)
-	want := graph.ReadVersion{Timeline: 1, Applied: 3, Changed: 2}
+	want := graph.ReadVersion{Applied: 3, Changed: 2}
 	if err != nil || results[0].Value != 4 || versions[0] != want {
 		t.Errorf("got %+v, %+v, %v; want the value 4 and %+v", results, versions, err, want)
 	}

@@ -18,7 +18,7 @@ func TestResponsesCarryNewerSchema(t *testing.T) {
 	connect := func(sender, responder *graph.Schema, err error) (*Client, *graph.Metadata) {
 		var metas [2]*graph.Metadata
 		for i, s := range []*graph.Schema{sender, responder} {
-			metas[i] = graph.NewMetadata(77, graph.InitialOwners(1), nil, time.Now)
+			metas[i] = graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)
 			metas[i].ObserveSchema(s)
 		}
 		p, listenErr := Listen(net.Listen, "127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
@@ -32,12 +32,10 @@ func TestResponsesCarryNewerSchema(t *testing.T) {
 		return c, metas[0]
 	}
 	read := func(c *Client) error {
-		_, err := c.LookupStrings(t.Context(), graph.ReadOptions{}, []graph.Vertex{{Type: 2, ID: 9}}, make([]string, 1))
-		return err
+		return c.LookupStrings(t.Context(), graph.ReadOptions{}, []graph.Vertex{{Type: 2, ID: 9}}, make([]string, 1))
 	}
 	write := func(c *Client) error {
-		_, err := c.InternIDs(t.Context(), []graph.StringID{{Type: 2, Text: "a"}}, make([]uint64, 1))
-		return err
+		return c.InternIDs(t.Context(), []graph.StringID{{Type: 2, Text: "a"}}, make([]uint64, 1))
 	}
 	for name, test := range map[string]struct {
 		call      func(*Client) error
@@ -47,7 +45,7 @@ func TestResponsesCarryNewerSchema(t *testing.T) {
 		"write": {write, nil, graph.ErrSchemaChanged},
 	} {
 		c, meta := connect(old, restored, test.err)
-		if err := test.call(c); !errors.Is(err, test.want) || meta.Schema().Restores != 1 || meta.Timeline() == 77 {
+		if err := test.call(c); !errors.Is(err, test.want) || meta.Schema().Restores != 1 {
 			t.Errorf("%s: got error %v and the schema %s; want %v and the restored schema",
 				name, err, meta.Schema().Encode(), test.want)
 		}

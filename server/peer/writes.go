@@ -108,7 +108,6 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 				Changed: r.GetChanged(),
 			},
 			Position: graph.Position(r.GetPosition()),
-			Timeline: graph.Timeline(r.GetTimeline()),
 			Quota:    quotaStatusFromProto(r.GetQuota()),
 			Err:      decodeError(c.node, r.GetError()),
 		}

@@ -74,7 +74,7 @@ func (a *attempt) run(ctx context.Context) (err error) {
 func (a *attempt) loadCheckpoint(ctx context.Context) error {
 	for {
 		err := a.planFromHead(ctx)
-		stopped := errors.Is(err, errTrimmed) || errors.Is(err, errRestored)
+		stopped := errors.Is(err, errTrimmed) || errors.Is(err, errWrongCluster)
 		waiting := errors.Is(err, errWaiting)
 		if err != nil && !stopped && !waiting {
 			return err
@@ -98,17 +98,16 @@ func (a *attempt) loadCheckpoint(ctx context.Context) error {
 	}
 }
 
-// planFromHead sets a.timeline and a.origin from the change log, and a.at to the result of plan.
+// planFromHead sets a.origin from the change log, and a.at to the result of plan.
 func (a *attempt) planFromHead(ctx context.Context) error {
 	head, err := a.head(ctx)
 	if err != nil {
 		return err
 	}
-	a.timeline = head.Timeline
 	a.origin = head.Origin
-	a.at, err = plan(ctx, a.checkpoints(), a.shard, head, a.cfg.Start, a.seen)
+	a.at, err = plan(ctx, a.checkpoints(), a.cfg, a.shard, head, a.seen)
 	switch {
-	case a.at.Timeline != head.Timeline:
+	case a.at.ClusterID != a.cfg.ClusterID:
 		return err
 	case a.cfg.Epoch.After(a.at.Epoch) || a.at.cursor().PrecedesRecovery(head):
 		a.at, err = planRecovered(ctx, a.checkpoints(), a.at, head, a.cfg.Start)
@@ -126,7 +125,7 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 }
 
 func (a *attempt) checkpoints() epochReader {
-	return epochReader{a.writer, Checkpoint{Timeline: a.timeline, Epoch: a.cfg.Epoch}}
+	return epochReader{a.writer, Checkpoint{ClusterID: a.cfg.ClusterID, Epoch: a.cfg.Epoch}}
 }
 
 // schema returns the node's schema. It fails if that is older than the generation, because events
@@ -192,7 +191,7 @@ func (a *attempt) publishChanges(ctx context.Context, last graph.Position) error
 
 // events converts changes to the next events of the generation.
 func (a *attempt) events(ctx context.Context, schema *graph.Schema, changes []graph.Change) ([]Event, error) {
-	if err := a.cfg.Source.AnnotateChanges(ctx, a.timeline, changes); err != nil {
+	if err := a.cfg.Source.AnnotateChanges(ctx, changes); err != nil {
 		return nil, err
 	}
 	latest := a.cfg.Source.Schema() // Types dropped in the meantime are skipped, because their string IDs are missing.
@@ -222,7 +221,7 @@ func (a *attempt) publish(ctx context.Context, events []Event, next Checkpoint) 
 	a.written.Add(float64(len(events)))
 	if a.origin != nil && !a.marked { // The first call has no events, so the mark precedes all of them.
 		a.marked = true
-		return a.writer.MarkStarted(ctx, a.origin.Parent, a.timeline)
+		return a.writer.MarkStarted(ctx, a.origin.Parent, a.cfg.ClusterID)
 	}
 	return nil
 }

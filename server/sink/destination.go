@@ -8,7 +8,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv/epoch"
 )
 
@@ -27,11 +26,11 @@ type Writer interface {
 	// must read the Writer's own checkpoint before it calls Publish.
 	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
 	// MarkStarted records that the Writer's shard, which was split off the given parent, has stored a
-	// checkpoint in the timeline. The record must exist as long as the parent's checkpoint does. A
+	// checkpoint of the cluster. The record must exist as long as the parent's checkpoint does. A
 	// destination that cannot lose the events and checkpoint of only one shard need not store it.
-	MarkStarted(ctx context.Context, parent uint32, timeline graph.Timeline) error
+	MarkStarted(ctx context.Context, parent uint32, clusterID string) error
 	// Started reports whether the destination has the record of MarkStarted.
-	Started(ctx context.Context, parent uint32, timeline graph.Timeline) (bool, error)
+	Started(ctx context.Context, parent uint32, clusterID string) (bool, error)
 	// LastGeneration returns the highest generation number of any shard, including the shards of
 	// earlier clusters, or 0 if there is none.
 	LastGeneration(ctx context.Context) (Generation, error)
@@ -72,9 +71,8 @@ const (
 
 // Checkpoint records how far a shard has been published.
 type Checkpoint struct {
-	// Timeline identifies the cluster and its last restore. Positions are valid in no other timeline.
-	Timeline graph.Timeline `json:"timeline,string"`
-	// Epoch is that of the node that stored the checkpoint.
+	// ClusterID and Epoch are those of the node that stored the checkpoint.
+	ClusterID  string      `json:"cluster_id"`
 	Epoch      epoch.Epoch `json:"epoch,omitzero"`
 	Generation Generation  `json:"generation"`
 	Start      Start       `json:"start"`
@@ -96,14 +94,13 @@ type Checkpoint struct {
 
 // cursor returns a cursor at c. It has no slots, because a worker publishes its shard's whole log.
 func (c Checkpoint) cursor() *changelog.Cursor {
-	return &changelog.Cursor{Timeline: c.Timeline, After: c.Position}
+	return &changelog.Cursor{After: c.Position}
 }
 
 // Supersedes reports whether c is from a later epoch of the same cluster as other. The writer of other must
 // then not replace c.
 func (c Checkpoint) Supersedes(other Checkpoint) bool {
-	return c.Epoch.After(other.Epoch) &&
-		(c.Timeline == other.Timeline || consistency.TimelineAfter(c.Timeline, other.Timeline))
+	return c.ClusterID == other.ClusterID && c.Epoch.After(other.Epoch)
 }
 
 // After reports whether c records more progress than other.
@@ -121,7 +118,7 @@ func (c Checkpoint) After(other Checkpoint) bool {
 	return c.Position > other.Position
 }
 
-const checkpointVersion = 2
+const checkpointVersion = 3
 
 type storedCheckpoint struct {
 	Version int `json:"version"`

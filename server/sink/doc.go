@@ -27,7 +27,7 @@
 // with a GAP event.
 //
 // A generation number exceeds those of all checkpoints in the destination, so it also increases if a
-// backup is restored into a cluster with different shards. It is at least the cluster time in
+// cluster with different shards takes over. It is at least the cluster time in
 // microseconds, so it also increases if the destination has lost its checkpoints.
 //
 // # Exact copies
@@ -37,6 +37,11 @@
 // name that its events may use. If the change log cannot continue a generation, the worker stops
 // until an operator resumes it. If a generation starts with a GAP or its oldest events were removed,
 // the worker continues but reports that the destination is partial.
+//
+// # Other clusters
+//
+// A checkpoint has the ID of its cluster, and a worker stops at that of another one until an operator resumes it.
+// A cluster that was restored from a backup cannot know whether it replaces the original or runs beside it.
 //
 // # Epochs
 //

@@ -61,7 +61,7 @@ func (m *model) matchesAndAnnounced(n int) func(*sinktest.Copy) error {
 	return func(c *sinktest.Copy) error { return errors.Join(m.matches(c), announced(n)(c)) }
 }
 
-// Two stores with the same timeline stand for the sides of a recovery.
+// Two stores with the same cluster ID stand for the sides of a recovery.
 func TestRecoveredShardAnnouncesNewWritesAndReplacesLostOnes(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b backend) {
 		old, recovered := newModel(t, 1, 1), newModel(t, 1, 1)
@@ -172,17 +172,17 @@ func TestBusyOldEpochCannotDelayTheNewOne(t *testing.T) {
 		}
 		events := []sink.Event{{ID: "1", Kind: sink.Gap}}
 
-		old, at := open(), sink.Checkpoint{Timeline: 1, Generation: 1, Position: 9}
+		old, at := open(), sink.Checkpoint{ClusterID: "a", Generation: 1, Position: 9}
 		must(t, old.Publish(ctx, events, at))
 
 		recovered := open()
 		at.Position++
 		must(t, old.Publish(ctx, events, at))
-		claim := sink.Checkpoint{Timeline: 1, Epoch: epoch.Epoch{Number: 1, ID: 1}, Generation: 2, Pending: true}
+		claim := sink.Checkpoint{ClusterID: "a", Epoch: epoch.Epoch{Number: 1, ID: 1}, Generation: 2, Pending: true}
 		must(t, recovered.Publish(ctx, nil, claim))
 		must(t, recovered.Publish(ctx, events, claim))
 
-		late := sink.Checkpoint{Timeline: 1, Generation: 3, Pending: true}
+		late := sink.Checkpoint{ClusterID: "a", Generation: 3, Pending: true}
 		if err := old.Publish(ctx, nil, late); !errors.Is(err, sink.ErrConflict) {
 			t.Errorf("the old side started a generation and got %v, want ErrConflict", err)
 		}
@@ -202,7 +202,7 @@ func TestCheckpointOfAnotherEpoch(t *testing.T) {
 		}
 
 		s, _ := run(t, m.Store, sink.Config{Destination: b, Epoch: epoch.Epoch{Number: 1, ID: 2}})
-		waitForStates(t, s, health.SinkRestored)
+		waitForStates(t, s, health.SinkWrongCluster)
 		resume(t, s, sink.StartSnapshot, false, true)
 		m.write(10)
 		b.replay(t, m.matches)

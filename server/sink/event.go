@@ -34,7 +34,6 @@ type Event struct {
 	// ID is unique and the same in every retry. IDs of one slot increase in string order.
 	ID       string      `json:"id"`
 	Kind     Kind        `json:"kind"`
-	Timeline string      `json:"timeline"`
 	Slot     graph.Slot  `json:"slot"`
 	LastSlot *graph.Slot `json:"last_slot,omitempty"` // set for Reset, SnapshotEnd and Gap
 	Shard    *uint32     `json:"shard,omitempty"`     // set for SlotsMoved
@@ -87,7 +86,6 @@ func (e *Event) OrderingKey() string {
 
 // sequencer assigns IDs to the events of one generation.
 type sequencer struct {
-	timeline   graph.Timeline
 	generation Generation
 	position   graph.Position
 	index      uint64 // of the last event
@@ -102,10 +100,9 @@ func (s *sequencer) next(kind Kind, position graph.Position, slot graph.Slot) Ev
 	s.index++
 	return Event{
 		// The slot makes the ID unique, because all shards use the same positions.
-		ID:       fmt.Sprintf("%016x-%016x-%010x-%03x", s.generation, position, s.index, uint16(slot)),
-		Kind:     kind,
-		Timeline: strconv.FormatUint(uint64(s.timeline), 16),
-		Slot:     slot,
+		ID:   fmt.Sprintf("%016x-%016x-%010x-%03x", s.generation, position, s.index, uint16(slot)),
+		Kind: kind,
+		Slot: slot,
 	}
 }
 
@@ -117,8 +114,8 @@ func (s *sequencer) control(kind Kind, position graph.Position, slots *graph.Sha
 }
 
 // Describe returns the events of changes that belong to no generation. Their string IDs must be filled in.
-func Describe(schema *graph.Schema, timeline graph.Timeline, changes []graph.Change) ([]Event, error) {
-	s := sequencer{timeline: timeline}
+func Describe(schema *graph.Schema, changes []graph.Change) ([]Event, error) {
+	var s sequencer
 	events := make([]Event, len(changes))
 	for i := range changes {
 		c := &changes[i]

@@ -308,7 +308,7 @@ func TestRestoreIntoFewerShards(t *testing.T) {
 		must(t, err)
 		ahead := sink.Generation(time.Now().Add(time.Hour).UnixMicro())
 		must(t, w.Publish(t.Context(), nil,
-			sink.Checkpoint{Timeline: 1, Generation: ahead, Start: sink.StartSnapshot, Pending: true}))
+			sink.Checkpoint{ClusterID: "a", Generation: ahead, Start: sink.StartSnapshot, Pending: true}))
 		w.Close()
 		old := newModel(t, 3, 1)
 		old.write(40)
@@ -318,8 +318,8 @@ func TestRestoreIntoFewerShards(t *testing.T) {
 
 		m := newModel(t, 1, 2)
 		m.write(5)
-		s, _ := run(t, m.Store, sink.Config{Destination: b})
-		waitForStates(t, s, restored)
+		s, _ := run(t, m.Store, sink.Config{Destination: b, ClusterID: "new"})
+		waitForStates(t, s, wrongCluster)
 		resume(t, s, sink.StartSnapshot, false, true)
 		m.write(5)
 		b.replay(t, m.matches)

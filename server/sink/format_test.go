@@ -55,7 +55,7 @@ func sampleEvents(t *testing.T) []Event {
 			Cause: graph.CauseJob,
 		},
 	}
-	s := sequencer{timeline: 0xabc, generation: 0x123}
+	s := sequencer{generation: 0x123}
 	events := s.control(Reset, 0, &graph.ShardDescriptor{Last: 2047})
 	for i, c := range changes {
 		c.CommitTime = 1_700_000_000_000_000

@@ -48,7 +48,7 @@ func (a *attempt) check(ctx context.Context) (Start, error) {
 		switch parent, err := a.writer.Checkpoint(ctx, a.origin.Parent); {
 		case err != nil:
 			return "", err
-		case parent != nil && parent.Timeline == a.timeline && parent.Generation != a.generation &&
+		case parent != nil && parent.ClusterID == a.cfg.ClusterID && parent.Generation != a.generation &&
 			parent.Start == StartSnapshot:
 			return StartSnapshot, nil
 		}
@@ -91,7 +91,7 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 	}
 
 	id := snapshot.ID{Backup: rand.Uint64(), Shard: a.shard}
-	from := snapshot.Info{Timeline: head.Timeline, Owners: head.Owners}
+	from := snapshot.Info{Owners: head.Owners}
 	switch {
 	case hasBacklog:
 		from.Position = min(max(a.at.Position, head.Trimmed), head.Through)
@@ -102,9 +102,6 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 			return err
 		}
 		defer func() { _ = a.cfg.Snapshots.KeepSnapshots(ctx, id.Backup, false) }() // Releasing cannot fail.
-	}
-	if from.Timeline != a.timeline {
-		return errRestored
 	}
 
 	for !a.at.Pending && a.at.Position < from.Position {
@@ -155,7 +152,7 @@ func (a *attempt) claimGeneration(
 	a.snapshotBatches = 0
 
 	pending := Checkpoint{
-		Timeline:   a.timeline,
+		ClusterID:  a.cfg.ClusterID,
 		Generation: a.generation,
 		Start:      start,
 		Pending:    true,
@@ -170,9 +167,6 @@ func (a *attempt) claimGeneration(
 	head, err := a.head(ctx)
 	if err != nil {
 		return err
-	}
-	if head.Timeline != a.timeline {
-		return errRestored
 	}
 
 	if start == StartSnapshot {

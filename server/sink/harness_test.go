@@ -1,6 +1,7 @@
 package sink_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,7 @@ func sourceOf(s *store.Store) sink.Source {
 func run(t *testing.T, g *store.Store, cfg sink.Config) (s *sink.Sink, stop func()) {
 	t.Helper()
 	cfg.Snapshots = g.Snapshots
+	cfg.ClusterID = cmp.Or(cfg.ClusterID, "a")
 	if cfg.Source == nil {
 		cfg.Source = sourceOf(g)
 	}
@@ -197,11 +199,11 @@ type model struct {
 	data sinktest.Data
 }
 
-func newModel(t *testing.T, shards int, timeline graph.Timeline) *model {
+func newModel(t *testing.T, shards int, seed int64) *model {
 	schema, err := graph.ParseSchema([]byte(modelSchema))
 	must(t, err)
-	n := storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards, c.Timeline = schema, shards, timeline })
-	return &model{n, t, rand.New(rand.NewSource(int64(timeline))), sinktest.NewData()}
+	n := storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards = schema, shards })
+	return &model{n, t, rand.New(rand.NewSource(seed)), sinktest.NewData()}
 }
 
 // write makes random changes of every kind.

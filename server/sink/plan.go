@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 )
 
@@ -19,13 +18,13 @@ var errSuperseded = errors.New("the cluster was recovered without this node")
 // checkpointReader is the part of a Writer that plan uses.
 type checkpointReader interface {
 	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
-	Started(ctx context.Context, parent uint32, timeline graph.Timeline) (bool, error)
+	Started(ctx context.Context, parent uint32, clusterID string) (bool, error)
 }
 
 // epochReader fails for the checkpoints that a node must not continue because of their epoch.
 type epochReader struct {
 	checkpointReader
-	own Checkpoint // only the node's timeline and epoch
+	own Checkpoint // only the node's cluster and epoch
 }
 
 func (r epochReader) Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error) {
@@ -36,8 +35,8 @@ func (r epochReader) Checkpoint(ctx context.Context, shard uint32) (*Checkpoint,
 	case c.Supersedes(r.own):
 		return nil, fmt.Errorf("%w: the destination belongs to epoch %v; stop this node, "+
 			"or give it another topic or stream prefix", errSuperseded, c.Epoch)
-	case c.Timeline == r.own.Timeline && c.Epoch.Conflicts(r.own.Epoch):
-		return nil, errRestored // Separate recoveries give the same positions to different changes.
+	case c.ClusterID == r.own.ClusterID && c.Epoch.Conflicts(r.own.Epoch):
+		return nil, errWrongCluster // Separate recoveries give the same positions to different changes.
 	}
 	return c, nil
 }
@@ -45,24 +44,24 @@ func (r epochReader) Checkpoint(ctx context.Context, shard uint32) (*Checkpoint,
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
 // a new generation. seen is the last generation that the worker has published, or 0.
 func plan(
-	ctx context.Context, r checkpointReader, shard uint32, head *changelog.Batch, start Start, seen Generation,
+	ctx context.Context, r checkpointReader, cfg *Config, shard uint32, head *changelog.Batch, seen Generation,
 ) (Checkpoint, error) {
 	own, err := r.Checkpoint(ctx, shard)
 	switch {
 	case err != nil:
 		return Checkpoint{}, err
-	case isLost(own, head.Timeline, seen):
-	case own != nil && own.Timeline == head.Timeline:
+	case isLost(own, cfg.ClusterID, seen):
+	case own != nil && own.ClusterID == cfg.ClusterID:
 		return *own, checkContinues(*own, head)
 	case head.Origin != nil:
 		// Only a new shard may continue its parent's generation. Any other has lost its checkpoint.
-		if started, err := r.Started(ctx, head.Origin.Parent, head.Timeline); err != nil {
+		if started, err := r.Started(ctx, head.Origin.Parent, cfg.ClusterID); err != nil {
 			return Checkpoint{}, err
 		} else if !started {
-			return planChild(ctx, r, own, head)
+			return planChild(ctx, r, cfg.ClusterID, own, head)
 		}
 	case own != nil:
-		return Checkpoint{}, errRestored
+		return Checkpoint{}, errWrongCluster
 	}
 
 	// This shard has no usable checkpoint, but another cluster may have used the destination. Every
@@ -71,22 +70,21 @@ func plan(
 	switch {
 	case err != nil:
 		return Checkpoint{}, err
-	case first != nil && !first.Deleted && first.Timeline != head.Timeline:
-		return Checkpoint{}, errRestored
+	case first != nil && !first.Deleted && first.ClusterID != cfg.ClusterID:
+		return Checkpoint{}, errWrongCluster
 	case hasWholeHistory(shard, head):
-		start = StartOldest
+		return Checkpoint{Start: StartOldest, Pending: true}, nil
 	}
-
-	return Checkpoint{Start: start, Pending: true}, nil
+	return Checkpoint{Start: cfg.Start, Pending: true}, nil
 }
 
 // isLost reports whether the destination has lost the shard's last generation. Consumers may have
 // seen that generation, and would then drop the events of any earlier one.
-func isLost(own *Checkpoint, timeline graph.Timeline, seen Generation) bool {
+func isLost(own *Checkpoint, clusterID string, seen Generation) bool {
 	if own == nil {
 		return seen > 0
 	}
-	rolledBack := own.Timeline == timeline && own.Generation < seen
+	rolledBack := own.ClusterID == clusterID && own.Generation < seen
 	return own.Deleted || rolledBack
 }
 
@@ -103,27 +101,28 @@ func checkContinues(c Checkpoint, head *changelog.Batch) error {
 	case c.Pending:
 		return nil
 	case c.Position > head.Through: // The data directory was replaced with an older copy.
-		return errRestored
+		return errWrongCluster
 	}
 	return explain(c.cursor().Check(head))
 }
 
-// planChild implements plan for a new shard that a split created. own is nil or from another timeline.
-func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *changelog.Batch) (Checkpoint, error) {
+// planChild implements plan for a new shard that a split created. own is nil or from another cluster.
+func planChild(
+	ctx context.Context, r checkpointReader, clusterID string, own *Checkpoint, head *changelog.Batch,
+) (Checkpoint, error) {
 	parent, err := r.Checkpoint(ctx, head.Origin.Parent)
 	if err != nil {
 		return Checkpoint{}, err
 	}
 
 	base := head.Origin.Base
-	// A pending generation may still be replaced by one that starts at another position.
-	started := parent != nil && parent.Timeline == head.Timeline && !parent.Pending
+	hasParent := parent != nil && parent.ClusterID == clusterID
 	switch {
-	// If the parent started its generation in this timeline before the split, own was left by an
-	// unrelated shard with the same ID. Otherwise this shard has been restored.
-	case own != nil && !(started && parent.Since < base && parent.Generation > own.Generation):
-		return Checkpoint{}, errRestored
-	case !started || parent.Position < base:
+	// The shard may replace another cluster's checkpoint only if its parent took over the destination later.
+	case own != nil && !(hasParent && parent.Generation > own.Generation):
+		return Checkpoint{}, errWrongCluster
+	// A pending generation may still be replaced by one that starts at another position.
+	case !hasParent || parent.Pending || parent.Position < base:
 		return Checkpoint{}, fmt.Errorf("%w (shard %d)", errWaiting, head.Origin.Parent)
 	case parent.Since >= base:
 		return Checkpoint{Start: parent.Start, Pending: true, Continuous: parent.Continuous, Position: base}, nil
@@ -144,7 +143,7 @@ func planRecovered(
 		if err != nil {
 			return Checkpoint{}, err
 		}
-		if parent != nil && parent.Timeline == head.Timeline && parent.Position < origin.Base {
+		if parent != nil && parent.ClusterID == old.ClusterID && parent.Position < origin.Base {
 			return Checkpoint{}, fmt.Errorf("%w (shard %d)", errWaiting, origin.Parent)
 		}
 	}

@@ -17,24 +17,24 @@ func (m checkpointMap) Checkpoint(_ context.Context, shard uint32) (*Checkpoint,
 	return m[shard], nil
 }
 
-func (checkpointMap) Started(context.Context, uint32, graph.Timeline) (bool, error) {
+func (checkpointMap) Started(context.Context, uint32, string) (bool, error) {
 	return false, nil
 }
 
 func TestPlan(t *testing.T) {
-	const current, other = 1, 2
-	at := func(timeline graph.Timeline, generation Generation, since, position graph.Position) *Checkpoint {
+	const current, other = "a", "b"
+	at := func(cluster string, generation Generation, since, position graph.Position) *Checkpoint {
 		return &Checkpoint{
-			Timeline: timeline, Generation: generation, Start: StartNow, Since: since, Position: position,
+			ClusterID: cluster, Generation: generation, Start: StartNow, Since: since, Position: position,
 		}
 	}
 	pending := func(start Start) *Checkpoint {
 		return &Checkpoint{Start: start, Pending: true}
 	}
 	owners := graph.InitialOwners(2)
-	complete := graph.ChangeRows{Timeline: current, Owners: owners, Through: 100}
-	partial := graph.ChangeRows{Timeline: current, Owners: owners, Trimmed: 50, Through: 100}
-	splitParent := graph.ChangeRows{Timeline: current, Owners: graph.Owners{{Shard: 1, Version: 1}}, Through: 100}
+	complete := graph.ChangeRows{Owners: owners, Through: 100}
+	partial := graph.ChangeRows{Owners: owners, Trimmed: 50, Through: 100}
+	splitParent := graph.ChangeRows{Owners: graph.Owners{{Shard: 1, Version: 1}}, Through: 100}
 	child, trimmedChild := partial, partial
 	child.Origin, trimmedChild.Origin = &graph.SplitOrigin{Base: 50}, &graph.SplitOrigin{Base: 40}
 	for _, test := range []struct {
@@ -49,9 +49,9 @@ func TestPlan(t *testing.T) {
 		{"new destination, log has moved slots", splitParent, nil, nil, pending(StartSnapshot), nil},
 		{"continue", partial, nil, at(current, 7, 0, 50), at(current, 7, 0, 50), nil},
 		{"trimmed", partial, nil, at(current, 7, 0, 49), nil, errTrimmed},
-		{"ahead of the log", partial, nil, at(current, 7, 0, 101), nil, errRestored},
-		{"restored", partial, nil, at(other, 7, 0, 60), nil, errRestored},
-		{"other cluster with fewer shards", complete, at(other, 7, 0, 60), nil, nil, errRestored},
+		{"ahead of the log", partial, nil, at(current, 7, 0, 101), nil, errWrongCluster},
+		{"other cluster", partial, nil, at(other, 7, 0, 60), nil, errWrongCluster},
+		{"other cluster with fewer shards", complete, at(other, 7, 0, 60), nil, nil, errWrongCluster},
 		{"parent has not started", child, nil, nil, nil, errWaiting},
 		{"parent is before the split", child, at(current, 7, 0, 49), nil, nil, errWaiting},
 		{"parent has not been resumed", child, at(other, 7, 0, 60), nil, nil, errWaiting},
@@ -61,18 +61,19 @@ func TestPlan(t *testing.T) {
 		{"deleted child", child, at(current, 7, 49, 60), &Checkpoint{Deleted: true}, pending(StartSnapshot), nil},
 		{"deleted parent", child, &Checkpoint{Deleted: true}, nil, nil, errWaiting},
 		{"child trimmed while waiting", trimmedChild, at(current, 7, 0, 60), nil, nil, errTrimmed},
-		{"restored child", child, at(current, 7, 55, 60), at(other, 6, 0, 52), nil, errRestored},
-		{"restored child of a parent that is starting", child, &Checkpoint{
-			Timeline: current, Generation: 7, Pending: true,
+		{"child that another cluster took over", child, at(current, 7, 9, 60), at(other, 8, 0, 52), nil, errWrongCluster},
+		{"child of another cluster's parent", child, at(other, 7, 0, 60), at(other, 6, 0, 52), nil, errWrongCluster},
+		{
+			"child of a parent that is taking over", child, &Checkpoint{ClusterID: current, Generation: 7, Pending: true},
+			at(other, 6, 0, 52), nil, errWaiting,
 		},
-			at(other, 6, 0, 52), nil, errRestored},
 		{
 			"child reuses the ID of another cluster's shard", child, at(current, 7, 9, 60), at(other, 6, 0, 52),
 			at(current, 7, 9, 50), nil,
 		},
 	} {
-		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1,
-			&changelog.Batch{ChangeRows: test.head}, StartSnapshot, 0)
+		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own},
+			&Config{ClusterID: current, Start: StartSnapshot}, 1, &changelog.Batch{ChangeRows: test.head}, 0)
 		wrongPlan := err == nil && test.err == nil && got != *test.want
 		if !errors.Is(err, test.err) || wrongPlan {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", test.name, got, err, test.want, test.err)

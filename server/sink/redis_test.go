@@ -412,12 +412,12 @@ func TestEmptyStreamFromOtherClusterIsRejected(t *testing.T) {
 	t.Parallel()
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	for _, key := range []string{"s:0", "s:1"} {
-		c.XAdd(t.Context(), &redis.XAddArgs{Stream: key, ID: "1000000-1", Values: []string{"timeline", "8"}})
+		c.XAdd(t.Context(), &redis.XAddArgs{Stream: key, ID: "1000000-1", Values: []string{"kind", "GAP"}})
 		c.XTrimMaxLen(t.Context(), key, 0)
 	}
 	s, _ := run(t, g, sink.Config{Destination: streams(c)})
 	write(t, g, rand.New(rand.NewSource(1)), 5)
-	waitForStates(t, s, restored, restored)
+	waitForStates(t, s, wrongCluster, wrongCluster)
 	if got := metricSum(t, s, "liana_sink_state"); got != 2 {
 		t.Errorf("liana_sink_state sums to %v, want 1 per shard", got)
 	}
@@ -429,9 +429,9 @@ type droppingSource struct {
 	drop func()
 }
 
-func (d droppingSource) AnnotateChanges(ctx context.Context, timeline graph.Timeline, changes []graph.Change) error {
+func (d droppingSource) AnnotateChanges(ctx context.Context, changes []graph.Change) error {
 	d.drop()
-	return d.Source.AnnotateChanges(ctx, timeline, changes)
+	return d.Source.AnnotateChanges(ctx, changes)
 }
 
 // Changes of a dropped type get no string IDs, so they must not be published.

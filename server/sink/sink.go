@@ -32,8 +32,9 @@ type Config struct {
 	Source      Source
 	Snapshots   *snapshot.Manager
 	Destination Destination
-	// Epoch is the epoch of this node.
-	Epoch epoch.Epoch
+	// ClusterID and Epoch are those of this node. ClusterID must not be empty.
+	ClusterID string
+	Epoch     epoch.Epoch
 	// Start is StartSnapshot or StartNow. It applies to a shard that has no checkpoint and whose
 	// change log does not hold its whole history, and to all shards after a rename, a drop or a recovery.
 	Start Start

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
@@ -17,10 +16,10 @@ import (
 )
 
 const (
-	publishing = health.SinkPublishing
-	partial    = health.SinkPartial
-	trimmed    = health.SinkTrimmed
-	restored   = health.SinkRestored
+	publishing   = health.SinkPublishing
+	partial      = health.SinkPartial
+	trimmed      = health.SinkTrimmed
+	wrongCluster = health.SinkWrongCluster
 )
 
 func isSnapshot(e *sink.Event) bool { return e.Cause == "SNAPSHOT" }
@@ -180,70 +179,35 @@ func TestSnapshotIsPublishedInBatches(t *testing.T) {
 	b.replay(t, m.matches)
 }
 
-// The new cluster has lower positions and more shards than the one that wrote to the destination.
-func TestOtherTimelineStopsShardUntilResumed(t *testing.T) {
+// The new cluster has lower positions and more shards than the old one, which is still running.
+func TestOtherClusterTakesOverOnlyIfResumed(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b backend) {
 		old := newModel(t, 1, 1)
 		old.write(60)
-		_, stop := run(t, old.Store, sink.Config{Destination: b})
+		oldSink, _ := run(t, old.Store, sink.Config{Destination: b})
 		b.replay(t, old.matches)
-		stop()
+		old.awaitCheckpoint(oldSink)
+
+		// A drill does not disturb the consumers.
 		m := newModel(t, 2, 2)
 		m.write(5)
-		s, _ := run(t, m.Store, sink.Config{Destination: b})
-		waitForStates(t, s, restored, restored)
+		s, _ := run(t, m.Store, sink.Config{Destination: b, ClusterID: "new"})
+		waitForStates(t, s, wrongCluster, wrongCluster)
+		old.write(5)
+		b.replay(t, old.matches)
+		waitForStates(t, oldSink, publishing)
+
+		// After the takeover, consumers drop what the old cluster publishes until it stops.
 		resume(t, s, sink.StartSnapshot, false, true, true)
+		old.write(5)
+		waitForStates(t, oldSink, wrongCluster)
 		m.write(5)
 		b.replay(t, m.matches)
 	})
 }
 
-// deposedSource loses its leadership after it has planned a generation and chosen its position.
-type deposedSource struct {
-	sink.Source
-	confirmations atomic.Int32
-}
-
-var errDeposed = errors.New("not the leader")
-
-func (d *deposedSource) KeptChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
-	if req.After == graph.ChangesNow && d.confirmations.Add(1) > 2 {
-		return graph.ChangeRows{}, errDeposed
-	}
-	return d.Source.KeptChangeRows(ctx, req)
-}
-
-// Consumers would drop the events of the real leader if a deposed one could start a newer generation.
-func TestDeposedLeaderCannotStartGeneration(t *testing.T) {
-	t.Parallel()
-	m := newModel(t, 1, 1)
-	d := hooked{kafkaBackend(sinktest.StartBroker(t)), func(_ context.Context, _ uint32, events []sink.Event) error {
-		t.Errorf("the deposed leader published %+v", events[0])
-		return nil
-	}}
-	s, _ := run(t, m.Store, sink.Config{Destination: d, Source: &deposedSource{Source: sourceOf(m.Store)}})
-	poll.Until(t, "the attempt fails", func() bool {
-		h := s.Health()
-		return len(h) == 1 && errors.Is(h[0].Err, errDeposed)
-	})
-}
-
-// delayedSource calls afterHead between reading the bounds of a change log and returning them.
-type delayedSource struct {
-	sink.Source
-	afterHead func()
-}
-
-func (d delayedSource) KeptChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
-	rows, err := d.Source.KeptChangeRows(ctx, req)
-	if req.After == graph.ChangesNow {
-		d.afterHead()
-	}
-	return rows, err
-}
-
 // A former leader can store a checkpoint after the new leader has read the end of the change log.
-// The new leader must not mistake that checkpoint for one from before a restore.
+// The new leader must not mistake that checkpoint for one of another cluster.
 func TestCheckpointOfFormerLeaderDoesNotStopShard(t *testing.T) {
 	t.Parallel()
 	m, b := newModel(t, 1, 1), redisBackend(startRedis(t))

@@ -26,16 +26,14 @@ const (
 var (
 	errTrimmed = errors.New("unpublished changes are not in the change log, because of its retention limits, " +
 		"a bulk load or a clock reset")
-	errRestored = errors.New("the destination holds changes from before a restore or from another cluster")
+	errWrongCluster = errors.New("the destination holds changes of another cluster; " +
+		"unless this cluster replaces that one, give it another topic or stream prefix and do not resume it")
 )
 
 // explain replaces an error of a changelog.Cursor with one that describes its effect on the destination.
 func explain(err error) error {
-	switch {
-	case errors.Is(err, graph.ErrTrimmed):
+	if errors.Is(err, graph.ErrTrimmed) {
 		return errTrimmed
-	case errors.Is(err, changelog.ErrRestored):
-		return errRestored
 	}
 	return err
 }
@@ -123,13 +121,13 @@ func (w *worker) run(ctx context.Context) {
 			err = errResumeUnconfirmed
 		}
 		a.request.reply(false, err)
-		w.waitAfter(attemptCtx, err, a.timeline)
+		w.waitAfter(attemptCtx, err)
 		cancel()
 	}
 }
 
 // waitAfter reports the error that ended an attempt, and waits until the next attempt is due.
-func (w *worker) waitAfter(ctx context.Context, err error, timeline graph.Timeline) {
+func (w *worker) waitAfter(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
 	}
@@ -140,19 +138,13 @@ func (w *worker) waitAfter(ctx context.Context, err error, timeline graph.Timeli
 
 	w.cfg.OnError(fmt.Errorf("shard %d: %w", w.shard, err))
 	switch {
-	case errors.Is(err, errRestored):
-		w.progress.setState(health.SinkRestored, err)
+	case errors.Is(err, errWrongCluster):
+		w.progress.setState(health.SinkWrongCluster, err)
 		<-ctx.Done()
 
 	case errors.Is(err, errTrimmed):
 		w.progress.setState(health.SinkTrimmed, err)
-		// A restore empties the change log before it changes the timeline. Check for the new timeline,
-		// so that the next attempt reports the real cause.
-		for wait.Sleep(ctx, pollInterval) == nil {
-			if head, err := w.head(ctx); err == nil && head.Timeline != timeline {
-				return
-			}
-		}
+		<-ctx.Done()
 
 	default:
 		w.failed.Inc()

@@ -157,7 +157,7 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 			named = append(named, h.Key.Vertex)
 		}
 	}
-	texts, err := a.Dictionary.Strings(ctx, a.Graph.Meta().Timeline(), named)
+	texts, err := a.Dictionary.Strings(ctx, named)
 	if err != nil {
 		return nil, err
 	}
@@ -291,12 +291,7 @@ func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedRespons
 	if err := a.checkReadsCache(); err != nil {
 		return nil, err
 	}
-	slot := graph.SlotOf(v)
-	at, err := cache.Positions(ctx, a.Storage, []graph.Slot{slot})
-	if err != nil {
-		return nil, err
-	}
-	if err := a.Tier.InvalidateSlot(ctx, at[slot].Timeline, slot); err != nil {
+	if err := a.Tier.InvalidateSlot(ctx, graph.SlotOf(v)); err != nil {
 		return nil, fmt.Errorf("%w: %w", backend.ErrCacheUnavailable, err)
 	}
 	unreachable := callAllNodes(ctx, a,

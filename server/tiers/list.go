@@ -34,9 +34,7 @@ func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.L
 	var first *graph.Token
 	if from != nil {
 		first = from.Token
-		if ro.Token, err = graph.MergeTokens(meta.Timeline(), ro.Token, first); err != nil {
-			return graph.ListPage{}, false
-		}
+		ro.Token = graph.MergeTokens(ro.Token, first)
 	}
 
 	pages := make([]cache.Page, max(1, len(q.NeighborTypes)))

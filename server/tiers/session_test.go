@@ -21,7 +21,7 @@ type stalestTier struct {
 
 func (s stalestTier) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	for i, req := range reqs {
-		if e, ok := s.entries[req.Key]; ok && e.At.Covers(req.Min) {
+		if e, ok := s.entries[req.Key]; ok && e.At >= req.Min {
 			got[i] = e
 		} else if err := s.next.Load(ctx, reqs[i:i+1], got[i:i+1]); err != nil {
 			return err

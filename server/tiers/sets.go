@@ -83,7 +83,7 @@ func (f *filteringLister) FindNeighbors(
 		return nil, err
 	}
 
-	return graph.MergeTokens(f.reader.Meta().Timeline(), cacheToken, longToken, shortToken)
+	return graph.MergeTokens(cacheToken, longToken, shortToken), nil
 }
 
 // candidates returns the neighbors that may be in one of the lists, and a consistency token for the cache

@@ -25,7 +25,7 @@ func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollF
 		return nil // The slots were read before a switch of the primary region.
 	}
 	return s.LastChanges(ctx, slots, func(slot graph.Slot, head graph.ShardHead, pos graph.Position) {
-		emit(slot, cache.Version{Timeline: head.Timeline, Position: pos}, head.Position)
+		emit(slot, pos, head.Position)
 	})
 }
 
@@ -42,7 +42,7 @@ func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.En
 		return err
 	}
 	for i := range reqs {
-		if found[i].Timeline != 0 {
+		if found[i].Present {
 			got[i] = entryOf(reqs[i].Key.Kind, &found[i])
 		}
 	}
@@ -50,7 +50,7 @@ func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.En
 }
 
 func fillRequest(w *cache.Request) graph.FillRequest {
-	req := graph.FillRequest{List: w.Key.List(), MinPosition: w.Min.Position}
+	req := graph.FillRequest{List: w.Key.List(), MinPosition: w.Min}
 	switch w.Key.Kind {
 	case cache.KindCounts:
 		req.Kind = graph.FillCounts
@@ -67,7 +67,7 @@ func fillRequest(w *cache.Request) graph.FillRequest {
 }
 
 func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
-	e := cache.Entry{At: cache.Version{Timeline: x.Timeline, Position: x.Position}}
+	e := cache.Entry{At: x.Position}
 	switch kind {
 	case cache.KindCounts:
 		e.Counts = countsOf(x)
@@ -124,6 +124,3 @@ func newestEdgesOf(x *graph.Fill) *cache.NewestEdges {
 	}
 	return w
 }
-
-// Timeline implements cache.Storage.
-func (s *Storage) Timeline() graph.Timeline { return s.Meta().Timeline() }

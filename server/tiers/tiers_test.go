@@ -38,7 +38,7 @@ func open(t *testing.T) (*store.Store, *router.Router) {
 		State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db"), Heartbeat: 20 * time.Millisecond,
 	})
 	must(t, err)
-	g, err := store.Open(store.Config{Node: node, Store: state, Shards: 1, Timeline: 77, PageKey: make([]byte, 16)})
+	g, err := store.Open(store.Config{Node: node, Store: state, Shards: 1, PageKey: make([]byte, 16)})
 	must(t, err)
 	t.Cleanup(func() {
 		g.Close()
@@ -63,7 +63,7 @@ func TestCountsMarkUncacheableFields(t *testing.T) {
 	got := make([]cache.Entry, 1)
 	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.CountsKey(graph.SlotOf(note), note)}}, got))
 	r := got[0].Counts
-	if r == nil || got[0].At.Timeline != 77 || got[0].At.Position == 0 {
+	if r == nil || got[0].At == 0 {
 		t.Fatalf("%+v", got[0])
 	}
 	likes := cache.CountField(graph.ListKey{Type: 1, Dir: graph.In})

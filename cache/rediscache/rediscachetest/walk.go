@@ -19,7 +19,7 @@ const scanCount = 256
 // Walk calls emit for every entry on server that has not been invalidated. Each entry has the
 // position that rediscache.Tier.Load would report. Walk scans the keyspace twice.
 func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.Entry)) error {
-	w := walker{server, emit, map[slotNonce]graph.Timeline{}}
+	w := walker{server, emit, map[slotNonce]layout.Namespace{}}
 	for _, visit := range []func(context.Context, string) error{w.visitHeader, w.visitEntry} {
 		if err := w.scan(ctx, visit); err != nil {
 			return err
@@ -31,9 +31,8 @@ func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.
 type walker struct {
 	server *redis.Client
 	emit   func(cache.Key, cache.Entry)
-	// timelines maps the nonce in an entry's key to the entry's cache.Version.Timeline. It
-	// is built from the slot headers, because entry keys do not include the timeline.
-	timelines map[slotNonce]graph.Timeline
+	// namespaces maps the nonce in an entry's key to the namespace of its slot header.
+	namespaces map[slotNonce]layout.Namespace
 }
 
 type slotNonce struct {
@@ -75,7 +74,7 @@ func (w *walker) visitAt(ctx context.Context, addr, key string, visit func(conte
 }
 
 func (w *walker) visitHeader(ctx context.Context, key string) error {
-	timeline, slot, ok := layout.ParseHeaderKey(key)
+	ns, slot, ok := layout.ParseHeaderKey(key)
 	if !ok {
 		return nil
 	}
@@ -86,18 +85,18 @@ func (w *walker) visitHeader(ctx context.Context, key string) error {
 		return err
 	}
 	header, err := layout.DecodeHeader(value)
-	w.timelines[slotNonce{slot, header.Nonce}] = timeline
+	w.namespaces[slotNonce{slot, header.Nonce}] = ns
 	return err
 }
 
 func (w *walker) visitEntry(ctx context.Context, key string) error {
 	g, k, ok := layout.ParseEntryKey(key)
-	timeline, current := w.timelines[slotNonce{k.Slot, g}]
+	ns, current := w.namespaces[slotNonce{k.Slot, g}]
 	if !ok || !current {
 		return nil
 	}
 
-	values, err := w.server.MGet(ctx, layout.HeaderKey(timeline, k.Slot), key).Result()
+	values, err := w.server.MGet(ctx, layout.HeaderKey(ns, k.Slot), key).Result()
 	if err != nil {
 		return err
 	}
@@ -121,7 +120,7 @@ func (w *walker) visitEntry(ctx context.Context, key string) error {
 		return err
 	}
 
-	e.At = cache.Version{Timeline: timeline, Position: max(e.At.Position, header.Applied)}
+	e.At = max(e.At, header.Applied)
 	w.emit(k, e)
 	return nil
 }

@@ -193,7 +193,7 @@ func describe(err error) *protocol.Error {
 		{client.ErrOutcomeUnknown, "outcome_unknown"}, {client.ErrInversePending, "inverse_pending"},
 		{client.ErrInvalid, "invalid"}, {client.ErrNotFound, "not_found"},
 		{client.ErrQuotaExceeded, "quota_exceeded"}, {client.ErrUnauthorized, "unauthorized"},
-		{client.ErrOldTimeline, "old_timeline"}, {client.ErrUnavailable, "unavailable"},
+		{client.ErrWrongCluster, "wrong_cluster"}, {client.ErrUnavailable, "unavailable"},
 	} {
 		if errors.Is(err, k.err) {
 			out.Kind = k.kind

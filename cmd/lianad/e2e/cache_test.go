@@ -69,8 +69,8 @@ func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 		}
 		s.observe(d, resp.GetToken(), dst)
 	}
-	s.merged.Timeline = tok.Timeline
-	s.merged.Merge(&graph.Token{Timeline: tok.Timeline, Floors: tok.Floors})
+	s.merged.Cluster = tok.Cluster
+	s.merged.Merge(&graph.Token{Floors: tok.Floors})
 	for _, p := range tok.Seen {
 		i := slices.IndexFunc(s.merged.Seen, func(q graph.SlotPosition) bool { return q.Slot == p.Slot })
 		if i < 0 {
@@ -82,7 +82,7 @@ func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 }
 
 func (s *clientSession) token() string {
-	if s.merged.Timeline == 0 {
+	if s.merged.Cluster == 0 {
 		return ""
 	}
 	return s.merged.Encode()

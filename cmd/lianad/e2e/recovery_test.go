@@ -108,8 +108,8 @@ func TestSeparateRecoveriesDoNotMix(t *testing.T) {
 			}
 
 			_, err = d.graph.CountEdges(testCtx(t), countWithToken(tokens[1-i]))
-			if !hasReason(err, "OLD_TIMELINE") {
-				t.Errorf("node %d got a token of the other half and returned %v, want OLD_TIMELINE", i, err)
+			if !hasReason(err, "WRONG_CLUSTER") {
+				t.Errorf("node %d got a token of the other half and returned %v, want WRONG_CLUSTER", i, err)
 			}
 		}
 	})

@@ -85,24 +85,23 @@ func DecodeGuard(b []byte) (revision uint64, cmd []byte, err error) {
 
 // initCommand is the body of a CmdInit.
 type initCommand struct {
-	Timeline graph.Timeline
-	Schema   []byte
-	Shards   uint16 // initial number of shards
+	Schema []byte
+	Shards uint16 // initial number of shards
 }
 
 // EncodeInit returns the command that initializes a shard or updates its schema.
-func EncodeInit(timeline graph.Timeline, s *graph.Schema, shards int) []byte {
-	return encode(CmdInit, initCommand{timeline, s.Encode(), uint16(shards)})
+func EncodeInit(s *graph.Schema, shards int) []byte {
+	return encode(CmdInit, initCommand{s.Encode(), uint16(shards)})
 }
 
 // DecodeInit decodes the body of an init command.
-func DecodeInit(b []byte) (timeline graph.Timeline, s *graph.Schema, shards int, err error) {
+func DecodeInit(b []byte) (s *graph.Schema, shards int, err error) {
 	c, err := Decode[initCommand](b)
 	if err == nil {
 		s, err = graph.DecodeSchema(c.Schema)
 	}
 	if err != nil || c.Shards < 1 || c.Shards > graph.MaxShards {
-		return 0, nil, 0, kv.Corruptionf("init command for %d shards is invalid: %v", c.Shards, err)
+		return nil, 0, kv.Corruptionf("init command for %d shards is invalid: %v", c.Shards, err)
 	}
-	return c.Timeline, s, int(c.Shards), nil
+	return s, int(c.Shards), nil
 }

@@ -6,7 +6,6 @@ import (
 
 // Meta is the row that every batch of a shard writes.
 type Meta struct {
-	Timeline    graph.Timeline
 	Position    graph.Position // position of the last change
 	ChangeFloor graph.Position // the change log is trimmed up to this position
 	ChangeBytes uint64         // total size of all rows ever added to the change log
@@ -15,7 +14,7 @@ type Meta struct {
 	KeptFloor   graph.Position // the rows after this position are stored; see view.View.ChangesKept
 }
 
-const metaVersion = 4
+const metaVersion = 5
 
 // Encode returns the encoded row value.
 func (m Meta) Encode() []byte { return encode(metaVersion, m) }

@@ -30,7 +30,7 @@ func OpenInitialized(t testing.TB, store kv.Store, id, n uint32) *state.Machine 
 	}, pagecache.New(1<<20))
 	Must(t, err)
 	if m.Views().Peek().Schema == nil {
-		_, err = ApplyCommands(m, 0, codec.EncodeInit(77, graph.DefaultSchema(), int(n)))
+		_, err = ApplyCommands(m, 0, codec.EncodeInit(graph.DefaultSchema(), int(n)))
 		Must(t, err)
 		Commit(t, m)
 	}

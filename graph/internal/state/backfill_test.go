@@ -122,12 +122,12 @@ func runRandomBackfill(t *testing.T, seed int64) {
 	}
 	schema := withWeights(t, graph.DefaultSchema(), "favorite", graph.Weights{"1": 1, "3": -1})
 	weights := graph.Weights{"1": 2, "2": -3}
-	newSchemaCmd := codec.EncodeInit(77, schema, len(s.machines))
+	newSchemaCmd := codec.EncodeInit(schema, len(s.machines))
 	pick := func() *state.Machine { ids := s.ids(); return s.machines[ids[rng.Intn(len(ids))]] }
 	for step := range 200 {
 		if step == 100 {
 			schema = withWeights(t, schema, "favorite", weights)
-			newSchemaCmd = codec.EncodeInit(77, schema, len(s.machines))
+			newSchemaCmd = codec.EncodeInit(schema, len(s.machines))
 		}
 		if rng.Intn(3) == 0 {
 			s.stepFanOut(pick(), rng)
@@ -193,7 +193,7 @@ func TestBackfillStepsAreIdempotent(t *testing.T) {
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 9, Dst: note, Time: 1}, true)
 	}
 	m := s.machines[0]
-	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
+	s.apply(m, true, codec.EncodeInit(graphtest.WithFavorites(t), 1))
 	v, err := m.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
@@ -229,7 +229,7 @@ func TestBackfillSkipsNonVertexKeys(t *testing.T) {
 		s.apply(m, true, graphtest.EditCommand("",
 			graph.CounterEdit{Counter: graph.CounterRef{Key: string(rune('a' + note))}, Kind: counter.Put, Value: 1}))
 	}
-	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
+	s.apply(m, true, codec.EncodeInit(graphtest.WithFavorites(t), 1))
 	for s.stepBackfill(m, true, 2, 100) {
 	}
 	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 6 {
@@ -247,7 +247,7 @@ func TestBackfillStepSeesUnwrittenChanges(t *testing.T) {
 	s.mutate(add(4, 1, 1), false)
 	s.mutate(add(2, 1, 1), true)
 	m := s.machines[0]
-	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
+	s.apply(m, true, codec.EncodeInit(graphtest.WithFavorites(t), 1))
 	v, err := m.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
@@ -266,7 +266,7 @@ func TestBackfillStepSeesUnwrittenChanges(t *testing.T) {
 func TestNoBackfillWithoutEdges(t *testing.T) {
 	s := newTestCluster(t, 1)
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1, Dst: 7, Time: 1}, true)
-	s.apply(s.machines[0], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
+	s.apply(s.machines[0], true, codec.EncodeInit(graphtest.WithFavorites(t), 1))
 	if b := s.machines[0].Applied().Backfills; len(b) > 0 {
 		t.Errorf("backfills = %+v, want none", b)
 	}

@@ -177,7 +177,7 @@ func TestOwnersAreVisitedOncePerCommand(t *testing.T) {
 	s.wantCounts("likes of many notes", s.mutateFully(m, graph.Changed, likes...), 11, 10, 4)
 	s.verifyDerivedCounters(1, 1)
 
-	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
+	s.apply(m, true, codec.EncodeInit(graphtest.WithFavorites(t), 1))
 	steps := 0
 	for s.stepBackfill(m, true, 100, 100) {
 		steps++

@@ -237,7 +237,7 @@ func newByTimeCluster(t *testing.T, shards int) *jobCluster {
 	schema, err := graph.DecodeSchema([]byte(text))
 	graphtest.Must(t, err)
 	for _, m := range s.machines {
-		s.apply(m, true, codec.EncodeInit(77, schema, shards))
+		s.apply(m, true, codec.EncodeInit(schema, shards))
 	}
 	s.clockOffset = 1000 // Vertex deletions are newer than all random events.
 	return s

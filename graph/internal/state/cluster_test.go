@@ -215,7 +215,7 @@ func (s *testCluster) drain() {
 	}
 	for _, id := range s.ids() {
 		if s.machines[id].Applied().Schema.Version < newest.Version {
-			s.apply(s.machines[id], true, codec.EncodeInit(77, newest, 1))
+			s.apply(s.machines[id], true, codec.EncodeInit(newest, 1))
 		}
 	}
 	for _, id := range s.ids() {

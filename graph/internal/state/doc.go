@@ -13,7 +13,7 @@
 //
 //	restoreState     progress of a restore, and the rows staged for it
 //	metadata         schema, slot owners, split history and log time
-//	changeLog        timeline, positions, edge times, change records and their retention
+//	changeLog        positions, edge times, change records and their retention
 //	streamSet        outbox rows for other shards, and cursors of the streams from them
 //	listSet          edge lists and edge totals
 //	markSet          vertices that are hidden or have a running job

@@ -121,7 +121,7 @@ func TestReplicasAgreeOnContradictoryRecords(t *testing.T) {
 		owners.Type = replicas[0].Applied().Schema.DerivedBySum(likes.Type)[0].Over
 		for _, r := range replicas {
 			schema := withWeights(t, r.Applied().Schema, "like", graph.Weights{"0": 2, "1": -3})
-			graphtest.MustApply(t, r.Machine, 1, codec.EncodeInit(77, schema, 2))
+			graphtest.MustApply(t, r.Machine, 1, codec.EncodeInit(schema, 2))
 		}
 
 		for step := range 600 {

@@ -69,7 +69,7 @@ func (s *testCluster) setLikeOptions(fields string) *graph.EdgeTypeDef {
 	graphtest.Must(s.t, err)
 	schema.Version = 1 + s.machines[0].Applied().Schema.Version
 	for _, id := range s.ids() {
-		s.apply(s.machines[id], true, codec.EncodeInit(77, schema, 1))
+		s.apply(s.machines[id], true, codec.EncodeInit(schema, 1))
 	}
 	def, _ := schema.EdgeTypeByID(1)
 	return def
@@ -299,7 +299,7 @@ func TestPurgeDeletesQueueEntries(t *testing.T) {
 	}))
 	schema, err := m.Applied().Schema.Successor(onlyFollows(t))
 	graphtest.Must(t, err)
-	s.apply(m, true, codec.EncodeInit(77, schema, 1))
+	s.apply(m, true, codec.EncodeInit(schema, 1))
 	s.clockOffset = expiryStep
 	s.sweep()
 	s.wantEdgesAndEntries(1, 2)

@@ -118,7 +118,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd remove", graphtest.EditCommand("r",
 		graph.CounterEdit{Counter: graph.CounterRef{Vertex: user, Metric: 2}, Kind: counter.Remove}))
 	line("cmd edit", codec.EncodeEdits(sampleEdits(), []int{0, 1, 2}))
-	line("cmd init", codec.EncodeInit(99, graph.DefaultSchema(), 4))
+	line("cmd init", codec.EncodeInit(graph.DefaultSchema(), 4))
 	line("cmd purge",
 		codec.PurgeStep{Job: 300, From: []byte{1}, To: []byte{2, 3}, Keys: [][]byte{codec.MarkKey(nil, note)}}.Encode())
 	line("purge", (&codec.Purge{Job: 300, Since: 2, Next: []byte{2, 3}}).Encode())
@@ -188,7 +188,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	log.Hold = codec.LogHold{After: 300, Bytes: 4096}
 	line("retained with hold", log.Encode())
 	line("cmd retain with hold", codec.SetRetention{Bounds: log.Bounds, Hold: log.Hold}.Encode())
-	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70, KeptFloor: 1}.Encode())
+	line("meta", codec.Meta{Position: 2, ChangeFloor: 3, ChangeBytes: 70, KeptFloor: 1}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
 	line("cmd repair inverse", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
 	line("cmd adjust", sampleAdjustment().Encode())
@@ -232,7 +232,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("token", []byte(tok.Encode()))
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
 	line("page token",
-		[]byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Timeline: 7}}.Encode(graphtest.PageKey, &q)))
+		[]byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Cluster: 7}}.Encode(graphtest.PageKey, &q)))
 
 	goldentest.Check(t, "formats.txt", []byte(b.String()))
 }
@@ -397,7 +397,7 @@ func sampleEdits() []graph.CounterEdit {
 }
 
 func sampleToken() graph.Token {
-	t := graph.Token{Timeline: 0x0123456789abcdef, Overflow: true}
+	t := graph.Token{Cluster: 0x0123456789abcdef, Overflow: true}
 	t.RaiseFloor(1024, 2047, 300)
 	t.Observe(1, 100)
 	t.Observe(4095, 1<<40)
@@ -439,9 +439,9 @@ func TestRowsAndCommandsRoundTrip(t *testing.T) {
 		t.Errorf("parsed token = %+v, want %+v", *tb, tok)
 	}
 	s := graph.DefaultSchema()
-	timeline, sb, shards, err := codec.DecodeInit(codec.EncodeInit(5, s, 3)[1:])
+	sb, shards, err := codec.DecodeInit(codec.EncodeInit(s, 3)[1:])
 	graphtest.Must(t, err)
-	if timeline != 5 || shards != 3 || !bytes.Equal(sb.Encode(), s.Encode()) {
+	if shards != 3 || !bytes.Equal(sb.Encode(), s.Encode()) {
 		t.Error("init command does not round-trip")
 	}
 }
@@ -502,7 +502,7 @@ func FuzzDecoders(f *testing.F) {
 	d := codec.Delivery{From: 1, Rows: [][]byte{w.Buf}}
 	for _, seed := range [][]byte{
 		w.Buf, inc, d.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}),
-		codec.EncodeInit(1, graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5)),
+		codec.EncodeInit(graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5)),
 	} {
 		f.Add(seed)
 	}

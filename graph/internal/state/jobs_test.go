@@ -33,7 +33,7 @@ func newJobCluster(t *testing.T, numShards int) *jobCluster {
 		uncertain: map[graphtest.EdgeKey]bool{},
 	}
 	for _, id := range s.ids() {
-		s.apply(s.machines[id], true, codec.EncodeInit(77, graphtest.WithFriends(), numShards))
+		s.apply(s.machines[id], true, codec.EncodeInit(graphtest.WithFriends(), numShards))
 	}
 	return s
 }

@@ -41,9 +41,6 @@ type Config struct {
 	OnOwnersChanged func(graph.Owners)
 	// OnSplit is called once a split has written the initial state of the new shard.
 	OnSplit func(child uint32)
-	// OnTimeline is called before new state becomes visible to readers. It receives the
-	// timeline, which changes when a backup is restored.
-	OnTimeline func(timeline graph.Timeline)
 	// OnSchema is called with the shard's schema before state that depends on it becomes visible to readers.
 	OnSchema func(*graph.Schema)
 	// OnCorrupt is called when the replica detects corruption or another storage failure. The
@@ -303,7 +300,7 @@ func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 
 // applyInit applies CmdInit, which initializes a new shard or updates the schema of an existing one.
 func (m *Machine) applyInit(body []byte) error {
-	timeline, schema, shards, err := codec.DecodeInit(body)
+	schema, shards, err := codec.DecodeInit(body)
 	if err != nil {
 		return err
 	}
@@ -337,7 +334,6 @@ func (m *Machine) applyInit(body []byte) error {
 		}
 	}
 
-	m.log.timeline = timeline
 	m.meta.setSchema(schema)
 	m.meta.setOwners(owners)
 	return m.openSlots()

@@ -107,8 +107,8 @@ func (r *reopenTest) replay(id uint32, e kv.LogEntry, want []any) {
 // replicatedState formats the fields that must survive a restart.
 func replicatedState(m *state.Machine) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %v\n",
-		m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangesTrimmed,
+	fmt.Fprintf(&b, "schema %d, position %d, floor %d, recoveries %v\n",
+		m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangesTrimmed,
 		m.Applied().Recoveries)
 	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n",
 		m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
@@ -221,7 +221,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		if rng.Intn(4) == 0 {
 			return codec.EncodeRaiseLevel(graph.CurrentFeatureLevel)
 		}
-		return codec.EncodeInit(77, r.grow(view.Schema), 2)
+		return codec.EncodeInit(r.grow(view.Schema), 2)
 	case 13:
 		if rng.Intn(4) == 0 {
 			return codec.EncodeFanOutStep(codec.FanOutKey{Vertex: vertex})
@@ -279,7 +279,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 				ms = append(ms, s.withRandomExpiry(rng, mu))
 			}
 		}
-		// The command has no revision, the current one, an earlier one, or one from another timeline.
+		// The command has no revision, the current one, an earlier one, or a later one.
 		current := view.Schema.Revision()
 		revisions := []uint64{0, 0, current, current, current - 1, current + 1<<48}
 		return codec.Guard(revisions[rng.Intn(len(revisions))], graphtest.MutateCommand(ms...))
@@ -349,7 +349,7 @@ func (r *reopenTest) dropTypes() {
 	s := r.running
 	for _, id := range s.ids() {
 		m := s.machines[id]
-		s.apply(m, true, codec.EncodeInit(77, schema, 2))
+		s.apply(m, true, codec.EncodeInit(schema, 2))
 		step := nextPurgeStep(r.t, m)
 		r.runSteps(5)
 		s.apply(m, false, step)

@@ -70,9 +70,8 @@ func TestRestartBeforeInit(t *testing.T) {
 	defer m.Close()
 	graphtest.MustApply(t, m, 10,
 		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
-	if m.Applied().Schema == nil || m.Applied().Timeline != 77 {
-		t.Errorf("got schema %v and timeline %d, want a schema and timeline 77",
-			m.Applied().Schema, m.Applied().Timeline)
+	if m.Applied().Schema == nil {
+		t.Error("the shard has no schema")
 	}
 }
 
@@ -236,7 +235,7 @@ func TestDeliveryWaitsForSchema(t *testing.T) {
 	}
 	s := *graph.DefaultSchema()
 	s.Version = 2
-	graphtest.MustApply(t, m, 2, codec.EncodeInit(77, &s, 1))
+	graphtest.MustApply(t, m, 2, codec.EncodeInit(&s, 1))
 	if r := graphtest.MustApply(t, m, 3, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected != "" || r.Cursor != 5 {
 		t.Fatalf("delivery result = %+v, want cursor 5", r)
 	}

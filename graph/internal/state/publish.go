@@ -109,9 +109,6 @@ func (m *Machine) RenewView() error {
 	if s := m.meta.schema; m.cfg.OnSchema != nil && s != nil {
 		m.cfg.OnSchema(s)
 	}
-	if m.cfg.OnTimeline != nil && m.meta.schema != nil {
-		m.cfg.OnTimeline(m.log.timeline)
-	}
 	m.views.Publish(m.newView(), snap, m.batch.checkpoint)
 	if m.meta.publishOwners(m.views) && m.cfg.OnOwnersChanged != nil {
 		m.cfg.OnOwnersChanged(m.meta.owners)
@@ -134,7 +131,6 @@ func (m *Machine) newView() *view.View {
 		Origin:         m.meta.origin,
 		Now:            m.meta.clock.Now,
 		Elapsed:        m.meta.clock.Elapsed,
-		Timeline:       m.log.timeline,
 		Position:       m.log.pos,
 		ChangesTrimmed: m.log.trimmed,
 		ChangesKept:    m.log.kept,

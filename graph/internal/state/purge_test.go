@@ -116,7 +116,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 		if err != nil || !list.IsTree() {
 			t.Fatalf("the test needs a list in tree form (error %v)", err)
 		}
-		apply(codec.EncodeInit(77, onlyFollows(t), 1), graphtest.MutateCommand(dropped[0]))
+		apply(codec.EncodeInit(onlyFollows(t), 1), graphtest.MutateCommand(dropped[0]))
 		if split {
 			apply(codec.Split{Child: 1, At: 100}.Encode(), nextPurgeStep(t, m))
 			finish(1)
@@ -140,7 +140,7 @@ func TestDeliveryOfDroppedTypeIsAcknowledgedAndIgnored(t *testing.T) {
 	user, note := graphtest.CrossShardPair()
 	graphtest.MustApply(t, sender, 1,
 		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}))
-	graphtest.MustApply(t, receiver, 1, codec.EncodeInit(77, onlyFollows(t), 2))
+	graphtest.MustApply(t, receiver, 1, codec.EncodeInit(onlyFollows(t), 2))
 	graphtest.MustApply(t, receiver, 1, nextPurgeStep(t, receiver))
 	d := codec.Delivery{SchemaVersion: 1, UpTo: sender.Views().Peek().Position, Rows: graphtest.OutboxTo(t, sender, 1)}
 	res := graphtest.MustApply(t, receiver, 1, d.Encode())[0].([]codec.DeliverResult)[0]

@@ -89,7 +89,7 @@ func (h repairHost) Execute(_ context.Context, id uint32, cmd []byte) (graph.Pos
 }
 
 func (h repairHost) checker() (*check.Checker, *check.Comparison) {
-	meta := graph.NewMetadata(0, h.owners(), nil, time.Now)
+	meta := graph.NewMetadata(h.owners(), nil, time.Now)
 	meta.ObserveSchema(h.machines[0].Applied().Schema)
 	checker := check.New(h, meta)
 	return checker, &check.Comparison{
@@ -185,7 +185,7 @@ func newLossyCluster(t *testing.T, seed int64) *lossyCluster {
 	graphtest.Must(t, err)
 
 	for _, id := range c.ids() {
-		c.apply(c.machines[id], true, codec.EncodeInit(77, schema, 1))
+		c.apply(c.machines[id], true, codec.EncodeInit(schema, 1))
 	}
 	return c
 }
@@ -476,7 +476,7 @@ func TestRepairDeletesEdgeWhoseStringIDIsLost(t *testing.T) {
 			}
 			s.lose(1, newJobCluster(t, 2))
 			for _, id := range s.ids() {
-				s.apply(s.machines[id], true, codec.EncodeInit(77, schema, 2))
+				s.apply(s.machines[id], true, codec.EncodeInit(schema, 2))
 			}
 
 			for epoch := range c.recoveries {

@@ -62,7 +62,7 @@ func TestRecoverUninitializedShard(t *testing.T) {
 	_, err = graphtest.ApplyCommands(m, 1, codec.EncodeRecover(0),
 		codec.EncodeSetOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))
 	graphtest.Must(t, err)
-	_, err = graphtest.ApplyCommands(m, 2, codec.EncodeInit(77, graph.DefaultSchema(), 1))
+	_, err = graphtest.ApplyCommands(m, 2, codec.EncodeInit(graph.DefaultSchema(), 1))
 	graphtest.Must(t, err)
 	if !m.Owns(0) {
 		t.Error("shard does not own slot 0 after recovery and init")

@@ -172,7 +172,7 @@ func TestRetryMatchesAfterBoundsChange(t *testing.T) {
 		Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 1}, Metric: 1}, Kind: counter.Add, Value: 5,
 	}
 	ed.want("5", "a", e)
-	ed.apply(codec.EncodeInit(77, withMaxViews(t, 6), 1))
+	ed.apply(codec.EncodeInit(withMaxViews(t, 6), 1))
 	ed.want("5", "a", e)
 	ed.want("5 unchanged", "b", e)
 }
@@ -264,7 +264,7 @@ func TestVertexDeletionRemovesQuotasOfDroppedMetrics(t *testing.T) {
 	graphtest.Must(t, err)
 	onlyViews, err := graph.DefaultSchema().Successor(file)
 	graphtest.Must(t, err)
-	ed.apply(codec.EncodeInit(77, onlyViews, 1))
+	ed.apply(codec.EncodeInit(onlyViews, 1))
 	ed.apply(codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexDelete, Vertex: note}))
 	for _, row := range ed.rows(codec.AppendSlotRowPrefix(nil, uint16(graph.SlotOf(note)))) {
 		if strings.Contains(row, hex.EncodeToString([]byte(quota.Name))) {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
@@ -123,7 +122,7 @@ func (m restorer) commitStep() error {
 	if more {
 		return nil
 	}
-	return m.startNewTimeline()
+	return m.finishRestore()
 }
 
 func (m *Machine) deleteOldData() {
@@ -170,7 +169,7 @@ func (m *Machine) adoptRow(row *kv.Row) error {
 	return nil
 }
 
-func (m *Machine) startNewTimeline() error {
+func (m *Machine) finishRestore() error {
 	backupSchema, err := graph.DecodeSchema(m.restore.Restore.Schema)
 	if err != nil {
 		return kv.Corruptionf("decoding the backup's schema: %w", err)
@@ -185,7 +184,6 @@ func (m *Machine) startNewTimeline() error {
 	m.meta.recoveries.Loss = codec.Loss{}
 
 	m.restore.finishSwitch()
-	m.log.timeline = consistency.NextTimeline(m.log.timeline)
 	m.log.restartAt(m.log.pos, m.meta.clock.Now)
 
 	// Discard the streams to and from other shards. A delayed command from before the restore may

@@ -45,7 +45,7 @@ func TestRestoreInstallsBackupSchema(t *testing.T) {
 	// A change that raced with the commit loses, whatever its version.
 	raced := graph.DefaultSchema()
 	raced.Version = restored.Version + 1
-	s.apply(m, true, codec.EncodeInit(77, raced, 1))
+	s.apply(m, true, codec.EncodeInit(raced, 1))
 	if v := m.Views().Peek(); string(v.Schema.Encode()) != string(restored.Encode()) || len(v.Backfills) > 0 {
 		t.Errorf("got the schema %s and %d backfills, want the restored schema and none",
 			v.Schema.Encode(), len(v.Backfills))
@@ -69,7 +69,7 @@ func TestSchemaChangeAbortsPendingRestore(t *testing.T) {
 	}); reason != "" {
 		t.Fatal(reason)
 	}
-	s.apply(s.machines[0], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
+	s.apply(s.machines[0], true, codec.EncodeInit(graphtest.WithFavorites(t), 1))
 	if phase := s.machines[0].RestorePhase(); phase != graph.UploadAborted {
 		t.Errorf("restore phase = %v, want aborted", phase)
 	}
@@ -163,7 +163,7 @@ func TestPreparedRestoreIsNeitherReplacedNorAborted(t *testing.T) {
 	for _, op := range []codec.UploadOp{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare} {
 		step(op, 5)
 	}
-	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
+	s.apply(m, true, codec.EncodeInit(graphtest.WithFavorites(t), 1))
 	s.apply(m, true, codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode())
 	step(codec.UploadOpAbort, 4)
 	step(codec.UploadOpAbort, 6)

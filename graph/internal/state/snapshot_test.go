@@ -28,7 +28,7 @@ func TestSnapshotTransfersJobs(t *testing.T) {
 	}
 	next := *graphtest.WithFavorites(t)
 	next.Version = 3
-	s.apply(m, true, codec.EncodeInit(77, &next, 1))
+	s.apply(m, true, codec.EncodeInit(&next, 1))
 	s.stepBackfill(m, true, 3, 100)
 	s.markVertex(graph.VertexHide, graph.Vertex{Type: 1, ID: 2}, true)
 	s.stepJob(m, 0, 4, true)
@@ -38,7 +38,7 @@ func TestSnapshotTransfersJobs(t *testing.T) {
 		pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer to.Close()
-	_, err = graphtest.ApplyCommands(to, 0, codec.EncodeInit(77, graph.DefaultSchema(), 1))
+	_, err = graphtest.ApplyCommands(to, 0, codec.EncodeInit(graph.DefaultSchema(), 1))
 	graphtest.Must(t, err)
 	_, err = graphtest.ApplyCommands(to, 1,
 		codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: 99}}))

@@ -141,7 +141,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 			Dst: hot, Time: 1,
 		}))
 	}
-	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2),
+	s.apply(s.machines[1], true, codec.EncodeInit(graphtest.WithFavorites(t), 2),
 		codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}))
 	s.apply(s.machines[0], true, encodeRetention(graph.Retention{Entries: 9}))
 	s.upgrade()
@@ -150,7 +150,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.apply(s.machines[0], true, (&codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: loadID(1)}).Encode())
 	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
-	s.apply(s.machines[0], true, codec.EncodeInit(77, onlyFollows(t), 2))
+	s.apply(s.machines[0], true, codec.EncodeInit(onlyFollows(t), 2))
 	restored := s.machines[0].Applied().Schema.Restored(graph.DefaultSchema()).Encode()
 	for _, c := range []codec.UploadCommand{
 		{Op: codec.UploadOpBegin, UploadID: restoreID(1), Schema: restored},

@@ -39,7 +39,7 @@ func newRuleCluster(t *testing.T) *ruleCluster {
 	graphtest.Must(t, err)
 	s.clockOffset = ruleStart
 	for _, id := range s.ids() {
-		s.apply(s.machines[id], true, codec.EncodeInit(77, s.schema, 3))
+		s.apply(s.machines[id], true, codec.EncodeInit(s.schema, 3))
 	}
 	return s
 }
@@ -52,7 +52,7 @@ func (s *ruleCluster) def(name string) *graph.EdgeTypeDef {
 func (s *ruleCluster) write(mu graph.Mutation) codec.MutationEffect {
 	s.t.Helper()
 	ms := []graph.Mutation{mu}
-	meta := graph.NewMetadata(77, graph.InitialOwners(1), graphtest.PageKey, time.Now)
+	meta := graph.NewMetadata(graph.InitialOwners(1), graphtest.PageKey, time.Now)
 	graphtest.Must(s.t, meta.NormalizeMutations(s.schema, ms))
 	def, _ := s.schema.EdgeTypeByID(mu.Type)
 	m := s.owner(def.ForwardList(ms[0].Src).Vertex)

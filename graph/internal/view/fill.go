@@ -9,7 +9,7 @@ import (
 // Fill reads the data for one cache entry into *fill. If req asks for a membership bitmap and the
 // list has fewer than req.MinNeighbors IDs in the requested range, Fill sets *fill to the zero value.
 func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
-	*fill = graph.Fill{Timeline: v.Timeline, Position: v.Position}
+	*fill = graph.Fill{Present: true, Position: v.Position}
 	if req.Kind == graph.FillCounts {
 		if fill.Metrics, err = v.metrics(req.List.Vertex); err == nil {
 			fill.Counts, err = v.Counts(req.List.Vertex)

@@ -30,7 +30,6 @@ type Map struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Version         uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	ClusterId       string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Timeline        uint64                 `protobuf:"fixed64,3,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	PageKey         []byte                 `protobuf:"bytes,4,opt,name=page_key,json=pageKey,proto3" json:"page_key,omitempty"`
 	SettingsVersion uint64                 `protobuf:"varint,5,opt,name=settings_version,json=settingsVersion,proto3" json:"settings_version,omitempty"`
 	Replication     int32                  `protobuf:"varint,6,opt,name=replication,proto3" json:"replication,omitempty"`
@@ -95,13 +94,6 @@ func (x *Map) GetClusterId() string {
 		return x.ClusterId
 	}
 	return ""
-}
-
-func (x *Map) GetTimeline() uint64 {
-	if x != nil {
-		return x.Timeline
-	}
-	return 0
 }
 
 func (x *Map) GetPageKey() []byte {
@@ -2115,12 +2107,11 @@ var File_catalog_v1_catalog_proto protoreflect.FileDescriptor
 const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\n" +
 	"\x18catalog/v1/catalog.proto\x12\n" +
-	"catalog.v1\"\x98\x05\n" +
+	"catalog.v1\"\xfc\x04\n" +
 	"\x03Map\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12\x1a\n" +
-	"\btimeline\x18\x03 \x01(\x06R\btimeline\x12\x19\n" +
+	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12\x19\n" +
 	"\bpage_key\x18\x04 \x01(\fR\apageKey\x12)\n" +
 	"\x10settings_version\x18\x05 \x01(\x04R\x0fsettingsVersion\x12 \n" +
 	"\vreplication\x18\x06 \x01(\x05R\vreplication\x12\x16\n" +

@@ -586,7 +586,6 @@ type ChangeLogPosition struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FirstSlot     uint32                 `protobuf:"varint,1,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
 	LastSlot      uint32                 `protobuf:"varint,2,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	Timeline      uint64                 `protobuf:"fixed64,3,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	Position      uint64                 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -632,13 +631,6 @@ func (x *ChangeLogPosition) GetFirstSlot() uint32 {
 func (x *ChangeLogPosition) GetLastSlot() uint32 {
 	if x != nil {
 		return x.LastSlot
-	}
-	return 0
-}
-
-func (x *ChangeLogPosition) GetTimeline() uint64 {
-	if x != nil {
-		return x.Timeline
 	}
 	return 0
 }
@@ -847,12 +839,11 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\rarchive_start\x18\x02 \x01(\x03R\farchiveStart\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x16\n" +
 	"\x06retire\x18\x04 \x01(\bR\x06retire\"\x16\n" +
-	"\x14RecordBackupResponse\"\x87\x01\n" +
+	"\x14RecordBackupResponse\"k\n" +
 	"\x11ChangeLogPosition\x12\x1d\n" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
 	"\tlast_slot\x18\x02 \x01(\rR\blastSlot\x12\x1a\n" +
-	"\btimeline\x18\x03 \x01(\x06R\btimeline\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\x04R\bposition\"m\n" +
 	"\x15ReadChangeLogsRequest\x129\n" +
 	"\tpositions\x18\x01 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x19\n" +

@@ -33,12 +33,12 @@ type ChangesClient interface {
 	//
 	// Delivery is at least once, and changes with the same source vertex arrive in order. The stream
 	// continues across leader changes, replica moves and splits. If it fails, the error metadata
-	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading, and
-	// CHANGES_TRIMMED if the requested changes are no longer retained.
+	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading,
+	// CHANGES_TRIMMED if the requested changes are no longer retained, and WRONG_CLUSTER if the resume
+	// token is from another cluster.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
-	// the cluster, because the rows hold numbers instead of type names and string IDs. The rows must be
-	// newer than the last restore.
+	// the cluster, because the rows hold numbers instead of type names and string IDs.
 	DecodeChanges(ctx context.Context, in *DecodeChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 }
 
@@ -98,12 +98,12 @@ type ChangesServer interface {
 	//
 	// Delivery is at least once, and changes with the same source vertex arrive in order. The stream
 	// continues across leader changes, replica moves and splits. If it fails, the error metadata
-	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading, and
-	// CHANGES_TRIMMED if the requested changes are no longer retained.
+	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading,
+	// CHANGES_TRIMMED if the requested changes are no longer retained, and WRONG_CLUSTER if the resume
+	// token is from another cluster.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
-	// the cluster, because the rows hold numbers instead of type names and string IDs. The rows must be
-	// newer than the last restore.
+	// the cluster, because the rows hold numbers instead of type names and string IDs.
 	DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	mustEmbedUnimplementedChangesServer()
 }

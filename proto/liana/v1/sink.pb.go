@@ -116,8 +116,8 @@ type SinkShardStatus struct {
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	// The ID of the node that publishes the shard. Empty if the state is unknown.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	// One of starting, publishing, partial, snapshot, waiting, retrying, trimmed, restored and unknown.
-	// The states trimmed and restored last until ResumeSink is called.
+	// One of starting, publishing, partial, snapshot, waiting, retrying, trimmed, wrong_cluster and
+	// unknown. The states trimmed and wrong_cluster last until ResumeSink is called.
 	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	// The time since the destination was last known to be up to date.
 	LagSeconds float64 `protobuf:"fixed64,4,opt,name=lag_seconds,json=lagSeconds,proto3" json:"lag_seconds,omitempty"`

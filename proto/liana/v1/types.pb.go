@@ -673,7 +673,7 @@ type Consistency struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level ReadLevel              `protobuf:"varint,1,opt,name=level,proto3,enum=liana.v1.ReadLevel" json:"level,omitempty"`
 	// A consistency token from an earlier response. The read fails with TOKEN_NOT_REACHED if the
-	// shard does not catch up in time, and with OLD_TIMELINE if the token predates a restore.
+	// shard does not catch up in time. A token from another cluster is ignored.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// Lets a read return data that is up to this many milliseconds old while no newer copy can be
 	// reached, such as during the loss of the primary region. It must be 0 (unset), or from 1,000 to

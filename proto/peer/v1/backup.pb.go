@@ -171,7 +171,6 @@ type PinSnapshotResponse struct {
 	Trimmed       map[uint32]uint64 `protobuf:"bytes,5,rep,name=trimmed,proto3" json:"trimmed,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Received      map[uint32]uint64 `protobuf:"bytes,6,rep,name=received,proto3" json:"received,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	SchemaVersion uint64            `protobuf:"varint,7,opt,name=schema_version,json=schemaVersion,proto3" json:"schema_version,omitempty"`
-	Timeline      uint64            `protobuf:"fixed64,8,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	// The shard is still backfilling a new derived counter.
 	Backfilling   bool `protobuf:"varint,9,opt,name=backfilling,proto3" json:"backfilling,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -253,13 +252,6 @@ func (x *PinSnapshotResponse) GetReceived() map[uint32]uint64 {
 func (x *PinSnapshotResponse) GetSchemaVersion() uint64 {
 	if x != nil {
 		return x.SchemaVersion
-	}
-	return 0
-}
-
-func (x *PinSnapshotResponse) GetTimeline() uint64 {
-	if x != nil {
-		return x.Timeline
 	}
 	return 0
 }
@@ -1041,7 +1033,7 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x13PauseWritesResponse\"B\n" +
 	"\x12PinSnapshotRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard\"\xd7\x04\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\"\xbb\x04\n" +
 	"\x13PinSnapshotResponse\x120\n" +
 	"\x06owners\x18\x01 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x12\n" +
@@ -1049,8 +1041,7 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x04sent\x18\x04 \x03(\v2&.peer.v1.PinSnapshotResponse.SentEntryR\x04sent\x12C\n" +
 	"\atrimmed\x18\x05 \x03(\v2).peer.v1.PinSnapshotResponse.TrimmedEntryR\atrimmed\x12F\n" +
 	"\breceived\x18\x06 \x03(\v2*.peer.v1.PinSnapshotResponse.ReceivedEntryR\breceived\x12%\n" +
-	"\x0eschema_version\x18\a \x01(\x04R\rschemaVersion\x12\x1a\n" +
-	"\btimeline\x18\b \x01(\x06R\btimeline\x12 \n" +
+	"\x0eschema_version\x18\a \x01(\x04R\rschemaVersion\x12 \n" +
 	"\vbackfilling\x18\t \x01(\bR\vbackfilling\x1a7\n" +
 	"\tSentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +

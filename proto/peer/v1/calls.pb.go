@@ -1303,11 +1303,9 @@ func (x *LookupStringsRequest) GetIds() []*InternalID {
 }
 
 type DictionaryResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The timeline in which the results are valid.
-	Timeline      uint64   `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	InternalIds   []uint64 `protobuf:"fixed64,2,rep,packed,name=internal_ids,json=internalIds,proto3" json:"internal_ids,omitempty"`
-	Texts         []string `protobuf:"bytes,3,rep,name=texts,proto3" json:"texts,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	InternalIds   []uint64               `protobuf:"fixed64,2,rep,packed,name=internal_ids,json=internalIds,proto3" json:"internal_ids,omitempty"`
+	Texts         []string               `protobuf:"bytes,3,rep,name=texts,proto3" json:"texts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1340,13 +1338,6 @@ func (x *DictionaryResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DictionaryResponse.ProtoReflect.Descriptor instead.
 func (*DictionaryResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
-}
-
-func (x *DictionaryResponse) GetTimeline() uint64 {
-	if x != nil {
-		return x.Timeline
-	}
-	return 0
 }
 
 func (x *DictionaryResponse) GetInternalIds() []uint64 {
@@ -2121,7 +2112,6 @@ type LookupResponse struct {
 	// The key is the index of the lookup.
 	Properties map[uint32][]byte `protobuf:"bytes,4,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// These fields hold the graph.ReadVersion of each result if the request is versioned.
-	Timeline      uint64   `protobuf:"fixed64,5,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	Applied       []uint64 `protobuf:"varint,6,rep,packed,name=applied,proto3" json:"applied,omitempty"`
 	Changed       []uint64 `protobuf:"varint,7,rep,packed,name=changed,proto3" json:"changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2184,13 +2174,6 @@ func (x *LookupResponse) GetProperties() map[uint32][]byte {
 		return x.Properties
 	}
 	return nil
-}
-
-func (x *LookupResponse) GetTimeline() uint64 {
-	if x != nil {
-		return x.Timeline
-	}
-	return 0
 }
 
 func (x *LookupResponse) GetApplied() []uint64 {
@@ -2821,9 +2804,8 @@ func (x *ChangeRowsRequest) GetTick() bool {
 }
 
 type ChangeRowsResponse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Timeline uint64                 `protobuf:"varint,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	Owners   []*ShardDescriptor     `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Owners []*ShardDescriptor     `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
 	// Set if the shard was created by a split.
 	Origin  *SplitOrigin `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`
 	Floor   uint64       `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
@@ -2866,13 +2848,6 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
-}
-
-func (x *ChangeRowsResponse) GetTimeline() uint64 {
-	if x != nil {
-		return x.Timeline
-	}
-	return 0
 }
 
 func (x *ChangeRowsResponse) GetOwners() []*ShardDescriptor {
@@ -3333,16 +3308,14 @@ func (x *CounterEdit) GetCause() uint32 {
 }
 
 type EditResult struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Before   *CounterValue          `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
-	Value    int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
-	Outcome  uint32                 `protobuf:"varint,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	Changed  bool                   `protobuf:"varint,4,opt,name=changed,proto3" json:"changed,omitempty"`
-	Position uint64                 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
-	Error    *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
-	// The timeline that position belongs to.
-	Timeline      uint64       `protobuf:"fixed64,7,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	Quota         *QuotaStatus `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Before        *CounterValue          `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
+	Value         int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
+	Outcome       uint32                 `protobuf:"varint,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Changed       bool                   `protobuf:"varint,4,opt,name=changed,proto3" json:"changed,omitempty"`
+	Position      uint64                 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
+	Error         *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	Quota         *QuotaStatus           `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3417,13 +3390,6 @@ func (x *EditResult) GetError() *Error {
 		return x.Error
 	}
 	return nil
-}
-
-func (x *EditResult) GetTimeline() uint64 {
-	if x != nil {
-		return x.Timeline
-	}
-	return 0
 }
 
 func (x *EditResult) GetQuota() *QuotaStatus {
@@ -4419,7 +4385,6 @@ func (x *LastChangesRequest) GetSlots() []uint32 {
 
 type LastChangesResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	Timeline  uint64                 `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	Positions []uint64               `protobuf:"varint,2,rep,packed,name=positions,proto3" json:"positions,omitempty"`
 	// The positions include all changes of the shard up to this position.
 	Head uint64 `protobuf:"varint,3,opt,name=head,proto3" json:"head,omitempty"`
@@ -4457,13 +4422,6 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
-}
-
-func (x *LastChangesResponse) GetTimeline() uint64 {
-	if x != nil {
-		return x.Timeline
-	}
-	return 0
 }
 
 func (x *LastChangesResponse) GetPositions() []uint64 {
@@ -4648,13 +4606,14 @@ func (x *FillRequest) GetEdges() uint32 {
 	return 0
 }
 
-// Fill is the data for one cache entry. If timeline is 0, the node omitted the entry's data.
+// Fill is the data for one cache entry.
 type Fill struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Timeline uint64                 `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	Position uint64                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
-	Metrics  []*Metric              `protobuf:"bytes,3,rep,name=metrics,proto3" json:"metrics,omitempty"`
-	Lengths  []*Length              `protobuf:"bytes,4,rep,name=lengths,proto3" json:"lengths,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If this is false, the node omitted the entry's data.
+	Present  bool      `protobuf:"varint,1,opt,name=present,proto3" json:"present,omitempty"`
+	Position uint64    `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Metrics  []*Metric `protobuf:"bytes,3,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	Lengths  []*Length `protobuf:"bytes,4,rep,name=lengths,proto3" json:"lengths,omitempty"`
 	// The length of the whole list.
 	Total uint64 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
 	// The newest edges, newest first. The times are delta-encoded.
@@ -4697,11 +4656,11 @@ func (*Fill) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
 }
 
-func (x *Fill) GetTimeline() uint64 {
+func (x *Fill) GetPresent() bool {
 	if x != nil {
-		return x.Timeline
+		return x.Present
 	}
-	return 0
+	return false
 }
 
 func (x *Fill) GetPosition() uint64 {
@@ -5000,9 +4959,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x10StringIDsRequest\x12#\n" +
 	"\x03ids\x18\x01 \x03(\v2\x11.peer.v1.StringIDR\x03ids\"=\n" +
 	"\x14LookupStringsRequest\x12%\n" +
-	"\x03ids\x18\x01 \x03(\v2\x13.peer.v1.InternalIDR\x03ids\"i\n" +
-	"\x12DictionaryResponse\x12\x1a\n" +
-	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12!\n" +
+	"\x03ids\x18\x01 \x03(\v2\x13.peer.v1.InternalIDR\x03ids\"M\n" +
+	"\x12DictionaryResponse\x12!\n" +
 	"\finternal_ids\x18\x02 \x03(\x06R\vinternalIds\x12\x14\n" +
 	"\x05texts\x18\x03 \x03(\tR\x05texts\"i\n" +
 	"\vReadOptions\x12\x14\n" +
@@ -5082,15 +5040,14 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tversioned\x18\x06 \x01(\bR\tversioned\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xac\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x90\x02\n" +
 	"\x0eLookupResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x03(\bR\x05found\x12\x16\n" +
 	"\x06values\x18\x02 \x03(\x12R\x06values\x12\x14\n" +
 	"\x05times\x18\x03 \x03(\x03R\x05times\x12G\n" +
 	"\n" +
 	"properties\x18\x04 \x03(\v2'.peer.v1.LookupResponse.PropertiesEntryR\n" +
-	"properties\x12\x1a\n" +
-	"\btimeline\x18\x05 \x01(\x06R\btimeline\x12\x18\n" +
+	"properties\x12\x18\n" +
 	"\aapplied\x18\x06 \x03(\x04R\aapplied\x12\x18\n" +
 	"\achanged\x18\a \x03(\x04R\achanged\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
@@ -5141,9 +5098,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\x04R\x04wait\x12\x12\n" +
-	"\x04tick\x18\x04 \x01(\bR\x04tick\"\x87\x02\n" +
-	"\x12ChangeRowsResponse\x12\x1a\n" +
-	"\btimeline\x18\x01 \x01(\x04R\btimeline\x120\n" +
+	"\x04tick\x18\x04 \x01(\bR\x04tick\"\xeb\x01\n" +
+	"\x12ChangeRowsResponse\x120\n" +
 	"\x06owners\x18\x02 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x12,\n" +
 	"\x06origin\x18\x03 \x01(\v2\x14.peer.v1.SplitOriginR\x06origin\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12\x18\n" +
@@ -5194,7 +5150,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\areceipt\x18\x11 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05cause\x18\x12 \x01(\rR\x05causeB\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"\x8f\x02\n" +
+	"\x04_max\"\xf3\x01\n" +
 	"\n" +
 	"EditResult\x12-\n" +
 	"\x06before\x18\x01 \x01(\v2\x15.peer.v1.CounterValueR\x06before\x12\x14\n" +
@@ -5202,8 +5158,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\aoutcome\x18\x03 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x04 \x01(\bR\achanged\x12\x1a\n" +
 	"\bposition\x18\x05 \x01(\x04R\bposition\x12$\n" +
-	"\x05error\x18\x06 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x1a\n" +
-	"\btimeline\x18\a \x01(\x06R\btimeline\x12*\n" +
+	"\x05error\x18\x06 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12*\n" +
 	"\x05quota\x18\b \x01(\v2\x14.peer.v1.QuotaStatusR\x05quota\"<\n" +
 	"\x0eDeliverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1a\n" +
@@ -5287,9 +5242,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04done\x18\x03 \x01(\x01R\x04done\"@\n" +
 	"\x12LastChangesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
-	"\x05slots\x18\x02 \x03(\rR\x05slots\"\x8c\x01\n" +
-	"\x13LastChangesResponse\x12\x1a\n" +
-	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12\x1c\n" +
+	"\x05slots\x18\x02 \x03(\rR\x05slots\"p\n" +
+	"\x13LastChangesResponse\x12\x1c\n" +
 	"\tpositions\x18\x02 \x03(\x04R\tpositions\x12\x12\n" +
 	"\x04head\x18\x03 \x01(\x04R\x04head\x12'\n" +
 	"\x0fschema_revision\x18\x04 \x01(\x04R\x0eschemaRevision\">\n" +
@@ -5307,9 +5261,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04span\x18\b \x01(\x04R\x04span\x12#\n" +
 	"\rmin_neighbors\x18\t \x01(\x04R\fminNeighbors\x12\x14\n" +
 	"\x05edges\x18\n" +
-	" \x01(\rR\x05edges\"\x92\x02\n" +
-	"\x04Fill\x12\x1a\n" +
-	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12\x1a\n" +
+	" \x01(\rR\x05edges\"\x90\x02\n" +
+	"\x04Fill\x12\x18\n" +
+	"\apresent\x18\x01 \x01(\bR\apresent\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12)\n" +
 	"\ametrics\x18\x03 \x03(\v2\x0f.peer.v1.MetricR\ametrics\x12)\n" +
 	"\alengths\x18\x04 \x03(\v2\x0f.peer.v1.LengthR\alengths\x12\x14\n" +

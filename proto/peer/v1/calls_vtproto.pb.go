@@ -1426,12 +1426,6 @@ func (m *DictionaryResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x12
 	}
-	if m.Timeline != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Timeline))
-		i--
-		dAtA[i] = 0x9
-	}
 	return len(dAtA) - i, nil
 }
 
@@ -2194,12 +2188,6 @@ func (m *LookupResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(pksize4))
 		i--
 		dAtA[i] = 0x32
-	}
-	if m.Timeline != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Timeline))
-		i--
-		dAtA[i] = 0x29
 	}
 	if len(m.Properties) > 0 {
 		for k := range m.Properties {
@@ -3016,11 +3004,6 @@ func (m *ChangeRowsResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0x12
 		}
 	}
-	if m.Timeline != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Timeline))
-		i--
-		dAtA[i] = 0x8
-	}
 	return len(dAtA) - i, nil
 }
 
@@ -3414,12 +3397,6 @@ func (m *EditResult) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
 		i--
 		dAtA[i] = 0x42
-	}
-	if m.Timeline != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Timeline))
-		i--
-		dAtA[i] = 0x39
 	}
 	if m.Error != nil {
 		size, err := m.Error.MarshalToSizedBufferVT(dAtA[:i])
@@ -4473,12 +4450,6 @@ func (m *LastChangesResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x12
 	}
-	if m.Timeline != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Timeline))
-		i--
-		dAtA[i] = 0x9
-	}
 	return len(dAtA) - i, nil
 }
 
@@ -4721,11 +4692,15 @@ func (m *Fill) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x10
 	}
-	if m.Timeline != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Timeline))
+	if m.Present {
 		i--
-		dAtA[i] = 0x9
+		if m.Present {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x8
 	}
 	return len(dAtA) - i, nil
 }
@@ -5447,9 +5422,6 @@ func (m *DictionaryResponse) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if m.Timeline != 0 {
-		n += 9
-	}
 	if len(m.InternalIds) > 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.InternalIds)*8)) + len(m.InternalIds)*8
 	}
@@ -5767,9 +5739,6 @@ func (m *LookupResponse) SizeVT() (n int) {
 			n += mapEntrySize + 1 + protohelpers.SizeOfVarint(uint64(mapEntrySize))
 		}
 	}
-	if m.Timeline != 0 {
-		n += 9
-	}
 	if len(m.Applied) > 0 {
 		l = 0
 		for _, e := range m.Applied {
@@ -6034,9 +6003,6 @@ func (m *ChangeRowsResponse) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if m.Timeline != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Timeline))
-	}
 	if len(m.Owners) > 0 {
 		for _, e := range m.Owners {
 			l = e.SizeVT()
@@ -6236,9 +6202,6 @@ func (m *EditResult) SizeVT() (n int) {
 	if m.Error != nil {
 		l = m.Error.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
-	}
-	if m.Timeline != 0 {
-		n += 9
 	}
 	if m.Quota != nil {
 		l = m.Quota.SizeVT()
@@ -6618,9 +6581,6 @@ func (m *LastChangesResponse) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if m.Timeline != 0 {
-		n += 9
-	}
 	if len(m.Positions) > 0 {
 		l = 0
 		for _, e := range m.Positions {
@@ -6700,8 +6660,8 @@ func (m *Fill) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if m.Timeline != 0 {
-		n += 9
+	if m.Present {
+		n += 2
 	}
 	if m.Position != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Position))
@@ -9772,16 +9732,6 @@ func (m *DictionaryResponse) UnmarshalVT(dAtA []byte) error {
 			return fmt.Errorf("proto: DictionaryResponse: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
-		case 1:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Timeline", wireType)
-			}
-			m.Timeline = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.Timeline = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
 		case 2:
 			if wireType == 1 {
 				var v uint64
@@ -12091,16 +12041,6 @@ func (m *LookupResponse) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Properties[mapkey] = mapvalue
 			iNdEx = postIndex
-		case 5:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Timeline", wireType)
-			}
-			m.Timeline = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.Timeline = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
 		case 6:
 			if wireType == 0 {
 				var v uint64
@@ -14070,25 +14010,6 @@ func (m *ChangeRowsResponse) UnmarshalVT(dAtA []byte) error {
 			return fmt.Errorf("proto: ChangeRowsResponse: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
-		case 1:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Timeline", wireType)
-			}
-			m.Timeline = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.Timeline |= uint64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 2:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Owners", wireType)
@@ -15331,16 +15252,6 @@ func (m *EditResult) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
-		case 7:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Timeline", wireType)
-			}
-			m.Timeline = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.Timeline = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
 		case 8:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Quota", wireType)
@@ -17825,16 +17736,6 @@ func (m *LastChangesResponse) UnmarshalVT(dAtA []byte) error {
 			return fmt.Errorf("proto: LastChangesResponse: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
-		case 1:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Timeline", wireType)
-			}
-			m.Timeline = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.Timeline = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
 		case 2:
 			if wireType == 0 {
 				var v uint64
@@ -18327,15 +18228,25 @@ func (m *Fill) UnmarshalVT(dAtA []byte) error {
 		}
 		switch fieldNum {
 		case 1:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Timeline", wireType)
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Present", wireType)
 			}
-			m.Timeline = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
 			}
-			m.Timeline = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
+			m.Present = bool(v != 0)
 		case 2:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Position", wireType)

@@ -120,7 +120,7 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	report.ResolveStringIDs(s.schema(), func(vertices []graph.Vertex) []string {
 		// Ignore the error. If a string ID cannot be looked up, for example because a shard is
 		// unavailable, the report shows the internal numeric ID and is still useful.
-		texts, _ := s.ids.dict.Strings(ctx, s.ids.dict.Meta().Timeline(), vertices)
+		texts, _ := s.ids.dict.Strings(ctx, vertices)
 		return texts
 	})
 

@@ -74,10 +74,9 @@ func (s *backupService) ReadChangeLogs(
 	var cursors []changelog.Cursor
 	for _, p := range req.GetPositions() {
 		cursors = append(cursors, changelog.Cursor{ // NewRound rejects graph.NumSlots.
-			First:    graph.Slot(min(p.FirstSlot, graph.NumSlots)),
-			Last:     graph.Slot(min(p.LastSlot, graph.NumSlots)),
-			Timeline: graph.Timeline(p.Timeline),
-			After:    graph.Position(p.Position),
+			First: graph.Slot(min(p.FirstSlot, graph.NumSlots)),
+			Last:  graph.Slot(min(p.LastSlot, graph.NumSlots)),
+			After: graph.Position(p.Position),
 		})
 	}
 	round, err := changelog.NewRound(s.logs.ChangeRows, s.owners(), cursors)
@@ -98,7 +97,6 @@ func (s *backupService) ReadChangeLogs(
 			resp.Positions = append(resp.Positions, &pb.ChangeLogPosition{
 				FirstSlot: uint32(c.First),
 				LastSlot:  uint32(c.Last),
-				Timeline:  uint64(c.Timeline),
 				Position:  uint64(c.After),
 			})
 		}

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,6 +69,7 @@ func (s *changeService) watch(
 	if err != nil {
 		return err
 	}
+	q.Cluster = s.sessions.issuer.Cluster
 	q.Rows = rows
 	q.Convert = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
 
@@ -88,9 +88,6 @@ func (s *changeService) watch(
 		}
 		started = true
 
-		if current.Restores != sc.Restores {
-			return fmt.Errorf("a backup was restored during the watch: %w", graph.ErrOldTimeline)
-		}
 		if err := sc.checkFilterNames(req, current); err != nil {
 			return err
 		}

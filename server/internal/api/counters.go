@@ -167,10 +167,7 @@ func (w *counterWrite) Finish() (any, error) {
 		return nil, w.fields.rename(w.err)
 	}
 
-	result, err := graph.EditsToken(w.edit[:], w.result[:])
-	if err != nil {
-		return nil, err
-	}
+	result := graph.EditsToken(w.edit[:], w.result[:])
 	if e.Kind == counter.Add && errors.Is(r.Err, graph.ErrOverflow) {
 		return nil, rpcerr.WithMetadata(r.Err, "field", "increment.delta",
 			"limit", "a sum of -9223372036854775808 to 9223372036854775807")
@@ -231,10 +228,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	if err != nil {
 		return nil, incrementsFields.rename(err)
 	}
-	token, err := graph.EditsToken(es, results)
-	if err != nil {
-		return nil, err
-	}
+	token := graph.EditsToken(es, results)
 
 	usedCurrentSchema := func(r graph.EditResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }
 	if !slices.ContainsFunc(results, usedCurrentSchema) {

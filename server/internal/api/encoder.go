@@ -56,7 +56,7 @@ func (enc *encoder) flush(ctx context.Context) error {
 	if len(enc.pending) == 0 {
 		return nil
 	}
-	texts, err := enc.dict.Strings(ctx, enc.stringIDs.Timeline(), enc.pending)
+	texts, err := enc.dict.Strings(ctx, enc.pending)
 	for i, text := range texts {
 		*enc.targets[i] = text
 	}

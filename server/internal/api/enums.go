@@ -89,8 +89,8 @@ func decodeUpdateMask(op graph.Op, mask []pb.EdgeField) (graph.EdgeFields, error
 	return keep, nil
 }
 
-func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
-	token, err := graph.ParseToken(c.GetToken())
+func decodeConsistency(issuer graph.Issuer, c *pb.Consistency) (graph.ReadOptions, error) {
+	token, err := issuer.Parse(c.GetToken())
 	opts := graph.ReadOptions{Token: token}
 	if err != nil {
 		return opts, prefixField("consistency", err)
@@ -99,7 +99,7 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 	switch c.GetLevel() {
 	case pb.ReadLevel_READ_LEVEL_UNSPECIFIED, pb.ReadLevel_MINIMIZE_LATENCY:
 	case pb.ReadLevel_AT_LEAST_AS_FRESH:
-		if token == nil {
+		if c.GetToken() == "" {
 			return opts, graph.Invalidf("consistency.token", "a token from an earlier response",
 				"is required for AT_LEAST_AS_FRESH")
 		}

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"unicode/utf8"
@@ -95,9 +94,6 @@ func (s *adminService) export(
 		}
 
 		sc := s.ids.codec()
-		if sc.Restores != first.Restores {
-			return graph.ErrSchemaChanged
-		}
 		usesNames := q.Edges != 0 || q.Vertices != 0 || q.Owner.Type != 0
 		if !started && usesNames && sc.CheckRevision(first.Revision()) != nil {
 			return graph.ErrSchemaChanged
@@ -110,9 +106,6 @@ func (s *adminService) export(
 			return sc.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
 		})
 
-		// A restore could change which string ID each internal vertex ID stands for. To avoid mixing
-		// the old and new mappings, every page uses the first string ID resolver.
-		sc.stringIDs = cmp.Or(first.stringIDs, sc.stringIDs)
 		return visit(s.ids.encoder(sc, 2*len(part.Edges)+len(part.Counters)), part, done)
 	})
 }

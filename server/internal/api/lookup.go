@@ -98,13 +98,13 @@ func (b *lookupBatch) run(ctx context.Context, opts graph.ReadOptions) (token *g
 	for qs, results := b.qs, b.results; len(qs) > 0; {
 		n, rows := firstBatch(qs)
 		t, err := b.owner.backend.Lookup(ctx, opts, qs[:n], b.window, results[:rows])
-		if err == nil && token != nil {
-			t, err = graph.MergeTokens(token.Timeline, token, t)
-		}
 		if err != nil {
 			return nil, readFields.rename(err)
 		}
 
+		if token != nil {
+			t = graph.MergeTokens(token, t)
+		}
 		token = t
 		qs = qs[n:]
 		results = results[rows:]

@@ -5,7 +5,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
-	"github.com/lianadb/liana/kv/epoch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -21,38 +20,21 @@ type sessions struct {
 	ids      idCodec
 	schemas  graph.SchemaSource
 	extender tokenExtender
-	epoch    epoch.Epoch
+	issuer   graph.Issuer
 }
 
-// parse decodes the token of a write. It returns nil for "".
-func (ss *sessions) parse(text string) (*graph.Token, error) {
-	t, err := graph.ParseToken(text)
-	if err != nil {
-		return nil, err
-	}
-	return t, ss.admit(t)
-}
-
-// admit checks the epoch of a client's token, which may be nil. It removes what a recovery may have lost.
-func (ss *sessions) admit(t *graph.Token) error {
-	return graph.AdmitToken(t, ss.schemas.Timeline(), ss.epoch)
-}
-
-// stamp makes a token for a client require this node's schema and epoch.
-func (ss *sessions) stamp(t *graph.Token) {
-	ss.ids.schema().StampToken(t)
-	t.Epoch = ss.epoch
-}
+// stamp prepares a token for a client.
+func (ss *sessions) stamp(t *graph.Token) { ss.issuer.Stamp(t, ss.ids.schema()) }
 
 // allWritesToken returns a token with which a read sees both directions of every write that committed before
 // the read began.
 func (ss *sessions) allWritesToken() string {
-	t := &graph.Token{Timeline: ss.schemas.Timeline(), Overflow: true, Undelivered: true}
+	t := &graph.Token{Overflow: true, Undelivered: true}
 	ss.stamp(t)
 	return t.Encode()
 }
 
-// session holds the consistency options of one request. Token is nil if the client sent none.
+// session holds the consistency options of one request. Token is nil if the client sent none of this cluster.
 type session struct {
 	graph.ReadOptions
 	owner *sessions
@@ -67,13 +49,10 @@ type readRequest interface{ GetConsistency() *pb.Consistency }
 // idCodec.read does.
 func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schemaCodec) error) (s session, err error) {
 	s.owner, s.text = ss, req.GetConsistency().GetToken()
-	if s.ReadOptions, err = decodeConsistency(req.GetConsistency()); err != nil {
+	if s.ReadOptions, err = decodeConsistency(ss.issuer, req.GetConsistency()); err != nil {
 		return s, err
 	}
 
-	if err := ss.admit(s.Token); err != nil {
-		return s, err
-	}
 	if err := graph.RequireTokenSchema(ctx, ss.schemas, s.Token); err != nil {
 		return s, err
 	}
@@ -92,7 +71,7 @@ func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schem
 func (ss *sessions) write(token string) (s session, err error) {
 	s.owner = ss
 	s.write = true
-	s.Token, err = ss.parse(token)
+	s.Token, err = ss.issuer.Parse(token)
 	return s, err
 }
 
@@ -102,7 +81,7 @@ func (s *session) extend(ctx context.Context, result *graph.Token) string {
 	switch {
 	case s.Token != nil:
 		revision := s.Token.SchemaRevision
-		sameEpoch := s.Token.Epoch == s.owner.epoch
+		sameEpoch := s.Token.Epoch == s.owner.issuer.Epoch
 		modified := s.owner.extender.ExtendToken(ctx, s.Token, result, s.write) || consistency.IsJoined(s.text)
 		s.owner.stamp(s.Token)
 		if !modified && !s.write && s.Token.SchemaRevision == revision && sameEpoch {
@@ -114,7 +93,7 @@ func (s *session) extend(ctx context.Context, result *graph.Token) string {
 	case result.Overflow && !s.write:
 		// A token overflows if a read touches more hash slots than the token can track. That would force the
 		// client's next read to be linearizable, so return an empty token instead, as ExtendToken does.
-		result = &graph.Token{Timeline: result.Timeline}
+		result = new(graph.Token)
 	}
 
 	s.owner.stamp(result)

@@ -161,7 +161,7 @@ func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, re
 	}
 
 	if req.GetUnchangedSince() != "" {
-		return watch.RequireUnchanged(ms, req.GetUnchangedSince(), sc.Schema, s.ids.dict.Meta().Timeline())
+		return watch.RequireUnchanged(ms, req.GetUnchangedSince(), sc.Schema, s.sessions.issuer.Cluster)
 	}
 	return nil
 }

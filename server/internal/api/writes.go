@@ -246,9 +246,9 @@ func (w *edgeWrite) resultError() error {
 }
 
 // requiresMore reports whether a read of slot that satisfies the token of a write may still be too old for the
-// session. A session from another timeline requires nothing, because the write's token replaces it.
+// session.
 func requiresMore(session, write *graph.Token, slot graph.Slot) bool {
-	if session == nil || write == nil || session.Timeline != write.Timeline {
+	if session == nil || write == nil {
 		return false
 	}
 	return !session.Requirement(slot, slot).MetAt(write.Position(slot))
@@ -263,9 +263,7 @@ func (s *graphService) countAfterWrite(
 ) *uint64 {
 	token := write.Token
 	if requiresMore(session, token, graph.SlotOf(def.InverseList(dst).Vertex)) {
-		token = &graph.Token{Timeline: session.Timeline}
-		token.Merge(session)
-		token.Merge(write.Token)
+		token = graph.MergeTokens(session, write.Token)
 	} else if write.Count != nil {
 		return write.Count
 	}

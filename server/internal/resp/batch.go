@@ -14,9 +14,6 @@ type Backend interface {
 	Schema() *graph.Schema
 	// SyncSchema fetches the cluster's current schema.
 	SyncSchema(ctx context.Context) error
-	// Timeline returns an ID that changes whenever a backup is restored. A consistency token is valid
-	// only for the timeline in which it was issued.
-	Timeline() graph.Timeline
 	// NowMicros returns the cluster time in Unix microseconds.
 	NowMicros() int64
 	// Owners returns the assignment of slots to shards, which may be out of date.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/epoch"
 )
 
 // redisVersion is the Redis version that the server emulates.
@@ -99,8 +98,7 @@ func planToken(p *planner, args [][]byte) {
 	case 1:
 		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
 			t := c.session.Token()
-			c.batch.schema.StampToken(t)
-			t.Epoch = c.epoch()
+			c.server.host.Issuer().Stamp(t, c.batch.schema)
 			c.w.bulkString(t.Encode())
 		})
 
@@ -144,33 +142,20 @@ func (p *planner) setMaxStaleness(limit time.Duration) {
 	}
 }
 
-func (c *conn) epoch() epoch.Epoch {
-	if c.server.host.Epoch == nil {
-		return epoch.Epoch{}
-	}
-	return c.server.host.Epoch()
-}
-
 // joinToken merges a token into the session, and ensures that later commands use the schema that it requires.
 func (p *planner) joinToken(text string) error {
 	c := p.conn
-	t, err := graph.ParseToken(text)
+	t, err := c.server.host.Issuer().Parse(text)
 	if t == nil {
 		return err
 	}
 
-	backend := c.server.host.Backend()
-	if err := graph.AdmitToken(t, backend.Timeline(), c.epoch()); err != nil {
-		return err
-	}
-
-	if err := c.session.Join(t); err != nil {
-		return err
-	}
+	c.session.Join(t)
 	if t.SchemaRevision <= p.schema.Revision() {
 		return nil
 	}
 
+	backend := c.server.host.Backend()
 	if err := graph.RequireTokenSchema(c.timeout.get(c.server.ctx, time.Now()), backend, t); err != nil {
 		return err
 	}

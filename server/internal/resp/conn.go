@@ -257,8 +257,8 @@ func (c *conn) processBatch(args [][]byte) error {
 
 	c.batch = c.server.getBatch(backend.Schema())
 	c.batch.maxStaleness = c.maxStaleness
-	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // restoring a backup invalidates the session
-		c.session = graph.NewSession(backend.Timeline())
+	if c.session == nil {
+		c.session = graph.NewSession()
 	}
 
 	decodeErr := c.planBatch(args, backend.NowMicros())

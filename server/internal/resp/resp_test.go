@@ -203,8 +203,8 @@ func TestPipelineBatchesWrites(t *testing.T) {
 		t.Errorf("got tokens %q, want two different non-empty tokens", r.backend.tokens)
 	}
 	tok, err := graph.ParseToken(r.backend.tokens[1])
-	if err != nil || len(tok.Seen) != 2 || tok.Timeline != 7 {
-		t.Errorf("got token %+v, %v; want 2 slots on timeline 7", tok, err)
+	if err != nil || len(tok.Seen) != 2 {
+		t.Errorf("got token %+v, %v; want 2 slots", tok, err)
 	}
 }
 
@@ -392,8 +392,14 @@ func TestConsistencyToken(t *testing.T) {
 	if got := b.do("LIANA.TOKEN", token+"x"); !strings.HasPrefix(got, "-ERR") {
 		t.Error(got)
 	}
-	if got := b.do("LIANA.TOKEN", (&graph.Token{Timeline: 8}).Encode()); !strings.HasPrefix(got, "-ERR") {
-		t.Errorf("token from another timeline: got %s, want an error", got)
+
+	// The positions of another cluster may never be reached here.
+	other := graph.Token{Cluster: own.Cluster + 1, Seen: []graph.SlotPosition{{Slot: own.Seen[0].Slot, Position: 99}}}
+	if got := b.do("LIANA.TOKEN", other.Encode()); got != "+OK" {
+		t.Errorf("token from another cluster: got %s, want +OK", got)
+	}
+	if got := b.do("LIANA.TOKEN"); got != "$"+token {
+		t.Errorf("the session has the token %s, want %s as before", got, token)
 	}
 }
 

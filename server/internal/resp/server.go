@@ -16,7 +16,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
-	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/connlimit"
@@ -34,8 +33,8 @@ type Host struct {
 	// Dictionary returns the mapping from string vertex IDs to integers. It is called only if the
 	// schema has a type with string IDs.
 	Dictionary func() *dictionary.Dictionary
-	// Epoch, if non-nil, returns the node's epoch. It is called only once there is a backend.
-	Epoch func() epoch.Epoch
+	// Issuer returns the node's cluster and epoch. It is called only once there is a backend.
+	Issuer func() graph.Issuer
 	// FormatError converts an error to a Redis error: an uppercase prefix, such as UnknownOutcome,
 	// and a message.
 	FormatError func(error) string

@@ -59,9 +59,8 @@ func (s *fakeBackend) withLock(set func()) {
 	set()
 }
 
-func (s *fakeBackend) Schema() *graph.Schema    { return s.schema.Load() }
-func (s *fakeBackend) Owners() graph.Owners     { return graph.InitialOwners(2) }
-func (s *fakeBackend) Timeline() graph.Timeline { return 7 }
+func (s *fakeBackend) Schema() *graph.Schema { return s.schema.Load() }
+func (s *fakeBackend) Owners() graph.Owners  { return graph.InitialOwners(2) }
 
 func refOf(c graph.CounterRef) counter.Ref {
 	r := counter.Ref{Slot: uint16(c.Slot()), Row: []byte("k" + c.Key)}
@@ -163,6 +162,7 @@ func newTestServer(t testing.TB, change func(*Config)) *testServer {
 			}
 			return r.backend
 		},
+		Issuer: func() graph.Issuer { return graph.Issuer{Cluster: 7} },
 		FormatError: func(err error) string {
 			switch {
 			case errors.Is(err, errInjected):

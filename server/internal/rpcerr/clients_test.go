@@ -59,7 +59,7 @@ func TestGoClientErrorsMatchTheTable(t *testing.T) {
 		client.ErrConditionFailed: {"CONDITION_FAILED"},
 		client.ErrWriteTooOld:     {"WRITE_TOO_OLD"},
 		client.ErrVertexBusy:      {"VERTEX_BUSY"},
-		client.ErrOldTimeline:     {"OLD_TIMELINE"},
+		client.ErrWrongCluster:    {"WRONG_CLUSTER"},
 		client.ErrChangesTrimmed:  {"CHANGES_TRIMMED"},
 		client.ErrUnauthorized: {
 			"API_KEY_MISSING", "API_KEY_INVALID", "API_KEYS_NOT_CONFIGURED", "FORBIDDEN", "HOST_NOT_ALLOWED",

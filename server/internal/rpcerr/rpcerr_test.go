@@ -34,7 +34,7 @@ var expectedErrors = map[string]struct {
 }{
 	"graph.ErrInversePending":      {graph.ErrInversePending, codes.Aborted, "INVERSE_PENDING", false},
 	"graph.ErrBacklogged":          {graph.ErrBacklogged, codes.ResourceExhausted, "OVERLOADED", true},
-	"graph.ErrOldTimeline":         {graph.ErrOldTimeline, codes.FailedPrecondition, "OLD_TIMELINE", false},
+	"graph.ErrWrongCluster":        {graph.ErrWrongCluster, codes.FailedPrecondition, "WRONG_CLUSTER", false},
 	"graph.ErrTrimmed":             {graph.ErrTrimmed, codes.OutOfRange, "CHANGES_TRIMMED", false},
 	"graph.ErrNotFresh":            {graph.ErrNotFresh, codes.Unavailable, "TOKEN_NOT_REACHED", true},
 	"graph.ErrUnreachable":         {graph.ErrUnreachable, codes.Unavailable, "UNREACHABLE", true},

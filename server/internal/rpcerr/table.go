@@ -92,7 +92,7 @@ var rules = []rule{
 	{graph.ErrDerived, "DERIVED_METRIC", codes.FailedPrecondition, never, short},
 	{graph.ErrRequestIDReused, "REQUEST_ID_REUSED", codes.FailedPrecondition, never, short},
 	{graph.ErrIDTooOld, "REQUEST_ID_TOO_OLD", codes.FailedPrecondition, never, short},
-	{graph.ErrOldTimeline, "OLD_TIMELINE", codes.FailedPrecondition, never, short},
+	{graph.ErrWrongCluster, "WRONG_CLUSTER", codes.FailedPrecondition, never, short},
 	{graph.ErrUnconfirmed, "CONFIRMATION_REQUIRED", codes.FailedPrecondition, never, short},
 	{graph.ErrSchema, "INVALID_SCHEMA", codes.InvalidArgument, never, short},
 	// Avoid ResourceExhausted for an exceeded quota, because proxies would retry the request and

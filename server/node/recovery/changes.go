@@ -212,7 +212,7 @@ func (d *Dir) writeBatch(
 		return err
 	}
 
-	events, err := sink.Describe(log.Schema, log.Timeline, changes)
+	events, err := sink.Describe(log.Schema, changes)
 	if err != nil {
 		return err
 	}

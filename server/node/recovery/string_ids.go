@@ -115,7 +115,7 @@ func (s *stringIDs) lookUp(ctx context.Context, node string, vertices []graph.Ve
 
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	_, err := s.clients[node].LookupStrings(ctx, graph.ReadOptions{}, vertices, texts)
+	err := s.clients[node].LookupStrings(ctx, graph.ReadOptions{}, vertices, texts)
 	return err
 }
 

@@ -147,9 +147,9 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 }
 
 // MarkStarted stores nothing, because all shards share the same two topics.
-func (w *writer) MarkStarted(context.Context, uint32, graph.Timeline) error { return nil }
+func (w *writer) MarkStarted(context.Context, uint32, string) error { return nil }
 
-func (w *writer) Started(context.Context, uint32, graph.Timeline) (bool, error) { return false, nil }
+func (w *writer) Started(context.Context, uint32, string) (bool, error) { return false, nil }
 
 func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)

@@ -8,7 +8,7 @@
 // A shard that a split created has a third key in its parent's Redis Cluster slot. That key survives
 // the loss of the other two, unless the parent loses its keys as well:
 //
-//	PREFIX:child:SHARD:{PREFIX:PARENT}   the timeline in which the shard has started to publish
+//	PREFIX:child:SHARD:{PREFIX:PARENT}   the ID of the cluster in which the shard has started to publish
 //
 // One script appends entries and replaces the checkpoint, provided that neither of the two has changed
 // since the writer last saw it. Another leader, a lost reply or a Redis failover therefore cannot
@@ -156,7 +156,7 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 		}
 		return &c, nil
 	case s.last != entryID{}:
-		// The origin of the stream's entries is unknown. Return a checkpoint whose timeline matches no
+		// The origin of the stream's entries is unknown. Return a checkpoint whose ClusterID matches no
 		// cluster, so that the shard stops until it is resumed.
 		return &sink.Checkpoint{}, nil
 	case s.stored != "":
@@ -169,19 +169,19 @@ func (w *writer) childKey(parent uint32) string {
 	return fmt.Sprintf("%s:child:%d:{%s}", w.Prefix, w.shard, w.keys(parent)[0])
 }
 
-func (w *writer) MarkStarted(ctx context.Context, parent uint32, timeline graph.Timeline) error {
-	if err := w.Client.Set(ctx, w.childKey(parent), uint64(timeline), 0).Err(); err != nil {
+func (w *writer) MarkStarted(ctx context.Context, parent uint32, clusterID string) error {
+	if err := w.Client.Set(ctx, w.childKey(parent), clusterID, 0).Err(); err != nil {
 		return fmt.Errorf("write the Redis key %s: %w", w.childKey(parent), err)
 	}
 	return nil
 }
 
-func (w *writer) Started(ctx context.Context, parent uint32, timeline graph.Timeline) (bool, error) {
+func (w *writer) Started(ctx context.Context, parent uint32, clusterID string) (bool, error) {
 	stored, err := w.Client.Get(ctx, w.childKey(parent)).Result()
 	if err != nil && !errors.Is(err, redis.Nil) {
 		return false, fmt.Errorf("read the Redis key %s: %w", w.childKey(parent), err)
 	}
-	return stored == strconv.FormatUint(uint64(timeline), 10), nil
+	return stored == clusterID, nil
 }
 
 func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
@@ -322,7 +322,7 @@ func (f *fieldList) addJSONIf(present bool, name string, value any) {
 // entryFields returns the same fields as the JSON encoding of e, except that a binary counter key
 // needs no separate field.
 func entryFields(e *sink.Event) fieldList {
-	f := fieldList{"id", e.ID, "kind", string(e.Kind), "timeline", e.Timeline, "slot", int(e.Slot)}
+	f := fieldList{"id", e.ID, "kind", string(e.Kind), "slot", int(e.Slot)}
 	if e.LastSlot != nil {
 		f = append(f, "last_slot", int(*e.LastSlot))
 	}

@@ -6,7 +6,7 @@
 // the format version. The slot is hexadecimal. Other numbers are in base 64 (0-9, a-z, A-Z, -, _),
 // and the nonce always has eight digits.
 //
-//	l2{<slot>}:<timeline XOR epoch ID>            slot header
+//	l2{<slot>}:<cluster tag XOR epoch ID>         slot header
 //	l2{<slot>}<nonce>c<type>.<id>                 packed counts
 //	l2{<slot>}<nonce>l<type>.<id>><edge>          newest edges ('>' outgoing, '<' incoming)
 //	l2{<slot>}<nonce>b<type>.<id>><edge>.<block>  bitmap

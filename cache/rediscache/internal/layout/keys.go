@@ -14,8 +14,7 @@ import (
 const KeyVersion = "l2"
 
 // Nonce is a random 48-bit ID that is part of every entry's Redis key. Each slot's header
-// stores the current nonce, so changing it invalidates all of the slot's entries. After a
-// restore from backup, each slot gets a new header and nonce, so older entries are not read.
+// stores the current nonce, so changing it invalidates all of the slot's entries.
 type Nonce uint64
 
 const (
@@ -56,21 +55,24 @@ func appendTag(b []byte, s graph.Slot) []byte {
 
 const tagSize = len(KeyVersion) + len("{123}")
 
-// InEpoch returns the number that stands for a timeline in the header keys of an epoch. The two sides of a
-// recovery reuse each other's positions, so they must not share headers. They then share no entries either,
-// because each header has its own nonce.
-func InEpoch(timeline graph.Timeline, e epoch.Epoch) graph.Timeline {
-	return timeline ^ graph.Timeline(e.ID)
+// A Namespace is the part of a header key that stands for a cluster and its epoch. Two clusters, and the two sides
+// of a recovery, use the same positions, so they must not share headers. They then share no entries either, because
+// each header has its own nonce.
+type Namespace uint64
+
+// NamespaceOf returns the namespace of a cluster in an epoch.
+func NamespaceOf(cluster graph.ClusterTag, e epoch.Epoch) Namespace {
+	return Namespace(uint64(cluster) ^ e.ID)
 }
 
-// HeaderKey returns the key of a slot's header. timeline is a result of InEpoch.
-func HeaderKey(timeline graph.Timeline, s graph.Slot) string {
+// HeaderKey returns the key of a slot's header.
+func HeaderKey(ns Namespace, s graph.Slot) string {
 	var stack [32]byte
-	return string(appendHeaderKey(stack[:0], timeline, s))
+	return string(appendHeaderKey(stack[:0], ns, s))
 }
 
-func appendHeaderKey(b []byte, timeline graph.Timeline, s graph.Slot) []byte {
-	return appendNumber(append(appendTag(b, s), ':'), uint64(timeline))
+func appendHeaderKey(b []byte, ns Namespace, s graph.Slot) []byte {
+	return appendNumber(append(appendTag(b, s), ':'), uint64(ns))
 }
 
 // EntryKey returns the key of an entry while its slot has the nonce g.
@@ -140,8 +142,8 @@ func NewKeyBuilder(keys int) KeyBuilder {
 }
 
 // AddHeader adds the key of a slot's header.
-func (n *KeyBuilder) AddHeader(timeline graph.Timeline, s graph.Slot) {
-	n.add(appendHeaderKey(n.text, timeline, s))
+func (n *KeyBuilder) AddHeader(ns Namespace, s graph.Slot) {
+	n.add(appendHeaderKey(n.text, ns, s))
 }
 
 // AddEntry adds the key of an entry.
@@ -158,12 +160,12 @@ func (n *KeyBuilder) add(text []byte) {
 }
 
 // ParseHeaderKey is the inverse of HeaderKey. It returns false for any other key.
-func ParseHeaderKey(text string) (timeline graph.Timeline, s graph.Slot, ok bool) {
+func ParseHeaderKey(text string) (ns Namespace, s graph.Slot, ok bool) {
 	if len(text) <= tagSize {
 		return 0, 0, false
 	}
-	s, timeline = SlotOfKey(text), graph.Timeline(parseNumber(text[tagSize+1:]))
-	return timeline, s, HeaderKey(timeline, s) == text
+	s, ns = SlotOfKey(text), Namespace(parseNumber(text[tagSize+1:]))
+	return ns, s, HeaderKey(ns, s) == text
 }
 
 // SlotOfKey returns the slot of a key that this package built.

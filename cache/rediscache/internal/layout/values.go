@@ -71,7 +71,7 @@ func DecodeEdge(b []byte) cache.Edge {
 // EncodeEntry returns the Redis value for e.
 func EncodeEntry(e *cache.Entry) string {
 	b := make([]byte, 0, NewestEdgesHeader+cache.BitmapBytes)
-	b = binary.BigEndian.AppendUint64(b, uint64(e.At.Position))
+	b = binary.BigEndian.AppendUint64(b, uint64(e.At))
 
 	switch {
 	case e.Counts != nil:
@@ -127,9 +127,9 @@ func (s *EntryDecoder) Decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 		return e, corruptf("entry has invalid length %d", len(b))
 	}
 
-	e.At.Position = graph.Position(binary.BigEndian.Uint64(b))
-	if e.At.Position > cache.MaxPosition {
-		return e, corruptf("entry's change log position %d is out of range", e.At.Position)
+	e.At = graph.Position(binary.BigEndian.Uint64(b))
+	if e.At > cache.MaxPosition {
+		return e, corruptf("entry's change log position %d is out of range", e.At)
 	}
 
 	switch k {

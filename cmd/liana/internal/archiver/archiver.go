@@ -84,7 +84,6 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 		req.Positions = append(req.Positions, &lianav1.ChangeLogPosition{
 			FirstSlot: uint32(p.FirstSlot),
 			LastSlot:  uint32(p.LastSlot),
-			Timeline:  p.Timeline,
 			Position:  p.Position,
 		})
 	}
@@ -136,7 +135,6 @@ func logPositions(positions []*lianav1.ChangeLogPosition) (out []backup.LogPosit
 		out = append(out, backup.LogPosition{
 			FirstSlot: uint16(p.FirstSlot),
 			LastSlot:  uint16(p.LastSlot),
-			Timeline:  p.Timeline,
 			Position:  p.Position,
 		})
 	}
@@ -152,7 +150,7 @@ func (a *archiver) store(ctx context.Context, s *backup.Segment, more bool) erro
 	if s.Parent == "" {
 		a.chain++
 		if a.last.ID != "" {
-			a.Logf("warning: the archive has a gap after %s, because of a bulk load, a restore, a recovery, "+
+			a.Logf("warning: the archive has a gap after %s, because of a bulk load, a recovery, "+
 				"a clock reset, or changes that were trimmed before they were archived", cli.FormatTime(a.last.Time))
 		}
 	}

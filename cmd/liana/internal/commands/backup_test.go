@@ -87,22 +87,6 @@ func parseBackupInfo(t *testing.T, r result) (i backupInfo) {
 	return i
 }
 
-// A restore may discard the rows of an interrupted import, so the import must not resume.
-func TestImportRestartsAfterRestore(t *testing.T) {
-	testenv.Integration(t)
-	s := startLianad(t)
-	dir := filepath.Join(t.TempDir(), "backups")
-	liana("--addr", s.Addr, "backup", "create", dir).expect(t, 0)
-	args := importArgs(s.Addr, writeTempFile(t, "1,1\n1,2\nno number,3\n"))
-	liana(args...).expect(t, exitFailed, "stopped at a bad row")
-	liana(args...).expect(t, exitFailed, "resuming after line 2")
-	liana("--addr", s.Addr, "restore", dir, "--yes", "--temp-dir", t.TempDir()).expect(t, 0)
-	liana(args...).expect(t, exitFailed, "restored from a backup; starting from the beginning")
-	if got := s.sortedEdges(); !strings.Contains(got, "note:2") {
-		t.Errorf("edges after the import: %s", got)
-	}
-}
-
 // An interrupted backup is not listed, and a corrupt one is rejected before the cluster changes.
 func TestBrokenBackupsChangeNothing(t *testing.T) {
 	testenv.Integration(t)

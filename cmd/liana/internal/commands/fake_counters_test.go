@@ -3,8 +3,6 @@ package commands
 import (
 	"context"
 	"math"
-	"strconv"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -77,14 +75,6 @@ func (f *fakeServer) BatchGet(
 func (f *fakeServer) Get(_ context.Context, r *lianav1.GetCounterRequest) (*lianav1.GetCounterResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.failingCounterReads > 0 {
-		f.failingCounterReads--
-		return nil, status.Error(codes.Unavailable, "the shard has no leader")
-	}
-	n, err := strconv.ParseUint(strings.TrimPrefix(r.GetConsistency().GetToken(), "t"), 10, 64)
-	if err == nil && n < f.restored {
-		return nil, invalidArgument("OLD_TIMELINE", "", "", "token is from before a restore")
-	}
 	resp := &lianav1.GetCounterResponse{Token: f.token()}
 	ref := r.GetCounter()
 	if ref.GetVertex() == nil {
@@ -126,8 +116,11 @@ func (f *fakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lia
 }
 
 func (f *fakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lianav1.GetStatusResponse, error) {
+	f.mu.Lock()
+	cluster := f.cluster
+	f.mu.Unlock()
 	return &lianav1.GetStatusResponse{
-		Version: "test", ClusterId: f.cluster, NodeId: "n1", Health: f.health(), Shards: []*lianav1.ShardStatus{
+		Version: "test", ClusterId: cluster, NodeId: "n1", Health: f.health(), Shards: []*lianav1.ShardStatus{
 			{Id: 1, LastSlot: 2047, Leader: true, Applied: 12, Position: 7},
 			{Id: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "corrupt page", Health: "unhealthy"},
 		},

@@ -34,16 +34,14 @@ type fakeServer struct {
 	lianav1.UnimplementedSinkServer
 	lianav1.UnimplementedActivityServer
 
-	mu                  sync.Mutex
-	edges               map[edgeKey]*lianav1.Edge
-	counters            map[string]*lianav1.Counter
-	writes              uint64 // also serves as the consistency token
-	restored            uint64 // consistency tokens below this value predate a restore
-	failingCounterReads int
-	received            int // number of mutations received
-	pageCap             int // maximum edges per page
-	cluster             string
-	hasNoJobs           bool
+	mu        sync.Mutex
+	edges     map[edgeKey]*lianav1.Edge
+	counters  map[string]*lianav1.Counter
+	writes    uint64 // also serves as the consistency token
+	received  int    // number of mutations received
+	pageCap   int    // maximum edges per page
+	cluster   string
+	hasNoJobs bool
 	// states holds the state of each vertex that is not active, such as a hidden one, keyed by type:id.
 	states map[string]lianav1.VertexState
 	check  []*lianav1.CheckResponse

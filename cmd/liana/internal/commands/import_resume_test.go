@@ -106,8 +106,8 @@ func TestImportIgnoresMismatchedCheckpoint(t *testing.T) {
 	}
 }
 
-// A restore during an import may discard imported rows, so the import must fail.
-func TestImportDetectsConcurrentRestore(t *testing.T) {
+// A new cluster at the same address lacks the earlier rows, so the import must fail.
+func TestImportDetectsNewCluster(t *testing.T) {
 	f, addr := startFake(t)
 	args := importArgs(addr, writeTempFile(t, bigFile(300)), "--batch", "100", "--in-flight", "1")
 	f.setBatchHook(func(batch int) error {
@@ -115,12 +115,11 @@ func TestImportDetectsConcurrentRestore(t *testing.T) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			clear(f.edges)
-			f.restored = f.writes + 1
-			f.writes++
+			f.cluster = "c2"
 		}
 		return nil
 	})
-	liana(args...).expect(t, exitFailed, "restored from a backup during the import")
+	liana(args...).expect(t, exitFailed, "another cluster has taken over")
 	f.clearBatchHook()
 	liana(args...).expect(t, 0, "starting from the beginning")
 	if f.size() != 300 {
@@ -230,25 +229,6 @@ func TestImportInterrupted(t *testing.T) {
 	if got != (importer.Counts{Read: 5000, Created: got.Created, Existing: got.Existing, Rejected: 0}) ||
 		!got.Balanced() {
 		t.Errorf("got %+v", got)
-	}
-}
-
-// An import ends by checking that the cluster was not restored. That check must survive a leader election.
-func TestImportRetriesFinalRestoreCheck(t *testing.T) {
-	f, addr := startFake(t)
-	f.setBatchHook(func(batch int) error {
-		if batch == 2 {
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			f.failingCounterReads = 2
-		}
-		return nil
-	})
-	liana(importArgs(addr, writeTempFile(t, bigFile(300)), "--batch", "100", "--in-flight", "1")...).expect(t, 0, "")
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.failingCounterReads > 0 {
-		t.Error("the final restore check was not retried")
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -243,33 +242,6 @@ func TestInverseNamesAndRenames(t *testing.T) {
 	n.want("edge count user:1 like"+app, "error:.*limited to the edge types love")
 }
 
-func TestWritesDuringRestoreKeepTheirType(t *testing.T) {
-	t.Parallel()
-	source := startSchemaNode(t, func(c *node.Config) {
-		c.Schema = clipSchemaFile(t, "name: like", "name: wrote", "name: wrote", "name: like") // This swaps the IDs.
-	})
-	backup := t.TempDir()
-	source.want("backup create "+backup, "")
-	storage := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
-	gateway := startSchemaNode(t, func(c *node.Config) {
-		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, storage.Info().PeerAddr, node.RoleGateway
-	})
-	ctx, stop := context.WithCancel(t.Context())
-	var writers sync.WaitGroup
-	for _, n := range []*schemaNode{storage, gateway} {
-		writers.Go(func() {
-			for ctx.Err() == nil {
-				n.try("edge add user:1 like note:1", "")
-			}
-		})
-	}
-	storage.want("restore --yes --overwrite-other-cluster "+backup, "")
-	stop()
-	writers.Wait()
-	gateway.await("edge add user:1 like note:1", "")
-	storage.want("export edges", `^src.*\nuser:1,like,note:1.*\n$`)
-}
-
 func TestSwitchDefaultSchemaToStringIDs(t *testing.T) {
 	t.Parallel()
 	n := startSchemaNode(t, func(*node.Config) {})
@@ -319,7 +291,7 @@ func (n *schemaNode) startWatch(req *lianav1.WatchRequest) func() *client.Error 
 	}
 }
 
-func TestWatchEndsAfterRenameDropOrRestore(t *testing.T) {
+func TestWatchEndsAfterRenameOrDrop(t *testing.T) {
 	t.Parallel()
 	n := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
 	unaffected := n.startWatch(&lianav1.WatchRequest{EdgeTypes: []string{"liked_by"}, VertexTypes: []string{"user"}})
@@ -341,11 +313,10 @@ func TestWatchEndsAfterRenameDropOrRestore(t *testing.T) {
 				"user:1 love note:a")
 		}
 	}
-	backup := t.TempDir()
-	n.want("backup create "+backup, "")
-	n.want("restore --yes "+backup, "")
-	err := unaffected()
-	if !errors.Is(err, client.ErrOldTimeline) || !strings.Contains(err.Message, "backup was restored") {
-		t.Errorf("got %v, want an error that mentions the restore", err)
+
+	n.want("schema put "+clipSchemaFile(t, "name: like", "name: love", "sum: like", "sum: love",
+		"name: note", "name: note, ids: string", "liked_by", "loved_by")+" --yes", "version 3")
+	if err := unaffected(); err.Metadata["field"] != "edge_types[0]" || !strings.Contains(err.Message, "liked_by") {
+		t.Errorf("got %v, want an error for liked_by, which only the last change renames", err)
 	}
 }

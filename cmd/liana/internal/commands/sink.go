@@ -27,17 +27,17 @@ func newSinkStatusCommand(env *cli.Env) *cobra.Command {
 		Long: `Show the publishing state and lag of each shard. Lag is the time since the destination was last
 known to be up to date, which is up to a second for an idle shard. The states are:
 
-  starting    connecting to the destination
-  publishing  publishing changes; a consumer that starts at the oldest event gets an exact copy
-  partial     publishing changes, but the destination lacks events that an exact copy needs
-  snapshot    publishing the existing edges and counters
-  waiting     created by a split, and waiting for the parent shard to publish earlier changes
-  retrying    the last attempt failed and will be repeated
-  trimmed     stopped, because unpublished changes are not in the change log
-  restored    stopped, because the destination has changes from before a restore or from another cluster
-  unknown     the shard has no reachable leader, or its leader has no sink configured
+  starting       connecting to the destination
+  publishing     publishing changes; a consumer that starts at the oldest event gets an exact copy
+  partial        publishing changes, but the destination lacks events that an exact copy needs
+  snapshot       publishing the existing edges and counters
+  waiting        created by a split, and waiting for the parent shard to publish earlier changes
+  retrying       the last attempt failed and will be repeated
+  trimmed        stopped, because unpublished changes are not in the change log
+  wrong_cluster  stopped, because the destination has changes of another cluster
+  unknown        the shard has no reachable leader, or its leader has no sink configured
 
-Run "liana sink resume" to restart the shards in the states trimmed and restored.
+Run "liana sink resume" to restart the shards in the states trimmed and wrong_cluster.
 The exit code is 1 if a shard is in one of the last four states.`,
 		Example: "  liana sink status\n  liana sink status -o json",
 		Args:    cobra.NoArgs,
@@ -89,7 +89,8 @@ func newSinkResumeCommand(env *cli.Env) *cobra.Command {
 		Use:   "resume",
 		Short: "Resume publishing after a trimmed change log, a bulk load or a restore",
 		Long: `Resume the shards that have stopped publishing. A shard stops if unpublished changes are not in
-its change log, for example after a long outage or a bulk load, and after a restore.
+its change log, for example after a long outage or a bulk load. It also stops if another cluster has
+published to the destination. After a restore, resume only if that cluster is gone for good.
 
 By default, each of these shards publishes a RESET event, all of its edges and counters, and then
 new changes. Consumers can rebuild an exact copy from that. With --start now, it publishes a GAP

@@ -432,8 +432,9 @@ func testSyncCountMistakes(c *syncCluster, _, db syncDatabase) {
 
 	// The saved position is not valid in another cluster.
 	c.addr = startWithSchema(c.T, syncSchema)
-	c.syncOnce(source).expect(c.T, 0, "OLD_TIMELINE")
-	db.want("SELECT SUM(views) FROM pages", "0")
+	c.run("counter set note:2 views 1")
+	c.syncOnce(source).expect(c.T, 0, "WRONG_CLUSTER")
+	db.want("SELECT SUM(views) FROM pages", "1")
 
 	c.syncOnce(source, "--policy", "ignore").expect(c.T, exitUsage, "want stop or skip")
 	c.syncOnce(source, "--table", "page*").expect(c.T, exitUsage, "--shard-rule is required")

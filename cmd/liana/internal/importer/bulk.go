@@ -1,7 +1,6 @@
 package importer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -110,7 +109,7 @@ func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batche
 		return fmt.Errorf(
 			"the bulk load is committed and the cluster will complete it, but waiting for that failed: %v", err)
 	}
-	return cmp.Or(r.checkNotRestored(ctx), readErr)
+	return readErr
 }
 
 // readBulk passes the rows to the session. It counts all valid rows as created.
@@ -172,9 +171,6 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 		c.Existing = c.Existing + duplicates
 	}
 
-	if err := r.checkNotRestored(ctx); err != nil { // A restore can remap the string IDs that the rows use.
-		return err
-	}
 	return session.Commit(ctx)
 }
 

@@ -28,9 +28,6 @@ type checkpoint struct {
 	Add string `json:"add,omitempty"`
 	// Cluster is the ID of the target cluster. An import into a different cluster starts from the beginning.
 	Cluster string `json:"cluster"`
-	// Token is a consistency token from the start of the import. It is used to detect a restore from
-	// a backup, after which the cluster rejects the token.
-	Token string `json:"token,omitempty"`
 	// Bookmark is where to resume reading, in a format specific to the source. Nil means the start.
 	Bookmark json.RawMessage `json:"bookmark,omitempty"`
 	Counts   Counts          `json:"counts"`

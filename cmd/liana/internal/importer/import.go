@@ -140,12 +140,12 @@ func Run(
 	}
 	r.schema = first.Schema
 
-	if r.checkpoint, err = newCheckpoint(ctx, target, info, node.GetClusterId()); err != nil {
+	if r.checkpoint, err = newCheckpoint(info, node.GetClusterId()); err != nil {
 		return nil, err
 	}
 	r.checkpoint.Add = opts.Add
 	if !opts.NoResume {
-		if err := r.resume(ctx); err != nil {
+		if err := r.resume(); err != nil {
 			return nil, err
 		}
 	}
@@ -219,7 +219,7 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 	if err != nil {
 		return err
 	}
-	return r.checkNotRestored(ctx)
+	return r.checkSameCluster(ctx)
 }
 
 // fencedBatches checks the fence after each read, because the migration may finish while an import is still running.
@@ -274,24 +274,12 @@ func (r *importer) overwriteRule(duplicates string) func(context.Context, []*lia
 }
 
 // newCheckpoint returns the checkpoint of a new import. The source must have been prepared.
-func newCheckpoint(
-	ctx context.Context, target datasource.Target, info datasource.Info, cluster string,
-) (checkpoint, error) {
+func newCheckpoint(info datasource.Info, cluster string) (checkpoint, error) {
 	settings, err := json.Marshal(info.Settings)
 	if err != nil {
 		return checkpoint{}, fmt.Errorf("encoding the import settings: %w", err)
 	}
-	resp, err := target.Counters.Get(ctx, tokenRequest(""))
-	return checkpoint{Source: info.Identity, Mapping: string(settings), Cluster: cluster, Token: resp.GetToken()}, err
-}
-
-// tokenRequest returns a dummy counter read whose response carries a current consistency token. The
-// server also validates the given token, if any. The counter does not need to exist.
-func tokenRequest(token string) *lianav1.GetCounterRequest {
-	return &lianav1.GetCounterRequest{
-		Counter:     &lianav1.CounterRef{Key: "import"},
-		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE, Token: token},
-	}
+	return checkpoint{Source: info.Identity, Mapping: string(settings), Cluster: cluster}, nil
 }
 
 // Preview converts the first rows of source as Run would. It reads the schema from target, but

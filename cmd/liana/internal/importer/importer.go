@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // importer tracks the counts, checkpoints and rejected rows of one import.
@@ -39,8 +40,19 @@ type importer struct {
 	rejects     *csv.Writer // if nil, rejected rows go to stderr
 }
 
+// checkSameCluster returns an error if a new cluster has taken over the address during the import, for example
+// after a restore. The next run then starts from the beginning.
+func (r *importer) checkSameCluster(ctx context.Context) error {
+	node, err := r.target.Admin.GetStatus(ctx, new(lianav1.GetStatusRequest))
+	if err == nil && node.GetClusterId() != r.checkpoint.Cluster {
+		return errors.New("another cluster has taken over the address during the import, so rows may be missing; " +
+			"run the same command again")
+	}
+	return err
+}
+
 // resume loads the checkpoint of an earlier run, if it matches this import.
-func (r *importer) resume(ctx context.Context) error {
+func (r *importer) resume() error {
 	if r.progress.name == "" {
 		return nil
 	}
@@ -53,14 +65,8 @@ func (r *importer) resume(ctx context.Context) error {
 	reason := ""
 	if err != nil {
 		reason = err.Error()
-	} else if reason = earlier.mismatch(&r.checkpoint, r.source.Noun); reason == "" {
-		restored, err := restoredSince(ctx, r.target, earlier.Token)
-		if err != nil {
-			return err
-		}
-		if restored {
-			reason = "the cluster has been restored from a backup"
-		}
+	} else {
+		reason = earlier.mismatch(&r.checkpoint, r.source.Noun)
 	}
 	if reason != "" {
 		r.logf("ignoring %s: %s; starting from the beginning", r.progress.name, reason)
@@ -78,26 +84,6 @@ func (r *importer) resume(ctx context.Context) error {
 	r.logf("resuming after %s %d (%s already read)",
 		r.source.RowNoun, r.checkpoint.LastRow, cli.Plural(r.counts.Read, "row"))
 	return nil
-}
-
-// restoredSince reports whether the cluster was restored from a backup after it issued token.
-func restoredSince(ctx context.Context, t datasource.Target, token string) (bool, error) {
-	_, err := t.Counters.Get(ctx, tokenRequest(token))
-	if cli.ErrorInfo(err).GetReason() == "OLD_TIMELINE" {
-		return true, nil
-	}
-	return false, err
-}
-
-// checkNotRestored returns an error if the cluster was restored from a backup during the import, which may
-// have discarded imported rows. The next run also detects the restore and starts from the beginning.
-func (r *importer) checkNotRestored(ctx context.Context) error {
-	restored, err := restoredSince(ctx, r.target, r.checkpoint.Token)
-	if restored {
-		return errors.New("the cluster was restored from a backup during the import, so rows may be missing; " +
-			"run the same command again")
-	}
-	return err
 }
 
 func (r *importer) logf(format string, args ...any) {

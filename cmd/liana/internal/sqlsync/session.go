@@ -105,10 +105,10 @@ func (w *worker) runSession(ctx context.Context, tables *tables) error {
 		errStartOver, cli.ErrorInfo(err).GetReason())
 }
 
-// isPositionLost reports whether changes were trimmed, or were never logged because of a restore or a bulk load.
+// isPositionLost reports whether changes were trimmed or not logged, or the position is from another cluster.
 func isPositionLost(err error) bool {
 	info := cli.ErrorInfo(err)
-	return info.GetReason() == "CHANGES_TRIMMED" || info.GetReason() == "OLD_TIMELINE" ||
+	return info.GetReason() == "CHANGES_TRIMMED" || info.GetReason() == "WRONG_CLUSTER" ||
 		info.GetMetadata()["field"] == "resume_token"
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
@@ -118,7 +119,6 @@ func newLogReader(opts *Options, b *base) *logReader {
 		r.addPosition(backup.LogPosition{
 			FirstSlot: s.FirstSlot,
 			LastSlot:  s.LastSlot,
-			Timeline:  uint64(b.rows.Timeline),
 			Position:  s.Position,
 		})
 	}
@@ -132,7 +132,6 @@ func (r *logReader) addPosition(p backup.LogPosition) {
 	r.positions = append(r.positions, &lianav1.ChangeLogPosition{
 		FirstSlot: uint32(p.FirstSlot),
 		LastSlot:  uint32(p.LastSlot),
-		Timeline:  p.Timeline,
 		Position:  p.Position,
 	})
 }
@@ -299,11 +298,10 @@ func (r *logReader) token() string {
 	var cursors []changelog.Cursor
 	for _, p := range r.positions {
 		cursors = append(cursors, changelog.Cursor{
-			Timeline: graph.Timeline(p.Timeline),
-			First:    graph.Slot(p.FirstSlot),
-			Last:     graph.Slot(p.LastSlot),
-			After:    graph.Position(p.Position),
+			First: graph.Slot(p.FirstSlot),
+			Last:  graph.Slot(p.LastSlot),
+			After: graph.Position(p.Position),
 		})
 	}
-	return watch.TokenAt(cursors)
+	return watch.TokenAt(consistency.TagOf(r.base.ClusterID), cursors)
 }

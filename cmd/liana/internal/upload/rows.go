@@ -87,7 +87,7 @@ func newConverter(client lianav1.UploadsClient, edgeType string, res *lianav1.Be
 		return nil, fmt.Errorf("edge type %q is not in the schema of the server", edgeType)
 	}
 	c := &converter{client: client, schema: schema, skew: time.Until(time.UnixMicro(res.GetNow()))}
-	c.meta = graph.NewMetadata(0, graph.InitialOwners(1), nil, func() time.Time { return c.now })
+	c.meta = graph.NewMetadata(graph.InitialOwners(1), nil, func() time.Time { return c.now })
 	c.from = endpoint{name: schema.VertexTypeName(def.From), stringIDs: schema.StringIDs(def.From)}
 	for _, v := range def.Variants() {
 		c.to = append(c.to, &endpoint{name: schema.VertexTypeName(v.To), stringIDs: schema.StringIDs(v.To), def: v})

@@ -290,12 +290,12 @@ func TestWatchResumesAfterTheLastToken(t *testing.T) {
 	wantError(t, last, client.ErrChangesTrimmed)
 }
 
-func TestSessionDiscardsTokenFromBeforeRestore(t *testing.T) {
+func TestSessionDiscardsTokenOfWrongCluster(t *testing.T) {
 	sent := make(chan string, 10)
 	n := serve(t, func(req *pb.HasEdgeRequest, s grpc.ServerStream) error {
 		sent <- req.Consistency.GetToken()
 		if req.Consistency.GetToken() != "" {
-			return client.ItemError("OLD_TIMELINE", "", false)
+			return client.ItemError("WRONG_CLUSTER", "", false)
 		}
 		return s.SendMsg(&pb.HasEdgeResponse{Exists: true})
 	})

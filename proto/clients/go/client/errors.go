@@ -47,8 +47,8 @@ var (
 	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended, that a
 	// shard is down, or that Config.MaxWaitingCalls calls were already waiting for it.
 	ErrUnavailable = errors.New("the cluster is unavailable")
-	// ErrOldTimeline means that a page or resume token is from before a restore or from another cluster.
-	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
+	// ErrWrongCluster means that a resume token is from another cluster, for example after a restore.
+	ErrWrongCluster = errors.New("the token is from another cluster")
 	// ErrChangesTrimmed means that a watch cannot resume, because its changes are no longer retained
 	// or because a bulk load added edges without logging them.
 	ErrChangesTrimmed = errors.New("the change log does not have the requested changes")
@@ -131,8 +131,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == codes.Unauthenticated || e.Code == codes.PermissionDenied
 	case ErrUnavailable:
 		return e.temporary()
-	case ErrOldTimeline:
-		return e.Reason == "OLD_TIMELINE"
+	case ErrWrongCluster:
+		return e.Reason == "WRONG_CLUSTER"
 	case ErrChangesTrimmed:
 		return e.Reason == "CHANGES_TRIMMED"
 	}

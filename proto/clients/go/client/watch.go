@@ -116,7 +116,7 @@ type ChangeBatch struct {
 
 // Watch iterates over committed changes. Delivery is at least once, and changes with the same source
 // vertex arrive in order. Once started, it resumes after node failures without a time limit. It ends
-// with an error if ctx is done or resuming is impossible, as for ErrChangesTrimmed and ErrOldTimeline.
+// with an error if ctx is done or resuming is impossible, as for ErrChangesTrimmed and ErrWrongCluster.
 // It ends with ErrInvalid if a type in the query is renamed or dropped. The batch that accompanies
 // an error holds the latest resume token.
 func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch, error] {

@@ -32,7 +32,7 @@ KINDS: dict[type[Exception], str] = {
     liana.UnavailableError: "unavailable",
     liana.OutcomeUnknownError: "outcome_unknown",
     liana.InversePendingError: "inverse_pending",
-    liana.OldTimelineError: "old_timeline",
+    liana.WrongClusterError: "wrong_cluster",
 }
 
 

@@ -53,7 +53,7 @@ const errorKinds = Object.entries({
   unavailable: liana.UnavailableError,
   outcome_unknown: liana.OutcomeUnknownError,
   inverse_pending: liana.InversePendingError,
-  old_timeline: liana.OldTimelineError,
+  wrong_cluster: liana.WrongClusterError,
 });
 
 const clients = new Map<string, liana.Client>();

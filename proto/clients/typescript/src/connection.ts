@@ -6,9 +6,9 @@ import {
   InversePendingError,
   LianaError,
   malformed,
-  OldTimelineError,
   unavailable,
   UnavailableError,
+  WrongClusterError,
 } from "./errors";
 import type { WatchRequest, WatchResponse } from "./gen/liana/v1/changes";
 import type { Consistency, WriteHint, WriterCall } from "./gen/liana/v1/types";
@@ -112,7 +112,7 @@ export class Connection extends Pool {
           if (!(error instanceof LianaError)) throw error;
           if (isConclusive(error)) this.limit.answered();
 
-          const unusableToken = error instanceof OldTimelineError || isBadToken(error);
+          const unusableToken = error instanceof WrongClusterError || isBadToken(error);
           if (token && !discarded && unusableToken) {
             tracker?.discard(version);
             discarded = true;

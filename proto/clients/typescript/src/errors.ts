@@ -55,8 +55,8 @@ export class UnavailableError extends LianaError {}
 export class TimeoutError extends LianaError {}
 /** The call's signal was aborted, or the client was closed. */
 export class AbortError extends LianaError {}
-/** A page token or resume token is from before a restore, or from another cluster. */
-export class OldTimelineError extends LianaError {}
+/** A resume token is from another cluster, for example after a restore. */
+export class WrongClusterError extends LianaError {}
 /** A watch cannot resume, because its changes are no longer retained. */
 export class ChangesTrimmedError extends LianaError {}
 
@@ -78,7 +78,7 @@ const classByReason = new Map<string, typeof LianaError>([
   ["EDGE_NOT_FOUND", NotFoundError],
   ["QUOTA_EXCEEDED", QuotaExceededError],
   ["CONDITION_FAILED", ConditionFailedError],
-  ["OLD_TIMELINE", OldTimelineError],
+  ["WRONG_CLUSTER", WrongClusterError],
   ["CHANGES_TRIMMED", ChangesTrimmedError],
 ]);
 

@@ -11,12 +11,12 @@ export {
   InversePendingError,
   LianaError,
   NotFoundError,
-  OldTimelineError,
   OutcomeUnknownError,
   QuotaExceededError,
   TimeoutError,
   UnauthorizedError,
   UnavailableError,
+  WrongClusterError,
 } from "./errors";
 export type { EdgeField } from "./gen/liana/v1/graph";
 export type { Cause, Condition, LabelCounts, Quota, Vertex } from "./gen/liana/v1/types";

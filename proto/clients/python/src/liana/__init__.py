@@ -9,8 +9,8 @@ import liana.rpc as rpc
 from liana._client import AsyncClient, Client
 from liana._errors import (
     BatchError, ChangesTrimmedError, ClosedError, ConditionFailedError, InvalidError, InversePendingError, LianaError,
-    ListFullError, NotFoundError, OldTimelineError, OutcomeUnknownError, QuotaExceededError, UnauthorizedError,
-    UnavailableError, VertexInactiveError,
+    ListFullError, NotFoundError, OutcomeUnknownError, QuotaExceededError, UnauthorizedError, UnavailableError,
+    VertexInactiveError, WrongClusterError,
 )
 from liana._node import TLS
 from liana._observer import CallObserver
@@ -32,8 +32,8 @@ __all__ = [
     "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeField", "EdgeList", "EdgeLookups", "EdgePage", "Feed",
     "IncrResult", "Increment", "Intersection", "InvalidError", "InversePendingError", "Jobs", "LabelCounts",
     "LianaError", "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult", "NotFoundError",
-    "OldTimelineError", "Order", "OutcomeUnknownError", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex",
+    "Order", "OutcomeUnknownError", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex",
     "Ranking", "ReachedVertex", "RejectedVertex", "SetMember", "SetOp", "Step", "ToggleResult", "Traversal",
     "TraversalLimit", "Truncation", "UnauthorizedError", "UnavailableError", "Vertex", "VertexInactiveError",
-    "VertexJob", "VertexLike", "VertexState", "Window", "WriteResult", "pb", "rpc",
+    "VertexJob", "VertexLike", "VertexState", "Window", "WriteResult", "WrongClusterError", "pb", "rpc",
 ]

@@ -13,7 +13,7 @@ import liana._retry as _retry
 import liana.pb as pb
 import liana.rpc as rpc
 from liana._call import Call
-from liana._errors import BatchError, Code, InvalidError, LianaError, OldTimelineError, invalid, unavailable
+from liana._errors import BatchError, Code, InvalidError, LianaError, WrongClusterError, invalid, unavailable
 from liana._node import TLS
 from liana._observer import CallObserver, observe
 from liana._pool import Pool
@@ -217,7 +217,7 @@ class _BaseClient:
                 # If the session's token is unusable, the call retries once without it.
                 field = error.metadata.get("field")
                 damaged = isinstance(error, InvalidError) and field in ("token", "consistency.token")
-                if retried or not sent or not (damaged or (isinstance(error, OldTimelineError) and not method.write)):
+                if retried or not sent or not (damaged or (isinstance(error, WrongClusterError) and not method.write)):
                     raise
                 tracker.update(version, "")
                 retried = True

@@ -95,8 +95,8 @@ class UnavailableError(LianaError):
     """The cluster was unreachable, overloaded or too slow, a shard is down, or too many calls were waiting."""
 
 
-class OldTimelineError(LianaError):
-    """A page or resume token is from before a restore or from another cluster."""
+class WrongClusterError(LianaError):
+    """A resume token is from another cluster, for example after a restore."""
 
 
 class ChangesTrimmedError(LianaError):
@@ -131,7 +131,7 @@ _BY_REASON: dict[str, type[LianaError]] = {
     "CONDITION_FAILED": ConditionFailedError,
     "VERTEX_HIDDEN": VertexInactiveError,
     "VERTEX_DELETING": VertexInactiveError,
-    "OLD_TIMELINE": OldTimelineError,
+    "WRONG_CLUSTER": WrongClusterError,
     "CHANGES_TRIMMED": ChangesTrimmedError,
 }
 _BY_CODE: dict[Code, type[LianaError]] = {

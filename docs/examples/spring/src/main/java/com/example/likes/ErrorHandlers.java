@@ -15,7 +15,7 @@ class ErrorHandlers {
 
     @ExceptionHandler
     ProblemDetail failed(LianaException e) {
-        if (e instanceof LianaException.Invalid || e instanceof LianaException.OldTimeline) {
+        if (e instanceof LianaException.Invalid) {
             return ProblemDetail.forStatusAndDetail(HttpStatus.BAD_REQUEST, e.getMessage());
         } else if (e instanceof LianaException.QuotaExceeded quota) {
             return ProblemDetail.forStatusAndDetail(HttpStatus.TOO_MANY_REQUESTS, "Try again at " + quota.resetAt());

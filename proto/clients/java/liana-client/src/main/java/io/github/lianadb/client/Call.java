@@ -333,7 +333,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
         String field = e instanceof LianaException.Invalid ? e.metadata().get("field") : null;
         return "token".equals(field) || "consistency.token".equals(field)
-                || !rpc.write() && e instanceof LianaException.OldTimeline;
+                || !rpc.write() && e instanceof LianaException.WrongCluster;
     }
 
     private void recordToken(String token) {

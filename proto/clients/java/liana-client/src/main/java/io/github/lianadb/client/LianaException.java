@@ -127,9 +127,9 @@ public class LianaException extends RuntimeException {
         }
     }
 
-    /** A page token or resume token is from before a restore or from another cluster. */
-    public static final class OldTimeline extends LianaException {
-        private OldTimeline(Details details) {
+    /** A resume token is from another cluster, for example after a restore. */
+    public static final class WrongCluster extends LianaException {
+        private WrongCluster(Details details) {
             super(details);
         }
     }
@@ -149,7 +149,7 @@ public class LianaException extends RuntimeException {
             case "EDGE_NOT_FOUND" -> new NotFound(d);
             case "QUOTA_EXCEEDED" -> new QuotaExceeded(d);
             case "CONDITION_FAILED" -> new ConditionFailed(d);
-            case "OLD_TIMELINE" -> new OldTimeline(d);
+            case "WRONG_CLUSTER" -> new WrongCluster(d);
             case "CHANGES_TRIMMED" -> new ChangesTrimmed(d);
             case "DEADLINE_EXCEEDED" -> new Unavailable(d);
             default -> switch (d.code) {

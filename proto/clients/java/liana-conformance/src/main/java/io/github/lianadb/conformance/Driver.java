@@ -115,7 +115,7 @@ public final class Driver {
                 : e instanceof LianaException.Unavailable ? "unavailable"
                 : e instanceof LianaException.OutcomeUnknown ? "outcome_unknown"
                 : e instanceof LianaException.InversePending ? "inverse_pending"
-                : e instanceof LianaException.OldTimeline ? "old_timeline" : "other";
+                : e instanceof LianaException.WrongCluster ? "wrong_cluster" : "other";
     }
 
     private Map<String, ?> handle(Request r) {
