@@ -59,7 +59,7 @@ func NewPoller(bound time.Duration) *Poller {
 }
 
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
-func (p *Poller) record(slot graph.Slot, sentAt time.Time, at graph.Position, head graph.Position) {
+func (p *Poller) record(slot graph.Slot, sentAt time.Time, at, head graph.Position) {
 	sent := p.toMono(sentAt)
 
 	p.mu.Lock()
@@ -250,7 +250,7 @@ func (p *Poller) pollSlots(ctx context.Context, leaders Leaders, slots []graph.S
 	ctx, cancel := context.WithTimeout(ctx, p.bound)
 	defer cancel()
 	sent := time.Now()
-	return leaders.Poll(ctx, slots, func(s graph.Slot, at graph.Position, head graph.Position) { p.record(s, sent, at, head) })
+	return leaders.Poll(ctx, slots, func(s graph.Slot, at, head graph.Position) { p.record(s, sent, at, head) })
 }
 
 // Run polls until ctx is done and passes errors to onError. A slow poll does not delay the next

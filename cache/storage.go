@@ -51,7 +51,7 @@ const (
 
 // PollFunc receives the result of polling one slot. The argument at is the slot's change log position, and
 // head is a position that the whole shard has reached. The slot has no changes in the range (at, head].
-type PollFunc func(slot graph.Slot, at graph.Position, head graph.Position)
+type PollFunc func(slot graph.Slot, at, head graph.Position)
 
 // Leaders queries shard leaders for the current change log positions of slots.
 type Leaders interface {

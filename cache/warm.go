@@ -16,7 +16,7 @@ const warmBatch = MaxLists
 func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[graph.Slot]graph.Position, error) {
 	var mu sync.Mutex
 	at := make(map[graph.Slot]graph.Position, len(slots))
-	err := leaders.Poll(ctx, slots, func(s graph.Slot, p graph.Position, _ graph.Position) {
+	err := leaders.Poll(ctx, slots, func(s graph.Slot, p, _ graph.Position) {
 		mu.Lock()
 		defer mu.Unlock()
 		at[s] = p

@@ -50,7 +50,7 @@ func TestSession(t *testing.T) {
 
 func TestSessionCoversLongPipelinesWithFloors(t *testing.T) {
 	for _, shards := range []int{1, 2, 7, graph.MaxShards} {
-		s, refs := graph.NewSession(7), make([]graph.CounterRef, 500)
+		s, refs := graph.NewSession(), make([]graph.CounterRef, 500)
 		for i := range refs {
 			refs[i] = graph.CounterRef{Key: fmt.Sprint("key", i)}
 			s.ObserveEdit(&refs[i], &graph.EditResult{Position: graph.Position(uint64(i) << 30)})

@@ -25,7 +25,7 @@ const (
 	// abort the restore until it is prepared. It does so if the schema changes, if another restore
 	// begins, or if it is split after the client has disappeared. A prepared shard serves nothing
 	// until it is released, so clients never see a mix of old and new data. The commit starts a new
-	// timeline, which invalidates tokens and cache entries, and a new delivery epoch, which
+	// delivery epoch, which
 	// invalidates updates on their way between shards. It also cancels a bulk load.
 	UploadRestore UploadKind = iota + 1
 

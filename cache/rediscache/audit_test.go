@@ -66,6 +66,6 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	if got := <-found; got != k {
 		t.Errorf("mismatch reported for %v, want %v", got, k)
 	}
-	must(t, w.tier.InvalidateSlot(ctx, 1, 1))
+	must(t, w.tier.InvalidateSlot(ctx, 1))
 	await("the counts entry is repaired", func() bool { return read() == 2 })
 }

@@ -236,7 +236,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 	}
 	w := newRedisEnv(t, cfg, clientOf(t, s, far), clientOf(t, s, withFeederOptions))
 	// InvalidateSlot has a longer timeout than reads.
-	must(t, NewTier(cfg, clientOf(t, s, far), w.m).InvalidateSlot(t.Context(), 1, 1))
+	must(t, NewTier(cfg, clientOf(t, s, far), w.m).InvalidateSlot(t.Context(), 1))
 	for range 2 {
 		poll.UntilSuccess(t, "a read hits Redis", func() error {
 			if err := w.feeder.Sync(t.Context()); err != nil { // Sync creates the slot headers in Redis.

@@ -79,8 +79,8 @@ func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 				t.Fatal("Sync succeeded while a server was hanging")
 			}
 			waited += time.Since(at)
-			if p := f.shards[1].slots[1].header; neighbor > 3 && p.Applied < m.Last(1).Position {
-				t.Fatalf("sync %d: healthy server is at position %d, want %d", neighbor, p.Applied, m.Last(1).Position)
+			if p := f.shards[1].slots[1].header; neighbor > 3 && p.Applied < m.Last(1) {
+				t.Fatalf("sync %d: healthy server is at position %d, want %d", neighbor, p.Applied, m.Last(1))
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -94,8 +94,8 @@ func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 		time.Sleep(feederCooldown)
 		_ = f.Sync(t.Context()) // This call closes the circuit breaker.
 		must(t, f.Sync(t.Context()))
-		if p := f.shards[1].slots[0].header; p.Applied < m.Last(0).Position || f.OpenBreakers() > 0 {
-			t.Errorf("recovered server is at position %d, want %d and a closed breaker", p.Applied, m.Last(0).Position)
+		if p := f.shards[1].slots[0].header; p.Applied < m.Last(0) || f.OpenBreakers() > 0 {
+			t.Errorf("recovered server is at position %d, want %d and a closed breaker", p.Applied, m.Last(0))
 		}
 	})
 }
@@ -183,7 +183,7 @@ func TestFeederStopsAtSplit(t *testing.T) {
 		t.Fatalf("got %v and header %+v, want ErrSplit and no progress", err, f.shards[1].slots[3].header)
 	}
 	must(t, f.Sync(t.Context()))
-	if f.shards[1].Last != 1 || f.shards[2].slots[1].header.Applied < m.Last(3).Position {
+	if f.shards[1].Last != 1 || f.shards[2].slots[1].header.Applied < m.Last(3) {
 		t.Errorf("got the feeders %+v and %+v, want one for each half", f.shards[1].Cursor, f.shards[2].Cursor)
 	}
 }

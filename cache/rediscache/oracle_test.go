@@ -219,7 +219,7 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 			if err != nil {
 				return err
 			}
-			if p, err := layout.DecodeHeader(v); err != nil || p.Applied < o.m.Last(slot).Position {
+			if p, err := layout.DecodeHeader(v); err != nil || p.Applied < o.m.Last(slot) {
 				return errLost
 			}
 		}

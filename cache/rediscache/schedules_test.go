@@ -405,7 +405,7 @@ type outdatedLeaders struct{ m *cachetest.Model }
 func (l outdatedLeaders) Poll(_ context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	for _, s := range slots {
 		at := l.m.Last(s)
-		at.Position = 0
+		at = 0
 		emit(s, at, 0)
 	}
 	return nil
@@ -434,8 +434,8 @@ func TestServerOutageIsIsolated(t *testing.T) {
 	if err := f.Sync(t.Context()); err == nil {
 		t.Error("Sync succeeded while a server was down")
 	}
-	if p := f.shards[1].slots[1].header; p.Applied < m.Last(1).Position {
-		t.Errorf("healthy server is at position %d, want %d", p.Applied, m.Last(1).Position)
+	if p := f.shards[1].slots[1].header; p.Applied < m.Last(1) {
+		t.Errorf("healthy server is at position %d, want %d", p.Applied, m.Last(1))
 	}
 	if s := tier.Stats(); s.Hits.Load() != 4 || tier.OpenBreakers() != 1 {
 		t.Errorf("got %d hits and %d open breakers, want 4 and 1", s.Hits.Load(), tier.OpenBreakers())

@@ -313,11 +313,11 @@ func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.P
 			m = st.s.old
 		}
 		for i, slot := range slots {
-			_ = m.Poll(ctx, []graph.Slot{slot}, func(_ graph.Slot, last graph.Position, head graph.Position) {
+			_ = m.Poll(ctx, []graph.Slot{slot}, func(_ graph.Slot, last, head graph.Position) {
 				at[i], heads[i] = last, head
 			})
 			if st.s.faults.noPolls {
-				at[i].Position = 0
+				at[i] = 0
 			}
 		}
 	})
@@ -493,7 +493,7 @@ func (s *sim) write(ctx context.Context) {
 	if len(applied) == 0 {
 		return
 	}
-	cachetest.Observe(&s.tokens[s.r.IntN(len(s.tokens))], applied[0].Slot, s.m.Last(applied[0].Slot))
+	s.tokens[s.r.IntN(len(s.tokens))].Observe(applied[0].Slot, s.m.Last(applied[0].Slot))
 	if s.faults.countsWriters {
 		s.writeCounts(ctx, &applied[len(applied)-1])
 	}
@@ -628,6 +628,25 @@ func (s *sim) injectFault() {
 		s.logf("old leader")
 		s.old = s.m.StaleLeader()
 		s.addFeeder(s.old)
+	}
+}
+
+// failover promotes a replica that lacks some recent writes. Some clients keep using the old
+// master.
+func (s *sim) failover(node *simNode) {
+	n := slices.Index(s.nodes, node)
+	lost := 1 + s.r.IntN(len(node.history))
+	s.logf("failover of node %d loses %d writes", n, lost)
+	node.oldMaster = node.master
+	node.master = newModelRedis()
+	node.master.bugs = s.faults.redis
+	node.master.keys = maps.Clone(node.history[len(node.history)-lost])
+	node.history = nil
+	for _, g := range s.gateways {
+		g.conn.usesOldMaster[n] = s.r.IntN(2) == 0
+	}
+	for _, f := range s.feeders {
+		f.conn.usesOldMaster[n] = s.r.IntN(4) == 0
 	}
 }
 

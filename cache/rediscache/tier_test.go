@@ -103,7 +103,7 @@ func TestCallsPerPage(t *testing.T) {
 		{"nothing changes", func() {}, 20, 1, 1, 0},
 		{"a slot changes", func() { m.Apply(cachetest.Add(cachetest.Like(1), 1, 1)); feed(f)(t) }, 20, 1, 1, 0},
 		{"a counts entry is missing", func() {}, 21, 2, 1, 1},
-		{"a nonce changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 9)) }, 21, 3, 2, 1},
+		{"a nonce changes", func() { must(t, tier.InvalidateSlot(t.Context(), 9)) }, 21, 3, 2, 1},
 	} {
 		step.do()
 		c.counts = [3]int{}

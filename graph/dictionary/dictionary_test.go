@@ -88,7 +88,7 @@ func TestStaleMissIsConfirmedIfRequired(t *testing.T) {
 			t.Error("a repeated read was not served from the cache")
 		}
 	}
-	texts, err := s.newNode().Strings(t.Context(), 1, []graph.Vertex{alice, alice})
+	texts, err := s.newNode().Strings(t.Context(), []graph.Vertex{alice, alice})
 	if fmt.Sprint(texts) != "[alice alice]" {
 		t.Errorf("Strings: got %q, %v", texts, err)
 	}
@@ -131,14 +131,14 @@ func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 	const capacity = 5000
 	c := newCache(capacity * 35)
 	for i := range uint64(10 * capacity) {
-		c.put(1, graph.Vertex{ID: i}, "a")
-		if c.get(1, graph.Vertex{}, "") != "a" {
+		c.put(graph.Vertex{ID: i}, "a")
+		if c.get(graph.Vertex{}, "") != "a" {
 			t.Fatalf("entry %d evicted the hot entry", i)
 		}
 	}
 	n := 0
 	for i := range uint64(10 * capacity) {
-		n += len(c.get(1, graph.Vertex{ID: i}, "a"))
+		n += len(c.get(graph.Vertex{ID: i}, "a"))
 	}
 	if n > capacity {
 		t.Errorf("the cache has %d entries, want at most %d", n, capacity)

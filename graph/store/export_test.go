@@ -29,7 +29,7 @@ func (tx *readTxn) Close()                            { tx.close() }
 func (r *Reader) SetTokenWaitTimeout(d time.Duration) { r.tokenWaitTimeout = d }
 func (w *Writer) Barrier() *replica.Barrier           { return w.barrier }
 
-func (r *Reader) NewReadTxn(opts graph.ReadOptions, firstPage *graph.Token) (*readTxn, error) {
+func (r *Reader) NewReadTxn(opts graph.ReadOptions, firstPage *graph.Token) *readTxn {
 	return r.newReadTxn(opts, firstPage)
 }
 

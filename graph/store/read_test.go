@@ -116,10 +116,9 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	node.Add(1, 1, 2, 1)
 	graphtest.Must(t, node.WrittenState().Flush())
 	m := node.Store.Replicas.Get(0).Machine
-	r, err := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
-	graphtest.Must(t, err)
+	r := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
 	defer r.Close()
-	_, err = store.SlotView(r, t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.HotKey{})
+	_, err := store.SlotView(r, t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.HotKey{})
 	graphtest.Must(t, err)
 	m.BeforeReplace()
 	next, err := node.State.Replace(m.Parts())

@@ -209,8 +209,7 @@ func TestParentTokenIsValidOnChild(t *testing.T) {
 		}
 	}
 	// The parent no longer owns the slot.
-	r, err := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
-	graphtest.Must(t, err)
+	r := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
 	defer r.Close()
 	v, err := store.ShardView(r, ctx, 0, graph.SlotOf(graph.Vertex{Type: 1, ID: high}))
 	if err != nil || v.Descriptor.Owns(graph.SlotOf(graph.Vertex{Type: 1, ID: high})) {

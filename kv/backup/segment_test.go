@@ -18,14 +18,14 @@ func TestGoldenSegment(t *testing.T) {
 		SegmentInfo: SegmentInfo{
 			ClusterID: "c-d", Parent: "0123456789abcdef", Time: 1_797_487_262_000_001, More: true,
 		},
-		FeatureLevel: 7, Start: []LogPosition{{0, 4095, 3, 4}}, End: []LogPosition{{0, 9, 3, 5}, {10, 4095, 3, 6}},
+		FeatureLevel: 7, Start: []LogPosition{{0, 4095, 4}}, End: []LogPosition{{0, 9, 5}, {10, 4095, 6}},
 		Rows: [][]byte{{1, 2}, {3}},
 	}
 	content, err := want.encode()
 	must(t, err)
 	goldentest.Check(t, "segment.v2", content)
 	want.ID = segmentID(content)
-	goldentest.Check(t, "segment-name.v1", []byte(want.name()+"\n"))
+	goldentest.Check(t, "segment-name.v2", []byte(want.name()+"\n"))
 	if got, err := decodeSegment(content); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("decoded segment = %+v, %v; want %+v", got, err, want)
 	}

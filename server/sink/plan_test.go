@@ -61,10 +61,10 @@ func TestPlan(t *testing.T) {
 		{"deleted child", child, at(current, 7, 49, 60), &Checkpoint{Deleted: true}, pending(StartSnapshot), nil},
 		{"deleted parent", child, &Checkpoint{Deleted: true}, nil, nil, errWaiting},
 		{"child trimmed while waiting", trimmedChild, at(current, 7, 0, 60), nil, nil, errTrimmed},
-		{"child that another cluster took over", child, at(current, 7, 9, 60), at(other, 8, 0, 52), nil, errWrongCluster},
+		{"child that was taken over", child, at(current, 7, 9, 60), at(other, 8, 0, 52), nil, errWrongCluster},
 		{"child of another cluster's parent", child, at(other, 7, 0, 60), at(other, 6, 0, 52), nil, errWrongCluster},
 		{
-			"child of a parent that is taking over", child, &Checkpoint{ClusterID: current, Generation: 7, Pending: true},
+			"parent is taking over", child, &Checkpoint{ClusterID: current, Generation: 7, Pending: true},
 			at(other, 6, 0, 52), nil, errWaiting,
 		},
 		{

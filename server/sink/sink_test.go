@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
@@ -204,6 +205,50 @@ func TestOtherClusterTakesOverOnlyIfResumed(t *testing.T) {
 		m.write(5)
 		b.replay(t, m.matches)
 	})
+}
+
+// deposedSource loses its leadership after it has planned a generation and chosen its position.
+type deposedSource struct {
+	sink.Source
+	confirmations atomic.Int32
+}
+
+var errDeposed = errors.New("not the leader")
+
+func (d *deposedSource) KeptChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	if req.After == graph.ChangesNow && d.confirmations.Add(1) > 2 {
+		return graph.ChangeRows{}, errDeposed
+	}
+	return d.Source.KeptChangeRows(ctx, req)
+}
+
+// Consumers would drop the events of the real leader if a deposed one could start a newer generation.
+func TestDeposedLeaderCannotStartGeneration(t *testing.T) {
+	t.Parallel()
+	m := newModel(t, 1, 1)
+	d := hooked{kafkaBackend(sinktest.StartBroker(t)), func(_ context.Context, _ uint32, events []sink.Event) error {
+		t.Errorf("the deposed leader published %+v", events[0])
+		return nil
+	}}
+	s, _ := run(t, m.Store, sink.Config{Destination: d, Source: &deposedSource{Source: sourceOf(m.Store)}})
+	poll.Until(t, "the attempt fails", func() bool {
+		h := s.Health()
+		return len(h) == 1 && errors.Is(h[0].Err, errDeposed)
+	})
+}
+
+// delayedSource calls afterHead between reading the bounds of a change log and returning them.
+type delayedSource struct {
+	sink.Source
+	afterHead func()
+}
+
+func (d delayedSource) KeptChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	rows, err := d.Source.KeptChangeRows(ctx, req)
+	if req.After == graph.ChangesNow {
+		d.afterHead()
+	}
+	return rows, err
 }
 
 // A former leader can store a checkpoint after the new leader has read the end of the change log.

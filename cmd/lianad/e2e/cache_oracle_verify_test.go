@@ -26,7 +26,7 @@ func (o *cacheOracle) verifyQuiescent() {
 			kinds[k.Kind]++
 			want := o.stored(k, &e)
 			if err := e.Verify(&want); err != nil {
-				o.t.Errorf("%v in Redis, at %d: %v", k, e.At.Position, err)
+				o.t.Errorf("%v in Redis, at %d: %v", k, e.At, err)
 			}
 		})
 		if err != nil {

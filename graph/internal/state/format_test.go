@@ -547,7 +547,7 @@ func FuzzDecoders(f *testing.F) {
 		fuzzFields[codec.PurgeStep](t, b)
 		fuzzFields[codec.Adjustment](t, b)
 		fuzzFields[codec.Skip](t, b)
-		_, _, _, _ = codec.DecodeInit(b)
+		_, _, _ = codec.DecodeInit(b)
 		_, _ = codec.DecodeOwners(b)
 		_ = codec.DecodeStreams(map[uint32]*codec.Stream{}, b)
 		_ = codec.ForEachOutboxRow(b, func(codec.OutboxRow) {})
