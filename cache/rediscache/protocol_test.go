@@ -30,7 +30,7 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 	testscale.SkipRace(t, "some violations take hundreds of seeds to find")
 	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
-		"cutoff includes the neighbor": 4228, "shared loads are checked": 286,
+		"cutoff includes the neighbor": 4228, "shared loads are checked": 458,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":    func(f *simFaults) { f.storage.SplitResetsPosition = true },

@@ -381,20 +381,17 @@ func (n *mirrorNode) VertexStates(
 func (n *mirrorNode) LookupIDs(
 	_ context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
 ) error {
-	_, err := answer[any](n, ro, ids, internal)
-	return err
+	return n.serve(ro, ids, internal)
 }
 
 func (n *mirrorNode) LookupStrings(
 	_ context.Context, ro graph.ReadOptions, vs []graph.Vertex, texts []string,
 ) error {
-	_, err := answer[any](n, ro, vs, texts)
-	return err
+	return n.serve(ro, vs, texts)
 }
 
 func (n *mirrorNode) InternIDs(_ context.Context, ids []graph.StringID, internal []uint64) error {
-	_, err := answer[any](n, ids, internal)
-	return err
+	return n.serve(ids, internal)
 }
 
 func (n *mirrorNode) ChangeRows(_ context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {

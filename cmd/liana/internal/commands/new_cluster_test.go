@@ -1,13 +1,17 @@
 package commands
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // The new cluster has lower positions and an older schema than the tokens of the old one require.
@@ -82,5 +86,28 @@ func TestNewClusterAcceptsOnlyConsistencyTokensOfTheOldOne(t *testing.T) {
 	})
 	if !errors.Is(err, client.ErrWrongCluster) {
 		t.Errorf("a write with unchanged_since returned %v, want ErrWrongCluster", err)
+	}
+}
+
+// The gateway's caches and string IDs belong to the old cluster, so it must not continue with the new one.
+func TestGatewayStopsIfNewClusterTakesOver(t *testing.T) {
+	t.Parallel()
+	old := startSchemaNode(t, func(c *node.Config) { c.PeerAddr = freeport.Addr() })
+	gateway := startSchemaNode(t, func(c *node.Config) {
+		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, old.Info().PeerAddr, node.RoleGateway
+	})
+	gateway.await("edge add user:1 like note:1", "")
+
+	if err := old.Close(); err != nil {
+		t.Fatal(err)
+	}
+	n := startSchemaNode(t, func(c *node.Config) { c.PeerAddr = old.Info().PeerAddr })
+	gateway.want("--timeout 1s edge add user:1 like note:2", "error:")
+	n.want("edge count user:1 like", `^0\n`)
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := gateway.Wait(ctx); !errors.Is(err, catalog.ErrWrongCluster) {
+		t.Errorf("the gateway ended with %v, want catalog.ErrWrongCluster", err)
 	}
 }
