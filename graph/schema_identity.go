@@ -45,14 +45,18 @@ func (d *EdgeTypeDef) Identity() uint64 { return d.identity }
 // EdgeNameByIdentity returns the name of the edge type with the given identity, or "" if there is none.
 func (s *Schema) EdgeNameByIdentity(identity uint64) string { return s.edgeNameByIdentity[identity] }
 
-// First returns s, a schema file, as the first schema of a new cluster.
-func (s *Schema) First() *Schema {
+// ClusterID returns the ID of the cluster that s belongs to, or "" for a schema file.
+func (s *Schema) ClusterID() string { return s.cluster }
+
+// ForCluster returns s, a schema file or RestorePlaceholder, as the first schema of a new cluster.
+func (s *Schema) ForCluster(id string) *Schema {
 	doc := s.doc()
 	doc.Version = 1
+	doc.Cluster = id
 	return doc.mustBuild()
 }
 
-// RestorePlaceholder returns the first schema of a cluster that is created for a restore.
+// RestorePlaceholder returns the schema with which a cluster is created for a restore.
 //
 // The shards stay closed while they have it. The commit of the restore replaces it with the result of Restored,
 // which then reaches the catalog and all nodes like any other new version.
@@ -62,11 +66,12 @@ func RestorePlaceholder() *Schema {
 	return doc.mustBuild()
 }
 
-// Restored returns s, the schema in a backup of the given cluster, as the successor of RestorePlaceholder. It keeps
-// all types, settings and numeric IDs.
-func (s *Schema) Restored(clusterID string) *Schema {
-	doc := s.doc()
-	doc.RestoredFrom = clusterID
+// Restored returns the successor of s, a RestorePlaceholder, after the restore of a backup with the given schema. It
+// has all types, settings and numeric IDs of the backup.
+func (s *Schema) Restored(backup *Schema) *Schema {
+	doc := backup.doc()
+	doc.Cluster = s.cluster
+	doc.RestoredFrom = backup.cluster
 	doc.Version++
 	doc.NamesSince = doc.Version
 	return doc.mustBuild()

@@ -27,6 +27,7 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		AwaitsRestore:      doc.AwaitsRestore,
 		RestoredFrom:       doc.RestoredFrom,
 		namesSince:         doc.NamesSince,
+		cluster:            doc.Cluster,
 		source:             doc,
 		edgeByInverse:      map[string]*EdgeTypeDef{},
 		edgeNameByIdentity: map[uint64]string{},

@@ -103,7 +103,7 @@ func TestCallsPerPage(t *testing.T) {
 		{"nothing changes", func() {}, 20, 1, 1, 0},
 		{"a slot changes", func() { m.Apply(cachetest.Add(cachetest.Like(1), 1, 1)); feed(f)(t) }, 20, 1, 1, 0},
 		{"a counts entry is missing", func() {}, 21, 2, 1, 1},
-		{"a nonce changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 9)) }, 21, 3, 2, 1},
+		{"a nonce changes", func() { must(t, tier.InvalidateSlot(t.Context(), 9)) }, 21, 3, 2, 1},
 	} {
 		step.do()
 		c.counts = [3]int{}
@@ -117,7 +117,7 @@ func TestCallsPerPage(t *testing.T) {
 			t.Errorf("%s: got %v round trips, MGETs and scripts, want %v", step.desc, c.counts, want)
 		}
 		for i := range got {
-			if stored := m.Entry(&reqs[i].Key); !got[i].At.Covers(reqs[i].Min) || got[i].Verify(&stored) != nil {
+			if stored := m.Entry(&reqs[i].Key); got[i].At < reqs[i].Min || got[i].Verify(&stored) != nil {
 				t.Errorf("%s: counts entry %d is %+v, want %+v", step.desc, i, got[i], stored)
 			}
 		}

@@ -47,7 +47,7 @@ func TestStaleReplicaRejectsMinimizeLatencyReads(t *testing.T) {
 		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
 
-	satisfied := graph.ReadOptions{Token: &graph.Token{Timeline: g.Meta().Timeline()}}
+	satisfied := graph.ReadOptions{Token: &graph.Token{}}
 	_, err = storetest.HasEdges(t.Context(), g, satisfied, 1, []uint64{1}, []uint64{2}, exists[:])
 	if !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("Lookup with a token = %v, %v, want a retryable error", exists, err)
@@ -81,7 +81,7 @@ func TestReplicaBehindTokenRejectsRead(t *testing.T) {
 		Position: m.Views().Peek().Position + 1,
 	}
 	opts := graph.ReadOptions{
-		Token: &graph.Token{Timeline: g.Meta().Timeline(), Seen: []graph.SlotPosition{written}},
+		Token: &graph.Token{Seen: []graph.SlotPosition{written}},
 	}
 	var exists [1]bool
 	_, err := storetest.HasEdges(t.Context(), g, opts, 1, []uint64{1}, []uint64{3}, exists[:])
@@ -116,10 +116,9 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	node.Add(1, 1, 2, 1)
 	graphtest.Must(t, node.WrittenState().Flush())
 	m := node.Store.Replicas.Get(0).Machine
-	r, err := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
-	graphtest.Must(t, err)
+	r := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
 	defer r.Close()
-	_, err = store.SlotView(r, t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.HotKey{})
+	_, err := store.SlotView(r, t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.HotKey{})
 	graphtest.Must(t, err)
 	m.BeforeReplace()
 	next, err := node.State.Replace(m.Parts())

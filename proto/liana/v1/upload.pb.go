@@ -134,9 +134,7 @@ type BeginRestoreRequest struct {
 	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	// Total size of the keys and values in each of the 4,096 slots. The restore is rejected unless
 	// every node with a replica has the disk space for its slots. If empty, space is not checked.
-	SlotBytes []uint64 `protobuf:"varint,4,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
-	// The ID of the cluster that was backed up.
-	ClusterId     string `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	SlotBytes     []uint64 `protobuf:"varint,4,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -197,13 +195,6 @@ func (x *BeginRestoreRequest) GetSlotBytes() []uint64 {
 		return x.SlotBytes
 	}
 	return nil
-}
-
-func (x *BeginRestoreRequest) GetClusterId() string {
-	if x != nil {
-		return x.ClusterId
-	}
-	return ""
 }
 
 type BeginRestoreResponse struct {
@@ -1029,15 +1020,13 @@ const file_liana_v1_upload_proto_rawDesc = "" +
 	"\x15liana/v1/upload.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"D\n" +
 	"\bUploadId\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.UploadKindR\x04kind\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x04R\x02id\"\x9d\x01\n" +
+	"\x02id\x18\x02 \x01(\x04R\x02id\"~\n" +
 	"\x13BeginRestoreRequest\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\fR\x06schema\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1d\n" +
 	"\n" +
-	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\x12\x1d\n" +
-	"\n" +
-	"cluster_id\x18\x05 \x01(\tR\tclusterId\"\x90\x01\n" +
+	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"\x90\x01\n" +
 	"\x14BeginRestoreResponse\x12*\n" +
 	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12-\n" +
 	"\x06shards\x18\x02 \x03(\v2\x15.liana.v1.UploadShardR\x06shards\x12\x1d\n" +

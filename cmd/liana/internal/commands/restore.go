@@ -211,12 +211,7 @@ func (f *restoreFlags) begin(
 		return nil, err
 	}
 
-	req := &lianav1.BeginRestoreRequest{
-		Schema:    schema,
-		Position:  uint64(position),
-		Level:     a.level,
-		ClusterId: a.manifest.ClusterID,
-	}
+	req := &lianav1.BeginRestoreRequest{Schema: schema, Position: uint64(position), Level: a.level}
 	if !f.skipSpaceCheck {
 		if req.SlotBytes, err = a.SlotBytes(ctx); err != nil {
 			return nil, err
