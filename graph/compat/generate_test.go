@@ -21,8 +21,6 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -95,10 +93,7 @@ func checkNotGenerated(dir string) error {
 func generate(t *testing.T, dir string) {
 	must(t, checkNotGenerated(dir))
 	g := &generator{data: t.TempDir(), backups: t.TempDir(), clock: clockFrom(0), derived: []string{"likes_received"}}
-	g.start(t, 5000, func(cfg *node.Config) {
-		cfg.Shards, cfg.Schema = 2, testenv.WriteFile(t, "schema.yaml", schemaText(g.derived, loadedType))
-	})
-	g.loadAndRestore()
+	g.restoreAndLoad(t)
 	g.writeRound(1)
 	g.issueTokensAndKeys()
 	must(t, g.Close()) // Each clean shutdown adds a table to the state store.
@@ -111,13 +106,13 @@ func generate(t *testing.T, dir string) {
 	must(t, g.Close())
 
 	g.start(t, 1)
-	restore := g.leaveWorkUnfinished()
+	load := g.leaveWorkUnfinished()
 	must(t, g.Close())
 
 	g.start(t, 100)
 	g.tables.Lock() // The next commands must remain unapplied, and the unfinished work must remain stored.
 	defer g.tables.Unlock()
-	call(g.server, pb.NewUploadsClient(g.conn).AbortUpload, &pb.AbortUploadRequest{Upload: restore})
+	call(g.server, pb.NewUploadsClient(g.conn).AbortUpload, &pb.AbortUploadRequest{Upload: load})
 	g.awaitJobs()
 	g.writeRound(3)
 	g.liana("check", "--cluster")
@@ -133,8 +128,12 @@ func generate(t *testing.T, dir string) {
 	must(t, os.WriteFile(filepath.Join(dir, "issued.json"), append(values, '\n'), 0o644))
 }
 
-func (g *generator) start(t *testing.T, jobRate int, configure ...func(*node.Config)) {
-	g.server = start(t, g.data, g.clock, append(configure, func(cfg *node.Config) {
+func (g *generator) start(t *testing.T, jobRate int) {
+	g.server = start(t, g.data, g.clock, g.configure(jobRate))
+}
+
+func (g *generator) configure(jobRate int) func(*node.Config) {
+	return func(cfg *node.Config) {
 		cfg.Storage.JobEdgesPerSecond = jobRate
 		// A retention that differs from the previous start makes the leader propose a command.
 		cfg.Storage.ChangeLogEntries += uint64(jobRate)
@@ -151,7 +150,7 @@ func (g *generator) start(t *testing.T, jobRate int, configure ...func(*node.Con
 			defer g.disk.RUnlock()
 			return nil
 		})
-	})...)
+	}
 }
 
 func (g *generator) now() time.Time {
@@ -165,11 +164,17 @@ func (g *generator) putSchema(edges ...string) {
 		&pb.PutSchemaRequest{Yaml: schemaText(g.derived, edges...), Confirm: true, IfVersion: version})
 }
 
-// loadAndRestore makes the cluster one that has had a restore, a bulk load and a rename.
-func (g *generator) loadAndRestore() {
-	location := g.t.TempDir()
-	g.liana("backup", "create", location)
-	g.liana("restore", location, "--yes")
+// restoreAndLoad creates the cluster with a restore, and then runs a bulk load and a rename.
+func (g *generator) restoreAndLoad(t *testing.T) {
+	location := t.TempDir()
+	source := start(t, t.TempDir(), g.clock, func(cfg *node.Config) {
+		cfg.Schema = testenv.WriteFile(t, "schema.yaml", schemaText(g.derived, loadedType))
+	})
+	source.liana("backup", "create", location)
+	must(t, source.Close())
+	g.server = startRestored(t, g.data, g.clock, []string{location}, g.configure(5000),
+		func(cfg *node.Config) { cfg.Shards = 2 })
+
 	var rows string
 	for id := range int64(6) {
 		rows += fmt.Sprintf("%d,7,%d,csv\n", id+1, at(-id-1))
@@ -409,34 +414,22 @@ func (g *generator) archive(write func()) {
 	call(g.server, g.counters.Delete, &pb.DeleteCounterRequest{Counter: late})
 }
 
-// leaveWorkUnfinished starts a backfill, a purge, a vertex job and a restore, and returns the ID of the
-// restore. The node must have a job rate of one edge per second.
+// leaveWorkUnfinished starts a backfill, a purge, a vertex job and a bulk load, and returns the ID of the
+// load. The node must have a job rate of one edge per second.
 func (g *generator) leaveWorkUnfinished() *pb.UploadId {
 	// After a backfill, the rate limit stops all jobs for minutes.
 	g.derived = append(g.derived, "temporary")
 	g.putSchema(importedType)
 	g.awaitJobs()
 	g.derived[len(g.derived)-1] = "total3"
-	g.putSchema(importedType)
+	g.putSchema(importedType, "{name: reply, from: comment, to: comment}")
 	r := round{g.server, 3}
 	r.addMany(50, 53, "like note:$08")
 	call(g.server, g.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$08")})
 
-	schema, err := graph.ParseSchema([]byte(schemaText(nil, scratchType)))
-	must(g.t, err)
-	uploads := pb.NewUploadsClient(g.conn)
-	restore := call(g.server, uploads.BeginRestore, &pb.BeginRestoreRequest{Schema: schema.Encode()})
-	owner := restore.Shards[0]
-	var rows backup.Builder
-	for id := uint64(0); len(rows.Content) == 0; id++ {
-		v := graph.Vertex{Type: 1, ID: id}
-		if slot := uint32(graph.SlotOf(v)); owner.FirstSlot <= slot && slot <= owner.LastSlot {
-			rows.Add(codec.MarkKey(nil, v), (&codec.Mark{State: graph.VertexHidden}).Encode())
-		}
-	}
-	call(g.server, uploads.StageUpload,
-		&pb.StageUploadRequest{Upload: restore.Upload, Shard: owner.Id, Rows: rows.Content})
-	return restore.Upload
+	load := call(g.server, pb.NewUploadsClient(g.conn).BeginLoad,
+		&pb.BeginLoadRequest{Type: "reply", Format: graph.LoadFormat, Source: 1})
+	return load.Upload
 }
 
 // crashDuringJob returns the files that a crash in the middle of a vertex job and a split would leave behind.

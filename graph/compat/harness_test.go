@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -75,6 +76,37 @@ type server struct {
 // start starts a node on free ports, which replace the addresses that are stored in dir.
 func start(t *testing.T, dir string, clock shard.Clock, configure ...func(*node.Config)) *server {
 	t.Helper()
+	return startContext(t.Context(), t, dir, clock, configure...)
+}
+
+// startRestored is like start, but dir must be empty. It creates the cluster with "liana restore" and the given
+// arguments.
+func startRestored(t *testing.T, dir string, clock shard.Clock, args []string, configure ...func(*node.Config)) *server {
+	t.Helper()
+	program := testenv.Binary(t, "liana")
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(cancel)
+
+	var restore sync.WaitGroup
+	defer restore.Wait()
+	return startContext(ctx, t, dir, clock, append(configure, func(cfg *node.Config) {
+		cfg.Cluster.AwaitInit = true
+		cfg.Host.OnEmpty = func(info node.Info) {
+			restore.Go(func() {
+				cmd := command(ctx, program, info.GRPCAddr, append([]string{"restore"}, args...))
+				if out, err := cmd.CombinedOutput(); err != nil {
+					t.Errorf("%v: %v\n%s", cmd, err, out)
+					cancel()
+				}
+			})
+		}
+	})...)
+}
+
+func startContext(
+	ctx context.Context, t *testing.T, dir string, clock shard.Clock, configure ...func(*node.Config),
+) *server {
+	t.Helper()
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
@@ -85,7 +117,7 @@ func start(t *testing.T, dir string, clock shard.Clock, configure ...func(*node.
 	for _, f := range configure {
 		f(&cfg)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	t.Cleanup(cancel)
 	n, err := node.Start(ctx, cfg)
 	must(t, err)
@@ -156,9 +188,9 @@ func (s *server) awaitJobs() {
 	})
 }
 
-func (s *server) command(args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(s.ctx, testenv.Binary(s.t, "liana"), args...)
-	cmd.Env = append(os.Environ(), "LIANA_ADDR="+s.Info().GRPCAddr, "LIANA_KEY="+adminKey)
+func command(ctx context.Context, program, addr string, args []string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = append(os.Environ(), "LIANA_ADDR="+addr, "LIANA_KEY="+adminKey)
 	return cmd
 }
 
@@ -166,7 +198,7 @@ func (s *server) command(args ...string) *exec.Cmd {
 func (s *server) liana(args ...string) string {
 	s.t.Helper()
 	var stderr bytes.Buffer
-	cmd := s.command(args...)
+	cmd := command(s.ctx, testenv.Binary(s.t, "liana"), s.Info().GRPCAddr, args)
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {

@@ -99,18 +99,19 @@ func (f fixture) testExpiry(t *testing.T) {
 }
 
 func (f fixture) testBackup(t *testing.T) {
-	s, location := start(t, t.TempDir(), clockFrom(time.Hour)), unzip(t, filepath.Join(f.dir, "backups.zip"))
+	location := unzip(t, filepath.Join(f.dir, "backups.zip"))
 	manifests, err := filepath.Glob(filepath.Join(location, "*Z"))
 	if err != nil || len(manifests) != 1 {
 		t.Fatalf("got the manifests %v, %v; want one", manifests, err)
 	}
-	s.liana("restore", location, filepath.Base(manifests[0]), "--yes")
+	s := startRestored(t, t.TempDir(), clockFrom(time.Hour), []string{location, filepath.Base(manifests[0])})
 	s.checkRestored(readContents(t, f.dir, 1), 1)
 }
 
 func (f fixture) testArchive(t *testing.T) {
-	s, location := start(t, t.TempDir(), clockFrom(time.Hour)), unzip(t, filepath.Join(f.dir, "backups.zip"))
-	s.liana("restore", location, "--to-time", f.AfterRound2.Format(time.RFC3339Nano), "--yes")
+	location := unzip(t, filepath.Join(f.dir, "backups.zip"))
+	args := []string{location, "--to-time", f.AfterRound2.Format(time.RFC3339Nano)}
+	s := startRestored(t, t.TempDir(), clockFrom(time.Hour), args)
 	s.checkRestored(readContents(t, f.dir, 2), 2)
 }
 

@@ -69,8 +69,7 @@ func testStoppedServiceHeals(t *testing.T, location string, remove func(pattern 
 	}
 
 	n.want("edge add user:100 like note:7", "")
-	n.want("restore --yes "+location, "restored")
-	n.want("edge count note:7 like --in --linearizable", fmt.Sprintf(`^%d\n`, len(losses)))
+	restoreNewNode(t, location).want("edge count note:7 like --in --linearizable", fmt.Sprintf(`^%d\n`, len(losses)))
 }
 
 func copyLocation(t *testing.T, from, to string) {
@@ -128,6 +127,7 @@ func TestRestoreTriesEveryCopy(t *testing.T) {
 	latest := listBackups(t, location)[1].RecoverableTo.UnixMicro()
 
 	// restore restores from a copy of the location in which some files are corrupt and others are lost.
+	target := startEmptyNode(t, func(*node.Config) {})
 	restore := func(corrupt, lost []string, flags, pattern string) string {
 		t.Helper()
 		damaged := t.TempDir()
@@ -142,13 +142,13 @@ func TestRestoreTriesEveryCopy(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		return n.want("restore --yes "+damaged+" "+flags, pattern)
+		return target.want("restore "+damaged+" "+flags, pattern)
 	}
 	wantLikes := func(want int) {
 		t.Helper()
-		n.want("edge count note:7 like --in --linearizable", fmt.Sprintf(`^%d\n`, want))
-		n.want("counter get note:7 views --linearizable", fmt.Sprintf(`(?m)\s%d(\s|$)`, want-1))
-		n.want("edge add user:200 like note:7", "") // The next restore must remove this.
+		target.want("edge count note:7 like --in --linearizable", fmt.Sprintf(`^%d\n`, want))
+		target.want("counter get note:7 views --linearizable", fmt.Sprintf(`(?m)\s%d(\s|$)`, want-1))
+		target = startEmptyNode(t, func(*node.Config) {})
 	}
 
 	// Neither chain is intact, and the newest backup lacks a block.
@@ -161,9 +161,9 @@ func TestRestoreTriesEveryCopy(t *testing.T) {
 	wantLikes(likes)
 
 	// Without a copy, the restore never settles for less than it was asked for. It names the moment that works.
-	restore(nil, []string{block}, backups[1].Name, "error:(?s).*nothing was changed")
-	out := restore([]string{own[2]}, nil, "", "error:(?s).*nothing was changed.*intact changes.* end at")
-	moment := regexp.MustCompile(`end at (\S+)`).FindStringSubmatch(out)
+	restore(nil, []string{block}, backups[1].Name, "error:(?s).*cannot be restored.*serves nothing")
+	out := restore([]string{own[2]}, nil, "", "error:(?s).*intact changes.* end at.*serves nothing")
+	moment := regexp.MustCompile(`end at (\S+Z)`).FindStringSubmatch(out)
 	if moment == nil {
 		t.FailNow()
 	}

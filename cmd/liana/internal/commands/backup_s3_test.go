@@ -89,7 +89,7 @@ func TestBackupAndRestoreWithS3(t *testing.T) {
 	n.want("edge add user:1 like note:7", "")
 	interruptBeforeManifest(n, s3, location)
 	n.want("-o json backup list "+location, `^\[\]\s*$`)
-	n.want("restore --yes "+location, "error:.*no backups found")
+	n.want("restore "+location, "error:.*no backups found")
 	if got := n.lastBackupMetric(); got != "0" {
 		t.Errorf("the last backup time is %s after an interrupted backup, want 0", got)
 	}
@@ -103,8 +103,8 @@ func TestBackupAndRestoreWithS3(t *testing.T) {
 	n.want("backup prune --keep 1 "+location, `removed\s+1`)
 	n.want("backup verify --temp-dir "+t.TempDir()+" "+location, "clean")
 
-	target := startSchemaNode(t, func(c *node.Config) { c.Shards = 1 })
-	target.want("restore --yes --temp-dir "+t.TempDir()+" "+location, "restored")
+	target := startEmptyNode(t, func(c *node.Config) { c.Shards = 1 })
+	target.restore(location)
 	target.want("edge count note:7 like --in --linearizable", `(?m)\b3$`)
 
 	n.want("backup list s3://missing/liana", "error:.*NoSuchBucket")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -58,10 +59,8 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 			*again.WrittenBytes, last.StoredBytes)
 	}
 
-	to := startLianad(t, "--shards", "3")
-	to.run("edge add user:1 like note:99999999")
-	liana("--addr", to.Addr, "restore", dir, "--temp-dir", scratch).expect(t, exitUsage, "--yes")
-	liana("--addr", to.Addr, "restore", dir, "--temp-dir", scratch, "--yes", "--overwrite-other-cluster").expect(t, 0)
+	to := startLianad(t, "--await-init", "--shards", "3")
+	to.restore(dir + " --temp-dir " + scratch)
 	if got, want := to.sortedEdges(), first.sortedEdges(); got != want {
 		t.Errorf("the restored export (%d bytes) differs from the original (%d bytes)", len(got), len(want))
 	}
@@ -87,15 +86,15 @@ func parseBackupInfo(t *testing.T, r result) (i backupInfo) {
 	return i
 }
 
-// An interrupted backup is not listed, and a corrupt one is rejected before the cluster changes.
-func TestBrokenBackupsChangeNothing(t *testing.T) {
+// An interrupted backup is not listed, and a corrupt one is rejected before any of it is uploaded.
+func TestBrokenBackupsAreNotRestored(t *testing.T) {
 	testenv.Integration(t)
 	s := startLianad(t)
 	s.run("demo --likes 20000")
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 	done := make(chan result, 1)
 	// The proxy keeps the backup from finishing, however long it takes to kill the server.
-	proxy, closeProxy := startStallingProxy(t, s.Addr, 300<<10)
+	proxy, closeProxy := startStallingProxy(t, s.Addr, math.MaxInt64, 300<<10)
 	go func() {
 		done <- liana("--addr", proxy, "--timeout", "5s", "backup", "create", dir, "--mib-per-second", "1")
 	}()
@@ -115,8 +114,7 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	}
 	s.Restart(t)
 	liana("--addr", s.Addr, "backup", "create", dir).expect(t, 0)
-	s.run("edge add user:1 like note:99999999")
-	before := s.sortedEdges()
+	target := startLianad(t, "--await-init")
 	block := usedDataBlock(t, dir)
 	good, err := os.ReadFile(block)
 	if err != nil {
@@ -128,15 +126,15 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 		if err := os.WriteFile(block, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r := liana("--addr", s.Addr, "restore", dir, "--yes", "--temp-dir", scratch)
-		r.expect(t, exitFailed, "nothing was changed")
-		if s.sortedEdges() != before {
-			t.Errorf("restoring a backup with a %s block changed the cluster", what)
+		liana("--addr", target.Addr, "restore", dir, "--temp-dir", scratch).
+			expect(t, exitFailed, "cannot be restored", "serves nothing until")
+		if parts := target.stagedParts(); parts > 0 {
+			t.Errorf("%d parts of a backup with a %s block were uploaded", parts, what)
 		}
 	}
 	liana("--addr", s.Addr, "backup", "create", dir, "--full").expect(t, 0) // rewrites the damaged block
-	liana("--addr", s.Addr, "restore", dir, "--yes", "--temp-dir", scratch).expect(t, 0)
-	if s.sortedEdges() != before {
+	target.restore(dir + " --temp-dir " + scratch)
+	if target.sortedEdges() != s.sortedEdges() {
 		t.Error("the restored data differs from the backup")
 	}
 }
@@ -162,9 +160,9 @@ func usedDataBlock(t *testing.T, dir string) string {
 	return filepath.Join(dir, backup.BlocksDir, name[:2], name)
 }
 
-// startStallingProxy forwards TCP connections to target, but only the first limit bytes that the
-// server sends on each. The returned function closes the listener and all connections.
-func startStallingProxy(t *testing.T, target string, limit int64) (addr string, stop func()) {
+// startStallingProxy forwards TCP connections to target, but only the given numbers of bytes in the two
+// directions of each. The returned function closes the listener and all connections.
+func startStallingProxy(t *testing.T, target string, toServer, toClient int64) (addr string, stop func()) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -184,8 +182,8 @@ func startStallingProxy(t *testing.T, target string, limit int64) (addr string, 
 				continue
 			}
 			context.AfterFunc(ctx, func() { client.Close(); server.Close() })
-			go io.Copy(server, client)
-			go io.CopyN(client, server, limit)
+			go io.CopyN(server, client, toServer)
+			go io.CopyN(client, server, toClient)
 		}
 	}()
 	return listener.Addr().String(), stop

@@ -103,7 +103,6 @@ edges:
 		{"edge clear user:1 pin --until 2020", "delete the outgoing pin edges of user:1 from before 2020"},
 		{"backup prune backups --keep 2", "delete all but the newest 2 backups"},
 		{"backup prune /old --keep 1", "delete all but the newest backup of each cluster in /old?"},
-		{"restore backups", "replace all edges and counters"},
 		{"cluster reset-clock", "set the time"},
 		{importPins + " --duplicates last", "overwrite data"},
 		{importCounters, "overwrite data"},

@@ -21,7 +21,7 @@ import (
 )
 
 // TestRatingsSurviveRestoreAndCrashes imports the MovieTweetings data set, or similar generated data,
-// into three nodes. It then runs a backup, a restore, more writes and kill -9. Finally, it compares
+// and restores it into three nodes. It then runs more writes and kill -9. Finally, it compares
 // every edge count and edge list, in both directions and on every node, with an in-memory model.
 func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	testenv.Integration(t)
@@ -33,22 +33,20 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	model := &likeModel{now: time.Now().Add(-time.Minute).UnixMicro()}
 	model.out, model.in = readRatings(t, file)
 	users, notes := slices.Sorted(maps.Keys(model.out)), slices.Sorted(maps.Keys(model.in))
-	nodes := startThreeNodes(t)
 
-	liana(importArgs(nodes[0].Addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
+	source := startLianad(t)
+	liana(importArgs(source.Addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
 		"--progress-file", filepath.Join(t.TempDir(), "progress"))...).expect(t, 0)
 	backups := filepath.Join(t.TempDir(), "backups")
-	liana("--addr", nodes[1].Addr, "backup", "create", backups).expect(t, 0)
+	source.run("backup create " + backups)
+	source.Kill()
 
-	// The restore must undo these writes, so they are not applied to the model.
-	const undoneUser, newUser = 1 << 40, 1<<40 + 1
-	model.out[undoneUser] = nil
-	nodes[0].retry(fmt.Sprintf("edge add user:%d like note:%d", uint64(undoneUser), notes[0]))
-	nodes[0].retry(fmt.Sprintf("edge delete user:%d like note:%d", users[1], model.out[users[1]][0].neighbor))
-	liana("--addr", nodes[2].Addr, "restore", backups, "--yes", "--temp-dir", t.TempDir()).expect(t, 0)
+	nodes := startThreeEmptyNodes(t, 4)
+	nodes[0].restore(backups)
 
 	// The first writes all have the same source vertex. When the nodes crash, inverse edges have
 	// therefore been sent between shards in only one direction.
+	const newUser = 1 << 40
 	for chunk := range slices.Chunk(notes[:2000], 500) {
 		for _, note := range chunk {
 			model.add(newUser, note)

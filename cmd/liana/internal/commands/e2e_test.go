@@ -25,7 +25,7 @@ var (
 // lianadProcess is a node that can run commands.
 type lianadProcess struct {
 	*clustertest.Node
-	t testing.TB
+	endpoint
 }
 
 // startLianad is like clustertest.StartNode. A new cluster has four shards, whose leaders are spread over its
@@ -35,7 +35,8 @@ func startLianad(t testing.TB, flags ...string) *lianadProcess {
 	if !slices.Contains(flags, "--join") {
 		flags = append([]string{"--shards", "4"}, flags...)
 	}
-	return &lianadProcess{clustertest.StartNode(t, append(flags, "--spread-leaders")...), t}
+	n := clustertest.StartNode(t, append(flags, "--spread-leaders")...)
+	return &lianadProcess{n, endpoint{t, n.Addr}}
 }
 
 // startThreeNodes starts a cluster and waits until every shard has a leader and three voters. All nodes get
@@ -51,6 +52,23 @@ func startThreeNodesWithShards(t testing.TB, shards int, flags ...string) []*lia
 	return clustertest.Form(t, layout, func(own ...string) *lianadProcess {
 		return startLianad(t, slices.Concat(own, flags)...)
 	})
+}
+
+// startThreeEmptyNodes starts nodes that wait for a cluster, which only the first one can create.
+func startThreeEmptyNodes(t testing.TB, shards int, flags ...string) []*lianadProcess {
+	t.Helper()
+	first := startLianad(t, append([]string{"--replication", "3", "--shards", strconv.Itoa(shards)}, flags...)...)
+	join := append([]string{"--join", first.Peer()}, flags...)
+	return []*lianadProcess{first, startLianad(t, join...), startLianad(t, join...)}
+}
+
+// loseData kills the node and deletes its data directory.
+func (s *lianadProcess) loseData() {
+	s.t.Helper()
+	s.Kill()
+	if err := os.RemoveAll(s.Dir); err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 // run runs a command line against the server, once it is ready.

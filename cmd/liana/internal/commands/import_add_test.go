@@ -113,24 +113,26 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 	want.add(source)
 	want.check(t, "after the failures", nodes[0].retry("export counters"))
 
-	repeat := func(when string) {
+	repeat := func(s *lianadProcess, when string) {
 		t.Helper()
-		out := nodes[2].retry(strings.Join(args(nodes[2], "old", 100)[:5], " "))
+		out := s.retry(strings.Join(args(s, "old", 100)[:5], " "))
 		if out != "read 1200 = created 0 + existing 1200 + rejected 0\n" {
 			t.Errorf("%s: a run with other values printed %s", when, out)
 		}
-		want.check(t, when, nodes[0].retry("export counters"))
+		want.check(t, when, s.retry("export counters"))
 	}
-	repeat("after a repeat")
+	repeat(nodes[2], "after a repeat")
 
 	// The backup has the receipts of exactly those values that it has.
-	nodes[0].retry("restore --yes --temp-dir " + t.TempDir() + " " + backups)
-	nodes[1].retry(strings.Join(args(nodes[1], "old", 0)[:5], " "))
-	repeat("after a restore")
+	restored := startLianad(t, "--await-init")
+	restored.restore(backups)
+	restored.retry(strings.Join(args(restored, "old", 0)[:5], " "))
+	repeat(restored, "after a restore")
+	restored.retry("check --cluster")
 
 	nodes[1].retry(strings.Join(args(nodes[1], "other", 0)[:5], " "))
 	want.add(source)
-	repeat("after an import with another name")
+	repeat(nodes[2], "after an import with another name")
 	nodes[0].retry("check --cluster")
 }
 

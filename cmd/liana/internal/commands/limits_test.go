@@ -112,7 +112,7 @@ func TestBackupRoleBacksUpButChangesNothing(t *testing.T) {
 	n.await("status"+asBackup, `backups +recoverable from`)
 
 	for _, command := range []string{
-		"restore --yes " + location,
+		"restore " + location,
 		"edge delete user:1 like note:1",
 		"auth create-key more --role admin",
 		"check --repair",

@@ -39,8 +39,7 @@ func TestFinishRefusesImportsAndRepairs(t *testing.T) {
 
 	backup := t.TempDir()
 	m.run("backup create " + backup)
-	m.addr = startWithSchema(t, migrationSchema)
-	m.run("restore --yes --temp-dir " + t.TempDir() + " " + backup)
+	m.addr = restoreNewNode(t, backup).addr
 	wantRefusal()
 
 	run := redisCommand(t, m.source, m.addr)

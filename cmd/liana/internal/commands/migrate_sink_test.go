@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
+	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/s3test"
 )
 
@@ -154,14 +154,6 @@ func (a *votingApp) checkCounts(t *testing.T, node *lianadProcess) {
 	}
 }
 
-func startPublishingCluster(t *testing.T, broker *sinktest.Broker, shards int) []*lianadProcess {
-	config := filepath.Join(t.TempDir(), "liana.yaml")
-	if err := os.WriteFile(config, []byte(broker.Config()), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return startThreeNodesWithShards(t, shards, "--config", config)
-}
-
 // The test migrates with writes to both databases, publishes to Kafka, and recovers from the loss of the whole
 // cluster with a backup in S3.
 func TestMigratePublishAndRestore(t *testing.T) {
@@ -171,7 +163,8 @@ func TestMigratePublishAndRestore(t *testing.T) {
 	app.createTable()
 	broker := sinktest.StartBroker(t)
 	topicMatches := func(c *sinktest.Copy) error { return c.Equal(app.want) }
-	nodes := startPublishingCluster(t, broker, 4)
+	config := testenv.WriteFile(t, "liana.yaml", broker.Config())
+	nodes := startThreeNodes(t, "--config", config)
 	for n := range guideTargets {
 		author, note := fmt.Sprint("user:", n%guideAuthors), fmt.Sprint("note:", n)
 		nodes[0].retry("edge add " + author + " published " + note + " --time 2020-01-01")
@@ -200,14 +193,11 @@ func TestMigratePublishAndRestore(t *testing.T) {
 		return nil
 	})
 	for _, node := range nodes {
-		node.Kill()
-		if err := os.RemoveAll(node.Dir); err != nil {
-			t.Fatal(err)
-		}
+		node.loseData()
 	}
 
-	nodes = startPublishingCluster(t, broker, 3)
-	nodes[1].retry("restore --yes --overwrite-other-cluster --temp-dir " + t.TempDir() + " " + location)
+	nodes = startThreeEmptyNodes(t, 3, "--config", config)
+	nodes[0].restore(location)
 	for _, node := range nodes {
 		app.checkCounts(t, node)
 	}

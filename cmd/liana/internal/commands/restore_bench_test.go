@@ -130,10 +130,9 @@ func writeLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 // measureRestore restores into a new node. It reports the time of each phase and the peak memory, and returns
 // the CPU seconds of the replay.
 func measureRestore(b *testing.B, location string) float64 {
-	target := startLianad(b)
-	target.WaitReady(b)
+	target := startLianad(b, "--await-init")
 	var out strings.Builder
-	cmd := exec.Command(testenv.Binary(b, "liana"), "restore", location, "--yes", "--addr", target.Addr)
+	cmd := exec.Command(testenv.Binary(b, "liana"), "restore", location, "--addr", target.Addr)
 	cmd.Stdout = &out
 	stderr, err := cmd.StderrPipe()
 	if err != nil {

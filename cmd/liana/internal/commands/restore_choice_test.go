@@ -12,29 +12,41 @@ import (
 	"github.com/lianadb/liana/server/node"
 )
 
-// The newest backup may be that of the empty cluster that replaced a lost one.
+// The newest backup may be that of a rehearsal, or of the empty cluster that replaced a lost one.
 func TestRestoreRequiresNameIfClustersShareLocation(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "backups")
-	repo, err := backup.OpenDir(dir, backup.Create)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, cluster := range []string{"lost", "lost", "empty"} {
-		if err := repo.Commit(t.Context(),
-			&backup.Manifest{Name: backup.NameAt(time.Unix(int64(i), 0)), ClusterID: cluster}); err != nil {
+	for backups, wantClusters := range map[string]int{
+		// The backups are in the order of their times. "b<a" is one of cluster b, which was restored from a.
+		"a a":           1,
+		"a a b<a b<a":   1,
+		"a b<a c<b":     1,
+		"a a b":         2,
+		"a b<a a":       2,
+		"a b<a a b<a":   2,
+		"a b<a c<a":     2,
+		"a c<b":         2,
+		"a b<a c d<b e": 3,
+	} {
+		dir := t.TempDir()
+		repo, err := backup.OpenDir(dir, backup.Create)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if err := checkSingleCluster(t.Context(), repo, dir); (err != nil) != (cluster == "empty") {
-			t.Errorf("after backup %d: got error %v", i, err)
+		for i, clusters := range strings.Fields(backups) {
+			at := time.Unix(int64(i), 0)
+			m := &backup.Manifest{Name: backup.NameAt(at), Shards: []backup.Shard{{Time: at.UnixMicro()}}}
+			m.ClusterID, m.RestoredFrom, _ = strings.Cut(clusters, "<")
+			if err := repo.Commit(t.Context(), m); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if err := repo.Close(); err != nil {
-		t.Fatal(err)
-	}
-	r := liana("restore", dir, "--yes", "--temp-dir", t.TempDir())
-	r.expect(t, exitFailed, "backups of 2 clusters")
-	if want := "1970-01-01T00-00-01.000Z (cluster lost"; !strings.Contains(r.stderr, want) {
-		t.Errorf("got %q, want it to contain %q", r.stderr, want)
+
+		err = checkSingleHistory(t.Context(), repo, dir)
+		if got := max(1, strings.Count(fmt.Sprint(err), "Z (cluster ")); got != wantClusters || got == 1 && err != nil {
+			t.Errorf("%s: got the error %v, want %d candidates", backups, err, wantClusters)
+		}
+		if err := repo.Close(); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
@@ -53,27 +65,20 @@ func TestRestoreDefaultsToLatestMoment(t *testing.T) {
 		archiveOnce(t, n.Info().GRPCAddr, location)
 	}
 	info := listBackups(t, location)[0]
-	restore := "restore --yes " + location + " "
 	const count = "edge count note:7 like --in --linearizable"
 
-	other := startSchemaNode(t, func(*node.Config) {})
-	const refused = "error:.*has data.*--overwrite-other-cluster"
-	other.want("counter set note:1 views 1", "")
-	other.want(restore, refused)
-	other.want("counter delete note:1 views", "yes")
-	other.want(restore, `time\s+`+info.RecoverableTo.Format(time.RFC3339Nano))
-	other.want(restore+info.Name, refused)
-	other.want(count, `^3\n`)
-	other.want(restore+info.Name+" --overwrite-other-cluster", "")
-	other.want(count, `^0\n`)
+	target := startEmptyNode(t, func(*node.Config) {})
+	target.want("restore "+location, `time\s+`+info.RecoverableTo.Format(time.RFC3339Nano))
+	target.want(count, `^3\n`)
+	restoreNewNode(t, location+" "+info.Name).want(count, `^0\n`)
 
 	segments, _ := filepath.Glob(filepath.Join(location, "changes", "*", "*"))
 	if err := os.Remove(segments[len(segments)-2]); err != nil {
 		t.Fatal(err)
 	}
-	liana("--addr", n.Info().GRPCAddr, "restore", "--yes", location, info.Name, "--to-time", "latest").
-		expect(t, exitFailed, "nothing was changed: the archive has a gap")
-	n.want(count, `^3\n`)
-	n.want(restore+"--to-time "+listBackups(t, location)[0].RecoverableTo.Format(time.RFC3339Nano), "")
-	n.want(count, `^1\n`)
+	target = startEmptyNode(t, func(*node.Config) {})
+	target.want("restore "+location+" "+info.Name+" --to-time latest",
+		"error:.*nothing was changed: the archive has a gap")
+	target.restore(location + " --to-time " + listBackups(t, location)[0].RecoverableTo.Format(time.RFC3339Nano))
+	target.want(count, `^1\n`)
 }

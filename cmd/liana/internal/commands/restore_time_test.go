@@ -242,7 +242,7 @@ func awaitArchived(t *testing.T, location string, commitTime int64) {
 	})
 }
 
-func exportedHistory(t *testing.T, conn *grpc.ClientConn) map[historyEdge]string {
+func exportedHistory(t testing.TB, conn *grpc.ClientConn) map[historyEdge]string {
 	edges := map[historyEdge]string{}
 	err := cli.Receive(t.Context(), time.Minute, lianav1.NewAdminClient(conn).ExportEdges,
 		&lianav1.ExportEdgesRequest{}, func(resp *lianav1.ExportEdgesResponse) error {
@@ -259,7 +259,7 @@ func exportedHistory(t *testing.T, conn *grpc.ClientConn) map[historyEdge]string
 }
 
 // compare checks the edges, the counts of incoming edges and labels, and all counters of a node.
-func (m historyModel) compare(n *schemaNode, conn *grpc.ClientConn) {
+func (m historyModel) compare(n endpoint, conn *grpc.ClientConn) {
 	n.t.Helper()
 	want, got := m.visibleEdges(), exportedHistory(n.t, conn)
 	for _, e := range slices.Concat(slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(got))) {
@@ -297,11 +297,12 @@ func (m historyModel) compare(n *schemaNode, conn *grpc.ClientConn) {
 	}
 }
 
-// verify restores m's time to n. It then also checks the state that only later writes reveal.
-func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location string, firstEdgeTime int64) {
-	n.t.Helper()
-	n.want(fmt.Sprintf("restore %s --yes --overwrite-other-cluster --temp-dir %s --to-time %s",
-		location, n.t.TempDir(), cli.FormatTime(m.time)), "time +"+cli.FormatTime(m.time))
+// verify restores m's time to a new node. It then also checks the state that only later writes reveal.
+func (m historyModel) verify(t *testing.T, location string, firstEdgeTime int64) {
+	t.Helper()
+	n := startEmptyNode(t, func(c *node.Config) { c.Shards = 3 })
+	n.want("restore "+location+" --to-time "+cli.FormatTime(m.time), "time +"+cli.FormatTime(m.time))
+	conn := dialNode(t, n.addr)
 	if schema := n.want("schema get", ""); strings.Contains(schema, "board") != m.changed {
 		n.t.Fatalf("got the wrong schema:\n%s", schema)
 	}
@@ -390,14 +391,12 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 		return nil
 	})
 
-	scratch := startSchemaNode(t, func(c *node.Config) { c.Shards = 3 })
-	scratchConn := dialNode(t, scratch.Info().GRPCAddr)
 	for _, state := range states {
-		state.verify(scratch, scratchConn, location, firstEdgeTime)
+		state.verify(t, location, firstEdgeTime)
 	}
-	scratch.want("-o json backup prune --keep 1 "+location, `"segments": ?[1-9]`)
-	scratch.want("restore --yes "+location+" --to-time "+cli.FormatTime(states[1].time), "error:.*not in a recoverable")
-	states[2].verify(scratch, scratchConn, location, firstEdgeTime)
+	first.want("-o json backup prune --keep 1 "+location, `"segments": ?[1-9]`)
+	first.want("restore "+location+" --to-time "+cli.FormatTime(states[1].time), "error:.*not in a recoverable")
+	states[2].verify(t, location, firstEdgeTime)
 }
 
 func TestArchiveResumesAtNextBackupAfterGap(t *testing.T) {
@@ -418,9 +417,10 @@ func testArchiveGap(t *testing.T, location string) {
 		r.expect(t, 0)
 		return at, r.stderr
 	}
-	restore := func(at int64, pattern string) {
+	toTime := func(at int64) string { return fmt.Sprint(location, " --to-time ", at) }
+	wantRefusal := func(at int64) {
 		t.Helper()
-		n.want(fmt.Sprintf("restore %s --yes --temp-dir %s --to-time %d", location, t.TempDir(), at), pattern)
+		n.want("restore "+toTime(at), "error:.*not in a recoverable range, so nothing was changed")
 	}
 	metric := func() int64 {
 		value, err := strconv.ParseFloat(n.metric("liana_backup_archive_timestamp_seconds"), 64)
@@ -429,7 +429,6 @@ func testArchiveGap(t *testing.T, location string) {
 		}
 		return int64(value)
 	}
-	const refused = "error:.*not in a recoverable range, so nothing was changed"
 	if got := metric(); got != 0 {
 		t.Errorf("the archive's time is %d before the first run, want 0", got)
 	}
@@ -452,23 +451,23 @@ func testArchiveGap(t *testing.T, location string) {
 	if len(infos) != 2 || infos[0].RecoverableTo.UnixMicro() >= inGap || infos[1].RecoverableFrom.UnixMicro() <= inGap {
 		t.Fatalf("got the backups %+v, want two ranges that exclude %s", infos, cli.FormatTime(inGap))
 	}
-	restore(beforeBackup, refused)
-	restore(inGap, refused)
-	restore(infos[1].RecoverableTo.UnixMicro()+1, refused)
-	restore(beforeGap, "restored")
-	n.want("edge count user:1 follow --linearizable", `(?m)\b2$`)
-	n.want("edge count note:1 like --in --linearizable", `(?m)\b0$`)
+	wantRefusal(beforeBackup)
+	wantRefusal(inGap)
+	wantRefusal(infos[1].RecoverableTo.UnixMicro() + 1)
+	const likes = "edge count note:1 like --in --linearizable"
+	restored := restoreNewNode(t, toTime(beforeGap))
+	restored.want("edge count user:1 follow --linearizable", `(?m)\b2$`)
+	restored.want(likes, `(?m)\b0$`)
 
-	// The restore has left another gap, and the history before it remains.
+	// The restored cluster continues in the location, and the history before it remains.
+	conn, addr = dialNode(t, restored.addr), restored.addr
 	archive()
-	n.want("edge add user:9 like note:1", "")
+	restored.want("edge add user:9 like note:1", "")
 	afterRestore, _ := archive()
-	n.want("backup prune --keep 2 "+location, `removed\s+1`)
-	restore(beforeGap, refused)
-	restore(afterGap, "restored")
-	n.want("edge count note:1 like --in --linearizable", `(?m)\b3$`)
-	restore(afterRestore, "restored")
-	n.want("edge count note:1 like --in --linearizable", `(?m)\b1$`)
+	n.want("backup prune --keep 1 "+location, `removed\s+1`)
+	wantRefusal(beforeGap)
+	restoreNewNode(t, toTime(afterGap)).want(likes, `(?m)\b3$`)
+	restoreNewNode(t, toTime(afterRestore)).want(likes, `(?m)\b1$`)
 	n.want("backup verify --quick "+location, "recoverable")
 }
 
@@ -499,9 +498,9 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 	if <-exited != 0 {
 		t.Error("the archiver failed when it was stopped")
 	}
-	restore := fmt.Sprintf("restore %s --yes --temp-dir %s --to-time %d", location, t.TempDir(), at)
-	n.want(restore, "restored")
-	if got := exportedHistory(t, conn); len(got) != edges || !maps.Equal(got, want) {
+	args := fmt.Sprint(location, " --to-time ", at)
+	restored := restoreNewNode(t, args)
+	if got := exportedHistory(t, dialNode(t, restored.addr)); len(got) != edges || !maps.Equal(got, want) {
 		t.Errorf("the %d restored edges differ from the %d original ones", len(got), len(want))
 	}
 
@@ -512,7 +511,7 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 	if err := os.Truncate(parts[0], 100); err != nil {
 		t.Fatal(err)
 	}
-	n.want(restore, "error:(?s).*nothing was changed.*checksum mismatch")
+	startEmptyNode(t, func(*node.Config) {}).want("restore "+args, "error:(?s).*checksum mismatch.*serves nothing")
 	n.want("backup verify --quick "+location, "error:.*is intact, but the changes after it.*checksum mismatch")
 }
 

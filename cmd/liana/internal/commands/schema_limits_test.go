@@ -44,10 +44,8 @@ func TestTightenedLimitsDoNotTrapData(t *testing.T) {
 	} {
 		original.want(command, "")
 	}
-	restored := startSchemaNode(t, func(*node.Config) {})
-	restored.want("restore --yes "+backup, "")
 
-	for _, n := range []*schemaNode{original, restored} {
+	for _, n := range []endpoint{original.endpoint, restoreNewNode(t, backup)} {
 		n.want("vertex hide user:1 --wait", "")
 		n.want("vertex unhide user:1 --wait", "")
 		for _, step := range [][2]string{
@@ -111,7 +109,8 @@ func TestDisallowedLabelDoesNotBlockRecoveryOfOtherEdges(t *testing.T) {
 
 func TestRestoreWithSmallestMessageLimit(t *testing.T) {
 	t.Parallel()
-	n := startSchemaNode(t, func(c *node.Config) { c.Limits.MaxMessageBytes = 64 << 10 })
+	limit := func(c *node.Config) { c.Limits.MaxMessageBytes = 64 << 10 }
+	n := startSchemaNode(t, limit)
 	var rows strings.Builder
 	for i := range 500 {
 		fmt.Fprintf(&rows, "1,%d,%s\n", i, strings.Repeat(rand.Text(), 35))
@@ -119,7 +118,8 @@ func TestRestoreWithSmallestMessageLimit(t *testing.T) {
 	n.runOn("like", "import edges --batch 50 --columns src,dst,prop:p "+writeTempFile(t, rows.String())).expect(t, 0)
 	backup := t.TempDir()
 	n.want("backup create "+backup, "")
-	n.want("edge delete user:1 like note:1", "yes")
-	n.want("restore --yes "+backup, "")
-	n.want("edge count user:1 like", `^500\n`)
+
+	restored := startEmptyNode(t, limit)
+	restored.restore(backup)
+	restored.want("edge count user:1 like", `^500\n`)
 }

@@ -229,15 +229,16 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	}
 
 	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
-	wantOutput(t, 0, "", "--addr", copied.Addr, "restore", backups, "--yes", "--overwrite-other-cluster")
-	copied.run("vertex unhide user:1000001 --wait")
+	restored := startLianad(t, "--await-init")
+	restored.restore(backups)
+	restored.run("vertex unhide user:1000001 --wait")
 	poll.Until(t, "the vertex jobs finish", func() bool {
-		return !strings.Contains(copied.run("vertex jobs"), "user:")
+		return !strings.Contains(restored.run("vertex jobs"), "user:")
 	})
 	for user, want := range []string{"200\n", "200\n", "0\n", "0\n"} {
-		if got := copied.run(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {
+		if got := restored.run(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {
 			t.Errorf("user %d has %q friends, want %q", base+1+user, got, want)
 		}
 	}
-	wantOutput(t, 0, "clean\n", "--addr", copied.Addr, "check")
+	wantOutput(t, 0, "clean\n", "--addr", restored.Addr, "check")
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 const clipSchema = `vertices:
@@ -26,9 +27,16 @@ edges:
 - {name: wrote, from: user, to: [note, clip]}
 `
 
-// schemaNode runs commands against an in-process node.
+// An endpoint runs commands against a node.
+type endpoint struct {
+	t    testing.TB
+	addr string
+}
+
+// schemaNode is an in-process node that has a cluster.
 type schemaNode struct {
 	*node.Node
+	endpoint
 	t   *testing.T
 	cfg node.Config
 }
@@ -43,10 +51,10 @@ func clipSchemaFile(t *testing.T, oldNew ...string) string {
 
 func startSchemaNode(t *testing.T, configure func(*node.Config)) *schemaNode {
 	n, cfg := startInProcess(t, configure)
-	return &schemaNode{n, t, cfg}
+	return &schemaNode{n, endpoint{t, n.Info().GRPCAddr}, t, cfg}
 }
 
-func startInProcess(t testing.TB, configure func(*node.Config)) (*node.Node, node.Config) {
+func inProcessConfig(t testing.TB, configure func(*node.Config)) node.Config {
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.LogLevel = t.TempDir(), "error"
@@ -55,6 +63,11 @@ func startInProcess(t testing.TB, configure func(*node.Config)) (*node.Node, nod
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
 	cfg.Host.Logger = node.NewLogger(cfg, t.Output())
 	configure(&cfg)
+	return cfg
+}
+
+func startInProcess(t testing.TB, configure func(*node.Config)) (*node.Node, node.Config) {
+	cfg := inProcessConfig(t, configure)
 	n, err := node.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -66,8 +79,64 @@ func startInProcess(t testing.TB, configure func(*node.Config)) (*node.Node, nod
 	return n, cfg
 }
 
-func (n *schemaNode) try(command, pattern string) (string, bool) {
-	r := liana(append([]string{"--addr", n.Info().GRPCAddr}, strings.Fields(command)...)...)
+// startEmptyNode starts an in-process node that waits for a cluster. A restore that fails leaves it usable.
+func startEmptyNode(t testing.TB, configure func(*node.Config)) endpoint {
+	t.Helper()
+	empty := make(chan node.Info, 1)
+	cfg := inProcessConfig(t, configure)
+	cfg.Cluster.AwaitInit = true
+	cfg.Host.OnEmpty = func(info node.Info) { empty <- info }
+
+	var n *node.Node
+	var err error
+	started := make(chan struct{})
+	go func() {
+		defer close(started)
+		n, err = node.Start(t.Context(), cfg)
+	}()
+	t.Cleanup(func() {
+		<-started
+		if err == nil {
+			_ = n.Close()
+		} else if !errors.Is(err, context.Canceled) {
+			t.Errorf("starting the node: %v", err)
+		}
+	})
+
+	select {
+	case info := <-empty:
+		return endpoint{t, info.GRPCAddr}
+	case <-started:
+		t.Fatal("the node did not wait for a cluster")
+		return endpoint{}
+	}
+}
+
+// restoreNewNode runs "liana restore" with the given arguments against a new in-process node.
+func restoreNewNode(t testing.TB, args string) endpoint {
+	t.Helper()
+	n := startEmptyNode(t, func(*node.Config) {})
+	n.restore(args)
+	return n
+}
+
+// restore runs "liana restore", which must succeed, and returns its output.
+func (n endpoint) restore(args string) string {
+	n.t.Helper()
+	return mustRun(n.t, strings.Fields("restore --addr "+n.addr+" "+args)...)
+}
+
+// createForRestore leaves an empty node as a restore does that fails before its upload.
+func (n endpoint) createForRestore() {
+	n.t.Helper()
+	admin := lianav1.NewAdminClient(dialNode(n.t, n.addr))
+	if _, err := admin.InitCluster(n.t.Context(), &lianav1.InitClusterRequest{ForRestore: true}); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (n endpoint) try(command, pattern string) (string, bool) {
+	r := liana(append([]string{"--addr", n.addr}, strings.Fields(command)...)...)
 	if r.code != 0 {
 		return r.stdout + r.stderr, strings.HasPrefix(pattern, "error:") &&
 			regexp.MustCompile(pattern).MatchString("error: "+r.stderr)
@@ -76,7 +145,7 @@ func (n *schemaNode) try(command, pattern string) (string, bool) {
 }
 
 // want checks the output of a command. A pattern that starts with "error:" expects a failure.
-func (n *schemaNode) want(command, pattern string) string {
+func (n endpoint) want(command, pattern string) string {
 	n.t.Helper()
 	out, ok := n.try(command, pattern)
 	if !ok {
@@ -85,7 +154,7 @@ func (n *schemaNode) want(command, pattern string) string {
 	return out
 }
 
-func (n *schemaNode) await(command, pattern string) {
+func (n endpoint) await(command, pattern string) {
 	n.t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if _, ok := n.try(command, pattern); ok {
@@ -164,12 +233,20 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	n.await("counter get user:9 total", `\b2\b`)
 	n.want("check --cluster", "clean")
 
-	n.want("restore --yes "+backup+both, "")
-	n.await("schema get", `version: 6\n`)
-	n.want("export edges", "^"+regexp.QuoteMeta(edges)+"$")
-	n.await("counter get user:9 total", `\b3\b`)
-	n.want("schema put "+clipSchemaFile(t), "unchanged")
-	n.want("check --cluster", "clean")
+	peer := freeport.Addr()
+	empty := startEmptyNode(t, func(c *node.Config) { c.PeerAddr = peer })
+	restored := startEmptyNode(t, func(c *node.Config) {
+		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, peer, node.RoleGateway
+	})
+	empty.createForRestore()
+	restored.await("auth list", "") // The gateway has joined.
+
+	restored.restore(backup + " --addr " + restored.addr + "," + empty.addr)
+	restored.await("schema get", `version: 2\n`)
+	restored.want("export edges", "^"+regexp.QuoteMeta(edges)+"$")
+	restored.await("counter get user:9 total", `\b3\b`)
+	restored.want("schema put "+clipSchemaFile(t), "unchanged")
+	restored.want("check --cluster", "clean")
 }
 
 func TestBackupDuringDropRestoresIntoOtherSchema(t *testing.T) {
@@ -186,8 +263,7 @@ func TestBackupDuringDropRestoresIntoOtherSchema(t *testing.T) {
 	backup := t.TempDir()
 	n.want("backup create "+backup, "")
 
-	other := startSchemaNode(t, func(*node.Config) {})
-	other.want("restore --yes "+backup, "")
+	other := restoreNewNode(t, backup)
 	other.want("export edges", `^src.*\n(.*note:1.*\n){2}$`)
 	other.await("vertex jobs", `^.*\n$`)
 	other.want("check --cluster", "clean")

@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv/freeport"
 	"github.com/lianadb/liana/server/testenv/mysqltest"
 )
@@ -38,6 +39,7 @@ edges:
 // syncCluster is a node with syncSchema, and a model of its likes of notes.
 type syncCluster struct {
 	*testing.T
+	node   *node.Node
 	addr   string
 	env    *cli.Env
 	rng    *rand.Rand
@@ -59,9 +61,14 @@ func startSyncCluster(t *testing.T) *syncCluster {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 
+	// Another node can take over the address.
+	n, cfg := startInProcess(t, func(c *node.Config) {
+		c.Schema, c.GRPCAddr = writeTempFile(t, syncSchema), freeport.Addr()
+	})
 	c := &syncCluster{
 		T:      t,
-		addr:   startWithSchema(t, syncSchema),
+		node:   n,
+		addr:   cfg.GRPCAddr,
 		rng:    rand.New(rand.NewPCG(seed, 0)),
 		likes:  map[syncLike]bool{},
 		hidden: map[string]bool{},
@@ -359,7 +366,10 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	saved := maps.Clone(c.likes)
 	c.change()
 	await("before a restore")
-	c.run("restore --yes --temp-dir " + c.TempDir() + " " + backup)
+	if err := c.node.Close(); err != nil {
+		c.Fatal(err)
+	}
+	startEmptyNode(c.T, func(cfg *node.Config) { cfg.GRPCAddr = c.addr }).restore(backup)
 	c.likes = saved
 	await("after a restore")
 

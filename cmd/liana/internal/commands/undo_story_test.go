@@ -464,9 +464,8 @@ func TestUndoAMistake(t *testing.T) {
 		node.Kill()
 	}
 	t.Setenv("LIANA_KEY_FILE", "")
-	replacement := startLianad(t)
-	replacement.WaitReady(t)
-	replacement.run("restore " + location + " --yes --temp-dir " + t.TempDir())
+	replacement := startLianad(t, "--await-init")
+	replacement.restore(location)
 	app.awaitModel(replacement)
 	replacement.retry("check")
 }

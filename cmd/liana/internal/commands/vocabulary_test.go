@@ -151,7 +151,7 @@ func TestHelpNamesOnlyExistingFlags(t *testing.T) {
 
 // confirmedCommands can destroy more than one edge or counter, so they ask on a terminal.
 var confirmedCommands = []string{
-	"backup prune", "cluster reset-clock", "edge clear", "restore", "schema put", "vertex delete",
+	"backup prune", "cluster reset-clock", "edge clear", "schema put", "vertex delete",
 	"import abort", "import counters", "import edges",
 	"undo clear", "undo deletes", "undo drop", "undo vertex",
 	"sync mysql",
@@ -177,6 +177,7 @@ var unconfirmedCommands = map[string][]string{
 		"cluster split", "demo", "sink resume",
 		"cluster switch", "vertex hide", "vertex unhide",
 	},
+	"refuses a cluster that exists": {"cluster init", "restore"},
 	"writes only files and services": {
 		"deploy init", "deploy install", "deploy issue", "deploy renew", "deploy update",
 	},
