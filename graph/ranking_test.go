@@ -92,8 +92,8 @@ func TestRankingChanges(t *testing.T) {
 	if !current.HasRanking(added) {
 		t.Error("a rename changed the ranking's key")
 	}
-	if restored := current.Restored(current); len(restored.Rankings()) != 1 || restored.HasRanking(added) {
-		t.Error("a restore must keep the ranking and change its key")
+	if !graph.RestorePlaceholder().Restored(current).HasRanking(added) {
+		t.Error("a restore has lost the ranking")
 	}
 	apply("~ change ranking hot: window 1d -> 1h", false, hot, "like", "love", "24h", "1h")
 	apply("- drop ranking hot", false, "", "like", "love")

@@ -50,20 +50,20 @@ func TestRevisionIsRejectedOnlyIfNamesChanged(t *testing.T) {
 }
 
 func TestRestoredSchemaHasBackupSettings(t *testing.T) {
-	current := schemaFile(t).ForCluster("a")
+	current := graph.RestorePlaceholder().ForCluster("a")
 	backup := schemaFile(t, "views", "views, min: 0", "liked_by", "fan, max_out_degree: 1", "follow", "block",
 		"sum: like, over: wrote", "sum: wrote, over: like").ForCluster("b")
 	restored := current.Restored(backup)
-	got := strings.Join(restored.DiffByName(current), "\n")
-	for _, want := range []string{
-		"~ change metric note.views: min unset -> 0", "~ change metric user.total: sum like -> wrote",
-		"~ change edge type like (to note): inverse liked_by -> fan",
-		"~ change edge type like (to clip): max_out_degree unset -> 1",
-		"+ add edge type block (to user)", "- drop edge type follow (to user)",
-	} {
-		if !strings.Contains(got, want) {
-			t.Errorf("the difference lacks %q:\n%s", want, got)
-		}
+	if restored.AwaitsRestore || restored.ClusterID() != "a" || restored.RestoredFrom != "b" {
+		t.Errorf("got %s, want a schema of cluster a that was restored from b", restored.Encode())
+	}
+
+	grown, err := graph.ParseSchema([]byte(restored.YAML() + "    - {name: later, from: user, to: user}\n"))
+	graphtest.Must(t, err)
+	later, err := restored.Successor(grown)
+	graphtest.Must(t, err)
+	if later.RestoredFrom != "b" {
+		t.Errorf("a change of the schema has lost its origin: %s", later.Encode())
 	}
 	if want := strings.Replace(backup.YAML(), "version: 1", "version: 2", 1); restored.YAML() != want {
 		t.Errorf("got\n%s\nwant\n%s", restored.YAML(), want)
@@ -77,7 +77,7 @@ type identityModel struct {
 	types  map[string]int
 }
 
-// The test adds, renames and drops types in two clusters, and restores their backups into each other.
+// The test adds, renames and drops types in two clusters, and replaces them with restored backups.
 // A grant must apply to its type until the type first leaves the schema, and never to anything else.
 func TestGrantsFollowTypes(t *testing.T) {
 	type grant struct {
@@ -117,7 +117,8 @@ func TestGrantsFollowTypes(t *testing.T) {
 			switch {
 			case rng.Intn(3) == 0:
 				b := backups[rng.Intn(len(backups))]
-				c.schema, c.types = c.schema.Restored(b.schema), maps.Clone(b.types)
+				c.schema, c.types = graph.RestorePlaceholder().Restored(b.schema), maps.Clone(b.types)
+				grants = slices.DeleteFunc(grants, func(g *grant) bool { return g.cluster == at }) // Keys are not restored.
 			case c.types[name] == 0:
 				created++
 				c.types[name] = created
@@ -145,6 +146,22 @@ func TestGrantsFollowTypes(t *testing.T) {
 					t.Fatalf("seed %d, step %d: a grant applies to %q, want %q", seed, step, got, want)
 				}
 			}
+		}
+	}
+}
+
+func TestDiffByNameIgnoresIDs(t *testing.T) {
+	file := schemaFile(t, "views", "views, min: 0", "liked_by", "fan, max_out_degree: 1", "follow", "block",
+		"sum: like, over: wrote", "sum: wrote, over: like")
+	got := strings.Join(file.DiffByName(schemaFile(t).ForCluster("a")), "\n")
+	for _, want := range []string{
+		"~ change metric note.views: min unset -> 0", "~ change metric user.total: sum like -> wrote",
+		"~ change edge type like (to note): inverse liked_by -> fan",
+		"~ change edge type like (to clip): max_out_degree unset -> 1",
+		"+ add edge type block (to user)", "- drop edge type follow (to user)",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the difference lacks %q:\n%s", want, got)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 func TestMethodTable(t *testing.T) {
 	want := methodTable{}
 	audited := strings.Fields(`Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex Graph/ClearEdges
-		Admin/PutSchema Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
+		Admin/InitCluster Admin/PutSchema Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
 		Cluster/RemoveNode Cluster/SetReplication Cluster/SwitchRegion Cluster/PromoteRegion Cluster/ResetClock
 		Uploads/BeginRestore Uploads/CommitUpload Uploads/AbortUpload`)
 	type access struct {
@@ -41,7 +41,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Backup, pb.MethodPolicy_OTHER}: `Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup
 			Backup/RecordBackup Backup/ReadChangeLogs`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
-			Admin/ExportVertices Admin/ListHiddenVertices
+			Admin/ExportVertices Admin/ListHiddenVertices Admin/InitCluster
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance Cluster/PromoteRegion
 			Cluster/SplitShard Cluster/SetReplication Cluster/SwitchRegion Cluster/ResetClock Activity/GetDiagnostics

@@ -17,7 +17,7 @@ func startOutbox(t *testing.T, host fakeHost, p graphtest.Transport, streams ...
 	sender := outbox.NewSender(p)
 	t.Cleanup(sender.Close)
 	r.Outbox = outbox.New(r.Views, sender)
-	r.Outbox.Start(0, streams)
+	r.Outbox.Start(streams)
 	t.Cleanup(r.Outbox.Stop)
 }
 
@@ -31,11 +31,11 @@ func TestCheckReportsStuckOutbox(t *testing.T) {
 				if recovers && time.Since(start) >= 5*time.Second {
 					return codec.DeliverResult{Cursor: 1}
 				}
-				return codec.DeliverResult{Rejected: "another epoch"}
+				return codec.DeliverResult{Rejected: "another schema"}
 			}, &codec.Stream{Remote: 1, Last: 1, Reach: 1})
 			r := mustCheck(t, host)
 			found := strings.Contains(strings.Join(r.Findings, "\n"),
-				"outbox to shard 1 has been stuck for 10s: delivery from shard 0 to 1 was rejected: another epoch")
+				"outbox to shard 1 has been stuck for 10s: delivery from shard 0 to 1 was rejected: another schema")
 			if found == recovers || (r.Faults == 0) != recovers {
 				t.Errorf("recovers %v: %d faults: %q", recovers, r.Faults, r.Findings)
 			}

@@ -57,8 +57,7 @@ func TestDictionarySurvivesSplitRestartAndRestore(t *testing.T) {
 		t.Fatal("the IDs changed after a split and a restart")
 	}
 
-	node = newStringNode(t)
-	commitRestore(node, stageRestore(node, a, 1<<20))
+	node = restoreLike(node, a, 1<<20)
 	if !slices.Equal(resolveUsers(t, node.Router().Dictionary(), false, texts...), ids) {
 		t.Error("the restored dictionary differs from the backup")
 	}

@@ -47,7 +47,7 @@ func TestIdleShardsExpireEdges(t *testing.T) {
 	if expired != likes {
 		t.Errorf("the change logs report %d expired edges, want %d", expired, likes)
 	}
-	commitRestore(node, stageRestore(node, verifiedArchive(t, saved), 1<<20))
+	node = restoreLike(node, verifiedArchive(t, saved), 1<<20)
 	node.SplitRandomShard(rand.New(rand.NewSource(1)), 4)
 	awaitExpiry()
 	if r := node.Check(); r.Faults > 0 {

@@ -41,7 +41,7 @@ func TestLikesReachManyOwnersInSteps(t *testing.T) {
 	node.Reopen()
 	poll.Until(t, "all authors have three likes", func() bool { return allHave(3) })
 
-	commitRestore(node, stageRestore(node, verifiedArchive(t, saved), 1<<20))
+	node = restoreLike(node, verifiedArchive(t, saved), 1<<20)
 	if !allHave(2) {
 		t.Error("some authors lack the two likes of the backup")
 	}

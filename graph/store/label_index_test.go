@@ -89,7 +89,7 @@ func TestLabelIndexSurvivesLoadRestartAndRestore(t *testing.T) {
 	verify("the writes")
 	node.Reopen()
 	verify("a restart")
-	commitRestore(node, stageRestore(node, verifiedArchive(t, takeBackup(node, 1)), 20<<10))
+	node = restoreLike(node, verifiedArchive(t, takeBackup(node, 1)), 20<<10)
 	verify("a restore")
 
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexUnhide} {

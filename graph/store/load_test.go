@@ -284,27 +284,22 @@ func TestResumeAbortsLoadThatOneShardHasLost(t *testing.T) {
 	l.writeAndVerify()
 }
 
-func TestAbortAndRestoreDiscardBulkLoad(t *testing.T) {
+func TestAbortDiscardsBulkLoad(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = time.Millisecond })
 	node.Add(node.EdgeType("favorite"), 1, 0, 1)
 	archive := verifiedArchive(t, takeBackup(node, 1))
-	for _, discard := range []func(graph.UploadID){
-		func(id graph.UploadID) { graphtest.Must(t, node.Store.Uploader.Abort(t.Context(), id)) },
-		func(graph.UploadID) {
-			commitRestore(node, stageRestore(node, archive, 1<<20))
-		},
-	} {
-		l := beginLoad(node)
-		l.ingest(l.parts)
-		discard(l.id)
-		wantLoadError(t, "commit", l.commit(), graph.ErrLoadRejected)
-		l.wait()
-		if got, want := dumpContent(t, node.State), dumpContent(t, archive.store); got != want {
-			t.Fatalf("got rows:\n%.2000s\nwant:\n%s", got, want)
-		}
-		node.Check()
+
+	aborted := beginLoad(node)
+	aborted.ingest(aborted.parts)
+	graphtest.Must(t, node.Store.Uploader.Abort(t.Context(), aborted.id))
+	wantLoadError(t, "commit", aborted.commit(), graph.ErrLoadRejected)
+	aborted.wait()
+	if got, want := dumpContent(t, node.State), dumpContent(t, archive.store); got != want {
+		t.Fatalf("got rows:\n%.2000s\nwant:\n%s", got, want)
 	}
+	node.Check()
+
 	// These writes make the shards build Bloom filters that lack the edges of the next load.
 	var ms []graph.Mutation
 	for i := range 30 * 6 {
@@ -321,9 +316,8 @@ func TestAbortAndRestoreDiscardBulkLoad(t *testing.T) {
 	l.writeAndVerify()
 }
 
-// A restore ingests the rows that follow its first 4 MiB in the same way as a bulk load.
-func TestLargeRestoreIngestsRows(t *testing.T) {
-	testscale.SkipRace(t, "only a restore of megabytes ingests its rows")
+func TestRestoreOfManyFullParts(t *testing.T) {
+	testscale.SkipRace(t, "the restore has megabytes")
 	t.Parallel()
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards, c.MaxStaleness = 1, time.Millisecond })
 	ms, props := make([]graph.Mutation, 2500), mustPropsOf(t, map[string]string{"p": strings.Repeat("x", 1000)})
@@ -334,7 +328,7 @@ func TestLargeRestoreIngestsRows(t *testing.T) {
 	}
 	node.Mutate(ms...)
 	archive := verifiedArchive(t, takeBackup(node, 1))
-	commitRestore(node, stageRestore(node, archive, 1<<20))
+	node = restoreLike(node, archive, 1<<20)
 	if dumpContent(t, node.State) != dumpContent(t, archive.store) {
 		t.Fatal("the restored rows differ from the backup")
 	}

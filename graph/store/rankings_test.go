@@ -274,7 +274,7 @@ func TestRankingsSeeUnloggedChanges(t *testing.T) {
 	setViews(2, 9, time.Now().Add(1200*time.Millisecond).UnixMicro())
 	setViews(3, 7, 0)
 	await("viewed", graph.RankedVertex{ID: 3, Count: 7})
-	commitRestore(n, stageRestore(n, a, 1<<20))
+	n = restoreLike(n, a, 1<<20)
 	await("liked")
 	await("viewed", graph.RankedVertex{ID: 1, Count: 5})
 }

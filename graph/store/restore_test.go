@@ -25,6 +25,25 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
+// newRestoreNode is like storetest.NewNode, but creates the shards for a restore.
+func newRestoreNode(t testing.TB, inMemory bool, configure func(*store.Config)) *storetest.Node {
+	t.Helper()
+	return storetest.NewNode(t, inMemory, func(c *store.Config) {
+		if configure != nil {
+			configure(c)
+		}
+		c.Schema = graph.RestorePlaceholder()
+	})
+}
+
+// restoreLike returns a new node with the settings of model, into which it has restored an archive.
+func restoreLike(model *storetest.Node, a *testArchive, partBytes int) *storetest.Node {
+	model.T.Helper()
+	node := newRestoreNode(model.T, model.InMemory, func(c *store.Config) { *c = model.Config })
+	commitRestore(node, stageRestore(node, a, partBytes))
+	return node
+}
+
 // restoredSchema returns the schema to install with a backup that has the given schema.
 func restoredSchema(node *storetest.Node, encoded []byte) []byte {
 	s, err := graph.DecodeSchema(encoded)
@@ -122,31 +141,29 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 	return node
 }
 
-// A backup is restored to a cluster with a different number of shards. The old state remains until
-// the commit, which replaces it completely.
-func TestRestoreReplacesAllShards(t *testing.T) {
+// A backup is restored to a cluster with a different number of shards, which serves nothing until the commit.
+func TestRestoreFillsAllShards(t *testing.T) {
 	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
-	node := storetest.NewNode(t, testscale.Race, func(c *store.Config) {
-		c.Shards = 3
-		c.MaxStaleness = 10 * time.Millisecond
-	})
+	node := newRestoreNode(t, testscale.Race, func(c *store.Config) { c.Shards = 3 })
 	like := node.EdgeType("like")
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 700; n++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 1 + n%40, Dst: 1 + n, Time: 5})
 	}
-	node.Mutate(ms...)
-	_, _, err := node.Store.Mutate(context.Background(),
-		[]graph.Mutation{{Op: graph.OpAdd, Type: like, Src: 1, Dst: 2, Time: 5}}, graph.WaitBoth)
-	graphtest.Must(t, err)
-	before := dumpContent(t, node.WrittenState())
 
 	id := stageRestore(node, a, 20<<10)
 	node.Reopen()
-	if dumpContent(t, node.WrittenState()) != before {
-		t.Fatal("the state changed before the restore was committed")
+
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	_, changesErr := node.Store.ChangeRows(t.Context(), graph.ChangesRequest{After: graph.ChangesNow})
+	_, readErr := storetest.HasEdges(ctx, node.Store, graph.ReadOptions{}, like, []uint64{1}, []uint64{7}, make([]bool, 1))
+	if readyErr := node.Store.Ready(); readErr == nil || changesErr == nil || readyErr == nil {
+		t.Fatalf("before the commit, a read returned %v, the change log %v and Ready %v; want errors",
+			readErr, changesErr, readyErr)
 	}
+
 	commitRestore(node, id)
 	if got, want := dumpContent(t, node.WrittenState()), dumpContent(t, a.store); got != want {
 		t.Fatalf("restored:\n%.3000s\nin the backup:\n%.3000s", got, want)
@@ -163,11 +180,11 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 		t.Fatalf("likes_received = %d, want at least 1400", got)
 	}
 	// A job that was running during the backup resumes after the restore.
-	_, err = storetest.VertexJob(context.Background(), node.Store,
+	_, err := storetest.VertexJob(context.Background(), node.Store,
 		graph.JobRequest{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: 7}})
 	graphtest.Must(t, err)
 	second := verifiedArchive(t, takeBackup(node, 2))
-	commitRestore(node, stageRestore(node, second, 1<<20))
+	node = restoreLike(node, second, 1<<20)
 	waitForJobs(node)
 	node.Check()
 }
@@ -190,7 +207,7 @@ func TestRestoreKeepsTombstonesAndClears(t *testing.T) {
 	graphtest.Must(t, err)
 	a := verifiedArchive(t, takeBackup(source, 1))
 
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 3 })
+	node := newRestoreNode(t, true, func(c *store.Config) { c.Shards = 3 })
 	commitRestore(node, stageRestore(node, a, 1<<20))
 	waitForJobs(node)
 	if node.Add(like, 1, 99, old) || node.Add(like, 2, 7, old) {
@@ -227,16 +244,14 @@ func waitForJobs(node *storetest.Node) {
 	})
 }
 
-// A restore cannot be committed until every shard has its rows, and aborting it changes nothing.
+// A restore cannot be committed until every shard has its rows, and aborting it leaves no rows.
 func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })
+	node := newRestoreNode(t, true, nil)
 	ctx := context.Background()
 	schema, position, err := a.Schema()
 	graphtest.Must(t, err)
-	like := node.EdgeType("like")
-	node.Add(like, 1, 2, 5)
 	before := dumpContent(t, node.WrittenState())
 	id, _ := beginRestore(node, position, schema)
 	graphtest.Must(t, node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Last: true}))
@@ -253,15 +268,15 @@ func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
 	}
 	graphtest.Must(t, node.Store.Uploader.Abort(ctx, id))
 	id = stageRestore(node, a, 1<<20)
-	// One shard aborts while the first shard commits. All shards must keep their old state.
+	// One shard aborts while the first shard commits. All shards must delete their rows.
 	node.Store.Uploader.Step(t, 3, codec.UploadOpAbort, id)
 	node.Store.Uploader.Step(t, 0, codec.UploadOpPrepare, id)
 	waitForRestore(node, id, graph.UploadAborted)
-	node.Add(like, 1, 3, 5)
-	node.Delete(like, 1, 3)
-	if dumpContent(t, node.WrittenState()) != before {
-		t.Fatal("an aborted restore changed the state")
+	if dumpContent(t, node.WrittenState()) != before || node.Store.Ready() == nil {
+		t.Fatal("an aborted restore left rows behind or opened the shards")
 	}
+
+	commitRestore(node, stageRestore(node, a, 1<<20))
 	node.Check()
 }
 
@@ -348,9 +363,7 @@ func (s *backupFiles) read(name string) (out []savedShard, err error) {
 func TestBackupRestoreRoundTrip(t *testing.T) {
 	t.Parallel()
 	rounds := testscale.RaiseForLong(3, 50)
-	fast := func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond }
-	from, to := storetest.NewNode(t, testscale.Race, fast), storetest.NewNode(t, testscale.Race,
-		func(c *store.Config) { fast(c); c.Shards = 3 })
+	from := storetest.NewNode(t, testscale.Race, nil)
 	r, written := rand.New(rand.NewSource(1)), 0
 	files := newBackupFiles(t, r)
 	for round := range rounds {
@@ -377,6 +390,7 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 		graphtest.Must(t, err)
 		id := uint64(round + 1)
 		a := verifiedArchive(t, files.roundTrip(id, takeBackup(from, id)))
+		to := newRestoreNode(t, testscale.Race, func(c *store.Config) { c.Shards = 3 })
 		commitRestore(to, stageRestore(to, a, 200<<10))
 		if got, want := dumpContent(t, to.WrittenState()), dumpContent(t, from.WrittenState()); got != want {
 			t.Fatalf("backup %d: the restored state differs (dump of %d bytes, want %d)", round, len(got), len(want))
@@ -384,30 +398,25 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 		if (round+1)%25 == 0 {
 			t.Logf("%d backups; the last one after %d mutations", round+1, written)
 		}
+		if round == rounds-1 {
+			to.Check()
+		}
+		to.Close()
 	}
-	to.Check()
 }
 
-// A restart at any point of a restore leaves either the old state or the new one.
-func TestInterruptedRestoreIsAtomic(t *testing.T) {
+// A restart at any point of the commit lets the restore finish.
+func TestInterruptedRestoreFinishes(t *testing.T) {
 	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
 	want := dumpContent(t, a.store)
 	seeds := testscale.RaiseForLong[int64](1, 40)
 	for seed := range seeds {
 		r := rand.New(rand.NewSource(seed))
-		node := storetest.NewNode(t, testscale.Race, func(c *store.Config) {
-			c.Shards = 5
-			c.MaxStaleness = 10 * time.Millisecond
-		})
-		node.Add(node.EdgeType("like"), 1, 2, 5)
-		before := dumpContent(t, node.WrittenState())
+		node := newRestoreNode(t, testscale.Race, func(c *store.Config) { c.Shards = 5 })
 		id := stageRestore(node, a, 50<<10)
 		if seed == 0 {
 			node.Reopen()
-			if dumpContent(t, node.WrittenState()) != before {
-				t.Fatal("an uncommitted restore changed the state")
-			}
 		}
 		var commit sync.WaitGroup
 		uploader := node.Store.Uploader
@@ -430,11 +439,15 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 	}
 }
 
+func emptyArchive(t *testing.T) *testArchive {
+	return verifiedArchive(t, takeBackup(storetest.NewNode(t, true, nil), 1))
+}
+
 // A previous leader of the first shard prepares other shards, before and after its successor has
-// aborted the restore. Those shards must not stay closed.
-func TestAbortReopensShardThatClosedLate(t *testing.T) {
-	node := storetest.NewNode(t, true, nil)
-	id, u := stageRestore(node, verifiedArchive(t, takeBackup(node, 1)), 1<<20), node.Store.Uploader
+// aborted the restore. Those shards must not stay prepared, because they would reject the next restore.
+func TestAbortReachesShardThatWasPreparedLate(t *testing.T) {
+	node := newRestoreNode(t, true, nil)
+	id, u := stageRestore(node, emptyArchive(t), 1<<20), node.Store.Uploader
 	u.Step(t, 1, codec.UploadOpAbort, id)
 	u.Step(t, 2, codec.UploadOpPrepare, id)
 	u.Step(t, 0, codec.UploadOpPrepare, id)
@@ -447,9 +460,10 @@ func TestAbortReopensShardThatClosedLate(t *testing.T) {
 // A commit and an abort that race must report the same outcome as all shards.
 func TestCommitRacingWithAbortHasOneOutcome(t *testing.T) {
 	t.Parallel()
-	node := storetest.NewNode(t, false, func(c *store.Config) { c.MaxStaleness = time.Millisecond })
-	a, u := verifiedArchive(t, takeBackup(node, 1)), node.Store.Uploader
+	a := emptyArchive(t)
 	for round := range 8 {
+		node := newRestoreNode(t, true, nil)
+		u := node.Store.Uploader
 		id := stageRestore(node, a, 1<<20)
 		committed := make(chan error)
 		go func() { committed <- u.Commit(t.Context(), id, 0) }()
@@ -468,27 +482,28 @@ func TestCommitRacingWithAbortHasOneOutcome(t *testing.T) {
 	}
 }
 
-// A client may repeat its commit or abort after another restore has begun.
-func TestOutcomeOfRestoreOutlastsNextBegin(t *testing.T) {
+// A client may repeat its commit or abort after the restore has ended, or after another has replaced it.
+func TestOutcomeOfRestoreIsFinal(t *testing.T) {
 	t.Parallel()
-	node := storetest.NewNode(t, false, func(c *store.Config) { c.MaxStaleness = time.Millisecond })
-	a, u := verifiedArchive(t, takeBackup(node, 1)), node.Store.Uploader
+	node := newRestoreNode(t, true, nil)
+	a, u := emptyArchive(t), node.Store.Uploader
 	replaced, committed := stageRestore(node, a, 1<<20), stageRestore(node, a, 1<<20)
 	commitRestore(node, committed)
-	next := stageRestore(node, a, 1<<20)
+
+	_, err := u.BeginRestore(t.Context(), 1, restoredSchema(node, graph.DefaultSchema().Encode()))
+	wantLoadError(t, "another restore", err, graph.ErrRestore)
 	graphtest.Must(t, u.Commit(t.Context(), committed, 0))
 	wantLoadError(t, "abort of the committed restore", u.Abort(t.Context(), committed), graph.ErrRestore)
 	wantLoadError(t, "commit of the replaced restore", u.Commit(t.Context(), replaced, 0), graph.ErrRestore)
-	commitRestore(node, next)
 }
 
 func TestRestoreRespectsDiskReserve(t *testing.T) {
 	t.Parallel()
-	node := storetest.NewNode(t, false, func(c *store.Config) {
+	node := newRestoreNode(t, false, func(c *store.Config) {
 		c.Admit = func(bool) error { return graph.ErrDiskFull }
 	})
 	ctx := context.Background()
-	id, _ := beginRestore(node, 1, node.Store.Meta().Schema().Encode())
+	id, _ := beginRestore(node, 1, graph.DefaultSchema().Encode())
 	short, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if err := node.Store.Uploader.Stage(short, id, graph.UploadPart{Last: true}); !errors.Is(err, graph.ErrDiskFull) {
@@ -515,11 +530,11 @@ func TestInterruptedRetryReportsTheOriginalError(t *testing.T) {
 	}
 }
 
-// A corrupt list must be rejected during staging. During the switch, it would stop every replica.
+// A corrupt list must be rejected, because counting its edges would stop every replica.
 func TestRestoreRejectsCorruptList(t *testing.T) {
-	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
+	node := newRestoreNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()
-	id, _ := beginRestore(node, 1, node.Store.Meta().Schema().Encode())
+	id, _ := beginRestore(node, 1, graph.DefaultSchema().Encode())
 	var b backup.Builder
 	b.Add(codec.AppendHeadKey(nil, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}),
 		[]byte("no page"))

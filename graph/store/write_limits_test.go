@@ -130,11 +130,7 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 				})
 			}
 			backup := verifiedArchive(t, takeBackup(node, 1))
-			node = storetest.NewNode(t, true, func(c *store.Config) {
-				c.Schema = schema
-				c.Shards = 3
-				c.MaxStaleness = 10 * time.Millisecond
-			})
+			node = newRestoreNode(t, true, func(c *store.Config) { c.Shards = 3 })
 			commitRestore(node, stageRestore(node, backup, 20<<10))
 			history = nil // Backups keep quotas, but not request IDs.
 		},

@@ -24,7 +24,7 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 		after := graph.InitialOwners(5)
 		s.Replicas.Get(0).Views.SetRoutes(after)
 		o := s.Replicas.Get(0).Outbox
-		o.Start(0, nil)
+		o.Start(nil)
 		w := &pendingWrite{writer: s.Writer, schema: s.meta.Schema(), results: make([]graph.MutationResult, 2)}
 		def, _ := w.schema.EdgeTypeByID(1)
 		for parent, child := range map[uint32]uint32{1: 3, 2: 4} {

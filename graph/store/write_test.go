@@ -61,7 +61,7 @@ func TestNewSenderKnowsItsBacklog(t *testing.T) {
 	for what, do := range map[string]func(){
 		"a new leader": func() {
 			m.Outbox.Stop()
-			m.Outbox.Start(0, []*codec.Stream{streams[1]})
+			m.Outbox.Start([]*codec.Stream{streams[1]})
 		},
 		"a rerouted stream": func() { m.Outbox.Reroute(streams[1], m.Views.Routes().Version) },
 	} {

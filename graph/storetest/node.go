@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
@@ -163,10 +164,16 @@ func (n *Node) storeDir() string {
 	return n.Dir
 }
 
-// WaitReady waits until all replicas serve requests.
+// WaitReady waits until all replicas serve requests, or accept the restore for which they were created.
 func (n *Node) WaitReady() {
 	n.T.Helper()
-	poll.UntilSuccess(n.T, "the store is ready", n.Store.Ready)
+	poll.UntilSuccess(n.T, "the store is ready", func() error {
+		isStarting := func(r *replica.Replica) bool { return !r.Views.IsLeader() || r.Views.Peek().Schema == nil }
+		if n.Store.Meta().Schema().AwaitsRestore && !slices.ContainsFunc(n.Store.Replicas.All(), isStarting) {
+			return nil
+		}
+		return n.Store.Ready()
+	})
 }
 
 // Close closes the node if it is open. The data is kept.

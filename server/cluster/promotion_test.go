@@ -84,7 +84,6 @@ func TestGoldenPromotion(t *testing.T) {
 		LogMaps:   [][]byte{[]byte("next")},
 		Shards:    []shard.StoredReplica{{Replica: "n-1", Members: []shard.Member{{Replica: "n-1", Node: "n"}}}},
 		Heads:     map[uint32]replica.Head{0: {Position: 7}},
-		Restores:  map[uint32]replica.RestoreForecast{0: {Committed: 1}},
 	}
 	s.FirstSlots = map[uint32]graph.Slot{1: 2048}
 	s.Epoch = epoch.Epoch{Number: 1, ID: 7}

@@ -3,11 +3,8 @@ package cluster
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
@@ -128,43 +125,5 @@ func TestDeletedMemberDoesNotCountForTheQuorum(t *testing.T) {
 	survivors[2].Map = m.Encode()
 	if !isRecovered() {
 		t.Error("the shard is not recovered")
-	}
-}
-
-func TestRecoveryRefusesShardThatMissedRestore(t *testing.T) {
-	type forecast = replica.RestoreForecast
-	done, finishing, staged := forecast{Committed: 1}, forecast{Committed: 1, Finishing: true}, forecast{Staged: true}
-	for name, test := range map[string]struct {
-		others, shard2 forecast
-		inMap          bool
-		refused        string
-	}{
-		"no restore":             {},
-		"all have it":            {others: done, shard2: done, inMap: true},
-		"missed":                 {others: done, refused: "shard 2"},
-		"only the map has it":    {inMap: true, refused: "shard 0"},
-		"missed the commit":      {others: done, shard2: staged, refused: "shard 2"},
-		"will get the commit":    {others: finishing, shard2: staged},
-		"cannot follow a commit": {others: finishing, refused: "shard 2"},
-	} {
-		m := testMap(t, 5)
-		if test.inMap {
-			m.Schema = graph.DefaultSchema().Restored(graph.DefaultSchema()).Encode()
-		}
-		survivors := survivorsOf(m, []string{"n02", "n04"}, sameLogs)
-		for i := range survivors {
-			survivors[i].Restores = map[uint32]forecast{
-				0: test.others, 1: test.others, 2: test.shard2, 3: test.others, 4: test.others,
-			}
-		}
-
-		_, err := planRecovery(survivors)
-		ok := err == nil
-		if test.refused != "" {
-			ok = errors.Is(err, ErrUnrecoverable) && strings.Contains(err.Error(), test.refused+" has missed")
-		}
-		if !ok {
-			t.Errorf("%s: got %v, want the refusal of %q", name, err, test.refused)
-		}
 	}
 }

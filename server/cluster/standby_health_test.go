@@ -86,10 +86,6 @@ func TestStandbyReadinessAndLag(t *testing.T) {
 		"a split was missed": {
 			both(1, func(r *peerv1.Replica) { r.Shard = 9 }), "unknown", "no node that responds has a copy of shard 1",
 		},
-		"a restore was missed": {
-			func(r nodeReports) { r["x"].Replicas[0].Restores = 1 },
-			"2s", "it has not applied the last restore to shard 1",
-		},
 		"one disk is full": {func(r nodeReports) { r["x"].DiskLow = true }, "2s", ""},
 		"all disks are full": {
 			func(r nodeReports) { r["x"].DiskLow, r["y"].DiskLow = true, true },
@@ -107,7 +103,7 @@ func TestStandbyReadinessAndLag(t *testing.T) {
 		test.change(reports)
 		tracker.observe(mp, reports, now)
 
-		s := tracker.describe(mp, reports, 0, now)[0]
+		s := tracker.describe(mp, reports, now)[0]
 		lag := "unknown"
 		if s.LagKnown {
 			lag = fmt.Sprint(s.Lag)

@@ -88,10 +88,7 @@ func TestLargeShardIsSplitAfterUploadsAndBackups(t *testing.T) {
 	backup := checked(backups.BeginBackup(ctx, &pb.BeginBackupRequest{}))(t)
 	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: load.GetUpload()}))(t)
 	n.await(1, "waiting for a backup")
-	restore := checked(uploads.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: load.GetSchema()}))(t)
 	checked(backups.KeepBackup(ctx, &pb.KeepBackupRequest{Backup: backup.GetBackup(), Done: true}))(t)
-	n.await(1, "waiting for a restore")
-	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: restore.GetUpload()}))(t)
 	n.await(2, "began to split shard 1 off shard 0 at slot 2048 because its")
 }
 

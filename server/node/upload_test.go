@@ -55,8 +55,7 @@ func TestUploadsRejectInvalidInput(t *testing.T) {
 			invalid, "upload.id",
 		},
 		{
-			errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: id, SlotBytes: []uint64{1}})), invalid,
-			"slot_bytes",
+			errorOf(c.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: load.GetSchema()})), rejected, "in use",
 		},
 		{errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: id})), rejected, "does not have all parts"},
 		{errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: unknown})), rejected, "does not have all parts"},

@@ -23,6 +23,12 @@ func NewMachine(t testing.TB, id, n uint32) *state.Machine {
 // OpenInitialized opens shard id of an n-shard cluster on store, and initializes it if it is new.
 func OpenInitialized(t testing.TB, store kv.Store, id, n uint32) *state.Machine {
 	t.Helper()
+	return OpenWithSchema(t, store, id, n, graph.DefaultSchema())
+}
+
+// OpenWithSchema is like OpenInitialized, but a new shard gets the given schema.
+func OpenWithSchema(t testing.TB, store kv.Store, id, n uint32, schema *graph.Schema) *state.Machine {
+	t.Helper()
 	m, err := state.Open(state.Config{
 		ID:    id,
 		Store: store,
@@ -30,7 +36,7 @@ func OpenInitialized(t testing.TB, store kv.Store, id, n uint32) *state.Machine 
 	}, pagecache.New(1<<20))
 	Must(t, err)
 	if m.Views().Peek().Schema == nil {
-		_, err = ApplyCommands(m, 0, codec.EncodeInit(graph.DefaultSchema(), int(n)))
+		_, err = ApplyCommands(m, 0, codec.EncodeInit(schema, int(n)))
 		Must(t, err)
 		Commit(t, m)
 	}

@@ -19,7 +19,7 @@ func newTestStream() (*Outbox, testStream) {
 	sender := NewSender(nil)
 	sender.Close()
 	o := New(&view.Publisher{}, sender)
-	o.Start(0, nil)
+	o.Start(nil)
 	return o, testStream{o.ensureStream(&codec.Stream{Remote: 1})}
 }
 

@@ -41,13 +41,17 @@ type testCluster struct {
 }
 
 func newTestCluster(t *testing.T, numShards int) *testCluster {
+	return newTestClusterWithSchema(t, numShards, graph.DefaultSchema())
+}
+
+func newTestClusterWithSchema(t *testing.T, numShards int, schema *graph.Schema) *testCluster {
 	s := &testCluster{
 		t: t, store: kvtest.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{},
 		acked: map[[2]uint32]graph.Position{}, model: graphtest.Model{}, withoutWrites: map[int64]bool{},
 		onMismatch: func(err error) { t.Error(err) },
 	}
 	for i := range numShards {
-		s.machines[uint32(i)] = graphtest.OpenInitialized(t, s.store, uint32(i), uint32(numShards))
+		s.machines[uint32(i)] = graphtest.OpenWithSchema(t, s.store, uint32(i), uint32(numShards), schema)
 	}
 	t.Cleanup(func() {
 		for _, m := range s.machines {
@@ -155,7 +159,7 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 	acked := s.acked[[2]uint32{from, to}]
 	rows := graphtest.OutboxAfter(s.t, m, to, acked)
 	d := &codec.Delivery{
-		From: from, Epoch: m.Epoch(), After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows,
+		From: from, After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows,
 		FeatureLevel: m.Applied().FeatureLevel,
 	}
 	if len(rows) > n {
@@ -188,8 +192,8 @@ func (s *testCluster) deliver(to uint32, d *codec.Delivery, updateSender bool) c
 }
 
 // trimCommand acknowledges one stream up to pos. It spills the other streams' rows up to there.
-func trimCommand(epoch codec.Epoch, to uint32, pos graph.Position) []byte {
-	return codec.Trim{Epoch: epoch, UpTo: pos, Acked: []codec.StreamPosition{{Shard: to, Position: pos}}}.Encode()
+func trimCommand(to uint32, pos graph.Position) []byte {
+	return codec.Trim{UpTo: pos, Acked: []codec.StreamPosition{{Shard: to, Position: pos}}}.Encode()
 }
 
 // owners returns the newest shard descriptors that any machine knows.

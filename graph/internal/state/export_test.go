@@ -11,10 +11,7 @@ import (
 // Most tests are in package state_test, because they verify the store with packages that import
 // this one. These accessors expose the applied state to them, including unwritten changes.
 
-const (
-	MaxUnwrittenChanges = maxUnwrittenChanges
-	MaxSwitchBytes      = maxSwitchBytes
-)
+const MaxUnwrittenChanges = maxUnwrittenChanges
 
 func (m *Machine) Applied() *view.View                          { return m.newView() }
 func (m *Machine) Config() *Config                              { return &m.cfg }
@@ -26,7 +23,6 @@ func (m *Machine) Stream(remote uint32) *codec.Stream           { return &m.stre
 func (m *Machine) Streams() []*codec.Stream                     { return m.streams.states() }
 func (m *Machine) Marks() map[graph.Vertex]codec.Mark           { return m.marks.byVertex }
 func (m *Machine) VertexState(v graph.Vertex) graph.VertexState { return m.marks.state(v) }
-func (m *Machine) Epoch() codec.Epoch                           { return m.restore.epoch() }
 func (m *Machine) RestorePhase() graph.UploadPhase              { return m.restore.Phase }
 func (m *Machine) RestoreRow() []byte                           { return m.restore.Encode() }
 func (m *Machine) ApplyCommand(cmd []byte) (any, error)         { return m.applyCommand(cmd) }

@@ -42,20 +42,14 @@ func (s *testCluster) wantLevel(after string, want uint32) {
 // restoreAtLevel restores an empty backup into shard 0.
 func (s *testCluster) restoreAtLevel(level uint32) {
 	s.t.Helper()
-	for _, op := range []codec.UploadOp{
-		codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease,
-	} {
-		cmd := codec.UploadCommand{
-			Op: op, UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(nil), FeatureLevel: level,
-		}
-		if reason := s.applyRestore(0, cmd); reason != "" {
-			s.t.Fatal(reason)
-		}
+	cmd := codec.UploadCommand{
+		UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(nil), FeatureLevel: level,
 	}
+	s.runRestore(cmd, restoreSteps...)
 }
 
 func TestFeatureLevelNeverFalls(t *testing.T) {
-	s := newTestCluster(t, 1)
+	s := newRestoreCluster(t, 1)
 	s.upgrade()
 	s.wantLevel("an upgrade of the binary", graph.FirstFeatureLevel)
 	s.apply(s.machines[0], true, codec.EncodeRaiseLevel(nextLevel))
@@ -86,7 +80,7 @@ func TestFeatureLevelArrivesWithRows(t *testing.T) {
 	s.drain()
 	s.wantLevel("a delivery", nextLevel)
 
-	s = newTestCluster(t, 1)
+	s = newRestoreCluster(t, 1)
 	s.upgrade()
 	s.restoreAtLevel(nextLevel)
 	s.wantLevel("the restore of a newer backup", nextLevel)

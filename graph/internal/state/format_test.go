@@ -95,10 +95,10 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd increment with receipt", graphtest.EditCommand("", clap))
 	line("key receipt", codec.ReceiptRef(&graph.CounterRef{Vertex: user, Metric: 2}, "r").Row)
 	line("key receipt of free-form counter", codec.ReceiptRef(&clap.Counter, "r").Row)
-	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, FeatureLevel: 5, Rows: [][]byte{{1, 2}, {3}}}
+	d := codec.Delivery{From: 1, After: 3, SchemaVersion: 4, FeatureLevel: 5, Rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{
-		From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4,
+		From: 1, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4,
 		Rows: [][]byte{{1, 2}},
 	}
 	line("cmd deliver after split", d.Encode())
@@ -109,7 +109,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("stream out", codec.EncodeStreams(&codec.Stream{
 		Remote: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5},
 	}))
-	line("cmd trim", trimCommand(2, 1, 3))
+	line("cmd trim", trimCommand(1, 3))
 	inc := sampleIncrements()
 	line("cmd increment", inc)
 	line("cmd set", graphtest.EditCommand("r", graph.CounterEdit{
@@ -189,7 +189,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("retained with hold", log.Encode())
 	line("cmd retain with hold", codec.SetRetention{Bounds: log.Bounds, Hold: log.Hold}.Encode())
 	line("meta", codec.Meta{Position: 2, ChangeFloor: 3, ChangeBytes: 70, KeptFloor: 1}.Encode())
-	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
+	line("cmd skip", codec.Skip{From: 1, Cursor: 3, To: 400}.Encode())
 	line("cmd repair inverse", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
 	line("cmd adjust", sampleAdjustment().Encode())
 	line("cmd intern", codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "alice", Hash: 300}}, []int{0}))
@@ -276,12 +276,10 @@ func sampleUploadCommand() codec.UploadCommand {
 func sampleUploadState() codec.UploadState {
 	return codec.UploadState{
 		Upload: graph.Upload{
-			UploadID: restoreID(2), Phase: graph.UploadCommitting, Active: true, Types: []graph.EdgeType{3, 4},
+			UploadID: restoreID(2), Phase: graph.UploadPrepared, Active: true, Types: []graph.EdgeType{3, 4},
 			Source: 5, Time: 6, Parts: 7, Digest: 8, LastCommitted: 9, NextDiscard: []byte("d"),
 		},
-		Restore: codec.RestoreProgress{
-			Epoch: 10, Position: 11, Schema: []byte("s"), LastKey: []byte("k"), LastActive: 12,
-		},
+		Schema: []byte("s"),
 		Load: codec.LoadProgress{
 			FencePosition: 13, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}},
 		},

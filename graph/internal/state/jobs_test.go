@@ -145,7 +145,7 @@ func (s *jobCluster) stepJob(m *state.Machine, n int, edges uint64, commit bool)
 	cmds := [][]byte{codec.EncodeJobEnds(codec.JobEnd{Vertex: j.Vertex, Job: j.Job})}
 	for k, acked := range s.acked {
 		if k[0] == m.Config().ID {
-			cmds = append([][]byte{trimCommand(0, k[1], acked)}, cmds...)
+			cmds = append([][]byte{trimCommand(k[1], acked)}, cmds...)
 		}
 	}
 	s.apply(m, commit, cmds...)

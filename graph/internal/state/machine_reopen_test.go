@@ -63,15 +63,21 @@ type reopenTest struct {
 	t                 *testing.T
 	rng               *rand.Rand
 	running, reopened *testCluster
-	restores          uint64
-	restoring         bool
+	seed              int64
+	applied           map[byte]bool // the kinds of commands
 }
 
 func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest {
-	r := &reopenTest{t: t, rng: rand.New(rand.NewSource(seed))}
-	r.running, r.reopened = newJobCluster(t, 2).testCluster, newJobCluster(t, 2).testCluster
+	r := &reopenTest{t: t, rng: rand.New(rand.NewSource(seed)), seed: seed, applied: applied}
+	r.use(newJobCluster(t, 2).testCluster, newJobCluster(t, 2).testCluster)
+	return r
+}
+
+// use continues the test with two equal sets of machines.
+func (r *reopenTest) use(running, reopened *testCluster) {
+	r.running, r.reopened = running, reopened
 	for _, s := range []*testCluster{r.running, r.reopened} {
-		s.smallPages = seed%2 == 0
+		s.smallPages = r.seed%2 == 0
 		s.onMismatch = nil // Random repair commands clear inverse lists.
 		for _, m := range s.machines {
 			m.Config().OnMismatch = nil
@@ -80,11 +86,10 @@ func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest 
 	}
 	r.running.onApply = func(id uint32, e kv.LogEntry, want []any) {
 		for _, cmd := range e.Commands {
-			applied[cmd[0]] = true
+			r.applied[cmd[0]] = true
 		}
 		r.replay(id, e, want)
 	}
-	return r
 }
 
 // replay applies an entry to the second set of machines, reopens the machine and compares it.
@@ -197,11 +202,11 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 	case 4:
 		return []byte{codec.CmdExpire}
 	case 5:
-		return trimCommand(m.Epoch(), remote, s.acked[[2]uint32{m.Config().ID, remote}])
+		return trimCommand(remote, s.acked[[2]uint32{m.Config().ID, remote}])
 	case 6:
 		return codec.EncodeSetOwners(s.machines[remote].Applied().Owners)
 	case 7:
-		if !r.restoring && len(s.machines) < 5 && rng.Intn(3) == 0 {
+		if len(s.machines) < 5 && rng.Intn(3) == 0 {
 			return codec.Split{
 				Child: uint32(len(s.machines)), At: (m.Applied().Descriptor.First + m.Applied().Descriptor.Last) / 2,
 			}.Encode()
@@ -265,7 +270,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		return codec.StageChange{Incident: r.Incident, From: r.Stage, To: codec.RepairStage(rng.Intn(4))}.Encode()
 	case 21:
 		if remote != m.Config().ID {
-			return codec.Skip{From: remote, Epoch: m.Epoch(), To: 1}.Encode()
+			return codec.Skip{From: remote, To: 1}.Encode()
 		}
 	case 27:
 		id := graph.StringID{Type: stringVertexType, Text: fmt.Sprint(rng.Intn(9)), Hash: uint64(rng.Intn(2)) << 63}
@@ -364,14 +369,13 @@ func (r *reopenTest) dropTypes() {
 	}
 }
 
-// grow returns grownSchema as a successor of current. It returns current if that has already grown,
-// or if a change would abort a restore.
+// grow returns grownSchema as a successor of current. It returns current if that has already grown.
 func (r *reopenTest) grow(current *graph.Schema) *graph.Schema {
-	if r.restoring || current.HasVertexType(stringVertexType) || current.VertexTypeDropped(stringVertexType) {
+	if current.HasVertexType(stringVertexType) || current.VertexTypeDropped(stringVertexType) {
 		return current
 	}
 	s := grownSchema(r.t)
-	s.Version, s.Restores = current.Version+2, current.Restores
+	s.Version = current.Version + 2
 	return s
 }
 
@@ -388,41 +392,48 @@ func grownSchema(t *testing.T) *graph.Schema {
 	return s
 }
 
-// backupAndRestore restores the current data rows, with other commands between the phases. One
-// restore in four is canceled.
+// backupAndRestore continues the test in new clusters that get the current data rows, with other commands between
+// the phases. One restore in four follows another that was aborted, and one follows another that was abandoned.
 func (r *reopenTest) backupAndRestore() {
-	s := r.running
-	s.drain()
+	old := r.running
+	old.drain()
 	r.compareStores()
-	rows, position := map[uint32][]byte{}, graph.Position(0)
-	for id, m := range s.machines {
-		rows[id], position = restorableRows(r.t, s.store, m.Applied().Descriptor), max(position, m.Applied().Position)
-	}
-	current := s.machines[0].Applied().Schema
-	schema := current.Restored(current).Encode()
-	phases := []codec.UploadOp{
-		codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease,
-	}
-	if r.rng.Intn(4) == 0 {
-		phases = []codec.UploadOp{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpAbort}
-	}
-	r.restores++
-	r.restoring = true
-	for _, op := range phases {
-		for _, id := range s.ids() {
-			c := codec.UploadCommand{
-				Op: op, UploadID: restoreID(r.restores), Position: position, Schema: schema, Part: lastPart(rows[id]),
-			}
-			if rejected := s.applyRestore(id, c); rejected != "" {
-				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, rejected)
-			}
+
+	var position graph.Position
+	var schema *graph.Schema
+	for _, id := range old.ids() {
+		v := old.machines[id].Applied()
+		position = max(position, v.Position)
+		if schema == nil || v.Schema.Version > schema.Version {
+			schema = v.Schema
 		}
-		if op == codec.UploadOpCommit {
-			clear(s.acked)
-		}
-		r.runSteps(3)
 	}
-	r.restoring = false
+
+	r.use(newRestoreCluster(r.t, 2), newRestoreCluster(r.t, 2))
+	s := r.running
+	s.clockOffset = old.clockOffset + int64(old.index)
+
+	attempts := [][]codec.UploadOp{restoreSteps}
+	switch r.rng.Intn(4) {
+	case 0:
+		attempts = [][]codec.UploadOp{{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpAbort}, restoreSteps}
+	case 1:
+		attempts = [][]codec.UploadOp{{codec.UploadOpBegin, codec.UploadOpStage}, restoreSteps}
+	}
+
+	c := codec.UploadCommand{Position: position, Schema: graph.RestorePlaceholder().Restored(schema).Encode()}
+	for i, ops := range attempts {
+		c.UploadID = restoreID(uint64(i + 1))
+		for _, c.Op = range ops {
+			for _, id := range s.ids() {
+				c.Part = lastPart(restorableRows(r.t, old.store, s.machines[id].Applied().Descriptor))
+				if rejected := s.applyRestore(id, c); rejected != "" {
+					r.t.Fatalf("shard %d rejected restore operation %d: %s", id, c.Op, rejected)
+				}
+			}
+			r.runSteps(3)
+		}
+	}
 }
 
 func restorableRows(t *testing.T, store kv.Reader, own *graph.ShardDescriptor) []byte {

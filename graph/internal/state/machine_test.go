@@ -130,7 +130,7 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	}))
 	defer sender.Close()
 	o := outbox.New(a.Views(), sender)
-	o.Start(0, []*codec.Stream{st})
+	o.Start([]*codec.Stream{st})
 	defer o.Stop()
 	sent, parts, size := graph.Position(0), 0, 0
 	for ; sent < st.Last; parts++ {
@@ -159,8 +159,7 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	}
 }
 
-// The receiver skips records that it has already applied. It rejects a delivery that leaves a gap
-// or belongs to another epoch.
+// The receiver skips records that it has already applied. It rejects a delivery that leaves a gap.
 func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	a, b := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 1, 2)
 	defer a.Close()
@@ -204,10 +203,6 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	}
 	if r := send(1, 6, last(rows[0])); r.Rejected != "" || r.Cursor != last(rows[5]) {
 		t.Errorf("overlapping delivery: got %+v, want success up to the last row", r)
-	}
-	d := codec.Delivery{From: 0, Epoch: 9, SchemaVersion: 1, Rows: rows}
-	if r := graphtest.MustApply(t, b, 11, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" {
-		t.Error("delivery from another epoch was accepted")
 	}
 	v, err := b.Views().Acquire()
 	graphtest.Must(t, err)

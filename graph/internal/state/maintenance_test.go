@@ -181,7 +181,7 @@ func TestRedirectVisitsOnlyUndeliveredRows(t *testing.T) {
 	}
 	addLikes(1, delivered)
 	s.drain()
-	s.apply(s.machines[0], true, trimCommand(0, 1, s.machines[0].Stream(1).Last))
+	s.apply(s.machines[0], true, trimCommand(1, s.machines[0].Stream(1).Last))
 	addLikes(1+delivered, undelivered)
 	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	store := s.meter()

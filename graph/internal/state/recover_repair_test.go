@@ -27,7 +27,7 @@ func (s *testCluster) trimAll() {
 	for _, from := range s.ids() {
 		for _, to := range s.ids() {
 			if acked := s.acked[[2]uint32{from, to}]; acked > 0 {
-				s.apply(s.machines[from], true, trimCommand(0, to, acked))
+				s.apply(s.machines[from], true, trimCommand(to, acked))
 			}
 		}
 	}

@@ -1,16 +1,15 @@
 package state_test
 
 import (
+	"bytes"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
-	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/kv/backup"
 )
 
 // applyRestore applies a restore command to a shard. It returns the reason if the shard rejects it.
@@ -25,36 +24,48 @@ func loadID(id uint64) graph.UploadID { return graph.UploadID{Kind: graph.Upload
 
 func lastPart(rows []byte) graph.UploadPart { return graph.UploadPart{Last: true, Rows: rows} }
 
+// newRestoreCluster returns shards that were created for a restore.
+func newRestoreCluster(t *testing.T, numShards int) *testCluster {
+	return newTestClusterWithSchema(t, numShards, graph.RestorePlaceholder())
+}
+
 // restoredDefault returns the schema that a new cluster installs with a backup of the default schema.
-func restoredDefault() []byte { return graph.DefaultSchema().Restored(graph.DefaultSchema()).Encode() }
+func restoredDefault() []byte {
+	return graph.RestorePlaceholder().Restored(graph.DefaultSchema()).Encode()
+}
+
+// restoreSteps are the commands of a restore that succeeds.
+var restoreSteps = []codec.UploadOp{
+	codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease,
+}
+
+// runRestore applies cmd to shard 0 with each of the operations.
+func (s *testCluster) runRestore(cmd codec.UploadCommand, ops ...codec.UploadOp) {
+	s.t.Helper()
+	for _, cmd.Op = range ops {
+		if reason := s.applyRestore(0, cmd); reason != "" {
+			s.t.Fatalf("restore operation %d was rejected: %s", cmd.Op, reason)
+		}
+	}
+}
 
 // A shard must get the backup's schema together with its rows. If the schema arrived later, derived
 // counters would be backfilled on top of their restored values.
 func TestRestoreInstallsBackupSchema(t *testing.T) {
-	s := newTestCluster(t, 1)
-	m, restored := s.machines[0], graph.DefaultSchema().Restored(graphtest.WithFavorites(t))
-	for _, op := range []codec.UploadOp{
-		codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease,
-	} {
-		if reason := s.applyRestore(0, codec.UploadCommand{
-			Op: op, UploadID: restoreID(5), Schema: restored.Encode(), Part: lastPart(nil),
-		}); reason != "" {
-			t.Fatal(reason)
-		}
-	}
-	// A change that raced with the commit loses, whatever its version.
-	raced := graph.DefaultSchema()
-	raced.Version = restored.Version + 1
-	s.apply(m, true, codec.EncodeInit(raced, 1))
+	s := newRestoreCluster(t, 1)
+	m, restored := s.machines[0], graph.RestorePlaceholder().Restored(graphtest.WithFavorites(t))
+	s.runRestore(codec.UploadCommand{UploadID: restoreID(5), Schema: restored.Encode(), Part: lastPart(nil)},
+		restoreSteps...)
 	if v := m.Views().Peek(); string(v.Schema.Encode()) != string(restored.Encode()) || len(v.Backfills) > 0 {
 		t.Errorf("got the schema %s and %d backfills, want the restored schema and none",
 			v.Schema.Encode(), len(v.Backfills))
 	}
+
 	mutate := func(schema *graph.Schema) any {
 		add := codec.EncodeMutate([]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}}, []int{0})
 		return s.apply(m, true, codec.Guard(schema.Revision(), add))[0]
 	}
-	if res := mutate(raced); res != (codec.GuardRejected{}) {
+	if res := mutate(graph.RestorePlaceholder()); res != (codec.GuardRejected{}) {
 		t.Errorf("a write that was resolved before the restore returned %v", res)
 	}
 	if res, ok := mutate(restored).([]codec.MutationEffect); !ok || res[0].Outcome != graph.Changed {
@@ -62,98 +73,107 @@ func TestRestoreInstallsBackupSchema(t *testing.T) {
 	}
 }
 
-func TestSchemaChangeAbortsPendingRestore(t *testing.T) {
-	s := newTestCluster(t, 1)
-	if reason := s.applyRestore(0, codec.UploadCommand{
-		Op: codec.UploadOpBegin, UploadID: restoreID(5), Schema: restoredDefault(),
-	}); reason != "" {
-		t.Fatal(reason)
-	}
-	s.apply(s.machines[0], true, codec.EncodeInit(graphtest.WithFavorites(t), 1))
-	if phase := s.machines[0].RestorePhase(); phase != graph.UploadAborted {
-		t.Errorf("restore phase = %v, want aborted", phase)
-	}
-	reason := s.applyRestore(0, codec.UploadCommand{
-		Op: codec.UploadOpBegin, UploadID: restoreID(6), Schema: restoredDefault(),
-	})
-	if !strings.Contains(reason, "schema has changed") {
-		t.Errorf("rejection = %q, want one about the changed schema", reason)
-	}
-}
+func TestRestoreIsRejectedByShardInUse(t *testing.T) {
+	cmd := codec.UploadCommand{UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(nil)}
+	restored := newRestoreCluster(t, 1)
+	restored.runRestore(cmd, restoreSteps...)
 
-// A late command for an old stream can arrive while a restore is moving rows into place. It must
-// not block the stream of the new epoch.
-func TestRestoreResetsStreams(t *testing.T) {
-	s := newTestCluster(t, 2)
-	m := s.machines[0]
-	s.apply(m, true, codec.EncodeRecover(0))
-	var b backup.Builder
-	list := graph.ListKey{
-		Vertex: graph.Vertex{Type: 1, ID: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1)}, Type: 1, Dir: graph.Out,
-	}
-	for page := range uint32(2) { // Stage more data than one UploadOpCommit command can move.
-		b.Add(codec.AppendPageKey(nil, list, edgelist.PageID{Num: page + 1}), make([]byte, state.MaxSwitchBytes))
-	}
-	for _, c := range []codec.UploadCommand{
-		{Op: codec.UploadOpBegin, UploadID: restoreID(5), Schema: restoredDefault()},
-		{Op: codec.UploadOpStage, UploadID: restoreID(5), Part: lastPart(b.Content)},
-		{Op: codec.UploadOpPrepare, UploadID: restoreID(5)}, {Op: codec.UploadOpCommit, UploadID: restoreID(5)},
-	} {
-		if reason := s.applyRestore(0, c); reason != "" {
-			t.Fatal(reason)
+	for name, s := range map[string]*testCluster{"empty": newTestCluster(t, 1), "restored": restored} {
+		s.mutate(s.like(graph.OpAdd, 1, 2), true)
+		before := string(restorableRows(t, s.store, s.machines[0].Applied().Descriptor))
+
+		cmd.Op, cmd.UploadID = codec.UploadOpBegin, restoreID(6)
+		if reason := s.applyRestore(0, cmd); !strings.Contains(reason, "in use") {
+			t.Errorf("%s cluster: got the rejection %q, want one about a cluster in use", name, reason)
+		}
+		for _, cmd.Op = range append(restoreSteps[1:], codec.UploadOpAbort) {
+			s.applyRestore(0, cmd)
+		}
+
+		v := s.machines[0].Applied()
+		if v.Restoring || string(restorableRows(t, s.store, v.Descriptor)) != before {
+			t.Errorf("%s cluster: the commands of a rejected restore have changed the shard", name)
 		}
 	}
-	if m.RestorePhase() != graph.UploadCommitting {
-		t.Fatalf("test setup: restore phase = %v, want UploadCommitting", m.RestorePhase())
+}
+
+// Once the first shard has committed, every node proposes the backup's schema to the shards that it leads.
+func TestShardStaysClosedUntilItIsReleasedFromRestore(t *testing.T) {
+	s := newRestoreCluster(t, 1)
+	m, restored := s.machines[0], graph.RestorePlaceholder().Restored(graph.DefaultSchema())
+	wantClosed := func(when string) {
+		t.Helper()
+		s.restart(0)
+		m = s.machines[0]
+		s.apply(m, true, codec.EncodeInit(restored, 1))
+
+		add := graphtest.MutateCommand(s.like(graph.OpAdd, 1, 2))
+		added := s.apply(m, true, add)[0].([]codec.MutationEffect)[0].Outcome == graph.Changed
+		split := s.apply(m, true, codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode())[0].(codec.SplitResult)
+		if added || split.Rejected == "" || !m.Applied().Restoring {
+			t.Fatalf("the shard is open %s", when)
+		}
 	}
-	s.apply(m, true, codec.Skip{From: 1, To: 9}.Encode())
-	for m.RestorePhase() == graph.UploadCommitting {
-		s.applyRestore(0, codec.UploadCommand{Op: codec.UploadOpCommit, UploadID: restoreID(5)})
+
+	wantClosed("at first")
+	cmd := codec.UploadCommand{UploadID: restoreID(5), Schema: restored.Encode(), Part: lastPart(nil)}
+	s.runRestore(cmd, codec.UploadOpBegin, codec.UploadOpAbort)
+	wantClosed("after an abort")
+
+	cmd.UploadID = restoreID(6)
+	for _, op := range restoreSteps[:len(restoreSteps)-1] {
+		s.runRestore(cmd, op)
+		wantClosed(fmt.Sprint("after operation ", op))
 	}
-	s.applyRestore(0, codec.UploadCommand{Op: codec.UploadOpRelease, UploadID: restoreID(5)})
-	d := codec.Delivery{From: 1, Epoch: m.Epoch(), UpTo: 3}
-	if res := s.apply(m, true, d.Encode())[0].([]codec.DeliverResult)[0]; res.Rejected != "" {
-		t.Errorf("delivery after the restore was rejected: %s", res.Rejected)
+
+	s.runRestore(cmd, codec.UploadOpRelease)
+	s.mutate(s.like(graph.OpAdd, 1, 2), true)
+}
+
+func TestRepeatedRestoreDiscardsEarlierRows(t *testing.T) {
+	backupOf := func(likes ...uint64) (*testCluster, []byte) {
+		s := newTestCluster(t, 1)
+		for _, note := range likes {
+			s.mutate(s.like(graph.OpAdd, 1, note), true)
+		}
+		return s, restorableRows(t, s.store, s.machines[0].Applied().Descriptor)
+	}
+	_, first := backupOf(2, 3, 4)
+	source, second := backupOf(5)
+
+	s := newRestoreCluster(t, 1)
+	cmd := codec.UploadCommand{UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(first)}
+	s.runRestore(cmd, codec.UploadOpBegin, codec.UploadOpStage)
+	cmd.UploadID, cmd.Part = restoreID(6), lastPart(second)
+	s.runRestore(cmd, restoreSteps...)
+
+	got, want := s.machines[0].Applied(), source.machines[0].Applied()
+	if !bytes.Equal(restorableRows(t, s.store, got.Descriptor), second) || !slices.Equal(got.Totals, want.Totals) {
+		t.Errorf("the shard has other rows than the second backup, or the totals %v instead of %v",
+			got.Totals, want.Totals)
 	}
 }
 
-// A client may die during a restore. After the idle timeout, a split is allowed and aborts the
-// restore.
-func TestAbandonedRestoreDoesNotBlockSplits(t *testing.T) {
-	s := newTestCluster(t, 1)
-	m := s.machines[0]
-	start := time.Unix(1e9, 0)
-	do := func(after time.Duration, cmd []byte) any {
-		t.Helper()
-		res, err := graphtest.ApplyCommands(m, start.Add(after).UnixMicro(), cmd)
-		graphtest.Must(t, err)
-		graphtest.Commit(t, m)
-		return res[0]
-	}
-	do(0, (&codec.UploadCommand{Op: codec.UploadOpBegin, UploadID: restoreID(5), Schema: restoredDefault()}).Encode())
-	do(9*time.Minute, (&codec.UploadCommand{Op: codec.UploadOpStatus, UploadID: restoreID(5)}).Encode())
-	decoded, err := codec.DecodeUploadState(m.RestoreRow())
-	if err != nil || decoded.Restore.LastActive != start.Add(9*time.Minute).UnixMicro() {
-		t.Fatalf("restore row = %+v, %v; want the time of the status command", decoded, err)
-	}
-	if res := do(18*time.Minute,
-		codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected == "" {
-		t.Fatal("split was accepted during an active restore")
-	}
-	if res := do(20*time.Minute,
-		codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected != "" {
-		t.Fatal(res.Rejected)
-	}
-	if res := do(20*time.Minute, (&codec.UploadCommand{
-		Op: codec.UploadOpStage, UploadID: restoreID(5), Part: lastPart(nil),
-	}).Encode()).(codec.DeliverResult); res.Rejected == "" {
-		t.Error("stage command was accepted after the split, want the restore aborted")
+// The store would fail on such a part, and that would stop every replica.
+func TestRestoreRejectsRowsOutOfOrder(t *testing.T) {
+	source := newTestCluster(t, 1)
+	source.mutate(source.like(graph.OpAdd, 1, 2), true)
+	rows := restorableRows(t, source.store, source.machines[0].Applied().Descriptor)
+
+	s := newRestoreCluster(t, 1)
+	cmd := codec.UploadCommand{UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(slices.Repeat(rows, 2))}
+	s.runRestore(cmd, codec.UploadOpBegin)
+
+	cmd.Op = codec.UploadOpStage
+	if reason := s.applyRestore(0, cmd); reason == "" || len(s.machines[0].Applied().Totals) > 0 {
+		t.Errorf("got the rejection %q and the totals %v, want a rejection that changes nothing",
+			reason, s.machines[0].Applied().Totals)
 	}
 }
 
 // A prepared shard must follow the first shard's decision, whatever else happens.
 func TestPreparedRestoreIsNeitherReplacedNorAborted(t *testing.T) {
-	s := newTestCluster(t, 1)
+	s := newRestoreCluster(t, 1)
 	m := s.machines[0]
 	step := func(op codec.UploadOp, id uint64) string {
 		return s.applyRestore(0, codec.UploadCommand{
@@ -173,8 +193,8 @@ func TestPreparedRestoreIsNeitherReplacedNorAborted(t *testing.T) {
 	}
 	step(codec.UploadOpAbort, 5)
 	step(codec.UploadOpCommit, 5)
-	if v := m.Applied(); v.Restoring || !v.Restore.InProgress() || m.Epoch() != 0 {
-		t.Fatalf("got %+v, want a shard that serves its old data and waits to be released", v.Restore)
+	if v := m.Applied(); !v.Schema.AwaitsRestore || !v.Restore.InProgress() {
+		t.Fatalf("got %+v, want a shard that has not committed and waits to be released", v.Restore)
 	}
 	step(codec.UploadOpRelease, 5)
 	if step(codec.UploadOpBegin, 5) == "" || step(codec.UploadOpBegin, 6) != "" {

@@ -151,18 +151,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
 	s.apply(s.machines[0], true, codec.EncodeInit(onlyFollows(t), 2))
-	restored := s.machines[0].Applied().Schema.Restored(graph.DefaultSchema()).Encode()
-	for _, c := range []codec.UploadCommand{
-		{Op: codec.UploadOpBegin, UploadID: restoreID(1), Schema: restored},
-		{
-			Op: codec.UploadOpStage, UploadID: restoreID(1),
-			Part: graph.UploadPart{Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))},
-		},
-	} {
-		if res := s.apply(s.machines[0], true, c.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
-			t.Fatal(res.Rejected)
-		}
-	}
+	s.apply(s.machines[0], true, (&codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: restoreID(1)}).Encode())
 	m, families := s.machines[0], map[byte]bool{}
 	it, err := s.store.NewIter(kv.Span{})
 	graphtest.Must(t, err)
@@ -445,7 +434,7 @@ func runRandomSplits(t *testing.T, seed int64) {
 			s.deliver(o.to, o.d, false)
 		case n == 15:
 			from, to := pick(), pick()
-			s.apply(s.machines[from], true, trimCommand(0, to, s.acked[[2]uint32{from, to}]))
+			s.apply(s.machines[from], true, trimCommand(to, s.acked[[2]uint32{from, to}]))
 		case n == 16:
 			s.apply(s.machines[pick()], true, codec.EncodeSetOwners(s.machines[pick()].Applied().Owners))
 		case n == 17 && rng.Intn(3) == 0:

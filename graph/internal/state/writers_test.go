@@ -78,7 +78,7 @@ func TestWriterTogglesAcrossSplitsAndRestarts(t *testing.T) {
 	}
 }
 
-func TestWriterSurvivesSnapshotAndRestoreAndThenExpires(t *testing.T) {
+func TestWriterSurvivesSnapshotAndThenExpires(t *testing.T) {
 	s := newTestCluster(t, 1)
 	e := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 5}
 	want := func(sequence uint64, value int64, err error) {
@@ -104,26 +104,16 @@ func TestWriterSurvivesSnapshotAndRestoreAndThenExpires(t *testing.T) {
 	want(2, 10, nil)
 	want(1, 0, graph.ErrCallExpired)
 
-	// A write that a restore has undone does not come back when it is retried.
-	for _, op := range []codec.UploadOp{
-		codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease,
-	} {
-		c := codec.UploadCommand{Op: op, UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(nil)}
-		if reason := s.applyRestore(0, c); reason != "" {
-			t.Fatal(reason)
-		}
-	}
-	want(2, 10, nil)
-	want(3, 5, nil)
+	want(3, 15, nil)
 	if codec.InBackup(codec.AppendLocalKey(nil, 0, codec.LocalWriters)) {
 		t.Error("backups include writers")
 	}
 
 	e.ID.Late = true
-	want(3, 5, nil)
+	want(3, 15, nil)
 	s.clockOffset = s.machines[0].Views().Peek().NextRequestIDExpiry
 	s.apply(s.machines[0], true, []byte{codec.CmdExpire})
 	want(3, 0, graph.ErrCallExpired)
 	e.ID.Late = false
-	want(4, 10, nil)
+	want(4, 20, nil)
 }
