@@ -142,10 +142,10 @@ func (r *largestRun) removeAndRestoreData() {
 	r.checkReaders("deletes")
 	r.addAndRemoveByJobs()
 
-	restored := startDaemon(r.t, r.t.TempDir())
 	deletedAt := r.gateway.latestRecoverableTime(r.backups)
 	for at, want := range map[string]sinktest.Data{labeledAt: labeled, deletedAt: r.want} {
-		restored.untilCLISucceeds("restore", r.backups, "--to-time", at, "--yes", "--overwrite-other-cluster")
+		restored := startEmptyDaemon(r.t)
+		restored.untilCLISucceeds("restore", r.backups, "--to-time", at)
 		r.untilSuccess("restore to "+at, func(ctx context.Context) error { return checkExport(ctx, restored, want) })
 	}
 }
@@ -487,9 +487,8 @@ func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
 		p.kill()
 	}
 
-	fresh := startDaemon(t, t.TempDir())
-	fresh.untilCLISucceeds("restore", backups, "--to-time", fresh.latestRecoverableTime(backups), "--yes",
-		"--overwrite-other-cluster")
+	fresh := startEmptyDaemon(t)
+	fresh.untilCLISucceeds("restore", backups, "--to-time", fresh.latestRecoverableTime(backups))
 	fresh.untilCLISucceeds("check")
 	if got := fresh.countLikes(1); got != 2 {
 		t.Errorf("the new cluster has %d likes, want 2", got)

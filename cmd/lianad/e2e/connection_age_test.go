@@ -210,7 +210,6 @@ func checkTransfersAcrossConnections(t *testing.T, addr string, storage *daemon)
 		"--from", "user", "--to", "user", "--columns", "src,dst", "--mode", "bulk")
 	backups := filepath.Join(t.TempDir(), "backups")
 	liana("backup", "create", backups)
-	liana("restore", backups, "--yes")
 
 	// This stream is read only after the next command has finished, so it outlasts its connection's age.
 	export, err := storage.admin.ExportEdges(testCtx(t), &pb.ExportEdgesRequest{Type: "follow"})

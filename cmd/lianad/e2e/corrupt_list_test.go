@@ -52,8 +52,8 @@ func TestRestoreReplacesCorruptList(t *testing.T) {
 	again.signal(syscall.SIGKILL)
 	again.wait()
 
-	restored := startDaemon(t, t.TempDir())
-	liana(restored, "restore", backups, "--yes")
+	restored := startEmptyDaemon(t)
+	liana(restored, "restore", backups)
 	restored.addLike(user, likes+1)
 
 	r, err := restored.graph.ListEdges(testCtx(t),

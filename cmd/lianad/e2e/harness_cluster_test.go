@@ -154,6 +154,26 @@ func (p *clusterNode) destroy() {
 	}
 }
 
+// loseAllData restarts all nodes with empty disks and the same flags, as docs/cluster.md recommends them. They then
+// wait for a cluster with the given number of shards. tc must have no gateway.
+func (tc *testCluster) loseAllData(shards int) {
+	tc.t.Helper()
+	var peers []string
+	for _, p := range tc.nodes {
+		p.destroy()
+		peers = append(peers, p.peer)
+	}
+
+	replication := "3"
+	if len(tc.nodes) < 3 {
+		replication = "1"
+	}
+	for _, p := range tc.nodes {
+		p.start("--await-init", "--peer-addr", p.peer, "--join", strings.Join(peers, ","),
+			"--replication", replication, "--shards", fmt.Sprint(shards))
+	}
+}
+
 func (p *clusterNode) start(args ...string) {
 	p.cluster.t.Helper()
 	launched := p.launch(args...)

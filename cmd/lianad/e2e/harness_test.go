@@ -145,6 +145,12 @@ func startDaemon(t *testing.T, dir string, args ...string) *daemon {
 	return launch(t, startArgs(t, dir, append([]string{"--shards", "4"}, args...))...).daemon()
 }
 
+// startEmptyDaemon starts a node with four shards that waits for a restore.
+func startEmptyDaemon(t *testing.T) *daemon {
+	t.Helper()
+	return launch(t, startArgs(t, t.TempDir(), []string{"--shards", "4", "--await-init"})...).listening()
+}
+
 // startArgs returns the arguments that start a node. A simulated node keeps the default deadlines, because a
 // busy machine cannot make it miss them.
 func startArgs(t *testing.T, dir string, flags []string) []string {

@@ -132,8 +132,8 @@ func TestKafkaSinkInCluster(t *testing.T) {
 	broker := sinktest.StartReal(t)
 	tc := startCluster(t, 3, "--config", testenv.WriteFile(t, "sink.yaml", broker.Config()), "--schema",
 		testenv.WriteFile(t, "schema.yaml", kafkaSchema))
-	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
-	r := &kafkaRun{t: t, gateway: gateway, cli: cli, rng: rand.New(rand.NewSource(1)), want: sinktest.NewData()}
+	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway")
+	r := &kafkaRun{t: t, gateway: gateway.daemon(), cli: cli, rng: rand.New(rand.NewSource(1)), want: sinktest.NewData()}
 	r.waitForStates("publishing", 4)
 	r.write()
 
@@ -168,15 +168,21 @@ func TestKafkaSinkInCluster(t *testing.T) {
 		}
 		return nil
 	})
-	r.mustRun("restore", backups, "--yes")
-	r.waitForStates("restored", 5)
+
+	// The new cluster has fewer shards than the topic describes.
+	gateway.destroy()
+	tc.forget(gateway)
+	tc.loseAllData(3)
+	r.gateway = tc.node(0)
+	r.mustRun("restore", backups)
+	r.waitForStates("wrong_cluster", 3)
 	r.waitForOutput(func(out string, _ error) bool {
 		return strings.Contains(out, "sink_resume_required") && strings.Contains(out, "liana sink resume")
 	}, "status", "-o", "json")
 	r.mustRun("sink", "resume")
 	r.increment("after", &pb.Increment{Counter: &pb.CounterRef{Key: "after"}, Delta: 1})
 	broker.Replay(t, r.matches)
-	r.waitForStates("publishing", 5)
+	r.waitForStates("publishing", 3)
 }
 
 // kcat uses librdkafka, so it checks the records and the partitioner independently of franz-go.

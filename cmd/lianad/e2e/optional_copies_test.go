@@ -1,12 +1,10 @@
 package e2e
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
@@ -117,34 +115,6 @@ func TestDeadReadReplicasBlockNoOperation(t *testing.T) {
 		tc.await("both nodes are empty", func(a *pb.GetClusterResponse) bool {
 			return hasNoReplicas(a, ids[0]) && nodeState(a, ids[1]) == "removed"
 		})
-	})
-}
-
-func TestRestoreDropsReadReplicasThatAreDeadOrFull(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		tc := startWithReadReplicas(t, 3, "")
-		kept := tc.id(5)
-		tc.nodes[3].kill()
-		setDiskFree(t, tc.nodes[4].dir, 5<<30) // This is enough for the present data.
-		time.Sleep(2 * time.Second)
-
-		_, err := pb.NewUploadsClient(tc.node(0).conn).BeginRestore(testCtx(t), &pb.BeginRestoreRequest{
-			Schema:    graph.DefaultSchema().Encode(),
-			SlotBytes: slices.Repeat([]uint64{1 << 20}, graph.NumSlots),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		for range 2 { // The replicas must not return during the restore.
-			cluster := tc.overview()
-			copies := shardZero(cluster).GetReadReplicas()
-			full := tc.nodes[4].member(cluster)
-			if len(copies) != 1 || copies[0].GetNode() != kept || full.GetReplicas()+full.GetReadReplicas() > 0 {
-				t.Fatalf("want a read replica only on node %s: %v", kept, cluster)
-			}
-			time.Sleep(5 * time.Second)
-		}
 	})
 }
 

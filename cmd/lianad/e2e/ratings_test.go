@@ -45,8 +45,6 @@ func TestRatingHistogramsAndRankings(t *testing.T) {
 		cluster: startThreeNodes(t,
 			"--redis", redistest.Start(t).Addr, "--schema", testenv.WriteFile(t, "schema.yaml", ratingsSchema)),
 	}
-	empty, full := t.TempDir(), t.TempDir()
-	r.run("backup", "create", empty)
 
 	var file strings.Builder
 	for _, e := range imported {
@@ -58,9 +56,11 @@ func TestRatingHistogramsAndRankings(t *testing.T) {
 	r.verify("the import")
 
 	// Start from an empty cluster again. Otherwise every event would simply lose against the final state.
-	r.run("restore", empty, "--yes")
+	r.cluster.loseAllData(4)
+	r.cluster.nodes[0].Init(t)
+	r.cluster.waitForStable()
 	if got := r.count(imported[0].movie); got != 0 {
-		t.Fatalf("a movie has %d ratings after the restore of an empty backup", got)
+		t.Fatalf("a movie has %d ratings in a new cluster", got)
 	}
 	twice := shuffledCopy(rng, slices.Concat(events, events))
 	r.send(twice[:len(twice)/2])
@@ -75,13 +75,16 @@ func TestRatingHistogramsAndRankings(t *testing.T) {
 	r.verify("a restart and a split")
 
 	// The restore must undo the newer events, and bring back the deletes that defeat the older ones.
+	full := t.TempDir()
 	r.run("backup", "create", full)
 	var newer []ratingEvent
 	for _, e := range imported[:2000] {
 		newer = append(newer, ratingEvent{e.ratingKey, time.Now().Unix(), drawFrom(rng, 1, ratingDeleted)})
 	}
 	r.send(newer)
-	r.run("restore", full, "--yes")
+	r.cluster.loseAllData(3)
+	r.run("restore", full)
+	r.cluster.waitForStable()
 	r.send(slices.DeleteFunc(events, func(e ratingEvent) bool {
 		_, exists := r.want[e.movie][e.user]
 		return exists || e.stars == ratingDeleted

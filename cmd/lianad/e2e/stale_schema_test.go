@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -30,7 +29,7 @@ func staleSchema(names ...string) string {
 }
 
 // A gateway is paused while the name "like" moves to another type. The requests that wait for it
-// must not reach the type that had the name or that now has its numeric ID.
+// must not reach the type that had the name.
 func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 	testenv.Integration(t)
 	cli := testenv.Binary(t, "liana")
@@ -40,50 +39,36 @@ func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 			t.Fatalf("liana %v: %v: %s", args, err, out)
 		}
 	}
-	// Both changes leave one edge and a counter of 1 in "old", and nothing in "like".
-	for name, change := range map[string]func(*testing.T, *daemon){
-		"rename": func(t *testing.T, storage *daemon) {
-			for _, schema := range []string{staleSchema("old, renamed_from: like"), staleSchema("old", "like")} {
-				run(t, storage, "schema", "put", testenv.WriteFile(t, "schema.yaml", schema))
-			}
-			time.Sleep(staleness) // Until then, the cache may return the data that it has.
-		},
-		"restore": func(t *testing.T, storage *daemon) {
-			other := startDaemon(t, filepath.Join(t.TempDir(), "data"), "--schema",
-				testenv.WriteFile(t, "schema.yaml", staleSchema("old", "like")))
-			backup := t.TempDir()
-			run(t, other, "edge", "add", "user:1", "old", "note:1")
-			run(t, other, "counter", "incr", "note:1", "old")
-			run(t, other, "backup", "create", backup)
-			run(t, storage, "restore", "--yes", "--overwrite-other-cluster", backup)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			redis := redistest.Start(t).Addr
-			tc := startClusterWithReplication(t, 1, 1, "--redis", redis, "--schema",
-				testenv.WriteFile(t, "schema.yaml", staleSchema("like")))
-			storage, gateway := tc.node(0), tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
-			gateway.addLike(1, 1)
-			run(t, gateway, "counter", "incr", "note:1", "like")
-			poll.Until(t, "the like to be readable", func() bool {
-				resp, _ := gateway.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: user(1), Type: "like"})
-				return resp.GetCount() == 1
-			})
-			gateway.pause()
-			change(t, storage)
-			likes := sendToPausedGateway(t, gateway)
-			for edgeType, want := range map[string]uint64{"old": 0, "like": likes} {
-				req := linearizableCount(edgeType)
-				req.Vertex = user(2)
-				if got, err := retryRead(storage, storage.graph.CountEdges, req); err != nil || got.GetCount() != want {
-					t.Errorf("%s has %d of the new edges (error: %v), want %d", edgeType, got.GetCount(), err, want)
-				}
-			}
-			got, err := dialRESP(t, storage.info["resp"]).do("HGET", "note:2", "old")
-			if err != nil || got.kind != '_' {
-				t.Errorf("the metric old has the increments of like: %v, %v", got, err)
-			}
-		})
+
+	redis := redistest.Start(t).Addr
+	tc := startClusterWithReplication(t, 1, 1, "--redis", redis, "--schema",
+		testenv.WriteFile(t, "schema.yaml", staleSchema("like")))
+	storage, gateway := tc.node(0), tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
+	gateway.addLike(1, 1)
+	run(t, gateway, "counter", "incr", "note:1", "like")
+	poll.Until(t, "the like to be readable", func() bool {
+		resp, _ := gateway.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: user(1), Type: "like"})
+		return resp.GetCount() == 1
+	})
+	gateway.pause()
+
+	// The change leaves one edge and a counter of 1 in "old", and nothing in "like".
+	for _, schema := range []string{staleSchema("old, renamed_from: like"), staleSchema("old", "like")} {
+		run(t, storage, "schema", "put", testenv.WriteFile(t, "schema.yaml", schema))
+	}
+	time.Sleep(staleness) // Until then, the cache may return the data that it has.
+
+	likes := sendToPausedGateway(t, gateway)
+	for edgeType, want := range map[string]uint64{"old": 0, "like": likes} {
+		req := linearizableCount(edgeType)
+		req.Vertex = user(2)
+		if got, err := retryRead(storage, storage.graph.CountEdges, req); err != nil || got.GetCount() != want {
+			t.Errorf("%s has %d of the new edges (error: %v), want %d", edgeType, got.GetCount(), err, want)
+		}
+	}
+	got, err := dialRESP(t, storage.info["resp"]).do("HGET", "note:2", "old")
+	if err != nil || got.kind != '_' {
+		t.Errorf("the metric old has the increments of like: %v, %v", got, err)
 	}
 }
 

@@ -98,9 +98,8 @@ func primaryOperations() []primaryOperation {
 			return err
 		}},
 		{"replace a node", 2 * time.Minute, replacePrimaryNode},
-		{"restore", 15 * time.Second, restoreEmptyBackup},
 		{"bulk load", 5 * time.Second, loadNothing},
-		{"write after the restore", regionDelay, writeWithTrueTime},
+		{"write after the load", regionDelay, writeWithTrueTime},
 	}
 }
 
@@ -149,25 +148,9 @@ func replacePrimaryNode(ctx context.Context, tc *testCluster) error {
 	return nil
 }
 
-func restoreEmptyBackup(ctx context.Context, tc *testCluster) error {
-	uploads := pb.NewUploadsClient(tc.node(0).conn)
-	slotBytes := slices.Repeat([]uint64{1}, graph.NumSlots)
-	begun, err := uploads.BeginRestore(ctx, &pb.BeginRestoreRequest{
-		Schema:    graph.DefaultSchema().Encode(),
-		SlotBytes: slotBytes,
-	})
-	if err != nil {
-		return err
-	}
-	return commitEmptyUpload(ctx, uploads, begun.GetShards(), &pb.CommitUploadRequest{
-		Upload:    begun.GetUpload(),
-		SlotBytes: slotBytes,
-	})
-}
-
 func loadNothing(ctx context.Context, tc *testCluster) error {
 	uploads := pb.NewUploadsClient(tc.node(0).conn)
-	begun, err := uploads.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "like", Format: graph.LoadFormat})
+	begun, err := uploads.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "favorite", Format: graph.LoadFormat})
 	if err != nil {
 		return err
 	}
@@ -237,7 +220,7 @@ func testStandbyFault(t *testing.T, fault standbyFault) {
 	}
 
 	fault.stop(tc)
-	tc.await("the standby has the restored data", func(a *pb.GetClusterResponse) bool {
+	tc.await("the standby has caught up", func(a *pb.GetClusterResponse) bool {
 		standby := a.GetHealth().GetStandbys()[0]
 		return standby.GetReady() && standby.LagSeconds != nil && standby.GetLagSeconds() < 1
 	})

@@ -31,7 +31,7 @@ type adminOp struct {
 	before, after func(*systemRun, *rand.Rand) error
 	// run performs the operation, possibly while clients are running and a fault is active.
 	run func(*systemRun, *rand.Rand) error
-	// replacesState is true if run replaces all data. Clients start only after it has returned.
+	// replacesState is true if the operation replaces the cluster. Clients start only after run has returned.
 	replacesState bool
 	// usesCLI is true if the operation runs the liana command, which cannot reach a simulated cluster.
 	usesCLI bool
@@ -42,18 +42,14 @@ func systemAdminOps() []adminOp {
 	cluster := systemConfig{cluster: true}
 	return []adminOp{
 		{
-			name: "backup", run: (*s).backup, usesCLI: true,
+			name: "backup", run: (*s).backup,
 			rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup Backup.ReadChangeLogs",
 		},
-		{
-			name: "restore", rpcs: "Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
-			before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true, usesCLI: true,
-		},
+		restoreOp(),
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
 		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
 		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
 		{name: "change the limits", run: (*s).changeLimits},
-		{name: "restore into a new cluster", after: (*s).restoreIntoNewCluster, usesCLI: true},
 		{name: "import", run: forToolEdgeTypes((*s).importEdges), usesCLI: true},
 		bulkLoadOp(),
 		{name: "idle", run: (*s).idle},
@@ -115,44 +111,6 @@ func (s *systemRun) pauseClients() (resume func()) { return s.holdOperating(syst
 func (s *systemRun) holdOperating(units int64) (release func()) {
 	_ = s.operating.Acquire(context.Background(), units) // Only a canceled context causes an error.
 	return func() { s.operating.Release(units) }
-}
-
-func (s *systemRun) backup(rng *rand.Rand) error {
-	defer s.pauseClients()()
-	s.restoreModels, s.backupSchema = nil, s.schema
-	for _, c := range s.clients {
-		s.restoreModels = append(s.restoreModels, c.model.snapshot())
-	}
-	if err := s.runCLI(rng, "backup", "create", "backups"); err != nil {
-		return err
-	}
-	if err := s.runCLI(rng, "backup", "run", "backups", "--once"); err != nil {
-		return err
-	}
-	if err := s.runCLI(rng, "backup", "retire"); err != nil { // The cluster would otherwise become degraded.
-		return err
-	}
-	return s.runCLI(rng, "backup", "verify", "backups")
-}
-
-// restore restores the latest backup.
-func (s *systemRun) restore(rng *rand.Rand) error {
-	s.watcher.stop()
-	manifests, _ := filepath.Glob(filepath.Join(s.dir, "backups", "*Z"))
-	if err := s.runCLI(rng, "restore", "backups", filepath.Base(slices.Max(manifests)), "--yes"); err != nil {
-		return err
-	}
-	if err := s.awaitRestoredSchema(rng); err != nil {
-		return err
-	}
-	for i, c := range s.clients {
-		s.restoreModels[i]()
-		c.token, c.replays = "", nil
-	}
-	if err := s.resolveCounters(rng); err != nil {
-		return err
-	}
-	return s.startWatcher(rng)
 }
 
 // changeCluster retries a cluster change, because changes are rejected while a node is down or a shard is moving.

@@ -46,7 +46,7 @@ func (defaultKeyCredentials) GetRequestMetadata(ctx context.Context, _ ...string
 type systemKeys struct {
 	active  []modelKey
 	created int
-	// drops counts how often a schema change or a restore has replaced the type modelSchema.dropped.
+	// drops counts how often a schema change has replaced the type modelSchema.dropped.
 	drops int
 }
 

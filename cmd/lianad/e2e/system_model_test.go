@@ -156,6 +156,17 @@ func (h revisions[V]) since(cutoff time.Time, inverse bool) (values []V) {
 	return append(values, initial)
 }
 
+// withoutPast returns the history as if the last acknowledged value had always been there.
+func (h revisions[V]) withoutPast() revisions[V] {
+	for i, r := range slices.Backward(h) {
+		if !r.acked.IsZero() {
+			longAgo := time.Unix(0, 0)
+			return append(revisions[V]{{r.value, longAgo, longAgo}}, h[i+1:]...)
+		}
+	}
+	return h
+}
+
 // systemModel is the expected state of the vertices and counters that one client owns.
 type systemModel struct {
 	schema   modelSchema
@@ -359,8 +370,7 @@ func (m *systemModel) inversesDelivered() {
 	}
 }
 
-// snapshot returns a function that restores the current state. The restore is recorded like a
-// write, because a stale read may still return what preceded it.
+// snapshot returns a function that restores the current state. Not even a stale read may then return anything else.
 func (m *systemModel) snapshot() (restore func()) {
 	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters),
 		maps.Clone(m.quotas)
@@ -384,6 +394,13 @@ func (m *systemModel) snapshot() (restore func()) {
 			} else {
 				m.setCounter(n, h.latest())
 			}
+		}
+
+		for e, h := range m.visible {
+			m.visible[e] = h.withoutPast()
+		}
+		for n, h := range m.counters {
+			m.counters[n] = h.withoutPast()
 		}
 	}
 }

@@ -356,28 +356,3 @@ func (s *systemRun) putSchema(rng *rand.Rand, confirm bool) error {
 		return cmp.Or(err, checkOneOf("schema version", resp.GetVersion(), s.schemaVersion))
 	})
 }
-
-// awaitRestoredSchema makes the backup's schema the expected one, and reads its new version.
-func (s *systemRun) awaitRestoredSchema(rng *rand.Rand) error {
-	if s.schema.generation != s.backupSchema.generation {
-		s.count("restore of an older schema")
-		s.keys.drops++
-	}
-	s.schema = s.backupSchema
-	for _, c := range s.clients {
-		c.model.setSchema(s.schema)
-		c.model.schema.permanentOnly = true // A partitioned node may not know the other names yet.
-	}
-	return s.retry(rng, func(ctx context.Context, d *daemon) error {
-		// The response to a linearizable read updates the node's schema.
-		if _, err := d.graph.CountEdges(ctx, linearizableCount("like")); err != nil {
-			return err
-		}
-		resp, err := d.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
-		if resp.GetVersion() <= s.schemaVersion {
-			return cmp.Or(err, fmt.Errorf("the schema still has version %d", resp.GetVersion()))
-		}
-		s.schemaVersion = resp.GetVersion()
-		return nil
-	})
-}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
@@ -24,8 +25,8 @@ type memoryBackup struct {
 }
 
 // takeBackup takes a backup as soon as the cluster allows it.
-func (r *regionRun) takeBackup(rng *rand.Rand) (b *memoryBackup, _ error) {
-	err := r.eventually(rng, func(ctx context.Context, d *daemon) error {
+func (s *systemRun) takeBackup(rng *rand.Rand) (b *memoryBackup, _ error) {
+	err := s.eventually(rng, func(ctx context.Context, d *daemon) error {
 		store := kvtest.NewMem(graph.Merger())
 		b = &memoryBackup{Archive: archive.New(store), store: store}
 		return b.download(ctx, pb.NewBackupClient(d.conn))
@@ -34,7 +35,7 @@ func (r *regionRun) takeBackup(rng *rand.Rand) (b *memoryBackup, _ error) {
 		return nil, fmt.Errorf("taking a backup: %w", err)
 	}
 
-	if err := b.DeliverOutboxes(r.ctx); err != nil {
+	if err := b.DeliverOutboxes(s.ctx); err != nil {
 		return nil, fmt.Errorf("unpacking a backup: %w", err)
 	}
 	b.needsRepair, err = b.NeedsRepair()
@@ -106,6 +107,50 @@ func (b *memoryBackup) verifyAndRepair(ctx context.Context) (faults uint64, _ er
 			return 0, fmt.Errorf("repairing a backup: %w", err)
 		}
 	}
+}
+
+// restore fills the cluster of d with the backup, as `liana restore` does. Its parts are much smaller, so that faults
+// hit between them.
+func (b *memoryBackup) restore(ctx context.Context, d *daemon) error {
+	const partBytes = 2000
+
+	schema, position, err := b.Schema()
+	if err != nil {
+		return err
+	}
+	uploads := pb.NewUploadsClient(d.conn)
+	begun, err := uploads.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: schema, Position: uint64(position)})
+	if err != nil {
+		return err
+	}
+
+	for _, shard := range begun.GetShards() {
+		parts := []*backup.Builder{{}}
+		err := b.Rows(graph.Slot(shard.GetFirstSlot()), graph.Slot(shard.GetLastSlot()), func(key, value []byte) error {
+			if len(parts[len(parts)-1].Content) >= partBytes {
+				parts = append(parts, new(backup.Builder))
+			}
+			parts[len(parts)-1].Add(key, value)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+
+		for i, part := range parts {
+			_, err := uploads.StageUpload(ctx, &pb.StageUploadRequest{
+				Upload: begun.GetUpload(), Shard: shard.GetId(), Part: uint64(i), Last: i == len(parts)-1,
+				Rows: part.Content,
+			})
+			if err != nil {
+				return err
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+	}
+
+	_, err = uploads.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: begun.GetUpload()})
+	return err
 }
 
 // restoredData is what a restore would upload. The check has already compared the inverse edges and the derived

@@ -101,6 +101,7 @@ func simulationProcedures() []procedure {
 		// Recoveries
 		staleSurvivorsProcedure(),
 		returningNodesProcedure(),
+		restoreProcedure(),
 
 		// Checks
 		orphanProcedure(),

@@ -127,9 +127,8 @@ type systemRun struct {
 	sink          systemSink
 	schema        modelSchema
 	schemaVersion uint64
-	backupSchema  modelSchema
 	keys          systemKeys
-	restoreModels []func() // reset each client's model to the latest backup
+	lastBackup    systemBackup
 	gateway       *clusterNode
 	draining      *clusterNode
 }
@@ -215,7 +214,7 @@ func (s *systemRun) run() error {
 	first := systemRound{
 		admin: adminOp{name: "first writes"}, fault: systemFault{name: "none", inject: func(*systemRun, *rand.Rand) {}},
 	}
-	if simulation == nil {
+	if simulation == nil || slices.ContainsFunc(s.rounds, func(r systemRound) bool { return r.admin.replacesState }) {
 		first.admin.after = (*systemRun).backup
 	}
 	for i, r := range append([]systemRound{first}, s.rounds...) {
@@ -247,6 +246,9 @@ func (s *systemRun) runRound(r systemRound, rng *rand.Rand) error {
 	admin(r.admin.before)
 	for _, c := range s.clients {
 		c.rng = forkRand(rng)
+		if r.admin.replacesState {
+			continue // The new cluster serves nothing yet.
+		}
 		if err := c.addExpiringEdges(); err != nil {
 			return fmt.Errorf("%s: adding edges that expire: %w", c.name, err)
 		}

@@ -129,11 +129,11 @@ func verifyRestoreAcrossRise(tc *testCluster, older, newer release, backups stri
 	t.Helper()
 	want := tc.node(0).loadFormats()
 	t.Logf("edges by client: %+v", want)
-	restore := []string{"restore", backups, "--yes", "--to-time", time.Now().Format(time.RFC3339Nano)}
+	restore := []string{"restore", backups, "--to-time", time.Now().Format(time.RFC3339Nano)}
 	newer.mustRun(tc.node(0), "backup", "run", backups, "--once")
 
-	oldNode := older.launch(t, testenv.StartArgs(filepath.Join(t.TempDir(), "data"))...).daemon()
-	newNode := newer.launch(t, testenv.StartArgs(filepath.Join(t.TempDir(), "data"))...).daemon()
+	oldNode := older.launch(t, testenv.StartArgs(t.TempDir(), "--await-init")...).listening()
+	newNode := newer.launch(t, testenv.StartArgs(t.TempDir(), "--await-init")...).listening()
 	for name, err := range map[string]error{
 		"CLI":  older.run(newNode, restore...),
 		"node": newer.run(oldNode, restore...),

@@ -1,0 +1,181 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
+)
+
+// systemBackup describes the latest backup of a run.
+type systemBackup struct {
+	schema        modelSchema
+	schemaVersion uint64
+	restoreModels []func()      // reset each client's model to the backup
+	data          *memoryBackup // only in a simulation, which the liana command cannot reach
+}
+
+func (s *systemRun) backup(rng *rand.Rand) (err error) {
+	defer s.pauseClients()()
+
+	s.lastBackup = systemBackup{schema: s.schema, schemaVersion: s.schemaVersion}
+	for _, c := range s.clients {
+		s.lastBackup.restoreModels = append(s.lastBackup.restoreModels, c.model.snapshot())
+	}
+
+	if simulation != nil {
+		if s.lastBackup.data, err = s.takeBackup(rng); err != nil {
+			return err
+		}
+		_, err := s.lastBackup.data.verifyAndRepair(s.ctx)
+		return err
+	}
+
+	for _, args := range [][]string{
+		{"create", "backups"},
+		{"run", "backups", "--once"},
+		{"retire"}, // The cluster would otherwise become degraded.
+		{"verify", "backups"},
+	} {
+		if err := s.runCLI(rng, append([]string{"backup"}, args...)...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreOp loses the disks of all nodes, and restores the latest backup into a new cluster. That has the same peer
+// addresses, Redis and sink, but often another number of shards. The clients keep their tokens and writer IDs.
+func restoreOp() adminOp {
+	return adminOp{
+		name:          "restore",
+		rpcs:          "Admin.InitCluster Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
+		before:        (*systemRun).replaceCluster,
+		run:           (*systemRun).restore,
+		replacesState: true,
+	}
+}
+
+// restoreProcedure also restores the backup of a cluster that was itself restored.
+func restoreProcedure() procedure {
+	rounds := func(faults systemFault) []systemRound {
+		backup := adminOp{name: "backup", run: (*systemRun).backup}
+		return []systemRound{
+			{admin: restoreOp(), fault: faults}, {admin: backup, fault: faults}, {admin: restoreOp(), fault: faults},
+		}
+	}
+	return procedure{name: "restore", needs: systemConfig{cluster: true, sink: true}, rounds: rounds}
+}
+
+// replaceCluster replaces the cluster with one that awaits a restore. The faults of the round need nodes that have
+// joined it.
+func (s *systemRun) replaceCluster(rng *rand.Rand) error {
+	if err := s.maybeRenameAndDrop(rng); err != nil {
+		return err
+	}
+	if err := s.addInitialKeys(); err != nil {
+		return err
+	}
+	s.watcher.stop()
+
+	hadGateway := s.gateway != nil
+	if hadGateway {
+		s.gateway.destroy()
+		s.cluster.forget(s.gateway)
+		s.gateway = nil
+	}
+	s.cluster.loseAllData(3 + rng.Intn(3))
+	s.publishNodes()
+
+	err := s.retry(rng, func(ctx context.Context, d *daemon) error {
+		_, err := d.admin.InitCluster(ctx, &pb.InitClusterRequest{ForRestore: true})
+		return transientIf("CLUSTER_EXISTS", err) // The node is about to join the cluster of an earlier attempt.
+	})
+	if err != nil {
+		return err
+	}
+	for _, p := range s.cluster.nodes {
+		p.daemon().startup.WaitJoined(s.t)
+	}
+	if err := s.awaitCluster(rng, "replicated", clustertest.IsStable); err != nil {
+		return err
+	}
+
+	if hadGateway {
+		return s.joinGateway(rng)
+	}
+	return nil
+}
+
+// addInitialKeys makes the default key an initial key of the clusters that the nodes create from now on.
+func (s *systemRun) addInitialKeys() error {
+	path := s.cluster.commonArgs[slices.Index(s.cluster.commonArgs, "--config")+1]
+	config, err := os.ReadFile(path)
+	if err != nil || strings.Contains(string(config), "initial_keys_file") {
+		return err
+	}
+
+	keys, err := auth.Encode([]auth.Key{auth.Key{Name: "admin", Role: auth.Admin}.WithSecret(defaultKey())})
+	if err != nil {
+		return err
+	}
+	config = fmt.Appendf(config, "\nauth: {initial_keys_file: %q}\n", testenv.WriteFile(s.t, "keys.json", string(keys)))
+	return os.WriteFile(path, config, 0o600)
+}
+
+// restore repeats the restore of the latest backup until the cluster serves it.
+func (s *systemRun) restore(rng *rand.Rand) error {
+	err := s.eventually(rng, func(ctx context.Context, d *daemon) error {
+		// An attempt may have been committed although it has failed. Until one has been, there is no schema.
+		if _, err := d.admin.GetSchema(ctx, &pb.GetSchemaRequest{}); !hasReason(err, "BOOTSTRAPPING") {
+			return err
+		}
+
+		err := s.attemptRestore(d)
+		s.logf("  restore via %s: error %v", d.info["peer"], err)
+		if err != nil {
+			s.count("failed restore")
+		}
+		return errors.Join(err, errors.New("the cluster has not served the restored data yet"))
+	})
+	if err != nil {
+		return err
+	}
+
+	b := s.lastBackup
+	if s.schema.generation != b.schema.generation {
+		s.count("restore of an older schema")
+	}
+	s.schema, s.schemaVersion = b.schema, b.schemaVersion+1
+	s.keys.active = nil
+
+	for i, c := range s.clients {
+		c.model.setSchema(s.schema)
+		b.restoreModels[i]()
+		c.covered, c.replays = map[any]bool{}, nil
+	}
+	if err := s.resolveCounters(rng); err != nil {
+		return err
+	}
+	return s.startWatcher(rng)
+}
+
+func (s *systemRun) attemptRestore(d *daemon) error {
+	if simulation != nil {
+		ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
+		defer cancel()
+		return s.lastBackup.data.restore(ctx, d)
+	}
+
+	manifests, _ := filepath.Glob(filepath.Join(s.dir, "backups", "*Z"))
+	return s.runCLIOnce(d, "restore", "backups", filepath.Base(slices.Max(manifests)))
+}
