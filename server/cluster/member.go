@@ -259,6 +259,20 @@ func (m *Member) Start(local Local) {
 	m.wg.Go(func() { m.api.healthPoller.run(ctx) })
 }
 
+// AwaitInitialKeys waits until a node that creates a cluster enforces that cluster's API keys. They arrive with the
+// first cluster map, and the node would accept anonymous requests before. It must be called after Start.
+func (m *Member) AwaitInitialKeys(ctx context.Context) error {
+	if m.initialMap == nil || m.initialMap.KeysVersion == 0 {
+		return nil
+	}
+
+	if err := m.catalog.waitForInitialMap(ctx); err != nil {
+		return err
+	}
+	m.api.applyKeys(m.cfg.Maps.Map())
+	return nil
+}
+
 func (m *Member) startRegistering(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
