@@ -27,7 +27,8 @@ func loadOwnBackups(ctx context.Context, env *cli.Env, repo *backup.Repository) 
 		return nil, err
 	}
 	if own == nil {
-		return nil, fmt.Errorf("the location has no backup of cluster %s at %s; check LOCATION and --addr",
+		return nil, fmt.Errorf("the location has no backup of cluster %s at %s; check LOCATION and --addr; "+
+			"if the cluster was restored, undo cannot reach a mistake from before the restore",
 			status.GetClusterId(), env.Conn.Addr)
 	}
 

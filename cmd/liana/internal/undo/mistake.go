@@ -74,8 +74,17 @@ func (t *Target) noBackupError(oldest *backup.Manifest) error {
 	if t.After != 0 {
 		remedy = "set --after to that time if the mistake was later"
 	}
-	return fmt.Errorf("cannot look for the %s, because the oldest backup is from %s; %s",
-		t, cli.FormatTime(oldest.Time()), remedy)
+	return fmt.Errorf("cannot look for the %s, because the oldest backup is from %s; %s%s",
+		t, cli.FormatTime(oldest.Time()), remedy, restoreNote(oldest))
+}
+
+// restoreNote returns the end of an error message that explains why the backups from before a restore do not help.
+func restoreNote(m *backup.Manifest) string {
+	if m.RestoredFrom == "" {
+		return ""
+	}
+	return "; this cluster was restored from a backup of cluster " + m.RestoredFrom +
+		", and undo cannot reach a mistake from before the restore (see `liana restore --to-time`)"
 }
 
 // A search holds the events since the oldest backup that it has opened.
@@ -207,8 +216,8 @@ func (m *mistake) notFoundError() error {
 		until = cli.FormatTime(m.Until)
 	}
 	return fmt.Errorf("found no %s in the recoverable range from %s to %s; check %s; "+
-		"undo cannot reach a mistake before a gap in the archive (see `liana backup list`)",
-		m, cli.FormatTime(max(m.After, m.jobs.base.Time())), until, check)
+		"undo cannot reach a mistake before a gap in the archive (see `liana backup list`)%s",
+		m, cli.FormatTime(max(m.After, m.jobs.base.Time())), until, check, restoreNote(m.jobs.base.Manifest))
 }
 
 func (m *mistake) selectJobs() {
