@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/initcluster"
@@ -44,7 +45,7 @@ that they are empty too. They then join the new cluster.`,
 				if created {
 					fmt.Fprintln(w, "the cluster was created and accepts writes")
 				} else {
-					fmt.Fprintln(w, "a cluster exists already")
+					fmt.Fprintln(w, status.Convert(err).Message()) // It may be an unfinished restore.
 				}
 			})
 		},

@@ -5,15 +5,16 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // initialKeys is a node's configuration with the API keys ops and former, which are admin keys, and app.
 type initialKeys struct {
-	config string
-	id     map[string]string // by name
-	as     map[string]string // the flag that selects a key, with a leading space
+	file, config string            // paths
+	id           map[string]string // by name
+	as           map[string]string // the flag that selects a key, with a leading space
 }
 
 func newInitialKeys(t *testing.T) initialKeys {
@@ -30,7 +31,8 @@ func newInitialKeys(t *testing.T) initialKeys {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.config = writeTempFile(t, "auth: {initial_keys_file: "+writeTempFile(t, string(encoded))+"}")
+	k.file = writeTempFile(t, string(encoded))
+	k.config = writeTempFile(t, "auth: {initial_keys_file: "+k.file+"}")
 	return k
 }
 
@@ -100,4 +102,17 @@ func TestClusterInitNeedsSettingsOfNewCluster(t *testing.T) {
 	for _, n := range []*lianadProcess{gateway, joiner} {
 		n.await("edge has user:1 like note:1 --linearizable", "yes")
 	}
+}
+
+// A restore lists the keys as soon as the node responds, and would revoke none if the list were still empty.
+func TestNewClusterEnforcesKeysFromFirstRequest(t *testing.T) {
+	t.Parallel()
+	cfg := inProcessConfig(t, func(c *node.Config) { c.Auth.InitialKeysFile = newInitialKeys(t).file })
+	n, err := node.Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+
+	endpoint{t, n.Info().GRPCAddr}.want("auth list", "error:(?s).*API_KEY_MISSING")
 }

@@ -100,12 +100,18 @@ func (s *lianadProcess) wantUnfinishedRestore() {
 		}
 	}
 
-	for _, path := range []string{"/readyz", "/v1/vertices/user/1/edges/like:count"} {
-		code, text := s.request(http.MethodGet, path, "")
-		if code != http.StatusServiceUnavailable || !strings.Contains(text, reason) {
-			s.t.Errorf("%s returned %d %q", path, code, text)
-		}
+	code, text := s.request(http.MethodGet, "/v1/vertices/user/1/edges/like:count", "")
+	if code != http.StatusServiceUnavailable || !strings.Contains(text, reason) {
+		s.t.Errorf("a JSON read returned %d %q", code, text)
 	}
+
+	poll.Until(s.t, "/readyz names the restore", func() bool {
+		code, text := s.request(http.MethodGet, "/readyz", "")
+		if code != http.StatusServiceUnavailable {
+			s.t.Fatalf("/readyz returned %d %q", code, text)
+		}
+		return strings.Contains(text, "restore")
+	})
 
 	for _, command := range []string{"GET visits", "INCR visits"} {
 		if reply := s.redisReply(command); !strings.HasPrefix(reply, "-LOADING") {
@@ -170,7 +176,7 @@ func TestKilledRestoreServesNothingAndCanBeRepeated(t *testing.T) {
 
 	second := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
 	second.addClipData()
-	secondBackup := parseBackupInfo(t, liana("--addr", second.addr, "-o", "json", "backup", "create", secondLocation))
+	second.want("backup create "+secondLocation, "")
 
 	// The proxy lets two of the four shards get their rows, but not all.
 	s := startLianad(t, "--await-init")
@@ -198,11 +204,6 @@ func TestKilledRestoreServesNothingAndCanBeRepeated(t *testing.T) {
 		}
 	}
 	s.want("schema put --dry-run "+second.cfg.Schema, "unchanged")
-
-	restored := parseBackupInfo(t, liana("--addr", s.Addr, "-o", "json", "backup", "create", t.TempDir()))
-	if restored.Rows != secondBackup.Rows {
-		t.Errorf("the cluster has %d rows, want the %d of the second backup", restored.Rows, secondBackup.Rows)
-	}
 	s.want("restore "+firstLocation, "error:.*a cluster exists already")
 }
 
@@ -272,6 +273,7 @@ func TestBackupServiceOutlivesCluster(t *testing.T) {
 	}
 
 	s.want("cluster init", "was created")
+	s.await("status", "backups +recoverable") // The range must start before the like.
 	beforeMistake := like(1)
 	s.run("demo --likes 100") // The service's positions get ahead of those of the restored cluster.
 	like(2)

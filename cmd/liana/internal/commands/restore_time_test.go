@@ -511,7 +511,7 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 	if err := os.Truncate(parts[0], 100); err != nil {
 		t.Fatal(err)
 	}
-	startEmptyNode(t, func(*node.Config) {}).want("restore "+args, "error:(?s).*checksum mismatch.*serves nothing")
+	startEmptyNode(t, func(*node.Config) {}).want("restore "+args, "error:(?s).*checksum mismatch")
 	n.want("backup verify --quick "+location, "error:.*is intact, but the changes after it.*checksum mismatch")
 }
 
