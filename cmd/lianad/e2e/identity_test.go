@@ -184,12 +184,10 @@ func testLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
 	}
 
 	// Meanwhile, the node with unreachable join addresses must not have created a cluster.
-	select {
-	case line := <-lost.lines:
-		t.Errorf("a node that cannot join printed %q", line)
-	default:
+	if status := lost.startup.WaitListening(t); !status.Empty || len(lost.lines) > 0 {
+		t.Errorf("a node that cannot join printed %+v and %d more lines", status, len(lost.lines))
 	}
-	_ = lost.trySignal(syscall.SIGKILL) // It may have given up already.
+	lost.signal(syscall.SIGKILL)
 	lost.wait()
 	if _, err := os.Stat(filepath.Join(dir, "LIANA")); err == nil {
 		t.Error("a node that cannot join created an identity file")
