@@ -10,6 +10,29 @@ groups:
         annotations:
           summary: 'Node {{ $labels.instance }} is down.'
           description: 'Restart the node. If it stays down longer than cluster.dead_after, its replicas are rebuilt on spare nodes, if there are any.'
+      # A pod that is pending or deleted is not a target, so LianaDown cannot fire for it. The second
+      # clause finds a Kubernetes Service, such as that of the gateways, that has lost all its pods.
+      - alert: LianaTargetsAbsent
+        expr: 'absent(up{job="liana"}) or (group by (job, namespace, service) (last_over_time(up{job="liana",service!=""}[1d])) unless group by (job, namespace, service) (up{job="liana"}))'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Prometheus finds no nodes{{ with $labels.service }} of the Service {{ . }}{{ end }}.'
+          description: 'Look for pending or deleted pods, and check the service discovery of Prometheus.'
+      - alert: LianaNodeMissing
+        expr: 'max by (job) (liana_health_problems{condition="node_unreachable"}) > 0 and on (job) liana_health_problems{condition="under_replicated"} > 0 unless on (job) ALERTS{alertname="LianaDown"}'
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A node with voters does not respond, although no target of Prometheus is down.'
+          description: 'Run liana status to find the node. Look for a pending pod, or for a node that is cut off.'
+      - alert: LianaNoNodeReady
+        expr: 'max by (job) (liana_ready) == 0'
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'No node is ready.'
+          description: '/readyz gives the reason. If the nodes wait for a cluster, they have no data, so restore a backup.'
       - alert: LianaNoQuorum
         expr: 'max by (job) (liana_health_problems{condition="no_quorum"}) > 0'
         for: 1m

@@ -191,6 +191,68 @@ tests:
             exp_annotations:
               summary: 'A standby region could not take over.'
               description: 'Run liana status for the cause. This is expected while a new standby copies the data.'
+  - name: the loss of all pods is critical, also if there never was one
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: LianaTargetsAbsent
+        exp_alerts:
+          - exp_labels: {job: liana, severity: critical}
+            exp_annotations:
+              summary: 'Prometheus finds no nodes.'
+              description: &findPods 'Look for pending or deleted pods, and check the service discovery of Prometheus.'
+  - name: the loss of all gateways is critical, but their replacement is not
+    interval: 5m
+    input_series:
+      - series: 'up{job="liana",instance="a",namespace="social",service="liana-storage"}'
+        values: '1x8'
+      - series: 'up{job="liana",instance="old",namespace="social",service="liana"}'
+        values: '1 stale'
+      - series: 'up{job="liana",instance="new",namespace="social",service="liana"}'
+        values: '_ 1 1 1 stale'
+    alert_rule_test:
+      - {eval_time: 15m, alertname: LianaTargetsAbsent, exp_alerts: []}
+      - eval_time: 30m
+        alertname: LianaTargetsAbsent
+        exp_alerts:
+          - exp_labels: {job: liana, namespace: social, service: liana, severity: critical}
+            exp_annotations:
+              summary: 'Prometheus finds no nodes of the Service liana.'
+              description: *findPods
+  - name: a pending pod is critical if it has voters, unless LianaDown reports it
+    interval: 5m
+    input_series:
+      - series: 'liana_health_problems{job="liana",instance="a",condition="node_unreachable"}'
+        values: '1x9'
+      - series: 'liana_health_problems{job="liana",instance="a",condition="under_replicated"}'
+        values: '0 0 0 2x6'
+      - series: 'up{job="liana",instance="b"}'
+        values: '_x6 0 0 0 0'
+    alert_rule_test:
+      - {eval_time: 10m, alertname: LianaNodeMissing, exp_alerts: []}
+      - eval_time: 25m
+        alertname: LianaNodeMissing
+        exp_alerts:
+          - exp_labels: {job: liana, severity: critical}
+            exp_annotations:
+              summary: 'A node with voters does not respond, although no target of Prometheus is down.'
+              description: 'Run liana status to find the node. Look for a pending pod, or for a node that is cut off.'
+      - {eval_time: 40m, alertname: LianaNodeMissing, exp_alerts: []}
+  - name: it is critical if no node is ready, as when all wait for a cluster
+    interval: 5m
+    input_series:
+      - series: 'liana_ready{job="liana",instance="a"}'
+        values: '0x5'
+      - series: 'liana_ready{job="liana",instance="b"}'
+        values: '1 1 1 0 0 0'
+    alert_rule_test:
+      - {eval_time: 10m, alertname: LianaNoNodeReady, exp_alerts: []}
+      - eval_time: 25m
+        alertname: LianaNoNodeReady
+        exp_alerts:
+          - exp_labels: {job: liana, severity: critical}
+            exp_annotations:
+              summary: 'No node is ready.'
+              description: '/readyz gives the reason. If the nodes wait for a cluster, they have no data, so restore a backup.'
   - name: a scrub is overdue after three intervals, unless scrubs are disabled
     interval: 5m
     input_series:
