@@ -15,6 +15,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -58,7 +59,9 @@ func chart(dir string) error {
 				return err
 			}
 
-			objects, err := helm("template", "liana", dir, "--values", file)
+			// A release cannot have these objects, and the linter rejects the generated name of the restore.
+			const manual = "restore.enabled=true,backup.location=s3://backups,recover.pod=liana-storage-0"
+			objects, err := helm("template", "liana", dir, "--values", file, "--set", manual)
 			if err != nil {
 				return err
 			}
@@ -94,6 +97,8 @@ func kubernetes(text []byte) error {
 
 		kinds := map[string]any{
 			"v1 ConfigMap":                            &corev1.ConfigMap{},
+			"v1 Pod":                                  &corev1.Pod{},
+			"batch/v1 Job":                            &batchv1.Job{},
 			"v1 Service":                              &corev1.Service{},
 			"apps/v1 StatefulSet":                     &appsv1.StatefulSet{},
 			"policy/v1 PodDisruptionBudget":           &policyv1.PodDisruptionBudget{},

@@ -42,6 +42,16 @@ services:
       --grpc-addr, ":7400", --http-addr, ":7401", --resp-addr, ":7402"]
     volumes: [node3:/data]
 
+  # The profile keeps `docker compose up` from running this service, so lost volumes never lead to a
+  # new, empty cluster. `docker compose run init` starts the nodes and creates the cluster.
+  init:
+    <<: *node
+    profiles: [init]
+    restart: "no"
+    depends_on: [node1, node2, node3]
+    entrypoint: [/bin/liana]
+    command: [cluster, init, --addr, "node1:7400"]
+
 volumes:
   node1:
   node2:

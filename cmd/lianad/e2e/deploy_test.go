@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,11 +26,11 @@ func deployFile(t *testing.T, name string) []byte {
 	return b
 }
 
-// The Compose services form a cluster, and the commands in the README reach it.
+// The Compose services wait until the service init creates a cluster, and the commands in the README reach it.
 func TestComposeFileRunsACluster(t *testing.T) {
 	testenv.Integration(t)
 	var file struct {
-		Services map[string]struct{ Command, Volumes []string }
+		Services map[string]struct{ Entrypoint, Command, Volumes, Profiles []string }
 		Volumes  map[string]any
 	}
 	if err := yaml.Unmarshal(deployFile(t, "compose.yaml"), &file); err != nil {
@@ -37,6 +38,12 @@ func TestComposeFileRunsACluster(t *testing.T) {
 	}
 	env := newContainerEnv(t)
 	env.external["redis:6379"] = redistest.Start(t).Addr
+	env.external["node1:7400"] = env.localAddr("node1", "", "7400")
+	create := file.Services["init"]
+	if len(create.Profiles) == 0 || !slices.Equal(create.Entrypoint, []string{"/bin/liana"}) {
+		t.Fatalf("got the service init %+v, want it to run liana, but not with docker compose up", create)
+	}
+	delete(file.Services, "init")
 	delete(file.Services, "redis")
 	if len(file.Services) != 3 {
 		t.Fatalf("%d nodes, want 3", len(file.Services))
@@ -52,6 +59,9 @@ func TestComposeFileRunsACluster(t *testing.T) {
 		}
 		nodes[name] = &container{env: env, pod: name, mounts: map[string]string{path: t.TempDir()}}
 		processes = append(processes, nodes[name].startLianad(s.Command))
+	}
+	if _, err := (&container{env: env, pod: "init"}).runCLI(create.Command...); err != nil {
+		t.Fatal(err)
 	}
 	for _, p := range processes {
 		p.daemon().awaitReady()

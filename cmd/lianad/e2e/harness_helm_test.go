@@ -26,15 +26,17 @@ type (
 		Metadata kubeMetadata
 		Data     map[string]string
 		Spec     struct {
-			Replicas                 int
-			ClusterIP, ServiceName   string
-			PublishNotReadyAddresses bool
-			Selector                 json.RawMessage
-			Ingress                  []json.RawMessage
-			Ports                    []kubePort
-			Template                 podTemplate
-			VolumeClaimTemplates     []struct{ Metadata kubeMetadata }
-			Endpoints                []struct {
+			Containers                []containerSpec // of a Pod
+			Volumes                   []kubeVolume    // of a Pod
+			Replicas, MinReadySeconds int
+			ClusterIP, ServiceName    string
+			PublishNotReadyAddresses  bool
+			Selector                  json.RawMessage
+			Ingress                   []json.RawMessage
+			Ports                     []kubePort
+			Template                  podTemplate
+			VolumeClaimTemplates      []struct{ Metadata kubeMetadata }
+			Endpoints                 []struct {
 				Port, Path, Scheme string
 				TLSConfig          struct{ ServerName string }
 				Authorization      struct{ Credentials struct{ Name, Key string } }
@@ -42,7 +44,7 @@ type (
 		}
 	}
 	kubeMetadata struct {
-		Name                string
+		Name, GenerateName  string
 		Labels, Annotations map[string]string
 	}
 	kubePort struct {
@@ -57,10 +59,11 @@ type (
 		}
 	}
 	kubeVolume struct {
-		EmptyDir  *struct{}
-		Name      string
-		ConfigMap struct{ Name string }
-		Secret    struct {
+		EmptyDir              *struct{}
+		Name                  string
+		ConfigMap             struct{ Name string }
+		PersistentVolumeClaim struct{ ClaimName string }
+		Secret                struct {
 			SecretName string
 			Items      []struct{ Key, Path string }
 		}
@@ -69,7 +72,10 @@ type (
 		Command, Args []string
 		Env           []struct {
 			Name, Value string
-			ValueFrom   struct{ FieldRef struct{ FieldPath string } }
+			ValueFrom   struct {
+				FieldRef        struct{ FieldPath string }
+				ConfigMapKeyRef struct{ Name, Key string }
+			}
 		}
 		EnvFrom                       []struct{ SecretRef struct{ Name string } }
 		Ports                         []kubePort
@@ -82,10 +88,30 @@ type (
 )
 
 // helmTemplate renders the chart as the release "liana" in the namespace "social". values names a
-// file in the chart's ci directory. The objects are keyed by kind and name.
+// file in the chart's ci directory. The objects are keyed by kind and name, and hooks also by "@" and their event.
 func helmTemplate(t *testing.T, values string, args ...string) (map[string]kubeObject, error) {
 	t.Helper()
-	chart := filepath.Join(deployDir, "helm")
+	return renderChart(t, filepath.Join(deployDir, "helm"), values, args...)
+}
+
+// chartWithEmptyNamespace returns a copy of the chart that renders as it does when Helm is connected to an
+// API server and finds no claims. TestHelmChartOnAPIServer covers the real lookup.
+func chartWithEmptyNamespace(t *testing.T) string {
+	t.Helper()
+	chart := t.TempDir()
+	if err := os.CopyFS(chart, os.DirFS(filepath.Join(deployDir, "helm"))); err != nil {
+		t.Fatal(err)
+	}
+
+	const helpers = "templates/_helpers.tpl"
+	text := strings.ReplaceAll(string(deployFile(t, "helm/"+helpers)),
+		`lookup "v1" "PersistentVolumeClaim" .Release.Namespace ""`, `dict "items" list`)
+	overwriteFile(t, filepath.Join(chart, helpers), []byte(text))
+	return chart
+}
+
+func renderChart(t *testing.T, chart, values string, args ...string) (map[string]kubeObject, error) {
+	t.Helper()
 	var stderr bytes.Buffer
 	cmd := exec.Command(testenv.Program(t, "helm"), append([]string{
 		"template", "liana", chart, "--namespace", "social", "--kube-version", "1.30.0", "--values",
@@ -109,13 +135,18 @@ func helmTemplate(t *testing.T, values string, args ...string) (map[string]kubeO
 		if err := errors.Join(err, jsonErr, json.Unmarshal(text, &o)); err != nil {
 			t.Fatal(err)
 		}
-		objects[o.Kind+"/"+o.Metadata.Name] = o
+		key := o.Kind + "/" + o.Metadata.Name + o.Metadata.GenerateName
+		if hook := o.Metadata.Annotations["helm.sh/hook"]; hook != "" {
+			key += "@" + hook
+		}
+		objects[key] = o
 	}
 }
 
 // helmRelease runs the pods of a rendered chart as local processes.
 type helmRelease struct {
 	*containerEnv
+	values  string // name of the values file
 	objects map[string]kubeObject
 	secrets map[string]map[string]string
 	claims  string            // directory of the persistent volumes
@@ -130,15 +161,15 @@ type kubePod struct {
 	template podTemplate
 }
 
-// newHelmRelease renders the chart and creates the DNS names of its storage pods.
+// newHelmRelease renders the first installation of the chart and creates the DNS names of its storage pods.
 func newHelmRelease(t *testing.T, values string, args ...string) *helmRelease {
 	t.Helper()
-	objects, err := helmTemplate(t, values, args...)
+	objects, err := renderChart(t, chartWithEmptyNamespace(t), values, args...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := &helmRelease{
-		containerEnv: newContainerEnv(t), objects: objects, claims: t.TempDir(),
+		containerEnv: newContainerEnv(t), values: values, objects: objects, claims: t.TempDir(),
 		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
 	}
 	set := objects["StatefulSet/liana-storage"]
@@ -149,9 +180,48 @@ func newHelmRelease(t *testing.T, values string, args ...string) *helmRelease {
 	}
 	for i := range set.Spec.Replicas {
 		pod := fmt.Sprintf("%s-%d", set.Metadata.Name, i)
-		r.hosts[pod+"."+set.Spec.ServiceName+".social.svc.cluster.local"] = pod
+		host := pod + "." + set.Spec.ServiceName + ".social.svc"
+		r.hosts[host+".cluster.local"] = pod
+		r.external[host+":7400"] = r.localAddr(pod, "localhost", "7400")
 	}
 	return r
+}
+
+// render returns an object that an operator renders with helm template.
+func (r *helmRelease) render(object, set string) kubeObject {
+	r.t.Helper()
+	objects, err := helmTemplate(r.t, r.values, "--set", set)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return objects[object]
+}
+
+// runJob runs the command of a Job once.
+func (r *helmRelease) runJob(job kubeObject) (string, error) {
+	r.t.Helper()
+	template := job.Spec.Template
+	if len(template.Spec.Containers) != 1 || template.Spec.Containers[0].Command[0] != "/bin/liana" {
+		r.t.Fatalf("the Job is missing or does not run liana: %+v", job)
+	}
+
+	component := template.Metadata.Labels["app.kubernetes.io/component"]
+	rule := string(r.objects["NetworkPolicy/liana"].Spec.Ingress[1])
+	if !strings.Contains(rule, `"`+component+`"`) {
+		r.t.Errorf("the NetworkPolicy does not admit the Job %s: %s", component, rule)
+	}
+
+	c, args := r.newContainer(component, template, template.Spec.Containers[0])
+	return c.runCLI(args...)
+}
+
+// runInit runs the hook of an event, such as pre-install, and then the init Job.
+func (r *helmRelease) runInit(event string) {
+	r.t.Helper()
+	r.objects["ConfigMap/liana-init"] = r.objects["ConfigMap/liana-init@"+event]
+	if _, err := r.runJob(r.objects["Job/liana-init"]); err != nil {
+		r.t.Fatal(err)
+	}
 }
 
 // selects reports whether the selector of o matches the labels of target.
@@ -189,8 +259,8 @@ func (r *helmRelease) newContainer(pod string, template podTemplate, spec contai
 	mounted := map[string]string{}
 	for _, m := range spec.VolumeMounts {
 		c.mounts[m.MountPath] = r.t.TempDir()
-		if m.Name == r.objects["StatefulSet/liana-storage"].Spec.VolumeClaimTemplates[0].Metadata.Name {
-			c.mounts[m.MountPath] = filepath.Join(r.claims, pod)
+		if claim := r.claimName(pod, template, m.Name); claim != "" {
+			c.mounts[m.MountPath] = filepath.Join(r.claims, claim)
 		}
 		mounted[m.Name] = c.mounts[m.MountPath]
 	}
@@ -211,7 +281,8 @@ func (r *helmRelease) newContainer(pod string, template podTemplate, spec contai
 	}
 	var references []string
 	for _, e := range spec.Env {
-		value := e.Value + fields[e.ValueFrom.FieldRef.FieldPath]
+		ref := e.ValueFrom.ConfigMapKeyRef
+		value := e.Value + fields[e.ValueFrom.FieldRef.FieldPath] + r.objects["ConfigMap/"+ref.Name].Data[ref.Key]
 		c.vars, references = append(c.vars, e.Name+"="+value), append(references, "$("+e.Name+")", value)
 	}
 	var args []string
@@ -221,10 +292,24 @@ func (r *helmRelease) newContainer(pod string, template podTemplate, spec contai
 	return c, args
 }
 
+// claimName returns the name of the claim behind a volume of a pod, or "" if the volume is not persistent.
+func (r *helmRelease) claimName(pod string, template podTemplate, volume string) string {
+	for _, v := range template.Spec.Volumes {
+		if v.Name == volume {
+			return v.PersistentVolumeClaim.ClaimName
+		}
+	}
+
+	if volume != r.objects["StatefulSet/liana-storage"].Spec.VolumeClaimTemplates[0].Metadata.Name {
+		r.t.Fatalf("%s has no volume %q", pod, volume)
+	}
+	return volume + "-" + pod
+}
+
 func (r *helmRelease) volumeFiles(c *container, v kubeVolume) map[string]string {
 	files := map[string]string{}
 	switch {
-	case v.EmptyDir != nil:
+	case v.EmptyDir != nil || v.PersistentVolumeClaim.ClaimName != "":
 	case v.ConfigMap.Name != "":
 		for name, text := range r.objects["ConfigMap/"+v.ConfigMap.Name].Data {
 			files[name] = c.localize(text)
@@ -263,7 +348,7 @@ func (r *helmRelease) startPod(owner kubeObject, i int) *kubePod {
 
 func (r *helmRelease) deleteVolume(p *kubePod) {
 	r.t.Helper()
-	if err := os.RemoveAll(filepath.Join(r.claims, p.pod)); err != nil {
+	if err := os.RemoveAll(p.mounts["/data"]); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/lianadb/liana/kv/kvtest/testscale"
@@ -102,13 +103,29 @@ func kubeGet(kind, component, field string) string {
 		kind, component, field)
 }
 
-// setReady reports that a storage pod has passed its readiness probe. The time of the change is long
-// ago, so that minReadySeconds has passed too.
+// setReady reports that a storage pod has passed its readiness probe.
 func (c *controlPlane) setReady(ordinal int) {
 	c.t.Helper()
-	c.run(fmt.Sprintf(`kubectl -n social patch pod liana-storage-%d --subresource status -p '{"status": {
-		"phase": "Running",
-		"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z"}]}}'`, ordinal))
+	c.setStatus(fmt.Sprint("liana-storage-", ordinal), "Running", "True")
+}
+
+// setStatus reports the phase of a pod and the status of its condition Ready. The time of the change is
+// long ago, so that minReadySeconds has passed too.
+func (c *controlPlane) setStatus(pod, phase, ready string) {
+	c.t.Helper()
+	c.run(fmt.Sprintf(`kubectl -n social patch pod %s --subresource status -p '{"status": {"phase": %q,
+		"conditions": [{"type": "Ready", "status": %q, "lastTransitionTime": "2020-01-01T00:00:00Z"}]}}'`,
+		pod, phase, ready))
+}
+
+// wantRefusal runs a script that must fail with an error that contains want, and returns the error.
+func (c *controlPlane) wantRefusal(script, want string) error {
+	c.t.Helper()
+	_, err := c.try(script)
+	if err == nil || !strings.Contains(err.Error(), want) {
+		c.t.Fatalf("%s: got %v, want an error with %q", script, err, want)
+	}
+	return err
 }
 
 // kubePrerequisites holds the objects that ci/full.yaml needs for its pods to be created. The namespace
@@ -150,33 +167,151 @@ func TestHelmChartOnAPIServer(t *testing.T) {
 	upgrade := "helm upgrade liana " + chart + " -n social --reuse-values "
 
 	// The ServiceMonitor is left out, because its type belongs to the Prometheus Operator.
-	c.run("helm install liana " + chart + " -n social -f " + chart + "/ci/full.yaml --set serviceMonitor.enabled=false")
-	c.await(kubeGet("pods", "storage", ".metadata.name"), "liana-storage-0 liana-storage-1 liana-storage-2")
-	c.await(kubeGet("pvc", "storage", ".status.phase"), "Bound Bound Bound")
-	c.await(kubeGet("pods", "gateway", ".status.phase"), "Pending Pending")
-	c.await(kubeGet("pods", "backup", ".status.phase"), "Pending")
-	c.await("kubectl -n social get service liana-gateway -o jsonpath='{.spec.clusterIP}'", "None")
-	for i := range 3 {
-		c.setReady(i)
-	}
-
+	release := "liana " + chart + " -n social -f " + chart + "/ci/full.yaml --set serviceMonitor.enabled=false "
+	checkInstallation(c, release)
+	checkRollback(c, upgrade)
+	checkManualObjects(c, release)
 	checkVolumeChanges(c, upgrade)
 	checkRollout(c, upgrade)
+	checkChangeWhilePodIsDown(c, upgrade)
 
 	// A new pod gets a volume of the new size, and the running pods stay.
 	pods := c.run(kubeGet("pods", "storage", ".metadata.uid"))
 	c.run(upgrade + "--set storage.replicas=4,gateway.replicas=3")
 	c.await(kubeGet("pvc", "storage", ".spec.resources.requests.storage"), "1Ti 1Ti 1Ti 1Ti")
-	c.await(kubeGet("pods", "gateway", ".status.phase"), "Pending Pending Pending")
+	c.await(kubeGet("pods", "gateway", ".status.phase")+" | xargs -n 1 | sort | xargs", "Pending Pending Running")
 	if now := c.run(kubeGet("pods", "storage", ".metadata.uid")); !strings.HasPrefix(now, pods) {
 		t.Errorf("scaling replaced pods: got %s, had %s", now, pods)
 	}
+
+	checkScaleDown(c, upgrade)
 
 	c.run("helm uninstall liana -n social")
 	c.await(kubeGet("pods", "storage", ".metadata.name"), "")
 	c.await(kubeGet("pvc", "storage", ".metadata.name")+" | wc -w | tr -d ' '", "4")
 
+	// The claims show that this is not the first installation.
+	c.run("helm install " + release)
+	c.await(initJobs, "")
+	c.run("helm uninstall liana -n social")
+	c.await(kubeGet("pods", "storage", ".metadata.name"), "")
+
 	checkZoneScheduling(c, chart)
+	checkSeparateNodes(c, chart)
+}
+
+const (
+	initJobs   = "kubectl -n social get job liana-init --ignore-not-found -o name"
+	isRollback = "kubectl -n social get configmap liana-init -o jsonpath='{.data.is-rollback}'"
+)
+
+// checkInstallation installs the chart. The init Job must start while Helm waits for the pods to be ready.
+func checkInstallation(c *controlPlane, release string) {
+	c.t.Helper()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		if _, err := c.try("helm install " + release + "--wait"); err != nil {
+			c.t.Errorf("helm install: %v", err)
+		}
+	})
+
+	c.await(kubeGet("pods", "storage", ".metadata.name"), "liana-storage-0 liana-storage-1 liana-storage-2")
+	c.await(kubeGet("pvc", "storage", ".status.phase"), "Bound Bound Bound")
+	c.await(kubeGet("pods", "gateway", ".status.phase"), "Pending Pending")
+	c.await(kubeGet("pods", "backup", ".status.phase"), "Pending")
+	c.await(kubeGet("pods", "init", ".status.phase"), "Pending")
+	c.await("kubectl -n social get service liana-gateway -o jsonpath='{.spec.clusterIP}'", "None")
+	c.await(isRollback, "false")
+
+	c.setStatus(c.run(kubeGet("pods", "init", ".metadata.name")), "Succeeded", "False")
+	for _, component := range []string{"storage", "gateway", "backup"} {
+		for pod := range strings.FieldsSeq(c.run(kubeGet("pods", component, ".metadata.name"))) {
+			c.setStatus(pod, "Running", "True")
+		}
+	}
+}
+
+// checkRollback returns to the first revision, whose Job must then know that it may not create a cluster.
+func checkRollback(c *controlPlane, upgrade string) {
+	c.t.Helper()
+	c.run(upgrade)
+	c.await(initJobs, "")
+
+	c.run("helm rollback liana 1 -n social")
+	c.await(initJobs, "job.batch/liana-init")
+	c.await(isRollback, "true")
+}
+
+// checkManualObjects creates the restore Job and the pod for lianad recover, which a release must not contain.
+func checkManualObjects(c *controlPlane, release string) {
+	c.t.Helper()
+	for component, set := range map[string]string{
+		"restore": "restore.enabled=true", "recover": "recover.pod=liana-storage-1",
+	} {
+		c.wantRefusal("helm upgrade "+release+"--set "+set, "only for helm template")
+		c.run("helm template " + release + "-s templates/" + component + ".yaml --set " + set + " | kubectl create -f -")
+		c.await(kubeGet("pods", component, ".status.phase"), "Pending")
+	}
+	c.wantRefusal("helm template "+release+"--set restore.enabled=true -s templates/restore.yaml | kubectl apply -f -",
+		"cannot use generate name")
+}
+
+// checkChangeWhilePodIsDown changes a setting while the first pod is down, and then undoes a bad setting.
+func checkChangeWhilePodIsDown(c *controlPlane, upgrade string) {
+	c.t.Helper()
+	const refusal = "not ready: liana-storage-0"
+	c.setStatus("liana-storage-0", "Running", "False")
+	c.wantRefusal(upgrade+"--set storage.config.log_level=warn", refusal)
+	c.wantRefusal(upgrade+"--set image.tag=next", refusal)
+	c.run(upgrade + "--set gateway.replicas=1")
+
+	// The remedy reaches only the deleted pod. The others follow once it is ready.
+	c.run(upgrade + "--set storage.config.log_level=warn,storage.updateStrategy=OnDelete")
+	c.await(storageStatus, "updated, 2 ready")
+	c.run("kubectl -n social delete pod liana-storage-0")
+	c.await(storageStatus, "1 updated, 2 ready")
+	c.wantRefusal(upgrade+"--set storage.updateStrategy=RollingUpdate", refusal)
+	c.setReady(0)
+	c.run(upgrade + "--set storage.updateStrategy=RollingUpdate")
+	for updated := 2; updated <= 3; updated++ {
+		c.await(storageStatus, fmt.Sprintf("%d updated, 2 ready", updated))
+		c.setReady(4 - updated)
+	}
+	c.await(storageStatus, "3 updated, 3 ready")
+
+	// Undoing a change restarts only the pod at which its rollout has stopped.
+	c.run(upgrade + "--set storage.config.log_level=bad")
+	c.await(storageStatus, "1 updated, 2 ready")
+	c.run(upgrade + "--set storage.config.log_level=warn")
+	c.await(storageStatus, "3 updated, 2 ready")
+	c.setReady(2)
+}
+
+// removedMessage is a part of the last line that a removed node prints. The chart looks for it.
+const removedMessage = "the node was removed from cluster"
+
+// checkScaleDown goes from four storage pods to three. The fourth is still pending at the start.
+func checkScaleDown(c *controlPlane, upgrade string) {
+	c.t.Helper()
+	const three = "liana-storage-0 liana-storage-1 liana-storage-2"
+	names := kubeGet("pods", "storage", ".metadata.name")
+	c.run(upgrade + "--set storage.replicas=3")
+	c.await(names, three)
+
+	c.run(upgrade + "--set storage.replicas=4")
+	c.await(names, three+" liana-storage-3")
+	for _, ready := range []string{"True", "False"} {
+		c.setStatus("liana-storage-3", "Running", ready)
+		c.wantRefusal(upgrade+"--set storage.replicas=3", "liana-storage-3 has not been removed")
+	}
+
+	c.await("kubectl -n social get pod liana-storage-3 -o jsonpath='{..terminationMessagePolicy}'",
+		"FallbackToLogsOnError")
+	c.run(`kubectl -n social patch pod liana-storage-3 --subresource status -p '{"status": {"containerStatuses": [
+		{"name": "lianad", "lastState": {"terminated": {"exitCode": 1, "message": "` + removedMessage + `"}}}]}}'`)
+	c.run(upgrade + "--set storage.replicas=3")
+	c.await(names, three)
 }
 
 // checkVolumeChanges changes storage.volume by running the commands that the failed upgrades print.
@@ -184,14 +319,12 @@ func checkVolumeChanges(c *controlPlane, upgrade string) {
 	c.t.Helper()
 	procedure := func(set, want string) string {
 		c.t.Helper()
-		_, err := c.try(upgrade + "--set " + set)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			c.t.Fatalf("%s: got %v, want an error with %q", set, err, want)
-		}
+		err := c.wantRefusal(upgrade+"--set "+set, want)
 		return regexp.MustCompile(`(?m)(^  .*\n)+`).FindString(err.Error())
 	}
 	pods := c.run(kubeGet("pods", "storage", ".metadata.uid"))
 	procedure("storage.volume.size=99Gi", "neither shrink")
+	procedure("storage.volume.size=99Gi,replication=1", "would lose its data")
 	orphan := procedure("storage.volume.storageClassName=hdd", "nor change its class")
 
 	// If the claims are not enlarged, the upgrade says so.

@@ -15,11 +15,10 @@ func TestHelmChartRunsAStandbyRegion(t *testing.T) {
 
 	// The standby starts first, and must not create a cluster of its own.
 	standby := west.startStorage(0)
-	poll.Until(t, "the standby waits for the primary", func() bool {
-		return strings.Contains(standby.stderr.String(), "waiting to join a cluster")
-	})
+	west.awaitWaiting(standby)
 
 	primary := east.startStorage(0)
+	east.runInit("pre-install")
 	gateway := west.startGateway(0)
 	west.awaitProbes(http.StatusOK, standby, gateway)
 	gateway.retryCLI("edge", "add", "user:1", "like", "note:7")

@@ -107,11 +107,12 @@ func (p *kubePod) wantOneLike(vertex string) {
 func TestHelmChartRunsACluster(t *testing.T) {
 	r, redis := newFullRelease(t)
 
-	// The pods are live but not ready until the last storage pod has started.
-	storage := []*kubePod{r.startStorage(0), r.startStorage(1)}
+	// The pods are live but not ready until the Job has created the cluster.
+	storage := []*kubePod{r.startStorage(0), r.startStorage(1), r.startStorage(2)}
 	gateways := []*kubePod{r.startGateway(0), r.startGateway(1), r.startGateway(2)}
 	r.awaitProbes(http.StatusServiceUnavailable, slices.Concat(storage, gateways)...)
-	storage = append(storage, r.startStorage(2))
+	r.runInit("pre-install")
+	r.runInit("pre-install") // Kubernetes may run a Job twice.
 	r.awaitProbes(http.StatusOK, slices.Concat(storage, gateways)...)
 	gateway := gateways[0]
 	r.routeService(gateway)
@@ -155,13 +156,8 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	}
 	r.deleteVolume(storage[0])
 	storage[0] = r.startStorage(0)
-	poll.Until(t, "the empty pod declines to create a cluster", func() bool {
-		return strings.Contains(storage[0].stderr.String(), "has not confirmed that it is empty")
-	})
-	r.awaitProbes(http.StatusServiceUnavailable, storage[0], gateway)
-	if _, err := os.Stat(filepath.Join(r.claims, storage[0].pod, "liana", "LIANA")); err == nil {
-		t.Fatal("the empty pod created an identity")
-	}
+	r.awaitWaiting(storage[0])
+	r.awaitProbes(http.StatusServiceUnavailable, gateway)
 	storage[1], storage[2] = r.startStorage(1), r.startStorage(2)
 	checkReadyOnlyAfterRebuild(r, storage[0])
 	r.awaitProbes(http.StatusOK, storage...)
@@ -170,6 +166,20 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	}
 	storage[0].wantOneLike("post:7")
 	gateway.wantOneLike("post:7")
+}
+
+// awaitWaiting waits until the pods report that they have no cluster. They must be live, unready and empty.
+func (r *helmRelease) awaitWaiting(pods ...*kubePod) {
+	r.t.Helper()
+	for _, p := range pods {
+		poll.Until(r.t, "the empty pod waits", func() bool {
+			return strings.Contains(p.stderr.String(), "waiting to join a cluster")
+		})
+		r.awaitProbes(http.StatusServiceUnavailable, p)
+		if _, err := os.Stat(p.localize("/data/liana/LIANA")); err == nil {
+			r.t.Fatalf("%s created an identity", p.pod)
+		}
+	}
 }
 
 // checkReadyOnlyAfterRebuild waits until a pod with an empty volume passes its readiness probe. The
@@ -253,19 +263,56 @@ func checkServiceMonitor(r *helmRelease, pods map[string]*kubePod) {
 	}
 }
 
-// If every volume is deleted, the storage pods create a new cluster. A gateway of the old cluster
-// must exit, so that it is restarted.
+// A single storage pod waits after it has lost its volume, also after a rollback. If the operator creates a new
+// cluster, a gateway of the old one must exit, so that it is restarted.
 func TestHelmChartRunsOneStoragePod(t *testing.T) {
 	r := newHelmRelease(t, "minimal.yaml")
 	storage, gateway := r.startStorage(0), r.startGateway(0)
+	r.runInit("pre-install")
 	r.awaitProbes(http.StatusOK, storage, gateway)
 	gateway.retryCLI("edge", "add", "user:1", "like", "note:7")
 	storage.wantOneLike("note:7")
 
 	storage.kill()
 	r.deleteVolume(storage)
-	r.startStorage(0)
+	storage = r.startStorage(0)
+	r.runInit("pre-rollback")
+	r.awaitWaiting(storage)
+
+	storage.retryCLI("cluster", "init")
 	gateway.wantExit(exitFailed, "belongs to another cluster")
+}
+
+func TestHelmChartCreatesAClusterOnlyAtTheFirstInstallation(t *testing.T) {
+	connected := chartWithEmptyNamespace(t)
+	for _, c := range []struct {
+		name, chart, values, flag string
+		wantJob                   bool
+	}{
+		{"installation", connected, "full.yaml", "--set=init=true", true},
+		{"installation for a restore", connected, "full.yaml", "--set=init=false", false},
+		{"standby", connected, "standby.yaml", "--set=init=true", false},
+		{"upgrade", connected, "full.yaml", "--is-upgrade", false},
+		{"helm template", filepath.Join(deployDir, "helm"), "full.yaml", "--set=init=true", false},
+	} {
+		objects, err := renderChart(t, c.chart, c.values, c.flag)
+		if _, hasJob := objects["Job/liana-init"]; err != nil || hasJob != c.wantJob {
+			t.Errorf("%s: got an init Job: %t, %v; want %t", c.name, hasJob, err, c.wantJob)
+		}
+	}
+
+	_, err := renderChart(t, connected, "full.yaml", "--set=restore.enabled=true")
+	if err == nil || !strings.Contains(err.Error(), "only for helm template") {
+		t.Errorf("got %v, want the refusal of a restore as a part of the release", err)
+	}
+}
+
+// The DNS server and a client may each cache the addresses of the gateways for 30 seconds.
+func TestHelmChartKeepsOldGatewaysUntilDNSHasTheNewOnes(t *testing.T) {
+	objects, err := helmTemplate(t, "full.yaml")
+	if got := objects["Deployment/liana-gateway"].Spec.MinReadySeconds; err != nil || got < 60 {
+		t.Errorf("got minReadySeconds %d, %v; want at least 60", got, err)
+	}
 }
 
 func TestHelmChartRestartsPodsOnlyForTheirOwnSettings(t *testing.T) {
@@ -290,17 +337,18 @@ func TestHelmChartRestartsPodsOnlyForTheirOwnSettings(t *testing.T) {
 
 func TestHelmChartRejectsInvalidValues(t *testing.T) {
 	for set, want := range map[string]string{
-		"storage.replica=3":              "replica",
-		"storage.memory=4G":              "memory",
-		"storage.replicas=2":             "must be at least replication (3)",
-		"gateway.memory=256Mi":           "at least 256 MiB",
-		"tls.peerSecret=":                "set insecure=true",
-		"config.cluster.join=a":          "config.cluster.join is set by the chart",
-		"storage.config.memory=1GiB":     "use the value storage.memory",
-		"backup.location=":               "backup.location is required",
-		"backup.keySecret.name=":         "backup role",
-		"backup.retain=7d":               "retain",
-		"serviceMonitor.keySecret.name=": "read role",
+		"storage.replica=3":               "replica",
+		"storage.memory=4G":               "memory",
+		"storage.replicas=2":              "must be at least replication (3)",
+		"gateway.memory=256Mi":            "at least 256 MiB",
+		"tls.peerSecret=":                 "set insecure=true",
+		"config.cluster.join=a":           "config.cluster.join is set by the chart",
+		"config.cluster.await_init=false": "use the value init",
+		"storage.config.memory=1GiB":      "use the value storage.memory",
+		"backup.location=":                "backup.location is required",
+		"backup.keySecret.name=":          "backup role",
+		"backup.retain=7d":                "retain",
+		"serviceMonitor.keySecret.name=":  "read role",
 	} {
 		if _, err := helmTemplate(t, "full.yaml", "--set", set); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", set, err, want)

@@ -22,6 +22,7 @@ func TestHelmChartSpreadsReplicasAcrossZones(t *testing.T) {
 		r.zones[fmt.Sprint("liana-storage-", i)] = zone
 		pods = append(pods, r.startStorage(i))
 	}
+	r.runInit("pre-install")
 	slowPoll.UntilSuccess(t, "the replicas are spread over the zones", func() error {
 		cluster := pods[0].awaitHealthy(len(pods), 0)
 		zoneOf := map[string]string{}
@@ -62,7 +63,21 @@ func checkZoneScheduling(c *controlPlane, chart string) {
 	c.start(testenv.Program(c.t, "kube-scheduler"),
 		"--kubeconfig", c.kubeconfig, "--leader-elect=false", "--secure-port", "0")
 	c.run("helm install zoned " + chart + " -n social -f " + chart + "/ci/zones.yaml " +
-		"--set storage.volume.storageClassName=ssd")
+		"--set storage.volume.storageClassName=ssd,requireSeparateNodes=false")
 	zones := kubeGet("pods", "storage", `.metadata.labels.topology\.kubernetes\.io/zone`)
 	c.await(zones+" | xargs -n 1 | sort | xargs", "a a b b c c")
+}
+
+// checkSeparateNodes installs two storage pods that may run on only one node. The affinity that
+// restricts them must not replace the chart's own rule.
+func checkSeparateNodes(c *controlPlane, chart string) {
+	c.t.Helper()
+	c.run("helm install crowded " + chart + " -n social -f " + chart + "/ci/minimal.yaml " +
+		"--set storage.replicas=2,storage.volume.storageClassName=ssd --set-json '" +
+		`storage.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms=` +
+		`[{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["node-0"]}]}]'`)
+
+	pods := "storage,app.kubernetes.io/instance=crowded"
+	c.await(kubeGet("pods", pods, ".spec.nodeName"), "node-0")
+	c.await(kubeGet("pods", pods, ".status.conditions[*].message")+" | grep -c anti-affinity", "1")
 }

@@ -1,5 +1,6 @@
-# See docs/deploy/README.md for usage. The chart creates no Secrets. It refers to existing ones in
-# the release's namespace.
+# This chart is experimental, because it has not run on real Kubernetes nodes. See
+# docs/deploy/README.md for usage. The chart creates no Secrets. It refers to existing ones in the
+# release's namespace.
 
 image:
   # Required. Build the image with `make image` and push it to your registry. In the packaged chart
@@ -9,10 +10,18 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: [] # names of Secrets
 
+# Whether the first `helm install` creates an empty cluster. Set it to false to restore a backup
+# instead. Upgrades, rollbacks and `helm template` never create a cluster.
+init: true
+
 # These two settings apply only when the cluster is created. Later, use `liana cluster replication`
 # and `liana cluster split`. The cluster also splits shards automatically.
 replication: 3
 shards: 0 # 0 means 1; further storage pods get read replicas (see config.cluster.read_replicas)
+
+# Whether each storage pod needs a Kubernetes node of its own. If this is false, the loss of one
+# node can stop the cluster.
+requireSeparateNodes: true
 
 # Each pod takes its cluster.zone from its label topology.kubernetes.io/zone, and the pods prefer
 # different zones. If this is true, storage pods must be spread evenly over the zones, and do not
@@ -31,7 +40,8 @@ insecure: false
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt for the client ports. The certificate must be valid for
-  # <Service>.<namespace>.svc, for <Service>-gateway.<namespace>.svc and for localhost.
+  # <Service>.<namespace>.svc, <Service>-gateway.<namespace>.svc,
+  # <Service>-storage-0.<Service>-storage.<namespace>.svc and localhost.
   clientSecret: ""
   # A Secret with tls.crt, tls.key and ca.crt for mutual TLS between nodes. The certificate must be
   # valid for liana-node, as both a server and a client.
@@ -63,8 +73,10 @@ envFrom: []
 secretMounts: []
 
 storage:
-  # Drain pods before you lower this value.
+  # To lower this value, see "Scale" in docs/deploy/README.md.
   replicas: 3
+  # With OnDelete, a change restarts no pod, and takes effect in each pod that you delete.
+  updateStrategy: RollingUpdate
   # The memory request and limit of the container, in Mi or Gi.
   memory: 4Gi
   # The percentage of that memory for lianad --memory. The rest is for the kernel's file cache.
@@ -85,7 +97,7 @@ storage:
   tolerations: []
   # A constraint on topology.kubernetes.io/zone replaces the chart's own.
   topologySpreadConstraints: []
-  # By default, the pods prefer separate Kubernetes nodes.
+  # This is merged into the chart's rule for separate nodes.
   affinity: {}
   priorityClassName: ""
   serviceAccountName: ""
@@ -143,7 +155,7 @@ backup:
   credentialsSecret: ""
   serviceAccountName: ""
   # The source of a volume with room for an uncompressed backup, such as {ephemeral: ...}. Each backup
-  # is verified there. The default is an emptyDir.
+  # is verified there, and a restore is prepared there. The default is an emptyDir.
   scratchVolume: {}
   env: []
   secretMounts: []
@@ -152,6 +164,19 @@ backup:
     limits: {memory: 1Gi}
   nodeSelector: {}
   tolerations: []
+
+# The next two sections render objects that are not part of the release, so only `helm template`
+# accepts them. See "Restore" and "Recover" in docs/deploy/README.md.
+
+# A Job that creates the cluster from backup.location, with the pod settings of the backup service.
+restore:
+  enabled: false
+  backup: "" # the name of a backup; empty selects the latest recoverable moment
+  toTime: "" # the value of liana restore --to-time
+
+# A pod in which to run `lianad recover`.
+recover:
+  pod: "" # the name of the storage pod whose volume it mounts
 
 # A ServiceMonitor for the Prometheus Operator.
 serviceMonitor:

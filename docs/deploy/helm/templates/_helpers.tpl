@@ -13,6 +13,33 @@
 {{ include "liana.name" . }}-storage.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/*
+liana.firstPodHost is the host name at which a Job creates the cluster. Unlike liana.host, it resolves while no
+pod is ready. The certificate in tls.clientSecret must contain it too.
+*/}}
+{{- define "liana.firstPodHost" -}}
+{{ include "liana.name" . }}-storage-0.{{ include "liana.name" . }}-storage.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/*
+liana.createsCluster is not empty if this is the first installation of a release that has no cluster to join.
+
+.Release.IsInstall is not enough, because it is also true whenever a tool renders the chart with helm template.
+Only a real installation gets a result from lookup, even if the list has no items. The claims of an
+uninstalled release show that it has had a cluster.
+*/}}
+{{- define "liana.createsCluster" -}}
+{{- if and .Values.init .Release.IsInstall (not .Values.join) -}}
+  {{- with lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" -}}
+    {{- $isFirst := true -}}
+    {{- range .items -}}
+      {{- $isFirst = and $isFirst (not (hasPrefix (printf "data-%s-storage-" (include "liana.name" $)) .metadata.name)) -}}
+    {{- end -}}
+    {{- ternary "true" "" $isFirst -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
 {{- define "liana.labels" -}}
 app.kubernetes.io/name: liana
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -111,8 +138,12 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- if and (not $v.redis.addrs) (or $v.redis.tls $v.redis.passwordSecret.name) -}}
   {{- fail "redis.addrs is required if other redis values are set" -}}
 {{- end -}}
-{{- if and $v.backup.enabled (not $v.backup.location) -}}
-  {{- fail "backup.location is required if backup.enabled is true; use s3://BUCKET/PREFIX" -}}
+{{- if and (or $v.backup.enabled $v.restore.enabled) (not $v.backup.location) -}}
+  {{- fail "backup.location is required if backup.enabled or restore.enabled is true; use s3://BUCKET/PREFIX" -}}
+{{- end -}}
+{{- /* A later upgrade or rollback would repeat a restore that is part of the release. */ -}}
+{{- if and (or $v.restore.enabled $v.recover.pod) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
+  {{- fail `restore.enabled and recover.pod are only for helm template; see "Restore" and "Recover" in docs/deploy/README.md` -}}
 {{- end -}}
 {{- if and $v.backup.enabled $v.auth.adminKeySecret.name (not $v.backup.keySecret.name) -}}
   {{- fail "backup.keySecret.name is required, because the backup service needs an API key with the backup role" -}}

@@ -11,7 +11,7 @@
   "data_dir" "storage.volume" "memory" "storage.memory or gateway.memory" "shards" "shards" "schema" "schema"
   "insecure" "insecure" "tls" "tls.clientSecret" "auth.admin_key_file" "auth.adminKeySecret"
   "grpc_addr" "" "http_addr" "" "resp_addr" "" "peer_addr" "" "cluster.join" "join" "cluster.roles" ""
-  "cluster.region" "region" "cluster.zone" "" "cluster.require_zone" "requireZones"
+  "cluster.await_init" "init" "cluster.region" "region" "cluster.zone" "" "cluster.require_zone" "requireZones"
   "cluster.replication" "replication" "cluster.tls" "tls.peerSecret" "redis.addrs" "redis.addrs" -}}
 {{- range $key, $replacement := $managed -}}
   {{- $path := splitList "." $key -}}
@@ -90,8 +90,38 @@
 {{- toJson $all -}}
 {{- end }}
 
+{{/* liana.affinity is the JSON affinity of a role. The role's value is merged into the chart's own rule. */}}
+{{- define "liana.affinity" -}}
+{{- $v := (first .).Values -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname"
+  "labelSelector" (dict "matchLabels" (include "liana.selector" . | fromYaml)) -}}
+{{- /* Gateways only prefer separate nodes, because their rollout starts a new pod before it stops an old one. */ -}}
+{{- $rule := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) -}}
+{{- if and $v.requireSeparateNodes (eq (last .) "storage") -}}
+  {{- $rule = dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) -}}
+{{- end -}}
+{{- mergeOverwrite (dict "podAntiAffinity" $rule) (get $v (last .)).affinity | toJson -}}
+{{- end }}
+
+{{/*
+liana.checksum changes if the pods of a role must restart. It omits cluster.join, so that scaling restarts
+nothing, and the schema, which only creates a cluster.
+*/}}
+{{- define "liana.checksum" -}}
+{{- $node := get (first .).Values (last .) -}}
+{{- list (include "liana.config" .) (include "liana.podSpec" . | fromYaml) $node.podLabels $node.podAnnotations | toJson | sha256sum -}}
+{{- end }}
+
 {{/* liana.pod is the pod template of a role. */}}
 {{- define "liana.pod" -}}
+{{- $node := get (first .).Values (last .) -}}
+metadata:
+  labels: {{ merge (include "liana.selector" . | fromYaml) $node.podLabels | toJson }}
+  annotations: {{ merge (dict "checksum/pod" (include "liana.checksum" .)) $node.podAnnotations | toJson }}
+{{ include "liana.podSpec" . }}
+{{- end }}
+
+{{- define "liana.podSpec" -}}
 {{- $root := first . -}}
 {{- $role := last . -}}
 {{- $v := $root.Values -}}
@@ -99,28 +129,11 @@
 {{- $isStorage := eq $role "storage" -}}
 {{- $secrets := concat $v.secretMounts $node.secretMounts | uniq -}}
 {{- $scheme := empty $v.tls.clientSecret | ternary "HTTP" "HTTPS" -}}
-{{- /* The checksum restarts the pods if their configuration changes. It omits cluster.join, so that scaling restarts nothing, and the schema, which only creates a cluster. */ -}}
-{{- $checksum := include "liana.config" . | sha256sum -}}
-metadata:
-  labels: {{ merge (include "liana.selector" . | fromYaml) $node.podLabels | toJson }}
-  annotations: {{ merge (dict "checksum/config" $checksum) $node.podAnnotations | toJson }}
 spec:
   {{- include "liana.podSettings" (list $root (omit $node "topologySpreadConstraints")) | nindent 2 }}
   topologySpreadConstraints: {{ include "liana.spread" . }}
   terminationGracePeriodSeconds: 60
-  affinity:
-    {{- if $node.affinity }}
-    {{- toYaml $node.affinity | nindent 4 }}
-    {{- else }}
-    podAntiAffinity:
-      preferredDuringSchedulingIgnoredDuringExecution:
-        - weight: 100
-          podAffinityTerm:
-            topologyKey: kubernetes.io/hostname
-            labelSelector:
-              matchLabels:
-                {{- include "liana.selector" . | nindent 16 }}
-    {{- end }}
+  affinity: {{ include "liana.affinity" . }}
   containers:
     - name: lianad
       {{- include "liana.containerSettings" $root | nindent 6 }}
@@ -137,6 +150,7 @@ spec:
         {{- if $isStorage }}
         - --peer-addr=$(POD_NAME).{{ include "liana.storageDomain" $root }}:7403
         - --data-dir=/data/liana
+        - --await-init
         - --replication={{ int $v.replication }}
         - --shards={{ int $v.shards }}
         {{- else }}
@@ -171,7 +185,9 @@ spec:
         - {name: http, containerPort: 7401}
         - {name: resp, containerPort: 7402}
         - {name: peer, containerPort: 7403}
-      {{- /* /healthz responds while the node waits for its peers or replays its log, so no startup probe is needed. */}}
+      {{- /* liana.checkScaleDown reads from the termination message that a node was removed. */}}
+      terminationMessagePolicy: FallbackToLogsOnError
+      {{- /* /healthz responds while the node waits for a cluster or replays its log, so no startup probe is needed. */}}
       livenessProbe:
         httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
         periodSeconds: 10

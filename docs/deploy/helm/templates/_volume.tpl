@@ -19,7 +19,10 @@ volumeClaimTemplates of a StatefulSet. It fails before Helm has changed any othe
   {{- $growth := sub (include "liana.bytes" $want.size) (include "liana.bytes" $size) -}}
   {{- $kubectl := printf "kubectl -n %s" $.Release.Namespace -}}
   {{- $orphan := printf "%s delete statefulset %s --cascade=orphan" $kubectl $name -}}
-  {{- if or (lt $growth 0) (ne $class $want.storageClassName) -}}
+  {{- $needsNewVolumes := or (lt $growth 0) (ne $class $want.storageClassName) -}}
+  {{- if and $needsNewVolumes (eq (int $.Values.replication) 1) -}}
+    {{- fail "storage.volume can neither shrink nor change its class if replication is 1, because replacing a volume would lose its data; restore a backup into a new release instead" -}}
+  {{- else if $needsNewVolumes -}}
     {{- fail (printf `storage.volume cannot change from size %s and class %q to size %s and class %q, because a volume can neither shrink nor change its class. Restore the values, or run this command, which stops no pod:
 
   %s

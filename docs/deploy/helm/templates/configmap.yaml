@@ -1,10 +1,9 @@
 {{- include "liana.validate" . -}}
-{{- /* cluster.join must list every storage pod, because a cluster is created if no listed pod has data. */ -}}
+{{- /* cluster.join must list every storage pod, because the creation of a cluster is refused only if a listed pod has one. */ -}}
 {{- $peers := list -}}
 {{- range until (int .Values.storage.replicas) -}}
   {{- $peers = append $peers (printf "%s-storage-%d.%s:7403" (include "liana.name" $) . (include "liana.storageDomain" $)) -}}
 {{- end -}}
-{{- /* A cluster is created only if all listed pods have the same list. Each region lists its own pods first, so a release that names another region never creates one. */ -}}
 {{- $peers = concat $peers .Values.join -}}
 apiVersion: v1
 kind: ConfigMap
@@ -16,6 +15,9 @@ data:
     {{- $config := include "liana.config" (list $ .) | fromYaml }}
     {{- mergeOverwrite $config (dict "cluster" (dict "join" (join "," $peers))) | toYaml | nindent 4 }}
   {{- end }}
+  recover.yaml: |
+    data_dir: /data/liana
+    cluster: {{ pick (dig "cluster" dict (include "liana.config" (list . "gateway") | fromYaml)) "tls" | toJson }}
   {{- with .Values.schema }}
   schema.yaml: {{ toJson . }}
   {{- end }}

@@ -35,6 +35,9 @@ spec:
   {{- if not (kindIs "invalid" .Values.gateway.replicas) }}
   replicas: {{ int .Values.gateway.replicas }}
   {{- end }}
+  # An old gateway stops only once clients can know the new one. The DNS server and the client may each
+  # keep the addresses of the headless Service for 30 seconds.
+  minReadySeconds: 60
   strategy:
     rollingUpdate: {maxUnavailable: 0, maxSurge: 25%}
   selector:

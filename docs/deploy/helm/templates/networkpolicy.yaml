@@ -1,26 +1,28 @@
 {{- if .Values.networkPolicy.enabled -}}
-{{- $roles := dict "key" "app.kubernetes.io/component" "operator" "In" "values" (list "storage" "gateway") -}}
-{{- $nodes := dict "matchLabels" (include "liana.labels" . | fromYaml) "matchExpressions" (list $roles) -}}
+{{- $pods := dict -}}
+{{- range $name, $components := dict "nodes" (list "storage" "gateway") "peers" (list "storage" "gateway" "recover")
+  "clients" (list "backup" "init" "restore") -}}
+  {{- $in := dict "key" "app.kubernetes.io/component" "operator" "In" "values" $components -}}
+  {{- $_ := set $pods $name (dict "matchLabels" (include "liana.labels" $ | fromYaml) "matchExpressions" (list $in)) -}}
+{{- end -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   {{- include "liana.metadata" (list . "") | nindent 2 }}
 spec:
-  podSelector: {{ toJson $nodes }}
+  podSelector: {{ toJson $pods.nodes }}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: peer}]
       from:
-        - podSelector: {{ toJson $nodes }}
+        - podSelector: {{ toJson $pods.peers }}
         {{- range .Values.networkPolicy.peers }}
         - {{ toJson . }}
         {{- end }}
     - ports: [{port: grpc}, {port: http}, {port: resp}]
       {{- if or .Values.networkPolicy.clients .Values.insecure }}
       from:
-        - podSelector:
-            matchLabels:
-              {{- include "liana.selector" (list . "backup") | nindent 14 }}
+        - podSelector: {{ toJson $pods.clients }}
         {{- range .Values.networkPolicy.clients }}
         - {{ toJson . }}
         {{- end }}

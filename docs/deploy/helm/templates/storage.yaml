@@ -1,15 +1,19 @@
 {{- include "liana.checkVolume" . -}}
+{{- include "liana.checkScaleDown" . -}}
+{{- include "liana.checkRestart" . -}}
 apiVersion: v1
 kind: Service
 metadata:
   {{- include "liana.metadata" (list . "-storage") | nindent 2 }}
 spec:
-  # This Service gives each pod a DNS name. The pods must find each other before they are ready.
+  # This Service gives each pod a DNS name. The pods must find each other, and the Jobs that create
+  # the cluster must find the first pod, before any pod is ready.
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
     {{- include "liana.selector" (list . "storage") | nindent 4 }}
   ports:
+    - {name: grpc, port: 7400, targetPort: grpc}
     - {name: http, port: 7401, targetPort: http}
     - {name: peer, port: 7403, targetPort: peer}
 ---
@@ -23,6 +27,7 @@ spec:
   # No pod is ready without a quorum, so the pods must start together. Updates still replace one
   # pod at a time.
   podManagementPolicy: Parallel
+  updateStrategy: {type: {{ .Values.storage.updateStrategy }}}
   minReadySeconds: 10
   selector:
     matchLabels:
