@@ -3,13 +3,14 @@
 groups:
   - name: liana
     rules:
+      # A node that waits for a cluster counts as down, because it cannot authenticate a scrape.
       - alert: LianaDown
         expr: 'up{job="liana"} == 0 unless on (job, instance) last_over_time(liana_standby_node[7d]) == 1'
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: 'Node {{ $labels.instance }} is down.'
-          description: 'Restart the node. If it stays down longer than cluster.dead_after, its replicas are rebuilt on spare nodes, if there are any.'
+          description: 'If /readyz says that the node waits for a cluster, it has no data: start its peers, or restore a backup. Otherwise restart it. If it stays down longer than cluster.dead_after, its replicas are rebuilt on spare nodes, if there are any.'
       # A pod that is pending or deleted is not a target, so LianaDown cannot fire for it. The second
       # clause finds a Kubernetes Service, such as that of the gateways, that has lost all its pods.
       - alert: LianaTargetsAbsent
@@ -32,7 +33,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'No node is ready.'
-          description: '/readyz gives the reason. If the nodes wait for a cluster, they have no data, so restore a backup.'
+          description: '/readyz gives the reason. If a restore is unfinished, run it again.'
       - alert: LianaNoQuorum
         expr: 'max by (job) (liana_health_problems{condition="no_quorum"}) > 0'
         for: 1m

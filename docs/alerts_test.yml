@@ -183,7 +183,7 @@ tests:
           - exp_labels: {job: liana, instance: a, severity: critical}
             exp_annotations:
               summary: 'Node a is down.'
-              description: 'Restart the node. If it stays down longer than cluster.dead_after, its replicas are rebuilt on spare nodes, if there are any.'
+              description: 'If /readyz says that the node waits for a cluster, it has no data: start its peers, or restore a backup. Otherwise restart it. If it stays down longer than cluster.dead_after, its replicas are rebuilt on spare nodes, if there are any.'
       - eval_time: 15m
         alertname: LianaStandbyNotReady
         exp_alerts:
@@ -237,7 +237,7 @@ tests:
               summary: 'A node with voters does not respond, although no target of Prometheus is down.'
               description: 'Run liana status to find the node. Look for a pending pod, or for a node that is cut off.'
       - {eval_time: 40m, alertname: LianaNodeMissing, exp_alerts: []}
-  - name: it is critical if no node is ready, as when all wait for a cluster
+  - name: it is critical if no node is ready, as after a failed restore
     interval: 5m
     input_series:
       - series: 'liana_ready{job="liana",instance="a"}'
@@ -252,7 +252,7 @@ tests:
           - exp_labels: {job: liana, severity: critical}
             exp_annotations:
               summary: 'No node is ready.'
-              description: '/readyz gives the reason. If the nodes wait for a cluster, they have no data, so restore a backup.'
+              description: '/readyz gives the reason. If a restore is unfinished, run it again.'
   - name: a scrub is overdue after three intervals, unless scrubs are disabled
     interval: 5m
     input_series:

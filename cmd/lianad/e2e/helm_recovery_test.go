@@ -19,7 +19,6 @@ func TestHelmChartRestoresAfterLosingAllVolumes(t *testing.T) {
 
 	gateway.createKey("admin")
 	r.secrets["backup"] = map[string]string{"key": gateway.createKey("backup")}
-	r.secrets["metrics"] = map[string]string{"key": gateway.createKey("read")}
 	template := r.objects["Deployment/liana-backup"].Spec.Template
 	service, args := r.newContainer("backup", template, template.Spec.Containers[0])
 	service.retryCLI(append(args, "--once")...)
@@ -56,7 +55,7 @@ func TestHelmChartRecoversFromLossOfQuorum(t *testing.T) {
 	storage[0].wantOneLike("post:7")
 
 	storage[0].kill()
-	storage[1].retryCLI("edge", "add", "user:4242", "like", "post:7")
+	storage[1].retryCLI("edge", "add", "user:42", "like", "post:7")
 	storage[1].kill()
 	storage[2].signal(syscall.SIGTERM)
 	storage[2].wait()
@@ -83,7 +82,7 @@ func TestHelmChartRecoversFromLossOfQuorum(t *testing.T) {
 	for len(export.lines) > 0 {
 		events += <-export.lines
 	}
-	if !strings.Contains(events, "user:4242") {
+	if !strings.Contains(events, "user:42") {
 		t.Errorf("the lost like is not among the events: %s", events)
 	}
 	idle.signal(syscall.SIGTERM)

@@ -169,13 +169,19 @@ func TestHelmChartRunsACluster(t *testing.T) {
 }
 
 // awaitWaiting waits until the pods report that they have no cluster. They must be live, unready and empty.
+// Their scrapes must fail, because that fires the alert LianaDown.
 func (r *helmRelease) awaitWaiting(pods ...*kubePod) {
 	r.t.Helper()
 	for _, p := range pods {
-		poll.Until(r.t, "the empty pod waits", func() bool {
-			return strings.Contains(p.stderr.String(), "waiting to join a cluster")
-		})
 		r.awaitProbes(http.StatusServiceUnavailable, p)
+
+		scheme := strings.ToLower(p.template.Spec.Containers[0].ReadinessProbe.HTTPGet.Scheme)
+		poll.Until(r.t, "the empty pod waits for a cluster", func() bool {
+			body := r.awaitStatus(scheme+"://"+p.addr("http")+"/metrics", r.secrets["admin"]["key"],
+				http.StatusServiceUnavailable)
+			return strings.Contains(string(body), "liana cluster init")
+		})
+
 		if _, err := os.Stat(p.localize("/data/liana/LIANA")); err == nil {
 			r.t.Fatalf("%s created an identity", p.pod)
 		}
