@@ -15,6 +15,7 @@ type Schema struct {
 	// RestoredFrom is the ID of the cluster from whose backup this one was created, if any.
 	RestoredFrom string
 
+	cluster    string // ID of the cluster, or "" in a schema file
 	namesSince uint64 // version of the last rename, drop or restore, or 0
 
 	vertices []*VertexTypeDef

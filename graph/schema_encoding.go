@@ -14,6 +14,7 @@ import (
 type schemaDoc struct {
 	Version       uint64        `yaml:"version,omitempty" json:"version,omitempty"`
 	NamesSince    uint64        `yaml:"-" json:"names_since,omitempty"`
+	Cluster       string        `yaml:"-" json:"cluster,omitempty"`
 	AwaitsRestore bool          `yaml:"-" json:"awaits_restore,omitempty"`
 	RestoredFrom  string        `yaml:"-" json:"restored_from,omitempty"`
 	Retired       []retiredName `yaml:"-" json:"retired,omitempty"`
@@ -129,6 +130,7 @@ func (s *Schema) doc() schemaDoc {
 	doc := schemaDoc{
 		Version:       s.Version,
 		NamesSince:    s.namesSince,
+		Cluster:       s.cluster,
 		AwaitsRestore: s.AwaitsRestore,
 		RestoredFrom:  s.RestoredFrom,
 		Retired:       s.retired,

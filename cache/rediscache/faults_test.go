@@ -139,7 +139,7 @@ func TestAuthErrorIsReported(t *testing.T) {
 					"requirepass", "secret").Err())
 			}
 			o.Password = "wrong"
-			client, key := newClient(t, o), layout.HeaderKey(1, 0)
+			client, key := newClient(t, o), layout.HeaderKey(0, 0)
 			for _, r := range newRedisConn(client).do(t.Context(),
 				[]call{{keys: []string{key}}, {scriptInit, []string{key}, []string{"p"}}}) {
 				if r.err == nil || !strings.Contains(r.err.Error(), "WRONGPASS") {
@@ -236,7 +236,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 	}
 	w := newRedisEnv(t, cfg, clientOf(t, s, far), clientOf(t, s, withFeederOptions))
 	// InvalidateSlot has a longer timeout than reads.
-	must(t, NewTier(cfg, clientOf(t, s, far), w.m).InvalidateSlot(t.Context(), 1, 1))
+	must(t, NewTier(cfg, clientOf(t, s, far), w.m).InvalidateSlot(t.Context(), 1))
 	for range 2 {
 		poll.UntilSuccess(t, "a read hits Redis", func() error {
 			if err := w.feeder.Sync(t.Context()); err != nil { // Sync creates the slot headers in Redis.

@@ -61,7 +61,7 @@ func TestNewSenderKnowsItsBacklog(t *testing.T) {
 	for what, do := range map[string]func(){
 		"a new leader": func() {
 			m.Outbox.Stop()
-			m.Outbox.Start(0, []*codec.Stream{streams[1]})
+			m.Outbox.Start([]*codec.Stream{streams[1]})
 		},
 		"a rerouted stream": func() { m.Outbox.Reroute(streams[1], m.Views.Routes().Version) },
 	} {
@@ -374,7 +374,7 @@ func TestCanceledWritesStayConsistent(t *testing.T) {
 func TestWriteBeforeInitializationIsRetryable(t *testing.T) {
 	for range 3 {
 		node := &storetest.Node{T: t, Dir: t.TempDir(), InMemory: true}
-		node.Config = store.Config{Shards: 1, Timeline: storetest.Timeline, PageKey: graphtest.PageKey}
+		node.Config = store.Config{Shards: 1, PageKey: graphtest.PageKey}
 		graphtest.Must(t, node.TryOpen())
 		t.Cleanup(node.Close)
 		poll.Until(t, "a write succeeds", func() bool {

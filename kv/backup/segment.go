@@ -12,12 +12,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wire"
 )
 
 const (
-	segmentFormat     = 1 // also covers the encoding of the rows
+	segmentFormat     = datadir.Format // see manifestFormat
 	segmentTimeLayout = "2006-01-02T15-04-05.000000Z"
 )
 
@@ -25,7 +26,6 @@ const (
 type LogPosition struct {
 	FirstSlot uint16 `json:"first_slot"`
 	LastSlot  uint16 `json:"last_slot"`
-	Timeline  uint64 `json:"timeline"`
 	Position  uint64 `json:"position"`
 }
 

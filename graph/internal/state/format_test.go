@@ -95,10 +95,10 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd increment with receipt", graphtest.EditCommand("", clap))
 	line("key receipt", codec.ReceiptRef(&graph.CounterRef{Vertex: user, Metric: 2}, "r").Row)
 	line("key receipt of free-form counter", codec.ReceiptRef(&clap.Counter, "r").Row)
-	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, FeatureLevel: 5, Rows: [][]byte{{1, 2}, {3}}}
+	d := codec.Delivery{From: 1, After: 3, SchemaVersion: 4, FeatureLevel: 5, Rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{
-		From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4,
+		From: 1, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4,
 		Rows: [][]byte{{1, 2}},
 	}
 	line("cmd deliver after split", d.Encode())
@@ -109,7 +109,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("stream out", codec.EncodeStreams(&codec.Stream{
 		Remote: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5},
 	}))
-	line("cmd trim", trimCommand(2, 1, 3))
+	line("cmd trim", trimCommand(1, 3))
 	inc := sampleIncrements()
 	line("cmd increment", inc)
 	line("cmd set", graphtest.EditCommand("r", graph.CounterEdit{
@@ -118,7 +118,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd remove", graphtest.EditCommand("r",
 		graph.CounterEdit{Counter: graph.CounterRef{Vertex: user, Metric: 2}, Kind: counter.Remove}))
 	line("cmd edit", codec.EncodeEdits(sampleEdits(), []int{0, 1, 2}))
-	line("cmd init", codec.EncodeInit(99, graph.DefaultSchema(), 4))
+	line("cmd init", codec.EncodeInit(graph.DefaultSchema(), 4))
 	line("cmd purge",
 		codec.PurgeStep{Job: 300, From: []byte{1}, To: []byte{2, 3}, Keys: [][]byte{codec.MarkKey(nil, note)}}.Encode())
 	line("purge", (&codec.Purge{Job: 300, Since: 2, Next: []byte{2, 3}}).Encode())
@@ -188,8 +188,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 	log.Hold = codec.LogHold{After: 300, Bytes: 4096}
 	line("retained with hold", log.Encode())
 	line("cmd retain with hold", codec.SetRetention{Bounds: log.Bounds, Hold: log.Hold}.Encode())
-	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70, KeptFloor: 1}.Encode())
-	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
+	line("meta", codec.Meta{Position: 2, ChangeFloor: 3, ChangeBytes: 70, KeptFloor: 1}.Encode())
+	line("cmd skip", codec.Skip{From: 1, Cursor: 3, To: 400}.Encode())
 	line("cmd repair inverse", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
 	line("cmd adjust", sampleAdjustment().Encode())
 	line("cmd intern", codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "alice", Hash: 300}}, []int{0}))
@@ -232,7 +232,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("token", []byte(tok.Encode()))
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
 	line("page token",
-		[]byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Timeline: 7}}.Encode(graphtest.PageKey, &q)))
+		[]byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Cluster: 7}}.Encode(graphtest.PageKey, &q)))
 
 	goldentest.Check(t, "formats.txt", []byte(b.String()))
 }
@@ -276,12 +276,10 @@ func sampleUploadCommand() codec.UploadCommand {
 func sampleUploadState() codec.UploadState {
 	return codec.UploadState{
 		Upload: graph.Upload{
-			UploadID: restoreID(2), Phase: graph.UploadCommitting, Active: true, Types: []graph.EdgeType{3, 4},
+			UploadID: restoreID(2), Phase: graph.UploadPrepared, Active: true, Types: []graph.EdgeType{3, 4},
 			Source: 5, Time: 6, Parts: 7, Digest: 8, LastCommitted: 9, NextDiscard: []byte("d"),
 		},
-		Restore: codec.RestoreProgress{
-			Epoch: 10, Position: 11, Schema: []byte("s"), LastKey: []byte("k"), LastActive: 12,
-		},
+		Schema: []byte("s"),
 		Load: codec.LoadProgress{
 			FencePosition: 13, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}},
 		},
@@ -397,7 +395,7 @@ func sampleEdits() []graph.CounterEdit {
 }
 
 func sampleToken() graph.Token {
-	t := graph.Token{Timeline: 0x0123456789abcdef, Overflow: true}
+	t := graph.Token{Cluster: 0x0123456789abcdef, Overflow: true}
 	t.RaiseFloor(1024, 2047, 300)
 	t.Observe(1, 100)
 	t.Observe(4095, 1<<40)
@@ -439,9 +437,9 @@ func TestRowsAndCommandsRoundTrip(t *testing.T) {
 		t.Errorf("parsed token = %+v, want %+v", *tb, tok)
 	}
 	s := graph.DefaultSchema()
-	timeline, sb, shards, err := codec.DecodeInit(codec.EncodeInit(5, s, 3)[1:])
+	sb, shards, err := codec.DecodeInit(codec.EncodeInit(s, 3)[1:])
 	graphtest.Must(t, err)
-	if timeline != 5 || shards != 3 || !bytes.Equal(sb.Encode(), s.Encode()) {
+	if shards != 3 || !bytes.Equal(sb.Encode(), s.Encode()) {
 		t.Error("init command does not round-trip")
 	}
 }
@@ -502,7 +500,7 @@ func FuzzDecoders(f *testing.F) {
 	d := codec.Delivery{From: 1, Rows: [][]byte{w.Buf}}
 	for _, seed := range [][]byte{
 		w.Buf, inc, d.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}),
-		codec.EncodeInit(1, graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5)),
+		codec.EncodeInit(graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5)),
 	} {
 		f.Add(seed)
 	}
@@ -547,7 +545,7 @@ func FuzzDecoders(f *testing.F) {
 		fuzzFields[codec.PurgeStep](t, b)
 		fuzzFields[codec.Adjustment](t, b)
 		fuzzFields[codec.Skip](t, b)
-		_, _, _, _ = codec.DecodeInit(b)
+		_, _, _ = codec.DecodeInit(b)
 		_, _ = codec.DecodeOwners(b)
 		_ = codec.DecodeStreams(map[uint32]*codec.Stream{}, b)
 		_ = codec.ForEachOutboxRow(b, func(codec.OutboxRow) {})

@@ -70,9 +70,8 @@ func TestRestartBeforeInit(t *testing.T) {
 	defer m.Close()
 	graphtest.MustApply(t, m, 10,
 		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
-	if m.Applied().Schema == nil || m.Applied().Timeline != 77 {
-		t.Errorf("got schema %v and timeline %d, want a schema and timeline 77",
-			m.Applied().Schema, m.Applied().Timeline)
+	if m.Applied().Schema == nil {
+		t.Error("the shard has no schema")
 	}
 }
 
@@ -131,7 +130,7 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	}))
 	defer sender.Close()
 	o := outbox.New(a.Views(), sender)
-	o.Start(0, []*codec.Stream{st})
+	o.Start([]*codec.Stream{st})
 	defer o.Stop()
 	sent, parts, size := graph.Position(0), 0, 0
 	for ; sent < st.Last; parts++ {
@@ -160,8 +159,7 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	}
 }
 
-// The receiver skips records that it has already applied. It rejects a delivery that leaves a gap
-// or belongs to another epoch.
+// The receiver skips records that it has already applied. It rejects a delivery that leaves a gap.
 func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	a, b := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 1, 2)
 	defer a.Close()
@@ -206,10 +204,6 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	if r := send(1, 6, last(rows[0])); r.Rejected != "" || r.Cursor != last(rows[5]) {
 		t.Errorf("overlapping delivery: got %+v, want success up to the last row", r)
 	}
-	d := codec.Delivery{From: 0, Epoch: 9, SchemaVersion: 1, Rows: rows}
-	if r := graphtest.MustApply(t, b, 11, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" {
-		t.Error("delivery from another epoch was accepted")
-	}
 	v, err := b.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
@@ -236,7 +230,7 @@ func TestDeliveryWaitsForSchema(t *testing.T) {
 	}
 	s := *graph.DefaultSchema()
 	s.Version = 2
-	graphtest.MustApply(t, m, 2, codec.EncodeInit(77, &s, 1))
+	graphtest.MustApply(t, m, 2, codec.EncodeInit(&s, 1))
 	if r := graphtest.MustApply(t, m, 3, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected != "" || r.Cursor != 5 {
 		t.Fatalf("delivery result = %+v, want cursor 5", r)
 	}
