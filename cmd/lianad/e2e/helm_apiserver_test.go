@@ -250,7 +250,8 @@ func checkManualObjects(c *controlPlane, release string) {
 		"restore": "restore.enabled=true", "recover": "recover.pod=liana-storage-1",
 	} {
 		c.wantRefusal("helm upgrade "+release+"--set "+set, "only for helm template")
-		c.run("helm template " + release + "-s templates/" + component + ".yaml --set " + set + " | kubectl create -f -")
+		c.run(fmt.Sprintf("helm template %s -s templates/%s.yaml --set %s | kubectl create -f -",
+			release, component, set))
 		c.await(kubeGet("pods", component, ".status.phase"), "Pending")
 	}
 	c.wantRefusal("helm template "+release+"--set restore.enabled=true -s templates/restore.yaml | kubectl apply -f -",

@@ -343,18 +343,18 @@ func TestHelmChartRestartsPodsOnlyForTheirOwnSettings(t *testing.T) {
 
 func TestHelmChartRejectsInvalidValues(t *testing.T) {
 	for set, want := range map[string]string{
-		"storage.replica=3":               "replica",
-		"storage.memory=4G":               "memory",
-		"storage.replicas=2":              "must be at least replication (3)",
-		"gateway.memory=256Mi":            "at least 256 MiB",
-		"tls.peerSecret=":                 "set insecure=true",
-		"config.cluster.join=a":           "config.cluster.join is set by the chart",
-		"config.cluster.await_init=false": "use the value init",
-		"storage.config.memory=1GiB":      "use the value storage.memory",
-		"backup.location=":                "backup.location is required",
-		"backup.keySecret.name=":          "backup role",
-		"backup.retain=7d":                "retain",
-		"serviceMonitor.keySecret.name=":  "read role",
+		"storage.replica=3":              "replica",
+		"storage.memory=4G":              "memory",
+		"storage.replicas=2":             "must be at least replication (3)",
+		"gateway.memory=256Mi":           "at least 256 MiB",
+		"tls.peerSecret=":                "set insecure=true",
+		"config.cluster.join=a":          "config.cluster.join is set by the chart",
+		"config.cluster.await_init=1":    "use the value init",
+		"storage.config.memory=1GiB":     "use the value storage.memory",
+		"backup.location=":               "backup.location is required",
+		"backup.keySecret.name=":         "backup role",
+		"backup.retain=7d":               "retain",
+		"serviceMonitor.keySecret.name=": "read role",
 	} {
 		if _, err := helmTemplate(t, "full.yaml", "--set", set); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", set, err, want)
