@@ -77,7 +77,8 @@ type identityModel struct {
 	types  map[string]int
 }
 
-// The test adds, renames and drops types in two clusters, and replaces them with restored backups.
+// The test adds, renames and drops types in two clusters, and replaces them with restored backups,
+// which have no keys.
 // A grant must apply to its type until the type first leaves the schema, and never to anything else.
 func TestGrantsFollowTypes(t *testing.T) {
 	type grant struct {
@@ -118,7 +119,7 @@ func TestGrantsFollowTypes(t *testing.T) {
 			case rng.Intn(3) == 0:
 				b := backups[rng.Intn(len(backups))]
 				c.schema, c.types = graph.RestorePlaceholder().Restored(b.schema), maps.Clone(b.types)
-				grants = slices.DeleteFunc(grants, func(g *grant) bool { return g.cluster == at }) // Keys are not restored.
+				grants = slices.DeleteFunc(grants, func(g *grant) bool { return g.cluster == at })
 			case c.types[name] == 0:
 				created++
 				c.types[name] = created

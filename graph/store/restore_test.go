@@ -158,7 +158,8 @@ func TestRestoreFillsAllShards(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	_, changesErr := node.Store.ChangeRows(t.Context(), graph.ChangesRequest{After: graph.ChangesNow})
-	_, readErr := storetest.HasEdges(ctx, node.Store, graph.ReadOptions{}, like, []uint64{1}, []uint64{7}, make([]bool, 1))
+	_, readErr := storetest.HasEdges(ctx, node.Store, graph.ReadOptions{}, like,
+		[]uint64{1}, []uint64{7}, make([]bool, 1))
 	if readyErr := node.Store.Ready(); readErr == nil || changesErr == nil || readyErr == nil {
 		t.Fatalf("before the commit, a read returned %v, the change log %v and Ready %v; want errors",
 			readErr, changesErr, readyErr)

@@ -119,7 +119,8 @@ func (e *emptyNode) Init(ctx context.Context, forRestore bool) error {
 	if forRestore {
 		outcome = errInitForRestore
 	}
-	if e.endWait(outcome); context.Cause(e.waiting) != outcome {
+	e.endWait(outcome)
+	if context.Cause(e.waiting) != outcome {
 		return fmt.Errorf("%w: this node has stopped waiting for a cluster", backend.ErrPeerUnconfirmed)
 	}
 	return nil

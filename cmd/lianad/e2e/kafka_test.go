@@ -133,7 +133,9 @@ func TestKafkaSinkInCluster(t *testing.T) {
 	tc := startCluster(t, 3, "--config", testenv.WriteFile(t, "sink.yaml", broker.Config()), "--schema",
 		testenv.WriteFile(t, "schema.yaml", kafkaSchema))
 	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway")
-	r := &kafkaRun{t: t, gateway: gateway.daemon(), cli: cli, rng: rand.New(rand.NewSource(1)), want: sinktest.NewData()}
+	r := &kafkaRun{
+		t: t, gateway: gateway.daemon(), cli: cli, rng: rand.New(rand.NewSource(1)), want: sinktest.NewData(),
+	}
 	r.waitForStates("publishing", 4)
 	r.write()
 

@@ -57,8 +57,9 @@ func (s *systemRun) backup(rng *rand.Rand) (err error) {
 // addresses, Redis and sink, but often another number of shards. The clients keep their tokens and writer IDs.
 func restoreOp() adminOp {
 	return adminOp{
-		name:          "restore",
-		rpcs:          "Admin.InitCluster Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
+		name: "restore",
+		rpcs: "Admin.InitCluster " +
+			"Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
 		before:        (*systemRun).replaceCluster,
 		run:           (*systemRun).restore,
 		replacesState: true,

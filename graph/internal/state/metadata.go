@@ -81,7 +81,8 @@ func (md *metadata) write(b kv.Batch) error {
 
 // closed reports whether the shard was created for a restore that has not ended yet. See graph.UploadRestore.
 func (md *metadata) closed() bool {
-	return md.restore.Active || md.schema != nil && md.schema.AwaitsRestore
+	isAwaited := md.schema != nil && md.schema.AwaitsRestore
+	return isAwaited || md.restore.Active
 }
 
 // serves reports whether the shard accepts writes to slot s.

@@ -107,7 +107,8 @@ func (m restorer) stage(content []byte) (rejected string, _ error) {
 func (m restorer) checkRow(key, value []byte) error {
 	isOwn := len(key) <= kv.MaxKeySize && codec.IsKnownKey(key) &&
 		m.meta.own.Owns(graph.Slot(binary.BigEndian.Uint16(key)))
-	if !isOwn || !codec.InBackup(key) || codec.IsListKey(key) && edgelist.IsOperand(value) {
+	isUnmerged := isOwn && codec.IsListKey(key) && edgelist.IsOperand(value)
+	if !isOwn || isUnmerged || !codec.InBackup(key) {
 		return fmt.Errorf("the row with key %x is not valid backup data for this shard", key)
 	}
 

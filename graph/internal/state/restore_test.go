@@ -161,7 +161,8 @@ func TestRestoreRejectsRowsOutOfOrder(t *testing.T) {
 	rows := restorableRows(t, source.store, source.machines[0].Applied().Descriptor)
 
 	s := newRestoreCluster(t, 1)
-	cmd := codec.UploadCommand{UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(slices.Repeat(rows, 2))}
+	twice := slices.Repeat(rows, 2)
+	cmd := codec.UploadCommand{UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(twice)}
 	s.runRestore(cmd, codec.UploadOpBegin)
 
 	cmd.Op = codec.UploadOpStage

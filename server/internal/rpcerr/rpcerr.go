@@ -38,7 +38,7 @@ const errorDomain = "liana.dev"
 // noLeaderText explains kv.ErrNotLeader. Nodes forward requests to the leader, so a client sees
 // that error only if no leader could be found.
 const noLeaderText = "no leader is available: a majority of the replicas is unreachable (no quorum), " +
-	"or an election, startup or restore is in progress; no changes were made"
+	"or an election or startup is in progress; no changes were made"
 
 // Error is the client-facing form of an error: a Code, a stable Reason and a Message.
 type Error struct {
