@@ -423,12 +423,13 @@ func (g *generator) leaveWorkUnfinished() *pb.UploadId {
 	g.awaitJobs()
 	g.derived[len(g.derived)-1] = "total3"
 	g.putSchema(importedType, "{name: reply, from: comment, to: comment}")
+	load := call(g.server, pb.NewUploadsClient(g.conn).BeginLoad,
+		&pb.BeginLoadRequest{Type: "reply", Format: graph.LoadFormat, Source: 1})
+
+	// These writes come last, so that the node stops before it trims their outbox rows.
 	r := round{g.server, 3}
 	r.addMany(50, 53, "like note:$08")
 	call(g.server, g.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$08")})
-
-	load := call(g.server, pb.NewUploadsClient(g.conn).BeginLoad,
-		&pb.BeginLoadRequest{Type: "reply", Format: graph.LoadFormat, Source: 1})
 	return load.Upload
 }
 

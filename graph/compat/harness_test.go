@@ -81,7 +81,9 @@ func start(t *testing.T, dir string, clock shard.Clock, configure ...func(*node.
 
 // startRestored is like start, but dir must be empty. It creates the cluster with "liana restore" and the given
 // arguments.
-func startRestored(t *testing.T, dir string, clock shard.Clock, args []string, configure ...func(*node.Config)) *server {
+func startRestored(
+	t *testing.T, dir string, clock shard.Clock, args []string, configure ...func(*node.Config),
+) *server {
 	t.Helper()
 	program := testenv.Binary(t, "liana")
 	ctx, cancel := context.WithCancel(t.Context())
