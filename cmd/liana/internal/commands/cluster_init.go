@@ -3,7 +3,6 @@ package commands
 import (
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
@@ -12,11 +11,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/initcluster"
 )
 
-// defaultInitWait is how long the commands that create a cluster wait for nodes that are still starting.
-const defaultInitWait = time.Minute
-
 func newClusterInitCommand(env *cli.Env) *cobra.Command {
-	var limit time.Duration
 	var ifNotExists bool
 	cmd := &cobra.Command{
 		Use:   "init",
@@ -25,17 +20,17 @@ func newClusterInitCommand(env *cli.Env) *cobra.Command {
 for example because all nodes have lost their data, use "liana restore" instead.
 
 The node at --addr must be empty. Its settings give the cluster its replication, shards, schema and
-API keys, and the command needs one of those admin keys. All nodes in its --join list must confirm
-that they are empty too. They then join the new cluster.`,
+API keys, and the command needs one of those admin keys. All nodes in its cluster.join setting
+must confirm that they are empty too. They then join the new cluster.
+
+The command waits up to --timeout for nodes that are still starting, and then for the replicas.`,
 		Example: `  liana cluster init --addr 127.0.0.1:7410
-  liana cluster init --addr db1:7400 --ca ca.pem --key-file admin.key --wait 10m`,
+  liana cluster init --addr db1:7400 --ca ca.pem --key-file admin.key --timeout 10m`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if limit <= 0 {
-				return cli.Usagef("--wait: want a positive duration, got %v", limit)
-			}
-
-			err := initcluster.Run(cmd.Context(), env.Admin(), initcluster.Options{Wait: limit, OnWait: logWait(env)})
+			env.UseBulkMode()
+			err := initcluster.Run(cmd.Context(), env.Admin(),
+				initcluster.Options{Wait: env.Conn.Timeout, OnWait: logWait(env)})
 			if err != nil && !(ifNotExists && initcluster.IsExists(err)) {
 				return err
 			}
@@ -51,8 +46,6 @@ that they are empty too. They then join the new cluster.`,
 		},
 	}
 
-	cmd.Flags().DurationVar(&limit, "wait", defaultInitWait,
-		"how long to wait for nodes that are still starting, and then for the replicas")
 	cmd.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "succeed without a change if a cluster exists")
 	return cmd
 }

@@ -53,15 +53,14 @@ func TestClusterInit(t *testing.T) {
 	first.want("cluster init"+newInitialKeys(t).as["ops"], "error:(?s).*API_KEY_INVALID")
 
 	// The third node may have data. The flag must not turn this failure into a success.
-	first.await("cluster init --if-not-exists --wait 1ms --timeout 1s"+asAdmin,
-		"error:(?s).*"+peers[2]+" does not respond")
+	first.await("cluster init --if-not-exists --timeout 1s"+asAdmin, "error:(?s).*"+peers[2]+" does not respond")
 	first.wantEmpty()
 
 	// The command waits for the third node.
 	created := make(chan struct{})
 	go func() {
 		defer close(created)
-		second.want("cluster init --wait 2m"+asAdmin, "was created")
+		second.want("cluster init --timeout 2m"+asAdmin, "was created")
 	}()
 	third := start(peers[2])
 	<-created

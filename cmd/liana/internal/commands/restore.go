@@ -24,8 +24,8 @@ const restoreHelp = `Create a cluster from the latest moment that LOCATION can r
 newest backup, rolled forward with the changes that were archived after it.
 
 The node at --addr and its peers must be empty and wait for a cluster, as for "liana cluster init".
-Start a single node with --await-init. The command refuses a cluster that exists, so it never
-replaces data. The new cluster may have other numbers of nodes and shards than the old one.
+A single node waits if it has the setting cluster.await_init. The command refuses a cluster that
+exists, so it never replaces data. The new cluster may have other numbers of nodes and shards.
 
 --to-time restores an earlier moment. "liana backup list" shows the times that can be restored.
 If you name a BACKUP, it is restored as it was taken, unless you add --to-time with a time or with

@@ -16,9 +16,9 @@ import (
 func TestRestoreRequiresNameIfClustersShareLocation(t *testing.T) {
 	for backups, wantClusters := range map[string]int{
 		// The backups are in the order of their times. "b<a" is one of cluster b, which was restored from a.
-		"a a":           1,
-		"a a b<a b<a":   1,
-		"a b<a c<b":     1,
+		"a a":           0,
+		"a a b<a b<a":   0,
+		"a b<a c<b":     0,
 		"a a b":         2,
 		"a b<a a":       2,
 		"a b<a a b<a":   2,
@@ -41,8 +41,8 @@ func TestRestoreRequiresNameIfClustersShareLocation(t *testing.T) {
 		}
 
 		err = checkSingleHistory(t.Context(), repo, dir)
-		if got := max(1, strings.Count(fmt.Sprint(err), "Z (cluster ")); got != wantClusters || got == 1 && err != nil {
-			t.Errorf("%s: got the error %v, want %d candidates", backups, err, wantClusters)
+		if got := strings.Count(fmt.Sprint(err), "Z (cluster "); got != wantClusters || (err == nil) != (got == 0) {
+			t.Errorf("%s: got the error %v, want one that names %d clusters", backups, err, wantClusters)
 		}
 		if err := repo.Close(); err != nil {
 			t.Fatal(err)

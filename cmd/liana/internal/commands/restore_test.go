@@ -88,8 +88,9 @@ func (s *lianadProcess) wantUnfinishedRestore() {
 	edge := &lianav1.Edge{
 		Src: &lianav1.Vertex{Type: "user", Id: "1"}, Type: "like", Dst: &lianav1.Vertex{Type: "note", Id: "1"},
 	}
-	_, readErr := lianav1.NewGraphClient(conn).CountEdges(ctx, &lianav1.CountEdgesRequest{Vertex: edge.Src, Type: "like"})
-	_, writeErr := lianav1.NewGraphClient(conn).AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: edge})
+	client := lianav1.NewGraphClient(conn)
+	_, readErr := client.CountEdges(ctx, &lianav1.CountEdgesRequest{Vertex: edge.Src, Type: "like"})
+	_, writeErr := client.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: edge})
 	_, backupErr := lianav1.NewBackupClient(conn).BeginBackup(ctx, new(lianav1.BeginBackupRequest))
 	_, keyErr := lianav1.NewAuthClient(conn).CreateKey(ctx, &lianav1.CreateKeyRequest{Name: "ops", Role: "admin"})
 	exportErr := cli.Receive(ctx, time.Minute, lianav1.NewAdminClient(conn).ExportEdges,
@@ -198,7 +199,8 @@ func TestKilledRestoreServesNothingAndCanBeRepeated(t *testing.T) {
 	s.restore(secondLocation)
 	s.WaitReady(t)
 	for _, command := range []string{"export edges", "export counters", "check"} {
-		got, want := slices.Sorted(strings.Lines(s.run(command))), slices.Sorted(strings.Lines(second.want(command, "")))
+		got := slices.Sorted(strings.Lines(s.run(command)))
+		want := slices.Sorted(strings.Lines(second.want(command, "")))
 		if !slices.Equal(got, want) {
 			t.Errorf("liana %s printed %.1000q, want %q", command, strings.Join(got, ""), want)
 		}

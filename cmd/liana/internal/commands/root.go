@@ -121,7 +121,8 @@ The check, verify and status commands list their own exit codes.`,
 		"gRPC addresses of one or more nodes, as host:port,host:port; overrides $LIANA_ADDR")
 	addTLSFlags(&env.Conn.TLS, flags)
 	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout,
-		"timeout for each request, including retries; for import, migrate, sync, backup and restore, the default is 1m")
+		"timeout for each request, including retries; "+
+			"for import, migrate, sync, backup, restore and cluster init, the default is 1m")
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")

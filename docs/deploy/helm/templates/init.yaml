@@ -27,7 +27,7 @@ spec:
     {{- $source := dict "configMapKeyRef" (dict "name" (print (include "liana.name" .) "-init") "key" "is-rollback") }}
     {{- $settings := pick $v.gateway "nodeSelector" "tolerations" | merge (dict "resources" $v.backup.resources
       "env" (list (dict "name" "IS_ROLLBACK" "valueFrom" $source))) }}
-    {{- $args := list "cluster" "init" "--wait=10m" "--if-not-exists" "--help=$(IS_ROLLBACK)" }}
+    {{- $args := list "cluster" "init" "--timeout=10m" "--if-not-exists" "--help=$(IS_ROLLBACK)" }}
     {{- include "liana.cliPod" (dict "root" . "component" "init" "args" $args "host" (include "liana.firstPodHost" .)
       "keySecret" $v.auth.adminKeySecret "settings" $settings) | nindent 4 }}
 {{- end }}
