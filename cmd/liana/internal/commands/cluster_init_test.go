@@ -74,11 +74,11 @@ func TestClusterInit(t *testing.T) {
 	}
 
 	// Without a quorum, the empty node cannot join. One peer's cluster outweighs the silence of the other.
-	second.Kill()
+	first.Kill()
 	third.loseData()
 	third.Launch(t)
 	third.WaitListening(t)
-	third.want("cluster init"+asAdmin, "error:(?s).*"+peers[0]+" belongs to one.*CLUSTER_EXISTS")
+	third.want("cluster init"+asAdmin, "error:(?s).*"+peers[1]+" belongs to one.*CLUSTER_EXISTS")
 	third.want("-o json cluster init --if-not-exists"+asAdmin, `"created": ?false`)
 	third.wantEmpty()
 }
