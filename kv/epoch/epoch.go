@@ -6,7 +6,7 @@
 //
 //   - A node stores its epoch before it changes a replica, and keeps it for as long as it runs.
 //   - Nodes of different epochs never exchange data. See peer.Fence.
-//   - A node that meets a later epoch of its cluster stops, and does not start again.
+//   - A node that dials another node of its cluster and finds a later epoch stops, and does not start again.
 //   - Consistency tokens, sink checkpoints, backups, the change archive and the keys of the Redis cache carry
 //     the epoch, because both sides may still reach the same clients and external systems.
 //
@@ -28,6 +28,13 @@ type Epoch struct {
 	// ID is a hash of the state from which the recovery started.
 	ID uint64
 }
+
+// maxStep limits by how much one message can raise an epoch number. Each attempt at a recovery adds 1, so no node
+// misses that many, and a faulty or hostile one cannot use up the numbers at once.
+const maxStep = 1000
+
+// CanFollow reports whether the epoch number next is a plausible successor of last.
+func CanFollow(last, next uint32) bool { return next > last && next-last <= maxStep }
 
 // IsZero reports whether e is the first epoch of a cluster.
 func (e Epoch) IsZero() bool { return e == Epoch{} }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"math"
 	"reflect"
 	"slices"
 	"testing"
@@ -94,5 +95,15 @@ func TestGoldenPromotion(t *testing.T) {
 	goldentest.Check(t, "PROMOTION.v1", want.Encode())
 	if got, err := DecodePromotion(want.Encode()); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+}
+
+func TestEpochNumbersDoNotOverflow(t *testing.T) {
+	var s Survivor
+	s.Reserved = math.MaxUint32
+
+	next := NextEpochNumber([]Survivor{s})
+	if next == 0 || epoch.CanFollow(0, next) || epoch.CanFollow(s.Reserved, next) {
+		t.Errorf("got %d, want a number that is not zero and that no node accepts", next)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -52,13 +53,14 @@ type Promotion struct {
 	Survivors []Survivor `json:"survivors"` // ascending by node ID
 }
 
-// NextEpochNumber returns an epoch number that exceeds all those that the survivors know.
+// NextEpochNumber returns an epoch number that exceeds all those that the survivors know. If there is none, it
+// returns the last one, which no node accepts again.
 func NextEpochNumber(survivors []Survivor) uint32 {
 	var last uint32
 	for _, s := range survivors {
 		last = max(last, s.LastNumber())
 	}
-	return last + 1
+	return min(last, math.MaxUint32-1) + 1
 }
 
 // NewPromotion returns the decision to recover from the survivors, which may be in any order.

@@ -29,6 +29,10 @@ var errNotMember = fmt.Errorf("%w: this node has not joined a cluster yet", grap
 // running node never changes, so this covers every Raft message and every call. It also covers a relayed
 // connection, because both of its halves are checked.
 //
+// Only the response to this node's own greeting can supersede it, and only with a plausible epoch. Anyone may
+// connect to the port, but a node dials only the members of its cluster. It polls all of them, so it does not
+// depend on their greetings.
+//
 // A Fence admits the nodes of other clusters, whose epochs mean nothing here. Each protocol rejects them
 // with its own error. A client that belongs to no cluster, such as a node that wants to join, sends no greeting.
 //
@@ -41,8 +45,8 @@ type Fence struct {
 	conflictSeen time.Time
 }
 
-// Enter sets the cluster and the epoch of this node. onSuperseded is called for each connection with a node
-// of a later epoch, possibly concurrently.
+// Enter sets the cluster and the epoch of this node. onSuperseded is called each time that this node dials
+// one of a later epoch, possibly concurrently.
 func (f *Fence) Enter(clusterID string, e epoch.Epoch, onSuperseded func(later epoch.Epoch)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -91,6 +95,13 @@ func (f *Fence) greet(ctx context.Context, conn net.Conn) error {
 	if err != nil {
 		_ = conn.Close()
 	}
+
+	if e, ok := errors.AsType[*epochError](err); ok && epoch.CanFollow(e.own.Number, e.other.Number) {
+		f.mu.Lock()
+		onSuperseded := f.onSuperseded
+		f.mu.Unlock()
+		onSuperseded(e.other)
+	}
 	return err
 }
 
@@ -122,15 +133,10 @@ func (f *Fence) admit(own greeting, r io.Reader, respond func() error) error {
 	}
 
 	f.mu.Lock()
-	onSuperseded := f.onSuperseded
+	defer f.mu.Unlock()
 	if other.epoch.Conflicts(own.epoch) {
 		f.conflict = other.epoch
 		f.conflictSeen = time.Now()
-	}
-	f.mu.Unlock()
-
-	if other.epoch.After(own.epoch) {
-		onSuperseded(other.epoch)
 	}
 	return &epochError{own: own.epoch, other: other.epoch}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -24,13 +25,14 @@ func TestGreetingFormat(t *testing.T) {
 func TestFence(t *testing.T) {
 	first, sibling := epoch.Epoch{Number: 1, ID: 1}, epoch.Epoch{Number: 1, ID: 2}
 	for name, test := range map[string]struct {
-		client, server           greeting
-		admitted, conflict       bool
-		clientStops, serverStops bool
+		client, server     greeting
+		admitted, conflict bool
+		clientStops        bool
 	}{
 		"same epoch":        {client: greeting{"c", first}, server: greeting{"c", first}, admitted: true},
 		"earlier client":    {client: greeting{clusterID: "c"}, server: greeting{"c", first}, clientStops: true},
-		"earlier server":    {client: greeting{"c", first}, server: greeting{clusterID: "c"}, serverStops: true},
+		"earlier server":    {client: greeting{"c", first}, server: greeting{clusterID: "c"}},
+		"implausible epoch": {client: greeting{"c", first}, server: greeting{"c", epoch.Epoch{Number: math.MaxUint32}}},
 		"separate recovery": {client: greeting{"c", first}, server: greeting{"c", sibling}, conflict: true},
 		"other cluster":     {client: greeting{clusterID: "d"}, server: greeting{"c", first}, admitted: true},
 		"new client":        {server: greeting{"c", first}, admitted: true},
@@ -67,7 +69,7 @@ func TestFence(t *testing.T) {
 			}
 
 			server.Stop()
-			if clientStopped.Load() != test.clientStops || serverStopped.Load() != test.serverStops {
+			if clientStopped.Load() != test.clientStops || serverStopped.Load() {
 				t.Errorf("the client stopped: %t, the server stopped: %t", clientStopped.Load(), serverStopped.Load())
 			}
 			for _, f := range []*Fence{&clientFence, &serverFence} {

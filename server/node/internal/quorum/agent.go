@@ -364,12 +364,13 @@ func (a *Agent) Freeze(_ context.Context, req *peerv1.FreezeRequest) (*peerv1.Fr
 	return &peerv1.FreezeResponse{Accepted: accepted}, nil
 }
 
-// reserve commits the node to an attempt, unless it is busy or has seen that number. The node must then restart.
+// reserve commits the node to an attempt, unless it is busy, or the number is used or implausible. The node must
+// then restart.
 func (a *Agent) reserve(req *peerv1.FreezeRequest) (accepted bool, err error) {
 	a.update(func(s *State) {
 		state := a.cfg.Dir.Identity().EpochState
 		isBusy := a.running == nil || s.frozenFor != attempt{} || state.Check() != nil
-		if isBusy || req.GetEpoch() != state.Epoch.String() || req.GetNumber() <= state.LastNumber() {
+		if isBusy || req.GetEpoch() != state.Epoch.String() || !epoch.CanFollow(state.LastNumber(), req.GetNumber()) {
 			return
 		}
 
