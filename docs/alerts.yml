@@ -304,11 +304,11 @@ groups:
           summary: 'The last minute cannot be restored, or a task of the backup service has failed.'
           description: 'Run liana status for the cause, and check the log of liana backup run.'
       - alert: LianaCertificateExpiring
-        expr: '0 < liana_certificate_expiry_timestamp_seconds - time() < 14 * 86400'
+        expr: 'liana_health_problems{condition="certificate_expiring"} > 0 unless on (job, instance) liana_certificate_expiry_timestamp_seconds <= time()'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'A certificate from {{ $labels.file }} on {{ $labels.instance }} expires within 14 days.'
+          summary: 'A certificate on {{ $labels.instance }} expires within 14 days. Run liana status for the file.'
           description: 'Renew it as security.md describes. If you already have, the log says why the node kept the old one.'
       - alert: LianaCertificateExpired
         expr: 'liana_certificate_expiry_timestamp_seconds <= time()'

@@ -58,9 +58,11 @@ tests:
               summary: 'The last minute cannot be restored, or a task of the backup service has failed.'
               description: 'Run liana status for the cause, and check the log of liana backup run.'
       - {eval_time: 20m, alertname: LianaBackupFailing, exp_alerts: []}
-  - name: a certificate causes a warning 14 days before it expires, until it is renewed
+  - name: a certificate causes a warning before it expires, until it is renewed
     interval: 5m
     input_series:
+      - series: 'liana_health_problems{job="liana",instance="a",condition="certificate_expiring"}'
+        values: '0x11 1x23 0x12'
       - series: 'liana_certificate_expiry_timestamp_seconds{job="liana",instance="a",file="node.pem"}'
         values: '1213200x35 9000000x12' # expires after 14 days and 1 h, and is renewed at 3 h
     alert_rule_test:
@@ -68,9 +70,9 @@ tests:
       - eval_time: 2h
         alertname: LianaCertificateExpiring
         exp_alerts:
-          - exp_labels: {job: liana, instance: a, file: node.pem, severity: warning}
+          - exp_labels: {job: liana, instance: a, condition: certificate_expiring, severity: warning}
             exp_annotations:
-              summary: 'A certificate from node.pem on a expires within 14 days.'
+              summary: 'A certificate on a expires within 14 days. Run liana status for the file.'
               description: 'Renew it as security.md describes. If you already have, the log says why the node kept the old one.'
       - {eval_time: 3h10m, alertname: LianaCertificateExpiring, exp_alerts: []}
   - name: a critical alert replaces the warning when the certificate expires
@@ -78,6 +80,8 @@ tests:
     input_series:
       - series: 'liana_certificate_expiry_timestamp_seconds{job="liana",instance="a",file="node.pem"}'
         values: '3600x24'
+      - series: 'liana_health_problems{job="liana",instance="a",condition="certificate_expiring"}'
+        values: '1x24'
     alert_rule_test:
       - {eval_time: 55m, alertname: LianaCertificateExpired, exp_alerts: []}
       - {eval_time: 1h5m, alertname: LianaCertificateExpiring, exp_alerts: []}

@@ -23,9 +23,9 @@ import (
 
 // keyring holds the secrets of one key per role, and of a write key restricted to likes.
 type keyring struct {
-	read, write, admin, likes string
-	keys                      []auth.Key
-	version                   uint64
+	metrics, read, write, admin, likes string
+	keys                               []auth.Key
+	version                            uint64
 }
 
 func newKeyring(t *testing.T, s *Server) *keyring {
@@ -37,6 +37,7 @@ func newKeyring(t *testing.T, s *Server) *keyring {
 		return secret
 	}
 	k.read, k.write = add(auth.Key{Name: "reader", Role: auth.Read}), add(auth.Key{Name: "writer", Role: auth.Write})
+	k.metrics = add(auth.Key{Name: "prometheus", Role: auth.Metrics})
 	like, _ := graph.DefaultSchema().EdgeType("like")
 	k.admin = add(auth.Key{Name: "ops", Role: auth.Admin})
 	k.likes = add(auth.Key{
@@ -189,6 +190,7 @@ func TestGRPCEnforcesRoles(t *testing.T) {
 	} {
 		for secret, want := range map[string]codes.Code{
 			k.read: c.read, k.write: c.write, k.admin: c.admin, k.likes: c.likes, "": c.none, k.read + "x": c.bad,
+			k.metrics: denied,
 		} {
 			ctx := testCtx(t)
 			if secret != "" {
@@ -225,17 +227,21 @@ func TestHTTPEnforcesRoles(t *testing.T) {
 		return res.StatusCode
 	}
 	for _, c := range []struct {
-		path                            string
-		none, read, admin, likes, wrong int
+		path                                     string
+		none, metrics, read, admin, likes, wrong int
 	}{
-		{"/healthz", 200, 200, 200, 200, 200}, {"/readyz", 200, 200, 200, 200, 200}, {"/docs", 200, 200, 200, 200, 200},
-		{"/metrics", 401, 200, 200, 403, 401}, {"/debug/pprof/", 401, 403, 200, 403, 401},
-		{"/debug/pprof/cmdline", 401, 403, 200, 403, 401},
-		{"/v1/vertices/note/7/edges/like?direction=IN", 401, 200, 200, 200, 401},
-		{"/v1/schema", 401, 200, 200, 403, 401},
+		{"/healthz", 200, 200, 200, 200, 200, 200},
+		{"/readyz", 200, 200, 200, 200, 200, 200},
+		{"/docs", 200, 200, 200, 200, 200, 200},
+		{"/metrics", 401, 200, 200, 200, 403, 401},
+		{"/console/", 401, 403, 200, 200, 403, 401},
+		{"/debug/pprof/", 401, 403, 403, 200, 403, 401},
+		{"/debug/pprof/cmdline", 401, 403, 403, 200, 403, 401},
+		{"/v1/vertices/note/7/edges/like?direction=IN", 401, 403, 200, 200, 200, 401},
+		{"/v1/schema", 401, 403, 200, 200, 403, 401},
 	} {
 		for secret, want := range map[string]int{
-			"": c.none, k.read: c.read, k.admin: c.admin, k.likes: c.likes, "wrong": c.wrong,
+			"": c.none, k.metrics: c.metrics, k.read: c.read, k.admin: c.admin, k.likes: c.likes, "wrong": c.wrong,
 		} {
 			if got := get(c.path, secret); got != want {
 				t.Errorf("%s with %q: %d, want %d", c.path, secret, got, want)

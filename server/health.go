@@ -1,12 +1,16 @@
 package server
 
 import (
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// NodeHealth collects the state of this node for health.Evaluate. It performs no I/O.
+// NodeHealth collects the state of this node for health.Evaluate. It never waits for the network.
 func (s *Server) NodeHealth(a *Attachment) health.Node {
 	n := health.Node{ID: a.Node.NodeID, NotServing: a.Backend.Ready(), Replicas: a.Backend.ReplicaHealth()}
 	n.Bootstrapping = a.Cluster.Bootstrapped()
@@ -30,7 +34,22 @@ func (s *Server) NodeHealth(a *Attachment) health.Node {
 	if a.Sink != nil {
 		n.HasSink, n.Sinks = true, a.Sink.Health()
 	}
+
+	for _, x := range s.certificateExpiries(a) {
+		if time.Now().After(x.RenewBy) {
+			n.ExpiringCertificate = fmt.Sprintf("a certificate in %s is valid only until %s; renew it",
+				x.File, x.Time.UTC().Format(time.RFC3339))
+		}
+	}
 	return n
+}
+
+// certificateExpiries lists when the certificates of this node expire.
+func (s *Server) certificateExpiries(a *Attachment) []auth.Expiry {
+	if a.Certificates == nil {
+		return s.certs.Expiries()
+	}
+	return append(s.certs.Expiries(), a.Certificates()...)
 }
 
 // recentHealth evaluates this node's current state and the last polled state of the other nodes.

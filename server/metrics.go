@@ -154,11 +154,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	emit.gauge("liana_build_info", "Always 1. The label holds the version of the binary.", 1, "version", a.Node.Version)
-	expiries := s.certs.Expiries()
-	if a.Certificates != nil {
-		expiries = append(expiries, a.Certificates()...)
-	}
-	emit.certificates(expiries)
+	emit.certificates(s.certificateExpiries(a))
 
 	if a.Clock != nil && a.Clock.Check() == nil {
 		emit.gauge("liana_clock_offset_seconds", "How far the node's wall clock is ahead of the cluster time.",

@@ -145,11 +145,11 @@ func (k *Key) validate() error {
 	case k.Name == "" || len(k.Name) > MaxNameLen || !utf8.ValidString(k.Name) ||
 		strings.ContainsFunc(k.Name, func(r rune) bool { return r < ' ' }):
 		return fmt.Errorf("invalid name %.80q (allowed: 1 to %d bytes of text on one line)", k.Name, MaxNameLen)
-	case k.Role < Read || k.Role > Admin:
-		return fmt.Errorf("invalid role %v (allowed: read, write, backup, admin)", k.Role)
+	case k.Role == None || k.Role > Admin:
+		return fmt.Errorf("invalid role %v (allowed: metrics, read, write, backup, admin)", k.Role)
 	case len(k.Grants) > MaxTypes:
 		return fmt.Errorf("the key is restricted to %d edge types (allowed: 0 to %d)", len(k.Grants), MaxTypes)
-	case len(k.Grants) > 0 && k.Role.Includes(Backup):
+	case len(k.Grants) > 0 && k.Role != Read && k.Role != Write:
 		return fmt.Errorf("a key with the role %v cannot be limited to edge types", k.Role)
 	case len(k.Hash) != sha256.Size:
 		return fmt.Errorf("SHA-256 hash of the secret has %d bytes, want 32", len(k.Hash))

@@ -7,11 +7,12 @@ type Role byte
 
 // The roles.
 const (
-	None   Role = iota // unauthenticated
-	Read               // read edges, counters, changes and stats
-	Write              // modify edges and counters
-	Backup             // read all data in its storage format, and report the state of backups
-	Admin              // manage the schema, keys and nodes; run operations on all data
+	None    Role = iota // unauthenticated
+	Metrics             // read /metrics, which names no vertex
+	Read                // read edges, counters, changes and stats
+	Write               // modify edges and counters
+	Backup              // read all data in its storage format, and report the state of backups
+	Admin               // manage the schema, keys and nodes; run operations on all data
 )
 
 // Includes reports whether r has all permissions of other. Backup and Write both include Read, but not
@@ -24,6 +25,8 @@ func (r Role) String() string {
 	switch r {
 	case None:
 		return "none"
+	case Metrics:
+		return "metrics"
 	case Read:
 		return "read"
 	case Write:
@@ -36,14 +39,14 @@ func (r Role) String() string {
 	return fmt.Sprintf("role %d", byte(r))
 }
 
-// ParseRole parses "read", "write", "backup" or "admin".
+// ParseRole parses "metrics", "read", "write", "backup" or "admin".
 func ParseRole(name string) (Role, error) {
-	for _, r := range []Role{Read, Write, Backup, Admin} {
+	for _, r := range []Role{Metrics, Read, Write, Backup, Admin} {
 		if r.String() == name {
 			return r, nil
 		}
 	}
-	return None, fmt.Errorf("invalid role %q (allowed: read, write, backup, admin)", name)
+	return None, fmt.Errorf("invalid role %q (allowed: metrics, read, write, backup, admin)", name)
 }
 
 // MarshalText implements encoding.TextMarshaler.

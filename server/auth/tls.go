@@ -43,11 +43,19 @@ type certBundle struct {
 type Expiry struct {
 	File string
 	Time time.Time
+	// RenewBy is the time from which the renewal is overdue.
+	RenewBy time.Time
 }
+
+// renewalMargin is how long before its expiry a certificate should have been renewed.
+const renewalMargin = 14 * 24 * time.Hour
 
 func expiryOf(file string, certs []*x509.Certificate) Expiry {
 	first := slices.MinFunc(certs, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-	return Expiry{file, first.NotAfter}
+
+	// A short-lived certificate would otherwise always be overdue.
+	margin := min(renewalMargin, first.NotAfter.Sub(first.NotBefore)/5)
+	return Expiry{File: file, Time: first.NotAfter, RenewBy: first.NotAfter.Add(-margin)}
 }
 
 // ReadExpiry reads the Expiry of a PEM file.

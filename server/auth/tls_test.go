@@ -90,3 +90,14 @@ func TestReloadKeepsValidCertificates(t *testing.T) {
 		})
 	}
 }
+
+func TestRenewalIsDueShortlyBeforeTheExpiry(t *testing.T) {
+	const day = 24 * time.Hour
+	now := time.Now()
+	for lifetime, want := range map[time.Duration]time.Duration{365 * day: 14 * day, 5 * day: day} {
+		x := expiryOf("node.pem", []*x509.Certificate{{NotBefore: now, NotAfter: now.Add(lifetime)}})
+		if got := x.Time.Sub(x.RenewBy); got != want {
+			t.Errorf("lifetime %v: got a margin of %v, want %v", lifetime, got, want)
+		}
+	}
+}

@@ -215,6 +215,7 @@ func (m *Member) ReportCorruption(span kv.Span, err error) {
 
 // Local supplies the status that this node reports to other nodes.
 type Local struct {
+	Version  string // of the program
 	HasCache bool
 	Warnings func() []string
 	Health   func() health.Node

@@ -46,6 +46,7 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 
 	report := &peerv1.GetReplicasResponse{
 		NodeId:             r.self,
+		Version:            r.local.Version,
 		Replicas:           replicas,
 		MapVersion:         r.maps.Map().Version,
 		Warnings:           append(r.local.Warnings(), r.warnings.get()...),

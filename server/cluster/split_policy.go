@@ -123,8 +123,8 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 	}
 
 	for _, p := range health.Evaluate(health.Node{}, clusterHealth("", mp, reports)).Problems {
-		if p.Condition == health.ClockOffset {
-			continue // No shard depends on the wall clock of one node.
+		if p.Condition == health.ClockOffset || p.Condition == health.CertificateExpiring {
+			continue // Neither affects a shard yet.
 		}
 		if p.Condition == health.LinkBroken && len(mp.StandbyRegions()) > 0 {
 			continue // The link may lead to a standby, and its traffic takes another path.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -132,18 +133,23 @@ func (w *warningList) get() []string {
 	return w.list
 }
 
-// settingWarnings describes the settings that have no effect, or an unexpected one, because they differ
-// between the reachable nodes.
+// settingWarnings describes the versions and settings that should be the same on all reachable nodes, but differ.
 func settingWarnings(mp *catalog.Map, reports nodeReports) (warnings []string) {
 	var withoutCache []string
 	hasCache := false
 	byLimit := map[ReadReplicas][]string{}
+	byVersion := map[string][]string{}
 	for _, n := range mp.Nodes {
 		report := reports[n.ID]
 		isPrimary := !mp.IsStandby(n.ID) // A standby does not use its cache.
 		usesCache := isPrimary && report.GetHasCache()
 		hasCache = hasCache || usesCache
-		if report == nil || !n.Storage {
+		if report == nil {
+			continue
+		}
+
+		byVersion[report.GetVersion()] = append(byVersion[report.GetVersion()], n.ID)
+		if !n.Storage {
 			continue
 		}
 
@@ -160,14 +166,23 @@ func settingWarnings(mp *catalog.Map, reports nodeReports) (warnings []string) {
 	}
 
 	if len(byLimit) > 1 {
-		var values []string
-		for _, limit := range slices.Sorted(maps.Keys(byLimit)) {
-			values = append(values, fmt.Sprintf("%v on %s", limit, abbreviate(byLimit[limit])))
-		}
 		warnings = append(warnings, "only the catalog leader's --read-replicas applies, so give all storage nodes "+
-			"the same value: it is "+strings.Join(values, "; "))
+			"the same value: it is "+describeValues(byLimit))
+	}
+	if len(byVersion) > 1 {
+		warnings = append(warnings, "the nodes run different versions, so finish the upgrade or the rollback: "+
+			describeValues(byVersion))
 	}
 	return warnings
+}
+
+// describeValues lists which nodes have each value.
+func describeValues[V cmp.Ordered](nodes map[V][]string) string {
+	var parts []string
+	for _, value := range slices.Sorted(maps.Keys(nodes)) {
+		parts = append(parts, fmt.Sprintf("%v on %s", value, abbreviate(nodes[value])))
+	}
+	return strings.Join(parts, "; ")
 }
 
 // saturatedShare is the share of the time from which an apply thread limits the writes of its shard.

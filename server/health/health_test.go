@@ -112,6 +112,9 @@ func TestEvaluate(t *testing.T) {
 		{"many unread changes", func(n *Node, _ *Cluster) {
 			n.Replicas[0].HoldUsage = 0.5
 		}, Degraded, true, "[change_log_filling]"},
+		{"certificate", func(n *Node, _ *Cluster) {
+			n.ExpiringCertificate = "node.pem"
+		}, Degraded, true, "[certificate_expiring]"},
 		{"bulk load", func(n *Node, _ *Cluster) { n.Replicas[0].BulkLoad = "load" }, Degraded, true, "[bulk_load]"},
 		{"slow apply", func(n *Node, _ *Cluster) { n.Replicas[0].SlowApply = "slow" }, Degraded, true, "[apply_slow]"},
 		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},

@@ -25,6 +25,8 @@ type Node struct {
 	Replicas []graph.ReplicaHealth
 	// ClockProblem is the result of clock.Clock.Problem.
 	ClockProblem string
+	// ExpiringCertificate, if not empty, describes a certificate whose renewal is overdue.
+	ExpiringCertificate string
 	// HasSink is true if the node is configured to publish changes.
 	HasSink bool
 	Sinks   []Sink
@@ -136,6 +138,9 @@ func (n Node) Problems() []Problem {
 		add(c, nil, false, message)
 	}
 
+	if n.ExpiringCertificate != "" {
+		add(CertificateExpiring, nil, false, n.ExpiringCertificate)
+	}
 	if n.EpochConflict != "" {
 		add(EpochConflict, nil, false, n.EpochConflict)
 	}

@@ -300,7 +300,7 @@ func TestHelmChartRejectsInvalidValues(t *testing.T) {
 		"backup.location=":               "backup.location is required",
 		"backup.keySecret.name=":         "backup role",
 		"backup.retain=7d":               "retain",
-		"serviceMonitor.keySecret.name=": "read role",
+		"serviceMonitor.keySecret.name=": "metrics role",
 	} {
 		if _, err := helmTemplate(t, "full.yaml", "--set", set); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", set, err, want)

@@ -158,7 +158,7 @@ serviceMonitor:
   enabled: false
   interval: 15s
   labels: {}
-  # A Secret with an API key that has the read role. Required if auth.adminKeySecret is set.
+  # A Secret with an API key that has the metrics role. Required if auth.adminKeySecret is set.
   keySecret: {name: "", key: key}
 
 podSecurityContext:

@@ -7,11 +7,12 @@
 package lianav1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -27,7 +28,7 @@ type ApiKey struct {
 	// The public identifier, which is also part of the secret.
 	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// One of read, write, backup and admin. Every role includes read, and admin includes all others.
+	// One of metrics, read, write, backup and admin. Write and backup include read, and admin includes all.
 	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
 	// The edge types to which the key is restricted. Empty if it is unrestricted.
 	EdgeTypes []string `protobuf:"bytes,4,rep,name=edge_types,json=edgeTypes,proto3" json:"edge_types,omitempty"`
@@ -115,7 +116,7 @@ type CreateKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A label of 1 to 64 bytes that identifies the owner.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// One of read, write, backup and admin. Every role includes read, and admin includes all others.
+	// One of metrics, read, write, backup and admin. Write and backup include read, and admin includes all.
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
 	// At most 16 edge types. If set, the key is valid only for requests that name these types and no
 	// others.

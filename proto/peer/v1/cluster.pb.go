@@ -7,13 +7,15 @@
 package peerv1
 
 import (
-	v1 "github.com/lianadb/liana/proto/catalog/v1"
-	v11 "github.com/lianadb/liana/proto/liana/v1"
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+
+	v1 "github.com/lianadb/liana/proto/catalog/v1"
+	v11 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 const (
@@ -929,8 +931,10 @@ type GetReplicasResponse struct {
 	HasCache bool `protobuf:"varint,24,opt,name=has_cache,json=hasCache,proto3" json:"has_cache,omitempty"`
 	// The node's value of cluster.read_replicas, or -1 for auto.
 	ReadReplicaLimit int32 `protobuf:"zigzag32,25,opt,name=read_replica_limit,json=readReplicaLimit,proto3" json:"read_replica_limit,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The release of the node's program.
+	Version       string `protobuf:"bytes,26,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetReplicasResponse) Reset() {
@@ -1094,6 +1098,13 @@ func (x *GetReplicasResponse) GetReadReplicaLimit() int32 {
 		return x.ReadReplicaLimit
 	}
 	return 0
+}
+
+func (x *GetReplicasResponse) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
 }
 
 // See clock.Reading. Times are in microseconds since the Unix epoch.
@@ -1613,7 +1624,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\xc6\x05\n" +
+	"\x12GetReplicasRequest\"\xe0\x05\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1639,7 +1650,8 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"idle_cores\x18\v \x01(\x01R\tidleCores\x12+\n" +
 	"\x05clock\x18\x17 \x01(\v2\x15.peer.v1.ClockReadingR\x05clock\x12\x1b\n" +
 	"\thas_cache\x18\x18 \x01(\bR\bhasCache\x12,\n" +
-	"\x12read_replica_limit\x18\x19 \x01(\x11R\x10readReplicaLimit\"h\n" +
+	"\x12read_replica_limit\x18\x19 \x01(\x11R\x10readReplicaLimit\x12\x18\n" +
+	"\aversion\x18\x1a \x01(\tR\aversion\"h\n" +
 	"\fClockReading\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04wall\x18\x02 \x01(\x03R\x04wall\x12\x12\n" +

@@ -25,7 +25,7 @@ type authService struct {
 func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*pb.CreateKeyResponse, error) {
 	role, err := auth.ParseRole(req.GetRole())
 	if err != nil {
-		return nil, graph.Invalidf("role", "read, write, backup or admin", "unknown role %.64q", req.GetRole())
+		return nil, graph.Invalidf("role", "metrics, read, write, backup or admin", "unknown role %.64q", req.GetRole())
 	}
 	grants, err := s.decodeGrants(ctx, req.GetEdgeTypes())
 	if err != nil {

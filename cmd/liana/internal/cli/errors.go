@@ -106,6 +106,11 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	switch reason := info.GetReason(); {
 	case code == codes.Unavailable && info == nil && strings.Contains(message, "error reading server preface"):
 		return "the server may require TLS (use --ca FILE or --tls), or --addr may not be its gRPC port"
+	case code == codes.Unavailable && info == nil && strings.Contains(message, "certificate has expired"):
+		return "renew the certificate, or correct this machine's clock; for a deployment, run: " +
+			"liana deploy renew DIR && liana deploy install DIR"
+	case code == codes.Unavailable && info == nil && strings.Contains(message, "tls: "):
+		return "the server is running, but the TLS handshake failed; check --ca, --cert and the host name in --addr"
 	case code == codes.Unimplemented && info == nil && strings.HasPrefix(message, "unknown service"):
 		return fmt.Sprintf("the server does not offer this service: either %s is a peer port, not a client port, "+
 			"or the server is older than this client", c.Addr)

@@ -32,3 +32,15 @@ func TestHintForAnUnreachablePrimaryNamesTheFlag(t *testing.T) {
 		t.Errorf("hint %q", hint)
 	}
 }
+
+func TestHintForFailedHandshakeStartsNoServer(t *testing.T) {
+	const prefix = "authentication handshake failed: tls: failed to verify certificate: x509: "
+	for cause, want := range map[string]string{
+		"certificate has expired or is not yet valid": "liana deploy renew",
+		"certificate signed by unknown authority":     "check --ca",
+	} {
+		if got := new(Conn).hint(codes.Unavailable, prefix+cause, nil); !strings.Contains(got, want) {
+			t.Errorf("%s: got the hint %q, want %q", cause, got, want)
+		}
+	}
+}

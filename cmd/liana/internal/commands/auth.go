@@ -72,7 +72,7 @@ out. If the command fails after printing, keep the output and follow its instruc
 		},
 	}
 	cmd.Flags().StringVar(&req.Role, "role", "read",
-		"role of the key: read, write (includes read), backup (includes read) or admin (includes all)")
+		"role of the key: metrics (no data), read, write or backup (both include read), or admin (includes all)")
 	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "restrict the key to these edge types")
 	cmd.Flags().Uint32Var(&req.Rate, "requests-per-second", 0,
 		"maximum requests per second that each node accepts with this key (default: unlimited)")
@@ -90,7 +90,7 @@ works. Otherwise create another key, in a different file.
 // createKey generates a secret, prints it, and only then registers its hash with the cluster.
 func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest) error {
 	if _, err := auth.ParseRole(req.Role); err != nil {
-		return cli.Usagef("--role: want read, write, backup or admin, got %q", req.Role)
+		return cli.Usagef("--role: want metrics, read, write, backup or admin, got %q", req.Role)
 	}
 
 	// Call ListKeys first, so that no secret is printed if the server is down or the caller is not an admin.

@@ -118,6 +118,6 @@ securityContext: {{ toJson .Values.securityContext }}
   {{- fail "backup.keySecret.name is required, because the backup service needs an API key with the backup role" -}}
 {{- end -}}
 {{- if and $v.serviceMonitor.enabled $v.auth.adminKeySecret.name (not $v.serviceMonitor.keySecret.name) -}}
-  {{- fail "serviceMonitor.keySecret.name is required, because /metrics needs an API key with the read role" -}}
+  {{- fail "serviceMonitor.keySecret.name is required, because /metrics needs an API key with the metrics role" -}}
 {{- end -}}
 {{- end }}
