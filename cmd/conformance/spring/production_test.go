@@ -11,7 +11,7 @@ import (
 // productionPage holds the code blocks of docs/production.md. TestTranslationsMatch in cmd/arch checks that the
 // Chinese page has the same ones.
 type productionPage struct {
-	setUp, startApp, like, addNode, renew, moveBackups, drill, upgrade string
+	setUp, startApp, like, renew, replaceAuthority, rotateKey, replaceHost, restore, drill, upgrade string
 }
 
 func readProductionPage(t *testing.T) productionPage {
@@ -19,7 +19,10 @@ func readProductionPage(t *testing.T) productionPage {
 	must(t, err)
 
 	var p productionPage
-	fields := []*string{&p.setUp, &p.startApp, &p.like, &p.addNode, &p.renew, &p.moveBackups, &p.drill, &p.upgrade}
+	fields := []*string{
+		&p.setUp, &p.startApp, &p.like, &p.renew, &p.replaceAuthority, &p.rotateKey, &p.replaceHost, &p.restore,
+		&p.drill, &p.upgrade,
+	}
 	blocks := regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```$").FindAllSubmatch(text, -1)
 	if len(blocks) != len(fields) {
 		t.Fatalf("the page has %d code blocks, but the test runs %d", len(blocks), len(fields))
@@ -31,16 +34,15 @@ func readProductionPage(t *testing.T) productionPage {
 	return p
 }
 
-func TestProductionTakesADozenCommands(t *testing.T) {
+func TestProductionTakesFewCommands(t *testing.T) {
 	// The reader must also clone the repository, enter it, and export the S3 credentials.
 	const prerequisites = 3
 
-	setUp := readProductionPage(t).setUp
-	if strings.ContainsAny(setUp, ";&|<>(`") {
-		t.Errorf("each line must be one command that edits no file:\n%s", setUp)
-	}
-	if n := prerequisites + strings.Count(setUp, "\n"); n > 12 {
-		t.Errorf("got %d commands, want at most 12", n)
+	p := readProductionPage(t)
+	for block, limit := range map[string]int{p.setUp: 12 - prerequisites, p.replaceHost: 3, p.restore: 4} {
+		if strings.ContainsAny(block, ";&|<>(`") || strings.Count(block, "\n") > limit {
+			t.Errorf("want at most %d lines, each with one command that edits no file:\n%s", limit, block)
+		}
 	}
 }
 
@@ -60,26 +62,26 @@ func TestProductionPage(t *testing.T) {
 		t.Run("secrets", p.testSecrets) &&
 		t.Run("application", p.testApplication) &&
 		t.Run("mistakes", p.testMistakes) &&
-		t.Run("add a node", p.testAddNode) &&
 		t.Run("renew", p.testRenew) &&
 		t.Run("restore drill", p.testDrill) &&
-		t.Run("upgrade", p.testUpgrade) &&
-		t.Run("lost backup host", p.testLostBackupHost) &&
-		t.Run("lost nodes", p.testLostNodes) &&
+		t.Run("rolling changes", p.testRollingChanges) &&
+		t.Run("lost host", p.testLostHost) &&
+		t.Run("rotate a key", p.testRotateKey) &&
+		t.Run("lost disks", p.testLostDisks) &&
 		t.Run("backup directory", p.testBackupDirectory)
 }
 
-// runUntilHealthy runs a block that ends with "liana status". It repeats that command, because a busy machine
+// runUntilHealthy runs a block that ends with a status command. It repeats that command, because a busy machine
 // can degrade the cluster for a moment.
 func (p production) runUntilHealthy(t *testing.T, block string, patterns ...string) {
 	t.Helper()
-	script, found := strings.CutSuffix(block, "liana status\n")
-	if !found {
+	m := regexp.MustCompile(`(?s)^(.*)(liana (cluster )?status)\n$`).FindStringSubmatch(block)
+	if m == nil {
 		t.Fatalf("the block does not end with the status:\n%s", block)
 	}
 
-	p.run(t, script, patterns...)
-	p.waitFor(t, `liana status >status; grep 'health *healthy' status; grep 'backups *recoverable from' status`)
+	p.run(t, m[1], patterns...)
+	p.waitFor(t, m[2]+` >status; grep 'health *healthy' status; grep 'backups *recoverable from' status`)
 }
 
 func (p production) testSetUp(t *testing.T) {
@@ -107,10 +109,15 @@ func (p production) testSecrets(t *testing.T) {
 
 	p.reject(t, `ssh db1 liana status --addr db1:7400 --ca /etc/liana/ca.pem`, "API_KEY_MISSING")
 	p.reject(t, `liana auth list --key-file prod/app.key`, "has the role write")
-	p.run(t, `promtool check config prod/prometheus.yml
-		printf 'Authorization: Bearer %s' "$(cat prod/metrics.key)" |
-			curl -fsS --cacert prod/ca.pem -H @- https://db2:7401/metrics | grep ^liana_certificate`,
-		`liana_certificate_expiry_timestamp_seconds.*node.pem`)
+	p.reject(t, `liana edge list note:7 like --in --key-file prod/metrics.key`, "has the role metrics")
+	p.run(t, `promtool check config prod/prometheus.yml`)
+	p.run(t, scrape("db2")+` | grep ^liana_certificate`, `liana_certificate_expiry_timestamp_seconds.*node.pem`)
+}
+
+// scrape returns a script that reads the metrics of a host as Prometheus does.
+func scrape(host string) string {
+	return `printf 'Authorization: Bearer %s' "$(cat prod/metrics.key)" |
+		curl -fsS --cacert prod/ca.pem -H @- https://` + host + `:7401/metrics`
 }
 
 func (p production) testApplication(t *testing.T) {
@@ -121,23 +128,23 @@ func (p production) testApplication(t *testing.T) {
 	p.run(t, `curl -fsS -H 'X-User: 42' '127.0.0.1:8080/feed?notes=7'`, `"liked":true`)
 }
 
-// processes returns the process IDs of the first three nodes.
-func (p production) processes(t *testing.T) []string {
-	return strings.Fields(p.run(t, `for h in db1 db2 db3; do ssh $h systemctl show -P MainPID lianad; done`))
+// processes returns the process IDs of the nodes on the hosts, which are separated by spaces.
+func (p production) processes(t *testing.T, hosts string) []string {
+	return strings.Fields(p.run(t, `for h in `+hosts+`; do ssh $h systemctl show -P MainPID lianad; done`))
 }
 
-// expectNoRestart fails the test if one of the first three nodes restarts before the test ends.
-func (p production) expectNoRestart(t *testing.T) {
-	before := p.processes(t)
+// expectNoRestart fails the test if the node on one of the hosts restarts before the test ends.
+func (p production) expectNoRestart(t *testing.T, hosts string) {
+	before := p.processes(t, hosts)
 	t.Cleanup(func() {
-		if after := p.processes(t); !slices.Equal(before, after) {
+		if after := p.processes(t, hosts); !slices.Equal(before, after) {
 			t.Errorf("the processes of the nodes changed from %v to %v", before, after)
 		}
 	})
 }
 
 func (p production) testMistakes(t *testing.T) {
-	p.expectNoRestart(t)
+	p.expectNoRestart(t, "db1 db2 db3")
 
 	const settings = " --hosts db1,db2,db3 --backup-location /mnt/liana"
 	p.reject(t, "liana deploy init prod"+settings, "already exists")
@@ -152,22 +159,12 @@ func (p production) testMistakes(t *testing.T) {
 	p.run(t, `ssh db1 'sed -i s/^127.0.1.1/10.0.0.1/ /etc/hosts'`)
 }
 
-func (p production) testAddNode(t *testing.T) {
-	p.expectNoRestart(t)
-
-	// The first three hosts have names, so this one gets an address.
-	p.run(t, strings.ReplaceAll(p.page.addNode, "db4", "10.0.0.4"))
-	p.waitFor(t, `source prod/env; liana status`)
-	p.run(t, `liana edge count note:7 like --in --linearizable --addr 10.0.0.4:7400`, `\b1\n`)
-	p.run(t, `ssh db1 cat /etc/liana/lianad.env`, `--join db1:7403,db2:7403,db3:7403,10.0.0.4:7403\n`)
-}
-
 func (p production) testRenew(t *testing.T) {
-	p.expectNoRestart(t)
+	p.expectNoRestart(t, "db1 db2 db3")
 
 	p.run(t, `cp -r prod/certs old-certs`)
 	p.run(t, p.page.renew)
-	p.waitFor(t, `for h in db1 db2 db3 10.0.0.4; do
+	p.waitFor(t, `for h in db1 db2 db3; do
 		if cmp {prod/,old-}certs/$h.pem; then exit 1; fi
 		curl -fsS --cacert prod/ca.pem -o /dev/null -w '%{certs}' https://$h:7401/readyz >served
 		grep -F "$(sed -n 2p prod/certs/$h.pem)" served
@@ -175,11 +172,14 @@ func (p production) testRenew(t *testing.T) {
 }
 
 func (p production) testDrill(t *testing.T) {
-	p.run(t, p.page.drill, `restoring the state of`, `(?m)^(note:7 +)?1$`, `liana ready .*data-dir=\S*drill`)
+	p.run(t, p.page.drill, `(?m)^(note:7 +)?1$`, `liana ready .*data-dir=\S*drill`)
+
+	// This is the drill without its first line.
+	p.reject(t, `liana restore s3://backups/liana`, "CLUSTER_EXISTS")
 }
 
-func (p production) testUpgrade(t *testing.T) {
-	before := p.processes(t)
+// testRollingChanges requires that the application loses no request while the nodes restart.
+func (p production) testRollingChanges(t *testing.T) {
 	p.run(t, `(
 		for ((user = 100; ; user++)); do
 			curl -fsS -X PUT -H "X-User: $user" 127.0.0.1:8080/notes/8/like >/dev/null 2>>failures || true
@@ -189,40 +189,107 @@ func (p production) testUpgrade(t *testing.T) {
 		echo $((user - 99)) >sent
 	) &`)
 
+	_ = t.Run("upgrade", p.testUpgrade) &&
+		t.Run("late rollback", p.testLateRollback) &&
+		t.Run("new authority", p.testNewAuthority)
+
+	p.waitFor(t, `touch stop; test -s sent`)
+	p.run(t, `cat failures`, `^$`)
+	p.run(t, countsAllSent)
+}
+
+const countsAllSent = `liana edge count note:8 like --in --linearizable | grep -w "$(cat sent)$"`
+
+func (p production) testUpgrade(t *testing.T) {
+	before := p.processes(t, "db1 db2 db3")
 	p.runUntilHealthy(t, p.page.upgrade,
-		`(?s)db1: restarting lianad.*db2: restarting lianad.*db3: restarting lianad.*db3: restarting liana-backup`)
-	for i, pid := range p.processes(t) {
+		`(?s)db1: restarting lianad.*db2: installing.*db2: restarting lianad.*db3: installing.*`+
+			`db3: restarting lianad.*db3: restarting liana-backup`)
+	for i, pid := range p.processes(t, "db1 db2 db3") {
 		if pid == before[i] {
 			t.Errorf("node %d has not restarted", i+1)
 		}
 	}
-
-	p.waitFor(t, `touch stop; test -s sent`)
-	p.run(t, `cat failures`, `^$`)
-	p.run(t, `liana edge count note:8 like --in --linearizable | grep -w "$(cat sent)$"`)
 }
 
-func (p production) testLostBackupHost(t *testing.T) {
+func (p production) testLateRollback(t *testing.T) {
+	p.expectNoRestart(t, "db2 db3")
+
+	// Like a release below the cluster's feature level, this program passes all checks, but exits when it starts.
+	p.run(t, `mkdir old; cp bin/liana old/; printf '#!/bin/sh\n[ "$1" != start ]\n' >old/lianad`)
+	p.reject(t, `liana deploy install prod --bin-dir old`, "runs its previous program and configuration again")
+
+	p.run(t, `for h in db1 db2 db3; do
+		ssh $h cat /usr/local/bin/lianad | cmp - bin/lianad
+		curl -fsS --cacert prod/ca.pem https://$h:7401/readyz
+	done`)
+}
+
+func (p production) testNewAuthority(t *testing.T) {
+	// A gateway with a stolen certificate is connected to all nodes.
+	p.run(t, `cp prod/ca.pem prod/certs/db1.{pem,key} .
+		echo 'cluster: {tls: {cert: db1.pem, key: db1.key, ca: ca.pem}}' >thief.yaml
+		lianad start --config thief.yaml --roles gateway --peer-addr 10.0.0.254:7403 --join db1:7403 &>thief.log &
+		echo $! >thief.pid`)
+	const read = `env -u LIANA_CA liana edge count note:7 like --in --linearizable --addr 127.0.0.1:7400 --timeout 1s`
+	p.waitFor(t, read)
+
+	p.run(t, p.page.replaceAuthority)
+	p.reject(t, read, "error: ")
+	p.waitFor(t, `for h in db1 db2 db3; do
+		ssh $h cat /var/log/services | grep 'rejected a peer connection.*10.0.0.254.*\(authority\|certificate\)'
+	done`)
+	p.run(t, `kill $(cat thief.pid); if cmp ca.pem prod/ca.pem; then exit 1; fi`)
+}
+
+func (p production) testLostHost(t *testing.T) {
+	p.expectNoRestart(t, "db1 db2")
 	p.run(t, `kill -KILL $(cat db3.pid)`)
-	p.run(t, p.page.moveBackups)
+
+	// The first three hosts have names, so the new one gets an address.
+	commands := strings.SplitAfter(strings.ReplaceAll(p.page.replaceHost, "db4", "10.0.0.4"), "\n")
+	p.run(t, commands[0])
+
+	// The deployment no longer lists db3, but the quorum still counts it.
+	p.reject(t, `liana deploy install prod --bin-dir old --wait 0`, "would keep only 1 of its 3 voters")
+
+	p.run(t, strings.Join(commands[1:], ""))
+	p.run(t, `source prod/env; liana edge count note:7 like --in --linearizable --addr 10.0.0.4:7400`, `\b1\n`)
+	p.run(t, `ssh db1 cat /etc/liana/join.env`, `--join db1:7403,db2:7403,10.0.0.4:7403\n`)
 	p.run(t, p.page.like, `"likes":1\b`)
 }
 
-// testLostNodes follows "After losing all nodes" in docs/backup.md.
-func (p production) testLostNodes(t *testing.T) {
-	p.run(t, `for h in db1 db2 db4; do
-			ssh $h 'systemctl stop "liana*" && rm -r /etc/liana /var/lib/liana'
-		done
-		liana backup list s3://backups/liana -o json | grep -Po '"name": "\K[^"]+' | sort | tail -n 1 >newest
-		liana deploy update prod --hosts db1,db2,10.0.0.4
-		liana deploy install prod
-		source prod/env
-		liana restore s3://backups/liana "$(cat newest)" --to-time latest --yes`)
-	p.run(t, `liana edge count note:7 like --in --linearizable --key-file prod/app.key`, `\b1\n`)
+func (p production) testRotateKey(t *testing.T) {
+	p.run(t, `cp prod/admin.key old.key`)
+	p.run(t, p.page.rotateKey)
+	p.waitFor(t, `! liana status --key-file old.key`)
+}
+
+func (p production) testLostDisks(t *testing.T) {
+	p.run(t, `for h in db1 db2 db4; do ssh $h 'systemctl kill -s KILL lianad; systemctl stop lianad'; done
+		for h in db1 db2 db4; do ssh $h 'rm -r /var/lib/liana && systemctl start lianad'; done`)
+
+	// An installation creates nothing. A failed scrape is the condition of LianaDown.
+	install, restore, _ := strings.Cut(p.page.restore, "\n")
+	p.run(t, install, `the nodes are empty`, `liana restore s3://backups/liana`)
+	for _, host := range []string{"db1", "db2", "10.0.0.4"} {
+		p.reject(t, scrape(host), "error: 503")
+	}
+	p.reject(t, `liana edge count note:7 like --in --key-file prod/app.key --timeout 1s`, "error: ")
+	p.reject(t, `curl -fsS -m 1 -X PUT -H 'X-User: 42' 127.0.0.1:8080/notes/7/like`, "curl: ")
+
+	p.runUntilHealthy(t, restore)
+	p.reject(t, `liana status --key-file old.key`, "API_KEY_INVALID")
+	p.run(t, countsAllSent)
+
+	// The application has run since the first cluster was new, and still trusts the first authority.
+	p.waitFor(t, `curl -fsS -H 'X-User: 42' '127.0.0.1:8080/feed?notes=7' | grep '"liked":true'`)
+	p.run(t, `curl -fsS -X PUT -H 'X-User: 43' 127.0.0.1:8080/notes/7/like`, `"likes":2\b`)
 }
 
 func (p production) testBackupDirectory(t *testing.T) {
-	p.run(t, `liana deploy update prod --backup-location /mnt/liana`, "losing the node db1 also loses all backups")
+	p.run(t, `liana deploy update prod --backup-location /mnt/liana --backup-host db1`,
+		"losing the node db1 also loses all backups")
 	p.run(t, `liana deploy install prod db1`)
 	p.run(t, `ssh db1 liana backup list /mnt/liana -o json`, `"verified": true`)
 }

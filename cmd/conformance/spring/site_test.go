@@ -26,7 +26,7 @@ type site struct {
 	operator *testenv.Process
 }
 
-// scriptTimeout limits a script, because "liana deploy install" waits indefinitely.
+// scriptTimeout limits a script.
 const scriptTimeout = 4 * time.Minute
 
 // startSite also starts MinIO with the bucket "backups", and exports its credentials in the operator's shell.

@@ -78,7 +78,7 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 		Use:     use + " NODE",
 		Short:   short,
 		Long:    long,
-		Example: fmt.Sprintf("  liana cluster %s 1f0c3a52   # a unique prefix of the node ID is enough", use),
+		Example: fmt.Sprintf("  liana cluster %s 1f0c3a52   # a prefix of the node ID, or the peer address", use),
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			before, err := env.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
@@ -102,21 +102,22 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 	}
 }
 
-// findNode expands a unique prefix to a full node ID.
+// findNode returns the ID of the node that has the given peer address or ID prefix.
 func findNode(resp *lianav1.GetClusterResponse, text string) (string, error) {
 	found := ""
 	for _, n := range resp.GetNodes() {
+		matches := strings.HasPrefix(n.GetId(), text) || n.GetPeerAddr() == text && n.GetState() != "removed"
 		switch {
 		case n.GetId() == text:
 			return text, nil
-		case strings.HasPrefix(n.GetId(), text) && found != "":
-			return "", cli.Usagef("NODE: more than one node ID starts with %q; use a longer prefix", text)
-		case strings.HasPrefix(n.GetId(), text):
+		case matches && found != "":
+			return "", cli.Usagef("NODE: more than one node matches %q; use a longer prefix of its ID", text)
+		case matches:
 			found = n.GetId()
 		}
 	}
 	if found == "" {
-		return "", cli.Usagef("NODE: no node ID starts with %q; see liana cluster status", text)
+		return "", cli.Usagef("NODE: no node has the ID prefix or the peer address %q; see liana cluster status", text)
 	}
 	return found, nil
 }

@@ -43,7 +43,7 @@ not exist. The command contacts no host. Keep DIR secret and keep a copy of it.
 
   ca.pem, ca.key, certs/  the certificate authority and the certificates of the nodes
   admin.key, app.key      API keys with the roles admin and write
-  backup.key, metrics.key API keys with the roles backup and read
+  backup.key, metrics.key API keys with the roles backup and metrics
   liana.yaml              the configuration of all nodes
   backup.env              the flags and credentials of the backup service
   deployment.yaml         the hosts, and under "flags", any flags of lianad for each, such as its zone
@@ -136,15 +136,20 @@ func newDeployInstallCommand(env *cli.Env) *cobra.Command {
 command logs in with ssh, as root or as a user who can run sudo without a password. It replaces the
 programs only if you pass --bin-dir. It refuses a host that belongs to another cluster.
 
-If a program, a unit or the configuration has changed, the command restarts one node at a time, and
-only while all other nodes are ready. New certificates and new hosts need no restart.
+The first installation creates the cluster, unless you pass --await-init to restore a backup instead.
+No later one does. If the nodes have lost their data, it starts them and says what to run.
+
+The command installs one host at a time. If a program, a unit or the configuration has changed, it
+restarts the node once that costs no quorum, and waits until it has caught up. If the node exits or
+takes longer than --wait, the host returns to its previous files, and the command stops. Renewed
+certificates and new hosts need no restart.
 
 The command then waits until the nodes are ready, and until the backup service has a verified backup
 and the latest changes. It needs the ports 7400 and 7401 for that. You can interrupt it at any time.
 The next run continues.
 
 To install a host with another tool, copy DIR/hosts/HOST and both programs into one directory there,
-and run "sh install.sh" as root.`,
+and run "sh install.sh" as root. It restarts the node at once if its files change.`,
 		Example: `  liana deploy install prod --bin-dir bin
   liana deploy install prod db1 db2 --ssh-user ubuntu`,
 		Args: cobra.MinimumNArgs(1),
@@ -156,19 +161,27 @@ and run "sh install.sh" as root.`,
 
 			o.Console = env.Console
 			o.Hosts = args[1:]
-			hosts, err := d.Install(cmd.Context(), o)
+			result, err := d.Install(cmd.Context(), o)
 			if err != nil {
 				return err
 			}
 
-			return env.Out.Value(map[string]any{"installed": hosts}, func(w io.Writer) {
-				fmt.Fprintf(w, "installed\t%s\n", strings.Join(hosts, ", "))
-				fmt.Fprintf(w, "next\tsource %s && liana status\n", filepath.Join(args[0], "env"))
+			return env.Out.Value(result, func(w io.Writer) {
+				fmt.Fprintf(w, "installed\t%s\n", strings.Join(result.Hosts, ", "))
+				next := "liana status"
+				if result.AwaitsInit {
+					fmt.Fprintln(w, "cluster\tnone: the nodes are empty, and serve nothing")
+					next = "liana restore " + d.Settings().BackupLocation + "   # or, without data: liana cluster init"
+				}
+				fmt.Fprintf(w, "next\tsource %s && %s\n", filepath.Join(args[0], "env"), next)
 			})
 		},
 	}
 	cmd.Flags().StringVar(&o.BinDir, "bin-dir", "", "directory with lianad and liana, built for the hosts")
 	cmd.Flags().StringVar(&o.SSHUser, "ssh-user", "", "user on the hosts (default: the one that ssh chooses)")
+	cmd.Flags().DurationVar(&o.Wait, "wait", 10*time.Minute, "time limit of each wait for a node or for the backups")
+	cmd.Flags().BoolVar(&o.AwaitInit, "await-init", false,
+		`create no cluster at the first installation, so that "liana restore" can`)
 	return cmd
 }
 
@@ -182,7 +195,8 @@ node. Omitted flags keep their values. "liana deploy install" applies the change
 join the cluster.
 
 Omitting a host from --hosts does not stop its node. Use "liana cluster drain" and "liana cluster
-remove-node" for that. If you move the backups to S3, put the credentials in DIR/backup.env.`,
+remove-node" for that. If the omitted host ran the backup service for S3, the service moves to the
+last node. If you move the backups to S3, put the credentials in DIR/backup.env.`,
 		Example: `  liana deploy update prod --hosts db1,db2,db3,db4
   liana deploy update prod --backup-host db1`,
 		Args: cobra.ExactArgs(1),
@@ -208,6 +222,7 @@ func updateDeployment(env *cli.Env, dir string, changes deploy.Settings) error {
 	if err := d.Update(s); err != nil {
 		return err
 	}
+	s = d.Settings()
 
 	installFlags := ""
 	if slices.ContainsFunc(s.AllHosts(), func(host string) bool { return !slices.Contains(old.AllHosts(), host) }) {
@@ -226,11 +241,16 @@ func updateDeployment(env *cli.Env, dir string, changes deploy.Settings) error {
 }
 
 func newDeployRenewCommand(env *cli.Env) *cobra.Command {
-	return &cobra.Command{
+	var authority bool
+	cmd := &cobra.Command{
 		Use:   "renew DIR",
 		Short: "Issue new certificates for all nodes of a deployment",
 		Long: `Issue a new certificate and private key for each node of the deployment in DIR. They are valid for a
-year. Then run "liana deploy install". The nodes load them without a restart, and clients need no change.`,
+year. Then run "liana deploy install". The nodes load them without a restart, and clients need no change.
+
+The old certificates stay valid, and each is equivalent to an admin key. To shut them out, pass
+--authority, which also replaces the certificate authority. The installation then restarts one node at
+a time. Clients keep working, but trust the old certificates too until they get the new DIR/ca.pem.`,
 		Example: "  liana deploy renew prod\n  liana deploy install prod",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -239,6 +259,11 @@ year. Then run "liana deploy install". The nodes load them without a restart, an
 				return err
 			}
 
+			if authority {
+				if err := d.ReplaceAuthority(); err != nil {
+					return err
+				}
+			}
 			issued, err := d.Renew()
 			if err != nil {
 				return err
@@ -248,6 +273,8 @@ year. Then run "liana deploy install". The nodes load them without a restart, an
 			return printCertificates(env, issued...)
 		},
 	}
+	cmd.Flags().BoolVar(&authority, "authority", false, "also replace the certificate authority")
+	return cmd
 }
 
 func newDeployIssueCommand(env *cli.Env) *cobra.Command {
@@ -256,7 +283,7 @@ func newDeployIssueCommand(env *cli.Env) *cobra.Command {
 		Short: "Issue a certificate for a node that you install yourself",
 		Long: `Issue a certificate for a node that you install yourself, such as a gateway or a pod. It is valid for a
 year, for the given host names and IP addresses, and for both tls and cluster.tls. To renew it, repeat
-the command. Never give it to a client, because it grants full access to the peer port.
+the command. Never give it to a client, because it is equivalent to an admin key.
 
 DIR holds the certificate authority. If DIR does not exist, the command creates it with a new one.`,
 		Example: `  liana deploy issue prod web1 10.0.1.1

@@ -14,10 +14,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -67,17 +67,97 @@ func createAuthority(dir string) error {
 		return err
 	}
 
+	if err := writeAuthority(dir, nil); err != nil {
+		return err
+	}
+	return trustAuthority(dir)
+}
+
+// writeAuthority writes a new authority to ca.key. The file holds the private key, the self-signed certificate,
+// and the certificates that lead from the new authority to each earlier one. previous may be nil.
+func writeAuthority(dir string, previous *tls.Certificate) error {
+	key, keyText, err := generateKey()
+	if err != nil {
+		return err
+	}
+
 	now := time.Now()
 	template := &x509.Certificate{
-		Subject:               pkix.Name{CommonName: "Liana CA"},
+		// Some TLS libraries confuse authorities that have the same name.
+		Subject:               pkix.Name{CommonName: "Liana CA " + rand.Text()[:8]},
 		NotBefore:             now.Add(-clockMargin),
 		NotAfter:              now.Add(authorityLifetime),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
-		MaxPathLenZero:        true,
 	}
-	return writePair(dir, "ca", template, nil)
+	root, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		return err
+	}
+	text := keyText + encodeCertificates(root)
+
+	if previous != nil {
+		link, err := x509.CreateCertificate(rand.Reader, template, previous.Leaf, key.Public(), previous.PrivateKey)
+		if err != nil {
+			return err
+		}
+		text += encodeCertificates(link) + encodeCertificates(previous.Certificate[1:]...)
+	}
+	return fileSet{"ca.key": text}.write(dir)
+}
+
+func loadAuthority(dir string) (*tls.Certificate, error) {
+	path := filepath.Join(dir, "ca.key")
+	ca, err := tls.LoadX509KeyPair(path, path)
+	if err != nil {
+		return nil, fmt.Errorf("loading the certificate authority in %s: %w", dir, err)
+	}
+	return &ca, nil
+}
+
+// trustAuthority makes the authority in ca.key the only one in ca.pem.
+func trustAuthority(dir string) error {
+	ca, err := loadAuthority(dir)
+	if err != nil {
+		return err
+	}
+	return fileSet{"ca.pem": encodeCertificates(ca.Leaf.Raw)}.write(dir)
+}
+
+// ReplaceAuthority creates a new certificate authority. Renew and Install must follow.
+func (d *Deployment) ReplaceAuthority() error {
+	previous, err := loadAuthority(d.dir)
+	if err != nil {
+		return err
+	}
+	return writeAuthority(d.dir, previous)
+}
+
+// checkReplacement reports whether the hosts have yet to trust a new authority. It returns an error if trusting it
+// would shut out a node that the operator has installed.
+func (d *Deployment) checkReplacement() (pending bool, err error) {
+	ca, err := loadAuthority(d.dir)
+	if err != nil {
+		return false, err
+	}
+	trusted, err := os.ReadFile(d.path("ca.pem"))
+	if err != nil || strings.Contains(string(trusted), encodeCertificates(ca.Leaf.Raw)) {
+		return false, err
+	}
+
+	entries, err := os.ReadDir(d.path("certs"))
+	if err != nil {
+		return false, err
+	}
+	for _, e := range entries {
+		name, isCertificate := strings.CutSuffix(e.Name(), ".pem")
+		if isCertificate && !d.settings.isNode(name) && d.checkCertificate(name) != nil {
+			return false, fmt.Errorf(`the new authority would shut out %s; give that node a new certificate from `+
+				`"liana deploy issue", or delete %s if that is intended`, name, d.path("certs", e.Name()))
+		}
+	}
+	return true, nil
 }
 
 // Issue writes a node certificate for the given names, signed by the authority in dir. The first name
@@ -105,20 +185,21 @@ func Issue(dir string, names ...string) (Certificate, error) {
 		}
 	}
 
-	ca, err := tls.LoadX509KeyPair(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "ca.key"))
+	ca, err := loadAuthority(dir)
 	if err != nil {
-		return Certificate{}, fmt.Errorf("loading the certificate authority in %s: %w", dir, err)
+		return Certificate{}, err
 	}
 
 	if ca.Leaf.NotAfter.Before(now) {
-		return Certificate{}, fmt.Errorf("the certificate authority in %s has expired; replace ca.pem and ca.key", dir)
+		return Certificate{}, fmt.Errorf(`the certificate authority in %s has expired; `+
+			`run "liana deploy renew --authority"`, dir)
 	}
 	if ca.Leaf.NotAfter.Before(template.NotAfter) {
 		template.NotAfter = ca.Leaf.NotAfter
 	}
 
 	base := filepath.Join("certs", names[0])
-	if err := writePair(dir, base, template, &ca); err != nil {
+	if err := writePair(dir, base, template, ca); err != nil {
 		return Certificate{}, err
 	}
 
@@ -129,30 +210,43 @@ func Issue(dir string, names ...string) (Certificate, error) {
 	}, nil
 }
 
-// writePair writes a new private key to base.key and its certificate to base.pem. If ca is nil, the
-// certificate is self-signed.
+// writePair writes a new private key to base.key, and its certificate chain to base.pem.
 func writePair(dir, base string, template *x509.Certificate, ca *tls.Certificate) error {
+	key, keyText, err := generateKey()
+	if err != nil {
+		return err
+	}
+	leaf, err := x509.CreateCertificate(rand.Reader, template, ca.Leaf, key.Public(), ca.PrivateKey)
+	if err != nil {
+		return err
+	}
+
+	// A chain is valid only until the first of its certificates expires.
+	chain := encodeCertificates(leaf)
+	for _, der := range ca.Certificate[1:] {
+		if link, err := x509.ParseCertificate(der); err == nil && !link.NotAfter.Before(template.NotAfter) {
+			chain += encodeCertificates(der)
+		}
+	}
+	return fileSet{base + ".pem": chain, base + ".key": keyText}.write(dir)
+}
+
+// generateKey returns a new private key and its PEM encoding.
+func generateKey() (*ecdsa.PrivateKey, string, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return err
-	}
-	if ca == nil {
-		ca = &tls.Certificate{Leaf: template, PrivateKey: key}
+		return nil, "", err
 	}
 
-	certDER, err := x509.CreateCertificate(rand.Reader, template, ca.Leaf, key.Public(), ca.PrivateKey)
-	if err != nil {
-		return err
-	}
-	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return err
-	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	return key, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})), err
+}
 
-	return fileSet{
-		base + ".pem": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER})),
-		base + ".key": string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})),
-	}.write(dir)
+func encodeCertificates(certs ...[]byte) (text string) {
+	for _, der := range certs {
+		text += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	}
+	return text
 }
 
 // certifiedNames returns host, followed by the other names in its current certificate, if that is readable.
@@ -181,17 +275,19 @@ func (d *Deployment) certifiedNames(host string) []string {
 	return names
 }
 
-// checkCertificate returns an error unless other nodes and clients would accept the certificate of a node.
+// checkCertificate returns an error unless the current authority has issued a valid certificate for a node.
 func (d *Deployment) checkCertificate(host string) error {
 	pair, err := tls.LoadX509KeyPair(d.path("certs", host+".pem"), d.path("certs", host+".key"))
 	if err != nil {
 		return err
 	}
 
-	roots, err := auth.LoadCertPool(d.path("ca.pem"))
+	ca, err := loadAuthority(d.dir)
 	if err != nil {
 		return err
 	}
+	roots := x509.NewCertPool()
+	roots.AddCert(ca.Leaf)
 
 	_, err = pair.Leaf.Verify(x509.VerifyOptions{DNSName: host, Roots: roots})
 	return errors.Join(err, pair.Leaf.VerifyHostname(peer.CertificateName))

@@ -1,7 +1,8 @@
 package deploy
 
 import (
-	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"io/fs"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
 
@@ -55,6 +57,7 @@ func TestInvalidSettingsCreateNothing(t *testing.T) {
 		{"a,b,a", "/mnt/x", "listed twice"},
 		{"a,b,localhost", "/mnt/x", "cannot connect"},
 		{"a,b,0.0.0.0", "/mnt/x", "cannot connect"},
+		{"a,b,fd00:0::3", "/mnt/x", "as fd00::3"},
 		{"a,b,c:7400", "/mnt/x", "without a user or a port"},
 		{"a,b,-oProxyCommand=x", "/mnt/x", "host name"},
 		{"a,b,10.0.0.300", "/mnt/x", "host name"},
@@ -120,25 +123,81 @@ func TestUpdateKeepsKeysAndCertificates(t *testing.T) {
 		}
 	}
 
-	env := d.read(t, "hosts/db4/lianad.env")
+	env := d.read(t, "hosts/db4/join.env") + d.read(t, "hosts/db4/lianad.env")
 	for _, want := range []string{"--join 10.0.0.2:7403,[fd00::3]:7403,db4:7403\n", "db4:7403 --zone b\n"} {
 		if !strings.Contains(env, want) {
-			t.Errorf("lianad.env lacks %q:\n%s", want, env)
+			t.Errorf("the flags lack %q:\n%s", want, env)
 		}
 	}
 }
 
-func TestUpdateRejectsMistakes(t *testing.T) {
+func TestBackupServiceLeavesADroppedNodeOnlyWithS3(t *testing.T) {
 	d := create(t)
 	s := d.Settings()
 	s.BackupHost = "10.0.0.2"
 	must(t, d.Update(s))
 
 	s.Hosts = []string{"a", "b", "c"}
-	wantError(t, d.Update(s), "second cluster")
-
-	s.Hosts = []string{"a", "b", "fd00::3"}
 	wantError(t, d.Update(s), "runs the backup service")
+
+	s.BackupLocation = "s3://backups"
+	must(t, d.Update(s))
+	if got := d.Settings().BackupHost; got != "c" {
+		t.Errorf("the service runs on %s, want c", got)
+	}
+}
+
+// verify checks a certificate chain as a node or an application does that trusts the authority in root.
+func verify(t *testing.T, chain, root string) error {
+	t.Helper()
+	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
+	o.Roots.AppendCertsFromPEM([]byte(root))
+	o.Intermediates.AppendCertsFromPEM([]byte(chain))
+
+	block, _ := pem.Decode([]byte(chain))
+	leaf, err := x509.ParseCertificate(block.Bytes)
+	must(t, err)
+	_, err = leaf.Verify(o)
+	return err
+}
+
+func TestNewAuthorityRefusesOldCertificatesButNotOldClients(t *testing.T) {
+	const node = "hosts/10.0.0.2/node.pem"
+	d := create(t)
+	roots := []string{d.read(t, "ca.pem")}
+
+	for range 2 {
+		old := d.read(t, node)
+		must(t, d.ReplaceAuthority())
+		wantError(t, d.Write(), "liana deploy renew") // The command was interrupted here.
+
+		_, err := d.Renew()
+		must(t, err)
+		must(t, verify(t, old, d.read(t, "hosts/10.0.0.2/ca.pem"))) // Other nodes still have old certificates.
+
+		must(t, trustAuthority(d.dir))
+		wantError(t, verify(t, old, d.read(t, "ca.pem")), "unknown authority")
+		roots = append(roots, d.read(t, "ca.pem"))
+		for _, root := range roots {
+			must(t, verify(t, d.read(t, node), root))
+		}
+	}
+}
+
+func TestNewAuthorityShutsOutNoNodeByAccident(t *testing.T) {
+	d := create(t)
+	_, err := Issue(d.dir, "web1")
+	must(t, err)
+	must(t, d.ReplaceAuthority())
+
+	_, err = d.checkReplacement()
+	wantError(t, err, "would shut out web1")
+
+	_, err = Issue(d.dir, "web1")
+	must(t, err)
+	if pending, err := d.checkReplacement(); !pending || err != nil {
+		t.Errorf("got %t, %v, want a pending replacement", pending, err)
+	}
 }
 
 func TestRenewReplacesAnUnusableCertificate(t *testing.T) {
@@ -199,44 +258,37 @@ func TestInitialKeysFollowTheKeyFiles(t *testing.T) {
 	wantError(t, d.Write(), "app.key must contain a key")
 }
 
-// recorder is a control that records its calls. A wait for the node named down fails.
-type recorder struct {
-	calls []string
-	down  string
-}
-
-func (r *recorder) restart(_ context.Context, host, service string) error {
-	r.calls = append(r.calls, "restart "+service+" "+host)
-	return nil
-}
-
-func (r *recorder) waitForNodes(_ context.Context, hosts []string) error {
-	r.calls = append(r.calls, "wait "+strings.Join(hosts, ""))
-	if slices.Contains(hosts, r.down) {
-		return context.Canceled
-	}
-	return nil
-}
-
-func (r *recorder) waitForBackups(context.Context, string) error {
-	r.calls = append(r.calls, "wait backups")
-	return nil
-}
-
-func TestNodeRestartsOnlyWhileTheOthersAreReady(t *testing.T) {
-	s := Settings{Hosts: []string{"a", "b", "c"}, BackupHost: "v"}
-	outdated := map[string][]string{nodeService: {"a", "b"}, backupService: {"v"}}
-
-	for down, want := range map[string]string{
-		"": "wait bc, restart lianad a, wait ac, restart lianad b, wait ab, " +
-			"restart liana-backup v, wait backups",
-		"c": "wait bc",
-		"a": "wait bc, restart lianad a, wait ac",
+func TestNodeRestartsOnlyIfThatCostsNoQuorum(t *testing.T) {
+	// Each word is a replica on the node of that name, with a suffix if it is down, lags or is a learner.
+	for replicas, want := range map[string]bool{
+		"a b c":                true,
+		"a b c-down":           false,
+		"a b c-lags":           false,
+		"a b c-down d-learner": false,
+		"a b c d e-down":       true,
+		"a b c d-down e-down":  false,
+		"a-down b c-down":      true,
+		"a a-down b":           false, // A new machine has the address of a lost one.
+		"b c d-down":           true,
+		"a":                    true,
 	} {
-		r := &recorder{down: down}
-		err := s.rollOut(t.Context(), r, []string{"a", "b", "v"}, outdated)
-		if got := strings.Join(r.calls, ", "); got != want || (err != nil) != (down != "") {
-			t.Errorf("with %q down: got %q and %v, want %q", down, got, err, want)
+		shard := &lianav1.ClusterShard{Leader: "b"}
+		cluster := &lianav1.GetClusterResponse{Shards: []*lianav1.ClusterShard{shard}}
+		for id := range strings.FieldsSeq(replicas) {
+			addr, state, _ := strings.Cut(id, "-")
+			r := &lianav1.ClusterReplica{Node: id, Voter: state != "learner"}
+			switch state {
+			case "down":
+				r.Fault = "node is unreachable"
+			case "lags":
+				r.Lag = maxVoterLag + 1
+			}
+			cluster.Nodes = append(cluster.Nodes, &lianav1.ClusterNode{Id: id, PeerAddr: addr})
+			shard.Replicas = append(shard.Replicas, r)
+		}
+
+		if err := checkSpare(cluster, "a"); (err == nil) != want {
+			t.Errorf("%s: got %v, want a restart: %t", replicas, err, want)
 		}
 	}
 }

@@ -5,7 +5,8 @@
 //	deployment.yaml  the Settings
 //	liana.yaml       the configuration of all nodes
 //	backup.env       the credentials and flags of the backup service
-//	ca.pem, ca.key   the certificate authority
+//	ca.key           the certificate authority that issues certificates, with its private key
+//	ca.pem           the certificate of the authority that the hosts trust
 //	certs/           a certificate and a private key for each node
 //	*.key            the API keys
 //
@@ -17,6 +18,13 @@
 //
 // A host never gets the key of the CA, or an API key other than that of its backup service. The nodes get
 // the hashes of the API keys, so a new cluster requires a key from its first moment.
+//
+// # Replacing the authority
+//
+// ReplaceAuthority writes a new authority to ca.key, and lets the old one sign it too. Each new certificate carries
+// that signature, so nodes and applications accept it whichever authority they trust. Install first gives all
+// nodes their new certificates. Only then does it update ca.pem, and restart one node at a time, which also closes
+// the connections of old certificates. The replacement has no other state, so it can be interrupted at any time.
 package deploy
 
 import (
@@ -49,7 +57,7 @@ var apiKeys = []struct {
 	{"admin", auth.Admin, false},
 	{"app", auth.Write, true},
 	{"backup", auth.Backup, false},
-	{"metrics", auth.Read, true},
+	{"metrics", auth.Metrics, true},
 }
 
 // Deployment is an open deployment directory.
@@ -62,6 +70,7 @@ type Deployment struct {
 // the backup service, as NAME=VALUE.
 func Create(dir string, s Settings, backupEnv []string) (*Deployment, error) {
 	s.ID = strings.ToLower(rand.Text())
+	s.CreateCluster = true
 	if err := s.validate(); err != nil {
 		return nil, cli.Usagef("%v", err)
 	}
@@ -133,24 +142,29 @@ func Open(dir string) (*Deployment, error) {
 // Settings returns the current settings.
 func (d *Deployment) Settings() Settings { return d.settings }
 
-// Update replaces the settings, and issues a certificate for each new node.
+// Update replaces the settings, and issues a certificate for each new node. If it drops the node that runs the
+// backup service, and the backups are in S3, it moves the service to the last node.
 func (d *Deployment) Update(s Settings) error {
 	if err := s.validate(); err != nil {
 		return cli.Usagef("%v", err)
 	}
 
 	old := d.settings
-	if !slices.ContainsFunc(s.Hosts, old.isNode) {
-		return cli.Usagef("hosts: the list must keep one of %s, or the new nodes would create a second cluster",
-			strings.Join(old.Hosts, ", "))
+	if s.BackupHost == old.BackupHost && old.isNode(s.BackupHost) && !s.isNode(s.BackupHost) {
+		if s.BackupDir() != "" {
+			return cli.Usagef("hosts: %s runs the backup service; choose another host with --backup-host", s.BackupHost)
+		}
+		s.BackupHost = s.Hosts[len(s.Hosts)-1]
+	}
+	if err := d.save(s); err != nil {
+		return err
 	}
 
-	dropsBackupHost := old.isNode(s.BackupHost) && !s.isNode(s.BackupHost)
-	if dropsBackupHost && s.BackupHost == old.BackupHost {
-		return cli.Usagef("hosts: %s runs the backup service; choose another host with --backup-host", s.BackupHost)
+	var errs []error
+	for _, host := range slices.DeleteFunc(slices.Clone(old.Hosts), s.isNode) {
+		errs = append(errs, os.RemoveAll(d.path("certs", host+".pem")), os.RemoveAll(d.path("certs", host+".key")))
 	}
-
-	return d.save(s)
+	return errors.Join(errs...)
 }
 
 // save writes the settings and everything that follows from them.

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -11,20 +12,22 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
-// The names of the services, as install.sh prints them.
 const (
-	nodeService   = "lianad"
-	backupService = "liana-backup"
-)
+	// stageDir holds the files of a host during its installation. It is not in /tmp, where hardened hosts forbid
+	// programs. No secret appears in a command line, or stays behind in a home directory.
+	stageDir = "/usr/local/.liana-next"
+	// stageScript unpacks the archive on standard input, and checks it.
+	stageScript = "set -e; d=" + stageDir + "; rm -rf $d; mkdir -m 700 $d; " +
+		"tar -xmf - -C $d && sh $d/install.sh check || { rm -rf $d; exit 1; }"
 
-// unpackScript runs install.sh from the archive on standard input. It avoids /tmp, where hardened hosts forbid
-// programs. No secret appears in a command line, or stays behind in a home directory.
-const unpackScript = `set -e; d=$(mktemp -d /usr/local/.liana.XXXXXX); trap "rm -rf $d" EXIT; trap exit HUP PIPE; ` +
-	`tar -xmf - -C $d; sh $d/install.sh`
+	// sshTimeout limits one script on a host, including the transfer of the programs.
+	sshTimeout = 15 * time.Minute
+)
 
 // InstallOptions configures Install.
 type InstallOptions struct {
@@ -35,87 +38,152 @@ type InstallOptions struct {
 	BinDir string
 	// SSHUser is the user on the hosts. If it is empty, the configuration of ssh applies.
 	SSHUser string
+	// Wait limits each wait for a node or for the backup service.
+	Wait time.Duration
+	// AwaitInit keeps the first installation from creating a cluster, so that a restore can create it.
+	AwaitInit bool
 }
 
-// Install brings hosts up to date over SSH, and returns them. It first copies the files to all of them, because no
-// node of a new cluster is ready before all have started. It then restarts the outdated nodes one at a time, and
-// the backup service last. It can be interrupted and repeated at any time.
-func (d *Deployment) Install(ctx context.Context, o InstallOptions) ([]string, error) {
+// Installation is the result of Install.
+type Installation struct {
+	Hosts []string `json:"installed"`
+	// AwaitsInit is true if the nodes are empty, and wait for the operator to create a cluster.
+	AwaitsInit bool `json:"awaits_init"`
+}
+
+// Install brings hosts up to date over SSH, one at a time, and waits until their services work. It stops at the
+// first host that fails. It can be interrupted and repeated at any time.
+func (d *Deployment) Install(ctx context.Context, o InstallOptions) (Installation, error) {
 	hosts, err := d.selectHosts(o.Hosts)
 	if err != nil {
-		return nil, err
+		return Installation{}, err
 	}
 	programs, err := findPrograms(o.BinDir)
 	if err != nil {
-		return nil, err
-	}
-	if err := d.Write(); err != nil {
-		return nil, err
+		return Installation{}, err
 	}
 
-	outdated := map[string][]string{} // hosts by service
-	for _, host := range hosts {
-		services, err := d.installHost(ctx, o, host, programs)
-		if err != nil {
-			return nil, err
-		}
-		for _, service := range services {
-			outdated[service] = append(outdated[service], host)
-		}
-	}
-
-	m, err := d.newMonitor(o.Console)
+	replacing, err := d.checkReplacement()
 	if err != nil {
-		return nil, err
+		return Installation{}, err
+	}
+	if replacing && len(hosts) < len(d.settings.AllHosts()) {
+		o.Logf("warning: the hosts trust the old certificate authority until you install all of them at once")
+		replacing = false
+	}
+
+	if err := d.updateHosts(ctx, o, hosts, programs); err != nil {
+		return Installation{}, err
+	}
+	if replacing {
+		o.Logf("all nodes have new certificates; removing the old certificate authority")
+		if err := trustAuthority(d.dir); err != nil {
+			return Installation{}, err
+		}
+		if err := d.updateHosts(ctx, o, hosts, nil); err != nil {
+			return Installation{}, err
+		}
+	}
+
+	awaitsInit, err := d.awaitServices(ctx, o, hosts)
+	return Installation{Hosts: hosts, AwaitsInit: awaitsInit}, err
+}
+
+// updateHosts installs the hosts in turn.
+func (d *Deployment) updateHosts(ctx context.Context, o InstallOptions, hosts, programs []string) error {
+	if err := d.Write(); err != nil {
+		return err
+	}
+	m, err := d.newMonitor(o)
+	if err != nil {
+		return err
 	}
 	defer m.close()
 
-	return hosts, d.settings.rollOut(ctx, sshControl{o, m}, hosts, outdated)
-}
-
-// control restarts services and waits for them.
-type control interface {
-	restart(ctx context.Context, host, service string) error
-	waitForNodes(ctx context.Context, hosts []string) error
-	waitForBackups(ctx context.Context, host string) error
-}
-
-type sshControl struct {
-	InstallOptions
-	*monitor
-}
-
-// rollOut restarts the outdated services, and waits until those of the hosts work.
-func (s Settings) rollOut(ctx context.Context, c control, hosts []string, outdated map[string][]string) error {
-	for _, host := range outdated[nodeService] {
-		// The wait leaves out the outdated node, because it may not become ready before its restart.
-		if err := c.waitForNodes(ctx, without(s.Hosts, host)); err != nil {
-			return err
+	for _, host := range hosts {
+		restarts, err := d.stage(ctx, o, host, programs)
+		if err != nil {
+			return fmt.Errorf("cannot install %s; if it is down, name the others after the directory: %w", host, err)
 		}
-		if err := c.restart(ctx, host, nodeService); err != nil {
-			return err
+
+		// While no node serves, a restart costs nothing, and a node may need the others to become ready.
+		if restarts && m.mayBeServing(ctx, host) {
+			err = m.restartNode(ctx, host)
+		} else {
+			err = o.finish(ctx, host, "install")
+		}
+		if err != nil {
+			return fmt.Errorf("the installation stopped at %s, and changed no further host: %w", host, err)
 		}
 	}
+	return nil
+}
 
-	nodes := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !s.isNode(host) })
-	if err := c.waitForNodes(ctx, nodes); err != nil {
-		return err
+// restartNode applies the staged files of a host once the cluster can spare its node. If the node does not become
+// ready, it restores the previous files.
+func (m *monitor) restartNode(ctx context.Context, host string) error {
+	// An interrupted installation must not leave a node down either.
+	cleanup := context.WithoutCancel(ctx)
+
+	if err := m.waitUntilSpare(ctx, host); err != nil {
+		_, removeErr := m.runAsRoot(cleanup, host, "rm -rf "+stageDir, nil)
+		return errors.Join(err, removeErr)
 	}
 
-	for _, host := range outdated[backupService] {
-		if err := c.restart(ctx, host, backupService); err != nil {
-			return err
+	_, err := m.runAsRoot(ctx, host, "sh "+stageDir+"/install.sh apply", nil)
+	if err == nil {
+		err = m.waitForRestart(ctx, host)
+	}
+	if err == nil {
+		return m.finish(cleanup, host, "commit")
+	}
+
+	m.Logf("%s: restoring the previous programs and configuration: %v", host, err)
+	rollbackErr := m.finish(cleanup, host, "rollback")
+	if rollbackErr == nil {
+		rollbackErr = m.waitForRestart(ctx, host)
+	}
+	if rollbackErr != nil {
+		return fmt.Errorf("%w; the rollback is unconfirmed too: %w", err, rollbackErr)
+	}
+	return fmt.Errorf("%w; the node runs its previous program and configuration again", err)
+}
+
+// awaitServices waits until the services of the hosts work, or reports that all nodes wait for a cluster. At the
+// first installation, it creates the cluster.
+func (d *Deployment) awaitServices(ctx context.Context, o InstallOptions, hosts []string) (awaitsInit bool, err error) {
+	m, err := d.newMonitor(o)
+	if err != nil {
+		return false, err
+	}
+	defer m.close()
+
+	if awaitsInit, err = m.waitForNodes(ctx, hosts); err != nil {
+		return false, err
+	}
+
+	// The record comes first, so that no failure can lead to a second cluster.
+	s := d.settings
+	create := s.CreateCluster && awaitsInit && !o.AwaitInit
+	if s.CreateCluster {
+		s.CreateCluster = false
+		if err := d.save(s); err != nil {
+			return false, err
 		}
 	}
 
-	if !slices.Contains(hosts, s.BackupHost) {
-		return nil
+	if create {
+		o.Logf("creating the cluster")
+		if err := m.createCluster(ctx); err != nil {
+			return false, fmt.Errorf(`cannot create the cluster; repeat that step with "liana cluster init": %w`, err)
+		}
+		return d.awaitServices(ctx, o, hosts)
 	}
-	return c.waitForBackups(ctx, s.BackupHost)
-}
 
-func without(hosts []string, host string) []string {
-	return slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return h == host })
+	if awaitsInit || !slices.Contains(hosts, s.BackupHost) {
+		return awaitsInit, nil
+	}
+	return false, m.waitForBackups(ctx)
 }
 
 func (d *Deployment) selectHosts(names []string) ([]string, error) {
@@ -148,13 +216,11 @@ func findPrograms(dir string) ([]string, error) {
 	return programs, nil
 }
 
-// installHost runs install.sh on a host, and returns the services that need a restart.
-func (d *Deployment) installHost(
-	ctx context.Context, o InstallOptions, host string, programs []string,
-) ([]string, error) {
+// stage copies the files of a host to it, and checks them there. It reports whether they need a restart of the node.
+func (d *Deployment) stage(ctx context.Context, o InstallOptions, host string, programs []string) (bool, error) {
 	entries, err := os.ReadDir(d.path("hosts", host))
 	if err != nil {
-		return nil, err
+		return false, err
 	}
 
 	files := slices.Clone(programs)
@@ -170,15 +236,11 @@ func (d *Deployment) installHost(
 	}()
 
 	o.Logf("%s: installing", host)
-	out, err := o.runAsRoot(ctx, host, unpackScript, archive)
+	out, err := o.runAsRoot(ctx, host, stageScript, archive)
 	archive.Close()
 	<-done
 
-	if err != nil {
-		return nil, fmt.Errorf("cannot install %s, so no service was restarted; if the host is down, "+
-			"name the others after the directory: %w", host, err)
-	}
-	return strings.Fields(out), nil
+	return strings.HasSuffix(out, "restart\n"), err
 }
 
 // writeArchive writes the files to a tar archive without directories.
@@ -201,12 +263,11 @@ func writeArchive(w io.Writer, files []string) error {
 	return archive.Close()
 }
 
-func (o InstallOptions) restart(ctx context.Context, host, service string) error {
-	o.Logf("%s: restarting %s", host, service)
-	if _, err := o.runAsRoot(ctx, host, "systemctl restart "+service, nil); err != nil {
-		return fmt.Errorf("cannot restart %s on %s: %w", service, host, err)
-	}
-	return nil
+// finish runs the last action of install.sh on a host, and removes the staged files.
+func (o InstallOptions) finish(ctx context.Context, host, action string) error {
+	script := fmt.Sprintf(`trap "rm -rf %[1]s" EXIT; sh %[1]s/install.sh %[2]s`, stageDir, action)
+	_, err := o.runAsRoot(ctx, host, script, nil)
+	return err
 }
 
 // runAsRoot runs a shell script on a host, and returns its standard output.
@@ -216,6 +277,9 @@ func (o InstallOptions) runAsRoot(ctx context.Context, host, script string, stdi
 		args = []string{"-l", o.SSHUser}
 	}
 	args = append(args, host, `$(test "$(id -u)" = 0 || echo sudo -n) sh -c `+shellQuote(script))
+
+	ctx, cancel := context.WithTimeout(ctx, sshTimeout)
+	defer cancel()
 
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, "ssh", args...)

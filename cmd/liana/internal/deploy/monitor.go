@@ -7,6 +7,9 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
+	"strings"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -22,17 +25,25 @@ const (
 	probeTimeout   = 5 * time.Second
 	probeInterval  = 250 * time.Millisecond
 	reportInterval = 15 * time.Second
+	// maxVoterLag is the number of Raft log entries by which a voter may trail, and still stand in for another.
+	maxVoterLag = 1000
 )
 
-// A monitor waits for the services of a deployment. It has no time limit, because rebuilding a replica or
-// creating a backup can take hours. Instead, it regularly says what it is waiting for.
+var (
+	errNotReady = errors.New("the node is not ready")
+	errEmpty    = fmt.Errorf("%w, because it has no cluster", errNotReady)
+	errCrashed  = errors.New("the node has exited")
+)
+
+// A monitor waits for the services of a deployment, and regularly says what it is waiting for.
 type monitor struct {
-	cli.Console
-	http *http.Client
-	conn *cli.Conn
+	InstallOptions
+	settings Settings
+	http     *http.Client
+	conn     *cli.Conn
 }
 
-func (d *Deployment) newMonitor(console cli.Console) (*monitor, error) {
+func (d *Deployment) newMonitor(o InstallOptions) (*monitor, error) {
 	conn := &cli.Conn{
 		Addr:    d.settings.clientAddrs(),
 		Timeout: probeTimeout,
@@ -46,7 +57,7 @@ func (d *Deployment) newMonitor(console cli.Console) (*monitor, error) {
 	}
 
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: tlsConfig}, Timeout: probeTimeout}
-	return &monitor{Console: console, http: client, conn: conn}, nil
+	return &monitor{InstallOptions: o, settings: d.settings, http: client, conn: conn}, nil
 }
 
 func (m *monitor) close() {
@@ -54,21 +65,109 @@ func (m *monitor) close() {
 	_ = m.conn.Close() // The connection has only read.
 }
 
-// waitForNodes waits until all given nodes are ready and have caught up.
-func (m *monitor) waitForNodes(ctx context.Context, hosts []string) error {
-	return m.poll(ctx, "the nodes", func() error {
-		var errs []error
-		for _, host := range hosts {
-			if err := m.probe(ctx, host); err != nil {
-				errs = append(errs, fmt.Errorf(`%s (see "journalctl -u %s" there): %w`, host, nodeService, err))
-			}
+// mayBeServing reports whether a node is ready, or whether the state of the given one is unknown.
+func (m *monitor) mayBeServing(ctx context.Context, host string) bool {
+	if err := m.probe(ctx, host, ""); !errors.Is(err, errNotReady) && !errors.Is(err, syscall.ECONNREFUSED) {
+		return true
+	}
+	return slices.ContainsFunc(m.settings.Hosts, func(other string) bool { return m.probe(ctx, other, "") == nil })
+}
+
+// waitUntilSpare waits until stopping the node of a host costs no quorum.
+func (m *monitor) waitUntilSpare(ctx context.Context, host string) error {
+	return m.poll(ctx, "a quorum without "+host, func() error {
+		cluster, err := lianav1.NewClusterClient(m.conn).GetCluster(ctx, new(lianav1.GetClusterRequest))
+		if err != nil {
+			return err
 		}
-		return errors.Join(errs...)
+		return checkSpare(cluster, net.JoinHostPort(host, peerPort))
 	})
 }
 
-func (m *monitor) probe(ctx context.Context, host string) error {
-	url := "https://" + net.JoinHostPort(host, httpPort) + "/readyz?caught_up"
+// checkSpare returns an error if a shard needs the node at peerAddr for its quorum. It counts the voters of the
+// cluster, which may include a failed node that the deployment no longer lists.
+func checkSpare(cluster *lianav1.GetClusterResponse, peerAddr string) error {
+	addrs := map[string]string{} // by node ID
+	for _, n := range cluster.GetNodes() {
+		addrs[n.GetId()] = n.GetPeerAddr()
+	}
+
+	for _, s := range cluster.GetShards() {
+		var works bool
+		var others int
+		var missing []string
+		for _, r := range s.GetReplicas() {
+			switch addr := addrs[r.GetNode()]; {
+			case !r.GetVoter() && s.GetLeader() != "": // Only a leader reports who votes.
+			case r.GetFault() == "" && addr == peerAddr:
+				works = true
+			case r.GetFault() == "" && r.GetLag() <= maxVoterLag:
+				others++
+			default:
+				missing = append(missing, addr)
+			}
+		}
+
+		// A shard with one voter cannot avoid the pause.
+		voters := 1 + others + len(missing)
+		if works && voters > 1 && 2*others <= voters {
+			return fmt.Errorf("a shard would keep only %d of its %d voters; first start or remove the nodes that "+
+				"are down or behind: %v", others, voters, missing)
+		}
+	}
+	return nil
+}
+
+// waitForRestart waits until the node of a host has caught up. It fails early if the node exits.
+func (m *monitor) waitForRestart(ctx context.Context, host string) error {
+	return m.poll(ctx, describeService("lianad", host), func() error {
+		err := m.probe(ctx, host, "caught_up")
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			return err
+		}
+
+		// The state is "auto-restart" or "failed" after an exit.
+		state, sshErr := m.runAsRoot(ctx, host, "systemctl show -P SubState lianad", nil)
+		if sshErr == nil && !strings.HasSuffix(state, "running\n") {
+			return errCrashed
+		}
+		return err
+	})
+}
+
+// waitForNodes waits until the nodes of the hosts have caught up, or until all nodes are empty.
+func (m *monitor) waitForNodes(ctx context.Context, hosts []string) (empty bool, err error) {
+	hasData := func(host string) bool { return !errors.Is(m.probe(ctx, host, ""), errEmpty) }
+	err = m.poll(ctx, "the nodes", func() error {
+		var errs []error
+		for _, host := range hosts {
+			if !m.settings.isNode(host) {
+				continue
+			}
+			if err := m.probe(ctx, host, "caught_up"); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", describeService("lianad", host), err))
+			}
+		}
+
+		if empty = len(errs) > 0 && !slices.ContainsFunc(m.settings.Hosts, hasData); empty {
+			return nil
+		}
+		return errors.Join(errs...)
+	})
+	return empty, err
+}
+
+func (m *monitor) createCluster(ctx context.Context) error {
+	return nil // INIT
+}
+
+func describeService(service, host string) string {
+	return fmt.Sprintf(`%[1]s on %[2]s (see "journalctl -u %[1]s" there)`, service, host)
+}
+
+// probe asks a node whether it is ready. query is the query string of /readyz.
+func (m *monitor) probe(ctx context.Context, host, query string) error {
+	url := "https://" + net.JoinHostPort(host, httpPort) + "/readyz?" + query
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
@@ -84,20 +183,24 @@ func (m *monitor) probe(ctx context.Context, host string) error {
 	if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
 		return fmt.Errorf("%s: %w", resp.Status, err)
 	}
-	if resp.StatusCode != http.StatusOK {
-		return errors.New(body.Reason)
+
+	switch {
+	case resp.StatusCode == http.StatusOK:
+		return nil
+	case body.Reason == "EMPTY":
+		return errEmpty
 	}
-	return nil
+	return fmt.Errorf("%w: %s", errNotReady, body.Reason)
 }
 
 // waitForBackups waits until the recoverable range advances. The range that the cluster reports first proves
 // nothing, because the previous backup service may have left it.
-func (m *monitor) waitForBackups(ctx context.Context, host string) error {
+func (m *monitor) waitForBackups(ctx context.Context) error {
+	host := m.settings.BackupHost
 	m.Logf("%s: waiting for a verified backup and the latest changes", host)
 
 	var first *lianav1.Health
-	what := fmt.Sprintf(`the backup service (see "journalctl -u %s" on %s)`, backupService, host)
-	return m.poll(ctx, what, func() error {
+	return m.poll(ctx, describeService("liana-backup", host), func() error {
 		resp, err := lianav1.NewAdminClient(m.conn).GetStatus(ctx, new(lianav1.GetStatusRequest))
 		if err != nil {
 			return err
@@ -123,15 +226,18 @@ func (m *monitor) waitForBackups(ctx context.Context, host string) error {
 	})
 }
 
-// poll calls check until it succeeds, or until the cluster rejects the admin key.
+// poll calls check until it succeeds, until the time limit, or until an error shows that waiting is useless.
 func (m *monitor) poll(ctx context.Context, what string, check func() error) error {
-	for lastReport := time.Now(); ; {
-		err := check()
-		if err == nil || status.Code(err) == codes.Unauthenticated {
+	start := time.Now()
+	for lastReport := start; ; {
+		switch err := check(); {
+		case err == nil || status.Code(err) == codes.Unauthenticated:
 			return err
-		}
-
-		if time.Since(lastReport) >= reportInterval {
+		case errors.Is(err, errCrashed):
+			return fmt.Errorf("%s: %w", what, err)
+		case time.Since(start) >= m.Wait:
+			return fmt.Errorf("waited %v (--wait) for %s: %v", m.Wait, what, err)
+		case time.Since(lastReport) >= reportInterval:
 			m.Logf("waiting for %s: %v", what, err)
 			lastReport = time.Now()
 		}

@@ -29,6 +29,9 @@ const replication = 3
 type Settings struct {
 	// ID is random. It keeps a deployment from taking over the hosts of another.
 	ID string `yaml:"id"`
+	// CreateCluster is true until the first installation. No later one creates a cluster, because empty nodes
+	// then mean that the data was lost.
+	CreateCluster bool `yaml:"create_cluster,omitempty"`
 	// Hosts holds the names or IP addresses of the storage nodes.
 	Hosts []string `yaml:"hosts"`
 	// BackupHost runs the backup service. It does not have to be in Hosts.
@@ -105,6 +108,9 @@ func checkHost(host string) error {
 	if auth.IsLoopback(host) || ip.IsUnspecified() {
 		return fmt.Errorf("other machines cannot connect to %s; use the host's name or its address", host)
 	}
+	if ip.IsValid() && ip.String() != host {
+		return fmt.Errorf("write %s as %s, which is how the cluster names it", host, ip)
+	}
 	return nil
 }
 
@@ -131,12 +137,11 @@ func checkLocation(location string) error {
 
 func (s Settings) isNode(host string) bool { return slices.Contains(s.Hosts, host) }
 
-// AllHosts returns the hosts of the nodes and of the backup service.
+// AllHosts returns the hosts of the nodes and of the backup service. That of the service is last, because a new
+// release of the service may need the same release on the nodes.
 func (s Settings) AllHosts() []string {
-	if s.isNode(s.BackupHost) {
-		return s.Hosts
-	}
-	return append(slices.Clone(s.Hosts), s.BackupHost)
+	others := slices.DeleteFunc(slices.Clone(s.Hosts), func(host string) bool { return host == s.BackupHost })
+	return append(others, s.BackupHost)
 }
 
 // BackupDir returns the backup location if it is a directory, and otherwise "".

@@ -69,8 +69,8 @@ func (d *Deployment) Write() error {
 	return files.write(d.dir)
 }
 
-// hashedKeys returns the file for auth.initial_keys_file. It follows the key files, so a cluster that is created
-// again after the loss of all nodes does not accept a key that was rotated out.
+// hashedKeys returns the file for auth.initial_keys_file. It follows the key files, so a restored cluster
+// accepts the keys that have replaced the first ones.
 func (d *Deployment) hashedKeys() (string, error) {
 	var keys []auth.Key
 	for _, k := range apiKeys {
@@ -118,6 +118,7 @@ func (d *Deployment) hostFiles(host, keys string) (fileSet, error) {
 
 		files["lianad.service"] = nodeUnit
 		files["lianad.env"] = s.nodeEnv(host)
+		files["join.env"] = s.joinEnv()
 		files["keys.json"] = keys
 		sources["liana.yaml"] = "liana.yaml"
 		sources["node.pem"] = "certs/" + host + ".pem"
@@ -143,16 +144,20 @@ func (d *Deployment) hostFiles(host, keys string) (fileSet, error) {
 	return files, nil
 }
 
-// nodeEnv returns the flags of a node. JOIN holds those that matter only while its data directory is empty.
-func (s Settings) nodeEnv(host string) string {
-	join := fmt.Sprintf("--replication %d --join %s",
-		min(replication, len(s.Hosts)), strings.Join(s.addrs(peerPort), ","))
+// joinEnv returns the flags that matter only while a node's data directory is empty, so changing them needs no
+// restart. Even a single node waits, because its empty directory may be a lost disk.
+func (s Settings) joinEnv() string {
+	return fmt.Sprintf("%sJOIN=--await-init --replication %d --join %s\n",
+		derivedHeader, min(replication, len(s.Hosts)), strings.Join(s.addrs(peerPort), ","))
+}
 
+// nodeEnv returns the other flags of a node.
+func (s Settings) nodeEnv(host string) string {
 	addr := func(port string) string { return net.JoinHostPort(host, port) }
 	flags := fmt.Sprintf("--grpc-addr %s --http-addr %s --resp-addr %s --peer-addr %s %s",
 		addr(grpcPort), addr(httpPort), addr(respPort), addr(peerPort), s.Flags[host])
 
-	return fmt.Sprintf("%sJOIN=%s\nFLAGS=%s\n", derivedHeader, join, strings.TrimSpace(flags))
+	return fmt.Sprintf("%sFLAGS=%s\n", derivedHeader, strings.TrimSpace(flags))
 }
 
 // locationDropIn returns the settings that give the backup service access to its directory, if it has one.

@@ -1,8 +1,12 @@
 #!/bin/sh
-# Installs the files in this directory, and the programs lianad and liana if they are here too. Run it as root.
+# Installs the files in this directory, and the programs lianad and liana if they are here too. Run it as root,
+# on one host at a time, because it restarts the services whose files change. "liana deploy" passes an action:
 #
-# It starts the services that are not running, but restarts none, because nodes must restart one at a time.
-# Instead, it prints the name of each service that needs a restart. Everything else goes to standard error.
+#   check     Change nothing, and print "restart" if the node would restart. All else goes to standard error.
+#   apply     Install the files, and keep the previous ones.
+#   commit    Delete the previous files.
+#   rollback  Return to the previous files.
+#   install   Check, apply and commit. This is the default.
 set -eu
 cd "$(dirname "$0")"
 . ./host.env
@@ -12,6 +16,8 @@ umask 022
 bin=/usr/local/bin
 etc=/etc/liana
 units=/etc/systemd/system
+# This directory holds the files that a service last worked with, until it has worked with their replacements.
+previous=/usr/local/.liana-previous
 
 say() { echo "$HOST: $*"; }
 fail() { say "$*"; exit 1; }
@@ -51,36 +57,52 @@ check_node() {
   fi
 }
 
-# outdate records that a running service needs a restart. systemd deletes the record when the service stops,
-# so it survives an interrupted installation, but not a restart.
-outdate() { [ ! -d "/run/$1" ] || mkdir -p "/run/$1/outdated"; }
+# each_file calls a function with SOURCE TARGET MODE GROUP [SERVICE] for each file. SERVICE must restart if the
+# file changes. A node restarts for a new authority, because it would keep the connections of the old one.
+each_file() {
+  $1 id $etc/id 644 root
+  $1 ca.pem $etc/ca.pem 644 root lianad
+  $1 "$(program liana)" $bin/liana 755 root liana-backup
+  if is_node; then
+    $1 "$(program lianad)" $bin/lianad 755 root lianad
+    $1 liana.yaml $etc/liana.yaml 640 liana lianad
+    $1 liana.yaml $etc/.liana.yaml 600 root lianad
+    $1 lianad.env $etc/lianad.env 644 root lianad
+    $1 join.env $etc/join.env 644 root
+    $1 keys.json $etc/keys.json 640 liana
+    $1 node.key $etc/node.key 640 liana
+    $1 node.pem $etc/node.pem 644 root
+    $1 lianad.service $units/lianad.service 644 root lianad
+  fi
+  if runs_backups; then
+    $1 backup.env $etc/backup.env 600 root liana-backup
+    $1 backup.key $etc/backup.key 640 liana-backup liana-backup
+    $1 location.conf $units/liana-backup.service.d/location.conf 644 root liana-backup
+    $1 liana-backup.service $units/liana-backup.service 644 root liana-backup
+  fi
+}
 
-# put SOURCE TARGET MODE GROUP [SERVICE] replaces a file atomically. SERVICE reads it only when it starts.
-put() {
-  differs "$1" "$2" || return 0
-  [ -z "${5:-}" ] || outdate "$5"
+# A previous file shows that an installation was interrupted, possibly before its restart.
+print_if_changed() { if [ -f "$previous$2" ] || { [ -f "$2" ] && differs "$1" "$2"; }; then echo "${5:-}"; fi; }
+node_must_restart() { is_node && each_file print_if_changed | grep -qx lianad; }
+
+# copy SOURCE TARGET MODE GROUP replaces a file atomically.
+copy() {
   install -D -m "$3" -g "$4" "$1" "$2.new"
   sync "$2.new"
   mv "$2.new" "$2"
+}
+
+put() {
+  differs "$1" "$2" || return 0
+  if [ -n "${5:-}" ] && [ -f "$2" ] && [ ! -f "$previous$2" ]; then copy "$2" "$previous$2" 600 root; fi
+  copy "$@"
   say "wrote $2"
 }
 
+put_back() { [ ! -f "$previous$2" ] || copy "$previous$2" "$2" "$3" "$4"; }
+
 add_user() { id "$1" >/dev/null 2>&1 || SYSTEMD_LOG_LEVEL=warning systemd-sysusers --inline "u $1 - Liana"; }
-
-install_node() {
-  add_user liana
-  [ ! -f lianad ] || put lianad $bin/lianad 755 root lianad
-  put lianad.service $units/lianad.service 644 root lianad
-  put liana.yaml $etc/liana.yaml 640 liana lianad
-  install -m 600 liana.yaml $etc/.liana.yaml
-  put keys.json $etc/keys.json 640 liana
-  put node.key $etc/node.key 640 liana
-  put node.pem $etc/node.pem 644 root
-
-  # A running node does not use its list of nodes to join, so a change of that line needs no restart.
-  grep -qsxF "$(grep ^FLAGS= lianad.env)" $etc/lianad.env || outdate lianad
-  put lianad.env $etc/lianad.env 644 root
-}
 
 prepare_backup_dir() {
   # The parent must exist, so that a missing mount is not mistaken for a new directory.
@@ -92,41 +114,53 @@ prepare_backup_dir() {
     fail "the backup service cannot write to $BACKUP_DIR; run: chown -R liana-backup: $BACKUP_DIR"
 }
 
-install_backups() {
-  add_user liana-backup
-  [ -z "$BACKUP_DIR" ] || prepare_backup_dir
-  put liana-backup.service $units/liana-backup.service 644 root liana-backup
-  put location.conf $units/liana-backup.service.d/location.conf 644 root liana-backup
-  put backup.env $etc/backup.env 600 root liana-backup
-  put backup.key $etc/backup.key 640 liana-backup liana-backup
-}
-
 remove_backups() {
   systemctl -q disable --now liana-backup
   rm -f $etc/backup.env $etc/backup.key $units/liana-backup.service.d/location.conf $units/liana-backup.service
   say "removed the backup service; its backups remain"
 }
 
-start() {
-  systemctl reset-failed "$1" 2>/dev/null || true # This fails if the service has never run.
-  systemctl -q enable --now "$1"
-  [ ! -d "/run/$1/outdated" ] || echo "$1" >&3
+# run VERB SERVICE starts or restarts a service.
+run() {
+  [ "$1" = start ] || say "restarting $2"
+  systemctl reset-failed "$2" 2>/dev/null || true # This fails if the service has never run.
+  systemctl -q enable "$2"
+  systemctl "$1" "$2"
 }
 
-check_owner
-check_program liana
-if is_node; then check_node; fi
+run_services() {
+  systemctl daemon-reload
+  if node_must_restart; then run restart lianad; elif is_node; then run start lianad; fi
+  if ! runs_backups; then return; fi
+  if [ -d $previous ]; then run restart liana-backup; else run start liana-backup; fi
+}
 
-put id $etc/id 644 root
-put ca.pem $etc/ca.pem 644 root liana-backup
-[ ! -f liana ] || put liana $bin/liana 755 root liana-backup
-if is_node; then install_node; fi
-if runs_backups; then
-  install_backups
-elif [ -f $units/liana-backup.service ]; then
-  remove_backups
-fi
+check() {
+  check_owner
+  check_program liana
+  if is_node; then check_node; fi
+}
 
-systemctl daemon-reload
-if is_node; then start lianad; fi
-if runs_backups; then start liana-backup; fi
+apply() {
+  if is_node; then add_user liana; fi
+  if runs_backups; then
+    add_user liana-backup
+    [ -z "$BACKUP_DIR" ] || prepare_backup_dir
+  elif [ -f $units/liana-backup.service ]; then
+    remove_backups
+  fi
+
+  each_file put
+  run_services
+}
+
+commit() { rm -rf $previous; }
+
+case ${1:-install} in
+  check) check; if node_must_restart; then echo restart >&3; fi ;;
+  apply) apply ;;
+  commit) commit ;;
+  rollback) each_file put_back; run_services; commit ;;
+  install) check; apply; commit ;;
+  *) fail "unknown action $1" ;;
+esac
