@@ -80,7 +80,7 @@ func TestWarningsForSettingsThatDiffer(t *testing.T) {
 		"gateway without cache": {nodeReports{"a": {HasCache: true}, "b": {HasCache: true}, "gateway": {}}, ""},
 		"storage without cache": {nodeReports{"a": {}, "b": {}, "gateway": {HasCache: true}}, "--redis: a, b"},
 		"read replicas":         {nodeReports{"a": {}, "b": {ReadReplicaLimit: -1}}, "it is auto on b; 0 on a"},
-		"versions":              {nodeReports{"a": {Version: "v2"}, "gateway": {Version: "v1"}}, "v1 on gateway; v2 on a"},
+		"versions":              {nodeReports{"a": {Version: "2"}, "gateway": {Version: "1"}}, "1 on gateway; 2 on a"},
 	} {
 		got := strings.Join(settingWarnings(mp, test.reports), "\n")
 		if (got == "") != (test.want == "") || !strings.HasSuffix(got, test.want) {

@@ -106,7 +106,8 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 func findNode(resp *lianav1.GetClusterResponse, text string) (string, error) {
 	found := ""
 	for _, n := range resp.GetNodes() {
-		matches := strings.HasPrefix(n.GetId(), text) || n.GetPeerAddr() == text && n.GetState() != "removed"
+		hasAddr := n.GetPeerAddr() == text && n.GetState() != "removed"
+		matches := hasAddr || strings.HasPrefix(n.GetId(), text)
 		switch {
 		case n.GetId() == text:
 			return text, nil
