@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/diskspace"
@@ -28,6 +29,7 @@ func TestLocalProblemsAppearInEveryView(t *testing.T) {
 	a.Disk = diskspace.NewMonitor(t.TempDir(), 1<<62, slog.New(slog.DiscardHandler))
 	defer a.Disk.Close()
 	a.Sink = stalledSink{}
+	a.Certificates = func() []auth.Expiry { return []auth.Expiry{{File: "node.pem"}} }
 	r.Attach(a)
 	r.fake.hook(func(f *fakeBackend) {
 		f.replicas = []graph.ReplicaHealth{{Shard: 1, Stuck: &graph.StuckOutbox{To: 2}}}
@@ -42,7 +44,7 @@ func TestLocalProblemsAppearInEveryView(t *testing.T) {
 		t.Errorf("/readyz: %d %s", code, readyz)
 	}
 	_, metrics := get(t, r.Server, "/metrics")
-	for _, c := range []string{"outbox_stuck", "disk_low", "sink_stopped"} {
+	for _, c := range []string{"outbox_stuck", "disk_low", "sink_stopped", "certificate_expiring"} {
 		if !strings.Contains(st.String(), c) || !strings.Contains(readyz, c) ||
 			!strings.Contains(metrics, `{condition="`+c+`"} 1`) {
 			t.Errorf("%s is missing from the status, /readyz or the metrics", c)

@@ -64,6 +64,7 @@ func TestProductionPage(t *testing.T) {
 		t.Run("mistakes", p.testMistakes) &&
 		t.Run("renew", p.testRenew) &&
 		t.Run("restore drill", p.testDrill) &&
+		t.Run("restore on a new host", p.testRestoreOnNewHost) &&
 		t.Run("rolling changes", p.testRollingChanges) &&
 		t.Run("lost host", p.testLostHost) &&
 		t.Run("rotate a key", p.testRotateKey) &&
@@ -178,6 +179,18 @@ func (p production) testDrill(t *testing.T) {
 	p.reject(t, `liana restore s3://backups/liana`, "CLUSTER_EXISTS")
 }
 
+func (p production) testRestoreOnNewHost(t *testing.T) {
+	p.run(t, `liana deploy init single --hosts db4 --backup-location /mnt/liana`)
+	p.run(t, `liana deploy install single --bin-dir bin --await-init`, `the nodes are empty`)
+	p.run(t, `(source single/env; liana restore s3://backups/liana; liana edge count note:7 like --in)`, `\b1\n$`)
+
+	// A single node waits too after it has lost its disk.
+	p.run(t, `ssh db4 'systemctl stop lianad && rm -r /var/lib/liana'`)
+	p.run(t, `liana deploy install single`, `the nodes are empty`)
+
+	p.run(t, `ssh db4 'systemctl stop "liana*" && rm -r /etc/liana /var/lib/liana /mnt/liana'`)
+}
+
 // testRollingChanges requires that the application loses no request while the nodes restart.
 func (p production) testRollingChanges(t *testing.T) {
 	p.run(t, `(
@@ -217,7 +230,13 @@ func (p production) testLateRollback(t *testing.T) {
 
 	// Like a release below the cluster's feature level, this program passes all checks, but exits when it starts.
 	p.run(t, `mkdir old; cp bin/liana old/; printf '#!/bin/sh\n[ "$1" != start ]\n' >old/lianad`)
-	p.reject(t, `liana deploy install prod --bin-dir old`, "runs its previous program and configuration again")
+	const rolledBack = "runs its previous program and configuration again"
+	p.reject(t, `liana deploy install prod --bin-dir old`, rolledBack)
+
+	// If the command is killed while it waits for the node, the next one finishes the rollback.
+	p.run(t, `cp prod/hosts/db1/* old/; chmod +x old/lianad
+		tar -cC old . | ssh db1 'mkdir /root/old && cd /root/old && tar -x && sh install.sh apply'`)
+	p.reject(t, `liana deploy install prod`, rolledBack)
 
 	p.run(t, `for h in db1 db2 db3; do
 		ssh $h cat /usr/local/bin/lianad | cmp - bin/lianad
@@ -251,7 +270,7 @@ func (p production) testLostHost(t *testing.T) {
 	p.run(t, commands[0])
 
 	// The deployment no longer lists db3, but the quorum still counts it.
-	p.reject(t, `liana deploy install prod --bin-dir old --wait 0`, "would keep only 1 of its 3 voters")
+	p.reject(t, `liana deploy install prod --bin-dir old --wait 1ms`, "would keep only 1 of its 3 voters")
 
 	p.run(t, strings.Join(commands[1:], ""))
 	p.run(t, `source prod/env; liana edge count note:7 like --in --linearizable --addr 10.0.0.4:7400`, `\b1\n`)

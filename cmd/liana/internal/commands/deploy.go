@@ -159,6 +159,9 @@ and run "sh install.sh" as root. It restarts the node at once if its files chang
 				return err
 			}
 
+			if o.Wait <= 0 {
+				return cli.Usagef("--wait: want a positive duration, got %v", o.Wait)
+			}
 			o.Console = env.Console
 			o.Hosts = args[1:]
 			result, err := d.Install(cmd.Context(), o)

@@ -173,9 +173,8 @@ func (d *Deployment) awaitServices(ctx context.Context, o InstallOptions, hosts 
 	}
 
 	if create {
-		o.Logf("creating the cluster")
 		if err := m.createCluster(ctx); err != nil {
-			return false, fmt.Errorf(`cannot create the cluster; repeat that step with "liana cluster init": %w`, err)
+			return false, err
 		}
 		return d.awaitServices(ctx, o, hosts)
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/initcluster"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
@@ -158,7 +159,13 @@ func (m *monitor) waitForNodes(ctx context.Context, hosts []string) (empty bool,
 }
 
 func (m *monitor) createCluster(ctx context.Context) error {
-	return nil // INIT
+	m.Logf("creating the cluster")
+	onWait := func(reason string) { m.Logf("waiting: %s", reason) }
+	err := initcluster.Run(ctx, lianav1.NewAdminClient(m.conn), initcluster.Options{Wait: m.Wait, OnWait: onWait})
+	if err != nil && !initcluster.IsExists(err) {
+		return fmt.Errorf(`cannot create the cluster; repeat that step with "liana cluster init": %w`, err)
+	}
+	return nil
 }
 
 func describeService(service, host string) string {
@@ -179,7 +186,10 @@ func (m *monitor) probe(ctx context.Context, host, query string) error {
 	}
 	defer resp.Body.Close()
 
-	var body struct{ Reason string }
+	var body struct {
+		Reason string
+		Empty  bool
+	}
 	if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
 		return fmt.Errorf("%s: %w", resp.Status, err)
 	}
@@ -187,7 +197,7 @@ func (m *monitor) probe(ctx context.Context, host, query string) error {
 	switch {
 	case resp.StatusCode == http.StatusOK:
 		return nil
-	case body.Reason == "EMPTY":
+	case body.Empty:
 		return errEmpty
 	}
 	return fmt.Errorf("%w: %s", errNotReady, body.Reason)
