@@ -30,11 +30,10 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 	testscale.SkipRace(t, "some violations take hundreds of seeds to find")
 	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
-		"cutoff includes the neighbor": 4228, "shared loads are checked": 286,
+		"cutoff includes the neighbor": 4228, "shared loads are checked": 458,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":    func(f *simFaults) { f.storage.SplitResetsPosition = true },
-		"restore starts a timeline":      func(f *simFaults) { f.storage.RestoreKeepsTimeline = true },
 		"leaders are polled":             func(f *simFaults) { f.noPolls = true },
 		"polls are linearizable":         func(f *simFaults) { f.unconfirmed = true },
 		"memory tier checks positions":   func(f *simFaults) { f.naiveMemory = true },

@@ -2,14 +2,12 @@ package dictionary
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"testing"
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/consistency"
 )
 
 // laggingStore has an empty follower, so only linearizable reads find its rows.
@@ -62,7 +60,7 @@ func (s *laggingStore) LookupStrings(
 }
 
 func (s *laggingStore) newNode() *Dictionary {
-	return New(Config{}, graph.NewMetadata(1, nil, nil, time.Now), s)
+	return New(Config{}, graph.NewMetadata(nil, nil, time.Now), s)
 }
 
 func resolve(t *testing.T, d *Dictionary, text string, create bool, opts graph.ReadOptions) graph.Vertex {
@@ -90,7 +88,7 @@ func TestStaleMissIsConfirmedIfRequired(t *testing.T) {
 			t.Error("a repeated read was not served from the cache")
 		}
 	}
-	texts, err := s.newNode().Strings(t.Context(), 1, []graph.Vertex{alice, alice})
+	texts, err := s.newNode().Strings(t.Context(), []graph.Vertex{alice, alice})
 	if fmt.Sprint(texts) != "[alice alice]" {
 		t.Errorf("Strings: got %q, %v", texts, err)
 	}
@@ -107,24 +105,6 @@ func TestUnknownIDTakesOneRoundTrip(t *testing.T) {
 		if v := resolve(t, s.newNode(), "alice", false, opts); i > 0 && v != alice {
 			t.Errorf("%+v: got %v, want %v", opts, v, alice)
 		}
-	}
-}
-
-func TestLookupLearnsOfRestore(t *testing.T) {
-	s := &laggingStore{rows: map[graph.Vertex]string{}}
-	d := s.newNode()
-	resolve(t, d, "alice", true, graph.ReadOptions{})
-	mixed := d.NewBatch()
-	mixed.Add(1, "alice", false)
-	mixed.Add(1, "bob", false)
-	clear(s.rows)
-	s.onCall = func() { d.meta.ObserveTimeline(consistency.NextTimeline(1)) }
-	resolve(t, d, "bob", true, graph.ReadOptions{})
-	if _, err := mixed.Resolve(t.Context(), graph.ReadOptions{}); !errors.Is(err, graph.ErrNotFresh) {
-		t.Errorf("batch with an ID from before the restore: got %v, want ErrNotFresh", err)
-	}
-	if v := resolve(t, d, "alice", false, graph.ReadOptions{}); !v.IsPlaceholder() {
-		t.Error("the cache kept an ID from before the restore")
 	}
 }
 
@@ -151,14 +131,14 @@ func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 	const capacity = 5000
 	c := newCache(capacity * 35)
 	for i := range uint64(10 * capacity) {
-		c.put(1, graph.Vertex{ID: i}, "a")
-		if c.get(1, graph.Vertex{}, "") != "a" {
+		c.put(graph.Vertex{ID: i}, "a")
+		if c.get(graph.Vertex{}, "") != "a" {
 			t.Fatalf("entry %d evicted the hot entry", i)
 		}
 	}
 	n := 0
 	for i := range uint64(10 * capacity) {
-		n += len(c.get(1, graph.Vertex{ID: i}, "a"))
+		n += len(c.get(graph.Vertex{ID: i}, "a"))
 	}
 	if n > capacity {
 		t.Errorf("the cache has %d entries, want at most %d", n, capacity)
@@ -167,23 +147,19 @@ func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 
 func TestCacheReturnsTheLatestStringOrNothing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	c, model, timeline := newCache(512<<10), map[graph.Vertex]string{}, graph.Timeline(1)
+	c, model := newCache(512<<10), map[graph.Vertex]string{}
 	vertex := func() graph.Vertex { return graph.Vertex{Type: graph.VertexType(rng.IntN(2)), ID: rng.Uint64N(2000)} }
 	for i := range 50_000 {
-		if i%20_000 == 0 {
-			timeline++
-			clear(model)
-		}
 		v := vertex()
 		if model[v] == "" || rng.IntN(100) == 0 {
 			model[v] = fmt.Sprintf("%0*d", rng.IntN(graph.MaxStringID+1), i)
 		}
-		c.put(timeline, v, model[v])
-		if got := c.get(timeline, v, model[v]); got != model[v] {
+		c.put(v, model[v])
+		if got := c.get(v, model[v]); got != model[v] {
 			t.Fatalf("step %d: got %q directly after adding %q", i, got, model[v])
 		}
 		v = vertex()
-		if got := c.get(timeline, v, "other"); got != "" && got != model[v] {
+		if got := c.get(v, "other"); got != "" && got != model[v] {
 			t.Fatalf("step %d: got %q for vertex %v, want %q", i, got, v, model[v])
 		}
 	}

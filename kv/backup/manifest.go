@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/epoch"
 )
 
@@ -62,8 +63,10 @@ type Block struct {
 }
 
 const (
-	manifestMagic      = "LIANABAK"
-	manifestFormat     = 7 // also covers the encoding of the rows in the blocks
+	manifestMagic = "LIANABAK"
+	// The blocks hold rows as a data directory does, so both have the same version. With separate ones, a change of
+	// the rows could leave that of backups unchanged, and an older backup would then appear corrupt.
+	manifestFormat     = datadir.Format
 	manifestHeaderSize = len(manifestMagic) + 1
 	// maxManifest limits the size of a manifest. It allows about 130,000 index blocks, or 500
 	// million data blocks.

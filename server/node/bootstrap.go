@@ -107,9 +107,9 @@ func (n *instance) fetchMap(ctx context.Context) error {
 // firstSchema returns the schema with which a cluster is created. file may be nil.
 func firstSchema(id datadir.Identity, file *graph.Schema) *graph.Schema {
 	if id.ForRestore {
-		return graph.RestorePlaceholder()
+		return graph.RestorePlaceholder().ForCluster(id.ClusterID)
 	}
-	return cmp.Or(file, graph.DefaultSchema()).First()
+	return cmp.Or(file, graph.DefaultSchema()).ForCluster(id.ClusterID)
 }
 
 // readInitialKeys returns the encoded API keys with which a cluster is created, or nil if it gets none.
@@ -142,7 +142,6 @@ func initialMap(
 	local := []catalog.Replica{{Node: self.ID}}
 	m := catalog.Map{
 		ClusterID:     id.ClusterID,
-		Timeline:      id.Timeline,
 		PageKey:       id.TokenKey,
 		Schema:        schema.Encode(),
 		Replication:   max(1, replication),

@@ -80,7 +80,6 @@ func (n *instance) awaitCluster(ctx context.Context, nodeID string) (datadir.Ide
 	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
 	return datadir.Identity{
 		ClusterID:  m.ClusterID,
-		Timeline:   m.Timeline,
 		TokenKey:   m.PageKey,
 		Shards:     len(m.Shards),
 		EpochState: datadir.EpochState{Epoch: joined.Epoch},

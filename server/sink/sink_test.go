@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	publishing = health.SinkPublishing
-	partial    = health.SinkPartial
-	trimmed    = health.SinkTrimmed
-	restored   = health.SinkRestored
+	publishing   = health.SinkPublishing
+	partial      = health.SinkPartial
+	trimmed      = health.SinkTrimmed
+	wrongCluster = health.SinkWrongCluster
 )
 
 func isSnapshot(e *sink.Event) bool { return e.Cause == "SNAPSHOT" }
@@ -180,19 +180,28 @@ func TestSnapshotIsPublishedInBatches(t *testing.T) {
 	b.replay(t, m.matches)
 }
 
-// The new cluster has lower positions and more shards than the one that wrote to the destination.
-func TestOtherTimelineStopsShardUntilResumed(t *testing.T) {
+// The new cluster has lower positions and more shards than the old one, which is still running.
+func TestOtherClusterTakesOverOnlyIfResumed(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b backend) {
 		old := newModel(t, 1, 1)
 		old.write(60)
-		_, stop := run(t, old.Store, sink.Config{Destination: b})
+		oldSink, _ := run(t, old.Store, sink.Config{Destination: b})
 		b.replay(t, old.matches)
-		stop()
+		old.awaitCheckpoint(oldSink)
+
+		// A drill does not disturb the consumers.
 		m := newModel(t, 2, 2)
 		m.write(5)
-		s, _ := run(t, m.Store, sink.Config{Destination: b})
-		waitForStates(t, s, restored, restored)
+		s, _ := run(t, m.Store, sink.Config{Destination: b, ClusterID: "new"})
+		waitForStates(t, s, wrongCluster, wrongCluster)
+		old.write(5)
+		b.replay(t, old.matches)
+		waitForStates(t, oldSink, publishing)
+
+		// After the takeover, consumers drop what the old cluster publishes until it stops.
 		resume(t, s, sink.StartSnapshot, false, true, true)
+		old.write(5)
+		waitForStates(t, oldSink, wrongCluster)
 		m.write(5)
 		b.replay(t, m.matches)
 	})
@@ -243,7 +252,7 @@ func (d delayedSource) KeptChangeRows(ctx context.Context, req graph.ChangesRequ
 }
 
 // A former leader can store a checkpoint after the new leader has read the end of the change log.
-// The new leader must not mistake that checkpoint for one from before a restore.
+// The new leader must not mistake that checkpoint for one of another cluster.
 func TestCheckpointOfFormerLeaderDoesNotStopShard(t *testing.T) {
 	t.Parallel()
 	m, b := newModel(t, 1, 1), redisBackend(startRedis(t))

@@ -69,6 +69,7 @@ func (s *changeService) watch(
 	if err != nil {
 		return err
 	}
+	q.Cluster = s.sessions.issuer.Cluster
 	q.Rows = rows
 	q.Convert = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
 

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"unicode/utf8"
@@ -107,9 +106,6 @@ func (s *adminService) export(
 			return sc.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
 		})
 
-		// A restore could change which string ID each internal vertex ID stands for. To avoid mixing
-		// the old and new mappings, every page uses the first string ID resolver.
-		sc.stringIDs = cmp.Or(first.stringIDs, sc.stringIDs)
 		return visit(s.ids.encoder(sc, 2*len(part.Edges)+len(part.Counters)), part, done)
 	})
 }

@@ -84,7 +84,6 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 		req.Positions = append(req.Positions, &lianav1.ChangeLogPosition{
 			FirstSlot: uint32(p.FirstSlot),
 			LastSlot:  uint32(p.LastSlot),
-			Timeline:  p.Timeline,
 			Position:  p.Position,
 		})
 	}
@@ -136,7 +135,6 @@ func logPositions(positions []*lianav1.ChangeLogPosition) (out []backup.LogPosit
 		out = append(out, backup.LogPosition{
 			FirstSlot: uint16(p.FirstSlot),
 			LastSlot:  uint16(p.LastSlot),
-			Timeline:  p.Timeline,
 			Position:  p.Position,
 		})
 	}

@@ -31,7 +31,7 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	if err != nil {
 		return nil, err
 	}
-	encoded := schema.Restored(req.GetClusterId()).Encode()
+	encoded := c.shards.Schema().Restored(schema).Encode()
 	if len(encoded) > catalog.MaxSchema {
 		return nil, fmt.Errorf("%w: the backup's schema takes %d bytes (allowed: at most %d)",
 			graph.ErrRestore, len(encoded), catalog.MaxSchema)
