@@ -270,7 +270,9 @@ func (p production) testLostHost(t *testing.T) {
 	p.run(t, commands[0])
 
 	// The deployment no longer lists db3, but the quorum still counts it.
-	p.reject(t, `liana deploy install prod --bin-dir old --wait 1ms`, "would keep only 1 of its 3 voters")
+	p.waitFor(t, `! ssh db3 true`)
+	p.waitFor(t, `out=$(liana deploy install prod --bin-dir old --wait 1ms 2>&1) && exit 1
+		grep 'would keep only 1 of its 3 voters' <<<$out`)
 
 	p.run(t, strings.Join(commands[1:], ""))
 	p.run(t, `source prod/env; liana edge count note:7 like --in --linearizable --addr 10.0.0.4:7400`, `\b1\n`)
@@ -281,7 +283,7 @@ func (p production) testLostHost(t *testing.T) {
 func (p production) testRotateKey(t *testing.T) {
 	p.run(t, `cp prod/admin.key old.key`)
 	p.run(t, p.page.rotateKey)
-	p.waitFor(t, `! liana status --key-file old.key`)
+	p.waitFor(t, `grep API_KEY_INVALID <(liana status --key-file old.key 2>&1)`)
 }
 
 func (p production) testLostDisks(t *testing.T) {
