@@ -86,11 +86,12 @@ func (p production) runUntilHealthy(t *testing.T, block string, patterns ...stri
 }
 
 func (p production) testSetUp(t *testing.T) {
-	p.runUntilHealthy(t, p.page.setUp)
-	p.run(t, `liana backup list s3://backups/liana -o json`, `"verified": true`)
+	// Each installation waits for the next report of the backup service, so this setting shortens all steps.
+	const install = "liana deploy install"
+	const shorten = "sed -i 's/^FLAGS=/&--archive-interval 500ms/' prod/backup.env\n"
 
-	// Each installation waits for the next report of the service, so this setting shortens the later steps.
-	p.run(t, `sed -i 's/^FLAGS=/&--archive-interval 500ms/' prod/backup.env`)
+	p.runUntilHealthy(t, strings.Replace(p.page.setUp, install, shorten+install, 1))
+	p.run(t, `liana backup list s3://backups/liana -o json`, `"verified": true`)
 }
 
 func (p production) testSecrets(t *testing.T) {
@@ -173,7 +174,7 @@ func (p production) testRenew(t *testing.T) {
 }
 
 func (p production) testDrill(t *testing.T) {
-	p.run(t, p.page.drill, `(?m)^(note:7 +)?1$`, `liana ready .*data-dir=\S*drill`)
+	p.run(t, p.page.drill, `(?m)^(note:7 +)?1$`, `msg=starting .*data_dir=drill`, `creating a new cluster`)
 
 	// This is the drill without its first line.
 	p.reject(t, `liana restore s3://backups/liana`, "CLUSTER_EXISTS")
