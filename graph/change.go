@@ -151,8 +151,8 @@ func (r *ChangeRows) Size() (n int) {
 func (r *ChangeRows) More() bool { return r.Size() >= MaxChangeBytes }
 
 // ShardHead identifies the current state of a shard. Position is that of the shard's last change.
-// SchemaRevision identifies the schema that the shard has applied.
+// SchemaVersion identifies the schema that the shard has applied.
 type ShardHead struct {
-	Position       Position
-	SchemaRevision uint64
+	Position      Position
+	SchemaVersion uint64
 }

@@ -30,10 +30,10 @@ func NewMetadata(o Owners, pageKey []byte, clock func() time.Time) *Metadata {
 // Schema returns the current schema.
 func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 
-// ObserveSchema makes s the node's schema if its revision is higher than the current one. Package
+// ObserveSchema makes s the node's schema if its version is higher than the current one. Package
 // store then proposes the new schema to the shards that this node leads.
 func (md *Metadata) ObserveSchema(s *Schema) {
-	for old := md.schema.Load(); old == nil || s.Revision() > old.Revision(); old = md.schema.Load() {
+	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
 		if md.schema.CompareAndSwap(old, s) {
 			return
 		}

@@ -75,8 +75,8 @@ func TestRankingChanges(t *testing.T) {
 		if diff := next.Diff(current); !slices.Contains(diff, wantDiff) {
 			t.Errorf("got diff %q, want %q", diff, wantDiff)
 		}
-		if err := next.CheckRevision(current.Revision()); (err == nil) != keepsNames {
-			t.Errorf("%s: CheckRevision returned %v", wantDiff, err)
+		if err := next.CheckVersion(current.Version); (err == nil) != keepsNames {
+			t.Errorf("%s: CheckVersion returned %v", wantDiff, err)
 		}
 		shown, err := graph.ParseSchema([]byte(next.YAML()))
 		graphtest.Must(t, err)

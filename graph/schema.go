@@ -9,6 +9,7 @@ import (
 
 // Schema declares vertex types, edge types, metrics and derived counters. It is immutable.
 type Schema struct {
+	// Version orders the schemas of a cluster. It is never 0.
 	Version uint64
 	// AwaitsRestore marks the placeholder with which a cluster is created for a restore. Nothing is served with it.
 	AwaitsRestore bool

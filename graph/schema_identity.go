@@ -9,33 +9,30 @@ import (
 // The request had no effect, and can be repeated with the current schema.
 var ErrSchemaChanged = errors.New("the schema changed during the request; nothing was changed")
 
-// Revision orders the schemas of a cluster. It is never 0.
-func (s *Schema) Revision() uint64 { return s.Version }
-
-// CheckRevision returns ErrSchemaChanged if a name or numeric ID in the schema of the given revision
+// CheckVersion returns ErrSchemaChanged if a name or numeric ID in the schema of the given version
 // may mean something else in s. It accepts 0, which stands for a request that uses no names.
-func (s *Schema) CheckRevision(revision uint64) error {
-	if revision != 0 && revision < s.namesSince {
+func (s *Schema) CheckVersion(version uint64) error {
+	if version != 0 && version < s.namesSince {
 		return ErrSchemaChanged
 	}
 	return nil
 }
 
-// OlderThan reports whether the schema of the given revision is newer than s.
-func (s *Schema) OlderThan(revision uint64) bool { return s.Revision() < revision }
+// OlderThan reports whether the schema of the given version is newer than s.
+func (s *Schema) OlderThan(version uint64) bool { return s.Version < version }
 
-type schemaRevisionKey struct{}
+type schemaVersionKey struct{}
 
-// WithSchemaRevision returns a context for writes whose names were resolved with the schema of the
-// given revision. A shard rejects them if the revision fails CheckRevision when they are applied.
-func WithSchemaRevision(ctx context.Context, revision uint64) context.Context {
-	return context.WithValue(ctx, schemaRevisionKey{}, revision)
+// WithSchemaVersion returns a context for writes whose names were resolved with the schema of the
+// given version. A shard rejects them if the version fails CheckVersion when they are applied.
+func WithSchemaVersion(ctx context.Context, version uint64) context.Context {
+	return context.WithValue(ctx, schemaVersionKey{}, version)
 }
 
-// SchemaRevisionFrom returns the revision that WithSchemaRevision stored in ctx, or 0 if there is none.
-func SchemaRevisionFrom(ctx context.Context) uint64 {
-	revision, _ := ctx.Value(schemaRevisionKey{}).(uint64)
-	return revision
+// SchemaVersionFrom returns the version that WithSchemaVersion stored in ctx, or 0 if there is none.
+func SchemaVersionFrom(ctx context.Context) uint64 {
+	version, _ := ctx.Value(schemaVersionKey{}).(uint64)
+	return version
 }
 
 // Identity identifies the edge type for as long as it stays in the cluster's schema, under any name.

@@ -17,7 +17,7 @@ func identity(s *graph.Schema, edgeType string) uint64 {
 	return def.Identity()
 }
 
-func TestRevisionIsRejectedOnlyIfNamesChanged(t *testing.T) {
+func TestVersionIsRejectedOnlyIfNamesChanged(t *testing.T) {
 	base := schemaFile(t).ForCluster("a")
 	for name, test := range map[string]struct {
 		next     *graph.Schema
@@ -40,10 +40,10 @@ func TestRevisionIsRejectedOnlyIfNamesChanged(t *testing.T) {
 		graphtest.Must(t, err)
 		later, err = graph.DecodeSchema(later.Encode())
 		graphtest.Must(t, err)
-		if got := later.CheckRevision(base.Revision()); (got != nil) != test.rejected {
+		if got := later.CheckVersion(base.Version); (got != nil) != test.rejected {
 			t.Errorf("%s: got %v, want rejected = %v", name, got, test.rejected)
 		}
-		if err := later.CheckRevision(test.next.Revision()); err != nil {
+		if err := later.CheckVersion(test.next.Version); err != nil {
 			t.Errorf("%s: a request from after the change was rejected: %v", name, err)
 		}
 	}

@@ -67,8 +67,8 @@ type Issuer struct {
 func (is Issuer) Stamp(t *Token, s *Schema) {
 	t.Cluster = is.Cluster
 	t.Epoch = is.Epoch
-	if s.Revision() > 1 {
-		t.SchemaRevision = max(t.SchemaRevision, s.Revision())
+	if s.Version > 1 {
+		t.SchemaVersion = max(t.SchemaVersion, s.Version)
 	}
 }
 
@@ -86,7 +86,7 @@ func (is Issuer) Parse(text string) (*Token, error) {
 	case t == nil || t.Epoch == is.Epoch:
 		return t, nil
 	case is.Epoch.After(t.Epoch):
-		t.SchemaRevision = 0 // Unless the recovery has lost that schema, every node has started with it.
+		t.SchemaVersion = 0 // Unless the recovery has lost that schema, every node has started with it.
 		return t, nil
 	case t.Epoch.Conflicts(is.Epoch):
 		return nil, fmt.Errorf("the token is from epoch %v, but a separate recovery has put this node in epoch %v: %w",
@@ -114,7 +114,7 @@ const (
 // it before it resolves names: a cache or a local replica can satisfy the positions in t without asking
 // another node, so nothing else would reveal that a name now means another type.
 func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error {
-	if t == nil || t.SchemaRevision <= node.Schema().Revision() {
+	if t == nil || t.SchemaVersion <= node.Schema().Version {
 		return nil
 	}
 
@@ -122,7 +122,7 @@ func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error 
 	var err error
 	for delay := minSchemaDelay; ; delay *= 2 {
 		err = node.SyncSchema(ctx)
-		if t.SchemaRevision <= node.Schema().Revision() {
+		if t.SchemaVersion <= node.Schema().Version {
 			return nil
 		}
 		if err != nil || delay > maxSchemaDelay || wait.Sleep(ctx, delay) != nil {

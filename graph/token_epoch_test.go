@@ -39,8 +39,8 @@ func TestIssuerChecksClusterAndEpoch(t *testing.T) {
 // A recovery may have lost the schema change that an earlier token requires.
 func TestTokenOfEarlierEpochRequiresNoSchema(t *testing.T) {
 	issuer := Issuer{Epoch: epoch.Epoch{Number: 1, ID: 1}}
-	earlier := (&Token{SchemaRevision: 9}).Encode()
-	later := (&Token{SchemaRevision: 2, Epoch: issuer.Epoch}).Encode()
+	earlier := (&Token{SchemaVersion: 9}).Encode()
+	later := (&Token{SchemaVersion: 2, Epoch: issuer.Epoch}).Encode()
 
 	for text, want := range map[string]uint64{
 		earlier:               0,
@@ -52,14 +52,14 @@ func TestTokenOfEarlierEpochRequiresNoSchema(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if token.SchemaRevision != want {
-			t.Errorf("%s requires revision %d, want %d", text, token.SchemaRevision, want)
+		if token.SchemaVersion != want {
+			t.Errorf("%s requires version %d, want %d", text, token.SchemaVersion, want)
 		}
 	}
 }
 
 func TestGoldenTokenWithEpoch(t *testing.T) {
-	token := Token{Cluster: 7, SchemaRevision: 3, Epoch: epoch.Epoch{Number: 2, ID: 0xab}}
+	token := Token{Cluster: 7, SchemaVersion: 3, Epoch: epoch.Epoch{Number: 2, ID: 0xab}}
 	const want = "AgwAAAAAAAAABwAAAAMCAAAAAAAAAKsV1e83"
 	if got := token.Encode(); got != want {
 		t.Errorf("got %s, want %s; released formats must not change", got, want)

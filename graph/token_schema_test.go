@@ -27,7 +27,7 @@ func TestTokenWaitsBrieflyForItsSchema(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for delay, want := range map[time.Duration]error{0: nil, time.Second / 2: nil, 2 * time.Second: ErrNotFresh} {
 			node := &lateSchema{arrival: time.Now().Add(delay)}
-			if err := RequireTokenSchema(t.Context(), node, &Token{SchemaRevision: 1}); !errors.Is(err, want) {
+			if err := RequireTokenSchema(t.Context(), node, &Token{SchemaVersion: 1}); !errors.Is(err, want) {
 				t.Errorf("a schema that arrives after %v: got %v, want %v", delay, err, want)
 			}
 		}

@@ -227,7 +227,7 @@ func (s *authorizedStream) RecvMsg(m any) error {
 	}
 
 	current := s.interceptor.schema()
-	return cmp.Or(current.CheckRevision(s.schema.Revision()), checkEdgeTypes(s.caller, current, m))
+	return cmp.Or(current.CheckVersion(s.schema.Version), checkEdgeTypes(s.caller, current, m))
 }
 
 func (s *authorizedStream) SendMsg(m any) error {
@@ -237,7 +237,7 @@ func (s *authorizedStream) SendMsg(m any) error {
 		}
 	}
 	if s.schema != nil {
-		if err := s.interceptor.schema().CheckRevision(s.schema.Revision()); err != nil {
+		if err := s.interceptor.schema().CheckVersion(s.schema.Version); err != nil {
 			return err
 		}
 	}

@@ -127,7 +127,7 @@ func (u *unaryCall) beginAttempt() (context.Context, error) {
 	if err := checkEdgeTypes(u.caller, u.schema, u.req); err != nil {
 		return nil, err
 	}
-	return graph.WithSchemaRevision(u.ctx, u.schema.Revision()), nil
+	return graph.WithSchemaVersion(u.ctx, u.schema.Version), nil
 }
 
 // mustRepeat reports whether the attempt that has ended with err used an outdated schema and may be repeated.
@@ -135,7 +135,7 @@ func (u *unaryCall) mustRepeat(err error) bool {
 	if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) {
 		return true
 	}
-	if u.interceptor.schema().CheckRevision(u.schema.Revision()) == nil {
+	if u.interceptor.schema().CheckVersion(u.schema.Version) == nil {
 		return false
 	}
 

@@ -53,7 +53,7 @@ func changeSchema(t *testing.T, g routedStore, names ...string) *graph.Schema {
 		t.Fatal(err)
 	}
 	g.Metadata.ObserveSchema(next)
-	if err := g.AwaitSchema(testCtx(t), next.Revision()); err != nil {
+	if err := g.AwaitSchema(testCtx(t), next.Version); err != nil {
 		t.Fatal(err)
 	}
 	return next

@@ -24,17 +24,17 @@ const (
 // record by its slot, so later splits do not matter. It skips the records that it has already received, so
 // the rows may come from segments that overlap.
 //
-// If omitRevision is not 0, Replay leaves out the schema with that revision and all later ones. A schema reaches
+// If omitVersion is not 0, Replay leaves out the schema with that version and all later ones. A schema reaches
 // each shard at another commit time, so no time separates it from the writes before it.
 func (a *Archive) Replay(
-	ctx context.Context, until int64, omitRevision uint64, rows func(add func(row []byte) error) error,
+	ctx context.Context, until int64, omitVersion uint64, rows func(add func(row []byte) error) error,
 ) error {
 	r := &replayer{
-		network:      newNetwork(),
-		until:        until,
-		omitRevision: omitRevision,
-		pending:      map[uint32][]codec.Record{},
-		unhidden:     map[uint32][]graph.Vertex{},
+		network:     newNetwork(),
+		until:       until,
+		omitVersion: omitVersion,
+		pending:     map[uint32][]codec.Record{},
+		unhidden:    map[uint32][]graph.Vertex{},
 	}
 	defer r.close()
 
@@ -66,10 +66,10 @@ func (a *Archive) Replay(
 // A replayer applies the change archive to the shards of a backup.
 type replayer struct {
 	*network
-	until        int64
-	omitRevision uint64
-	shards       [graph.NumSlots]*Shard
-	received     [graph.NumSlots]graph.Position // the last position of each slot in the backup or the rows
+	until       int64
+	omitVersion uint64
+	shards      [graph.NumSlots]*Shard
+	received    [graph.NumSlots]graph.Position // the last position of each slot in the backup or the rows
 	// schema is the newest schema that any shard had by the end of the replay. A shard logs a schema before
 	// the changes that use it, so all shards can adopt it at once.
 	schema *graph.Schema
@@ -142,8 +142,8 @@ func (r *replayer) setSchema(encoded []byte) error {
 	if err != nil {
 		return err
 	}
-	omitted := r.omitRevision != 0 && s.Revision() >= r.omitRevision
-	if omitted || s.Revision() <= r.schema.Revision() {
+	omitted := r.omitVersion != 0 && s.Version >= r.omitVersion
+	if omitted || s.Version <= r.schema.Version {
 		return nil
 	}
 	r.schema = s

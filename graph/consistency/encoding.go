@@ -42,11 +42,11 @@ func (t *Token) Encode() string {
 			short.Floors = coarsen(short.Floors)
 		default:
 			short = Token{
-				Cluster:        t.Cluster,
-				Epoch:          t.Epoch,
-				SchemaRevision: t.SchemaRevision,
-				Overflow:       true,
-				Undelivered:    t.Undelivered,
+				Cluster:       t.Cluster,
+				Epoch:         t.Epoch,
+				SchemaVersion: t.SchemaVersion,
+				Overflow:      true,
+				Undelivered:   t.Undelivered,
 			}
 		}
 	}
@@ -84,9 +84,9 @@ func (t *Token) encode() string {
 		previous = f.First
 	}
 
-	if t.SchemaRevision != 0 {
+	if t.SchemaVersion != 0 {
 		b[1] |= tokenHasSchema
-		b = binary.AppendUvarint(b, t.SchemaRevision)
+		b = binary.AppendUvarint(b, t.SchemaVersion)
 	}
 	if !t.Epoch.IsZero() {
 		b[1] |= tokenHasEpoch
@@ -194,7 +194,7 @@ func Parse(text string) (*Token, error) {
 	}
 
 	if flags&tokenHasSchema != 0 {
-		t.SchemaRevision = d.Uvarint()
+		t.SchemaVersion = d.Uvarint()
 	}
 	if flags&tokenHasEpoch != 0 {
 		t.Epoch = epoch.Decode(&d)

@@ -5,7 +5,7 @@
 //	base64url( version [1] | flags [1] | cluster tag [8] | n | n × (slot, position)
 //	           | n | n × (source shard, position, destination slot)
 //	           | n | n × (first slot minus that of the previous floor, position)
-//	           | schema revision, if a flag says so | epoch number and ID [8], if a flag says so
+//	           | schema version, if a flag says so | epoch number and ID [8], if a flag says so
 //	           | CRC-32C [4] )
 //
 // A client may send several tokens, joined with ".". The list "." is the empty token. If
@@ -56,8 +56,8 @@ type Token struct {
 	// Cluster and Epoch are those of the node that returned the token to a client. Tokens between nodes need neither.
 	Cluster ClusterTag
 	Epoch   epoch.Epoch
-	// SchemaRevision is the oldest schema with which a read may resolve its names, or 0 for any schema.
-	SchemaRevision uint64
+	// SchemaVersion is the oldest schema with which a read may resolve its names, or 0 for any schema.
+	SchemaVersion uint64
 	// Overflow is set if an entry was dropped because Seen or Pending was full. It is unknown which
 	// slot lost an entry, so every read with this token must be linearizable.
 	Overflow bool
@@ -189,14 +189,14 @@ func (t *Token) Merge(other *Token) {
 		return
 	}
 
-	// A recovery may have lost the schema revision of an earlier epoch.
+	// A recovery may have lost the schema version of an earlier epoch.
 	if !t.Epoch.After(other.Epoch) {
-		t.SchemaRevision = max(t.SchemaRevision, other.SchemaRevision)
+		t.SchemaVersion = max(t.SchemaVersion, other.SchemaVersion)
 	}
 	switch {
 	case other.Epoch.After(t.Epoch):
 		t.Epoch = other.Epoch
-		t.SchemaRevision = other.SchemaRevision
+		t.SchemaVersion = other.SchemaVersion
 	case other.Epoch.Conflicts(t.Epoch):
 		t.Epoch.ID = 0 // Neither side has all changes, so the result conflicts with both.
 	}

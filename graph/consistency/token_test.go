@@ -81,17 +81,17 @@ func TestLargestTokenFitsInCookie(t *testing.T) {
 	}
 }
 
-func TestSchemaRevisionSurvivesMergeAndOverflow(t *testing.T) {
-	const revision = 1<<48 | 3
-	token := &Token{SchemaRevision: 2}
-	token.Merge(&Token{SchemaRevision: revision})
+func TestSchemaVersionSurvivesMergeAndOverflow(t *testing.T) {
+	const version = 1<<48 | 3
+	token := &Token{SchemaVersion: 2}
+	token.Merge(&Token{SchemaVersion: version})
 	token.Merge(&Token{})
 	for i := range Slot(MaxSlots) {
 		token.Observe(4000+i, 1<<63)
 		token.AddPending(PendingInverse{Src: 1 << 31, Position: 1 << 63, Dst: 4000 + i})
 	}
-	if got := roundTrip(t, token); got.SchemaRevision != revision || !got.Overflow {
-		t.Errorf("got %+v, want an overflowed token with schema revision %d", got, uint64(revision))
+	if got := roundTrip(t, token); got.SchemaVersion != version || !got.Overflow {
+		t.Errorf("got %+v, want an overflowed token with schema version %d", got, uint64(version))
 	}
 }
 

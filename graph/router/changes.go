@@ -152,8 +152,8 @@ func (r *Router) SyncSchema(ctx context.Context) error {
 // schemaPollInterval is the time between the checks of AwaitSchema.
 const schemaPollInterval = 20 * time.Millisecond
 
-// AwaitSchema waits until every shard has applied the schema with the given revision, or a later one.
-func (r *Router) AwaitSchema(ctx context.Context, revision uint64) error {
+// AwaitSchema waits until every shard has applied the schema with the given version, or a later one.
+func (r *Router) AwaitSchema(ctx context.Context, version uint64) error {
 	for {
 		owners := r.meta.Owners()
 		var slots []graph.Slot
@@ -163,7 +163,7 @@ func (r *Router) AwaitSchema(ctx context.Context, revision uint64) error {
 
 		var behind atomic.Bool
 		err := r.LastChanges(ctx, slots, func(_ graph.Slot, head graph.ShardHead, _ graph.Position) {
-			if head.SchemaRevision < revision {
+			if head.SchemaVersion < version {
 				behind.Store(true)
 			}
 		})

@@ -70,7 +70,7 @@ func (jobWrites) send(
 // Jobs returns the running background jobs of each shard. It omits shards that have none.
 func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	// A shard starts the backfill of a new counter only when it applies the schema.
-	if err := r.AwaitSchema(ctx, r.meta.Schema().Revision()); err != nil {
+	if err := r.AwaitSchema(ctx, r.meta.Schema().Version); err != nil {
 		return nil, err
 	}
 

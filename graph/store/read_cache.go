@@ -62,7 +62,7 @@ func (r *Reader) LastChanges(
 		}
 
 		if i == 0 {
-			head = graph.ShardHead{Position: v.Position, SchemaRevision: v.Schema.Revision()}
+			head = graph.ShardHead{Position: v.Position, SchemaVersion: v.Schema.Version}
 		}
 		positions[i] = v.Publisher().LastChange(slot)
 	}

@@ -84,7 +84,7 @@ func (c *reconciler) syncSchema(ctx context.Context, r *replica.Replica) bool {
 	if v == nil {
 		return false
 	}
-	if v.Schema != nil && v.Schema.Revision() >= c.meta.Schema().Revision() {
+	if v.Schema != nil && v.Schema.Version >= c.meta.Schema().Version {
 		leader, _ := group.Leader()
 		return leader != "" && (leader != c.nodeID || r.Views.IsLeader())
 	}

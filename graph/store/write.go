@@ -87,7 +87,7 @@ func (b *shardBatch) propose(ctx context.Context, replicas *replica.Set, encode 
 	group, err := replicas.InitializedGroup(b.shard)
 	if err == nil {
 		b.group = group
-		b.command = codec.Guard(graph.SchemaRevisionFrom(ctx), encode())
+		b.command = codec.Guard(graph.SchemaVersionFrom(ctx), encode())
 		b.proposal, err = group.Submit(ctx, b.command, shard.Client)
 	}
 	b.err = err

@@ -41,7 +41,7 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 		if err != nil {
 			return err
 		}
-		if local := m.shards.Schema(); local.Revision() > current.Revision() {
+		if local := m.shards.Schema(); local.Version > current.Version {
 			current = local
 		}
 		if current.AwaitsRestore {
@@ -100,7 +100,7 @@ func (m *schemaManager) run(ctx context.Context) {
 		}
 
 		delay := schemaPollInterval
-		if local := m.shards.Schema(); inMap != nil && local.Revision() > inMap.Revision() {
+		if local := m.shards.Schema(); inMap != nil && local.Version > inMap.Version {
 			err := m.catalog.edit(ctx, mp.Version, &catalogv1.SetSchema{Text: local.Encode()})
 			if err != nil && !errors.Is(err, catalog.ErrStale) && ctx.Err() == nil {
 				m.log.Warn(

@@ -291,7 +291,7 @@ type tripCounter struct {
 }
 
 // mergedLookupPrefix starts the encoded peer request of a merged lookup, which carries no token. It consists of
-// the class READ, empty read options and the tag of the schema revision.
+// the class READ, empty read options and the tag of the schema version.
 var mergedLookupPrefix = []byte{0x10, 0x01, 0x2a, 0x00, 0xe0, 0x03}
 
 // wrap implements simtest.Machine.WrapDial.

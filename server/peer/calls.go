@@ -65,7 +65,7 @@ func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv
 	default:
 	}
 	ctx = calltrace.Resume(ctx, s.tracer, req.GetTraceparent())
-	if s.meta == nil || req.GetSchemaRevision() == 0 {
+	if s.meta == nil || req.GetSchemaVersion() == 0 {
 		return s.serve(ctx, req)
 	}
 
@@ -87,7 +87,7 @@ func (s *callsServer) serve(ctx context.Context, req *peerv1.Request) (*peerv1.R
 		}
 		return serveRead(ctx, s.local, req)
 	case peerv1.Request_WRITE:
-		return serveWrite(graph.WithSchemaRevision(ctx, req.GetSchemaRevision()), s.local, req)
+		return serveWrite(graph.WithSchemaVersion(ctx, req.GetSchemaVersion()), s.local, req)
 	case peerv1.Request_CONTROL:
 		return serveControl(ctx, s.local, req)
 	}

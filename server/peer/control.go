@@ -48,9 +48,9 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 
 		head, err := local.LastChanges(ctx, ro, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
 		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
-			Head:           uint64(head.Position),
-			SchemaRevision: head.SchemaRevision,
-			Positions:      convertAll[uint64](positions),
+			Head:          uint64(head.Position),
+			SchemaVersion: head.SchemaVersion,
+			Positions:     convertAll[uint64](positions),
 		}}, err
 
 	case *peerv1.Request_GetVertexStates:
@@ -154,8 +154,8 @@ func (c *Client) LastChanges(
 	last := res.GetLastChanges()
 	copy(at, convertAll[graph.Position](last.GetPositions()))
 	head := graph.ShardHead{
-		Position:       graph.Position(last.GetHead()),
-		SchemaRevision: last.GetSchemaRevision(),
+		Position:      graph.Position(last.GetHead()),
+		SchemaVersion: last.GetSchemaVersion(),
 	}
 	return head, c.checkLen(len(last.GetPositions()), len(slots))
 }

@@ -22,5 +22,5 @@ func (e *fakeNode) LookupStrings(
 
 func (e *fakeNode) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) error {
 	internal[0] = graph.MaxID
-	return e.record(ctx, []any{graph.SchemaRevisionFrom(ctx), ids})
+	return e.record(ctx, []any{graph.SchemaVersionFrom(ctx), ids})
 }

@@ -412,7 +412,7 @@ func TestCallsRoundTrip(t *testing.T) {
 		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{"alice"}},
 		{"InternIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
-			err := c.InternIDs(graph.WithSchemaRevision(ctx, 5),
+			err := c.InternIDs(graph.WithSchemaVersion(ctx, 5),
 				[]graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
 			return []any{out[0]}, err
 		}, []any{uint64(5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}},

@@ -18,7 +18,7 @@ import (
 // SetMetadata makes the pool's clients keep the schema in meta up to date.
 func (p *Pool) SetMetadata(meta *graph.Metadata) { p.meta.Store(meta) }
 
-// exchangeSchema sends a request with the revision of its schema, and adopts the schema in the response.
+// exchangeSchema sends a request with the version of its schema, and adopts the schema in the response.
 func (c *Client) exchangeSchema(
 	ctx context.Context, req *peerv1.Request, send func() (*peerv1.Response, error),
 ) (*peerv1.Response, error) {
@@ -27,9 +27,9 @@ func (c *Client) exchangeSchema(
 		meta = c.meta.Load()
 	}
 
-	req.SchemaRevision = graph.SchemaRevisionFrom(ctx)
+	req.SchemaVersion = graph.SchemaVersionFrom(ctx)
 	if meta != nil {
-		req.SchemaRevision = cmp.Or(req.SchemaRevision, meta.Schema().Revision())
+		req.SchemaVersion = cmp.Or(req.SchemaVersion, meta.Schema().Version)
 	}
 
 	res, err := send()
@@ -56,7 +56,7 @@ func checkSchema(schema *graph.Schema, req *peerv1.Request) error {
 	case req.GetClass() == peerv1.Request_CONTROL || req.GetDeliver() != nil:
 		return nil
 	case req.GetClass() == peerv1.Request_WRITE:
-		return schema.CheckRevision(req.GetSchemaRevision())
+		return schema.CheckVersion(req.GetSchemaVersion())
 	}
 	return nil // The sender of a read discards the result itself if its names have changed.
 }
@@ -64,7 +64,7 @@ func checkSchema(schema *graph.Schema, req *peerv1.Request) error {
 // retryIfOlder returns the error for a request that was served with the given schema or a later one. A request that
 // is invalid here may be valid in the sender's schema, if that is newer. The sender must then try again.
 func retryIfOlder(schema *graph.Schema, req *peerv1.Request, err error) error {
-	if !errors.Is(err, graph.ErrInvalid) || !schema.OlderThan(req.GetSchemaRevision()) {
+	if !errors.Is(err, graph.ErrInvalid) || !schema.OlderThan(req.GetSchemaVersion()) {
 		return err
 	}
 
@@ -77,7 +77,7 @@ func retryIfOlder(schema *graph.Schema, req *peerv1.Request, err error) error {
 
 // withSchema adds schema to the result of req if the sender has an older one.
 func withSchema(schema *graph.Schema, req *peerv1.Request, res *peerv1.Response, err error) (*peerv1.Response, error) {
-	if schema.Revision() <= req.GetSchemaRevision() {
+	if schema.Version <= req.GetSchemaVersion() {
 		return res, err
 	}
 	if err != nil || res == nil {

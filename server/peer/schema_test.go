@@ -58,7 +58,7 @@ func TestOlderSchemaDoesNotRejectARequestForGood(t *testing.T) {
 	invalid := graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type 10")
 
 	for newer, wantRetry := range map[uint64]bool{0: false, 1: true} {
-		req := &peerv1.Request{Class: peerv1.Request_WRITE, SchemaRevision: schema.Revision() + newer}
+		req := &peerv1.Request{Class: peerv1.Request_WRITE, SchemaVersion: schema.Version + newer}
 		if err := retryIfOlder(schema, req, invalid); graph.CanRetryWrite(err) != wantRetry {
 			t.Errorf("a writer that is %d versions ahead got %v; want a retry to be %t", newer, err, wantRetry)
 		}

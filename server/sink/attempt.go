@@ -132,7 +132,7 @@ func (a *attempt) checkpoints() epochReader {
 // must not go back to names that were replaced before the generation started.
 func (a *attempt) schema() (*graph.Schema, error) {
 	s := a.cfg.Source.Schema()
-	outdated := s != nil && !a.at.Pending && s.Revision() < a.at.Schema
+	outdated := s != nil && !a.at.Pending && s.Version < a.at.Schema
 	if s == nil || outdated {
 		return nil, fmt.Errorf("this node has not received the current schema yet: %w", graph.ErrNotFresh)
 	}

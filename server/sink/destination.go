@@ -85,7 +85,7 @@ type Checkpoint struct {
 	Since graph.Position `json:"since"`
 	// All events up to Position have been published. If Pending is true, the generation will start there.
 	Position graph.Position `json:"position"`
-	// Schema is the graph.Schema.Revision at the start of the generation.
+	// Schema is the graph.Schema.Version at the start of the generation.
 	Schema uint64 `json:"schema"`
 	// Deleted is true if the shard has been published, but its events were deleted together with
 	// their container. All other fields are then zero.

@@ -35,7 +35,7 @@ func (a *attempt) check(ctx context.Context) (Start, error) {
 			return "", nil
 		}
 		return StartSnapshot, nil
-	case schema.CheckRevision(a.at.Schema) != nil:
+	case schema.CheckVersion(a.at.Schema) != nil:
 		return a.cfg.Start, nil
 	case time.Since(a.checkedAt) < changeWait:
 		return "", nil
@@ -158,7 +158,7 @@ func (a *attempt) claimGeneration(
 		Pending:    true,
 		Continuous: a.at.Continuous || !a.at.Pending,
 		Position:   position,
-		Schema:     schema.Revision(),
+		Schema:     schema.Version,
 	}
 	if err := a.publish(ctx, nil, pending); err != nil {
 		return err

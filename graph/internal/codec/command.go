@@ -46,7 +46,7 @@ const (
 	CmdErase         byte = 0x45 // []Erasure
 	CmdCorrect       byte = 0x46 // Corrections
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
-	CmdGuard         byte = 0x51 // schema revision | another command
+	CmdGuard         byte = 0x51 // schema version | another command
 
 	// countRequestsPrefix never starts a command in the log; see PrependCountRequests.
 	countRequestsPrefix byte = 0xfe
@@ -61,26 +61,26 @@ func ErrUnknownCommand(kind byte) error {
 	return fmt.Errorf("command kind %d is unknown to this version of Liana: %w", kind, kv.ErrCorruption)
 }
 
-// Guard returns a command that applies cmd only if the shard's schema accepts the given revision (see
-// graph.Schema.CheckRevision). Otherwise its result is GuardRejected. Guard may overwrite cmd.
-func Guard(revision uint64, cmd []byte) []byte {
-	if revision == 0 {
+// Guard returns a command that applies cmd only if the shard's schema accepts the given version (see
+// graph.Schema.CheckVersion). Otherwise its result is GuardRejected. Guard may overwrite cmd.
+func Guard(version uint64, cmd []byte) []byte {
+	if version == 0 {
 		return cmd
 	}
 	var header [1 + binary.MaxVarintLen64]byte
-	return slices.Insert(cmd, 0, binary.AppendUvarint(append(header[:0], CmdGuard), revision)...)
+	return slices.Insert(cmd, 0, binary.AppendUvarint(append(header[:0], CmdGuard), version)...)
 }
 
 // GuardRejected is the result of a CmdGuard whose command was not applied.
 type GuardRejected struct{}
 
 // DecodeGuard decodes the body of a CmdGuard.
-func DecodeGuard(b []byte) (revision uint64, cmd []byte, err error) {
-	revision, n := binary.Uvarint(b)
+func DecodeGuard(b []byte) (version uint64, cmd []byte, err error) {
+	version, n := binary.Uvarint(b)
 	if n <= 0 || n == len(b) || b[n] == CmdGuard {
 		return 0, nil, kv.Corruptionf("guard command of %d bytes is malformed", len(b))
 	}
-	return revision, b[n:], nil
+	return version, b[n:], nil
 }
 
 // initCommand is the body of a CmdInit.

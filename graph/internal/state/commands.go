@@ -194,11 +194,11 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 	kind := cmd[0]
 	initialized := m.meta.schema != nil
 	if kind == codec.CmdGuard && initialized {
-		revision, guarded, err := codec.DecodeGuard(cmd[1:])
+		version, guarded, err := codec.DecodeGuard(cmd[1:])
 		if err != nil {
 			return codec.GuardRejected{}, err
 		}
-		if m.meta.schema.CheckRevision(revision) != nil {
+		if m.meta.schema.CheckVersion(version) != nil {
 			return codec.GuardRejected{}, nil
 		}
 		return m.applyCommand(guarded)

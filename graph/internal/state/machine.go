@@ -306,7 +306,7 @@ func (m *Machine) applyInit(body []byte) error {
 	}
 
 	if old := m.meta.schema; old != nil {
-		if schema.Revision() <= old.Revision() {
+		if schema.Version <= old.Version {
 			return nil
 		}
 		m.meta.setSchema(schema)

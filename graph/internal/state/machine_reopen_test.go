@@ -284,10 +284,10 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 				ms = append(ms, s.withRandomExpiry(rng, mu))
 			}
 		}
-		// The command has no revision, the current one, an earlier one, or a later one.
-		current := view.Schema.Revision()
-		revisions := []uint64{0, 0, current, current, current - 1, current + 1<<48}
-		return codec.Guard(revisions[rng.Intn(len(revisions))], graphtest.MutateCommand(ms...))
+		// The command has no version, the current one, an earlier one, or a later one.
+		current := view.Schema.Version
+		versions := []uint64{0, 0, current, current, current - 1, current + 1<<48}
+		return codec.Guard(versions[rng.Intn(len(versions))], graphtest.MutateCommand(ms...))
 	}
 	return nil
 }

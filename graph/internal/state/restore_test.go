@@ -63,7 +63,7 @@ func TestRestoreInstallsBackupSchema(t *testing.T) {
 
 	mutate := func(schema *graph.Schema) any {
 		add := codec.EncodeMutate([]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}}, []int{0})
-		return s.apply(m, true, codec.Guard(schema.Revision(), add))[0]
+		return s.apply(m, true, codec.Guard(schema.Version, add))[0]
 	}
 	if res := mutate(graph.RestorePlaceholder()); res != (codec.GuardRejected{}) {
 		t.Errorf("a write that was resolved before the restore returned %v", res)

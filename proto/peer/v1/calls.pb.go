@@ -81,8 +81,8 @@ type Request struct {
 	// The W3C trace context, or empty if the request is not traced.
 	Traceparent string       `protobuf:"bytes,4,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
 	Options     *ReadOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
-	// The revision of the schema that the sender uses (see graph.Schema.Revision), or 0 if it has none.
-	SchemaRevision uint64 `protobuf:"varint,60,opt,name=schema_revision,json=schemaRevision,proto3" json:"schema_revision,omitempty"`
+	// The version of the schema that the sender uses (see graph.Schema.Version), or 0 if it has none.
+	SchemaVersion uint64 `protobuf:"varint,60,opt,name=schema_version,json=schemaVersion,proto3" json:"schema_version,omitempty"`
 	// Types that are valid to be assigned to Body:
 	//
 	//	*Request_Lookup
@@ -159,9 +159,9 @@ func (x *Request) GetOptions() *ReadOptions {
 	return nil
 }
 
-func (x *Request) GetSchemaRevision() uint64 {
+func (x *Request) GetSchemaVersion() uint64 {
 	if x != nil {
-		return x.SchemaRevision
+		return x.SchemaVersion
 	}
 	return 0
 }
@@ -4388,10 +4388,10 @@ type LastChangesResponse struct {
 	Positions []uint64               `protobuf:"varint,2,rep,packed,name=positions,proto3" json:"positions,omitempty"`
 	// The positions include all changes of the shard up to this position.
 	Head uint64 `protobuf:"varint,3,opt,name=head,proto3" json:"head,omitempty"`
-	// The revision of the schema that the shard has applied.
-	SchemaRevision uint64 `protobuf:"varint,4,opt,name=schema_revision,json=schemaRevision,proto3" json:"schema_revision,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The version of the schema that the shard has applied.
+	SchemaVersion uint64 `protobuf:"varint,4,opt,name=schema_version,json=schemaVersion,proto3" json:"schema_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LastChangesResponse) Reset() {
@@ -4438,9 +4438,9 @@ func (x *LastChangesResponse) GetHead() uint64 {
 	return 0
 }
 
-func (x *LastChangesResponse) GetSchemaRevision() uint64 {
+func (x *LastChangesResponse) GetSchemaVersion() uint64 {
 	if x != nil {
-		return x.SchemaRevision
+		return x.SchemaVersion
 	}
 	return 0
 }
@@ -4851,13 +4851,13 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xed\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xeb\n" +
 	"\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
-	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12'\n" +
-	"\x0fschema_revision\x18< \x01(\x04R\x0eschemaRevision\x120\n" +
+	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12%\n" +
+	"\x0eschema_version\x18< \x01(\x04R\rschemaVersion\x120\n" +
 	"\x06lookup\x18\a \x01(\v2\x16.peer.v1.LookupRequestH\x00R\x06lookup\x12:\n" +
 	"\n" +
 	"list_edges\x18\t \x01(\v2\x19.peer.v1.ListEdgesRequestH\x00R\tlistEdges\x12:\n" +
@@ -5242,11 +5242,11 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04done\x18\x03 \x01(\x01R\x04done\"@\n" +
 	"\x12LastChangesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
-	"\x05slots\x18\x02 \x03(\rR\x05slots\"p\n" +
+	"\x05slots\x18\x02 \x03(\rR\x05slots\"n\n" +
 	"\x13LastChangesResponse\x12\x1c\n" +
 	"\tpositions\x18\x02 \x03(\x04R\tpositions\x12\x12\n" +
-	"\x04head\x18\x03 \x01(\x04R\x04head\x12'\n" +
-	"\x0fschema_revision\x18\x04 \x01(\x04R\x0eschemaRevision\">\n" +
+	"\x04head\x18\x03 \x01(\x04R\x04head\x12%\n" +
+	"\x0eschema_version\x18\x04 \x01(\x04R\rschemaVersion\">\n" +
 	"\x10ReadFillsRequest\x12*\n" +
 	"\x05fills\x18\x01 \x03(\v2\x14.peer.v1.FillRequestR\x05fills\"\x88\x02\n" +
 	"\vFillRequest\x12\x12\n" +

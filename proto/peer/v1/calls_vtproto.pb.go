@@ -59,8 +59,8 @@ func (m *Request) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		}
 		i -= size
 	}
-	if m.SchemaRevision != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SchemaRevision))
+	if m.SchemaVersion != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SchemaVersion))
 		i--
 		dAtA[i] = 0x3
 		i--
@@ -4420,8 +4420,8 @@ func (m *LastChangesResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.SchemaRevision != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SchemaRevision))
+	if m.SchemaVersion != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SchemaVersion))
 		i--
 		dAtA[i] = 0x20
 	}
@@ -4831,8 +4831,8 @@ func (m *Request) SizeVT() (n int) {
 	if vtmsg, ok := m.Body.(interface{ SizeVT() int }); ok {
 		n += vtmsg.SizeVT()
 	}
-	if m.SchemaRevision != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.SchemaRevision))
+	if m.SchemaVersion != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.SchemaVersion))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -6591,8 +6591,8 @@ func (m *LastChangesResponse) SizeVT() (n int) {
 	if m.Head != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Head))
 	}
-	if m.SchemaRevision != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.SchemaRevision))
+	if m.SchemaVersion != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.SchemaVersion))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7517,9 +7517,9 @@ func (m *Request) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 60:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field SchemaRevision", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field SchemaVersion", wireType)
 			}
-			m.SchemaRevision = 0
+			m.SchemaVersion = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -7529,7 +7529,7 @@ func (m *Request) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.SchemaRevision |= uint64(b&0x7F) << shift
+				m.SchemaVersion |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -17833,9 +17833,9 @@ func (m *LastChangesResponse) UnmarshalVT(dAtA []byte) error {
 			}
 		case 4:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field SchemaRevision", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field SchemaVersion", wireType)
 			}
-			m.SchemaRevision = 0
+			m.SchemaVersion = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -17845,7 +17845,7 @@ func (m *LastChangesResponse) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.SchemaRevision |= uint64(b&0x7F) << shift
+				m.SchemaVersion |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

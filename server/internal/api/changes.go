@@ -78,7 +78,7 @@ func (s *changeService) watch(
 	started := false
 	err = s.backend.Watch(ctx, q, func(w watch.Batch) error {
 		current := s.schema.codec()
-		if !started && current.CheckRevision(sc.Revision()) != nil {
+		if !started && current.CheckVersion(sc.Version) != nil {
 			return errRestartWatch
 		}
 

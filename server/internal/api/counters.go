@@ -135,9 +135,9 @@ func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Write
 
 	e.Single = true
 	w.class = writeClass{
-		schemaRevision: graph.SchemaRevisionFrom(w.ctx),
-		shard:          s.owners().OfSlot(e.Counter.Slot()).Shard,
-		counter:        true,
+		schemaVersion: graph.SchemaVersionFrom(w.ctx),
+		shard:         s.owners().OfSlot(e.Counter.Slot()).Shard,
+		counter:       true,
 	}
 	return w, nil
 }

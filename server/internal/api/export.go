@@ -95,7 +95,7 @@ func (s *adminService) export(
 
 		sc := s.ids.codec()
 		usesNames := q.Edges != 0 || q.Vertices != 0 || q.Owner.Type != 0
-		if !started && usesNames && sc.CheckRevision(first.Revision()) != nil {
+		if !started && usesNames && sc.CheckVersion(first.Version) != nil {
 			return graph.ErrSchemaChanged
 		}
 		started = true

@@ -67,12 +67,12 @@ func (c idCodec) write(
 // beginWrite returns the codec for a write request, and a context that ties the write to the codec's schema.
 func (c idCodec) beginWrite(ctx context.Context) (context.Context, schemaCodec, error) {
 	sc := c.codec()
-	authorized := graph.SchemaRevisionFrom(ctx)
+	authorized := graph.SchemaVersionFrom(ctx)
 	if authorized == 0 {
-		return graph.WithSchemaRevision(ctx, sc.Revision()), sc, nil
+		return graph.WithSchemaVersion(ctx, sc.Version), sc, nil
 	}
 
-	if err := sc.CheckRevision(authorized); err != nil {
+	if err := sc.CheckVersion(authorized); err != nil {
 		return ctx, sc, err // The caller's key was checked against other names.
 	}
 	return ctx, sc, nil

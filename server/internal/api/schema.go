@@ -17,7 +17,7 @@ type dropInspector interface {
 // schemaSyncer coordinates the node's schema with the shards. See router.Router for its methods.
 type schemaSyncer interface {
 	SyncSchema(ctx context.Context) error
-	AwaitSchema(ctx context.Context, revision uint64) error
+	AwaitSchema(ctx context.Context, version uint64) error
 }
 
 // schemaSource implements graph.SchemaSource.
@@ -109,7 +109,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 func (s *adminService) awaitSchema(ctx context.Context, applied *graph.Schema) (pending bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*graph.LeaderTimeout)
 	defer cancel()
-	return s.schemas.AwaitSchema(ctx, applied.Revision()) != nil
+	return s.schemas.AwaitSchema(ctx, applied.Version) != nil
 }
 
 // confirmationReason returns why the user must confirm the schema change from current to next, or

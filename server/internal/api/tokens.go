@@ -80,11 +80,11 @@ func (ss *sessions) write(token string) (s session, err error) {
 func (s *session) extend(ctx context.Context, result *graph.Token) string {
 	switch {
 	case s.Token != nil:
-		revision := s.Token.SchemaRevision
+		version := s.Token.SchemaVersion
 		sameEpoch := s.Token.Epoch == s.owner.issuer.Epoch
 		modified := s.owner.extender.ExtendToken(ctx, s.Token, result, s.write) || consistency.IsJoined(s.text)
 		s.owner.stamp(s.Token)
-		if !modified && !s.write && s.Token.SchemaRevision == revision && sameEpoch {
+		if !modified && !s.write && s.Token.SchemaVersion == version && sameEpoch {
 			return s.text
 		}
 		return s.Token.Encode()

@@ -40,11 +40,11 @@ type writeState struct {
 
 // writeClass holds what all writes of a batch have in common.
 type writeClass struct {
-	schemaRevision uint64
-	shard          uint32
-	inverseShard   uint32
-	wait           graph.Wait
-	counter        bool
+	schemaVersion uint64
+	shard         uint32
+	inverseShard  uint32
+	wait          graph.Wait
+	counter       bool
 }
 
 func (s *writeState) Context() context.Context { return s.ctx }

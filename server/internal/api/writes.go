@@ -76,10 +76,10 @@ func (s *graphService) prepare(ctx context.Context, req edgeWriteRequest) (Write
 	owners := s.owners()
 	forward, dst := def.Locate(m.Src, m.Dst)
 	class := writeClass{
-		schemaRevision: graph.SchemaRevisionFrom(ctx),
-		shard:          owners.OfSlot(graph.SlotOf(forward.Vertex)).Shard,
-		inverseShard:   owners.OfSlot(graph.SlotOf(def.InverseList(dst).Vertex)).Shard,
-		wait:           wait,
+		schemaVersion: graph.SchemaVersionFrom(ctx),
+		shard:         owners.OfSlot(graph.SlotOf(forward.Vertex)).Shard,
+		inverseShard:  owners.OfSlot(graph.SlotOf(def.InverseList(dst).Vertex)).Shard,
+		wait:          wait,
 	}
 
 	return &edgeWrite{

@@ -174,7 +174,7 @@ func (b *batch) chunkEnd(from, last int) int {
 }
 
 func (b *batch) write(ctx context.Context, backend Backend, s *graph.Session, from, to int) {
-	res, err := backend.EditCounters(graph.WithSchemaRevision(ctx, b.schema.Revision()), b.edits[from:to])
+	res, err := backend.EditCounters(graph.WithSchemaVersion(ctx, b.schema.Version), b.edits[from:to])
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}
@@ -200,7 +200,7 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 	ro := graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.lookups), MaxStaleness: b.maxStaleness}
 	values := make([]graph.LookupResult, to-from)
 	token, err := backend.Lookup(ctx, ro, b.lookups, graph.AllTime(), values)
-	if changed := backend.Schema().CheckRevision(b.schema.Revision()); changed != nil {
+	if changed := backend.Schema().CheckVersion(b.schema.Version); changed != nil {
 		err = changed // The values may belong to other metrics.
 	}
 

@@ -151,7 +151,7 @@ func (p *planner) joinToken(text string) error {
 	}
 
 	c.session.Join(t)
-	if t.SchemaRevision <= p.schema.Revision() {
+	if t.SchemaVersion <= p.schema.Version {
 		return nil
 	}
 

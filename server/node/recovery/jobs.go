@@ -188,7 +188,7 @@ func (d *Dir) writeLostJobs(
 		if log.Schema == nil {
 			continue
 		}
-		if schema == nil || log.Schema.Revision() > schema.Revision() {
+		if schema == nil || log.Schema.Version > schema.Version {
 			schema = log.Schema
 		}
 

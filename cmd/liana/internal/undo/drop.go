@@ -23,35 +23,35 @@ const dropSuffix = "drop"
 // selectDrop sets the period in which the shards adopted the last schema that dropped m.Type.
 func (m *mistake) selectDrop(events []archive.Change) {
 	schemas := map[uint64]*graph.Schema{}
-	first := map[uint64]int64{} // the earliest commit time of each revision
+	first := map[uint64]int64{} // the earliest commit time of each version
 	for _, c := range events {
 		if c.Kind != archive.SchemaChanged {
 			continue
 		}
-		revision := c.Schema.Revision()
-		if schemas[revision] == nil || c.CommitTime < first[revision] {
-			schemas[revision] = c.Schema
-			first[revision] = c.CommitTime
+		version := c.Schema.Version
+		if schemas[version] == nil || c.CommitTime < first[version] {
+			schemas[version] = c.Schema
+			first[version] = c.CommitTime
 		}
 	}
 
-	for _, revision := range slices.Sorted(maps.Keys(schemas)) {
-		s := schemas[revision]
+	for _, version := range slices.Sorted(maps.Keys(schemas)) {
+		s := schemas[version]
 		switch {
-		case first[revision] <= m.Until && drops(s, m.Type):
+		case first[version] <= m.Until && drops(s, m.Type):
 			if m.schema != nil && m.jobs.ledger[m.dropName()] == 0 {
 				m.earlier = m.start
 			}
-			m.start = first[revision]
+			m.start = first[version]
 			m.schema = s
 			m.droppedAgain = 0
 		case m.schema != nil && dropSameName(m.schema, s):
-			m.droppedAgain = first[revision]
+			m.droppedAgain = first[version]
 		}
 	}
 
 	for _, c := range events {
-		if m.schema != nil && c.Kind == archive.SchemaChanged && c.Schema.Revision() == m.schema.Revision() {
+		if m.schema != nil && c.Kind == archive.SchemaChanged && c.Schema.Version == m.schema.Version {
 			m.end = max(m.end, c.CommitTime)
 		}
 	}
@@ -70,7 +70,7 @@ func dropSameName(a, b *graph.Schema) bool {
 }
 
 // dropName identifies a drop in the ledger.
-func (m *mistake) dropName() string { return fmt.Sprintf("%d-%s", m.schema.Revision(), dropSuffix) }
+func (m *mistake) dropName() string { return fmt.Sprintf("%d-%s", m.schema.Version, dropSuffix) }
 
 // prepareDrop rolls the base forward to just before the drop.
 func (u *Undo) prepareDrop(ctx context.Context) (err error) {
@@ -86,7 +86,7 @@ func (u *Undo) prepareDrop(ctx context.Context) (err error) {
 
 	u.data, err = u.opts.Unpack(m.base.Manifest, func(a *archive.Archive) error {
 		u.opts.Console.Logf("replaying the changes up to %s", cli.FormatTime(m.end))
-		return a.Replay(ctx, m.end, m.schema.Revision(), func(add func(row []byte) error) error {
+		return a.Replay(ctx, m.end, m.schema.Version, func(add func(row []byte) error) error {
 			return newLogReader(&u.opts, m.base).readRows(ctx, m.end, func(rows [][]byte) error {
 				for _, row := range rows {
 					if err := add(row); err != nil {
