@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The role of an API key. Every role includes READ, and ADMIN includes all others.
+// The role of an API key. WRITE and BACKUP include READ, and ADMIN includes all others.
 type MethodPolicy_Role int32
 
 const (
