@@ -272,7 +272,7 @@ func (p production) testLostHost(t *testing.T) {
 
 	// The deployment no longer lists db3, but the quorum still counts it.
 	p.waitFor(t, `! ssh db3 true`)
-	p.waitFor(t, `out=$(liana deploy install prod --bin-dir old --wait 1ms 2>&1) && exit 1
+	p.waitFor(t, `out=$(liana deploy install prod --bin-dir old --host-timeout 1ms 2>&1) && exit 1
 		grep 'would keep only 1 of its 3 voters' <<<$out`)
 
 	p.run(t, strings.Join(commands[1:], ""))

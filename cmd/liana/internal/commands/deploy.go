@@ -141,7 +141,7 @@ No later one does. If the nodes have lost their data, it starts them and says wh
 
 The command installs one host at a time. If a program, a unit or the configuration has changed, it
 restarts the node once that costs no quorum, and waits until it has caught up. If the node exits or
-takes longer than --wait, the host returns to its previous files, and the command stops. Renewed
+takes longer than --host-timeout, the host returns to its previous files, and the command stops. Renewed
 certificates and new hosts need no restart.
 
 The command then waits until the nodes are ready, and until the backup service has a verified backup
@@ -160,7 +160,7 @@ and run "sh install.sh" as root. It restarts the node at once if its files chang
 			}
 
 			if o.Wait <= 0 {
-				return cli.Usagef("--wait: want a positive duration, got %v", o.Wait)
+				return cli.Usagef("--host-timeout: want a positive duration, got %v", o.Wait)
 			}
 			o.Console = env.Console
 			o.Hosts = args[1:]
@@ -182,7 +182,8 @@ and run "sh install.sh" as root. It restarts the node at once if its files chang
 	}
 	cmd.Flags().StringVar(&o.BinDir, "bin-dir", "", "directory with lianad and liana, built for the hosts")
 	cmd.Flags().StringVar(&o.SSHUser, "ssh-user", "", "user on the hosts (default: the one that ssh chooses)")
-	cmd.Flags().DurationVar(&o.Wait, "wait", 10*time.Minute, "time limit of each wait for a node or for the backups")
+	cmd.Flags().DurationVar(&o.Wait, "host-timeout", 10*time.Minute,
+		"time limit of each wait for a node or for the backups")
 	cmd.Flags().BoolVar(&o.AwaitInit, "await-init", false,
 		`create no cluster at the first installation, so that "liana restore" can`)
 	return cmd

@@ -246,7 +246,7 @@ func (m *monitor) poll(ctx context.Context, what string, check func() error) err
 		case errors.Is(err, errCrashed):
 			return fmt.Errorf("%s: %w", what, err)
 		case time.Since(start) >= m.Wait:
-			return fmt.Errorf("waited %v (--wait) for %s: %v", m.Wait, what, err)
+			return fmt.Errorf("waited %v (--host-timeout) for %s: %v", m.Wait, what, err)
 		case time.Since(lastReport) >= reportInterval:
 			m.Logf("waiting for %s: %v", what, err)
 			lastReport = time.Now()
