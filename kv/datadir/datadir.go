@@ -65,6 +65,8 @@ type Dir struct {
 	path string
 	lock *Lock
 
+	updateMu sync.Mutex // serializes writes of the identity file, without blocking readers of id
+
 	mu sync.Mutex
 	id Identity
 }
@@ -275,6 +277,45 @@ func (d *Dir) Identity() Identity {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.id
+}
+
+// SaveJoined sets Identity.Joined. A node calls it when the cluster that it has created exists, so that a loss of its
+// other files cannot make it create that cluster again, without data.
+func (d *Dir) SaveJoined() error {
+	if d.Identity().Joined {
+		return nil
+	}
+	return wrapError(d.path, d.updateIdentity(func(id *Identity) { id.Joined = true }))
+}
+
+func (d *Dir) updateIdentity(update func(*Identity)) error {
+	d.updateMu.Lock()
+	defer d.updateMu.Unlock()
+
+	id := d.Identity()
+	update(&id)
+	if !d.IsInMemory() {
+		if err := writeIdentity(d.path, id); err != nil {
+			return err
+		}
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.id = id
+	return nil
+}
+
+// CheckPresent returns an error if the directory was deleted or moved after Open. Writes to files that are open would
+// still succeed, but the next start would not find them.
+func (d *Dir) CheckPresent() error {
+	if d.IsInMemory() {
+		return nil
+	}
+	if _, err := os.Stat(d.file(identityFile)); errors.Is(err, fs.ErrNotExist) {
+		return wrapError(d.path, errors.New("it was deleted or moved while the node was running"))
+	}
+	return nil
 }
 
 // Path returns the absolute path of the directory.

@@ -51,19 +51,11 @@ func (s EpochState) Check() error {
 	return nil
 }
 
-// SaveEpochState replaces the state atomically, and durably unless d has no files. Calls must not overlap.
+// SaveEpochState replaces the state atomically, and durably unless d has no files.
 func (d *Dir) SaveEpochState(s EpochState) error {
-	id := d.Identity()
-	id.EpochState = s
-	if !d.IsInMemory() {
-		if err := writeIdentity(d.path, id); err != nil {
-			return fmt.Errorf("save the epoch: %w", err)
-		}
+	if err := d.updateIdentity(func(id *Identity) { id.EpochState = s }); err != nil {
+		return fmt.Errorf("save the epoch: %w", err)
 	}
-
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.id = id
 	return nil
 }
 

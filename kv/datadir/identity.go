@@ -30,7 +30,7 @@ type Identity struct {
 	TokenKey  []byte // 32 bytes; a secret
 	Shards    int
 	Created   time.Time
-	// Joined is set if the node joined an existing cluster. Such a node never bootstraps one.
+	// Joined is set once the node is a member of a cluster that exists. Such a node never bootstraps one.
 	Joined bool
 	// ForRestore is set if the node created its cluster for a restore. It must remember that across a crash,
 	// because it would otherwise finish creating an empty cluster that serves requests.

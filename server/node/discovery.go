@@ -130,7 +130,8 @@ func (d *discovery) checkMap() error {
 func (d *discovery) fetchMap(ctx context.Context, clusterID string) error {
 	if len(d.seeds) == 0 {
 		return fmt.Errorf("this node has lost the map of cluster %s (its membership data) and cannot rebuild "+
-			"it locally: start it with --join and the peer address of another node", clusterID)
+			"it locally: start it with --join and the peer address of another node, "+
+			"or empty its data directory and restore a backup", clusterID)
 	}
 	joined, err := d.register(ctx, d.joinRequest(d.self.ID, clusterID), func() {})
 	if err != nil {

@@ -116,17 +116,26 @@ func (n *instance) start(ctx context.Context, schema *graph.Schema) (err error) 
 	return nil
 }
 
-// monitor logs why the node is not ready yet, and fails the node if a listener breaks.
+// monitor logs why the node is not ready yet. It fails the node if a listener breaks or the data directory disappears.
 func (n *instance) monitor() {
 	ready := n.server.Ready()
 	firstMap := n.discovery.maps.NewerThan(0)
 	ticker := time.NewTicker(10 * time.Second)
 	defer ticker.Stop()
+	dirCheck := time.NewTicker(time.Second)
+	defer dirCheck.Stop()
 
 	for {
 		select {
+		case <-dirCheck.C:
+			if err := n.dir.CheckPresent(); err != nil {
+				n.cancel(err)
+			}
 		case <-firstMap:
 			firstMap = nil
+			if err := n.dir.SaveJoined(); err != nil {
+				n.cancel(err)
+			}
 			if n.discovery.maps.Map().Bootstrapping {
 				n.log.Info("node is not ready yet", "reason", n.member.Bootstrapped())
 			}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -139,5 +141,41 @@ func TestStandaloneNodeWarnsThatJoinHasNoEffect(t *testing.T) {
 		if got := strings.Contains(log.String(), "will not join"); got != test.want {
 			t.Errorf("--join %q: warning = %v, want %v; log:\n%s", test.join, got, test.want, &log)
 		}
+	}
+}
+
+// The identity file alone must not allow the node to create its cluster again.
+func TestNodeThatKeptOnlyItsIdentityDoesNotStart(t *testing.T) {
+	cfg := testConfig(t)
+	n := startNode(t, cfg)
+	connect(t, n).increment(t, "first", 1)
+	closeNode(t, n)
+
+	for _, name := range []string{"MAP", "log", "raft.db", "state"} {
+		if err := os.RemoveAll(filepath.Join(cfg.DataDir, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	n, err := node.Start(testContext(t), cfg)
+	if err == nil {
+		closeNode(t, n)
+	}
+	if err == nil || !strings.Contains(err.Error(), "restore a backup") {
+		t.Errorf("got the error %v, want one that advises a restore", err)
+	}
+}
+
+func TestNodeFailsIfDataDirectoryDisappears(t *testing.T) {
+	cfg := testConfig(t)
+	n := startNode(t, cfg)
+	connect(t, n).increment(t, "first", 1)
+
+	// The stores keep their files, so that they cannot fail first.
+	if err := os.Remove(filepath.Join(cfg.DataDir, "LIANA")); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Wait(testContext(t)); !strings.Contains(err.Error(), "deleted or moved") {
+		t.Errorf("got the error %v, want one about the data directory", err)
 	}
 }
