@@ -92,7 +92,7 @@ func TestRankingChanges(t *testing.T) {
 	if !current.HasRanking(added) {
 		t.Error("a rename changed the ranking's key")
 	}
-	if !graph.RestorePlaceholder().Restored(current).HasRanking(added) {
+	if !graph.RestorePlaceholder().Restored(current, 1).HasRanking(added) {
 		t.Error("a restore has lost the ranking")
 	}
 	apply("~ change ranking hot: window 1d -> 1h", false, hot, "like", "love", "24h", "1h")

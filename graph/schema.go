@@ -13,8 +13,10 @@ type Schema struct {
 	Version uint64
 	// AwaitsRestore marks the placeholder with which a cluster is created for a restore. Nothing is served with it.
 	AwaitsRestore bool
-	// RestoredFrom is the ID of the cluster from whose backup this one was created, if any.
+	// RestoredFrom is the ID of the cluster from whose backup this one was created, if any. RestoredAt is when that
+	// restore began, in Unix microseconds.
 	RestoredFrom string
+	RestoredAt   int64
 
 	cluster    string // ID of the cluster, or "" in a schema file
 	namesSince uint64 // version of the last rename, drop or restore, or 0

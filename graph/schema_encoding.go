@@ -17,6 +17,7 @@ type schemaDoc struct {
 	Cluster       string        `yaml:"-" json:"cluster,omitempty"`
 	AwaitsRestore bool          `yaml:"-" json:"awaits_restore,omitempty"`
 	RestoredFrom  string        `yaml:"-" json:"restored_from,omitempty"`
+	RestoredAt    int64         `yaml:"-" json:"restored_at,omitempty"`
 	Retired       []retiredName `yaml:"-" json:"retired,omitempty"`
 	Vertices      []vertexDoc   `yaml:"vertices" json:"vertices"`
 	Rankings      []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
@@ -133,6 +134,7 @@ func (s *Schema) doc() schemaDoc {
 		Cluster:       s.cluster,
 		AwaitsRestore: s.AwaitsRestore,
 		RestoredFrom:  s.RestoredFrom,
+		RestoredAt:    s.RestoredAt,
 		Retired:       s.retired,
 	}
 

@@ -64,11 +64,12 @@ func RestorePlaceholder() *Schema {
 }
 
 // Restored returns the successor of s, a RestorePlaceholder, after the restore of a backup with the given schema. It
-// has all types, settings and numeric IDs of the backup.
-func (s *Schema) Restored(backup *Schema) *Schema {
+// has all types, settings and numeric IDs of the backup. now is in Unix microseconds.
+func (s *Schema) Restored(backup *Schema, now int64) *Schema {
 	doc := backup.doc()
 	doc.Cluster = s.cluster
 	doc.RestoredFrom = backup.cluster
+	doc.RestoredAt = now
 	doc.Version++
 	doc.NamesSince = doc.Version
 	return doc.mustBuild()

@@ -32,7 +32,7 @@ func TestVersionIsRejectedOnlyIfNamesChanged(t *testing.T) {
 		"drop":            {applyFile(t, base, followLine, ""), true},
 		"rename":          {applyFile(t, base, "follow", "fan, renamed_from: follow"), true},
 		"metric's rename": {applyFile(t, base, "views", "reads, renamed_from: views"), true},
-		"restore":         {base.Restored(base), true},
+		"restore":         {base.Restored(base, 1), true},
 	} {
 		file, err := graph.ParseSchema([]byte(test.next.YAML() + "    - {name: later, from: user, to: user}\n"))
 		graphtest.Must(t, err)
@@ -53,7 +53,7 @@ func TestRestoredSchemaHasBackupSettings(t *testing.T) {
 	current := graph.RestorePlaceholder().ForCluster("a")
 	backup := schemaFile(t, "views", "views, min: 0", "liked_by", "fan, max_out_degree: 1", "follow", "block",
 		"sum: like, over: wrote", "sum: wrote, over: like").ForCluster("b")
-	restored := current.Restored(backup)
+	restored := current.Restored(backup, 1)
 	if restored.AwaitsRestore || restored.ClusterID() != "a" || restored.RestoredFrom != "b" {
 		t.Errorf("got %s, want a schema of cluster a that was restored from b", restored.Encode())
 	}
@@ -118,7 +118,7 @@ func TestGrantsFollowTypes(t *testing.T) {
 			switch {
 			case rng.Intn(3) == 0:
 				b := backups[rng.Intn(len(backups))]
-				c.schema, c.types = graph.RestorePlaceholder().Restored(b.schema), maps.Clone(b.types)
+				c.schema, c.types = graph.RestorePlaceholder().Restored(b.schema, 1), maps.Clone(b.types)
 				grants = slices.DeleteFunc(grants, func(g *grant) bool { return g.cluster == at })
 			case c.types[name] == 0:
 				created++

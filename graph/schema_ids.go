@@ -158,6 +158,7 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		doc.NamesSince = s.namesSince
 		doc.Cluster = s.cluster
 		doc.RestoredFrom = s.RestoredFrom
+		doc.RestoredAt = s.RestoredAt
 		s.assignIdentities(&doc)
 	}
 

@@ -26,6 +26,7 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		Version:            max(doc.Version, 1),
 		AwaitsRestore:      doc.AwaitsRestore,
 		RestoredFrom:       doc.RestoredFrom,
+		RestoredAt:         doc.RestoredAt,
 		namesSince:         doc.NamesSince,
 		cluster:            doc.Cluster,
 		source:             doc,

@@ -307,7 +307,8 @@ func (s *Set) CheckServing() error {
 			return fmt.Errorf("shard %d: %w", r.ID, err)
 		}
 		if v := r.Views.Peek(); v != nil && v.Restoring {
-			return fmt.Errorf("shard %d has not completed the restore that creates the cluster", r.ID)
+			return fmt.Errorf("shard %d has not completed the restore that creates the cluster; "+
+				"if `liana restore` cannot finish it, empty all data directories and begin again", r.ID)
 		}
 	}
 	return nil

@@ -48,7 +48,7 @@ func restoreLike(model *storetest.Node, a *testArchive, partBytes int) *storetes
 func restoredSchema(node *storetest.Node, encoded []byte) []byte {
 	s, err := graph.DecodeSchema(encoded)
 	graphtest.Must(node.T, err)
-	return node.Store.Meta().Schema().Restored(s).Encode()
+	return node.Store.Meta().Schema().Restored(s, 1).Encode()
 }
 
 // beginRestore begins a restore of a backup with the given schema.

@@ -25,6 +25,8 @@ type Manifest struct {
 	ClusterID string    `json:"cluster_id"`
 	// RestoredFrom is the ID of the cluster from whose backup this cluster was created, if any.
 	RestoredFrom string `json:"restored_from,omitempty"`
+	// RestoredAt is when that restore began, in Unix microseconds.
+	RestoredAt int64 `json:"restored_at,omitempty"`
 	// Epoch is the cluster's epoch. Only the segments of the same epoch can roll the backup forward.
 	Epoch epoch.Epoch `json:"epoch,omitzero"`
 	// FeatureLevel is the cluster's feature level, which versions its data formats. A binary with a

@@ -282,8 +282,8 @@ func (c *catalogClient) checkBootstrapped() error {
 
 	nodes := len(mp.ActiveStorageNodes(mp.PrimaryRegion))
 	if nodes < mp.Replication {
-		return fmt.Errorf("%w: %d of %d storage nodes have joined; start the others with --join, "+
-			"or run `liana cluster replication 1`", backend.ErrBootstrapping, nodes, mp.Replication)
+		return fmt.Errorf("%w: %d of %d storage nodes have joined; start any others with --join",
+			backend.ErrBootstrapping, nodes, mp.Replication)
 	}
 	return fmt.Errorf("%w: not every shard has %d voters yet; `liana cluster status` shows the progress",
 		backend.ErrBootstrapping, mp.Replication)

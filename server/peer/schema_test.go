@@ -14,7 +14,7 @@ import (
 // The test has no catalog, so only the responses can update the sender's schema.
 func TestResponsesCarryNewerSchema(t *testing.T) {
 	old := graph.RestorePlaceholder()
-	restored := old.Restored(graph.DefaultSchema())
+	restored := old.Restored(graph.DefaultSchema(), 1)
 	connect := func(sender, responder *graph.Schema, err error) (*Client, *graph.Metadata) {
 		var metas [2]*graph.Metadata
 		for i, s := range []*graph.Schema{sender, responder} {

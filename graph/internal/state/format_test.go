@@ -574,7 +574,7 @@ func FuzzSchema(f *testing.F) {
 		if err != nil || !bytes.Equal(again.Encode(), s.Encode()) {
 			t.Fatalf("schema does not round-trip through YAML (error: %v)", err)
 		}
-		if diff := s.Restored(s).DiffByName(s.ForCluster("a")); len(diff) > 0 {
+		if diff := s.Restored(s, 1).DiffByName(s.ForCluster("a")); len(diff) > 0 {
 			t.Fatalf("schema differs from itself: %v", diff)
 		}
 	})

@@ -421,7 +421,7 @@ func (r *reopenTest) backupAndRestore() {
 		attempts = [][]codec.UploadOp{{codec.UploadOpBegin, codec.UploadOpStage}, restoreSteps}
 	}
 
-	c := codec.UploadCommand{Position: position, Schema: graph.RestorePlaceholder().Restored(schema).Encode()}
+	c := codec.UploadCommand{Position: position, Schema: graph.RestorePlaceholder().Restored(schema, 1).Encode()}
 	for i, ops := range attempts {
 		c.UploadID = restoreID(uint64(i + 1))
 		for _, c.Op = range ops {

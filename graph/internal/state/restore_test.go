@@ -31,7 +31,7 @@ func newRestoreCluster(t *testing.T, numShards int) *testCluster {
 
 // restoredDefault returns the schema that a new cluster installs with a backup of the default schema.
 func restoredDefault() []byte {
-	return graph.RestorePlaceholder().Restored(graph.DefaultSchema()).Encode()
+	return graph.RestorePlaceholder().Restored(graph.DefaultSchema(), 1).Encode()
 }
 
 // restoreSteps are the commands of a restore that succeeds.
@@ -53,7 +53,7 @@ func (s *testCluster) runRestore(cmd codec.UploadCommand, ops ...codec.UploadOp)
 // counters would be backfilled on top of their restored values.
 func TestRestoreInstallsBackupSchema(t *testing.T) {
 	s := newRestoreCluster(t, 1)
-	m, restored := s.machines[0], graph.RestorePlaceholder().Restored(graphtest.WithFavorites(t))
+	m, restored := s.machines[0], graph.RestorePlaceholder().Restored(graphtest.WithFavorites(t), 1)
 	s.runRestore(codec.UploadCommand{UploadID: restoreID(5), Schema: restored.Encode(), Part: lastPart(nil)},
 		restoreSteps...)
 	if v := m.Views().Peek(); string(v.Schema.Encode()) != string(restored.Encode()) || len(v.Backfills) > 0 {
@@ -100,7 +100,7 @@ func TestRestoreIsRejectedByShardInUse(t *testing.T) {
 // Once the first shard has committed, every node proposes the backup's schema to the shards that it leads.
 func TestShardStaysClosedUntilItIsReleasedFromRestore(t *testing.T) {
 	s := newRestoreCluster(t, 1)
-	m, restored := s.machines[0], graph.RestorePlaceholder().Restored(graph.DefaultSchema())
+	m, restored := s.machines[0], graph.RestorePlaceholder().Restored(graph.DefaultSchema(), 1)
 	wantClosed := func(when string) {
 		t.Helper()
 		s.restart(0)

@@ -68,7 +68,9 @@ type BeginBackupResponse struct {
 	// The cluster's epoch, which changes with each recovery from a lost quorum.
 	Epoch string `protobuf:"bytes,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// The ID of the cluster from whose backup this one was created, if any.
-	RestoredFrom  string `protobuf:"bytes,6,opt,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"`
+	RestoredFrom string `protobuf:"bytes,6,opt,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"`
+	// When that restore began, in Unix microseconds.
+	RestoredAt    int64 `protobuf:"varint,7,opt,name=restored_at,json=restoredAt,proto3" json:"restored_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -143,6 +145,13 @@ func (x *BeginBackupResponse) GetRestoredFrom() string {
 		return x.RestoredFrom
 	}
 	return ""
+}
+
+func (x *BeginBackupResponse) GetRestoredAt() int64 {
+	if x != nil {
+		return x.RestoredAt
+	}
+	return 0
 }
 
 type BackupShard struct {
@@ -821,7 +830,7 @@ var File_liana_v1_backup_proto protoreflect.FileDescriptor
 const file_liana_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"\x15liana/v1/backup.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"\x14\n" +
-	"\x12BeginBackupRequest\"\xcc\x01\n" +
+	"\x12BeginBackupRequest\"\xed\x01\n" +
 	"\x13BeginBackupResponse\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x1d\n" +
 	"\n" +
@@ -829,7 +838,9 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12-\n" +
 	"\x06shards\x18\x04 \x03(\v2\x15.liana.v1.BackupShardR\x06shards\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\tR\x05epoch\x12#\n" +
-	"\rrestored_from\x18\x06 \x01(\tR\frestoredFrom\"\x9d\x01\n" +
+	"\rrestored_from\x18\x06 \x01(\tR\frestoredFrom\x12\x1f\n" +
+	"\vrestored_at\x18\a \x01(\x03R\n" +
+	"restoredAt\"\x9d\x01\n" +
 	"\vBackupShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +

@@ -36,7 +36,7 @@ func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupReques
 		return nil, err
 	}
 	resp.Epoch = s.epoch.String()
-	resp.RestoredFrom = s.schema().RestoredFrom
+	resp.RestoredFrom, resp.RestoredAt = s.schema().RestoredFrom, s.schema().RestoredAt
 	return resp, nil
 }
 

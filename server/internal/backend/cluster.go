@@ -90,7 +90,7 @@ var (
 	ErrBootstrapping = errors.New("the new cluster does not accept writes yet")
 	// ErrRestoring is returned by a cluster that was created for a restore, until that is committed.
 	ErrRestoring = fmt.Errorf("the new cluster serves nothing until `liana restore` has finished; "+
-		"if that command has failed, run it again%.0w", ErrBootstrapping)
+		"if that command has failed, run it again with the same arguments%.0w", ErrBootstrapping)
 	// ErrNoCluster is returned by an empty node that has found no cluster to join.
 	ErrNoCluster = errors.New("this node is empty and has found no cluster to join; " +
 		"to create one, run `liana restore` with a backup, or `liana cluster init` for an empty one")

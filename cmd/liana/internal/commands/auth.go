@@ -33,7 +33,10 @@ func newAuthCommand(env *cli.Env) *cobra.Command {
 		Use:   "revoke ID",
 		Short: "Revoke an API key",
 		Long: `Revoke an API key on all nodes, including on connections that are already open.
-ID is a key ID from "liana auth list", or the key itself.`,
+ID is a key ID from "liana auth list", or the key itself.
+
+If the key is in the nodes' auth.initial_keys_file, remove it there too. Nodes that have lost their
+disks know only that file.`,
 		Example: "  liana auth revoke k7f3zq2m",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

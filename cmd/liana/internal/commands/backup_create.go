@@ -171,7 +171,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		return nil, err
 	}
 	m.ClusterID, m.FeatureLevel = start.GetClusterId(), start.GetLevel()
-	m.RestoredFrom = start.GetRestoredFrom()
+	m.RestoredFrom, m.RestoredAt = start.GetRestoredFrom(), start.GetRestoredAt()
 	if m.Epoch, err = epoch.Parse(start.GetEpoch()); err != nil {
 		return nil, err
 	}

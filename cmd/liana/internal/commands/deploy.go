@@ -141,8 +141,8 @@ No later one does. If the nodes have lost their data, it starts them and says wh
 
 The command installs one host at a time. If a program, a unit or the configuration has changed, it
 restarts the node once that costs no quorum, and waits until it has caught up. If the node exits or
-takes longer than --host-timeout, the host returns to its previous files, and the command stops. Renewed
-certificates and new hosts need no restart.
+takes longer than --host-timeout, the host returns to its previous files, and the command stops.
+Renewed certificates and new hosts need no restart.
 
 The command then waits until the nodes are ready, and until the backup service has a verified backup
 and the latest changes. It needs the ports 7400 and 7401 for that. You can interrupt it at any time.

@@ -103,9 +103,15 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	return env.Out.Value(info, info.print)
 }
 
-// unfinishedRestore adds the state of the cluster to an error that precedes the commit.
+// unfinishedRestore adds the state of the cluster to an error that precedes the commit. Another restore may have
+// finished meanwhile.
 func unfinishedRestore(err error) error {
-	return fmt.Errorf("%w; the new cluster serves nothing until you run `liana restore` again", err)
+	return fmt.Errorf("%w; the new cluster serves nothing until a restore has finished (see `liana status`)", err)
+}
+
+// unusableTarget is like unfinishedRestore, for an error that the new cluster may cause at every attempt.
+func unusableTarget(err error) error {
+	return fmt.Errorf("%w. If none can finish, restart all nodes with empty data directories", unfinishedRestore(err))
 }
 
 // createRestoreTarget creates a cluster that awaits a restore, and revokes the keys that repo lists as revoked.
@@ -126,8 +132,8 @@ func createRestoreTarget(ctx context.Context, env *cli.Env, repo *backup.Reposit
 	err = initcluster.Run(ctx, env.Admin(),
 		initcluster.Options{Wait: env.Conn.Timeout, ForRestore: true, OnWait: logWait(env)})
 	if initcluster.IsExists(err) {
-		return fmt.Errorf("%w; a restore needs empty nodes that wait for a cluster, "+
-			"such as one that was started with `lianad start --await-init`", err)
+		return fmt.Errorf("%w; a restore needs nodes that were started with empty data directories, "+
+			"and a single node also needs --await-init", err)
 	}
 	if err != nil {
 		return err
@@ -137,14 +143,18 @@ func createRestoreTarget(ctx context.Context, env *cli.Env, repo *backup.Reposit
 	if err != nil {
 		return unfinishedRestore(err)
 	}
+	if len(keys.GetKeys()) == 0 {
+		env.Logf("the new cluster has no stored API keys, because backups contain none; see `liana auth create-key`")
+	}
 	for _, k := range keys.GetKeys() {
 		if !revoked[k.GetId()] {
 			continue
 		}
 
-		env.Logf("revoking the API key %s (%s), as the old cluster had done", k.GetName(), k.GetId())
+		env.Logf("revoking the API key %s (%s), as the old cluster had done; remove it from auth.initial_keys_file",
+			k.GetName(), k.GetId())
 		if _, err := env.Auth().RevokeKey(ctx, &lianav1.RevokeKeyRequest{Id: k.GetId()}); err != nil {
-			return unfinishedRestore(err)
+			return unusableTarget(err)
 		}
 	}
 	return nil
@@ -177,7 +187,7 @@ func (f *restoreFlags) upload(ctx context.Context, env *cli.Env, a *unpackedBack
 	env.Logf("uploading the data to the cluster")
 	started, err := f.begin(ctx, env, a)
 	if err != nil {
-		return unfinishedRestore(err)
+		return unusableTarget(err)
 	}
 
 	u := upload.Upload{Client: env.Uploads(), ID: started.GetUpload()}

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,6 +17,8 @@ import (
 func TestRestoreRequiresNameIfClustersShareLocation(t *testing.T) {
 	for backups, wantClusters := range map[string]int{
 		// The backups are in the order of their times. "b<a" is one of cluster b, which was restored from a.
+		// A cluster is restored just before its first backup. "-b<a" is a backup that was pruned later.
+		"a -b<a a b<a":  2,
 		"a a":           0,
 		"a a b<a b<a":   0,
 		"a b<a c<b":     0,
@@ -31,10 +34,17 @@ func TestRestoreRequiresNameIfClustersShareLocation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		restoredAt := map[string]int64{}
 		for i, clusters := range strings.Fields(backups) {
+			clusters, isPruned := strings.CutPrefix(clusters, "-")
 			at := time.Unix(int64(i), 0)
 			m := &backup.Manifest{Name: backup.NameAt(at), Shards: []backup.Shard{{Time: at.UnixMicro()}}}
 			m.ClusterID, m.RestoredFrom, _ = strings.Cut(clusters, "<")
+			m.RestoredAt = cmp.Or(restoredAt[m.ClusterID], at.UnixMicro())
+			restoredAt[m.ClusterID] = m.RestoredAt
+			if isPruned {
+				continue
+			}
 			if err := repo.Commit(t.Context(), m); err != nil {
 				t.Fatal(err)
 			}
@@ -81,4 +91,24 @@ func TestRestoreDefaultsToLatestMoment(t *testing.T) {
 		"error:.*nothing was changed: the archive has a gap")
 	target.restore(location + " --to-time " + listBackups(t, location)[0].RecoverableTo.Format(time.RFC3339Nano))
 	target.want(count, `^1\n`)
+}
+
+// The older cluster's backup is then the newest, but it lacks all writes since the restore.
+func TestRestoreRequiresNameIfNewestClusterHasNoBackup(t *testing.T) {
+	t.Parallel()
+	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
+	n.want("backup create "+location, "")
+
+	restored := restoreNewNode(t, location)
+	restored.want("edge add user:1 like note:7", "")
+	archiveOnce(t, restored.addr, location)
+	for _, b := range listBackups(t, location)[1:] {
+		if err := os.RemoveAll(filepath.Join(location, b.Name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	target := startEmptyNode(t, func(*node.Config) {})
+	target.want("restore "+location, "error:(?s).*has data of 2 clusters, so nothing was changed.*cannot be restored")
+	target.restore(location + " " + listBackups(t, location)[0].Name + " --to-time latest")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -188,7 +189,7 @@ func findRestorePoint(
 	}
 
 	return p, fmt.Errorf("--to-time: %s is not in a recoverable range, so nothing was changed. "+
-		"If the time is recent, wait for \"liana backup run\" and try again. The range of each backup is:%s",
+		"If the old cluster still runs, \"liana backup run\" may extend it. The range of each backup is:%s",
 		cli.FormatTime(p.time), &ranges)
 }
 
@@ -201,54 +202,68 @@ func wasRecoveredBy(micros int64, chains []backup.Chain, m *backup.Manifest) boo
 
 func isInFuture(micros int64) bool { return time.Until(time.UnixMicro(micros)) > clock.MaxCorrection }
 
-// checkSingleHistory returns an error if repo has backups of several clusters, unless each of them but one was
-// succeeded by a cluster that was restored from it. The newest backup may otherwise be that of a rehearsal, or of an
-// empty cluster that was created in place of a lost one.
+// checkSingleHistory returns an error if repo has the data of several clusters, unless each of them but one was
+// succeeded by a cluster that was restored from it. The newest backup may otherwise be that of a rehearsal, of an
+// empty cluster that was created in place of a lost one, or of the predecessor of the lost one.
 func checkSingleHistory(ctx context.Context, repo *backup.Repository, location string) error {
-	clusters, err := listClusters(ctx, repo)
+	backups, err := newestBackups(ctx, repo)
+	if err != nil {
+		return err
+	}
+	chains, err := repo.Chains(ctx)
 	if err != nil {
 		return err
 	}
 
 	var candidates []string
-	for _, c := range clusters {
+	var latest int64
+	for _, m := range backups {
+		end := max(m.Time(), lastChange(chains[m.ClusterID]))
+		latest = max(latest, end)
+		delete(chains, m.ClusterID)
+
 		// Clusters that ran at the same time have different writes, so neither succeeds the other.
-		succeeds := func(next *clusterHistory) bool {
-			return next.newest.RestoredFrom == c.newest.ClusterID && next.start > c.end
+		succeeds := func(next *backup.Manifest) bool {
+			return next.RestoredFrom == m.ClusterID && next.RestoredAt > end
 		}
-		if !slices.ContainsFunc(clusters, succeeds) {
-			m := c.newest
+		if !slices.ContainsFunc(backups, succeeds) {
 			rows, _, _ := m.Size()
 			candidates = append(candidates, fmt.Sprintf("%s (cluster %s, %d rows)", m.Name, m.ClusterID, rows))
 		}
 	}
 
+	// The remaining chains are those of clusters that were lost before their first backup.
+	for _, id := range slices.Sorted(maps.Keys(chains)) {
+		if end := lastChange(chains[id]); end > latest {
+			candidates = append(candidates,
+				fmt.Sprintf("none of cluster %s, so its changes until %s cannot be restored", id, cli.FormatTime(end)))
+		}
+	}
+
 	if len(candidates) > 1 {
-		return fmt.Errorf("%s has backups of %d clusters, so nothing was changed; "+
+		return fmt.Errorf("%s has data of %d clusters, so nothing was changed; "+
 			"add the name of a backup and --to-time latest after the location. "+
 			"The newest backup of each cluster is:\n  %s", location, len(candidates), strings.Join(candidates, "\n  "))
 	}
 	return nil
 }
 
-// clusterHistory describes what a location has of one cluster.
-type clusterHistory struct {
-	newest     *backup.Manifest
-	start, end int64 // of its oldest backup and its last backup or change, in Unix microseconds
+// lastChange returns when the last of the chains ends, in Unix microseconds, or 0 if there is none.
+func lastChange(chains []backup.Chain) (end int64) {
+	for _, c := range chains {
+		end = max(end, c.End())
+	}
+	return end
 }
 
-// listClusters returns the clusters that have an intact backup in repo, starting with the newest.
-func listClusters(ctx context.Context, repo *backup.Repository) (clusters []*clusterHistory, _ error) {
+// newestBackups returns the newest intact backup of each cluster in repo, starting with the newest.
+func newestBackups(ctx context.Context, repo *backup.Repository) (backups []*backup.Manifest, _ error) {
 	names, err := repo.Names(ctx)
 	if err != nil {
 		return nil, err
 	}
-	chains, err := repo.Chains(ctx)
-	if err != nil {
-		return nil, err
-	}
 
-	byID := map[string]*clusterHistory{}
+	seen := map[string]bool{}
 	for _, name := range slices.Backward(names) {
 		m, err := repo.Load(ctx, name)
 		if errors.Is(err, kv.ErrCorruption) || errors.Is(err, backup.ErrFormat) { // It cannot be restored.
@@ -258,16 +273,10 @@ func listClusters(ctx context.Context, repo *backup.Repository) (clusters []*clu
 			return nil, err
 		}
 
-		c := byID[m.ClusterID]
-		if c == nil {
-			c = &clusterHistory{newest: m, end: m.Time()}
-			for _, chain := range chains[m.ClusterID] {
-				c.end = max(c.end, chain.End())
-			}
-			byID[m.ClusterID] = c
-			clusters = append(clusters, c)
+		if !seen[m.ClusterID] {
+			seen[m.ClusterID] = true
+			backups = append(backups, m)
 		}
-		c.start = m.Time()
 	}
-	return clusters, nil
+	return backups, nil
 }

@@ -252,7 +252,7 @@ func (s *lianadProcess) replaceWithEmptyNode() {
 	s.WaitListening(s.t)
 }
 
-const needsName = "error:(?s).*has backups of 2 clusters, so nothing was changed"
+const needsName = "error:(?s).*has data of 2 clusters, so nothing was changed"
 
 func TestBackupServiceOutlivesCluster(t *testing.T) {
 	testenv.Integration(t)

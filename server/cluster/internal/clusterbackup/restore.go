@@ -3,6 +3,7 @@ package clusterbackup
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -31,7 +32,7 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	if err != nil {
 		return nil, err
 	}
-	encoded := c.shards.Schema().Restored(schema).Encode()
+	encoded := c.shards.Schema().Restored(schema, time.Now().UnixMicro()).Encode()
 	if len(encoded) > catalog.MaxSchema {
 		return nil, fmt.Errorf("%w: the backup's schema takes %d bytes (allowed: at most %d)",
 			graph.ErrRestore, len(encoded), catalog.MaxSchema)
