@@ -324,7 +324,7 @@ func TestCounterexamples(t *testing.T) {
 			q := cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 2}.AllTime()}
 			a, tok := w.checkRead(q, graph.Token{}) // served by storage because Redis is behind
 			// Continue on a gateway whose polls predate the change.
-			w.leaders = outdatedLeaders{w.m}
+			w.leaders = outdatedLeaders{}
 			q.Page.From = &a.Edges[1]
 			w.checkRead(q, tok)
 		}, nil},
@@ -400,13 +400,11 @@ func (w *scenario) reads(f func()) int {
 }
 
 // outdatedLeaders reports position 0 for every slot.
-type outdatedLeaders struct{ m *cachetest.Model }
+type outdatedLeaders struct{}
 
-func (l outdatedLeaders) Poll(_ context.Context, slots []graph.Slot, emit cache.PollFunc) error {
+func (outdatedLeaders) Poll(_ context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	for _, s := range slots {
-		at := l.m.Last(s)
-		at = 0
-		emit(s, at, 0)
+		emit(s, 0, 0)
 	}
 	return nil
 }

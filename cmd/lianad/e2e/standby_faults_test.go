@@ -104,13 +104,15 @@ func primaryOperations() []primaryOperation {
 }
 
 func writeWithTrueTime(ctx context.Context, tc *testCluster) error {
+	// Each call needs a note of its own, because an edge that exists keeps its time.
+	id := uint64(time.Now().UnixMicro())
 	d := tc.node(0)
-	if _, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 7777), Wait: pb.Wait_BOTH}); err != nil {
+	if _, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, id), Wait: pb.Wait_BOTH}); err != nil {
 		return err
 	}
 
 	resp, err := d.graph.ListEdges(ctx, &pb.ListEdgesRequest{
-		Vertex:      note(7777),
+		Vertex:      note(id),
 		Type:        "like",
 		Direction:   pb.Direction_IN,
 		Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},

@@ -11,7 +11,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
@@ -389,13 +388,6 @@ func (s *testCluster) runOfflineCheck() check.Report {
 	r, err := check.Offline(s.t.Context(), s.store, nil)
 	graphtest.Must(s.t, err)
 	return r
-}
-
-// backupRowsWithMark returns backup data with one row, which marks the given user as hidden.
-func backupRowsWithMark(vertex uint64) []byte {
-	b, m := backup.Builder{}, codec.Mark{State: graph.VertexHidden}
-	b.Add(codec.MarkKey(nil, graph.Vertex{Type: 1, ID: vertex}), m.Encode())
-	return b.Content
 }
 
 // This test splits shards at random during writes, outbox trims and restarts. Deliveries are
