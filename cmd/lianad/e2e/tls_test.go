@@ -142,11 +142,17 @@ func testClusterWithMutualTLS(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
 		p := launch(t, testenv.StartArgs(dir, "--join", tc.nodes[0].peer, "--config", conf)...)
 		joining.Go(func() {
-			select {
-			case line := <-p.lines:
-				t.Errorf("a node %s started: %q", name, line)
-			case <-p.exited:
-			case <-time.After(5 * time.Second):
+			for timeout := time.After(5 * time.Second); ; {
+				select {
+				case line := <-p.lines:
+					if strings.HasPrefix(line, "liana empty") { // It goes on trying to join.
+						continue
+					}
+					t.Errorf("a node %s started: %q", name, line)
+				case <-p.exited:
+				case <-timeout:
+				}
+				return
 			}
 		})
 	}
