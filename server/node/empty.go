@@ -46,14 +46,8 @@ func (n *instance) awaitCluster(ctx context.Context, nodeID string) (datadir.Ide
 	e.waiting, e.endWait = context.WithCancelCause(ctx)
 	defer e.endWait(nil)
 
-	if err := e.checkSettings(); err == nil {
-		if _, err := e.InitialKeys(); err != nil {
-			return datadir.Identity{}, err
-		}
-	} else if n.cfg.Shards != 0 {
-		return datadir.Identity{}, configErrorf("shards: cannot be set on a node that joins an existing cluster")
-	} else if len(d.seeds) == 0 {
-		return datadir.Identity{}, configErrorf("cluster.join: must contain the address of another node")
+	if err := e.checkCanStart(); err != nil {
+		return datadir.Identity{}, err
 	}
 
 	// The node must stop reporting that it is empty before it writes its identity file.
@@ -122,6 +116,22 @@ func (e *emptyNode) Init(ctx context.Context, forRestore bool) error {
 	e.endWait(outcome)
 	if context.Cause(e.waiting) != outcome {
 		return fmt.Errorf("%w: this node has stopped waiting for a cluster", backend.ErrPeerUnconfirmed)
+	}
+	return nil
+}
+
+// checkCanStart rejects settings with which the node would wait in vain, or that it would ignore.
+func (e *emptyNode) checkCanStart() error {
+	if canCreate := e.checkSettings() == nil; canCreate {
+		_, err := e.InitialKeys()
+		return err
+	}
+
+	switch {
+	case e.cfg.Shards != 0:
+		return configErrorf("shards: cannot be set on a node that joins an existing cluster")
+	case len(e.discovery.seeds) == 0:
+		return configErrorf("cluster.join: must contain the address of another node")
 	}
 	return nil
 }
