@@ -118,7 +118,8 @@ func planChild(
 	base := head.Origin.Base
 	hasParent := parent != nil && parent.ClusterID == clusterID
 	switch {
-	// The shard may replace another cluster's checkpoint only if its parent took over the destination later.
+	// This shard's checkpoint was written by another cluster. It is obsolete only if the parent shard has a newer
+	// generation, which means that this cluster has taken over the destination since.
 	case own != nil && !(hasParent && parent.Generation > own.Generation):
 		return Checkpoint{}, errWrongCluster
 	// A pending generation may still be replaced by one that starts at another position.

@@ -236,7 +236,7 @@ func (p production) testLateRollback(t *testing.T) {
 
 	// If the command is killed while it waits for the node, the next one finishes the rollback.
 	p.run(t, `cp prod/hosts/db1/* old/; chmod +x old/lianad
-		tar -cC old . | ssh db1 'mkdir /root/old && cd /root/old && tar -x && sh install.sh apply'`)
+		tar -cC old . | ssh db1 'mkdir ~root/old && cd ~root/old && tar -x && sh install.sh apply'`)
 	p.reject(t, `liana deploy install prod`, rolledBack)
 
 	p.run(t, `for h in db1 db2 db3; do

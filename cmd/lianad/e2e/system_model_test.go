@@ -370,7 +370,8 @@ func (m *systemModel) inversesDelivered() {
 	}
 }
 
-// snapshot returns a function that restores the current state. Not even a stale read may then return anything else.
+// snapshot returns a function that resets the model to its current state. That function also forgets all older
+// values, because a restored cluster cannot return them even to a stale read.
 func (m *systemModel) snapshot() (restore func()) {
 	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters),
 		maps.Clone(m.quotas)
