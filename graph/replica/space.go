@@ -16,9 +16,14 @@ func (s Space) DeletedBytes() uint64 { return s.replicas.activity.DeletedBytes()
 // RenewSnapshots moves the view of every running replica to a new snapshot of the store. All
 // replicas share the store, so the old snapshot of one idle replica would otherwise prevent
 // compaction from reclaiming the data that the others delete.
-func (s Space) RenewSnapshots() {
+//
+// A replica with unwritten changes is about to renew its snapshot anyway, and a flush would pause its writes. It is
+// skipped unless all is true.
+func (s Space) RenewSnapshots(all bool) {
 	for _, r := range s.replicas.All() {
-		if group := r.Group(); group != nil {
+		v := r.Views.Peek()
+		busy := v != nil && v.Overlay != nil
+		if group := r.Group(); group != nil && (all || !busy) {
 			// Errors can be ignored, because the replica then keeps its old view, which is still correct.
 			_ = group.Flush(func() { _ = r.Machine.RenewView() })
 		}

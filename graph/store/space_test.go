@@ -26,7 +26,7 @@ func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
 	node.Add(like, 1, 2, 1)
 	commit(func(b kv.Batch) error { return b.Delete(key) })
 
-	node.Store.Replicas.Space().RenewSnapshots()
+	node.Store.Replicas.Space().RenewSnapshots(true)
 	graphtest.Must(t, db.Compact(kv.Span{}))
 	size, err := db.EstimateDiskUsage(kv.Span{})
 	graphtest.Must(t, err)

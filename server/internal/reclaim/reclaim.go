@@ -4,7 +4,7 @@
 // operand, which is compacted only when later writes fill a level, and the snapshot of an idle
 // replica pins data that other replicas delete. A Reclaimer therefore repeats these steps:
 //
-//   - Renew the snapshots of all replicas.
+//   - Renew the snapshots of idle replicas.
 //   - If disk space is low, flush the state and shrink the Raft logs and write-ahead logs.
 //   - If enough data was deleted, compact the whole store; hashing spreads a bulk delete over
 //     nearly all tables.
@@ -39,7 +39,7 @@ type Store interface {
 // implements it.
 type Replicas interface {
 	DeletedBytes() uint64
-	RenewSnapshots()
+	RenewSnapshots(all bool)
 	ChangeLogBytes() uint64
 	TrimChangeLogs(fraction float64) (shards int)
 }
@@ -123,7 +123,7 @@ func (r *Reclaimer) Close() {
 
 func (r *Reclaimer) round(ctx context.Context) error {
 	start := time.Now()
-	r.cfg.Replicas.RenewSnapshots()
+	r.cfg.Replicas.RenewSnapshots(false)
 	low := r.cfg.Shortfall() > 0
 	quiet := r.countGarbage(low)
 
@@ -186,9 +186,10 @@ func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
 	return err
 }
 
-// compact compacts the state store. start is when the replicas replaced their store snapshots with
-// new ones. Any older snapshot that is still open keeps deleted data from being freed.
+// compact renews the snapshots of all replicas, and compacts the state store. Any snapshot from before start
+// that is still open keeps deleted data from being freed.
 func (r *Reclaimer) compact(ctx context.Context, start time.Time, size uint64, low bool) error {
+	r.cfg.Replicas.RenewSnapshots(true)
 	pinned := r.hasSnapshotBefore(start)
 	if err := r.cfg.State.Reclaim(ctx); err != nil {
 		r.retryAt = time.Now().Add(max(retryDelay, time.Since(start)))

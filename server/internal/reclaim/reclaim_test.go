@@ -32,7 +32,7 @@ type fakeNode struct {
 }
 
 func (n *fakeNode) DeletedBytes() uint64   { return n.deleted }
-func (n *fakeNode) RenewSnapshots()        {}
+func (n *fakeNode) RenewSnapshots(bool)    {}
 func (n *fakeNode) ChangeLogBytes() uint64 { return n.changeLog }
 func (n *fakeNode) TrimChangeLogs(float64) int {
 	n.trims++
