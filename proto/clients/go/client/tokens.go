@@ -12,7 +12,6 @@ const (
 	tokenSeparator = "."
 	omittedTokens  = "~"
 	maxTokenBytes  = 3000
-	tokenAlphabet  = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.~"
 )
 
 // tokenList holds the consistency tokens of a session. The zero value is an empty session.
@@ -24,11 +23,19 @@ type tokenList struct {
 	version uint64
 	entries []tokenEntry
 	joined  string
+	first   [1]tokenEntry // the initial memory of entries
 }
 
 type tokenEntry struct {
 	version uint64 // the version of the list that first had the token
 	token   string
+}
+
+// start gives a new list its only token.
+func (l *tokenList) start(token string) {
+	l.version = 1
+	l.entries = append(l.first[:0], tokenEntry{l.version, token})
+	l.joined = token
 }
 
 // current returns the token to send with a call, and the version to pass to replace or discard afterward.
@@ -70,8 +77,20 @@ func (l *tokenList) discardLocked(sent uint64) {
 
 // isTokenText reports whether text is safe to send as a token and to store in a cookie.
 func isTokenText(text string) bool {
-	return len(text) <= maxTokenBytes && strings.TrimLeft(text, tokenAlphabet) == ""
+	for _, c := range []byte(text) {
+		if !tokenAlphabet[c] {
+			return false
+		}
+	}
+	return len(text) <= maxTokenBytes
 }
+
+var tokenAlphabet = func() (set [256]bool) {
+	for _, c := range []byte("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.~") {
+		set[c] = true
+	}
+	return set
+}()
 
 // isInvalidToken reports whether the server rejected a call because it could not parse the session's token.
 func isInvalidToken(err error) bool {
