@@ -19,5 +19,6 @@ const (
 	maxClockAhead     = 5 * 60e6             // microseconds by which an edge's time may be in the future
 	DefaultPageSize   = 100                  // edges
 	MaxTokenSlots     = consistency.MaxSlots // positions in a token
+	SessionSlots      = MaxTokenSlots / 2    // positions that a session keeps; it ignores a read of more slots
 	maxTokenTextBytes = 2048                 // characters of a token or page token
 )

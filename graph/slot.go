@@ -16,7 +16,10 @@ type Slot = consistency.Slot
 
 // SlotOf returns the slot of a vertex: the top 12 bits of a hash of its type and ID. The hash must
 // not change, because stored keys contain the slot.
-func SlotOf(v Vertex) Slot { return Slot(v.Hash() >> 52) }
+func SlotOf(v Vertex) Slot { return SlotOfHash(v.Hash()) }
+
+// SlotOfHash returns the slot of a vertex, given the result of Vertex.Hash.
+func SlotOfHash(hash uint64) Slot { return Slot(hash >> 52) }
 
 // typeStride is mixed into the vertex hash, so that vertices with the same ID but different types
 // hash differently.

@@ -8,91 +8,98 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 )
 
-// lookupPackedCounts executes columns that graph.CountPackedColumns has grouped. It validates each column once. It
-// then chooses a view and finds the cached counts once for each vertex. The vertices may belong to different shards.
+// lookupPackedCounts executes columns that graph.CountPackedColumns has grouped. It validates each column once, and
+// then reads them for several vertices at a time. The vertices may belong to different shards.
 func (tx *readTxn) lookupPackedCounts(
 	ctx context.Context, schema *graph.Schema, columns []graph.Lookup, results []graph.LookupResult,
 ) error {
-	if err := tx.selectColumns(schema, columns); err != nil {
+	if err := resolveColumns(schema, columns); err != nil {
 		return err
 	}
 
 	ids := columns[0].IDs
-	vertexType := columns[0].List.Vertex.Type
-	for i, id := range ids {
-		if i%pagecache.PrefetchVertices == 0 {
-			tx.countsReader.Prefetch(vertexType, ids[i:])
-		}
-
-		x := graph.Vertex{Type: vertexType, ID: id}
-		if err := tx.readCounts(ctx, x, columns, results[i:]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// selectColumns validates the columns and prepares tx.countsReader for them.
-func (tx *readTxn) selectColumns(schema *graph.Schema, columns []graph.Lookup) error {
-	tx.countsReader.Reset(tx.reader.replicas.PageCache())
-	highest := slices.Max(columns[0].IDs) // If this ID is valid, so are the others.
-
-	for i := range columns {
-		q := &columns[i]
-		q.List.Vertex.ID = highest
-
-		if q.Kind == graph.LookupCounter {
-			ref := q.Counter()
-			if err := validateCounter(schema, &ref); err != nil {
-				return err
-			}
-			tx.countsReader.AddMetric(ref.Vertex.Type, ref.Metric)
-			continue
-		}
-
-		list, err := resolveList(schema, q.List)
+	for done := 0; done < len(ids); {
+		n, err := tx.admitRows(ctx, columns[0].List.Vertex.Type, ids[done:], len(columns))
 		if err != nil {
 			return err
 		}
-		q.List = list
-		tx.countsReader.AddCount(list)
+		if err := tx.countsReader.Read(columns, results[done:], len(ids)); err != nil {
+			return err
+		}
+		done += n
+	}
+
+	for i := range columns {
+		if err := tx.finishColumn(ctx, &columns[i], results[i*len(ids):][:len(ids)]); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// readCounts reads the counts of one vertex. The result of the first column is results[0], and those of the others
-// follow at intervals of a column's length.
-func (tx *readTxn) readCounts(
-	ctx context.Context, x graph.Vertex, columns []graph.Lookup, results []graph.LookupResult,
-) error {
-	slot := graph.SlotOf(x)
-	held, err := tx.admit(ctx, slot)
-	if err != nil {
-		return err
-	}
-	held.reads += uint64(len(columns))
-
-	values, err := tx.countsReader.Read(held.View, x, slot)
-	if err != nil {
-		return err
-	}
-
-	for i, value := range values {
+// resolveColumns validates the columns and resolves their lists.
+func resolveColumns(schema *graph.Schema, columns []graph.Lookup) (err error) {
+	highest := slices.Max(columns[0].IDs) // If this ID is valid, so are the others.
+	for i := range columns {
 		q := &columns[i]
-		if tx.hasExpired(value) {
-			if value, err = tx.readCounter(ctx, &graph.CounterRef{Vertex: x, Metric: q.Metric}); err != nil {
-				return err
+		q.List.Vertex.ID = highest
+		if q.Kind == graph.LookupCounter {
+			ref := q.Counter()
+			err = validateCounter(schema, &ref)
+		} else {
+			q.List, err = resolveList(schema, q.List)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// admitRows makes the leading ids the rows of tx.countsReader, and returns their number. Only the first may acquire
+// a view, because that can release the views of the others.
+func (tx *readTxn) admitRows(ctx context.Context, t graph.VertexType, ids []uint64, reads int) (n int, err error) {
+	tx.countsReader.Clear()
+	for ; n < min(len(ids), pagecache.MaxRows); n++ {
+		hash := graph.Vertex{Type: t, ID: ids[n]}.Hash()
+		slot := graph.SlotOfHash(hash)
+
+		held := tx.admitHeld(slot)
+		if held == nil && n > 0 {
+			break
+		}
+		if held == nil {
+			if held, err = tx.admit(ctx, slot); err != nil {
+				return 0, err
 			}
 		}
 
-		result := &results[i*len(q.IDs)]
-		result.Found = value.Exists
-		result.Value = value.Value
-		result.Time = value.ExpireAt
+		held.reads += uint64(reads)
+		tx.countsReader.Add(held.View, ids[n], hash)
+	}
+	return n, nil
+}
 
-		if tx.sampler.count(tx.reader.replicas, slot, graph.HotKey{Vertex: x}) && q.Kind == graph.LookupCount {
-			q.List.Vertex = x
-			tx.reader.replicas.Activity().ListCounted(q.List, uint64(value.Value))
+// finishColumn reads the metrics again that have expired since their view was published, and samples the reads.
+func (tx *readTxn) finishColumn(ctx context.Context, q *graph.Lookup, results []graph.LookupResult) error {
+	replicas := tx.reader.replicas
+	for i := range results {
+		result := &results[i]
+		if tx.hasExpired(result.Time) {
+			row := q.Row(i)
+			if err := tx.lookupKeyedCounter(ctx, tx.reader.meta.Schema(), row.Counter(), result); err != nil {
+				return err
+			}
+		}
+		if tx.sampler.skip() {
+			continue
+		}
+
+		list := q.Row(i).List
+		tx.sampler.record(replicas, graph.SlotOf(list.Vertex), graph.HotKey{Vertex: list.Vertex})
+		if q.Kind == graph.LookupCount {
+			replicas.Activity().ListCounted(list, uint64(result.Value))
 		}
 	}
 	return nil

@@ -23,7 +23,7 @@ func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (coun
 		if err != nil {
 			return value, err
 		}
-		if !tx.hasExpired(value) || attempt == 2 {
+		if !tx.hasExpired(value.ExpireAt) || attempt == 2 {
 			return value, nil
 		}
 
@@ -41,9 +41,9 @@ func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (coun
 	}
 }
 
-// hasExpired reports whether c has expired by the cluster time.
-func (tx *readTxn) hasExpired(c counter.Counter) bool {
-	return c.ExpireAt != 0 && c.ExpireAt <= tx.reader.meta.NowMicros()
+// hasExpired reports whether the cluster time has reached expireAt, which is 0 for never.
+func (tx *readTxn) hasExpired(expireAt int64) bool {
+	return expireAt != 0 && expireAt <= tx.reader.meta.NowMicros()
 }
 
 func validateCounter(schema *graph.Schema, ref *graph.CounterRef) error {

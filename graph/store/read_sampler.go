@@ -27,17 +27,21 @@ func (s *readSampler) startBatch(reads int) {
 	s.untilSample = 1 + rand.IntN(s.interval)
 }
 
-// count adds a read of key to the statistics of slot. It returns false if the read is not in the recorded sample.
-func (s *readSampler) count(replicas *replica.Set, slot graph.Slot, key graph.HotKey) (sampled bool) {
-	switch s.untilSample {
-	case 0:
-		replicas.Activity().AddRead(slot, key)
-	case 1:
-		replicas.Activity().AddSampledRead(slot, key, uint64(s.interval))
-		s.untilSample = s.interval
-	default:
-		s.untilSample--
+// skip reports whether the next read is left out of the sample. If it is not, the caller must pass it to record.
+func (s *readSampler) skip() bool {
+	if s.untilSample <= 1 {
 		return false
 	}
+	s.untilSample--
 	return true
+}
+
+// record adds a read of key to the statistics of slot.
+func (s *readSampler) record(replicas *replica.Set, slot graph.Slot, key graph.HotKey) {
+	if s.untilSample == 0 {
+		replicas.Activity().AddRead(slot, key)
+		return
+	}
+	replicas.Activity().AddSampledRead(slot, key, uint64(s.interval))
+	s.untilSample = s.interval
 }

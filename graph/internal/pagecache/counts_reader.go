@@ -2,8 +2,6 @@ package pagecache
 
 import (
 	"math/rand/v2"
-	"slices"
-	"sync/atomic"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -21,7 +19,8 @@ func (c *Cache) Count(key Key, version Version) (n uint64, known bool) {
 		return UnknownCount, false
 	}
 
-	n = t.count(t.read(key.vertex()), f.index)
+	hash := key.vertex().Hash()
+	n = t.count(t.readFrom(t.homeWord(hash), key.id, hash), f.index)
 	if n == UnknownCount || !t.visible(version) {
 		return UnknownCount, false
 	}
@@ -32,103 +31,97 @@ func (c *Cache) Count(key Key, version Version) (n uint64, known bool) {
 	return n, true
 }
 
+// MaxRows is the most vertices that a CountsReader reads at once. Their records fit in the CPU's cache.
+const MaxRows = 32
+
+// A Row is a vertex whose counts are read.
+type Row struct {
+	ID   uint64
+	Hash uint64 // graph.Vertex.Hash
+
+	// These fields describe the reader's view. Epoch is a result of Cache.NewRange; see HotRows.
+	Version, Epoch Version
+	Position       graph.Position
+}
+
 // A CountsReader reads the same counts of many vertices of one type. It is not safe for concurrent use.
 type CountsReader struct {
-	cache   *Cache
-	fields  []field
-	counts  []uint64
-	sampled bool // the hits count toward Cache.Stats
+	cache *Cache
+	group *countsGroup // whose tables and records have been found
+
+	rows    []Row
+	tables  [MaxRows]*countsTable
+	records [MaxRows]vertexRecord
+	counts  [MaxRows]uint64
 }
 
-// Reset makes r read no counts from c. It must precede the other methods.
-func (r *CountsReader) Reset(c *Cache) {
+// Reset selects up to MaxRows rows. It must precede Column.
+func (r *CountsReader) Reset(c *Cache, rows []Row) {
 	r.cache = c
-	r.fields = r.fields[:0]
-	r.counts = r.counts[:0]
-	r.sampled = rand.Uint32()%hitSample == 0
+	r.group = nil
+	r.rows = rows
 }
 
-// Add appends the count of key to those that r reads. It ignores the vertex ID of key.
-func (r *CountsReader) Add(key Key) {
-	r.fields = append(r.fields, r.cache.findField(key.kind))
-	r.counts = append(r.counts, UnknownCount)
-}
+// Column returns the count of key for each row. It ignores the vertex ID of key. A count that is not cached is
+// UnknownCount. The result is valid until the next call.
+func (r *CountsReader) Column(key Key) []uint64 {
+	f := r.cache.findField(key.kind)
+	if f.group == nil || f.group != r.group {
+		r.findRecords(f)
+	}
 
-// Read returns the counts of a vertex for a reader whose snapshot has the given version. A count that is not
-// cached is UnknownCount. The result is valid until the next call.
-func (r *CountsReader) Read(x graph.Vertex, slot graph.Slot, version Version) []uint64 {
-	var group *countsGroup
-	var t *countsTable
-	var found vertexRecord
-	for i := range r.fields {
-		f := &r.fields[i]
-		if f.group == nil { // An earlier miss may have added the field.
-			*f = r.cache.findField(f.kind)
-		}
-		if f.group != group {
-			group = f.group
-			if t = f.table(slot); t != nil {
-				found = t.read(x)
-			}
-		}
-
-		r.counts[i] = UnknownCount
-		if t == nil {
-			continue
-		}
-		if n := t.count(found, f.index); n != UnknownCount && t.visible(version) {
-			r.counts[i] = n
-			if r.sampled {
-				r.cache.slots[slot].hits.Add(hitSample)
+	counts := r.counts[:len(r.rows)]
+	for i := range counts {
+		counts[i] = UnknownCount
+		if t := r.tables[i]; t != nil {
+			if n := t.count(r.records[i], f.index); t.visible(r.rows[i].Version) {
+				counts[i] = n
 			}
 		}
 	}
-	return r.counts
+
+	if rand.Uint32()%hitSample == 0 {
+		for i, n := range counts {
+			if n != UnknownCount {
+				r.cache.slots[graph.SlotOfHash(r.rows[i].Hash)].hits.Add(hitSample)
+			}
+		}
+	}
+	return counts
 }
 
-// PrefetchVertices is the most records that should be passed to Prefetch, so that they stay in the CPU's cache.
-const PrefetchVertices = 32
-
-// Prefetch loads the records of some vertices into the CPU's cache. Most records are only in main memory, and Read
-// would wait for them one at a time. Prefetch follows each level of pointers in a short loop of its own, so that
-// the CPU waits for many loads at once.
-func (r *CountsReader) Prefetch(vertexType graph.VertexType, ids []uint64) {
-	first := slices.IndexFunc(r.fields, func(f field) bool { return f.group != nil })
-	if len(ids) == 1 || first < 0 {
-		return
+// findRecords searches the tables of f's group. Most of them are only in main memory. Each level of pointers
+// therefore has a short loop of its own, in which the CPU waits for many loads at once.
+func (r *CountsReader) findRecords(f field) {
+	r.group = f.group
+	tables := r.tables[:len(r.rows)]
+	for i := range tables {
+		tables[i] = f.table(graph.SlotOfHash(r.rows[i].Hash))
 	}
-	ids = ids[:min(len(ids), PrefetchVertices)]
-
-	var tables [PrefetchVertices]*countsTable
-	var tags [PrefetchVertices]uint64
-	for i, id := range ids {
-		x := graph.Vertex{Type: vertexType, ID: id}
-		tables[i] = r.fields[first].table(graph.SlotOf(x))
-		tags[i] = tagOf(x)
-	}
-
-	for _, t := range tables[:len(ids)] {
+	for _, t := range tables {
 		if t != nil {
 			t.version.Load()
 		}
 	}
 
-	words := make([]*atomic.Uint64, 0, 4*PrefetchVertices)
-	for i, t := range tables[:len(ids)] {
-		if t == nil {
-			continue
-		}
-
-		const lineWords = 8 // A search often continues into the next cache line.
-		home := t.home(tags[i], int(t.capacity)) * int(t.width)
-		words = append(words, &t.words[home], &t.words[min(home+lineWords, len(t.words)-1)])
-
-		// The vertices that are read most have large counts. Their table rarely exceeds two cache lines.
-		if n := len(t.large); n > 0 {
-			words = append(words, &t.large[0].key, &t.large[n-1].count)
+	var homes [MaxRows]int
+	for i, t := range tables {
+		if t != nil {
+			homes[i] = t.homeWord(r.rows[i].Hash)
 		}
 	}
-	for _, word := range words {
-		word.Load()
+	for i, t := range tables {
+		if t != nil {
+			t.words[homes[i]].Load()
+		}
+		if t != nil && len(t.large) > 0 { // The vertices that are read most have large counts.
+			t.large[0].key.Load()
+		}
+	}
+
+	for i, t := range tables {
+		if t != nil {
+			r.records[i] = t.readFrom(homes[i], r.rows[i].ID, r.rows[i].Hash)
+		}
 	}
 }

@@ -126,17 +126,22 @@ func (r countsRecord) code(field int) uint64 {
 
 func (r countsRecord) tag() uint64 { return r[0].Load() >> tagShift }
 
-func tagOf(v graph.Vertex) uint64 { return v.Hash() << tagShift >> tagShift }
+func tagOf(hash uint64) uint64 { return hash << tagShift >> tagShift }
 
 // home returns the index at which the search for a key starts among n elements.
 func (t *countsTable) home(key uint64, n int) int {
 	return int(graph.Mix64(key^t.seed) >> 32 * uint64(n) >> 32)
 }
 
+// homeWord returns the word at which the search for the record of a vertex starts, given its hash or its tag.
+func (t *countsTable) homeWord(hash uint64) int {
+	return t.home(tagOf(hash), int(t.capacity)) * int(t.width)
+}
+
 // probe returns the record with the given tag, or else the unused record in which the tag belongs.
-func (t *countsTable) probe(tag uint64) (r countsRecord, found bool) {
+func (t *countsTable) probe(home int, tag uint64) (r countsRecord, found bool) {
 	width := int(t.width)
-	for at := t.home(tag, int(t.capacity)) * width; ; at += width {
+	for at := home; ; at += width {
 		if at == len(t.words) {
 			at = 0
 		}
@@ -154,17 +159,23 @@ type vertexRecord struct {
 
 // find returns what t knows about a vertex.
 func (t *countsTable) find(v graph.Vertex) vertexRecord {
-	scanned := v.ID < t.scanned.Load() // A scan stores its records before it raises t.scanned.
-	r, found := t.probe(tagOf(v))
+	hash := v.Hash()
+	return t.findFrom(t.homeWord(hash), v.ID, hash)
+}
+
+// findFrom is like find for a caller that has the vertex's hash and its homeWord.
+func (t *countsTable) findFrom(home int, id, hash uint64) vertexRecord {
+	scanned := id < t.scanned.Load() // A scan stores its records before it raises t.scanned.
+	r, found := t.probe(home, tagOf(hash))
 	if !found {
 		return vertexRecord{scanned: scanned}
 	}
 	return vertexRecord{record: r, scanned: scanned}
 }
 
-// read is like find, but also marks the record as recently read.
-func (t *countsTable) read(v graph.Vertex) vertexRecord {
-	found := t.find(v)
+// readFrom is like findFrom, but also marks the record as recently read.
+func (t *countsTable) readFrom(home int, id, hash uint64) vertexRecord {
+	found := t.findFrom(home, id, hash)
 	// A needless write would invalidate the caches of other cores.
 	if r := found.record; r != nil && r[0].Load()&recentFlag == 0 {
 		r[0].Or(recentFlag)
@@ -225,13 +236,13 @@ func (t *countsTable) set(v graph.Vertex, field int, count uint64) *countsTable 
 		t = t.copyRecords(t.records(), int(t.fields), t.isLarge(count, field))
 	}
 
-	t.store(t.insert(tagOf(v)), field, count)
+	t.store(t.insert(tagOf(v.Hash())), field, count)
 	return t
 }
 
 // insert returns the record with the given tag, which it adds if necessary. The table must have room for it.
 func (t *countsTable) insert(tag uint64) countsRecord {
-	r, found := t.probe(tag)
+	r, found := t.probe(t.homeWord(tag), tag)
 	if !found {
 		t.used++
 		r[0].Store(tag<<tagShift | occupiedFlag)

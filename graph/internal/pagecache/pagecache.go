@@ -38,6 +38,8 @@
 //
 // A record also records whether its vertex has a string ID, as a count of 0 or 1. Looking up an unknown string ID
 // therefore rarely reads the store. Package view defines how a metric is encoded as a count.
+//
+// An eighth of the memory is for [HotRows], which spare feed pages most reads of records.
 package pagecache
 
 import (
@@ -54,6 +56,8 @@ import (
 
 // Cache holds pages and counts for all shards of a node. It is safe for concurrent use.
 type Cache struct {
+	HotRows HotRows
+
 	limit      int    // bytes of pages and counts, including what is lent
 	seed       uint64 // hash seed, which keeps clients from choosing IDs with equal hashes
 	ranges     atomic.Uint64
@@ -93,8 +97,10 @@ func (k Key) slot() graph.Slot { return graph.SlotOf(k.vertex()) }
 
 // New returns a cache that holds about the given number of bytes.
 func New(bytes int) *Cache {
+	hotBytes := min(bytes/8, maxHotBytes)
 	return &Cache{
-		limit:         bytes,
+		HotRows:       HotRows{size: uint64(max(hotBytes/hotRowBytes, 1))},
+		limit:         bytes - hotBytes,
 		seed:          rand.Uint64(),
 		parts:         new([numPartitions]partition),
 		slots:         new([graph.NumSlots]slotCounts),
@@ -294,7 +300,7 @@ type CacheStats struct {
 // Stats returns the size and the hit counts of the cache. The hits of Count are sampled. Its misses are
 // not included, because its caller then looks up the head page.
 func (c *Cache) Stats() CacheStats {
-	stats := CacheStats{Bytes: int(c.countBytes.Load())}
+	stats := CacheStats{Bytes: int(c.countBytes.Load()) + c.HotRows.bytes(), Hits: c.HotRows.hits.Load()}
 	for i := range c.parts {
 		p := &c.parts[i]
 		p.mu.Lock()

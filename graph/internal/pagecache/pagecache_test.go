@@ -116,7 +116,8 @@ func TestRowTableMatchesMap(t *testing.T) {
 			table = table.set(c.vertex, c.field, model[c])
 		}
 		for id := range uint64(100) {
-			table.read(graph.Vertex{ID: id})
+			hash := graph.Vertex{ID: id}.Hash()
+			table.readFrom(table.homeWord(hash), id, hash)
 		}
 		table = table.evicted().widened(min(int(table.fields)+1, maxFields))
 
@@ -144,20 +145,19 @@ func TestCountsReaderReadsAnyCounts(t *testing.T) {
 	const metrics = 2*maxFields + 3
 	c, x := New(1<<30), graph.Vertex{Type: 1, ID: 7}
 	var r CountsReader
-	r.Reset(c)
-	for _, m := range rand.Perm(metrics) {
-		r.Add(MetricKey(x, graph.Metric(m)))
-	}
+	columns := rand.Perm(metrics)
 
 	for cached := range graph.Metric(metrics) {
 		c.FillCount(MetricKey(x, cached), uint64(cached)<<18, 0, new(atomic.Uint64))
 		c.FillCount(MetricKey(graph.Vertex{Type: 2, ID: 7}, cached), 1, 0, new(atomic.Uint64))
-		for i, n := range r.Read(x, graph.SlotOf(x), 0) {
+		r.Reset(c, []Row{{ID: x.ID, Hash: x.Hash()}})
+		for i, column := range columns {
+			m := graph.Metric(column)
 			want := UnknownCount
-			if m, _ := metricOf(r.fields[i].kind); m <= cached {
+			if m <= cached {
 				want = uint64(m) << 18
 			}
-			if n != want {
+			if n := r.Column(MetricKey(x, m))[0]; n != want {
 				t.Fatalf("with %d cached metrics, column %d is %d, want %d", cached+1, i, n, want)
 			}
 		}

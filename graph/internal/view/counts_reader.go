@@ -4,64 +4,140 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/pagecache"
-	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
-// A CountsReader reads the same edge counts and metrics of many vertices of one type. It can read from the
-// views of all shards of a node. It is not safe for concurrent use.
+// A CountsReader reads the edge counts and metrics of many vertices of one type. The vertices may belong to any
+// shards of the node. It is not safe for concurrent use.
 type CountsReader struct {
-	cached  pagecache.CountsReader
-	columns []countsColumn
-	values  []counter.Counter
+	rows  []pagecache.Row
+	views []*View // of each row
+
+	keys   []pagecache.Key // of each column
+	counts [pagecache.MaxRows]pagecache.RowCounts
+	packed pagecache.CountsReader
+	// The vertices without a hot row are missed, and their indexes in rows are missedAt.
+	missed   []pagecache.Row
+	missedAt []int
 }
 
-// countsColumn is the length of a list or a metric. Its vertex ID is that of the last vertex read.
-type countsColumn struct {
-	list     graph.ListKey
-	metric   graph.Metric
-	isMetric bool
+// Clear removes all rows.
+func (r *CountsReader) Clear() {
+	clear(r.views)
+	r.rows = r.rows[:0]
+	r.views = r.views[:0]
 }
 
-// Reset removes all columns. cache is the node's page cache. Reset must precede the other methods.
-func (r *CountsReader) Reset(cache *pagecache.Cache) {
-	r.cached.Reset(cache)
-	r.columns = r.columns[:0]
-	r.values = r.values[:0]
+// Add appends a row for a vertex, which is read from v. There may be up to pagecache.MaxRows rows.
+func (r *CountsReader) Add(v *View, id, hash uint64) {
+	r.views = append(r.views, v)
+	r.rows = append(r.rows, pagecache.Row{
+		ID:       id,
+		Hash:     hash,
+		Version:  v.cacheVersion,
+		Epoch:    v.rowEpoch,
+		Position: v.Position,
+	})
 }
 
-// AddCount adds a column for the lengths of the lists that differ from l only in the vertex ID.
-func (r *CountsReader) AddCount(l graph.ListKey) {
-	r.cached.Add(pagecache.MakeKey(&l, edgelist.PageID{}))
-	r.columns = append(r.columns, countsColumn{list: l})
-	r.values = append(r.values, counter.Counter{})
-}
+// Read stores the result of column c and row i in results[c*stride+i], as of the view's Now. It does not report
+// edge counts to Activity.
+func (r *CountsReader) Read(columns []graph.Lookup, results []graph.LookupResult, stride int) error {
+	r.keys = r.keys[:0]
+	for c := range columns {
+		r.keys = append(r.keys, countKey(&columns[c]))
+	}
 
-// AddMetric adds a column for a metric.
-func (r *CountsReader) AddMetric(t graph.VertexType, m graph.Metric) {
-	r.cached.Add(pagecache.MetricKey(graph.Vertex{Type: t}, m))
-	r.columns = append(r.columns, countsColumn{metric: m, isMetric: true})
-	r.values = append(r.values, counter.Counter{})
-}
-
-// Prefetch makes the next reads of up to pagecache.PrefetchVertices vertices faster.
-func (r *CountsReader) Prefetch(t graph.VertexType, ids []uint64) { r.cached.Prefetch(t, ids) }
-
-// Read returns one value for each column, as of v.Now. slot is that of x. An edge count has only a Value, and is
-// not reported to Activity. The result is valid until the next call.
-func (r *CountsReader) Read(v *View, x graph.Vertex, slot graph.Slot) (_ []counter.Counter, err error) {
-	for i, cached := range r.cached.Read(x, slot, v.cacheVersion) {
-		if c := &r.columns[i]; c.isMetric {
-			r.values[i], err = v.metric(&graph.CounterRef{Vertex: x, Metric: c.metric}, cached)
-		} else {
-			var n uint64
-			c.list.Vertex = x
-			n, err = v.count(&c.list, cached)
-			r.values[i].Value = int64(n)
+	found := r.views[0].publisher.cache.HotRows.Read(r.rows, r.keys, &r.counts)
+	r.missed = r.missed[:0]
+	r.missedAt = r.missedAt[:0]
+	for i := range r.rows {
+		if found>>i&1 == 0 {
+			r.missed = append(r.missed, r.rows[i])
+			r.missedAt = append(r.missedAt, i)
+			continue
 		}
 
-		if err != nil {
-			return nil, err
+		for c := range columns {
+			setCount(&results[c*stride+i], columns[c].Kind, r.counts[i][c])
+			if invariants.Slow {
+				r.views[i].assertHotCount(columns[c], r.rows[i].ID, r.counts[i][c])
+			}
 		}
 	}
-	return r.values, nil
+
+	if len(r.missed) == 0 {
+		return nil
+	}
+	return r.readMissed(columns, results, stride)
+}
+
+// readMissed combines the packed counts of r.missed with their unwritten changes, and fills their hot rows.
+func (r *CountsReader) readMissed(columns []graph.Lookup, results []graph.LookupResult, stride int) error {
+	cache := r.views[0].publisher.cache
+	r.packed.Reset(cache, r.missed)
+	for c := range columns {
+		q := columns[c]
+		for j, cached := range r.packed.Column(r.keys[c]) {
+			i := r.missedAt[j]
+			q.List.Vertex.ID = r.rows[i].ID
+			if err := r.views[i].readCountResult(&q, cached, &results[c*stride+i]); err != nil {
+				return err
+			}
+		}
+	}
+
+	if len(columns) > pagecache.MaxRowCounts {
+		return nil
+	}
+	for _, i := range r.missedAt {
+		for c := range columns {
+			r.counts[i][c] = countOf(&results[c*stride+i], columns[c].Kind)
+		}
+		slot := graph.SlotOfHash(r.rows[i].Hash)
+		cache.HotRows.Fill(&r.rows[i], r.keys, &r.counts[i], &r.views[i].publisher.last[slot])
+	}
+	return nil
+}
+
+// readCountResult executes q, whose count in v.Snapshot is cached or pagecache.UnknownCount.
+func (v *View) readCountResult(q *graph.Lookup, cached uint64, result *graph.LookupResult) error {
+	if q.Kind == graph.LookupCount {
+		n, err := v.count(&q.List, cached)
+		result.Value = int64(n)
+		return err
+	}
+
+	ref := q.Counter()
+	c, err := v.metric(&ref, cached)
+	result.Found = c.Exists
+	result.Value = c.Value
+	result.Time = c.ExpireAt
+	return err
+}
+
+func countKey(q *graph.Lookup) pagecache.Key {
+	if q.Kind == graph.LookupCount {
+		return pagecache.MakeKey(&q.List, edgelist.PageID{})
+	}
+	return pagecache.MetricKey(q.List.Vertex, q.Metric)
+}
+
+// countOf encodes a result as package pagecache holds it; see metricCount. setCount is its inverse.
+func countOf(result *graph.LookupResult, kind graph.LookupKind) uint64 {
+	switch {
+	case result.Value < 0 || result.Time != 0:
+		return pagecache.UnknownCount
+	case kind == graph.LookupCounter && result.Found:
+		return uint64(result.Value) + 1
+	}
+	return uint64(result.Value)
+}
+
+func setCount(result *graph.LookupResult, kind graph.LookupKind, n uint64) {
+	if kind == graph.LookupCounter {
+		result.Found = n > 0
+		n = max(n, 1) - 1
+	}
+	result.Value = int64(n)
 }
