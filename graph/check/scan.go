@@ -152,7 +152,12 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 	if !row.Head {
 		return fmt.Errorf("%w: found pages without a head page", edgelist.ErrCorrupt)
 	}
+
 	src := &codec.UncachedSource{Key: l, Rows: v.Snapshot}
+	if head, err := edgelist.DecodePage(row.Value); err == nil { // Otherwise src reads the head and reports the error.
+		src.Head = head
+	}
+
 	stats, err := edgelist.Check(src, func() ([]edgelist.PageID, error) { return row.Pages, nil })
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 
@@ -19,7 +20,7 @@ type StoredRow struct {
 	Pages []edgelist.PageID // for lists, the stored pages other than the head
 	Head  bool              // for lists, whether the head exists
 	Owner graph.Vertex      // for counters; a free-form counter has only the type TypeFreeKey
-	Value []byte            // for counters
+	Value []byte            // of a counter row, or of a list's head if that is readable
 }
 
 // Scan calls fn for each list and each other data row of the shard, in key order. It skips the
@@ -40,6 +41,11 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 		switch {
 		case codec.IsListKey(row.Key):
 			row.Kind = codec.FamilyList
+			// The head is the first row of a list. Most lists have no other, so they need no lookup. A corrupt
+			// head must not end the scan, and the lookup reports it.
+			if head, err := it.Value(); err == nil {
+				row.Value = bytes.Clone(head)
+			}
 			ok = row.ConsumeList(it)
 			if v.Schema.EdgeTypeDropped(row.List.Type) {
 				continue
