@@ -300,7 +300,7 @@ groups:
           summary: 'The last scrub found {{ $value }} faults that it could not repair.'
           description: 'Run liana check --cluster to list the faults.'
       - alert: LianaScrubOverdue
-        expr: 'time() - max by (job) (liana_scrub_last_success_timestamp_seconds) > 3 * max by (job) (liana_scrub_interval_seconds > 0)'
+        expr: 'time() - max by (job) (liana_scrub_last_success_timestamp_seconds) > 3 * max by (job) (liana_scrub_interval_seconds > 0) unless max by (job) (liana_scrub_running_seconds) > 600'
         for: 6h
         labels: {severity: warning}
         annotations:

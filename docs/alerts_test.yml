@@ -257,7 +257,7 @@ tests:
             exp_annotations:
               summary: 'No node is ready.'
               description: '/readyz gives the reason. If a restore is unfinished, run it again.'
-  - name: a scrub is overdue after three intervals, unless scrubs are disabled
+  - name: a scrub is overdue after three intervals, unless scrubs are disabled or one is working
     interval: 5m
     input_series:
       - series: 'liana_scrub_last_success_timestamp_seconds{job="liana",instance="a"}'
@@ -268,6 +268,14 @@ tests:
         values: '0x144'
       - series: 'liana_scrub_interval_seconds{job="disabled",instance="b"}'
         values: '0x144'
+      - series: 'liana_scrub_running_seconds{job="liana",instance="a"}'
+        values: '30x144' # Each attempt fails soon.
+      - series: 'liana_scrub_last_success_timestamp_seconds{job="large",instance="c"}'
+        values: '0x144'
+      - series: 'liana_scrub_interval_seconds{job="large",instance="c"}'
+        values: '3600x144'
+      - series: 'liana_scrub_running_seconds{job="large",instance="c"}'
+        values: '0+300x144'
     alert_rule_test:
       - {eval_time: 8h50m, alertname: LianaScrubOverdue, exp_alerts: []}
       - eval_time: 9h10m

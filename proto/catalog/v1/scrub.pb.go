@@ -33,7 +33,9 @@ type Scrub struct {
 	Faults    uint64 `protobuf:"varint,4,opt,name=faults,proto3" json:"faults,omitempty"`
 	Skipped   uint64 `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// Absent between scrubs.
-	Progress      *ScrubProgress `protobuf:"bytes,6,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress *ScrubProgress `protobuf:"bytes,6,opt,name=progress,proto3" json:"progress,omitempty"`
+	// How long the last check that ended has worked. This excludes its waits for nodes that were down.
+	WorkSeconds   int64 `protobuf:"varint,7,opt,name=work_seconds,json=workSeconds,proto3" json:"work_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -110,6 +112,13 @@ func (x *Scrub) GetProgress() *ScrubProgress {
 	return nil
 }
 
+func (x *Scrub) GetWorkSeconds() int64 {
+	if x != nil {
+		return x.WorkSeconds
+	}
+	return 0
+}
+
 // ScrubProgress records the steps of a scrub that have found no fault.
 type ScrubProgress struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -126,6 +135,8 @@ type ScrubProgress struct {
 	// The lowest number of faults before a repair, and the number of repairs that have not lowered it.
 	MinFaults     uint64 `protobuf:"varint,8,opt,name=min_faults,json=minFaults,proto3" json:"min_faults,omitempty"`
 	FutileRepairs uint32 `protobuf:"varint,9,opt,name=futile_repairs,json=futileRepairs,proto3" json:"futile_repairs,omitempty"`
+	// See Scrub.work_seconds.
+	WorkSeconds   int64 `protobuf:"varint,10,opt,name=work_seconds,json=workSeconds,proto3" json:"work_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -216,6 +227,13 @@ func (x *ScrubProgress) GetFutileRepairs() uint32 {
 	return 0
 }
 
+func (x *ScrubProgress) GetWorkSeconds() int64 {
+	if x != nil {
+		return x.WorkSeconds
+	}
+	return 0
+}
+
 // ScrubNode is the progress of one node.
 type ScrubNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -285,7 +303,7 @@ var File_catalog_v1_scrub_proto protoreflect.FileDescriptor
 const file_catalog_v1_scrub_proto_rawDesc = "" +
 	"\n" +
 	"\x16catalog/v1/scrub.proto\x12\n" +
-	"catalog.v1\"\xcd\x01\n" +
+	"catalog.v1\"\xf0\x01\n" +
 	"\x05Scrub\x12!\n" +
 	"\fsuccess_time\x18\x01 \x01(\x03R\vsuccessTime\x12\x1d\n" +
 	"\n" +
@@ -293,7 +311,8 @@ const file_catalog_v1_scrub_proto_rawDesc = "" +
 	"\bend_time\x18\x03 \x01(\x03R\aendTime\x12\x16\n" +
 	"\x06faults\x18\x04 \x01(\x04R\x06faults\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\x04R\askipped\x125\n" +
-	"\bprogress\x18\x06 \x01(\v2\x19.catalog.v1.ScrubProgressR\bprogress\"\xfb\x02\n" +
+	"\bprogress\x18\x06 \x01(\v2\x19.catalog.v1.ScrubProgressR\bprogress\x12!\n" +
+	"\fwork_seconds\x18\a \x01(\x03R\vworkSeconds\"\x9e\x03\n" +
 	"\rScrubProgress\x12\x1d\n" +
 	"\n" +
 	"start_time\x18\x01 \x01(\x03R\tstartTime\x12\x1c\n" +
@@ -304,7 +323,9 @@ const file_catalog_v1_scrub_proto_rawDesc = "" +
 	"\askipped\x18\a \x01(\x04R\askipped\x12\x1d\n" +
 	"\n" +
 	"min_faults\x18\b \x01(\x04R\tminFaults\x12%\n" +
-	"\x0efutile_repairs\x18\t \x01(\rR\rfutileRepairs\x1aO\n" +
+	"\x0efutile_repairs\x18\t \x01(\rR\rfutileRepairs\x12!\n" +
+	"\fwork_seconds\x18\n" +
+	" \x01(\x03R\vworkSeconds\x1aO\n" +
 	"\n" +
 	"NodesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +

@@ -76,7 +76,8 @@ type AutoSplitStats struct {
 
 // ScrubStats describes the most recent scrub, which is a background check of the cluster.
 type ScrubStats struct {
-	Interval time.Duration // 0 if this node runs no scrubs
+	Interval time.Duration // the pause after the last scrub, or 0 if this node runs no scrubs
+	Running  time.Duration // how long this node has been working on a scrub without an interruption
 	// SuccessTime and EndTime are Unix times in seconds, or 0. A scrub succeeds if it leaves no fault.
 	SuccessTime, EndTime int64
 	Duration             time.Duration

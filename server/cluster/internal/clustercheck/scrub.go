@@ -22,6 +22,9 @@ const (
 	maxScrubRetryDelay = 5 * time.Minute
 	// firstScrubDelay is how long a node runs before it begins a scrub. It resumes one at once.
 	firstScrubDelay = 10 * time.Minute
+	// pauseFactor is the least pause after a scrub, as a multiple of the time for which it has worked. A scrub slows
+	// down requests, and takes days on a large node, so it must not run most of the time.
+	pauseFactor = 4
 	// recordTimeout limits how long a check waits for the catalog to record its result.
 	recordTimeout = 2 * time.Second
 )
@@ -37,7 +40,7 @@ type Catalog interface {
 // ScrubConfig configures a Scrubber.
 type ScrubConfig struct {
 	Catalog Catalog
-	// Interval is the time from the end of a scrub to the start of the next one. 0 disables scrubs.
+	// Interval is the least time from the end of a scrub to the start of the next one. 0 disables scrubs.
 	Interval time.Duration
 	// Now returns the cluster time.
 	Now func() time.Time
@@ -48,10 +51,11 @@ type ScrubConfig struct {
 // Scrubber periodically checks and repairs the cluster while this node is the catalog leader. It
 // throttles its reads to limit the effect on clients. It also runs the repair after a recovery.
 type Scrubber struct {
-	checker  *Checker
-	cfg      ScrubConfig
-	repaired atomic.Uint64
-	obstacle atomic.Pointer[error] // why the last attempt did not finish the scrub
+	checker      *Checker
+	cfg          ScrubConfig
+	repaired     atomic.Uint64
+	obstacle     atomic.Pointer[error]     // why the last attempt did not finish the scrub
+	attemptStart atomic.Pointer[time.Time] // nil between attempts
 }
 
 // NewScrubber returns a Scrubber.
@@ -85,6 +89,7 @@ func (s *Scrubber) update(ctx context.Context, edit func(*catalogv1.Scrub)) erro
 // Check calls Checker.Check. A clean and complete check counts as a successful scrub.
 func (s *Scrubber) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
 	start := s.cfg.Now().Unix()
+	began := time.Now() // The cluster time can jump.
 	r, err := s.checker.Check(ctx, repair, progress)
 	if err != nil {
 		return r, err
@@ -95,7 +100,11 @@ func (s *Scrubber) Check(ctx context.Context, repair bool, progress func(check.P
 
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	if err := s.update(ctx, func(state *catalogv1.Scrub) { s.setResult(state, start, 0, 0) }); err != nil {
+	err = s.update(ctx, func(state *catalogv1.Scrub) {
+		s.setResult(state, start, 0, 0)
+		state.WorkSeconds = int64(time.Since(began).Seconds())
+	})
+	if err != nil {
 		s.checker.log.Warn("failed to record a clean check in the cluster map", "error", err)
 	}
 	return r, nil
@@ -131,7 +140,9 @@ func (s *Scrubber) Run(ctx context.Context) {
 		}
 
 		start := time.Now()
+		s.attemptStart.Store(&start)
 		advanced, err := s.attempt(ctx, state.Progress, isDue)
+		s.attemptStart.Store(nil)
 		s.reportObstacle(ctx, err)
 
 		switch {
@@ -147,13 +158,30 @@ func (s *Scrubber) Run(ctx context.Context) {
 
 // isDue reports whether a scrub should begin on a node that has been running for the given time.
 func (s *Scrubber) isDue(state *catalogv1.Scrub, uptime time.Duration) bool {
-	interval := s.cfg.Interval
+	interval := s.pause(state)
 	if interval <= 0 || uptime < min(firstScrubDelay, interval) {
 		return false
 	}
 
 	// The end is far in the future if the clock has been reset.
 	return s.cfg.Now().Sub(time.Unix(state.EndTime, 0)).Abs() >= interval
+}
+
+// pause returns the time between the last scrub and the next, or 0 if scrubs are disabled.
+func (s *Scrubber) pause(state *catalogv1.Scrub) time.Duration {
+	if s.cfg.Interval <= 0 {
+		return 0
+	}
+	return max(s.cfg.Interval, pauseFactor*time.Duration(state.WorkSeconds)*time.Second)
+}
+
+// attemptDuration returns how long this node's current attempt has been running, or 0 if there is none.
+func (s *Scrubber) attemptDuration() time.Duration {
+	start := s.attemptStart.Load()
+	if start == nil {
+		return 0
+	}
+	return time.Since(*start)
 }
 
 func (s *Scrubber) reportObstacle(ctx context.Context, err error) {
@@ -183,7 +211,7 @@ func (s *Scrubber) attempt(
 
 	c := s.checker.newPass()
 	c.progress = progress
-	c.store = s.storeProgress
+	c.store = s.progressStore()
 	if err := c.loadTopology(ctx); err != nil {
 		return false, err
 	}
@@ -211,11 +239,20 @@ func (s *Scrubber) attempt(
 	return c.advanced, err
 }
 
-func (s *Scrubber) storeProgress(ctx context.Context, progress *catalogv1.ScrubProgress) error {
-	if progress.StartTime == 0 {
-		progress.StartTime = s.cfg.Now().Unix()
+// progressStore returns the function that stores the progress of the current attempt. Its calls must not overlap.
+func (s *Scrubber) progressStore() func(context.Context, *catalogv1.ScrubProgress) error {
+	var counted int64 // seconds of this attempt
+	return func(ctx context.Context, progress *catalogv1.ScrubProgress) error {
+		if progress.StartTime == 0 {
+			progress.StartTime = s.cfg.Now().Unix()
+		}
+
+		worked := int64(s.attemptDuration().Seconds())
+		progress.WorkSeconds += worked - counted
+		counted = worked
+
+		return s.update(ctx, func(state *catalogv1.Scrub) { state.Progress = progress })
 	}
-	return s.update(ctx, func(state *catalogv1.Scrub) { state.Progress = progress })
 }
 
 // repairFaults repairs the faults of a pass. It ends the scrub if repairs no longer reduce them.
@@ -287,6 +324,7 @@ func (s *Scrubber) finish(ctx context.Context, c *pass) error {
 	faults, skipped := c.report.Faults, max(c.progress.Skipped, c.report.Skipped)
 	err := s.update(ctx, func(state *catalogv1.Scrub) {
 		s.setResult(state, c.progress.StartTime, faults, skipped)
+		state.WorkSeconds = c.progress.WorkSeconds
 		state.Progress = nil
 	})
 	if err != nil {
@@ -304,7 +342,8 @@ func (s *Scrubber) finish(ctx context.Context, c *pass) error {
 func (s *Scrubber) ScrubStats() backend.ScrubStats {
 	state := s.load()
 	return backend.ScrubStats{
-		Interval:    s.cfg.Interval,
+		Interval:    s.pause(state),
+		Running:     s.attemptDuration(),
 		SuccessTime: state.SuccessTime,
 		EndTime:     state.EndTime,
 		Duration:    time.Duration(state.EndTime-state.StartTime) * time.Second,
@@ -326,6 +365,9 @@ func (s *Scrubber) Warning() string {
 	obstacle := s.obstacle.Load()
 	if obstacle != nil && s.cfg.NeedsRepair() {
 		return fmt.Sprintf("the repair cannot finish yet: %v", *obstacle)
+	}
+	if s.attemptDuration() > maxScrubRetryDelay { // It has got past the obstacle of the previous attempt.
+		return ""
 	}
 	if start == 0 || obstacle == nil || s.cfg.Now().Sub(time.Unix(start, 0)) < s.cfg.Interval {
 		return ""

@@ -227,6 +227,42 @@ func TestScrubWaitsForAVoterWithoutRepeatingSteps(t *testing.T) {
 	})
 }
 
+func TestPauseFollowsTheWorkOfTheLastScrub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowCluster{down: []string{"c"}}
+		s := c.newScrubber()
+		s.cfg.Interval = scanTime
+		go s.Run(t.Context())
+
+		time.Sleep(3 * scanTime)
+		if running := s.ScrubStats().Running; running < 2*scanTime {
+			t.Errorf("the scrub has been running for %v, want at least %v", running, 2*scanTime)
+		}
+
+		// The wait for the voter is no work. It and the others each need a checksum and a check of every shard.
+		time.Sleep(100 * scanTime)
+		c.setDown()
+		for s.ScrubStats().SuccessTime == 0 {
+			time.Sleep(scanTime / 2)
+		}
+
+		const work = 2 * 2 * testShards * scanTime
+		pause := s.ScrubStats().Interval
+		if (pause - pauseFactor*work).Abs() > scanTime {
+			t.Fatalf("the pause is %v, want about %v", pause, pauseFactor*work)
+		}
+
+		time.Sleep(pause - scanTime)
+		if s.ScrubStats().Running != 0 {
+			t.Error("a scrub has begun during the pause")
+		}
+		time.Sleep(2 * scanTime)
+		if s.ScrubStats().Running == 0 {
+			t.Error("no scrub has begun after the pause")
+		}
+	})
+}
+
 func TestRecoveryRestartsTheScrub(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &slowCluster{}
