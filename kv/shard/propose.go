@@ -264,23 +264,14 @@ func (p *proposer) replicateBatch(current *atomic.Pointer[inflightEntry]) {
 	if future == nil || err != nil {
 		p.log.CancelReservation()
 	} else {
-		p.queue.onApplied(start, p.entryCost())
+		hasFollowers := len(p.raft().GetConfiguration().Configuration().Servers) > 1
+		p.queue.onApplied(start, hasFollowers)
 	}
 
 	// The entry is gone if abandon has already failed its proposals.
 	if entry := current.Swap(nil); entry != nil {
 		p.complete(entry, result.results, proposalError(err))
 	}
-}
-
-func (p *proposer) entryCost() entryCost {
-	switch {
-	case len(p.raft().GetConfiguration().Configuration().Servers) == 1:
-		return localCost
-	case p.log.SharesSyncs():
-		return sharedCost
-	}
-	return fullCost
 }
 
 // send moves proposals from the queue to current and passes their commands to Raft. It returns nil

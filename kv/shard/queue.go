@@ -262,10 +262,10 @@ func (q *queue) onStored(n int) {
 }
 
 // onApplied is called when an entry that was proposed at start has been applied.
-func (q *queue) onApplied(start time.Time, cost entryCost) {
+func (q *queue) onApplied(start time.Time, hasFollowers bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.schedule.observeCommit(start, cost)
+	q.schedule.observeCommit(start, hasFollowers)
 }
 
 // release frees the queue capacity used by the proposals of a completed entry.

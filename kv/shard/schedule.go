@@ -18,19 +18,6 @@ const (
 	demandShare = 0.8
 )
 
-// entryCost classifies the fixed cost of a shard's entries.
-type entryCost uint8
-
-const (
-	// localCost is that of a shard without followers. It is too low to wait for, and has no network delay.
-	localCost entryCost = iota
-	// sharedCost is that of a shard on a node with other busy shards. Their entries share syncs and packets,
-	// and separate waits would break up those batches.
-	sharedCost
-	// fullCost is that of a shard whose entries each take their own syncs and packets.
-	fullCost
-)
-
 // entryID numbers the entries that a schedule has started, from 1. It is unrelated to the Raft index.
 type entryID uint64
 
@@ -63,7 +50,7 @@ const noEntry entryID = 0
 //     usually wait for a result before they submit again. The schedule therefore tracks the demand: the
 //     average of what was queued or in flight when recent entries completed. Once the queue holds that many
 //     commands, or 80% of that many bytes, most callers are already waiting. A lone caller is never delayed.
-//  6. If nothing is in flight, an entry also starts at once when its fixed cost is low. See entryCost.
+//  6. A shard without followers never waits for the interval, because the fixed cost of its entries is low.
 //
 // Package pace defines the constants of rules 2 and 3. The limits on Raft appends and on deliveries between
 // shards grow with the base in the same way. The base is a minimum over one or two seconds, so a leader needs
@@ -75,7 +62,6 @@ type schedule struct {
 	inflight  int       // the number of entries in flight
 
 	gauge pace.Gauge
-	cost  entryCost // the cost of the entry that was applied most recently
 
 	demandCommands float64
 	demandBytes    float64
@@ -93,8 +79,7 @@ func (s *schedule) nextStart(commands, bytes int) (at time.Time, ok bool) {
 		return time.Time{}, s.inflight <= limit
 	}
 
-	waitingPays := s.cost == fullCost && !s.meetsDemand(commands, bytes)
-	if s.inflight == 0 && !waitingPays {
+	if s.inflight == 0 && (s.interval() == 0 || s.meetsDemand(commands, bytes)) {
 		return time.Time{}, true
 	}
 	return s.lastStart.Add(s.interval()), s.inflight < limit
@@ -134,10 +119,9 @@ func (s *schedule) finish(id entryID) {
 	}
 }
 
-// observeCommit records the latency and the cost of an entry that was proposed at start and is now applied.
-func (s *schedule) observeCommit(start time.Time, cost entryCost) {
-	s.cost = cost
-	if cost == localCost {
+// observeCommit records the latency of an entry that was proposed at start and is now applied.
+func (s *schedule) observeCommit(start time.Time, hasFollowers bool) {
+	if !hasFollowers {
 		s.gauge = pace.Gauge{} // The zero Gauge allows one entry at a time, without an interval.
 		return
 	}

@@ -3,7 +3,6 @@ package raftlog
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/kv"
@@ -32,7 +31,6 @@ type Committer struct {
 	reserved int             // writes that the batch is still waiting for
 	syncing  bool            // whether batch next-1 is being synced
 	synced   chan struct{}   // closed when that sync ends; nil if nobody is waiting
-	latest   *pendingWrite   // identifies the log that wrote last
 
 	timer    *time.Timer // calls expire
 	deadline time.Time   // end of the wait for a sync or for reservations; zero when idle
@@ -53,7 +51,6 @@ type pendingWrite struct {
 	// reservation is the sequence number of the batch that expects this write. Committer.mu guards it.
 	reservation uint64
 	wake        chan wakeup
-	interleaved atomic.Bool // see Log.SharesSyncs
 }
 
 // wakeup gives a waiting writer either a batch to commit or the result of its write.
@@ -107,8 +104,6 @@ func (c *Committer) endReservation(w *pendingWrite) {
 // write returns once w is stored and synced.
 func (c *Committer) write(w *pendingWrite) error {
 	c.mu.Lock()
-	w.interleaved.Store(c.latest != w)
-	c.latest = w
 	c.waiting = append(c.waiting, w)
 	c.endReservation(w)
 	c.mu.Unlock()

@@ -148,18 +148,3 @@ func TestStalledSyncDoesNotBlockOtherWriters(t *testing.T) {
 		wg.Wait()
 	})
 }
-
-func TestCommitterNoticesInterleavedLogs(t *testing.T) {
-	c := NewCommitter(kvtest.NewMem(nil))
-	a, b := writeOf([]byte("a")), writeOf([]byte("b"))
-	var previous *pendingWrite
-	for i, w := range []*pendingWrite{a, a, b, a, a} {
-		if err := c.write(w); err != nil {
-			t.Fatal(err)
-		}
-		if got, want := w.interleaved.Load(), w != previous; got != want {
-			t.Errorf("write %d: interleaved = %t, want %t", i, got, want)
-		}
-		previous = w
-	}
-}

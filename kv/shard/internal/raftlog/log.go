@@ -178,10 +178,6 @@ func (l *Log) Reserve() <-chan struct{} { return l.committer.reserve(l.pending) 
 // CancelReservation undoes Reserve. It does nothing if StoreLogs has been called since.
 func (l *Log) CancelReservation() { l.committer.cancel(l.pending) }
 
-// SharesSyncs reports whether another log of the node was written between this log's last two writes. The
-// logs are then likely to share disk syncs.
-func (l *Log) SharesSyncs() bool { return l.pending.interleaved.Load() }
-
 // StoreLog stores one entry.
 func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
