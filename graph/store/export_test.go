@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
@@ -95,3 +96,6 @@ func (u *Uploader) Step(t *testing.T, shard uint32, op codec.UploadOp, id graph.
 	graphtest.Must(t, u.step(t.Context(), &s, uploadCommand(op, id)))
 	return s.Phase
 }
+
+// Misses returns the count of the node's cache misses.
+func (s *Store) Misses() *pagecache.Misses { return s.Replicas.PageCache().Misses }

@@ -12,8 +12,9 @@ import (
 type heldViews struct {
 	list []heldView
 	// index locates a shard's view in constant time, because a batch looks one up for each item.
-	// Invariant: index[list[i].Shard] == i+1, and all other elements are 0.
-	index *[graph.MaxShards]uint16
+	// Invariant: index[list[i].Shard] == i+1, and all other elements are 0. It grows only as needed, because
+	// thousands of reads can be waiting on an overloaded node.
+	index []uint16
 	// releasedErr holds the validation errors of the views that were released early.
 	releasedErr error
 }
@@ -30,13 +31,9 @@ func (h heldView) release() {
 	h.Release()
 }
 
-func makeHeldViews() heldViews {
-	return heldViews{index: new([graph.MaxShards]uint16)}
-}
-
 // find returns the view of a shard, or nil if there is none. The result is valid until the set changes.
 func (s *heldViews) find(id uint32) *heldView {
-	if id >= graph.MaxShards || s.index[id] == 0 {
+	if int(id) >= len(s.index) || s.index[id] == 0 {
 		return nil
 	}
 	return &s.list[s.index[id]-1]
@@ -54,6 +51,10 @@ func (s *heldViews) ownerOf(slot graph.Slot) *view.View {
 
 // add takes ownership of v. The set must not have a view of the same shard.
 func (s *heldViews) add(v *view.View, meetsTokens bool) {
+	if missing := int(v.Shard) + 1 - len(s.index); missing > 0 {
+		s.index = append(s.index, make([]uint16, missing)...)
+	}
+
 	s.list = append(s.list, heldView{View: v, meetsTokens: meetsTokens})
 	s.index[v.Shard] = uint16(len(s.list))
 }

@@ -12,12 +12,13 @@ func (p *readTxnPool) get() *readTxn {
 	if tx, ok := p.pool.Get().(*readTxn); ok {
 		return tx
 	}
-	return &readTxn{views: makeHeldViews()}
+	return new(readTxn)
 }
 
 // put resets tx and adds it to the pool. The caller must have released the views of tx.
 func (p *readTxnPool) put(tx *readTxn) {
 	tx.reader = nil
+	tx.admitted = false
 	tx.required.reset()
 	tx.token.reset()
 	tx.sampler = readSampler{}

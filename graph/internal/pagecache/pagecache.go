@@ -33,8 +33,8 @@
 // slot keeps only the records that were read recently.
 //
 // A scan pays off later, but delays the reads that are waiting now. Scans are therefore much rarer
-// while more than one miss per two cores is in progress. Otherwise, a node with empty caches would
-// spend the most on scans when it can least afford them.
+// while more than one miss per two cores is in progress, and stop while [Misses] delays requests.
+// Otherwise, a node with empty caches would spend the most on scans when it can least afford them.
 //
 // A record also records whether its vertex has a string ID, as a count of 0 or 1. Looking up an unknown string ID
 // therefore rarely reads the store. Package view defines how a metric is encoded as a count.
@@ -45,7 +45,6 @@ package pagecache
 import (
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -57,6 +56,7 @@ import (
 // Cache holds pages and counts for all shards of a node. It is safe for concurrent use.
 type Cache struct {
 	HotRows HotRows
+	Misses  *Misses
 
 	limit      int    // bytes of pages and counts, including what is lent
 	seed       uint64 // hash seed, which keeps clients from choosing IDs with equal hashes
@@ -69,9 +69,6 @@ type Cache struct {
 
 	fields   atomic.Pointer[[]field]
 	fieldsMu sync.Mutex // serializes the changes of fields
-
-	misses        atomic.Int64 // counts that are being read from the store
-	maxIdleMisses int64        // beyond this many, the node counts as busy
 }
 
 const (
@@ -99,12 +96,12 @@ func (k Key) slot() graph.Slot { return graph.SlotOf(k.vertex()) }
 func New(bytes int) *Cache {
 	hotBytes := min(bytes/8, maxHotBytes)
 	return &Cache{
-		HotRows:       HotRows{size: uint64(max(hotBytes/hotRowBytes, 1))},
-		limit:         bytes - hotBytes,
-		seed:          rand.Uint64(),
-		parts:         new([numPartitions]partition),
-		slots:         new([graph.NumSlots]slotCounts),
-		maxIdleMisses: int64(max(runtime.GOMAXPROCS(0)/2, 1)),
+		HotRows: HotRows{size: uint64(max(hotBytes/hotRowBytes, 1))},
+		Misses:  newMisses(),
+		limit:   bytes - hotBytes,
+		seed:    rand.Uint64(),
+		parts:   new([numPartitions]partition),
+		slots:   new([graph.NumSlots]slotCounts),
 	}
 }
 

@@ -85,7 +85,7 @@ func TestScansAreRareWhileOtherMissesWait(t *testing.T) {
 	countScans := func(otherMisses int) (scans int) {
 		c, latest := New(1<<30), new(atomic.Uint64)
 		for range 1 + otherMisses {
-			c.BeginMiss()
+			c.Misses.Begin()
 		}
 
 		for id := range uint64(1000) {
@@ -99,6 +99,9 @@ func TestScansAreRareWhileOtherMissesWait(t *testing.T) {
 
 	if idle, busy := countScans(0), countScans(runtime.GOMAXPROCS(0)); busy < idle/10 || busy > idle/5 {
 		t.Errorf("got %d scans on a busy node and %d on an idle one, want about an eighth as many", busy, idle)
+	}
+	if scans := countScans(missesPerCore * runtime.GOMAXPROCS(0)); scans != 0 {
+		t.Errorf("got %d scans while new requests had to wait, want none", scans)
 	}
 }
 

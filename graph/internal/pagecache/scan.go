@@ -77,20 +77,17 @@ func (c *Cache) FillScan(s *Scan, to uint64, version Version, latest *atomic.Uin
 	})
 }
 
-// BeginMiss records that the caller starts to read a count from the store. The caller must call EndMiss after that
-// read and any scan.
-func (c *Cache) BeginMiss() { c.misses.Add(1) }
-
-// EndMiss ends a read that BeginMiss has recorded.
-func (c *Cache) EndMiss() { c.misses.Add(-1) }
-
 // ChargeScan records the stored bytes that a scan has read. A costly scan delays the next one.
 func (c *Cache) ChargeScan(bytes int) { c.scanDebt.Add(int64(bytes)) }
 
-// payForScans credits a miss, and reports whether the earlier scans have been paid for.
+// payForScans credits a miss, and reports whether another scan may run.
 func (c *Cache) payForScans() bool {
+	if c.Misses.delaysRequests() {
+		return false
+	}
+
 	payment := int64(scanBytesPerMiss)
-	if c.misses.Load() > c.maxIdleMisses {
+	if c.Misses.isBusy() {
 		payment = scanBytesPerBusyMiss
 	}
 	return c.scanDebt.Load() <= 0 || c.scanDebt.Add(-payment) <= 0

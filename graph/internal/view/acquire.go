@@ -123,3 +123,12 @@ func (p *Publisher) WaitReadable(ctx context.Context, slot graph.Slot) error {
 	}
 	return nil
 }
+
+// AdmitRequest waits while the node's store is saturated by the cache misses of earlier requests. A request calls
+// it before it acquires its first view.
+func (p *Publisher) AdmitRequest(ctx context.Context) error {
+	if err := p.cache.Misses.Admit(ctx); err != nil {
+		return fmt.Errorf("shard %d: waiting for earlier reads that missed the caches: %w", p.shard, err)
+	}
+	return nil
+}

@@ -49,8 +49,8 @@ func (v *View) count(l *graph.ListKey, cached uint64) (uint64, error) {
 
 // loadCount reads the length that a list has in v.Snapshot, and caches it. It adds no page to the cache.
 func (v *View) loadCount(l graph.ListKey) (uint64, error) {
-	v.publisher.cache.BeginMiss()
-	defer v.publisher.cache.EndMiss()
+	v.publisher.cache.Misses.Begin()
+	defer v.publisher.cache.Misses.End()
 
 	head := pagecache.MakeKey(&l, edgelist.PageID{})
 	n, err := v.readCount(l, head)

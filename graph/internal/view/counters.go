@@ -50,8 +50,8 @@ func (v *View) metric(c *graph.CounterRef, cached uint64) (counter.Counter, erro
 // loadMetric reads a metric from its row, and caches it as a count if possible. The row must have no
 // unwritten change that v sees.
 func (v *View) loadMetric(c *graph.CounterRef) (counter.Counter, error) {
-	v.publisher.cache.BeginMiss()
-	defer v.publisher.cache.EndMiss()
+	v.publisher.cache.Misses.Begin()
+	defer v.publisher.cache.Misses.End()
 
 	var keyBuf, rowBuf [96]byte
 	ref := codec.AppendCounterRowRef(c, keyBuf[:0])
