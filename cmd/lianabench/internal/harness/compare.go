@@ -38,6 +38,7 @@ type Entry struct {
 	BatchSize int    // likes per call; 0 or 1 disables batching
 	Salt      uint64 // varies the operations of entries that write to the same system
 	Cold      bool   // drop the system's files from the file cache once per second during its rounds
+	Evicted   bool   // drop them only once, before each round
 
 	Pool      *Pool // if nil, Compare creates it from the fields above
 	rates     []float64
@@ -130,7 +131,7 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 
 	trial := min(c.Load.Duration/10, time.Second)
 	hasData := e.Mix == nil || e.Mix.Graph != nil
-	if hasData {
+	if hasData && c.Load.Warmup > 0 { // Without a warm-up, the first round measures a start.
 		load := measure.Load{Duration: 5 * trial, Count: c.Load.Count}
 		if _, err := measure.Run(ctx, load, e.Pool.Workers); err != nil {
 			return err
@@ -230,6 +231,12 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	}
 
 	label := fmt.Sprintf("%s · %s · round %d/%d", c.Name, e.Label, round+1, c.Rounds)
+	if e.Evicted {
+		if err := evict(e.System.Dir); err != nil {
+			return err
+		}
+	}
+
 	stopEvicting := func() error { return nil }
 	if e.Cold {
 		stopEvicting = keepCold(e.System.Dir)

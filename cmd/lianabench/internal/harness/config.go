@@ -130,7 +130,7 @@ func (c *Config) checkTarget(name string) error {
 	if !slices.Contains(target.Names(), parts[0]) {
 		return fmt.Errorf("--targets: unknown system %q (allowed: %v)", parts[0], target.Names())
 	}
-	allowed := []string{"cold", "empty", "unaged"}
+	allowed := []string{"cold", "evicted", "empty", "unaged"}
 	if strings.HasPrefix(name, "liana") {
 		allowed = append(allowed, "baseline", "unhidden", "views")
 	}

@@ -81,6 +81,7 @@ Targets:
 
 Suffixes of a target:
   +cold      its files are dropped from the file cache once per second
+  +evicted   its files are dropped from the file cache before each round
   +empty     it does not get the likes of --likes and --age
   +unaged    it does not get the likes of --age
   +baseline  it runs the build of Liana in --baseline
@@ -273,6 +274,7 @@ func (c *runConfig) runMix(
 			Mix:       mix,
 			BatchSize: c.batch,
 			Cold:      target.HasOption(name, "cold"),
+			Evicted:   target.HasOption(name, "evicted"),
 			Callers:   cmp.Or(c.mixCallers[mix.Name], c.callers),
 			Salt:      uint64(index * len(c.Targets)),
 		}
@@ -340,9 +342,10 @@ func (c *runConfig) start(
 	}
 
 	// A warm system needs files of its own if a cold one would drop the shared ones from the file cache.
-	cold := target.HasOption(name, "cold")
+	isCold := func(name string) bool { return target.HasOption(name, "cold") || target.HasOption(name, "evicted") }
+	cold := isCold(name)
 	evicted := slices.ContainsFunc(c.Targets, func(other string) bool {
-		return target.HasOption(other, "cold") && target.StoreKind(other) == target.StoreKind(name)
+		return isCold(other) && target.StoreKind(other) == target.StoreKind(name)
 	})
 
 	s, err := h.StartLoaded(ctx, name, c.dataset(name, mix), cold || !evicted)
