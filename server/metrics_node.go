@@ -146,7 +146,8 @@ func (e emitter) scrub(s backend.ScrubStats) {
 	e.gauge("liana_scrub_interval_seconds",
 		"Time between scrubs, which grows with their duration, or 0 if they are disabled.", s.Interval.Seconds())
 	e.gauge("liana_scrub_running_seconds",
-		"Time for which this node has been running a scrub without an interruption, or 0.", s.Running.Seconds())
+		"Time for which this node has been running a scrub without an interruption, or 0 if it is stuck.",
+		s.Running.Seconds())
 	e.gauge("liana_scrub_last_success_timestamp_seconds",
 		"Unix time at which the last complete scrub without faults finished, or 0 if there is none.",
 		float64(s.SuccessTime))

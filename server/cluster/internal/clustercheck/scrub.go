@@ -56,6 +56,8 @@ type Scrubber struct {
 	repaired     atomic.Uint64
 	obstacle     atomic.Pointer[error]     // why the last attempt did not finish the scrub
 	attemptStart atomic.Pointer[time.Time] // nil between attempts
+	// stuck is true from the failure of a long attempt that has finished no step until a step finishes.
+	stuck atomic.Bool
 }
 
 // NewScrubber returns a Scrubber.
@@ -89,7 +91,6 @@ func (s *Scrubber) update(ctx context.Context, edit func(*catalogv1.Scrub)) erro
 // Check calls Checker.Check. A clean and complete check counts as a successful scrub.
 func (s *Scrubber) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
 	start := s.cfg.Now().Unix()
-	began := time.Now() // The cluster time can jump.
 	r, err := s.checker.Check(ctx, repair, progress)
 	if err != nil {
 		return r, err
@@ -100,10 +101,7 @@ func (s *Scrubber) Check(ctx context.Context, repair bool, progress func(check.P
 
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	err = s.update(ctx, func(state *catalogv1.Scrub) {
-		s.setResult(state, start, 0, 0)
-		state.WorkSeconds = int64(time.Since(began).Seconds())
-	})
+	err = s.update(ctx, func(state *catalogv1.Scrub) { s.setResult(state, start, 0, 0) })
 	if err != nil {
 		s.checker.log.Warn("failed to record a clean check in the cluster map", "error", err)
 	}
@@ -144,6 +142,9 @@ func (s *Scrubber) Run(ctx context.Context) {
 		advanced, err := s.attempt(ctx, state.Progress, isDue)
 		s.attemptStart.Store(nil)
 		s.reportObstacle(ctx, err)
+		if err != nil && !advanced && time.Since(start) > maxScrubRetryDelay {
+			s.stuck.Store(true)
+		}
 
 		switch {
 		case advanced:
@@ -184,6 +185,15 @@ func (s *Scrubber) attemptDuration() time.Duration {
 	return time.Since(*start)
 }
 
+// workDuration is like attemptDuration, but returns 0 while the scrub is stuck. A step that always fails after
+// hours would otherwise look like a long scrub, and cause no alert.
+func (s *Scrubber) workDuration() time.Duration {
+	if s.stuck.Load() {
+		return 0
+	}
+	return s.attemptDuration()
+}
+
 func (s *Scrubber) reportObstacle(ctx context.Context, err error) {
 	if err == nil || ctx.Err() != nil {
 		s.obstacle.Store(nil)
@@ -211,7 +221,7 @@ func (s *Scrubber) attempt(
 
 	c := s.checker.newPass()
 	c.progress = progress
-	c.store = s.progressStore()
+	c.store = s.progressStore(c)
 	if err := c.loadTopology(ctx); err != nil {
 		return false, err
 	}
@@ -240,11 +250,15 @@ func (s *Scrubber) attempt(
 }
 
 // progressStore returns the function that stores the progress of the current attempt. Its calls must not overlap.
-func (s *Scrubber) progressStore() func(context.Context, *catalogv1.ScrubProgress) error {
+func (s *Scrubber) progressStore(c *pass) func(context.Context, *catalogv1.ScrubProgress) error {
 	var counted int64 // seconds of this attempt
 	return func(ctx context.Context, progress *catalogv1.ScrubProgress) error {
 		if progress.StartTime == 0 {
 			progress.StartTime = s.cfg.Now().Unix()
+		}
+
+		if c.advanced {
+			s.stuck.Store(false)
 		}
 
 		worked := int64(s.attemptDuration().Seconds())
@@ -343,7 +357,7 @@ func (s *Scrubber) ScrubStats() backend.ScrubStats {
 	state := s.load()
 	return backend.ScrubStats{
 		Interval:    s.pause(state),
-		Running:     s.attemptDuration(),
+		Running:     s.workDuration(),
 		SuccessTime: state.SuccessTime,
 		EndTime:     state.EndTime,
 		Duration:    time.Duration(state.EndTime-state.StartTime) * time.Second,
@@ -366,7 +380,7 @@ func (s *Scrubber) Warning() string {
 	if obstacle != nil && s.cfg.NeedsRepair() {
 		return fmt.Sprintf("the repair cannot finish yet: %v", *obstacle)
 	}
-	if s.attemptDuration() > maxScrubRetryDelay { // It has got past the obstacle of the previous attempt.
+	if s.workDuration() > maxScrubRetryDelay { // It has got past the obstacle of the previous attempt.
 		return ""
 	}
 	if start == 0 || obstacle == nil || s.cfg.Now().Sub(time.Unix(start, 0)) < s.cfg.Interval {

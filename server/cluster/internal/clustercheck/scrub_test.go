@@ -2,6 +2,7 @@ package clustercheck
 
 import (
 	"context"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -26,6 +27,7 @@ const (
 type slowCluster struct {
 	mu       sync.Mutex
 	down     []string
+	broken   bool // Every scan fails when it is about to end.
 	scrub    []byte
 	scans    int // shards that have been read to the end
 	incident uint64
@@ -155,6 +157,9 @@ func (n slowNode) scan(ctx context.Context, shards int) (err error) {
 			if slices.Contains(n.cluster.down, n.id) {
 				err = graph.ErrUnreachable
 			}
+			if n.cluster.broken {
+				err = io.ErrUnexpectedEOF
+			}
 		})
 	}
 	return err
@@ -259,6 +264,30 @@ func TestPauseFollowsTheWorkOfTheLastScrub(t *testing.T) {
 		time.Sleep(2 * scanTime)
 		if s.ScrubStats().Running == 0 {
 			t.Error("no scrub has begun after the pause")
+		}
+	})
+}
+
+// The alert for an overdue scrub is silent while one is running.
+func TestScrubWhoseStepAlwaysFailsDoesNotCountAsRunning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowCluster{broken: true}
+		s := c.newScrubber()
+		s.cfg.Interval = scanTime
+		go s.Run(t.Context())
+
+		time.Sleep(20 * scanTime)
+		for range 10 {
+			if running := s.ScrubStats().Running; running != 0 || s.Warning() == "" {
+				t.Fatalf("a stuck scrub has been running for %v, and the warning is %q", running, s.Warning())
+			}
+			time.Sleep(scanTime / 3)
+		}
+
+		c.do(func() { c.broken = false })
+		time.Sleep(4 * scanTime)
+		if s.ScrubStats().Running == 0 {
+			t.Error("the scrub does not count as running after it has finished a step")
 		}
 	})
 }
