@@ -80,6 +80,7 @@ func (l *loss) markIncomplete(format string, args ...any) {
 //   - A record that its receiver has skipped is in the sender's log, at the record's own position.
 //   - A record that its sender has lost is in the receiver's log. The receiver applied it after everything that the
 //     sender still has from the receiver, and before it noticed the recovery.
+//   - A record that its receiver has taken for a duplicate is among the sender's last ones before the recovery.
 //   - An edge whose destination has lost its string ID can arrive after the recovery, from the sender's outbox.
 func (l *loss) windows() map[uint32]window {
 	windows := map[uint32]window{}
@@ -97,6 +98,9 @@ func (l *loss) windows() map[uint32]window {
 
 	for _, id := range l.cmp.Shards {
 		r := &l.shards[id].Recoveries
+		if r.Loss.FirstLost != 0 {
+			extend(id, r.Loss.FirstLost-1, graph.Position(r.Incident))
+		}
 		if hasStringIDs && r.MayHaveLostStringIDs() {
 			extend(id, r.Loss.FirstLost, l.shards[id].Position)
 		}
@@ -298,9 +302,9 @@ func (r *logReader) addErasures(end *codec.Record, commitTime int64) error {
 func (r *logReader) addDelta(rec *codec.Record) {
 	counter := graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric}
 
+	// If both shards have the same record at an uncertain position, these two cases cancel each other.
 	if from := rec.Source; from.Position != 0 {
-		first := r.lossOf(from.Shard).FirstLost
-		if first != 0 && from.Position >= first && from.Position < first+codec.RecoveryGap {
+		if r.isUncertain(from.Shard, from.Position) {
 			r.deltas[counter] -= rec.Value
 		}
 		return
@@ -309,7 +313,14 @@ func (r *logReader) addDelta(rec *codec.Record) {
 	wasSkipped := func(s codec.Skip) bool {
 		return s.From == r.shard && rec.Position > s.Cursor && rec.Position <= s.To
 	}
-	if slices.ContainsFunc(r.lossOf(r.cmp.ShardOf(counter.Slot())).Skipped, wasSkipped) {
+	skipped := r.lossOf(r.cmp.ShardOf(counter.Slot())).Skipped
+	if r.isUncertain(r.shard, rec.Position) || slices.ContainsFunc(skipped, wasSkipped) {
 		r.deltas[counter] += rec.Value
 	}
+}
+
+// isUncertain reports whether a recovered shard and its receivers may have different records at a position.
+func (l *loss) isUncertain(shard uint32, pos graph.Position) bool {
+	first := l.lossOf(shard).FirstLost
+	return first != 0 && pos >= first && pos < first+codec.RecoveryGap
 }

@@ -10,9 +10,20 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// RecoverCommand returns the first command that a shard applies after it may have lost the end of its log.
-// clusterEpoch is the number of the epoch that the recovery starts, or 0 if it starts none.
-func RecoverCommand(clusterEpoch uint32) []byte { return codec.EncodeRecover(clusterEpoch) }
+// RecoverCommand returns the first command that the only voter of a shard applies after it may have lost the end
+// of its log.
+func RecoverCommand() []byte { return codec.EncodeRecover(0) }
+
+// PromoteCommand is like RecoverCommand for a stopped replica that replaces a lost quorum. The entries that its
+// stored state lacks may never have been committed. clusterEpoch is the number of the epoch that starts.
+func PromoteCommand(store kv.Store, id, clusterEpoch uint32) ([]byte, error) {
+	m, err := openStored(store, id)
+	if err != nil {
+		return nil, err
+	}
+	defer m.Close()
+	return m.RecoverCommand(clusterEpoch), nil
+}
 
 // RecoverOwners returns a command that records which shard owns each slot. The caller must put it in the
 // same Raft log entry as RecoverCommand. A shard that lost its quorum may also have lost the log entry of a
@@ -56,10 +67,18 @@ func KnownShards(
 
 // StoredSpans returns the key spans of a shard in the store of a stopped node.
 func StoredSpans(store kv.Store, id uint32) (kv.SpanSet, error) {
-	m, err := state.Open(state.Config{ID: id, Store: store}, pagecache.New(1<<20))
+	m, err := openStored(store, id)
 	if err != nil {
-		return kv.SpanSet{}, fmt.Errorf("shard %d: %w", id, err)
+		return kv.SpanSet{}, err
 	}
 	defer m.Close()
 	return m.Parts(), nil
+}
+
+func openStored(store kv.Store, id uint32) (*state.Machine, error) {
+	m, err := state.Open(state.Config{ID: id, Store: store}, pagecache.New(1<<20))
+	if err != nil {
+		return nil, fmt.Errorf("shard %d: %w", id, err)
+	}
+	return m, nil
 }

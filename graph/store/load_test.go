@@ -272,7 +272,7 @@ func TestResumeAbortsLoadThatOneShardHasLost(t *testing.T) {
 	ctx, node := t.Context(), storetest.NewNode(t, true, nil)
 	l := beginLoad(node)
 	l.ingest(l.parts[:1])
-	_, err := node.Store.Replicas.Get(1).Group().Propose(ctx, replica.RecoverCommand(0))
+	_, err := node.Store.Replicas.Get(1).Group().Propose(ctx, replica.RecoverCommand())
 	graphtest.Must(t, err)
 	_, err = node.Store.Uploader.BeginLoad(ctx, l.def, 1)
 	wantLoadError(t, "resume", err, graph.ErrLoadRejected)

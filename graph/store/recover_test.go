@@ -69,7 +69,7 @@ func recoverShard(node *storetest.Node, shard uint32) {
 	node.T.Helper()
 	g, err := node.Store.Replicas.Group(shard)
 	graphtest.Must(node.T, err)
-	_, err = g.Propose(context.Background(), replica.RecoverCommand(0))
+	_, err = g.Propose(context.Background(), replica.RecoverCommand())
 	graphtest.Must(node.T, err)
 }
 

@@ -23,6 +23,16 @@ type EpochEnd struct {
 type Cut struct {
 	After graph.Position `json:"after"`
 	Since int64          `json:"since"` // a lower bound of the commit time
+	Term  uint64         `json:"term"`  // of the survivor's last entry
+}
+
+// ForReplica returns the cut for a lost replica whose last entry has the given term. The leader of a later term may
+// have replaced the survivor's last entries, and committed changes that are older than those.
+func (c Cut) ForReplica(term uint64) Cut {
+	if term > c.Term {
+		c.Since = 0
+	}
+	return c
 }
 
 // EpochEnds returns the end of the survivors' epoch, and those of the earlier epochs that they know, newest first.
@@ -49,7 +59,7 @@ func (r *Recovery) epochEnd() EpochEnd {
 			continue
 		}
 
-		cut := Cut{After: r.Survivor(s.Node).Heads[s.ID].Position}
+		cut := Cut{After: r.Survivor(s.Node).Heads[s.ID].Position, Term: s.Newest.Term}
 		if s.Newest.LastIndex > s.Newest.Applied.Index {
 			// The entries that were not applied yet had no positions, so only their time tells them from the lost ones.
 			cut.Since = s.Newest.LastTime

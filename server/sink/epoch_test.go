@@ -16,7 +16,7 @@ import (
 
 // recoverShard applies the command that follows the loss of a quorum to shard 0.
 func (m *model) recoverShard() {
-	_, err := m.Store.Replicas.Get(0).Propose(replica.RecoverCommand(0))
+	_, err := m.Store.Replicas.Get(0).Propose(replica.RecoverCommand())
 	must(m.t, err)
 }
 

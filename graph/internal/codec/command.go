@@ -26,7 +26,7 @@ const (
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // Split
 	CmdRaiseLevel    byte = 0x0c // feature level
-	CmdRecover       byte = 0x20 // number of the cluster's epoch
+	CmdRecover       byte = 0x20 // Recover
 	CmdSkip          byte = 0x21 // Skip
 	CmdSetRetention  byte = 0x29 // SetRetention
 	CmdBackfill      byte = 0x30 // BackfillStep

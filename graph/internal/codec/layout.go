@@ -45,6 +45,7 @@ var layouts = indexLayouts(
 	layoutOf[RankingCheckpoint]("RankingPosition First Slots"),
 	layoutOf[RankingPosition]("Position Since"),
 	layoutOf[RankingSlot]("Known Entries Rest"),
+	layoutOf[Recover]("ClusterEpoch FirstUncertain Cursors"),
 	layoutOf[Recoveries]("Count ClusterEpoch Stage Incident Loss"),
 	layoutOf[SetRetention]("Bounds Hold"),
 	layoutOf[Skip]("From Cursor To"),

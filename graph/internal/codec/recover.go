@@ -9,9 +9,21 @@ import (
 // with the same numbers as duplicates.
 const RecoveryGap = 1 << 40
 
-// EncodeRecover returns the first command that a shard applies after it may have lost the end of its log.
-// clusterEpoch is the number of the epoch that the recovery starts, or 0 if it starts none.
-func EncodeRecover(clusterEpoch uint32) []byte { return encode(CmdRecover, clusterEpoch) }
+// Recover is the first command that a shard applies after it may have lost the end of its log.
+type Recover struct {
+	// ClusterEpoch is the number of the epoch that the recovery starts, or 0 if it starts none.
+	ClusterEpoch uint32
+	// FirstUncertain is the first position that may come from an entry that was never committed. It is 0 if all
+	// entries are known to be committed. Cursors holds what the shard had received before that position.
+	FirstUncertain graph.Position
+	Cursors        []StreamPosition
+}
+
+// Encode returns the encoded command.
+func (r Recover) Encode() []byte { return encode(CmdRecover, r) }
+
+// EncodeRecover returns a Recover for a shard whose entries are all committed.
+func EncodeRecover(clusterEpoch uint32) []byte { return Recover{ClusterEpoch: clusterEpoch}.Encode() }
 
 // A RepairStage says what remains to be done until a shard agrees with the others again.
 type RepairStage uint8
@@ -53,12 +65,12 @@ func (r *Recoveries) MayHaveLostStringIDs() bool { return r.Count > 0 && r.Needs
 
 // Loss is what a shard knows about the outbox records that a recovery has lost at one of their two ends.
 type Loss struct {
-	// FirstLost is the first position that the shard itself may have lost, or 0 if it was not recovered. Cursors
-	// holds the last position that it had received from each shard by then.
+	// FirstLost is the first position at which other shards may have records that the shard itself lacks, or 0 if
+	// it was not recovered. Cursors holds the last position that it had received from each shard by then.
 	FirstLost graph.Position
 	Cursors   []StreamPosition
 	// Received holds, for each recovered shard, the last position from before that recovery that this shard has
-	// applied. The sender has lost the records from its FirstLost up to that position.
+	// applied. The sender may have lost the records from its FirstLost up to that position.
 	Received []StreamPosition
 	// Skipped holds the records that this shard has lost, and that their senders could not send again.
 	Skipped []Skip

@@ -59,8 +59,8 @@ var commands = [256]command{
 	codec.CmdSplit: decoded(0, func(m *Machine, c codec.Split) (any, error) {
 		return m.applySplit(c), nil
 	}),
-	codec.CmdRecover: decoded(beforeInit, func(m *Machine, clusterEpoch uint32) (any, error) {
-		m.applyRecover(clusterEpoch)
+	codec.CmdRecover: decoded(beforeInit, func(m *Machine, c codec.Recover) (any, error) {
+		m.applyRecover(c)
 		return nil, nil
 	}),
 	codec.CmdMutate: {

@@ -166,7 +166,9 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("totals hidden", codec.Totals{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.Encode())
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
 	line("cmd set stage", codec.StageChange{Incident: 7, From: codec.RepairFromLogs, To: codec.RepairEnding}.Encode())
-	line("cmd recover", codec.EncodeRecover(3))
+	line("cmd recover", codec.Recover{
+		ClusterEpoch: 3, FirstUncertain: 7, Cursors: []codec.StreamPosition{{Shard: 1, Position: 5}},
+	}.Encode())
 	derived := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 2}, Metric: 3}
 	corrections := codec.Corrections{Incident: 7, Deltas: []codec.Correction{{Counter: derived, Delta: -2}}}
 	line("cmd correct", corrections.Encode())

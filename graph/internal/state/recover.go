@@ -15,7 +15,12 @@ import (
 //   - Senders may have trimmed records that the replica has lost. It would reject all later
 //     deliveries, so senders may move its cursor forward with a skip command.
 //
-// Either way, a change has survived at only one end of its edge. The recovered shard then needs a repair, and so does
+// The replica may also have entries that were never committed, because it was a leader that another one replaced.
+// Receivers then have other records at the same positions. Nothing tells those entries from committed ones, so the
+// repair covers all entries that the replica had not applied yet. It undoes what the receivers have applied at their
+// positions, and repeats what the replica has.
+//
+// In each case, a change has survived at only one end of its edge. The recovered shard then needs a repair, and so does
 // each shard that sees the skipped positions. Both note in a codec.Loss which records are affected, so that package
 // check can find them in the change logs. Until the repair has ended:
 //
@@ -28,8 +33,17 @@ import (
 // maxRecoveryGaps limits the gaps of one recovery, so that positions cannot overflow.
 const maxRecoveryGaps = 1024
 
+// RecoverCommand returns the CmdRecover that follows the rest of the replica's log. That rest may be uncommitted.
+func (m *Machine) RecoverCommand(clusterEpoch uint32) []byte {
+	return codec.Recover{
+		ClusterEpoch:   clusterEpoch,
+		FirstUncertain: m.log.pos + 1,
+		Cursors:        m.streams.cursors(),
+	}.Encode()
+}
+
 // applyRecover applies CmdRecover.
-func (m *Machine) applyRecover(clusterEpoch uint32) {
+func (m *Machine) applyRecover(c codec.Recover) {
 	m.entry.recovered = true
 	r := &m.meta.recoveries
 	r.Count++
@@ -37,14 +51,19 @@ func (m *Machine) applyRecover(clusterEpoch uint32) {
 
 	// The replica may have lost earlier recoveries too, so it skips one gap for each epoch that it has missed.
 	gaps := graph.Position(1)
-	if clusterEpoch > r.ClusterEpoch {
-		gaps = graph.Position(min(clusterEpoch-r.ClusterEpoch, maxRecoveryGaps))
-		r.ClusterEpoch = clusterEpoch
+	if c.ClusterEpoch > r.ClusterEpoch {
+		gaps = graph.Position(min(c.ClusterEpoch-r.ClusterEpoch, maxRecoveryGaps))
+		r.ClusterEpoch = c.ClusterEpoch
 	}
+
+	if c.FirstUncertain == 0 {
+		c.FirstUncertain = m.log.pos + 1
+		c.Cursors = m.streams.cursors()
+	}
+	coversEarlierRecovery := c.FirstUncertain/codec.RecoveryGap < m.log.pos/codec.RecoveryGap
 
 	// Watchers and caches may have seen changes that the recovery lost. Restart the change log to
 	// force them to resynchronize.
-	firstLost := m.log.pos + 1
 	m.log.restartForReaders(m.log.pos+gaps*codec.RecoveryGap, m.meta.clock.Now)
 	for s := range graph.Slot(graph.NumSlots) {
 		if m.meta.serves(s) {
@@ -61,13 +80,13 @@ func (m *Machine) applyRecover(clusterEpoch uint32) {
 	}
 
 	if r.Loss.FirstLost == 0 {
-		r.Loss.FirstLost = firstLost
-		r.Loss.Cursors = m.streams.cursors()
+		r.Loss.FirstLost = c.FirstUncertain
+		r.Loss.Cursors = c.Cursors
 	}
 
 	// A sender that is not among the owners comes from a split, which its parent may have lost.
-	isUnknown := func(c codec.StreamPosition) bool { return m.meta.owners.OfShard(c.Shard) == nil }
-	if r.NeedsRepair() || slices.ContainsFunc(r.Loss.Cursors, isUnknown) {
+	isUnknown := func(from codec.StreamPosition) bool { return m.meta.owners.OfShard(from.Shard) == nil }
+	if r.NeedsRepair() || coversEarlierRecovery || slices.ContainsFunc(m.streams.cursors(), isUnknown) {
 		m.meta.requireRepair(codec.RepairByCheck, m.log.pos)
 		return
 	}

@@ -38,7 +38,10 @@ func (s *testCluster) recoverShards(clusterEpoch uint32, ids []uint32) {
 	for _, id := range ids {
 		s.apply(s.machines[id], true, codec.EncodeRecover(clusterEpoch))
 	}
+	s.resumeStreams()
+}
 
+func (s *testCluster) resumeStreams() {
 	for _, from := range s.ids() {
 		for _, to := range s.ids() {
 			trimmed, cursor := s.machines[from].Stream(to).Trimmed, s.machines[to].Stream(from).Cursor
@@ -276,29 +279,50 @@ func (c *lossyCluster) run(steps int) {
 }
 
 // promote makes most shards lose the entries after a random index, which is at most maxLoss entries old.
-func (c *lossyCluster) promote(maxLoss int) {
+func (c *lossyCluster) promote(maxLoss int) { c.promoteWithFork(maxLoss, 0) }
+
+// promoteWithFork is like promote. The survivors do not know that their last entries were committed. They also have
+// up to the given number of writes that were never committed, at positions where the lost leaders had other ones.
+func (c *lossyCluster) promoteWithFork(maxLoss, uncommitted int) {
 	logs := c.logs
 	c.start(c.t, len(logs))
+	c.epoch++
 
-	var recovered []uint32
+	commands := map[uint32][]byte{}
 	for _, id := range c.ids() {
 		last := c.index
-		if len(recovered) == 0 || c.rng.Intn(4) > 0 {
-			recovered = append(recovered, id)
+		isRecovered := len(commands) == 0 || c.rng.Intn(4) > 0
+		if isRecovered {
 			last -= uint64(c.rng.Intn(1 + c.rng.Intn(maxLoss)))
 		}
 
 		c.logs[id] = slices.DeleteFunc(logs[id], func(e kv.LogEntry) bool { return e.Index > last })
 		c.history = slices.DeleteFunc(c.history, func(e historyEvent) bool { return e.shard == id && e.index > last })
-		for _, e := range c.logs[id] {
-			_, err := c.machines[id].Apply(e)
-			graphtest.Must(c.t, err)
-			graphtest.Commit(c.t, c.machines[id])
+
+		applied := max(len(c.logs[id])-c.rng.Intn(1+uncommitted), 0)
+		c.replay(id, c.logs[id][:applied])
+		if isRecovered {
+			commands[id] = c.machines[id].RecoverCommand(c.epoch)
 		}
+		c.replay(id, c.logs[id][applied:])
 	}
 
-	c.epoch++
-	c.recoverShards(c.epoch, recovered)
+	for range uncommitted {
+		c.randomWrite()
+	}
+
+	for _, id := range slices.Sorted(maps.Keys(commands)) {
+		c.apply(c.machines[id], true, commands[id])
+	}
+	c.resumeStreams()
+}
+
+func (c *lossyCluster) replay(id uint32, entries []kv.LogEntry) {
+	for _, e := range entries {
+		_, err := c.machines[id].Apply(e)
+		graphtest.Must(c.t, err)
+		graphtest.Commit(c.t, c.machines[id])
+	}
 }
 
 func (c *lossyCluster) find(l graph.ListKey, neighbor uint64) (time int64, found bool) {
@@ -368,7 +392,7 @@ func TestRepairAfterRandomLosses(t *testing.T) {
 func repairRandomLosses(t *testing.T, seed int64) {
 	c := newLossyCluster(t, seed)
 	c.run(300)
-	c.promote(200)
+	c.promoteWithFork(200, int(seed%2)*20)
 
 	shards := len(c.machines)
 	allowsSplits, allowsPromotion := seed%3 == 1, seed%3 == 2
@@ -383,7 +407,7 @@ func repairRandomLosses(t *testing.T, seed int64) {
 			own := m.Applied().Descriptor
 			c.apply(m, true, codec.Split{Child: uint32(len(c.machines)), At: (own.First + own.Last) / 2}.Encode())
 		case n < 23 && allowsPromotion && c.epoch == 1:
-			c.promote(60)
+			c.promoteWithFork(60, int(seed%2)*20)
 			return errInterrupted
 		}
 		return nil

@@ -1437,8 +1437,8 @@ type PromotedShard struct {
 	Catalog bool                   `protobuf:"varint,2,opt,name=catalog,proto3" json:"catalog,omitempty"`
 	// The node with the newest replica.
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	// The time of the last log entry of that replica, in microseconds since the Unix epoch. Later
-	// changes are lost.
+	// The time up to which that replica is known to have all changes, in microseconds since the Unix
+	// epoch. Later changes may be lost.
 	LastChangeTime int64 `protobuf:"varint,4,opt,name=last_change_time,json=lastChangeTime,proto3" json:"last_change_time,omitempty"`
 	// The number of replicas that keep their data, including the newest one.
 	Copies        uint32 `protobuf:"varint,5,opt,name=copies,proto3" json:"copies,omitempty"`

@@ -138,6 +138,9 @@ func (d *Dir) writeShards(
 		defer log.Close()
 		logs[r.Shard] = log
 		lastTimes[r.Shard] = r.LastTime
+		if cut, ok := end.Cuts[r.Shard]; ok {
+			end.Cuts[r.Shard] = cut.ForReplica(r.Term)
+		}
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(end.Cuts)) {

@@ -129,7 +129,7 @@ func (d *Dir) recoverReplicaLogs() error {
 	}
 
 	for _, id := range stored {
-		commands := [][]byte{replica.RecoverCommand(0)}
+		commands := [][]byte{replica.RecoverCommand()}
 		switch {
 		case id == catalog.CatalogShard:
 			commands = [][]byte{fastForward}

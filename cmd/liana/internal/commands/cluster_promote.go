@@ -115,7 +115,7 @@ func awaitPromotion(
 }
 
 func printPromotion(w io.Writer, resp *lianav1.PromoteRegionResponse) {
-	fmt.Fprintln(w, "SHARD\tLAST CHANGE HELD\tNODE\tCOPIES")
+	fmt.Fprintln(w, "SHARD\tCOMPLETE UNTIL\tNODE\tCOPIES")
 	for _, s := range resp.GetShards() {
 		name := fmt.Sprint(s.GetId())
 		if s.GetCatalog() {
@@ -134,7 +134,7 @@ func printPromotion(w io.Writer, resp *lianav1.PromoteRegionResponse) {
 	}
 
 	if resp.GetState() == lianav1.PromoteRegionResponse_PREVIEW {
-		fmt.Fprintf(w, "Later changes are lost. Nothing was changed; add --yes to %s.\n", action)
+		fmt.Fprintf(w, "Later changes may be lost. Nothing was changed; add --yes to %s.\n", action)
 		return
 	}
 
@@ -142,6 +142,6 @@ func printPromotion(w io.Writer, resp *lianav1.PromoteRegionResponse) {
 	if resp.GetShardsToRepair() > 0 {
 		fmt.Fprintln(w, "The repair runs by itself. `liana status` reports needs_repair until it has ended.")
 	}
-	fmt.Fprintln(w, "Deletions and key revocations after the times above are lost too, so repeat them; "+
+	fmt.Fprintln(w, "Deletions and key revocations after the times above may be lost too, so repeat them; "+
 		"see docs/recovery.md.")
 }

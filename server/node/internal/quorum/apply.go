@@ -67,15 +67,10 @@ func applyToReplica(
 	return deleteReplica(stores, s.ID)
 }
 
-func makeSoleVoter(stores *storage.Stores, plan *cluster.Recovery, s cluster.RecoveredShard) (err error) {
-	commands := [][]byte{
-		replica.RecoverCommand(plan.Epoch.Number),
-		replica.RecoverOwners(cluster.ShardDescriptors(plan.Map)),
-	}
-	if s.ID == catalog.CatalogShard {
-		if commands, err = plan.CatalogCommands(); err != nil {
-			return err
-		}
+func makeSoleVoter(stores *storage.Stores, plan *cluster.Recovery, s cluster.RecoveredShard) error {
+	commands, err := recoveryCommands(stores, plan, s.ID)
+	if err != nil {
+		return err
 	}
 
 	var learners []string
@@ -85,6 +80,18 @@ func makeSoleVoter(stores *storage.Stores, plan *cluster.Recovery, s cluster.Rec
 
 	_, err = stores.Shards.Recover(s.ID, commands, learners...)
 	return err
+}
+
+func recoveryCommands(stores *storage.Stores, plan *cluster.Recovery, id uint32) ([][]byte, error) {
+	if id == catalog.CatalogShard {
+		return plan.CatalogCommands()
+	}
+
+	promote, err := replica.PromoteCommand(stores.State, id, plan.Epoch.Number)
+	if err != nil {
+		return nil, err
+	}
+	return [][]byte{promote, replica.RecoverOwners(cluster.ShardDescriptors(plan.Map))}, nil
 }
 
 func deleteReplica(stores *storage.Stores, id uint32) error {

@@ -310,7 +310,7 @@ func describe(plan *cluster.Recovery, state pb.PromoteRegionResponse_State) *pb.
 			Id:             s.ID,
 			Catalog:        s.ID == catalog.CatalogShard,
 			Node:           s.Node,
-			LastChangeTime: s.Newest.LastTime,
+			LastChangeTime: s.Newest.Applied.Now, // Later entries may have replaced committed ones.
 			Copies:         uint32(1 + len(s.Learners)),
 		})
 	}
