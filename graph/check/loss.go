@@ -38,8 +38,9 @@ func (c *Checker) ReadLog(ctx context.Context, shard uint32, after graph.Positio
 
 // A loss holds what the change logs say about the outbox records that recoveries have lost at one end.
 type loss struct {
-	cmp    *Comparison
-	shards map[uint32]*Observation
+	cmp     *Comparison
+	shards  map[uint32]*Observation
+	windows map[uint32]window // by shard
 
 	// edges holds the edges that may be wrong, as visible ones. The value is true if both copies may be wrong in the
 	// same way, because a request for the edge, or the job that has hidden it, may be lost.
@@ -58,14 +59,19 @@ func readLoss(ctx context.Context, c *Comparison, shards map[uint32]*Observation
 	l := &loss{
 		cmp:      c,
 		shards:   shards,
+		windows:  map[uint32]window{},
 		edges:    map[graph.EdgeName]bool{},
 		erasures: map[graph.EdgeName][]codec.Erasure{},
 		deltas:   map[graph.CounterRef]int64{},
 	}
 
-	for id, w := range l.windows() { // any order: the logs are independent
-		if err := l.readLog(ctx, id, w); err != nil {
-			return nil, err
+	// Reading a log can extend the window of a shard that was split from it, which has a higher ID.
+	l.findWindows()
+	for _, id := range slices.Sorted(slices.Values(c.Shards)) {
+		if w, ok := l.windows[id]; ok {
+			if err := l.readLog(ctx, id, w); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return l, nil
@@ -75,23 +81,14 @@ func (l *loss) markIncomplete(format string, args ...any) {
 	l.incomplete = cmp.Or(l.incomplete, fmt.Sprintf(format, args...))
 }
 
-// windows returns the part of each log that may have the surviving end of a lost record. It uses no clock:
+// findWindows selects the part of each log that may have the surviving end of a lost record. It uses no clock:
 //
 //   - A record that its receiver has skipped is in the sender's log, at the record's own position.
 //   - A record that its sender has lost is in the receiver's log. The receiver applied it after everything that the
 //     sender still has from the receiver, and before it noticed the recovery.
 //   - A record that its receiver has taken for a duplicate is among the sender's last ones before the recovery.
 //   - An edge whose destination has lost its string ID can arrive after the recovery, from the sender's outbox.
-func (l *loss) windows() map[uint32]window {
-	windows := map[uint32]window{}
-	extend := func(id uint32, after, through graph.Position) {
-		if old, ok := windows[id]; ok {
-			after = min(after, old.after)
-			through = max(through, old.through)
-		}
-		windows[id] = window{after, through}
-	}
-
+func (l *loss) findWindows() {
 	hasStringIDs := slices.ContainsFunc(l.cmp.Schema.VertexTypes(), func(d *graph.VertexTypeDef) bool {
 		return d.StringIDs
 	})
@@ -99,10 +96,11 @@ func (l *loss) windows() map[uint32]window {
 	for _, id := range l.cmp.Shards {
 		r := &l.shards[id].Recoveries
 		if r.Loss.FirstLost != 0 {
-			extend(id, r.Loss.FirstLost-1, graph.Position(r.Incident))
-		}
-		if hasStringIDs && r.MayHaveLostStringIDs() {
-			extend(id, r.Loss.FirstLost, l.shards[id].Position)
+			through := graph.Position(r.Incident)
+			if hasStringIDs {
+				through = l.shards[id].Position
+			}
+			l.extend(id, r.Loss.FirstLost-1, through)
 		}
 		if l.shards[id].NeedsCheck() {
 			l.markIncomplete("shard %d was split, or has had another incident before its repair ended", id)
@@ -114,7 +112,7 @@ func (l *loss) windows() map[uint32]window {
 				continue
 			}
 			// The change of a hidden edge is logged one position after its outbox record.
-			extend(skip.From, skip.Cursor, skip.To+1)
+			l.extend(skip.From, skip.Cursor, skip.To+1)
 		}
 
 		for _, received := range r.Loss.Received {
@@ -123,11 +121,19 @@ func (l *loss) windows() map[uint32]window {
 				l.markIncomplete("shards %d and %d know of different recoveries", id, received.Shard)
 			}
 			if sender.FirstLost != 0 && received.Position >= sender.FirstLost {
-				extend(id, cursorOf(sender.Cursors, id), graph.Position(r.Incident))
+				l.extend(id, cursorOf(sender.Cursors, id), graph.Position(r.Incident))
 			}
 		}
 	}
-	return windows
+}
+
+// extend makes the window of a shard include (after, through].
+func (l *loss) extend(shard uint32, after, through graph.Position) {
+	if old, ok := l.windows[shard]; ok {
+		after = min(after, old.after)
+		through = max(through, old.through)
+	}
+	l.windows[shard] = window{after, through}
 }
 
 func (l *loss) lossOf(shard uint32) codec.Loss {
@@ -210,6 +216,9 @@ func (r *logReader) add(rec *codec.Record, commitTime int64) error {
 		return nil
 	case rec.Kind == codec.RecJobEnded:
 		return r.addErasures(rec, commitTime)
+	case rec.Kind == codec.RecSplit: // An edge that was erased before the split may have been added again after it.
+		r.extend(rec.SplitChild(), rec.Position, rec.Position)
+		return nil
 	case !rec.Kind.NamesEdge() || r.cmp.Schema.EdgeTypeDropped(rec.List.Type):
 		return nil
 	}

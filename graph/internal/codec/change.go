@@ -68,7 +68,7 @@ func changeOf(r *Record) (graph.Change, error) {
 
 	case RecSplit:
 		c.Kind = graph.SlotsMoved
-		c.Child = uint32(r.Value >> 16)
+		c.Child = r.SplitChild()
 		c.Slot = graph.Slot(r.Value & 0xffff)
 
 	default:

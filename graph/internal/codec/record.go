@@ -478,3 +478,6 @@ func ForEachRecordAfter(cursor graph.Position, row []byte, fn func(*Record)) err
 	}
 	return r.Err()
 }
+
+// SplitChild returns the ID of the shard that a RecSplit has created.
+func (r *Record) SplitChild() uint32 { return uint32(r.Value >> 16) }

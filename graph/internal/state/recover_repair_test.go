@@ -480,11 +480,7 @@ func TestLossThatIsOlderThanTheLogNeedsACheck(t *testing.T) {
 
 // The edge's own shard has kept the write, and the shard of the destination has lost the string ID.
 func TestRepairDeletesEdgeWhoseStringIDIsLost(t *testing.T) {
-	schema, err := graph.DecodeSchema([]byte(strings.Replace(
-		strings.Replace(string(graphtest.WithFriends().Encode()), `"version":2`, `"version":3`, 1),
-		`{"name":"note",`, `{"name":"note","ids":"string",`, 1)))
-	graphtest.Must(t, err)
-
+	schema := schemaWithStringIDs(t)
 	for name, c := range map[string]struct {
 		recoveries uint32
 		trimmed    bool // the sender cannot deliver the edge again
@@ -509,6 +505,31 @@ func TestRepairDeletesEdgeWhoseStringIDIsLost(t *testing.T) {
 			s.repairAll(nil)
 			s.wantLike("after the repair", "absent")
 		})
+	}
+}
+
+func schemaWithStringIDs(t *testing.T) *graph.Schema {
+	schema, err := graph.DecodeSchema([]byte(strings.Replace(
+		strings.Replace(string(graphtest.WithFriends().Encode()), `"version":2`, `"version":3`, 1),
+		`{"name":"note",`, `{"name":"note","ids":"string",`, 1)))
+	graphtest.Must(t, err)
+	return schema
+}
+
+// A shard that only an earlier promotion had recovered read its whole log for edges without string IDs.
+func TestRepairWithoutALossReadsNoOldChanges(t *testing.T) {
+	s := newLikeCluster(t, false)
+	for _, id := range s.ids() {
+		s.apply(s.machines[id], true, codec.EncodeInit(schemaWithStringIDs(t), 2))
+	}
+	s.recoverShards(1, []uint32{0})
+	s.repairAll(nil)
+
+	s.recoverShards(2, []uint32{1})
+	checker, comparison := repairHost{testCluster: s.testCluster}.checker()
+	done, err := checker.RepairFromLogs(t.Context(), comparison)
+	if err != nil || !done.Ran || done.Compared > 0 {
+		t.Errorf("RepairFromLogs = %+v, %v; want a repair that compares no edge", done, err)
 	}
 }
 
@@ -565,6 +586,23 @@ func TestErasureCoversEveryVersionOfAnEdge(t *testing.T) {
 			s.wantLike("after the repair", "absent")
 		})
 	}
+}
+
+// The parent's log has the erasure, and only the child's log has the add that followed it.
+func TestRepairSparesEdgeThatWasAddedAgainAfterASplit(t *testing.T) {
+	s := newLikeCluster(t, false)
+	command := s.machines[1].RecoverCommand(1)
+	s.runJob(graph.VertexDelete)
+
+	s.split(1, 2, graph.SlotOf(s.note))
+	s.drain()
+	s.write(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: s.user.ID, Dst: s.note.ID, Time: 1}, true)
+	s.drain()
+
+	s.apply(s.machines[1], true, command)
+	s.resumeStreams()
+	s.repairAll(nil)
+	s.wantLike("after the repair", "visible")
 }
 
 // The author's counter has counted a label that the forward edge has lost.
