@@ -111,6 +111,7 @@ type Delivery struct {
 	Predecessor   Predecessor
 	SchemaVersion uint64 // minimum schema version needed to apply the rows
 	FeatureLevel  uint32 // the sender's level, to which the receiver raises its own
+	Gaps          uint64 // the recovery gaps that the sender has skipped so far; see RecoveryGap
 	Rows          [][]byte
 }
 
@@ -121,7 +122,7 @@ func (v *Delivery) Encode() []byte { return v.AppendTo([]byte{CmdDeliver}) }
 func (v *Delivery) AppendTo(cmd []byte) []byte {
 	cmd = appendUvarints(cmd, uint64(v.FeatureLevel),
 		v.SchemaVersion, uint64(v.From), uint64(v.After), uint64(v.UpTo), uint64(v.Predecessor.Shard),
-		uint64(v.Predecessor.Base), uint64(len(v.Rows)))
+		uint64(v.Predecessor.Base), v.Gaps, uint64(len(v.Rows)))
 	for _, r := range v.Rows {
 		cmd = wire.AppendBytes(cmd, r)
 	}
@@ -145,6 +146,7 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 		v.After = graph.Position(d.Uvarint())
 		v.UpTo = graph.Position(d.Uvarint())
 		v.Predecessor = Predecessor{d.Uint32(), graph.Position(d.Uvarint())}
+		v.Gaps = d.Uvarint()
 		for n := d.Count(); n > 0 && d.Err == nil; n-- {
 			v.Rows = append(v.Rows, d.Bytes())
 		}

@@ -93,7 +93,7 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 			s.advance()
 		} else if v := s.views.Peek(); v != nil {
 			first := s.queue.sent
-			cmd = s.appendDelivery(cmd, v.Schema.Version, v.FeatureLevel)
+			cmd = s.appendDelivery(cmd, v)
 			s.deliveries++
 			c.deliveries = append(c.deliveries,
 				sentDelivery{stream: s, attempt: s.attempt, number: s.deliveries, acked: s.acked})

@@ -134,14 +134,15 @@ func (s *Stream) advance() {
 }
 
 // appendDelivery appends the stream's next delivery to cmd. cmd must be shorter than
-// MaxDeliveryBytes.
-func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel uint32) []byte {
+// MaxDeliveryBytes. v is the sender's current view.
+func (s *Stream) appendDelivery(cmd []byte, v *view.View) []byte {
 	d := codec.Delivery{
 		From:          s.views.Shard(),
 		After:         s.sent,
-		SchemaVersion: schemaVersion,
+		SchemaVersion: v.Schema.Version,
 		Rows:          s.dest.rows[:0],
-		FeatureLevel:  featureLevel,
+		FeatureLevel:  v.FeatureLevel,
+		Gaps:          uint64(v.Position / codec.RecoveryGap),
 	}
 
 	for size := len(cmd); s.queue.hasUnsent() && size < MaxDeliveryBytes; {

@@ -160,7 +160,7 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 	rows := graphtest.OutboxAfter(s.t, m, to, acked)
 	d := &codec.Delivery{
 		From: from, After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows,
-		FeatureLevel: m.Applied().FeatureLevel,
+		FeatureLevel: m.Applied().FeatureLevel, Gaps: uint64(m.Applied().Position / codec.RecoveryGap),
 	}
 	if len(rows) > n {
 		d.Rows = rows[:n]

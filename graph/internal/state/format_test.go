@@ -99,7 +99,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{
 		From: 1, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4,
-		Rows: [][]byte{{1, 2}},
+		Gaps: 2, Rows: [][]byte{{1, 2}},
 	}
 	line("cmd deliver after split", d.Encode())
 	line("cmd set owners", codec.EncodeSetOwners(graph.InitialOwners(2)))
