@@ -74,7 +74,8 @@ func (r *CountsReader) Column(key Key) []uint64 {
 	for i := range counts {
 		counts[i] = UnknownCount
 		if t := r.tables[i]; t != nil {
-			if n := t.count(r.records[i], f.index); t.visible(r.rows[i].Version) {
+			n := t.count(r.records[i], f.index) // The version is checked after this, so a write cannot slip between.
+			if t.visible(r.rows[i].Version) {
 				counts[i] = n
 			}
 		}
