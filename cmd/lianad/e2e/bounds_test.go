@@ -466,7 +466,7 @@ func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
 
 	// A leader trusts the rows in a delivery from another node. This is a codec.Delivery from shard 1 whose only
 	// row has an unknown version.
-	poison := []byte{0x03, 0, 0, 1, 0, 0, 0, 0, 1, 1, 0xff}
+	poison := []byte{0x03, 0, 0, 1, 0, 0, 0, 0, 0, 1, 1, 0xff}
 	tc.node(0).untilSuccess("the failure", func(ctx context.Context) error {
 		var errs []error
 		for _, p := range tc.nodes {
