@@ -52,6 +52,7 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 
 			applied++
 			m.work.charge(1)
+			m.noticeUncertainRecord(d, r.Rec.Position)
 			m.noticeRecovery(d, s, r.Rec.Position)
 			if err := m.applyRecord(d.From, &r.Rec); err != nil {
 				return codec.DeliverResult{}, err

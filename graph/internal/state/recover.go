@@ -93,15 +93,16 @@ func (m *Machine) applyRecover(c codec.Recover) {
 	m.meta.requireRepair(codec.RepairFromLogs, m.log.pos)
 }
 
-// noticeRecovery requires a repair if a delivery shows that the sender was recovered. next is the stream's next
-// position.
-func (m *Machine) noticeRecovery(d *codec.Delivery, s *stream, next graph.Position) {
-	// A record from before the recovery may never have been committed. Its edge may then have arrived already, at
-	// another position, so it must not be added blindly.
-	if uint64(next/codec.RecoveryGap) < d.Gaps && !m.meta.recoveries.NeedsRepair() {
+// noticeUncertainRecord requires a repair if a record is from before its sender's last recovery. It may never have
+// been committed. Its edge may then have arrived already, at another position, so it must not be added blindly.
+func (m *Machine) noticeUncertainRecord(d *codec.Delivery, pos graph.Position) {
+	if uint64(pos/codec.RecoveryGap) < d.Gaps && !m.meta.recoveries.NeedsRepair() {
 		m.meta.requireRepair(codec.RepairFromLogs, m.log.pos)
 	}
+}
 
+// noticeRecovery requires a repair if the next position of a delivery's stream shows that the sender was recovered.
+func (m *Machine) noticeRecovery(d *codec.Delivery, s *stream, next graph.Position) {
 	known := max(s.Cursor, d.Predecessor.Base)
 	if !s.HasCursor {
 		// After a split or a restore, both shards have the gaps of earlier recoveries.

@@ -714,3 +714,13 @@ func TestChildOfARepeatedSplitWaitsForItsParent(t *testing.T) {
 		t.Error(rejected)
 	}
 }
+
+// A shard that was split off or restored has the gaps of earlier recoveries, and streams that have sent nothing.
+func TestEmptyDeliveryAfterAnOldRecoveryNeedsNoRepair(t *testing.T) {
+	s := newJobCluster(t, 2)
+	probe := codec.Delivery{From: 0, Gaps: 1}
+	s.apply(s.machines[1], true, probe.Encode())
+	if r := s.machines[1].Applied().Recoveries; r.NeedsRepair() {
+		t.Errorf("got %+v, want no repair", r)
+	}
+}
