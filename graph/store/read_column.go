@@ -81,7 +81,8 @@ func (tx *readTxn) admitRows(ctx context.Context, t graph.VertexType, ids []uint
 	return n, nil
 }
 
-// finishColumn reads the metrics again that have expired since their view was published, and samples the reads.
+// finishColumn samples the reads of a column. It also rereads each metric that has expired since its view was
+// published.
 func (tx *readTxn) finishColumn(ctx context.Context, q *graph.Lookup, results []graph.LookupResult) error {
 	replicas := tx.reader.replicas
 	for i := range results {

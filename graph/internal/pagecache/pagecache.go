@@ -39,7 +39,7 @@
 // A record also records whether its vertex has a string ID, as a count of 0 or 1. Looking up an unknown string ID
 // therefore rarely reads the store. Package view defines how a metric is encoded as a count.
 //
-// An eighth of the memory is for [HotRows], which spare feed pages most reads of records.
+// An eighth of the memory is for [HotRows]. A feed page finds most of its counts there, without reading records.
 package pagecache
 
 import (
