@@ -102,6 +102,7 @@ func (o *cacheOracle) run(duration time.Duration, faults ...[]redisNemesis) {
 			return !o.running() || slices.ContainsFunc(o.gateways, isPositive)
 		})
 	}
+	o.waitForRefill()
 	close(o.stop)
 	o.clients.Wait()
 	if o.t.Failed() {

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -20,24 +21,21 @@ import (
 func (o *cacheOracle) verifyQuiescent() {
 	o.t.Helper()
 	o.waitForFeeder()
-	kinds := map[cache.Kind]int{}
-	o.env.everyMaster(func(c *redis.Client) {
-		err := rediscachetest.Walk(testCtx(o.t), c, func(k cache.Key, e cache.Entry) {
-			kinds[k.Kind]++
-			want := o.stored(k, &e)
-			if err := e.Verify(&want); err != nil {
-				o.t.Errorf("%v in Redis, at %d: %v", k, e.At, err)
-			}
-		})
-		if err != nil {
-			o.t.Error(err)
+	kinds, err := o.walkRedis(func(k cache.Key, e cache.Entry) {
+		want := o.stored(k, &e)
+		if err := e.Verify(&want); err != nil {
+			o.t.Errorf("%v in Redis, at %d: %v", k, e.At, err)
 		}
 	})
+	if err != nil {
+		o.t.Error(err)
+	}
 	o.t.Logf("compared %d rows, %d windows and %d chunks in Redis with storage",
 		kinds[cache.KindCounts], kinds[cache.KindNewestEdges], kinds[cache.KindBitmap])
-	if kinds[cache.KindCounts] < 10 || kinds[cache.KindNewestEdges] < 10 || kinds[cache.KindBitmap] < 1 {
+	if !enoughToCompare(kinds) {
 		o.t.Error("too few entries were cached for a meaningful comparison")
 	}
+
 	for _, p := range o.subgraphs {
 		for s := range p.history.states { // any order: every object is compared
 			if p.wide && s.dir != pb.Direction_IN {
@@ -54,6 +52,34 @@ func (o *cacheOracle) verifyQuiescent() {
 			}
 		}
 	}
+}
+
+// walkRedis calls visit for each entry in Redis, and returns the number of entries of each kind.
+func (o *cacheOracle) walkRedis(visit func(cache.Key, cache.Entry)) (map[cache.Kind]int, error) {
+	kinds := map[cache.Kind]int{}
+	var errs []error
+	o.env.everyMaster(func(c *redis.Client) {
+		errs = append(errs, rediscachetest.Walk(testCtx(o.t), c, func(k cache.Key, e cache.Entry) {
+			kinds[k.Kind]++
+			visit(k, e)
+		}))
+	})
+	return kinds, errors.Join(errs...)
+}
+
+func enoughToCompare(kinds map[cache.Kind]int) bool {
+	return kinds[cache.KindCounts] >= 10 && kinds[cache.KindNewestEdges] >= 10 && kinds[cache.KindBitmap] >= 1
+}
+
+// waitForRefill waits until Redis has entries of all kinds again. The workload has only two bitmaps, so the last
+// fault can remove both. A gateway then asks for a missing bitmap only once in many reads.
+func (o *cacheOracle) waitForRefill() {
+	o.t.Helper()
+	poll.Until(o.t, "Redis has entries of all kinds", func() bool {
+		kinds, err := o.walkRedis(func(cache.Key, cache.Entry) {})
+		refilled := err == nil && enoughToCompare(kinds)
+		return refilled || !o.running()
+	})
 }
 
 // waitForFeeder waits until the staleness bound has passed and all changes have reached Redis.
