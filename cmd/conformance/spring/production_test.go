@@ -11,7 +11,7 @@ import (
 // productionPage holds the code blocks of docs/production.md. TestTranslationsMatch in cmd/arch checks that the
 // Chinese page has the same ones.
 type productionPage struct {
-	setUp, startApp, like, renew, replaceAuthority, rotateKey, replaceHost, restore, drill, upgrade string
+	setUp, startApp, like, replaceHost, restore, drill, upgrade, renew, replaceAuthority, rotateKey string
 }
 
 func readProductionPage(t *testing.T) productionPage {
@@ -20,8 +20,8 @@ func readProductionPage(t *testing.T) productionPage {
 
 	var p productionPage
 	fields := []*string{
-		&p.setUp, &p.startApp, &p.like, &p.renew, &p.replaceAuthority, &p.rotateKey, &p.replaceHost, &p.restore,
-		&p.drill, &p.upgrade,
+		&p.setUp, &p.startApp, &p.like, &p.replaceHost, &p.restore, &p.drill, &p.upgrade, &p.renew,
+		&p.replaceAuthority, &p.rotateKey,
 	}
 	blocks := regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```$").FindAllSubmatch(text, -1)
 	if len(blocks) != len(fields) {

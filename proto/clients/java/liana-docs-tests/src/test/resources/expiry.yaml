@@ -1,3 +1,0 @@
-vertices: [{name: user}]
-edges:
-  - {name: mute, from: user, to: user}

@@ -1,3 +1,0 @@
-vertices: [{name: user, ids: string}, {name: post, ids: string}]
-edges:
-  - {name: like, from: user, to: post}
