@@ -117,7 +117,13 @@ type InvalidError struct {
 	Field string // e.g. "edge.time", "mutations[17].src_id"
 	Limit string // the allowed values, e.g. "1 to 10000"
 	Msg   string
+	// Cause, if not empty, identifies the mistake, so that a client can suggest a remedy in its own terms. Only
+	// the node that decodes a request may set it, because it is not sent to other nodes.
+	Cause string
 }
+
+// WrongDirection is the InvalidError.Cause of a request for edges in a direction in which they cannot exist.
+const WrongDirection = "wrong_direction"
 
 func (e *InvalidError) Error() string {
 	if e.Limit == "" {
@@ -128,6 +134,13 @@ func (e *InvalidError) Error() string {
 
 // Unwrap returns ErrInvalid.
 func (e *InvalidError) Unwrap() error { return ErrInvalid }
+
+// WithField returns a copy of e that names another field.
+func (e *InvalidError) WithField(field string) *InvalidError {
+	renamed := *e
+	renamed.Field = field
+	return &renamed
+}
 
 // Invalidf returns an *InvalidError with a formatted message.
 func Invalidf(field, limit, format string, args ...any) error {

@@ -1,6 +1,9 @@
 package graph
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // NeighborType returns the vertex type at the far end of an edge: the source type if dir is In, and the
 // destination type otherwise.
@@ -84,14 +87,18 @@ func (s *Schema) SelectVariants(
 			"%s %q edges do not lead to vertex type %q", adjective, def.Name, s.VertexTypeName(neighbor))
 	}
 
-	hint := ""
-	if len(def.Select(owner, opposite, 0)) > 0 {
-		// The hint names neither IN nor OUT, because their meanings are swapped if the request used the
-		// edge type's inverse name.
-		hint = "; use the opposite direction"
+	err := &InvalidError{
+		Field: "vertex.type",
+		Limit: s.VertexTypeNames(slices.Compact(NeighborTypes(def.Variants(), opposite))),
+		Msg:   fmt.Sprintf("vertex type %q has no %s %q edges", s.VertexTypeName(owner), adjective, def.Name),
 	}
-	return nil, Invalidf("vertex.type", s.VertexTypeNames(slices.Compact(NeighborTypes(def.Variants(), opposite))),
-		"vertex type %q has no %s %q edges%s", s.VertexTypeName(owner), adjective, def.Name, hint)
+	if len(def.Select(owner, opposite, 0)) > 0 {
+		// The remedy names neither IN nor OUT, because their meanings are swapped if the request used the
+		// edge type's inverse name.
+		err.Msg += "; use the opposite direction"
+		err.Cause = WrongDirection
+	}
+	return nil, err
 }
 
 // VariantLabel returns the name of l's destination vertex type, to distinguish l from the vertex's

@@ -188,5 +188,5 @@ func prefixField(path string, err error) error {
 	if !errors.As(err, &invalid) {
 		return err
 	}
-	return &graph.InvalidError{Field: fmt.Sprintf("%s.%s", path, invalid.Field), Limit: invalid.Limit, Msg: invalid.Msg}
+	return invalid.WithField(path + "." + invalid.Field)
 }

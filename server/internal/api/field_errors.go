@@ -39,7 +39,7 @@ func (p fieldMap) rename(err error) error {
 	for i := 0; i+1 < len(p); i += 2 {
 		rest, ok := strings.CutPrefix(invalidErr.Field, p[i])
 		if ok && (rest == "" || rest[0] == '.' || rest[0] == '[') {
-			return &graph.InvalidError{Field: p[i+1] + rest, Limit: invalidErr.Limit, Msg: invalidErr.Msg}
+			return invalidErr.WithField(p[i+1] + rest)
 		}
 	}
 	return err
@@ -51,7 +51,7 @@ func prefixField(path string, err error) error {
 	if !ok {
 		return err
 	}
-	return &graph.InvalidError{Field: path + "." + invalidErr.Field, Limit: invalidErr.Limit, Msg: invalidErr.Msg}
+	return invalidErr.WithField(path + "." + invalidErr.Field)
 }
 
 // batchSizeError reports an oversized batch. An empty one is valid, and has no results.

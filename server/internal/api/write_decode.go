@@ -215,9 +215,13 @@ func (sc schemaCodec) decodeConditions(def *graph.EdgeTypeDef, in []*pb.Conditio
 
 		variants := other.Select(def.From, dir, def.To)
 		if len(variants) == 0 {
-			return nil, graph.Invalidf(field, "an edge type between the vertex types of the write",
-				"%q does not connect %s and %s in that direction; check the field reverse",
-				c.GetType(), sc.VertexTypeName(def.From), sc.VertexTypeName(def.To))
+			return nil, &graph.InvalidError{
+				Field: field,
+				Limit: "an edge type between the vertex types of the write",
+				Msg: fmt.Sprintf("%q does not connect %s and %s in that direction; check the field reverse",
+					c.GetType(), sc.VertexTypeName(def.From), sc.VertexTypeName(def.To)),
+				Cause: graph.WrongDirection,
+			}
 		}
 
 		out = append(out, graph.Condition{Type: variants[0].ID, Reverse: dir == graph.In, Absent: c.GetAbsent()})

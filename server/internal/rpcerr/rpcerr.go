@@ -62,13 +62,14 @@ func Classify(err error) Error {
 	reason, cause, _ := strings.Cut(r.id, "/")
 	e := Error{Code: r.code, Reason: reason, Message: r.target.Error(), retryAfter: r.retryAfter}
 	meta := map[string]string{"retryable": strconv.FormatBool(e.Retryable())}
-	if cause != "" {
-		meta["cause"] = cause
-	}
 
 	text := err
 	if invalid, ok := errors.AsType[*graph.InvalidError](err); ok {
 		text, meta["field"], meta["limit"] = invalid, invalid.Field, invalid.Limit
+		cause = cmp.Or(invalid.Cause, cause)
+	}
+	if cause != "" {
+		meta["cause"] = cause
 	}
 	if exceeded, ok := errors.AsType[*graph.LimitError](err); ok {
 		e.Limit, e.ResetAt, meta["limit"] = exceeded.Limit, exceeded.ResetAt, strconv.FormatInt(exceeded.Limit, 10)

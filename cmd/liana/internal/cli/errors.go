@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
@@ -96,40 +97,58 @@ func (env *Env) PrintError(err error) {
 		}
 	}
 
-	if hint := env.Conn.hint(st.Code(), st.Message(), info); hint != "" {
+	if hint := env.Conn.hint(st, info); hint != "" {
 		env.Logf("hint: %s", hint)
 	}
 }
 
-// hint returns advice for errors whose message does not suggest a remedy, or "".
-func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo) string {
-	switch reason := info.GetReason(); {
-	case code == codes.Unavailable && info == nil && strings.Contains(message, "error reading server preface"):
-		return "the server may require TLS (use --ca FILE or --tls), or --addr may not be its gRPC port"
-	case code == codes.Unavailable && info == nil && strings.Contains(message, "certificate has expired"):
-		return "renew the certificate, or correct this machine's clock; for a deployment, run: " +
-			"liana deploy renew DIR && liana deploy install DIR"
-	case code == codes.Unavailable && info == nil && strings.Contains(message, "tls: "):
-		return "the server is running, but the TLS handshake failed; check --ca, --cert and the host name in --addr"
-	case code == codes.Unimplemented && info == nil && strings.HasPrefix(message, "unknown service"):
-		return fmt.Sprintf("the server does not offer this service: either %s is a peer port, not a client port, "+
-			"or the server is older than this client", c.Addr)
-	case code == codes.Unavailable && info == nil:
-		return fmt.Sprintf("cannot reach a server at %s; check --addr, or start one with: lianad start --data-dir DIR",
-			c.Addr)
-	case code == codes.DeadlineExceeded:
+// hint returns advice for errors whose message does not suggest a remedy for this program, or "".
+func (c *Conn) hint(st *status.Status, info *errdetails.ErrorInfo) string {
+	switch {
+	case st.Code() == codes.DeadlineExceeded:
 		return fmt.Sprintf("no response within %s; a write may still have been applied (use --timeout to wait longer)",
 			c.Timeout)
+	case info == nil:
+		return c.transportHint(st.Code(), st.Message())
+	default:
+		return reasonHint(info)
+	}
+}
+
+// transportHint returns advice for an error of gRPC itself, or "". It must match messages, because gRPC reduces the
+// cause of a failed connection to text.
+func (c *Conn) transportHint(code codes.Code, message string) string {
+	switch {
+	case code == codes.Unimplemented && strings.HasPrefix(message, "unknown service"):
+		return fmt.Sprintf("the server does not offer this service: either %s is a peer port, not a client port, "+
+			"or the server is older than this client", c.Addr)
+	case code != codes.Unavailable:
+		return ""
+	case strings.Contains(message, "error reading server preface"):
+		return "the server may require TLS (use --ca FILE or --tls), or --addr may not be its gRPC port"
+	case strings.Contains(message, "certificate has expired"):
+		return "renew the certificate, or correct this machine's clock; for a deployment, run: " +
+			"liana deploy renew DIR && liana deploy install DIR"
+	case strings.Contains(message, "tls: "):
+		return "the server is running, but the TLS handshake failed; check --ca, --cert and the host name in --addr"
+	default:
+		return fmt.Sprintf("cannot reach a server at %s; check --addr, or start one with: lianad start --data-dir DIR",
+			c.Addr)
+	}
+}
+
+// reasonHint returns advice for an error of a Liana server, or "". It does not get the message, because only the
+// reason and the metadata are stable.
+func reasonHint(info *errdetails.ErrorInfo) string {
+	switch reason := info.Reason; {
 	case reason == "API_KEY_MISSING" || reason == "API_KEY_INVALID":
 		return "provide an API key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; " +
 			"an admin can create one with: liana auth create-key NAME --role read\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
 	case reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
 		return "to continue the watch, use the same --progress-file, or --resume-token " + info.Metadata["resume_token"]
-	case reason == "INVALID_FIELD" && strings.Contains(message, "use the opposite direction"):
+	case reason == "INVALID_FIELD" && info.Metadata["cause"] == graph.WrongDirection:
 		return "add or remove --in; if the command has no such flag, add or remove the suffix in TYPE:in"
-	case reason == "INVALID_FIELD" && strings.Contains(message, "check the field reverse"):
-		return "to reverse a condition, add or remove the suffix in TYPE:in"
 	case reason == "REQUEST_ID_REUSED":
 		return "use a new --request-id for each write; to retry one, use absolute times, " +
 			"because a time such as -1h changes with each run"

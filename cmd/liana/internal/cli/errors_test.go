@@ -3,20 +3,18 @@ package cli
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 )
 
 func TestHints(t *testing.T) {
-	c := &Conn{Addr: "a:1", Timeout: time.Second}
 	for reason, text := range map[string]string{
 		"DISK_FULL":       "disk.reserve_bytes",
 		"OUTCOME_UNKNOWN": "--request-id",
 		"INVERSE_PENDING": "nothing needs to be done",
 	} {
-		if hint := c.hint(codes.Unknown, "", &errdetails.ErrorInfo{Reason: reason}); !strings.Contains(hint, text) {
+		if hint := reasonHint(&errdetails.ErrorInfo{Reason: reason}); !strings.Contains(hint, text) {
 			t.Errorf("%s: hint %q", reason, hint)
 		}
 	}
@@ -27,7 +25,7 @@ func TestHintForAnUnreachablePrimaryNamesTheFlag(t *testing.T) {
 		Reason:   "NO_LEADER",
 		Metadata: map[string]string{"cause": "primary_unreachable"},
 	}
-	hint := new(Conn).hint(codes.Unavailable, "the primary region is unreachable", info)
+	hint := reasonHint(info)
 	if !strings.Contains(hint, "--max-staleness") {
 		t.Errorf("hint %q", hint)
 	}
@@ -39,7 +37,7 @@ func TestHintForFailedHandshakeStartsNoServer(t *testing.T) {
 		"certificate has expired or is not yet valid": "liana deploy renew",
 		"certificate signed by unknown authority":     "check --ca",
 	} {
-		if got := new(Conn).hint(codes.Unavailable, prefix+cause, nil); !strings.Contains(got, want) {
+		if got := new(Conn).transportHint(codes.Unavailable, prefix+cause); !strings.Contains(got, want) {
 			t.Errorf("%s: got the hint %q, want %q", cause, got, want)
 		}
 	}

@@ -85,7 +85,7 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 			if err != nil {
 				return err
 			}
-			node, err := findNode(before, args[0])
+			node, err := findNode(before, "NODE", args[0])
 			if err != nil {
 				return err
 			}
@@ -102,8 +102,9 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 	}
 }
 
-// findNode returns the ID of the node that has the given peer address or ID prefix.
-func findNode(resp *lianav1.GetClusterResponse, text string) (string, error) {
+// findNode returns the ID of the node that has the given peer address or ID prefix. Its errors name the
+// argument or flag that holds the text.
+func findNode(resp *lianav1.GetClusterResponse, argument, text string) (string, error) {
 	found := ""
 	for _, n := range resp.GetNodes() {
 		hasAddr := n.GetPeerAddr() == text && n.GetState() != "removed"
@@ -112,13 +113,14 @@ func findNode(resp *lianav1.GetClusterResponse, text string) (string, error) {
 		case n.GetId() == text:
 			return text, nil
 		case matches && found != "":
-			return "", cli.Usagef("NODE: more than one node matches %q; use a longer prefix of its ID", text)
+			return "", cli.Usagef("%s: more than one node matches %q; use a longer prefix of its ID", argument, text)
 		case matches:
 			found = n.GetId()
 		}
 	}
 	if found == "" {
-		return "", cli.Usagef("NODE: no node has the ID prefix or the peer address %q; see liana cluster status", text)
+		return "", cli.Usagef("%s: no node has the ID prefix or the peer address %q; see liana cluster status",
+			argument, text)
 	}
 	return found, nil
 }

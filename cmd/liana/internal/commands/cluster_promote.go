@@ -72,9 +72,9 @@ func findLostNodes(ctx context.Context, env *cli.Env, prefixes []string) (ids []
 		return nil, err
 	}
 	for _, prefix := range prefixes {
-		id, err := findNode(resp, prefix)
+		id, err := findNode(resp, "--lost", prefix)
 		if err != nil {
-			return nil, cli.Usagef("--lost: %s", strings.TrimPrefix(err.Error(), "NODE: "))
+			return nil, err
 		}
 		ids = append(ids, id)
 	}

@@ -202,7 +202,7 @@ func (l *loader) dropRejected(ctx context.Context, t *batchTally, indexes []int,
 		return nil, nil
 	}
 	field := cli.ErrorInfo(err).GetMetadata()["field"]
-	if found := mutationIndex.FindStringSubmatch(field + " " + status.Convert(err).Message()); found != nil {
+	if found := mutationIndex.FindStringSubmatch(field); found != nil {
 		at, convErr := strconv.Atoi(found[1])
 		if convErr == nil && at < len(indexes) {
 			t.reject(indexes[at], status.Convert(err).Message())

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,8 +29,11 @@ func (s *Session) Add(ctx context.Context, b *load.Batch) (rejected []load.Rejec
 		if m.Props, err = load.EncodeAttributes(in); err == nil {
 			err = c.meta.NormalizeMutations(c.schema, c.mutations[i:i+1])
 		}
+		if invalid, ok := errors.AsType[*graph.InvalidError](err); ok {
+			err = invalid.WithField(strings.TrimPrefix(invalid.Field, "mutations[0].")) // The user sees the row number.
+		}
 		if err != nil {
-			reason := strings.TrimPrefix(err.Error(), "mutations[0].")
+			reason := err.Error()
 			rejected = append(rejected, load.RejectedRow{Number: b.RowNumbers[i], Reason: reason, Text: b.RowTexts[i]})
 			continue
 		}
