@@ -185,8 +185,7 @@ func (v *Move) Adds(node string) bool {
 
 // fullyReplicated reports whether every shard and the catalog have the desired number of replicas.
 func (m *Map) fullyReplicated() bool {
-	short := func(s Shard) bool { return len(s.Replicas) < m.Replication }
-	return !short(m.Catalog) && !slices.ContainsFunc(m.Shards, short)
+	return !slices.ContainsFunc(m.Groups(), func(s *Shard) bool { return len(s.Replicas) < m.Replication })
 }
 
 // Split is a split in progress. At is the first slot of the new shard, and New is that shard's ID.
@@ -278,6 +277,11 @@ func (m *Map) ShardOf(slot uint16) *Shard {
 // ReplicaIndex returns the index of a node in s.Replicas, or -1.
 func (s *Shard) ReplicaIndex(node string) int {
 	return slices.IndexFunc(s.Replicas, func(r Replica) bool { return r.Node == node })
+}
+
+// HasVoter reports whether a node holds a voter of any group, or has one being moved to it.
+func (m *Map) HasVoter(node string) bool {
+	return m.Catalog.HasVoter(node) || slices.ContainsFunc(m.Shards, func(s Shard) bool { return s.HasVoter(node) })
 }
 
 // Groups returns the catalog's group followed by the data shards. The results point into the map.

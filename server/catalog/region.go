@@ -28,14 +28,11 @@ func (m *Map) RegionOf(node string) string {
 
 // IsStandby reports whether a node is outside the primary region. Such a node has voters only during a switch
 // of the primary region.
-func (m *Map) IsStandby(node string) bool { return m.RegionOf(node) != m.PrimaryRegion }
+func (m *Map) IsStandby(node string) bool { return m.isStandbyRegion(m.RegionOf(node)) }
 
 // IsNonVotingStandby reports whether a node is outside the primary region, and neither has nor is getting a voter.
 // Nothing in the primary region may depend on such a node.
-func (m *Map) IsNonVotingStandby(node string) bool {
-	hasVoter := func(s Shard) bool { return s.HasVoter(node) }
-	return m.IsStandby(node) && !hasVoter(m.Catalog) && !slices.ContainsFunc(m.Shards, hasVoter)
-}
+func (m *Map) IsNonVotingStandby(node string) bool { return m.IsStandby(node) && !m.HasVoter(node) }
 
 func (m *Map) isStandbyRegion(region string) bool {
 	return m.PrimaryRegion != "" && region != "" && region != m.PrimaryRegion

@@ -214,7 +214,7 @@ func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.Cluste
 		status.Unreachable[n.ID] = reports[n.ID] == nil
 		// Treat an unreachable node without voters as dead, so that it does not count as spare
 		// capacity.
-		status.Dead[n.ID] = reports[n.ID] == nil && !hasVoters(mp, n.ID)
+		status.Dead[n.ID] = reports[n.ID] == nil && !mp.HasVoter(n.ID)
 	}
 	return mp, status
 }

@@ -60,7 +60,7 @@ const minClockVoters = 3
 func clockVoters(mp *catalog.Map, samples map[string]clock.Sample) (ids []string) {
 	var absent []string
 	for _, id := range timekeepers(mp) {
-		if _, responded := samples[id]; responded || hasVoters(mp, id) {
+		if _, responded := samples[id]; responded || mp.HasVoter(id) {
 			ids = append(ids, id)
 		} else {
 			absent = append(absent, id)

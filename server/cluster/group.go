@@ -65,18 +65,19 @@ const maxPromotionLag = 1000
 const maxTransferLag = 100
 
 // nextChange returns the next step toward having voters on exactly the nodes listed in want. It adds
-// voters before it removes any, and never returns a step that would cost the group its quorum.
-func nextChange(s raftGroup, want []string, alive func(node string) bool) change {
+// voters before it removes any, and never returns a step that would cost the group its quorum. move is
+// the shard's move in progress, or nil.
+func nextChange(s raftGroup, want []string, move *catalog.Move, alive func(node string) bool) change {
 	if s.leader == "" {
 		return change{kind: changeNone, shard: s.id}
 	}
 	c, isMissing := s.addMissing(want, alive)
 	if !isMissing {
-		return s.removeSurplus(want, alive)
+		return s.removeSurplus(want, move, alive)
 	}
 	isUnwantedLearner := func(m raftMember) bool { return !m.voter && !slices.Contains(want, m.node) }
 	if c.kind == changeWait && slices.ContainsFunc(s.members, isUnwantedLearner) {
-		return s.removeSurplus(want, alive) // A dropped read replica must free its disk even during a long move.
+		return s.removeSurplus(want, move, alive) // A dropped read replica must free its disk even during a long move.
 	}
 	return c
 }
@@ -124,8 +125,8 @@ func (s raftGroup) voters() int {
 }
 
 // removeSurplus returns the next step toward removing unwanted members. Learners go first, then
-// unavailable voters, and the leader last.
-func (s raftGroup) removeSurplus(want []string, alive func(string) bool) change {
+// unavailable voters, and the leader last. A voter that move turns into a read replica is demoted instead.
+func (s raftGroup) removeSurplus(want []string, move *catalog.Move, alive func(string) bool) change {
 	var surplus []raftMember
 	for _, m := range s.members {
 		if !slices.Contains(want, m.node) || s.isSuperseded(m) {
@@ -158,6 +159,9 @@ func (s raftGroup) removeSurplus(want []string, alive func(string) bool) change 
 	if m.voter && !s.hasQuorumWithout(m.replica, alive) {
 		return change{kind: changeBlocked, shard: s.id, node: m.node, replica: m.replica}
 	}
+	if m.voter && move.Demotes(m.node) {
+		return change{kind: changeDemote, shard: s.id, node: m.node, replica: m.replica}
+	}
 	return change{kind: changeRemove, shard: s.id, node: m.node, replica: m.replica}
 }
 
@@ -182,10 +186,6 @@ func (s raftGroup) memberOn(node string) (found raftMember, ok bool) {
 		}
 	}
 	return found, ok
-}
-
-func (s raftGroup) isLearner(replica string) bool {
-	return slices.ContainsFunc(s.members, func(m raftMember) bool { return m.replica == replica && !m.voter })
 }
 
 // lacksVoter reports whether replica is known not to vote, because it is a learner or not a member.

@@ -5,6 +5,8 @@ import (
 	"math/rand"
 	"slices"
 	"testing"
+
+	"github.com/lianadb/liana/server/catalog"
 )
 
 func voter(node string) raftMember { return raftMember{replica: node + "-1", node: node, voter: true} }
@@ -128,9 +130,21 @@ func TestNextChange(t *testing.T) {
 			all, changeRemove, "c",
 		},
 	} {
-		got := nextChange(raftGroup{id: 7, leader: c.leader, members: c.members}, c.want, c.alive)
+		got := nextChange(raftGroup{id: 7, leader: c.leader, members: c.members}, c.want, nil, c.alive)
 		if got.kind != c.kind || got.node != c.node || got.shard != 7 {
 			t.Errorf("%s: %+v, want kind %d on %q", c.name, got, c.kind, c.node)
+		}
+	}
+}
+
+func TestNextChangeDemotesTheSourceOfAMove(t *testing.T) {
+	group := raftGroup{leader: "b", members: []raftMember{voter("a"), voter("b")}}
+	alive := func(string) bool { return true }
+
+	for demote, want := range map[bool]changeKind{true: changeDemote, false: changeRemove} {
+		got := nextChange(group, []string{"b"}, &catalog.Move{From: "a", To: "b", Demote: demote}, alive)
+		if got.kind != want || got.node != "a" {
+			t.Errorf("Demote is %t: got %+v, want kind %d on a", demote, got, want)
 		}
 	}
 }
@@ -156,7 +170,7 @@ func TestChangesConvergeAndKeepQuorum(t *testing.T) {
 		for step := 0; ; step++ {
 			if step > 200 {
 				t.Fatalf("seed %d: %v did not converge to %v; next change: %+v",
-					seed, s.members, want, nextChange(s, want, alive))
+					seed, s.members, want, nextChange(s, want, nil, alive))
 			}
 			if step < 20 && rng.Intn(4) == 0 {
 				clear(dead)
@@ -165,7 +179,7 @@ func TestChangesConvergeAndKeepQuorum(t *testing.T) {
 			} else if step >= 20 {
 				clear(dead)
 			}
-			c := nextChange(s, want, alive)
+			c := nextChange(s, want, nil, alive)
 			if c.kind == changeNone {
 				break
 			}

@@ -83,7 +83,7 @@ func checkCaughtUp(self string, mp *catalog.Map, reports nodeReports) error {
 		switch {
 		case own == nil || reports[n.ID].GetMapVersion() > mp.Version:
 			return errors.New("the cluster map of this node is out of date")
-		case n.ID != self && n.PeerAddr == own.PeerAddr && hasVoters(mp, n.ID):
+		case n.ID != self && n.PeerAddr == own.PeerAddr && mp.HasVoter(n.ID):
 			return errors.New("the replicas of the previous node at this address are not rebuilt yet")
 		}
 	}

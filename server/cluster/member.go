@@ -60,7 +60,7 @@ type Config struct {
 	SpreadLeaders bool
 	// Guard authenticates clients. The Member updates its API keys from the cluster map.
 	Guard *auth.Authenticator
-	// ScrubInterval is the time between background checks of the cluster. 0 disables them.
+	// ScrubInterval is the time between scrubs of the cluster. 0 disables them.
 	ScrubInterval time.Duration
 	// Schema, if non-nil, is the configured schema file. It is only compared with the cluster's schema.
 	Schema *graph.Schema

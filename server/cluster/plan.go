@@ -76,7 +76,7 @@ func nodesToReplace(mp *catalog.Map, status catalog.ClusterStatus) []string {
 	var out []string
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
-		if status.Dead[n.ID] && n.State == catalog.Active && hasVoters(mp, n.ID) {
+		if status.Dead[n.ID] && n.State == catalog.Active && mp.HasVoter(n.ID) {
 			out = append(out, n.ID)
 		}
 	}
@@ -98,15 +98,9 @@ func maxDead(mp *catalog.Map, configured int) int {
 	return max(1, storage/4)
 }
 
-// hasVoters reports whether a node holds any voter or has one being moved to it.
-func hasVoters(mp *catalog.Map, node string) bool {
-	return mp.Catalog.HasVoter(node) ||
-		slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool { return s.HasVoter(node) })
-}
-
-// hasReplicas is like hasVoters, but also counts read replicas.
+// hasReplicas is like catalog.Map.HasVoter, but also counts read replicas.
 func hasReplicas(mp *catalog.Map, node string) bool {
-	return hasVoters(mp, node) ||
+	return mp.HasVoter(node) ||
 		slices.ContainsFunc(mp.Groups(), func(s *catalog.Shard) bool { return s.HasReadReplica(node) })
 }
 
@@ -171,15 +165,15 @@ func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit 
 // that the shard's Raft group can no longer converge to.
 func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) []catalog.Edit {
 	var edits []catalog.Edit
-	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
+	for _, s := range mp.Groups() {
 		group, ok := groups[s.ID]
 		switch {
 		case !ok:
-		case !waitsForLostNode(&s, group, mp, status):
+		case !waitsForLostNode(s, group, mp, status):
 		case s.Moving != nil:
 			edits = append(edits, &catalogv1.CancelMove{Shard: s.ID})
 		default:
-			edits = append(edits, catalog.NewSetReplicas(s.ID, actualReplicas(&s, group)))
+			edits = append(edits, catalog.NewSetReplicas(s.ID, actualReplicas(s, group)))
 		}
 	}
 	return edits

@@ -131,9 +131,11 @@ func newCopyCost(mp *catalog.Map, n *catalog.Node, reports nodeReports, loads []
 	return c
 }
 
-// headroom returns the free bytes below which the node drops its read replicas. It leaves room for
-// compactions, so that the node does not reach its reserve and reject writes.
-func (c copyCost) headroom() uint64 { return 2*c.report.GetDiskReserveBytes() + c.totalBytes/4 }
+// headroom returns the free bytes below which a node drops its read replicas, if its replicas take totalBytes.
+// It leaves room for compactions, so that the node does not reach its reserve and reject writes.
+func headroom(report *peerv1.GetReplicasResponse, totalBytes uint64) uint64 {
+	return 2*report.GetDiskReserveBytes() + totalBytes/4
+}
 
 // cpuShare returns the fraction of the node's CPU that read replicas take from its voters. It is 0 if
 // the CPU is unknown, or if the operator has chosen the number of read replicas.
@@ -196,7 +198,7 @@ func (p *readReplicaPolicy) decide(
 	}
 
 	standby, shortages := p.standby.decide(mp, reports, groups, status, now)
-	return readReplicaEdits(mp, candidates, mayGrow, standby), append(warnings, shortages...)
+	return readReplicaEdits(mp, candidates, mayGrow, standby, promoting), append(warnings, shortages...)
 }
 
 // obstacle returns what keeps a node from getting its missing read replicas, or "". Its limits are stricter
@@ -206,7 +208,7 @@ func (p *readReplicaPolicy) obstacle(c copyCost) string {
 		return fmt.Sprintf("%s at %s; the next attempt is %v later",
 			e.reason, e.at.UTC().Format(time.RFC3339), recopyDelay)
 	}
-	if need := c.missingBytes + 2*c.headroom(); c.report.GetDiskFreeBytes() < need {
+	if need := c.missingBytes + 2*headroom(c.report, c.totalBytes); c.report.GetDiskFreeBytes() < need {
 		return fmt.Sprintf("they need %d GiB of free disk space; enlarge its disk or split a shard", need>>30+1)
 	}
 	if p.cpuShare(c) >= addCPUShare {
@@ -225,7 +227,7 @@ func (p *readReplicaPolicy) evictIfShort(c copyCost, now time.Time) {
 	}
 	lacksCPU := p.cpuShare(c) > dropCPUShare && c.report.GetSpareCores() < minSpareCores
 	switch {
-	case c.report.GetDiskFreeBytes() < c.headroom():
+	case c.report.GetDiskFreeBytes() < headroom(c.report, c.totalBytes):
 		p.evicted[id] = eviction{now, "it was short of disk space"}
 	case lacksCPU && now.Sub(since) >= overloadDelay:
 		p.evicted[id] = eviction{now, "its voters needed the CPU"}
@@ -302,8 +304,9 @@ func isSettled(mp *catalog.Map, reports nodeReports, status catalog.ClusterStatu
 
 // readReplicaEdits returns the edits that leave read replicas only on the chosen nodes, and that add the
 // missing ones on those of them that may grow. standby lists the further nodes of each shard.
+// promoting is the result of promotesReadReplicas.
 func readReplicaEdits(
-	mp *catalog.Map, chosen []copyCost, mayGrow map[string]bool, standby map[uint32][]string,
+	mp *catalog.Map, chosen []copyCost, mayGrow map[string]bool, standby map[uint32][]string, promoting bool,
 ) (edits []catalog.Edit) {
 	for _, s := range mp.Shards {
 		nodes := standby[s.ID]
@@ -318,7 +321,7 @@ func readReplicaEdits(
 
 	// The primary region needs no read replica of the catalog, except to promote it. If a recovery has left too
 	// few nodes for that, it stays too, because it may be the only other copy.
-	isNeeded := promotesReadReplicas(mp) || len(mp.Catalog.Replicas) < mp.Replication
+	isNeeded := promoting || len(mp.Catalog.Replicas) < mp.Replication
 	nodes := standby[catalogShard]
 	for _, node := range mp.Catalog.ReadReplicas {
 		if !mp.IsStandby(node) && mp.Node(node).State == catalog.Active && isNeeded {

@@ -141,29 +141,26 @@ func (l *reconciler) runRound(ctx context.Context) {
 		l.resignIfClockIsWrong(ctx, mp, groups[catalogShard], status)
 	}
 
-	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
+	for _, s := range mp.Groups() {
 		group, ok := groups[s.ID]
 		if !ok {
 			continue
 		}
 		if s.Splitting != nil {
-			l.advanceSplit(ctx, &s, groups)
+			l.advanceSplit(ctx, s, groups)
 		}
 
-		c := nextChange(group.withoutReadReplicas(&s), desiredNodes(&s), alive)
-		if c.kind == changeRemove && s.Moving.Demotes(c.node) && !group.isLearner(c.replica) {
-			c.kind = changeDemote
-		}
+		c := nextChange(group.withoutReadReplicas(s), desiredNodes(s), s.Moving, alive)
 		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
 			c = change{kind: changeRemove, shard: s.ID, node: m.node, replica: m.replica}
 		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
 			c.kind = changeWait // The failed replica must be destroyed first.
 		}
 
-		l.schedule(ctx, mp, &s, group, c)
+		l.schedule(ctx, mp, s, group, c)
 		if c.kind == changeNone {
-			for _, addition := range readReplicaAdditions(&s, group, reports) {
-				l.schedule(ctx, mp, &s, group, addition) // Only the first that is not backing off starts.
+			for _, addition := range readReplicaAdditions(s, group, reports) {
+				l.schedule(ctx, mp, s, group, addition) // Only the first that is not backing off starts.
 			}
 		}
 	}

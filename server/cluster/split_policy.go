@@ -122,15 +122,16 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 		return "a backup, an export or a sink's snapshot"
 	}
 
+	hasStandby := len(mp.StandbyRegions()) > 0
 	for _, p := range health.Evaluate(health.Node{}, clusterHealth("", mp, reports)).Problems {
 		if p.Condition == health.ClockOffset || p.Condition == health.CertificateExpiring {
 			continue // Neither affects a shard yet.
 		}
-		if p.Condition == health.LinkBroken && len(mp.StandbyRegions()) > 0 {
+		if p.Condition == health.LinkBroken && hasStandby {
 			continue // The link may lead to a standby, and its traffic takes another path.
 		}
 		ofNonVoter := p.Condition == health.NonVoterFailed || p.Condition == health.NonVoterDiskLow
-		ofSpareNode := mp.Node(p.Node) != nil && !hasVoters(mp, p.Node)
+		ofSpareNode := mp.Node(p.Node) != nil && !mp.HasVoter(p.Node)
 		if ofNonVoter || ofSpareNode {
 			continue // A split waits for neither gateways nor read replicas.
 		}

@@ -41,8 +41,7 @@ type standbyNode struct {
 	unusedBytes uint64 // the free disk space that is left once they are complete
 }
 
-// headroom is like copyCost.headroom.
-func (n *standbyNode) headroom() uint64 { return 2*n.report.GetDiskReserveBytes() + n.totalBytes/4 }
+func (n *standbyNode) headroom() uint64 { return headroom(n.report, n.totalBytes) }
 
 // standbyShard is a shard and the nodes of one region that have a copy of it. A voter counts as a copy, because
 // it is about to be demoted.

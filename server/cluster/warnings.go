@@ -29,7 +29,7 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 		n := &mp.Nodes[i]
 		downtime := l.unreachableFor(n.ID, now).Round(time.Second)
 		switch {
-		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !hasVoters(mp, n.ID):
+		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !mp.HasVoter(n.ID):
 		case n.IsDraining():
 			out = append(out, fmt.Sprintf("node %s is unreachable and %s: %s",
 				n.ID, n.State, rebuildOutlook(mp, status, n.ID, inProgress)))
@@ -64,7 +64,7 @@ func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt
 	total := 0
 	noQuorum := 0
 	noSpare := 0
-	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
+	for _, s := range mp.Groups() {
 		if s.ReplicaIndex(node) < 0 {
 			continue
 		}

@@ -45,7 +45,7 @@ type Cluster interface {
 	// Check verifies all nodes, compares the replicas of each shard, and verifies edges that span
 	// nodes. If repair is set, it also repairs the faults.
 	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)
-	// ScrubStats describes the background checks of the cluster.
+	// ScrubStats describes the scrubs of the cluster.
 	ScrubStats() ScrubStats
 	// AutoSplitStats describes the automatic splits that this node has handled as the catalog leader.
 	AutoSplitStats() AutoSplitStats

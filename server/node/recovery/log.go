@@ -105,7 +105,7 @@ func (d *Dir) recoverReplicaLogs() error {
 	if err != nil {
 		return err
 	}
-	for _, sh := range append([]catalog.Shard{d.lastMap.Catalog}, d.lastMap.Shards...) {
+	for _, sh := range d.lastMap.Groups() {
 		if sh.ReplicaIndex(d.stores.Shards.ID()) >= 0 && !slices.Contains(stored, sh.ID) {
 			return fmt.Errorf("%s cannot be repaired, so you must restore a backup: the cluster map lists a "+
 				"replica on this node, but the record of its creation was lost", catalog.ShardName(sh.ID))

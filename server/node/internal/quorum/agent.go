@@ -61,7 +61,7 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// Running holds the components of a node whose replicas are running.
+// Running holds what an Agent can use only after the node has opened its replicas. See Agent.Attach.
 type Running struct {
 	Stores *storage.Stores
 	// Overview polls all nodes of the epoch, on indirect paths too.

@@ -50,7 +50,7 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 // cluster. It returns nil if that node holds the only replica of any shard.
 func rebuildSources(m *catalog.Map, node string) (addrs []string) {
 	const limit = 3
-	for _, s := range append([]catalog.Shard{m.Catalog}, m.Shards...) {
+	for _, s := range m.Groups() {
 		if s.ReplicaIndex(node) >= 0 && len(s.Replicas) == 1 {
 			return nil
 		}
@@ -65,11 +65,10 @@ func rebuildSources(m *catalog.Map, node string) (addrs []string) {
 
 // SharesShards reports whether any shard on the given node also has a replica on another node.
 func SharesShards(m *catalog.Map, node string) bool {
-	shared := func(s catalog.Shard) bool {
+	return slices.ContainsFunc(m.Groups(), func(s *catalog.Shard) bool {
 		hasPeers := s.ReplicaIndex(node) >= 0 && len(s.Replicas) > 1
 		return hasPeers || s.Moving.Adds(node)
-	}
-	return shared(m.Catalog) || slices.ContainsFunc(m.Shards, shared)
+	})
 }
 
 // LogRecoverable reports whether `lianad recover log` can repair err.
