@@ -5,7 +5,7 @@ import "strconv"
 // Cause is the reason for a change of an edge or counter. The zero value is an application's write.
 type Cause uint8
 
-// These are the causes. The values are stored, and each is one less than the number in the API.
+// These are the causes. The values are stored and must not change.
 const (
 	CauseApplication Cause = iota
 	CauseImport            // a write that copies data from a file or another database

@@ -21,7 +21,8 @@ type ReadOptions struct {
 	Token *Token // may be nil
 	// PreferLeader skips the followers on other nodes, because the token is too new for them.
 	PreferLeader bool
-	// MaxStaleness, if not 0, lets a replica that is at most this old serve the level MinimizeLatency.
+	// MaxStaleness, if not 0, lets a replica that is at most this old serve the level MinimizeLatency. It is
+	// a last resort, which applies only if no fresh replica responds.
 	MaxStaleness time.Duration
 }
 

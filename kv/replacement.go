@@ -22,7 +22,7 @@ func NewReplacementValidator(spans SpanSet) *ReplacementValidator {
 // CheckKey validates the next key passed to Replacement.Set and returns the index of its span in
 // SpanSet.Spans.
 func (v *ReplacementValidator) CheckKey(key []byte) (int, error) {
-	if err := checkKey(key); err != nil {
+	if err := CheckKey(key); err != nil {
 		return 0, err
 	}
 	for ; v.spanIdx < len(v.spans); v.spanIdx++ {
@@ -42,7 +42,7 @@ func (v *ReplacementValidator) CheckKey(key []byte) (int, error) {
 func (v *ReplacementValidator) CheckRows(rows []Row) error {
 	seen := make(map[string]bool, len(rows))
 	for _, r := range rows {
-		if err := checkKey(r.Key); err != nil {
+		if err := CheckKey(r.Key); err != nil {
 			return err
 		}
 		if seen[string(r.Key)] || slices.ContainsFunc(v.spans, func(s Span) bool { return s.Contains(r.Key) }) {
@@ -53,8 +53,8 @@ func (v *ReplacementValidator) CheckRows(rows []Row) error {
 	return nil
 }
 
-// checkKey rejects empty and oversized keys.
-func checkKey(key []byte) error {
+// CheckKey returns ErrEmptyKey or ErrTooLarge if a Store cannot hold key.
+func CheckKey(key []byte) error {
 	switch {
 	case len(key) == 0:
 		return ErrEmptyKey
@@ -72,7 +72,7 @@ func (s Span) Contains(key []byte) bool {
 // CheckAscending verifies that rows meet the requirements of Store.Ingest.
 func CheckAscending(rows []Row) error {
 	for i, r := range rows {
-		if err := checkKey(r.Key); err != nil {
+		if err := CheckKey(r.Key); err != nil {
 			return err
 		}
 		if i > 0 && bytes.Compare(rows[i-1].Key, r.Key) >= 0 {

@@ -90,8 +90,12 @@ func (r *Router) chooseHedge(shard uint32, slow string, recent bool) string {
 	if !r.cfg.Regions.IsRemote(slow) {
 		candidates = slices.DeleteFunc(slices.Clone(candidates), r.cfg.Regions.IsRemote)
 	}
+	return r.chooseAmongBest(shard, candidates, slow)
+}
 
-	best := r.bestReplicas(shard, candidates, slow)
+// chooseAmongBest returns a random one of the bestReplicas, or "" if there is none.
+func (r *Router) chooseAmongBest(shard uint32, candidates []string, except string) string {
+	best := r.bestReplicas(shard, candidates, except)
 	if len(best) == 0 {
 		return ""
 	}

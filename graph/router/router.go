@@ -189,8 +189,8 @@ func (r *Router) chooseNode(id uint32, attempt int, kind requestKind) string {
 	}
 	if kind == kindLocalRead && attempt > 0 {
 		// This attempt may accept old data, so it must not return to a voter that has just proved too stale.
-		if best := r.bestReplicas(id, nodes, ""); len(best) > 0 {
-			return best[rand.IntN(len(best))].id
+		if node := r.chooseAmongBest(id, nodes, ""); node != "" {
+			return node
 		}
 	}
 	return nodes[rand.IntN(len(nodes))] // A fixed choice could always hit a stalled node.

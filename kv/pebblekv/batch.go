@@ -29,14 +29,10 @@ func (b *batch) check(key, value []byte) error {
 		return kv.ErrClosed
 	case b.committed:
 		return kv.ErrCommitted
-	case len(key) == 0:
-		return kv.ErrEmptyKey
-	case len(key) > kv.MaxKeySize:
-		return fmt.Errorf("%w: key has %d bytes, limit is %d", kv.ErrTooLarge, len(key), kv.MaxKeySize)
 	case b.b.Len()+len(key)+len(value)+recordOverhead > kv.MaxBatchSize:
 		return fmt.Errorf("%w: batch would exceed %d bytes", kv.ErrTooLarge, kv.MaxBatchSize)
 	}
-	return nil
+	return kv.CheckKey(key)
 }
 
 func (b *batch) Set(key, value []byte) error {

@@ -31,13 +31,12 @@ func (b *Batch) add(kind writeKind, key, value []byte) error {
 	if err := b.checkOpen(); err != nil {
 		return err
 	}
+	if err := kv.CheckKey(key); err != nil {
+		return err
+	}
 
 	merger := b.store.merger
 	switch {
-	case len(key) == 0:
-		return kv.ErrEmptyKey
-	case len(key) > kv.MaxKeySize:
-		return fmt.Errorf("%w: key has %d bytes, limit is %d", kv.ErrTooLarge, len(key), kv.MaxKeySize)
 	case b.Len()+len(key)+len(value)+writeOverhead > kv.MaxBatchSize:
 		return fmt.Errorf("%w: batch would exceed %d bytes", kv.ErrTooLarge, kv.MaxBatchSize)
 	case kind == kindMerge && (merger == nil || !merger.IsOperand(value)):

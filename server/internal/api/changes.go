@@ -274,7 +274,7 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 
 	out := &pb.Change{
 		Kind:       pb.ChangeKind(c.Kind),
-		Cause:      pb.Cause(c.Cause + 1),
+		Cause:      pb.Cause(pb.Cause_value[c.Cause.String()]),
 		Slot:       uint32(c.Slot),
 		Position:   uint64(c.Position),
 		CommitTime: c.CommitTime,

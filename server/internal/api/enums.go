@@ -60,8 +60,8 @@ func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
 	return 0, graph.Invalidf(field, "ADD, DELETE, UPDATE, UPSERT", "missing or unknown enum value %d", op)
 }
 
-// decodeUpdateMask returns the fields that an update keeps, which are those that a non-empty mask does not name.
-func decodeUpdateMask(op graph.Op, mask []pb.EdgeField) (graph.EdgeFields, error) {
+// decodeKeptFields returns the fields that an update keeps, which are those that a non-empty mask does not name.
+func decodeKeptFields(op graph.Op, mask []pb.EdgeField) (graph.EdgeFields, error) {
 	if len(mask) == 0 {
 		return 0, nil
 	}

@@ -186,7 +186,7 @@ func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err e
 	if out.Op, err = decodeOp("op", m.GetOp()); err != nil {
 		return err
 	}
-	if out.Keep, err = decodeUpdateMask(out.Op, m.GetUpdateMask()); err != nil {
+	if out.Keep, err = decodeKeptFields(out.Op, m.GetUpdateMask()); err != nil {
 		return err
 	}
 

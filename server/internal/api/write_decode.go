@@ -104,7 +104,7 @@ func decodeOperation(req edgeWriteRequest) (graph.Mutation, *pb.Edge, error) {
 		return m, req.GetEdge(), nil
 
 	case *pb.UpdateEdgeRequest:
-		keep, err := decodeUpdateMask(graph.OpUpdate, req.GetUpdateMask())
+		keep, err := decodeKeptFields(graph.OpUpdate, req.GetUpdateMask())
 		m.Op = graph.OpUpdate
 		m.Keep = keep
 		m.AllowOld = req.GetAllowOld()
