@@ -129,7 +129,7 @@ func (u *Upload) Hides(t EdgeType) bool {
 type UploadShard struct {
 	ShardDescriptor
 	Upload
-	Draining    bool // other shards may not have applied all updates that the shard sent before a bulk load
+	Delivering  bool // other shards may not have applied all updates that the shard sent before a bulk load
 	Backfilling bool // derived counters do not include all edges yet
 }
 

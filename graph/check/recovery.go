@@ -99,7 +99,7 @@ func (c *Checker) settle(ctx context.Context, cmp *Comparison) (map[uint32]*Obse
 
 	cmp.reached = map[uint32]graph.Position{}
 	for _, id := range cmp.Shards {
-		pos, err := c.host.Execute(ctx, id, codec.Drain{}.Encode())
+		pos, err := c.host.Execute(ctx, id, codec.Barrier{}.Encode())
 		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", id, err)
 		}

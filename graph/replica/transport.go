@@ -255,7 +255,7 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 	case err != nil:
 	case cmd[0] == codec.CmdDeliver:
 		err = checkSchemaVersion(r, cmd)
-	case cmd[0] == codec.CmdDrain && r.Views.IsLeader():
+	case cmd[0] == codec.CmdBarrier && r.Views.IsLeader():
 		_, _ = r.Propose(r.Outbox.Trim().Encode()) // This only saves the wait for the periodic trim.
 	case codec.IsUploadPart(cmd):
 		err = t.admit(false) // A restore or bulk load must not fill the disk.

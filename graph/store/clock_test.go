@@ -55,7 +55,7 @@ edges: [{name: follow, id: 1, from: user, to: user, conflicts: {by_time: 7d}}]
 			t.Errorf("source on node %d: an earlier clear has removed a follow", source)
 		}
 		// The first of these adds loses against the clear, so the star's shard requests a delete up to the time of
-		// the clear. The second add survives that request only because of codec.Drain.EdgeTime.
+		// the clear. The second add survives that request only because of codec.Barrier.EdgeTime.
 		fan = graphtest.IDInSlots(1, home.First, home.Last, 20)
 		if !followAndClear(longAgo, start.Add(-time.Minute).UnixMicro(), 0) {
 			t.Errorf("source on node %d: a late delete request has removed a newer follow", source)

@@ -95,5 +95,5 @@ func (d *outboxBarrier) poll(ctx context.Context) error {
 func (d *outboxBarrier) query(ctx context.Context, shard uint32, pos graph.Position) (codec.DeliverResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
 	defer cancel()
-	return d.execute(ctx, shard, codec.Drain{Position: pos, EdgeTime: d.edgeTime}.Encode())
+	return d.execute(ctx, shard, codec.Barrier{Position: pos, EdgeTime: d.edgeTime}.Encode())
 }

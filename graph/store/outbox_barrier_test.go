@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
-// fakeOutboxes answers drain queries. Each query advances its clock by a second.
+// fakeOutboxes answers barrier commands. Each query advances its clock by a second.
 type fakeOutboxes struct {
 	owners              graph.Owners
 	position, delivered [3]graph.Position // by shard
@@ -22,7 +22,7 @@ type fakeOutboxes struct {
 func (f *fakeOutboxes) execute(_ context.Context, shard uint32, cmd []byte) (codec.DeliverResult, error) {
 	f.queries, f.clock = f.queries+1, f.clock.Add(time.Second)
 	res := codec.DeliverResult{Cursor: f.position[shard], Owners: f.owners}
-	if query, _ := codec.Decode[codec.Drain](cmd[1:]); query.Position > f.delivered[shard] {
+	if query, _ := codec.Decode[codec.Barrier](cmd[1:]); query.Position > f.delivered[shard] {
 		res.Rejected = "records remain"
 	}
 	return res, f.err

@@ -109,7 +109,7 @@ func (u *Uploader) start(ctx context.Context, begin codec.UploadCommand) ([]grap
 		if err != nil {
 			return nil, err
 		}
-		if !slices.ContainsFunc(shards, func(s graph.UploadShard) bool { return s.Draining }) {
+		if !slices.ContainsFunc(shards, func(s graph.UploadShard) bool { return s.Delivering }) {
 			break
 		}
 		if err := wait.Sleep(ctx, uploadPollInterval); err != nil {

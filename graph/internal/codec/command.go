@@ -35,7 +35,7 @@ const (
 	CmdJobEnd        byte = 0x33 // []JobEnd
 	CmdStreamEnd     byte = 0x34 // slot
 	CmdPurge         byte = 0x35 // PurgeStep
-	CmdDrain         byte = 0x36 // Drain
+	CmdBarrier       byte = 0x36 // Barrier
 	CmdFanOut        byte = 0x37 // FanOutKey
 	CmdUpload        byte = 0x38 // UploadCommand
 	CmdRepairInverse byte = 0x40 // []graph.EdgeName

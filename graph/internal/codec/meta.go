@@ -7,7 +7,7 @@ import (
 // Meta is the row that every batch of a shard writes.
 type Meta struct {
 	Position    graph.Position // position of the last change
-	ChangeFloor graph.Position // the change log is trimmed up to this position
+	TrimmedUpTo graph.Position // the change log is trimmed up to this position
 	ChangeBytes uint64         // total size of all rows ever added to the change log
 	EdgeTime    int64          // latest time that was assigned to a write, in Unix microseconds
 	RewoundFrom int64          // latest log time from which the clock was set back, or 0

@@ -57,14 +57,14 @@ type Trim struct {
 // Encode returns the command encoded for the Raft log.
 func (t Trim) Encode() []byte { return encode(CmdTrim, t) }
 
-// Drain is the command that tests whether a shard has delivered and deleted its outbox records up to
+// Barrier is the command that tests whether a shard has delivered and deleted its outbox records up to
 // Position. Its result is a DeliverResult that holds the shard's position and slot owners, and that is
 // rejected if such records or rows of dropped types remain.
-type Drain struct {
+type Barrier struct {
 	Position graph.Position
 	// EdgeTime is a time in Unix microseconds. From now on, the shard assigns only later times to writes.
 	EdgeTime int64
 }
 
 // Encode returns the command encoded for the Raft log.
-func (c Drain) Encode() []byte { return encode(CmdDrain, c) }
+func (c Barrier) Encode() []byte { return encode(CmdBarrier, c) }

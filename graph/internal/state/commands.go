@@ -90,9 +90,9 @@ var commands = [256]command{
 	codec.CmdStreamEnd: decoded(deferrable|fromPeers, func(m *Machine, c graph.Slot) (any, error) {
 		return m.applyStreamEnd(c), nil
 	}),
-	codec.CmdDrain: decoded(deferrable|fromPeers, func(m *Machine, c codec.Drain) (any, error) {
+	codec.CmdBarrier: decoded(deferrable|fromPeers, func(m *Machine, c codec.Barrier) (any, error) {
 		m.log.clock.observe(c.EdgeTime, m.meta.clock.Now)
-		return m.applyDrain(c.Position)
+		return m.applyBarrier(c.Position)
 	}),
 	codec.CmdSkip: decoded(fromPeers, func(m *Machine, c codec.Skip) (any, error) {
 		return m.applySkip(c), nil

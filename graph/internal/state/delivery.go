@@ -125,8 +125,8 @@ func (m *Machine) applyStreamEnd(slot graph.Slot) codec.DeliverResult {
 	return codec.DeliverResult{Cursor: m.streams.get(owners.OfSlot(slot).Shard).Last, Owners: owners}
 }
 
-// applyDrain answers the query that codec.Drain describes.
-func (m *Machine) applyDrain(pos graph.Position) (codec.DeliverResult, error) {
+// applyBarrier answers the query that codec.Barrier describes.
+func (m *Machine) applyBarrier(pos graph.Position) (codec.DeliverResult, error) {
 	res := codec.DeliverResult{Cursor: m.log.pos, Owners: m.meta.owners}
 	stored, err := m.streams.hasSharedUpTo(pos)
 	if stored || !m.streams.trimmedUpTo(pos) {

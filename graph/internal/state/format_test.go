@@ -151,7 +151,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cleared period start key", periodStart.Row)
 	line("cleared period end key", periodEnd.Row)
 	line("cmd stream end", codec.EncodeStreamEnd(4095))
-	line("cmd drain", codec.Drain{Position: 300, EdgeTime: 7}.Encode())
+	line("cmd barrier", codec.Barrier{Position: 300, EdgeTime: 7}.Encode())
 	line("key edge expiry", codec.EdgeExpiry{Time: 300, List: graphtest.EdgeDef(1).ForwardList(42), Neighbor: 7}.Key())
 	line("key mark", codec.MarkKey(nil, note))
 	line("mark", sampleMark().Encode())
@@ -190,7 +190,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	log.Hold = codec.LogHold{After: 300, Bytes: 4096}
 	line("retained with hold", log.Encode())
 	line("cmd retain with hold", codec.SetRetention{Bounds: log.Bounds, Hold: log.Hold}.Encode())
-	line("meta", codec.Meta{Position: 2, ChangeFloor: 3, ChangeBytes: 70, KeptFloor: 1}.Encode())
+	line("meta", codec.Meta{Position: 2, TrimmedUpTo: 3, ChangeBytes: 70, KeptFloor: 1}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Cursor: 3, To: 400}.Encode())
 	line("cmd repair inverse", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
 	line("cmd adjust", sampleAdjustment().Encode())
@@ -590,7 +590,7 @@ func FuzzApply(f *testing.F) {
 		inc, codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, codec.EncodeRecover(0),
 		codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}),
 		codec.EncodeJobSteps(codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}), codec.EncodeStreamEnd(3),
-		codec.Drain{Position: 3}.Encode(), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}),
+		codec.Barrier{Position: 3}.Encode(), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}),
 		codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}),
 		sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {},
 	} {

@@ -238,7 +238,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		}
 	case 14:
 		if rng.Intn(2) == 0 {
-			return codec.Drain{Position: graph.Position(rng.Uint64()) % (view.Position + 1)}.Encode()
+			return codec.Barrier{Position: graph.Position(rng.Uint64()) % (view.Position + 1)}.Encode()
 		}
 		return codec.EncodeStreamEnd(graph.SlotOf(vertex))
 	case 15:

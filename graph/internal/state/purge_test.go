@@ -99,7 +99,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 				m = graphtest.OpenInitialized(t, store, shard, 1)
 				step := nextPurgeStep(t, m)
 				// The deletion of a vertex must not end while its edges of a dropped type may remain.
-				res, err := m.ApplyCommand(codec.Drain{}.Encode())
+				res, err := m.ApplyCommand(codec.Barrier{}.Encode())
 				graphtest.Must(t, err)
 				if (res.(codec.DeliverResult).Rejected != "") != (step != nil) {
 					t.Fatalf("a drain returned %+v, but the purge is running: %t", res, step != nil)
