@@ -67,7 +67,10 @@ func plantedBugs() []plantedBug {
 			{"graph/store/retention.go", "hasReaders := l.HasSink || l.ArchiveTime != 0", "$OLD && !$BUG"},
 		}},
 		{name: "full node keeps its read replicas", procedure: laggingArchiveName, edits: []sourceEdit{
-			{"server/cluster/read_replica_policy.go", "GetDiskFreeBytes() < c.headroom()", "$OLD && !$BUG"},
+			{
+				"server/cluster/read_replica_policy.go", "GetDiskFreeBytes() < headroom(c.report, c.totalBytes)",
+				"$OLD && !$BUG",
+			},
 		}},
 		{name: "node without voters claims to reject writes", procedure: laggingArchiveName, edits: []sourceEdit{
 			{"server/health/node.go", "return !r.NonVoter })", "$OLD || $BUG"},
