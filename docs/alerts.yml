@@ -1,5 +1,6 @@
 # Prometheus alerting rules. They assume that every node is a target of the job "liana". Adjust the
-# thresholds to your service level objectives. troubleshooting.md explains how to respond.
+# thresholds to your service level objectives. docs/reference/health.md explains how to respond to
+# each health condition, and docs/reference/metrics.md describes the metrics.
 groups:
   - name: liana
     rules:
@@ -40,7 +41,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} Raft groups have no quorum and reject requests.'
-          description: 'Restart the unreachable nodes. Run liana status for details.'
+          description: 'Restart the unreachable nodes. Run liana status for details, and see docs/reference/health.md#no_quorum.'
       - alert: LianaBootstrapping
         expr: 'max by (job) (liana_health_problems{condition="bootstrapping"}) > 0'
         for: 10m
@@ -54,14 +55,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'An outbox on {{ $labels.instance }} is stuck: inverse edges and derived counters are out of date.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#outbox_stuck.'
       - alert: LianaReplicaFailed
         expr: 'liana_health_problems{condition="replica_failed"} > 0'
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: 'A replica on {{ $labels.instance }} has failed.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#replica_failed.'
       - alert: LianaDiskLow
         expr: 'liana_health_problems{condition="disk_low"} > 0'
         for: 1m
@@ -144,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $value }} nodes do not respond on their peer port.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#node_unreachable.'
       - alert: LianaLinkBroken
         expr: 'liana_health_problems{condition="link_broken"} > 0'
         for: 2m
@@ -172,14 +173,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $value }} Raft groups have fewer voters than configured.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#under_replicated.'
       - alert: LianaNonVoterFailed
         expr: 'liana_health_problems{condition="non_voter_failed"} > 0'
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 'A read replica on {{ $labels.instance }} has failed.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#non_voter_failed.'
       - alert: LianaNonVoterDiskLow
         expr: 'liana_health_problems{condition="non_voter_disk_low"} > 0'
         for: 5m
@@ -214,28 +215,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'A standby node has a problem that would be severe after a failover.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#standby_node_problem.'
       - alert: LianaDiskSlow
         expr: 'liana_health_problems{condition="disk_slow"} > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'The disk of {{ $labels.instance }} is slow or stalled.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#disk_slow.'
       - alert: LianaApplySlow
         expr: 'liana_health_problems{condition="apply_slow"} > 0'
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has been applying one log entry for more than 30 s.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#apply_slow.'
       - alert: LianaNotServing
         expr: 'liana_health_problems{condition="not_serving"} > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has replicas that do not serve.'
-          description: 'Run liana status for details.'
+          description: 'Run liana status for details, and see docs/reference/health.md#not_serving.'
       - alert: LianaBulkLoadUnfinished
         expr: 'max by (job) (liana_health_problems{condition="bulk_load"}) > 0'
         for: 1h

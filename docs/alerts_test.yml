@@ -159,7 +159,7 @@ tests:
           - exp_labels: {job: liana, instance: a, condition: non_voter_failed, severity: warning}
             exp_annotations:
               summary: 'A read replica on a has failed.'
-              description: 'Run liana status for details.'
+              description: 'Run liana status for details, and see docs/reference/health.md#non_voter_failed.'
       - eval_time: 15m
         alertname: LianaNonVoterDiskLow
         exp_alerts:

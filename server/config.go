@@ -17,42 +17,81 @@ import (
 	"github.com/lianadb/liana/server/internal/tracing"
 )
 
-// Config holds the addresses, security settings and limits of a Server. docs/configuration.md
-// describes each field under its YAML name.
+// Config holds the addresses, security settings and limits of a Server. Its field comments appear in
+// docs/reference/settings.md.
 type Config struct {
-	// The listen addresses have the form host:port. Port 0 selects a free port.
+	// GRPCAddr is the listen address of the gRPC API, as `host:port`. In any listen address, port 0 picks a free
+	// port.
 	GRPCAddr string `yaml:"grpc_addr"`
+	// HTTPAddr is the listen address of the JSON API, the console, health checks, metrics and profiles.
 	HTTPAddr string `yaml:"http_addr"`
+	// RESPAddr is the listen address of the Redis protocol.
 	RESPAddr string `yaml:"resp_addr"`
+	// PeerAddr is the address at which other nodes reach this one. A host name in it identifies the node, so all
+	// nodes can have the same `cluster.join`. If the default port is taken, a standalone node starts without a peer
+	// listener.
 	PeerAddr string `yaml:"peer_addr"`
-	// TLS applies to the gRPC, HTTP and Redis-protocol ports.
+	// TLS secures the gRPC, HTTP and Redis-protocol ports. The files have the PEM format, and are reloaded when
+	// they change. See docs/security.md.
 	TLS TLSConfig `yaml:"tls"`
 	// Insecure allows non-loopback addresses without TLS. It also gives remote clients full access
 	// until the first API key is created.
-	Insecure bool       `yaml:"insecure"`
-	HTTP     HTTPConfig `yaml:"http"`
-	Auth     AuthConfig `yaml:"auth"`
-	// AuditFile receives one JSON record per audited call. If it is empty, the records go to the
-	// process log.
+	Insecure bool `yaml:"insecure"`
+	// HTTP controls the access of browsers to the HTTP port.
+	HTTP HTTPConfig `yaml:"http"`
+	// Auth supplies API keys from files. See docs/security.md for the keys that the cluster stores.
+	Auth AuthConfig `yaml:"auth"`
+	// AuditFile is a file that receives one line of JSON per audited call. If it is not set, the records go to the
+	// node's log.
 	AuditFile string `yaml:"audit_file"`
-	// StopTimeout limits a graceful shutdown, from the signal until the process exits.
+	// StopTimeout limits a graceful shutdown, from the signal until the process exits. In-flight requests must
+	// finish within 80% of this time.
 	StopTimeout time.Duration `yaml:"stop_timeout"`
-	// SlowCallThreshold is the duration above which calls are logged. Zero disables this logging.
+	// SlowCallThreshold is the duration above which a request is logged, with the name of its API key and the
+	// duration of each step, but without IDs or properties. 0 disables this.
 	SlowCallThreshold time.Duration `yaml:"slow_call_threshold"`
-	// ProfileContention makes the process record the mutex and block profiles.
+	// ProfileContention makes the process sample waits for locks and channels, to show what limits a node with many
+	// cores. Without it, the profiles `/debug/pprof/mutex` and `/debug/pprof/block` are empty. It samples one in
+	// 100 waits for a lock, so it needs sustained load. Read a profile with `go tool pprof`, which needs the
+	// `admin` role if the cluster has API keys.
 	ProfileContention bool `yaml:"profile_contention"`
 
+	// Tracing sends traces to an OpenTelemetry collector. gRPC and JSON calls continue the trace in their
+	// `traceparent` header.
 	Tracing tracing.Config `yaml:"tracing"`
-	Limits  Limits         `yaml:"limits"`
-	RESP    resp.Config    `yaml:"resp"`
-	Disk    DiskConfig     `yaml:"disk"`
+	// Limits bounds the resources that clients can use. No API key can use up a limit on connections, calls, bytes
+	// in flight or streams, because each node divides it by these rules:
+	//
+	//   - An eighth is reserved for operators. The reserve serves `admin` and `backup` keys when they ask for
+	//     status, or run a check, export, backup, restore or cluster command. Their other reads, writes and watches
+	//     count as those of an application, so the reserve also works in a cluster without keys. A limit below 8
+	//     has no reserve.
+	//   - A key leaves room for other keys. An application must leave an eighth as much free as it holds, and an
+	//     operator half as much. One key can open 200 of 256 streams, a second 22 more, and operators the rest.
+	//   - Writes leave room for reads. They must leave a quarter as much free as their key holds.
+	//
+	// A single application key can thus use 7/9 of a limit, or 7/10 for writes. Size the settings accordingly. The
+	// error `OVERLOADED`, the health condition `limit_exhausted` and the metric `liana_limit_held` name the keys
+	// that hold a limit.
+	//
+	// When a port reaches its connection limit, the node closes an unauthenticated connection to make room for a
+	// new one. If there is none to close, it rejects the new connection. If `ulimit -n` is low, the node lowers the
+	// connection limits to leave file descriptors for storage.
+	Limits Limits `yaml:"limits"`
+	// RESP limits the Redis-protocol port. API keys share its connections and buffers by the rules of the section
+	// `limits`. In metrics, these limits are called `resp_connections` and `resp_buffer_bytes`.
+	RESP resp.Config `yaml:"resp"`
+	// Disk configures how much disk space the node keeps free.
+	Disk DiskConfig `yaml:"disk"`
 }
 
 // AuthConfig configures authentication.
 type AuthConfig struct {
-	// AdminKeyFile contains a secret that this node accepts as an admin key.
+	// AdminKeyFile is a file with an emergency admin API key of at least 32 characters, which is valid on this
+	// node.
 	AdminKeyFile string `yaml:"admin_key_file"`
-	// InitialKeysFile contains the API keys of a new cluster, in the format of auth.Encode.
+	// InitialKeysFile is a file with the hashed API keys of a new cluster, which `liana deploy` writes. Its admin
+	// keys authorize `liana cluster init` and `liana restore`. An existing cluster keeps its keys.
 	InitialKeysFile string `yaml:"initial_keys_file"`
 }
 
@@ -76,10 +115,12 @@ func (c Config) newAuthenticator() (*auth.Authenticator, error) {
 
 // TLSConfig holds the paths of PEM files.
 type TLSConfig struct {
-	// Cert and Key are the server's certificate and private key. If set, clients must use TLS.
+	// Cert is the server's certificate. If it is set, clients must use TLS.
 	Cert string `yaml:"cert"`
-	Key  string `yaml:"key"`
-	// ClientCA, if set, requires clients to present a certificate signed by this CA.
+	// Key is the private key of the server's certificate.
+	Key string `yaml:"key"`
+	// ClientCA is the certificate of an authority. If it is set, clients must present a certificate that this
+	// authority has signed.
 	ClientCA string `yaml:"client_ca"`
 }
 
@@ -108,20 +149,28 @@ func (t TLSConfig) load(log *slog.Logger) (*auth.Certificates, error) {
 type Limits struct {
 	// MaxMessageBytes is the maximum size of a request.
 	MaxMessageBytes int `yaml:"max_message_bytes"`
-	// MaxConnections limits the open connections on each of the gRPC and HTTP ports.
+	// MaxConnections limits the open connections on each of the gRPC and HTTP ports. A connection counts for the
+	// first API key that it sends. The same limit applies to the streams that carry multiplexed calls, and to gRPC
+	// health and reflection streams. In metrics, these limits are called `grpc_connections`, `http_connections`,
+	// `multiplexed_streams` and `health_streams`.
 	MaxConnections int `yaml:"max_connections"`
-	// MaxConnectionAge is the age at which gRPC and HTTP clients are asked to reconnect, so that a load
-	// balancer can move them to nodes that were added later. Zero disables this.
+	// MaxConnectionAge is the age at which gRPC and HTTP clients are asked to reconnect, so that a load balancer
+	// can move them to nodes that were added later. Running calls and streams are not interrupted. It must be at
+	// least `100ms`, or 0 for no limit.
 	MaxConnectionAge time.Duration `yaml:"max_connection_age"`
 	// MaxConnectionCalls limits the concurrent calls on one connection. Calls beyond the limit wait
 	// on the client side.
 	MaxConnectionCalls uint32 `yaml:"-"`
-	// MaxCalls limits the concurrent unary calls. Further calls fail with RESOURCE_EXHAUSTED.
+	// MaxCalls limits the unary gRPC, multiplexed and JSON calls in flight. Further calls get the retryable error
+	// `OVERLOADED`. The same limit applies to the reads that the node serves for other nodes, which are not divided
+	// among API keys. In metrics, these limits are called `calls` and `forwarded_reads`.
 	MaxCalls int `yaml:"max_calls"`
-	// MaxCallBytes limits the total encoded size of the requests in flight. Decoded requests use about
-	// three times as much memory.
+	// MaxCallBytes limits the total encoded size of the requests in flight that are larger than 1 KiB. Decoded
+	// requests use about three times as much memory. The same limit applies to buffered JSON bodies. In metrics,
+	// these limits are called `request_bytes` and `http_body_bytes`.
 	MaxCallBytes int `yaml:"max_call_bytes"`
-	// MaxStreams limits the open streams. Further streams fail with RESOURCE_EXHAUSTED.
+	// MaxStreams limits the open watches, traversals and streams of operators. A stalled stream can hold 4 MB until
+	// it times out. In metrics, this limit is called `streams`.
 	MaxStreams int `yaml:"max_streams"`
 	// RequestTimeout is the default and maximum timeout of a unary call or of one message in a stream.
 	RequestTimeout time.Duration `yaml:"request_timeout"`
@@ -129,11 +178,11 @@ type Limits struct {
 
 // HTTPConfig controls browser access to the HTTP port.
 type HTTPConfig struct {
-	// CORSOrigins is a comma-separated list of other origins that may call the JSON API, such as
-	// https://app.example.com. The value * allows all origins.
+	// CORSOrigins lists the other web origins that may call the JSON API, such as `https://app.example.com`. The
+	// value `*` allows all origins.
 	CORSOrigins string `yaml:"cors_origins"`
-	// Hosts is a comma-separated list of names that are accepted in the Host header, in addition to
-	// localhost, IP addresses and the host of HTTPAddr.
+	// Hosts lists the names that are accepted in the Host header, in addition to `localhost`, IP addresses and the
+	// host of `http_addr`. Health checks and metrics accept any name.
 	Hosts string `yaml:"hosts"`
 }
 
@@ -164,8 +213,9 @@ func (h HTTPConfig) validate() error {
 
 // DiskConfig configures how much disk space the node keeps free.
 type DiskConfig struct {
-	// ReserveBytes is the free space below which writes are rejected. Deletes are still accepted
-	// until the free space falls below half of ReserveBytes. Zero disables the reserve.
+	// ReserveBytes is the free space below which the node reclaims space, gives up its leaderships and rejects
+	// writes with `DISK_FULL`. Deletes are accepted until the free space falls below half of this value. Compaction
+	// needs temporary space, so raise it on large nodes, for example to 5% of the disk. 0 disables the check.
 	ReserveBytes uint64 `yaml:"reserve_bytes"`
 }
 

@@ -81,17 +81,22 @@ func (e emitter) health(r health.Report) {
 			boolToFloat(s == r.State()), "state", s.String())
 	}
 	for _, c := range health.Conditions() {
-		e.gauge("liana_health_problems", "Health problems that this node observes.", float64(r.Count(c)),
-			"condition", string(c))
+		e.gauge("liana_health_problems",
+			"Health problems that this node observes. The conditions no_quorum, under_replicated and "+
+				"node_unreachable cover the whole cluster. A standby node leaves the first two and "+
+				"backup_failing to the primary region.",
+			float64(r.Count(c)), "condition", string(c))
 	}
 
 	e.gauge("liana_standby_node", "1 if the node is outside the primary region and has no voter.",
 		boolToFloat(r.IsStandbyNode))
 	for _, s := range r.Standbys {
-		e.gauge("liana_standby_ready", "1 if a forced promotion of the region would work.",
+		e.gauge("liana_standby_ready", "1 if a forced promotion of the standby region would work.",
 			boolToFloat(s.Problem == ""), "region", s.Region)
 		if s.LagKnown {
-			e.gauge("liana_standby_lag_seconds", "Upper bound on the age of the writes that the region lacks.",
+			e.gauge("liana_standby_lag_seconds",
+				"Upper bound on the age of the writes that the standby region lacks. "+
+					"It is absent while that is unknown.",
 				s.Lag.Seconds(), "region", s.Region)
 		}
 	}

@@ -146,11 +146,11 @@ func requestSize(req any) int64 {
 }
 
 func (e emitter) limit(u capacity.Usage) {
-	e.gauge("liana_limit_size", "Size of a limit that clients share.", float64(u.Size), "limit", u.Name)
+	e.gauge("liana_limit_size", "Size of a limit that API keys share.", float64(u.Size), "limit", u.Name)
 	e.counter("liana_limit_rejected_total", "Requests that exceeded their share of a limit.", float64(u.Rejected),
 		"limit", u.Name)
 	for caller, n := range u.Holders { // any order: the registry sorts the samples
-		e.gauge("liana_limit_held", "Part of a limit that an API key holds.", float64(n), "limit", u.Name,
-			"caller", caller)
+		e.gauge("liana_limit_held", "Part of a limit that an API key holds. It is absent if the key holds nothing.",
+			float64(n), "limit", u.Name, "caller", caller)
 	}
 }

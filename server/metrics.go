@@ -41,7 +41,7 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 	m := &callMetrics{
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "liana_grpc_calls_total",
-			Help: "Completed gRPC and JSON calls.",
+			Help: "Completed gRPC and JSON calls. Codes such as NotFound do not indicate a server problem.",
 		}, []string{"method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "liana_grpc_call_seconds",
@@ -50,11 +50,12 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 		}, []string{"method"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "liana_grpc_panics_total",
-			Help: "Calls whose handler panicked.",
+			Help: "Calls whose handler panicked. The log contains the stack trace.",
 		}),
 		frames: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "liana_grpc_frames_total",
-			Help: "Messages of multiplexed calls received from clients.",
+			Help: "Messages of multiplexed calls received from clients. " +
+				"The more calls share a message, the less CPU time a call takes.",
 		}),
 		respSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "liana_resp_batch_seconds",
@@ -136,10 +137,14 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit := emitter{ch: ch}
 	emit.health(s.recentHealth())
 
-	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight.", float64(s.interceptor.shared.calls.Used()))
-	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the large requests in flight.",
+	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight. The setting limits.max_calls limits them.",
+		float64(s.interceptor.shared.calls.Used()))
+	emit.gauge("liana_grpc_request_bytes_in_flight",
+		"Encoded size of the requests in flight, except unary calls of up to 1 KiB. "+
+			"The setting limits.max_call_bytes limits it.",
 		float64(s.interceptor.shared.requestBytes.Used()))
-	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health, reflection and multiplexing.",
+	emit.gauge("liana_grpc_streams_open",
+		"Open streams, excluding health, reflection and multiplexing. The setting limits.max_streams limits them.",
 		float64(s.interceptor.shared.streams.Used()))
 	for _, l := range s.allLimits() {
 		emit.limit(l.Usage())
@@ -176,9 +181,11 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		float64(a.Cluster.LastBackup()))
 	start, end := a.Cluster.ArchiveRange()
 	emit.gauge("liana_backup_archive_start_timestamp_seconds",
-		"Unix time at which the recoverable range starts, or 0 if no range is confirmed.", float64(start))
+		"Unix time of the earliest moment that the backups can restore, or 0 if no range is confirmed.",
+		float64(start))
 	emit.gauge("liana_backup_archive_timestamp_seconds",
-		"Unix time at which the last confirmed recoverable range ends, or 0 without backups.", float64(end))
+		"Unix time of the latest moment that the backups are confirmed to restore, or 0 without backups.",
+		float64(end))
 
 	emit.scrub(a.Cluster.ScrubStats())
 	emit.autoSplits(a.Cluster.AutoSplitStats())

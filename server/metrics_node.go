@@ -16,7 +16,8 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// emitter sends samples to the channel of a prometheus.Collector.
+// emitter sends samples to the channel of a prometheus.Collector. `make references` generates
+// docs/reference/metrics.md from the help strings.
 type emitter struct {
 	ch chan<- prometheus.Metric
 }
@@ -40,7 +41,10 @@ func (e emitter) send(kind prometheus.ValueType, name, help string, v float64, l
 
 func (e emitter) callers(usage map[string]auth.Usage) {
 	for caller, u := range usage { // any order: the registry sorts the samples
-		e.counter("liana_key_requests_total", "Requests by API key.", float64(u.Requests), "caller", caller)
+		e.counter("liana_key_requests_total",
+			"Requests by API key. A call, a request on a stream and a Redis command each count as one, "+
+				"whatever their size.",
+			float64(u.Requests), "caller", caller)
 		e.counter("liana_key_rate_limited_total", "Requests that exceeded the rate limit of their API key.",
 			float64(u.RateLimited), "caller", caller)
 	}
@@ -49,7 +53,8 @@ func (e emitter) callers(usage map[string]auth.Usage) {
 func (e emitter) shard(st replica.Status) {
 	id := strconv.FormatUint(uint64(st.ID), 10)
 	e.gauge("liana_shard_leader", "1 if this node leads the shard.", boolToFloat(st.Leader), "shard", id)
-	e.gauge("liana_shard_failed", "1 if the replica on this node has failed.", boolToFloat(st.Fault != ""), "shard", id)
+	e.gauge("liana_shard_failed", "1 if the replica on this node has failed. /readyz shows the cause.",
+		boolToFloat(st.Fault != ""), "shard", id)
 	e.gauge("liana_shard_disk_slow", "1 if the replica's disk is slow or stalled.",
 		boolToFloat(st.Raft.DiskProblem != ""), "shard", id)
 	e.counter("liana_shard_slow_disk_leader_transfers_total", "Leadership transfers caused by a slow disk.",
@@ -61,10 +66,13 @@ func (e emitter) shard(st replica.Status) {
 		float64(st.Raft.LogBytes), "shard", id)
 	e.gauge("liana_shard_term", "Raft term of the replica. It increases with every election.", float64(st.Raft.Term),
 		"shard", id)
-	e.counter("liana_shard_apply_seconds_total", "Time spent applying Raft log entries.",
+	e.counter("liana_shard_apply_seconds_total",
+		"Time spent applying Raft log entries. A rate near 1 means that the shard's apply thread is saturated.",
 		st.Raft.ApplyTime.Seconds(), "shard", id)
 
-	e.gauge("liana_shard_applied_index", "Index of the last applied Raft log entry.", float64(st.Applied), "shard", id)
+	e.gauge("liana_shard_applied_index",
+		"Index of the last applied Raft log entry. Subtract it from the leader's value to get the lag.",
+		float64(st.Applied), "shard", id)
 	e.gauge("liana_shard_position", "Position of the latest change to a list or counter.", float64(st.Position),
 		"shard", id)
 	e.counter("liana_shard_apply_reads_total",
@@ -78,12 +86,15 @@ func (e emitter) shard(st replica.Status) {
 	e.gauge("liana_shard_staleness_seconds", "Upper bound on the staleness of the replica. It is 0 on the leader.",
 		st.Raft.Age.Seconds(), "shard", id)
 
-	e.counter("liana_shard_reads_total", "Lists and counters read from the replica.", float64(st.Reads), "shard", id)
-	e.counter("liana_shard_commands_total", "Write commands that the replica proposed as leader.",
+	e.counter("liana_shard_reads_total", "Lists and counters read from the replica. Cache hits are not included.",
+		float64(st.Reads), "shard", id)
+	e.counter("liana_shard_commands_total",
+		"Write commands that the replica proposed as leader, including the inverse edges that other shards deliver.",
 		float64(st.Raft.Commands), "shard", id)
 	e.counter("liana_shard_commands_rejected_total", "Write commands rejected because the proposal queue was full.",
 		float64(st.Raft.Rejected), "shard", id)
-	e.counter("liana_shard_appends_received_total", "Raft messages with entries or a commit index from the leader.",
+	e.counter("liana_shard_appends_received_total",
+		"Raft messages with entries or a commit index from the leader. Heartbeats are not included.",
 		float64(st.Raft.AppendsReceived), "shard", id)
 	e.commitLatency(id, st.Raft.Latency)
 
@@ -91,7 +102,8 @@ func (e emitter) shard(st replica.Status) {
 		"shard", id)
 	e.gauge("liana_change_log_bytes", "Uncompressed size of the shard's change log.", float64(st.Log.Bytes),
 		"shard", id)
-	e.gauge("liana_change_log_unread_ratio", "How close changes that the archive or the sink lacks are to deletion.",
+	e.gauge("liana_change_log_unread_ratio",
+		"How close the changes that the backup archive or the sink lacks are to deletion, from 0 to about 1.",
 		st.Log.HoldUsage, "shard", id)
 	if !st.Log.Since.IsZero() {
 		e.gauge("liana_change_log_oldest_timestamp_seconds",
@@ -101,7 +113,8 @@ func (e emitter) shard(st replica.Status) {
 
 	e.gauge("liana_shard_outbox_pending", "Changes waiting for delivery to other shards.", float64(st.OutboxPending),
 		"shard", id)
-	e.gauge("liana_shard_expiry_lag_seconds", "How far the leader is behind in deleting expired edges.",
+	e.gauge("liana_shard_expiry_lag_seconds",
+		"How far the leader is behind in deleting expired edges. It is 0 on a follower, and restarts on a new leader.",
 		st.ExpiryLag.Seconds(), "shard", id)
 }
 
@@ -111,7 +124,8 @@ func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
 		cumulative[bound.Seconds()] = t.Cumulative[i]
 	}
 	desc := prometheus.NewDesc("liana_shard_commit_seconds",
-		"Latency of Raft log entries on the leader, from proposal to apply.", []string{"shard"}, nil)
+		"Latency of Raft log entries on the leader, from proposal to apply. One entry holds many writes.",
+		[]string{"shard"}, nil)
 	e.ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Sum.Seconds(), cumulative, shardID)
 }
 
@@ -132,13 +146,21 @@ func (e emitter) reads(s graph.ReadStats) {
 
 func (e emitter) peerCalls(byKind map[string]uint64) {
 	for kind, n := range byKind { // any order: the registry sorts metrics
-		e.counter("liana_peer_calls_total", "Requests received from other nodes.", float64(n), "kind", kind)
+		e.counter("liana_peer_calls_total",
+			"Requests received from other nodes: a forwarded read or write, a delivery of inverse edges, "+
+				"or a control request such as a read of the change log.",
+			float64(n), "kind", kind)
 	}
 }
 
 func (e emitter) autoSplits(s backend.AutoSplitStats) {
-	e.counter("liana_auto_splits_total", "Automatic splits that this node started.", float64(s.Started))
-	e.gauge("liana_auto_splits_waiting", "Automatic splits that are needed but have to wait.", float64(s.Waiting))
+	e.counter("liana_auto_splits_total",
+		"Automatic splits that this node started as the catalog leader. Add up the values of all nodes.",
+		float64(s.Started))
+	e.gauge("liana_auto_splits_waiting",
+		"Automatic splits that are needed but have to wait. Only the catalog leader counts them, "+
+			"and liana cluster status shows the cause.",
+		float64(s.Waiting))
 }
 
 // scrub emits the metrics of background consistency checks.
@@ -183,7 +205,7 @@ func (e emitter) store(name string, s kv.Stats) {
 	counter("compactions_total", "Completed compactions.", float64(s.Compactions))
 	gauge("compaction_debt_bytes", "Estimated bytes that need to be compacted.", float64(s.CompactionDebt))
 	counter("flushes_total", "Completed memtable flushes.", float64(s.Flushes))
-	gauge("l0_files", "SSTables in level 0.", float64(s.L0Files))
+	gauge("l0_files", "SSTables in level 0. Hundreds mean that compaction is falling behind.", float64(s.L0Files))
 	gauge("read_amplification", "LSM levels that a read may have to search.", float64(s.ReadAmplification))
 	counter("write_stalls_total", "Write stalls caused by pending flushes or compactions.", float64(s.WriteStalls))
 	counter("syncs_total", "Commits that waited for the disk.", float64(s.Syncs))
@@ -192,7 +214,8 @@ func (e emitter) store(name string, s kv.Stats) {
 	counter("compacted_bytes_total", "Bytes written by compactions.", float64(s.BytesCompacted))
 	counter("flushed_bytes_total", "Bytes written by flushes.", float64(s.BytesFlushed))
 	gauge("open_snapshots", "Open snapshots.", float64(s.OpenSnapshots))
-	gauge("oldest_snapshot_seconds", "Age of the oldest open snapshot.", float64(s.OldestSnapshotSecs))
+	gauge("oldest_snapshot_seconds", "Age of the oldest open snapshot. Exports and checks can hold one for minutes.",
+		float64(s.OldestSnapshotSecs))
 	gauge("open_iterators", "Open iterators.", float64(s.OpenIterators))
 	gauge("tombstones", "Tombstones in SSTables.", float64(s.TombstoneCount))
 	counter("background_errors_total", "Failed flushes and compactions.", float64(s.BackgroundErrors))
@@ -205,7 +228,8 @@ func (e emitter) certificates(expiries []auth.Expiry) {
 	})
 	for _, x := range slices.CompactFunc(expiries, func(a, b auth.Expiry) bool { return a.File == b.File }) {
 		e.gauge("liana_certificate_expiry_timestamp_seconds",
-			"Unix time at which the first of the certificates that were loaded from a file expires.",
+			"Unix time at which the first of the certificates that were loaded from a file expires. "+
+				"It covers every certificate and CA file in the configuration.",
 			float64(x.Time.Unix()), "file", x.File)
 	}
 }

@@ -1,5 +1,5 @@
 // Command lianad runs a Liana node, or repairs the data directory of a stopped one.
-// docs/configuration.md describes the settings.
+// docs/reference/settings.md describes the settings.
 package main
 
 import (

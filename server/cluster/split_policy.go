@@ -9,13 +9,20 @@ import (
 	"github.com/lianadb/liana/server/health"
 )
 
-// AutoSplitConfig configures automatic splits. docs/configuration.md describes each field.
+// AutoSplitConfig configures automatic splits. Its field comments appear in docs/reference/settings.md.
 type AutoSplitConfig struct {
-	Enabled    bool          `yaml:"enabled"`
-	ShardBytes uint64        `yaml:"shard_bytes"`
-	Delay      time.Duration `yaml:"delay"`
-	Interval   time.Duration `yaml:"interval"`
-	MaxShards  int           `yaml:"max_shards"`
+	// Enabled lets the cluster split shards automatically.
+	Enabled bool `yaml:"enabled"`
+	// ShardBytes is the disk space of one replica, not counting its logs, above which a shard is split.
+	ShardBytes uint64 `yaml:"shard_bytes"`
+	// Delay is how long a shard must stay too large. Size and load are measured four times in this period, and at
+	// least every 30 seconds.
+	Delay time.Duration `yaml:"delay"`
+	// Interval is the minimum time before an automatic split, counted from the last split or the election of the
+	// catalog leader.
+	Interval time.Duration `yaml:"interval"`
+	// MaxShards is the number of shards at which automatic splits stop. Manual splits ignore it.
+	MaxShards int `yaml:"max_shards"`
 }
 
 // splitCondition identifies a shard that must stay too large for AutoSplitConfig.Delay.

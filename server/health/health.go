@@ -13,7 +13,7 @@
 //
 // Seen from the primary region, a standby makes the cluster at worst Degraded.
 //
-// A new Condition needs an alert in docs/alerts.yml and a row in docs/troubleshooting.md.
+// A new Condition needs an alert in docs/alerts.yml.
 package health
 
 import (
@@ -40,74 +40,6 @@ func States() []State { return []State{Healthy, Degraded, Unknown, Unhealthy} }
 
 // String returns the name used in the API and in metrics.
 func (s State) String() string { return [...]string{"healthy", "degraded", "unknown", "unhealthy"}[s] }
-
-// Condition is a kind of problem. Its value appears in the API and in metrics.
-type Condition string
-
-// The conditions. docs/troubleshooting.md describes each one and its remedy.
-const (
-	NoQuorum            Condition = "no_quorum"
-	PrimaryUnreachable  Condition = "primary_unreachable"
-	EpochConflict       Condition = "epoch_conflict"
-	Bootstrapping       Condition = "bootstrapping"
-	OutboxStuck         Condition = "outbox_stuck"
-	ReplicaFailed       Condition = "replica_failed"
-	DiskLow             Condition = "disk_low"
-	SinkStopped         Condition = "sink_stopped"
-	SinkResumeRequired  Condition = "sink_resume_required"
-	LogTimeAhead        Condition = "log_time_ahead"
-	Unconfirmed         Condition = "unconfirmed"
-	NodeUnreachable     Condition = "node_unreachable"
-	LinkBroken          Condition = "link_broken"
-	UnderReplicated     Condition = "under_replicated"
-	NonVoterFailed      Condition = "non_voter_failed"
-	NonVoterDiskLow     Condition = "non_voter_disk_low"
-	StandbyNotReady     Condition = "standby_not_ready"
-	StandbyLagging      Condition = "standby_lagging"
-	StandbyNodeProblem  Condition = "standby_node_problem"
-	NeedsRepair         Condition = "needs_repair"
-	EdgeMismatch        Condition = "edge_mismatch"
-	DiskSlow            Condition = "disk_slow"
-	ApplySlow           Condition = "apply_slow"
-	ReadsSlow           Condition = "reads_slow"
-	ClockOffset         Condition = "clock_offset"
-	SinkLagging         Condition = "sink_lagging"
-	ExpiryLagging       Condition = "expiry_lagging"
-	ChangeLogFilling    Condition = "change_log_filling"
-	BackupFailing       Condition = "backup_failing"
-	CertificateExpiring Condition = "certificate_expiring"
-	LimitExhausted      Condition = "limit_exhausted"
-	NotServing          Condition = "not_serving"
-	BulkLoad            Condition = "bulk_load"
-)
-
-// Conditions returns all conditions, the most severe first.
-func Conditions() []Condition {
-	return []Condition{
-		EpochConflict, PrimaryUnreachable,
-		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
-		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, NeedsRepair, EdgeMismatch, DiskSlow, ApplySlow,
-		ClockOffset, NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
-		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, CertificateExpiring, LimitExhausted, ReadsSlow,
-		NotServing, BulkLoad,
-	}
-}
-
-// State returns the health state that the condition implies. It returns Unknown for an unrecognized
-// condition, such as one reported by a node that runs a newer version.
-func (c Condition) State() State {
-	switch c {
-	case EpochConflict, PrimaryUnreachable,
-		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
-		return Unhealthy
-	case NodeUnreachable, LinkBroken, UnderReplicated, NeedsRepair, EdgeMismatch, DiskSlow, ApplySlow,
-		ClockOffset, NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
-		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, CertificateExpiring, LimitExhausted, ReadsSlow,
-		NotServing, BulkLoad:
-		return Degraded
-	}
-	return Unknown
-}
 
 // Problem is one occurrence of a condition.
 type Problem struct {

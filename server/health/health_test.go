@@ -3,7 +3,6 @@ package health
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -173,21 +172,5 @@ func TestProblemOfAnotherNode(t *testing.T) {
 	if r.NotReady != nil || r.ShardState(0) != Healthy || r.NodeState("a", nil) != Healthy ||
 		r.Count(OutboxStuck) != 0 {
 		t.Errorf("the problem is attributed to the local node: %+v", r)
-	}
-}
-
-func TestEveryConditionHasAlertAndDocumentation(t *testing.T) {
-	for file, format := range map[string]string{
-		"alerts.yml": `liana_health_problems{condition="%s"}`, "troubleshooting.md": "| `%s` | ",
-	} {
-		text, err := os.ReadFile("../../docs/" + file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, c := range Conditions() {
-			if want := fmt.Sprintf(format, c); !strings.Contains(string(text), want) {
-				t.Errorf("docs/%s lacks %s", file, want)
-			}
-		}
 	}
 }

@@ -24,25 +24,42 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// Config configures a node. docs/configuration.md describes each field under its YAML key.
+// Config configures a node. `make references` generates docs/reference/settings.md from the comments of its
+// fields and of the nested ones, so they address an operator and name other settings by their YAML keys.
 type Config struct {
-	DataDir   string `yaml:"data_dir"` // may be empty on a node without the storage role
-	Shards    int    `yaml:"shards"`   // initial shard count of a new cluster; 0 means 1
-	Schema    string `yaml:"schema"`   // path of the schema of a new cluster
+	// DataDir is the data directory. It is created if needed, and must not contain unrelated files. A node with
+	// only the `gateway` role has none by default.
+	DataDir string `yaml:"data_dir"`
+	// Shards is the initial shard count of a new cluster, up to 4096. 0 means 1.
+	Shards int `yaml:"shards"`
+	// Schema is the schema file of a new cluster. An existing cluster keeps its schema, and the node logs any
+	// differences. Change it with `liana schema put`.
+	Schema string `yaml:"schema"`
+	// LogFormat is the format of the log on standard error: `text` or `json`. Each distinct message is limited to a
+	// burst of 20 lines and then two per second. The field `suppressed` counts the dropped lines.
 	LogFormat string `yaml:"log_format"`
-	LogLevel  string `yaml:"log_level"`
-	// Memory is the memory budget of the process. Start uses it to size the caches. Start does not
-	// configure the garbage collector, because that affects the whole process. To enforce the
-	// budget, the caller must call MemoryBudget().TuneGC.
+	// LogLevel is the lowest level that is logged: `debug`, `info`, `warn` or `error`.
+	LogLevel string `yaml:"log_level"`
+	// Memory is the memory budget of the process, such as `8GiB`, and at least `256MiB`. It sizes all caches.
+	// `auto` means half of the machine's memory or of the container's limit.
 	Memory memory.Size `yaml:"memory"`
 
 	server.Config `yaml:",inline"`
 
+	// Cluster configures membership and the placement of replicas. See docs/scale.md. Where the catalog leader's
+	// value applies, give all storage nodes the same value, because the leader can change.
 	Cluster ClusterConfig `yaml:"cluster"`
+	// Storage limits the logs and the background jobs. All replicas of a shard use its leader's limits for the
+	// change log. See docs/changes.md.
 	Storage StorageConfig `yaml:"storage"`
-	Redis   RedisConfig   `yaml:"redis"`
-	Cache   CacheConfig   `yaml:"cache"`
-	Sink    SinkConfig    `yaml:"sink"`
+	// Redis describes the Redis deployment of the read cache. Setting `redis.addrs` enables the cache. Use the same
+	// deployment on all nodes.
+	Redis RedisConfig `yaml:"redis"`
+	// Cache tunes the read cache. It has no effect unless `redis.addrs` is set.
+	Cache CacheConfig `yaml:"cache"`
+	// Sink configures the publishing of every change. Set either `sink.kafka.brokers` or `sink.redis.addrs`, and
+	// use the same settings on all storage nodes. See docs/changes.md#publish-to-kafka-or-redis.
+	Sink SinkConfig `yaml:"sink"`
 
 	Host Host `yaml:"-"`
 }
@@ -66,43 +83,57 @@ const (
 
 // ClusterConfig configures membership and replica placement.
 type ClusterConfig struct {
-	// Join is a comma-separated list of peer addresses, through which an empty node joins a cluster.
+	// Join lists the peer addresses of the storage nodes, which may include this one. An empty node waits until it
+	// can join through one of them, or until an operator runs `liana cluster init` or `liana restore`.
 	Join string `yaml:"join"`
-	// AwaitInit makes an empty node wait for Admin.InitCluster even if it has no peers.
+	// AwaitInit makes an empty node wait for `liana cluster init` or `liana restore` even if it has no
+	// `cluster.join` and one replica. It would otherwise create a cluster at once.
 	AwaitInit bool `yaml:"await_init"`
-	// Replication is the number of replicas per shard in a new cluster; 0 means 1.
+	// Replication is the number of replicas per shard in a new cluster: 1, 3, 5 or 7. 0 means 1, but a node with
+	// `cluster.join` then cannot create a cluster. Change it later with `liana cluster replication`.
 	Replication int `yaml:"replication"`
-	// ReadReplicas limits the nodes that get non-voting replicas. The catalog leader's value applies.
+	// ReadReplicas is the number of storage nodes that get read replicas, which do not vote. `auto` means all that
+	// have the disk space and CPU, and 0 means none. The catalog leader's value applies.
 	ReadReplicas cluster.ReadReplicas `yaml:"read_replicas"`
-	// Roles is a comma-separated list of RoleGateway and RoleStorage.
+	// Roles lists the node's roles. A `gateway` serves clients, and a `storage` node holds replicas.
 	Roles string `yaml:"roles"`
-	// Region is the node's site. The first node of a cluster names the primary region, and all others are standbys.
+	// Region is the node's site, such as `east`. The first node of a cluster names the primary region, which has
+	// all voters. Every other region is a standby. A storage node cannot change its region. See docs/regions.md.
 	Region string `yaml:"region"`
-	// Zone is the node's failure domain, such as a rack.
+	// Zone is the node's failure domain, such as a rack. A shard's replicas are spread across zones, and reads
+	// prefer a replica in the same zone.
 	Zone string `yaml:"zone"`
-	// RequireZone makes an empty Zone an error, for deployments that look the zone up at startup.
+	// RequireZone makes the node refuse to start if its zone is empty. Use it if a script or Kubernetes supplies
+	// the zone.
 	RequireZone bool `yaml:"require_zone"`
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration `yaml:"dead_after"`
-	// GatewayTimeout is how long a node without the storage role may be unreachable before it is
-	// dropped from the node list.
+	// GatewayTimeout is how long a node without the `storage` role may be unreachable before it is deleted from the
+	// node list. The catalog leader's value applies.
 	GatewayTimeout time.Duration `yaml:"gateway_timeout"`
-	// FeatureLevelDelay is how long all nodes must support a higher feature level before the cluster
-	// uses it. An upgrade can be rolled back during that time.
+	// FeatureLevelDelay is how long you can roll back an upgrade after the last node has started the new version,
+	// up to `8760h`. The cluster then starts to use that version's formats. The catalog leader's value applies.
 	FeatureLevelDelay time.Duration `yaml:"feature_level_delay"`
-	// MaxDeadNodes suspends the rebuilding of replicas while more than this many nodes are dead. Zero
-	// means a quarter of the storage nodes, but at least one.
-	MaxDeadNodes       int `yaml:"max_dead_nodes"`
+	// MaxDeadNodes is the number of nodes with voters that may be dead. If more are, Liana assumes a network
+	// partition and rebuilds nothing. 0 means a quarter of the storage nodes, and at least one.
+	MaxDeadNodes int `yaml:"max_dead_nodes"`
+	// MaxConcurrentMoves is the number of shards that may move at once, up to 64. The catalog leader's value
+	// applies. Each node's own value limits the snapshots that it receives at once.
 	MaxConcurrentMoves int `yaml:"max_concurrent_moves"`
-	// SpreadLeaders evens out the leaders per node. By default, shards with the same replicas share a leader
-	// node until that node runs out of CPU.
+	// SpreadLeaders evens out the shard leaders per node. By default, shards with the same replicas share a leader
+	// node until that node runs out of CPU. The catalog leader's value applies.
 	SpreadLeaders bool `yaml:"spread_leaders"`
-	// MoveBytesPerSecond limits the rate at which the node sends Raft snapshots; 0 means 2 MiB/s per core.
+	// MoveBytesPerSecond limits the rate at which the node sends Raft snapshots. Higher values shorten moves but
+	// slow down reads. 0 means 2 MiB/s per core.
 	MoveBytesPerSecond int64 `yaml:"move_bytes_per_second"`
-	// ScrubInterval is the time between background consistency checks; 0 disables them.
-	ScrubInterval time.Duration           `yaml:"scrub_interval"`
-	AutoSplit     cluster.AutoSplitConfig `yaml:"auto_split"`
-	TLS           PeerTLSConfig           `yaml:"tls"`
+	// ScrubInterval is the time between background consistency checks, which repair what they find. It grows to
+	// four times the duration of the last check. 0 disables them.
+	ScrubInterval time.Duration `yaml:"scrub_interval"`
+	// AutoSplit decides when the cluster splits a shard by itself. The catalog leader's values apply.
+	AutoSplit cluster.AutoSplitConfig `yaml:"auto_split"`
+	// TLS enables mutual TLS between nodes. Set all three keys. The files have the PEM format, and are reloaded
+	// when they change. See docs/security.md.
+	TLS PeerTLSConfig `yaml:"tls"`
 }
 
 // HasRole reports whether the node has the given role.
@@ -121,9 +152,12 @@ func (c ClusterConfig) moveRate() int64 {
 
 // PeerTLSConfig names the PEM files for mutual TLS between nodes.
 type PeerTLSConfig struct {
+	// Cert is the node's certificate.
 	Cert string `yaml:"cert"`
-	Key  string `yaml:"key"`
-	CA   string `yaml:"ca"`
+	// Key is the private key of the node's certificate.
+	Key string `yaml:"key"`
+	// CA is the certificate of the authority that signs the nodes' certificates.
+	CA string `yaml:"ca"`
 }
 
 // Load returns certificates that are reloaded when the files change, or nil if TLS is disabled.
@@ -140,22 +174,35 @@ func (c PeerTLSConfig) Load(log *slog.Logger) (*auth.Certificates, error) {
 
 // StorageConfig sets the limits of logs and background jobs.
 type StorageConfig struct {
-	RaftLogBytes         int64         `yaml:"raft_log_bytes"`
-	ChangeLogEntries     uint64        `yaml:"change_log_entries"`
-	ChangeLogBytes       uint64        `yaml:"change_log_bytes"`
-	ChangeLogUnreadBytes uint64        `yaml:"change_log_unread_bytes"`
-	ChangeLogAge         time.Duration `yaml:"change_log_age"`
-	JobEdgesPerSecond    int           `yaml:"job_edges_per_second"`
+	// RaftLogBytes is the size up to which all Raft logs together keep entries for replicas that are down or lag.
+	// The log of a large shard may exceed it, up to half the size of the shard.
+	RaftLogBytes int64 `yaml:"raft_log_bytes"`
+	// ChangeLogEntries is the number of changes that each shard keeps for watchers, the cache and the sink.
+	ChangeLogEntries uint64 `yaml:"change_log_entries"`
+	// ChangeLogBytes is the maximum uncompressed size of each shard's change log.
+	ChangeLogBytes uint64 `yaml:"change_log_bytes"`
+	// ChangeLogUnreadBytes is the uncompressed size up to which each shard's change log may exceed
+	// `storage.change_log_entries` and `storage.change_log_bytes`, to keep changes that the backup archive or the
+	// sink lacks. Free disk space limits it too. 0 keeps no such changes.
+	ChangeLogUnreadBytes uint64 `yaml:"change_log_unread_bytes"`
+	// ChangeLogAge is the maximum age of a change, at least `1m`. It limits how long watchers can read deleted
+	// data. 0 means no limit.
+	ChangeLogAge time.Duration `yaml:"change_log_age"`
+	// JobEdgesPerSecond limits the rate at which a node deletes, hides and unhides the edges of a vertex. The jobs
+	// of many vertices share their steps, and together can be 32 times as fast. Higher values delay other writes.
+	JobEdgesPerSecond int `yaml:"job_edges_per_second"`
 }
 
 // CacheConfig configures the read cache, which is enabled by Config.Redis.
 type CacheConfig struct {
-	// Staleness is the maximum age of a cached result.
+	// Staleness is the maximum age of a cached result, from `100ms` to `1m`. Use the same value on all nodes.
 	Staleness time.Duration `yaml:"staleness"`
-	// MemoryPercent is the share of Config.Memory for the in-process cache in front of Redis; 0 disables it.
-	MemoryPercent int           `yaml:"memory_percent"`
-	TTL           time.Duration `yaml:"ttl"`
-	// RedisTimeout limits each Redis round trip of a read.
+	// MemoryPercent is the share of `memory` for the in-process cache in front of Redis, up to 30. 0 disables that
+	// cache.
+	MemoryPercent int `yaml:"memory_percent"`
+	// TTL is the lifetime of an entry in Redis, from `1m` to `720h`. It does not affect freshness.
+	TTL time.Duration `yaml:"ttl"`
+	// RedisTimeout is how long a read waits for a Redis round trip before it falls back to storage, up to `250ms`.
 	RedisTimeout time.Duration `yaml:"redis_timeout"`
 }
 
@@ -200,7 +247,9 @@ func DefaultConfig() Config {
 	}
 }
 
-// MemoryBudget divides c.Memory among the parts of the node.
+// MemoryBudget divides c.Memory among the parts of the node. Start uses it to size the caches, but does not
+// configure the garbage collector, because that affects the whole process. To enforce the budget, the caller
+// must call MemoryBudget().TuneGC.
 func (c Config) MemoryBudget() memory.Budget {
 	s := memory.Settings{Total: c.Memory, RaftLogBytes: c.Storage.RaftLogBytes}
 	if c.Redis.Addrs != "" {

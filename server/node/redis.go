@@ -19,26 +19,40 @@ import (
 // RedisConfig describes a Redis deployment. Passwords come from files or the environment, so that
 // the configuration is safe to print.
 type RedisConfig struct {
-	// Addrs is a comma-separated list of host:port addresses: one server, several Redis Cluster
-	// nodes, or the sentinels of SentinelMaster. If it is empty, Redis is not used.
-	Addrs          string `yaml:"addrs"`
+	// Addrs lists the `host:port` addresses of one server, of several Redis Cluster nodes, or of the sentinels. If
+	// it is empty, Redis is not used.
+	Addrs string `yaml:"addrs"`
+	// SentinelMaster is the name of the master. Setting it selects Redis Sentinel.
 	SentinelMaster string `yaml:"sentinel_master"`
 	// Cluster selects Redis Cluster even if there is only one address.
-	Cluster              bool            `yaml:"cluster"`
-	Database             int             `yaml:"database"`
-	Username             string          `yaml:"username"`
-	PasswordFile         string          `yaml:"password_file"`
-	SentinelUsername     string          `yaml:"sentinel_username"`
-	SentinelPasswordFile string          `yaml:"sentinel_password_file"`
-	TLS                  ClientTLSConfig `yaml:"tls"`
+	Cluster bool `yaml:"cluster"`
+	// Database is the database number. Redis Cluster supports only 0.
+	Database int `yaml:"database"`
+	// Username is the ACL user.
+	Username string `yaml:"username"`
+	// PasswordFile is a file whose first line is the password. If it is not set, the environment variable
+	// `LIANA_REDIS_PASSWORD` is used.
+	PasswordFile string `yaml:"password_file"`
+	// SentinelUsername is the ACL user on the sentinels.
+	SentinelUsername string `yaml:"sentinel_username"`
+	// SentinelPasswordFile is a file whose first line is the password of the sentinels. If it is not set, the
+	// environment variable `LIANA_REDIS_SENTINEL_PASSWORD` is used.
+	SentinelPasswordFile string `yaml:"sentinel_password_file"`
+	// TLS secures the connections to Redis. The files have the PEM format.
+	TLS ClientTLSConfig `yaml:"tls"`
 }
 
 // ClientTLSConfig names the PEM files for TLS connections to Redis or Kafka.
 type ClientTLSConfig struct {
-	Enabled bool   `yaml:"enabled"`
-	CA      string `yaml:"ca"`   // defaults to the system's root certificates
-	Cert    string `yaml:"cert"` // optional client certificate
-	Key     string `yaml:"key"`
+	// Enabled makes the node connect over TLS.
+	Enabled bool `yaml:"enabled"`
+	// CA is the certificate of the authority that signs the servers' certificates. If it is not set, the system's
+	// root certificates are used.
+	CA string `yaml:"ca"`
+	// Cert is the client certificate, if the servers require one.
+	Cert string `yaml:"cert"`
+	// Key is the private key of the client certificate.
+	Key string `yaml:"key"`
 }
 
 // These environment variables supply the passwords if no password file is configured.

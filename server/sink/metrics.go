@@ -15,17 +15,19 @@ func newMetrics() metrics {
 	return metrics{
 		entries: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "liana_sink_entries_total",
-			Help: "Events of the shard that this node has published.",
+			Help: "Events of the shard that this node has published, including snapshots and duplicates.",
 		}, []string{"shard"}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "liana_sink_errors_total",
 			Help: "Failed attempts to read or publish the shard's changes.",
 		}, []string{"shard"}),
 		lag: prometheus.NewDesc("liana_sink_lag_seconds",
-			"Time since the destination was last known to be up to date. About one second for an idle shard.",
+			"Time since the destination was last known to be up to date. It is about one second for an idle shard, "+
+				"and restarts on a new leader.",
 			[]string{"shard"}, nil),
 		state: prometheus.NewDesc("liana_sink_state",
-			"1 for the current publishing state of the shard.", []string{"shard", "state"}, nil),
+			"1 for the current publishing state of the shard. Other states have no series.",
+			[]string{"shard", "state"}, nil),
 	}
 }
 

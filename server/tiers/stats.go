@@ -48,7 +48,7 @@ func (f *statList) miss(tier, reason string, v *atomic.Uint64) {
 		Name:   "misses_total",
 		Reason: reason,
 		Value:  float64(v.Load()),
-		Help:   "Cache misses by tier and reason.",
+		Help:   missesHelp,
 	})
 }
 
@@ -56,12 +56,17 @@ func (f *statList) miss(tier, reason string, v *atomic.Uint64) {
 const (
 	hitsHelp     = "Cache hits by tier."
 	breakersHelp = "Redis servers whose circuit breaker is open."
+	missesHelp   = "Cache misses. The reason is absent if the entry was never loaded, expired or was evicted; " +
+		"stale if it is older than the read allows; not_covered if the query needs data that is not cached; " +
+		"freshness_unknown if the node cannot tell whether it is recent enough; " +
+		"uninitialized if the shard's leader has not prepared the slot in this Redis; " +
+		"unavailable if Redis failed or timed out; or corrupt if the value could not be decoded."
 )
 
 func (f *statList) addGatewayStats(admin *Admin) {
 	r := admin.Reader.Stats()
 	f.counter("reader", "hits_total", hitsHelp, &r.Hits)
-	f.add("reader", "storage_reads_total", "Queries that needed storage after a cache miss.",
+	f.add("reader", "storage_reads_total", "Queries that needed storage, including those that loaded an entry.",
 		float64(r.Loads.Load()+r.StorageReads.Load()))
 	f.counter("reader", "linearizable_reads_total",
 		"Queries that bypassed the cache because they must be linearizable.", &r.Linearizable)
@@ -91,11 +96,14 @@ func (f *statList) addGatewayStats(admin *Admin) {
 
 	a := admin.Auditor.Stats()
 	f.counter("audit", "audit_matches_total", "Sampled cache entries that matched storage.", &a.Matches)
-	f.counter("audit", "audit_mismatches_total", "Sampled cache entries that did not match storage.", &a.Mismatches)
+	f.counter("audit", "audit_mismatches_total",
+		"Sampled cache entries that did not match storage, because of a bug or a manual change in Redis.",
+		&a.Mismatches)
 	f.counter("audit", "audits_skipped_total",
 		"Sampled cache entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
 	f.counter("audit", "audits_total", "Entries sampled for comparison with storage.", &a.Samples)
 	f.add("audit", "audit_staleness_seconds_total",
-		"Maximum possible staleness of each sampled cache entry, summed over all samples.",
+		"Maximum possible staleness of each sampled cache entry, summed over all samples. "+
+			"Divide it by the number of audits for the average.",
 		float64(a.StalenessSum.Load())/1e9)
 }

@@ -33,7 +33,7 @@ var (
 	slowPoll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 2 * time.Minute}
 )
 
-// Exit codes of lianad, as docs/configuration.md describes them.
+// Exit codes of lianad, as `lianad start --help` describes them.
 const (
 	exitOK     = 0
 	exitFailed = 1

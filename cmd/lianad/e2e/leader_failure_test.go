@@ -79,7 +79,7 @@ func toggleEdge(ctx context.Context, d *daemon, e *pb.Edge, add bool) (changed b
 	return r.GetChanged(), err
 }
 
-// retryable reports whether docs/api.md allows retrying an edge write after err.
+// retryable reports whether docs/reference/errors.md allows retrying an edge write after err.
 func retryable(err error) bool {
 	if nothingChanged(err) {
 		return true

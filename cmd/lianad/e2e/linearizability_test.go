@@ -170,7 +170,7 @@ func (in opInput) call(d *daemon, opt grpc.CallOption) (opOutput, error) {
 	return opOutput{flag: r.GetExists()}, err
 }
 
-// nothingChanged reports whether an error guarantees that a write has no effect (docs/api.md). Such
+// nothingChanged reports whether an error guarantees that a write has no effect (docs/reference/errors.md). Such
 // writes are left out of the history, so a broken guarantee fails the check.
 func nothingChanged(err error) bool {
 	reason, _ := reasonOf(err)

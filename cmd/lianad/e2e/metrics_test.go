@@ -3,23 +3,26 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
-// A node with every feature enabled exports exactly the metrics in docs/metrics.md, and the
-// dashboard and alerts use no others. The test also renders each console page.
-func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
+// The test generates docs/reference/metrics.md from a node with every feature enabled. The dashboard, the alerts
+// and the page's examples must use no other metrics. The test also renders each console page.
+func TestMetricsReference(t *testing.T) {
 	redis := redistest.Start(t)
 	ca := newTestCA(t)
 	peerTLS, err := os.ReadFile(ca.nodeConfig("node"))
@@ -27,38 +30,13 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 		t.Fatal(err)
 	}
 	conf := testenv.WriteFile(t, "sink.yaml", string(peerTLS)+"sink: {redis: {addrs: '"+redis.Addr+"'}}\n")
-	d := startDaemon(t, t.TempDir(), "--redis", redis.Addr, "--config", conf)
+	d := startDaemon(t, t.TempDir(), "--redis", redis.Addr, "--config", conf, "--region", "east")
 	d.addLike(1, 7)
 	poll.Until(t, "the change log and sink metrics appear", func() bool {
 		text := d.get("/metrics")
 		return strings.Contains(text, "liana_change_log_oldest") && strings.Contains(text, "liana_sink_lag")
 	})
-	text := d.get("/metrics")
-	if want := fmt.Sprintf("liana_certificate_expiry_timestamp_seconds{file=%q} %g\n",
-		ca.file("ca.pem"), float64(ca.cert.NotAfter.Unix())); !strings.Contains(text, want) {
-		t.Errorf("the metrics lack %s", want)
-	}
-	// This holds the metric types by name. TestStandbyHealth covers the metrics that need a standby region.
-	exported := map[string]string{"liana_standby_ready": "gauge", "liana_standby_lag_seconds": "gauge"}
-	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(text, -1) {
-		exported[m[1]] = m[2]
-	}
-	compareWithDocument(t, exported)
-	problems, err := promlint.New(strings.NewReader(text)).Lint()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range problems {
-		t.Errorf("%s: %s", p.Metric, p.Text)
-	}
-	for _, query := range append(dashboardQueries(t), alertQueries(t)...) {
-		for _, name := range regexp.MustCompile(`\b(liana|go|process)_\w+`).FindAllString(query, -1) {
-			base := regexp.MustCompile(`_(bucket|sum|count)$`).ReplaceAllString(name, "")
-			if exported[name] == "" && exported[base] != "histogram" {
-				t.Errorf("query %s uses the unknown metric %s", query, name)
-			}
-		}
-	}
+
 	for _, path := range []string{"", "jobs", "caches", "hot", "explore?vertex=note:7&list=like:in"} {
 		page := d.get("/console/" + path)
 		if !strings.Contains(page, "</html>") || strings.Contains(page, `class="problem"`) {
@@ -73,6 +51,95 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 	if err != nil || shape.GetCount() != 1 || shape.GetPages() != 1 {
 		t.Errorf("shape: %v, %v", shape, err)
 	}
+
+	// Some metrics exist only if the cluster has a standby region.
+	launch(t, startArgs(t, t.TempDir(), []string{"--config", conf, "--region", "west", "--join", d.info["peer"]})...)
+	var text string
+	poll.Until(t, "the standby's metrics appear", func() bool {
+		text = d.get("/metrics")
+		return strings.Contains(text, "liana_standby_lag_seconds")
+	})
+	if want := fmt.Sprintf("liana_certificate_expiry_timestamp_seconds{file=%q} %g\n",
+		ca.file("ca.pem"), float64(ca.cert.NotAfter.Unix())); !strings.Contains(text, want) {
+		t.Errorf("the metrics lack %s", want)
+	}
+
+	problems, err := promlint.New(strings.NewReader(text)).Lint()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range problems {
+		t.Errorf("%s: %s", p.Metric, p.Text)
+	}
+
+	exported := parseMetrics(text)
+	preamble := goldentest.CheckReference(t, "../../../docs/reference/metrics.md", metricsReference(exported))
+	_, examples, _ := strings.Cut(preamble, "```promql")
+	for _, query := range slices.Concat(dashboardQueries(t), alertQueries(t), []string{examples}) {
+		for _, name := range regexp.MustCompile(`\b(liana|go|process)_\w+`).FindAllString(query, -1) {
+			base := regexp.MustCompile(`_(bucket|sum|count)$`).ReplaceAllString(name, "")
+			if exported[name].kind == "" && exported[base].kind != "histogram" {
+				t.Errorf("query %s uses the unknown metric %s", query, name)
+			}
+		}
+	}
+}
+
+type exportedMetric struct {
+	kind, help string
+	labels     []string
+}
+
+// parseMetrics returns the metrics of a scrape by name. It takes the labels of a metric from its first sample.
+func parseMetrics(text string) map[string]exportedMetric {
+	family := regexp.MustCompile(`(?m)^# HELP (\S+) (.*)\n# TYPE \S+ (\S+)\n(.*)`)
+	label := regexp.MustCompile(`(\w+)="[^"]*"`)
+
+	metrics := map[string]exportedMetric{}
+	for _, f := range family.FindAllStringSubmatch(text, -1) {
+		m := exportedMetric{help: f[2], kind: f[3]}
+		for _, l := range label.FindAllStringSubmatch(f[4], -1) {
+			if l[1] != "le" { // This is the bound of a histogram's bucket.
+				m.labels = append(m.labels, "`"+l[1]+"`")
+			}
+		}
+		metrics[f[1]] = m
+	}
+	return metrics
+}
+
+// metricSections divides the reference. A metric belongs to the first section whose pattern matches its name
+// after "liana_".
+var metricSections = []struct{ pattern, title, introduction string }{
+	{"grpc|key|limit|mutations", "Requests", "A node counts the requests that clients send to it."},
+	{"admission", "Admission control", "An item is one edge mutation or one write to a counter."},
+	{"resp", "Redis protocol", "These metrics cover the port `resp_addr`."},
+	{"shard|change_log", "Shards", "A node reports the replicas that it stores."},
+	{"reads|peer", "Traffic between nodes", "A node forwards the requests that its own replicas cannot serve."},
+	{"cache", "Cache", "These metrics exist only if `redis.addrs` is set."},
+	{"sink", "Sink", "These metrics exist only with a sink. A node reports the gauges of the shards that it leads."},
+	{"store", "Storage engines", "A node has one engine for its data and one for its Raft logs."},
+	{"backup", "Backups", "Every node reports the state of the cluster's [backups](../backup.md)."},
+	{"scrub", "Scrubs", "A scrub is a background consistency check. A clean `liana check --cluster` counts as one."},
+	{"", "Node and cluster", "See also the [health conditions](health.md)."},
+}
+
+func metricsReference(metrics map[string]exportedMetric) string {
+	var page strings.Builder
+	remaining := slices.Sorted(maps.Keys(metrics))
+	for _, s := range metricSections {
+		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n", s.title, s.introduction)
+		page.WriteString("| Name | Type | Labels | Description |\n|---|---|---|---|\n")
+
+		inSection := regexp.MustCompile("^liana_(" + s.pattern + ")").MatchString
+		for _, name := range remaining {
+			if m := metrics[name]; inSection(name) {
+				page.WriteString(goldentest.TableRow("`"+name+"`", m.kind, strings.Join(m.labels, ", "), m.help))
+			}
+		}
+		remaining = slices.DeleteFunc(remaining, inSection)
+	}
+	return page.String()
 }
 
 // promtool parses every query of the dashboard. It also evaluates those of the backups, which must not
@@ -102,29 +169,6 @@ func TestDashboardQueriesAreValid(t *testing.T) {
 		out, err := exec.Command(promtool, command, "rules", testenv.WriteFile(t, "input.yml", text)).CombinedOutput()
 		if err != nil {
 			t.Errorf("promtool %s: %v\n%s", command, err, out)
-		}
-	}
-}
-
-func compareWithDocument(t *testing.T, exported map[string]string) {
-	t.Helper()
-	doc, err := os.ReadFile("../../../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	rows := map[string]string{}
-	for _, m := range regexp.MustCompile("(?m)^\\| `(liana_\\w+)` \\| (\\w+) \\|").FindAllStringSubmatch(string(doc),
-		-1) {
-		rows[m[1]] = m[2]
-	}
-	for name, kind := range exported {
-		if strings.HasPrefix(name, "liana_") && rows[name] != kind {
-			t.Errorf("%s is a %s, but docs/metrics.md lists it as %q", name, kind, rows[name])
-		}
-	}
-	for name := range rows {
-		if exported[name] == "" {
-			t.Errorf("docs/metrics.md lists %s, which the node does not export", name)
 		}
 	}
 }

@@ -63,7 +63,7 @@ redis:
 # it later has no effect; run `liana schema put FILE` instead.
 schema: ""
 
-# Other lianad settings for all nodes; see docs/configuration.md.
+# Other lianad settings for all nodes; see docs/reference/settings.md.
 config:
   log_format: json
 # Additional environment variables for all nodes, in the format of a container's env and envFrom.

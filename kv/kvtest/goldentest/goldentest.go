@@ -1,6 +1,6 @@
 // Package goldentest lets tests detect changes to storage and wire formats by comparing them with
 // golden files in testdata. "go test ./PACKAGE -run NAME -rewrite" updates these files, as it does
-// those of data-driven tests.
+// those of data-driven tests. The package also checks the generated pages in docs/reference.
 package goldentest
 
 import (
@@ -18,7 +18,7 @@ import (
 func Check(t testing.TB, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
-	if flag.Lookup("rewrite").Value.String() == "true" {
+	if rewriting() {
 		if err := os.WriteFile(path, got, 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -36,3 +36,5 @@ func CheckHex(t testing.TB, name string, got []byte) {
 	t.Helper()
 	Check(t, name+".hex", fmt.Appendf(nil, "%x\n", got))
 }
+
+func rewriting() bool { return flag.Lookup("rewrite").Value.String() == "true" }

@@ -325,7 +325,7 @@ func (x *RecoverableRange) GetEndTime() int64 {
 // One reason why the cluster is not healthy.
 type HealthProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For example no_quorum or outbox_stuck. docs/troubleshooting.md lists all conditions.
+	// For example no_quorum or outbox_stuck. docs/reference/health.md lists all conditions.
 	Condition string `protobuf:"bytes,1,opt,name=condition,proto3" json:"condition,omitempty"`
 	// The ID of the affected node. Empty if the problem is not specific to a node.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`

@@ -6,16 +6,15 @@ import (
 	"time"
 )
 
-// Config limits the resources that clients can use. See docs/configuration.md.
+// Config limits the resources that clients can use. Its field comments appear in docs/reference/settings.md.
 type Config struct {
 	// MaxConnections limits the number of open connections.
 	MaxConnections int `yaml:"max_connections"`
-	// IdleTimeout closes a connection that sends no complete command for this long. Zero disables
-	// it.
+	// IdleTimeout is the time after which a connection that sends no complete command is closed. 0 means never.
 	IdleTimeout time.Duration `yaml:"idle_timeout"`
 	// MaxArgs limits the number of arguments of a command.
 	MaxArgs int `yaml:"-"`
-	// MaxCommandBytes limits the total size of a command's arguments.
+	// MaxCommandBytes limits the total size of a command's arguments. A larger command closes the connection.
 	MaxCommandBytes int `yaml:"max_command_bytes"`
 	// MaxOutputBytes limits the size of the replies that are buffered for one client. A client is
 	// disconnected if it has pending replies and reads nothing for the duration of WriteTimeout.

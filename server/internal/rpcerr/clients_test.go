@@ -84,3 +84,12 @@ func TestGoClientErrorsMatchTheTable(t *testing.T) {
 		}
 	}
 }
+
+// reasons returns the set of reasons that the server can return.
+func reasons() map[string]bool {
+	known := map[string]bool{}
+	for _, err := range rpcerr.Targets() {
+		known[rpcerr.Classify(err).Reason] = true
+	}
+	return known
+}

@@ -1,6 +1,7 @@
 // Package rpcerr holds the error table, which gives each error its reason, gRPC code and retry rule.
 // The table serves gRPC statuses, HTTP responses, the per-item errors of batches, Redis error replies,
-// and the errors that nodes send to each other. Tests compare docs/api.md and the clients with it.
+// and the errors that nodes send to each other. docs/reference/errors.md is generated from it, and tests
+// compare the clients with it.
 //
 // A status carries a google.rpc.ErrorInfo with a stable reason and the metadata key "retryable". If
 // several errors share a reason, the key "cause" tells them apart. Validation errors add the keys

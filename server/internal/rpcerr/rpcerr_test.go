@@ -108,7 +108,7 @@ func TestEveryExportedErrorIsClassified(t *testing.T) {
 	}
 	for name := range found {
 		if _, ok := expectedErrors[name]; !ok {
-			t.Errorf("%s is not classified: add it to rules, docs/api.md and expectedErrors", name)
+			t.Errorf("%s is not classified: add it to rules and expectedErrors", name)
 		}
 	}
 	for name := range expectedErrors {

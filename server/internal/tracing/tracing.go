@@ -24,7 +24,7 @@ import (
 
 // Config configures tracing, which is disabled if Endpoint is empty.
 type Config struct {
-	// Endpoint is the host:port of the collector's OTLP gRPC receiver.
+	// Endpoint is the `host:port` of the collector's OTLP gRPC receiver. Setting it enables tracing.
 	Endpoint string `yaml:"endpoint"`
 	// TLS enables TLS to the collector, verified with the system's root certificates.
 	TLS bool `yaml:"tls"`

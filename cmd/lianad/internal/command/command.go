@@ -1,7 +1,7 @@
 // Package command implements the command line of lianad.
 //
 // It handles flags, signals, exit codes and other process-wide state. Package server/node assembles
-// the node, and docs/configuration.md describes the settings.
+// the node, and docs/reference/settings.md describes the settings.
 package command
 
 import (

@@ -1,14 +1,12 @@
 package command
 
 import (
-	"os"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/lianadb/liana/server/node"
@@ -162,16 +160,4 @@ func TestRedisPasswordIsNeverPrinted(t *testing.T) {
 	if code != exitOK || strings.Contains(out, "from-env") || !strings.Contains(out, "addrs: 127.0.0.1:1") {
 		t.Errorf("code %d:\n%s", code, out)
 	}
-}
-
-func TestEveryFlagIsDocumented(t *testing.T) {
-	doc, err := os.ReadFile("../../../../docs/configuration.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	newStartCommand(node.Host{}).Flags().VisitAll(func(f *pflag.Flag) {
-		if !strings.Contains(string(doc), "`--"+f.Name+"`") {
-			t.Errorf("docs/configuration.md does not mention `--%s`", f.Name)
-		}
-	})
 }

@@ -32,7 +32,8 @@ func newConfigCommand() *cobra.Command {
 func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Command {
 	defaults := node.DefaultConfig()
 	bindFlags(cmd.Flags(), &defaults)
-	path := cmd.Flags().String("config", "", "YAML configuration file (see docs/configuration.md); flags override it")
+	path := cmd.Flags().String("config", "",
+		"YAML configuration file (see docs/reference/settings.md); flags override it")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		cfg, err := loadConfig(*path, cmd.Flags())
 		if err != nil {

@@ -37,8 +37,9 @@ func newStartCommand(host node.Host) *cobra.Command {
 		Short: "Start the node and run until SIGINT or SIGTERM",
 		Long: `Start the node. It prints "liana ready" to standard output when it can serve
 requests, and logs to standard error. On SIGINT or SIGTERM it finishes in-flight
-requests and exits. A second signal exits immediately. Acknowledged writes are
-safe in both cases.
+requests, transfers its leaderships and exits. A second signal exits
+immediately. Acknowledged writes are safe in both cases. A node that is only a
+gateway also leaves the node list when it stops.
 
 An empty node creates a cluster by itself only if it is standalone. With --join,
 --replication 3 or --await-init, it joins a cluster, or prints "liana empty" and

@@ -66,7 +66,7 @@ const (
 type Error struct {
 	// Code is the gRPC status code. It is codes.Unknown for a batch item.
 	Code codes.Code
-	// Reason is one of the stable reasons in docs/api.md. It may be empty if no server responded.
+	// Reason is one of the stable reasons in docs/reference/errors.md. It may be empty if no server responded.
 	Reason  string
 	Message string
 	// Metadata holds details, such as the "field" and "limit" of an invalid argument.

@@ -14,7 +14,7 @@ export class LianaError extends Error {
     message: string,
     /** The gRPC status code. It is UNKNOWN for a batch item. */
     readonly code: status,
-    /** One of the stable reasons in docs/api.md. It is empty if no server responded. */
+    /** One of the stable reasons in docs/reference/errors.md. It is empty if no server responded. */
     readonly reason = "",
     /** Details, such as the `field` and `limit` of an invalid argument. */
     readonly metadata: Readonly<Record<string, string>> = {},

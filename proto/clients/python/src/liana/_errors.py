@@ -23,7 +23,7 @@ class LianaError(Exception):
 
     Attributes:
         message: A description whose wording may change.
-        reason: One of the stable reasons in docs/api.md. It is empty if no server responded.
+        reason: One of the stable reasons in docs/reference/errors.md. It is empty if no server responded.
         code: The gRPC status code. It is UNKNOWN for a batch item.
         metadata: Details, such as the "field" and "limit" of an invalid argument.
         retry_after: The delay that the server suggested, or zero.

@@ -10,7 +10,7 @@ import java.util.List;
  * @param problems at most 1,000 problems, the most severe first
  */
 public record ClusterHealth(String state, List<Problem> problems) {
-    /** A reason why the cluster is not healthy. docs/troubleshooting.md lists the conditions. */
+    /** A reason why the cluster is not healthy. docs/reference/health.md lists the conditions. */
     public record Problem(String condition, String message) {}
 
     static ClusterHealth fromProto(Health health) {

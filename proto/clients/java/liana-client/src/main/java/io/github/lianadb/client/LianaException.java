@@ -42,7 +42,7 @@ public class LianaException extends RuntimeException {
         return details.code;
     }
 
-    /** Returns one of the stable reasons in docs/api.md, TOO_MANY_WAITING_CALLS, or "" if no server responded. */
+    /** Returns a stable reason from docs/reference/errors.md, TOO_MANY_WAITING_CALLS, or "" if no server responded. */
     public String reason() {
         return details.reason;
     }
