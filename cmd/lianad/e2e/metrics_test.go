@@ -133,7 +133,8 @@ func metricsReference(metrics map[string]exportedMetric) string {
 
 		inSection := regexp.MustCompile("^liana_(" + s.pattern + ")").MatchString
 		for _, name := range remaining {
-			if m := metrics[name]; inSection(name) {
+			if inSection(name) {
+				m := metrics[name]
 				page.WriteString(goldentest.TableRow("`"+name+"`", m.kind, strings.Join(m.labels, ", "), m.help))
 			}
 		}
