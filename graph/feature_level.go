@@ -5,7 +5,7 @@ package graph
 // log, so that all replicas begin to use the new formats at the same entry. A level never falls.
 //
 // To add a row, log entry or message that older binaries cannot decode, increase CurrentFeatureLevel and use
-// the addition only at that level. See docs/compatibility.md.
+// the addition only at that level. See docs/development.md#change-a-format.
 const (
 	// FirstFeatureLevel is the level of release 0.1, and of a shard that has recorded no level.
 	FirstFeatureLevel = 1

@@ -60,71 +60,48 @@ nav:
   - Get started:
       - Overview: README.md
       - docs/quickstart.md
-      - Concepts: docs/concepts.md
       - A like service in Java: docs/spring.md
-      - A like service in Go: docs/tutorial.md
-      - Benchmarks: docs/benchmarks.md
-      - Limits: docs/limits.md
-      - Related designs: docs/designs.md
+      - docs/migration.md
+      - docs/production.md
+      - docs/limits.md
+      - docs/benchmarks.md
       - All guides: docs/README.md
   - Develop:
-      - Connect:
-          - Connect an application: docs/clients.md
+      - docs/concepts.md
+      - docs/clients.md
+      - docs/data-model.md
+      - docs/api.md
+      - docs/recipes.md
+      - docs/resp.md
+      - docs/changes.md
+      - docs/import.md
+      - Clients:
           - Java: proto/clients/java/README.md
           - Python: proto/clients/python/README.md
           - TypeScript: proto/clients/typescript/README.md
-      - Build features:
-          - docs/recipes.md
-          - docs/labels.md
-          - docs/expiry.md
-          - docs/late-events.md
-          - docs/rankings.md
-      - Feed other systems:
-          - docs/changes.md
-          - docs/sinks.md
-  - Migrate:
-      - docs/migration.md
-      - docs/migration-reference.md
-      - docs/sql-sync.md
   - Operate:
-      - Set up:
-          - docs/production.md
-          - docs/cluster.md
-          - docs/regions.md
-          - docs/deploy/README.md
-          - docs/security.md
-          - docs/scale.md
-          - docs/cache.md
-      - Maintain:
-          - docs/backup.md
-          - docs/compatibility.md
-          - docs/erasure.md
-      - Solve problems:
-          - docs/troubleshooting.md
-          - docs/undo.md
-          - docs/clocks.md
-          - docs/recovery.md
+      - docs/security.md
+      - docs/deploy/README.md
+      - docs/scale.md
+      - docs/regions.md
+      - docs/backup.md
+      - docs/troubleshooting.md
+      - docs/recovery.md
   - Reference:
-      - API:
-          - docs/api.md
-          - docs/reference/api.md
-          - docs/resp.md
-          - docs/schema.md
-          - docs/string-ids.md
-      - Programs:
-          - docs/reference/liana.md
-          - docs/reference/lianad.md
-          - docs/configuration.md
-          - docs/metrics.md
-          - docs/CHANGELOG.md
+      - docs/reference/api.md
+      - docs/reference/errors.md
+      - docs/reference/liana.md
+      - docs/reference/lianad.md
+      - docs/reference/settings.md
+      - docs/reference/health.md
+      - docs/reference/metrics.md
+      - docs/CHANGELOG.md
   - Contribute:
-      - docs/development.md
       - docs/architecture.md
-      - docs/internals.md
+      - docs/development.md
       - Shards and Raft: kv/shard/DESIGN.md
       - cache/DESIGN.md
       - Client conventions: proto/clients/README.md
-      - docs/glossary.md
   - 中文:
       - 简介: README.zh-CN.md
       - docs/concepts.zh-CN.md

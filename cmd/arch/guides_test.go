@@ -1,6 +1,7 @@
 package arch
 
 import (
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -22,6 +23,30 @@ func readGuide(t *testing.T, file string) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+// A newcomer must be able to finish the guides. The generated references in docs/reference do not count.
+func TestGuidesStayShort(t *testing.T) {
+	for limit, patterns := range map[int][]string{
+		50_000: {"README*.md", "docs/*.md", "docs/deploy/*.md"},
+		10_000: {"README.md", "docs/quickstart.md", "docs/spring.md", "docs/migration.md", "docs/production.md",
+			"docs/troubleshooting.md"},
+	} {
+		words := 0
+		for _, pattern := range patterns {
+			files, err := fs.Glob(os.DirFS(root), pattern)
+			if err != nil || len(files) == 0 {
+				t.Fatalf("no guide matches %s: %v", pattern, err)
+			}
+			for _, file := range files {
+				words += len(strings.Fields(readGuide(t, file)))
+			}
+		}
+
+		if words > limit {
+			t.Errorf("%v have %d words, want at most %d", patterns, words, limit)
+		}
+	}
 }
 
 // A translation has the same code blocks as its original, so the tests of those blocks cover both. Headings

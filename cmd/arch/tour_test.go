@@ -25,14 +25,13 @@ var tours = []struct {
 }{
 	{"docs/quickstart.md", false, 10},
 	{"docs/api.md", false, 20},
+	{"docs/examples/http.sh", false, 60},
 	{"docs/clients.md", true, 3}, // `make test-clients` runs the examples of the clients.
 	{"docs/resp.md", false, 4},
-	{"docs/schema.md", false, 8},
-	{"docs/labels.md", false, 15},
+	{"docs/data-model.md", false, 28},
 	{"docs/recipes.md", false, 20},
-	{"docs/rankings.md", false, 5},
 	{"docs/changes.md", false, 2},
-	{"docs/migration-reference.md", false, 5},
+	{"docs/import.md", false, 5},
 }
 
 // step is one command of a tour.
@@ -67,14 +66,34 @@ func readTour(text string) ([]step, error) {
 				state = before
 				continue
 			}
-			command, remark, _ := strings.Cut(line, "# → ")
-			if command = strings.TrimSpace(command); command != "" && !strings.HasPrefix(command, "#") {
-				steps = append(steps, step{i + 1, command, strings.TrimSpace(remark)})
-			}
+			steps = appendStep(steps, i+1, line)
 		}
 	}
 	if state != before {
 		return nil, errors.New("unterminated code block")
+	}
+	return steps, nil
+}
+
+// appendStep appends the command of a line, unless the line is empty or a comment.
+func appendStep(steps []step, number int, line string) []step {
+	command, remark, _ := strings.Cut(line, "# → ")
+	command = strings.TrimSpace(command)
+	if command == "" || strings.HasPrefix(command, "#") {
+		return steps
+	}
+	return append(steps, step{number, command, strings.TrimSpace(remark)})
+}
+
+// readSteps returns all commands of a shell script, or the marked ones of a guide.
+func readSteps(file, text string) ([]step, error) {
+	if filepath.Ext(file) != ".sh" {
+		return readTour(text)
+	}
+
+	var steps []step
+	for i, line := range strings.Split(text, "\n") {
+		steps = appendStep(steps, i+1, line)
 	}
 	return steps, nil
 }
@@ -101,7 +120,7 @@ func TestTours(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		steps, err := readTour(string(text))
+		steps, err := readSteps(tour.file, string(text))
 		if err != nil {
 			t.Fatalf("%s: %v", tour.file, err)
 		}

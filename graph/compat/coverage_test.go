@@ -84,7 +84,7 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 				t.Errorf("the golden file has no line %q for %s", line, name)
 			}
 		} else if !seen[k] {
-			t.Errorf("no fixture has %s; extend the generator as docs/compatibility.md describes", name)
+			t.Errorf("no fixture has %s; extend the generator as docs/development.md#change-a-format describes", name)
 		}
 	}
 	for k := range seen {

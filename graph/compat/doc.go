@@ -14,7 +14,7 @@
 // The generator's node has a clock that starts in 2020, and so do the nodes that read a fixture. Nothing
 // in a fixture expires as real time passes.
 //
-// A released fixture never changes. docs/compatibility.md explains when to add one:
+// A released fixture never changes. docs/development.md#change-a-format explains when to add one:
 //
 //	go test ./graph/compat -run TestFixturesStayReadable -generate 0.2
 package compat

@@ -8,7 +8,7 @@ import (
 // SinkState says what the publisher of a shard is doing. Its value appears in the API and in metrics.
 type SinkState string
 
-// The sink states. docs/sinks.md describes each one.
+// The sink states. docs/changes.md describes each one.
 const (
 	SinkStarting     SinkState = "starting"
 	SinkPublishing   SinkState = "publishing"

@@ -1,5 +1,5 @@
 // Package sink publishes the changes of each shard to a [Destination]. The packages kafkasink and
-// redissink implement destinations. docs/sinks.md describes the events and the rules for consumers.
+// redissink implement destinations. docs/changes.md describes the events and the rules for consumers.
 //
 // The leader of a shard runs one worker for it. The destination stores the worker's [Checkpoint],
 // so publishing needs no Raft state and can never delay a write.

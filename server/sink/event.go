@@ -29,7 +29,7 @@ const (
 )
 
 // Event is a change or a control message. Its JSON encoding is the value of a Kafka record.
-// docs/sinks.md describes the fields. Times are in Unix microseconds.
+// docs/changes.md describes the fields. Times are in Unix microseconds.
 type Event struct {
 	// ID is unique and the same in every retry. IDs of one slot increase in string order.
 	ID       string      `json:"id"`

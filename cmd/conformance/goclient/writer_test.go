@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/server/lianatest"
 )
 
-// This test follows the rules in docs/api.md, as a client in another language does.
+// This test follows the rules in proto/clients/README.md, as a client in another language does.
 func TestWriterProtocol(t *testing.T) {
 	t.Parallel()
 	c := newClient(t, client.Config{Addrs: []string{lianatest.Start(t).Addr}, DisableRetries: true})

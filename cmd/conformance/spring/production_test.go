@@ -11,7 +11,7 @@ import (
 // productionPage holds the code blocks of docs/production.md. TestTranslationsMatch in cmd/arch checks that the
 // Chinese page has the same ones.
 type productionPage struct {
-	setUp, startApp, like, replaceHost, restore, drill, upgrade, renew, replaceAuthority, rotateKey string
+	setUp, startApp, like, replaceDisk, replaceHost, restore, drill, upgrade, renew, replaceAuthority, rotateKey string
 }
 
 func readProductionPage(t *testing.T) productionPage {
@@ -20,7 +20,7 @@ func readProductionPage(t *testing.T) productionPage {
 
 	var p productionPage
 	fields := []*string{
-		&p.setUp, &p.startApp, &p.like, &p.replaceHost, &p.restore, &p.drill, &p.upgrade, &p.renew,
+		&p.setUp, &p.startApp, &p.like, &p.replaceDisk, &p.replaceHost, &p.restore, &p.drill, &p.upgrade, &p.renew,
 		&p.replaceAuthority, &p.rotateKey,
 	}
 	blocks := regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```$").FindAllSubmatch(text, -1)
@@ -66,6 +66,7 @@ func TestProductionPage(t *testing.T) {
 		t.Run("restore drill", p.testDrill) &&
 		t.Run("restore on a new host", p.testRestoreOnNewHost) &&
 		t.Run("rolling changes", p.testRollingChanges) &&
+		t.Run("lost disk", p.testLostDisk) &&
 		t.Run("lost host", p.testLostHost) &&
 		t.Run("rotate a key", p.testRotateKey) &&
 		t.Run("lost disks", p.testLostDisks) &&
@@ -260,6 +261,17 @@ func (p production) testNewAuthority(t *testing.T) {
 		ssh $h cat /var/log/services | grep 'rejected a peer connection.*10.0.0.254.*\(authority\|certificate\)'
 	done`)
 	p.run(t, `kill $(cat thief.pid); if cmp ca.pem prod/ca.pem; then exit 1; fi`)
+}
+
+func (p production) testLostDisk(t *testing.T) {
+	p.expectNoRestart(t, "db1 db3")
+
+	// A new file system belongs to root, and is not quite empty.
+	p.run(t, `ssh db2 'systemctl kill -s KILL lianad; systemctl stop lianad'
+		ssh db2 'rm -r /var/lib/liana && mkdir -p /var/lib/liana/lost+found'`)
+
+	p.runUntilHealthy(t, p.page.replaceDisk)
+	p.run(t, countsAllSent)
 }
 
 func (p production) testLostHost(t *testing.T) {

@@ -154,7 +154,7 @@ func (p *clusterNode) destroy() {
 	}
 }
 
-// loseAllData restarts all nodes with empty disks and the same flags, as docs/cluster.md recommends them. They then
+// loseAllData restarts all nodes with empty disks and the same flags, as docs/scale.md recommends them. They then
 // wait for a cluster with the given number of shards. tc must have no gateway.
 func (tc *testCluster) loseAllData(shards int) {
 	tc.t.Helper()

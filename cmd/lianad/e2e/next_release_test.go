@@ -20,7 +20,7 @@ const (
 	stampProperty = "stamp"
 )
 
-// nextRelease changes the source into an imaginary next release, by the rules of docs/compatibility.md.
+// nextRelease changes the source into an imaginary next release, by the rules of docs/development.md.
 // At nextLevel, the state machine gives each added edge a new attribute, which this release cannot read.
 // Each edit inserts text after an anchor that must occur once in its file.
 var nextRelease = []struct{ file, anchor, insert string }{

@@ -29,7 +29,7 @@ type securedRedis struct {
 const (
 	redisUser   = "liana"
 	redisSecret = "opensesame"
-	// cacheACL is the ACL that docs/cache.md recommends.
+	// cacheACL is the ACL that docs/scale.md recommends.
 	cacheACL = "~l2{* resetchannels -@all +@read +@write +@scripting +@connection +cluster +role"
 	// sentinelACL is the ACL that the cache's Redis user needs on a sentinel.
 	sentinelACL = "allchannels -@all +@connection +@pubsub +sentinel"

@@ -38,15 +38,17 @@ func readFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestTutorialRequests sends the requests in the tutorial and expects the documented responses.
-func TestTutorialRequests(t *testing.T) {
+const guide = "../../clients.md"
+
+// TestDocumentedRequests sends the requests in the guide and expects the documented responses.
+func TestDocumentedRequests(t *testing.T) {
 	const day = 24 * time.Hour
 	if left := time.Until(time.Now().Truncate(day).Add(day)); left < time.Minute {
 		time.Sleep(left) // The daily limit must not reset during the test.
 	}
 	service := newService(t, 2)
-	steps := regexp.MustCompile(`(?m)^call (\w+) (\w+) '?([^' \n]+)'?\s+# → (.*)$`).FindAllStringSubmatch(readFile(t,
-		"../../tutorial.md"), -1)
+	call := regexp.MustCompile(`(?m)^call (\w+) (\w+) '?([^' \n]+)'?\s+# → (.*)$`)
+	steps := call.FindAllStringSubmatch(readFile(t, guide), -1)
 	if len(steps) < 12 {
 		t.Fatalf("found %d requests, want at least 12", len(steps))
 	}
@@ -93,17 +95,16 @@ func TestPagesAndErrors(t *testing.T) {
 	}
 }
 
-func TestTutorialQuotesTheCode(t *testing.T) {
+func TestGuideQuotesTheCode(t *testing.T) {
 	handlers := readFile(t, "handlers.go")
 	if n := strings.Count(handlers, "\n"); n >= 100 {
-		t.Errorf("handlers.go has %d lines, but the tutorial promises fewer than 100", n)
+		t.Errorf("handlers.go has %d lines, but an example should have fewer than 100", n)
 	}
 	code := handlers + readFile(t, "main.go") + readFile(t, "handlers_test.go")
-	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t,
-		"../../tutorial.md"), -1) {
+	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, guide), -1) {
 		for part := range strings.SplitSeq(block[1], "\n\n") {
 			if !strings.Contains(code, part) {
-				t.Errorf("this part of the tutorial is not in the code:\n%s", part)
+				t.Errorf("this part of the guide is not in the code:\n%s", part)
 			}
 		}
 	}

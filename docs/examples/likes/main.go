@@ -1,4 +1,4 @@
-// Likes is the HTTP like service that docs/tutorial.md builds. Start Liana with "make run", then:
+// Likes is the example of a like service in docs/clients.md. Start Liana with "make run", then:
 //
 //	go run ./docs/examples/likes
 package main

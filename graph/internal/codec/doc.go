@@ -22,7 +22,7 @@
 // Records, mutations, edits and saved results have a uvarint of flags, and a struct can gain fields at
 // its end. A value that does not use a new flag or field keeps its bytes, so one decoder reads both the
 // old and the new values. Decoders reject the kinds, flags and fields that they do not know, so nothing may
-// use a new one before the shard has its feature level. See docs/compatibility.md.
+// use a new one before the shard has its feature level. See docs/development.md#change-a-format.
 //
 // # Keys
 //

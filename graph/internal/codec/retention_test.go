@@ -66,7 +66,7 @@ func TestReducedTrimsOnlyItsShareOfHeldChanges(t *testing.T) {
 }
 
 // An idle shard applies an entry only at NextTrimTime. That must be enough to trim its last change
-// within the bound that docs/erasure.md gives.
+// within the bound that docs/backup.md gives.
 func TestIdleLogIsTrimmedSoonAfterAgeLimit(t *testing.T) {
 	const age = 7 * 24 * time.Hour
 	for _, written := range []time.Duration{0, time.Hour, 30 * 24 * time.Hour} {

@@ -26,7 +26,7 @@ func Check(t testing.TB, name string, got []byte) {
 	if want, err := os.ReadFile(path); err != nil {
 		t.Error(err)
 	} else if !bytes.Equal(got, want) {
-		t.Errorf("%s differs; released formats must not change (docs/compatibility.md); "+
+		t.Errorf("%s differs; released formats must not change (docs/development.md#change-a-format); "+
 			"run the test with -rewrite only if no existing value changes\n got %q\nwant %q", path, got, want)
 	}
 }

@@ -151,7 +151,7 @@ func (b *Broker) SetConfig(t testing.TB, topic, name, value string) {
 	})
 }
 
-// GrantSink gives kafkatest.User only the permissions that docs/sinks.md requires.
+// GrantSink gives kafkatest.User only the permissions that docs/changes.md requires.
 func (b *Broker) GrantSink(t testing.TB) {
 	t.Helper()
 	b.Grant(t, b.Topic, kmsg.ACLOperationWrite)

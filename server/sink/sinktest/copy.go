@@ -1,5 +1,5 @@
 // Package sinktest provides a Kafka broker and reference consumers for tests of the change sink.
-// The consumers share no code with the sink, and follow only the rules in docs/sinks.md.
+// The consumers share no code with the sink, and follow only the rules in docs/changes.md.
 package sinktest
 
 import (

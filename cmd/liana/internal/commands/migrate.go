@@ -35,7 +35,7 @@ runs. docs/migration.md has the steps. One file describes the sources:
       urls: [redis://cache1:6379]
       zset: 'favorites:{user}=user:favorite:note'
 
-A key outside sources applies to every source that does not have it. docs/migration-reference.md
+A key outside sources applies to every source that does not have it. docs/import.md
 lists all keys. The password belongs in $` + datasource.PasswordEnv + ` or in the file that the key
 password_file names. Relative paths start at the current directory.
 

@@ -103,7 +103,7 @@ func (a *votingApp) writeToBoth(nodes []*lianadProcess, n int) {
 	}
 }
 
-// args returns the command line from the section "Select rows" of docs/migration-reference.md.
+// args returns the command line of the section "Select rows" in docs/import.md.
 func (a *votingApp) args(command string, node *lianadProcess, more ...string) []string {
 	return append([]string{
 		"migrate", command, a.db.url(a.db.account(), "shop"), "--addr", node.Addr, "--table", "votes",

@@ -20,7 +20,7 @@ import (
 const undoHelp = `
 
 The command reads the lost data from the backups and the change archive in LOCATION, and adds it to the
-live cluster. Users' later changes remain, and it is safe to repeat the command. See docs/undo.md.
+live cluster. Users' later changes remain, and it is safe to repeat the command. See docs/backup.md.
 
 Without --yes, it shows a preview and asks for confirmation. It exits with code 3 if the cluster rejects
 some of the data.`

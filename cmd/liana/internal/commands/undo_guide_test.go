@@ -15,12 +15,12 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// TestUndoGuide runs the marked code blocks of docs/undo.md in one shell, because they share a
+// TestUndoGuide runs the marked code blocks of docs/backup.md in one shell, because they share a
 // background process. A trailing "# → text" gives a part of the expected output.
 func TestUndoGuide(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	guide, err := os.ReadFile("../../../../docs/undo.md")
+	guide, err := os.ReadFile("../../../../docs/backup.md")
 	if err != nil {
 		t.Fatal(err)
 	}

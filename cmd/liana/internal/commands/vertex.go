@@ -46,7 +46,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		newVertexChangeCommand(env, unhideVertices, "Unhide vertices, so that their edges are visible again",
 			"Start a background job that makes a hidden vertex's edges visible again.\n"+
 				"Edges to or from other hidden vertices stay hidden.\n\n"+
-				"It does not bring back a deleted vertex. For that, see docs/undo.md."),
+				"It does not bring back a deleted vertex. For that, see docs/backup.md."),
 		newVertexHiddenCommand(env), status, newVertexJobsCommand(env))
 }
 
@@ -133,7 +133,7 @@ func (c vertexChange) runForOne(ctx context.Context, env *cli.Env, name string, 
 			if c == unhideVertices && job.GetState() == lianav1.VertexState_VERTEX_ACTIVE {
 				// The server forgets a finished deletion.
 				env.Logf("%s is not hidden, so there is nothing to unhide; if it was deleted, "+
-					"recover it from a backup as described in docs/undo.md", cli.FormatVertex(v))
+					"recover it from a backup as described in docs/backup.md", cli.FormatVertex(v))
 			}
 			return job, err
 		})
@@ -173,10 +173,10 @@ const vertexDeleteHelp = `Start a background job that deletes a vertex's incomin
 New edges to or from the vertex are rejected until the job finishes.
 
 If standard input is a terminal, the command asks for confirmation unless you add --yes. Only a
-backup can bring the data back (see docs/undo.md), so use "liana vertex hide" if you may need it again.
+backup can bring the data back (see docs/backup.md), so use "liana vertex hide" if you may need it again.
 
 The deleted data remains in the change log (7 days by default), in backups and elsewhere.
-See docs/erasure.md.`
+See docs/backup.md.`
 
 func newVertexJobsCommand(env *cli.Env) *cobra.Command {
 	var finished bool

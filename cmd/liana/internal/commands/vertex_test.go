@@ -109,7 +109,7 @@ func TestUnhideOfDeletedVertexExplainsItself(t *testing.T) {
 		t.Errorf("unhiding a hidden vertex: %+v", r)
 	}
 	s.run("vertex delete note:7 --wait")
-	liana("vertex", "unhide", "note:7", "--addr", s.Addr).expect(t, 0, "nothing to unhide", "docs/undo.md")
+	liana("vertex", "unhide", "note:7", "--addr", s.Addr).expect(t, 0, "nothing to unhide", "docs/backup.md")
 }
 
 func TestJobsShowKeyColumnOnlyWithKeys(t *testing.T) {

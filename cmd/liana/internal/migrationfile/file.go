@@ -6,7 +6,7 @@
 //	    table: likes
 //	    edge_type: like
 //
-// A key outside "sources" applies to every source that does not have it. docs/migration-reference.md describes
+// A key outside "sources" applies to every source that does not have it. docs/import.md describes
 // the keys.
 package migrationfile
 

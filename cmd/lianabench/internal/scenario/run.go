@@ -48,7 +48,7 @@ func newRunCommand() *cobra.Command {
 		Long: `Run one workload mix against several systems in alternating rounds.
 
 Mixes:
-  app        the tutorial's service: 90% feed pages, 7% list pages, 3% likes and unlikes
+  app        the example service: 90% feed pages, 7% list pages, 3% likes and unlikes
   write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
   batch      the same in batches of 1,000
   churn      the same in sessions and with return_count; one call in six is an unlike

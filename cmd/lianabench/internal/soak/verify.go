@@ -184,7 +184,7 @@ func compareAll[T comparable](
 }
 
 // A consumer collects the likes and unlikes in the sink's topic. It drops duplicates by the rule in
-// docs/sinks.md, so an event that arrives out of order counts as missing.
+// docs/changes.md, so an event that arrives out of order counts as missing.
 type consumer struct {
 	differences
 	events               map[workload.Edge][]bool // true for an add

@@ -73,7 +73,7 @@ func StartDeployment(ctx context.Context, dir string, o LianaOptions) (_ *Deploy
 		return nil, err
 	}
 
-	// These are the settings that docs/cache.md recommends.
+	// These are the settings that docs/scale.md recommends.
 	limit := d.redis.client.B().Arbitrary("CONFIG", "SET").Args("maxmemory", strconv.Itoa(o.MemoryMiB<<20),
 		"maxmemory-policy", "volatile-lfu", "lfu-log-factor", "1", "maxmemory-samples", "10")
 	if err := d.redis.client.Do(ctx, limit.Build()).Error(); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
-// cookieJar holds each user's session token, as the browsers of the tutorial's service do.
+// cookieJar holds each user's session token, as the browsers of the example service do.
 type cookieJar struct {
 	tokens sync.Map // by user ID
 	// old is the token of the run's first write. Every user has liked something before the run, so a

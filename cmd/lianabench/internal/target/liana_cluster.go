@@ -33,7 +33,7 @@ const bootstrapTimeout = 3 * time.Minute
 // replicas is the number of replicas of each shard in a Cluster.
 const replicas = 3
 
-// StartCluster starts nodes with empty stores and the same flags, as docs/cluster.md recommends. It
+// StartCluster starts nodes with empty stores and the same flags, as docs/scale.md recommends. It
 // waits until the replicas and leaders have settled.
 func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptions) (*Cluster, error) {
 	return startCluster(ctx, name, dir, nodes, o, func(c *Cluster) error {

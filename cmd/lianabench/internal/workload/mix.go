@@ -46,7 +46,7 @@ const (
 
 // NewMix returns the named mix and generates its initial graph, if it needs one.
 //
-//	app        the calls of the tutorial's service, on a graph with LikesPerUser likes per user
+//	app        the calls of the example service, on a graph with LikesPerUser likes per user
 //	write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
 //	batch      the same, for callers that combine the likes into batches
 //	churn      the same in sessions and with counts; every sixth call undoes an earlier like

@@ -43,7 +43,7 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 			"no other replica is known: run `lianad recover log --data-dir %s` to see what can be recovered", path)
 	}
 
-	return fmt.Errorf("%w; %s (docs/recovery.md, \"Corrupt log or raft.db\")", err, remedy)
+	return fmt.Errorf("%w; %s (see docs/recovery.md)", err, remedy)
 }
 
 // rebuildSources returns the addresses of a few peers through which the given node can rejoin the

@@ -16,7 +16,7 @@ import org.springframework.web.bind.annotation.*;
 class Notifications {
     private static final Logger log = LoggerFactory.getLogger(Notifications.class);
 
-    /** The fields of an event that the listener needs. docs/sinks.md describes all of them. */
+    /** The fields of an event that the listener needs. docs/changes.md describes all of them. */
     record Event(String kind, String cause, String type, String src, String dst) {}
 
     record Notification(long id, String user, String note) {}

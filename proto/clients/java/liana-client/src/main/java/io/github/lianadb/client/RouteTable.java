@@ -13,8 +13,8 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Remembers which nodes have sent a hint for which slots. See "Write hints" in docs/api.md. Its state belongs to the
- * I/O thread.
+ * Remembers which nodes have sent a hint for which slots. See "Write hints" in proto/clients/README.md. Its
+ * state belongs to the I/O thread.
  */
 final class RouteTable {
     private static final int SLOT_BITS = 12;
