@@ -56,7 +56,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.StringVar(&c.Liana.Addr, "liana-addr", "",
 		"measure the running server at this gRPC address instead of starting one")
 	f.StringVar(&c.Liana.ReadReplicas, "read-replicas", "", "read replicas per shard (default: that of lianad)")
-	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default)")
+	f.IntVar(&c.Liana.Shards, "shards", c.Liana.Shards, "number of shards (0: the lianad default)")
 	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", cmp.Or(c.Liana.MemoryMiB, defaultMemoryMiB),
 		"memory limit of each Liana node, and size of the buffer pools of PostgreSQL and MySQL, in MiB")
 

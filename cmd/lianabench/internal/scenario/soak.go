@@ -18,8 +18,9 @@ import (
 
 const (
 	soakLikesPerNote = 50
+	soakShards       = 4
 	// soakMemoryMiB is small so that the caches fill early. A cache that is still filling looks like a leak.
-	soakMemoryMiB = 512
+	soakMemoryMiB = 256
 	// soakBytesPerLike estimates the disk space for both regions, the backup and its restore.
 	soakBytesPerLike = 600
 )
@@ -34,28 +35,30 @@ type soakConfig struct {
 func newSoakCommand() *cobra.Command {
 	var c soakConfig
 	c.Liana.MemoryMiB = soakMemoryMiB
+	c.Liana.Shards = soakShards
 	cmd := &cobra.Command{
 		Use:   "soak",
 		Short: "Run a whole deployment for an hour while leaders are killed, and verify it",
 		Long: `Start three nodes with a Redis cache, a Kafka sink, a standby region and the
 backup service. Run the app workload at a fixed rate, keep hiding and unhiding
 users, and regularly kill and restart the leader. Finally, destroy the primary
-region, and restore its backup into a new cluster.
+region during a burst of writes, promote the standby, wait for its repair, and
+restore the backup into a new cluster.
 
 The command fails if resources or latency keep growing, if a kill misses the
-leader, if a restart causes a snapshot, if the archive has a gap, or if "liana
-check" is not clean. It also fails if the store, Kafka, the standby or the new
-cluster differs from the client's record of the writes and hidden users. It
-prints the report and keeps the logs in any case.
+leader, if a restart causes a snapshot, if the archive has a gap, or if the
+background check or "liana check" is not clean. It also fails if the store,
+Kafka, the promoted cluster or the new cluster differs from the client's record
+of the writes and hidden users. It prints the report and keeps the logs in any
+case.
 
 It needs Redis 7 or newer, and Java and Maven for Kafka.`,
 		Example: `  lianabench soak -o json > soak.json
-  lianabench soak --likes 3000000 --memory-mib 256 --hidden-users 200 --rate 100
-  lianabench soak --likes 500000 --duration 2m --interval 10s --kill-every 40s --downtime 5s`,
+  lianabench soak --likes 100000 --duration 2m --interval 10s --kill-every 40s --downtime 5s`,
 	}
 	bind(cmd, &c.Config, nil, c.check, c.run)
 	f := cmd.Flags()
-	f.IntVar(&c.likes, "likes", 50_000_000, "number of likes to load before the run")
+	f.IntVar(&c.likes, "likes", 10_000_000, "number of likes to load before the run")
 	f.Float64Var(&c.Rate, "rate", 500, "calls per second")
 	f.DurationVar(&c.Duration, "duration", time.Hour, "how long the workload runs")
 	f.DurationVar(&c.Interval, "interval", time.Minute, "time between samples")
@@ -72,6 +75,8 @@ func (c *soakConfig) check() error {
 	case c.HiddenUsers < 1 || c.HiddenUsers > c.likes/workload.LikesPerUser/2:
 		return fmt.Errorf("--hidden-users must be between 1 and half of the users (%d)",
 			c.likes/workload.LikesPerUser/2)
+	case c.Liana.Shards < 2:
+		return errors.New("--shards must be at least 2, because a single shard needs no repair after a promotion")
 	case !(c.Rate >= 1 && c.Rate <= 1_000_000):
 		return errors.New("--rate must be between 1 and 1000000")
 	case c.Interval < time.Second:

@@ -19,8 +19,8 @@ func TestSoakSurvivesKills(t *testing.T) {
 	r := runCommand(t, "soak", "--lianad", lianadBinary(t), "--log-dir", logs, "--likes", "20000", "--rate", "200",
 		"--duration", "20s", "--interval", "5s", "--kill-every", "10s", "--downtime", "1s")
 	s := r.Soak
-	if len(s.Samples) != 4 || len(s.Kills) != 2 || len(s.Checks) != 11 {
-		t.Fatalf("got %+v, want 4 samples, 2 kills and 11 checks", s)
+	if len(s.Samples) != 4 || len(s.Kills) != 2 || len(s.Checks) != 14 {
+		t.Fatalf("got %+v, want 4 samples, 2 kills and 14 checks", s)
 	}
 	first := s.Samples[0]
 	if len(first.Processes) != 7 || first.Process(s.Survivor).Goroutines == 0 {

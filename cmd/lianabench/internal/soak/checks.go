@@ -39,12 +39,15 @@ func (r *run) runChecks(ctx context.Context) error {
 		{"kills", r.checkKills},
 		{"snapshots", r.killer.checkSnapshots},
 		{"hidden users", r.moderator.check},
+		{"scrub", r.monitor.checkScrubs},
 		{"writes", r.checkWrites},
 		{"sink", r.checkSink},
 		{"backup", r.checkBackup},
-		{"liana check", r.checkCluster},
-		// These must come last, and in this order. One destroys the primary region, and the other changes the ledger.
-		{"standby", r.checkStandby},
+		{"liana check", func(ctx context.Context) (string, error) { return r.checkCluster(ctx) }},
+		// These must come last, and in this order. They destroy the primary region and change the ledger.
+		{"promotion", r.checkPromotion},
+		{"repair", r.checkRepair},
+		{"promoted cluster", r.checkPromoted},
 		{"restore", r.checkRestore},
 	}...)
 
@@ -120,8 +123,19 @@ func (r *run) checkHealth(ctx context.Context) (string, error) {
 		errs = append(errs,
 			fmt.Errorf("the nodes counted %.0f panics, repairs or wrong cache entries; see their logs", faults))
 	}
-	detail := fmt.Sprintf("healthy after %d kills, with no other exit, panic, repair or wrong cache entry",
-		len(r.report.Kills))
+
+	ready := 0
+	for _, s := range r.report.Samples {
+		if s.StandbyLag != nil {
+			ready++
+		}
+	}
+	if ready == 0 {
+		errs = append(errs, errors.New("the standby was never ready under load"))
+	}
+
+	detail := fmt.Sprintf("healthy after %d kills, with no other exit, panic, repair or wrong cache entry; "+
+		"the standby was ready in %d of %d samples", len(r.report.Kills), ready, len(r.report.Samples))
 	return detail, errors.Join(errs...)
 }
 
@@ -131,7 +145,7 @@ func (r *run) awaitHealthy(ctx context.Context, timeout time.Duration) error {
 		if err := r.deployment.CheckRunning(); err != nil {
 			return backoff.Permanent(err)
 		}
-		health, err := readHealth(ctx, r.deployment)
+		health, err := readHealth(ctx, r.deployment.Client())
 		if err != nil {
 			return err
 		}
@@ -157,57 +171,6 @@ func (r *run) compare(ctx context.Context, s store) (string, error) {
 	detail := fmt.Sprintf("%d edges match in both directions, as do the counts of all %d notes, with %d users hidden",
 		len(r.ledger.edges), r.mix.Notes, len(r.ledger.hiddenUsers()))
 	return detail, verifyStore(ctx, s, r.mix, r.ledger)
-}
-
-// checkStandby destroys the primary region before it reads, so that only the standby's own copy can answer.
-func (r *run) checkStandby(ctx context.Context) (string, error) {
-	lagErr := target.Poll(ctx, time.Second, settleTimeout, func(ctx context.Context) error {
-		// The report may be older than the request, so the lag must be well below the time since the last write.
-		maxLag := time.Since(r.end).Seconds() / 2
-		health, err := readHealth(ctx, r.deployment)
-		if lag := standbyLag(health); err == nil && (lag == nil || *lag > maxLag) {
-			return fmt.Errorf("the standby has not caught up: %v", health.GetStandbys())
-		}
-		return err
-	})
-	if err := r.deployment.DestroyPrimary(); err != nil {
-		return "", errors.Join(lagErr, err)
-	}
-
-	ready := 0
-	for _, s := range r.report.Samples {
-		if s.StandbyLag != nil {
-			ready++
-		}
-	}
-	if ready == 0 {
-		lagErr = errors.Join(lagErr, errors.New("the standby was never ready under load"))
-	}
-
-	matches, err := r.compare(ctx, r.deployment.StandbyReader())
-	return fmt.Sprintf("ready in %d of %d samples; without the primary region, %s",
-		ready, len(r.report.Samples), matches), errors.Join(lagErr, err)
-}
-
-// checkRestore also unhides all users in the new cluster, because no read returns their edges before that.
-func (r *run) checkRestore(ctx context.Context) (string, error) {
-	r.h.Progress.Logf("restoring the backup into a new cluster")
-	c, err := r.deployment.Restore(ctx)
-	if err != nil {
-		return "", err
-	}
-	matches, err := r.compare(ctx, target.StoreReader{Client: c})
-	if err != nil {
-		return "", err
-	}
-
-	if err := r.moderator.toggleAll(ctx, c, r.ledger.hiddenUsers()); err != nil {
-		return "", err
-	}
-	if _, err := r.compare(ctx, target.StoreReader{Client: c}); err != nil {
-		return "", fmt.Errorf("after all users were unhidden: %w", err)
-	}
-	return fmt.Sprintf("in a new cluster, %s, and again after those were unhidden", matches), nil
 }
 
 func (r *run) checkSink(ctx context.Context) (string, error) {
@@ -256,7 +219,10 @@ func verifyRecoverable(list string, start, end time.Time) error {
 	return fmt.Errorf("no verified backup covers %v to %v: %+v", start.UTC(), end.UTC(), backups)
 }
 
-func (r *run) checkCluster(ctx context.Context) (string, error) {
+// checkCluster runs "liana check --cluster", by default on the primary region.
+func (r *run) checkCluster(ctx context.Context, flags ...string) (string, error) {
 	r.h.Progress.Logf("running liana check --cluster")
-	return r.deployment.RunCLI(ctx, "check", "--cluster", "--timeout", scanTimeout.String())
+	args := append([]string{"check", "--cluster", "--timeout", scanTimeout.String()}, flags...)
+	out, err := r.deployment.RunCLI(ctx, args...)
+	return strings.TrimSpace(out), err
 }

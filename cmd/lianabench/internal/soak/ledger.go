@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
@@ -30,6 +31,7 @@ type write struct {
 	// phase is that of the user when the call started. racing means that a job of the user overlapped the call.
 	phase  phase
 	racing bool
+	end    time.Time // when the call returned
 }
 
 // respectsHiding reports whether a write has a result that the state of its user allows.
@@ -207,6 +209,18 @@ func (l *ledger) history(e workload.Edge) *history {
 	return l.edges[e]
 }
 
+// allowLossAfter makes the writes that ended after t uncertain, so that the data may lack them. A write that
+// was acknowledged by then has an earlier commit time, and is still required.
+func (l *ledger) allowLossAfter(t time.Time) {
+	for _, h := range l.edges {
+		for i := range h.writes {
+			if h.writes[i].end.After(t) {
+				h.writes[i].uncertain = true
+			}
+		}
+	}
+}
+
 // totals holds numbers of writes.
 type totals struct {
 	acknowledged, uncertain, rejected int
@@ -270,6 +284,7 @@ func (s recordingSession) SetLike(ctx context.Context, e workload.Edge, liked bo
 		rejected:  rejected,
 		phase:     before,
 		racing:    before.hasJob() || s.ledger.phaseOf(e.Src) != before,
+		end:       time.Now(),
 	})
 
 	if rejected {

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -60,6 +61,7 @@ type counters struct {
 	cpu           time.Duration
 	hits, lookups float64 // in the cache
 	faults        float64 // see nodeMetrics
+	repaired      float64 // faults that scrubs have repaired
 }
 
 // A monitor takes the samples of a run. It logs and omits a value that it cannot read, because nodes are
@@ -72,6 +74,7 @@ type monitor struct {
 	start, last time.Time
 	counters    map[int]counters // by PID, including killed processes
 	otherCPU    time.Duration    // at the last sample; see otherLoad
+	scrubs      []scrub          // the last one that had ended at each sample, without repetitions
 }
 
 func newMonitor(ctx context.Context, d *target.Deployment, logf func(string, ...any)) *monitor {
@@ -104,7 +107,9 @@ func (m *monitor) sample(ctx context.Context) report.SoakSample {
 		s.CacheHitRate = new((after.hits - before.hits) / lookups)
 	}
 	s.SinkLag = m.sinkLag(ctx)
-	health, err := readHealth(ctx, m.deployment)
+	m.sampleScrub(ctx)
+
+	health, err := readHealth(ctx, m.deployment.Client())
 	if err != nil {
 		m.logf("cannot read the cluster's health: %v", err)
 		s.Health = "unknown"
@@ -150,6 +155,7 @@ func (m *monitor) total() (sum counters) {
 		sum.hits += c.hits
 		sum.lookups += c.lookups
 		sum.faults += c.faults
+		sum.repaired += c.repaired
 	}
 	return sum
 }
@@ -196,14 +202,15 @@ func nodeMetrics(ctx context.Context, node target.Server, p *report.ProcessSampl
 	if err != nil {
 		return err
 	}
-	v, err := metrics.Sums([]string{"go_memstats_heap_alloc_bytes ", "go_goroutines "})
+	v, err := metrics.Sums([]string{"go_memstats_heap_alloc_bytes ", "go_goroutines ", "liana_scrub_repaired_total"})
 	if err != nil {
 		return err
 	}
 	p.Heap = uint64(v[0])
 	p.Goroutines = int(v[1])
+	c.repaired = v[2]
 
-	names := []string{"liana_grpc_panics_total", "liana_shard_inverse_mismatches_total", "liana_scrub_repaired_total"}
+	names := []string{"liana_grpc_panics_total", "liana_shard_inverse_mismatches_total"}
 	if node.Name() != target.Standby { // The standby has no cache.
 		v, err := metrics.Sums([]string{`liana_cache_hits_total{tier="reader"}`, "liana_cache_storage_reads_total"})
 		if err != nil {
@@ -244,7 +251,7 @@ func (m *monitor) sinkLag(ctx context.Context) *float64 {
 	return &lag
 }
 
-func readHealth(ctx context.Context, d *target.Deployment) (*lianav1.Health, error) {
-	cluster, err := lianav1.NewClusterClient(d.Client().Conn()).GetCluster(ctx, &lianav1.GetClusterRequest{})
+func readHealth(ctx context.Context, c *client.Client) (*lianav1.Health, error) {
+	cluster, err := lianav1.NewClusterClient(c.Conn()).GetCluster(ctx, &lianav1.GetClusterRequest{})
 	return cluster.GetHealth(), err
 }

@@ -3,8 +3,9 @@
 //
 // A restart resets a node's memory and would hide a leak. One node, the survivor, is therefore never
 // killed, and its resources must level off. A ledger records the result of every write and job. After the
-// load, the store, the Kafka topic, the standby region and a restored backup must agree with it.
-// docs/benchmarks.md describes the method.
+// load, the store and the Kafka topic must agree with it. The primary region is then destroyed during a burst of
+// writes. The promoted standby and a restored backup must also agree with the ledger, except that each may lack
+// the writes after a known time. docs/benchmarks.md describes the method.
 //
 // A run is expensive to repeat. Once the load has started, a failure does not stop it or skip any check.
 package soak
@@ -59,6 +60,9 @@ func (p Plan) killsAfter(sample int) bool {
 
 func (p Plan) samples() int { return int(p.Duration / p.Interval) }
 
+// scrubInterval returns a pause between scrubs that lets at least one of them begin early in the load.
+func (p Plan) scrubInterval() time.Duration { return max(p.Duration/4, time.Second) }
+
 func (p Plan) plannedKills() (n int) {
 	for sample := range p.samples() {
 		if p.killsAfter(sample) {
@@ -78,7 +82,9 @@ type run struct {
 	report     *report.Soak
 	killer     *killer
 	moderator  *moderator
-	end        time.Time // follows the last write and job
+	end        time.Time // follows the last write and job of the load
+	// completeUntil is the time after which the promotion may have lost writes. It is zero without a promotion.
+	completeUntil time.Time
 }
 
 // Run loads data, which must be that of the "app" workload, and executes the plan. It fills in h.Report.Soak
@@ -94,7 +100,8 @@ func Run(ctx context.Context, h *harness.Harness, p Plan, data harness.Dataset) 
 
 func (r *run) execute(ctx context.Context, data target.Data) (err error) {
 	r.h.Progress.Logf("starting Kafka, Redis, %d nodes and a standby region", nodes)
-	if r.deployment, err = target.StartDeployment(ctx, r.h.Dir, r.h.Config.Liana); err != nil {
+	r.deployment, err = target.StartDeployment(ctx, r.h.Dir, r.h.Config.Liana, r.scrubInterval())
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.deployment.Stop()) }()

@@ -128,3 +128,24 @@ func TestSpeedIsJudgedWithoutOtherPrograms(t *testing.T) {
 		}
 	}
 }
+
+func TestACleanScrubMustRunUnderLoad(t *testing.T) {
+	clean := scrub{start: 110, end: 120, succeeded: true}
+	for _, c := range []struct {
+		name     string
+		scrubs   []scrub
+		repaired float64
+		want     string
+	}{
+		{"clean", []scrub{clean}, 0, ""},
+		{"never ran", nil, 0, "no scrub"},
+		{"began during the setup", []scrub{{start: 90, end: 120, succeeded: true}}, 0, "no scrub"},
+		{"skipped items", []scrub{{start: 110, end: 120}}, 0, "no scrub"},
+		{"repaired a fault", []scrub{clean}, 1, "1 faults"},
+		{"left faults earlier", []scrub{{start: 101, end: 105, faults: 2}, clean}, 0, "2 faults"},
+	} {
+		m := &monitor{start: time.Unix(100, 0), scrubs: c.scrubs, counters: map[int]counters{1: {repaired: c.repaired}}}
+		_, err := m.checkScrubs(t.Context())
+		checkError(t, c.name, err, c.want)
+	}
+}

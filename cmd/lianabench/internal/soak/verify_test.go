@@ -211,6 +211,38 @@ func TestVerifyStoreFindsLostWrites(t *testing.T) {
 	}
 }
 
+func TestOnlyLaterWritesMayBeLost(t *testing.T) {
+	mix, err := workload.NewMix("app", 1, 10, 1000, workload.IDs{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	user := mix.IDs.Space(mix.Users).ID(3)
+	early := workload.Edge{Src: user, Dst: mix.IDs.Space(mix.Notes).ID(999)}
+	late := workload.Edge{Src: user, Dst: mix.IDs.Space(mix.Notes).ID(998)}
+
+	for _, c := range []struct {
+		name   string
+		damage func(*memoryStore)
+		want   string
+	}{
+		{"nothing is lost", func(*memoryStore) {}, ""},
+		{"late like is lost", func(s *memoryStore) { s.set(late, false) }, ""},
+		{"late like is not repaired", func(s *memoryStore) { s.deleteInverse(late) }, "inverse edge"},
+		{"early like is lost", func(s *memoryStore) { s.set(early, false) }, "forward edge"},
+	} {
+		s := newMemoryStore(mix)
+		l := newLedger()
+		for i, e := range []workload.Edge{early, late} {
+			s.set(e, true)
+			l.history(e).writes = []write{{liked: true, changed: true, end: time.Unix(int64(i), 0)}}
+		}
+
+		l.allowLossAfter(time.Unix(0, 0))
+		c.damage(s)
+		checkError(t, c.name, verifyStore(t.Context(), s, mix, l), c.want)
+	}
+}
+
 func TestVerifyStoreAccountsForHiddenUsers(t *testing.T) {
 	mix, err := workload.NewMix("app", 1, 10, 1000, workload.IDs{})
 	if err != nil {

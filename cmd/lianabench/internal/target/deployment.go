@@ -43,7 +43,9 @@ type Component struct {
 }
 
 // StartDeployment starts everything except the backup service. o.LogDir must exist.
-func StartDeployment(ctx context.Context, dir string, o LianaOptions) (_ *Deployment, err error) {
+func StartDeployment(
+	ctx context.Context, dir string, o LianaOptions, scrubInterval time.Duration,
+) (_ *Deployment, err error) {
 	kafka, err := kafkatest.Launch()
 	if err != nil {
 		return nil, err
@@ -60,8 +62,10 @@ func StartDeployment(ctx context.Context, dir string, o LianaOptions) (_ *Deploy
 		return nil, fmt.Errorf("create the Kafka topic: %w", err)
 	}
 
+	// Without "start: now", the sink would publish all data after a promotion.
 	config := filepath.Join(dir, "liana.yaml")
-	text := fmt.Sprintf("sink: {kafka: {brokers: %q, topic: %q}}\n", kafka.Addr, sinkTopic)
+	text := fmt.Sprintf("sink: {start: now, kafka: {brokers: %q, topic: %q}}\ncluster: {scrub_interval: %v}\n",
+		kafka.Addr, sinkTopic, scrubInterval)
 	if err := os.WriteFile(config, []byte(text), 0o644); err != nil {
 		return nil, err
 	}

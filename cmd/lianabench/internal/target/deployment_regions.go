@@ -2,11 +2,15 @@ package target
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/lianadb/liana/proto/clients/go/client"
@@ -17,6 +21,8 @@ const (
 	Standby = "standby"
 	// standbySessionPeriod makes every eighth session use the standby region.
 	standbySessionPeriod = 8
+	// standbyPause is how far FailPrimary lets the standby fall behind. It is too short to cause a timeout.
+	standbyPause = 500 * time.Millisecond
 )
 
 // startStandby adds the standby region. It has no cache, so it answers reads from its own replicas.
@@ -38,9 +44,77 @@ func (d *Deployment) Session(context.Context) (Session, error) {
 	return newLianaSession(conn, &d.cookies, d.opts), nil
 }
 
-// StandbyReader returns a reader of the standby region that also works after DestroyPrimary.
-func (d *Deployment) StandbyReader() StoreReader {
-	return StoreReader{Client: d.standby.conns[0], MaxStaleness: 24 * time.Hour}
+// FailPrimary destroys the primary region so that one shard loses more of its writes than the others. Edges
+// between shards then survive in only one direction. Node 0 must lead all shards, and writes must be in progress.
+func (d *Deployment) FailPrimary(ctx context.Context) error {
+	// The standby falls behind on all shards.
+	errs := []error{d.standby.proc.signal(syscall.SIGSTOP)}
+	time.Sleep(standbyPause)
+
+	// Shard 0 moves to a node that dies at once. Without a quorum, it gets no other leader.
+	errs = append(errs, d.nodes[0].transferLeadership(ctx, 0, ""))
+	for _, n := range d.nodes[1:] {
+		errs = append(errs, n.proc.signal(syscall.SIGKILL))
+	}
+
+	// Node 0 leads the other shards until its lease ends, so the standby catches up on those.
+	errs = append(errs, d.standby.proc.signal(syscall.SIGCONT))
+	time.Sleep(standbyPause)
+
+	return errors.Join(append(errs, d.DestroyPrimary())...)
+}
+
+// Promote promotes the standby region. It returns the earliest time that the command shows as COMPLETE UNTIL for
+// a data shard.
+func (d *Deployment) Promote(ctx context.Context) (completeUntil time.Time, _ error) {
+	out, err := d.RunCLI(ctx, "cluster", "promote", "--yes", "--addr", d.standby.addr, "-o", "json")
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	var promotion struct {
+		Shards []struct {
+			Catalog bool  `json:"catalog"`
+			Micros  int64 `json:"last_change_time,string"`
+		} `json:"shards"`
+	}
+	if err := json.Unmarshal([]byte(out), &promotion); err != nil {
+		return time.Time{}, fmt.Errorf("decode the result of the promotion: %w", err)
+	}
+
+	var times []int64
+	for _, s := range promotion.Shards {
+		if !s.Catalog {
+			times = append(times, s.Micros)
+		}
+	}
+	if len(times) != d.opts.Shards {
+		return time.Time{}, fmt.Errorf("the promotion shows %d of %d shards: %s", len(times), d.opts.Shards, out)
+	}
+	return time.UnixMicro(slices.Min(times)), nil
+}
+
+// RepairedEdges returns the number of edges that the repair after Promote has corrected so far. Only the log of
+// the promoted node has that number.
+func (d *Deployment) RepairedEdges() (total int, _ error) {
+	log, err := os.ReadFile(filepath.Join(d.opts.LogDir, Standby+".log"))
+	if err != nil {
+		return 0, err
+	}
+
+	for _, match := range regexp.MustCompile(`\bresent_edges=(\d+)`).FindAllSubmatch(log, -1) {
+		n, err := strconv.Atoi(string(match[1]))
+		if err != nil {
+			return 0, err
+		}
+		total += n
+	}
+	return total, nil
+}
+
+// StandbyClient returns the client of the standby region, and the address of its node.
+func (d *Deployment) StandbyClient() (_ *client.Client, addr string) {
+	return d.standby.conns[0], d.standby.addr
 }
 
 // DestroyPrimary kills the backup service, and the nodes and Redis of the primary region. It deletes the data

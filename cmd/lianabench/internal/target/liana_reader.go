@@ -2,25 +2,16 @@ package target
 
 import (
 	"context"
-	"time"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// StoreReader reads likes. It needs integer IDs, and is safe for concurrent use.
+// StoreReader reads likes. Its reads are linearizable, and so bypass the cache. It needs integer IDs, and is safe
+// for concurrent use.
 type StoreReader struct {
 	Client *client.Client
-	// MaxStaleness, if set, accepts old data. By default, reads are linearizable and bypass the cache.
-	MaxStaleness time.Duration
-}
-
-func (r StoreReader) view() *client.Client {
-	if r.MaxStaleness > 0 {
-		return r.Client.WithMaxStaleness(r.MaxStaleness)
-	}
-	return r.Client.Linearizable()
 }
 
 // HasLikes reports for each edge whether its user's list contains it.
@@ -29,7 +20,7 @@ func (r StoreReader) HasLikes(ctx context.Context, edges []workload.Edge) ([]boo
 	for i, e := range edges {
 		likes[i] = client.E(vertex(userType, e.Src), likeType, vertex(noteType, e.Dst))
 	}
-	return r.view().HasEdges(ctx, likes)
+	return r.Client.Linearizable().HasEdges(ctx, likes)
 }
 
 // Likers returns all users in a note's list.
@@ -41,9 +32,6 @@ func (r StoreReader) Likers(ctx context.Context, note uint64) ([]uint64, error) 
 		PageSize:    10_000,
 		AllowPacked: true,
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
-	}
-	if r.MaxStaleness > 0 {
-		req.Consistency = &lianav1.Consistency{MaxStalenessMs: uint32(r.MaxStaleness.Milliseconds())}
 	}
 
 	var users []uint64
@@ -71,7 +59,7 @@ func (r StoreReader) Likers(ctx context.Context, note uint64) ([]uint64, error) 
 
 // Notes returns the likes, favorites and views of each note.
 func (r StoreReader) Notes(ctx context.Context, ids []uint64) ([]workload.Note, error) {
-	data, err := r.view().GetVertices(ctx, vertices(noteType, ids), client.VertexQuery{
+	data, err := r.Client.Linearizable().GetVertices(ctx, vertices(noteType, ids), client.VertexQuery{
 		Counts:  []client.ListKind{client.In(likeType), client.In(favoriteType)},
 		Metrics: []string{viewsMetric},
 	})
@@ -84,7 +72,7 @@ func (r StoreReader) Notes(ctx context.Context, ids []uint64) ([]workload.Note, 
 
 // LikesGiven returns the number of likes of each user.
 func (r StoreReader) LikesGiven(ctx context.Context, users []uint64) ([]int64, error) {
-	return r.view().CountEdgesBatch(ctx, client.List{Type: likeType}, vertices(userType, users))
+	return r.Client.Linearizable().CountEdgesBatch(ctx, client.List{Type: likeType}, vertices(userType, users))
 }
 
 func vertex(vertexType string, id uint64) client.Vertex {

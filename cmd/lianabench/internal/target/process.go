@@ -59,12 +59,14 @@ func startCommand(cmd *exec.Cmd, account *syscall.Credential, stdout io.Writer) 
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
+func (p *process) signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
+
 // stop sends sig, and then SIGKILL if the process has not exited within the grace period.
 func (p *process) stop(sig syscall.Signal, grace time.Duration) error {
 	if p.hasExited() {
 		return nil
 	}
-	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := p.signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop process %d: %w", p.pid(), err)
 	}
 	select {

@@ -95,3 +95,10 @@ func (m *Mix) FeedPages() *Mix {
 	pages.Name, pages.shares, pages.next = "feed pages", []share{{Feed, 100}}, (*Stream).nextApp
 	return pages
 }
+
+// AppWrites returns a workload with only the likes and unlikes of "app", on the users and notes of m.
+func (m *Mix) AppWrites() *Mix {
+	writes := new(*m)
+	writes.Name, writes.shares, writes.next = "writes", []share{{Like, 80}, {Unlike, 20}}, (*Stream).nextApp
+	return writes
+}
