@@ -11,16 +11,16 @@ import (
 )
 
 func TestSoakSurvivesKills(t *testing.T) {
-	testscale.RequireLong(t, "the benchmark takes most of a minute")
+	testscale.RequireLong(t, "the benchmark takes more than a minute")
 	for _, program := range []string{"redis-server", "java", "mvn"} {
 		testenv.Program(t, program)
 	}
 	logs := t.TempDir()
 	r := runCommand(t, "soak", "--lianad", lianadBinary(t), "--log-dir", logs, "--likes", "20000", "--rate", "200",
-		"--duration", "20s", "--interval", "5s", "--kill-every", "10s", "--downtime", "1s")
+		"--duration", "30s", "--interval", "5s", "--kill-every", "10s", "--downtime", "1s")
 	s := r.Soak
-	if len(s.Samples) != 4 || len(s.Kills) != 2 || len(s.Checks) != 14 {
-		t.Fatalf("got %+v, want 4 samples, 2 kills and 14 checks", s)
+	if len(s.Samples) != 6 || len(s.Kills) != 3 || len(s.Checks) != 14 {
+		t.Fatalf("got %+v, want 6 samples, 3 kills and 14 checks", s)
 	}
 	first := s.Samples[0]
 	if len(first.Processes) != 7 || first.Process(s.Survivor).Goroutines == 0 {
