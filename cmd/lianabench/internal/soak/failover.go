@@ -25,7 +25,8 @@ func (r *run) checkPromotion(ctx context.Context) (string, error) {
 	r.h.Progress.Logf("destroying the primary region during a burst of writes")
 	before := r.ledger.totals()
 	if err := r.failDuringWrites(ctx); err != nil {
-		return "", err
+		// The promotion may still be possible. The checks fail if it loses no write or needs no repair.
+		r.h.Progress.Logf("the failure of the primary region did not go as planned: %v", err)
 	}
 
 	failed := time.Now()
@@ -39,7 +40,8 @@ func (r *run) checkPromotion(ctx context.Context) (string, error) {
 	r.ledger.allowLossAfter(until)
 	required := r.ledger.totals()
 	detail := fmt.Sprintf("promoted in %.1f s; of the last burst, %d acknowledged changes precede COMPLETE UNTIL, "+
-		"and %d may be lost", time.Since(failed).Seconds(), required.changes-before.changes, all.changes-required.changes)
+		"and %d may be lost",
+		time.Since(failed).Seconds(), required.changes-before.changes, all.changes-required.changes)
 
 	// An early time would excuse any loss, and a late one would mean that the failure has interrupted nothing.
 	if required.changes <= before.changes || required.changes == all.changes {
