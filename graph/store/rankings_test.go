@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand"
 	"slices"
 	"sync/atomic"
@@ -64,7 +65,8 @@ func (m *rankingModel) ranking(name string, since int64) (all []graph.RankedVert
 		}
 	}
 	if name == "viewed" {
-		counts = m.views
+		counts = maps.Clone(m.views)
+		maps.DeleteFunc(counts, func(id uint64, _ int64) bool { return m.hidden[graph.Vertex{Type: 2, ID: id}] })
 	}
 	for id, n := range counts {
 		if n > 0 {
@@ -173,6 +175,8 @@ func TestRankingsMatchModel(t *testing.T) {
 	write(600)
 	setHidden(graph.Vertex{Type: 1, ID: 3}, graph.VertexHide, graph.VertexHidden)
 	setHidden(graph.Vertex{Type: 2, ID: notes[0]}, graph.VertexHide, graph.VertexHidden)
+	mostViewed := graph.Vertex{Type: 2, ID: m.ranking("viewed", 0)[0].ID}
+	setHidden(mostViewed, graph.VertexHide, graph.VertexHidden)
 	verify("hiding")
 
 	write(300)
@@ -190,6 +194,7 @@ func TestRankingsMatchModel(t *testing.T) {
 	n.Open()
 	write(600)
 	setHidden(graph.Vertex{Type: 1, ID: 3}, graph.VertexUnhide, graph.VertexActive)
+	setHidden(mostViewed, graph.VertexUnhide, graph.VertexActive)
 	verify("a restart")
 	n.Check()
 
@@ -277,4 +282,63 @@ func TestRankingsSeeUnloggedChanges(t *testing.T) {
 	n = restoreLike(n, a, 1<<20)
 	await("liked")
 	await("viewed", graph.RankedVertex{ID: 1, Count: 5})
+}
+
+// The notes have no edges, so only their jobs tell a ranking that they have been hidden or unhidden.
+func TestRankingOfMetricOmitsHiddenVertices(t *testing.T) {
+	t.Parallel()
+	schema, err := graph.ParseSchema([]byte(rankedTypes + "rankings: [{name: viewed, metric: views}]"))
+	graphtest.Must(t, err)
+	n := storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards = schema, 1 })
+
+	note := func(id uint64) graph.Vertex { return graph.Vertex{Type: 2, ID: id} }
+	addViews := func(id uint64, views int64) {
+		_, err := n.Store.EditCounters(t.Context(), []graph.CounterEdit{{
+			Counter: graph.CounterRef{Vertex: note(id), Metric: 1}, Kind: counter.Add, Value: views,
+		}})
+		graphtest.Must(t, err)
+	}
+	hide := func(id uint64) {
+		startJob(n, graph.VertexHide, note(id))
+		waitForVertexState(t, n, note(id), graph.VertexHidden)
+	}
+	unhide := func(id uint64) {
+		startJob(n, graph.VertexUnhide, note(id))
+		waitForVertexState(t, n, note(id), graph.VertexActive)
+	}
+	await := func(want string) {
+		t.Helper()
+		poll.UntilSuccess(t, "the ranking is "+want, func() error {
+			got, err := n.Router().Ranking(t.Context(), n.Store.Meta().Schema().Rankings()[0], 10)
+			if fmt.Sprint(got.Entries) != want {
+				return fmt.Errorf("got %v and the error %v", got.Entries, err)
+			}
+			return nil
+		})
+	}
+
+	addViews(1, 9)
+	addViews(2, 5)
+	await("[{1 9} {2 5}]")
+
+	hide(1)
+	await("[{2 5}]")
+	addViews(1, 1)
+	addViews(2, 1)
+	await("[{2 6}]")
+
+	// Neither the checkpoint nor a scan after the restore finds the hidden note.
+	backup := verifiedArchive(t, takeBackup(n, 1))
+	n.Reopen()
+	await("[{2 6}]")
+
+	unhide(1)
+	await("[{1 10} {2 6}]")
+
+	n = restoreLike(n, backup, 1<<20)
+	await("[{2 6}]")
+	unhide(1)
+	hide(2)
+	n.SplitRandomShard(rand.New(rand.NewSource(1)), 1)
+	await("[{1 10}]")
 }

@@ -9,11 +9,25 @@ import (
 // ForEachChange calls fn for each change in row with a position > after. The changes share
 // memory with row, and fn must not retain the pointer. It skips the records that only the change
 // archive or a repair reads.
-func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) (err error) {
+func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) error {
+	return ForEachChangeOrMark(row, after, fn, nil)
+}
+
+// ForEachChangeOrMark is like ForEachChange, but also calls onMark, unless it is nil, with each vertex whose job
+// has started or ended.
+func ForEachChangeOrMark(
+	row []byte, after graph.Position, fn func(*graph.Change), onMark func(graph.Vertex),
+) (err error) {
 	r := ReadRow(row)
 	var c graph.Change
 	for r.Next() {
 		k := r.Rec.Kind
+		if k == RecState && onMark != nil && r.Rec.Position > after {
+			if v, isMark := ParseMarkKey([]byte(r.Rec.Key)); isMark {
+				onMark(v)
+			}
+		}
+
 		if r.Rec.Position <= after || k == RecState || k == RecHide || k == RecDeleteHidden || k.isForRepair() {
 			continue
 		}

@@ -20,6 +20,11 @@
 // slot's bound for untracked vertices. A slot whose bound is too high is scanned again. The bounds
 // therefore affect only the amount of work, and never the result.
 //
+// # Hidden vertices
+//
+// A vertex that is hidden or is being deleted has the count 0, although its metrics and some of its edges remain.
+// Whenever a job of a vertex starts or ends, the index counts that one vertex again.
+//
 // # Negative weights
 //
 // A count rises when an edge with a negative weight is deleted or changed. The bound of its vertex then rises by

@@ -22,7 +22,17 @@ type viewSource struct {
 	rows kv.Iterator
 }
 
+// omits reports whether a vertex is hidden or is being deleted. Its count is then 0, whatever its rows hold.
+func (s viewSource) omits(id uint64) (bool, error) {
+	mark, err := s.view.Mark(graph.Vertex{Type: s.def.Vertex, ID: id})
+	return mark.State.HidesEdges() || mark.State == graph.VertexDeleting, err
+}
+
 func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
+	if omitted, err := s.omits(id); omitted || err != nil {
+		return graph.Score{}, err
+	}
+
 	vertex := graph.Vertex{Type: s.def.Vertex, ID: id}
 	if s.def.Metric != 0 {
 		c, err := s.view.Counter(&graph.CounterRef{Vertex: vertex, Metric: s.def.Metric})
@@ -69,17 +79,24 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64,
 
 	var id uint64
 	var total graph.Score
-	finishVertex := func() {
-		if total.Sum+total.Penalty > 0 {
-			emit(id, total)
+	finishVertex := func() error {
+		if total.Sum+total.Penalty <= 0 {
+			return nil
 		}
-		total = graph.Score{}
+		if omitted, err := s.omits(id); omitted || err != nil {
+			return err
+		}
+		emit(id, total)
+		return nil
 	}
 
 	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); rows++ {
 		if v, _ := codec.VertexOfKey(it.Key()); v.ID != id {
-			finishVertex()
+			if err := finishVertex(); err != nil {
+				return 0, err
+			}
 			id = v.ID
+			total = graph.Score{}
 		}
 
 		if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
@@ -95,7 +112,9 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64,
 		ok = it.Next()
 	}
 
-	finishVertex()
+	if err := finishVertex(); err != nil {
+		return 0, err
+	}
 	return rows, it.Error()
 }
 

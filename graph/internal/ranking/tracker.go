@@ -76,9 +76,9 @@ func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSpli
 	for t.Position < v.Position {
 		rows, through, err := v.ChangeRows(ctx, t.Position)
 		for _, row := range rows {
-			decodeErr := codec.ForEachChange(row, t.Position, func(c *graph.Change) {
-				err = cmp.Or(err, t.apply(src, c, onSplit))
-			})
+			decodeErr := codec.ForEachChangeOrMark(row, t.Position,
+				func(c *graph.Change) { err = cmp.Or(err, t.apply(src, c, onSplit)) },
+				func(v graph.Vertex) { err = cmp.Or(err, t.recount(src, v)) })
 			err = cmp.Or(err, decodeErr)
 		}
 		if err != nil {
@@ -119,6 +119,28 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 		return t.changed(nil, c.Slot, c.List.Vertex.ID, newBound)
 	}
 	return t.changed(src, c.Slot, c.List.Vertex.ID, newBound)
+}
+
+// recount replaces the bound of a vertex that may have been hidden or unhidden. The view is newer than the rest
+// of the log, so the remaining changes can only loosen that bound.
+func (t *tracker) recount(src viewSource, v graph.Vertex) error {
+	if v.Type != src.def.Vertex {
+		return nil
+	}
+
+	at := graph.SlotOf(v)
+	if !src.view.Descriptor.Owns(at) { // A later split has moved the slot, so the new shard must scan it.
+		if i := int(at) - int(t.first); i >= 0 && i < len(t.slots) {
+			t.slots[i] = slot{}
+		}
+		return nil
+	}
+
+	score, err := src.count(v.ID, false)
+	if err != nil {
+		return err
+	}
+	return t.changed(src, at, v.ID, func(int64) int64 { return score.Sum + score.Penalty })
 }
 
 // maxGain returns the most that a change of an edge adds to the count of its vertex, in the window that starts at

@@ -195,6 +195,9 @@ func (jr *jobRunner) setAndLog(v graph.Vertex, mark codec.Mark) {
 		row = mark.Encode()
 	}
 	jr.log.appendState(codec.MarkKey(nil, v), row)
+
+	// Rankings omit hidden vertices. One that has missed this record must know that the slot has changed.
+	jr.log.touch(graph.SlotOf(v))
 }
 
 // startClear completes the mark of a clear job. If the list is already being cleared, the new job

@@ -47,7 +47,7 @@ func newRankingGetCommand(env *cli.Env) *cobra.Command {
 		Use:   "get NAME",
 		Short: "List the vertices with the highest counts",
 		Long: `List the vertices with the highest counts in a ranking. Vertices with the same count are ordered
-by ID. The result is exact, but up to 10 seconds old.`,
+by ID. The result is exact, but up to 10 seconds old. It omits hidden vertices.`,
 		Example: "  liana ranking get hot_notes --limit 10",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
