@@ -98,7 +98,8 @@ func TestMutationsAreCheckedAgainstEdgeOptions(t *testing.T) {
 		{byTime, Mutation{Op: OpDelete}, labels("a"), "labels"},
 		{byTime, Mutation{Op: OpDelete, Time: -1}, labels(), "time"},
 		{byTime, Mutation{Op: OpAdd, Conditions: []Condition{{Type: 1}}}, labels(), "conditions"},
-		{byTime, Mutation{Op: OpUpdate, Keep: FieldTime}, labels(), "update_mask"},
+		{byTime, Mutation{Op: OpUpdate}, labels(), "type"},
+		{byTime, Mutation{Op: OpUpdate, Keep: FieldTime}, labels(), "type"},
 		{byTime, Mutation{Op: OpAdd, Quota: &Quota{Name: "q", Limit: 1, PeriodSeconds: 1}}, labels(), "quota"},
 	} {
 		var err error

@@ -68,7 +68,7 @@ type Mutation struct {
 	Src, Dst uint64
 	Time     int64  // Unix microseconds; 0 uses the shard's log time
 	Props    []byte // encoded Attributes; a delete may have only labels, and then removes only those
-	Quota    *Quota // if non-nil, charged 1 when the edge is created
+	Quota    *Quota // if non-nil, charged 1 if the write adds the edge or any label
 
 	Conditions []Condition // must all hold
 	AllowOld   bool        // accept a time before the type's ConflictWindow

@@ -132,15 +132,16 @@ func validateConflicts(field func(string) string, def *EdgeTypeDef, m *Mutation)
 	switch {
 	case def.ConflictWindow == 0:
 		return nil
+	case m.Op == OpUpdate:
+		return Invalidf(field("type"), "plain adds and deletes",
+			"edge type %q resolves conflicts by time, so an update could bring back a deleted edge; "+
+				"to write the whole edge whether or not it exists, use an add", def.Name)
 	case m.Op == OpToggle:
 		name = "type"
 		what = "a toggle"
 	case m.Quota != nil:
 		name = "quota"
 		what = "a quota"
-	case m.Keep != 0:
-		name = "update_mask"
-		what = "a partial update"
 	case len(m.Conditions) > 0:
 		name = "conditions"
 		what = "a condition"

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Quota limits how many edges one source vertex may add, or how much one counter may be
-// incremented, per time period. Usage is keyed only by Name and that vertex or counter.
+// Quota limits how many writes of one source vertex may add an edge or a label, or how much one counter
+// may be incremented, per time period. Usage is keyed only by Name and that vertex or counter.
 //
 // The first write that is charged in a period fixes its end. That is the next boundary in the write's time
 // zone, but no earlier than one length after the previous period ended. If the two lengths differ, the shorter

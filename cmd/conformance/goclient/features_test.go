@@ -138,10 +138,16 @@ func testLateEvents(t *testing.T, s *client.Session) {
 	wantError(t, errorOf(s.AddEdge(ctx, e)), client.ErrWriteTooOld)
 	want(t, "{true true -1  <nil>} {false false -1 up <nil>}", must(s.AddEdge(ctx, e.WithLabels("up"), old)),
 		must(s.DeleteEdge(ctx, e, client.DeleteAt(before), old)))
-	want(t, "{false false -1 up <nil>}", must(s.UpdateEdge(ctx, e.WithLabels("up"), old)))
+	want(t, "{false false -1 up <nil>}", must(s.AddEdge(ctx, e.WithLabels("up"), old)))
 	want(t, "[{false up <nil>} {true up <nil>}]", must(s.MutateEdges(ctx, []client.Mutation{
 		{Op: client.Delete, Edge: e, DeleteAt: before}, {Op: client.Delete, Edge: e, DeleteAt: e.Time},
 	}, old)))
+
+	// An update with the current time would win against the delete.
+	e.Time = time.Time{}
+	wantError(t, errorOf(s.UpdateEdge(ctx, e)), client.ErrInvalid)
+	wantError(t, errorOf(s.MutateEdges(ctx, []client.Mutation{{Op: client.Update, Edge: e}})), client.ErrInvalid)
+	wantError(t, errorOf(s.GetEdge(ctx, e)), client.ErrNotFound)
 }
 
 // Ignoring one of these arguments would return or delete more than the caller asked for.
@@ -213,6 +219,12 @@ func testQuotaStatus(t *testing.T, s *client.Session) {
 		results[0].Quota, results[1].Quota, results[2].Quota, results[3].Quota)
 	rejected, _ := s.AddEdge(ctx, edge("q5"), client.WithQuota(quota))
 	want(t, fmt.Sprint(exhausted), rejected.Quota)
+
+	reaction := client.E(client.V("user", "quota"), "reaction", client.V("note", "99"))
+	must(s.AddEdge(ctx, reaction.WithLabels("free")))
+	must(s.AddEdge(ctx, reaction.WithLabels("free"), client.WithQuota(quota)))
+	wantError(t, errorOf(s.AddEdge(ctx, reaction.WithLabels("new"), client.WithQuota(quota))), client.ErrQuotaExceeded)
+	must(s.DeleteEdge(ctx, reaction))
 
 	key := client.Counter{Key: "quota"}
 	want(t, "1", must(s.IncrBy(ctx, key, 2, client.WithQuota(quota))).Quota.Remaining)

@@ -103,7 +103,7 @@ func (x *exerciser) writes(ctx context.Context, method string) {
 	case "addEdge":
 		x.add(x.c.AddEdge(ctx, x.edge, single(client.WithQuota(x.quota), client.AllowOld(), client.WithUpsert())...))
 	case "updateEdge":
-		x.add(x.c.UpdateEdge(ctx, x.edge, single(client.AllowOld(), client.WithUpdateMask(client.FieldTime))...))
+		x.add(x.c.UpdateEdge(ctx, x.edge, single(client.WithUpdateMask(client.FieldTime))...))
 	case "toggleEdge":
 		x.add(x.c.ToggleEdge(ctx, x.edge, single(client.WithQuota(x.quota))...))
 	case "deleteEdge":

@@ -31,7 +31,7 @@ func (m edgeMutation) String() string {
 }
 
 func (m edgeMutation) mayCreate() bool {
-	return m.op != pb.MutationOp_DELETE && (m.op != pb.MutationOp_UPDATE || m.edge.kind.byTime)
+	return m.op != pb.MutationOp_DELETE && m.op != pb.MutationOp_UPDATE
 }
 
 // needsRequestID reports whether repeating the mutation could have a different effect.
@@ -109,7 +109,7 @@ func (c *systemClient) drawMutations(n int, types ...modelEdgeType) (ms []edgeMu
 // drawMutationOf returns a mutation of a given edge.
 func (c *systemClient) drawMutationOf(e modelEdge, ops ...pb.MutationOp) edgeMutation {
 	m := edgeMutation{op: drawFrom(c.rng, ops...), edge: e}
-	if e.kind.byTime && m.op == mutationToggle {
+	if e.kind.byTime && (m.op == mutationToggle || m.op == pb.MutationOp_UPDATE) { // The server rejects both.
 		m.op = pb.MutationOp_ADD
 	}
 	m.src, m.dst = c.drawEnds(e)
@@ -156,7 +156,7 @@ func (c *systemClient) drawWrite(ms []edgeMutation) edgeWrite {
 	w, allowOld := edgeWrite{mutations: ms}, c.rng.Intn(3) == 0
 	for i := range ms {
 		ms[i].allowOld = allowOld
-		if ms[i].op == pb.MutationOp_UPDATE && !ms[i].edge.kind.byTime {
+		if ms[i].op == pb.MutationOp_UPDATE {
 			ms[i].mask = shuffledCopy(c.rng, allEdgeFields())[:c.rng.Intn(4)]
 		}
 	}
@@ -224,7 +224,7 @@ func (c *systemClient) applyMutation(w edgeWrite, resp edgeResponse, i int, repe
 	want := c.model.mutate(m, w.wait != pb.Wait_FORWARD && c.token != "")
 	want.remaining = c.model.remainingQuota(m.edge.source(), m.quota)
 	again := edgeResult{rejection: want.rejection, previousLabel: m.previousLabel(c.model.stored[m.edge])}
-	want.created = want.created && resp.single && m.op != pb.MutationOp_UPDATE
+	want.created = want.created && resp.single
 	if !resp.single {
 		want.rejection, again.rejection = "", ""
 	} else if want.rejection != "" {
@@ -295,7 +295,7 @@ func (c *systemClient) sendSingle(ctx context.Context, d *daemon, w edgeWrite) (
 		var r *pb.UpdateEdgeResponse
 		req := &pb.UpdateEdgeRequest{
 			Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount,
-			Conditions: m.encodeConditions(), AllowOld: m.allowOld, UpdateMask: m.mask,
+			Conditions: m.encodeConditions(), UpdateMask: m.mask,
 		}
 		if r, err = d.graph.UpdateEdge(ctx, req); err == nil {
 			result.changed, resp.count, resp.token = r.Changed, r.Count, r.Token

@@ -107,6 +107,12 @@ func edgeValueOf(e edgeDetails) edgeValue {
 
 func (v edgeValue) exists() bool { return v.time != 0 }
 
+// addsTo reports whether a write that turns old into v adds the edge or a label, and is charged to its quota.
+func (v edgeValue) addsTo(old edgeValue) bool {
+	created := v.exists() && !old.exists()
+	return created || v.labels&^old.labels != 0
+}
+
 func (v edgeValue) properties() map[string]string {
 	if v.tag == "" {
 		return nil
@@ -185,6 +191,8 @@ type systemModel struct {
 	// expiringEdges holds the edges that the server deletes within seconds, until they are seen to be gone. They
 	// count as absent, but reads may still return them.
 	expiringEdges map[modelEdge]edgeValue
+	// jobEnded holds the time at which the last job that deleted, hid or unhid a vertex was seen to have ended.
+	jobEnded map[vertexName]time.Time
 }
 
 // quotaName identifies a quota. Its owner is a vertexName or a counterName.
@@ -208,6 +216,7 @@ func newSystemModel(base uint64) *systemModel {
 		visible: map[modelEdge]revisions[edgeValue]{}, counters: map[counterName]revisions[counterValue]{},
 		quotas: map[quotaName]int64{}, expiring: map[counterName]expiringCounter{}, receipts: map[receiptName]bool{},
 		deletedAt: map[modelEdge]int64{}, clearedAt: map[modelList]int64{}, expiringEdges: map[modelEdge]edgeValue{},
+		jobEnded: map[vertexName]time.Time{},
 	}
 	// Use few vertices so that operations collide, but more than the 32 that fit in a consistency token.
 	for i := range uint64(40) {
@@ -260,13 +269,13 @@ func (m *systemModel) rejections(mu edgeMutation) (reasons []string) {
 		return []string{"WRITE_TOO_OLD"}
 	case mu.applyTo(old, 0).labels.len() > maxLabelsPerEdge:
 		return []string{"LABEL_LIMIT_EXCEEDED"}
-	case !mu.mayCreate() || old.exists():
+	case !mu.mayCreate(), old.exists() && !mu.applyTo(old, 0).addsTo(old):
 		return nil
 	}
 	if m.exceedsQuota(mu.edge.source(), mu.quota, 1) {
 		reasons = append(reasons, "QUOTA_EXCEEDED")
 	}
-	if free := mu.edge.kind.maxOutDegree; free > 0 {
+	if free := mu.edge.kind.maxOutDegree; free > 0 && !m.stored[mu.edge].exists() {
 		free += m.schema.slack
 		for e, v := range m.stored {
 			if e.src == mu.edge.src && e.kind.name == mu.edge.kind.name && v.exists() {
@@ -291,7 +300,7 @@ func (m *systemModel) mutate(mu edgeMutation, both bool) (r edgeResult) {
 	}
 	m.setEdge(mu.edge, v, both)
 	r.changed, r.created, r.previousLabel = v != old, v.exists() && !old.exists(), mu.previousLabel(old)
-	if r.created {
+	if v.addsTo(old) {
 		m.consumeQuota(mu.edge.source(), mu.quota, 1)
 	}
 	if mu.op == mutationToggle {
@@ -329,6 +338,7 @@ func (m *systemModel) incremented(n counterName, in *pb.Increment) (counterValue
 // changeVertex deletes, hides or unhides a vertex and returns the affected edges.
 func (m *systemModel) changeVertex(op vertexOp, v vertexName) (edges []modelEdge) {
 	m.hidden[v] = op == vertexHide
+	m.jobEnded[v] = time.Now()
 	for e, value := range m.stored {
 		if value.exists() && (e.source() == v || e.destination() == v) {
 			if op == vertexDelete {

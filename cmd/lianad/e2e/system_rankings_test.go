@@ -109,6 +109,13 @@ func (v modelView) rankedCounts(r modelRanking, since int64) map[vertexName]coun
 				b = countBounds{max(0, min(b.least, value.value)), max(b.most, value.value)}
 			}
 		}
+
+		switch {
+		case !v.exact && v.jobEnded[vertex].After(v.cutoff): // The ranking may show the state before the job.
+			b.least = 0
+		case v.hidden[vertex]:
+			b = countBounds{}
+		}
 		counts[vertex] = b
 	}
 	return counts

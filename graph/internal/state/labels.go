@@ -26,6 +26,13 @@ func (w *write) previousLabel() string {
 	return ""
 }
 
+// addsLabel reports whether w has a label that the stored edge lacks.
+func (w *write) addsLabel() bool {
+	stored := edgelist.ParseAttributes(w.old.Props).Labels
+	given := edgelist.ParseAttributes(w.edge.Props).Labels
+	return slices.ContainsFunc(given, func(label string) bool { return !slices.Contains(stored, label) })
+}
+
 // indexUnknownLabel returns the index of a label that w would add although the schema does not allow it, or -1.
 func (w *write) indexUnknownLabel() int {
 	if w.op == graph.OpDelete || len(w.def.AllowedLabels) == 0 {

@@ -36,6 +36,22 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *quotaPeriod) (codec.Mu
 	return codec.MutationEffect{}, nil
 }
 
+// updateWithinQuota updates a visible edge. A new label is charged to the quota as a new edge is. Otherwise a user
+// could evade a limit on downvotes by upvoting first.
+func (ew *edgeWriter) updateWithinQuota(w *write, cause graph.Cause) (graph.Outcome, error) {
+	if w.quota != nil && w.addsLabel() {
+		ok, err := ew.counters.chargeQuota(w.quota, 1)
+		if err != nil {
+			return 0, err
+		}
+		if !ok {
+			return graph.RejectedQuota, nil
+		}
+	}
+
+	return ew.update(w.forwardEdge, w.edge, cause)
+}
+
 // outDegree counts the source vertex's outgoing edges of f's edge type, across all destination
 // vertex types. It includes hidden edges, so that unhiding them later cannot exceed max_out_degree.
 func (ew *edgeWriter) outDegree(f forwardEdge) (degree uint64, err error) {

@@ -264,7 +264,7 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 	case w.op == graph.OpUpdate && mu.Op == graph.OpDelete && w.hidden: // The delete removes only some labels.
 		return effectOf(graph.Changed, ew.setHiddenProps(f, w.edge.Props))
 	case w.op == graph.OpUpdate, w.op == graph.OpUpsert && w.visible:
-		return effectOf(ew.update(f, w.edge, mu.Cause))
+		return effectOf(ew.updateWithinQuota(w, mu.Cause))
 	}
 
 	hiddenOutcome, err := ew.checkHidden(f, w.op, mu.DstState)

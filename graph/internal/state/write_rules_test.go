@@ -158,6 +158,63 @@ func TestLabelWritesMatchModel(t *testing.T) {
 	}
 }
 
+// A write costs 1 if it adds the edge or a label, and changes nothing if it cannot pay.
+func TestQuotaOfLabelWritesMatchesModel(t *testing.T) {
+	s, rng := newRuleCluster(t), rand.New(rand.NewSource(1))
+	for round := range 30 {
+		def := s.def([]string{"vote", "emoji"}[round%2])
+		quota := &graph.Quota{Name: "q", Limit: 3, PeriodSeconds: graph.MaxQuotaPeriodSeconds}
+		remaining := quota.Limit
+		var edge labeledEdge
+
+		for i := range int64(12) {
+			op := []graph.Op{graph.OpAdd, graph.OpUpsert, graph.OpToggle}[rng.Intn(3)]
+			mu := graph.Mutation{Op: op, Type: def.ID, Src: uint64(round), Dst: 1, Time: i + 1, Quota: quota}
+			mu.ID.Request = fmt.Sprint(round, " ", i)
+			label := []string{"", "up", "down", "down"}[rng.Intn(4)]
+			if label != "" {
+				mu.Props = withLabels(label)
+			}
+
+			next := labeledEdge{edge.time, maps.Clone(edge.labels)}
+			next.apply(def.Labels == graph.ManyLabels, op, mu.Time, label)
+			gainsLabel := next.labels[label] && !edge.labels[label]
+			adds := edge.labels == nil || gainsLabel
+			rejected := adds && remaining == 0
+			if !rejected {
+				edge = next
+			}
+			if adds && !rejected {
+				remaining--
+			}
+
+			for attempt := range 2 {
+				got := s.write(mu)
+				if got.Outcome == graph.RejectedQuota != rejected || got.Quota.Remaining != remaining {
+					t.Fatalf("attempt %d of %+v: got %+v, want rejected = %t and %d remaining",
+						attempt, mu, got, rejected, remaining)
+				}
+			}
+			s.drain()
+			if got := s.describe(def, mu.Src, mu.Dst); got != edge.String() {
+				t.Fatalf("after %+v, the edge is %q, want %q", mu, got, edge)
+			}
+		}
+	}
+}
+
+func TestUpsertOfOverdueEdgeIsCharged(t *testing.T) {
+	s := newRuleCluster(t)
+	quota := &graph.Quota{Name: "q", Limit: 1, PeriodSeconds: graph.MaxQuotaPeriodSeconds}
+	mu := graph.Mutation{Op: graph.OpUpsert, Type: s.def("seen").ID, Src: 1, Dst: 2, Quota: quota}
+	for i, want := range []graph.Outcome{graph.Changed, graph.Changed, graph.RejectedQuota} {
+		s.clockOffset += int64(i) * 40 * time.Minute.Microseconds() // The ttl is one hour.
+		if got := s.write(mu).Outcome; got != want {
+			t.Fatalf("upsert %d: outcome = %v, want %v", i, got, want)
+		}
+	}
+}
+
 func TestLabelsOfOneEdgeAreLimited(t *testing.T) {
 	s := newRuleCluster(t)
 	mu := graph.Mutation{Op: graph.OpAdd, Type: s.def("emoji").ID, Src: 1, Time: 1}
@@ -289,7 +346,7 @@ func TestConditionIgnoresHiddenEdgeOnceOverdue(t *testing.T) {
 func randomLateEvents(rng *rand.Rand, def *graph.EdgeTypeDef) (events []graph.Mutation) {
 	for range 40 {
 		mu := graph.Mutation{
-			Op:   []graph.Op{graph.OpAdd, graph.OpUpsert, graph.OpUpdate, graph.OpDelete}[rng.Intn(4)],
+			Op:   []graph.Op{graph.OpAdd, graph.OpAdd, graph.OpUpsert, graph.OpDelete}[rng.Intn(4)],
 			Type: def.ID, Src: uint64(rng.Intn(4)), Dst: uint64(rng.Intn(3)), Time: ruleStart - rng.Int63n(3),
 		}
 		a := edgelist.Attributes{Labels: []string{fmt.Sprint(rng.Intn(3))}}

@@ -140,7 +140,8 @@ const (
 	MutationOp_MUTATION_OP_UNSPECIFIED MutationOp = 0
 	MutationOp_ADD                     MutationOp = 1
 	MutationOp_DELETE                  MutationOp = 2
-	MutationOp_UPDATE                  MutationOp = 3
+	// See UpdateEdge. It never adds an edge.
+	MutationOp_UPDATE MutationOp = 3
 	// Adds the edge, or replaces its time, properties, labels and expiry if it exists.
 	MutationOp_UPSERT MutationOp = 4
 )
@@ -265,7 +266,7 @@ type AddEdgeRequest struct {
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
 	ReturnCount bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
-	// An optional quota of the source vertex. It is consumed only if the edge is new.
+	// An optional quota of the source vertex. It is consumed only if the write adds the edge or a label.
 	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
 	// If the edge exists, replace its time, properties, labels and expiry.
 	Upsert bool `protobuf:"varint,7,opt,name=upsert,proto3" json:"upsert,omitempty"`
@@ -740,11 +741,9 @@ type UpdateEdgeRequest struct {
 	Writer *WriterCall `protobuf:"bytes,7,opt,name=writer,proto3" json:"writer,omitempty"`
 	// Up to 4 conditions, which must all hold.
 	Conditions []*Condition `protobuf:"bytes,8,rep,name=conditions,proto3" json:"conditions,omitempty"`
-	// See AddEdgeRequest.allow_old.
-	AllowOld bool `protobuf:"varint,9,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	// The fields to replace, or empty for all. The others keep their stored values, and their values in
 	// the request are ignored. A field in the mask that the request leaves unset gets its default, as in
-	// a new edge. A type with `conflicts.by_time` accepts only updates of all fields.
+	// a new edge.
 	UpdateMask    []EdgeField `protobuf:"varint,11,rep,packed,name=update_mask,json=updateMask,proto3,enum=liana.v1.EdgeField" json:"update_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -834,13 +833,6 @@ func (x *UpdateEdgeRequest) GetConditions() []*Condition {
 		return x.Conditions
 	}
 	return nil
-}
-
-func (x *UpdateEdgeRequest) GetAllowOld() bool {
-	if x != nil {
-		return x.AllowOld
-	}
-	return false
 }
 
 func (x *UpdateEdgeRequest) GetUpdateMask() []EdgeField {
@@ -945,7 +937,7 @@ type ToggleEdgeRequest struct {
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
 	ReturnCount bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
-	// An optional quota of the source vertex. It is consumed only if the edge is new.
+	// An optional quota of the source vertex. It is consumed only if the write adds the edge or a label.
 	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
 	// See AddEdgeRequest.allow1970.
 	Allow1970 bool `protobuf:"varint,7,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
@@ -1157,7 +1149,7 @@ type Mutation struct {
 	// The vertex type of the destination. The default is the first type in the `to` list of the edge
 	// type.
 	DstType string `protobuf:"bytes,7,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
-	// An optional quota of the source vertex. It is consumed only if the edge is new.
+	// An optional quota of the source vertex. It is consumed only if the write adds the edge or a label.
 	Quota *Quota `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
 	// If set, the vertex type of the source must have this name. The edge type already implies it.
 	SrcType string `protobuf:"bytes,9,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
@@ -3523,7 +3515,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
 	"\x0eprevious_label\x18\x05 \x01(\tR\rpreviousLabelB\b\n" +
-	"\x06_count\"\x87\x03\n" +
+	"\x06_count\"\xea\x02\n" +
 	"\x11UpdateEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -3535,8 +3527,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x06writer\x18\a \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x123\n" +
 	"\n" +
 	"conditions\x18\b \x03(\v2\x13.liana.v1.ConditionR\n" +
-	"conditions\x12\x1b\n" +
-	"\tallow_old\x18\t \x01(\bR\ballowOld\x124\n" +
+	"conditions\x124\n" +
 	"\vupdate_mask\x18\v \x03(\x0e2\x13.liana.v1.EdgeFieldR\n" +
 	"updateMask\"\xb9\x01\n" +
 	"\x12UpdateEdgeResponse\x12\x18\n" +

@@ -61,8 +61,8 @@ type GraphClient interface {
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(ctx context.Context, in *DeleteEdgeRequest, opts ...grpc.CallOption) (*DeleteEdgeResponse, error)
 	// Replaces the time, properties, labels and expiry of an edge, or only those in update_mask. Fails
-	// with EDGE_NOT_FOUND if the edge does not exist. For a type with `conflicts.by_time`, it adds a
-	// missing edge instead.
+	// with EDGE_NOT_FOUND if the edge does not exist. A type with `conflicts.by_time` rejects updates.
+	// Use AddEdge for it, which replaces the whole edge, and adds it again if it was deleted earlier.
 	UpdateEdge(ctx context.Context, in *UpdateEdgeRequest, opts ...grpc.CallOption) (*UpdateEdgeResponse, error)
 	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
 	// if it has a request_id or a writer.
@@ -89,7 +89,8 @@ type GraphClient interface {
 	GetVertices(ctx context.Context, in *GetVerticesRequest, opts ...grpc.CallOption) (*GetVerticesResponse, error)
 	// Returns the vertices with the highest counts in a ranking that the schema declares.
 	//
-	// The result is exact, but up to 10 seconds old. If a shard is unavailable, the call fails.
+	// The result is exact, but up to 10 seconds old. It omits the vertices that are hidden or are being
+	// deleted. If a shard is unavailable, the call fails.
 	GetRanking(ctx context.Context, in *GetRankingRequest, opts ...grpc.CallOption) (*GetRankingResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
@@ -100,7 +101,7 @@ type GraphClient interface {
 	// Each of these calls takes one vertex or a list. If it has reached only a part of a list, it fails
 	// with OUTCOME_UNKNOWN, and a retry starts the rest.
 	DeleteVertex(ctx context.Context, in *DeleteVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
-	// Hides the edges of a vertex from all lists and counts.
+	// Hides the edges of a vertex from all lists and counts, and the vertex from all rankings.
 	//
 	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN.
 	HideVertex(ctx context.Context, in *HideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
@@ -381,8 +382,8 @@ type GraphServer interface {
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(context.Context, *DeleteEdgeRequest) (*DeleteEdgeResponse, error)
 	// Replaces the time, properties, labels and expiry of an edge, or only those in update_mask. Fails
-	// with EDGE_NOT_FOUND if the edge does not exist. For a type with `conflicts.by_time`, it adds a
-	// missing edge instead.
+	// with EDGE_NOT_FOUND if the edge does not exist. A type with `conflicts.by_time` rejects updates.
+	// Use AddEdge for it, which replaces the whole edge, and adds it again if it was deleted earlier.
 	UpdateEdge(context.Context, *UpdateEdgeRequest) (*UpdateEdgeResponse, error)
 	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
 	// if it has a request_id or a writer.
@@ -409,7 +410,8 @@ type GraphServer interface {
 	GetVertices(context.Context, *GetVerticesRequest) (*GetVerticesResponse, error)
 	// Returns the vertices with the highest counts in a ranking that the schema declares.
 	//
-	// The result is exact, but up to 10 seconds old. If a shard is unavailable, the call fails.
+	// The result is exact, but up to 10 seconds old. It omits the vertices that are hidden or are being
+	// deleted. If a shard is unavailable, the call fails.
 	GetRanking(context.Context, *GetRankingRequest) (*GetRankingResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
@@ -420,7 +422,7 @@ type GraphServer interface {
 	// Each of these calls takes one vertex or a list. If it has reached only a part of a list, it fails
 	// with OUTCOME_UNKNOWN, and a retry starts the rest.
 	DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error)
-	// Hides the edges of a vertex from all lists and counts.
+	// Hides the edges of a vertex from all lists and counts, and the vertex from all rankings.
 	//
 	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN.
 	HideVertex(context.Context, *HideVertexRequest) (*VertexJob, error)

@@ -513,16 +513,6 @@ func (m *UpdateEdgeRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x5a
 	}
-	if m.AllowOld {
-		i--
-		if m.AllowOld {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x48
-	}
 	if len(m.Conditions) > 0 {
 		for iNdEx := len(m.Conditions) - 1; iNdEx >= 0; iNdEx-- {
 			size, err := m.Conditions[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
@@ -3374,9 +3364,6 @@ func (m *UpdateEdgeRequest) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.AllowOld {
-		n += 2
-	}
 	if len(m.UpdateMask) > 0 {
 		l = 0
 		for _, e := range m.UpdateMask {
@@ -5874,26 +5861,6 @@ func (m *UpdateEdgeRequest) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
-		case 9:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field AllowOld", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.AllowOld = bool(v != 0)
 		case 11:
 			if wireType == 0 {
 				var v EdgeField

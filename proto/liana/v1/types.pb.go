@@ -803,8 +803,9 @@ func (x *Window) GetAllow1970() bool {
 // and consumes the quota atomically with the write. If the quota is used up, the write fails with
 // QUOTA_EXCEEDED and changes nothing.
 //
-// A quota of an edge write belongs to the source vertex, and each new edge costs 1. A quota of an
-// increment belongs to the counter, and the increment costs its delta.
+// A quota of an edge write belongs to the source vertex. The write costs 1 if it adds the edge, or gives
+// the edge any label that it did not have. Other changes are free, and a delete refunds nothing. A quota
+// of an increment belongs to the counter, and the increment costs its delta.
 //
 // The first write that is charged in a period fixes the period's end. A later write with another
 // length or time zone does not move it, and the next period ends at least one length later.

@@ -105,7 +105,10 @@ type VertexJob struct {
 	Unfinished []uint32 `protobuf:"varint,8,rep,packed,name=unfinished,proto3" json:"unfinished,omitempty"`
 	// The elements of the request's `vertices` that the call did not change, because they have a
 	// conflicting job. The other fields do not cover them.
-	Rejected      []*RejectedVertex `protobuf:"bytes,9,rep,name=rejected,proto3" json:"rejected,omitempty"`
+	Rejected []*RejectedVertex `protobuf:"bytes,9,rep,name=rejected,proto3" json:"rejected,omitempty"`
+	// The indexes of the request's `vertices` that had no edges to delete, hide or unhide, in ascending
+	// order. Vertices exist implicitly, so this is the only sign of a mistyped ID. GetVertexJob omits it.
+	WithoutEdges  []uint32 `protobuf:"varint,10,rep,packed,name=without_edges,json=withoutEdges,proto3" json:"without_edges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -199,6 +202,13 @@ func (x *VertexJob) GetUnfinished() []uint32 {
 func (x *VertexJob) GetRejected() []*RejectedVertex {
 	if x != nil {
 		return x.Rejected
+	}
+	return nil
+}
+
+func (x *VertexJob) GetWithoutEdges() []uint32 {
+	if x != nil {
+		return x.WithoutEdges
 	}
 	return nil
 }
@@ -769,7 +779,7 @@ var File_liana_v1_vertex_proto protoreflect.FileDescriptor
 
 const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\xb5\x02\n" +
+	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\xda\x02\n" +
 	"\tVertexJob\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.liana.v1.VertexStateR\x05state\x12\x1d\n" +
@@ -782,7 +792,9 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\n" +
 	"unfinished\x18\b \x03(\rR\n" +
 	"unfinished\x124\n" +
-	"\brejected\x18\t \x03(\v2\x18.liana.v1.RejectedVertexR\brejected\">\n" +
+	"\brejected\x18\t \x03(\v2\x18.liana.v1.RejectedVertexR\brejected\x12#\n" +
+	"\rwithout_edges\x18\n" +
+	" \x03(\rR\fwithoutEdges\">\n" +
 	"\x0eRejectedVertex\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xa6\x01\n" +

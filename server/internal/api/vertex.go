@@ -209,7 +209,11 @@ func (s *graphService) runJobs(
 	}
 
 	if sel.list != nil {
-		return encodeListJob(results), nil
+		job := encodeListJob(results)
+		if len(reqs) > 0 && reqs[0].Op != graph.VertexGet {
+			job.WithoutEdges = indexesWithoutEdges(results)
+		}
+		return job, nil
 	}
 	if results[0].Err != nil {
 		return nil, results[0].Err
@@ -274,6 +278,16 @@ func encodeListJob(results []graph.JobResult) *pb.VertexJob {
 	job.Unfinished = unfinished
 	job.Rejected = rejected
 	return job
+}
+
+// indexesWithoutEdges returns the value of pb.VertexJob.WithoutEdges.
+func indexesWithoutEdges(results []graph.JobResult) (indexes []uint32) {
+	for i, r := range results {
+		if r.Err == nil && r.Job.Total == 0 {
+			indexes = append(indexes, uint32(i))
+		}
+	}
+	return indexes
 }
 
 // These constants limit the vertex jobs in a ListJobsResponse. With long IDs and names, the message would

@@ -107,7 +107,6 @@ func decodeOperation(req edgeWriteRequest) (graph.Mutation, *pb.Edge, error) {
 		keep, err := decodeUpdateMask(graph.OpUpdate, req.GetUpdateMask())
 		m.Op = graph.OpUpdate
 		m.Keep = keep
-		m.AllowOld = req.GetAllowOld()
 		return m, req.GetEdge(), err
 
 	case *pb.ToggleEdgeRequest:

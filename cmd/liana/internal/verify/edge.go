@@ -174,6 +174,9 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 	}
 
 	m.Op = lianav1.MutationOp_UPDATE
+	if t.def.ConflictWindow > 0 { // Such a type rejects updates.
+		m.Op = lianav1.MutationOp_UPSERT
+	}
 	if !v.hasTime(source) || t.united {
 		m.Time = stored.GetTime()
 	}

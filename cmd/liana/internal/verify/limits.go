@@ -22,7 +22,7 @@ func (p *RepairPlan) add(found []mismatch) {
 		ops[d.repair.GetOp()]++
 	}
 	p.Add += ops[lianav1.MutationOp_ADD]
-	p.Update += ops[lianav1.MutationOp_UPDATE]
+	p.Update += ops[lianav1.MutationOp_UPDATE] + ops[lianav1.MutationOp_UPSERT]
 	p.Delete += ops[lianav1.MutationOp_DELETE]
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 
@@ -13,6 +14,19 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/extsort"
 )
+
+func TestRepairOfTypeWithConflictsIsNoUpdate(t *testing.T) {
+	id := edgeID{0, "1", "2"}
+	v := &verifier{types: []comparedType{{name: "like"}}}
+	v.types[0].def.ConflictWindow = time.Hour
+
+	m := v.repairMutation(id, &edgeRecord{edgeID: id, time: 9}, &lianav1.Edge{Time: 5})
+	var plan RepairPlan
+	plan.add([]mismatch{{repair: m}})
+	if m.Op != lianav1.MutationOp_UPSERT || plan != (RepairPlan{Update: 1}) {
+		t.Errorf("got %v and the plan %+v, want an upsert that counts as an update", m, plan)
+	}
+}
 
 func TestRepairMutation(t *testing.T) {
 	id := edgeID{0, "1", "2"}

@@ -430,7 +430,7 @@ type RankedVertex struct {
 }
 
 // GetRanking returns the first vertices of the named ranking. limit is at most 1,000, and 0 means 100.
-// The result is exact, but up to 10 seconds old, even in a Session or a Linearizable view.
+// The result is exact, but up to 10 seconds old, even in a Session or a Linearizable view. It omits hidden vertices.
 func (c *Client) GetRanking(ctx context.Context, name string, limit int) (Ranking, error) {
 	resp, err := c.graph.GetRanking(ctx, &pb.GetRankingRequest{Name: name, Limit: uint32(toInt32(limit))})
 	entries := convert(resp.GetEntries(), func(e *pb.RankedVertex) RankedVertex {

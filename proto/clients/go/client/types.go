@@ -161,8 +161,8 @@ const (
 	IDDescending = Order(pb.Order_ID_DESCENDING)
 )
 
-// Quota is a per-period limit on writes. Adding an edge uses 1 unit of the source vertex's quota,
-// and an increment uses Delta units of the counter's quota. The zero value means no quota.
+// Quota is a per-period limit on writes. A write that adds an edge or any label uses 1 unit of the source
+// vertex's quota, and an increment uses Delta units of the counter's quota. The zero value means no quota.
 type Quota struct {
 	// Name distinguishes the quotas of one source vertex or counter.
 	Name  string

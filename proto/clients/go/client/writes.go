@@ -91,7 +91,7 @@ func If(conditions ...Condition) WriteOption {
 	}}
 }
 
-// AllowOld makes an edge write accept a time that is older than the `conflicts.by_time` period of its
+// AllowOld makes an add or a delete accept a time that is older than the `conflicts.by_time` period of its
 // type. The write may then undo a delete that is no longer remembered, so use it only to load history.
 func AllowOld() WriteOption {
 	return WriteOption{optionAllowOld, func(o *writeOptions) { o.allowOld = true }}
@@ -109,7 +109,7 @@ func WithUpsert() WriteOption {
 }
 
 // WithUpdateMask makes UpdateEdge replace only the given fields, of which there must be at least one. The others
-// keep their stored values. A type with `conflicts.by_time` accepts only updates of all fields.
+// keep their stored values.
 func WithUpdateMask(fields ...EdgeField) WriteOption {
 	return WriteOption{optionMask, func(o *writeOptions) { o.updateMask = convert(fields, EdgeField.proto) }}
 }
@@ -256,10 +256,10 @@ func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 }
 
 // UpdateEdge replaces the time, properties, labels and expiry of an edge, or fails with ErrNotFound.
-// To replace only some of them, use [WithUpdateMask]. For a type with `conflicts.by_time`, it is the same
-// as AddEdge.
+// To replace only some of them, use [WithUpdateMask]. A type with `conflicts.by_time` rejects updates
+// with ErrInvalid. Use AddEdge for it, which also adds an edge that was deleted earlier.
 func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := edgeOptions(opts, optionAllowOld, optionMask)
+	o, err := edgeOptions(opts, optionMask)
 	if err != nil {
 		return edgeError(err)
 	}
@@ -275,7 +275,6 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		ReturnCount: o.count,
 		Allow1970:   o.allow1970,
 		Conditions:  o.conditions,
-		AllowOld:    o.allowOld,
 	}
 
 	resp, err := write(ctx, c, c.graph.UpdateEdge, req, &req.Token)

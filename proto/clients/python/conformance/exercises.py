@@ -50,7 +50,7 @@ def call(*args: Any, **options: Any) -> Callable[[Any], Any]:
 
 EXERCISES = {
     "add_edge": [call(*EDGE, labels=["heart"], upsert=True, quota=QUOTA, allow_old=True, **DETAILS, **WRITE)],
-    "update_edge": [call(*EDGE, labels=["heart"], update_mask=MASK, allow_old=True, **DETAILS, **WRITE)],
+    "update_edge": [call(*EDGE, labels=["heart"], update_mask=MASK, **DETAILS, **WRITE)],
     "toggle_edge": [call(*EDGE, label="heart", quota=QUOTA, **DETAILS, **WRITE)],
     "delete_edge": [call(*EDGE, labels=["heart"], time=TIME, allow_old=True, **WRITE)],
     "mutate_edges": [call([MUTATION, UPDATE], allow_old=True, as_import=True, **BATCH)],

@@ -35,7 +35,7 @@ async function first<T>(items: AsyncIterable<T>, wanted = (_: T) => true): Promi
 
 const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) => Promise<unknown>[]> = {
   addEdge: (api) => [api.addEdge(edge, { ...write, quota, upsert: true, allowOld: true })],
-  updateEdge: (api) => [api.updateEdge(edge, { ...write, updateMask, allowOld: true })],
+  updateEdge: (api) => [api.updateEdge(edge, { ...write, updateMask })],
   toggleEdge: (api) => [api.toggleEdge(edge, { ...write, quota })],
   deleteEdge: (api) => [api.deleteEdge(edge, { ...write, time, allowOld: true })],
   mutateEdges: (api) => [

@@ -165,6 +165,8 @@ export class Api {
   /**
    * Replaces the time, properties, labels and expiry of an edge, or fails with a NotFoundError. With `updateMask`, such
    * as `["PROPERTIES"]`, it replaces only those fields. A replaced field that `edge` omits gets its default.
+   * A type with `conflicts.by_time` rejects updates. Use `addEdge` for it, which also adds an edge that was deleted
+   * earlier.
    */
   updateEdge(edge: EdgeInput, options?: Options<graph.UpdateEdgeRequest, "edge">): Promise<graph.UpdateEdgeResponse> {
     return this.#write(graphRpc.updateEdge, { edge, ...options });
@@ -315,7 +317,7 @@ export class Api {
     }));
   }
 
-  /** Returns the top of a ranking in the schema. It is up to 10 seconds old, even in a session. */
+  /** Returns the top of a ranking, without hidden vertices. It is up to 10 seconds old, even in a session. */
   getRanking(name: string, options?: Options<graph.GetRankingRequest, "name">): Promise<Ranking> {
     return this.#read(graphRpc.getRanking, { name, ...options }).then(toRanking);
   }

@@ -264,18 +264,18 @@ class _BaseClient:
         properties: Mapping[str, str] | None = None, time: datetime | None = None, expire_at: datetime | None = None,
         update_mask: Sequence[EdgeField] | None = None, conditions: Sequence[Condition] = (),
         return_count: bool = False, request_id: str = "", wait_for_inverse: bool = True, allow_1970: bool = False,
-        allow_old: bool = False,
     ) -> Steps[WriteResult]:
         """Replaces the details of an existing edge, or raises NotFoundError.
 
         With `update_mask`, it replaces only those fields, and the others keep their stored values. A replaced field
         that you do not pass gets its default, which for the time is the current one. A type with `conflicts.by_time`
-        accepts only updates of all fields. See `add_edge` for the other options.
+        rejects updates. Use `add_edge` for it, which also adds an edge that was deleted earlier. See `add_edge` for the
+        other options.
         """
         request = pb.UpdateEdgeRequest(
             edge=to_edge(src, type, dst, labels, properties, time, expire_at), conditions=to_conditions(conditions),
             return_count=return_count, request_id=request_id, wait=to_wait(wait_for_inverse), allow1970=allow_1970,
-            allow_old=allow_old, update_mask=to_update_mask(update_mask),
+            update_mask=to_update_mask(update_mask),
         )
         response = yield from self._call(rpc.UpdateEdge, request)
         return WriteResult(response.changed, count_of(response), response.previous_label)
@@ -569,7 +569,10 @@ class _BaseClient:
 
     @_operation
     def get_ranking(self, name: str, limit: int = 100) -> Steps[Ranking]:
-        """Returns the top 1 to 1,000 vertices of a ranking. It is up to 10 seconds old, even in a session."""
+        """Returns the top 1 to 1,000 vertices of a ranking, which omits hidden vertices.
+
+        The result is up to 10 seconds old, even in a session.
+        """
         return ranking_of((yield from self._call(rpc.GetRanking, pb.GetRankingRequest(name=name, limit=limit))))
 
     @_operation

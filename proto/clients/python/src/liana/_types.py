@@ -53,7 +53,9 @@ class SetOp(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """Limits the new edges of a source, or the sum of a counter's deltas, per period of 1 second to 366 days.
+    """Limits the writes of a source vertex, or the sum of a counter's deltas, per period of 1 second to 366 days.
+
+    An edge write costs 1 if it adds the edge or any label.
 
     Periods are aligned to the Unix epoch in the time zone that is `utc_offset` east of UTC. The first write that is
     charged in a period fixes the period's end, so another period or offset cannot make the quota reset earlier.

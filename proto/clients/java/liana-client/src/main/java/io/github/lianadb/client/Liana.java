@@ -69,7 +69,8 @@ public class Liana {
 
     /**
      * Replaces the time, labels, properties and expiry of an edge, or only those in {@link WriteOption#updateMask}.
-     * It throws {@link LianaException.NotFound} if the edge does not exist.
+     * It throws {@link LianaException.NotFound} if the edge does not exist. A type with {@code conflicts.by_time}
+     * rejects updates. Use {@link #addEdge} for it, which also adds an edge that was deleted earlier.
      */
     public WriteResult updateEdge(Edge edge, WriteOption... options) {
         return await(calls.updateEdge(edge, options));
@@ -153,7 +154,10 @@ public class Liana {
         return await(calls.getVertices(viewer, vertices, query));
     }
 
-    /** Returns the first 1 to 1,000 vertices of a ranking. It is up to 10 seconds old, even in a session. */
+    /**
+     * Returns the first 1 to 1,000 vertices of a ranking, which omits hidden vertices. It is up to 10 seconds old, even
+     * in a session.
+     */
     public Ranking getRanking(String name, int limit) {
         return await(calls.getRanking(name, limit));
     }

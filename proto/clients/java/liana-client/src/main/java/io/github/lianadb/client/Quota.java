@@ -4,8 +4,9 @@ import java.time.Duration;
 import java.time.ZoneOffset;
 
 /**
- * Limits how often a write may take effect. A quota of an edge write belongs to the source vertex, and each new edge
- * costs 1. A quota of an increment belongs to the counter, and the increment costs its delta.
+ * Limits how often a write may take effect. A quota of an edge write belongs to the source vertex, and the write
+ * costs 1 if it adds the edge or any label. A quota of an increment belongs to the counter, and the increment costs its
+ * delta.
  *
  * <p>The first write that is charged in a period fixes the period's end. A later write with another period or offset
  * cannot make the quota reset earlier. The result of a write has a {@link QuotaStatus}.

@@ -36,7 +36,7 @@ public final class WriteOption {
     /**
      * Makes an update replace only these fields, of which there must be at least one. The others keep their stored
      * values. A named field that the edge leaves unset gets its default, so {@code updateMask(Edge.Field.TIME)} alone
-     * moves an edge to the current time. A type with {@code conflicts.by_time} accepts only updates of all fields.
+     * moves an edge to the current time.
      */
     public static WriteOption updateMask(Edge.Field... fields) {
         if (fields.length == 0) {

@@ -45,7 +45,7 @@ final class Exercise {
     private static Object call(Liana liana, String method) {
         return switch (method) {
             case "addEdge" -> liana.addEdge(EDGE, plus(EDGE_OPTIONS, QUOTA, upsert(), allowOld()));
-            case "updateEdge" -> liana.updateEdge(EDGE, plus(EDGE_OPTIONS, MASK, allowOld()));
+            case "updateEdge" -> liana.updateEdge(EDGE, plus(EDGE_OPTIONS, MASK));
             case "toggleEdge" -> liana.toggleEdge(EDGE, plus(EDGE_OPTIONS, QUOTA));
             case "deleteEdge" -> liana.deleteEdge(EDGE, plus(EDGE_OPTIONS, deleteAt(TIME), allowOld()));
             case "mutateEdges" -> {
