@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -22,6 +23,7 @@ type bulkLoader struct {
 	log      *changeLog
 	lists    *listSet
 	marks    *markSet
+	ids      *dictionary
 	derived  *derivedCounters
 	counters *counterSet
 
@@ -71,6 +73,10 @@ func (bl *bulkLoader) check(cmd *codec.UploadCommand) (rejected string, err erro
 
 	for _, t := range cmd.Types {
 		def, _ := bl.meta.schema.EdgeTypeByID(t)
+		if rejected, err := bl.checkMarks(def); rejected != "" || err != nil {
+			return rejected, err
+		}
+
 		var prefixes [][]byte
 		for slot := bl.meta.own.First; def.ConflictWindow > 0 && slot <= bl.meta.own.Last; slot++ {
 			prefixes = append(prefixes, codec.TombstonePrefix(uint16(slot), t))
@@ -106,16 +112,41 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 			}
 			return fmt.Sprintf("edge type %q is not empty", def.Name)
 		}
-
-		for v := range bl.marks.byVertex { // any order: one match is enough
-			if v.Type == def.From || v.Type == def.To {
-				return fmt.Sprintf(
-					"a vertex of a source or destination type of edge type %q is hidden or has a running job", def.Name)
-			}
-		}
 	}
 
 	return ""
+}
+
+// checkMarks returns the reason why a vertex prevents a load of def, or "" if none does. A load can neither reject
+// nor hide the edges of a vertex.
+func (bl *bulkLoader) checkMarks(def *graph.EdgeTypeDef) (rejected string, err error) {
+	var marked []graph.Vertex
+	for v := range bl.marks.byVertex { // any order: only the least is used
+		if v.Type == def.From || v.Type == def.To {
+			marked = append(marked, v)
+		}
+	}
+	if len(marked) == 0 {
+		return "", nil
+	}
+
+	v := slices.MinFunc(marked, compareVertices)
+	id := strconv.FormatUint(v.ID, 10)
+	if bl.meta.schema.StringIDs(v.Type) {
+		text, err := bl.ids.stringID(v)
+		if err != nil {
+			return "", err
+		}
+		id = strconv.Quote(text)
+	}
+	name := bl.meta.schema.VertexTypeName(v.Type) + ":" + id
+
+	if !bl.marks.state(v).HidesEdges() {
+		return fmt.Sprintf("%s has a running job and may have %s edges; wait until `liana vertex jobs` lists none",
+			name, def.Name), nil
+	}
+	return fmt.Sprintf("%s is hidden and may have %s edges; unhide the vertices that `liana vertex hidden` lists "+
+		"until the load has ended, or omit their edges with --mode online --policy skip", name, def.Name), nil
 }
 
 // begin fences the shard.

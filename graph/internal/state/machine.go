@@ -212,6 +212,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		log:      m.log,
 		lists:    m.lists,
 		marks:    m.marks,
+		ids:      m.ids,
 		derived:  m.derived,
 		counters: m.counters,
 	}
