@@ -40,8 +40,8 @@ func ParseInt(name, text string) (int64, error) {
 	return n, nil
 }
 
-const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, microseconds since 1970, ` +
-	`an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
+const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09) or a year in UTC, ` +
+	`microseconds since 1970, an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
 
 // A timestamp in this range is ambiguous and must have a unit. Read as microseconds, it would be before
 // March 1973, so the user more likely meant seconds, milliseconds or a date such as 20130901.
@@ -54,10 +54,11 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 		return now.UnixMicro(), nil
 	}
 
-	for _, layout := range []string{time.RFC3339Nano, time.DateOnly, "2006-01", "2006"} {
-		if t, err := time.Parse(layout, text); err == nil {
-			return t.UnixMicro(), nil
-		}
+	if t, err := time.Parse(time.RFC3339Nano, text); err == nil {
+		return t.UnixMicro(), nil
+	}
+	if t, ok := parseDate(text); ok {
+		return t.UnixMicro(), nil
 	}
 
 	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyz")
@@ -88,6 +89,16 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 	return micros, nil
 }
 
+// parseDate returns the start of a day, a month or a year in UTC.
+func parseDate(text string) (time.Time, bool) {
+	for _, layout := range []string{time.DateOnly, "2006-01", "2006"} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return t, true
+		}
+	}
+	return time.Time{}, false
+}
+
 // UnitMicros returns the number of microseconds in a time unit, and whether the unit is valid.
 // Units of a minute or more are valid only for relative times.
 func UnitMicros(unit string, relative bool) (int64, bool) {
@@ -113,6 +124,25 @@ func ParseEdgeTime(name, text string, now time.Time) (int64, error) {
 	}
 	if micros <= 0 {
 		return 0, Usagef("%s: the time must be after 1970-01-01T00:00:00Z, got %q", name, text)
+	}
+	return micros, nil
+}
+
+// ParseExactTime is like ParseEdgeTime, for a time that selects data to delete or to bring back. It rejects the
+// forms that the user may mean otherwise: a date without a zone, and a number such as 30s that is in 1970.
+func ParseExactTime(name, text string, now time.Time) (int64, error) {
+	if day, ok := parseDate(text); ok {
+		return 0, Usagef("%[1]s: %[2]s has no time zone; write %[3]sT00:00:00Z for midnight in UTC, "+
+			"or use an offset such as %[3]sT00:00:00+08:00", name, text, day.Format(time.DateOnly))
+	}
+
+	micros, err := ParseEdgeTime(name, text, now)
+	if err != nil {
+		return 0, err
+	}
+	if micros < graph.StartOf1971 && !strings.Contains(text, "T") {
+		return 0, Usagef("%s: %s is %s; write that if you mean it, or a relative time with a sign, such as -30s",
+			name, text, FormatTime(micros))
 	}
 	return micros, nil
 }

@@ -100,7 +100,8 @@ edges:
 	before := export()
 	for _, c := range []struct{ line, action string }{
 		{"edge clear note:7 pin --in", "delete all incoming pin edges of note:7"},
-		{"edge clear user:1 pin --until 2020", "delete the outgoing pin edges of user:1 from before 2020"},
+		{"edge clear user:1 pin --until 2020-01-01T00:00:00Z",
+			"delete the outgoing pin edges of user:1 from before 2020"},
 		{"backup prune backups --keep 2", "delete all but the newest 2 backups"},
 		{"backup prune /old --keep 1", "delete all but the newest backup of each cluster in /old?"},
 		{"cluster reset-clock", "set the time"},

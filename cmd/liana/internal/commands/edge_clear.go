@@ -23,6 +23,9 @@ ones. The vertex still accepts new edges. "liana vertex status" prints the progr
 A vertex runs one job at a time. While another of its lists is being cleared, or while it is being
 deleted, hidden or unhidden, the command fails. Use --wait to clear several lists in a row.
 
+--since and --until take a relative time or a time with a zone, such as 2026-12-17T00:00:00+08:00.
+They reject a plain date.
+
 If standard input is a terminal, the command asks for confirmation unless you add --yes.`,
 		Example: `  liana edge clear user:90 like --wait
   liana edge clear user:42 follow --in
@@ -32,12 +35,12 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			req := &lianav1.ClearEdgesRequest{Type: args[1], Direction: direction(in)}
 			if cmd.Flags().Changed("since") {
-				if req.Since, err = cli.ParseEdgeTime("--since", since, time.Now()); err != nil {
+				if req.Since, err = cli.ParseExactTime("--since", since, time.Now()); err != nil {
 					return err
 				}
 			}
 			if cmd.Flags().Changed("until") && until != "now" { // An empty value must not clear the whole list.
-				if req.Before, err = cli.ParseEdgeTime("--until", until, time.Now()); err != nil {
+				if req.Before, err = cli.ParseExactTime("--until", until, time.Now()); err != nil {
 					return err
 				}
 			}

@@ -50,7 +50,7 @@ func (w *edgeWrite) register(cmd *cobra.Command) {
 	cmd.Flags().Func("if-absent", "fail if an edge of this `type` leads from SRC to DST"+reversed,
 		func(text string) error { return w.addCondition(text, true) })
 
-	if cmd.Name() != "toggle" { // A type with conflicts.by_time rejects toggles.
+	if cmd.Name() == "add" || cmd.Name() == "delete" { // A type with conflicts.by_time rejects the other writes.
 		cmd.Flags().BoolVar(&w.allowOld, "allow-old", false,
 			"accept a --time that is older than the type's conflicts.by_time period; use it only to load history")
 	}
@@ -69,16 +69,17 @@ func (w *edgeWrite) addCondition(text string, absent bool) error {
 func (w *edgeWrite) registerContent(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVar(&w.properties, "prop", nil, "property as name=value; may be repeated")
 	cmd.Flags().StringVar(&w.expireAt, "expire-at", "",
-		"time at which the edge is deleted, such as +1h or 2030-01-01 (default: after the type's ttl, or never)")
+		"time at which the edge is deleted, such as +1h or 2030-01-01 in UTC (default: after the type's ttl, or never)")
 }
 
 func (w *edgeWrite) registerQuota(cmd *cobra.Command) {
 	cmd.Flags().Var(&w.quota, "quota",
-		"quota as NAME=LIMIT/PERIOD: likes=100/1d lets SRC add 100 edges per day; "+cli.QuotaZoneHelp)
+		"quota as NAME=LIMIT/PERIOD: likes=100/1d lets SRC add an edge or a label 100 times per day; "+
+			cli.QuotaZoneHelp)
 }
 
 // parse builds the edge from the arguments SRC TYPE DST and the flags.
-func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
+func (w *edgeWrite) parse(cmd *cobra.Command, args []string) error {
 	src, dst, err := parseEndpoints(args)
 	if err != nil {
 		return err
@@ -89,9 +90,13 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 		return err
 	}
 
+	parseTime := cli.ParseEdgeTime
+	if cmd.Name() == "delete" {
+		parseTime = cli.ParseExactTime
+	}
 	// The server resolves "now", so that a retry with the same request ID has the same arguments.
 	if w.time != "" && w.time != "now" {
-		if w.edge.Time, err = cli.ParseEdgeTime("--time", w.time, time.Now()); err != nil {
+		if w.edge.Time, err = parseTime("--time", w.time, time.Now()); err != nil {
 			return err
 		}
 	}
@@ -233,7 +238,8 @@ func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
 name change. --prop replaces all properties, and --label replaces all labels.
 
 A new --time does not move the expiry. To count the type's ttl from the new time, add --unset expiry.
-If the type declares "conflicts", use "liana edge add", which replaces the whole edge.`,
+A type that declares "conflicts" rejects updates. "liana edge add" replaces the whole edge, and adds
+it again if it was deleted earlier.`,
 		Example: `  liana edge update user:42 like note:7 --prop device=tablet
   liana edge update user:42 like note:7 --time now
   liana edge update user:42 mute user:43 --expire-at +7d --unset properties`,
@@ -252,7 +258,6 @@ If the type declares "conflicts", use "liana edge add", which replaces the whole
 				ReturnCount: w.count,
 				Allow1970:   w.allow1970,
 				Conditions:  w.conditions,
-				AllowOld:    w.allowOld,
 			})
 			if err != nil {
 				return err
@@ -263,8 +268,8 @@ If the type declares "conflicts", use "liana edge add", which replaces the whole
 
 	w.register(cmd)
 	w.registerContent(cmd)
-	cmd.Flags().Lookup("time").Usage = "new time of the edge, such as now or 2020-01-01"
-	cmd.Flags().Lookup("expire-at").Usage = "new time at which the edge is deleted, such as +1h or 2030-01-01"
+	cmd.Flags().Lookup("time").Usage = "new time of the edge, such as now or 2020-01-01 in UTC"
+	cmd.Flags().Lookup("expire-at").Usage = "new time at which the edge is deleted, such as +1h or 2030-01-01 in UTC"
 	cmd.Flags().StringSliceVar(&unset, "unset", nil,
 		"`fields` to remove: properties, labels or expiry; without its own expiry, an edge has its type's ttl")
 	return cmd
@@ -312,7 +317,8 @@ func newEdgeToggleCommand(env *cli.Env) *cobra.Command {
 		Use:   "toggle SRC TYPE DST",
 		Short: "Delete an edge if it exists, and add it otherwise",
 		Long: `Atomically delete an edge if it exists, and add it otherwise. The output says whether the edge
-exists afterward. --time, --prop, --expire-at and --quota apply only if the edge is added.
+exists afterward. --time, --prop and --expire-at apply only if the edge is added. --quota is charged
+only if the edge or a label is added.
 
 With --label, remove that label if the edge has it, and set it otherwise. The output then says
 whether the edge has the label afterward.`,

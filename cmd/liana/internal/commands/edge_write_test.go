@@ -151,9 +151,10 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"edge add user:a vote note:7 --label up --time -2h", 1, "--allow-old"},
 		{"edge delete user:a vote note:7 --time -2h", 1, "period of 1h"},
 		{"edge add user:a vote note:7 --label up --time -2h --allow-old", 0, "TOKEN yes - "},
-		{"edge update user:a vote note:7 --label down", 1, "field: update_mask"},
-		{"edge update user:a vote note:7 --label down --time -90m --unset properties,expiry --allow-old", 0,
-			"TOKEN yes up "},
+		{"edge update user:a vote note:7 --label down", 1, "use an add"},
+		{"edge update user:a vote note:7 --label down --time now --unset properties,expiry", 1, "use an add"},
+		{"edge add user:a vote note:7 --label down --time -90m --allow-old", 0, "TOKEN yes up "},
+		{"edge delete user:a vote note:7 --time 2020-01-01 --allow-old", 2, "no time zone"},
 		{"edge delete user:a vote note:7 --time -2h --allow-old", 0, "TOKEN no down "},
 		{"edge delete user:a follow user:b --time -2h", 1, "conflicts.by_time"},
 
@@ -169,7 +170,9 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"edge update user:a follow user:b --time now --if-exists block", 1, "CONDITION_FAILED"},
 		{"edge delete user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
 
-		{"edge clear note:7 reaction --in --until 2021 --wait", 0, "note:7 cleared 1 1"},
+		{"edge clear note:7 reaction --in --until 2021-01-01 --wait", 2, "write 2021-01-01T00:00:00Z"},
+		{"edge clear note:7 reaction --in --since 30s --wait", 2, "such as -30s"},
+		{"edge clear note:7 reaction --in --until 2021-01-01T08:00:00+08:00 --wait", 0, "note:7 cleared 1 1"},
 		{"edge count note:7 reaction --in --linearizable", 0, "2"},
 
 		{"edge add user:a follow user:b --if-exists block:up", 2, "want TYPE or TYPE:in"},

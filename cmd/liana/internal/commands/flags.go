@@ -121,8 +121,10 @@ func addLabelFilterFlag(cmd *cobra.Command, label *string) {
 }
 
 func addWindowFlags(cmd *cobra.Command, f *cli.WindowFlags) {
-	cmd.Flags().StringVar(&f.Since, "since", "", "include only edges with this timestamp or a later one")
-	cmd.Flags().StringVar(&f.Until, "until", "", "include only edges with a timestamp before this time")
+	cmd.Flags().StringVar(&f.Since, "since", "",
+		"include only edges with this timestamp or a later one; a date is in UTC")
+	cmd.Flags().StringVar(&f.Until, "until", "",
+		"include only edges with a timestamp before this time; a date is in UTC")
 	addAllow1970Flag(&f.Allow1970, cmd)
 }
 

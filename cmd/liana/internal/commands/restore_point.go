@@ -138,7 +138,7 @@ func findRestorePoint(
 	ctx context.Context, repo *backup.Repository, names []string, toTime string,
 ) (p restorePoint, err error) {
 	named := len(names) > 0
-	if p.time, err = cli.ParseEdgeTime("--to-time", toTime, time.Now()); err == nil && !named {
+	if p.time, err = cli.ParseExactTime("--to-time", toTime, time.Now()); err == nil && !named {
 		names, err = repo.Names(ctx)
 	}
 	if err != nil {

@@ -99,6 +99,9 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	flags.IntVar(&f.Examples, "limit", 5, "how many skipped edges to name for each reason")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := rejectEmptyFlags(cmd, "after", "through"); err != nil {
+			return err
+		}
 		target, err := f.parseTarget(kind, args[1:])
 		if err != nil {
 			return err
@@ -141,9 +144,6 @@ func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, 
 	if t.Until != 0 && t.After >= t.Until {
 		return nil, cli.Usagef("--after: want a time before --through, got %s", cli.FormatTime(t.After))
 	}
-	if kind == undo.DeletedEdges && (t.After == 0 || t.Until == 0) {
-		return nil, cli.Usagef("--after and --through must not be empty")
-	}
 
 	if t.Vertices, err = readVertices(args, f.file); err != nil {
 		return nil, err
@@ -154,13 +154,24 @@ func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, 
 	return t, nil
 }
 
+// rejectEmptyFlags returns a usage error if one of the named flags is set to "". An unset variable in a script
+// would otherwise change the selection.
+func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
+	for _, name := range names {
+		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
+			return cli.Usagef("--%s: must not be empty", name)
+		}
+	}
+	return nil
+}
+
 // parsePastTime returns 0 if text is empty.
 func parsePastTime(flag, text string, now time.Time) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
 
-	t, err := cli.ParseEdgeTime(flag, text, now)
+	t, err := cli.ParseExactTime(flag, text, now)
 	if err != nil {
 		return 0, err
 	}

@@ -42,6 +42,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		newVertexGetCommand(env), deleteCmd,
 		newVertexChangeCommand(env, hideVertices, "Hide the edges of vertices from all lists and counts",
 			"Start a background job that hides a vertex's edges from all lists and counts.\n"+
+				"The vertex also leaves all rankings. Its counters keep their values.\n"+
 				"New edges to or from the vertex are rejected until you unhide it with \"liana vertex unhide\"."),
 		newVertexChangeCommand(env, unhideVertices, "Unhide vertices, so that their edges are visible again",
 			"Start a background job that makes a hidden vertex's edges visible again.\n"+
@@ -85,7 +86,7 @@ const vertexSetHelp = `
 
 For many vertices, pass several arguments or --vertices-file, which is much faster than one command for
 each. If the command is interrupted, repeat it. It exits with code 3 if it had to skip vertices that are
-being deleted or cleared.`
+being deleted or cleared. It warns about vertices that have no edges, because their IDs may be mistyped.`
 
 func newVertexChangeCommand(env *cli.Env, change vertexChange, short, long string) *cobra.Command {
 	var wait bool
@@ -118,6 +119,10 @@ func newVertexChangeCommand(env *cli.Env, change vertexChange, short, long strin
 }
 
 func (c vertexChange) runForOne(ctx context.Context, env *cli.Env, name string, await bool) error {
+	if _, err := parseVertexArg(name); err != nil {
+		return err
+	}
+
 	finalState := "active"
 	if c == deleteVertices {
 		finalState = "deleted"
@@ -134,6 +139,8 @@ func (c vertexChange) runForOne(ctx context.Context, env *cli.Env, name string, 
 				// The server forgets a finished deletion.
 				env.Logf("%s is not hidden, so there is nothing to unhide; if it was deleted, "+
 					"recover it from a backup as described in docs/undo.md", cli.FormatVertex(v))
+			} else if err == nil && job.GetTotal() == 0 {
+				env.Logf("warning: %s has no edges to %s; check its ID", cli.FormatVertex(v), c)
 			}
 			return job, err
 		})
@@ -155,7 +162,7 @@ The command needs the admin role if the cluster has API keys.`,
 				env.Admin().ListHiddenVertices, new(lianav1.ListHiddenVerticesRequest),
 				func(resp *lianav1.ListHiddenVerticesResponse) (err error) {
 					for _, hidden := range resp.GetVertices() {
-						line := []byte(cli.FormatVertex(hidden.GetVertex()))
+						line := []byte(formatVertexLine(hidden.GetVertex()))
 						if env.Out.JSON {
 							if line, err = cli.MarshalJSON(hidden); err != nil {
 								return err

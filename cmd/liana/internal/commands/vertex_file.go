@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -17,7 +18,17 @@ import (
 const maxFileVertices = 1_000_000
 
 func addVerticesFileFlag(cmd *cobra.Command, path *string) {
-	cmd.Flags().StringVar(path, "vertices-file", "", "read vertices from this file, one type:id per line")
+	const usage = "read vertices from this `file`, one type:id per line and nothing else"
+	cmd.Flags().Func("vertices-file", usage, func(name string) error {
+		switch {
+		case name == "": // With `undo --after`, no file would select every vertex.
+			return errors.New("must not be empty")
+		case *path != "":
+			return errors.New("can be given only once; concatenate the files")
+		}
+		*path = name
+		return nil
+	})
 }
 
 // readVertices returns the vertices in the file at path, unless that is empty, and those in args.
@@ -29,7 +40,7 @@ func readVertices(args []string, path string) (vertices []*lianav1.Vertex, err e
 	}
 
 	for _, arg := range args {
-		v, err := cli.ParseVertex("VERTEX", arg)
+		v, err := parseVertexArg(arg)
 		if err != nil {
 			return nil, err
 		}
@@ -37,6 +48,25 @@ func readVertices(args []string, path string) (vertices []*lianav1.Vertex, err e
 	}
 	return vertices, nil
 }
+
+// parseVertexArg rejects an argument such as "user:a,user:b", which is a valid string ID but more likely a list.
+func parseVertexArg(arg string) (*lianav1.Vertex, error) {
+	v, err := cli.ParseVertex("VERTEX", arg)
+	if err != nil {
+		return nil, err
+	}
+
+	for i, part := range strings.FieldsFunc(v.Id, isSeparator) {
+		if i > 0 && strings.HasPrefix(part, v.Type+":") {
+			return nil, cli.Usagef("VERTEX: %q looks like a list; pass each vertex as an argument of its own, "+
+				"or quote the ID in a --vertices-file if it is one vertex", arg)
+		}
+	}
+	return v, nil
+}
+
+// isSeparator reports whether r is more likely to end a column of a list than to be part of an ID.
+func isSeparator(r rune) bool { return r == ',' || r == ';' || r == ' ' || !strconv.IsPrint(r) }
 
 func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
 	file, err := os.Open(path)
@@ -71,7 +101,16 @@ func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
 	return vertices, nil
 }
 
-// parseVertexLine is the inverse of cli.FormatVertex, which quotes an ID that has special characters.
+// formatVertexLine returns the line of a --vertices-file for v.
+func formatVertexLine(v *lianav1.Vertex) string {
+	if strings.ContainsFunc(v.GetId(), isSeparator) {
+		return v.GetType() + ":" + strconv.Quote(v.GetId())
+	}
+	return cli.FormatVertex(v)
+}
+
+// parseVertexLine is the inverse of formatVertexLine. Any text is a valid string ID, so a second column or a comment
+// would otherwise become part of the ID, and the command would miss the vertex.
 func parseVertexLine(name, line string) (*lianav1.Vertex, error) {
 	v, err := cli.ParseVertex(name, line)
 	if err != nil {
@@ -82,8 +121,9 @@ func parseVertexLine(name, line string) (*lianav1.Vertex, error) {
 		if v.Id, err = strconv.Unquote(v.Id); err != nil {
 			return nil, cli.Usagef(`%s: an ID that starts with a quote must be quoted, such as user:"\"a"`, name)
 		}
-	} else if strings.TrimSpace(v.Id) != v.Id {
-		return nil, cli.Usagef(`%s: remove the space around the ID, or quote the ID, such as user:"a "`, name)
+	} else if strings.ContainsFunc(v.Id, isSeparator) {
+		return nil, cli.Usagef("%s: %q has a comma, a semicolon, a space or an invisible character; "+
+			"keep only type:id, or write %s if all of it is the ID", name, line, formatVertexLine(v))
 	}
 	return v, nil
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
@@ -13,8 +14,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// maxNamedRejections limits the rejected vertices that a command names, except in JSON.
-const maxNamedRejections = 10
+// maxNamedVertices limits the vertices that a command names for one reason, except in JSON.
+const maxNamedVertices = 10
 
 // setSummary is the result of a change to a set of vertices.
 type setSummary struct {
@@ -24,6 +25,8 @@ type setSummary struct {
 	Rejected   map[string]string `json:"rejected"` // reasons by vertex
 	Running    int               `json:"running"`
 	TotalEdges uint64            `json:"total_edges"`
+	// WithoutEdges names the vertices that had no edges to change. Their IDs may be mistyped.
+	WithoutEdges []string `json:"without_edges"`
 	// StartedAfter is the value of --after for an undo. It is empty if no job has started.
 	StartedAfter string `json:"started_after"`
 }
@@ -57,7 +60,7 @@ func (c vertexChange) runForSet(ctx context.Context, env *cli.Env, vertices []*l
 	}
 
 	job := &setJob{
-		setSummary: setSummary{Vertices: len(vertices), Rejected: map[string]string{}},
+		setSummary: setSummary{Vertices: len(vertices), Rejected: map[string]string{}, WithoutEdges: []string{}},
 		graph:      env.Graph(),
 		bar:        env.NewProgress("edges"),
 	}
@@ -68,7 +71,7 @@ func (c vertexChange) runForSet(ctx context.Context, env *cli.Env, vertices []*l
 			job.sent-len(job.Rejected), len(vertices))
 		return err
 	}
-	return job.report(env)
+	return job.report(env, c)
 }
 
 // canonicalSet removes duplicates. It validates all vertices, so that a bad one cannot stop a change halfway.
@@ -124,6 +127,9 @@ func (j *setJob) record(batch []*lianav1.Vertex, started *lianav1.VertexJob) {
 	for _, i := range started.Unfinished {
 		j.unfinished = append(j.unfinished, batch[i])
 	}
+	for _, i := range started.WithoutEdges {
+		j.WithoutEdges = append(j.WithoutEdges, formatVertexLine(batch[i]))
+	}
 	for _, r := range started.Rejected {
 		j.Rejected[cli.FormatVertex(batch[r.Index])] = r.Reason
 	}
@@ -158,7 +164,7 @@ func (j *setJob) waitUntilAtMost(ctx context.Context, n int) error {
 	return nil
 }
 
-func (j *setJob) report(env *cli.Env) error {
+func (j *setJob) report(env *cli.Env, change vertexChange) error {
 	j.Running = len(j.unfinished)
 	if j.startTime != 0 {
 		j.StartedAfter = cli.FormatTime(j.startTime - 1)
@@ -172,12 +178,17 @@ func (j *setJob) report(env *cli.Env) error {
 	if err != nil {
 		return err
 	}
+
+	if n := len(j.WithoutEdges); n > 0 {
+		env.Logf("warning: %d of the %d vertices had no edges to %s; check their IDs (-o json lists all): %s",
+			n, j.Vertices, change, strings.Join(j.WithoutEdges[:min(n, maxNamedVertices)], " "))
+	}
 	if len(j.Rejected) == 0 {
 		return nil
 	}
 
 	rejected := slices.Sorted(maps.Keys(j.Rejected))
-	for _, v := range rejected[:min(len(rejected), maxNamedRejections)] {
+	for _, v := range rejected[:min(len(rejected), maxNamedVertices)] {
 		env.Logf("skipped %s: %s", v, j.Rejected[v])
 	}
 	return &cli.ExitError{

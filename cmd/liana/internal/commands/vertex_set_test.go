@@ -28,10 +28,10 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 	s.WaitReady(t)
 	location := startBackups(t, s)
 
-	bots := []string{"b0", "b1", "b2", " padded ", `"quoted`, "two\nlines"}
+	bots := []string{"b0", "b1", "b2", " padded ", `"quoted`, "two\nlines", "a,b c"}
 	var file strings.Builder
 	for i, bot := range bots {
-		fmt.Fprintln(&file, cli.FormatVertex(&lianav1.Vertex{Type: "user", Id: bot}))
+		fmt.Fprintln(&file, formatVertexLine(&lianav1.Vertex{Type: "user", Id: bot}))
 		next := "user:" + bots[(i+1)%len(bots)]
 		for _, edge := range [][]string{
 			{"user:" + bot, "like", "note:1"},
@@ -92,7 +92,8 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 		t.Errorf("got %s, want the caller of each job", got)
 	}
 
-	change("unhide user:fan --vertices-file "+writeTempFile(t, hidden), setSummary{Vertices: 7, Unchanged: 1})
+	change("unhide user:fan --vertices-file "+writeTempFile(t, hidden),
+		setSummary{Vertices: len(bots) + 1, Unchanged: 1})
 	wantEdges("after unhide", all.Edges)
 	if got := s.run("vertex hidden"); got != "" {
 		t.Errorf("got the hidden vertices %q, want none", got)
@@ -125,17 +126,19 @@ func TestClearOfPeriodAndItsUndo(t *testing.T) {
 		}
 	}
 
-	for _, period := range []string{"--since 2024-01-02 --until 2024-01-02", "--since +1m", "--since="} {
+	for _, period := range []string{
+		"--since 2024-01-02T00:00:00Z --until 2024-01-02T00:00:00Z", "--since +1m", "--since=", "--since 2024-01-02",
+	} {
 		r := liana(strings.Fields("edge clear note:1 like --in --addr " + s.Addr + " " + period)...)
 		if r.code == 0 || !strings.Contains(r.stderr, "since") {
 			t.Errorf("%s: got %+v, want an error about the bound", period, r)
 		}
 	}
 
-	s.run("edge clear note:1 like --in --since 2024-01-02 --until 2024-01-03 --wait")
+	s.run("edge clear note:1 like --in --since 2024-01-02T00:00:00Z --until 2024-01-03T00:00:00Z --wait")
 	firstEnd := jobEnd(s, "note:1")
 	wantLikers("u1 u3 u4")
-	s.run("edge clear note:1 like --in --since 2024-01-04 --wait")
+	s.run("edge clear note:1 like --in --since 2024-01-04T00:00:00Z --wait")
 	wantLikers("u1 u3")
 
 	// The second clear has a later end, but does not cover the edge that the first one has deleted.

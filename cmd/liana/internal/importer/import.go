@@ -216,10 +216,29 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		Sequential: r.hasDegreeLimit,
 		OnBatch:    r.recordBatch,
 	})
+	if bad, ok := errors.AsType[*badRowError](err); ok && bad.Hidden != nil {
+		bad.Reason = r.nameHiddenVertex(ctx, bad.Hidden) + " is hidden; unhide it and repeat the command, " +
+			"or add --policy skip to omit the rows of hidden vertices and all other bad rows"
+	}
 	if err != nil {
 		return err
 	}
 	return r.checkSameCluster(ctx)
+}
+
+// nameHiddenVertex returns the vertex because of which the server rejected m. It names both if it cannot tell.
+func (r *importer) nameHiddenVertex(ctx context.Context, m *lianav1.Mutation) string {
+	def, _ := r.schema.EdgeType(m.Type)
+	src := &lianav1.Vertex{Type: r.schema.VertexTypeName(def.From), Id: m.SrcId}
+	dst := &lianav1.Vertex{Type: cmp.Or(m.DstType, r.schema.VertexTypeName(def.To)), Id: m.DstId}
+
+	for _, v := range []*lianav1.Vertex{src, dst} {
+		job, err := r.target.Graph.GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
+		if err == nil && job.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
+			return cli.FormatVertex(v)
+		}
+	}
+	return cli.FormatVertex(src) + " or " + cli.FormatVertex(dst)
 }
 
 // fencedBatches checks the fence after each read, because the migration may finish while an import is still running.
@@ -253,19 +272,26 @@ func (r *importer) hasDegreeLimit(m *lianav1.Mutation) bool {
 	return ok && def.MaxOutDegree > 0
 }
 
-// overwriteRule returns the value of load.Options.Overwrite.
+// overwriteRule returns the value of load.Options.Overwrite. It skips the types that resolve conflicts by time,
+// because a row that did not change such an edge has lost against it.
 func (r *importer) overwriteRule(duplicates string) func(context.Context, []*lianav1.Mutation) ([]bool, error) {
 	switch duplicates {
 	case "last":
 		return func(_ context.Context, ms []*lianav1.Mutation) ([]bool, error) {
-			return slices.Repeat([]bool{true}, len(ms)), nil
+			var overwrite []bool
+			for _, m := range ms {
+				def, _ := r.schema.EdgeType(m.Type)
+				overwrite = append(overwrite, def.ConflictWindow == 0)
+			}
+			return overwrite, nil
 		}
 	case "newest":
 		return func(ctx context.Context, ms []*lianav1.Mutation) (newer []bool, err error) {
 			stored, err := datasource.StoredEdges(ctx, r.target, r.schema, ms)
 			for i, e := range stored {
 				def, _ := r.schema.EdgeType(ms[i].Type) // An update would remove the labels of the other rows.
-				newer = append(newer, e != nil && ms[i].Time > e.Time && def.Labels != graph.ManyLabels)
+				updatable := def.Labels != graph.ManyLabels && def.ConflictWindow == 0
+				newer = append(newer, e != nil && ms[i].Time > e.Time && updatable)
 			}
 			return newer, err
 		}

@@ -50,6 +50,8 @@ type RejectedRow struct {
 	Number uint64
 	Reason string
 	Text   []byte
+	// Hidden is the row's mutation if the server rejected it because one of its vertices is hidden.
+	Hidden *lianav1.Mutation
 }
 
 // Result holds the outcomes of importing the rows of one batch.

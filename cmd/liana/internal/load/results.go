@@ -86,6 +86,9 @@ func (t *batchTally) record(
 		case lianav1.Outcome_OUTCOME_UNKNOWN, lianav1.Outcome_FAILED:
 			if outcome == lianav1.Outcome_FAILED && failure != nil && !failure.GetRetryable() {
 				t.reject(indexes[i], failure.GetMessage())
+				if failure.GetReason() == "VERTEX_HIDDEN" {
+					t.Rejected[len(t.Rejected)-1].Hidden = t.batch.Mutations[indexes[i]]
+				}
 				t.Deleting = t.Deleting || failure.GetReason() == "VERTEX_DELETING"
 				continue
 			}

@@ -244,6 +244,9 @@ func (p *pass) write(ctx context.Context, edges []*lostEdge) (added, outdated []
 			switch {
 			case failure.Reason == conditionFailed:
 				outdated = append(outdated, batch[failure.Index])
+			case failure.Reason == "VERTEX_HIDDEN":
+				p.reject(formatEdge(batch[failure.Index].named),
+					"one of its vertices is hidden; to recover the edge, unhide that vertex and repeat the command")
 			case resp.Outcomes[failure.Index] != lianav1.Outcome_INVERSE_PENDING:
 				p.reject(formatEdge(batch[failure.Index].named), failure.Message)
 			}
