@@ -151,6 +151,9 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 	dir := t.TempDir()
 	at := startServer(ctx, t, filepath.Join(bin, "lianad"), dir)
 	writeCLIWrapper(t, dir, filepath.Join(bin, "liana"), at.grpc)
+	if err := os.Symlink(filepath.Join(bin, "../docs"), filepath.Join(dir, "docs")); err != nil {
+		t.Fatal(err)
+	}
 	if inRoot {
 		dir = root
 	}
