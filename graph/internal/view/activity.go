@@ -90,7 +90,7 @@ func (a *Activity) LongLists() map[graph.ListKey]uint64 { return a.longest.candi
 type longestLists struct {
 	// threshold is the length of the most recently evicted list. Only longer lists are added.
 	threshold atomic.Uint64
-	known     atomic.Pointer[map[graph.ListKey]uint64] // copy-on-write; lengths at the time of insertion
+	known     atomic.Pointer[map[graph.ListKey]uint64] // copy-on-write; lengths when last recorded
 	mu        sync.Mutex                               // serializes writers
 }
 
@@ -104,7 +104,10 @@ func (t *longestLists) observe(l graph.ListKey, n uint64) {
 	if n <= shortListLength || n <= t.threshold.Load() {
 		return
 	}
-	if _, ok := t.candidates()[l]; !ok {
+
+	// A list that kept its first recorded length would be evicted before shorter ones. Recording it only when
+	// it has doubled keeps the copies of the map rare.
+	if recorded := t.candidates()[l]; n >= 2*recorded {
 		t.add(l, n)
 	}
 }
@@ -117,12 +120,13 @@ func (t *longestLists) candidates() map[graph.ListKey]uint64 {
 	return nil
 }
 
-// add starts tracking l. It evicts the shortest tracked list if there are more than maxCandidates.
+// add records the length of l. It evicts the shortest tracked list if there are more than maxCandidates.
 func (t *longestLists) add(l graph.ListKey, n uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	known := map[graph.ListKey]uint64{l: n}
+	known := map[graph.ListKey]uint64{}
 	maps.Copy(known, t.candidates())
+	known[l] = n
 	if len(known) > maxCandidates {
 		shortest := l
 		for k, n := range known { // any order: ties may be broken either way

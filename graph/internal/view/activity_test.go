@@ -7,7 +7,23 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// A tracked list's recorded length is never updated, so finding the longest lists may take several passes.
+// A list that is no longer accessed gets no second chance after an eviction.
+func TestGrownListOutlastsShorterOnes(t *testing.T) {
+	a := new(Activity)
+	key := func(id uint64) graph.ListKey { return graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 1} }
+	for n := range uint64(1000) {
+		a.ListWritten(key(0), n, 0)
+	}
+	for id := range uint64(2 * maxCandidates) {
+		a.ListWritten(key(id+1), 100+id, 0)
+	}
+
+	if _, ok := a.LongLists()[key(0)]; !ok {
+		t.Error("the longest list was evicted")
+	}
+}
+
+// A tracked list's recorded length lags behind, so finding the longest lists may take several passes.
 func TestLongestListsAreFound(t *testing.T) {
 	r := rand.New(rand.NewSource(1))
 	a := new(Activity)
