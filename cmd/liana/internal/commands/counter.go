@@ -141,7 +141,7 @@ that case, because a relative time differs on each retry.`,
 				}
 				row := fmt.Sprintf("%d\t%s", resp.GetValue(), changed)
 				header, row := cli.AppendQuotaColumns("VALUE\tCHANGED", row, resp.GetQuota())
-				fmt.Fprintf(w, "%s\tTOKEN\n%s\t%s\n", header, row, resp.GetToken())
+				fmt.Fprintf(w, "%s\n%s\n", header, row)
 			})
 		},
 	}
@@ -232,7 +232,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "TOKEN\n%s\n", resp.GetToken()) })
+			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "VALUE\n%d\n", request.Value) })
 		},
 	}
 
@@ -265,7 +265,7 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 			}
 
 			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintf(w, "CHANGED\tTOKEN\n%s\t%s\n", yesNo(resp.GetChanged()), resp.GetToken())
+				fmt.Fprintf(w, "CHANGED\n%s\n", yesNo(resp.GetChanged()))
 			})
 		},
 	}

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 
@@ -72,8 +73,12 @@ func TestWritesAccumulateTokens(t *testing.T) {
 	for i, line := range []string{
 		"edge add user:0 like note:0", "counter incr --key a", "counter set --key b 1", "counter delete --key a",
 	} {
-		output := strings.Fields(mustRun(t, append(strings.Fields(line), "--addr", addr, "--token="+token)...))
-		token = output[len(output)-1]
+		output := mustRun(t, append(strings.Fields(line), "--addr", addr, "--token="+token, "-o", "json")...)
+		var result struct{ Token string }
+		if err := json.Unmarshal([]byte(output), &result); err != nil {
+			t.Fatal(err)
+		}
+		token = result.Token
 		if parsed, err := graph.ParseToken(token); err != nil || len(parsed.Seen) != min(2+i, 4) {
 			t.Fatalf("%s: got token %+v, %v; want %d slots", line, parsed, err, min(2+i, 4))
 		}

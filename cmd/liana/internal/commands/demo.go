@@ -141,11 +141,11 @@ func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
 	fmt.Fprintf(w, "Loaded %d likes in %.1f s (created %d, existing %d). Try:\n\n",
 		r.Likes, r.Seconds, r.Created, r.Existing)
 	for _, command := range []string{
-		"edge count " + r.BusiestNote + " like --in",
-		"edge list " + r.BusiestNote + " like --in --limit 5",
+		"vertex get " + r.BusiestNote,
+		"edge list " + r.BusiestNote + " liked_by --limit 5",
 		"edge list " + r.BusiestUser + " like --oldest --limit 5",
 		"edge has " + r.Liker + " like " + r.BusiestNote,
-		"edge count " + r.BusiestNote + " like --in --since 2013-06-01 --until 2013-07-01",
+		"edge count " + r.BusiestNote + " liked_by --since 2013-06-01 --until 2013-07-01",
 		"edge add user:1000000 like " + r.BusiestNote,
 		"counter incr " + r.BusiestNote + " views",
 		"check",

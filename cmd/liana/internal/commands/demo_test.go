@@ -8,6 +8,7 @@ import (
 	"time"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/lianatest"
 )
 
 func TestDemoDataResemblesMovieTweetings(t *testing.T) {
@@ -65,8 +66,11 @@ func TestDemo(t *testing.T) {
 	if !has.Exists {
 		t.Error("Liker does not like BusiestNote")
 	}
-	// The demo can be loaded twice, and every suggested command works.
-	f.check = []*lianav1.CheckResponse{{Done: true}}
+}
+
+func TestDemoCanBeRepeatedAndItsSuggestionsWork(t *testing.T) {
+	addr := lianatest.Start(t).Addr
+	mustRun(t, "demo", "--likes", "5000", "--addr", addr)
 	output := mustRun(t, "demo", "--likes", "5000", "--addr", addr)
 	if !strings.Contains(output, "existing 5000") {
 		t.Errorf("got %s", output)

@@ -102,7 +102,7 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		{"counter incr note:7 views 4 --max 10", "limit reached"},
 		{"counter incr --key invites --max 1 --expire-at 2100-01-01 --request-id r1", "1"},
 		{"counter incr --key invites --max 1 --expire-at 2100-01-01 --request-id r1", "yes"},
-		{"counter set note:7 shares 5", "TOKEN"},
+		{"counter set note:7 shares 5", "VALUE"},
 		{"counter get note:7", "note:7 shares   5      yes"},
 		{"counter delete note:7 shares", "yes"},
 		{"schema get", "like"},

@@ -80,7 +80,7 @@ func TestEdgeTables(t *testing.T) {
 	_, addr := startFake(t)
 	do := func(line string) string { return mustRun(t, append(strings.Fields(line), "--addr", addr)...) }
 	if got := do(
-		"edge add user:42 like note:7 --time 1365029107s --prop device=phone"); got != "CHANGED  TOKEN\nyes      t1\n" {
+		"edge add user:42 like note:7 --time 1365029107s --prop device=phone"); got != "CHANGED\nyes\n" {
 		t.Errorf("add:\n%s", got)
 	}
 	want := "SRC      TYPE  DST     TIME                  PROPERTIES\n" +

@@ -114,13 +114,12 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 
 type edgeWriteResponse interface {
 	proto.Message
-	GetToken() string
 	GetPreviousLabel() string
 }
 
 // print prints the result of a write. The table has the given header and row, followed by columns
-// for the previous label, if labels are involved, the edge count, if requested, the status of the quota, if any,
-// and the consistency token.
+// for the previous label, if labels are involved, the edge count, if requested, and the status of the
+// quota, if any. Only JSON output has the consistency token.
 func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row string, count *uint64) error {
 	if label := resp.GetPreviousLabel(); label != "" {
 		header, row = header+"\tPREVIOUS", row+"\t"+formatLabels(label)
@@ -139,9 +138,7 @@ func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row stri
 	if resp, ok := resp.(interface{ GetQuota() *lianav1.QuotaStatus }); ok {
 		header, row = cli.AppendQuotaColumns(header, row, resp.GetQuota())
 	}
-	return env.Out.Message(resp, func(out io.Writer) {
-		fmt.Fprintf(out, "%s\tTOKEN\n%s\t%s\n", header, row, resp.GetToken())
-	})
+	return env.Out.Message(resp, func(out io.Writer) { fmt.Fprintf(out, "%s\n%s\n", header, row) })
 }
 
 func newEdgeAddCommand(env *cli.Env) *cobra.Command {

@@ -21,31 +21,31 @@ edges:
 			code int
 			want string
 		}{
-			{"edge delete user:1 like note:1 --request-id early --return-count", 0, "TOKEN no 0 "},
+			{"edge delete user:1 like note:1 --request-id early --return-count", 0, "COUNT no 0 "},
 			{"edge add user:1 like note:1 --return-count --request-id a --quota q=1/366d", 0,
-				"CHANGED COUNT REMAINING RESETS TOKEN yes 1 0 20"},
-			{"edge delete user:1 like note:1 --request-id early --return-count", 0, "TOKEN no 1 "},
-			{"edge add user:1 like note:1 --quota q=1/366d", 0, "TOKEN no 0 20"},
+				"CHANGED COUNT REMAINING RESETS yes 1 0 20"},
+			{"edge delete user:1 like note:1 --request-id early --return-count", 0, "COUNT no 1 "},
+			{"edge add user:1 like note:1 --quota q=1/366d", 0, "RESETS no 0 20"},
 			{"edge add user:1 like note:2 --quota q=1/1s", 1, "with 0 remaining"},
 			{"edge toggle user:1 like note:2 --quota q=1/366d", 1, "reason: QUOTA_EXCEEDED limit: 1"},
-			{"edge toggle user:1 like note:1 --return-count --quota q=1/366d", 0, "RESETS TOKEN no 0 0 20"},
-			{"edge add user:1 like note:1 --return-count --request-id a --quota q=1/366d", 0, "TOKEN yes 0 "},
+			{"edge toggle user:1 like note:1 --return-count --quota q=1/366d", 0, "RESETS no 0 0 20"},
+			{"edge add user:1 like note:1 --return-count --request-id a --quota q=1/366d", 0, "RESETS yes 0 "},
 			{"edge add user:1 like note:2 --request-id a", 1, "REQUEST_ID_REUSED"},
-			{"edge add user:1 like note:1 --upsert", 0, "CHANGED CREATED TOKEN yes yes "},
-			{"edge add user:1 like note:1 --upsert --prop r=heart", 0, "TOKEN yes no "},
+			{"edge add user:1 like note:1 --upsert", 0, "CHANGED CREATED yes yes "},
+			{"edge add user:1 like note:1 --upsert --prop r=heart", 0, "CREATED yes no "},
 			{"edge get user:1 like note:1", 0, `{"r":"heart"}`},
-			{"edge add user:2 like note:1 --return-count", 0, "TOKEN yes 2 "},
-			{"edge update user:2 like note:1 --time now --return-count", 0, "TOKEN yes 2 "},
-			{"edge toggle user:1 like comment:1 --return-count", 0, "TOKEN yes 1 "},
+			{"edge add user:2 like note:1 --return-count", 0, "COUNT yes 2 "},
+			{"edge update user:2 like note:1 --time now --return-count", 0, "COUNT yes 2 "},
+			{"edge toggle user:1 like comment:1 --return-count", 0, "COUNT yes 1 "},
 			{"edge add user:1 like note:3", 1, `max_out_degree of 2 for edge type "like"`},
-			{"edge add user:7 like note:7 --time now --request-id z", 0, "TOKEN yes "},
-			{"edge add user:7 like note:7 --time now --request-id z", 0, "TOKEN yes "},
+			{"edge add user:7 like note:7 --time now --request-id z", 0, "CHANGED yes "},
+			{"edge add user:7 like note:7 --time now --request-id z", 0, "CHANGED yes "},
 			{"edge add user:7 like note:7 --time -1h --request-id z", 1, "use absolute times"},
-			{"edge add user:1 friend user:5 --return-count", 0, "TOKEN yes 1 "},
-			{"edge add user:9 friend user:5 --return-count", 0, "TOKEN yes 2 "},
-			{"counter incr --key claps 5 --quota user:1=5/366d+08:00", 0, "TOKEN 5 yes"},
+			{"edge add user:1 friend user:5 --return-count", 0, "COUNT yes 1 "},
+			{"edge add user:9 friend user:5 --return-count", 0, "COUNT yes 2 "},
+			{"counter incr --key claps 5 --quota user:1=5/366d+08:00", 0, "VALUE CHANGED REMAINING RESETS 5 yes"},
 			{"counter incr --key claps --quota user:1=5/366d+08:00", 1, `T16:00:00Z`},
-			{"counter incr --key claps --quota user:2=5/366d", 0, "VALUE CHANGED REMAINING RESETS TOKEN 6 yes 4 20"},
+			{"counter incr --key claps --quota user:2=5/366d", 0, "VALUE CHANGED REMAINING RESETS 6 yes 4 20"},
 
 			{"edge add user:3 friend user:5 --quota q=1/1d", 1, "symmetric"},
 			{"edge add user:3 like note:1 --quota q=0/1d", 1, "field: quota.limit"},
@@ -62,7 +62,7 @@ edges:
 			{"edge count note:1 like --in --linearizable", 0, "2"},
 		} {
 			r := liana(strings.Fields("--addr " + srv.Addr + " " + step.line)...)
-			got := strings.Join(strings.Fields(r.stdout+r.stderr), " ")
+			got := strings.Join(strings.Fields(r.stdout+r.stderr), " ") + " "
 			if r.code != step.code || !strings.Contains(got, step.want) {
 				t.Errorf("%s%s: got exit code %d and %q, want %d and %q",
 					step.line, ids, r.code, got, step.code, step.want)
@@ -127,10 +127,10 @@ rankings: [{name: top_notes, count: reacted_by}]
 		code int
 		want string
 	}{
-		{"edge add user:a reaction note:7 --label heart --label fire --time 2020", 0, "CHANGED PREVIOUS TOKEN yes - "},
-		{"edge toggle user:b reaction note:7 --label fire --time 2021 --expire-at 2100", 0, "TOKEN yes - "},
-		{"edge add user:c reaction note:7 --label a,b --label \x1b --expire-at +1h", 0, "TOKEN yes - "},
-		{"edge delete user:c reaction note:7 --label a,b", 0, `TOKEN yes "a,b" `},
+		{"edge add user:a reaction note:7 --label heart --label fire --time 2020", 0, "CHANGED PREVIOUS yes - "},
+		{"edge toggle user:b reaction note:7 --label fire --time 2021 --expire-at 2100", 0, "PREVIOUS yes - "},
+		{"edge add user:c reaction note:7 --label a,b --label \x1b --expire-at +1h", 0, "PREVIOUS yes - "},
+		{"edge delete user:c reaction note:7 --label a,b", 0, `PREVIOUS yes "a,b" `},
 		{"edge get user:a reaction note:7", 0,
 			"LABELS PROPERTIES user:a reaction note:7 2020-01-01T00:00:00Z fire,heart"},
 		{"edge list note:7 reacted_by --label fire", 0, "LABELS EXPIRES PROPERTIES " +
@@ -150,14 +150,14 @@ rankings: [{name: top_notes, count: reacted_by}]
 
 		{"edge add user:a vote note:7 --label up --time -2h", 1, "--allow-old"},
 		{"edge delete user:a vote note:7 --time -2h", 1, "period of 1h"},
-		{"edge add user:a vote note:7 --label up --time -2h --allow-old", 0, "TOKEN yes - "},
+		{"edge add user:a vote note:7 --label up --time -2h --allow-old", 0, "PREVIOUS yes - "},
 		{"edge update user:a vote note:7 --label down", 1, "field: update_mask"},
 		{"edge update user:a vote note:7 --label down --time -90m --unset properties,expiry --allow-old", 0,
-			"TOKEN yes up "},
-		{"edge delete user:a vote note:7 --time -2h --allow-old", 0, "TOKEN no down "},
+			"PREVIOUS yes up "},
+		{"edge delete user:a vote note:7 --time -2h --allow-old", 0, "PREVIOUS no down "},
 		{"edge delete user:a follow user:b --time -2h", 1, "conflicts.by_time"},
 
-		{"edge add user:b block user:a", 0, "CHANGED TOKEN yes "},
+		{"edge add user:b block user:a", 0, "CHANGED yes "},
 		{"edge add user:a follow user:b --if-absent block --if-absent blocked_by", 1,
 			`conditions[1] requires no edge of type "block" from the destination to the source`},
 		{"edge add user:a follow user:b --if-exists block", 1, `an edge of type "block" from the source to`},
@@ -165,7 +165,7 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"edge count note:7 reaction", 1, "hint: add or remove --in"},
 		{"edge add user:a follow user:b --expire-at 1900000000ms", 1, "seconds by 1000000 (allowed"},
 		{"edge toggle user:a follow user:b --if-absent block:in", 1, "CONDITION_FAILED"},
-		{"edge add user:a follow user:b --if-exists block:in", 0, "TOKEN yes "},
+		{"edge add user:a follow user:b --if-exists block:in", 0, "CHANGED yes "},
 		{"edge update user:a follow user:b --time now --if-exists block", 1, "CONDITION_FAILED"},
 		{"edge delete user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
 
@@ -181,7 +181,7 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"vertex get note:7 --newest reacted_by=", 2, "--newest: want"},
 	} {
 		r := liana(strings.Fields("--addr " + srv.Addr + " " + step.line)...)
-		got := strings.Join(strings.Fields(r.stdout+r.stderr), " ")
+		got := strings.Join(strings.Fields(r.stdout+r.stderr), " ") + " "
 		if r.code != step.code || !strings.Contains(got, step.want) {
 			t.Errorf("%s: got exit code %d and %q, want %d and %q", step.line, r.code, got, step.code, step.want)
 		}

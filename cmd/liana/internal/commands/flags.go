@@ -39,7 +39,7 @@ type readFlags struct {
 
 func (f *readFlags) register(cmd *cobra.Command) {
 	token := cmd.Flags().String("token", "",
-		"read data at least as fresh as this consistency token from an earlier response")
+		"read data at least as fresh as this consistency token, which an earlier command printed with -o json")
 	linearizable := cmd.Flags().Bool("linearizable", false,
 		"see every write that was acknowledged before the read started")
 	maxStaleness := cmd.Flags().Duration("max-staleness", 0,
@@ -70,7 +70,7 @@ type writeFlags struct{ token, requestID string }
 
 func (f *writeFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.token, "token", "",
-		"consistency token of an earlier write; reads that use the returned token see both writes")
+		"consistency token that an earlier write printed with -o json; the new token then covers both writes")
 	cmd.Flags().StringVar(&f.requestID, "request-id", "",
 		"idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
 }

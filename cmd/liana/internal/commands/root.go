@@ -91,7 +91,7 @@ The check, verify and status commands list their own exit codes.`,
 		Example: `  liana demo
   liana edge add user:42 like note:7
   liana edge count note:7 like --in
-  liana edge list note:7 like --in --limit 10`,
+  liana edge list note:7 liked_by --limit 10`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {

@@ -36,7 +36,8 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 }
 
 const edgeListHelp = `A list is written VERTEX TYPE for outgoing edges, or VERTEX TYPE:in for incoming edges.
-Its members are the vertices at the other end of those edges.`
+An inverse name also selects incoming edges, so liked_by means like:in. The members of a list are
+the vertices at the other end of its edges.`
 
 func newIntersectCommand(env *cli.Env) *cobra.Command {
 	flags := new(setFlags)

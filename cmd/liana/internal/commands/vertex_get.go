@@ -2,6 +2,7 @@ package commands
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -29,10 +30,15 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get VERTEX [VERTEX...]",
 		Short: "Read the edge counts and metrics of vertices, and check whether a user has edges to them",
-		Long: "Read the edge counts and metrics of up to 1,000 vertices, and a viewer's edges to them, in one call.\n" +
-			"A value that does not apply to the type of a vertex is zero. JSON output has one column per flag,\n" +
-			"with one value per vertex.",
-		Example: `  liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
+		Long: `Read the edge counts and metrics of up to 1,000 vertices, and a viewer's edges to them, in one call.
+
+By default, the command prints every count and metric that the schema defines for the vertices. A vertex
+does not have to be created, so all values of an unused vertex are zero. A value that does not apply to
+the type of a vertex is also zero.
+
+JSON output has one column per flag, with one value per vertex.`,
+		Example: `  liana vertex get note:7
+  liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
     --has like --metric views
   liana vertex get note:1 --viewer user:42 --has like --details -o json
   liana vertex get user:7 --count follow:in --count like:out:note
@@ -41,7 +47,24 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
   liana vertex get note:7 --count vote:in=up --count vote:in=down`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			req, err := f.request(args)
+			vertices, err := parseVertices("VERTEX", args)
+			if err != nil {
+				return err
+			}
+			if err := f.validate(); err != nil {
+				return err
+			}
+
+			if len(f.counts)+len(f.metrics)+len(f.has)+len(f.topLabels)+len(f.newest) == 0 {
+				if err := f.selectAll(cmd.Context(), env, vertices); err != nil {
+					return err
+				}
+				if err := logInactiveVertices(cmd.Context(), env, vertices); err != nil {
+					return err
+				}
+			}
+
+			req, err := f.request(vertices)
 			if err != nil {
 				return err
 			}
@@ -76,21 +99,77 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest, err error) {
+func (f *vertexGetFlags) validate() error {
 	switch {
-	case len(f.counts)+len(f.metrics)+len(f.has)+len(f.topLabels)+len(f.newest) == 0:
-		return nil, cli.Usagef("select what to read with --count, --metric, --has, --top-labels or --newest, " +
-			"for example --count like:in")
 	case len(f.has) > 0 && f.viewer == "":
-		return nil, cli.Usagef("--has requires --viewer, for example --viewer user:42")
-	case f.details && len(f.has) == 0:
-		return nil, cli.Usagef("--details requires --has")
+		return cli.Usagef("--has requires --viewer, for example --viewer user:42")
+	case len(f.has) == 0 && f.viewer != "":
+		return cli.Usagef("--viewer requires --has, for example --has like")
+	case len(f.has) == 0 && f.details:
+		return cli.Usagef("--details requires --has")
+	}
+	return nil
+}
+
+// selectAll selects every edge list and metric that one of the vertices can have.
+func (f *vertexGetFlags) selectAll(ctx context.Context, env *cli.Env, vertices []*lianav1.Vertex) error {
+	if env.Out.JSON {
+		return cli.Usagef("the columns of JSON output have no names, so select them with --count or --metric, " +
+			"for example --count liked_by")
 	}
 
-	vertices, err := parseVertices("VERTEX", args)
+	schema, err := cli.FetchSchema(ctx, env.Admin())
 	if err != nil {
-		return nil, err
+		return err
 	}
+
+	add := func(names *[]string, name string) {
+		if !slices.Contains(*names, name) {
+			*names = append(*names, name)
+		}
+	}
+	for _, v := range vertices {
+		t, ok := schema.VertexType(v.GetType())
+		if !ok {
+			continue // The server rejects the request, and its error lists the valid types.
+		}
+
+		for _, def := range schema.EdgeTypes() {
+			if def.From == t {
+				add(&f.counts, def.Name)
+			}
+			if def.To == t && !def.Symmetric {
+				add(&f.counts, cmp.Or(def.Inverse, def.Name+":in"))
+			}
+		}
+		for _, def := range schema.Metrics(t) {
+			add(&f.metrics, def.Name)
+		}
+	}
+	return nil
+}
+
+// logInactiveVertices names the vertices whose counts omit stored edges. Without this, a hidden
+// vertex would look like one that has no edges.
+func logInactiveVertices(ctx context.Context, env *cli.Env, vertices []*lianav1.Vertex) error {
+	for _, v := range vertices {
+		job, err := getVertexJob(ctx, env.Graph(), v)
+		if err != nil {
+			return err
+		}
+
+		name := cli.FormatVertex(v)
+		switch {
+		case job.GetState() == lianav1.VertexState_VERTEX_HIDDEN:
+			env.Logf("%s is hidden, so its edges are not counted", name)
+		case isJobRunning(job):
+			env.Logf("a background job is changing the counts of %[1]s; see \"liana vertex status %[1]s\"", name)
+		}
+	}
+	return nil
+}
+
+func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVerticesRequest, err error) {
 	req = &lianav1.GetVerticesRequest{
 		Vertices:    lianav1.NewVertexBatch(vertices...),
 		Metrics:     f.metrics,

@@ -21,17 +21,48 @@ func TestVertexGet(t *testing.T) {
 		{feed + " -o json", `"counts": [ { "values": [ "2", "0" ] }, { "values": [ "0", "1" ] } ], ` +
 			`"metrics": [ { "values": [ "0", "1" ] } ], "viewer_edges": [ { "exists": [ true, false ]`},
 		{"vertex get user:42 note:1 --count like:out:note,liked_by", "user:42 1 0 note:1 0 2"},
+		{"vertex get note:1", "VERTEX LIKED_BY FAVORITED_BY PUBLISHED_BY VIEWS REPLIES SHARES note:1 2 0 0 0 0 0"},
+		{"vertex get note:2 note:99", "SHARES note:2 0 1 0 1 0 0 note:99 0 0 0 0 0 0"},
+		{"vertex get user:43 comment:1", "VERTEX LIKE FAVORITE FOLLOW FOLLOWED_BY PUBLISHED LIKED_BY LIKES_RECEIVED " +
+			"user:43 1 1 0 0 0 0 0 comment:1 0 0 0 0 0 0 0"},
 	} {
 		out := mustRun(t, append(strings.Fields(step[0]), "--addr", addr)...)
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), step[1]) {
 			t.Errorf("%s printed\n%s\nwant %q", step[0], out, step[1])
 		}
 	}
-	for _, f := range []vertexGetFlags{
-		{}, {has: []string{"like"}}, {counts: []string{"like:up"}}, {metrics: []string{"views"}, details: true},
+	for args, want := range map[string]string{
+		"note:1 --has like":               "--has requires --viewer",
+		"note:1 --viewer user:42":         "--viewer requires --has",
+		"note:1 --count like:up":          "--count: want",
+		"note:1 --metric views --details": "--details requires --has",
+		"note:1 -o json":                  "select them with --count or --metric",
+		"nothing:1":                       "allowed: user, note, comment",
 	} {
-		if _, err := f.request([]string{"note:1"}); err == nil {
-			t.Errorf("the flags %+v were accepted", f)
+		r := liana(strings.Fields("vertex get --addr " + addr + " " + args)...)
+		if r.code == 0 || !strings.Contains(r.stdout+r.stderr, want) {
+			t.Errorf("%s: got %+v, want an error with %q", args, r, want)
 		}
+	}
+}
+
+func TestVertexGetNamesHiddenVertices(t *testing.T) {
+	addr := lianatest.Start(t, lianatest.WithSchema(`
+vertices: [{name: user}]
+edges:
+  - {name: block, from: user, to: user}
+  - {name: friend, from: user, to: user, symmetric: true}
+`)).Addr
+	mustRun(t, "edge", "add", "user:1", "block", "user:2", "--addr", addr)
+	mustRun(t, "edge", "add", "user:3", "block", "user:2", "--addr", addr)
+	mustRun(t, "vertex", "hide", "user:1", "--wait", "--addr", addr)
+
+	r := liana("vertex", "get", "user:1", "user:2", "--linearizable", "--addr", addr)
+	const want = "VERTEX BLOCK BLOCK:IN FRIEND user:1 0 0 0 user:2 0 1 0"
+	if got := strings.Join(strings.Fields(r.stdout), " "); r.code != 0 || got != want {
+		t.Errorf("got %+v, want %q", r, want)
+	}
+	if !strings.Contains(r.stderr, "user:1 is hidden") || strings.Contains(r.stderr, "user:2") {
+		t.Errorf("got the messages %q, want one that only user:1 is hidden", r.stderr)
 	}
 }

@@ -193,7 +193,7 @@ func printHints(w io.Writer, info node.Info, useTLS bool) {
 		}
 		fmt.Fprintf(w, `
   Try:     %[1]s edge add user:42 like note:7%[2]s
-           %[1]s edge list note:7 like --in%[2]s`, cli, addrFlag)
+           %[1]s edge list note:7 liked_by%[2]s`, cli, addrFlag)
 	}
 	fmt.Fprintf(w, "\n  Console: http://%s/console/\n", info.HTTPAddr)
 }
