@@ -76,7 +76,7 @@ var serverErrorCodes = []codes.Code{
 // sample returns the current values of the cumulative call metrics.
 func (c *interceptor) sample(now time.Time) activity.Sample {
 	m := c.metrics
-	out := activity.Sample{At: now, CPU: processCPUTime()}
+	out := activity.Sample{At: now, CPU: processCPUTime(), ExtraWrites: m.extraWrites.Load()}
 	for _, name := range m.names {
 		mm := m.methods[name]
 		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Calls: readCallStats(mm.seconds)}

@@ -64,6 +64,25 @@ func (unreachableConn) Invoke(context.Context, string, any, any, ...grpc.CallOpt
 	return status.Error(codes.Unavailable, "unreachable")
 }
 
+func TestSampleCountsWritesOfBatches(t *testing.T) {
+	r := newTestEnv(t, nil)
+	like := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}
+	likes := slices.Repeat([]*pb.Mutation{like}, 10)
+	_, err := r.graph.MutateEdges(testCtx(t), &pb.MutateEdgesRequest{Mutations: likes})
+	if err != nil {
+		t.Fatal(err)
+	}
+	view := &pb.Increment{Counter: &pb.CounterRef{Vertex: note(1), Metric: "views"}, Delta: 1}
+	_, err = r.counters.IncrByBatch(testCtx(t), &pb.IncrByBatchRequest{Increments: []*pb.Increment{view, view, view}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if got := r.interceptor.sample(time.Now()).ExtraWrites; got != 9+2 {
+		t.Errorf("got %d extra writes, want 11", got)
+	}
+}
+
 func TestActivityMergesAllNodes(t *testing.T) {
 	r := newTestEnv(t, nil)
 	a := *r.attached.Load()

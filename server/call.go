@@ -162,6 +162,7 @@ func (u *unaryCall) end(resp any, err error, panicked any) error {
 
 	elapsed := time.Since(u.start)
 	c.metrics.observe(u.method, status.Code(err), elapsed)
+	c.metrics.observeBatch(resp)
 	if c.isSlow(elapsed) && isLianaMethod(u.method) {
 		from := peerAddr(u.ctx)
 		c.logSlow(u.method, u.caller, func() string { return from }, elapsed, u.trace,

@@ -2,6 +2,7 @@ package server
 
 import (
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,6 +21,8 @@ type callMetrics struct {
 	outcomes [outcomeCount]prometheus.Counter
 	panics   prometheus.Counter
 	frames   prometheus.Counter
+	// extraWrites is activity.Sample.ExtraWrites.
+	extraWrites atomic.Uint64
 	// respSeconds measures command batches on the Redis-protocol port.
 	respSeconds prometheus.Histogram
 	methods     map[string]*methodMetrics
@@ -99,6 +102,20 @@ func (m *callMetrics) observe(fullMethod string, code codes.Code, elapsed time.D
 		mm.byCode[code].Inc()
 	}
 	mm.seconds.Observe(elapsed.Seconds())
+}
+
+// observeBatch counts the writes of a batch, given its response. It ignores all other responses.
+func (m *callMetrics) observeBatch(resp any) {
+	var writes int
+	switch resp := resp.(type) {
+	case *pb.MutateEdgesResponse:
+		writes = len(resp.GetOutcomes())
+	case *pb.IncrByBatchResponse:
+		writes = len(resp.GetResults())
+	}
+	if writes > 1 {
+		m.extraWrites.Add(uint64(writes - 1))
+	}
 }
 
 // CountOutcomes implements api.Metrics. It updates each shared counter once per batch.

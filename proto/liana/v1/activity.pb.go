@@ -353,7 +353,7 @@ func (x *ActivityPoint) GetCpu() float64 {
 
 type CallActivity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Calls per second.
+	// Calls per second. In ActivityPoint.writes, each write of a batch counts as one call.
 	Rate float64 `protobuf:"fixed64,1,opt,name=rate,proto3" json:"rate,omitempty"`
 	// Calls per second that failed because of a server error or overload.
 	Failures float64 `protobuf:"fixed64,2,opt,name=failures,proto3" json:"failures,omitempty"`

@@ -48,6 +48,16 @@ func sampleAt(intervals int, reads, writes, failed uint64) Sample {
 	return m
 }
 
+func TestWriteRateCountsEveryWriteOfBatch(t *testing.T) {
+	before, after := sampleAt(0, 0, 1, 0), sampleAt(1, 0, 11, 0)
+	before.ExtraWrites, after.ExtraWrites = 5, 5+10*99
+	r := New(before)
+	r.Record(after)
+	if writes, calls := r.Points(1)[0].GetWrites(), r.Methods()[0].GetCalls(); writes.Rate != 100 || calls.Rate != 1 {
+		t.Errorf("got the writes %v and the calls %v, want the rates 100 and 1", writes, calls)
+	}
+}
+
 func TestRecorderComputesRates(t *testing.T) {
 	r := New(sampleAt(0, 0, 0, 0))
 	r.Record(sampleAt(1, 1000, 0, 0))

@@ -43,6 +43,8 @@ type Sample struct {
 	Methods []Method
 	RESP    CallStats
 	CPU     time.Duration
+	// ExtraWrites counts the writes of each batch after its first. Methods counts a batch as one call.
+	ExtraWrites uint64
 }
 
 // Recorder stores the history of one node. It is safe for concurrent use.
@@ -80,13 +82,16 @@ func (r *Recorder) Record(s Sample) {
 	}
 
 	resp := s.RESP.sub(&last.RESP)
-	r.points = append(r.points, &pb.ActivityPoint{
+	point := &pb.ActivityPoint{
 		Time:   s.At.Unix(),
 		Reads:  toProto(&reads, elapsed),
 		Writes: toProto(&writes, elapsed),
 		Resp:   toProto(&resp, elapsed),
 		Cpu:    (s.CPU - last.CPU).Seconds() / elapsed.Seconds(),
-	})
+	}
+	point.Writes.Rate += perSecond(s.ExtraWrites-last.ExtraWrites, elapsed)
+
+	r.points = append(r.points, point)
 	r.points = slices.Delete(r.points, 0, max(0, len(r.points)-maxPoints))
 
 	r.samples = append(r.samples, s)
