@@ -131,8 +131,9 @@ func requireTestKey(r *http.Request) (capacity.Share, error) {
 func TestPagesInBrowser(t *testing.T) {
 	conn := new(switchableConn)
 	conn.current.Store(newFakeConn())
+	console := New(conn, func() bool { return true }, func(err error) { t.Error(err) })
 	gateway, err := web.New(web.Config{
-		Conn: conn, Console: New(conn, func(err error) { t.Error(err) }).Handler(), IOTimeout: time.Minute,
+		Conn: conn, Console: console.Handler(), IOTimeout: time.Minute,
 		Admit: requireTestKey, MaxBodyBytes: 1 << 20,
 	})
 	if err != nil {
@@ -186,7 +187,8 @@ func checkLayout(b *browser, scenario string, width int64, theme, background str
 		name, path, title string
 		canvases          int
 	}{
-		{"cluster", "", "Cluster", numCharts},
+		{"cluster", "", "Overview", numCharts},
+		{"longest", "explore", "Explore", 0},
 		{"explore", "explore?vertex=note:7&list=like:in", "Explore", 0},
 		{"jobs", "jobs", "Jobs", 0},
 		{"caches", "caches", "Caches", 0},
@@ -286,6 +288,9 @@ func checkAPIReference(b *browser) {
 		if !strings.Contains(got[i], want) {
 			b.t.Errorf("Swagger UI shows the response %.200q, want it to contain %q", got[i], want)
 		}
+	}
+	if first := eval[string](b, `document.querySelector(".opblock").id`); first != "operations-Graph-Graph_AddEdge" {
+		b.t.Errorf("the first operation is %s, want AddEdge", first)
 	}
 	b.saveScreenshot("docs")
 }

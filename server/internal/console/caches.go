@@ -12,7 +12,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// cachesPage shows cache stats, hot keys and the longest lists.
+// cachesPage shows cache stats and hot keys.
 type cachesPage struct {
 	Disabled     string  // why caching is disabled; empty if it is enabled
 	Tiers        []tier  // nil if the stats are unknown
@@ -22,10 +22,8 @@ type cachesPage struct {
 	Mismatches   float64
 	OpenBreakers float64 // Redis circuit breakers, summed over all nodes
 	Hot          []hotKeyRow
-	Longest      []longListRow
+	HotUnknown   bool
 	Unreachable  []string
-
-	HotUnknown, LongestUnknown bool
 }
 
 // tier holds the stats of one cache tier.
@@ -45,35 +43,18 @@ type hotKeyRow struct {
 	Link string
 }
 
-type longListRow struct {
-	*pb.LongList
-	Link string
-}
-
 func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) {
-	waitStats := start(ctx, c.cache.GetCacheStats, &pb.GetCacheStatsRequest{})
 	waitHot := start(ctx, c.cache.ListHotKeys, &pb.ListHotKeysRequest{})
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
-	longest, longestErr := c.activity.ListLongest(ctx, &pb.ListLongestRequest{})
-	stats, statsErr := waitStats()
+	stats, statsErr := c.cache.GetCacheStats(ctx, &pb.GetCacheStatsRequest{})
 	hot, hotErr := waitHot()
 	cluster, _ := waitCluster() // Without it, the page names nodes by ID.
 
-	p := cachesPage{HotUnknown: hotErr != nil, LongestUnknown: longestErr != nil}
-	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(slices.Concat(longest.GetUnreachableNodes(),
-		stats.GetUnreachableNodes()))))
-	p.Unreachable = nameNodes(cluster).ofAll(p.Unreachable)
-
-	for _, l := range longest.GetLists() {
-		p.Longest = append(p.Longest, longListRow{
-			l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+formatDirection(l.GetDirection())),
-		})
-	}
-
 	if status.Code(statsErr) == codes.FailedPrecondition {
-		p.Disabled = status.Convert(statsErr).Message()
-		return p, longestErr
+		return cachesPage{Disabled: status.Convert(statsErr).Message()}, nil
 	}
+
+	p := cachesPage{HotUnknown: hotErr != nil, Unreachable: nameNodes(cluster).ofAll(stats.GetUnreachableNodes())}
 	if statsErr == nil {
 		p.addStats(stats.GetNodes())
 	}
@@ -82,7 +63,7 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 		p.Hot = append(p.Hot, hotKeyRow{k, exploreLink(k.GetVertex())})
 	}
 
-	return p, cmp.Or(statsErr, hotErr, longestErr)
+	return p, cmp.Or(statsErr, hotErr)
 }
 
 // addStats aggregates the stats of all nodes.

@@ -107,24 +107,28 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 	writes := (*pb.ActivityPoint).GetWrites
 	redis := (*pb.ActivityPoint).GetResp
 	charts := []chart{
-		build("Reads per second", rateOf(reads)),
 		build("Writes per second", rateOf(writes)),
+		build("Reads per second", rateOf(reads)),
+		build("Write latency, p99 (ms)", p99Of(writes)),
+		build("Read latency, p99 (ms)", p99Of(reads)),
 		build("Failed requests per second", func(p *pb.ActivityPoint) (float64, bool) {
 			return p.GetReads().GetFailures() + p.GetWrites().GetFailures(), true
 		}),
-		build("Read latency, p99 (ms)", p99Of(reads)),
-		build("Write latency, p99 (ms)", p99Of(writes)),
 		build("CPU (cores)", func(p *pb.ActivityPoint) (float64, bool) { return p.GetCpu(), true }),
 	}
 
-	usesRedis := slices.ContainsFunc(nodes, func(n nodeRow) bool {
-		return slices.ContainsFunc(n.History.GetPoints(),
-			func(p *pb.ActivityPoint) bool { return p.GetResp().GetRate() > 0 })
-	})
-	if usesRedis {
+	if usesRESP(nodes) {
 		charts = append(charts, build("Redis batches per second", rateOf(redis)),
 			build("Redis latency, p99 (ms)", p99Of(redis)))
 	}
 
 	return charts
+}
+
+// usesRESP reports whether a node has served the Redis protocol in the period of the charts.
+func usesRESP(nodes []nodeRow) bool {
+	return slices.ContainsFunc(nodes, func(n nodeRow) bool {
+		return slices.ContainsFunc(n.History.GetPoints(),
+			func(p *pb.ActivityPoint) bool { return p.GetResp().GetRate() > 0 })
+	})
 }

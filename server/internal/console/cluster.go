@@ -12,12 +12,13 @@ import (
 	"github.com/lianadb/liana/server/health"
 )
 
-// clusterPage shows the health, load, nodes and shards of the cluster.
+// clusterPage is the front page. It shows the health, longest lists, load, nodes and shards of the cluster.
 type clusterPage struct {
 	Cluster  *pb.GetClusterResponse
 	Problems []problemGroup
 	Health   []tile
 	Load     []tile
+	Longest  *longestLists
 	Charts   []chart
 	Nodes    []nodeRow
 	Names    nodeNames
@@ -64,7 +65,9 @@ const historyMinutes = 30
 
 func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error) {
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
-	activity, activityErr := c.activity.GetActivity(ctx, &pb.GetActivityRequest{Minutes: historyMinutes})
+	waitActivity := start(ctx, c.activity.GetActivity, &pb.GetActivityRequest{Minutes: historyMinutes})
+	longest := c.loadFrontPageLists(ctx)
+	activity, activityErr := waitActivity()
 	cluster, err := waitCluster()
 	if err != nil {
 		return nil, err
@@ -76,6 +79,7 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 		Cluster:  cluster,
 		Names:    names,
 		Problems: groupProblems(report, names),
+		Longest:  longest,
 		Methods:  mergeMethods(activity.GetNodes()),
 	}
 
@@ -87,9 +91,15 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 		p.addShard(s, shardState(report, s))
 	}
 
-	p.Health = slices.Concat([]tile{nodesTile(p.Nodes)}, shardTiles(cluster, report),
-		[]tile{sinkTile(cluster, p.Nodes), backupTile(cluster, time.Now()), recoveryTile(cluster.GetHealth())},
-		standbyTiles(cluster.GetHealth()))
+	// A node on its own has no peers or quorum to report, and no placement of a single shard to show.
+	if len(p.Nodes) > 1 {
+		p.Health = append([]tile{nodesTile(p.Nodes)}, shardTiles(cluster, report)...)
+	} else if len(p.Shards) <= 2 { // one data shard and the catalog
+		p.Shards = nil
+	}
+
+	p.Health = slices.Concat(p.Health, sinkTiles(cluster, p.Nodes), backupTiles(cluster, time.Now()),
+		recoveryTiles(cluster.GetHealth()), standbyTiles(cluster.GetHealth()))
 	p.Load = loadTiles(p.Nodes)
 	return p, activityErr
 }
@@ -159,11 +169,13 @@ func loadTiles(nodes []nodeRow) []tile {
 	}
 
 	failures := reads.GetFailures() + writes.GetFailures()
-	tiles := []tile{
-		rate("Reads/s", &reads), rate("Writes/s", &writes), rate("Redis batches/s", &redis),
-		{"Failed requests/s", formatRate(failures), "server errors and overload", toneIf(failures > 0, "bad")},
-		{Label: "Disk used", Value: formatBytes(used), Note: "min. free " + formatBytes(minFree)},
+	tiles := []tile{rate("Writes/s", &writes), rate("Reads/s", &reads)}
+	if usesRESP(nodes) {
+		tiles = append(tiles, rate("Redis batches/s", &redis))
 	}
+	tiles = append(tiles,
+		tile{"Failed requests/s", formatRate(failures), "server errors and overload", toneIf(failures > 0, "bad")},
+		tile{Label: "Disk used", Value: formatBytes(used), Note: "min. free " + formatBytes(minFree)})
 
 	for i := range tiles {
 		if sampled == 0 {

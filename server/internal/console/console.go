@@ -7,6 +7,7 @@ import (
 	"html/template"
 	"io/fs"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,6 +29,7 @@ type Console struct {
 	cluster  pb.ClusterClient
 	counters pb.CountersClient
 	graph    pb.GraphClient
+	hasCache func() bool
 	logError func(error)
 }
 
@@ -40,8 +42,9 @@ type page struct {
 	load     func(context.Context, *http.Request) (any, error)
 }
 
-// New returns a Console that reads its data through conn. It calls logError if a template fails.
-func New(conn grpc.ClientConnInterface, logError func(error)) *Console {
+// New returns a Console that reads its data through conn. Its menu lists the page of the caches
+// only if hasCache returns true. It calls logError if a template fails.
+func New(conn grpc.ClientConnInterface, hasCache func() bool, logError func(error)) *Console {
 	return &Console{
 		admin:    pb.NewAdminClient(conn),
 		activity: pb.NewActivityClient(conn),
@@ -49,16 +52,19 @@ func New(conn grpc.ClientConnInterface, logError func(error)) *Console {
 		cluster:  pb.NewClusterClient(conn),
 		counters: pb.NewCountersClient(conn),
 		graph:    pb.NewGraphClient(conn),
+		hasCache: hasCache,
 		logError: logError,
 	}
 }
 
+const cachesPath = "/console/caches"
+
 func (c *Console) pages() []page {
 	return []page{
-		{"/console/", "Cluster", 10, parseTemplate("cluster.html"), c.loadCluster},
+		{"/console/", "Overview", 10, parseTemplate("cluster.html"), c.loadCluster},
 		{"/console/explore", "Explore", 0, parseTemplate("explore.html"), c.loadExplore},
 		{"/console/jobs", "Jobs", 5, parseTemplate("jobs.html"), c.loadJobs},
-		{"/console/caches", "Caches", 10, parseTemplate("caches.html"), c.loadCaches},
+		{cachesPath, "Caches", 10, parseTemplate("caches.html"), c.loadCaches},
 		{"/console/hot", "Hot vertices", 10, parseTemplate("hot.html"), c.loadHot},
 	}
 }
@@ -129,6 +135,10 @@ func (c *Console) serve(p page, pages []page) http.Handler {
 		defer cancel()
 
 		v := layoutData{page: p, Pages: pages, Now: time.Now()}
+		if !c.hasCache() {
+			v.Pages = slices.DeleteFunc(slices.Clone(pages), func(p page) bool { return p.Path == cachesPath })
+		}
+
 		code := http.StatusOK
 		var err error
 		if v.Data, err = p.load(ctx, r); err != nil {

@@ -16,7 +16,7 @@ import (
 // get requests a page from a console backed by f.
 func get(t *testing.T, f *fakeConn, path string) (int, string, http.Header) {
 	t.Helper()
-	c := New(f, func(err error) { t.Errorf("%s: %v", path, err) })
+	c := New(f, func() bool { return !f.noCache }, func(err error) { t.Errorf("%s: %v", path, err) })
 	w := httptest.NewRecorder()
 	c.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 	return w.Code, w.Body.String(), w.Header()
@@ -27,11 +27,12 @@ var wantContent = map[string][]string{
 	"/console/": {
 		"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "<dt>outbox_stuck</dt><dd><p>node 10.0.0.1:7400: ",
 		">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Reads per second"`,
+		`list=like%3Ain&amp;vertex=note%3A7">note:7<`, "<td>liked_by</td>", "104,857,600", "Redis batches/s", ">Caches<",
 	},
-	"/console/explore":                   {"user:42", "?ranking=hot_notes"},
+	"/console/explore":                   {"user:42", "?ranking=hot_notes", "<td>followed_by</td>", "2,345,678"},
 	"/console/explore?ranking=hot_notes": {`vertex=note%3A7">note:7<`, "9,876", "since 2033-05-18 03:33:20"},
 	"/console/explore?vertex=note:7": {
-		"note:7", "like in", "2,468", "30 days", "1,234,567",
+		"note:7", ">liked_by<", ">reaction:in<", "2,468", "30 days", "1,234,567",
 	},
 	"/console/explore?vertex=note:7&list=like:in": {
 		"B-tree", "height 1", "user:1007", "device", "page=second",
@@ -45,7 +46,7 @@ var wantContent = map[string][]string{
 		"user:42", "hide vertex", "45,000", "likes_received", "37.0%", "becomes shard 4", "user:77", "8,765",
 		"4.2 s", "0, 1, 2, 3",
 	},
-	"/console/caches": {"95.7%", "104,857,600", "counts and metrics", "window of like in", "230 ms"},
+	"/console/caches": {"95.7%", "counts and metrics", "window of like in", "230 ms"},
 	"/console/hot": {
 		">post:at://a/1</a>", "89,000", "post with unknown ID",
 		"counter &lt;/script",
@@ -166,11 +167,14 @@ func TestPagesDuringOutage(t *testing.T) {
 		}, []string{">healthy<"}},
 		{
 			"failed RPC", failing, "/console/",
-			[]string{"injected", ">unhealthy</span></h1>", tile("Reads/s", "unknown"), tile("Sink lag", "unknown")},
+			[]string{
+				"injected", ">unhealthy</span></h1>", tile("Reads/s", "unknown"), tile("Sink lag", "unknown"),
+				"lists are unknown",
+			},
 			nil,
 		},
 		{
-			"failed RPC", failing, "/console/caches", []string{"statistics are unknown", "lists are unknown", "note:7"},
+			"failed RPC", failing, "/console/caches", []string{"statistics are unknown", "note:7"},
 			[]string{"Audit mismatches"},
 		},
 	} {
@@ -184,6 +188,32 @@ func TestPagesDuringOutage(t *testing.T) {
 			if strings.Contains(body, text) {
 				t.Errorf("%s: %s contains %q", c.name, c.path, text)
 			}
+		}
+	}
+}
+
+func TestFrontPageOmitsWhatIsNotConfigured(t *testing.T) {
+	f, cluster, activity := newFakeConn(), fakeCluster(), fakeActivity()
+	f.noCache = true
+	cluster.Nodes, cluster.Shards = cluster.Nodes[:1], []*pb.ClusterShard{cluster.Shards[0], cluster.Shards[4]}
+	cluster.Replication, cluster.LastBackupTime = 1, 0
+	activity.Nodes = activity.Nodes[:1]
+	activity.Nodes[0].HasSink = false
+	for _, p := range activity.Nodes[0].Points {
+		p.Resp = nil
+	}
+	f.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
+	f.respond(pb.Activity_GetActivity_FullMethodName, activity, nil)
+
+	code, body, _ := get(t, f, "/console/")
+	if code != http.StatusOK || !strings.Contains(body, "104,857,600") || !strings.Contains(body, "outbox_stuck") {
+		t.Errorf("got status %d, want a page with the longest list and the problem: %s", code, body)
+	}
+	for _, text := range []string{
+		"Unreachable", "quorum", "replicated", "Sink", "backup", "Recoverable", "Standby", "Redis", "Caches", "Shards",
+	} {
+		if strings.Contains(body, text) {
+			t.Errorf("the page contains %q", text)
 		}
 	}
 }

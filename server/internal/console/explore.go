@@ -17,7 +17,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// explorePage shows a ranking, or a vertex and optionally one of its edge lists.
+// explorePage shows a ranking, a vertex and optionally one of its edge lists, or else the longest lists.
 type explorePage struct {
 	Query    string    // the text in the search box
 	Example  string    // placeholder for the search box
@@ -30,6 +30,7 @@ type explorePage struct {
 	Selected *listDetail
 	Rankings []option
 	Ranking  *rankingDetail
+	Longest  *longestLists
 }
 
 // rankingDetail holds the first vertices of a ranking.
@@ -48,6 +49,7 @@ type rankingRow struct {
 // listRow summarizes one edge list. Counts holds the total number of edges, followed by the number
 // in each of the recent time periods that windows defines.
 type listRow struct {
+	Name      string
 	Type      string
 	Direction pb.Direction
 	Counts    []uint64
@@ -58,6 +60,7 @@ type listRow struct {
 
 // listDetail holds one page of an edge list and the list's storage layout.
 type listDetail struct {
+	Name        string
 	Type        string
 	Direction   pb.Direction
 	Shape       *pb.GetListShapeResponse
@@ -98,16 +101,11 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 	q := r.URL.Query()
 	p := explorePage{Query: strings.TrimSpace(q.Get("vertex"))}
 
-	resp, err := c.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
+	schema, now, err := c.loadSchema(ctx)
 	if err != nil {
 		return p, err
 	}
-	p.now = time.UnixMicro(resp.GetTime())
-
-	schema, err := graph.ParseSchema([]byte(resp.GetYaml()))
-	if err != nil {
-		return p, err
-	}
+	p.now = now
 	p.Example = schema.VertexTypes()[0].Name + ":42"
 
 	ranking := q.Get("ranking")
@@ -117,12 +115,14 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 	}
 	if ranking != "" {
 		p.Ranking, err = c.loadRanking(ctx, ranking)
-	}
-
-	if err != nil {
 		return p, err
 	}
 	if p.Query == "" {
+		longest, err := c.activity.ListLongest(ctx, &pb.ListLongestRequest{})
+		if err != nil {
+			return p, err
+		}
+		p.Longest = newLongestLists(longest, schema)
 		return p, nil
 	}
 
@@ -157,6 +157,16 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 	return p, nil
 }
 
+// loadSchema returns the schema and the cluster time.
+func (c *Console) loadSchema(ctx context.Context) (*graph.Schema, time.Time, error) {
+	resp, err := c.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
+	if err != nil {
+		return nil, time.Time{}, err
+	}
+	schema, err := graph.ParseSchema([]byte(resp.GetYaml()))
+	return schema, time.UnixMicro(resp.GetTime()), err
+}
+
 func (c *Console) loadRanking(ctx context.Context, name string) (*rankingDetail, error) {
 	resp, err := c.graph.GetRanking(ctx, &pb.GetRankingRequest{Name: name})
 	if err != nil {
@@ -180,7 +190,9 @@ func parseVertex(text string) (*pb.Vertex, error) {
 // addLists adds a row to p.Lists for each edge type and direction that the displayed vertex can have.
 func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
 	add := func(def *graph.EdgeTypeDef, d pb.Direction) {
-		l := listRow{Type: def.Name, Direction: d, hasLabels: def.Labels != graph.NoLabels}
+		l := listRow{
+			Name: listName(schema, def.Name, d), Type: def.Name, Direction: d, hasLabels: def.Labels != graph.NoLabels,
+		}
 		name := def.Name + ":" + formatDirection(d)
 		l.Link, l.Selected = exploreLink(p.Vertex, "list", name), q.Get("list") == name
 		p.Lists = append(p.Lists, l)
@@ -255,7 +267,7 @@ var orders = []struct {
 }
 
 func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.Values) (*listDetail, error) {
-	out := &listDetail{Type: l.Type, Direction: l.Direction, Label: q.Get("label")}
+	out := &listDetail{Name: l.Name, Type: l.Type, Direction: l.Direction, Label: q.Get("label")}
 	link := func(order, label, page string) string {
 		return exploreLink(v, "list", q.Get("list"), "order", order, "label", label, "page", page)
 	}

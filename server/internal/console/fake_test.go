@@ -20,6 +20,7 @@ import (
 type fakeConn struct {
 	grpc.ClientConnInterface
 	handlers map[string]func(req proto.Message) (proto.Message, error)
+	noCache  bool
 }
 
 func (f *fakeConn) Invoke(_ context.Context, method string, req, reply any, _ ...grpc.CallOption) error {

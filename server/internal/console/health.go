@@ -131,8 +131,8 @@ func toneIf(condition bool, tone string) string {
 // highSinkLag is the lag in seconds above which the tile is highlighted.
 const highSinkLag = 10
 
-// sinkTile shows the largest sink lag of any shard. Only a shard's leader reports its lag.
-func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
+// sinkTiles shows the largest sink lag of any shard, if there is a sink. Only a shard's leader reports its lag.
+func sinkTiles(cluster *pb.GetClusterResponse, nodes []nodeRow) []tile {
 	const label = "Sink lag"
 	lags := map[uint32]float64{}
 	configured := false
@@ -147,9 +147,9 @@ func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 		if slices.ContainsFunc(nodes, func(n nodeRow) bool {
 			return n.History == nil && slices.Contains(n.GetRoles(), "storage")
 		}) {
-			return unknownTile(label, "a storage node has not reported")
+			return []tile{unknownTile(label, "a storage node has not reported")}
 		}
-		return tile{Label: label, Value: "no sink", Note: "none is configured"}
+		return nil
 	}
 
 	var worst uint32
@@ -168,23 +168,23 @@ func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 
 	switch {
 	case highest < 0:
-		return unknownTile(label, "no shard reports its lag")
+		return []tile{unknownTile(label, "no shard reports its lag")}
 	case missing > 0:
-		return unknownTile(label, fmt.Sprintf("for %s; others up to %s",
-			plural(missing, "shard"), formatSeconds(highest)))
+		return []tile{unknownTile(label, fmt.Sprintf("for %s; others up to %s",
+			plural(missing, "shard"), formatSeconds(highest)))}
 	}
-	return tile{
+	return []tile{{
 		label, formatSeconds(highest), fmt.Sprintf("highest, on shard %d", worst),
 		toneIf(highest > highSinkLag, "warn"),
-	}
+	}}
 }
 
 // maxBackupAge matches the alert LianaBackupTooOld.
 const maxBackupAge = 25 * time.Hour
 
-// backupTile shows the age of the last backup. The catalog stores that time, so this node's copy may
-// be outdated while it cannot reach a catalog leader.
-func backupTile(cluster *pb.GetClusterResponse, now time.Time) tile {
+// backupTiles shows the age of the last backup, if there is one. The catalog stores that time, so this
+// node's copy may be outdated while it cannot reach a catalog leader.
+func backupTiles(cluster *pb.GetClusterResponse, now time.Time) []tile {
 	const label = "Last backup"
 	confirmed := slices.ContainsFunc(cluster.GetShards(),
 		func(s *pb.ClusterShard) bool { return s.GetCatalog() && s.GetLeader() != "" })
@@ -192,31 +192,31 @@ func backupTile(cluster *pb.GetClusterResponse, now time.Time) tile {
 	date := at.UTC().Format("2006-01-02 15:04") + " UTC"
 	switch never := cluster.GetLastBackupTime() == 0; {
 	case never && !confirmed:
-		return unknownTile(label, "the catalog has no leader")
+		return []tile{unknownTile(label, "the catalog has no leader")}
 	case !confirmed:
-		return unknownTile(label, "last known: "+formatAge(at, now))
+		return []tile{unknownTile(label, "last known: "+formatAge(at, now))}
 	case never:
-		return tile{label, "never", "start liana backup run", "warn"}
+		return nil
 	}
-	return tile{label, formatAge(at, now), date, toneIf(now.Sub(at) > maxBackupAge, "warn")}
+	return []tile{{label, formatAge(at, now), date, toneIf(now.Sub(at) > maxBackupAge, "warn")}}
 }
 
-// recoveryTile shows the range of times that can be restored.
-func recoveryTile(h *pb.Health) tile {
+// recoveryTiles shows the range of times that can be restored, if there is a backup service.
+func recoveryTiles(h *pb.Health) []tile {
 	const label = "Recoverable to"
 	r := h.GetRecoverable()
 	switch {
 	case h == nil || health.HasCondition(h, health.Unconfirmed):
-		return unknownTile(label, "there is no recent view of the cluster")
+		return []tile{unknownTile(label, "there is no recent view of the cluster")}
 	case r == nil:
-		return tile{label, "off", "no backup service is configured", ""}
+		return nil
 	case r.GetEndTime() == 0:
-		return tile{label, "nothing", "no range is confirmed", "warn"}
+		return []tile{{label, "nothing", "no range is confirmed", "warn"}}
 	}
 	failing := health.HasCondition(h, health.BackupFailing)
 	start, end := time.Unix(r.GetStartTime(), 0).UTC(), time.Unix(r.GetEndTime(), 0)
 	from := "from " + start.Format(time.DateTime) + " UTC"
-	return tile{label, formatAge(end, time.Now()), from, toneIf(failing, "warn")}
+	return []tile{{label, formatAge(end, time.Now()), from, toneIf(failing, "warn")}}
 }
 
 // standbyTiles shows for each standby region whether it could take over, and what it would lose.

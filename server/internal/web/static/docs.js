@@ -1,7 +1,18 @@
+// These services and operations are listed first, so that the page opens with adding a like.
+const first = [
+  "Graph", "Counters",
+  "Graph_AddEdge", "Graph_DeleteEdge", "Graph_HasEdge", "Graph_CountEdges", "Graph_ListEdges", "Graph_GetVertices",
+];
+const rank = (name) => (first.includes(name) ? first.indexOf(name) : first.length);
+const compare = (a, b) => rank(a) - rank(b) || a.localeCompare(b);
+const idOf = (operation) => operation.getIn(["operation", "operationId"]);
+
 SwaggerUIBundle({
   url: "/openapi.json",
   dom_id: "#api",
   validatorUrl: null, // keeps Swagger UI from contacting its online validator
+  tagsSorter: compare,
+  operationsSorter: (a, b) => compare(idOf(a), idOf(b)),
   deepLinking: true,
   defaultModelsExpandDepth: 0,
   tryItOutEnabled: true,
