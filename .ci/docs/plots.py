@@ -1,4 +1,7 @@
-"""Draws NAME.svg for each NAME.json in a directory, which is the output of `lianabench NAME -o json`."""
+"""Draws NAME.svg for each NAME.json in a directory, which is the output of `lianabench NAME -o json`.
+
+The exception is main.json, which holds selected figures from several reports.
+"""
 
 import argparse
 import io
@@ -10,6 +13,8 @@ from pathlib import Path
 
 import matplotlib.style
 from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
+from matplotlib.patches import Patch
 from matplotlib.ticker import EngFormatter
 
 STYLE = {
@@ -166,7 +171,72 @@ def draw_restart(report):
     return figure
 
 
-PLOTS = {"capacity": draw_capacity, "restart": draw_restart, "scale-out": draw_scale_out, "soak": draw_soak}
+AHEAD, LEVEL, BEHIND = "#2f8f5b", "#9aa1a8", "#d9690f"
+
+
+def plot_ratio(axes, row, ratio):
+    """Draws a ratio of throughput. It counts as level if each system was faster in some round."""
+    median, low, high = ratio["median"], ratio["min"], ratio["max"]
+    color = AHEAD if low > 1 else BEHIND if high < 1 else LEVEL
+    axes.barh(row, median, height=0.55, color=color)
+    axes.errorbar(median, row, xerr=[[median - low], [high - median]], color="0.15", capsize=2, elinewidth=0.8)
+    axes.annotate(f"{median:.1f}×", (high, row), xytext=(4, 0), textcoords="offset points", va="center")
+
+
+def draw_main(report):
+    comparisons = report["comparisons"]
+    figure = Figure(figsize=(10, 4.4))
+    figure.get_layout_engine().set(w_pad=0.1, h_pad=0.1, rect=(0.02, 0, 0.98, 1))
+    write, app, tail = figure.subplots(1, 3, sharey=True)
+
+    for axes, name, title in [(write, "write", "Writing likes"), (app, "app", "Like service")]:
+        axes.set(title=title, xlabel="Throughput: Liana / other", xlim=(0, 9.6), xticks=[0, 1, 2, 4, 6, 8])
+        axes.axvline(1, color="0.15", linestyle=":", linewidth=1)
+        for row, comparison in enumerate(comparisons):
+            if name in comparison:
+                plot_ratio(axes, row, comparison[name])
+            else:
+                axes.text(1.3, row, "not measured", va="center", color="0.4")
+
+    tail.set(title="Slowest likes (p99.9)", xlabel="Latency: other / Liana", xlim=(0, 9.6))
+    tail.set_xticks(write.get_xticks())
+    tail.axvline(1, color="0.15", linestyle=":", linewidth=1)
+    for row, comparison in enumerate(comparisons):
+        liana, other = comparison["write_p999_ms"]["liana"], comparison["write_p999_ms"]["other"]
+        ratio = other / liana
+        # A percentile covers all rounds, so it has no range by which to judge a small difference.
+        color = AHEAD if ratio > 1.1 else BEHIND if ratio < 0.9 else LEVEL
+        tail.barh(row, ratio, height=0.55, color=color)
+        tail.text(max(ratio, 1) + 0.25, row, f"{liana:.0f} vs. {other:.0f} ms", va="center")
+
+    # Each line is a text of its own, because only single lines stay aligned if a browser substitutes the font.
+    for row, comparison in enumerate(comparisons):
+        for text, offset, color in [(comparison["liana"], 6, "0"), (f"vs. {comparison['other']}", -6, "0.35")]:
+            write.annotate(
+                text, (0, row), xytext=(-6, offset), textcoords="offset points", ha="right", va="center", color=color
+            )
+    write.set_yticks([])
+    write.invert_yaxis()
+    for axes in figure.axes:
+        axes.grid(visible=False)
+
+    keys = [
+        Patch(color=AHEAD, label="Liana is faster"),
+        Patch(color=LEVEL, label="Level"),
+        Patch(color=BEHIND, label="Liana is slower"),
+        Line2D([], [], color="0.15", linewidth=0.8, label="Range of the rounds"),
+    ]
+    figure.legend(handles=keys, loc="outside lower center", ncols=len(keys))
+    return figure
+
+
+PLOTS = {
+    "capacity": draw_capacity,
+    "main": draw_main,
+    "restart": draw_restart,
+    "scale-out": draw_scale_out,
+    "soak": draw_soak,
+}
 
 
 def render(path):
