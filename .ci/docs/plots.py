@@ -153,9 +153,6 @@ def draw_soak(report):
     return figure
 
 
-
-
-
 AHEAD, LEVEL, BEHIND = "#2f8f5b", "#9aa1a8", "#d9690f"
 
 
@@ -218,7 +215,6 @@ def draw_main(report):
 PLOTS = {
     "capacity": draw_capacity,
     "main": draw_main,
-    "restart": draw_restart,
     "scale-out": draw_scale_out,
     "soak": draw_soak,
 }
