@@ -35,7 +35,7 @@ func (r *Router) routeBatch(
 		return nil, nil, err
 	}
 	defer permit.Release()
-	return r.routeItems(ctx, permit, allIndexes(n), nil, kind, slotAt, call)
+	return r.routeItems(ctx, permit, allIndexes(n), kind, slotAt, call)
 }
 
 func allIndexes(n int) []int {
@@ -46,12 +46,12 @@ func allIndexes(n int) []int {
 	return indexes
 }
 
-// routeItems is routeBatch for the remaining items of a batch that has been admitted. tokens holds
-// the consistency tokens of the items that are already finished.
+// routeItems is routeBatch for the remaining items of a batch that has been admitted.
 func (r *Router) routeItems(
-	ctx context.Context, permit *admission.Permit, remaining []int, tokens []*graph.Token, kind requestKind,
+	ctx context.Context, permit *admission.Permit, remaining []int, kind requestKind,
 	slotAt func(i int) graph.Slot, call batchFunc,
 ) (_ *graph.Token, _ []int, err error) {
+	var tokens []*graph.Token
 	retries := newRetrier(r.cfg.Timeout)
 	for {
 		batches := r.groupByNode(remaining, retries.attempt, kind, slotAt)
@@ -76,12 +76,14 @@ func (r *Router) routeItems(
 			default:
 				tokens = append(tokens, s.token)
 				remaining = append(remaining, s.retry...)
+				// The node has answered, so observeResponse took it for the leader even of these items' shards.
 				for _, i := range s.retry {
 					r.leaders[r.meta.ShardOf(slotAt(i))].Store(nil)
 				}
 			}
 		}
 
+		// Retries wait for an election, which a shard without a quorum cannot hold.
 		if len(remaining) > 0 && r.allDown(remaining, slotAt) {
 			err = graph.ErrShardDown
 			break
@@ -145,6 +147,7 @@ func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestK
 			})
 		}
 
+		// The caller would only wait, so it sends the last request itself. Most batches then need no goroutine.
 		if i == len(batches)-1 {
 			do()
 		} else {

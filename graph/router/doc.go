@@ -23,6 +23,8 @@
 // Every write passes admission control before it is split, and only a limited number of expensive
 // queries run at the same time. See package admission.
 //
+// The path of a write starts at [Router.Mutate], and write_retries.go has the rules for its retries.
+//
 // A readCall routes a batch read as a series of readAttempts. In each attempt, readPolicy makes the
 // decisions, requestGroup owns the requests to other nodes, and readProgress tracks the items.
 //

@@ -78,6 +78,8 @@ func (r *Router) Lookup(
 			return s.Lookup(ctx, ro, qs, w, results)
 		},
 	}
+
+	// A merged request serves several callers, so it has neither a time window nor a consistency level of its own.
 	if w.IsAll() && !call.needsLeader() {
 		call.merge = &mergeRules[graph.Lookup, graph.LookupResult]{
 			merger: func(n *remoteNode) *merger[graph.Lookup, graph.LookupResult] { return &n.lookups },

@@ -20,9 +20,44 @@ func (r *Router) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]gra
 	if reqs[0].Op == graph.VertexGet {
 		return r.getVertexJobs(ctx, reqs)
 	}
+	return r.startVertexJobs(ctx, reqs)
+}
 
-	results, _, err := routeWrites(ctx, r, jobWrites{}, reqs, len(reqs) == 1)
-	return results, err
+func (r *Router) startVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	permit, err := r.admit(ctx, kindWrite, len(reqs), len(reqs) == 1)
+	if err != nil {
+		return nil, err
+	}
+	defer permit.Release()
+
+	results := make([]graph.JobResult, len(reqs))
+	states := make([]retryState, len(reqs))
+	for i := range reqs {
+		states[i] = retryState{slot: graph.SlotOf(reqs[i].Vertex), hasID: reqs[i].ID.IsSet()}
+	}
+
+	send := func(ctx context.Context, node Service, indexes []int) (*graph.Token, error) {
+		got, err := node.VertexJobs(ctx, selectItems(reqs, indexes))
+		if err != nil {
+			return nil, err
+		}
+		for j, i := range indexes {
+			if states[i].record(got[j].Err) {
+				results[i] = got[j]
+			}
+		}
+		return nil, nil
+	}
+	if _, err := r.routeWrites(ctx, permit, states, send); err != nil {
+		return nil, err
+	}
+
+	for i := range states {
+		if err := states[i].requestErr; err != nil {
+			results[i] = graph.JobResult{Err: err}
+		}
+	}
+	return results, nil
 }
 
 func (r *Router) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
@@ -50,21 +85,6 @@ func (r *Router) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]
 		return nil, err
 	}
 	return results, nil
-}
-
-// jobWrites is the writeKind of the requests that start vertex jobs.
-type jobWrites struct{}
-
-func (jobWrites) slot(req *graph.JobRequest) graph.Slot { return graph.SlotOf(req.Vertex) }
-func (jobWrites) hasID(req *graph.JobRequest) bool      { return req.ID.IsSet() }
-func (jobWrites) failure(res *graph.JobResult) error    { return res.Err }
-func (jobWrites) failed(err error) graph.JobResult      { return graph.JobResult{Err: err} }
-
-func (jobWrites) send(
-	ctx context.Context, s Service, reqs []graph.JobRequest,
-) ([]graph.JobResult, *graph.Token, error) {
-	results, err := s.VertexJobs(ctx, reqs)
-	return results, nil, err
 }
 
 // Jobs returns the running background jobs of each shard. It omits shards that have none.

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -27,11 +25,15 @@ func (r *Router) Mutate(
 	if err := r.meta.NormalizeMutations(s, ms); err != nil {
 		return nil, nil, err
 	}
+
+	// A write whose destination's shard has no quorum would be applied, and then wait in vain for its inverse edge.
+	// Rejecting it now is quicker, and changes nothing.
 	if wait == graph.WaitBoth {
 		if err := r.checkDestinations(s, ms); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	// Shed load before the check for hidden vertices, because that check may call other nodes.
 	if err := r.admission.limiter(len(ms), ms[0].Single).Shed(ctx); err != nil {
 		return nil, nil, err
@@ -40,13 +42,127 @@ func (r *Router) Mutate(
 	if err != nil {
 		return nil, nil, err
 	}
-	results, token, err := routeWrites(ctx, r, edgeWrites{s, wait}, ms, ms[0].Single)
+
+	results, token, err := r.sendMutations(ctx, s, ms, wait)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	r.awaitNextLeaders(ctx, s, ms, results, token)
 	return results, token, nil
+}
+
+// sendMutations admits ms and has the leaders of their shards apply them.
+func (r *Router) sendMutations(
+	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
+	permit, err := r.admit(ctx, kindWrite, len(ms), ms[0].Single)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer permit.Release()
+
+	if !r.leadsWrites(len(ms), func() graph.Slot { return sourceSlot(s, &ms[0]) }) {
+		return r.routeMutations(ctx, permit, s, ms, wait, nil)
+	}
+
+	// A leader that applies its own writes needs neither to group them by node nor to track their attempts.
+	inner, step := r.startSpan(ctx, r.cfg.Self)
+	results, token, err := r.cfg.Local.Mutate(inner, ms, wait)
+	step.End()
+
+	retry := graph.CanRetryWrite(err)
+	for i := range results {
+		retry = retry || needsRetry(mutationFailure(&results[i]), ms[i].ID.IsSet())
+	}
+	if !retry || ctx.Err() != nil {
+		return results, token, err
+	}
+
+	permit.Release() // Retries that wait for a leader must not block writes to healthy shards.
+	results, retryToken, err := r.routeMutations(ctx, permit, s, ms, wait, results)
+	if err != nil {
+		return nil, nil, err
+	}
+	return results, graph.MergeTokens(token, retryToken), nil
+}
+
+// leadsWrites reports whether this node probably leads the shards of n writes. It does not look at each write of
+// a batch, because that is the work of routing. firstSlot returns the slot of the first write.
+func (r *Router) leadsWrites(n int, firstSlot func() graph.Slot) bool {
+	if n == 1 {
+		return r.cfg.Local.IsLeader(r.meta.ShardOf(firstSlot()))
+	}
+	return r.leadsAllShards()
+}
+
+// routeMutations passes ms to routeWrites. earlier holds the results of a local attempt, or is nil.
+func (r *Router) routeMutations(
+	ctx context.Context, permit *admission.Permit, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
+	earlier []graph.MutationResult,
+) ([]graph.MutationResult, *graph.Token, error) {
+	results := make([]graph.MutationResult, len(ms))
+	states := make([]retryState, len(ms))
+	for i := range ms {
+		states[i] = retryState{slot: sourceSlot(s, &ms[i]), hasID: ms[i].ID.IsSet()}
+	}
+	for i := range earlier {
+		states[i].record(mutationFailure(&earlier[i]))
+		results[i] = earlier[i]
+	}
+
+	send := func(ctx context.Context, node Service, indexes []int) (*graph.Token, error) {
+		got, token, err := node.Mutate(ctx, selectItems(ms, indexes), wait)
+		if err != nil {
+			return nil, err
+		}
+		for j, i := range indexes {
+			if states[i].record(mutationFailure(&got[j])) {
+				results[i] = got[j]
+			}
+		}
+		return token, nil
+	}
+	token, err := r.routeWrites(ctx, permit, states, send)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	for i := range states {
+		if err := states[i].requestErr; err != nil {
+			results[i] = failedMutation(err)
+		}
+	}
+	return results, token, nil
+}
+
+// sourceSlot returns the slot of m's forward edge. The shard of that slot decides the outcome of m.
+func sourceSlot(s *graph.Schema, m *graph.Mutation) graph.Slot {
+	def, _ := s.EdgeTypeByID(m.Type)
+	return graph.SlotOf(def.ForwardList(m.Src).Vertex)
+}
+
+// mutationFailure returns nil if a mutation is known to have been applied. That includes one whose inverse edge is
+// pending, although its result has an error: the outbox delivers that edge without a retry.
+func mutationFailure(res *graph.MutationResult) error {
+	switch res.Outcome {
+	case graph.Unknown:
+		if errors.Is(res.Err, graph.ErrCallExpired) {
+			return res.Err
+		}
+		return kv.ErrOutcomeUnknown
+	case graph.Failed:
+		return res.Err
+	}
+	return nil
+}
+
+// failedMutation returns the result of a mutation whose request has failed with err.
+func failedMutation(err error) graph.MutationResult {
+	if graph.IsOutcomeUnknown(err) {
+		return graph.MutationResult{Outcome: graph.Unknown, Err: err}
+	}
+	return graph.MutationResult{Outcome: graph.Failed, Err: err}
 }
 
 // awaitNextLeaders waits for the inverse edges that a change of leaders has left to the next one, and marks their
@@ -71,8 +187,7 @@ func (r *Router) awaitNextLeaders(
 		}
 		pending.Merge(own)
 
-		def, _ := s.EdgeTypeByID(ms[i].Type)
-		slot := graph.SlotOf(def.InverseList(ms[i].Dst).Vertex)
+		slot := graph.SlotOf(destination(s, &ms[i]))
 		bySlot[slot] = append(bySlot[slot], i)
 	}
 	if bySlot == nil {
@@ -117,198 +232,68 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	if err := r.meta.ValidateEdits(es); err != nil {
 		return nil, err
 	}
-	results, _, err := routeWrites(ctx, r, counterWrites{}, es, es[0].Single)
-	return results, err
-}
 
-// writeKind adapts writes of type I, which have results of type R, to routeWrites.
-type writeKind[I, R any] interface {
-	// slot returns the slot whose shard applies the write.
-	slot(*I) graph.Slot
-	// hasID reports whether the shard detects a retry of the write.
-	hasID(*I) bool
-	send(context.Context, Service, []I) ([]R, *graph.Token, error)
-	// failure returns nil if the write is known to have been applied. failed is its inverse.
-	failure(*R) error
-	failed(error) R
-}
-
-type edgeWrites struct {
-	schema *graph.Schema
-	wait   graph.Wait
-}
-
-func (w edgeWrites) slot(m *graph.Mutation) graph.Slot {
-	def, _ := w.schema.EdgeTypeByID(m.Type)
-	return graph.SlotOf(def.ForwardList(m.Src).Vertex)
-}
-
-func (edgeWrites) hasID(m *graph.Mutation) bool { return m.ID.IsSet() }
-
-func (w edgeWrites) send(
-	ctx context.Context, s Service, ms []graph.Mutation,
-) ([]graph.MutationResult, *graph.Token, error) {
-	return s.Mutate(ctx, ms, w.wait)
-}
-
-func (edgeWrites) failure(res *graph.MutationResult) error {
-	switch res.Outcome {
-	case graph.Unknown:
-		if errors.Is(res.Err, graph.ErrCallExpired) {
-			return res.Err
-		}
-		return kv.ErrOutcomeUnknown
-	case graph.Failed:
-		return res.Err
-	}
-	return nil
-}
-
-func (edgeWrites) failed(err error) graph.MutationResult {
-	if graph.IsOutcomeUnknown(err) {
-		return graph.MutationResult{Outcome: graph.Unknown, Err: err}
-	}
-	return graph.MutationResult{Outcome: graph.Failed, Err: err}
-}
-
-type counterWrites struct{}
-
-func (counterWrites) slot(e *graph.CounterEdit) graph.Slot { return e.Counter.Slot() }
-func (counterWrites) hasID(e *graph.CounterEdit) bool      { return e.ID.IsSet() }
-func (counterWrites) failure(res *graph.EditResult) error  { return res.Err }
-func (counterWrites) failed(err error) graph.EditResult    { return graph.EditResult{Err: err} }
-
-func (counterWrites) send(
-	ctx context.Context, s Service, es []graph.CounterEdit,
-) ([]graph.EditResult, *graph.Token, error) {
-	results, err := s.EditCounters(ctx, es)
-	return results, nil, err // Each result has its own position.
-}
-
-// routeWrites sends each write to the leader of its shard, and returns one result for each. It retries
-// a write that certainly had no effect. It also retries a write that has an ID and whose
-// outcome is unknown. An error means that nothing was changed, unless graph.IsOutcomeUnknown reports it.
-func routeWrites[I, R any, W writeKind[I, R]](
-	ctx context.Context, r *Router, w W, items []I, single bool,
-) (results []R, token *graph.Token, err error) {
-	permit, err := r.admit(ctx, kindWrite, len(items), single)
+	permit, err := r.admit(ctx, kindWrite, len(es), es[0].Single)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer permit.Release()
 
-	// Avoid the cost of routing if this node leads the shards and no write must be retried.
-	leadsOnlyItem := len(items) == 1 && r.cfg.Local.IsLeader(r.meta.ShardOf(w.slot(&items[0])))
-	leadsBatch := len(items) > 1 && r.leadsAllShards()
-	if leadsOnlyItem || leadsBatch {
-		inner, step := r.startSpan(ctx, r.cfg.Self)
-		results, token, err = w.send(inner, r.cfg.Local, items)
-		step.End()
-		if err != nil && !canRetry(err, kindWrite) {
-			return nil, nil, err
-		}
-
-		done := err == nil
-		for i := range results {
-			done = done && !needsRetry(w.failure(&results[i]), w.hasID(&items[i]))
-		}
-		if done || ctx.Err() != nil {
-			return results, token, err
-		}
-		permit.Release() // Retries that wait for a leader must not block writes to healthy shards.
+	if !r.leadsWrites(len(es), func() graph.Slot { return es[0].Counter.Slot() }) {
+		return r.routeEdits(ctx, permit, es, nil)
 	}
 
-	b := &writeBatch[I, R]{kind: w, items: items, results: make([]R, len(items))}
-	return b.route(ctx, r, permit, results, token)
-}
+	// The remaining steps are those of sendMutations.
+	inner, step := r.startSpan(ctx, r.cfg.Self)
+	results, err := r.cfg.Local.EditCounters(inner, es)
+	step.End()
 
-// needsRetry reports whether it is safe and useful to send a write again after it failed with err.
-func needsRetry(err error, hasID bool) bool {
-	if graph.IsOutcomeUnknown(err) {
-		return hasID && !errors.Is(err, graph.ErrCallExpired)
+	retry := graph.CanRetryWrite(err)
+	for i := range results {
+		retry = retry || needsRetry(results[i].Err, es[i].ID.IsSet())
 	}
-	return graph.CanRetryWrite(err)
-}
-
-// writeBatch collects the results of a batch of writes from several nodes and attempts.
-type writeBatch[I, R any] struct {
-	kind         writeKind[I, R]
-	items        []I
-	results      []R
-	mayBeApplied atomic.Bool // some write was applied or had an unknown outcome
-}
-
-// route finishes the batch. first and firstToken are the results of an earlier attempt, if there was one.
-func (b *writeBatch[I, R]) route(
-	ctx context.Context, r *Router, permit *admission.Permit, first []R, firstToken *graph.Token,
-) ([]R, *graph.Token, error) {
-	pending := allIndexes(len(b.items))
-	var tokens []*graph.Token
-	if first != nil {
-		pending = b.record(pending, first)
-		tokens = append(tokens, firstToken)
+	if !retry || ctx.Err() != nil {
+		return results, err
 	}
 
-	slotAt := func(i int) graph.Slot { return b.kind.slot(&b.items[i]) }
-	token, remaining, err := r.routeItems(ctx, permit, pending, tokens, kindWrite, slotAt, b.send)
-	switch {
-	case err == nil:
-	case !b.mayBeApplied.Load() && (len(remaining) == 0 || len(remaining) == len(b.items)):
-		return nil, nil, err
-	case len(remaining) > 0:
-		b.record(remaining, b.failed(err, len(remaining)))
-	case graph.IsOutcomeUnknown(err):
-		return nil, nil, err
-	default:
-		return nil, nil, fmt.Errorf("%w: part of the batch failed: %v", kv.ErrOutcomeUnknown, err)
-	}
-
-	return b.results, token, nil
+	permit.Release()
+	return r.routeEdits(ctx, permit, es, results)
 }
 
-// send is the batchFunc. Concurrent calls have disjoint indexes.
-func (b *writeBatch[I, R]) send(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
-	results, token, err := b.kind.send(ctx, s, selectItems(b.items, indexes))
-	if err != nil {
-		wholeBatch := len(indexes) == len(b.items) && !b.mayBeApplied.Load()
-		if !graph.IsOutcomeUnknown(err) && (graph.CanRetryWrite(err) || wholeBatch) {
-			return nil, nil, err
+// routeEdits is like routeMutations. It returns no token, because each result has its own position.
+func (r *Router) routeEdits(
+	ctx context.Context, permit *admission.Permit, es []graph.CounterEdit, earlier []graph.EditResult,
+) ([]graph.EditResult, error) {
+	results := make([]graph.EditResult, len(es))
+	states := make([]retryState, len(es))
+	for i := range es {
+		states[i] = retryState{slot: es[i].Counter.Slot(), hasID: es[i].ID.IsSet()}
+	}
+	for i := range earlier {
+		states[i].record(earlier[i].Err)
+		results[i] = earlier[i]
+	}
+
+	send := func(ctx context.Context, node Service, indexes []int) (*graph.Token, error) {
+		got, err := node.EditCounters(ctx, selectItems(es, indexes))
+		if err != nil {
+			return nil, err
 		}
-		results = b.failed(err, len(indexes))
+		for j, i := range indexes {
+			if states[i].record(got[j].Err) {
+				results[i] = got[j]
+			}
+		}
+		return nil, nil
 	}
-	return token, b.record(indexes, results), nil
-}
+	if _, err := r.routeWrites(ctx, permit, states, send); err != nil {
+		return nil, err
+	}
 
-func (b *writeBatch[I, R]) failed(err error, n int) []R {
-	return slices.Repeat([]R{b.kind.failed(err)}, n)
-}
-
-// record stores the results of one attempt at the given items, and returns the indexes to retry.
-func (b *writeBatch[I, R]) record(indexes []int, results []R) (retry []int) {
-	for j, i := range indexes {
-		err := b.kind.failure(&results[j])
-		if err == nil || graph.IsOutcomeUnknown(err) {
-			b.mayBeApplied.Store(true)
-		}
-		// A failed retry does not rule out that an earlier attempt was applied.
-		if err == nil || isFinalRejection(err) || !graph.IsOutcomeUnknown(b.kind.failure(&b.results[i])) {
-			b.results[i] = results[j]
-		}
-		if needsRetry(err, b.kind.hasID(&b.items[i])) {
-			retry = append(retry, i)
+	for i := range states {
+		if err := states[i].requestErr; err != nil {
+			results[i] = graph.EditResult{Err: err}
 		}
 	}
-	return retry
-}
-
-// isFinalRejection reports whether err proves that a write was never applied, because the shard
-// returns that error for every attempt with the same ID. After any other error, an earlier
-// attempt may have been applied.
-func isFinalRejection(err error) bool {
-	final := []error{
-		graph.ErrQuotaExceeded, graph.ErrDegreeLimit, graph.ErrHidden, graph.ErrDeleting, graph.ErrOverflow,
-		graph.ErrRequestIDReused, graph.ErrConditionFailed, graph.ErrLabelLimit, graph.ErrWriteTooOld,
-		graph.ErrVertexBusy,
-	}
-	return slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) })
+	return results, nil
 }
