@@ -39,12 +39,18 @@ func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bo
 		visible = def.InverseList(f.src)
 		hidden = graph.HiddenIn
 	}
+
 	_, e, found, err := ew.lists.get(visible, f.dst)
-	if err == nil && !found && ew.lists.mayHave(def.ID, hidden) {
-		_, e, found, err = ew.lists.get(visible.WithDir(hidden), f.dst)
+	if err != nil {
+		return false, err
+	}
+	if !found && ew.lists.mayHave(def.ID, hidden) {
+		if _, e, found, err = ew.lists.get(visible.WithDir(hidden), f.dst); err != nil {
+			return false, err
+		}
 		e = codec.DecodeEdge(hidden, e)
 	}
-	return found && !ew.isOverdue(e.ExpireAt()), err
+	return found && !ew.isOverdue(e.ExpireAt()), nil
 }
 
 const (

@@ -158,9 +158,13 @@ func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, ne
 	}
 
 	old, err := ew.tombstone(l, neighbor)
-	if err == nil && old < at {
-		expireAt := max(at, now) + period.Microseconds() + 1
-		err = ew.counters.putState(ref, at, expireAt)
+	if err != nil {
+		return err
 	}
-	return err
+	if old >= at {
+		return nil
+	}
+
+	expireAt := max(at, now) + period.Microseconds() + 1
+	return ew.counters.putState(ref, at, expireAt)
 }

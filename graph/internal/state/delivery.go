@@ -43,6 +43,7 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 	applied := 0
 	for _, row := range d.Rows {
 		for r := codec.ReadRow(row); r.Next(); {
+			// A sender repeats records whose result it has not seen. The cursor makes each take effect once.
 			if r.Rec.Position <= s.Cursor {
 				continue
 			}

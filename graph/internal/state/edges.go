@@ -50,6 +50,8 @@ func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool, cause gra
 	rec := codec.Record{Kind: codec.RecAdd, List: f.list(), Neighbor: f.dst, Time: e.Time, Props: e.Props}
 	rec.Newest = newest
 	rec.Cause = cause
+
+	// Most adds end here. A read from the store would cost more than all the rest of the add; see blind.go.
 	if ew.lists.canAddBlind(&rec) {
 		ew.moveExpiry(f, 0, e.ExpireAt())
 		rec.Position = ew.logRecord(&rec)
@@ -106,35 +108,41 @@ type deletion struct {
 
 // delete deletes a forward edge, whether it is visible or hidden.
 func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
-	l, err := ew.lists.open(f.list())
+	old, found, err := ew.remove(f, d.cause)
 	if err != nil {
 		return 0, err
 	}
+	ew.moveExpiry(f, old.ExpireAt(), 0)
 
-	old, found, err := l.w.Delete(f.dst)
-	switch {
-	case err != nil:
-		return 0, l.wrap(err)
-	case found:
-		err = ew.logAndSend(f, l, codec.Record{
-			Kind:  codec.RecDelete,
-			Time:  old.Time,
-			Props: onlyLabels(old.Props),
-			Cause: d.cause,
-		})
-	default:
-		old, found, err = ew.deleteHidden(f)
-	}
-
-	if err == nil {
-		ew.moveExpiry(f, old.ExpireAt(), 0)
-		err = ew.rememberDelete(f.def, f.list(), f.dst, max(d.time, old.Time))
+	// Even a missing edge needs a tombstone, because the add that the delete cancels may still arrive.
+	if err := ew.rememberDelete(f.def, f.list(), f.dst, max(d.time, old.Time)); err != nil {
+		return 0, err
 	}
 
 	if !found {
-		return graph.Unchanged, err
+		return graph.Unchanged, nil
 	}
-	return graph.Changed, err
+	return graph.Changed, nil
+}
+
+// remove takes a forward edge out of the visible or the hidden list, and returns it.
+func (ew *edgeWriter) remove(f forwardEdge, cause graph.Cause) (old edgelist.Edge, found bool, err error) {
+	l, err := ew.lists.open(f.list())
+	if err != nil {
+		return old, false, err
+	}
+
+	old, found, err = l.w.Delete(f.dst)
+	if err != nil {
+		return old, false, l.wrap(err)
+	}
+	if !found {
+		return ew.deleteHidden(f)
+	}
+
+	// The record keeps the labels, because derived counters may weigh the edge by them.
+	rec := codec.Record{Kind: codec.RecDelete, Time: old.Time, Props: onlyLabels(old.Props), Cause: cause}
+	return old, true, ew.logAndSend(f, l, rec)
 }
 
 func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) error {
@@ -166,6 +174,8 @@ func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
 	rec.List = f.inverseList()
 	rec.Neighbor = f.src
 	rec.Cause = 0 // Only the forward edge is reported.
+
+	// Of the old attributes, the receiver needs only the labels, by which it corrects derived counters.
 	if rec.Kind == codec.RecUpdate {
 		rec.OldLabels = onlyLabels(rec.OldProps)
 		rec.OldProps = nil
@@ -174,6 +184,8 @@ func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
 		rec.OldLabels = rec.Props
 		rec.Props = nil
 	}
+
+	// Either way, the record is stored in the same batch as the forward edge, so a crash cannot separate them.
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
 	if local {
 		return ew.applyInverse(&rec)
@@ -186,50 +198,85 @@ func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
 // once and in order, so the list normally matches the edge's previous state. On a mismatch, applyInverse
 // corrects the list, because returning an error would only stop every replica of the shard.
 func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
-	switch {
-	case rec.Kind == codec.RecSync:
+	switch rec.Kind {
+	case codec.RecSync:
 		return ew.lists.tolerate(rec.List, ew.syncInverse(rec))
-
-	case rec.Kind >= codec.RecHide:
-		if err := ew.lists.tolerate(rec.List, ew.moveInverse(rec)); err != nil {
-			return err
-		}
-		if rec.Kind == codec.RecDeleteHidden {
-			return nil
-		}
-		return ew.enforceMark(rec)
-
-	case !ew.meta.recoveries.NeedsRepair() && ew.lists.canAddBlind(rec):
-		ew.lists.addBlind(rec, ew.logRecord(rec))
-
-	default:
-		matched, err := ew.writeInverse(rec)
-		if err == nil && !matched {
-			// The list may be corrupt. A change that was skipped for that reason causes a mismatch later.
-			if err = ew.repairMismatch(rec); err == nil {
-				return ew.resolveInverseConflict(rec)
-			}
-		}
-		if err != nil {
-			if err := ew.lists.tolerate(rec.List, err); err != nil {
-				return err
-			}
-			// Log the change although the list is corrupt. Whether a replica notices the corruption
-			// depends on its page cache, and all replicas must assign the same positions.
-			ew.logRecord(rec)
-		}
+	case codec.RecHide, codec.RecShow, codec.RecDeleteHidden:
+		return ew.applyHiddenInverse(rec)
 	}
 
+	repaired, err := ew.changeInverse(rec)
+	if err != nil {
+		return err
+	}
+	if repaired {
+		// The repair has enforced the mark itself. It made another change than rec describes, so syncList has
+		// decided what that means for derived counters.
+		return ew.resolveInverseConflict(rec)
+	}
+
+	// Derived counters follow the inverse edges, because the destination's shard also has the vertex's owners.
 	if err := ew.derived.edgeChanged(rec); err != nil {
 		return err
 	}
 
+	// The source's shard may have accepted the edge without knowing that its destination is hidden, deleted or
+	// cleared. Only that shard may change the edge, so both remaining steps send it a request.
 	if rec.Kind == codec.RecAdd {
 		if err := ew.enforceMark(rec); err != nil {
 			return err
 		}
 	}
 	return ew.resolveInverseConflict(rec)
+}
+
+// applyHiddenInverse is applyInverse for an edge that was hidden, unhidden, or deleted while it was hidden.
+func (ew *edgeWriter) applyHiddenInverse(rec *codec.Record) error {
+	if err := ew.lists.tolerate(rec.List, ew.moveInverse(rec)); err != nil {
+		return err
+	}
+	if rec.Kind == codec.RecDeleteHidden {
+		return nil
+	}
+
+	// The state of the destination may have changed again while the record was on its way.
+	return ew.enforceMark(rec)
+}
+
+// changeInverse adds, updates or deletes a visible inverse edge. It reports whether the list contradicted rec and
+// was repaired instead.
+func (ew *edgeWriter) changeInverse(rec *codec.Record) (repaired bool, err error) {
+	// The forward edge was new, so the inverse edge is too, unless a recovery has lost one end of some edges.
+	if !ew.meta.recoveries.NeedsRepair() && ew.lists.canAddBlind(rec) {
+		ew.lists.addBlind(rec, ew.logRecord(rec))
+		return false, nil
+	}
+
+	matched, err := ew.writeInverse(rec)
+	if err != nil {
+		return false, ew.skipInverse(rec, err)
+	}
+	if matched {
+		return false, nil
+	}
+
+	// The list may be corrupt. A change that was skipped for that reason causes a mismatch later.
+	if err := ew.repairMismatch(rec); err != nil {
+		return false, ew.skipInverse(rec, err)
+	}
+	return true, nil
+}
+
+// skipInverse handles the failure to change an inverse list. It returns nil if the replica can go on without the list.
+func (ew *edgeWriter) skipInverse(rec *codec.Record, failure error) error {
+	if err := ew.lists.tolerate(rec.List, failure); err != nil {
+		return err
+	}
+
+	// Log the change although the list is corrupt. Whether a replica notices the corruption
+	// depends on its page cache, and all replicas must assign the same positions.
+	ew.logRecord(rec)
+	return nil
 }
 
 // writeInverse adds, updates or deletes an inverse edge. It changes nothing and returns false if
@@ -253,13 +300,17 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	case codec.RecDelete:
 		old, matched, err = l.w.Delete(rec.Neighbor)
 	}
-
-	if err == nil && matched {
-		ew.work.chargeAttributes(old.Props)
-		ew.useStoredLabels(rec, old)
-		ew.logChange(l, *rec)
+	if err != nil {
+		return false, l.wrap(err)
 	}
-	return matched, l.wrap(err)
+	if !matched {
+		return false, nil
+	}
+
+	ew.work.chargeAttributes(old.Props)
+	ew.useStoredLabels(rec, old)
+	ew.logChange(l, *rec)
+	return true, nil
 }
 
 // useStoredLabels gives rec the labels of the inverse edge that it replaces, if a recovery may have lost a change of

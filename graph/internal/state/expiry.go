@@ -90,9 +90,13 @@ func (ew *edgeWriter) isOverdue(expireAt int64) bool {
 // expire deletes an edge if it is overdue.
 func (ew *edgeWriter) expire(f forwardEdge) error {
 	w := write{forwardEdge: f}
-	err := ew.find(&w)
-	if err == nil && ew.isOverdue(w.old.ExpireAt()) {
-		_, err = ew.delete(f, deletion{cause: graph.CauseExpiry})
+	if err := ew.find(&w); err != nil {
+		return err
 	}
+	if !ew.isOverdue(w.old.ExpireAt()) {
+		return nil
+	}
+
+	_, err := ew.delete(f, deletion{cause: graph.CauseExpiry})
 	return err
 }

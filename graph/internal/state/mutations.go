@@ -40,6 +40,7 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 			break
 		}
 
+		// The proposer may have routed the mutation before a split or a schema change. Failed makes it try again.
 		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
 		if !ok {
 			res[i].Outcome = graph.Failed
@@ -56,6 +57,7 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 			return nil, err
 		}
 
+		// A later mutation of this command may require that the edge is unchanged.
 		if res[i].Outcome == graph.Changed {
 			ew.recent.add(f.list(), f.dst, ew.log.pos)
 		}
@@ -87,6 +89,8 @@ func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.Mutat
 		return ew.mutate(f, mu)
 	}
 
+	// The arguments are part of the request, so that an ID that is used again for another write is an error
+	// instead of a false success.
 	requests := ew.counters.requests
 	buf := &ew.counters.dedupeBuf
 	*buf = codec.AppendMutationArgs((*buf)[:0], *mu)
@@ -153,23 +157,28 @@ func (ew *edgeWriter) find(w *write) (err error) {
 	return nil
 }
 
+// mutate applies the rules of f's edge type to a mutation, and then changes the edge unless a rule forbids it. A
+// rejection is an effect, not an error, because an error stops the replica.
 func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.MutationEffect, err error) {
+	// An edge that has expired stays stored until a sweep reaches it. The mutation must treat it as deleted.
 	if ew.mayBeOverdue(f) {
 		if err := ew.expire(f); err != nil {
 			return effect, err
 		}
 	}
 
+	// This requirement is reported as one more condition, after those of the mutation.
 	if mu.UnchangedFrom != 0 {
 		unchanged, err := ew.isUnchanged(f, mu.UnchangedFrom)
 		if err != nil {
-			return codec.MutationEffect{}, err
+			return effect, err
 		}
 		if !unchanged {
 			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(len(mu.Conditions))}, nil
 		}
 	}
 
+	// Reading the stored edge opens its list, which rules out a blind add. A plain like therefore skips it.
 	w := write{forwardEdge: f, op: mu.Op}
 	w.edge = edgelist.Edge{Neighbor: f.dst, Time: mu.Time, Props: mu.Props}
 	if needsStoredEdge(f.def, mu) {
@@ -178,6 +187,7 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 		}
 	}
 
+	// An assigned time may have to exceed that of the stored edge, and the expiry in turn depends on the time.
 	if mu.Time == 0 {
 		if err := ew.assignTime(&w); err != nil {
 			return effect, err
@@ -188,6 +198,7 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	}
 	w.edge.Props = f.def.WithDefaultExpiry(w.edge.Time, mu.Props)
 
+	// Conditions come before the steps that can delete the edge or charge a quota, so a failed one does neither.
 	effect, err = ew.checkConditions(f, mu.Conditions)
 	if err != nil {
 		return effect, err
@@ -196,22 +207,32 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 		return effect, nil
 	}
 
+	// The proposer cannot check this, because an edge may keep a label that the schema no longer allows.
 	if i := w.indexUnknownLabel(); i >= 0 {
 		return codec.MutationEffect{Outcome: graph.RejectedNewLabel, Detail: int64(i)}, nil
 	}
 
+	// The previous label depends on the labels that the mutation names, which merge may replace.
 	var previous string
 	if f.def.Labels != graph.NoLabels {
 		previous = w.previousLabel()
 	}
 
-	effect.Outcome, err = ew.merge(&w, mu)
-	if effect.Outcome == 0 && err == nil {
-		effect, err = ew.applyWithQuota(&w, mu)
+	// After merge, w describes the whole edge, so the remaining steps are the same for all edge types.
+	outcome, err := ew.merge(&w, mu)
+	if err != nil {
+		return effect, err
+	}
+	if outcome != 0 {
+		return codec.MutationEffect{Outcome: outcome, PreviousLabel: previous}, nil
 	}
 
+	effect, err = ew.applyWithQuota(&w, mu)
+	if err != nil {
+		return effect, err
+	}
 	effect.PreviousLabel = previous
-	return effect, err
+	return effect, nil
 }
 
 // merge combines w with the stored edge. It returns 0 if w must be applied, and otherwise the outcome.

@@ -48,6 +48,8 @@ func (m *Machine) PublishUnwritten(uint64) bool {
 	if m.mustWrite() || m.lists.publish(m.overlayVersion+1) != nil || m.bufferFull() {
 		return false
 	}
+
+	// The view keeps the snapshot of the last write, and reads the later changes from memory.
 	m.overlayVersion++
 	v := m.newView()
 	v.Overlay = m.counters.state.PublishOverlay(m.overlayVersion)
@@ -56,6 +58,8 @@ func (m *Machine) PublishUnwritten(uint64) bool {
 	v.UnwrittenLog = m.log.unwritten
 	m.log.publishPositions(m.views)
 	m.views.PublishOverlay(v)
+
+	// The entries are committed, so their records may leave for other shards before they are in the store.
 	m.streams.publishCursors(m.views)
 	m.streams.notify(m.outbox, m.views.Routes())
 	m.views.Notify()
@@ -83,16 +87,7 @@ func (m *Machine) Publish(uint64) {
 		m.views.Invalidate()
 	}
 
-	err := m.finishSplit()
-	if err == nil && m.bulk.released {
-		m.bulk.released, err = false, m.counters.open()
-	}
-	if err == nil && m.restore.needsReload {
-		err = m.reload()
-	}
-	if err == nil {
-		err = m.RenewView()
-	}
+	err := m.showBatch()
 	if err != nil {
 		// Readers continue to see the previous snapshot, and health checks report the error.
 		_ = m.views.Fail(fmt.Errorf("shard %d: making applied writes visible to readers: %w", m.cfg.ID, err))
@@ -102,6 +97,26 @@ func (m *Machine) Publish(uint64) {
 	m.streams.notify(m.outbox, m.views.Routes())
 	m.batch = batchState{startPos: m.log.pos, startTime: m.meta.clock.Now, deferrable: err == nil}
 	m.views.Notify()
+}
+
+// showBatch gives readers a view of the batch that has just been written. It first reloads the state in memory that
+// a split, a bulk load or a restore in that batch has made obsolete.
+func (m *Machine) showBatch() error {
+	if err := m.finishSplit(); err != nil {
+		return err
+	}
+	if m.bulk.released {
+		m.bulk.released = false
+		if err := m.counters.open(); err != nil {
+			return err
+		}
+	}
+	if m.restore.needsReload {
+		if err := m.reload(); err != nil {
+			return err
+		}
+	}
+	return m.RenewView()
 }
 
 // RenewView gives readers a new storage snapshot. Call it only when all applied entries have been
