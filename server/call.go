@@ -16,7 +16,7 @@ import (
 )
 
 // unaryCall is a plain, multiplexed or JSON call in progress. Its steps are begin, admit, one or more attempts,
-// and end. The method serve runs all that follow begin, and a pendingWrite runs them in separate parts.
+// and end. The method serve runs all that follow begin, and a batchedCall runs them in separate parts.
 type unaryCall struct {
 	interceptor *interceptor
 	ctx         context.Context

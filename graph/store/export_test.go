@@ -36,18 +36,18 @@ func (r *Reader) NewReadTxn(opts graph.ReadOptions, firstPage *graph.Token) *rea
 
 // MutateWithoutAdmission applies forward edges even if the write barrier is held.
 func (w *Writer) MutateWithoutAdmission(ctx context.Context, mutations []graph.Mutation) {
-	p := w.newPendingWrite(w.meta.Schema(), mutations, graph.WaitForward)
-	p.propose(ctx)
-	p.collectResults(ctx)
+	c := w.newMutateCall(w.meta.Schema(), mutations, graph.WaitForward)
+	c.propose(ctx)
+	c.collectResults(ctx)
 }
 
 // StartMutate proposes forward edges and returns a function that waits for their results.
 func (w *Writer) StartMutate(ctx context.Context, mutations []graph.Mutation) func() []graph.MutationResult {
-	p := w.newPendingWrite(w.meta.Schema(), mutations, graph.WaitForward)
-	p.propose(ctx)
+	c := w.newMutateCall(w.meta.Schema(), mutations, graph.WaitForward)
+	c.propose(ctx)
 	return func() []graph.MutationResult {
-		p.collectResults(ctx)
-		return p.results
+		c.collectResults(ctx)
+		return c.results
 	}
 }
 

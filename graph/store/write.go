@@ -82,28 +82,40 @@ type shardBatch struct {
 	err      error
 }
 
-// propose submits the command. It calls encode only if this node runs the shard.
+// propose submits the command without waiting, so that the shards of a request work at the same time. It calls encode
+// only if this node runs the shard. The method wait reports any error.
 func (b *shardBatch) propose(ctx context.Context, replicas *replica.Set, encode func() []byte) {
 	group, err := replicas.InitializedGroup(b.shard)
-	if err == nil {
-		b.group = group
-		b.command = codec.Guard(graph.SchemaVersionFrom(ctx), encode())
-		b.proposal, err = group.Submit(ctx, b.command, shard.Client)
+	if err != nil {
+		b.err = err
+		return
 	}
-	b.err = err
+
+	// The guard makes the shard reject the command if the names in the request have changed their meaning by the
+	// time that it is applied. Only a check in log order can rule that out.
+	b.group = group
+	b.command = codec.Guard(graph.SchemaVersionFrom(ctx), encode())
+	b.proposal, b.err = group.Submit(ctx, b.command, shard.Client)
 }
 
 // wait returns the result of the command, or the error from proposing or applying it. It proposes a
 // postponed command again.
-func (b *shardBatch) wait(ctx context.Context, replicas *replica.Set) (res any, err error) {
-	if err = b.err; err == nil {
-		res, err = b.proposal.Wait(ctx)
+func (b *shardBatch) wait(ctx context.Context, replicas *replica.Set) (any, error) {
+	if b.err != nil {
+		return nil, replicas.WithLeaderHint(b.shard, b.err)
 	}
+
+	// A postponed command had no effect. The commands before it had used up the work budget of its log entry.
+	res, err := b.proposal.Wait(ctx)
 	for res == (codec.Postponed{}) {
 		res, err = b.group.Propose(ctx, b.command)
 	}
+	if err != nil {
+		return nil, replicas.WithLeaderHint(b.shard, err)
+	}
+
 	if _, rejected := res.(codec.GuardRejected); rejected {
 		return nil, graph.ErrSchemaChanged
 	}
-	return res, replicas.WithLeaderHint(b.shard, err)
+	return res, nil
 }

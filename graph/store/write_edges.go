@@ -35,6 +35,7 @@ const (
 func (w *Writer) Mutate(
 	ctx context.Context, mutations []graph.Mutation, wait graph.Wait,
 ) ([]graph.MutationResult, *graph.Token, error) {
+	// A router has validated the mutations too, but it may be on another node, with another schema and clock.
 	schema := w.meta.Schema()
 	if err := w.meta.NormalizeMutations(schema, mutations); err != nil {
 		return nil, nil, err
@@ -43,49 +44,57 @@ func (w *Writer) Mutate(
 		return nil, nil, err
 	}
 
-	p := w.newPendingWrite(schema, mutations, wait)
+	c := w.newMutateCall(schema, mutations, wait)
+
+	// Backpressure applies before anything is proposed, so that its error holds for the whole call. Deletes are
+	// admitted even if the disk is nearly full, because they are how users free space.
 	onlyDeletes := !slices.ContainsFunc(mutations, func(m graph.Mutation) bool { return m.Op != graph.OpDelete })
 	if err := w.admit(ctx, onlyDeletes); err != nil {
 		return nil, nil, err
 	}
-	if err := w.checkBacklogs(p.inverses, wait); err != nil {
+	if err := w.checkBacklogs(c.inverses, wait); err != nil {
 		return nil, nil, err
 	}
 
+	// The age of a call is measured on this node's clock, which a state machine must not read. The command therefore
+	// states whether the call is too old. That is decided after admit, which may have waited for a backup.
 	now := time.Now()
-	for i := range p.mutations {
-		p.mutations[i].ID.CheckAge(now)
+	for i := range c.mutations {
+		c.mutations[i].ID.CheckAge(now)
 	}
 
-	p.requestCounts()
-	defer p.closeCountRequests()
-	p.propose(ctx)
+	// The outbox can send an inverse edge as soon as its command is applied, so counts must be requested first.
+	c.requestCounts()
+	defer c.closeCountRequests()
+	c.propose(ctx)
 
 	spanCtx, span := calltrace.Start(ctx, "log")
-	p.collectResults(spanCtx)
+	c.collectResults(spanCtx)
 	span.End()
 
+	// Forward edges may have changed by now, so a failure to confirm an inverse edge goes into its result.
 	if wait == graph.WaitBoth {
 		spanCtx, span = calltrace.Start(ctx, "inverses")
-		p.awaitInverses(spanCtx)
+		c.awaitInverses(spanCtx)
 		span.End()
 	}
 
 	if !mutations[0].Single {
-		return p.results, p.token(0, len(mutations)), nil
+		return c.results, c.token(0, len(mutations)), nil
 	}
 
-	for i := range p.results {
-		if r := &p.results[i]; r.Outcome != graph.Failed && r.Outcome != graph.Unknown {
-			r.Token = p.token(i, i+1)
-			r.Count = p.count(ctx, i)
+	// Single mutations come from unrelated callers, whose reads must not have to wait for each other's writes.
+	for i := range c.results {
+		if r := &c.results[i]; r.Outcome != graph.Failed && r.Outcome != graph.Unknown {
+			r.Token = c.token(i, i+1)
+			r.Count = c.count(ctx, i)
 		}
 	}
-	return p.results, nil, nil
+	return c.results, nil, nil
 }
 
-// pendingWrite is the state of one Mutate call.
-type pendingWrite struct {
+// mutateCall is the state of one Mutate call.
+type mutateCall struct {
 	writer    *Writer
 	schema    *graph.Schema
 	owners    graph.Owners // read once, so that all mutations of a source vertex go to one shard
@@ -106,139 +115,139 @@ type pendingWrite struct {
 	}
 }
 
-// newPendingWrite groups the mutations by shard. It copies them, because the caller may retry the
+// newMutateCall groups the mutations by shard. It copies them, because the caller may retry the
 // originals on another node.
-func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *pendingWrite {
-	p := &pendingWrite{writer: w, schema: schema, owners: w.meta.Owners(), wait: wait}
+func (w *Writer) newMutateCall(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *mutateCall {
+	c := &mutateCall{writer: w, schema: schema, owners: w.meta.Owners(), wait: wait}
 	if len(mutations) == 1 {
-		s := &p.single
-		p.mutations = append(s.mutation[:0], mutations...)
-		p.results = s.result[:]
-		p.inverses = s.inverse[:]
-		p.batches = s.batch[:]
-		s.batch[0] = shardBatch{shard: p.route(0), indexes: s.index[:]}
-		return p
+		s := &c.single
+		c.mutations = append(s.mutation[:0], mutations...)
+		c.results = s.result[:]
+		c.inverses = s.inverse[:]
+		c.batches = s.batch[:]
+		s.batch[0] = shardBatch{shard: c.route(0), indexes: s.index[:]}
+		return c
 	}
 
-	p.mutations = slices.Clone(mutations)
-	p.results = make([]graph.MutationResult, len(mutations))
-	p.inverses = make([]inverseEdge, len(mutations))
+	c.mutations = slices.Clone(mutations)
+	c.results = make([]graph.MutationResult, len(mutations))
+	c.inverses = make([]inverseEdge, len(mutations))
 
 	shards := min(len(w.meta.Owners()), len(mutations))
-	p.batches = make([]shardBatch, 0, shards)
-	byShard := make(map[uint32]int, shards) // index in p.batches
+	c.batches = make([]shardBatch, 0, shards)
+	byShard := make(map[uint32]int, shards) // index in c.batches
 	for i := range mutations {
-		from := p.route(i)
+		from := c.route(i)
 		at, ok := byShard[from]
 		if !ok {
-			at = len(p.batches)
+			at = len(c.batches)
 			byShard[from] = at
-			p.batches = append(p.batches,
+			c.batches = append(c.batches,
 				shardBatch{shard: from, indexes: make([]int, 0, len(mutations)*3/2/max(shards, 1))})
 		}
-		p.batches[at].indexes = append(p.batches[at].indexes, i)
+		c.batches[at].indexes = append(c.batches[at].indexes, i)
 	}
 
-	return p
+	return c
 }
 
 // route records the shards of mutation i and returns the shard of its source vertex.
-func (p *pendingWrite) route(i int) uint32 {
-	src, dst := p.slots(i)
-	p.inverses[i] = inverseEdge{from: p.owners.OfSlot(src).Shard, to: p.owners.OfSlot(dst).Shard}
-	return p.inverses[i].from
+func (c *mutateCall) route(i int) uint32 {
+	src, dst := c.slots(i)
+	c.inverses[i] = inverseEdge{from: c.owners.OfSlot(src).Shard, to: c.owners.OfSlot(dst).Shard}
+	return c.inverses[i].from
 }
 
 // slots returns the slots of the forward and the inverse edge of mutation i.
-func (p *pendingWrite) slots(i int) (src, dst graph.Slot) {
-	m := &p.mutations[i]
-	def, _ := p.schema.EdgeTypeByID(m.Type)
+func (c *mutateCall) slots(i int) (src, dst graph.Slot) {
+	m := &c.mutations[i]
+	def, _ := c.schema.EdgeTypeByID(m.Type)
 	return graph.SlotOf(def.ForwardList(m.Src).Vertex), graph.SlotOf(def.InverseList(m.Dst).Vertex)
 }
 
 // propose submits the first command of each shard. A shard may apply only the start of a command, so the
 // next one must wait for its result. Otherwise the mutations of a source vertex could apply out of order.
-func (p *pendingWrite) propose(ctx context.Context) {
-	for i := range p.batches {
-		p.proposeNext(ctx, &p.batches[i], graph.MaxBatch)
+func (c *mutateCall) propose(ctx context.Context) {
+	for i := range c.batches {
+		c.proposeNext(ctx, &c.batches[i], graph.MaxBatch)
 	}
 }
 
 // proposeNext submits up to limit of b's remaining mutations as one command.
-func (p *pendingWrite) proposeNext(ctx context.Context, b *shardBatch, limit int) {
+func (c *mutateCall) proposeNext(ctx context.Context, b *shardBatch, limit int) {
 	n := 0
 	for size := 0; n < min(limit, len(b.indexes)) && size <= maxCommandBytes; n++ {
-		m := &p.mutations[b.indexes[n]]
+		m := &c.mutations[b.indexes[n]]
 		size += mutationOverheadBytes + len(m.Props)
 		if m.Quota != nil {
 			size += mutationOverheadBytes + len(m.Quota.Name)
 		}
 	}
-	b.propose(ctx, p.writer.replicas, func() []byte { return codec.EncodeMutate(p.mutations, b.indexes[:n]) })
+	b.propose(ctx, c.writer.replicas, func() []byte { return codec.EncodeMutate(c.mutations, b.indexes[:n]) })
 }
 
 // collectResults proposes the remaining commands, and waits until the source shards have applied the forward edges.
-func (p *pendingWrite) collectResults(ctx context.Context) {
-	for len(p.batches) > 0 {
-		for i := range p.batches {
-			p.advance(ctx, &p.batches[i])
+func (c *mutateCall) collectResults(ctx context.Context) {
+	for len(c.batches) > 0 {
+		for i := range c.batches {
+			c.advance(ctx, &c.batches[i])
 		}
-		p.batches = slices.DeleteFunc(p.batches, func(b shardBatch) bool { return len(b.indexes) == 0 })
+		c.batches = slices.DeleteFunc(c.batches, func(b shardBatch) bool { return len(b.indexes) == 0 })
 	}
 }
 
 // advance waits for b's command, removes the mutations that have a result, and proposes the next command. If a
 // command fails, all remaining mutations get its error, so that a retry keeps their order.
-func (p *pendingWrite) advance(ctx context.Context, b *shardBatch) {
-	res, err := b.wait(ctx, p.writer.replicas)
+func (c *mutateCall) advance(ctx context.Context, b *shardBatch) {
+	res, err := b.wait(ctx, c.writer.replicas)
 	if err != nil {
 		outcome := graph.Failed
 		if errors.Is(err, kv.ErrOutcomeUnknown) {
 			outcome = graph.Unknown
 		}
 		for _, index := range b.indexes {
-			p.results[index] = graph.MutationResult{Outcome: outcome, Err: err}
+			c.results[index] = graph.MutationResult{Outcome: outcome, Err: err}
 		}
 		b.indexes = nil
 		return
 	}
 
 	effects := res.([]codec.MutationEffect)
-	p.recordResult(b, effects)
+	c.recordResult(b, effects)
 	b.indexes = b.indexes[len(effects):]
 	if len(b.indexes) > 0 {
 		// The limit keeps a batch of costly mutations from being written to the Raft log many times over.
-		p.proposeNext(ctx, b, max(minContinuation, 2*len(effects)))
+		c.proposeNext(ctx, b, max(minContinuation, 2*len(effects)))
 	}
 }
 
-func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffect) {
+func (c *mutateCall) recordResult(b *shardBatch, effects []codec.MutationEffect) {
 	for j, effect := range effects {
 		i := b.indexes[j]
 		if effect.Outcome == graph.RejectedExpired {
-			p.results[i] = graph.MutationResult{Outcome: graph.Unknown, Err: graph.ErrCallExpired}
+			c.results[i] = graph.MutationResult{Outcome: graph.Unknown, Err: graph.ErrCallExpired}
 			continue
 		}
-		if err := p.rejection(b.shard, i, effect); err != nil {
-			p.results[i] = graph.MutationResult{Outcome: graph.Failed, Quota: effect.Quota, Err: err}
+		if err := c.rejection(b.shard, i, effect); err != nil {
+			c.results[i] = graph.MutationResult{Outcome: graph.Failed, Quota: effect.Quota, Err: err}
 			continue
 		}
 
-		p.results[i] = graph.MutationResult{
+		c.results[i] = graph.MutationResult{
 			Outcome:       effect.Outcome,
 			Changed:       effect.Outcome == graph.Changed,
 			Created:       effect.Created,
 			PreviousLabel: effect.PreviousLabel,
 			Quota:         effect.Quota,
 		}
-		p.inverses[i].to = effect.Inverse.Shard
-		p.inverses[i].pos = effect.Inverse.Position
+		c.inverses[i].to = effect.Inverse.Shard
+		c.inverses[i].pos = effect.Inverse.Position
 	}
 }
 
 // rejection returns the error for mutation i, or nil if the shard accepted it.
-func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffect) error {
-	m := &p.mutations[i]
+func (c *mutateCall) rejection(shard uint32, i int, effect codec.MutationEffect) error {
+	m := &c.mutations[i]
 	switch effect.Outcome {
 	case graph.RejectedDeleting:
 		return graph.ErrDeleting
@@ -253,16 +262,16 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 	case graph.RejectedQuota:
 		return m.Quota.Exceeded(effect.Quota)
 	case graph.RejectedDegree:
-		def, _ := p.schema.EdgeTypeByID(m.Type)
+		def, _ := c.schema.EdgeTypeByID(m.Type)
 		return &graph.LimitError{Name: def.Name, Limit: effect.Detail}
 	case graph.RejectedCondition:
-		return conditionError(p.schema, m, effect.Detail)
+		return conditionError(c.schema, m, effect.Detail)
 	case graph.RejectedLabels:
 		return graph.ErrLabelLimit
 	case graph.RejectedNewLabel:
-		return unknownLabelError(p.schema, m, effect.Detail)
+		return unknownLabelError(c.schema, m, effect.Detail)
 	case graph.RejectedTooOld:
-		def, _ := p.schema.EdgeTypeByID(m.Type)
+		def, _ := c.schema.EdgeTypeByID(m.Type)
 		return def.TooOldError()
 	case graph.RejectedPastExpiry:
 		return graph.Invalidf("expire_at", "a future time in microseconds", "the time is in the past")
@@ -273,8 +282,8 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 		return graph.Invalidf("properties", fmt.Sprintf("at most %d bytes encoded", graph.MaxProps),
 			"the updated edge would be too large; its properties and labels count together, so shorten either")
 	case graph.Failed:
-		src, _ := p.slots(i)
-		return p.writer.errNotOwned(shard, src)
+		src, _ := c.slots(i)
+		return c.writer.errNotOwned(shard, src)
 	}
 	return nil
 }
@@ -322,21 +331,24 @@ func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
 // token returns a consistency token that covers both directions of the mutations from start to end. If this
 // node does not know the position at which the destination's shard applied an inverse edge, the token
 // lists that edge as pending, so that a read waits for its delivery.
-func (p *pendingWrite) token(start, end int) *graph.Token {
-	replicas := p.writer.replicas
+func (c *mutateCall) token(start, end int) *graph.Token {
+	replicas := c.writer.replicas
 	t := graph.Token{Seen: make([]graph.SlotPosition, 0, 2)}
-	t.Undelivered = p.hasUndelivered(start, end)
+	t.Undelivered = c.hasUndelivered(start, end)
 
 	for i := start; i < end && !t.Overflow; i++ {
-		outcome := p.results[i].Outcome
-		e := p.inverses[i]
+		outcome := c.results[i].Outcome
+		e := c.inverses[i]
 		if outcome == graph.Failed || outcome == graph.Unknown {
 			continue
 		}
 
-		src, dst := p.slots(i)
+		// The slot's last change is at or after the mutation, because the local replica has applied it.
+		src, dst := c.slots(i)
 		t.Observe(src, replicas.LastChange(e.from, src))
-		delivered := p.wait == graph.WaitBoth && outcome != graph.InversePending
+
+		// A position for the inverse edge is better than a pending entry, because caches can check a position.
+		delivered := c.wait == graph.WaitBoth && outcome != graph.InversePending
 		deliveredHere := delivered && replicas.IsLeader(e.to)
 		if e.from == e.to || deliveredHere {
 			t.Observe(dst, replicas.LastChange(e.to, dst))
@@ -344,7 +356,7 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 			t.Observe(dst, e.appliedAt)
 		} else if e.pos > 0 {
 			t.AddPending(graph.PendingInverse{Src: e.from, Position: e.pos, Dst: dst})
-		} else if p.results[i].Changed {
+		} else if c.results[i].Changed {
 			// The mutation is a retry, and a split has separated the two lists since the first attempt. The
 			// position of the inverse edge is not known here.
 			t.Overflow = true
@@ -355,10 +367,10 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 }
 
 // hasUndelivered reports whether a mutation from start to end is acknowledged before its inverse edge is confirmed.
-func (p *pendingWrite) hasUndelivered(start, end int) bool {
+func (c *mutateCall) hasUndelivered(start, end int) bool {
 	for i := start; i < end; i++ {
-		notAwaited := p.wait != graph.WaitBoth && p.inverses[i].pos > 0
-		if notAwaited || p.results[i].Outcome == graph.InversePending {
+		notAwaited := c.wait != graph.WaitBoth && c.inverses[i].pos > 0
+		if notAwaited || c.results[i].Outcome == graph.InversePending {
 			return true
 		}
 	}
@@ -368,10 +380,10 @@ func (p *pendingWrite) hasUndelivered(start, end int) bool {
 // count returns the count that mutation i asks for. It returns nil if the inverse edge is pending, or if
 // another node leads the destination's shard and no delivery has
 // returned the count. The caller of Mutate must then read the count itself.
-func (p *pendingWrite) count(ctx context.Context, i int) *uint64 {
-	m := &p.mutations[i]
-	r := &p.results[i]
-	e := &p.inverses[i]
+func (c *mutateCall) count(ctx context.Context, i int) *uint64 {
+	m := &c.mutations[i]
+	r := &c.results[i]
+	e := &c.inverses[i]
 	if !m.ReturnCount || r.Err != nil || len(r.Token.Pending) > 0 {
 		return nil
 	}
@@ -382,15 +394,15 @@ func (p *pendingWrite) count(ctx context.Context, i int) *uint64 {
 		}
 	}
 
-	if !p.writer.replicas.IsLeader(e.to) {
+	if !c.writer.replicas.IsLeader(e.to) {
 		return nil
 	}
 
-	def, _ := p.schema.EdgeTypeByID(m.Type)
+	def, _ := c.schema.EdgeTypeByID(m.Type)
 	qs := []graph.Lookup{{Kind: graph.LookupCount, List: def.InverseList(m.Dst)}}
 	results := [1]graph.LookupResult{}
 	opts := graph.ReadOptions{Token: r.Token}
-	if _, err := p.writer.reader.Lookup(ctx, opts, qs, graph.AllTime(), results[:]); err != nil {
+	if _, err := c.writer.reader.Lookup(ctx, opts, qs, graph.AllTime(), results[:]); err != nil {
 		return nil
 	}
 	return new(uint64(results[0].Value))

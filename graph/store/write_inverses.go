@@ -22,26 +22,26 @@ type inverseEdge struct {
 }
 
 // requestCounts makes the deliveries to other nodes return the counts that the mutations ask for.
-func (p *pendingWrite) requestCounts() {
-	for i := range p.mutations {
-		m := &p.mutations[i]
-		e := &p.inverses[i]
-		if !m.ReturnCount || p.writer.replicas.IsLeader(e.to) {
+func (c *mutateCall) requestCounts() {
+	for i := range c.mutations {
+		m := &c.mutations[i]
+		e := &c.inverses[i]
+		if !m.ReturnCount || c.writer.replicas.IsLeader(e.to) {
 			continue
 		}
-		r := p.writer.replicas.Get(e.from)
+		r := c.writer.replicas.Get(e.from)
 		if r == nil {
 			continue
 		}
 		if stream := r.Outbox.Stream(e.to); stream != nil {
-			def, _ := p.schema.EdgeTypeByID(m.Type)
+			def, _ := c.schema.EdgeTypeByID(m.Type)
 			e.count = stream.RequestCount(def.InverseList(m.Dst))
 		}
 	}
 }
 
-func (p *pendingWrite) closeCountRequests() {
-	for _, e := range p.inverses {
+func (c *mutateCall) closeCountRequests() {
+	for _, e := range c.inverses {
 		if e.count != nil {
 			e.count.Close()
 		}
@@ -77,28 +77,28 @@ func (w *Writer) checkBacklogs(inverses []inverseEdge, wait graph.Wait) error {
 // awaitInverses waits until the destination shards have applied the inverse edges. If waiting for a
 // shard fails, the affected mutations are marked InversePending. It waits even for a mutation that
 // changed nothing, which may be the retry of one whose inverse edge is still in flight.
-func (p *pendingWrite) awaitInverses(ctx context.Context) {
-	for i := range p.inverses {
-		if p.inverses[i].pos == 0 {
+func (c *mutateCall) awaitInverses(ctx context.Context) {
+	for i := range c.inverses {
+		if c.inverses[i].pos == 0 {
 			continue
 		}
 
 		// An update that found no edge has no inverse edge that could be pending.
-		if err := p.awaitInverse(ctx, i); err != nil && p.results[i].Outcome != graph.Missing {
-			p.results[i].Outcome = graph.InversePending
-			p.results[i].Err = err
+		if err := c.awaitInverse(ctx, i); err != nil && c.results[i].Outcome != graph.Missing {
+			c.results[i].Outcome = graph.InversePending
+			c.results[i].Err = err
 		}
 	}
 }
 
 // awaitInverse waits for the inverse edge of mutation i. If the destination shard splits, it waits
 // for the new owner instead.
-func (p *pendingWrite) awaitInverse(ctx context.Context, i int) error {
-	e := &p.inverses[i]
-	_, dst := p.slots(i)
+func (c *mutateCall) awaitInverse(ctx context.Context, i int) error {
+	e := &c.inverses[i]
+	_, dst := c.slots(i)
 	routesVersion := uint64(0) // version of the routing table that chose e.to after a split
 
-	for r := p.writer.replicas.Get(e.from); r != nil; {
+	for r := c.writer.replicas.Get(e.from); r != nil; {
 		if stream := r.Outbox.Stream(e.to); stream != nil {
 			err := stream.WaitAcked(ctx, e.pos, routesVersion)
 			if err == nil {

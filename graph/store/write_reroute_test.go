@@ -25,7 +25,7 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 		s.Replicas.Get(0).Views.SetRoutes(after)
 		o := s.Replicas.Get(0).Outbox
 		o.Start(nil)
-		w := &pendingWrite{writer: s.Writer, schema: s.meta.Schema(), results: make([]graph.MutationResult, 2)}
+		w := &mutateCall{writer: s.Writer, schema: s.meta.Schema(), results: make([]graph.MutationResult, 2)}
 		def, _ := w.schema.EdgeTypeByID(1)
 		for parent, child := range map[uint32]uint32{1: 3, 2: 4} {
 			o.Reroute(&codec.Stream{Remote: parent, Last: 9, Reach: 9}, 2)

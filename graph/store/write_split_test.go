@@ -40,7 +40,7 @@ func TestSplitDoesNotDivideWritesOfOneVertex(t *testing.T) {
 	})
 	mutations := slices.Repeat([]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1}}, graph.MaxBatch)
 	for range 100 {
-		batches := s.newPendingWrite(s.meta.Schema(), mutations, graph.WaitForward).batches
+		batches := s.newMutateCall(s.meta.Schema(), mutations, graph.WaitForward).batches
 		if slices.ContainsFunc(batches, func(b shardBatch) bool { return b.shard != batches[0].shard }) {
 			t.Fatal("the mutations of one source go to two shards")
 		}

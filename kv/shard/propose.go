@@ -1,7 +1,6 @@
 package shard
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -247,31 +246,42 @@ func (p *proposer) awaitBatch() {
 }
 
 // replicateBatch proposes the queued commands as one entry, waits until it is applied, and delivers the results.
-// It cancels the reservation that awaitBatch made if there is no entry or the entry fails.
 func (p *proposer) replicateBatch(current *atomic.Pointer[inflightEntry]) {
+	results, err := p.replicate(current)
+
+	// The entry is gone if abandon has already failed its proposals.
+	if entry := current.Swap(nil); entry != nil {
+		p.complete(entry, results, proposalError(err))
+	}
+}
+
+// replicate moves the queued proposals to current, and returns the results of their commands.
+func (p *proposer) replicate(current *atomic.Pointer[inflightEntry]) ([]any, error) {
+	// The lock keeps the commands in order until Raft has them. It is not held during the wait, so that other
+	// workers can send further entries while this one is being replicated.
 	start := time.Now()
 	p.lock <- struct{}{}
 	future := p.send(current)
 	<-p.lock
 
-	var result applyResult
-	var err error
-	if future != nil {
-		result, err = p.await(future)
-		p.latency.add(time.Since(start))
-	}
-
-	if future == nil || err != nil {
+	// Storing an entry ends the reservation that awaitBatch made. If none is stored, the reservation must be
+	// canceled, or it would delay the next sync for all shards of the node.
+	if future == nil {
 		p.log.CancelReservation()
-	} else {
-		hasFollowers := len(p.raft().GetConfiguration().Configuration().Servers) > 1
-		p.queue.onApplied(start, hasFollowers)
+		return nil, nil
 	}
 
-	// The entry is gone if abandon has already failed its proposals.
-	if entry := current.Swap(nil); entry != nil {
-		p.complete(entry, result.results, proposalError(err))
+	result, err := p.await(future)
+	p.latency.add(time.Since(start))
+	if err != nil {
+		p.log.CancelReservation() // Raft may have rejected the entry without storing it.
+		return nil, err
 	}
+
+	// The schedule paces later entries by the time that a commit takes, so it must not learn from failures.
+	hasFollowers := len(p.raft().GetConfiguration().Configuration().Servers) > 1
+	p.queue.onApplied(start, hasFollowers)
+	return result.results, nil
 }
 
 // send moves proposals from the queue to current and passes their commands to Raft. It returns nil
@@ -295,6 +305,8 @@ func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture
 		e.kind = kindRewind
 		p.termClock.rewind()
 	}
+
+	// The time is part of the entry, so that all replicas apply the commands with the same one.
 	e.wall, e.inTerm = p.termClock.timestamp()
 
 	p.entriesProposed.Add(1)
@@ -312,9 +324,13 @@ func (p *proposer) apply(data []byte) raft.ApplyFuture {
 // await returns the result of an entry.
 func (p *proposer) await(future raft.ApplyFuture) (applyResult, error) {
 	defer p.futures.Add(-1)
-	err := future.Error()
+	if err := future.Error(); err != nil {
+		return applyResult{}, err
+	}
+
+	// Raft considers the entry a success even if the state machine has failed to apply it.
 	r, _ := future.Response().(applyResult)
-	return r, cmp.Or(err, r.err)
+	return r, r.err
 }
 
 // complete delivers the results of an entry to its proposals.
@@ -322,15 +338,20 @@ func (p *proposer) complete(f *inflightEntry, results []any, err error) {
 	p.queue.release(f.proposals)
 	if err != nil {
 		err = fmt.Errorf("shard %v: %w", kv.ShardName(p.shard), err)
-	}
-	next := 0
-	for i, c := range f.proposals {
-		var result any
-		if err == nil && (f.omitted == nil || !f.omitted[i]) {
-			result = results[next]
-			next++
+		for _, c := range f.proposals {
+			c.complete(nil, err)
 		}
-		c.complete(result, err)
+		return
+	}
+
+	// There is one result for each command, and a proposal may have added none.
+	for i, c := range f.proposals {
+		if f.omitted != nil && f.omitted[i] {
+			c.complete(nil, nil)
+			continue
+		}
+		c.complete(results[0], nil)
+		results = results[1:]
 	}
 }
 

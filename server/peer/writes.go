@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -65,7 +64,10 @@ func (c *Client) Mutate(
 	}
 
 	token, err := c.token(res.GetToken())
-	if err := cmp.Or(err, c.checkLen(len(res.GetMutations()), len(ms))); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := c.checkLen(len(res.GetMutations()), len(ms)); err != nil {
 		return nil, nil, err
 	}
 

@@ -113,13 +113,13 @@ func localEdgeTimes() []sourceEdit {
 		{"graph/store/write.go", "type Writer struct {", "var plantedTimes plantedsync.Map; $OLD Wall func() int64"},
 		{"server/node/open.go", "n.router = router.New(",
 			"n.graph.Wall = func() int64 { wall, _ := n.cfg.Host.Clock(); return wall.UnixMicro() }; $OLD"},
-		{"graph/store/write_edges.go", "p := w.newPendingWrite(schema, mutations, wait)", `$OLD
-			for i, m := range p.mutations {
+		{"graph/store/write_edges.go", "c := w.newMutateCall(schema, mutations, wait)", `$OLD
+			for i, m := range c.mutations {
 				def, _ := schema.EdgeTypeByID(m.Type)
 				needsTime := m.Op != graph.OpDelete || def.ConflictWindow > 0
 				if $BUG && m.Time == 0 && needsTime {
 					first, _ := plantedTimes.LoadOrStore(string(m.ID.AppendName(nil)), w.Wall())
-					p.mutations[i].Time = first.(int64)
+					c.mutations[i].Time = first.(int64)
 				}
 			}`},
 	}

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,8 +48,11 @@ func (s *counterService) decodeEdits(
 	ctx context.Context, req writeRequest, es []graph.CounterEdit, fields fieldMap, decode func(schemaCodec) error,
 ) (context.Context, session, error) {
 	session, err := s.sessions.write(req.GetToken())
-	id, idErr := decodeWriteID(req)
-	if err := cmp.Or(err, idErr); err != nil {
+	if err != nil {
+		return nil, session, err
+	}
+	id, err := decodeWriteID(req)
+	if err != nil {
 		return nil, session, err
 	}
 
@@ -82,9 +84,9 @@ func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterReques
 	return writeAlone[pb.DeleteCounterResponse](s.prepare(ctx, req))
 }
 
-// counterWrite is a Write of one counter.
-type counterWrite struct {
-	writeState
+// preparedEdit is a Prepared that writes one counter.
+type preparedEdit struct {
+	batchMember
 	service *counterService
 	fields  fieldMap
 	edit    [1]graph.CounterEdit
@@ -92,8 +94,8 @@ type counterWrite struct {
 }
 
 // prepare decodes a request that writes a single counter.
-func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Write, err error) {
-	w := &counterWrite{service: s, fields: overwriteFields}
+func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Prepared, err error) {
+	w := &preparedEdit{service: s, fields: overwriteFields}
 	e := &w.edit[0]
 	field := "counter"
 	var ref *pb.CounterRef
@@ -134,7 +136,7 @@ func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Write
 	}
 
 	e.Single = true
-	w.class = writeClass{
+	w.key = batchKey{
 		schemaVersion: graph.SchemaVersionFrom(w.ctx),
 		shard:         s.owners().OfSlot(e.Counter.Slot()).Shard,
 		counter:       true,
@@ -142,10 +144,10 @@ func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Write
 	return w, nil
 }
 
-func (w *counterWrite) apply(ctx context.Context, batch []Write) error {
+func (w *preparedEdit) apply(ctx context.Context, batch []Prepared) error {
 	edits := make([]graph.CounterEdit, len(batch))
 	for i, other := range batch {
-		edits[i] = other.(*counterWrite).edit[0]
+		edits[i] = other.(*preparedEdit).edit[0]
 	}
 
 	results, err := w.service.backend.EditCounters(ctx, edits)
@@ -154,12 +156,12 @@ func (w *counterWrite) apply(ctx context.Context, batch []Write) error {
 	}
 
 	for i, other := range batch {
-		other.(*counterWrite).result[0] = results[i]
+		other.(*preparedEdit).result[0] = results[i]
 	}
 	return nil
 }
 
-func (w *counterWrite) Finish() (any, error) {
+func (w *preparedEdit) Finish() (any, error) {
 	e := &w.edit[0]
 	r := &w.result[0]
 	repeatIfBlameless(w, r.Err)

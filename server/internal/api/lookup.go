@@ -129,13 +129,16 @@ func (l *lookups) read(
 ) (string, error) {
 	b := l.newBatch()
 	defer b.release()
+
+	// If the request has string IDs, it may be decoded twice: once to collect them, and once with their internal IDs.
 	s, err := l.sessions.read(ctx, req, func(sc schemaCodec) error {
-		b.qs = b.qs[:0] // The callback may run twice.
+		b.qs = b.qs[:0]
 		return decode(sc, b)
 	})
 	if err != nil {
 		return "", err
 	}
+
 	token, err := b.run(ctx, s.ReadOptions)
 	if err != nil {
 		return "", err

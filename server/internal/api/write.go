@@ -11,35 +11,35 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// A Write is a decoded request that changes one edge or counter. It is handled in three steps: [Services.Prepare],
+// A Prepared is a decoded request that writes one edge or counter. It is handled in three steps: [Services.Prepare],
 // [Apply] and Finish. Several writes can be applied together, and then share an admission permit, a forwarded
 // request and a command. The gRPC handlers run the same steps for one write.
 //
 // A caller cannot tell whether its write has shared a batch. Each write keeps its own result and token. Only writes
 // to the same shards are combined, so an unavailable shard delays no other write. If the backend rejects a batch for
 // a reason that may concern only one write, Finish repeats the write alone.
-type Write interface {
+type Prepared interface {
 	// Context returns the context with which to apply the write.
 	Context() context.Context
 	// Finish returns the response or the error of the request.
 	Finish() (response any, err error)
 
-	state() *writeState
+	member() *batchMember
 	// apply sends a batch that starts with the receiver to the backend, and stores each result in its write.
-	apply(ctx context.Context, batch []Write) error
+	apply(ctx context.Context, batch []Prepared) error
 }
 
-// writeState is the part that all implementations of Write have in common.
-type writeState struct {
+// batchMember is the part of a Prepared that does not depend on what it writes.
+type batchMember struct {
 	ctx     context.Context
-	class   writeClass
+	key     batchKey
 	session session
 	err     error // the error of the whole batch
 	shared  bool  // whether the batch had other writes
 }
 
-// writeClass holds what all writes of a batch have in common.
-type writeClass struct {
+// batchKey decides which writes may share a batch: those with equal keys.
+type batchKey struct {
 	schemaVersion uint64
 	shard         uint32
 	inverseShard  uint32
@@ -47,9 +47,9 @@ type writeClass struct {
 	counter       bool
 }
 
-func (s *writeState) Context() context.Context { return s.ctx }
+func (s *batchMember) Context() context.Context { return s.ctx }
 
-func (s *writeState) state() *writeState { return s }
+func (s *batchMember) member() *batchMember { return s }
 
 // IsSingleWrite reports whether Services.Prepare accepts the requests of a gRPC method.
 func IsSingleWrite(method string) bool {
@@ -67,7 +67,7 @@ func IsSingleWrite(method string) bool {
 }
 
 // Prepare decodes a request of a method for which IsSingleWrite is true. It waits only for string IDs.
-func (s *Services) Prepare(ctx context.Context, req any) (Write, error) {
+func (s *Services) Prepare(ctx context.Context, req any) (Prepared, error) {
 	switch req := req.(type) {
 	case edgeWriteRequest:
 		return s.graph.prepare(ctx, req)
@@ -80,29 +80,29 @@ func (s *Services) Prepare(ctx context.Context, req any) (Write, error) {
 func errNoSingleWrite(req any) error { return fmt.Errorf("bug: a %T is not a single write", req) }
 
 // ShareBatch reports whether two writes may be applied together.
-func ShareBatch(a, b Write) bool { return a.state().class == b.state().class }
+func ShareBatch(a, b Prepared) bool { return a.member().key == b.member().key }
 
 // Apply sends writes that may share a batch to the backend. ctx must have the values of one write's context.
-func Apply(ctx context.Context, batch []Write) {
+func Apply(ctx context.Context, batch []Prepared) {
 	for _, w := range batch {
-		s := w.state()
+		s := w.member()
 		s.err = kv.ErrOutcomeUnknown // The error remains if the backend panics.
 		s.shared = len(batch) > 1
 	}
 
 	err := batch[0].apply(ctx, batch)
 	for _, w := range batch {
-		w.state().err = err
+		w.member().err = err
 	}
 }
 
 // writeAlone runs the remaining steps of a write, given the results of preparing it.
-func writeAlone[Response any](w Write, err error) (*Response, error) {
+func writeAlone[Response any](w Prepared, err error) (*Response, error) {
 	if err != nil {
 		return nil, err
 	}
 
-	Apply(w.Context(), []Write{w})
+	Apply(w.Context(), []Prepared{w})
 	response, err := w.Finish()
 	if err != nil {
 		return nil, err
@@ -112,9 +112,9 @@ func writeAlone[Response any](w Write, err error) (*Response, error) {
 
 // repeatIfBlameless applies w again by itself if it may have failed because of another write in its batch.
 // failure is the error in w's own result.
-func repeatIfBlameless(w Write, failure error) {
-	if s := w.state(); s.shared && (mayConcernOneWrite(s.err) || isInvalid(failure)) {
-		Apply(s.ctx, []Write{w})
+func repeatIfBlameless(w Prepared, failure error) {
+	if s := w.member(); s.shared && (mayConcernOneWrite(s.err) || isInvalid(failure)) {
+		Apply(s.ctx, []Prepared{w})
 	}
 }
 

@@ -14,10 +14,17 @@ import (
 
 func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesRequest) (*pb.MutateEdgesResponse, error) {
 	session, err := s.sessions.write(req.GetToken())
-	id, idErr := decodeWriteID(req)
-	if err := cmp.Or(err, idErr, validateTimeUnits(req.GetMutations(), req.GetAllow1970())); err != nil {
+	if err != nil {
 		return nil, err
 	}
+	id, err := decodeWriteID(req)
+	if err != nil {
+		return nil, err
+	}
+	if err := validateTimeUnits(req.GetMutations(), req.GetAllow1970()); err != nil {
+		return nil, err
+	}
+
 	b, err := s.mutateBatch(ctx, req, id)
 	if err != nil {
 		return nil, err

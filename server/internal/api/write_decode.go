@@ -39,8 +39,8 @@ type edgeWriteRequest interface {
 	GetConditions() []*pb.Condition
 }
 
-// unresolvedWrite is an edgeWriteRequest that has been decoded as far as possible without the schema.
-type unresolvedWrite struct {
+// unresolvedMutation is an edgeWriteRequest that has been decoded as far as possible without the schema.
+type unresolvedMutation struct {
 	partial    graph.Mutation // lacks the edge type, the endpoints and the conditions
 	edgeType   string
 	src, dst   *pb.Vertex
@@ -61,26 +61,26 @@ func decodeEdgeWait(req edgeWriteRequest) (graph.Wait, error) {
 }
 
 // decodeEdgeWrite decodes the parts of req that do not depend on the schema.
-func decodeEdgeWrite(req edgeWriteRequest) (unresolvedWrite, error) {
+func decodeEdgeWrite(req edgeWriteRequest) (unresolvedMutation, error) {
 	m, edge, err := decodeOperation(req)
 	if err != nil {
-		return unresolvedWrite{}, err
+		return unresolvedMutation{}, err
 	}
 	if m.ID, err = decodeWriteID(req); err != nil {
-		return unresolvedWrite{}, err
+		return unresolvedMutation{}, err
 	}
 
 	if !m.Keep.Has(graph.FieldTime) {
 		m.Time = edge.GetTime()
 	}
 	if err := graph.ValidateTimeUnit("time", m.Time, req.GetAllow1970()); err != nil {
-		return unresolvedWrite{}, requestFields(m.Op).rename(err)
+		return unresolvedMutation{}, requestFields(m.Op).rename(err)
 	}
 	if m.Props, err = decodeAttributes(edge); err != nil {
-		return unresolvedWrite{}, requestFields(m.Op).rename(err)
+		return unresolvedMutation{}, requestFields(m.Op).rename(err)
 	}
 
-	return unresolvedWrite{
+	return unresolvedMutation{
 		partial:    m,
 		edgeType:   edge.GetType(),
 		src:        edge.GetSrc(),
@@ -132,7 +132,7 @@ func decodeOperation(req edgeWriteRequest) (graph.Mutation, *pb.Edge, error) {
 
 // decodeNames returns the request's edge type and its complete mutation. It does not change r. An endpoint with
 // a string ID may get a provisional internal ID until sc has resolved it; see requestIDs.resolve.
-func (r *unresolvedWrite) decodeNames(sc schemaCodec) (*graph.EdgeTypeDef, graph.Mutation, error) {
+func (r *unresolvedMutation) decodeNames(sc schemaCodec) (*graph.EdgeTypeDef, graph.Mutation, error) {
 	m := r.partial
 	if sc.stringIDs != nil {
 		def, ok := sc.EdgeType(r.edgeType)

@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-type edgeWriter interface {
+type mutator interface {
 	// Mutate applies ms and returns one result per mutation. Mutations with the same source vertex
 	// are applied in order. An error means that nothing was changed.
 	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error)
@@ -33,9 +33,9 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 	return writeAlone[pb.ToggleEdgeResponse](s.prepare(ctx, req))
 }
 
-// edgeWrite is a Write of one edge.
-type edgeWrite struct {
-	writeState
+// preparedMutation is a Prepared that writes one edge.
+type preparedMutation struct {
+	batchMember
 	service     *graphService
 	def         *graph.EdgeTypeDef
 	mutation    graph.Mutation
@@ -44,7 +44,7 @@ type edgeWrite struct {
 }
 
 // prepare decodes a request that writes a single edge.
-func (s *graphService) prepare(ctx context.Context, req edgeWriteRequest) (Write, error) {
+func (s *graphService) prepare(ctx context.Context, req edgeWriteRequest) (Prepared, error) {
 	session, err := s.sessions.write(req.GetToken())
 	if err != nil {
 		return nil, err
@@ -58,6 +58,7 @@ func (s *graphService) prepare(ctx context.Context, req edgeWriteRequest) (Write
 		return nil, err
 	}
 
+	// The context records which schema gave the names their meaning, so that the shard can reject an outdated one.
 	ctx, sc, err := s.ids.beginWrite(ctx)
 	if err != nil {
 		return nil, err
@@ -73,19 +74,20 @@ func (s *graphService) prepare(ctx context.Context, req edgeWriteRequest) (Write
 	m.ReturnCount = req.GetReturnCount() && !swapped
 	m.Single = true
 
+	// A batch responds when its slowest write does. Only writes that wait for the same shards may share one.
 	owners := s.owners()
 	forward, dst := def.Locate(m.Src, m.Dst)
-	class := writeClass{
+	key := batchKey{
 		schemaVersion: graph.SchemaVersionFrom(ctx),
 		shard:         owners.OfSlot(graph.SlotOf(forward.Vertex)).Shard,
 		inverseShard:  owners.OfSlot(graph.SlotOf(def.InverseList(dst).Vertex)).Shard,
 		wait:          wait,
 	}
 
-	return &edgeWrite{
-		writeState: writeState{
+	return &preparedMutation{
+		batchMember: batchMember{
 			ctx:     ctx,
-			class:   class,
+			key:     key,
 			session: session,
 		},
 		service:     s,
@@ -97,7 +99,7 @@ func (s *graphService) prepare(ctx context.Context, req edgeWriteRequest) (Write
 
 // resolveMutation returns the edge type of a request, and its mutation with the final IDs of both endpoints.
 func (s *graphService) resolveMutation(
-	ctx context.Context, sc schemaCodec, request *unresolvedWrite,
+	ctx context.Context, sc schemaCodec, request *unresolvedMutation,
 ) (*graph.EdgeTypeDef, graph.Mutation, error) {
 	def, m, err := request.decodeNames(sc)
 	if err != nil {
@@ -125,24 +127,24 @@ func (s *graphService) resolveMutation(
 	return request.decodeNames(sc)
 }
 
-func (w *edgeWrite) apply(ctx context.Context, batch []Write) error {
+func (w *preparedMutation) apply(ctx context.Context, batch []Prepared) error {
 	mutations := make([]graph.Mutation, len(batch))
 	for i, other := range batch {
-		mutations[i] = other.(*edgeWrite).mutation
+		mutations[i] = other.(*preparedMutation).mutation
 	}
 
-	results, _, err := w.service.backend.Mutate(ctx, mutations, w.class.wait)
+	results, _, err := w.service.backend.Mutate(ctx, mutations, w.key.wait)
 	if err != nil {
 		return err
 	}
 
 	for i, other := range batch {
-		other.(*edgeWrite).result = results[i]
+		other.(*preparedMutation).result = results[i]
 	}
 	return nil
 }
 
-func (w *edgeWrite) Finish() (any, error) {
+func (w *preparedMutation) Finish() (any, error) {
 	repeatIfBlameless(w, w.result.Err)
 
 	fields := requestFields(w.mutation.Op)
@@ -162,7 +164,7 @@ func (w *edgeWrite) Finish() (any, error) {
 }
 
 // response returns the response to a write that has succeeded. count may be nil.
-func (w *edgeWrite) response(count *uint64) any {
+func (w *preparedMutation) response(count *uint64) any {
 	r := &w.result
 	token := w.session.extend(w.ctx, r.Token)
 	hint := w.service.hints.forEdge(w.def, w.mutation.Src)
@@ -209,7 +211,7 @@ func (w *edgeWrite) response(count *uint64) any {
 }
 
 // created reports whether the write created the edge. A toggle also reports a new label as created.
-func (w *edgeWrite) created() bool {
+func (w *preparedMutation) created() bool {
 	if w.result.Created {
 		return true
 	}
@@ -223,7 +225,7 @@ func (w *edgeWrite) created() bool {
 
 // resultError returns the error in the write's own result. An edge is stored in its source's list and then
 // copied to its destination's list. If the copy is still pending, the error's metadata holds the result.
-func (w *edgeWrite) resultError() error {
+func (w *preparedMutation) resultError() error {
 	r := &w.result
 	switch r.Outcome {
 	case graph.Missing:

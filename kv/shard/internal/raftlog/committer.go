@@ -26,11 +26,11 @@ type Committer struct {
 	store kv.Store
 
 	mu       sync.Mutex
-	next     uint64          // sequence number of the batch that is being collected
-	waiting  []*pendingWrite // writes of that batch
-	reserved int             // writes that the batch is still waiting for
-	syncing  bool            // whether batch next-1 is being synced
-	synced   chan struct{}   // closed when that sync ends; nil if nobody is waiting
+	next     uint64           // sequence number of the batch that is being collected
+	waiting  []*appendRequest // writes of that batch
+	reserved int              // writes that the batch is still waiting for
+	syncing  bool             // whether batch next-1 is being synced
+	synced   chan struct{}    // closed when that sync ends; nil if nobody is waiting
 
 	timer    *time.Timer // calls expire
 	deadline time.Time   // end of the wait for a sync or for reservations; zero when idle
@@ -44,8 +44,8 @@ func NewCommitter(store kv.Store) *Committer {
 	return c
 }
 
-// pendingWrite holds the rows of one StoreLogs call. Each log reuses one for all of its calls.
-type pendingWrite struct {
+// appendRequest holds the rows of one StoreLogs call. Each log reuses one for all of its calls.
+type appendRequest struct {
 	data []byte // keys and values, alternating
 	ends []int  // end of each key and value in data
 	// reservation is the sequence number of the batch that expects this write. Committer.mu guards it.
@@ -55,17 +55,17 @@ type pendingWrite struct {
 
 // wakeup gives a waiting writer either a batch to commit or the result of its write.
 type wakeup struct {
-	batch  []*pendingWrite
+	batch  []*appendRequest
 	number uint64
 	err    error
 }
 
-func newPendingWrite() *pendingWrite { return &pendingWrite{wake: make(chan wakeup, 1)} }
+func newAppendRequest() *appendRequest { return &appendRequest{wake: make(chan wakeup, 1)} }
 
 // extend replaces w.data with data, to which the caller has appended one key or value.
-func (w *pendingWrite) extend(data []byte) { w.data, w.ends = data, append(w.ends, len(data)) }
+func (w *appendRequest) extend(data []byte) { w.data, w.ends = data, append(w.ends, len(data)) }
 
-func (w *pendingWrite) reset() {
+func (w *appendRequest) reset() {
 	const maxRetainedBytes = 64 << 10
 	if w.data, w.ends = w.data[:0], w.ends[:0]; cap(w.data) > maxRetainedBytes {
 		w.data = nil
@@ -73,7 +73,7 @@ func (w *pendingWrite) reset() {
 }
 
 // reserve implements Log.Reserve.
-func (c *Committer) reserve(w *pendingWrite) <-chan struct{} {
+func (c *Committer) reserve(w *appendRequest) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w.reservation != c.next {
@@ -87,13 +87,13 @@ func (c *Committer) reserve(w *pendingWrite) <-chan struct{} {
 }
 
 // cancel implements Log.CancelReservation.
-func (c *Committer) cancel(w *pendingWrite) {
+func (c *Committer) cancel(w *appendRequest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.endReservation(w)
 }
 
-func (c *Committer) endReservation(w *pendingWrite) {
+func (c *Committer) endReservation(w *appendRequest) {
 	if w.reservation == c.next {
 		w.reservation = 0
 		c.reserved--
@@ -102,7 +102,7 @@ func (c *Committer) endReservation(w *pendingWrite) {
 }
 
 // write returns once w is stored and synced.
-func (c *Committer) write(w *pendingWrite) error {
+func (c *Committer) write(w *appendRequest) error {
 	c.mu.Lock()
 	c.waiting = append(c.waiting, w)
 	c.endReservation(w)
@@ -187,7 +187,7 @@ func (c *Committer) expire() {
 	}
 }
 
-func (c *Committer) commit(batch []*pendingWrite) error {
+func (c *Committer) commit(batch []*appendRequest) error {
 	b := c.store.NewBatch()
 	defer b.Close()
 	for _, w := range batch {

@@ -71,8 +71,8 @@ func TestGroupsShareASync(t *testing.T) {
 	})
 }
 
-func writeOf(key []byte) *pendingWrite {
-	w := newPendingWrite()
+func writeOf(key []byte) *appendRequest {
+	w := newAppendRequest()
 	w.extend(key)
 	w.extend(append(w.data, "value"...))
 	return w
@@ -83,7 +83,7 @@ func TestBatchWaitsForReservations(t *testing.T) {
 		s := &gatedStore{Store: kvtest.NewMem(nil), started: make(chan int), gate: make(chan error)}
 		c, early, late := NewCommitter(s), writeOf([]byte("a")), writeOf([]byte("b"))
 		var wg sync.WaitGroup
-		write := func(w *pendingWrite) {
+		write := func(w *appendRequest) {
 			wg.Go(func() {
 				if err := c.write(w); err != nil {
 					t.Error(err)
@@ -96,11 +96,11 @@ func TestBatchWaitsForReservations(t *testing.T) {
 		}
 		for _, tc := range []struct {
 			name   string
-			then   func(*pendingWrite)
+			then   func(*appendRequest)
 			writes int
 			delay  time.Duration
 		}{
-			{"abandoned", func(*pendingWrite) {}, 1, maxReservationWait},
+			{"abandoned", func(*appendRequest) {}, 1, maxReservationWait},
 			{"used", write, 2, 0},
 			{"canceled", c.cancel, 1, 0},
 		} {
@@ -135,7 +135,7 @@ func TestStalledSyncDoesNotBlockOtherWriters(t *testing.T) {
 		}
 		write("hangs")
 		<-s.started
-		woken := c.reserve(newPendingWrite())
+		woken := c.reserve(newAppendRequest())
 		write("waits")
 		<-s.started // The second commit runs concurrently with the first.
 		<-woken

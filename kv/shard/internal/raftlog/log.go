@@ -24,7 +24,7 @@ type Log struct {
 	shard     uint32
 	store     kv.Store
 	committer *Committer
-	pending   *pendingWrite
+	pending   *appendRequest
 	prefix    []byte
 	total     *atomic.Int64 // total size of the node's logs in bytes
 	onAppend  func()        // called without mu after each append
@@ -53,7 +53,7 @@ func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onApp
 		shard:     shard,
 		store:     store,
 		committer: c,
-		pending:   newPendingWrite(),
+		pending:   newAppendRequest(),
 		prefix:    prefix,
 		total:     total,
 		onAppend:  onAppend,
