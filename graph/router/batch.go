@@ -128,34 +128,35 @@ func (r *Router) groupBy(items []int, slotAt func(i int) graph.Slot, choose func
 	return batches
 }
 
+// sendAll sends the batches concurrently, and waits for their results.
 func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestKind, call batchFunc) {
 	var wg sync.WaitGroup
 	for i := range batches {
-		s := &batches[i]
-		do := func() {
-			svc, err := r.service(s.node)
-			if err != nil {
-				s.err = err
-				return
-			}
+		b := &batches[i]
 
-			inner, step := r.startSpan(ctx, s.node)
-			defer step.End()
-			s.err = runAttempt(inner, kind, func(ctx context.Context) (err error) {
-				s.token, s.retry, err = call(ctx, svc, s.indexes)
-				return err
-			})
-		}
-
-		// The caller would only wait, so it sends the last request itself. Most batches then need no goroutine.
+		// The caller would only wait, so it sends the last batch itself. A request to one node then needs no goroutine.
 		if i == len(batches)-1 {
-			do()
+			b.err = r.sendBatch(ctx, b, kind, call)
 		} else {
-			wg.Go(do)
+			wg.Go(func() { b.err = r.sendBatch(ctx, b, kind, call) })
 		}
 	}
-
 	wg.Wait()
+}
+
+// sendBatch makes one attempt at b, and sets its token and its items to retry.
+func (r *Router) sendBatch(ctx context.Context, b *nodeBatch, kind requestKind, call batchFunc) error {
+	node, err := r.service(b.node)
+	if err != nil {
+		return err
+	}
+
+	inner, step := r.startSpan(ctx, b.node)
+	defer step.End()
+	return runAttempt(inner, kind, func(ctx context.Context) (err error) {
+		b.token, b.retry, err = call(ctx, node, b.indexes)
+		return err
+	})
 }
 
 // selectItems returns the items at the given indexes, which must be ascending and distinct.
