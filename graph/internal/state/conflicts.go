@@ -26,39 +26,39 @@ const listTombstoneMargin = time.Hour
 // difference between the clocks of two shards.
 const maxTimeLead = 10 * time.Minute
 
-// resolveConflict returns 0 if w wins and must be applied, and otherwise its outcome.
-func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, error) {
+// resolveConflict returns 0 if d wins and must be applied, and otherwise its outcome.
+func (ew *edgeWriter) resolveConflict(d *edgeDraft, allowOld bool) (graph.Outcome, error) {
 	now := ew.meta.clock.Now
-	exists := w.exists() && !ew.isFromWrongClock(w.old.Time)
+	exists := d.exists() && !ew.isFromWrongClock(d.old.Time)
 	switch {
-	case !allowOld && w.edge.Time < now-w.def.ConflictWindow.Microseconds():
+	case !allowOld && d.edge.Time < now-d.def.ConflictWindow.Microseconds():
 		return graph.RejectedTooOld, nil
-	case w.op == graph.OpDelete && exists && w.old.Time > w.edge.Time:
+	case d.op == graph.OpDelete && exists && d.old.Time > d.edge.Time:
 		return graph.Unchanged, nil
-	case w.op == graph.OpDelete:
+	case d.op == graph.OpDelete:
 		return 0, nil
-	case exists && graph.CompareAdds(w.edge, w.old) <= 0:
+	case exists && graph.CompareAdds(d.edge, d.old) <= 0:
 		return graph.Unchanged, nil
 	}
 
-	deleted, err := ew.lastDelete(w.forwardEdge)
+	deleted, err := ew.lastDelete(d.forwardEdge)
 	if err != nil {
 		return 0, err
 	}
-	if deleted >= w.edge.Time {
+	if deleted >= d.edge.Time {
 		return graph.Unchanged, nil
 	}
 
-	cleared, err := ew.isInClearedPeriod(w.list(), w.edge.Time)
+	cleared, err := ew.isInClearedPeriod(d.list(), d.edge.Time)
 	if err != nil {
 		return 0, err
 	}
-	if cleared && !w.newest {
-		_, err := ew.delete(w.forwardEdge, deletion{time: w.edge.Time, cause: graph.CauseJob})
+	if cleared && !d.newest {
+		_, err := ew.delete(d.forwardEdge, deletion{time: d.edge.Time, cause: graph.CauseJob})
 		return graph.Unchanged, err
 	}
 
-	w.op = graph.OpUpsert
+	d.op = graph.OpUpsert
 	return 0, nil
 }
 
@@ -90,20 +90,20 @@ func (ew *edgeWriter) isFromWrongClock(t int64) bool {
 
 // assignTime gives a time to a write that has none. Such a write happens after all that were applied before
 // it, so it wins against them even if their clients' clocks were ahead.
-func (ew *edgeWriter) assignTime(w *write) error {
-	w.edge.Time = ew.log.clock.next(ew.meta.clock.Now)
-	w.newest = true
-	if w.def.ConflictWindow == 0 {
+func (ew *edgeWriter) assignTime(d *edgeDraft) error {
+	d.edge.Time = ew.log.clock.next(ew.meta.clock.Now)
+	d.newest = true
+	if d.def.ConflictWindow == 0 {
 		return nil
 	}
-	if !ew.isFromWrongClock(w.old.Time) {
-		w.edge.Time = max(w.edge.Time, w.old.Time+1)
+	if !ew.isFromWrongClock(d.old.Time) {
+		d.edge.Time = max(d.edge.Time, d.old.Time+1)
 	}
-	if w.op == graph.OpDelete {
+	if d.op == graph.OpDelete {
 		return nil
 	}
-	deleted, err := ew.lastDelete(w.forwardEdge)
-	w.edge.Time = max(w.edge.Time, deleted+1)
+	deleted, err := ew.lastDelete(d.forwardEdge)
+	d.edge.Time = max(d.edge.Time, deleted+1)
 	return err
 }
 

@@ -78,14 +78,14 @@ func (ew *edgeWriter) changeOnBehalfOf(bit codec.HiddenBy, request *codec.Record
 	}
 
 	if request.Bits != codec.DeleteAnyTime {
-		w := write{forwardEdge: f}
-		if err := ew.find(&w); err != nil {
+		d := edgeDraft{forwardEdge: f}
+		if err := ew.find(&d); err != nil {
 			return err
 		}
-		if w.old.Time > request.Time {
+		if d.old.Time > request.Time {
 			return nil // The edge is newer than the request.
 		}
-		if request.Bits == codec.DeleteAtTime && w.old.Time != request.Time {
+		if request.Bits == codec.DeleteAtTime && d.old.Time != request.Time {
 			return nil // The request is for another version of the edge.
 		}
 	}

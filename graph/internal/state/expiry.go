@@ -89,11 +89,11 @@ func (ew *edgeWriter) isOverdue(expireAt int64) bool {
 
 // expire deletes an edge if it is overdue.
 func (ew *edgeWriter) expire(f forwardEdge) error {
-	w := write{forwardEdge: f}
-	if err := ew.find(&w); err != nil {
+	d := edgeDraft{forwardEdge: f}
+	if err := ew.find(&d); err != nil {
 		return err
 	}
-	if !ew.isOverdue(w.old.ExpireAt()) {
+	if !ew.isOverdue(d.old.ExpireAt()) {
 		return nil
 	}
 

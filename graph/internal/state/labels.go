@@ -16,68 +16,68 @@ func onlyLabels(props []byte) []byte {
 }
 
 // previousLabel returns the value for graph.MutationResult.PreviousLabel.
-func (w *write) previousLabel() string {
-	given := edgelist.ParseAttributes(w.edge.Props).Labels
-	for _, label := range edgelist.ParseAttributes(w.old.Props).Labels {
-		if w.def.Labels == graph.OneLabel || slices.Contains(given, label) {
+func (d *edgeDraft) previousLabel() string {
+	given := edgelist.ParseAttributes(d.edge.Props).Labels
+	for _, label := range edgelist.ParseAttributes(d.old.Props).Labels {
+		if d.def.Labels == graph.OneLabel || slices.Contains(given, label) {
 			return label
 		}
 	}
 	return ""
 }
 
-// addsLabel reports whether w has a label that the stored edge lacks.
-func (w *write) addsLabel() bool {
-	stored := edgelist.ParseAttributes(w.old.Props).Labels
-	given := edgelist.ParseAttributes(w.edge.Props).Labels
+// addsLabel reports whether d has a label that the stored edge lacks.
+func (d *edgeDraft) addsLabel() bool {
+	stored := edgelist.ParseAttributes(d.old.Props).Labels
+	given := edgelist.ParseAttributes(d.edge.Props).Labels
 	return slices.ContainsFunc(given, func(label string) bool { return !slices.Contains(stored, label) })
 }
 
-// indexUnknownLabel returns the index of a label that w would add although the schema does not allow it, or -1.
-func (w *write) indexUnknownLabel() int {
-	if w.op == graph.OpDelete || len(w.def.AllowedLabels) == 0 {
+// indexUnknownLabel returns the index of a label that d would add although the schema does not allow it, or -1.
+func (d *edgeDraft) indexUnknownLabel() int {
+	if d.op == graph.OpDelete || len(d.def.AllowedLabels) == 0 {
 		return -1
 	}
-	given := edgelist.ParseAttributes(w.edge.Props).Labels
-	stored := edgelist.ParseAttributes(w.old.Props).Labels
-	return w.def.IndexUnknownLabel(given, stored)
+	given := edgelist.ParseAttributes(d.edge.Props).Labels
+	stored := edgelist.ParseAttributes(d.old.Props).Labels
+	return d.def.IndexUnknownLabel(given, stored)
 }
 
 // mergeLabels turns a write of some labels of an existing edge into a write of the whole edge. It returns
-// 0 if w must be applied, and otherwise the outcome.
-func (w *write) mergeLabels() graph.Outcome {
-	given := edgelist.ParseAttributes(w.edge.Props).Labels
-	if len(given) == 0 || !w.exists() {
+// 0 if d must be applied, and otherwise the outcome.
+func (d *edgeDraft) mergeLabels() graph.Outcome {
+	given := edgelist.ParseAttributes(d.edge.Props).Labels
+	if len(given) == 0 || !d.exists() {
 		return 0
 	}
 
-	a := edgelist.ParseAttributes(w.old.Props)
+	a := edgelist.ParseAttributes(d.old.Props)
 	before := len(a.Labels)
 	switch {
-	case w.op == graph.OpDelete, w.op == graph.OpToggle && w.visible && slices.Contains(a.Labels, given[0]):
+	case d.op == graph.OpDelete, d.op == graph.OpToggle && d.visible && slices.Contains(a.Labels, given[0]):
 		a.Labels = slices.DeleteFunc(a.Labels, func(label string) bool { return slices.Contains(given, label) })
 		if len(a.Labels) == before {
 			return graph.Unchanged
 		}
 		if len(a.Labels) == 0 {
-			w.op = graph.OpDelete
+			d.op = graph.OpDelete
 			return 0
 		}
-		w.op = graph.OpUpdate
+		d.op = graph.OpUpdate
 
-	case w.op == graph.OpToggle && (w.def.Labels == graph.OneLabel || w.hidden):
-		w.op = graph.OpUpsert
+	case d.op == graph.OpToggle && (d.def.Labels == graph.OneLabel || d.hidden):
+		d.op = graph.OpUpsert
 		return 0
 
-	case w.op == graph.OpToggle, w.op == graph.OpAdd && w.def.Labels == graph.ManyLabels:
-		props, ok := graph.UniteLabels(w.old.Props, w.edge.Props)
+	case d.op == graph.OpToggle, d.op == graph.OpAdd && d.def.Labels == graph.ManyLabels:
+		props, ok := graph.UniteLabels(d.old.Props, d.edge.Props)
 		if !ok {
 			return graph.RejectedLabels
 		}
-		if len(props) > len(w.old.Props) {
-			w.op = graph.OpUpsert
-			w.edge.Time = w.old.Time
-			w.edge.Props = props
+		if len(props) > len(d.old.Props) {
+			d.op = graph.OpUpsert
+			d.edge.Time = d.old.Time
+			d.edge.Props = props
 		}
 		return 0
 
@@ -85,7 +85,7 @@ func (w *write) mergeLabels() graph.Outcome {
 		return 0
 	}
 
-	w.edge.Time = w.old.Time
-	w.edge.Props = a.Encode()
+	d.edge.Time = d.old.Time
+	d.edge.Props = a.Encode()
 	return 0
 }

@@ -38,9 +38,9 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *quotaPeriod) (codec.Mu
 
 // updateWithinQuota updates a visible edge. A new label is charged to the quota as a new edge is. Otherwise a user
 // could evade a limit on downvotes by upvoting first.
-func (ew *edgeWriter) updateWithinQuota(w *write, cause graph.Cause) (graph.Outcome, error) {
-	if w.quota != nil && w.addsLabel() {
-		ok, err := ew.counters.chargeQuota(w.quota, 1)
+func (ew *edgeWriter) updateWithinQuota(d *edgeDraft, cause graph.Cause) (graph.Outcome, error) {
+	if d.quota != nil && d.addsLabel() {
+		ok, err := ew.counters.chargeQuota(d.quota, 1)
 		if err != nil {
 			return 0, err
 		}
@@ -49,7 +49,7 @@ func (ew *edgeWriter) updateWithinQuota(w *write, cause graph.Cause) (graph.Outc
 		}
 	}
 
-	return ew.update(w.forwardEdge, w.edge, cause)
+	return ew.update(d.forwardEdge, d.edge, cause)
 }
 
 // outDegree counts the source vertex's outgoing edges of f's edge type, across all destination

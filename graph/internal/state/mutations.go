@@ -121,8 +121,8 @@ func effectOf(outcome graph.Outcome, err error) (codec.MutationEffect, error) {
 	return codec.MutationEffect{Outcome: outcome}, err
 }
 
-// write is a mutation on its way through the rules of its edge type, which may change op and edge.
-type write struct {
+// edgeDraft is a mutation on its way through the rules of its edge type, which may change op and edge.
+type edgeDraft struct {
 	forwardEdge
 	op   graph.Op
 	edge edgelist.Edge
@@ -135,24 +135,24 @@ type write struct {
 }
 
 // exists reports whether find has found a stored edge.
-func (w *write) exists() bool { return w.visible || w.hidden }
+func (d *edgeDraft) exists() bool { return d.visible || d.hidden }
 
-// find sets the stored edge of w.
-func (ew *edgeWriter) find(w *write) (err error) {
-	if _, w.old, w.visible, err = ew.lists.get(w.list(), w.dst); err != nil {
+// find sets the stored edge of d.
+func (ew *edgeWriter) find(d *edgeDraft) (err error) {
+	if _, d.old, d.visible, err = ew.lists.get(d.list(), d.dst); err != nil {
 		return err
 	}
-	if !w.visible {
-		_, h, found, err := ew.getHidden(w.forwardEdge)
+	if !d.visible {
+		_, h, found, err := ew.getHidden(d.forwardEdge)
 		if err != nil {
 			return err
 		}
-		w.old = h.Edge
-		w.hidden = found
+		d.old = h.Edge
+		d.hidden = found
 	}
 	// The rules encode the stored attributes again, which would drop unknown ones.
-	if err := edgelist.CheckAttributes(w.old.Props); err != nil {
-		return kv.Corruptionf("list %v: %w", w.list(), err)
+	if err := edgelist.CheckAttributes(d.old.Props); err != nil {
+		return kv.Corruptionf("list %v: %d", d.list(), err)
 	}
 	return nil
 }
@@ -179,24 +179,24 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	}
 
 	// Reading the stored edge opens its list, which rules out a blind add. A plain like therefore skips it.
-	w := write{forwardEdge: f, op: mu.Op}
-	w.edge = edgelist.Edge{Neighbor: f.dst, Time: mu.Time, Props: mu.Props}
+	d := edgeDraft{forwardEdge: f, op: mu.Op}
+	d.edge = edgelist.Edge{Neighbor: f.dst, Time: mu.Time, Props: mu.Props}
 	if needsStoredEdge(f.def, mu) {
-		if err := ew.find(&w); err != nil {
+		if err := ew.find(&d); err != nil {
 			return effect, err
 		}
 	}
 
 	// An assigned time may have to exceed that of the stored edge, and the expiry in turn depends on the time.
 	if mu.Time == 0 {
-		if err := ew.assignTime(&w); err != nil {
+		if err := ew.assignTime(&d); err != nil {
 			return effect, err
 		}
 	}
-	if expireAt := w.edge.ExpireAt(); expireAt != 0 && expireAt <= w.edge.Time {
+	if expireAt := d.edge.ExpireAt(); expireAt != 0 && expireAt <= d.edge.Time {
 		return effectOf(graph.RejectedPastExpiry, nil)
 	}
-	w.edge.Props = f.def.WithDefaultExpiry(w.edge.Time, mu.Props)
+	d.edge.Props = f.def.WithDefaultExpiry(d.edge.Time, mu.Props)
 
 	// Conditions come before the steps that can delete the edge or charge a quota, so a failed one does neither.
 	effect, err = ew.checkConditions(f, mu.Conditions)
@@ -208,18 +208,18 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	}
 
 	// The proposer cannot check this, because an edge may keep a label that the schema no longer allows.
-	if i := w.indexUnknownLabel(); i >= 0 {
+	if i := d.indexUnknownLabel(); i >= 0 {
 		return codec.MutationEffect{Outcome: graph.RejectedNewLabel, Detail: int64(i)}, nil
 	}
 
 	// The previous label depends on the labels that the mutation names, which merge may replace.
 	var previous string
 	if f.def.Labels != graph.NoLabels {
-		previous = w.previousLabel()
+		previous = d.previousLabel()
 	}
 
-	// After merge, w describes the whole edge, so the remaining steps are the same for all edge types.
-	outcome, err := ew.merge(&w, mu)
+	// After merge, d describes the whole edge, so the remaining steps are the same for all edge types.
+	outcome, err := ew.merge(&d, mu)
 	if err != nil {
 		return effect, err
 	}
@@ -227,7 +227,7 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 		return codec.MutationEffect{Outcome: outcome, PreviousLabel: previous}, nil
 	}
 
-	effect, err = ew.applyWithQuota(&w, mu)
+	effect, err = ew.applyWithQuota(&d, mu)
 	if err != nil {
 		return effect, err
 	}
@@ -235,15 +235,15 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	return effect, nil
 }
 
-// merge combines w with the stored edge. It returns 0 if w must be applied, and otherwise the outcome.
-func (ew *edgeWriter) merge(w *write, mu *graph.Mutation) (graph.Outcome, error) {
+// merge combines d with the stored edge. It returns 0 if d must be applied, and otherwise the outcome.
+func (ew *edgeWriter) merge(d *edgeDraft, mu *graph.Mutation) (graph.Outcome, error) {
 	switch {
 	case mu.Keep != 0:
-		return w.keepFields(mu), nil
-	case w.def.ConflictWindow > 0:
-		return ew.resolveConflict(w, mu.AllowOld)
-	case w.def.Labels != graph.NoLabels:
-		return w.mergeLabels(), nil
+		return d.keepFields(mu), nil
+	case d.def.ConflictWindow > 0:
+		return ew.resolveConflict(d, mu.AllowOld)
+	case d.def.Labels != graph.NoLabels:
+		return d.mergeLabels(), nil
 	}
 	return 0, nil
 }
@@ -259,36 +259,41 @@ func needsStoredEdge(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
 	return mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle
 }
 
-// applyWithQuota calls applyWrite, and adds the status of the mutation's quota, if any, to the effect.
-func (ew *edgeWriter) applyWithQuota(w *write, mu *graph.Mutation) (effect codec.MutationEffect, err error) {
+// applyWithQuota calls applyDraft, and adds the status of the mutation's quota, if any, to the effect.
+func (ew *edgeWriter) applyWithQuota(d *edgeDraft, mu *graph.Mutation) (effect codec.MutationEffect, err error) {
 	if mu.Quota == nil {
-		return ew.applyWrite(w, mu)
+		return ew.applyDraft(d, mu)
 	}
 
-	if w.quota, err = ew.counters.readQuota(edgeQuotaOwner(w.list().Vertex), mu.Quota); err != nil {
+	if d.quota, err = ew.counters.readQuota(edgeQuotaOwner(d.list().Vertex), mu.Quota); err != nil {
+		return effect, err
+	}
+	if effect, err = ew.applyDraft(d, mu); err != nil {
 		return effect, err
 	}
 
-	effect, err = ew.applyWrite(w, mu)
 	switch effect.Outcome {
 	case graph.Changed, graph.Unchanged, graph.RejectedQuota:
-		effect.Quota = w.quota.status()
+		effect.Quota = d.quota.status()
 	}
-	return effect, err
+	return effect, nil
 }
 
-func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEffect, error) {
-	f := w.forwardEdge
+// applyDraft deletes, updates or adds the edge, depending on the operation that the rules have left in d.
+func (ew *edgeWriter) applyDraft(d *edgeDraft, mu *graph.Mutation) (codec.MutationEffect, error) {
+	f := d.forwardEdge
 	switch {
-	case w.op == graph.OpDelete, w.op == graph.OpToggle && w.visible:
-		return effectOf(ew.delete(f, deletion{time: w.edge.Time, cause: mu.Cause}))
-	case w.op == graph.OpUpdate && mu.Op == graph.OpDelete && w.hidden: // The delete removes only some labels.
-		return effectOf(graph.Changed, ew.setHiddenProps(f, w.edge.Props))
-	case w.op == graph.OpUpdate, w.op == graph.OpUpsert && w.visible:
-		return effectOf(ew.updateWithinQuota(w, mu.Cause))
+	case d.op == graph.OpDelete, d.op == graph.OpToggle && d.visible:
+		return effectOf(ew.delete(f, deletion{time: d.edge.Time, cause: mu.Cause}))
+	case d.op == graph.OpUpdate && mu.Op == graph.OpDelete && d.hidden: // The delete removes only some labels.
+		return effectOf(graph.Changed, ew.setHiddenProps(f, d.edge.Props))
+	case d.op == graph.OpUpdate, d.op == graph.OpUpsert && d.visible:
+		return effectOf(ew.updateWithinQuota(d, mu.Cause))
 	}
 
-	hiddenOutcome, err := ew.checkHidden(f, w.op, mu.DstState)
+	// Only an add is restricted by a hidden vertex. The destination may be in another shard, so the router has
+	// supplied its state.
+	hiddenOutcome, err := ew.checkHidden(f, d.op, mu.DstState)
 	if err != nil {
 		return effectOf(hiddenOutcome, err)
 	}
@@ -296,8 +301,9 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 		return effectOf(hiddenOutcome, nil)
 	}
 
-	if isLimited(f.def, mu) && !w.visible {
-		rejection, err := ew.enforceLimits(f, w.quota)
+	// An edge that already exists takes no room and no quota, so repeating a like succeeds even at a limit.
+	if isLimited(f.def, mu) && !d.visible {
+		rejection, err := ew.enforceLimits(f, d.quota)
 		if err != nil {
 			return rejection, err
 		}
@@ -307,6 +313,6 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 	}
 
 	newest := mu.Time == 0 && f.def.ConflictWindow > 0
-	outcome, err := ew.add(f, w.edge, newest, mu.Cause)
+	outcome, err := ew.add(f, d.edge, newest, mu.Cause)
 	return codec.MutationEffect{Outcome: outcome, Created: outcome == graph.Changed}, err
 }

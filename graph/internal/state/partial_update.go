@@ -6,18 +6,18 @@ import (
 )
 
 // keepFields turns an update of some fields into an update of the whole edge, so that the inverse edge, the
-// change log and the archive need no further rules. It returns 0 if w must be applied, and otherwise the outcome.
-func (w *write) keepFields(mu *graph.Mutation) graph.Outcome {
-	if !w.visible {
+// change log and the archive need no further rules. It returns 0 if d must be applied, and otherwise the outcome.
+func (d *edgeDraft) keepFields(mu *graph.Mutation) graph.Outcome {
+	if !d.visible {
 		return graph.Missing
 	}
 
 	if mu.Keep.Has(graph.FieldTime) {
-		w.edge.Time = w.old.Time
+		d.edge.Time = d.old.Time
 	}
 
-	old := edgelist.ParseAttributes(w.old.Props)
-	a := edgelist.ParseAttributes(w.def.WithDefaultExpiry(w.edge.Time, mu.Props))
+	old := edgelist.ParseAttributes(d.old.Props)
+	a := edgelist.ParseAttributes(d.def.WithDefaultExpiry(d.edge.Time, mu.Props))
 	if mu.Keep.Has(graph.FieldProperties) {
 		a.Data = old.Data
 	}
@@ -28,13 +28,13 @@ func (w *write) keepFields(mu *graph.Mutation) graph.Outcome {
 		a.ExpireAt = old.ExpireAt
 	}
 
-	if a.ExpireAt != 0 && a.ExpireAt <= w.edge.Time {
+	if a.ExpireAt != 0 && a.ExpireAt <= d.edge.Time {
 		return graph.RejectedEarlyExpiry
 	}
 	if graph.AttributesSize(a) > graph.MaxProps {
 		return graph.RejectedTooLarge
 	}
 
-	w.edge.Props = a.Encode()
+	d.edge.Props = a.Encode()
 	return 0
 }

@@ -114,11 +114,11 @@ func (ew *edgeWriter) applyErasure(e codec.Erasure) error {
 		return nil
 	}
 
-	w := write{forwardEdge: f}
-	if err := ew.find(&w); err != nil {
+	d := edgeDraft{forwardEdge: f}
+	if err := ew.find(&d); err != nil {
 		return err
 	}
-	if !w.exists() || w.old.Time < e.Since || w.old.Time > e.Until {
+	if !d.exists() || d.old.Time < e.Since || d.old.Time > e.Until {
 		return nil
 	}
 
@@ -137,9 +137,9 @@ func (ew *edgeWriter) applyRepairInverse(edges []graph.EdgeName) (err error) {
 
 // requeue adds the entry that an edge needs in the expiry queue, if it needs one.
 func (ew *edgeWriter) requeue(f forwardEdge) error {
-	w := write{forwardEdge: f}
-	err := ew.find(&w)
-	if x, ok := codec.ExpiryOf(f.def, f.list(), w.old); ok && err == nil {
+	d := edgeDraft{forwardEdge: f}
+	err := ew.find(&d)
+	if x, ok := codec.ExpiryOf(f.def, f.list(), d.old); ok && err == nil {
 		ew.moveExpiry(f, 0, x.Time)
 	}
 	return err
