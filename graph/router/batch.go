@@ -35,7 +35,7 @@ func (r *Router) routeBatch(
 		return nil, nil, err
 	}
 	defer permit.Release()
-	return r.routeItems(ctx, permit, allIndexes(n), nil, kind, slotAt, call)
+	return r.routeItems(ctx, permit, allIndexes(n), kind, slotAt, call)
 }
 
 func allIndexes(n int) []int {
@@ -46,12 +46,12 @@ func allIndexes(n int) []int {
 	return indexes
 }
 
-// routeItems is routeBatch for the remaining items of a batch that has been admitted. tokens holds
-// the consistency tokens of the items that are already finished.
+// routeItems is routeBatch for the remaining items of a batch that has been admitted.
 func (r *Router) routeItems(
-	ctx context.Context, permit *admission.Permit, remaining []int, tokens []*graph.Token, kind requestKind,
+	ctx context.Context, permit *admission.Permit, remaining []int, kind requestKind,
 	slotAt func(i int) graph.Slot, call batchFunc,
 ) (_ *graph.Token, _ []int, err error) {
+	var tokens []*graph.Token
 	retries := newRetrier(r.cfg.Timeout)
 	for {
 		batches := r.groupByNode(remaining, retries.attempt, kind, slotAt)
@@ -76,12 +76,14 @@ func (r *Router) routeItems(
 			default:
 				tokens = append(tokens, s.token)
 				remaining = append(remaining, s.retry...)
+				// The node has answered, so observeResponse took it for the leader even of these items' shards.
 				for _, i := range s.retry {
 					r.leaders[r.meta.ShardOf(slotAt(i))].Store(nil)
 				}
 			}
 		}
 
+		// Retries wait for an election, which a shard without a quorum cannot hold.
 		if len(remaining) > 0 && r.allDown(remaining, slotAt) {
 			err = graph.ErrShardDown
 			break
@@ -126,33 +128,35 @@ func (r *Router) groupBy(items []int, slotAt func(i int) graph.Slot, choose func
 	return batches
 }
 
+// sendAll sends the batches concurrently, and waits for their results.
 func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestKind, call batchFunc) {
 	var wg sync.WaitGroup
 	for i := range batches {
-		s := &batches[i]
-		do := func() {
-			svc, err := r.service(s.node)
-			if err != nil {
-				s.err = err
-				return
-			}
+		b := &batches[i]
 
-			inner, step := r.startSpan(ctx, s.node)
-			defer step.End()
-			s.err = runAttempt(inner, kind, func(ctx context.Context) (err error) {
-				s.token, s.retry, err = call(ctx, svc, s.indexes)
-				return err
-			})
-		}
-
+		// The caller would only wait, so it sends the last batch itself. A request to one node then needs no goroutine.
 		if i == len(batches)-1 {
-			do()
+			b.err = r.sendBatch(ctx, b, kind, call)
 		} else {
-			wg.Go(do)
+			wg.Go(func() { b.err = r.sendBatch(ctx, b, kind, call) })
 		}
 	}
-
 	wg.Wait()
+}
+
+// sendBatch makes one attempt at b, and sets its token and its items to retry.
+func (r *Router) sendBatch(ctx context.Context, b *nodeBatch, kind requestKind, call batchFunc) error {
+	node, err := r.service(b.node)
+	if err != nil {
+		return err
+	}
+
+	inner, step := r.startSpan(ctx, b.node)
+	defer step.End()
+	return runAttempt(inner, kind, func(ctx context.Context) (err error) {
+		b.token, b.retry, err = call(ctx, node, b.indexes)
+		return err
+	})
 }
 
 // selectItems returns the items at the given indexes, which must be ascending and distinct.
