@@ -19,9 +19,13 @@ func (r *Reader) TakeFinishedJobs() []graph.FinishedJob {
 }
 
 // LongestLists returns the n longest local lists accessed since the node started, longest first.
+// It omits hidden edges.
 func (r *Reader) LongestLists(n int) []graph.ListCount {
 	var out []graph.ListCount
 	for key := range r.replicas.Activity().LongLists() { // any order: sorted below
+		if key.Dir.IsHidden() {
+			continue
+		}
 		if v := r.localView(key.Vertex); v != nil {
 			if list, err := v.List(key); err == nil && list.Count() > 0 {
 				out = append(out, graph.ListCount{List: key, Count: list.Count()})

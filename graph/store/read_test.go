@@ -242,6 +242,17 @@ func TestHotKeyAndListStats(t *testing.T) {
 	if err != nil || shape.Count != 300 || shape.Pages() < 1 {
 		t.Errorf("ListShape = %+v, %v, want 300 edges", shape, err)
 	}
+
+	poll.Until(t, "the note is hidden", func() bool {
+		hide := graph.JobRequest{Op: graph.VertexHide, Vertex: note.Vertex}
+		job, err := storetest.VertexJob(t.Context(), node.Store, hide)
+		graphtest.Must(t, err)
+		return job.State == graph.VertexHidden
+	})
+	if long := node.Store.LongestLists(10); len(long) != 0 {
+		t.Errorf("LongestLists = %+v, want no list of a hidden vertex", long)
+	}
+
 	if _, err := node.Store.ListShape(context.Background(), graph.ListKey{Type: 999}); err == nil {
 		t.Error("ListShape accepted an unknown edge type")
 	}

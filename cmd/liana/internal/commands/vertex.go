@@ -140,7 +140,7 @@ func (c vertexChange) runForOne(ctx context.Context, env *cli.Env, name string, 
 				env.Logf("%s is not hidden, so there is nothing to unhide; if it was deleted, "+
 					"recover it from a backup as described in docs/backup.md", cli.FormatVertex(v))
 			} else if err == nil && job.GetTotal() == 0 {
-				env.Logf("warning: %s has no edges to %s; check its ID", cli.FormatVertex(v), c)
+				env.Logf("warning: %s has no edges to %s; if you expected some, check its ID", cli.FormatVertex(v), c)
 			}
 			return job, err
 		})

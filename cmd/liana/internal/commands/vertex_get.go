@@ -10,10 +10,14 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
+
+const selectValuesAdvice = "cannot read all values, so select some with --count or --metric"
 
 // vertexGetFlags holds the flags of "vertex get".
 type vertexGetFlags struct {
@@ -55,7 +59,8 @@ JSON output has one column per flag, with one value per vertex.`,
 				return err
 			}
 
-			if len(f.counts)+len(f.metrics)+len(f.has)+len(f.topLabels)+len(f.newest) == 0 {
+			readsAll := len(f.counts)+len(f.metrics)+len(f.has)+len(f.topLabels)+len(f.newest) == 0
+			if readsAll {
 				if err := f.selectAll(cmd.Context(), env, vertices); err != nil {
 					return err
 				}
@@ -70,6 +75,9 @@ JSON output has one column per flag, with one value per vertex.`,
 			}
 
 			resp, err := env.Graph().GetVertices(cmd.Context(), req)
+			if readsAll && len(f.counts) > 0 && status.Code(err) == codes.InvalidArgument {
+				return cli.Annotate(err, selectValuesAdvice) // A large schema can exceed the limits of a request.
+			}
 			if err != nil {
 				return err
 			}
@@ -119,6 +127,9 @@ func (f *vertexGetFlags) selectAll(ctx context.Context, env *cli.Env, vertices [
 	}
 
 	schema, err := cli.FetchSchema(ctx, env.Admin())
+	if status.Code(err) == codes.PermissionDenied { // The API key is restricted to some edge types.
+		return cli.Annotate(err, selectValuesAdvice)
+	}
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/server/lianatest"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func TestVertexGet(t *testing.T) {
@@ -65,4 +66,17 @@ edges:
 	if !strings.Contains(r.stderr, "user:1 is hidden") || strings.Contains(r.stderr, "user:2") {
 		t.Errorf("got the messages %q, want one that only user:1 is hidden", r.stderr)
 	}
+}
+
+func TestVertexGetWithRestrictedKey(t *testing.T) {
+	addr := lianatest.Start(t).Addr
+	admin := testenv.WriteFile(t, "admin", mustRun(t, "auth", "create-key", "ops", "--role", "admin", "--addr", addr))
+	key := testenv.WriteFile(t, "likes", mustRun(t, "auth", "create-key", "likes", "--role", "read",
+		"--edge-type", "like", "--key-file", admin, "--addr", addr))
+	get := func(args ...string) result {
+		return liana(append([]string{"vertex", "get", "--key-file", key, "--addr", addr}, args...)...)
+	}
+
+	get("note:1").expect(t, exitFailed, "select some with --count or --metric")
+	get("note:1", "--count", "liked_by").expect(t, 0)
 }

@@ -180,8 +180,12 @@ func (j *setJob) report(env *cli.Env, change vertexChange) error {
 	}
 
 	if n := len(j.WithoutEdges); n > 0 {
-		env.Logf("warning: %d of the %d vertices had no edges to %s; check their IDs (-o json lists all): %s",
-			n, j.Vertices, change, strings.Join(j.WithoutEdges[:min(n, maxNamedVertices)], " "))
+		advice := "if you expected some, check their IDs"
+		if change == unhideVertices {
+			advice = "they may not have been hidden"
+		}
+		env.Logf("warning: %d of the %d vertices had no edges to %s; %s (-o json lists all): %s",
+			n, j.Vertices, change, advice, strings.Join(j.WithoutEdges[:min(n, maxNamedVertices)], " "))
 	}
 	if len(j.Rejected) == 0 {
 		return nil
