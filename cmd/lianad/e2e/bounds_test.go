@@ -454,7 +454,7 @@ func (d *daemon) latestRecoverableTime(location string) string {
 	return out[strings.LastIndex(out, " ")+1 : len(out)-1]
 }
 
-// The test follows the steps of "Apply fails on all replicas" in docs/recovery.md that need no other version.
+// The test follows the steps of "All replicas stop at one entry" in docs/recovery.md that need no other version.
 func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
 	testenv.Integration(t)
 	tc, backups := startCluster(t, 3), t.TempDir()

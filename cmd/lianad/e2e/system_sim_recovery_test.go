@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
-// The procedures in this file follow "Permanent loss of quorum" in docs/recovery.md. A recovery may lose the writes
+// The procedures in this file follow "A majority is lost" in docs/recovery.md. A recovery may lose the writes
 // that reached no survivor, which the model cannot express. The procedures therefore let one survivor catch up
 // before they lose nodes, and then require all of the model's data. The round's faults hit the recovered cluster
 // while it rebuilds its replicas.
