@@ -84,7 +84,7 @@ func checkCaughtUp(self string, mp *catalog.Map, reports nodeReports) error {
 		case own == nil || reports[n.ID].GetMapVersion() > mp.Version:
 			return errors.New("the cluster map of this node is out of date")
 		case n.ID != self && n.PeerAddr == own.PeerAddr && mp.HasVoter(n.ID):
-			return errors.New("the replicas of the previous node at this address are not rebuilt yet")
+			return previousNodeError(n)
 		}
 	}
 	groups := raftGroups(reports)
@@ -95,6 +95,16 @@ func checkCaughtUp(self string, mp *catalog.Map, reports nodeReports) error {
 		}
 	}
 	return nil
+}
+
+// previousNodeError explains the wait for a node whose address a new one has taken. Unless that address is a host
+// name, the cluster does not know that the data is lost, and waits for the node as for any other that is down.
+func previousNodeError(n catalog.Node) error {
+	const text = "the replicas of the previous node at this address are not rebuilt yet"
+	if n.State == catalog.Leaving {
+		return errors.New(text)
+	}
+	return fmt.Errorf("%s; if its data is lost, run `liana cluster remove-node %s` to rebuild them now", text, n.ID)
 }
 
 // LastPoll returns the cluster state from the last background poll of all nodes, or nil if none is recent.

@@ -40,7 +40,7 @@ func TestCheckCaughtUp(t *testing.T) {
 		"missed a split":  {func(f facts) { f.reports["a"].Replicas = f.reports["a"].Replicas[1:] }, "shard 0"},
 		"lost catalog":    {func(f facts) { f.reports["a"].Replicas = f.reports["a"].Replicas[:1] }, "the catalog"},
 		"incoming move":   {func(f facts) { f.mp.Shards[1].Moving = &catalog.Move{To: "a"} }, "shard 1"},
-		"rebuild pending": {func(f facts) { f.mp.Shards[1].Replicas[0].Node = "old" }, "previous node"},
+		"rebuild pending": {func(f facts) { f.mp.Shards[1].Replicas[0].Node = "old" }, "remove-node old"},
 	} {
 		both := []catalog.Replica{{Node: "a"}, {Node: "b"}}
 		f := facts{&catalog.Map{
