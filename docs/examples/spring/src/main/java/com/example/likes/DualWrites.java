@@ -45,7 +45,11 @@ class DualWrites {
 
     @PutMapping
     void createNote(@PathVariable long id) {
-        db.sql("MERGE INTO old_note (id) VALUES (?)").param(id).update();
+        try {
+            db.sql("INSERT INTO old_note (id) VALUES (?)").param(id).update();
+        } catch (DuplicateKeyException e) {
+            // The note exists already.
+        }
     }
 
     /** The foreign key deletes the note's rows. Liana cannot see that, so the application deletes the vertex. */
