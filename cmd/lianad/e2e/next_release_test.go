@@ -55,11 +55,11 @@ var nextRelease = []struct{ file, anchor, insert string }{
 			properties["` + stampProperty + `"] = fmt.Sprint(a.Stamp)
 		}
 	`},
-	{"graph/internal/state/mutations.go", "\tf := w.forwardEdge\n", `
+	{"graph/internal/state/mutations.go", "\tf := d.forwardEdge\n", `
 		if ew.meta.featureLevel >= graph.CurrentFeatureLevel {
-			a := edgelist.ParseAttributes(w.edge.Props)
+			a := edgelist.ParseAttributes(d.edge.Props)
 			a.Stamp = f.dst
-			w.edge.Props = a.Encode()
+			d.edge.Props = a.Encode()
 		}
 	`},
 }
