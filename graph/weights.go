@@ -82,9 +82,6 @@ func (w Weights) ScoreSince(l *edgelist.List, since int64) (s Score, err error) 
 }
 
 func countSince(l *edgelist.List, since int64) (int64, error) {
-	if since == math.MinInt64 {
-		return int64(l.Count()), nil // Unlike CountWindow, Count reads no pages.
-	}
 	n, err := l.CountWindow(since, math.MaxInt64)
 	return int64(n), err
 }

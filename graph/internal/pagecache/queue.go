@@ -55,7 +55,7 @@ const (
 	decodedFlag = 1 << 31
 	// maxEncoded is the size in bytes up to which a list is cached in encoded form. Each hit copies
 	// and decodes such a list, which would be too slow for a large one.
-	maxEncoded = 600
+	maxEncoded = edgelist.SmallListBytes
 
 	unitBytes  = 16
 	chunkUnits = 512

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -23,8 +24,8 @@ func checkTopLabels(field string, def *graph.EdgeTypeDef, label string) error {
 
 // setLabelCounts converts the result of a graph.LookupTopLabels.
 func setLabelCounts(out *pb.LabelCounts, r *graph.LookupResult) error {
-	top, other, err := r.TopLabels()
-	out.Top = newMessages[pb.LabelCount](len(top))
+	top, other, err := r.TopLabels(make([]edgelist.LabelCount, 0, 8))
+	out.Top = reuseMessages(out.Top, len(top))
 	out.Other = other
 	for i, c := range top {
 		out.Top[i].Label = c.Label
