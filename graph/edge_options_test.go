@@ -40,6 +40,7 @@ func TestEdgeOptionsSurviveEncoding(t *testing.T) {
 func TestInvalidEdgeOptions(t *testing.T) {
 	for options, want := range map[string]string{
 		"labels: some":                                "edges[e].labels",
+		"labels: one, allowed_labels: [a, b, a]":      "edges[e].allowed_labels",
 		"allowed_labels: [a]":                         "edges[e].allowed_labels",
 		`labels: one, allowed_labels: [""]`:           "edges[e].allowed_labels",
 		"ttl: 5":                                      "edges[e].ttl",

@@ -2,6 +2,7 @@ package graph
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,9 +34,12 @@ func (e *edgeDoc) options(path string) (o EdgeOptions, err error) {
 			"because their results depend on the order of the writes", path)
 	}
 
-	for _, label := range o.AllowedLabels {
+	for i, label := range o.AllowedLabels {
 		if err := ValidateLabel(path+".allowed_labels", label); err != nil {
 			return o, schemaErrorf("%v", err)
+		}
+		if slices.Contains(o.AllowedLabels[:i], label) {
+			return o, schemaErrorf("%s.allowed_labels: %q appears twice; list each label once", path, label)
 		}
 	}
 

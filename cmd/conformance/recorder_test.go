@@ -104,6 +104,11 @@ func (r *recorder) respond(rpc string, req, resp proto.Message) proto.Message {
 	if slices.Contains(fieldtest.Paths(resp.ProtoReflect().Descriptor()), r.changedField) {
 		fieldtest.Change(resp, r.changedField)
 	}
+	if page, ok := resp.(*pb.GetVerticesResponse); ok && r.changedField == "viewer_edges.exists" {
+		for _, column := range page.ViewerEdges {
+			column.Details = nil // A missing edge has none.
+		}
+	}
 	return resp
 }
 
@@ -185,7 +190,7 @@ func matchRequest(resp, req proto.Message) {
 		repeat(&resp.ViewerEdges[0].Exists, n)
 		repeat(&resp.ViewerEdges[0].Details, n)
 		repeat(&resp.ViewerEdges, len(req.ViewerEdges))
-		repeat(&resp.TopLabels[0].Values, n)
+		resizeLabels(resp.TopLabels[0], n)
 		repeat(&resp.TopLabels, len(req.TopLabels))
 		repeat(&resp.NewestNeighbors[0].Values, n)
 		repeat(&resp.NewestNeighbors, len(req.NewestNeighbors))
@@ -198,6 +203,16 @@ func matchRequest(resp, req proto.Message) {
 	case *pb.BatchGetCountersRequest:
 		repeat(&resp.(*pb.BatchGetCountersResponse).Counters, len(req.Counters))
 	}
+}
+
+// resizeLabels gives a column n rows, of which the first has two labels. The column stays valid if fieldtest.Change
+// sets all numbers in one of its fields to 2.
+func resizeLabels(c *pb.LabelsColumn, n int) {
+	c.Labels = []string{"first", "second", "third"}
+	c.LabelIndexes = []uint32{0, 1}
+	c.Offsets = append([]uint32{0}, slices.Repeat([]uint32{2}, n)...)
+	repeat(&c.Counts, 2)
+	repeat(&c.Other, n)
 }
 
 func repeat[T any](list *[]T, n int) { *list = slices.Repeat(*list, n) }

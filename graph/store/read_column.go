@@ -13,11 +13,14 @@ import (
 func (tx *readTxn) lookupPackedCounts(
 	ctx context.Context, schema *graph.Schema, columns []graph.Lookup, results []graph.LookupResult,
 ) error {
-	if err := resolveColumns(schema, columns); err != nil {
-		return err
+	ids := columns[0].IDs
+	highest := slices.Max(ids)
+	for i := range columns {
+		if err := resolveColumn(schema, &columns[i], highest); err != nil {
+			return err
+		}
 	}
 
-	ids := columns[0].IDs
 	for done := 0; done < len(ids); {
 		n, err := tx.admitRows(ctx, columns[0].List.Vertex.Type, ids[done:], len(columns))
 		if err != nil {
@@ -37,24 +40,16 @@ func (tx *readTxn) lookupPackedCounts(
 	return nil
 }
 
-// resolveColumns validates the columns and resolves their lists.
-func resolveColumns(schema *graph.Schema, columns []graph.Lookup) (err error) {
-	highest := slices.Max(columns[0].IDs) // If this ID is valid, so are the others.
-	for i := range columns {
-		q := &columns[i]
-		q.List.Vertex.ID = highest
-		if q.Kind == graph.LookupCounter {
-			ref := q.Counter()
-			err = validateCounter(schema, &ref)
-		} else {
-			q.List, err = resolveList(schema, q.List)
-		}
-
-		if err != nil {
-			return err
-		}
+// resolveColumn validates a column and resolves its list. If the highest of its IDs is valid, so are the others.
+func resolveColumn(schema *graph.Schema, q *graph.Lookup, highest uint64) (err error) {
+	q.List.Vertex.ID = highest
+	if q.Kind == graph.LookupCounter {
+		ref := q.Counter()
+		return validateCounter(schema, &ref)
 	}
-	return nil
+
+	q.List, err = resolveList(schema, q.List)
+	return err
 }
 
 // admitRows makes the leading ids the rows of tx.countsReader, and returns their number. Only the first may acquire
@@ -99,7 +94,7 @@ func (tx *readTxn) finishColumn(ctx context.Context, q *graph.Lookup, results []
 
 		list := q.Row(i).List
 		tx.sampler.record(replicas, graph.SlotOf(list.Vertex), graph.HotKey{Vertex: list.Vertex})
-		if q.Kind == graph.LookupCount {
+		if q.Kind == graph.LookupCount && q.Key == "" {
 			replicas.Activity().ListCounted(list, uint64(result.Value))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/invariants"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // A summary is a lookup that needs more of a list than its length: a count by label or by time, the top labels or the
@@ -30,20 +31,26 @@ func errTooManyLabels() error {
 // lookupSummary executes a summary without IDs.
 func (tx *readTxn) lookupSummary(
 	ctx context.Context, schema *graph.Schema, q *graph.Lookup, window graph.Window, result *graph.LookupResult,
-) error {
+) (err error) {
 	if q.Kind != graph.LookupCount && q.Kind != graph.LookupNewest && q.Kind != graph.LookupTopLabels {
 		return graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)
 	}
-	key, err := resolveList(schema, q.List)
-	if err != nil {
-		return err
-	}
-	v, err := tx.vertexView(ctx, key.Vertex)
-	if err != nil {
-		return err
-	}
 
-	list, err := v.List(key)
+	if q.List, err = resolveList(schema, q.List); err != nil {
+		return err
+	}
+	v, err := tx.vertexView(ctx, q.List.Vertex)
+	if err != nil {
+		return err
+	}
+	return tx.readSummary(ctx, v, q, window, result)
+}
+
+// readSummary executes a summary whose list has been resolved and belongs to v.
+func (tx *readTxn) readSummary(
+	ctx context.Context, v *view.View, q *graph.Lookup, window graph.Window, result *graph.LookupResult,
+) error {
+	list, err := v.List(q.List)
 	if err != nil {
 		return err
 	}
@@ -69,7 +76,7 @@ func (tx *readTxn) lookupSummary(
 	case errors.Is(err, ctx.Err()):
 		return err
 	}
-	return v.ListError(err, key)
+	return v.ListError(err, q.List)
 }
 
 // appendOtherVariants opens the outgoing lists that differ from key only in their destination type.
@@ -110,25 +117,44 @@ func (tx *readTxn) summarizeOnce(
 	var keyBuf [96]byte
 	key := appendSummaryKey(keyBuf[:0], lists, q)
 	if value, ok := longest.Memoized(key); ok {
-		count, n := binary.Uvarint(value)
-		result.Value = int64(count)
-		if n < len(value) {
-			result.Props = value[n:]
-		}
-
+		visited := decodeSummary(value, result)
 		if invariants.Slow {
 			assertSummary(ctx, lists, q, result)
+		}
+
+		// A memoized result is charged too, or a request that exceeds the budget would fail only after a restart.
+		if tx.labelBudget -= visited; tx.labelBudget < 0 {
+			return edgelist.ErrBudget
 		}
 		return nil
 	}
 
+	budget := tx.labelBudget
 	if err := tx.summarize(ctx, lists, q, graph.AllTime(), result); err != nil {
 		return err
 	}
 
-	value := binary.AppendUvarint(make([]byte, 0, 128), uint64(result.Value))
-	longest.Memoize(key, append(value, result.Props...))
+	var valueBuf [128]byte
+	longest.Memoize(key, appendSummary(valueBuf[:0], result, budget-tx.labelBudget))
 	return nil
+}
+
+// appendSummary encodes a result, and the number of labels that were visited to compute it.
+func appendSummary(b []byte, result *graph.LookupResult, visited int) []byte {
+	b = binary.AppendUvarint(b, uint64(visited))
+	b = binary.AppendVarint(b, result.Value)
+	return append(b, result.Props...)
+}
+
+// decodeSummary is the inverse of appendSummary. The result points into b.
+func decodeSummary(b []byte, result *graph.LookupResult) (visited int) {
+	in := wire.Decoder{Rest: b}
+	visited = int(in.Uvarint())
+	result.Value = in.Varint()
+	if len(in.Rest) > 0 {
+		result.Props = in.Rest
+	}
+	return visited
 }
 
 // appendSummaryKey appends the key under which the result of q is memoized.
@@ -217,6 +243,6 @@ func (s *lookupScratch) lookupTopLabels(
 	}
 
 	top, other, err := edgelist.TopLabels(lists, limit, window.Since, window.Until, &s.labelBudget)
-	result.SetTopLabels(top, other)
+	result.SetTopLabels(make([]byte, 0, (1+len(top))*typicalLabelBytes), top, other)
 	return err
 }

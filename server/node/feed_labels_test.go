@@ -112,11 +112,23 @@ func topLabels(edges []feedEdge, n uint32) *pb.LabelCounts {
 	return out
 }
 
+func appendLabelsRow(column *pb.LabelsColumn, row *pb.LabelCounts) {
+	for _, c := range row.Top {
+		if !slices.Contains(column.Labels, c.Label) {
+			column.Labels = append(column.Labels, c.Label)
+		}
+		column.LabelIndexes = append(column.LabelIndexes, uint32(slices.Index(column.Labels, c.Label)))
+		column.Counts = append(column.Counts, c.Count)
+	}
+	column.Offsets = append(column.Offsets, uint32(len(column.Counts)))
+	column.Other = append(column.Other, row.Other)
+}
+
 func (m *feedModel) addListTops(want *pb.GetVerticesResponse, req *pb.GetVerticesRequest, names []string) {
 	for _, top := range req.TopLabels {
-		column := &pb.LabelsColumn{}
+		column := &pb.LabelsColumn{Offsets: []uint32{0}}
 		for _, name := range names {
-			column.Values = append(column.Values, topLabels(m.list(name, top.List, nil), top.Limit))
+			appendLabelsRow(column, topLabels(m.list(name, top.List, nil), top.Limit))
 		}
 		want.TopLabels = append(want.TopLabels, column)
 	}
@@ -300,7 +312,8 @@ func checkLabelsOverJSON(t *testing.T, n feedNode) {
 		{"GET", likers + "?label=%FF", "", "INVALID_"},
 		{"POST", "/v1/vertices:batchGet", `{"top_labels": ` + top + `, "newest_neighbors": ` + top +
 			`, "vertices": {"types": ["note"], "ids": [5000]}, "consistency": {"level": "LINEARIZABLE"}}`,
-			`"other":"1"}]}],"newest_neighbors":[{"values":[{"vertices":[{"type":"user","id":"5000"}]}]}]`},
+			`{"labels":["5"],"offsets":[0,1],"label_indexes":[0],"counts":["1"],"other":["1"]}],` +
+				`"newest_neighbors":[{"values":[{"vertices":[{"type":"user","id":"5000"}]}]}]`},
 		{"DELETE", like + "?conditions.type=favorite", "", "INVALID_"},
 		{"POST", "/v1/edges:delete", `{` + edge + `, "conditions": [{"type": "favorite"}]}`, "CONDITION_FAILED"},
 		{"POST", "/v1/edges:delete", `{` + edge + `, "conditions": [{"type": "favorite", "absent": true}]}`,

@@ -193,7 +193,7 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 		for _, name := range names {
 			e, exists := m.edges[[3]string{req.Viewer.Type + ":" + req.Viewer.Id, edgeType, name}]
 			column.Exists = append(column.Exists, exists)
-			if req.EdgeDetails {
+			if req.EdgeDetails && exists {
 				details := &pb.EdgeDetails{
 					Time: e.GetTime(), Properties: e.GetProperties(), Labels: e.GetLabels(), ExpireAt: e.GetExpireAt(),
 				}

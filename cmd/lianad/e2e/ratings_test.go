@@ -341,7 +341,7 @@ func (r *ratingsRun) checkHistograms(ctx context.Context, d *daemon, movies []ui
 	}
 	resp, err := d.graph.GetVertices(ctx, req)
 	for i := 0; i < len(movies) && err == nil; i++ {
-		got, want, labels := map[string]uint64{}, map[string]uint64{}, resp.TopLabels[0].Values[i]
+		got, want, labels := map[string]uint64{}, map[string]uint64{}, resp.TopLabels[0].At(i)
 		for _, entry := range labels.GetTop() {
 			got[entry.GetLabel()] += entry.GetCount()
 		}

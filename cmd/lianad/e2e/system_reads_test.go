@@ -398,7 +398,7 @@ func (c *systemClient) getVertices() error {
 			own := e.lists()[0].edge(vertex)
 			err = v.checkExists(own, resp.ViewerEdges[0].Exists[i])
 			if req.EdgeDetails {
-				edge, allowed := resp.ViewerEdges[0].Details[i], v.edgeValues(own.lists()[0], own.destination(), nil)
+				edge, allowed := resp.ViewerEdges[0].DetailsAt(i), v.edgeValues(own.lists()[0], own.destination(), nil)
 				err = errors.Join(err, checkOneOf(own, edgeValueOf(edge), allowed...))
 			}
 			for j, l := range lists {
@@ -406,7 +406,7 @@ func (c *systemClient) getVertices() error {
 				err = errors.Join(err, v.neighborsAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, count))
 			}
 			for j, top := range req.TopLabels {
-				got := resp.TopLabels[j].Values[i]
+				got := resp.TopLabels[j].At(i)
 				if l, ok := labeled.at(vertex); ok {
 					err = errors.Join(err, v.checkTopLabels(l, nil, top.Limit, got))
 				} else {

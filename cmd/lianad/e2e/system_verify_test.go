@@ -163,7 +163,7 @@ func (v modelView) checkLabelCounts(ctx context.Context, d *daemon, lists []mode
 	}
 	resp, err := d.graph.GetVertices(ctx, req)
 	for i := 0; i < len(lists) && err == nil; i++ {
-		err = v.checkTopLabels(lists[i], nil, top.Limit, resp.TopLabels[0].Values[i])
+		err = v.checkTopLabels(lists[i], nil, top.Limit, resp.TopLabels[0].At(i))
 	}
 	return err
 }

@@ -13,6 +13,7 @@ type field struct {
 	kind  uint64       // see Key
 	group *countsGroup // nil if the kind has never been cached
 	index int          // in the records of the group
+	label string       // only for a kind from Cache.LabelKey
 }
 
 // countsGroup holds the tables for up to maxFields counts of one vertex type. Most types need only one group.
@@ -51,13 +52,16 @@ func (c *Cache) addField(kind uint64) field {
 
 	c.fieldsMu.Lock()
 	defer c.fieldsMu.Unlock()
+	return c.addFieldLocked(field{kind: kind})
+}
 
-	added := field{kind: kind}
+// addFieldLocked gives a field its place, unless its kind has one. c.fieldsMu must be held.
+func (c *Cache) addFieldLocked(added field) field {
 	for _, f := range c.allFields() {
 		switch {
-		case f.kind == kind:
+		case f.kind == added.kind:
 			return f
-		case vertexTypeOf(f.kind) == vertexTypeOf(kind):
+		case vertexTypeOf(f.kind) == vertexTypeOf(added.kind):
 			added.group = f.group
 			added.index = f.index + 1
 		}

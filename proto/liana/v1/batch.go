@@ -38,17 +38,58 @@ func (b *VertexBatch) At(i int) *Vertex {
 // Answers reports whether r has exactly the columns and rows that req asks for.
 func (r *GetVerticesResponse) Answers(req *GetVerticesRequest) bool {
 	n := req.Vertices.Len()
-	details := 0
-	if req.EdgeDetails {
-		details = n
-	}
 	badValues := func(c *ValueColumn) bool { return len(c.Values) != n }
-	badEdges := func(c *ViewerEdgeColumn) bool { return len(c.Exists) != n || len(c.Details) != details }
-	badLabels := func(c *LabelsColumn) bool { return len(c.Values) != n }
+	badEdges := func(c *ViewerEdgeColumn) bool { return !c.hasRows(n, req.EdgeDetails) }
+	badLabels := func(c *LabelsColumn) bool { return !c.hasRows(n) }
 	badNeighbors := func(c *NeighborsColumn) bool { return len(c.Values) != n }
 	return len(r.Counts) == len(req.Counts) && !slices.ContainsFunc(r.Counts, badValues) &&
 		len(r.Metrics) == len(req.Metrics) && !slices.ContainsFunc(r.Metrics, badValues) &&
 		len(r.ViewerEdges) == len(req.ViewerEdges) && !slices.ContainsFunc(r.ViewerEdges, badEdges) &&
 		len(r.TopLabels) == len(req.TopLabels) && !slices.ContainsFunc(r.TopLabels, badLabels) &&
 		len(r.NewestNeighbors) == len(req.NewestNeighbors) && !slices.ContainsFunc(r.NewestNeighbors, badNeighbors)
+}
+
+func (c *ViewerEdgeColumn) hasRows(n int, withDetails bool) bool {
+	details := 0
+	if withDetails {
+		details = countTrue(c.Exists)
+	}
+	return len(c.Exists) == n && len(c.Details) == details
+}
+
+// DetailsAt returns the details of the edge to vertex i, or nil if there is no such edge. c must be a valid column
+// with details.
+func (c *ViewerEdgeColumn) DetailsAt(i int) *EdgeDetails {
+	if !c.Exists[i] {
+		return nil
+	}
+	return c.Details[countTrue(c.Exists[:i])]
+}
+
+func countTrue(values []bool) (n int) {
+	for _, v := range values {
+		if v {
+			n++
+		}
+	}
+	return n
+}
+
+func (c *LabelsColumn) hasRows(n int) bool {
+	if len(c.Other) != n || len(c.Offsets) != n+1 || len(c.LabelIndexes) != len(c.Counts) {
+		return false
+	}
+	if !slices.IsSorted(c.Offsets) || int(c.Offsets[n]) != len(c.Counts) {
+		return false
+	}
+	return !slices.ContainsFunc(c.LabelIndexes, func(i uint32) bool { return i >= uint32(len(c.Labels)) })
+}
+
+// At returns the labels of vertex i in a valid column.
+func (c *LabelsColumn) At(i int) *LabelCounts {
+	counts := &LabelCounts{Other: c.Other[i]}
+	for j := c.Offsets[i]; j < c.Offsets[i+1]; j++ {
+		counts.Top = append(counts.Top, &LabelCount{Label: c.Labels[c.LabelIndexes[j]], Count: c.Counts[j]})
+	}
+	return counts
 }

@@ -3036,11 +3036,21 @@ func (x *ValueColumn) GetValues() []int64 {
 	return nil
 }
 
-// The most used labels in one edge list of all requested vertices.
+// The most used labels in one edge list of all requested vertices. It has the content of one
+// LabelCounts per vertex, in flat arrays that are much cheaper to decode. For each j with
+// offsets[i] <= j < offsets[i+1], vertex i has counts[j] edges with the label
+// labels[label_indexes[j]]. A vertex's labels are ordered by descending count, and then by label.
 type LabelsColumn struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One element per vertex.
-	Values        []*LabelCounts `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
+	// The distinct labels of the column.
+	Labels []string `protobuf:"bytes,1,rep,name=labels,proto3" json:"labels,omitempty"`
+	// One element per vertex, followed by the length of counts.
+	Offsets []uint32 `protobuf:"varint,2,rep,packed,name=offsets,proto3" json:"offsets,omitempty"`
+	// One element per element of counts.
+	LabelIndexes []uint32 `protobuf:"varint,3,rep,packed,name=label_indexes,json=labelIndexes,proto3" json:"label_indexes,omitempty"`
+	Counts       []uint64 `protobuf:"varint,4,rep,packed,name=counts,proto3" json:"counts,omitempty"`
+	// One element per vertex: the sum of the counts of all its other labels.
+	Other         []uint64 `protobuf:"varint,5,rep,packed,name=other,proto3" json:"other,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3075,9 +3085,37 @@ func (*LabelsColumn) Descriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
-func (x *LabelsColumn) GetValues() []*LabelCounts {
+func (x *LabelsColumn) GetLabels() []string {
 	if x != nil {
-		return x.Values
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *LabelsColumn) GetOffsets() []uint32 {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
+func (x *LabelsColumn) GetLabelIndexes() []uint32 {
+	if x != nil {
+		return x.LabelIndexes
+	}
+	return nil
+}
+
+func (x *LabelsColumn) GetCounts() []uint64 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *LabelsColumn) GetOther() []uint64 {
+	if x != nil {
+		return x.Other
 	}
 	return nil
 }
@@ -3178,7 +3216,7 @@ type ViewerEdgeColumn struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One element per vertex.
 	Exists []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
-	// One element per vertex if the request sets edge_details, and otherwise empty.
+	// One element for each true element of exists if the request sets edge_details, and otherwise empty.
 	Details       []*EdgeDetails `protobuf:"bytes,2,rep,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3228,7 +3266,7 @@ func (x *ViewerEdgeColumn) GetDetails() []*EdgeDetails {
 	return nil
 }
 
-// The fields of an edge other than its type and vertices. All are unset if the edge does not exist.
+// The fields of an edge other than its type and vertices.
 type EdgeDetails struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Microseconds since the Unix epoch.
@@ -3726,9 +3764,13 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"top_labels\x18\x05 \x03(\v2\x16.liana.v1.LabelsColumnR\ttopLabels\x12D\n" +
 	"\x10newest_neighbors\x18\x06 \x03(\v2\x19.liana.v1.NeighborsColumnR\x0fnewestNeighbors\"%\n" +
 	"\vValueColumn\x12\x16\n" +
-	"\x06values\x18\x01 \x03(\x03R\x06values\"=\n" +
-	"\fLabelsColumn\x12-\n" +
-	"\x06values\x18\x01 \x03(\v2\x15.liana.v1.LabelCountsR\x06values\">\n" +
+	"\x06values\x18\x01 \x03(\x03R\x06values\"\x93\x01\n" +
+	"\fLabelsColumn\x12\x16\n" +
+	"\x06labels\x18\x01 \x03(\tR\x06labels\x12\x18\n" +
+	"\aoffsets\x18\x02 \x03(\rR\aoffsets\x12#\n" +
+	"\rlabel_indexes\x18\x03 \x03(\rR\flabelIndexes\x12\x16\n" +
+	"\x06counts\x18\x04 \x03(\x04R\x06counts\x12\x14\n" +
+	"\x05other\x18\x05 \x03(\x04R\x05other\">\n" +
 	"\x0fNeighborsColumn\x12+\n" +
 	"\x06values\x18\x01 \x03(\v2\x13.liana.v1.NeighborsR\x06values\"9\n" +
 	"\tNeighbors\x12,\n" +
@@ -3988,63 +4030,62 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	37,  // 75: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
 	34,  // 76: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
 	35,  // 77: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	57,  // 78: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
-	36,  // 79: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	52,  // 80: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	38,  // 81: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	45,  // 82: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	41,  // 83: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	52,  // 84: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	51,  // 85: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
-	4,   // 86: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	6,   // 87: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	8,   // 88: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	10,  // 89: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	14,  // 90: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	20,  // 91: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	16,  // 92: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	18,  // 93: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	27,  // 94: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	22,  // 95: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	25,  // 96: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	30,  // 97: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	39,  // 98: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	60,  // 99: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	61,  // 100: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	62,  // 101: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
-	63,  // 102: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	64,  // 103: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	65,  // 104: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	66,  // 105: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	67,  // 106: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	68,  // 107: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	5,   // 108: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	7,   // 109: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	9,   // 110: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	11,  // 111: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	15,  // 112: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	21,  // 113: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	17,  // 114: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	19,  // 115: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	28,  // 116: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	23,  // 117: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	26,  // 118: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	32,  // 119: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	40,  // 120: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	69,  // 121: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	69,  // 122: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	69,  // 123: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
-	69,  // 124: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	69,  // 125: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	70,  // 126: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	71,  // 127: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	72,  // 128: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	73,  // 129: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	108, // [108:130] is the sub-list for method output_type
-	86,  // [86:108] is the sub-list for method input_type
-	86,  // [86:86] is the sub-list for extension type_name
-	86,  // [86:86] is the sub-list for extension extendee
-	0,   // [0:86] is the sub-list for field type_name
+	36,  // 78: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	52,  // 79: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	38,  // 80: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	45,  // 81: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	41,  // 82: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	52,  // 83: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	51,  // 84: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	4,   // 85: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	6,   // 86: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	8,   // 87: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	10,  // 88: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	14,  // 89: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	20,  // 90: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	16,  // 91: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	18,  // 92: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	27,  // 93: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	22,  // 94: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	25,  // 95: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	30,  // 96: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	39,  // 97: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	60,  // 98: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	61,  // 99: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	62,  // 100: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
+	63,  // 101: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	64,  // 102: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	65,  // 103: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	66,  // 104: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	67,  // 105: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	68,  // 106: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	5,   // 107: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	7,   // 108: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	9,   // 109: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	11,  // 110: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	15,  // 111: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	21,  // 112: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	17,  // 113: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	19,  // 114: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	28,  // 115: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	23,  // 116: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	26,  // 117: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	32,  // 118: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	40,  // 119: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	69,  // 120: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	69,  // 121: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	69,  // 122: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
+	69,  // 123: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	69,  // 124: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	70,  // 125: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	71,  // 126: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	72,  // 127: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	73,  // 128: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	107, // [107:129] is the sub-list for method output_type
+	85,  // [85:107] is the sub-list for method input_type
+	85,  // [85:85] is the sub-list for extension type_name
+	85,  // [85:85] is the sub-list for extension extendee
+	0,   // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }

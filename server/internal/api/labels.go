@@ -1,7 +1,6 @@
 package api
 
 import (
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -23,13 +22,42 @@ func checkTopLabels(field string, def *graph.EdgeTypeDef, label string) error {
 }
 
 // setLabelCounts converts the result of a graph.LookupTopLabels.
-func setLabelCounts(out *pb.LabelCounts, r *graph.LookupResult) error {
-	top, other, err := r.TopLabels(make([]edgelist.LabelCount, 0, 8))
-	out.Top = reuseMessages(out.Top, len(top))
-	out.Other = other
-	for i, c := range top {
-		out.Top[i].Label = c.Label
-		out.Top[i].Count = c.Count
-	}
+func setLabelCounts(out *pb.LabelCounts, r *graph.LookupResult) (err error) {
+	out.Other, err = r.TopLabels(func(label []byte, count uint64) {
+		out.Top = append(out.Top, &pb.LabelCount{Label: string(label), Count: count})
+	})
 	return err
+}
+
+// setLabelsColumn converts one result of a graph.LookupTopLabels for each row. A nil result stands for a vertex whose
+// type has no such list. It reuses the memory of out.
+func setLabelsColumn(out *pb.LabelsColumn, rows []*graph.LookupResult) (err error) {
+	out.Labels = out.Labels[:0]
+	out.LabelIndexes = out.LabelIndexes[:0]
+	out.Counts = out.Counts[:0]
+	out.Offsets = zeroed(out.Offsets, len(rows)+1)
+	out.Other = zeroed(out.Other, len(rows))
+
+	indexes := map[string]uint32{}
+	add := func(label []byte, count uint64) {
+		index, ok := indexes[string(label)]
+		if !ok {
+			index = uint32(len(out.Labels))
+			out.Labels = append(out.Labels, string(label))
+			indexes[out.Labels[index]] = index
+		}
+
+		out.LabelIndexes = append(out.LabelIndexes, index)
+		out.Counts = append(out.Counts, count)
+	}
+
+	for i, result := range rows {
+		if result != nil {
+			if out.Other[i], err = result.TopLabels(add); err != nil {
+				return err
+			}
+		}
+		out.Offsets[i+1] = uint32(len(out.Counts))
+	}
+	return nil
 }

@@ -40,7 +40,7 @@ By default, the command prints every count and metric that the schema defines fo
 does not have to be created, so all values of an unused vertex are zero. A value that does not apply to
 the type of a vertex is also zero.
 
-JSON output has one column per flag, with one value per vertex.`,
+JSON output has one column per flag, in the format of the GetVertices call.`,
 		Example: `  liana vertex get note:7
   liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
     --has like --metric views
@@ -247,7 +247,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 			fmt.Fprintf(w, "\t%d", c.Values[i])
 		}
 		for _, c := range resp.TopLabels {
-			fmt.Fprintf(w, "\t%s", cmp.Or(strings.Join(formatLabelCounts(c.Values[i], "="), ","), "-"))
+			fmt.Fprintf(w, "\t%s", cmp.Or(strings.Join(formatLabelCounts(c.At(i), "="), ","), "-"))
 		}
 		for _, c := range resp.NewestNeighbors {
 			var names []string
@@ -261,7 +261,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 			fmt.Fprintf(w, "\t%s", yesNo(c.Exists[i]))
 			switch {
 			case f.details && c.Exists[i]:
-				fmt.Fprintf(w, "\t%s", details[j].row(c.Details[i]))
+				fmt.Fprintf(w, "\t%s", details[j].row(c.DetailsAt(i)))
 			case f.details:
 				fmt.Fprintf(w, "\t%s", details[j].join("-", "-", "-", "-"))
 			}

@@ -371,7 +371,12 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		return nil, errMalformed
 	}
 
-	// All rows share two arrays, so a page without labels or neighbors takes three allocations.
+	return fromColumns(vertices, &q, resp), nil
+}
+
+// fromColumns converts a valid response to rows. The rows share their arrays, so the number of allocations does not
+// grow with the page, unless it has neighbors.
+func fromColumns(vertices []Vertex, q *VertexQuery, resp *pb.GetVerticesResponse) []VertexData {
 	nc := len(q.Counts)
 	nv := len(q.Counts) + len(q.Metrics)
 	ne := len(q.ViewerEdges)
@@ -397,22 +402,44 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		for j, column := range resp.ViewerEdges {
 			e := &d.ViewerEdges[j]
 			e.Exists = column.Exists[i]
-			if q.EdgeDetails {
-				e.Time = fromMicros(column.Details[i].Time)
-				e.Properties = column.Details[i].Properties
-				e.Labels, e.ExpireAt = column.Details[i].Labels, fromMicros(column.Details[i].ExpireAt)
+			if e.Exists && q.EdgeDetails {
+				details := column.DetailsAt(i)
+				e.Time = fromMicros(details.Time)
+				e.Properties = details.Properties
+				e.Labels = details.Labels
+				e.ExpireAt = fromMicros(details.ExpireAt)
 			}
 		}
 
-		for _, column := range resp.TopLabels {
-			d.TopLabels = append(d.TopLabels, fromLabelCounts(column.Values[i]))
-		}
 		for _, column := range resp.NewestNeighbors {
 			d.NewestNeighbors = append(d.NewestNeighbors, convert(column.Values[i].Vertices, fromVertex))
 		}
 	}
 
-	return data, nil
+	if len(resp.TopLabels) > 0 {
+		setTopLabels(data, resp.TopLabels)
+	}
+	return data
+}
+
+func setTopLabels(data []VertexData, columns []*pb.LabelsColumn) {
+	n := len(columns)
+	cells := make([]LabelCounts, len(data)*n)
+	for i := range data {
+		data[i].TopLabels = cells[i*n:][:n:n]
+	}
+
+	for j, column := range columns {
+		counts := make([]LabelCount, len(column.Counts))
+		for k, count := range column.Counts {
+			counts[k] = LabelCount{column.Labels[column.LabelIndexes[k]], int64(count)}
+		}
+
+		for i := range data {
+			top := slices.Clip(counts[column.Offsets[i]:column.Offsets[i+1]])
+			data[i].TopLabels[j] = LabelCounts{top, int64(column.Other[i])}
+		}
+	}
 }
 
 // Ranking holds the top of a ranking that the schema declares.

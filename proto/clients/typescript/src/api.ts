@@ -234,15 +234,8 @@ export class Api {
 
     const ids = { srcIds: edges.map((e) => e.src.id), dstIds: edges.map((e) => e.dst.id) };
     const input = { type, srcType: src.type, dstType: dst.type, ...ids, ...options };
-    const { exists, details } = await this.#read(graphRpc.hasEdges, input);
-    if (!options?.includeDetails) return exists;
-
-    let next = 0;
-    return exists.map((found) => {
-      if (!found) return undefined;
-      const { time, properties, labels, expireAt } = at(details, next++);
-      return toEdgeDetails({ time, properties, labels, expireAt });
-    });
+    const response = await this.#read(graphRpc.hasEdges, input);
+    return options?.includeDetails ? detailsByRow(response) : response.exists;
   }
 
   /** Returns the exact number of edges in a list. */
@@ -307,12 +300,13 @@ export class Api {
       page.viewerEdges = (query.viewerEdges ?? []).map(() => none);
     }
 
+    const details = query.edgeDetails ? page.viewerEdges.map(detailsByRow) : [];
     return batch.ids.map((_, i) => ({
       counts: page.counts.map(({ values }) => at(values, i)),
       metrics: page.metrics.map(({ values }) => at(values, i)),
       viewerEdges: page.viewerEdges.map(({ exists }) => at(exists, i)),
-      edgeDetails: query.edgeDetails ? page.viewerEdges.map((column) => detailsAt(column, i)) : [],
-      topLabels: page.topLabels.map(({ values }) => at(values, i)),
+      edgeDetails: details.map((column) => column[i]),
+      topLabels: page.topLabels.map((column) => labelsAt(column, i)),
       newestNeighbors: page.newestNeighbors.map(({ values }) => at(values, i).vertices),
     }));
   }
@@ -503,8 +497,22 @@ export class Api {
   }
 }
 
-function detailsAt({ exists, details }: graph.ViewerEdgeColumn, i: number): EdgeDetails | undefined {
-  return exists[i] ? toEdgeDetails(at(details, i)) : undefined;
+/** Returns one element per lookup. The server sends details only for the edges that exist. */
+function detailsByRow({ exists, details }: graph.ViewerEdgeColumn): (EdgeDetails | undefined)[] {
+  let next = 0;
+  return exists.map((found) => {
+    if (!found) return undefined;
+    const { time, properties, labels, expireAt } = at(details, next++);
+    return toEdgeDetails({ time, properties, labels, expireAt });
+  });
+}
+
+function labelsAt({ labels, offsets, labelIndexes, counts, other }: graph.LabelsColumn, row: number): LabelCounts {
+  const top = [];
+  for (let i = at(offsets, row); i < at(offsets, row + 1); i++) {
+    top.push({ label: at(labels, at(labelIndexes, i)), count: at(counts, i) });
+  }
+  return { top, other: at(other, row) };
 }
 
 /** Makes a job call for a list of vertices, which the response names by their indexes. */

@@ -20,9 +20,9 @@ from liana._pool import Pool
 from liana._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
     MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Traversal, VertexJob, WriteResult, absent_edges,
-    count_of, counter_of, edge_of, edge_page_of, incr_results_of, job_of, jobs_of, label_counts_of, lookups_of,
-    member_of, member_page_of, mutation_results_of, neighbors_of, quota_of, ranking_of, traversal_of, vertex_of,
-    viewer_details_of,
+    count_of, counter_of, details_by_row, edge_of, edge_page_of, incr_results_of, job_of, jobs_of, label_counts_of,
+    lookups_of, member_of, member_page_of, mutation_results_of, neighbors_of, quota_of, ranking_of, top_labels_of,
+    traversal_of, vertex_of,
 )
 from liana._retry import Emit
 from liana._session import Tracker
@@ -554,14 +554,14 @@ class _BaseClient:
             column = absent_edges(len(ids)) if viewer is None else page.viewer_edges[i]
             feed.viewer_edges[name] = column.exists[:]
             if edge_details:
-                feed.edge_details[name] = viewer_details_of(column)
+                feed.edge_details[name] = details_by_row(column)
 
         if counts:
             for i, kind in enumerate(counts, len(incoming) + len(outgoing)):
                 feed.counts[kind] = page.counts[i].values[:]
         if top_labels:
             for i, kind in enumerate(top_labels):
-                feed.top_labels[kind] = [label_counts_of(value) for value in page.top_labels[i].values]
+                feed.top_labels[kind] = top_labels_of(page.top_labels[i])
         if newest_neighbors:
             for i, kind in enumerate(newest_neighbors):
                 feed.newest_neighbors[kind] = neighbors_of(page.newest_neighbors[i])

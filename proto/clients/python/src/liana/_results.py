@@ -376,11 +376,7 @@ def details_of(edge: pb.Edge | pb.EdgeDetails) -> EdgeDetails:
 
 
 def lookups_of(response: pb.HasEdgesResponse, with_details: bool) -> EdgeLookups:
-    lookups = EdgeLookups(response.exists[:], [])
-    if with_details:
-        details = map(details_of, response.details)
-        lookups.details = [next(details, None) if exists else None for exists in lookups.exists]
-    return lookups
+    return EdgeLookups(response.exists[:], details_by_row(response) if with_details else [])
 
 
 def absent_edges(count: int) -> pb.ViewerEdgeColumn:
@@ -388,8 +384,16 @@ def absent_edges(count: int) -> pb.ViewerEdgeColumn:
     return pb.ViewerEdgeColumn(exists=[False] * count)
 
 
-def viewer_details_of(column: pb.ViewerEdgeColumn) -> list[EdgeDetails | None]:
-    return [details_of(column.details[i]) if exists else None for i, exists in enumerate(column.exists)]
+def details_by_row(column: pb.HasEdgesResponse | pb.ViewerEdgeColumn) -> list[EdgeDetails | None]:
+    """Returns one element per lookup. The server sends details only for the edges that exist."""
+    details = (details_of(edge) for edge in column.details)
+    return [next(details, None) if exists else None for exists in column.exists]
+
+
+def top_labels_of(column: pb.LabelsColumn) -> list[LabelCounts]:
+    labels, offsets = column.labels[:], column.offsets[:]
+    entries = [(labels[index], count) for index, count in zip(column.label_indexes, column.counts, strict=True)]
+    return [LabelCounts(dict(entries[offsets[i]:offsets[i + 1]]), other) for i, other in enumerate(column.other)]
 
 
 def neighbors_of(column: pb.NeighborsColumn) -> list[list[Vertex]]:

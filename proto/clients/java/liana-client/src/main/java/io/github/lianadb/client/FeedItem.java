@@ -3,6 +3,7 @@ package io.github.lianadb.client;
 import io.github.lianadb.liana.v1.GetVerticesResponse;
 import java.util.List;
 import java.util.Optional;
+import java.util.stream.IntStream;
 
 /** The data of one vertex of a feed page. Asking for a value that the query lacks throws IllegalArgumentException. */
 public final class FeedItem {
@@ -45,13 +46,16 @@ public final class FeedItem {
         } else if (!viewerHas(edgeType)) {
             return Optional.empty();
         }
-        var details = page.getViewerEdges(query.request.getViewerEdgesList().indexOf(edgeType)).getDetails(row);
+
+        // The column has details only for the edges that exist.
+        var column = page.getViewerEdges(query.request.getViewerEdgesList().indexOf(edgeType));
+        var details = column.getDetails((int) IntStream.range(0, row).filter(column::getExists).count());
         return Optional.of(new Edge(viewer, edgeType, vertex, Protos.instant(details.getTime()),
                 details.getLabelsList(), details.getPropertiesMap(), Protos.instant(details.getExpireAt())));
     }
 
     public LabelCounts topLabels(ListKind list) {
-        return LabelCounts.fromProto(page.getTopLabels(column("topLabels", query.topLabels, list)).getValues(row));
+        return LabelCounts.fromColumn(page.getTopLabels(column("topLabels", query.topLabels, list)), row);
     }
 
     public List<Vertex> newestNeighbors(ListKind list) {
