@@ -22,9 +22,9 @@ type caller struct {
 	counts   []uint64
 	page     []target.Neighbor
 	notes    []workload.Note
-	changes  []change // made by Like and Unlike operations
-	positive int64    // lookups that found an edge, plus writes that changed one
-	total    int64    // all lookups and writes
+	changes  []workload.Change // for Entry.Verify
+	positive int64             // lookups that found an edge, plus writes that changed one
+	total    int64             // all lookups and writes
 }
 
 // Prepare implements measure.Worker.
@@ -92,12 +92,15 @@ func (c *caller) execute(ctx context.Context) error {
 	case workload.Like, workload.Unlike:
 		changed, count, err := c.session.SetLike(ctx, op.Edge, op.Kind == workload.Like)
 		if changed {
-			c.changes = append(c.changes, change{op.Edge, op.User, op.Kind == workload.Like})
+			c.recordChange(op.Edge)
 		}
 		if err == nil && count < 0 {
 			err = errors.New("the write did not return the note's count")
 		}
 		return c.recordWrite(changed, err)
+
+	case workload.FeedAndView, workload.React, workload.AuthorTotal, workload.Ranking:
+		return c.executeExample(ctx, c.session.(target.ExampleSession))
 
 	default:
 		var err error
@@ -105,6 +108,43 @@ func (c *caller) execute(ctx context.Context) error {
 			op.Limit, c.page[:0])
 		return err
 	}
+}
+
+// executeExample executes the operations that only the "example" workload has.
+func (c *caller) executeExample(ctx context.Context, s target.ExampleSession) error {
+	op := &c.op
+	switch op.Kind {
+	case workload.FeedAndView:
+		c.notes = resize(c.notes, len(op.IDs))
+		if err := s.Feed(ctx, op.Vertex, op.IDs, c.notes); err != nil {
+			return err
+		}
+		if _, err := s.CountView(ctx, op.IDs[0]); err != nil {
+			return err
+		}
+		c.recordChange(workload.Edge{Src: op.Vertex, Dst: op.IDs[0]})
+		return nil
+
+	case workload.React:
+		if _, err := s.ToggleReaction(ctx, op.Edge, op.Label); err != nil {
+			return err
+		}
+		c.recordChange(op.Edge)
+		return nil
+
+	case workload.AuthorTotal:
+		_, err := s.AuthorTotal(ctx, op.Edge.Src)
+		return err
+
+	default:
+		_, err := s.Ranking(ctx)
+		return err
+	}
+}
+
+// recordChange records that the current operation has changed e.
+func (c *caller) recordChange(e workload.Edge) {
+	c.changes = append(c.changes, workload.Change{Edge: e, User: c.op.User, Kind: c.op.Kind, Label: c.op.Label})
 }
 
 func (c *caller) recordWrite(changed bool, err error) error {

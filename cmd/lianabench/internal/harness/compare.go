@@ -106,7 +106,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	h.recordTiers(c)
 
 	for _, e := range c.Entries {
-		if e.Mix != nil && e.Mix.Name == "app" {
+		if e.Mix != nil && (e.Mix.Name == "app" || e.Mix.IsExample()) {
 			if err := e.Verify(ctx); err != nil {
 				return err
 			}
@@ -122,6 +122,13 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 	}
 	if e.Callers == 0 {
 		return nil
+	}
+
+	// Besides checking the load, this waits until Liana has computed the totals and the ranking.
+	if e.Mix != nil && e.Mix.IsExample() {
+		if err := e.Verify(ctx); err != nil {
+			return err
+		}
 	}
 
 	if e.Cold { // A system that waits for the disk needs more connections.

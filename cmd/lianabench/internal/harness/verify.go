@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -12,81 +11,69 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// change is an acknowledged write that added or deleted a like.
-type change struct {
-	workload.Edge
-	user  int // rank of Src
-	liked bool
-}
-
-// verifiedPages is the number of users who wrote, and also of random users, whose pages are checked.
+// verifiedPages is the number of writes of each kind, and also of random users, whose pages are checked.
 const verifiedPages = 200
 
-// Verify compares a sample of feed pages and list pages with the initial data and the acknowledged
-// writes of the "app" workload. It retries briefly, because concurrent calls of one user can lose a
-// session token.
+// backgroundTimeout limits the wait for the authors' totals and the ranking, which Liana updates in the background.
+const backgroundTimeout = 2 * time.Minute
+
+// Verify compares a sample of reads with the initial data and the acknowledged writes of the "app" or "example"
+// workload. It retries briefly, because concurrent calls of one user can lose a session token.
 func (e *Entry) Verify(ctx context.Context) error {
-	notes := e.Mix.InitialNotes()
-	deltas := map[workload.Edge]int{}
+	model := workload.NewModel(e.Mix)
 	var ops []workload.Op
+	var sampled [workload.NumKinds]int
 	for _, c := range e.Pool.callers {
 		for _, w := range c.changes {
-			delta := -1
-			note := notes[w.Dst]
-			if w.liked {
-				delta = 1
-			}
-			note.Likes += int64(delta)
-			notes[w.Dst] = note
-			deltas[w.Edge] += delta
-			if len(ops) < verifiedPages {
-				ops = append(ops, workload.Op{Vertex: w.Src, User: w.user, IDs: []uint64{w.Dst}})
+			model.Apply(w)
+			if sampled[w.Kind] < verifiedPages {
+				sampled[w.Kind]++
+				ops = append(ops, workload.Op{Vertex: w.Src, User: w.User, IDs: []uint64{w.Dst}})
 			}
 		}
 	}
 
-	for stream := e.Mix.Stream(0, 1, verifySalt); len(ops) < 2*verifiedPages; {
+	stream := e.Mix.Stream(0, 1, verifySalt)
+	for range verifiedPages {
 		ops = append(ops, workload.Op{})
 		stream.Next(&ops[len(ops)-1])
 	}
 
 	for _, op := range ops {
-		balance := map[uint64]int{}
-		for _, id := range e.Mix.InitialLikes(op.User) {
-			balance[id]++
-		}
-		for edge, delta := range deltas {
-			if edge.Src == op.Vertex {
-				balance[edge.Dst] += delta
-			}
-		}
-		maps.DeleteFunc(balance, func(_ uint64, n int) bool { return n == 0 })
-
 		err := target.Poll(ctx, 100*time.Millisecond, 3*time.Second, func(ctx context.Context) error {
-			return e.verifyPages(ctx, op, notes, balance)
+			return e.verifyPages(ctx, op, model)
 		})
 		if err != nil {
 			return fmt.Errorf("%s returned wrong data for user %d: %w", e.Label, op.Vertex, err)
 		}
 	}
+
+	s, ok := e.Pool.callers[0].session.(target.ExampleSession)
+	if !ok {
+		return nil
+	}
+	err := target.Poll(ctx, 500*time.Millisecond, backgroundTimeout, func(ctx context.Context) error {
+		return target.VerifyAggregates(ctx, s, model)
+	})
+	if err != nil {
+		return fmt.Errorf("%s returned wrong data: %w", e.Label, err)
+	}
 	return nil
 }
 
-// verifyPages checks the list page of the user op.Vertex, who likes the notes that are keys of
-// liked. It then checks a feed page with the listed notes and those of op.
-func (e *Entry) verifyPages(
-	ctx context.Context, op workload.Op, notes map[uint64]workload.Note, liked map[uint64]int,
-) error {
+// verifyPages checks the list page of the user op.Vertex. It then checks a feed page with the listed notes and
+// those of op.
+func (e *Entry) verifyPages(ctx context.Context, op workload.Op, model *workload.Model) error {
 	s := e.Pool.callers[0].session
 	list, err := s.OwnLikes(ctx, op.Vertex, workload.PageSize, nil)
-	if want := min(len(liked), workload.PageSize); err != nil || len(list) != want {
+	if want := min(model.LikesGiven(op.User), workload.PageSize); err != nil || len(list) != want {
 		return errors.Join(err, fmt.Errorf("the list page has %d likes, want %d", len(list), want))
 	}
 
 	ids := slices.Clone(op.IDs)
 	for i, like := range list {
 		outOfOrder := i > 0 && like.Time > list[i-1].Time
-		if liked[like.ID] != 1 || outOfOrder {
+		if !model.Note(op.User, like.ID).Liked || outOfOrder {
 			return fmt.Errorf("the like %+v is unexpected or out of order", like)
 		}
 		ids = append(ids, like.ID)
@@ -100,12 +87,7 @@ func (e *Entry) verifyPages(
 	}
 
 	for i, id := range ids {
-		want := notes[id]
-		want.Liked = liked[id] == 1
-		if target.HasOption(e.Label, "views") { // The callers have added to the views.
-			want.Views = max(want.Views, page[i].Views)
-		}
-		if page[i] != want {
+		if want := model.Note(op.User, id); page[i] != want {
 			return fmt.Errorf("note %d is %+v, want %+v", id, page[i], want)
 		}
 	}

@@ -49,7 +49,7 @@ func TestLargeDataScenarios(t *testing.T) {
 	if c := r.Loads[0].Cells[0]; c.Calls != 60 {
 		t.Errorf("the baseline served %d calls, want 60", c.Calls)
 	}
-	r = run("run", "--mix", "churn,likers", "--targets", "liana-authors", "--likes", "2400", "--notes", "500",
+	r = run("run", "--mix", "churn,likers", "--targets", "liana", "--likes", "2400", "--notes", "500",
 		"--age", "500", "--callers", "2", "--max-calls", "60", "--warmup", "0s", "--duration", "1m")
 	for _, load := range r.Loads {
 		if c := load.Cells[0]; len(c.Kinds) != 2 {

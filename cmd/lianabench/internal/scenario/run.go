@@ -48,7 +48,9 @@ func newRunCommand() *cobra.Command {
 		Long: `Run one workload mix against several systems in alternating rounds.
 
 Mixes:
-  app        the example service: 90% feed pages, 7% list pages, 3% likes and unlikes
+  example    the Spring example: 86% feed pages with reactions, each followed by a view,
+             7% list pages, 4% likes, unlikes and reactions, 3% authors' totals and rankings
+  app        a simple like service: 90% feed pages, 7% list pages, 3% likes and unlikes
   write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
   batch      the same in batches of 1,000
   churn      the same in sessions and with return_count; one call in six is an unlike
@@ -59,7 +61,7 @@ Mixes:
   feed       a synthetic feed workload with 97% reads and 3% writes
 
 With --likes, --mix accepts a list. The mixes then run one after the other on the
-same servers. app must be the first, because it checks the data.
+same servers. app must be the first, because it checks the data. example runs alone.
 
 Targets:
   liana                one node, through the Go client
@@ -69,8 +71,6 @@ Targets:
   liana-cached         the same with a Redis cache
   liana-unary          one node through plain unary gRPC
   liana-uuid           one node with UUIDs as vertex IDs
-  liana-labels         one node on which each like has one of five labels
-  liana-authors        one node on which each note has an author (requires --likes)
   postgres             PostgreSQL with synchronous commits
   postgres-replicated  the same with two standbys, one of which must confirm each commit
   mysql                MySQL with InnoDB and synchronous commits
@@ -86,20 +86,19 @@ Suffixes of a target:
   +unaged    it does not get the likes of --age
   +baseline  it runs the build of Liana in --baseline
   +unhidden  it has no hidden users
-  +views     each feed page also counts a view of its first note
 
 By default, each caller starts a call when its previous call returns (closed
 loop). With --rate, calls are scheduled at a fixed rate, and latency is measured
 from the scheduled time (open loop).`,
 		Example: `  lianabench run --mix write --targets liana-replicated,postgres-replicated
-  lianabench run --mix app --callers 32 --targets liana,postgres,redis-fsync
+  lianabench run --mix example --targets liana,postgres,redis-fsync
   lianabench run --mix app --callers 32 --likes 1000000 --targets liana-cached,liana-gateway
   lianabench run --likes 120000000 --targets liana,liana+cold,liana+empty --store-dir /tmp/stores
   lianabench run --mix feed --rate 2000 -o json`,
 	}
 	check := func() error {
 		if !cmd.Flags().Changed("callers") {
-			c.mixCallers = map[string]int{"app": 32, "batch": 16}
+			c.mixCallers = map[string]int{"example": 32, "app": 32, "batch": 16}
 		}
 		return c.check()
 	}
@@ -111,17 +110,19 @@ from the scheduled time (open loop).`,
 func (c *runConfig) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringSliceVar(&c.mixes, "mix", []string{"write"}, "workload mix: "+strings.Join(workload.Names(), ", "))
-	f.IntVar(&c.likes, "likes", 0, "number of likes to bulk load first, 24 per user (default for app: 10,000,000)")
+	f.IntVar(&c.likes, "likes", 0,
+		"number of likes to bulk load first, 24 per user (default for example: 2,000,000; for app: 10,000,000)")
 	f.IntVar(&c.age, "age", 0, "number of likes to add with ordinary writes after the bulk load")
 	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
 	f.DurationVar(&c.cacheFill, "cache-fill", time.Minute,
-		"time limit for reading all notes and users into each cache before app and churn")
+		"time limit for reading all notes and users into each cache before example, app and churn")
 	f.UintVar(&c.fillCalls, "cache-fill-calls", 0,
 		"limit on the calls that fill each cache; a call reads one user (0: unlimited)")
 	f.IntVar(&c.users, "users", 0,
 		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed)")
-	f.IntVar(&c.notes, "notes", 0, "number of notes, the posts that users like (default 1,000,000)")
-	f.IntVar(&c.callers, "callers", 64, "concurrent callers; without this flag, app has 32 and batch has 16")
+	f.IntVar(&c.notes, "notes", 0,
+		"number of notes, the posts that users like (default 1,000,000; a tenth of --likes for example)")
+	f.IntVar(&c.callers, "callers", 64, "concurrent callers; without this flag, example and app have 32, and batch has 16")
 	f.IntVar(&c.batch, "batch", 1, "number of likes per call (only with --mix write or --mix hot)")
 	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each system under test")
 	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
@@ -170,31 +171,41 @@ func (c *runConfig) check() error {
 
 func (c *runConfig) checkMix(mix string) error {
 	writes := slices.Contains([]string{"write", "batch", "churn", "likers"}, mix)
-	loads := c.likes != 0 || mix == "app"
-	sessions := mix == "app" || mix == "churn"
+	loads := c.likes != 0 || isService(mix)
 	targets := strings.Join(c.Targets, ",")
 
 	switch {
 	case c.batch > 1 && mix != "write" && mix != "hot":
 		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot)", mix)
-	case loads && !writes && mix != "app":
-		return fmt.Errorf("--likes: not supported by mix %q (supported: app, write, batch, churn, likers)", mix)
+	case loads && !writes && !isService(mix):
+		return fmt.Errorf("--likes: not supported by mix %q (supported: example, app, write, batch, churn, likers)", mix)
 	case loads && c.users != 0:
 		return errors.New("--users: --likes determines the number of users; remove --users")
-	case mix == "app" && c.age > 0:
-		return errors.New("--age: the app mix checks the initial data; remove --age")
+	case isService(mix) && c.age > 0:
+		return fmt.Errorf("--age: the %s mix checks the initial data; remove --age", mix)
 	case !writes && strings.Contains(targets, "+empty"):
 		return errors.New("--targets: +empty needs --mix write, batch, churn or likers")
-	case !loads && strings.Contains(targets, "liana-authors"):
-		return errors.New("--targets: liana-authors needs --likes")
-	case sessions && strings.Contains(targets, "liana-labels"):
-		return fmt.Errorf("--targets: mix %q writes no labels; use liana-labels with write, batch or likers", mix)
+	case mix == "example" && len(c.mixes) > 1:
+		return errors.New("--mix: example has its own schema, so run it alone")
+	}
+
+	for _, name := range c.Targets {
+		if !target.Supports(name, mix) {
+			return fmt.Errorf("--targets: %s does not support mix %q", name, mix)
+		}
 	}
 	return nil
 }
 
+// isService reports whether a mix models a whole service. Such a mix always has initial data, and checks it.
+func isService(mix string) bool { return mix == "example" || mix == "app" }
+
 // setDefaultSizes applies the selected workload's defaults for --likes, --users and --notes.
 func (c *runConfig) setDefaultSizes() {
+	if c.mixes[0] == "example" {
+		c.likes = cmp.Or(c.likes, 2_000_000)
+		c.notes = cmp.Or(c.notes, c.likes/10)
+	}
 	if c.mixes[0] == "app" {
 		c.likes = cmp.Or(c.likes, 10_000_000)
 	}
@@ -245,6 +256,7 @@ func (c *runConfig) runMix(
 		return err
 	}
 
+	c.Mix = mix.Name
 	c.WriteOnly = mix.Graph == nil
 	comparison := &harness.Comparison{
 		Name:   mix.Name,
@@ -266,7 +278,7 @@ func (c *runConfig) runMix(
 		}
 	}
 
-	firstToWrite := index == slices.IndexFunc(c.mixes, func(name string) bool { return name != "app" })
+	firstToWrite := index == slices.IndexFunc(c.mixes, func(name string) bool { return !isService(name) })
 	for i, name := range c.Targets {
 		e := &harness.Entry{
 			Label:     name,
@@ -288,7 +300,7 @@ func (c *runConfig) runMix(
 		if firstToWrite && c.isLoaded(name) {
 			err = h.AwaitFilters(ctx, e.System, mix, nil)
 		}
-		readsCounts := mix.Name == "app" || mix.Name == "churn"
+		readsCounts := isService(mix.Name) || mix.Name == "churn"
 		if err == nil && readsCounts && c.isLoaded(name) {
 			err = c.fillCaches(ctx, h, e)
 		}
@@ -361,21 +373,19 @@ func (c *runConfig) start(
 const storeDirUsage = "directory in which to keep bulk loaded stores for later runs, on the file system of " +
 	"--work-dir"
 
-// datasetOf returns the initial data of a mix, with workload.LikesPerUser likes per user. If the mix
-// does not need its graph, the graph is generated only when the likes are loaded.
+// datasetOf returns the initial data of a mix, with workload.LikesPerUser likes per user.
 func datasetOf(m *workload.Mix) harness.Dataset {
-	likes := func(emit func(workload.Edge) error) error {
-		if m.Graph == nil {
-			return m.StreamLikes(make([]uint32, m.Notes))(emit)
-		}
-		return m.Graph.Load(m.IDs, emit)
+	data := target.Data{Likes: m.Likes, Totals: m.Totals()}
+	if m.IsExample() {
+		data.Example = m
 	}
+
 	name := "likes"
-	if m.Name == "app" {
-		name = "app"
+	if isService(m.Name) {
+		name = m.Name
 	}
 	return harness.Dataset{
-		Data: target.Data{Likes: likes, Totals: m.Totals(), Authors: m.Authors()},
+		Data: data,
 		Size: m.Users * workload.LikesPerUser,
 		Mix:  m,
 		Name: fmt.Sprintf("%s-users-%d-notes-%d-%s-seed-%d", name, m.Users, m.Notes, m.IDs, m.Seed),
@@ -426,7 +436,7 @@ func unitOf(mix string) string {
 	switch mix {
 	case "write", "batch", "hot":
 		return "likes"
-	case "app", "churn", "likers":
+	case "example", "app", "churn", "likers":
 		return "operations"
 	case "has":
 		return "lookups"

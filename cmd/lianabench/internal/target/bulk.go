@@ -20,7 +20,7 @@ import (
 type Data struct {
 	Likes   workload.Source // distinct likes
 	Totals  []workload.NoteTotals
-	Authors workload.Source // loaded only by "liana-authors"
+	Example *workload.Mix // if not nil, the "example" workload, whose other data replaces Totals
 }
 
 // Loader is implemented by all servers that the benchmark starts.
@@ -40,12 +40,11 @@ func pipe(ctx context.Context, write func(io.Writer) error, load func(context.Co
 
 // Load bulk loads the edges, and sets the views with batches of increments.
 func (s *lianaServer) Load(ctx context.Context, d Data) error {
-	err := s.loadEdges(ctx, likeType, d.Likes)
-	if err == nil && s.opts.Authors {
-		err = s.loadEdges(ctx, publishedType, d.Authors)
-	}
-	if err != nil {
+	if err := s.loadEdges(ctx, likeType, d.Likes); err != nil {
 		return err
+	}
+	if d.Example != nil {
+		return s.loadExample(ctx, d.Example)
 	}
 	if len(d.Totals) == 0 {
 		return nil
@@ -76,7 +75,7 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges workload.Source) error {
 	ids := idFormat{s.opts.UUIDs}
 	columns := "src,dst,time_us"
-	labeled := s.opts.Labels && edgeType == likeType
+	labeled := edgeType == reactionType
 	if labeled {
 		columns += ",label"
 	}
@@ -91,7 +90,7 @@ func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges work
 		line = append(ids.append(line, e.Dst), ',')
 		line = strconv.AppendInt(line, e.Time, 10)
 		if labeled {
-			line = append(append(line, ','), labelOf(e)...)
+			line = append(append(line, ','), workload.InitialLabel(e).String()...)
 		}
 		return line
 	}
@@ -160,6 +159,10 @@ func (p *postgresServer) Load(ctx context.Context, d Data) error {
 	if err := pipe(ctx, d.Likes.WriteCSV, p.copyLikes); err != nil {
 		return err
 	}
+	if d.Example != nil {
+		return p.loadExample(ctx, d.Example)
+	}
+
 	var ids, favorites, views []int64
 	for _, t := range d.Totals {
 		ids, favorites, views = append(ids, int64(t.ID)), append(favorites, t.Favorites), append(views, t.Views)
@@ -202,31 +205,26 @@ func (r *redisServer) Load(ctx context.Context, d Data) error {
 	}
 	defer func() { _ = c.Close() }()
 
-	pending := 0
 	for list, edges := range lists {
-		pending += r.appendList(c, list, edges, totals[list.Vertex])
+		r.appendList(c, list, edges, totals[list.Vertex])
 		delete(lists, list)
-		if len(c.out) < 1<<20 && len(lists) > 0 {
-			continue
-		}
-
-		for err = c.send(ctx); err == nil && pending > 0; pending-- {
-			_, _, err = c.readLine()
-		}
-		if err != nil {
+		if err := c.flushIfFull(ctx); err != nil {
 			return err
 		}
 	}
-	return nil
+
+	if d.Example != nil {
+		return loadRedisExample(ctx, c, d.Example)
+	}
+	return c.flush(ctx)
 }
 
-// appendList buffers the commands that store a list, and returns their number.
-func (r *redisServer) appendList(c *respConn, list List, edges []Neighbor, t workload.NoteTotals) (commands int) {
+// appendList buffers the commands that store a list.
+func (r *redisServer) appendList(c *respConn, list List, edges []Neighbor, t workload.NoteTotals) {
 	start := func(name, key string, args int) {
 		c.startCommand(2 + args)
 		c.appendString(name)
 		c.appendString(key)
-		commands++
 	}
 
 	if len(edges) > 0 {
@@ -247,5 +245,4 @@ func (r *redisServer) appendList(c *respConn, list List, edges []Neighbor, t wor
 			c.appendUint(e.ID)
 		}
 	}
-	return commands
 }

@@ -36,22 +36,10 @@ func feedColumns() client.FeedColumns {
 }
 
 func (s *lianaSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
-	read := s.readFeed
 	if s.ids.uuids {
-		read = s.readFeedByStrings
-	}
-	if err := read(ctx, viewer, notes, page); err != nil {
-		return err
-	}
-	if !s.countViews {
-		return nil
+		return s.readFeedByStrings(ctx, viewer, notes, page)
 	}
 
-	_, err := s.client.IncrBy(ctx, client.V(noteType, s.ids.format(notes[0])).Metric(viewsMetric), 1)
-	return err
-}
-
-func (s *lianaSession) readFeed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
 	session, me := s.resume(viewer)
 	if err := session.ReadFeed(ctx, s.feed, me, notes, &s.page); err != nil {
 		return err

@@ -5,9 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strconv"
-	"strings"
 
-	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -26,25 +24,15 @@ edges:
 
 // schema returns the schema that the options need, or "" for the default schema.
 func (o *LianaOptions) schema() string {
-	if o.Links {
+	switch {
+	case o.Links:
 		return linksSchema
+	case o.UUIDs:
+		return uuidSchema
+	case o.mix == "example":
+		return exampleSchema
 	}
-	if !o.UUIDs && !o.Labels {
-		return ""
-	}
-	schema := uuidSchema
-	if !o.UUIDs {
-		schema = strings.ReplaceAll(schema, ", ids: string", "")
-	}
-	if o.Labels {
-		schema = strings.Replace(schema, "inverse: liked_by", "inverse: liked_by, labels: one", 1)
-	}
-	return schema
-}
-
-// labelOf returns one of five reactions. Half of all likes get the first one.
-func labelOf(e workload.Edge) string {
-	return [...]string{"👍", "👍", "👍", "👍", "😍", "😂", "😮", "😢"}[(e.Src+e.Dst)%8]
+	return ""
 }
 
 // idFormat converts between the integer IDs of a workload and those of the API. The zero value

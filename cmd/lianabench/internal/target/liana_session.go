@@ -21,29 +21,25 @@ const (
 )
 
 type lianaSession struct {
-	client     *client.Client
-	cookies    *cookieJar
-	notes      []client.Vertex // reused
-	feed       *client.FeedQuery
-	page       client.FeedPage // reused
-	countViews bool
-	graph      lianav1.GraphClient
-	ids        idFormat
-	labeled    bool
-	mutations  []*lianav1.Mutation // reused
-	source     []uint64            // reused for the source ID of HasEdges
+	client    *client.Client
+	cookies   *cookieJar
+	notes     []client.Vertex // reused
+	feed      *client.FeedQuery
+	page      client.FeedPage // reused
+	graph     lianav1.GraphClient
+	ids       idFormat
+	mutations []*lianav1.Mutation // reused
+	source    []uint64            // reused for the source ID of HasEdges
 }
 
 func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lianaSession {
 	return &lianaSession{
-		client:     c,
-		cookies:    cookies,
-		feed:       client.PrepareFeed(noteType, feedColumns()),
-		countViews: o.CountViews,
-		graph:      lianav1.NewGraphClient(c.Conn()),
-		ids:        idFormat{o.UUIDs},
-		labeled:    o.Labels,
-		source:     make([]uint64, 1),
+		client:  c,
+		cookies: cookies,
+		feed:    client.PrepareFeed(noteType, feedColumns()),
+		graph:   lianav1.NewGraphClient(c.Conn()),
+		ids:     idFormat{o.UUIDs},
+		source:  make([]uint64, 1),
 	}
 }
 
@@ -52,19 +48,11 @@ func (s *lianaSession) Close() error { return nil }
 
 func (s *lianaSession) edge(e workload.Edge) *lianav1.Edge {
 	return &lianav1.Edge{
-		Src:    s.ids.user(e.Src),
-		Type:   likeType,
-		Dst:    s.ids.note(e.Dst),
-		Time:   e.Time,
-		Labels: s.labels(e),
+		Src:  s.ids.user(e.Src),
+		Type: likeType,
+		Dst:  s.ids.note(e.Dst),
+		Time: e.Time,
 	}
-}
-
-func (s *lianaSession) labels(e workload.Edge) []string {
-	if !s.labeled {
-		return nil
-	}
-	return []string{labelOf(e)}
 }
 
 func (s *lianaSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
@@ -85,7 +73,6 @@ func (s *lianaSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 	batch := s.mutations[:len(edges)]
 	for i, e := range edges {
 		batch[i].SrcId, batch[i].DstId, batch[i].Time = s.ids.format(e.Src), s.ids.format(e.Dst), e.Time
-		batch[i].Labels = s.labels(e)
 	}
 	r, err := s.graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: batch})
 	if err != nil {

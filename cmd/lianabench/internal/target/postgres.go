@@ -26,6 +26,7 @@ type postgresServer struct {
 	dir        string // parent of the PostgreSQL data directories
 	replicated bool
 	loadOnly   bool // the server is stopped after the load, and is never measured
+	example    bool // the server runs the "example" workload
 	cacheMiB   int
 	bin        string // directory of the PostgreSQL binaries
 	version    string
@@ -171,7 +172,11 @@ func (p *postgresServer) start(dir string, port int) (*process, error) {
 // Prepare runs VACUUM ANALYZE. If the server is replicated, it then waits until two synchronous
 // standbys have replayed the log.
 func (p *postgresServer) Prepare(ctx context.Context) error {
-	if _, err := p.pool.Exec(ctx, "VACUUM ANALYZE likes, note_counts"); err != nil {
+	tables := "likes, note_counts"
+	if p.example {
+		tables += ", reactions, author_totals, hot_notes, favorites"
+	}
+	if _, err := p.pool.Exec(ctx, "VACUUM ANALYZE "+tables); err != nil {
 		return err
 	}
 	if !p.replicated {
@@ -300,5 +305,9 @@ func (p *postgresServer) Stop() (err error) {
 }
 
 func (p *postgresServer) Session(context.Context) (Session, error) {
-	return &postgresSession{server: p, index: map[uint64][]int{}}, nil
+	session := &postgresSession{server: p, index: map[uint64][]int{}}
+	if p.example {
+		return postgresExample{session}, nil
+	}
+	return session, nil
 }

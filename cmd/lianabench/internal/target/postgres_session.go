@@ -18,7 +18,8 @@ const (
 		ON CONFLICT (note_id) DO UPDATE SET n = note_counts.n + 1`
 	sqlDeleteLike = `WITH old AS (DELETE FROM likes WHERE user_id = $1 AND note_id = $2 RETURNING note_id)`
 	sqlDecrement  = ` UPDATE note_counts SET n = n - 1 FROM old WHERE note_counts.note_id = old.note_id`
-	sqlNewCount   = ` RETURNING n) SELECT EXISTS (SELECT FROM counted),
+	sqlNewCount   = ` RETURNING n)` + sqlLikeResult
+	sqlLikeResult = ` SELECT EXISTS (SELECT FROM counted),
 		coalesce((SELECT n FROM counted), (SELECT n FROM note_counts WHERE note_id = $2), 0)`
 	sqlAddMany = `WITH new AS (INSERT INTO likes
 			SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::timestamptz[]) ORDER BY 1, 2

@@ -23,9 +23,10 @@ const pipelineDepth = 50
 
 // redisMode selects the data layout and durability of Redis.
 type redisMode struct {
-	fsync  bool // appendfsync always; otherwise no persistence
-	bitmap bool // one bitmap per note (dense IDs only) instead of sorted sets
-	sets   bool // also keep a set per user, in which lookups are faster than in a sorted set
+	fsync  bool   // appendfsync always; otherwise no persistence
+	bitmap bool   // one bitmap per note (dense IDs only) instead of sorted sets
+	sets   bool   // also keep a set per user, in which lookups are faster than in a sorted set
+	mix    string // see Options.Mix
 }
 
 type redisServer struct {
@@ -45,7 +46,7 @@ type redisServer struct {
 
 // redisScripts holds the SHA-1 hashes of the loaded scripts.
 type redisScripts struct {
-	add, del string
+	add, del, react string
 }
 
 func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisServer, error) {
@@ -73,6 +74,9 @@ func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisSe
 func (r *redisServer) args(port int) []string {
 	args := []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir,
 		"--save", "", "--auto-aof-rewrite-percentage", "0", "--loglevel", "warning", "--daemonize", "no"}
+	if r.mode.mix == "example" { // HMGET would scan a compact hash once for each note of a page.
+		args = append(args, "--hash-max-listpack-entries", "0")
+	}
 	if r.mode.fsync {
 		return append(args, "--appendonly", "yes", "--appendfsync", "always")
 	}
@@ -113,7 +117,7 @@ func (r *redisServer) loadScripts(ctx context.Context) error {
 	}
 	defer func() { _ = c.Close() }()
 	add, del := r.mode.scripts()
-	for text, sha := range map[string]*string{add: &r.script.add, del: &r.script.del} {
+	for text, sha := range map[string]*string{add: &r.script.add, del: &r.script.del, luaReact: &r.script.react} {
 		if *sha, err = c.call(ctx, "SCRIPT", "LOAD", text); err != nil {
 			return fmt.Errorf("load a Lua script into Redis: %w", err)
 		}
@@ -128,11 +132,13 @@ func (r *redisServer) Settings() []string {
 	if r.mode.fsync {
 		durability = "appendonly yes, appendfsync always"
 	}
-	layout := "a sorted set per user and per note, and a string of three counts per note"
+	layout := "a sorted set per user and per note, and a string of counts per note"
 	if r.mode.bitmap {
 		layout = "a bitmap and a count per note"
 	} else if r.mode.sets {
 		layout += ", and a set per user"
+	} else if r.mode.mix == "example" {
+		layout += ", a hash of edges per user, a total per author, and a sorted set for the ranking"
 	}
 	layout += fmt.Sprintf("; one script per like; rueidis with a pool of %d and a flush delay of %v",
 		r.conns, r.flushDelay)
@@ -186,6 +192,9 @@ func (r *redisServer) SetFlushDelay(d time.Duration) error {
 }
 
 func (r *redisServer) Session(ctx context.Context) (Session, error) {
+	if r.mode.mix == "example" {
+		return redisExample{redisSession{r}}, nil
+	}
 	if !r.mode.bitmap {
 		return redisSession{r}, nil
 	}

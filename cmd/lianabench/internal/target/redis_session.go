@@ -22,6 +22,10 @@ import (
 // and n:NOTE is a bitmap of users. A script returns twice the note's count, plus 1 if it changed the
 // edge.
 func (m redisMode) scripts() (add, del string) {
+	if m.mix == "example" {
+		return luaLike, luaUnlike
+	}
+
 	count := `redis.call('BITFIELD',KEYS[1],'INCRBY','i64','0',d)[1]`
 	add = `if redis.call('ZADD',KEYS[2],'NX',ARGV[3],ARGV[2])==1 then redis.call('ZADD',KEYS[3],ARGV[3],ARGV[1]) `
 	del = `if redis.call('ZREM',KEYS[2],ARGV[2])==1 then redis.call('ZREM',KEYS[3],ARGV[1]) `
@@ -128,11 +132,11 @@ func (s redisSession) counts(notes []uint64) rueidis.Completed {
 }
 
 // unpackCounts decodes the value of a c: key. Counts that were never written are missing from it.
-func unpackCounts(value string) workload.Note {
-	var packed [24]byte
+func unpackCounts(value string) (n workload.Note) {
+	var packed [8 * countFields]byte
 	copy(packed[:], value)
-	at := func(i int) int64 { return int64(binary.BigEndian.Uint64(packed[8*i:])) }
-	return workload.Note{Likes: at(0), Favorites: at(1), Views: at(2)}
+	setCounts(&n, func(i int) int64 { return int64(binary.BigEndian.Uint64(packed[8*i:])) })
+	return n
 }
 
 func (s redisSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {

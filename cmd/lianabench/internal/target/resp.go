@@ -14,9 +14,10 @@ import (
 // the same cores, so a less efficient client would lower the measured throughput of Redis. A
 // respConn is not safe for concurrent use.
 type respConn struct {
-	conn net.Conn
-	in   *bufio.Reader
-	out  []byte
+	conn     net.Conn
+	in       *bufio.Reader
+	out      []byte
+	commands int // number of commands in out
 }
 
 // respError is an error reply from the server.
@@ -37,9 +38,17 @@ func (c *respConn) Close() error { return c.conn.Close() }
 
 // startCommand buffers the header of a command. The caller must then append n arguments.
 func (c *respConn) startCommand(n int) {
+	c.commands++
 	c.out = append(c.out, '*')
 	c.out = strconv.AppendInt(c.out, int64(n), 10)
 	c.out = append(c.out, '\r', '\n')
+}
+
+func (c *respConn) appendCommand(args []string) {
+	c.startCommand(len(args))
+	for _, a := range args {
+		c.appendString(a)
+	}
 }
 
 func (c *respConn) appendString(s string) {
@@ -74,7 +83,36 @@ func (c *respConn) send(ctx context.Context) error {
 	}
 	_, err := c.conn.Write(c.out)
 	c.out = c.out[:0]
+	c.commands = 0
 	return err
+}
+
+// queue buffers a command of a bulk load. The load must end with flush.
+func (c *respConn) queue(ctx context.Context, args ...string) error {
+	c.appendCommand(args)
+	return c.flushIfFull(ctx)
+}
+
+func (c *respConn) flushIfFull(ctx context.Context) error {
+	if len(c.out) < 1<<20 {
+		return nil
+	}
+	return c.flush(ctx)
+}
+
+// flush sends the buffered commands and discards their replies, each of which must have one line.
+func (c *respConn) flush(ctx context.Context) error {
+	commands := c.commands
+	if err := c.send(ctx); err != nil {
+		return err
+	}
+
+	for range commands {
+		if _, _, err := c.readLine(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // readLine returns the type byte and the rest of a reply's first line.
@@ -172,10 +210,7 @@ func (c *respConn) readString() (string, error) {
 
 // call sends one command of string arguments and returns its text reply.
 func (c *respConn) call(ctx context.Context, args ...string) (string, error) {
-	c.startCommand(len(args))
-	for _, a := range args {
-		c.appendString(a)
-	}
+	c.appendCommand(args)
 	if err := c.send(ctx); err != nil {
 		return "", err
 	}

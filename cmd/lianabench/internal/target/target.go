@@ -101,6 +101,8 @@ type Neighbor struct {
 
 // Options configures Start.
 type Options struct {
+	// Mix is the name of the workload. With "example", each Session is an ExampleSession.
+	Mix string
 	// WriteOnly omits the sets that make lookups in Redis faster. Its sorted sets detect duplicates.
 	WriteOnly bool
 	// Baseline is the directory with the lianad and liana binaries of the targets that end in "+baseline".
@@ -112,9 +114,18 @@ type Options struct {
 func Names() []string {
 	return []string{
 		"liana", "liana-replicated", "liana-12-shards", "liana-gateway", "liana-cached",
-		"liana-unary", "liana-uuid", "liana-labels", "liana-authors",
+		"liana-unary", "liana-uuid",
 		"postgres", "postgres-replicated", "mysql", "mysql-direct", "redis-fsync", "redis", "redis-bitmap",
 	}
+}
+
+// Supports reports whether the named system implements the calls that are specific to a workload.
+func Supports(name, mix string) bool {
+	kind, _, _ := strings.Cut(name, "+")
+	if mix == "example" {
+		return !slices.Contains([]string{"liana-uuid", "mysql", "mysql-direct", "redis-bitmap"}, kind)
+	}
+	return true
 }
 
 // HasOption reports whether a name such as "liana+baseline+cold" has the given option.
@@ -131,7 +142,7 @@ func StoreKind(name string) string {
 		kind = "liana"
 	case "mysql-direct":
 		kind = "mysql"
-	case "liana", "liana-uuid", "liana-labels", "liana-authors", "postgres", "mysql":
+	case "liana", "liana-uuid", "postgres", "mysql":
 	default:
 		return ""
 	}
@@ -145,20 +156,18 @@ func StoreKind(name string) string {
 }
 
 // Start starts the named system with its data in dir, which must exist. It ignores all options in
-// the name except "+baseline" and "+views", and "+prepared" for a system that only prepares a store.
+// the name except "+baseline", and "+prepared" for a system that only prepares a store.
 func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs = kind == "liana-uuid"
 	o.Liana.Unary = kind == "liana-unary"
-	o.Liana.Labels = kind == "liana-labels"
-	o.Liana.Authors = kind == "liana-authors"
-	o.Liana.CountViews = HasOption(name, "views")
+	o.Liana.mix = o.Mix
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
 	}
 
 	switch kind {
-	case "liana", "liana-unary", "liana-uuid", "liana-labels", "liana-authors":
+	case "liana", "liana-unary", "liana-uuid":
 		s, err = startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o.Liana})
 	case "liana-12-shards":
 		o.Liana.Shards = 12
@@ -171,7 +180,8 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 		s, err = startRedis(ctx, name, dir, redisMode{
 			fsync:  kind == "redis-fsync",
 			bitmap: kind == "redis-bitmap",
-			sets:   !o.WriteOnly,
+			sets:   !o.WriteOnly && o.Mix != "example",
+			mix:    o.Mix,
 		})
 	case "postgres", "postgres-replicated":
 		s, err = startPostgres(ctx, &postgresServer{
@@ -179,6 +189,7 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 			dir:        dir,
 			replicated: kind != "postgres",
 			cacheMiB:   cmp.Or(o.Liana.MemoryMiB, 512),
+			example:    o.Mix == "example",
 			loadOnly:   HasOption(name, "prepared"),
 		})
 	case "mysql", "mysql-direct":

@@ -12,6 +12,12 @@ const (
 type Note struct {
 	Likes, Favorites, Views int64
 	Liked                   bool // the viewer likes the note
+
+	// Only the "example" workload has the remaining fields.
+	Favorited    bool
+	OwnReactions uint8 // has the bit 1<<label for each label of the viewer's reaction
+	Claps        int64
+	Reactions    [NumLabels]int64
 }
 
 // NoteTotals holds the numbers of a note that the "app" workload reads but never changes.
@@ -35,16 +41,21 @@ func (m *Mix) Totals() []NoteTotals {
 
 // InitialNotes returns the state of every note before the workload starts, by ID.
 func (m *Mix) InitialNotes() map[uint64]Note {
-	likes := make([]int64, m.Notes)
+	byRank := make([]Note, m.Notes)
 	for _, rank := range m.Graph.likes {
-		likes[rank]++
-	}
-	notes := make(map[uint64]Note, m.Notes)
-	for rank, n := range likes {
-		notes[m.noteIDs.ID(rank)] = Note{Likes: n}
+		byRank[rank].Likes++
 	}
 	for rank, t := range m.Totals() {
-		notes[t.ID] = Note{Likes: likes[rank], Favorites: t.Favorites, Views: t.Views}
+		byRank[rank].Favorites = t.Favorites
+		byRank[rank].Views = t.Views
+	}
+	if m.IsExample() {
+		m.addExampleCounts(byRank)
+	}
+
+	notes := make(map[uint64]Note, m.Notes)
+	for rank, note := range byRank {
+		notes[m.noteIDs.ID(rank)] = note
 	}
 	return notes
 }
@@ -62,7 +73,7 @@ func (s *Stream) nextApp(op *Op) {
 	op.Kind, op.User, op.Limit = drawKind(s.rng, s.mix.shares), s.mix.readers.Draw(s.rng), PageSize
 	op.Vertex = s.userID(op.User)
 	switch op.Kind {
-	case Feed:
+	case Feed, FeedAndView:
 		for len(op.IDs) < PageSize {
 			if id := s.noteID(s.popularNote()); !slices.Contains(op.IDs, id) {
 				op.IDs = append(op.IDs, id)
@@ -72,6 +83,11 @@ func (s *Stream) nextApp(op *Op) {
 		op.Edge = s.edge(op.User, s.popularNote())
 	case Unlike:
 		op.Edge = s.edge(s.existingEdge(op.User, 0))
+	case React:
+		op.Edge = s.edge(op.User, s.popularNote())
+		op.Label = labelOf(s.rng.Uint64())
+	case AuthorTotal:
+		op.Edge.Src = s.mix.authorOf(s.popularNote())
 	}
 }
 

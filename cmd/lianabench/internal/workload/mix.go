@@ -22,6 +22,10 @@ type Mix struct {
 	// Graph, if non-nil, must be loaded before the workload starts.
 	Graph *Graph
 
+	// Only the "example" workload has these edges.
+	reactions *Graph
+	favorites *Graph
+
 	userIDs Space
 	noteIDs Space
 	shares  []share
@@ -34,7 +38,7 @@ type Mix struct {
 
 // Names returns the workload names that NewMix accepts.
 func Names() []string {
-	return []string{"app", "write", "batch", "churn", "likers", "hot", "has", "count", "feed"}
+	return []string{"example", "app", "write", "batch", "churn", "likers", "hot", "has", "count", "feed"}
 }
 
 // In the "has" and "count" workloads, each user has hasDegree likes and each request looks up
@@ -46,7 +50,8 @@ const (
 
 // NewMix returns the named mix and generates its initial graph, if it needs one.
 //
-//	app        the calls of the example service, on a graph with LikesPerUser likes per user
+//	example    the calls of the Spring example, which adds views, reactions, authors and a ranking to app
+//	app        the calls of a simple like service, on a graph with LikesPerUser likes per user
 //	write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
 //	batch      the same, for callers that combine the likes into batches
 //	churn      the same in sessions and with counts; every sixth call undoes an earlier like
@@ -63,6 +68,8 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 
 	m := newMix(name, seed, users, notes, ids)
 	switch name {
+	case "example":
+		m.setExample()
 	case "app":
 		m.Graph, m.shares = NewUniformGraph(seed, users, notes, LikesPerUser), appShares()
 		m.next = (*Stream).nextApp
@@ -175,13 +182,13 @@ func (m *Mix) Writes(n int, salt uint64) Source {
 	}
 }
 
-// Authors returns an edge to each note from its author. There are ten notes per author, unless
-// there are too few users.
-func (m *Mix) Authors() Source {
-	authors := min(m.Users, m.Notes/10)
-	return Repeat(m.Notes, func(note int) Edge {
-		return Edge{Src: m.userIDs.ID(note % authors), Dst: m.noteIDs.ID(note), Time: yearEnd - int64(note)}
-	})
+// Likes is the Source of the initial likes. If the mix does not need its graph, Likes generates one with
+// LikesPerUser likes per user.
+func (m *Mix) Likes(emit func(Edge) error) error {
+	if m.Graph == nil {
+		return m.StreamLikes(make([]uint32, m.Notes))(emit)
+	}
+	return m.Graph.Load(m.IDs, emit)
 }
 
 // nextHot generates a like of one fixed note. Each like comes from a different user, so none is a

@@ -12,24 +12,28 @@ type Kind uint8
 
 // These are the operation kinds. Each one's comment names the fields of Op that it uses.
 const (
-	Add        Kind = iota // operates on Op.Edge
-	Delete                 // operates on Op.Edge
-	Has                    // checks which notes in Op.IDs the user Op.Vertex likes
-	Count                  // counts the likes of each vertex in Op.IDs; Op.In sets the direction
-	ListNewest             // reads the first page of the list that Op.Vertex and Op.In select
-	ListOlder              // is like ListNewest, but reads a later page
-	Feed                   // reads what the user Op.Vertex sees of the notes in Op.IDs
-	OwnLikes               // reads the newest Op.Limit likes of the user Op.Vertex in that user's session
-	Like                   // adds Op.Edge in the user's session, and returns the note's count
-	Unlike                 // deletes Op.Edge in the same way
-	Update                 // occurs only in a LinkOp
+	Add         Kind = iota // operates on Op.Edge
+	Delete                  // operates on Op.Edge
+	Has                     // checks which notes in Op.IDs the user Op.Vertex likes
+	Count                   // counts the likes of each vertex in Op.IDs; Op.In sets the direction
+	ListNewest              // reads the first page of the list that Op.Vertex and Op.In select
+	ListOlder               // is like ListNewest, but reads a later page
+	Feed                    // reads what the user Op.Vertex sees of the notes in Op.IDs
+	OwnLikes                // reads the newest Op.Limit likes of the user Op.Vertex in that user's session
+	Like                    // adds Op.Edge in the user's session, and returns the note's count
+	Unlike                  // deletes Op.Edge in the same way
+	Update                  // occurs only in a LinkOp
+	FeedAndView             // is a Feed, followed by a second call that counts a view of the first note
+	React                   // toggles Op.Label on the reaction Op.Edge in the user's session
+	AuthorTotal             // reads the likes that the notes of the user Op.Edge.Src have received
+	Ranking                 // reads the notes with the most likes in the last 24 hours
 	NumKinds
 )
 
 func (k Kind) String() string {
 	return [...]string{
 		"add", "delete", "has", "count", "list newest", "list older", "feed page", "list page", "like",
-		"unlike", "update",
+		"unlike", "update", "page and view", "reaction", "author total", "ranking",
 	}[k]
 }
 
@@ -42,7 +46,8 @@ type Op struct {
 	IDs    []uint64
 	Skip   int
 	Limit  int
-	User   int // in the "app" workload, the rank of the user Vertex
+	User   int // in the "app" and "example" workloads, the rank of the user Vertex
+	Label  Label
 }
 
 // Units returns the number of items in a Has or Count operation, and 1 for other operations.

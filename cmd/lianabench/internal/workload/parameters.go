@@ -40,6 +40,13 @@ func feedShares() []share {
 // appShares returns the percentage of each kind of operation in the "app" workload.
 func appShares() []share { return []share{{Feed, 90}, {OwnLikes, 7}, {Like, 2.5}, {Unlike, 0.5}} }
 
+// exampleShares returns the percentage of each kind of operation in the "example" workload.
+func exampleShares() []share {
+	return []share{
+		{FeedAndView, 86}, {OwnLikes, 7}, {Like, 2.5}, {Unlike, 0.5}, {React, 1}, {AuthorTotal, 2}, {Ranking, 1},
+	}
+}
+
 // These constants are parameters of the "app" and "feed" workloads.
 const (
 	linkReadShape   = 0.8   // Zipf exponent of the vertices that are read

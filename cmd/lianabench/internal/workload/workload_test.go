@@ -157,7 +157,7 @@ func hashStream(s *Stream) uint64 {
 }
 
 func TestSharesOfMixes(t *testing.T) {
-	for name, shares := range map[string][]share{"app": appShares(), "feed": feedShares()} {
+	for name, shares := range map[string][]share{"app": appShares(), "example": exampleShares(), "feed": feedShares()} {
 		m, err := NewMix(name, 1, 300, 2000, mustIDs(t, "dense"))
 		if err != nil {
 			t.Fatal(err)

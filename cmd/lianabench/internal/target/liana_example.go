@@ -1,0 +1,157 @@
+package target
+
+import (
+	"context"
+	"slices"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/proto/clients/go/client"
+)
+
+// exampleSchema is a copy of docs/examples/spring/liana-schema.yaml.
+const exampleSchema = `vertices:
+  - name: user
+    metrics: [{name: likes_received, derived: {sum: like, over: published}}]
+  - name: note
+    metrics: [{name: views}, {name: claps}]
+edges:
+  - {name: published, from: user, to: note}
+  - {name: like, from: user, to: note, inverse: liked_by}
+  - {name: favorite, from: user, to: note}
+  - {name: bought, from: user, to: note}
+  - {name: reaction, from: user, to: note, labels: many, allowed_labels: [heart, fire, laugh, wow, sad]}
+rankings:
+  - {name: hot_notes, count: liked_by, window: 24h}
+`
+
+// These are names in exampleSchema.
+const (
+	reactionType = "reaction"
+	clapsMetric  = "claps"
+	totalMetric  = "likes_received"
+	rankingName  = "hot_notes"
+)
+
+// loadExample loads the data of the "example" workload other than the likes.
+func (s *lianaServer) loadExample(ctx context.Context, m *workload.Mix) error {
+	if err := s.loadEdges(ctx, publishedType, m.Authors); err != nil {
+		return err
+	}
+	if err := s.loadEdges(ctx, favoriteType, m.Favorites); err != nil {
+		return err
+	}
+	if err := s.loadEdges(ctx, reactionType, m.Reactions); err != nil {
+		return err
+	}
+
+	var increments []client.Increment
+	for id, n := range m.InitialNotes() {
+		if n.Views > 0 {
+			note := vertex(noteType, id)
+			increments = append(increments,
+				client.Increment{Counter: note.Metric(viewsMetric), Delta: n.Views},
+				client.Increment{Counter: note.Metric(clapsMetric), Delta: n.Claps})
+		}
+	}
+
+	for batch := range slices.Chunk(increments, 1000) {
+		if _, err := s.conns[0].IncrByBatch(ctx, batch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lianaExample implements ExampleSession with the calls of the example's LikeController. A user's session
+// covers that user's likes and reactions. A view has no user, and is counted outside the session.
+type lianaExample struct {
+	*lianaSession
+	query  client.VertexQuery
+	labels map[string]workload.Label
+}
+
+func newLianaExample(s *lianaSession) ExampleSession {
+	labels := map[string]workload.Label{}
+	for label := range workload.NumLabels {
+		labels[label.String()] = label
+	}
+
+	query := client.VertexQuery{
+		Counts:      []client.ListKind{client.In(likeType), client.In(favoriteType)},
+		TopLabels:   []client.ListTop{client.In(reactionType).Top(len(labels))},
+		Metrics:     []string{viewsMetric, clapsMetric},
+		ViewerEdges: []string{likeType, favoriteType, reactionType},
+		EdgeDetails: true,
+	}
+	return &lianaExample{lianaSession: s, query: query, labels: labels}
+}
+
+// Feed uses GetVertices, because ReadFeed returns no labels.
+func (s *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
+	s.notes = s.notes[:0]
+	for _, id := range notes {
+		s.notes = append(s.notes, vertex(noteType, id))
+	}
+
+	session, me := s.resume(viewer)
+	s.query.Viewer = me
+	data, err := session.GetVertices(ctx, s.notes, s.query)
+	if err != nil {
+		return err
+	}
+
+	for i, d := range data {
+		page[i] = workload.Note{
+			Likes:     d.Counts[0],
+			Favorites: d.Counts[1],
+			Views:     d.Metrics[0],
+			Claps:     d.Metrics[1],
+			Liked:     d.ViewerEdges[0].Exists,
+			Favorited: d.ViewerEdges[1].Exists,
+		}
+		for _, top := range d.TopLabels[0].Top {
+			page[i].Reactions[s.labels[top.Label]] = top.Count
+		}
+		for _, label := range d.ViewerEdges[2].Labels {
+			page[i].OwnReactions |= 1 << s.labels[label]
+		}
+	}
+	return nil
+}
+
+func (s *lianaExample) CountView(ctx context.Context, note uint64) (int64, error) {
+	r, err := s.client.IncrBy(ctx, vertex(noteType, note).Metric(viewsMetric), 1)
+	return r.Value, err
+}
+
+func (s *lianaExample) ToggleReaction(ctx context.Context, e workload.Edge, label workload.Label) (bool, error) {
+	session, me := s.resume(e.Src)
+	r, err := session.ToggleEdge(ctx, client.E(me, reactionType, vertex(noteType, e.Dst)).WithLabels(label.String()))
+	if err != nil {
+		return false, err
+	}
+
+	s.cookies.tokens.Store(e.Src, session.Token())
+	return r.Created, nil
+}
+
+func (s *lianaExample) AuthorTotal(ctx context.Context, author uint64) (int64, error) {
+	return s.client.GetCounter(ctx, vertex(userType, author).Metric(totalMetric))
+}
+
+func (s *lianaExample) Ranking(ctx context.Context) ([]RankedNote, error) {
+	ranking, err := s.client.GetRanking(ctx, rankingName, workload.RankingSize)
+	if err != nil {
+		return nil, err
+	}
+
+	notes := make([]RankedNote, len(ranking.Entries))
+	for i, e := range ranking.Entries {
+		id, err := s.ids.parse(e.Vertex.ID)
+		if err != nil {
+			return nil, err
+		}
+		notes[i] = RankedNote{ID: id, Likes: e.Count}
+	}
+	return notes, nil
+}
