@@ -86,6 +86,7 @@ Suffixes of a target:
   +unaged    it does not get the likes of --age
   +baseline  it runs the build of Liana in --baseline
   +unhidden  it has no hidden users
+  +tls       Liana uses TLS for clients and between nodes, and an API key
 
 By default, each caller starts a call when its previous call returns (closed
 loop). With --rate, calls are scheduled at a fixed rate, and latency is measured

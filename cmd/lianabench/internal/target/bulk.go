@@ -109,6 +109,10 @@ func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string,
 	cmd.Stdout = out
 	cmd.Stderr = out
 	cmd.Dir, cmd.Env = s.dir, append(cmd.Environ(), "TMPDIR="+s.dir)
+	if s.opts.tls != nil {
+		cmd.Env = append(cmd.Env, "LIANA_CA="+s.opts.caFile, "LIANA_KEY="+s.opts.apiKey)
+	}
+
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("liana import failed: %w: %s", err, out)
 	}

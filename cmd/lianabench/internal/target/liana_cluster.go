@@ -154,8 +154,14 @@ func (s *lianaServer) awaitServing(ctx context.Context) error {
 func (c *Cluster) overview(ctx context.Context) (*lianav1.GetClusterResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	first := slices.IndexFunc(c.nodes, func(n *lianaServer) bool { return n.proc == nil || !n.proc.hasExited() })
-	conn, err := client.Dial(client.Config{Addrs: []string{c.nodes[max(first, 0)].addr}, FailFast: true})
+	conn, err := client.Dial(client.Config{
+		Addrs:    []string{c.nodes[max(first, 0)].addr},
+		TLS:      c.opts.tls,
+		APIKey:   c.opts.apiKey,
+		FailFast: true,
+	})
 	if err != nil {
 		return nil, err
 	}

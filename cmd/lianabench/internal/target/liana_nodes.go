@@ -94,7 +94,15 @@ func (s *lianaServer) get(ctx context.Context, path string) ([]byte, error) {
 		return nil, err
 	}
 	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
+
+	client := http.DefaultClient
+	if s.opts.tls != nil {
+		client = &http.Client{Transport: &http.Transport{TLSClientConfig: s.opts.tls}}
+		req.URL.Scheme = "https"
+		req.Header.Set("Authorization", "Bearer "+s.opts.apiKey)
+	}
+
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}

@@ -156,7 +156,7 @@ func StoreKind(name string) string {
 }
 
 // Start starts the named system with its data in dir, which must exist. It ignores all options in
-// the name except "+baseline", and "+prepared" for a system that only prepares a store.
+// the name except "+baseline" and "+tls", and "+prepared" for a system that only prepares a store.
 func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs = kind == "liana-uuid"
@@ -164,6 +164,11 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 	o.Liana.mix = o.Mix
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
+	}
+	if HasOption(name, "tls") {
+		if err := o.Liana.secure(dir); err != nil {
+			return nil, fmt.Errorf("start %s: %w", name, err)
+		}
 	}
 
 	switch kind {
