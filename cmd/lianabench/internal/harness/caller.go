@@ -25,6 +25,9 @@ type caller struct {
 	changes  []workload.Change // for Entry.Verify
 	positive int64             // lookups that found an edge, plus writes that changed one
 	total    int64             // all lookups and writes
+
+	keys        []uint64 // counters of the current call
+	incremented []uint64 // a key for each increment of a verified counter
 }
 
 // Prepare implements measure.Worker.
@@ -40,6 +43,9 @@ func (c *caller) Prepare() {
 
 // Run implements measure.Worker.
 func (c *caller) Run(ctx context.Context) (measure.Outcome, error) {
+	if c.op.Kind == workload.Increment {
+		return c.increment(ctx)
+	}
 	if c.batch != nil {
 		n, err := c.session.AddEdges(ctx, c.batch)
 		c.recordResults(n, len(c.batch))

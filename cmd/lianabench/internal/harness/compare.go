@@ -106,7 +106,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	h.recordTiers(c)
 
 	for _, e := range c.Entries {
-		if e.Mix != nil && (e.Mix.Name == "app" || e.Mix.IsExample()) {
+		if e.Mix != nil && slices.Contains([]string{"example", "app", "counters"}, e.Mix.Name) {
 			if err := e.Verify(ctx); err != nil {
 				return err
 			}

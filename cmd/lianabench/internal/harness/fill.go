@@ -91,11 +91,16 @@ func writeBatches(ctx context.Context, s *System, batches <-chan []workload.Edge
 	return nil
 }
 
-// Preload writes the workload's initial graph, if any, to s and verifies the edge count.
+// Preload writes the workload's initial graph, if any, to s and verifies the edge count. For the
+// "counters" workload, it creates the keys instead.
 func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error {
+	if m.Name == "counters" {
+		return createCounters(ctx, s, m)
+	}
 	if m.Graph == nil {
 		return nil
 	}
+
 	n, elapsed, err := h.Fill(ctx, s, m.Graph.Edges(), func(emit func(workload.Edge) error) error {
 		return m.Graph.Load(m.IDs, emit)
 	})

@@ -14,7 +14,7 @@ import (
 // configuration sets the pool size, tune applies that size and runs no trial.
 func (h *Harness) tune(ctx context.Context, c *Comparison, e *Entry) error {
 	pooler, ok := e.System.Server.(target.Pooler)
-	if !ok {
+	if !ok || h.Config.Mix == "counters" { // Each caller of that workload has its own connection.
 		return nil
 	}
 	if h.Config.PoolSize > 0 {

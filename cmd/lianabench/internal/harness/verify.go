@@ -17,9 +17,13 @@ const verifiedPages = 200
 // backgroundTimeout limits the wait for the authors' totals and the ranking, which Liana updates in the background.
 const backgroundTimeout = 2 * time.Minute
 
-// Verify compares a sample of reads with the initial data and the acknowledged writes of the "app" or "example"
-// workload. It retries briefly, because concurrent calls of one user can lose a session token.
+// Verify compares a sample of reads with the initial data and the acknowledged writes of the "app", "example" or
+// "counters" workload. It retries briefly, because concurrent calls of one user can lose a session token.
 func (e *Entry) Verify(ctx context.Context) error {
+	if s, ok := e.Pool.callers[0].session.(*target.CounterSession); ok {
+		return e.verifyCounters(ctx, s)
+	}
+
 	model := workload.NewModel(e.Mix)
 	var ops []workload.Op
 	var sampled [workload.NumKinds]int

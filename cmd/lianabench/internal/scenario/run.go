@@ -59,6 +59,8 @@ Mixes:
   has        100 membership lookups per call; half of the likes exist
   count      like counts of 100 notes per call
   feed       a synthetic feed workload with 97% reads and 3% writes
+  counters   INCR of uniformly chosen keys over the Redis protocol, with a connection per
+             caller; --notes is the number of keys, and --batch the length of a pipeline
 
 With --likes, --mix accepts a list. The mixes then run one after the other on the
 same servers. app must be the first, because it checks the data. example runs alone.
@@ -124,7 +126,7 @@ func (c *runConfig) addFlags(cmd *cobra.Command) {
 	f.IntVar(&c.notes, "notes", 0,
 		"number of notes, the posts that users like (default 1,000,000; a tenth of --likes for example)")
 	f.IntVar(&c.callers, "callers", 64, "concurrent callers; without this flag, example and app have 32, and batch has 16")
-	f.IntVar(&c.batch, "batch", 1, "number of likes per call (only with --mix write or --mix hot)")
+	f.IntVar(&c.batch, "batch", 1, "number of likes or increments per call (only with --mix write, hot or counters)")
 	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each system under test")
 	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
 	f.DurationVar(&c.warmup, "warmup", time.Second, "unmeasured warm-up before each round")
@@ -176,8 +178,8 @@ func (c *runConfig) checkMix(mix string) error {
 	targets := strings.Join(c.Targets, ",")
 
 	switch {
-	case c.batch > 1 && mix != "write" && mix != "hot":
-		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot)", mix)
+	case c.batch > 1 && mix != "write" && mix != "hot" && mix != "counters":
+		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot, counters)", mix)
 	case loads && !writes && !isService(mix):
 		return fmt.Errorf("--likes: not supported by mix %q (supported: example, app, write, batch, churn, likers)", mix)
 	case loads && c.users != 0:
@@ -186,6 +188,8 @@ func (c *runConfig) checkMix(mix string) error {
 		return fmt.Errorf("--age: the %s mix checks the initial data; remove --age", mix)
 	case !writes && strings.Contains(targets, "+empty"):
 		return errors.New("--targets: +empty needs --mix write, batch, churn or likers")
+	case mix == "counters" && c.Liana.Addr != "":
+		return errors.New("--liana-addr: the counters mix needs a server that the benchmark starts")
 	case mix == "example" && len(c.mixes) > 1:
 		return errors.New("--mix: example has its own schema, so run it alone")
 	}
@@ -439,6 +443,8 @@ func unitOf(mix string) string {
 		return "likes"
 	case "example", "app", "churn", "likers":
 		return "operations"
+	case "counters":
+		return "increments"
 	case "has":
 		return "lookups"
 	}
@@ -456,7 +462,7 @@ func (c *runConfig) description(callers, batch int) string {
 
 	size := ""
 	if batch > 1 {
-		size = fmt.Sprintf(", %d likes per call", batch)
+		size = fmt.Sprintf(", %d writes per call", batch)
 	}
 	if c.likes > 0 {
 		size += fmt.Sprintf(", %s likes loaded", report.Number(float64(c.users*workload.LikesPerUser)))

@@ -132,6 +132,10 @@ func (r *redisServer) Settings() []string {
 	if r.mode.fsync {
 		durability = "appendonly yes, appendfsync always"
 	}
+	if r.mode.mix == "counters" {
+		return []string{r.version, durability}
+	}
+
 	layout := "a sorted set per user and per note, and a string of counts per note"
 	if r.mode.bitmap {
 		layout = "a bitmap and a count per note"
@@ -192,9 +196,13 @@ func (r *redisServer) SetFlushDelay(d time.Duration) error {
 }
 
 func (r *redisServer) Session(ctx context.Context) (Session, error) {
-	if r.mode.mix == "example" {
+	switch r.mode.mix {
+	case "counters":
+		return openCounters(ctx, redisSession{r}, r.addr)
+	case "example":
 		return redisExample{redisSession{r}}, nil
 	}
+
 	if !r.mode.bitmap {
 		return redisSession{r}, nil
 	}

@@ -101,7 +101,8 @@ type Neighbor struct {
 
 // Options configures Start.
 type Options struct {
-	// Mix is the name of the workload. With "example", each Session is an ExampleSession.
+	// Mix is the name of the workload. With "example", each Session is an ExampleSession. With "counters", it is a
+	// *CounterSession.
 	Mix string
 	// WriteOnly omits the sets that make lookups in Redis faster. Its sorted sets detect duplicates.
 	WriteOnly bool
@@ -122,7 +123,10 @@ func Names() []string {
 // Supports reports whether the named system implements the calls that are specific to a workload.
 func Supports(name, mix string) bool {
 	kind, _, _ := strings.Cut(name, "+")
-	if mix == "example" {
+	switch mix {
+	case "counters":
+		return slices.Contains([]string{"liana", "redis-fsync", "redis"}, kind) && !HasOption(name, "tls")
+	case "example":
 		return !slices.Contains([]string{"liana-uuid", "mysql", "mysql-direct", "redis-bitmap"}, kind)
 	}
 	return true

@@ -38,7 +38,7 @@ type Mix struct {
 
 // Names returns the workload names that NewMix accepts.
 func Names() []string {
-	return []string{"example", "app", "write", "batch", "churn", "likers", "hot", "has", "count", "feed"}
+	return []string{"example", "app", "write", "batch", "churn", "likers", "hot", "has", "count", "feed", "counters"}
 }
 
 // In the "has" and "count" workloads, each user has hasDegree likes and each request looks up
@@ -60,6 +60,7 @@ const (
 //	has        100 lookups for a user with 128 likes; half of the edges exist
 //	count      like counts of 100 notes, chosen by Zipf 0.99
 //	feed       a synthetic read-heavy mix on a LinkBench graph
+//	counters   increments of uniformly chosen keys; there are as many keys as notes
 func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	if users < 1 || notes < 100 || users > math.MaxInt32 || notes > math.MaxInt32 {
 		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 100 notes, "+
@@ -79,6 +80,8 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		m.next = (*Stream).nextLikers
 	case "write", "batch":
 		m.next = (*Stream).nextWrite
+	case "counters":
+		m.next = (*Stream).nextIncrement
 	case "hot":
 		m.next = (*Stream).nextHot
 	case "has":
@@ -197,6 +200,11 @@ func (m *Mix) Likes(emit func(Edge) error) error {
 func (s *Stream) nextHot(op *Op) {
 	op.Kind = Add
 	op.Edge = s.edge(s.count*s.callers+s.caller, 1)
+}
+
+func (s *Stream) nextIncrement(op *Op) {
+	op.Kind = Increment
+	op.Edge.Dst = uint64(s.uniformNote())
 }
 
 func (s *Stream) nextHas(op *Op) {

@@ -27,13 +27,14 @@ const (
 	React                   // toggles Op.Label on the reaction Op.Edge in the user's session
 	AuthorTotal             // reads the likes that the notes of the user Op.Edge.Src have received
 	Ranking                 // reads the notes with the most likes in the last 24 hours
+	Increment               // adds 1 to the counter Op.Edge.Dst
 	NumKinds
 )
 
 func (k Kind) String() string {
 	return [...]string{
 		"add", "delete", "has", "count", "list newest", "list older", "feed page", "list page", "like",
-		"unlike", "update", "page and view", "reaction", "author total", "ranking",
+		"unlike", "update", "page and view", "reaction", "author total", "ranking", "increment",
 	}[k]
 }
 
