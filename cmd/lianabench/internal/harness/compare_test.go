@@ -91,6 +91,42 @@ func TestRoundsStartWithEqualLikesAndTheBestPool(t *testing.T) {
 	}
 }
 
+// stallingServer is slow during one trial of its best pool size.
+type stallingServer struct {
+	countingServer
+	trialsBeforeStall int
+}
+
+func (s *stallingServer) SetPoolSize(n int) error {
+	s.delay = time.Millisecond
+	if n == 4 {
+		if s.trialsBeforeStall == 0 {
+			s.delay = 100 * time.Millisecond
+		}
+		s.trialsBeforeStall--
+	}
+	return s.countingServer.SetPoolSize(n)
+}
+
+func TestOneStallDoesNotSelectASlowPool(t *testing.T) {
+	mix, err := workload.NewMix("write", 1, 1000, 1000, workload.IDs{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for trial := range trials {
+		synctest.Test(t, func(t *testing.T) {
+			s := &stallingServer{trialsBeforeStall: trial}
+			e := &Entry{System: &System{Server: s}, Mix: mix, Callers: 8}
+			c := &Comparison{Rounds: 1, Load: measure.Load{Duration: time.Second}, Entries: []*Entry{e}}
+			h := &Harness{Config: &Config{}, Progress: newProgress(true)}
+			if err := h.Compare(t.Context(), c); err != nil || s.pool != 4 {
+				t.Errorf("stall in trial %d: got a pool of %d and error %v, want a pool of 4", trial, s.pool, err)
+			}
+		})
+	}
+}
+
 func TestVerifyDetectsUnknownWrites(t *testing.T) {
 	testenv.Program(t, "redis-server")
 	mix, err := workload.NewMix("app", 1, 20, 200, workload.IDs{})

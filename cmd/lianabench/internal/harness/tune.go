@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
-// tune gives the client of another database the settings with the highest throughput in short trials. If the
+// tune gives the client of another database the settings with the highest throughput in repeated trials. If the
 // configuration sets the pool size, tune applies that size and runs no trial.
 func (h *Harness) tune(ctx context.Context, c *Comparison, e *Entry) error {
 	pooler, ok := e.System.Server.(target.Pooler)
@@ -45,32 +45,49 @@ type tuner struct {
 	entry      *Entry
 }
 
-// chooseFastest tries each value of a setting, and then applies the one with the highest throughput.
-func chooseFastest[T any](ctx context.Context, t tuner, setting string, values []T, apply func(T) error) error {
+// trials is the number of times that each value of a setting is tried.
+const trials = 5
+
+// trialLoad returns the load of one trial.
+func (t tuner) trialLoad() measure.Load {
 	measured := t.comparison.Load
 	duration := min(measured.Duration/10, time.Second)
-	if measured.Count == 0 { // A tenth of a short round is too short to tell two settings apart.
-		duration = max(duration, min(measured.Duration/2, 500*time.Millisecond))
+	if measured.Count > 0 { // The trials of a value share a tenth of a round's calls.
+		const parts = 10 * trials
+		count := (measured.Count + parts - 1) / parts
+		return measure.Load{Warmup: duration / (3 * trials), Duration: duration, Count: count}
 	}
-	load := measure.Load{Warmup: duration / 3, Duration: duration, Count: (measured.Count + 9) / 10}
 
-	best := values[0]
-	bestRate := 0.0
-	for _, value := range values {
-		if err := apply(value); err != nil {
-			return err
-		}
-		r, err := measure.Run(ctx, load, t.entry.Pool.Workers)
-		if err != nil {
-			return err
-		}
+	// A tenth of a short round is too short to tell two settings apart. The warm-up is long, because a large pool
+	// needs time to connect and to prepare its statements.
+	duration = max(duration, min(measured.Duration/2, 500*time.Millisecond))
+	return measure.Load{Warmup: duration, Duration: duration}
+}
 
+// chooseFastest applies the value of a setting that has the highest median throughput. The values take turns, so
+// neither a stall nor a drift in the machine's speed can select a slow one.
+func chooseFastest[T any](ctx context.Context, t tuner, setting string, values []T, apply func(T) error) error {
+	rates := make([][]float64, len(values))
+	for range trials {
+		for i, value := range values {
+			if err := apply(value); err != nil {
+				return err
+			}
+			r, err := measure.Run(ctx, t.trialLoad(), t.entry.Pool.Workers)
+			if err != nil {
+				return err
+			}
+
+			t.entry.issued += r.Issued
+			rates[i] = append(rates[i], r.Rate())
+		}
+	}
+
+	medians := make([]float64, len(values))
+	for i, value := range values {
+		medians[i] = measure.SpreadOf(rates[i]).Median
 		t.harness.Progress.Logf("%s · %s of %v: %s %s/s",
-			t.entry.Label, setting, value, report.Number(r.Rate()), t.comparison.Unit)
-		t.entry.issued += r.Issued
-		if r.Rate() > bestRate {
-			best, bestRate = value, r.Rate()
-		}
+			t.entry.Label, setting, value, report.Number(medians[i]), t.comparison.Unit)
 	}
-	return apply(best)
+	return apply(values[slices.Index(medians, slices.Max(medians))])
 }

@@ -163,19 +163,18 @@ func (r *redisServer) Stop() error {
 }
 
 // PoolSizes implements Pooler.
-func (r *redisServer) PoolSizes() []int { return []int{1, 2, 4, 64} }
+func (r *redisServer) PoolSizes() []int { return []int{1, 2, 4} }
 
-// SetPoolSize implements Pooler. With up to eight connections, the client combines concurrent commands
-// into pipelines, much like Liana's Go client. With more, each call has a connection to itself.
+// SetPoolSize implements Pooler. The client combines concurrent commands into pipelines on up to eight
+// connections, much like Liana's Go client. A connection for each call would cost Redis more CPU time.
 func (r *redisServer) SetPoolSize(n int) error {
+	n = min(n, 8)
 	client, err := rueidis.NewClient(rueidis.ClientOption{
-		InitAddress:           []string{r.addr},
-		ForceSingleClient:     true,
-		DisableCache:          true,
-		BlockingPoolSize:      n,
-		DisableAutoPipelining: n > 8,
-		PipelineMultiplex:     cmp.Or(bits.Len(uint(min(n, 8)))-1, -1),
-		MaxFlushDelay:         r.flushDelay,
+		InitAddress:       []string{r.addr},
+		ForceSingleClient: true,
+		DisableCache:      true,
+		PipelineMultiplex: cmp.Or(bits.Len(uint(n))-1, -1),
+		MaxFlushDelay:     r.flushDelay,
 	})
 	if err != nil {
 		return err
