@@ -164,6 +164,22 @@ func TestVerifyDetectsUnknownWrites(t *testing.T) {
 	}
 }
 
+func TestRunWaitsAfterLargeDeletions(t *testing.T) {
+	for size, want := range map[int]time.Duration{1: 0, largeDeletion: deletionPause} {
+		synctest.Test(t, func(t *testing.T) {
+			h := &Harness{Dir: t.TempDir()}
+			if err := os.WriteFile(filepath.Join(h.Dir, "table"), make([]byte, size), 0o600); err != nil {
+				t.Fatal(err)
+			}
+
+			start := time.Now()
+			if err := h.close(); err != nil || time.Since(start) != want {
+				t.Errorf("%d bytes: waited for %v with error %v, want %v", size, time.Since(start), err, want)
+			}
+		})
+	}
+}
+
 func TestCloneSharesOnlyTables(t *testing.T) {
 	from := t.TempDir()
 	names := []string{"000001.sst", "000002.log"}

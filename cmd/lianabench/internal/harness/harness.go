@@ -195,7 +195,7 @@ func (h *Harness) Stop(s *System) error {
 	h.systems[s.Name()].Settings = s.Settings()
 	err := s.Stop()
 	h.running = slices.DeleteFunc(h.running, func(other *System) bool { return other == s })
-	return errors.Join(err, os.RemoveAll(s.Dir))
+	return errors.Join(err, removeData(s.Dir))
 }
 
 // close stops the remaining servers and removes the temporary directory.
@@ -204,7 +204,7 @@ func (h *Harness) close() error {
 	for len(h.running) > 0 {
 		errs = append(errs, h.Stop(h.running[0]))
 	}
-	return errors.Join(append(errs, os.RemoveAll(h.Dir))...)
+	return errors.Join(append(errs, removeData(h.Dir))...)
 }
 
 // writeReport completes the report and writes it in the configured format.

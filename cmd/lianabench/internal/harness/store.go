@@ -243,6 +243,28 @@ func clone(from, to string, link bool) error {
 	})
 }
 
+// A deletion of at least largeDeletion bytes is followed by a pause of deletionPause.
+const (
+	largeDeletion = 64 << 20
+	deletionPause = 2 * time.Second
+)
+
+// removeData deletes a directory. A file system frees and discards the blocks later, which stalls the syncs of
+// every process. After a large deletion, removeData therefore syncs and waits, so that no measurement of this run
+// or the next one includes the stall.
+func removeData(dir string) error {
+	size, err := target.DirBytes(dir)
+	if err := errors.Join(err, os.RemoveAll(dir)); err != nil {
+		return err
+	}
+
+	if size >= largeDeletion {
+		unix.Sync()
+		time.Sleep(deletionPause)
+	}
+	return nil
+}
+
 // copyOwner gives a copy the owner of its original, because root runs PostgreSQL under another account.
 func copyOwner(original fs.DirEntry, path string) error {
 	info, err := original.Info()
