@@ -117,6 +117,8 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"},
 		{"run", "--batch", "0"},
 		{"run", "--mix", "feed", "--batch", "10"}, {"run", "extra"},
+		{"run", "--mix", "example", "--targets", "mysql"}, {"run", "--mix", "example,write", "--likes", "5000"},
+		{"run", "--mix", "counters", "--targets", "postgres"},
 		{"links", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()
@@ -210,5 +212,34 @@ func TestAppMix(t *testing.T) {
 	runCommand(t, append(args, "--targets", "liana")...)
 	if kept, err := os.ReadDir(stores); err != nil || len(kept) != 1 {
 		t.Errorf("the store directory contains %v (error %v), want one store", kept, err)
+	}
+}
+
+// The run fails unless each system's pages, totals and ranking match the model before and after the calls.
+func TestExampleMix(t *testing.T) {
+	requireRedis(t)
+	testenv.Program(t, "pg_basebackup")
+	r := runCommand(t, "run", "--mix", "example", "--lianad", lianadBinary(t), "--likes", "2400", "--callers", "4",
+		"--rounds", "1", "--duration", "1m", "--max-calls", "1000", "--warmup", "0s", "--pool", "2",
+		"--targets", "liana-replicated+tls,liana-cached,postgres-replicated,redis-fsync")
+	for _, c := range r.Loads[0].Cells {
+		if c.Calls != 1000 || c.Errors != 0 || len(c.Kinds) < 6 {
+			t.Errorf("%+v", c)
+		}
+	}
+}
+
+// The run fails unless each system's counters match its acknowledged increments.
+func TestCountersMix(t *testing.T) {
+	requireRedis(t)
+	for _, batch := range []string{"1", "16"} {
+		r := runCommand(t, "run", "--mix", "counters", "--lianad", lianadBinary(t), "--notes", "2000", "--batch", batch,
+			"--rounds", "1", "--duration", "1m", "--max-calls", "200", "--warmup", "0s",
+			"--targets", "liana,redis-fsync")
+		for _, c := range r.Loads[0].Cells {
+			if c.Calls != 200 || c.Errors != 0 {
+				t.Errorf("pipelines of %s: %+v", batch, c)
+			}
+		}
 	}
 }

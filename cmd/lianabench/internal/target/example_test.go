@@ -1,0 +1,105 @@
+package target
+
+import (
+	"context"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+func TestExampleSchemaMatchesTheExample(t *testing.T) {
+	want, err := os.ReadFile("../../../../docs/examples/spring/liana-schema.yaml")
+	if err != nil || string(want) != exampleSchema {
+		t.Errorf("exampleSchema differs from the example's schema (error %v):\n%s", err, want)
+	}
+}
+
+func TestExampleConforms(t *testing.T) {
+	testenv.Integration(t)
+	t.Run("liana", func(t *testing.T) {
+		testExample(t, "liana+tls", LianaOptions{Binary: testenv.Binary(t, "lianad")})
+	})
+	t.Run("postgres", func(t *testing.T) {
+		testenv.Program(t, "pg_basebackup")
+		testExample(t, "postgres", LianaOptions{})
+	})
+	t.Run("redis", func(t *testing.T) {
+		testenv.Program(t, "redis-server")
+		testExample(t, "redis-fsync", LianaOptions{})
+	})
+}
+
+// testExample compares every answer of a system with a model. There are few users, so that writes often undo or
+// repeat earlier ones.
+func testExample(t *testing.T, name string, o LianaOptions) {
+	mix, err := workload.NewMix("example", 1, 4, 100, workload.IDs{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := startServer(t, name, Options{Mix: mix.Name, Liana: o})
+	if err := server.(Loader).Load(t.Context(), Data{Likes: mix.Likes, Example: mix}); err != nil {
+		t.Fatal(err)
+	}
+
+	s := openSession(t, server).(ExampleSession)
+	model := workload.NewModel(mix)
+	stream := mix.Stream(0, 1, 0)
+	var op workload.Op
+	for i := range 15_000 {
+		stream.Next(&op)
+		if op.Kind != workload.FeedAndView || i%50 == 0 { // Skipping most pages leaves time for more writes.
+			checkExampleOp(t, s, model, op)
+		}
+	}
+
+	err = Poll(t.Context(), 100*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
+		return VerifyAggregates(ctx, s, model)
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// checkExampleOp applies an operation to both s and the model, and compares the results.
+func checkExampleOp(t *testing.T, s ExampleSession, model *workload.Model, op workload.Op) {
+	t.Helper()
+	ctx := t.Context()
+	change := workload.Change{Edge: op.Edge, User: op.User, Kind: op.Kind, Label: op.Label}
+	note := func() workload.Note { return model.Note(op.User, change.Dst) }
+
+	switch op.Kind {
+	case workload.FeedAndView:
+		page := make([]workload.Note, len(op.IDs))
+		err := s.Feed(ctx, op.Vertex, op.IDs, page)
+		for i, id := range op.IDs {
+			if want := model.Note(op.User, id); err != nil || page[i] != want {
+				t.Fatalf("note %d is %+v, want %+v (error %v)", id, page[i], want, err)
+			}
+		}
+
+		change.Dst = op.IDs[0]
+		model.Apply(change)
+		if views, err := s.CountView(ctx, change.Dst); err != nil || views != note().Views {
+			t.Fatalf("CountView = %d, %v; want %d", views, err, note().Views)
+		}
+
+	case workload.Like, workload.Unlike:
+		liked := op.Kind == workload.Like
+		changed, count, err := s.SetLike(ctx, op.Edge, liked)
+		checkChanged(t, op.Kind.String(), changed, note().Liked != liked, err)
+		if changed {
+			model.Apply(change)
+		}
+		if count != note().Likes {
+			t.Fatalf("%v returned the count %d, want %d", op.Kind, count, note().Likes)
+		}
+
+	case workload.React:
+		model.Apply(change)
+		added, err := s.ToggleReaction(ctx, op.Edge, op.Label)
+		checkChanged(t, "toggle", added, note().OwnReactions&(1<<op.Label) != 0, err)
+	}
+}
