@@ -125,7 +125,8 @@ func (c *runConfig) addFlags(cmd *cobra.Command) {
 		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed)")
 	f.IntVar(&c.notes, "notes", 0,
 		"number of notes, the posts that users like (default 1,000,000; a tenth of --likes for example)")
-	f.IntVar(&c.callers, "callers", 64, "concurrent callers; without this flag, example and app have 32, and batch has 16")
+	f.IntVar(&c.callers, "callers", 64,
+		"concurrent callers; without this flag, example and app have 32, and batch has 16")
 	f.IntVar(&c.batch, "batch", 1, "number of likes or increments per call (only with --mix write, hot or counters)")
 	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each system under test")
 	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
@@ -181,7 +182,8 @@ func (c *runConfig) checkMix(mix string) error {
 	case c.batch > 1 && mix != "write" && mix != "hot" && mix != "counters":
 		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot, counters)", mix)
 	case loads && !writes && !isService(mix):
-		return fmt.Errorf("--likes: not supported by mix %q (supported: example, app, write, batch, churn, likers)", mix)
+		return fmt.Errorf("--likes: not supported by mix %q (supported: example, app, write, batch, churn, likers)",
+			mix)
 	case loads && c.users != 0:
 		return errors.New("--users: --likes determines the number of users; remove --users")
 	case isService(mix) && c.age > 0:
