@@ -22,6 +22,10 @@ type Mix struct {
 	// Graph, if non-nil, must be loaded before the workload starts.
 	Graph *Graph
 
+	// Only the "example" workload has these edges.
+	reactions *Graph
+	favorites *Graph
+
 	userIDs Space
 	noteIDs Space
 	shares  []share
@@ -34,7 +38,7 @@ type Mix struct {
 
 // Names returns the workload names that NewMix accepts.
 func Names() []string {
-	return []string{"app", "write", "batch", "churn", "likers", "hot", "has", "count", "feed"}
+	return []string{"example", "app", "write", "batch", "churn", "likers", "hot", "has", "count", "feed", "counters"}
 }
 
 // In the "has" and "count" workloads, each user has hasDegree likes and each request looks up
@@ -46,7 +50,8 @@ const (
 
 // NewMix returns the named mix and generates its initial graph, if it needs one.
 //
-//	app        the calls of the example service, on a graph with LikesPerUser likes per user
+//	example    the calls of the Spring example, which adds views, reactions, authors and a ranking to app
+//	app        the calls of a simple like service, on a graph with LikesPerUser likes per user
 //	write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
 //	batch      the same, for callers that combine the likes into batches
 //	churn      the same in sessions and with counts; every sixth call undoes an earlier like
@@ -55,6 +60,7 @@ const (
 //	has        100 lookups for a user with 128 likes; half of the edges exist
 //	count      like counts of 100 notes, chosen by Zipf 0.99
 //	feed       a synthetic read-heavy mix on a LinkBench graph
+//	counters   increments of uniformly chosen keys; there are as many keys as notes
 func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	if users < 1 || notes < 100 || users > math.MaxInt32 || notes > math.MaxInt32 {
 		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 100 notes, "+
@@ -63,6 +69,8 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 
 	m := newMix(name, seed, users, notes, ids)
 	switch name {
+	case "example":
+		m.setExample()
 	case "app":
 		m.Graph, m.shares = NewUniformGraph(seed, users, notes, LikesPerUser), appShares()
 		m.next = (*Stream).nextApp
@@ -72,6 +80,8 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		m.next = (*Stream).nextLikers
 	case "write", "batch":
 		m.next = (*Stream).nextWrite
+	case "counters":
+		m.next = (*Stream).nextIncrement
 	case "hot":
 		m.next = (*Stream).nextHot
 	case "has":
@@ -175,13 +185,13 @@ func (m *Mix) Writes(n int, salt uint64) Source {
 	}
 }
 
-// Authors returns an edge to each note from its author. There are ten notes per author, unless
-// there are too few users.
-func (m *Mix) Authors() Source {
-	authors := min(m.Users, m.Notes/10)
-	return Repeat(m.Notes, func(note int) Edge {
-		return Edge{Src: m.userIDs.ID(note % authors), Dst: m.noteIDs.ID(note), Time: yearEnd - int64(note)}
-	})
+// Likes is the Source of the initial likes. If the mix does not need its graph, Likes generates one with
+// LikesPerUser likes per user.
+func (m *Mix) Likes(emit func(Edge) error) error {
+	if m.Graph == nil {
+		return m.StreamLikes(make([]uint32, m.Notes))(emit)
+	}
+	return m.Graph.Load(m.IDs, emit)
 }
 
 // nextHot generates a like of one fixed note. Each like comes from a different user, so none is a
@@ -190,6 +200,11 @@ func (m *Mix) Authors() Source {
 func (s *Stream) nextHot(op *Op) {
 	op.Kind = Add
 	op.Edge = s.edge(s.count*s.callers+s.caller, 1)
+}
+
+func (s *Stream) nextIncrement(op *Op) {
+	op.Kind = Increment
+	op.Edge.Dst = uint64(s.uniformNote())
 }
 
 func (s *Stream) nextHas(op *Op) {
