@@ -41,23 +41,14 @@ type Config struct {
 	Logger       *slog.Logger
 }
 
-// These constants limit the decoded counter rows that are kept in memory, at about 150 bytes each.
-// The node's limit is divided among its replicas.
-const (
-	nodeCounterRows       = 1 << 18
-	minReplicaCounterRows = 1 << 13
-	maxReplicaCounterRows = 1 << 17
-)
-
 // A Set holds the replicas of a node. After Start returns, it is safe for concurrent use.
 type Set struct {
-	cfg         Config
-	cache       *pagecache.Cache
-	memory      *state.Memory
-	rows        *rowcache.Cache
-	activity    view.Activity
-	sender      *outbox.Sender // nil before Load
-	counterRows int
+	cfg      Config
+	cache    *pagecache.Cache
+	memory   *state.Memory
+	rows     *rowcache.Cache
+	activity view.Activity
+	sender   *outbox.Sender // nil before Load
 
 	// mu serializes changes to the following fields. Lookups do not lock.
 	mu      wait.Mutex // held while a replica closes, which can wait for other nodes
@@ -87,7 +78,6 @@ func NewSet(cfg Config) *Set {
 // Load opens the state machines of the given shards. All outboxes will send through transport.
 func (s *Set) Load(ids []uint32, transport outbox.Transport) error {
 	s.sender = outbox.NewSender(transport)
-	s.counterRows = min(max(nodeCounterRows/max(len(ids), 1), minReplicaCounterRows), maxReplicaCounterRows)
 	for _, id := range ids {
 		if err := validateID(id); err != nil {
 			return err
@@ -166,7 +156,6 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 		ID:              id,
 		Store:           s.cfg.Store,
 		Lists:           s.cfg.Lists,
-		CounterRows:     s.counterRows,
 		RowCache:        s.rows,
 		Memory:          s.memory,
 		Activity:        &s.activity,

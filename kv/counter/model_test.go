@@ -189,11 +189,10 @@ func (o op) expect(m *model) string {
 
 // commitPolicy determines when a run commits, restarts and crashes.
 type commitPolicy struct {
-	name      string
-	every     func(rng *rand.Rand) int
-	restart   bool // reopen the State after each commit
-	crash     bool // occasionally discard uncommitted changes and replay them
-	cacheRows int
+	name    string
+	every   func(rng *rand.Rand) int
+	restart bool // reopen the State after each commit
+	crash   bool // occasionally discard uncommitted changes and replay them
 }
 
 func commitPolicies() []commitPolicy {
@@ -201,9 +200,9 @@ func commitPolicies() []commitPolicy {
 	some := func(rng *rand.Rand) int { return 1 + rng.IntN(60) }
 	return []commitPolicy{
 		{name: "one commit at the end", every: fixed(1 << 30)},
-		{name: "commit after each operation", every: fixed(1), cacheRows: 2},
+		{name: "commit after each operation", every: fixed(1)},
 		{name: "restart after each operation", every: fixed(1), restart: true},
-		{name: "random commits, tiny cache", every: some, cacheRows: 4},
+		{name: "random commits", every: some},
 		{name: "random commits, restarts", every: some, restart: true},
 		{name: "random commits, crashes", every: some, crash: true},
 	}
@@ -211,7 +210,6 @@ func commitPolicies() []commitPolicy {
 
 // run applies ops, compares each result with want, and returns a dump of the store.
 func (c commitPolicy) run(t *testing.T, cfg Config, seed uint64, ops []op, want []string) string {
-	cfg.CacheRows = c.cacheRows
 	r := newHarness(t, cfg)
 	rng := rand.New(rand.NewPCG(seed, 7))
 	committed, next := 0, c.every(rng)

@@ -84,17 +84,14 @@ func (s *State) PublishOverlay(version uint64) *Overlay {
 	return s.rows.overlay
 }
 
-// CacheFull reports whether the row cache has reached its limit. The caller should then commit a
-// batch, because rows are evicted only after a commit.
-func (s *State) CacheFull() bool { return len(s.rows.young) >= s.rows.limit }
+// PendingRows returns the number of counter rows and queue entries that stay in memory until the next batch. It
+// includes the rows that have only been read.
+func (s *State) PendingRows() int { return len(s.rows.byKey) + s.expiry.PendingRows() }
 
-// PendingRows returns the number of counter rows and queue entries that the next batch will write.
-func (s *State) PendingRows() int { return len(s.rows.dirty) + s.expiry.PendingRows() }
-
-// arenaChunkBytes is the allocation size of rowCache.arena.
+// arenaChunkBytes is the allocation size of rowBuffer.arena.
 const arenaChunkBytes = 16 << 10
 
-func (c *rowCache) publishOverlay(version uint64) {
+func (c *rowBuffer) publishOverlay(version uint64) {
 	if c.overlay == nil {
 		c.overlay = &Overlay{rows: map[string]*overlayRow{}}
 	}

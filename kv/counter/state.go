@@ -1,7 +1,6 @@
 package counter
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/lianadb/liana/kv"
@@ -16,13 +15,25 @@ const cleanUpLimit = 8
 type Config struct {
 	// Expiry holds the shard's slots, and locates the queue of the counters that have an expiry time.
 	Expiry expiry.Keys
-	// CacheRows limits the decoded rows that are cached between batches. It affects only
-	// performance. Default 32,768; a single-field row takes about 150 bytes.
-	CacheRows int
-	// OnWrite, if non-nil, is called for each counter row that WriteBatch adds to a batch. A deleted
-	// row is empty. OnWrite must not retain its arguments.
-	OnWrite func(key, row []byte)
+	// Cache, if non-nil, keeps stored rows from one batch to the next.
+	Cache Cache
 }
+
+// A Cache holds stored counter rows. Its methods must not retain their arguments.
+type Cache interface {
+	// ReadCounterRow is like store.Get, which it calls if it does not have the row.
+	ReadCounterRow(store kv.Reader, dst, key []byte) ([]byte, error)
+	// CounterRowWritten is called for each counter row that WriteBatch adds to a batch. A deleted row is empty.
+	CounterRowWritten(key, row []byte)
+}
+
+type noCache struct{}
+
+func (noCache) ReadCounterRow(store kv.Reader, dst, key []byte) ([]byte, error) {
+	return store.Get(dst, key)
+}
+
+func (noCache) CounterRowWritten(_, _ []byte) {}
 
 // State holds a shard's counters as buffered changes on top of the stored data. A State that is reopened
 // after a committed batch behaves exactly like one that stayed open. It is not safe for concurrent use.
@@ -31,16 +42,17 @@ type Config struct {
 // a bug in the caller, and the caller must then stop the shard.
 type State struct {
 	keys   expiry.Keys
-	rows   *rowCache
+	rows   *rowBuffer
 	expiry *expiry.Queue
 }
 
 // Open returns the state stored in view. It performs at most one seek per slot.
 func Open(cfg Config, view kv.Reader) (s *State, err error) {
-	if cfg.OnWrite == nil {
-		cfg.OnWrite = func(_, _ []byte) {}
+	if cfg.Cache == nil {
+		cfg.Cache = noCache{}
 	}
-	s = &State{keys: cfg.Expiry, rows: newRowCache(view, max(1, cmp.Or(cfg.CacheRows, 1<<15)/2), cfg.OnWrite)}
+
+	s = &State{keys: cfg.Expiry, rows: &rowBuffer{view: view, cache: cfg.Cache, byKey: map[string]*bufferedRow{}}}
 	s.expiry, err = expiry.Open(cfg.Expiry, view, s.expire)
 	return s, err
 }
@@ -132,7 +144,7 @@ func (s *State) BatchCommitted(view kv.Reader) {
 
 // load returns the row of ref. Its check of ref is only a safeguard, because the caller must validate
 // ref before proposing the command.
-func (s *State) load(ref Ref) (*cachedRow, error) {
+func (s *State) load(ref Ref) (*bufferedRow, error) {
 	if ref.Field >= MaxFields || len(ref.Row) == 0 || len(ref.Row) > MaxRowKey || !s.keys.Owns(ref.Slot) {
 		return nil, fmt.Errorf("invalid %v in slot %d: the slot must be in [%d, %d), the field below %d, "+
 			"and the row key 1 to %d bytes", ref, ref.Slot, s.keys.FirstSlot, s.keys.EndSlot, MaxFields, MaxRowKey)
@@ -164,7 +176,7 @@ func errExpiryMismatch(key []byte, field uint16, at, queued int64) error {
 }
 
 // put sets a counter's value and expiry time, and updates the expiry queue to match.
-func (s *State) put(row *cachedRow, ref Ref, value, expireAt int64) {
+func (s *State) put(row *bufferedRow, ref Ref, value, expireAt int64) {
 	if old := row.get(ref.Field).ExpireAt; old != expireAt {
 		s.cancelExpiry(row, ref)
 		if expireAt != 0 {
@@ -175,7 +187,7 @@ func (s *State) put(row *cachedRow, ref Ref, value, expireAt int64) {
 	s.rows.markDirty(row)
 }
 
-func (s *State) remove(row *cachedRow, ref Ref) {
+func (s *State) remove(row *bufferedRow, ref Ref) {
 	if !row.get(ref.Field).Exists {
 		return
 	}
@@ -184,7 +196,7 @@ func (s *State) remove(row *cachedRow, ref Ref) {
 	s.rows.markDirty(row)
 }
 
-func (s *State) cancelExpiry(row *cachedRow, ref Ref) {
+func (s *State) cancelExpiry(row *bufferedRow, ref Ref) {
 	if at := row.get(ref.Field).ExpireAt; at != 0 {
 		s.expiry.Remove(ref.Slot, at, []byte{byte(ref.Field)}, ref.Row)
 	}

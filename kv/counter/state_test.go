@@ -136,10 +136,8 @@ func TestWriteBatchWritesEachChangeOnce(t *testing.T) {
 	}
 }
 
-func TestRowCacheIsBounded(t *testing.T) {
-	cfg := testConfig()
-	cfg.CacheRows = 100
-	r := newHarness(t, cfg)
+func TestRowsStayOnlyUntilTheNextBatch(t *testing.T) {
+	r := newHarness(t, testConfig())
 	for i := range 5000 {
 		r.incr(Edit{Ref: ref(i, 0), Value: 1}, 1)
 		r.incr(Edit{Ref: ref(1, 0), Value: 1}, 1)
@@ -147,8 +145,11 @@ func TestRowCacheIsBounded(t *testing.T) {
 			r.commit()
 		}
 	}
-	if n := len(r.rows.young) + len(r.rows.old); n > 120 {
-		t.Fatalf("cache has %d rows, want at most 120", n)
+	if n := r.PendingRows(); n != 0 {
+		t.Fatalf("%d rows are pending after a commit, want none", n)
 	}
 	r.wantValue(ref(1, 0), 1, Counter{Value: 5001, Exists: true})
+	if n := r.PendingRows(); n != 1 {
+		t.Fatalf("%d rows are pending after a read, want 1", n)
+	}
 }

@@ -1,4 +1,5 @@
-// Package rowcache caches the stored rows of counters and string IDs for the readers of all shards on a node.
+// Package rowcache caches the stored rows of counters and string IDs for all shards on a node. Readers and state
+// machines share it.
 //
 // Rows are versioned like the pages of package pagecache. Each shard numbers the batches that it
 // writes to the store, and such a number is called a cache version. A cached row records its
@@ -54,12 +55,11 @@ func (c *Cache) Fill(key, row []byte, version pagecache.Version, latest *atomic.
 	s, hash := c.lock(key)
 	defer s.Unlock()
 	if pagecache.Version(latest.Load()) == version {
-		s.Put(hash, key, binary.LittleEndian.AppendUint64(make([]byte, 0, versionBytes), uint64(version)), row)
+		put(s, hash, key, row, version)
 	}
 }
 
-// Replace updates a cached row that the batch with the given version writes. It ignores keys
-// that are not cached, so that writes to unread counters do not evict useful rows.
+// Replace updates a cached row that the batch with the given version writes. It ignores keys that are not cached.
 func (c *Cache) Replace(key, row []byte, version pagecache.Version) {
 	s, hash := c.lock(key)
 	defer s.Unlock()
@@ -68,6 +68,10 @@ func (c *Cache) Replace(key, row []byte, version pagecache.Version) {
 		binary.LittleEndian.PutUint64(value, uint64(version))
 		copy(value[versionBytes:], row)
 	} else if value != nil {
-		s.Delete(hash)
+		put(s, hash, key, row, version)
 	}
+}
+
+func put(s *bytecache.Stripe, hash uint64, key, row []byte, version pagecache.Version) {
+	s.Put(hash, key, binary.LittleEndian.AppendUint64(make([]byte, 0, versionBytes), uint64(version)), row)
 }

@@ -22,7 +22,6 @@ const maxExpiredRows = 256
 type counterSet struct {
 	store       kv.Reader
 	requestRows kv.Reader // like store, but for request IDs
-	cacheRows   int
 	views       *view.Publisher
 	meta        *metadata
 	log         *changeLog
@@ -49,8 +48,7 @@ type changedCounter struct {
 // open opens the counters of the shard's slots. There must be no unwritten changes.
 func (cs *counterSet) open() (err error) {
 	cfg := codec.CounterConfig(cs.meta.own)
-	cfg.CacheRows = cs.cacheRows
-	cfg.OnWrite = cs.views.CounterRowWritten
+	cfg.Cache = cs.views
 	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
 		return fmt.Errorf("open counters: %w", err)
 	}
@@ -70,7 +68,7 @@ func (cs *counterSet) write(b kv.Batch) error {
 	return errors.Join(cs.state.WriteBatch(b), cs.requests.WriteBatch(b), cs.edgeQueues.write(b))
 }
 
-// pendingRows returns the number of rows that the next batch will write.
+// pendingRows returns the number of rows that stay in memory until the next batch.
 func (cs *counterSet) pendingRows() int {
 	if cs.state == nil {
 		return 0

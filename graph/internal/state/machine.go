@@ -24,11 +24,10 @@ type Config struct {
 	Lists edgelist.Options
 	// Seed selects the adds that check the size of their list. It changes no result, and clients must not know it.
 	Seed uint64
-	// CounterRows limits the cache of decoded counter rows. Zero selects the default.
-	CounterRows int
 	// Memory, if non-nil, replaces the default memory limits.
 	Memory *Memory
-	// RowCache, if non-nil, caches stored counters and string IDs for readers. All replicas on a node share it.
+	// RowCache caches stored counters and string IDs. All replicas on a node share it. If it is nil, the machine
+	// gets a small one of its own.
 	RowCache *rowcache.Cache
 	// Activity, if non-nil, collects read and write statistics. All replicas on a node share it.
 	Activity *view.Activity
@@ -110,7 +109,7 @@ type batchState struct {
 // uninitialized until it applies CmdInit.
 func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.RowCache == nil {
-		cfg.RowCache = rowcache.New(0)
+		cfg.RowCache = rowcache.New(defaultRowCacheBytes)
 	}
 	if cfg.Activity == nil {
 		cfg.Activity = new(view.Activity)
@@ -162,7 +161,6 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	m.counters = &counterSet{
 		store:       m.prefetcher.Reader(prefetch.Counters, rows.store),
 		requestRows: ids,
-		cacheRows:   m.cfg.CounterRows,
 		views:       m.views,
 		meta:        m.meta,
 		log:         m.log,

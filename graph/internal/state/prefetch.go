@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"math"
 
@@ -100,7 +101,7 @@ func (p planner) command(cmd []byte) {
 				p.quota(codec.CounterRowRef(&e.Counter), e.Quota)
 			}
 			if e.Receipt != "" && p.wants(prefetch.Counters, e.Counter.Slot()) {
-				p.row(prefetch.Counters, codec.ReceiptRef(&e.Counter, e.Receipt).Row)
+				p.counterRow(codec.ReceiptRef(&e.Counter, e.Receipt).Row)
 			}
 		}
 
@@ -147,10 +148,10 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 		p.quota(edgeQuotaOwner(rec.List.Vertex), mu.Quota)
 	}
 	if def.ConflictWindow > 0 && p.wants(prefetch.Counters, graph.SlotOf(rec.List.Vertex)) {
-		p.row(prefetch.Counters, codec.TombstoneRef(rec.List, mu.Dst).Row)
-		p.row(prefetch.Counters, codec.TombstoneRef(rec.List, codec.AllNeighbors).Row)
+		p.counterRow(codec.TombstoneRef(rec.List, mu.Dst).Row)
+		p.counterRow(codec.TombstoneRef(rec.List, codec.AllNeighbors).Row)
 		period, _ := codec.PeriodTombstoneRefs(rec.List, 0)
-		p.row(prefetch.Counters, period.Row)
+		p.counterRow(period.Row)
 	}
 
 	if needsStoredEdge(def, mu) || mu.Op != graph.OpAdd || p.lists.mayNeedRead(&rec) {
@@ -211,7 +212,9 @@ func (p planner) owners(d *graph.Derived, v graph.Vertex) {
 		it := p.View.PrefetchList(p.Reader(prefetch.Pages), inList(v, d.Over)).Iter(edgelist.Query{})
 		for n := 0; n < maxOwners && it.Next(); n++ {
 			if c := derivedCounter(d, it.Edge().Neighbor); p.wants(prefetch.Counters, c.Slot()) {
-				_, _ = p.Reader(prefetch.Counters).Get(nil, codec.AppendCounterKey(nil, &c))
+				if key := codec.AppendCounterKey(nil, &c); !p.View.Publisher().HasCounterRow(key) {
+					_, _ = p.Reader(prefetch.Counters).Get(nil, key)
+				}
 			}
 		}
 	})
@@ -236,15 +239,16 @@ func (p planner) head(l graph.ListKey) {
 
 func (p planner) counter(c graph.CounterRef) {
 	if p.wants(prefetch.Counters, c.Slot()) {
-		p.row(prefetch.Counters, codec.AppendCounterKey(nil, &c))
+		var buf [64]byte
+		p.counterRow(codec.AppendCounterKey(buf[:0], &c))
 	}
 }
 
 func (p planner) quota(owner counter.Ref, q *graph.Quota) {
 	if p.wants(prefetch.Counters, graph.Slot(owner.Slot)) {
 		usage, periodEnd := codec.QuotaRefs(owner, q.Name)
-		p.row(prefetch.Counters, usage.Row)
-		p.row(prefetch.Counters, periodEnd.Row)
+		p.counterRow(usage.Row)
+		p.counterRow(periodEnd.Row)
 	}
 }
 
@@ -253,6 +257,13 @@ func (p planner) request(slot graph.Slot, id *graph.WriteID) {
 	if id.Request != "" && p.wants(prefetch.IDs, slot) {
 		prefix := codec.DedupeConfig(p.View.Descriptor).RecordPrefix(nil, uint16(slot))
 		p.row(prefetch.IDs, id.AppendName(prefix))
+	}
+}
+
+// counterRow plans the read of a row of package counter, unless it is cached. It does not retain key.
+func (p planner) counterRow(key []byte) {
+	if !p.View.Publisher().HasCounterRow(key) {
+		p.row(prefetch.Counters, bytes.Clone(key))
 	}
 }
 

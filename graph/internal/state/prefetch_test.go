@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand"
 	"reflect"
+	"sync/atomic"
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
@@ -14,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/invariants"
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
@@ -132,6 +134,60 @@ func TestPrefetchStopsWhenDataIsCached(t *testing.T) {
 		wait()
 	}
 	t.Error("entries are still being inspected although they cause no reads")
+}
+
+// countingStore counts the point reads of a store and of its snapshots.
+type countingStore struct {
+	kv.Store
+	gets *atomic.Int64
+}
+
+type countingSnapshot struct {
+	kv.Snapshot
+	gets *atomic.Int64
+}
+
+func (s countingStore) Get(dst, key []byte) ([]byte, error) {
+	s.gets.Add(1)
+	return s.Store.Get(dst, key)
+}
+
+func (s countingStore) NewSnapshot() (kv.Snapshot, error) {
+	snap, err := s.Store.NewSnapshot()
+	return countingSnapshot{snap, s.gets}, err
+}
+
+func (s countingSnapshot) Get(dst, key []byte) ([]byte, error) {
+	s.gets.Add(1)
+	return s.Snapshot.Get(dst, key)
+}
+
+// A stream of new counters keeps prefetching on. It must not read the popular ones again.
+func TestOnlyTheFirstIncrementOfACounterReadsTheStore(t *testing.T) {
+	if invariants.Slow {
+		t.Skip("the assertions read the store")
+	}
+	store := countingStore{kvtest.NewMem(graph.Merger()), new(atomic.Int64)}
+	m := openWithSmallPages(t, store)
+	increment := func(key string) []byte {
+		edit := graph.CounterEdit{Counter: graph.CounterRef{Key: key}, Kind: counter.Add, Value: 1}
+		return graphtest.EditCommand("", edit)
+	}
+
+	const entries = 50
+	before := store.gets.Load()
+	for i := range entries {
+		cmds := [][]byte{increment("popular"), increment(fmt.Sprint(i))}
+		if wait := m.Prefetch(cmds); wait != nil {
+			wait()
+		}
+		graphtest.MustApply(t, m, 1, cmds...)
+		graphtest.Commit(t, m)
+	}
+
+	if reads := store.gets.Load() - before; reads != entries+1 {
+		t.Errorf("got %d reads of the store for %d counters", reads, entries+1)
+	}
 }
 
 func TestExpirePrefetchesDueEdges(t *testing.T) {

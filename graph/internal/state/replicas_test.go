@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
@@ -73,7 +74,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 	want := s.dumpAll()
 	for range 2 {
 		r := replica{
-			jobCluster: newJobCluster(t, numShards), rng: rng, counterRows: 1 + rng.Intn(50),
+			jobCluster: newJobCluster(t, numShards), rng: rng, rowCacheBytes: rng.Intn(100 << 10),
 			unwritten: map[uint32][]*appliedEntry{},
 		}
 		r.workLimit = s.workLimit
@@ -106,9 +107,9 @@ func (s *testCluster) dumpAll() (out string) {
 // replica replays recorded logs with random batch boundaries and crashes.
 type replica struct {
 	*jobCluster
-	rng         *rand.Rand
-	counterRows int                        // capacity of the counter row cache
-	unwritten   map[uint32][]*appliedEntry // entries since the last commit, by shard
+	rng           *rand.Rand
+	rowCacheBytes int                        // capacity of the counter row cache
+	unwritten     map[uint32][]*appliedEntry // entries since the last commit, by shard
 }
 
 func (r *replica) restart(id uint32) {
@@ -117,7 +118,7 @@ func (r *replica) restart(id uint32) {
 		m.Close()
 	}
 	m, err := state.Open(state.Config{
-		ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), CounterRows: r.counterRows,
+		ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), RowCache: rowcache.New(r.rowCacheBytes),
 	}, pagecache.New(1<<20))
 	graphtest.Must(r.t, err)
 	r.machines[id] = m

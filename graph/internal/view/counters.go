@@ -128,6 +128,36 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 	return row, nil
 }
 
+// HasCounterRow reports whether ReadCounterRow would find a row in the cache.
+func (p *Publisher) HasCounterRow(key []byte) bool {
+	var buf [96]byte
+	_, known := p.rows.Get(buf[:0], key, p.CacheVersion())
+	return known
+}
+
+// ReadCounterRow implements counter.Cache. Only the state machine may call it, and store must have its last batch.
+func (p *Publisher) ReadCounterRow(store kv.Reader, dst, key []byte) ([]byte, error) {
+	version := p.CacheVersion()
+	if row, known := p.rows.Get(dst, key, version); known {
+		if invariants.Slow {
+			p.assertLatestRow(key, row[len(dst):])
+		}
+		if len(row) == len(dst) {
+			return dst, kv.ErrNotFound
+		}
+		return row, nil
+	}
+
+	row, err := store.Get(dst, key)
+	switch {
+	case errors.Is(err, kv.ErrNotFound):
+		p.rows.Fill(key, nil, version, &p.cacheVersion)
+	case err == nil && len(row) > len(dst): // An empty row is corrupt, and must not be cached as a missing one.
+		p.rows.Fill(key, row[len(dst):], version, &p.cacheVersion)
+	}
+	return row, err
+}
+
 // CounterRowWritten updates the caches of counters. The state machine calls it for each row of a
 // batch, between BeginWrite and Publish. A deleted row is empty.
 func (p *Publisher) CounterRowWritten(key, row []byte) {

@@ -11,27 +11,21 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// rowCache holds modified and recently used counter rows in decoded form.
-//
-// It has a young and an old half. When the young half is full, the old one is discarded
-// and the young one takes its place. Accessing an old row moves it to the young half.
-// The halves rotate only after a commit, so dirty rows are never evicted.
-type rowCache struct {
+// rowBuffer holds the counter rows that have been read or modified since the last batch, in decoded form.
+type rowBuffer struct {
 	view  kv.Reader
-	limit int // rows per half
-	young map[string]*cachedRow
-	old   map[string]*cachedRow
-	dirty []*cachedRow // modified since the last batch
+	byKey map[string]*bufferedRow
+	dirty []*bufferedRow // modified since the last batch
 	buf   []byte
 
-	onWrite func(key, row []byte)
+	cache Cache
 
-	unpublished []*cachedRow // modified since the last publishOverlay
-	overlay     *Overlay     // nil if nothing was published since the last batch
-	arena       []byte       // storage for the encoded rows in overlay
+	unpublished []*bufferedRow // modified since the last publishOverlay
+	overlay     *Overlay       // nil if nothing was published since the last batch
+	arena       []byte         // storage for the encoded rows in overlay
 }
 
-type cachedRow struct {
+type bufferedRow struct {
 	record
 	inline [1]int64 // backs values for the common single-field row, which saves an allocation
 	key    string
@@ -57,29 +51,24 @@ func (m *fieldMarks) mark(batch uint64, field uint16) bool {
 	return !marked
 }
 
-func newRowCache(view kv.Reader, limit int, onWrite func(key, row []byte)) *rowCache {
-	return &rowCache{view: view, limit: limit, onWrite: onWrite, young: make(map[string]*cachedRow)}
-}
-
 // load returns the counter row for key, or an empty row if the key does not exist.
-func (c *rowCache) load(key []byte) (*cachedRow, error) {
-	if r := c.young[string(key)]; r != nil {
+func (c *rowBuffer) load(key []byte) (*bufferedRow, error) {
+	if r := c.byKey[string(key)]; r != nil {
 		return r, nil
 	}
-	r := c.old[string(key)]
-	if r == nil {
-		r = &cachedRow{key: string(key)}
-		r.values = r.inline[:0]
-		if err := c.read(key, &r.record); err != nil {
-			return nil, err
-		}
+
+	r := &bufferedRow{key: string(key)}
+	r.values = r.inline[:0]
+	if err := c.read(key, &r.record); err != nil {
+		return nil, err
 	}
-	c.young[r.key] = r
+
+	c.byKey[r.key] = r
 	return r, nil
 }
 
-func (c *rowCache) read(key []byte, into *record) error {
-	stored, err := c.view.Get(c.buf[:0], key)
+func (c *rowBuffer) read(key []byte, into *record) error {
+	stored, err := c.cache.ReadCounterRow(c.view, c.buf[:0], key)
 	if errors.Is(err, kv.ErrNotFound) {
 		return nil
 	}
@@ -96,13 +85,13 @@ func (c *rowCache) read(key []byte, into *record) error {
 
 // keysWithPrefix returns the first limit keys that have a prefix, in order. The result does not depend on which
 // changes have been written.
-func (c *rowCache) keysWithPrefix(prefix []byte, limit int) (keys []string, err error) {
+func (c *rowBuffer) keysWithPrefix(prefix []byte, limit int) (keys []string, err error) {
 	it, err := c.view.NewIter(kv.PrefixSpan(prefix))
 	if err != nil {
 		return nil, err
 	}
 	for ok := it.First(); ok && len(keys) < limit; ok = it.Next() {
-		if r := c.young[string(it.Key())]; r == nil || !r.dirty {
+		if r := c.byKey[string(it.Key())]; r == nil || !r.dirty {
 			keys = append(keys, string(it.Key()))
 		}
 	}
@@ -115,7 +104,7 @@ func (c *rowCache) keysWithPrefix(prefix []byte, limit int) (keys []string, err 
 	return keys[:min(limit, len(keys))], errors.Join(it.Error(), it.Close())
 }
 
-func (c *rowCache) hasRows(prefixes [][]byte) (bool, error) {
+func (c *rowBuffer) hasRows(prefixes [][]byte) (bool, error) {
 	for _, r := range c.dirty {
 		key := []byte(r.key)
 		if r.present != 0 && slices.ContainsFunc(prefixes, func(p []byte) bool { return bytes.HasPrefix(key, p) }) {
@@ -152,7 +141,7 @@ func (c *rowCache) hasRows(prefixes [][]byte) (bool, error) {
 	return false, it.Error()
 }
 
-func (c *rowCache) markDirty(r *cachedRow) {
+func (c *rowBuffer) markDirty(r *bufferedRow) {
 	if !r.unpublished {
 		r.unpublished = true
 		c.unpublished = append(c.unpublished, r)
@@ -164,19 +153,21 @@ func (c *rowCache) markDirty(r *cachedRow) {
 }
 
 // writeBatch writes the dirty rows in key order, so that all replicas produce the same batch.
-func (c *rowCache) writeBatch(b kv.Batch) error {
-	slices.SortFunc(c.dirty, func(x, y *cachedRow) int { return cmp.Compare(x.key, y.key) })
+func (c *rowBuffer) writeBatch(b kv.Batch) error {
+	slices.SortFunc(c.dirty, func(x, y *bufferedRow) int { return cmp.Compare(x.key, y.key) })
+
+	var key []byte
 	for _, r := range c.dirty {
-		key := []byte(r.key)
+		key = append(key[:0], r.key...)
 		if r.present == 0 {
-			c.onWrite(key, nil)
+			c.cache.CounterRowWritten(key, nil)
 			if err := b.Delete(key); err != nil {
 				return err
 			}
 			continue
 		}
 		c.buf = r.appendTo(c.buf[:0])
-		c.onWrite(key, c.buf)
+		c.cache.CounterRowWritten(key, c.buf)
 		if err := b.Set(key, c.buf); err != nil {
 			return err
 		}
@@ -184,20 +175,13 @@ func (c *rowCache) writeBatch(b kv.Batch) error {
 	return nil
 }
 
-func (c *rowCache) batchCommitted(view kv.Reader) {
+func (c *rowBuffer) batchCommitted(view kv.Reader) {
 	c.view = view
-	for _, r := range c.dirty {
-		r.dirty = false
-		r.unpublished = false
-		r.overlay = nil
-	}
+	c.byKey = make(map[string]*bufferedRow, len(c.byKey))
 	clear(c.dirty)
 	clear(c.unpublished)
 	c.dirty = c.dirty[:0]
 	c.unpublished = c.unpublished[:0]
 	c.overlay = nil
 	c.arena = nil
-	if len(c.young) >= c.limit {
-		c.young, c.old = make(map[string]*cachedRow, c.limit), c.young
-	}
 }
