@@ -54,7 +54,8 @@ func (tx *readTxn) lookupDeclaredLabels(
 
 		for r := range rows {
 			row := &rows[r]
-			switch result := &results[i+r]; {
+			result := &results[i+r]
+			switch {
 			case row.Known && column.Kind == graph.LookupCount:
 				result.Value = int64(row.Counts[0])
 			case row.Known && hasOnly(row, labels):

@@ -59,7 +59,7 @@ func feedBenchPages() []*feedBenchPage {
 		{name: "count", query: client.VertexQuery{Counts: kinds{reactions}}},
 		{name: "metric", query: client.VertexQuery{Metrics: []string{"claps"}}},
 		{name: "edge from the viewer", query: client.VertexQuery{ViewerEdges: []string{"reaction"}}},
-		{name: "the same with details", query: client.VertexQuery{ViewerEdges: []string{"reaction"}, EdgeDetails: true}},
+		{name: "with its details", query: client.VertexQuery{ViewerEdges: []string{"reaction"}, EdgeDetails: true}},
 		{name: "edge to the viewer", query: client.VertexQuery{ViewerEdges: []string{"mentioned_in"}}},
 		{name: "count of a label", query: client.VertexQuery{Counts: kinds{hearts}}},
 		{name: "counts of two labels", query: client.VertexQuery{Counts: kinds{hearts, fires}}},
@@ -87,7 +87,8 @@ func feedBenchPages() []*feedBenchPage {
 // BenchmarkFeedColumns measures the server's CPU time for each kind of column of a feed page. The pages take turns
 // for LIANA_ROUNDS rounds, and each is compared with the plain page of the same round.
 func BenchmarkFeedColumns(b *testing.B) {
-	node := clustertest.StartNode(b, "--memory", "1GiB", "--schema", testenv.WriteFile(b, "schema.yaml", feedBenchSchema))
+	schema := testenv.WriteFile(b, "schema.yaml", feedBenchSchema)
+	node := clustertest.StartNode(b, "--memory", "1GiB", "--schema", schema)
 	node.WaitReady(b)
 	c, err := client.New(client.Config{Addrs: []string{node.Addr}})
 	if err != nil {
@@ -113,7 +114,8 @@ func BenchmarkFeedColumns(b *testing.B) {
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "PAGE\tSERVER CPU\tTO PLAIN\tALLOCATIONS")
 	for _, p := range pages {
-		fmt.Fprintf(table, "%s\t%.0f µs\t%.1f\t%.0f\n", p.name, median(p.micros), median(p.ratios), median(p.allocations))
+		fmt.Fprintf(table, "%s\t%.0f µs\t%.1f\t%.0f\n",
+			p.name, median(p.micros), median(p.ratios), median(p.allocations))
 	}
 	if err := table.Flush(); err != nil {
 		b.Fatal(err)

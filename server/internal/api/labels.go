@@ -1,6 +1,7 @@
 package api
 
 import (
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -32,22 +33,14 @@ func setLabelCounts(out *pb.LabelCounts, r *graph.LookupResult) (err error) {
 // setLabelsColumn converts one result of a graph.LookupTopLabels for each row. A nil result stands for a vertex whose
 // type has no such list. It reuses the memory of out.
 func setLabelsColumn(out *pb.LabelsColumn, rows []*graph.LookupResult) (err error) {
-	out.Labels = out.Labels[:0]
 	out.LabelIndexes = out.LabelIndexes[:0]
 	out.Counts = out.Counts[:0]
 	out.Offsets = zeroed(out.Offsets, len(rows)+1)
 	out.Other = zeroed(out.Other, len(rows))
 
-	indexes := map[string]uint32{}
+	var labels edgelist.LabelTable
 	add := func(label []byte, count uint64) {
-		index, ok := indexes[string(label)]
-		if !ok {
-			index = uint32(len(out.Labels))
-			out.Labels = append(out.Labels, string(label))
-			indexes[out.Labels[index]] = index
-		}
-
-		out.LabelIndexes = append(out.LabelIndexes, index)
+		out.LabelIndexes = append(out.LabelIndexes, uint32(labels.Add(label)))
 		out.Counts = append(out.Counts, count)
 	}
 
@@ -59,5 +52,7 @@ func setLabelsColumn(out *pb.LabelsColumn, rows []*graph.LookupResult) (err erro
 		}
 		out.Offsets[i+1] = uint32(len(out.Counts))
 	}
+
+	out.Labels = labels.Labels()
 	return nil
 }

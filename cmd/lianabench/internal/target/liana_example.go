@@ -67,13 +67,13 @@ func (s *lianaServer) loadExample(ctx context.Context, m *workload.Mix) error {
 type lianaExample struct {
 	*lianaSession
 	query  client.VertexQuery
-	labels map[string]workload.Label
+	labels []string // indexed by workload.Label
 }
 
 func newLianaExample(s *lianaSession) ExampleSession {
-	labels := map[string]workload.Label{}
+	var labels []string
 	for label := range workload.NumLabels {
-		labels[label.String()] = label
+		labels = append(labels, label.String())
 	}
 
 	query := client.VertexQuery{
@@ -100,7 +100,8 @@ func (s *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, 
 		return err
 	}
 
-	for i, d := range data {
+	for i := range data {
+		d := &data[i]
 		page[i] = workload.Note{
 			Likes:     d.Counts[0],
 			Favorites: d.Counts[1],
@@ -110,10 +111,10 @@ func (s *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, 
 			Favorited: d.ViewerEdges[1].Exists,
 		}
 		for _, top := range d.TopLabels[0].Top {
-			page[i].Reactions[s.labels[top.Label]] = top.Count
+			page[i].Reactions[slices.Index(s.labels, top.Label)] = top.Count
 		}
 		for _, label := range d.ViewerEdges[2].Labels {
-			page[i].OwnReactions |= 1 << s.labels[label]
+			page[i].OwnReactions |= 1 << slices.Index(s.labels, label)
 		}
 	}
 	return nil
