@@ -2905,6 +2905,7 @@ func (x *ListTop) GetLimit() uint32 {
 
 // A table with a column for each list, metric and viewer edge of the request, and a row for each
 // vertex, all in request order. For example, counts[0].values[i] is the first count of vertex i.
+// Edge details and top labels are not indexed by vertex; see ViewerEdgeColumn and LabelsColumn.
 type GetVerticesResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Counts      []*ValueColumn         `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty"`
@@ -3216,7 +3217,8 @@ type ViewerEdgeColumn struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One element per vertex.
 	Exists []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
-	// One element for each true element of exists if the request sets edge_details, and otherwise empty.
+	// One element for each true element of exists, in the same order. It is empty unless the request
+	// sets edge_details.
 	Details       []*EdgeDetails `protobuf:"bytes,2,rep,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

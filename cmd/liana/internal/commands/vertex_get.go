@@ -40,7 +40,8 @@ By default, the command prints every count and metric that the schema defines fo
 does not have to be created, so all values of an unused vertex are zero. A value that does not apply to
 the type of a vertex is also zero.
 
-JSON output has one column per flag, in the format of the GetVertices call.`,
+JSON output has only the columns that flags select. docs/api.md describes its format under
+"Read a feed page".`,
 		Example: `  liana vertex get note:7
   liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
     --has like --metric views
