@@ -162,45 +162,27 @@ def plot_ratio(axes, row, ratio):
     color = AHEAD if low > 1 else BEHIND if high < 1 else LEVEL
     axes.barh(row, median, height=0.55, color=color)
     axes.errorbar(median, row, xerr=[[median - low], [high - median]], color="0.15", capsize=2, elinewidth=0.8)
-    axes.annotate(f"{median:.1f}×", (high, row), xytext=(4, 0), textcoords="offset points", va="center")
+    axes.annotate(f"{median:#.2g}×", (max(high, 1), row), xytext=(4, 0), textcoords="offset points", va="center")
 
 
 def draw_main(report):
-    comparisons = report["comparisons"]
-    figure = Figure(figsize=(10, 4.4))
+    workloads, comparisons = report["workloads"], report["comparisons"]
+    figure = Figure(figsize=(10, 3.6))
     figure.get_layout_engine().set(w_pad=0.1, h_pad=0.1, rect=(0.02, 0, 0.98, 1))
-    write, app, tail = figure.subplots(1, 3, sharey=True)
 
-    for axes, name, title in [(write, "write", "Writing likes"), (app, "app", "Like service")]:
-        axes.set(title=title, xlabel="Throughput: Liana / other", xlim=(0, 9.6), xticks=[0, 1, 2, 4, 6, 8])
+    for axes, comparison in zip(figure.subplots(1, len(comparisons), sharey=True), comparisons):
+        ratios = comparison["ratios"]
+        axes.set(title=comparison["title"], xlabel="Throughput: Liana / other", xlim=(0, 7), xticks=[0, 1, 2, 4, 6])
         axes.axvline(1, color="0.15", linestyle=":", linewidth=1)
-        for row, comparison in enumerate(comparisons):
-            if name in comparison:
-                plot_ratio(axes, row, comparison[name])
-            else:
-                axes.text(1.3, row, "not measured", va="center", color="0.4")
-
-    tail.set(title="Slowest likes (p99.9)", xlabel="Latency: other / Liana", xlim=(0, 9.6))
-    tail.set_xticks(write.get_xticks())
-    tail.axvline(1, color="0.15", linestyle=":", linewidth=1)
-    for row, comparison in enumerate(comparisons):
-        liana, other = comparison["write_p999_ms"]["liana"], comparison["write_p999_ms"]["other"]
-        ratio = other / liana
-        # A percentile covers all rounds, so it has no range by which to judge a small difference.
-        color = AHEAD if ratio > 1.1 else BEHIND if ratio < 0.9 else LEVEL
-        tail.barh(row, ratio, height=0.55, color=color)
-        tail.text(max(ratio, 1) + 0.25, row, f"{liana:.0f} vs. {other:.0f} ms", va="center")
-
-    # Each line is a text of its own, because only single lines stay aligned if a browser substitutes the font.
-    for row, comparison in enumerate(comparisons):
-        for text, offset, color in [(comparison["liana"], 6, "0"), (f"vs. {comparison['other']}", -6, "0.35")]:
-            write.annotate(
-                text, (0, row), xytext=(-6, offset), textcoords="offset points", ha="right", va="center", color=color
-            )
-    write.set_yticks([])
-    write.invert_yaxis()
-    for axes in figure.axes:
         axes.grid(visible=False)
+        for row, name in enumerate(workloads):
+            if name in ratios:
+                plot_ratio(axes, row, ratios[name])
+            else:
+                axes.text(1.2, row, "not measured", va="center", color="0.4")
+
+    figure.axes[0].set_yticks(range(len(workloads)), workloads.values())
+    figure.axes[0].invert_yaxis()
 
     keys = [
         Patch(color=AHEAD, label="Liana is faster"),
