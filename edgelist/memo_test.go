@@ -50,7 +50,10 @@ func TestMemoStaysWithinTheSizeOfItsPage(t *testing.T) {
 		l.Memoize(key, value)
 
 		fits := memoHeaderBytes+len(key)+n <= limit
-		if got, ok := l.Memoized(key); ok != fits || (ok && !bytes.Equal(got, value)) {
+		if !fits {
+			value = nil
+		}
+		if got, ok := l.Memoized(key); ok != fits || !bytes.Equal(got, value) {
 			t.Fatalf("a value of %d bytes came back as %x, %v", n, got, ok)
 		}
 		if used := len(l.head.memoEntries()); used > limit || used > size || l.head.MemSize() != size {

@@ -135,7 +135,7 @@ func (m *labelModel) allow(labels ...string) {
 	m.Store.Meta().ObserveSchema(next)
 
 	for _, r := range m.Store.Replicas.All() {
-		poll.Until(m.T, "the shard has the schema", func() bool { return r.Views.Peek().Schema.Version == next.Version })
+		poll.Until(m.T, "the schema is applied", func() bool { return r.Views.Peek().Schema.Version == next.Version })
 	}
 }
 
@@ -161,7 +161,8 @@ func (m *labelModel) columns(ids []uint64) (qs []graph.Lookup) {
 func (m *labelModel) visibleLists() map[graph.ListKey][]edgelist.Edge {
 	lists := map[graph.ListKey][]edgelist.Edge{}
 	for key, mu := range m.edges {
-		if def, _ := m.Store.Meta().Schema().EdgeTypeByID(key.Type); !m.hidden[key.Src] {
+		if !m.hidden[key.Src] {
+			def, _ := m.Store.Meta().Schema().EdgeTypeByID(key.Type)
 			out, in := def.ForwardList(key.Src), def.InverseList(key.Dst)
 			lists[out] = append(lists[out], edgelist.Edge{Neighbor: key.Dst, Time: mu.Time, Props: mu.Props})
 			lists[in] = append(lists[in], edgelist.Edge{Neighbor: key.Src, Time: mu.Time, Props: mu.Props})
