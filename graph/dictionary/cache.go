@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/bytecache"
+	"github.com/lianadb/liana/kv/bytecache"
 )
 
 // cache maps vertices to their string IDs.

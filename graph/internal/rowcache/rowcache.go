@@ -14,8 +14,8 @@ import (
 	"hash/maphash"
 	"sync/atomic"
 
-	"github.com/lianadb/liana/graph/internal/bytecache"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/kv/bytecache"
 )
 
 // versionBytes is the size of the version that precedes each cached row.
