@@ -155,45 +155,54 @@ func (a *Auditor) lastChange(ctx context.Context, s graph.Slot) (graph.Position,
 // such as a counts entry that predates a schema change.
 func (e *Entry) Verify(stored *Entry) error {
 	switch {
-	case e.Counts != nil && stored.Counts != nil:
-		return e.Counts.verify(stored.Counts)
-	case e.NewestEdges != nil && stored.NewestEdges != nil:
-		return e.NewestEdges.verify(stored.NewestEdges)
-	case e.Bitmap != nil && stored.Bitmap != nil:
-		if !bytes.Equal(e.Bitmap.Bits, stored.Bitmap.Bits) {
-			return fmt.Errorf("cached membership bitmap is %x, but storage has %x", e.Bitmap.Bits, stored.Bitmap.Bits)
-		}
-		return nil
+	case e.Kind != stored.Kind:
+		return fmt.Errorf("cached entry and the entry loaded from storage are of different kinds")
+	case e.Kind == KindCounts:
+		return Counts(e.Data).verify(stored.Data)
+	case e.Kind == KindNewestEdges:
+		return NewestEdges(e.Data).verify(stored.Data)
+	case !bytes.Equal(e.Data, stored.Data):
+		return fmt.Errorf("cached membership bitmap is %x, but storage has %x", e.Data, stored.Data)
 	}
-	return fmt.Errorf("cached entry and the entry loaded from storage are of different kinds")
+	return nil
 }
 
-func (r *Counts) verify(stored *Counts) error {
-	for i := range max(len(r.Fields()), len(stored.Fields())) {
-		got, want := r.field(i), stored.field(i)
+func (c Counts) verify(stored Counts) error {
+	for i, got := range c.Fields() {
+		want := stored.field(i)
 		if got != want && got != Unknown && want != Unknown {
 			return fmt.Errorf("field %d of the vertex's cached counters is %d, but storage has %d", i, got, want)
+		}
+	}
+
+	for _, l := range slices.AppendSeq(slices.Collect(c.Labels), stored.Labels) {
+		got, isCached := c.count(l.Field, l.Label)
+		want, isStored := stored.count(l.Field, l.Label)
+		if got != want && isCached && isStored {
+			return fmt.Errorf("label %q in field %d has the cached count %d, but storage has %d",
+				l.Label, l.Field, got, want)
 		}
 	}
 	return nil
 }
 
-func (w *NewestEdges) verify(stored *NewestEdges) error {
-	if w.Total != stored.Total {
-		return fmt.Errorf("cached list has %d edges, but storage has %d", w.Total, stored.Total)
+func (w NewestEdges) verify(stored NewestEdges) error {
+	if w.Total() != stored.Total() {
+		return fmt.Errorf("cached list has %d edges, but storage has %d", w.Total(), stored.Total())
 	}
-	// The cache and storage may hold different numbers of edges, so compare only the newest n.
-	got, want := w.Edges, stored.Edges
-	n := min(len(got), len(want))
-	got, want = got[len(got)-n:], want[len(want)-n:]
-	if !slices.Equal(got, want) {
-		return fmt.Errorf("newest edges of the cached list are %v, but storage has %v", got, want)
-	}
-	if older := stored.Edges[:len(stored.Edges)-n]; !w.Complete() && len(w.Edges) == n && len(older) > 0 {
-		if next := older[len(older)-1]; next.Compare(w.Cutoff) >= 0 {
-			return fmt.Errorf("cached list should contain every edge from %v to the newest, but is missing edge %v",
-				w.Cutoff, next)
+
+	// The cache and storage may hold different numbers of edges, so compare only the newest n. The error omits the
+	// attributes, because it is logged.
+	n := min(w.Len(), stored.Len())
+	for i := 1; i <= n; i++ {
+		if got, want := w.Edge(w.Len()-i), stored.Edge(stored.Len()-i); got != want {
+			return fmt.Errorf("cached edge to %d at time %d differs from the stored edge to %d at time %d",
+				got.Neighbor, got.Time, want.Neighbor, want.Time)
 		}
+	}
+
+	if covered := stored.Len() - stored.search(w.Cutoff()); covered > n {
+		return fmt.Errorf("cached list is missing %d edges after its cutoff", covered-n)
 	}
 	return nil
 }

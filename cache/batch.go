@@ -7,7 +7,9 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// batch holds the state of one read.
+// A batch holds the state of one read. The read has three steps: it plans a query for each column, loads the entries
+// of all queries at once, and evaluates each query. It repeats them once for the existence checks that another kind of
+// entry may serve.
 type batch struct {
 	request
 	scratch
@@ -17,46 +19,53 @@ type request struct {
 	r            *Reader
 	window       graph.Window
 	results      []graph.LookupResult
-	pages        []Page       // replaces results for lookups of kind lookupPage
-	allowInverse bool         // existence checks may use lists of incoming edges
-	token        *graph.Token // covers the entries that have served queries; nil if there are none
+	pages        []Page // replaces results for lookups of kind lookupPage
+	allowInverse bool   // existence checks may use lists of incoming edges
+
+	token      *graph.Token       // covers the entries that have served rows; nil if there are none
+	origin     Origin             // the slowest tier that has served a row
+	served     [numOrigins]uint64 // rows, by the origin of their entries
+	bypassed   uint64             // rows whose slot only storage may serve
+	notCovered uint64             // rows whose entry lacked the necessary data
 }
 
 // scratch holds buffers that are reused between reads. Tiers must not retain them.
 type scratch struct {
 	joiner  graph.RowJoiner
 	columns []graph.Lookup
+	done    []bool // whether each result has been set
 	queries []query
-	slots   []slotState
-	slotAt  [graph.NumSlots]uint16 // a slot's index in slots; valid only if that element has the slot
-	index   keyIndex
+	retries []query
+	seen    graph.Token
+
+	// These slices have an element for each entry that the queries need.
 	reqs    []Request
+	slots   []slotState
 	entries []Entry
 }
 
-// A query is the part of a batch that one entry can serve. That is one row of a column, or of several adjacent
-// columns that read packed counts.
+// A query reads consecutive rows of a column from entries of one kind. Rows that are edges share one entry. Rows that
+// are vertices have one each.
 type query struct {
-	id      uint64 // the element of the column's IDs
-	column  int32  // index of the first column
-	columns int32
-	result  int32 // index of the first column's result
-	slot    int32 // index into slots
-	request int32 // index into reqs, or -1
-
-	bitmapFirst bool // look up the list's Bitmap before its NewestEdges
-	tryOther    bool // the query may be served by the other kind of entry (NewestEdges or Bitmap)
-	done        bool
+	column *graph.Lookup
+	ids    []uint64 // a part of column.IDs
+	kind   Kind
+	result int // the index of the first row's result
+	entry  int // the index of the first row's entry
 }
 
-// slotState holds what the queries of one slot have in common.
+// row returns a query that reads row i of q from an entry of the given kind.
+func (q *query) row(i int, kind Kind) query {
+	return query{column: q.column, ids: q.ids[i : i+1], kind: kind, result: q.result + i}
+}
+
+// slotState holds what a read requires of the slot of one entry.
 type slotState struct {
 	slot     graph.Slot
-	required graph.Requirement // by the token
 	bypass   bool              // only storage may serve the slot
-	hit      bool              // an entry has served a query
-	min      graph.Position    // oldest position at which a cache entry may serve a query
-	served   graph.Position    // position of the newest entry that has served a query
+	hit      bool              // the entry has served a row
+	required graph.Requirement // by the token
+	min      graph.Position    // oldest position at which the entry may serve a row
 }
 
 // newBatch returns a batch, which the caller must release.
@@ -64,22 +73,7 @@ func (r *Reader) newBatch(qs []graph.Lookup, w graph.Window, results []graph.Loo
 	b := r.batches.Get().(*batch)
 	b.request = request{r: r, window: w, results: results}
 	b.columns = b.joiner.Join(qs)
-	b.queries = b.queries[:0]
-
-	for column, result := 0, 0; column < len(b.columns); {
-		ids := b.columns[column].IDs
-		n := max(graph.CountPackedColumns(b.columns[column:], w), 1)
-		for row, id := range ids {
-			b.queries = append(b.queries, query{
-				id:      id,
-				column:  int32(column),
-				columns: int32(n),
-				result:  int32(result + row),
-			})
-		}
-		column += n
-		result += n * len(ids)
-	}
+	b.done = append(b.done[:0], make([]bool, graph.CountRows(qs))...)
 	return b
 }
 
@@ -89,290 +83,211 @@ func (b *batch) release() {
 	clear(b.entries)
 	b.joiner.Clear()
 	b.request = request{}
+	b.reqs, b.slots, b.entries = b.reqs[:0], b.slots[:0], b.entries[:0]
+	b.queries, b.retries = b.queries[:0], b.retries[:0]
 	r.batches.Put(b)
 }
 
-// list returns the list that a query reads. For a metric, only its vertex is set.
-func (b *batch) list(q *query) graph.ListKey {
-	column := &b.columns[q.column]
-	list := column.List
-	if !column.ReadsEdges() {
-		list.Vertex.ID = q.id
+// read sets the results that the cache can serve, and returns the number of the others. session may be nil.
+func (b *batch) read(ctx context.Context, session *graph.Token) (misses int) {
+	b.plan()
+
+	// An error makes the read fall back to storage, which reports it if it persists.
+	if err := b.run(ctx, b.queries, session); err == nil && len(b.retries) > 0 {
+		_ = b.run(ctx, b.retries, session)
 	}
-	return list
+	b.token = b.buildToken(session)
+
+	hits := b.served[FromMemory] + b.served[FromRedis]
+	stats := &b.r.stats
+	stats.Hits.Add(hits)
+	if int(hits) < len(b.done) {
+		stats.Loads.Add(b.served[FromStorage])
+		stats.FreshnessUnknown.Add(b.bypassed)
+		stats.NotCovered.Add(b.notCovered)
+	}
+	return len(b.done) - int(hits+b.served[FromStorage])
 }
 
-// read executes the queries that the cache can serve, and returns the number of results of the others. token
-// may be nil.
-func (b *batch) read(ctx context.Context, token *graph.Token) (misses int) {
-	b.assignSlots(token)
-	b.setMinPositions()
+// plan sets b.queries.
+func (b *batch) plan() {
+	result := 0
+	for i := range b.columns {
+		column := &b.columns[i]
+		q := query{column: column, ids: column.IDs, kind: b.kindOf(column), result: result}
+		result += len(column.IDs)
 
-	for _, first := range [...]bool{true, false} {
-		if err := b.readFromCache(ctx, first); err != nil {
-			break // Fall back to storage. Loading entries needs a leader, but queries can use a follower.
-		}
-	}
-
-	var bypassed uint64
-	for i := range b.queries {
-		q := &b.queries[i]
-		if !q.done {
-			misses += int(q.columns)
-		}
-		if b.slots[q.slot].bypass {
-			bypassed += uint64(q.columns)
-		}
-	}
-	if bypassed > 0 {
-		b.r.stats.FreshnessUnknown.Add(bypassed)
-	}
-
-	b.token = b.buildToken()
-	return misses
-}
-
-// assignSlots sets b.slots, and the slot of each query.
-func (b *batch) assignSlots(token *graph.Token) {
-	b.slots = b.slots[:0]
-	for i := range b.queries {
-		q := &b.queries[i]
-		if b.continuesList(i) {
-			q.slot = b.queries[i-1].slot
-			continue
-		}
-
-		slot := b.r.storage.SlotOf(b.list(q).Vertex)
-		if at := int(b.slotAt[slot]); at >= len(b.slots) || b.slots[at].slot != slot {
-			b.slotAt[slot] = uint16(len(b.slots))
-			b.slots = append(b.slots, slotState{slot: slot, required: token.Requirement(slot, slot)})
-		}
-		q.slot = int32(b.slotAt[slot])
-	}
-}
-
-// continuesList reports whether query i looks for an edge in the same list as the previous query.
-func (b *batch) continuesList(i int) bool {
-	column := b.queries[i].column
-	return i > 0 && b.queries[i-1].column == column && b.columns[column].ReadsEdges()
-}
-
-// setMinPositions sets, for each slot, the change log position that a cache entry must have
-// reached to satisfy both the staleness bound and the request's consistency token.
-func (b *batch) setMinPositions() {
-	b.r.poller.setMinPositions(b.slots)
-	for i := range b.slots {
-		s := &b.slots[i]
-		s.bypass = s.bypass || !s.required.IsPositional()
-	}
-}
-
-// buildToken returns a token for the entries that have served queries, or nil if there are none.
-func (b *batch) buildToken() (t *graph.Token) {
-	for i := range b.slots {
-		s := &b.slots[i]
-		if t == nil && s.hit {
-			seen := make([]graph.SlotPosition, 0, min(len(b.slots), graph.MaxTokenSlots))
-			t = &graph.Token{Seen: seen}
-		}
-		if s.hit {
-			t.Observe(s.slot, s.served)
-		}
-	}
-	return t
-}
-
-// chooseBitmaps decides for each existence check whether it tries its list's bitmap first.
-func (b *batch) chooseBitmaps() {
-	hasBitmaps := false
-	for i := range b.queries {
-		q := &b.queries[i]
-		column := &b.columns[q.column]
-		if column.Kind != graph.LookupExists {
-			continue
-		}
-
-		slot := b.slots[q.slot].slot
-		if !b.continuesList(i) {
-			hasBitmaps = b.r.hints.hasBitmaps(NewestEdgesKey(slot, column.List))
-		}
-		if hasBitmaps {
-			bitmap := BitmapKey(slot, column.List, q.id)
-			q.bitmapFirst = b.r.hints.preferBitmap(bitmap.hash())
+		switch {
+		case q.kind == 0:
+		case column.Kind == graph.LookupExists:
+			b.planExists(&q)
+		default:
+			b.queries = append(b.queries, q)
 		}
 	}
 }
 
-// key returns the cache key to look up for a query, if any. A read makes two passes over the cache,
-// so that an existence check can try both the list's newest edges and its bitmap.
-// first is true in the first pass.
-func (b *batch) key(q *query, first bool) (Key, bool) {
-	column := &b.columns[q.column]
-	list := b.list(q)
-	slot := b.slots[q.slot].slot
+// kindOf returns the kind of the entries that serve a column, or 0 if only storage can.
+func (b *batch) kindOf(column *graph.Lookup) Kind {
+	switch column.Kind {
+	case graph.LookupCounter:
+		return KindCounts
 
-	switch {
-	case !first && !q.tryOther:
-		return Key{}, false
-	case column.Key != "" || column.Kind == graph.LookupTopLabels:
-		return Key{}, false // Labels are not cached.
-	case column.ReadsEdges() && list.Dir == graph.In && !b.allowInverse:
+	case graph.LookupCount, graph.LookupTopLabels:
+		if b.window.IsAll() && !column.AllVariants {
+			return KindCounts
+		}
+		if column.Key != "" || column.Kind == graph.LookupTopLabels {
+			return 0
+		}
+
+	case graph.LookupExists, graph.LookupEdge:
 		// Only the source vertex's outgoing list is authoritative for whether an edge exists. Incoming
 		// lists are updated asynchronously, so even a freshly cached one can be missing the edge.
-		return Key{}, false
-	case column.Kind == graph.LookupExists && q.bitmapFirst == first:
-		return BitmapKey(slot, list, q.id), true
-	case column.ReadsPackedCount(b.window):
-		return CountsKey(slot, list.Vertex), true
-	}
-	return NewestEdgesKey(slot, list), true
-}
-
-// readFromCache loads cache entries for the queries that have no result yet and evaluates those queries.
-func (b *batch) readFromCache(ctx context.Context, first bool) error {
-	if first {
-		b.chooseBitmaps()
-	}
-	b.collectRequests(first)
-	if len(b.reqs) == 0 {
-		return nil
-	}
-
-	clear(b.entries)
-	b.entries = append(b.entries[:0], make([]Entry, len(b.reqs))...)
-	err := b.r.source.Load(ctx, b.reqs, b.entries)
-
-	var counts queryCounts
-	for i := range b.queries {
-		// Even if the load failed, use the entries that it did return, so that fewer queries fall back
-		// to storage while storage is failing.
-		if q := &b.queries[i]; q.request >= 0 && (err == nil || !b.entries[q.request].IsZero()) {
-			b.resolve(q, &counts)
+		if column.List.Dir == graph.In && !b.allowInverse {
+			return 0
 		}
 	}
-	b.r.stats.Hits.Add(counts.hits)
-	b.r.stats.Loads.Add(counts.loads)
-	b.r.stats.NotCovered.Add(counts.notCovered)
+	return KindNewestEdges
+}
+
+// planExists plans a column of existence checks. Each row whose bitmap is likely to be cached gets a query of its own.
+func (b *batch) planExists(q *query) {
+	list := q.column.List
+	slot := b.r.storage.SlotOf(list.Vertex)
+	if !b.r.hints.hasBitmaps(NewestEdgesKey(slot, list)) {
+		b.queries = append(b.queries, *q)
+		return
+	}
+
+	for i, id := range q.ids {
+		last := len(b.queries) - 1
+		if bitmap := BitmapKey(slot, list, id); b.r.hints.preferBitmap(bitmap.Hash()) {
+			b.queries = append(b.queries, q.row(i, KindBitmap))
+		} else if i > 0 && b.queries[last].kind == KindNewestEdges {
+			b.queries[last].ids = q.ids[i-len(b.queries[last].ids) : i+1]
+		} else {
+			b.queries = append(b.queries, q.row(i, KindNewestEdges))
+		}
+	}
+}
+
+// run loads the entries of the queries, and evaluates them. Even if the load fails, it uses the entries that were
+// returned, so that fewer rows fall back to storage while storage is failing.
+func (b *batch) run(ctx context.Context, queries []query, session *graph.Token) error {
+	first := len(b.reqs)
+	b.addRequests(queries)
+	err := b.load(ctx, first, session)
+
+	for i := range queries {
+		b.evaluate(&queries[i])
+	}
 	return err
 }
 
-// collectRequests sets b.reqs to the distinct entries that one pass needs, and the request of each query.
-func (b *batch) collectRequests(first bool) {
-	b.reqs = b.reqs[:0]
-	b.index.reset(len(b.queries))
-	for i := range b.queries {
-		q := &b.queries[i]
-		slot := &b.slots[q.slot]
-		q.request = -1
-		if q.done || slot.bypass {
-			continue
-		}
+// addRequests adds the entries that the queries need to b.reqs.
+func (b *batch) addRequests(queries []query) {
+	var counts *query // the last query that has requested packed counts
+	for i := range queries {
+		q := &queries[i]
+		list := q.column.List
+		q.entry = len(b.reqs)
 
-		key, ok := b.key(q, first)
-		if !ok {
-			continue
-		}
-
-		index, known := b.index.findOrAdd(b.reqs, &key)
-		if !known {
-			b.reqs = append(b.reqs, Request{Key: key, Min: slot.min})
-		}
-		q.request = int32(index)
-	}
-}
-
-// queryCounts collects the additions to Stats, so that a batch needs few atomic operations.
-type queryCounts struct{ hits, loads, notCovered uint64 }
-
-// resolve evaluates a query whose entry has been requested.
-func (b *batch) resolve(q *query, counts *queryCounts) {
-	req := &b.reqs[q.request]
-	e := &b.entries[q.request]
-	slot := &b.slots[q.slot]
-
-	if column := &b.columns[q.column]; column.Kind == graph.LookupExists {
-		denseList := e.NewestEdges != nil && e.NewestEdges.isDense()
-		q.tryOther = req.Key.Kind == KindBitmap || denseList
-		if q.tryOther {
-			b.r.hints.observeEdge(req.Key.Kind, e, BitmapKey(slot.slot, column.List, q.id))
-		}
-	}
-
-	if e.IsZero() || e.At < req.Min {
-		return
-	}
-	if !b.evaluate(q, e) {
-		counts.notCovered += uint64(q.columns)
-		return
-	}
-
-	q.done = true
-	slot.hit = true
-	slot.served = max(slot.served, e.At)
-	if e.FromStorage {
-		counts.loads += uint64(q.columns)
-	} else {
-		counts.hits += uint64(q.columns)
-	}
-}
-
-// evaluate computes the results of a query. It returns false if the entry lacks the necessary data.
-func (b *batch) evaluate(q *query, e *Entry) (known bool) {
-	column := &b.columns[q.column]
-	var result graph.LookupResult
-	switch {
-	case e.Counts != nil:
-		return b.evaluateCounts(q, e.Counts)
-	case e.Bitmap != nil:
-		result.Found = e.Bitmap.has(q.id)
-		known = true
-	case column.Kind == lookupPage:
-		p := &b.pages[q.result]
-		p.Edges, p.More, known = e.NewestEdges.page(&p.Query)
-		return known
-	case column.Kind == graph.LookupExists:
-		result.Found, known = e.NewestEdges.has(q.id)
-	case column.Kind == graph.LookupEdge:
-		result.Time, result.Found, known = e.NewestEdges.get(q.id)
-	case column.Kind == graph.LookupNewest:
-		result, known = e.NewestEdges.newest(int(column.Limit))
-	case column.Kind == graph.LookupCount:
-		var n uint64
-		n, known = e.NewestEdges.count(b.window.Since, b.window.Until)
-		result.Value = int64(n)
-	}
-
-	if known {
-		b.results[q.result] = result
-	}
-	return known
-}
-
-// evaluateCounts is like evaluate for a query of packed counts.
-func (b *batch) evaluateCounts(q *query, counts *Counts) (known bool) {
-	for i := range int(q.columns) {
-		column := &b.columns[int(q.column)+i]
-		result := &b.results[int(q.result)+i*len(column.IDs)]
-
-		if column.Kind == graph.LookupCount {
-			f := counts.field(CountField(column.List))
-			if f < 0 && f != Absent {
-				return false
+		switch {
+		case q.column.ReadsEdges():
+			key := b.keyOf(q.kind, list, q.ids[0])
+			if i > 0 && b.reqs[q.entry-1].Key == key {
+				q.entry--
+			} else {
+				b.reqs = append(b.reqs, Request{Key: key})
 			}
-			*result = graph.LookupResult{Value: int64(max(f, 0))}
-			continue
-		}
 
-		switch f := counts.field(MetricField(column.Metric)); f {
-		case Unknown:
-			return false
-		case Absent:
-			*result = graph.LookupResult{}
+		case q.kind == KindCounts && counts != nil && sameVertices(q, counts):
+			q.entry = counts.entry
+
 		default:
-			*result = graph.LookupResult{Found: true, Value: int64(f)}
+			for _, list.Vertex.ID = range q.ids {
+				b.reqs = append(b.reqs, Request{Key: b.keyOf(q.kind, list, 0)})
+			}
+			if q.kind == KindCounts {
+				counts = q
+			}
 		}
 	}
-	return true
+}
+
+func sameVertices(a, b *query) bool {
+	return a.column.List.Vertex.Type == b.column.List.Vertex.Type && slices.Equal(a.ids, b.ids)
+}
+
+// keyOf returns the key of an entry of a list. Only a bitmap depends on the neighbor.
+func (b *batch) keyOf(kind Kind, list graph.ListKey, neighbor uint64) Key {
+	slot := b.r.storage.SlotOf(list.Vertex)
+	switch kind {
+	case KindCounts:
+		return CountsKey(slot, list.Vertex)
+	case KindBitmap:
+		return BitmapKey(slot, list, neighbor)
+	}
+	return NewestEdgesKey(slot, list)
+}
+
+// load loads the entries of b.reqs[first:]. It leaves an entry zero unless it satisfies both the staleness bound and
+// the session.
+func (b *batch) load(ctx context.Context, first int, session *graph.Token) (err error) {
+	reqs := b.reqs[first:]
+	for i := range reqs {
+		slot := reqs[i].Key.Slot
+		b.slots = append(b.slots, slotState{slot: slot, required: session.Requirement(slot, slot)})
+	}
+	b.entries = append(b.entries, make([]Entry, len(reqs))...)
+
+	slots, entries := b.slots[first:], b.entries[first:]
+	b.r.poller.setMinPositions(slots)
+
+	usable := make([]int, 0, 64)
+	for i := range slots {
+		s := &slots[i]
+		reqs[i].Min = s.min
+		s.bypass = s.bypass || !s.required.IsPositional()
+		if !s.bypass {
+			usable = append(usable, i)
+		}
+	}
+	if len(usable) > 0 {
+		err = loadSubset(ctx, b.r.source, reqs, entries, usable)
+	}
+
+	for i := range entries {
+		if entries[i].At < reqs[i].Min {
+			entries[i] = Entry{}
+		}
+	}
+	return err
+}
+
+// buildToken returns a token for the entries that have served rows, or nil if there are none. Like storage, it lets
+// the token overflow as soon as the session would ignore its positions, as it does for a typical feed page.
+func (b *batch) buildToken(session *graph.Token) *graph.Token {
+	maxSlots := graph.MaxTokenSlots
+	if session != nil && len(session.Pending) == 0 {
+		maxSlots = graph.SessionSlots
+	}
+
+	b.seen = graph.Token{Seen: b.seen.Seen[:0]}
+	for i := range b.slots {
+		if b.slots[i].hit {
+			b.seen.Observe(b.slots[i].slot, b.entries[i].At)
+		}
+		if b.seen.Overflow || len(b.seen.Seen) > maxSlots {
+			return &graph.Token{Overflow: true}
+		}
+	}
+
+	if len(b.seen.Seen) == 0 {
+		return nil
+	}
+	return &graph.Token{Seen: slices.Clone(b.seen.Seen)}
 }
 
 // readFromStorage sends the rows that the cache could not serve to storage. qs is the whole batch, and misses is
@@ -385,38 +300,39 @@ func (b *batch) readFromStorage(
 		return b.r.storage.Lookup(ctx, ro, qs, b.window, b.results)
 	}
 
-	indexes := b.missingResults(misses)
-	rows := make([]graph.Lookup, 0, misses)
-	column, first := 0, 0 // first is the index of the column's first result
-	for _, i := range indexes {
-		for i >= first+len(b.columns[column].IDs) {
-			first += len(b.columns[column].IDs)
-			column++
-		}
-		rows = append(rows, b.columns[column].Row(i-first))
-	}
-
 	results := make([]graph.LookupResult, misses)
-	t, err := b.r.storage.Lookup(ctx, ro, rows, b.window, results)
+	t, err := b.r.storage.Lookup(ctx, ro, b.missingColumns(misses), b.window, results)
 	if err != nil {
 		return nil, err
 	}
 
-	for j, i := range indexes {
-		b.results[i] = results[j]
-	}
-	t.Merge(b.token)
-	return t, nil
-}
-
-// missingResults returns the indexes of the results that the cache could not serve, in ascending order.
-func (b *batch) missingResults(misses int) []int {
-	indexes := make([]int, 0, misses)
-	for _, q := range b.queries {
-		for i := 0; !q.done && i < int(q.columns); i++ {
-			indexes = append(indexes, int(q.result)+i*len(b.columns[q.column].IDs))
+	for i, done := range b.done {
+		if !done {
+			b.results[i] = results[0]
+			results = results[1:]
 		}
 	}
-	slices.Sort(indexes)
-	return indexes
+	b.token.Merge(t)
+	return b.token, nil
+}
+
+// missingColumns returns the columns of the batch without the rows that the cache has served.
+func (b *batch) missingColumns(misses int) (columns []graph.Lookup) {
+	ids := make([]uint64, 0, misses)
+	done := b.done
+	for _, column := range b.columns {
+		first := len(ids)
+		for i, id := range column.IDs {
+			if !done[i] {
+				ids = append(ids, id)
+			}
+		}
+		done = done[len(column.IDs):]
+
+		if len(ids) > first {
+			column.IDs = ids[first:]
+			columns = append(columns, column)
+		}
+	}
+	return columns
 }

@@ -11,17 +11,16 @@ const (
 
 // Bitmap records which vertex IDs in a fixed range appear in an edge list. Bit i,
 // counted from the most significant bit of the first byte, represents ID Key.Block*BitmapNeighbors + i.
-type Bitmap struct {
-	Bits []byte // length BitmapBytes
-}
+// Its length is BitmapBytes.
+type Bitmap []byte
 
-func (c *Bitmap) has(neighbor uint64) bool {
+func (b Bitmap) has(neighbor uint64) bool {
 	i := neighbor % BitmapNeighbors
-	return c.Bits[i/8]&(0x80>>(i%8)) != 0
+	return b[i/8]&(0x80>>(i%8)) != 0
 }
 
 // Set adds a neighbor to a bitmap that is being built.
-func (c *Bitmap) Set(neighbor uint64) {
+func (b Bitmap) Set(neighbor uint64) {
 	i := neighbor % BitmapNeighbors
-	c.Bits[i/8] |= 0x80 >> (i % 8)
+	b[i/8] |= 0x80 >> (i % 8)
 }

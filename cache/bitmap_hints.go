@@ -27,18 +27,8 @@ func (h *bitmapHints) cell(hash uint64) *atomic.Uint64 {
 func (h *bitmapHints) preferBitmap(hash uint64) bool { return h.cell(hash).Load() == hash|1 }
 
 // observe uses e, the entry that a HasEdge query just loaded, to record whether later queries
-// should try the bitmap first. hash is the hash of the Bitmap's key.
+// should try the bitmap first. hash is the hash of the Bitmap's key. A NewestEdges must be long and dense.
 func (h *bitmapHints) observe(kind Kind, e *Entry, hash uint64) {
-	if kind == KindNewestEdges {
-		if e.IsZero() {
-			return
-		}
-		short := len(e.NewestEdges.Edges) < minLongListEdges && e.NewestEdges.Complete()
-		if short || !e.NewestEdges.isDense() {
-			return
-		}
-	}
-
 	cell := h.cell(hash)
 	old := cell.Load()
 	hint := hash | 1
@@ -56,15 +46,15 @@ func (h *bitmapHints) observe(kind Kind, e *Entry, hash uint64) {
 
 // hasBitmaps reports whether any Bitmap of a list may be preferred. Most lists have none, so their queries need
 // not load a hint each. newestEdges is the key of the list's NewestEdges.
-func (h *bitmapHints) hasBitmaps(newestEdges Key) bool { return h.preferBitmap(newestEdges.hash()) }
+func (h *bitmapHints) hasBitmaps(newestEdges Key) bool { return h.preferBitmap(newestEdges.Hash()) }
 
 // observeEdge calls observe for a bitmap, and updates the result of hasBitmaps for its list.
 func (h *bitmapHints) observeEdge(kind Kind, e *Entry, bitmap Key) {
-	hash := bitmap.hash()
+	hash := bitmap.Hash()
 	h.observe(kind, e, hash)
 
 	newestEdges := NewestEdgesKey(bitmap.Slot, bitmap.List())
 	if h.preferBitmap(hash) && !h.hasBitmaps(newestEdges) {
-		h.cell(newestEdges.hash()).Store(newestEdges.hash() | 1)
+		h.cell(newestEdges.Hash()).Store(newestEdges.Hash() | 1)
 	}
 }

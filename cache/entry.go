@@ -6,27 +6,6 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Edge is a cached edge. Its properties, labels and expiry are not cached.
-type Edge struct {
-	Time     int64 // Unix microseconds
-	Neighbor uint64
-}
-
-// Compare orders edges by time, then neighbor.
-func (e Edge) Compare(o Edge) int {
-	switch {
-	case e.Time < o.Time:
-		return -1
-	case e.Time > o.Time:
-		return 1
-	case e.Neighbor < o.Neighbor:
-		return -1
-	case e.Neighbor > o.Neighbor:
-		return 1
-	}
-	return 0
-}
-
 // MaxPosition is the largest cacheable position. Lua scripts in Redis use doubles, which represent
 // integers exactly only up to this value.
 const MaxPosition = 1<<53 - 1
@@ -77,31 +56,50 @@ func (k Key) String() string {
 	return fmt.Sprintf("newest edges of list %v", k.List())
 }
 
-// Entry is an immutable cached value that includes all changes up to change log position At.
-// Exactly one pointer is set, except in the zero Entry, which represents a miss.
+// Hash returns a hash of k. It has no seed, so a table that uses it must be small or tolerate collisions.
+func (k *Key) Hash() uint64 {
+	return graph.Mix64(graph.Mix64(graph.Mix64(k.Vertex.ID)^k.Block) ^ k.selector())
+}
+
+// selector packs the fields of k other than the vertex ID and the block.
+func (k *Key) selector() uint64 {
+	return uint64(k.Slot) | uint64(k.Kind)<<16 | uint64(k.Vertex.Type)<<24 | uint64(k.Type)<<40 | uint64(k.Dir)<<56
+}
+
+// Origin is the tier in which a read has found an entry. Slower tiers have higher values.
+type Origin uint8
+
+// These are the origins of an entry.
+const (
+	FromMemory Origin = iota
+	FromRedis
+	FromStorage
+	numOrigins
+)
+
+// Entry is an immutable cached value that includes all changes up to change log position At. The zero Entry
+// represents a miss.
 type Entry struct {
-	At          graph.Position
-	Counts      *Counts
-	NewestEdges *NewestEdges
-	Bitmap      *Bitmap
-	// FromStorage means that no tier had the entry, so the read that has loaded it is not a hit.
-	FromStorage bool
+	At graph.Position
+	// Data is a Counts, a NewestEdges or a Bitmap, according to Kind. Queries read it in place, so all tiers hold the
+	// same bytes, and a hit decodes nothing.
+	Data   []byte
+	Kind   Kind
+	Origin Origin
 }
 
 // IsZero reports whether e holds no data.
-func (e *Entry) IsZero() bool { return e.Counts == nil && e.NewestEdges == nil && e.Bitmap == nil }
+func (e *Entry) IsZero() bool { return e.Kind == 0 }
 
-// size returns the entry's approximate memory use in bytes.
-func (e *Entry) size() int {
-	n := 184
-	switch {
-	case e.Counts != nil:
-		n += len(e.Counts.Bytes)
-	case e.NewestEdges != nil:
-		edges := len(e.NewestEdges.Edges)
-		n += 16*edges + neighborSetBytes(edges) // Include the lazily built neighborSet.
-	case e.Bitmap != nil:
-		n += len(e.Bitmap.Bits)
+// Valid reports whether e.Data is well formed. The methods of Counts, NewestEdges and Bitmap require that.
+func (e *Entry) Valid() bool {
+	switch e.Kind {
+	case KindCounts:
+		return Counts(e.Data).valid()
+	case KindNewestEdges:
+		return NewestEdges(e.Data).valid()
+	case KindBitmap:
+		return len(e.Data) == BitmapBytes
 	}
-	return n
+	return false
 }

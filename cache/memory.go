@@ -1,26 +1,34 @@
 package cache
 
 import (
+	"bytes"
 	"context"
-	"slices"
+	"encoding/binary"
+	"fmt"
+	"hash/maphash"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/bytecache"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
-// MemoryTier caches frequently read entries in process memory. It adds no staleness because, like
-// every cache tier, it serves only entries that include all changes up to Request.Min.
+// MemoryTier caches recently read entries in process memory, where the garbage collector need not scan them. It adds
+// no staleness because, like every cache tier, it serves only entries that include all changes up to Request.Min.
 type MemoryTier struct {
-	flights       *SingleFlight
-	top           *TopK
-	now           func() time.Time
-	reads         *readCounter
-	admitAfter    uint64
-	loadTimeout   time.Duration
-	table         *entryTable // nil if in-memory caching is disabled
-	invalidations atomic.Uint64
-	stats         MemoryStats
+	next   Source
+	top    *TopK
+	table  *bytecache.Cache // nil if in-memory caching is disabled
+	seed   maphash.Seed
+	start  time.Time
+	misses sync.Pool // holds *memoryMisses
+	stats  MemoryStats
+
+	// Each key in the table includes the generation of its slot, so incrementing that hides the slot's entries. It
+	// also hides those that are still being loaded.
+	generations [graph.NumSlots]atomic.Uint32
 }
 
 // MemoryStats counts lookups in a MemoryTier by result.
@@ -32,25 +40,39 @@ type MemoryStats struct {
 
 // memoryTTL is how long an entry stays in a gateway's memory cache. It ensures that the entry is dropped
 // even if the gateway misses an operator's invalidation request. Consistency does not depend on this limit.
-const memoryTTL = 10 * time.Second
+const memoryTTL = 10 * time.Minute
 
-// NewMemoryTier returns a MemoryTier that loads missing entries from next. It caches an entry once
-// the entry's recent misses reach admitAfter, and holds up to maxBytes. If maxBytes is 0, it only
-// tracks hot keys.
+// The table has the following records. A header may be overwritten while its stripe is locked. Entry.Data never is,
+// so a hit need not copy it.
 //
-// A nonzero loadTimeout limits each load from next; see FallbackTimeout. Loading an entry needs the
-// shard leader. If the leader is down, the timeout leaves time to query a follower instead.
-func NewMemoryTier(next Source, top *TopK, admitAfter, maxBytes uint64, loadTimeout time.Duration) *MemoryTier {
+//	key    = selector [8] | vertex ID [8] | generation [4] | block [8], for a bitmap
+//	value  = header | Entry.Data
+//	header = position [8] | expiry, in seconds since the tier was created [4]
+const (
+	maxMemoryKeyBytes = 28
+	memoryHeaderBytes = 12
+)
+
+// memoryMisses holds the requests that one call passes to the next tier.
+type memoryMisses struct {
+	reqs        []Request
+	got         []Entry
+	indexes     []int    // in the requests of the call
+	generations []uint32 // before the load
+}
+
+// NewMemoryTier returns a MemoryTier that loads missing entries from next, and holds up to about maxBytes. If maxBytes
+// is 0, it only tracks hot keys.
+func NewMemoryTier(next Source, top *TopK, maxBytes int) *MemoryTier {
 	m := &MemoryTier{
-		flights:     NewSingleFlight(next),
-		top:         top,
-		now:         time.Now,
-		reads:       new(readCounter),
-		admitAfter:  admitAfter,
-		loadTimeout: loadTimeout,
+		next:   next,
+		top:    top,
+		seed:   maphash.MakeSeed(),
+		start:  time.Now(),
+		misses: sync.Pool{New: func() any { return new(memoryMisses) }},
 	}
 	if maxBytes > 0 {
-		m.table = newEntryTable(maxBytes)
+		m.table = bytecache.New(maxBytes)
 	}
 	return m
 }
@@ -66,103 +88,132 @@ func (m *MemoryTier) Top(n int) []HotKey { return m.top.Top(n) }
 func (m *MemoryTier) HotSet(n int) []HotKey { return m.top.HotSet(n) }
 
 // Bytes returns the approximate size of the cached entries.
-func (m *MemoryTier) Bytes() uint64 {
+func (m *MemoryTier) Bytes() int {
 	if m.table == nil {
 		return 0
 	}
-	return uint64(max(m.table.bytes.Load(), 0))
+	return m.table.Bytes()
 }
 
-// Load implements Source. Concurrent misses on a hot key share one load.
+// InvalidateSlot invalidates all entries of a slot.
+func (m *MemoryTier) InvalidateSlot(slot graph.Slot) { m.generations[slot].Add(1) }
+
+// Load implements Source.
 func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) error {
 	m.top.touch(reqs)
 	if m.table == nil {
 		m.stats.Absent.Add(uint64(len(reqs)))
-		ctx, cancel := m.withLoadTimeout(ctx)
-		defer cancel()
-		return m.flights.next.Load(ctx, reqs, got)
+		return m.next.Load(ctx, reqs, got)
 	}
 
-	remaining := m.lookup(reqs, got)
-	if len(remaining) == 0 {
+	misses := m.misses.Get().(*memoryMisses)
+	defer m.release(misses)
+
+	now := uint32(time.Since(m.start) / time.Second)
+	m.lookup(reqs, got, now, misses)
+	if len(misses.reqs) == 0 {
 		return nil
 	}
 
-	ctx, cancel := m.withLoadTimeout(ctx)
-	defer cancel()
-
-	invalidations := m.invalidations.Load()
-	if hot := m.top.areHot(reqs, remaining); !slices.Contains(hot, true) {
-		if err := loadSubset(ctx, m.flights.next, reqs, got, remaining); err != nil {
-			return err
-		}
-	} else if err := m.flights.load(ctx, reqs, got, remaining, hot); err != nil {
-		return err
-	}
-
-	for _, i := range remaining {
-		if m.invalidations.Load() != invalidations { // Do not cache entries that may predate an Invalidate call.
-			break
-		}
-		// An outdated entry has been admitted before. Any write to its slot makes it stale.
-		if k := &reqs[i].Key; !got[i].IsZero() && (m.table.get(k) != nil || m.reads.add(k) >= m.admitAfter) {
-			cached := got[i]
-			cached.FromStorage = false
-			m.table.put(reqs[i].Key, cached, m.now())
+	// Even a load that fails may return some entries.
+	err := m.next.Load(ctx, misses.reqs, misses.got)
+	for j, i := range misses.indexes {
+		got[i] = misses.got[j]
+		if !got[i].IsZero() {
+			m.put(&reqs[i].Key, misses.generations[j], &got[i], now)
 		}
 	}
-
-	return nil
+	return err
 }
 
-func (m *MemoryTier) withLoadTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if m.loadTimeout == 0 {
-		return ctx, func() {}
-	}
-	return context.WithTimeout(ctx, FallbackTimeout(ctx, m.loadTimeout))
+func (m *MemoryTier) release(misses *memoryMisses) {
+	clear(misses.got)
+	*misses = memoryMisses{misses.reqs[:0], misses.got[:0], misses.indexes[:0], misses.generations[:0]}
+	m.misses.Put(misses)
 }
 
-// FallbackTimeout returns limit or half the time until ctx's deadline, whichever is shorter. This
-// leaves the caller time to fall back to storage.
-func FallbackTimeout(ctx context.Context, limit time.Duration) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return min(limit, time.Until(deadline)/2)
-	}
-	return limit
-}
-
-// lookup stores the hits in got and returns the indexes of the misses.
-func (m *MemoryTier) lookup(reqs []Request, got []Entry) (remaining []int) {
+// lookup stores the hits in got, and adds the other requests to misses.
+func (m *MemoryTier) lookup(reqs []Request, got []Entry, now uint32, misses *memoryMisses) {
 	var stale uint64
-	now := m.now()
 	for i := range reqs {
-		c := m.table.get(&reqs[i].Key)
-		if c != nil && now.Sub(c.storedAt) <= memoryTTL {
-			if c.entry.At >= reqs[i].Min {
-				got[i] = c.entry
-				continue
-			}
+		req := &reqs[i]
+		generation := m.generations[req.Key.Slot].Load()
+		data, at, found := m.get(&req.Key, generation, now)
+		if found && at >= req.Min {
+			got[i] = Entry{At: at, Data: data, Kind: req.Key.Kind, Origin: FromMemory}
+			continue
+		}
+
+		if found {
 			stale++
 		}
-
-		if remaining == nil {
-			remaining = make([]int, 0, len(reqs)-i)
-		}
-		remaining = append(remaining, i)
+		misses.reqs = append(misses.reqs, *req)
+		misses.got = append(misses.got, Entry{})
+		misses.indexes = append(misses.indexes, i)
+		misses.generations = append(misses.generations, generation)
 	}
 
-	m.stats.Hits.Add(uint64(len(reqs) - len(remaining)))
-	if len(remaining) > 0 {
-		m.stats.Absent.Add(uint64(len(remaining)) - stale)
+	m.stats.Hits.Add(uint64(len(reqs) - len(misses.reqs)))
+	if len(misses.reqs) > 0 {
+		m.stats.Absent.Add(uint64(len(misses.reqs)) - stale)
 		m.stats.Stale.Add(stale)
 	}
-	return remaining
 }
 
-// Invalidate removes all entries of a vertex.
-func (m *MemoryTier) Invalidate(v graph.Vertex) {
-	if m.table != nil {
-		m.invalidations.Add(1)
-		m.table.deleteVertex(v)
+// tableKey encodes k in buf.
+func (m *MemoryTier) tableKey(buf *[maxMemoryKeyBytes]byte, k *Key, generation uint32) (key []byte, hash uint64) {
+	key = binary.LittleEndian.AppendUint64(buf[:0], k.selector())
+	key = binary.LittleEndian.AppendUint64(key, k.Vertex.ID)
+	key = binary.LittleEndian.AppendUint32(key, generation)
+	if k.Kind == KindBitmap {
+		key = binary.LittleEndian.AppendUint64(key, k.Block)
+	}
+	return key, maphash.Bytes(m.seed, key)
+}
+
+func (m *MemoryTier) get(k *Key, generation, now uint32) (data []byte, at graph.Position, found bool) {
+	var buf [maxMemoryKeyBytes]byte
+	key, hash := m.tableKey(&buf, k, generation)
+
+	stripe := m.table.Lock(hash)
+	defer stripe.Unlock()
+	return decodeMemoryValue(stripe.Get(hash, key), now)
+}
+
+// decodeMemoryValue returns false if the value is nil or has expired.
+func decodeMemoryValue(value []byte, now uint32) (data []byte, at graph.Position, ok bool) {
+	if value == nil || binary.LittleEndian.Uint32(value[8:]) <= now {
+		return nil, 0, false
+	}
+	return value[memoryHeaderBytes:], graph.Position(binary.LittleEndian.Uint64(value)), true
+}
+
+// put stores e, unless the table has an entry that is at least as new.
+func (m *MemoryTier) put(k *Key, generation uint32, e *Entry, now uint32) {
+	var buf [maxMemoryKeyBytes]byte
+	key, hash := m.tableKey(&buf, k, generation)
+
+	var header [memoryHeaderBytes]byte
+	binary.LittleEndian.PutUint64(header[:], uint64(e.At))
+	binary.LittleEndian.PutUint32(header[8:], now+uint32(memoryTTL/time.Second))
+
+	stripe := m.table.Lock(hash)
+	defer stripe.Unlock()
+
+	value := stripe.Peek(hash, key)
+	data, at, found := decodeMemoryValue(value, now)
+	if invariants.Slow && found && at == e.At {
+		if err := e.Verify(&Entry{Data: data, Kind: k.Kind}); err != nil {
+			panic(fmt.Sprintf("bug: two entries for the %v have position %v but differ: %v", *k, at, err))
+		}
+	}
+
+	switch {
+	case found && at >= e.At:
+	case found && bytes.Equal(data, e.Data):
+		// Most entries become stale through a write to another vertex of their slot. They need no new memory.
+		copy(value, header[:])
+	default:
+		stripe.Put(hash, key, header[:], e.Data)
 	}
 }

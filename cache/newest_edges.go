@@ -1,53 +1,146 @@
 package cache
 
 import (
+	"bytes"
+	"encoding/binary"
 	"math"
 	"slices"
-	"sync/atomic"
+	"sort"
 
 	"github.com/lianadb/liana/graph"
 )
 
-// NewestEdges is the cached part of an edge list. It holds exactly the newest edges, those that sort at
-// or after Cutoff.
-type NewestEdges struct {
-	Edges    []Edge // oldest first
-	Total    uint64 // length of the whole list
-	Cutoff   Edge   // lower bound of the cached edges; ignored if Complete returns true
-	HasProps bool   // some edges have properties, labels or an expiry, which only storage can return
+// NewestEdges is the cached part of an edge list. It holds either the whole list, or exactly the edges that sort at or
+// after a cutoff.
+//
+//	complete list = 0 [1] | width [1] | edges, oldest first
+//	partial list  = 1 [1] | width [1] | length of the whole list [8] | key of the cutoff [16] | edges, oldest first
+//
+// Each edge is padded with zeros to the width, so that a list can be searched in place. If the width is EdgeKeyBytes,
+// no edge has attributes.
+type NewestEdges []byte
 
-	density   atomic.Uint32 // result of edgesPerBitmap plus 1, or 0 if not yet computed
-	lookups   atomic.Uint32
-	neighbors atomic.Pointer[neighborSet] // index of Edges by neighbor; built after lookupsBeforeSet calls to has
+const (
+	completeHeaderBytes = 2
+	partialHeaderBytes  = completeHeaderBytes + 8 + EdgeKeyBytes
+	maxEdgeWidth        = EdgeKeyBytes + 1 + graph.MaxFillProps
+)
+
+// NewNewestEdges encodes the newest edges of a list that has total edges. They must be ordered oldest first. The
+// cutoff is ignored if they are the whole list.
+func NewNewestEdges(edges []Edge, total uint64, cutoff Edge) NewestEdges {
+	width := EdgeKeyBytes
+	for _, e := range edges {
+		if e.Props != "" || e.OmitsProps {
+			width = max(width, EdgeKeyBytes+1+len(e.Props))
+		}
+	}
+
+	b := make([]byte, completeHeaderBytes, partialHeaderBytes+len(edges)*width)
+	b[1] = byte(width)
+	if uint64(len(edges)) != total {
+		b[0] = 1
+		b = cutoff.AppendKey(binary.BigEndian.AppendUint64(b, total))
+	}
+
+	for _, e := range edges {
+		end := len(b) + width
+		b = e.AppendKey(b)
+		if width > EdgeKeyBytes {
+			b = e.AppendAttributes(b)[:end]
+		}
+	}
+	return b
 }
 
+func (w NewestEdges) valid() bool {
+	if len(w) < completeHeaderBytes || w[0] > 1 || len(w) < w.headerBytes() {
+		return false
+	}
+	width := w.width()
+	if width < EdgeKeyBytes || width > maxEdgeWidth || len(w.body())%width != 0 {
+		return false
+	}
+
+	var previous []byte
+	for edge := range slices.Chunk(w.body(), width) {
+		key, attributes := edge[:EdgeKeyBytes], edge[EdgeKeyBytes:]
+		overruns := len(attributes) > 0 && attributes[0] != omittedProps && int(attributes[0]) >= len(attributes)
+		if overruns || bytes.Compare(previous, key) >= 0 {
+			return false
+		}
+		previous = key
+	}
+
+	if w.Complete() {
+		return true
+	}
+	startsAtCutoff := w.Len() == 0 || w.key(0).Compare(w.Cutoff()) >= 0
+	return startsAtCutoff && uint64(w.Len()) < w.Total() && w.Total() <= MaxPosition
+}
+
+func (w NewestEdges) headerBytes() int {
+	if w.Complete() {
+		return completeHeaderBytes
+	}
+	return partialHeaderBytes
+}
+
+func (w NewestEdges) width() int { return int(w[1]) }
+
+func (w NewestEdges) body() []byte { return w[w.headerBytes():] }
+
 // Complete reports whether the cached list holds the whole list.
-func (w *NewestEdges) Complete() bool { return uint64(len(w.Edges)) == w.Total }
+func (w NewestEdges) Complete() bool { return w[0] == 0 }
+
+// Len returns the number of cached edges.
+func (w NewestEdges) Len() int { return len(w.body()) / w.width() }
+
+// Total returns the length of the whole list.
+func (w NewestEdges) Total() uint64 {
+	if w.Complete() {
+		return uint64(w.Len())
+	}
+	return binary.BigEndian.Uint64(w[completeHeaderBytes:])
+}
+
+// Cutoff returns the lower bound of the cached edges.
+func (w NewestEdges) Cutoff() Edge {
+	if w.Complete() {
+		return Edge{Time: math.MinInt64}
+	}
+	return DecodeEdge(w[partialHeaderBytes-EdgeKeyBytes : partialHeaderBytes])
+}
+
+// Edge returns cached edge i. The oldest has index 0.
+func (w NewestEdges) Edge(i int) Edge { return DecodeEdge(w.body()[i*w.width():][:w.width()]) }
+
+// key returns edge i without its attributes.
+func (w NewestEdges) key(i int) Edge { return DecodeEdge(w.body()[i*w.width():][:EdgeKeyBytes]) }
+
+// search returns the number of cached edges that sort before e.
+func (w NewestEdges) search(e Edge) int {
+	return sort.Search(w.Len(), func(i int) bool { return w.key(i).Compare(e) >= 0 })
+}
 
 // isDense reports whether the list's neighbor IDs are close enough together that caching them as
 // bitmaps is worthwhile. The result is an estimate, so storage checks the actual density
 // of each Bitmap that it loads.
-func (w *NewestEdges) isDense() bool {
-	density := w.density.Load()
-	if density == 0 {
-		density = w.edgesPerBitmap() + 1
-		w.density.Store(density)
-	}
-	return density > MinBitmapEdges
-}
+func (w NewestEdges) isDense() bool { return w.edgesPerBitmap() >= MinBitmapEdges }
 
 // edgesPerBitmap estimates how many of the list's edges a typical Bitmap holds. It sorts a sample of
 // n neighbor IDs. About Total/n edges fall between two adjacent IDs of the sample, so the distance
 // between those IDs gives the density. It uses the median distance in order to ignore outliers and
 // the gaps between clusters of IDs.
-func (w *NewestEdges) edgesPerBitmap() uint32 {
+func (w NewestEdges) edgesPerBitmap() uint32 {
 	var sample [32]uint64
-	n := min(len(sample), len(w.Edges))
+	cached := w.Len()
+	n := min(len(sample), cached)
 	if n < 2 {
 		return BitmapNeighbors // The sample is too small, so assume that the list is dense.
 	}
 	for i := range n {
-		sample[i] = w.Edges[i*len(w.Edges)/n].Neighbor
+		sample[i] = w.key(i * cached / n).Neighbor
 	}
 	slices.Sort(sample[:n])
 	widths := sample[:n-1]
@@ -56,7 +149,7 @@ func (w *NewestEdges) edgesPerBitmap() uint32 {
 	}
 	slices.Sort(widths)
 	median := max(1, widths[(len(widths)-1)/2])
-	return uint32(min(w.Total*BitmapNeighbors/uint64(n)/median, BitmapNeighbors))
+	return uint32(min(w.Total()*BitmapNeighbors/uint64(n)/median, BitmapNeighbors))
 }
 
 // PageQuery selects a page of a list, newest edge first.
@@ -65,7 +158,7 @@ type PageQuery struct {
 	Skip         uint64
 	Limit        int
 	Since, Until int64 // only edges with Since <= time < Until
-	OmitProps    bool  // the caller needs no properties, which are not cached
+	OmitProps    bool  // the caller needs no properties
 }
 
 // AllTime returns q with an unbounded time range.
@@ -74,89 +167,87 @@ func (q PageQuery) AllTime() PageQuery {
 	return q
 }
 
-// lookupsBeforeSet is the number of linear searches of a cached list after which a neighborSet is built.
-// That many searches cost about as much as building the set.
-const lookupsBeforeSet = 8
+// maxLocated is the most neighbors that one call of locate may look for. Its filter would pass too many edges otherwise.
+const maxLocated = 64
 
-// has reports whether the list has an edge to neighbor. known is false if the edge was not found and w
-// holds only part of the list.
-func (w *NewestEdges) has(neighbor uint64) (found, known bool) {
-	if set := w.neighbors.Load(); set != nil {
-		found = set.has(neighbor)
-		return found, found || w.Complete()
+// locate sets indexes[i] to the index of the edge to neighbors[i], or to -1 if that edge is not cached. It scans the
+// list only once, and a Bloom filter of the neighbors rules out most edges.
+func (w NewestEdges) locate(neighbors []uint64, indexes *[maxLocated]int) {
+	const hashBits = 11
+	hash := func(id uint64) uint64 { return id * 0x9e3779b97f4a7c15 >> (64 - hashBits) }
+
+	var filter [1 << hashBits / 64]uint64
+	for i, neighbor := range neighbors {
+		h := hash(neighbor)
+		filter[h/64] |= 1 << (h % 64)
+		indexes[i] = -1
 	}
-	if len(w.Edges) >= minSetEdges && w.lookups.Add(1) == lookupsBeforeSet {
-		w.neighbors.Store(newNeighborSet(w.Edges))
-	}
-	for i := range w.Edges {
-		if w.Edges[i].Neighbor == neighbor {
-			return true, true
+
+	body, width := w.body(), w.width()
+	for at := 0; at < len(body); at += width {
+		id := binary.BigEndian.Uint64(body[at+8:])
+		if h := hash(id); filter[h/64]&(1<<(h%64)) == 0 {
+			continue
+		}
+
+		for i, neighbor := range neighbors {
+			if neighbor == id {
+				indexes[i] = at / width
+			}
 		}
 	}
-	return false, w.Complete()
 }
 
-// get is like has, but also returns the edge's time. Properties are not cached, so known is false
-// if the edge may have any.
-func (w *NewestEdges) get(neighbor uint64) (time int64, found, known bool) {
-	if found, known = w.has(neighbor); !found {
-		return 0, false, known
+// newest returns the result of a graph.LookupNewest of n edges. If label is not empty, it selects the edges that have
+// that label. known is false if w holds too few of them.
+func (w NewestEdges) newest(n int, label string) (result graph.LookupResult, known bool) {
+	for i := w.Len() - 1; i >= 0 && result.Value < int64(n); i-- {
+		e := w.Edge(i)
+		if label != "" && e.OmitsProps {
+			return result, false
+		}
+		if label == "" || e.hasLabel(label) {
+			result.AppendNewest(e.Time, e.Neighbor)
+		}
 	}
-	if w.HasProps {
-		return 0, false, false
-	}
-	return w.Edges[slices.IndexFunc(w.Edges, func(e Edge) bool { return e.Neighbor == neighbor })].Time, true, true
-}
-
-// newest returns the result of a graph.LookupNewest of n edges. known is false if w holds too few of them.
-func (w *NewestEdges) newest(n int) (result graph.LookupResult, known bool) {
-	for _, e := range slices.Backward(w.Edges[max(0, len(w.Edges)-n):]) {
-		result.AppendNewest(e.Time, e.Neighbor)
-	}
-	return result, n <= len(w.Edges) || w.Complete()
+	return result, result.Value == int64(n) || w.Complete()
 }
 
 // span returns the index range of edges with since <= time < until. If until is math.MaxInt64,
 // there is no upper bound.
-func (w *NewestEdges) span(since, until int64) (from, to int) {
-	at := func(t int64) int {
-		i, _ := slices.BinarySearchFunc(w.Edges, Edge{Time: t}, Edge.Compare)
-		return i
-	}
-	from, to = at(since), len(w.Edges)
+func (w NewestEdges) span(since, until int64) (from, to int) {
+	from, to = w.search(Edge{Time: since}), w.Len()
 	if until != math.MaxInt64 {
-		to = at(until)
+		to = w.search(Edge{Time: until})
 	}
 	return from, max(from, to)
 }
 
 // covers reports whether the cached list holds all of the list's edges with time >= since.
-func (w *NewestEdges) covers(since int64) bool {
-	return w.Complete() || Edge{Time: since}.Compare(w.Cutoff) >= 0
+func (w NewestEdges) covers(since int64) bool {
+	return Edge{Time: since}.Compare(w.Cutoff()) >= 0
 }
 
 // count returns the number of the list's edges in a time range. known is false if w caches too
 // little of the list to determine that number.
-func (w *NewestEdges) count(since, until int64) (n uint64, known bool) {
+func (w NewestEdges) count(since, until int64) (n uint64, known bool) {
 	if since == math.MinInt64 && until == math.MaxInt64 {
-		return w.Total, true
+		return w.Total(), true
 	}
 	from, to := w.span(since, until)
 	return uint64(to - from), w.covers(since)
 }
 
 // page returns the edges that q selects and whether more edges follow. known is false if the page
-// extends beyond the cached edges.
-func (w *NewestEdges) page(q *PageQuery) (edges []Edge, more, known bool) {
-	needsProps := w.HasProps && !q.OmitProps
-	if needsProps || q.Limit <= 0 {
+// extends beyond the cached edges, or needs attributes that are not cached.
+func (w NewestEdges) page(q *PageQuery) (edges []Edge, more, known bool) {
+	if q.Limit <= 0 {
 		return nil, false, false
 	}
 
 	from, to := w.span(q.Since, q.Until)
 	if q.From != nil {
-		i, _ := slices.BinarySearchFunc(w.Edges, *q.From, Edge.Compare)
-		to = max(from, min(to, i))
+		to = max(from, min(to, w.search(*q.From)))
 	}
 
 	remaining := uint64(to - from)
@@ -166,8 +257,17 @@ func (w *NewestEdges) page(q *PageQuery) (edges []Edge, more, known bool) {
 	to -= int(q.Skip)
 
 	n := min(q.Limit, to-from)
-	for i := to - 1; i >= to-n; i-- {
-		edges = append(edges, w.Edges[i])
+	read := w.Edge
+	if q.OmitProps {
+		read = w.key
+	}
+
+	edges = make([]Edge, n)
+	for i := range edges {
+		edges[i] = read(to - 1 - i)
+		if edges[i].OmitsProps {
+			return nil, false, false
+		}
 	}
 
 	if n < to-from {

@@ -45,6 +45,7 @@ func (r *Reader) Lookup(
 	// Only the counters of vertices are cached.
 	hasKey := func(q graph.Lookup) bool { return q.Key != "" && q.Kind == graph.LookupCounter }
 	if r.bypasses(ro, graph.CountRows(qs)) || w.Since > w.Until || slices.ContainsFunc(qs, hasKey) {
+		r.stats.Pages[FromStorage].Add(1)
 		return r.storage.Lookup(ctx, ro, qs, w, results)
 	}
 
@@ -52,8 +53,11 @@ func (r *Reader) Lookup(
 	defer b.release()
 
 	if misses := b.read(ctx, ro.Token); misses > 0 {
+		r.stats.Pages[FromStorage].Add(1)
 		return b.readFromStorage(ctx, ro, qs, misses)
 	}
+
+	r.stats.Pages[b.origin].Add(1)
 	return b.token, nil
 }
 
@@ -100,14 +104,14 @@ func (r *Reader) MayContain(
 	b := r.newBatch(qs, graph.AllTime(), results)
 	defer b.release()
 
-	if !r.bypasses(ro, len(b.queries)) {
+	if !r.bypasses(ro, len(b.done)) {
 		b.allowInverse = true
 		b.read(ctx, ro.Token)
 	}
 
 	var remaining uint64
-	for i := range b.queries {
-		results[i].Found = results[i].Found || !b.queries[i].done
+	for i, done := range b.done {
+		results[i].Found = results[i].Found || !done
 		if results[i].Found {
 			remaining++
 		}

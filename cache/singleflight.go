@@ -49,26 +49,19 @@ const maxJoinAttempts = 3
 // Load implements Source.
 func (f *SingleFlight) Load(ctx context.Context, reqs []Request, got []Entry) error {
 	remaining := make([]int, len(reqs))
-	all := make([]bool, len(reqs))
 	for i := range remaining {
-		remaining[i], all[i] = i, true
+		remaining[i] = i
 	}
-	return f.load(ctx, reqs, got, remaining, all)
-}
 
-// load loads the requests whose indexes are in remaining. The request remaining[j] may share a load
-// only if shared[j] is true.
-func (f *SingleFlight) load(ctx context.Context, reqs []Request, got []Entry, remaining []int, shared []bool) error {
 	for range maxJoinAttempts {
 		var err error
-		remaining, err = f.loadOrJoin(ctx, reqs, got, remaining, shared)
+		remaining, err = f.loadOrJoin(ctx, reqs, got, remaining)
 		if err != nil {
 			return err
 		}
 		if len(remaining) == 0 {
 			return nil
 		}
-		shared = nil // Every request that is left to retry may share a load.
 	}
 
 	return loadSubset(ctx, f.next, reqs, got, remaining)
@@ -76,18 +69,13 @@ func (f *SingleFlight) load(ctx context.Context, reqs []Request, got []Entry, re
 
 // loadOrJoin waits for the entries that other callers are already loading, and loads the rest in
 // one call. It returns the indexes of the requests for which another caller's load failed or was
-// stale. If shared is nil, every request may use another caller's load.
+// stale.
 func (f *SingleFlight) loadOrJoin(
-	ctx context.Context, reqs []Request, got []Entry, remaining []int, shared []bool,
+	ctx context.Context, reqs []Request, got []Entry, remaining []int,
 ) (retry []int, err error) {
 	var own, joined []int
 	var flights, others []*flight
-	for j, i := range remaining {
-		if shared != nil && !shared[j] {
-			own, flights = append(own, i), append(flights, nil)
-			continue
-		}
-
+	for _, i := range remaining {
 		fl, isOwner := f.join(&reqs[i])
 		if isOwner {
 			own, flights = append(own, i), append(flights, fl)
@@ -136,14 +124,10 @@ func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
 }
 
 // loadOwned loads the requests whose indexes are listed in own, and wakes the callers waiting for those
-// entries. flights[j] tracks the load of request own[j], or is nil if no other caller can wait for it.
+// entries. flights[j] tracks the load of request own[j].
 func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entry, own []int, flights []*flight) error {
 	defer func() { // Release the waiters even if the source panics.
 		for j, i := range own {
-			if flights[j] == nil {
-				continue
-			}
-
 			p := f.stripe(reqs[i].Key)
 			p.mu.Lock()
 			delete(p.inFlight, reqs[i].Key)
@@ -157,10 +141,8 @@ func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entr
 	}
 
 	for j, i := range own {
-		if flights[j] != nil {
-			flights[j].entry = got[i]
-			flights[j].failed = false
-		}
+		flights[j].entry = got[i]
+		flights[j].failed = false
 	}
 
 	return nil

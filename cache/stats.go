@@ -11,4 +11,7 @@ type Stats struct {
 	// The following fields count misses by reason. A query that tries two entries may be counted twice.
 	FreshnessUnknown atomic.Uint64 // the slot had no recent poll, or only storage can honor the token
 	NotCovered       atomic.Uint64 // the entry did not contain the requested data
+
+	// Pages counts whole batches of lookups, such as feed pages, by the slowest tier that they needed.
+	Pages [numOrigins]atomic.Uint64
 }

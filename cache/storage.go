@@ -41,8 +41,8 @@ type Storage interface {
 // MaxNewestEdges is the maximum number of a list's newest edges that a NewestEdges entry caches.
 const MaxNewestEdges = 1000
 
-// These constants limit one Load call on the Redis tier. MaxLoads limits the missing entries loaded
-// from storage. MaxLists limits the cached edge lists returned. Each list takes up to 16 KB, so
+// These constants limit one round trip of the Redis tier. MaxLoads limits the missing entries loaded
+// from storage. MaxLists limits the cached edge lists returned. A full list takes 16 KB or more, so
 // fetching more would be slower than querying storage.
 const (
 	MaxLoads = 1000

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph/topk"
@@ -17,13 +18,13 @@ import (
 // current load. The second set, called the hot set, is used to warm an empty cache. Its counts are
 // halved after a fixed number of reads, so they survive idle periods and outages.
 type TopK struct {
-	threshold uint64
-	weight    uint64 // sampling interval; each sampled read counts as this many reads
-	now       func() time.Time
+	interval atomic.Uint64 // each sampled read counts as this many reads
+	now      func() time.Time
 
 	mu        sync.Mutex
 	recent    *topk.Table[Key]
 	lastDecay time.Time
+	reads     uint64 // estimated reads since lastDecay
 	hotSet    *topk.Table[Key]
 	halfLife  int // of hotSet, in recorded reads
 	samples   int // reads recorded since the counts of hotSet were halved
@@ -32,6 +33,8 @@ type TopK struct {
 const (
 	topWays     = 4
 	topHalfLife = time.Second
+	// samplesPerHalfLife is about the most reads that are recorded, so that their cost does not grow with the load.
+	samplesPerHalfLife = 4096
 	// hotSetScale is how many times larger the hot set is than the table of recent counts. The extra room
 	// keeps keys that are read only once from evicting those that are worth warming.
 	hotSetScale = 4
@@ -39,29 +42,21 @@ const (
 	hotSetHalfLife = 64
 )
 
-// NewTopK returns a TopK that tracks about size keys. A key is hot once its read count, minus the possible
-// overestimate, reaches threshold. If threshold is high, only a sample of the reads is recorded.
-func NewTopK(size int, threshold uint64) *TopK {
+// NewTopK returns a TopK that tracks about size keys.
+func NewTopK(size int) *TopK {
 	buckets := 1 << bits.Len(uint(max(size-1, 1)/topWays))
 	return &TopK{
-		threshold: threshold,
-		weight:    max(1, threshold/minHotSamples),
-		now:       time.Now,
-		recent:    topk.New[Key](buckets, topWays),
-		hotSet:    topk.New[Key](hotSetScale*buckets, topWays),
-		halfLife:  hotSetHalfLife * hotSetScale * buckets,
+		now:      time.Now,
+		recent:   topk.New[Key](buckets, topWays),
+		hotSet:   topk.New[Key](hotSetScale*buckets, topWays),
+		halfLife: hotSetHalfLife * hotSetScale * buckets,
 	}
 }
 
-// minHotSamples is the minimum number of sampled reads that a key needs before it is considered hot.
-const minHotSamples = 8
-
-// touch records a read of each requested key.
+// touch records a read of each requested key, or of a sample of them if the last second had many reads.
 func (t *TopK) touch(reqs []Request) {
-	first := uint64(0)
-	if t.weight > 1 {
-		first = rand.Uint64N(t.weight)
-	}
+	interval := max(t.interval.Load(), 1)
+	first := rand.Uint64N(interval)
 	if first >= uint64(len(reqs)) {
 		return
 	}
@@ -70,9 +65,10 @@ func (t *TopK) touch(reqs []Request) {
 	defer t.mu.Unlock()
 
 	t.decay()
-	for i := first; i < uint64(len(reqs)); i += t.weight {
-		addReads(t.recent, &reqs[i].Key, t.weight)
-		addReads(t.hotSet, &reqs[i].Key, t.weight)
+	for i := first; i < uint64(len(reqs)); i += interval {
+		addReads(t.recent, &reqs[i].Key, interval)
+		addReads(t.hotSet, &reqs[i].Key, interval)
+		t.reads += interval
 		t.samples++
 	}
 
@@ -83,7 +79,7 @@ func (t *TopK) touch(reqs []Request) {
 }
 
 func addReads(table *topk.Table[Key], k *Key, reads uint64) {
-	if key, isNew := table.Add(k.hash(), reads); isNew {
+	if key, isNew := table.Add(k.Hash(), reads); isNew {
 		*key = *k
 	}
 }
@@ -100,18 +96,9 @@ func (t *TopK) decay() {
 	}
 	t.lastDecay = now
 	t.recent.Halve(uint64(n))
-}
 
-// areHot reports which of the requests at the given indexes have hot keys.
-func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
-	hot := make([]bool, len(indexes))
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.decay()
-	for j, i := range indexes {
-		hot[j] = t.recent.Count(reqs[i].Key.hash()) >= t.threshold
-	}
-	return hot
+	t.interval.Store(t.reads / uint64(n) / samplesPerHalfLife)
+	t.reads = 0
 }
 
 // HotKey is a frequently read key. Count is a lower bound on the number of its reads. TopK halves

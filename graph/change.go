@@ -41,7 +41,7 @@ type Change struct {
 	List     ListKey       // only Vertex is set for a counter
 	Edge     edgelist.Edge // a deleted edge has its former time and no properties
 	OldTime  int64         // set for EdgeUpdated
-	OldProps []byte        // for a forward edge, the former Props if EdgeUpdated, and only the labels if EdgeDeleted
+	OldProps []byte        // the former Props of an updated forward edge; of other edges, only the former labels
 
 	Counter CounterRef
 	Value   int64

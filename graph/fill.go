@@ -11,16 +11,18 @@ type FillKind uint8
 
 // These are the kinds of data that can be read to populate a cache entry.
 const (
-	FillCounts    FillKind = iota + 1 // all metrics of a vertex, and the lengths of its lists
+	FillCounts    FillKind = iota + 1 // all metrics of a vertex, and the lengths and label counts of its lists
 	FillNewest                        // the newest edges of a list
 	FillNeighbors                     // a membership bitmap for a range of neighbor IDs
 )
 
 // These limits apply to fills, which are reads that populate cache entries.
 const (
-	MaxFills     = 1000    // fills per request
-	maxFillEdges = 1000    // edges per FillNewest
-	MaxFillSpan  = 1 << 15 // neighbor IDs per FillNeighbors
+	MaxFills      = 1000    // fills per request
+	maxFillEdges  = 1000    // edges per FillNewest
+	MaxFillSpan   = 1 << 15 // neighbor IDs per FillNeighbors
+	MaxFillLabels = 16      // counted labels per list
+	MaxFillProps  = 31      // bytes of an edge's Props that a cache keeps; enough for a few labels and an expiry
 )
 
 // FillRequest requests the data for one cache entry.
@@ -41,13 +43,20 @@ type Fill struct {
 	Position Position // the shard's change log position when the data was read
 
 	Metrics []CounterValue // for FillCounts
-	Counts  []ListCount    // for FillCounts
+	Counts  []FillCount    // for FillCounts
 
-	Total uint64          // for FillNewest, the length of the whole list
-	Edges []edgelist.Edge // for FillNewest, newest first and without properties
-	Props bool            // whether any element of Edges has properties in storage
+	Total uint64 // for FillNewest, the length of the whole list
+	// Edges is set for FillNewest, newest first. Props that exceed MaxFillProps are cut off one byte beyond that limit.
+	Edges []edgelist.Edge
 
 	Bits []byte // for FillNeighbors; bit i, most significant first, is neighbor First+i
+}
+
+// FillCount holds the counts of one list.
+type FillCount struct {
+	ListCount
+	Labels     []edgelist.LabelCount // at most MaxFillLabels
+	MoreLabels bool                  // whether the list may have labels that Labels omits
 }
 
 // ValidateFills checks a batch of cache fill requests against the limits.

@@ -2,7 +2,6 @@ package rediscache
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -24,9 +23,6 @@ const (
 	// replaced in a failover gets no more calls, so its breaker would otherwise stay open.
 	breakerExpiry = time.Minute
 )
-
-// errCallerGaveUp marks a failed call that says nothing about the server's health.
-var errCallerGaveUp = errors.New("call to Redis was canceled, or its deadline left too little time for a reply")
 
 // breakers holds one circuit breaker per failing Redis server. A breaker is created on the first
 // failure and discarded on the next success, so calls take no lock while all servers are healthy.
@@ -58,7 +54,7 @@ type roundTrip struct {
 
 // do sends calls over c. Calls to servers with an open circuit breaker fail with
 // gobreaker.ErrOpenState. classify decides how the breaker counts a call's error: nil is a success,
-// errCallerGaveUp is ignored, and any other result is a failure.
+// and any other result is a failure.
 func (b *breakers) do(ctx context.Context, c conn, calls []call, classify func(error) error) []reply {
 	var replies []reply
 	if b.failing.Load() == 0 {
@@ -145,7 +141,6 @@ func (b *breakers) record(server string, trip *roundTrip) (opened bool) {
 		br.TwoStepCircuitBreaker = gobreaker.NewTwoStepCircuitBreaker[struct{}](gobreaker.Settings{
 			Timeout:     b.cooldown,
 			ReadyToTrip: func(c gobreaker.Counts) bool { return c.ConsecutiveFailures >= breakerFailures },
-			IsExcluded:  func(err error) bool { return errors.Is(err, errCallerGaveUp) },
 		})
 	}
 	br.lastFailure = time.Now()

@@ -34,6 +34,22 @@ type conn interface {
 	serverFor(key string) string
 }
 
+// deadlineConn returns as soon as its context ends. go-redis can take seconds longer, for example while it waits for
+// a hung server to describe its cluster.
+type deadlineConn struct{ conn }
+
+func (c deadlineConn) do(ctx context.Context, calls []call) []reply {
+	done := make(chan []reply, 1)
+	go func() { done <- c.conn.do(ctx, calls) }()
+
+	select {
+	case replies := <-done:
+		return replies
+	case <-ctx.Done():
+		return slices.Repeat([]reply{{err: ctx.Err()}}, len(calls))
+	}
+}
+
 // redisConn implements conn with go-redis.
 type redisConn struct {
 	client redis.UniversalClient
@@ -128,17 +144,17 @@ func (c *redisConn) allowsCrossSlot() bool {
 }
 
 func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []string, s *pendingCall) {
-	args := make([]any, 1, 1+len(keys))
-	args[0] = "mget"
-	size := typicalValueBytes // Reserve room for the RESP array header.
-	for k := range keys {
-		args = append(args, &keys[k]) // Unlike a string, a pointer converts to any without allocating.
-		size += estimateValueBytes(keys[k])
-	}
+	args := append(make([]any, 0, 1+len(keys)), "mget", keys[0]) // See queueScript.
+	args = appendPointers(args, keys[1:])
 	if !c.allowsCrossSlot() {
 		s.get = redis.NewSliceCmd(ctx, args...)
 		_ = pipe.Process(ctx, s.get)
 		return
+	}
+
+	size := typicalValueBytes // Reserve room for the RESP array header.
+	for _, key := range keys {
+		size += estimateValueBytes(key)
 	}
 	s.buf = make(replyBuffer, 0, size)
 	s.raw = redis.NewRawWriteToCmd(ctx, &s.buf, args...)
@@ -181,14 +197,30 @@ func (s *pendingCall) values() ([][]byte, error) {
 }
 
 func (c *redisConn) queueScript(ctx context.Context, pipe redis.Pipeliner, call *call, sendSource bool) *redis.Cmd {
-	args := make([]any, len(call.args))
-	for i, a := range call.args {
-		args[i] = a
-	}
+	const firstKey = 3
+	args := make([]any, 0, firstKey+len(call.keys)+len(call.args))
 	if sendSource {
-		return pipe.Eval(ctx, call.script.source(), call.keys, args...)
+		args = append(args, "eval", call.script.source())
+	} else {
+		args = append(args, "evalsha", &c.shas[call.script])
 	}
-	return pipe.EvalSha(ctx, c.shas[call.script], call.keys, args...)
+
+	// A cluster client routes the command by its first key, which must therefore be a string.
+	args = append(args, len(call.keys), call.keys[0])
+	args = appendPointers(appendPointers(args, call.keys[1:]), call.args)
+
+	cmd := redis.NewCmd(ctx, args...)
+	cmd.SetFirstKeyPos(firstKey)
+	_ = pipe.Process(ctx, cmd) // A pipeline only queues the command.
+	return cmd
+}
+
+// appendPointers appends a pointer to each string. Unlike a string, a pointer converts to any without allocating.
+func appendPointers(args []any, strings []string) []any {
+	for i := range strings {
+		args = append(args, &strings[i])
+	}
+	return args
 }
 
 func scriptReply(cmd *redis.Cmd) reply {

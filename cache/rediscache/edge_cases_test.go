@@ -195,7 +195,7 @@ func TestSharedServer(t *testing.T) {
 	c := clientOf(t, s, func(o *redis.UniversalOptions) { o.ReadTimeout = time.Minute })
 	ctx := t.Context()
 	must(t,
-		c.Eval(ctx, "for i = 1, ARGV[1] do redis.call('SET', 'l2{foreign}' .. i, i) end return 1", nil, foreign).Err())
+		c.Eval(ctx, "for i = 1, ARGV[1] do redis.call('SET', 'l3{foreign}' .. i, i) end return 1", nil, foreign).Err())
 	must(t, c.ConfigResetStat(ctx).Err())
 	must(t, c.SlowLogReset(ctx).Err())
 	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
@@ -232,7 +232,7 @@ func TestSharedServer(t *testing.T) {
 		t.Errorf("%d of %d scripts took longer than 10 ms: %+v", len(slow), ours, slow[0].Duration)
 	}
 	n, err := c.Eval(ctx,
-		"local n = 0 for i = 1, ARGV[1] do n = n + redis.call('EXISTS', 'l2{foreign}' .. i) end return n",
+		"local n = 0 for i = 1, ARGV[1] do n = n + redis.call('EXISTS', 'l3{foreign}' .. i) end return n",
 		nil, foreign).Int()
 	must(t, err)
 	if n != foreign {

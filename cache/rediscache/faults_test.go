@@ -115,7 +115,7 @@ func TestFullRedisStillServesReads(t *testing.T) {
 	w.checkRead(count(1))
 	must(t, clientOf(t, s).ConfigSet(t.Context(), "maxmemory", "1").Err())
 	for range breakerFailures {
-		r := w.tier.do(t.Context(), []call{{scriptInit, []string{"l2{000}x"}, []string{"1"}}})
+		r := w.tier.do(t.Context(), []call{{scriptInit, []string{"l3{000}x"}, []string{"1"}}})
 		if !isReadOnly(r[0].err) {
 			t.Fatalf("write to a full Redis returned %v, want an OOM error", r[0].err)
 		}

@@ -31,8 +31,8 @@ type FeederConfig struct {
 	// Cluster and Epoch are those of this node. Each cluster and each of its epochs has its own keys.
 	Cluster graph.ClusterTag
 	Epoch   epoch.Epoch
-	// Tick is how often the Feeder sends new changes to Redis. It should be at most a tenth of the
-	// staleness bound. The default is 100 ms.
+	// Tick is how often the Feeder sends new changes to Redis. It should be at most a quarter of the
+	// staleness bound. The default is 250 ms.
 	Tick time.Duration
 	// IdleAdvanceInterval is how often the Feeder saves its change log position in Redis for a slot
 	// that has no writes. Otherwise the saved position would eventually fall behind the start of the
@@ -51,7 +51,7 @@ type FeederConfig struct {
 
 func (c *FeederConfig) setDefaults() {
 	if c.Tick == 0 {
-		c.Tick = 100 * time.Millisecond
+		c.Tick = 250 * time.Millisecond
 	}
 	if c.IdleAdvanceInterval == 0 {
 		c.IdleAdvanceInterval = time.Minute
@@ -166,6 +166,7 @@ func (f *Feeder) Sync(ctx context.Context) error {
 				shard:    sh.Shard,
 				cfg:      &f.cfg,
 				log:      f.log,
+				pushes:   newPushBuilder(&f.cfg),
 				client:   &f.client,
 				stats:    &f.stats,
 				slots:    make([]slotState, last-first+1),

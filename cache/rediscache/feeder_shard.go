@@ -19,6 +19,8 @@ const (
 	// maxPushChanges limits the changes per call of push.lua so that the script does not block Redis. Changes
 	// with the same change log position are always sent in one call, even if they exceed the limit.
 	maxPushChanges = 64
+	// maxPendingChanges is about how many changes the feeder collects, so that those of a slot share a push.
+	maxPendingChanges = 16 << 10
 	// headerCheckInterval is how often the feeder checks that Redis still has the header (the metadata key)
 	// of a slot with no recent writes. Without the header, gateways cannot cache entries for the slot.
 	headerCheckInterval = time.Second
@@ -35,6 +37,7 @@ type shardFeeder struct {
 	cfg      *FeederConfig
 	log      Log
 	client   *feederClient
+	pushes   *pushBuilder
 	stats    *FeederStats
 	slots    []slotState
 	syncedAt time.Time // all changes logged before this time are in Redis
@@ -48,8 +51,8 @@ type slotState struct {
 	readThrough  graph.Position // changes up to this position have been sent to Redis
 	lastUncached graph.Position // position of the last change to a counter with a string key, which is never cached
 	advancedAt   time.Time
-	checkedAt    time.Time      // when the header field was last seen to match Redis
-	pending      []graph.Change // used only during push
+	checkedAt    time.Time       // when the header field was last seen to match Redis
+	pending      []*graph.Change // collected, but not yet pushed
 }
 
 func (s *shardFeeder) slot(i int) graph.Slot { return s.First + graph.Slot(i) }
@@ -182,6 +185,21 @@ func (s *shardFeeder) pushLog(ctx context.Context, last graph.Position) error {
 	}
 
 	for s.After < last {
+		// Even after an error, the changes that the cursor has passed must be pushed.
+		readErr := s.collect(ctx, last)
+		if err := s.push(ctx); err != nil {
+			return err
+		}
+		if readErr != nil {
+			return readErr
+		}
+	}
+	return nil
+}
+
+// collect advances the cursor toward last, and adds the changes that it passes to their slots.
+func (s *shardFeeder) collect(ctx context.Context, last graph.Position) error {
+	for n := 0; s.After < last && n < maxPendingChanges; {
 		b, err := s.log.ReadChanges(ctx, graph.ChangesRequest{Shard: s.shard, After: s.After})
 		if err != nil {
 			return err
@@ -195,17 +213,16 @@ func (s *shardFeeder) pushLog(ctx context.Context, last graph.Position) error {
 			return fmt.Errorf("reading the change log stopped at position %d, before its end at %d", s.After, last)
 		}
 
-		if err := s.push(ctx, b.Changes[from:to]); err != nil {
-			return err
-		}
+		s.addPending(b.Changes[from:to])
+		n += to - from
 	}
 
 	return nil
 }
 
-// push sends the changes that the cursor has just passed to Redis.
-func (s *shardFeeder) push(ctx context.Context, changes []graph.Change) error {
-	for _, c := range changes {
+func (s *shardFeeder) addPending(changes []graph.Change) {
+	for i := range changes {
+		c := &changes[i]
 		if !s.Covers(c.Slot) {
 			continue
 		}
@@ -216,9 +233,13 @@ func (s *shardFeeder) push(ctx context.Context, changes []graph.Change) error {
 			sl.pending = append(sl.pending, c)
 		}
 	}
+}
 
+// push sends the pending changes to Redis.
+func (s *shardFeeder) push(ctx context.Context) error {
 	var calls []call
 	var indexes []int
+	var changes []graph.Change
 	for i := range s.slots {
 		sl := &s.slots[i]
 		if !sl.known {
@@ -226,29 +247,39 @@ func (s *shardFeeder) push(ctx context.Context, changes []graph.Change) error {
 		}
 
 		sl.readThrough = max(sl.readThrough, s.After)
-		s.stats.Changes.Add(uint64(len(sl.pending)))
-		for _, c := range s.buildPushes(i, sl.pending, s.After) {
-			calls, indexes = append(calls, c), append(indexes, i)
+		if len(sl.pending) == 0 {
+			continue
+		}
+
+		changes = changes[:0]
+		for _, c := range sl.pending {
+			changes = append(changes, *c)
 		}
 		sl.pending = nil
+		s.stats.Changes.Add(uint64(len(changes)))
+
+		calls = s.appendPushes(calls, i, changes)
+		for len(indexes) < len(calls) {
+			indexes = append(indexes, i)
+		}
 	}
 
 	return s.handleReplies(indexes, calls, s.client.do(ctx, calls))
 }
 
-// buildPushes returns the script calls that apply cs to slot i and set the slot's applied position
-// to the value of through. The calls must run in order, because each one checks for the slot header
+// appendPushes appends the script calls that apply cs to slot i and set the slot's applied position
+// to that of the cursor. The calls must run in order, because each one checks for the slot header
 // that the previous one wrote.
-func (s *shardFeeder) buildPushes(i int, cs []graph.Change, through graph.Position) (calls []call) {
+func (s *shardFeeder) appendPushes(calls []call, i int, cs []graph.Change) []call {
 	header := s.slots[i].header
 	for len(cs) > 0 {
-		part, to := changelog.Cut(cs, maxPushChanges, through)
+		part, to := changelog.Cut(cs, maxPushChanges, s.After)
 		next := layout.SlotHeader{Nonce: header.Nonce, Applied: to}
 		if slices.ContainsFunc(part, invalidatesSlot) {
 			next.Nonce = layout.NewNonce(s.cfg.Rand)
 			calls = append(calls, call{scriptReset, []string{s.headerKey(i)}, []string{header.Encode(), next.Encode()}})
 		} else {
-			calls = append(calls, s.pushCall(i, header, to, part))
+			calls = append(calls, s.pushes.build(s.slot(i), header, to, part))
 		}
 		header = next
 		cs = cs[len(part):]
@@ -266,21 +297,10 @@ func invalidatesSlot(c graph.Change) bool {
 	return true
 }
 
-// pushCall builds a call of push.lua that applies cs to slot i. The argument to is the new change
-// log position to store in the slot's header.
-func (s *shardFeeder) pushCall(i int, header layout.SlotHeader, to graph.Position, cs []graph.Change) call {
-	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxListEdges, s.cfg.MinListEdges)}
-	ops := groupOpsByEntry(cs)
-	for _, o := range ops {
-		c.keys = append(c.keys, layout.EntryKey(header.Nonce, &o.key))
-		c.args = append(c.args, string(o.ops))
-	}
-	return c
-}
-
 // handleReplies updates the slot states from the replies to calls. If Redis returned an unexpected
 // header for a slot, the next sync rereads that header.
 func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply) (firstErr error) {
+	now := time.Now()
 	for j, r := range replies {
 		i := indexes[j]
 		sl := &s.slots[i]
@@ -290,15 +310,15 @@ func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply
 		}
 
 		header, err := layout.DecodeHeader(r.values[0])
-		if err != nil || header.Encode() != expectedHeader(&calls[j]) {
+		if err != nil || string(r.values[0]) != expectedHeader(&calls[j]) {
 			sl.known = false
 			continue
 		}
 
 		s.countSuccess(&calls[j])
 		sl.header = header
-		sl.checkedAt = time.Now()
-		sl.advancedAt = sl.checkedAt
+		sl.checkedAt = now
+		sl.advancedAt = now
 	}
 
 	return firstErr
@@ -307,7 +327,7 @@ func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply
 // expectedHeader returns the encoded slot header that Redis holds after the script call c succeeds.
 func expectedHeader(c *call) string {
 	if c.script == scriptPush {
-		return c.args[0][:layout.NumberSize] + c.args[1]
+		return c.args[1]
 	}
 	return c.args[len(c.args)-1]
 }
@@ -345,7 +365,7 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to graph.Position) e
 			continue
 		}
 
-		calls = append(calls, s.pushCall(i, sl.header, to, nil))
+		calls = append(calls, s.pushes.build(s.slot(i), sl.header, to, nil))
 		indexes = append(indexes, i)
 	}
 

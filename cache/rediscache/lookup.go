@@ -2,8 +2,7 @@ package rediscache
 
 import (
 	"context"
-	"strconv"
-	"time"
+	"sync"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
@@ -23,35 +22,46 @@ const (
 	numOutcomes
 )
 
-// lookup holds the state of one Load call.
+// maxFetches limits the round trips of a lookup. It needs more than one only if it has guessed a nonce wrong.
+const maxFetches = 3
+
+// A lookup reads the entries that one or more callers have requested. Each caller checks the positions of its own.
 type lookup struct {
-	t          *Tier
-	reqs       []cache.Request
-	got        []cache.Entry
-	storedOnly bool           // omit entries that could not be stored in Redis
-	outcomes   []outcome      // outcomes[i] belongs to reqs[i]
-	nonces     []layout.Nonce // nonces[i] is the nonce in the Redis key of reqs[i]
-	decoder    layout.EntryDecoder
+	t       *Tier
+	reqs    []cache.Request // have distinct keys, and the highest Min of all callers
+	results []result        // results[i] belongs to reqs[i]
+	fetched chan struct{}   // closed when results is set
 }
 
-// fetchAll reads the requested entries from Redis. It skips the requests for edge lists beyond
-// cache.MaxLists, because a very large reply would time out and open the circuit breaker for all
-// callers.
-func (l *lookup) fetchAll(ctx context.Context) {
-	indexes := make([]int, 0, len(l.reqs))
-	lists := 0
-	for i := range l.reqs {
-		if l.reqs[i].Key.Kind == cache.KindNewestEdges {
-			if lists++; lists > cache.MaxLists {
-				l.outcomes[i] = throttled
-				continue
-			}
-		}
-		indexes = append(indexes, i)
+type result struct {
+	outcome outcome           // never stale or throttled, which depend on the caller
+	header  layout.SlotHeader // has the nonce in the entry's Redis key
+
+	// If load is set, the remaining fields must not be read until it is done.
+	load         *shardLoad
+	entry        cache.Entry
+	reachedRedis bool // Redis has replied to the fill of the entry
+}
+
+// run fetches the entries from Redis, and then loads the missing ones.
+func (l *lookup) run(ctx context.Context) {
+	l.results = make([]result, len(l.reqs))
+	indexes := make([]int, len(l.reqs))
+	for i := range indexes {
+		indexes[i] = i
 	}
-	for attempt := 0; attempt < 3 && len(indexes) > 0; attempt++ {
+	for attempt := 0; attempt < maxFetches && len(indexes) > 0; attempt++ {
 		indexes = l.fetch(ctx, indexes)
 	}
+
+	loads := l.planLoads()
+	close(l.fetched)
+
+	var running sync.WaitGroup
+	for _, load := range loads { // any order: the loads are independent
+		running.Go(func() { load.run(ctx) })
+	}
+	running.Wait()
 }
 
 // cutSlot splits off the leading requests that share a slot header.
@@ -68,21 +78,21 @@ func (l *lookup) cutSlot(indexes []int) (group, rest []int) {
 func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 	var calls []call
 	var group []int
-	keys := layout.NewKeyBuilder(2 * len(indexes))
+	keys := layout.NewStringsBuilder(2 * len(indexes))
 	crossSlot := l.t.conn.allowsCrossSlot()
 
 	for rest := indexes; len(rest) > 0; {
 		group, rest = l.cutSlot(rest)
 		first := &l.reqs[group[0]]
-		from := len(keys.Keys())
-		keys.AddHeader(l.t.namespace(), first.Key.Slot)
+		from := len(keys.Strings())
+		keys.AddHeaderKey(l.t.namespace(), first.Key.Slot)
 
 		guess := layout.Nonce(l.t.nonces[first.Key.Slot].Load())
 		for _, i := range group {
-			l.nonces[i] = guess
-			keys.AddEntry(guess, &l.reqs[i].Key)
+			l.results[i].header.Nonce = guess
+			keys.AddEntryKey(guess, &l.reqs[i].Key)
 		}
-		calls = appendMGet(calls, keys.Keys()[from:], crossSlot)
+		calls = appendMGet(calls, keys.Strings()[from:], crossSlot)
 	}
 
 	for j, r := range l.t.do(ctx, calls) {
@@ -102,7 +112,7 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 
 func (l *lookup) setOutcome(group []int, m outcome) {
 	for _, i := range group {
-		l.outcomes[i] = m
+		l.results[i].outcome = m
 	}
 }
 
@@ -115,147 +125,68 @@ func (l *lookup) decodeGroup(group []int, rawHeader []byte, values [][]byte) boo
 		l.setOutcome(group, uninitialized)
 	case err != nil:
 		l.setOutcome(group, corrupt)
-	case header.Nonce != l.nonces[group[0]]:
+	case header.Nonce != l.results[group[0]].header.Nonce:
 		l.t.nonces[l.reqs[group[0]].Key.Slot].Store(uint64(header.Nonce))
 		return false
 	default:
 		for j, i := range group {
-			l.outcomes[i] = l.decodeValue(i, header, values[j])
+			l.results[i].decode(l.reqs[i].Key.Kind, header, values[j])
 		}
 	}
 	return true
 }
 
-// decodeValue decodes the entry for request i.
-func (l *lookup) decodeValue(i int, header layout.SlotHeader, value []byte) outcome {
+// decode sets r from the values of its slot header and its entry.
+func (r *result) decode(kind cache.Kind, header layout.SlotHeader, value []byte) {
+	r.header = header
 	if value == nil {
-		return absent
+		r.outcome = absent
+		return
 	}
-	w := &l.reqs[i]
-	e, err := l.decoder.Decode(w.Key.Kind, value, len(l.reqs)-i)
+
+	e, err := layout.DecodeEntry(kind, value)
 	if err != nil {
-		return corrupt
+		r.outcome = corrupt
+		return
 	}
+
 	// The entry is up to date through header.Applied even if its own position is older, because the
 	// feeder rewrites only the entries that a change affects.
 	e.At = max(e.At, header.Applied)
-	if e.At < w.Min {
-		return stale
-	}
-	l.got[i] = e
-	return hit
+	r.entry = e
+	r.outcome = hit
 }
 
-// loadMissing loads missing entries from the next source and stores them in Redis.
-func (l *lookup) loadMissing(ctx context.Context) error {
-	var reqs []cache.Request
-	var indexes []int
-	for _, i := range l.selectLoads() {
-		reqs, indexes = append(reqs, l.reqs[i]), append(indexes, i)
-	}
-	if len(reqs) == 0 {
-		return nil
-	}
-
-	found := make([]cache.Entry, len(reqs))
-	if err := l.t.next.Load(ctx, reqs, found); err != nil {
-		return err
-	}
-
-	for j, i := range indexes {
-		if found[j].IsZero() { // Storage does not consider this entry worth caching.
-			l.t.rebuilds.Postpone(reqs[j].Key)
+// planLoads groups the missing entries by shard. It applies the load limits. Queries whose entries are not loaded
+// bypass the cache.
+func (l *lookup) planLoads() map[uint32]*shardLoad {
+	loads := map[uint32]*shardLoad{}
+	planned := 0
+	for i := range l.results {
+		// While Redis is unavailable, the memory tier can still cache the entry.
+		r := &l.results[i]
+		if r.outcome == hit || r.outcome == uninitialized {
 			continue
 		}
-		l.got[i] = found[j]
-		l.got[i].FromStorage = true
-	}
 
-	l.fill(ctx, indexes)
-	return nil
-}
-
-// fillable reports whether the entry loaded for request i may be stored.
-func (l *lookup) fillable(i int) bool {
-	e := &l.got[i]
-	return !e.IsZero() && l.outcomes[i] != unavailable && e.At <= cache.MaxPosition
-}
-
-// selectLoads returns the indexes of the missing entries to load from storage. It applies the load
-// limits. Queries whose entries are not selected bypass the cache.
-func (l *lookup) selectLoads() (indexes []int) {
-	for i, m := range l.outcomes {
-		// While Redis is down, the memory tier can still cache the entry.
-		forMemoryTier := m == unavailable && !l.storedOnly
-		if m != absent && m != corrupt && !forMemoryTier {
-			continue
-		}
-		switch key := &l.reqs[i].Key; {
-		case len(indexes) == cache.MaxLoads:
+		req := l.reqs[i]
+		if planned == cache.MaxLoads || !l.t.allowLoad(req.Key) {
 			l.t.stats.Throttled.Add(1)
-		// Loading a counts entry is not rate limited, because it costs little more than an uncached query.
-		case key.Kind != cache.KindCounts && !l.t.rebuilds.Allow(*key):
-			l.t.stats.Throttled.Add(1)
-		default:
-			indexes = append(indexes, i)
-		}
-	}
-	return indexes
-}
-
-func (l *lookup) entryKey(i int) string {
-	return layout.EntryKey(l.nonces[i], &l.reqs[i].Key)
-}
-
-func millis(d time.Duration) string { return strconv.FormatInt(max(d.Milliseconds(), 1), 10) }
-
-// fill stores loaded entries in Redis. An entry that Redis rejects is still valid for this read.
-func (l *lookup) fill(ctx context.Context, indexes []int) {
-	var calls []call
-	var called []int
-	for _, i := range indexes {
-		if !l.fillable(i) {
-			l.markNotStored(i)
 			continue
 		}
+		planned++
 
-		w := &l.reqs[i]
-		value := layout.EncodeEntry(&l.got[i])
-		if !l.t.admission.shouldStore(w.Key.Kind, len(value), l.t.cfg.Rand) {
-			l.t.admission.recordMiss(l.entryKey(i))
-			l.t.stats.Throttled.Add(1)
-			l.markNotStored(i)
-			continue
+		shard := l.t.cfg.ShardOf(req.Key.Slot)
+		if loads[shard] == nil {
+			loads[shard] = &shardLoad{t: l.t, done: make(chan struct{})}
 		}
+		r.load = loads[shard]
 
-		called = append(called, i)
-		calls = append(calls, call{
-			scriptFill,
-			[]string{layout.HeaderKey(l.t.namespace(), w.Key.Slot), l.entryKey(i)},
-			[]string{layout.EncodeNumber(uint64(l.nonces[i])), value, millis(l.t.randomTTL())},
-		})
+		// The shard has reached the header's position. It may never reach the one in a caller's token, and waiting for
+		// that would delay the other callers.
+		req.Min = min(req.Min, r.header.Applied)
+		r.load.reqs = append(r.load.reqs, req)
+		r.load.results = append(r.load.results, r)
 	}
-
-	for j, r := range l.t.do(ctx, calls) {
-		switch {
-		case r.err != nil:
-			l.markNotStored(called[j])
-
-		case string(r.values[0]) == "1":
-			// Only now is the miss certain. If the entry had been stored by a concurrent caller,
-			// recordMiss would mistake the miss for an eviction.
-			l.t.admission.recordMiss(calls[j].keys[1])
-			l.t.admission.recordStore(calls[j].keys[1])
-			l.t.stats.Fills.Add(1)
-
-		default:
-			l.t.stats.FillsRejected.Add(1)
-		}
-	}
-}
-
-func (l *lookup) markNotStored(i int) {
-	if l.storedOnly {
-		l.got[i] = cache.Entry{}
-	}
+	return loads
 }

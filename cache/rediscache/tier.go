@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/kv/epoch"
 )
 
@@ -22,8 +23,13 @@ type TierConfig struct {
 	// TTL is the average time to live of entries. It only reclaims memory and does not affect
 	// consistency. The default is 1 hour.
 	TTL time.Duration
-	// Timeout limits each round trip to Redis; see cache.FallbackTimeout. The default is 25 ms.
+	// Timeout limits each round trip to Redis. The default is 25 ms.
 	Timeout time.Duration
+	// LoadTimeout limits how long a read waits for missing entries before it queries storage itself. The default
+	// is 500 ms.
+	LoadTimeout time.Duration
+	// ShardOf returns the shard of a slot. The result may be outdated. By default, all slots have the same shard.
+	ShardOf func(graph.Slot) uint32
 	// Rebuilds limits how often an entry is loaded. The default is cache.DefaultRebuildLimits.
 	Rebuilds cache.RebuildLimits
 	// Rand is the source of TTL jitter, cache admission decisions and nonces. It defaults to rand.Uint64.
@@ -38,6 +44,12 @@ func (c *TierConfig) setDefaults() {
 	}
 	if c.Timeout == 0 {
 		c.Timeout = 25 * time.Millisecond
+	}
+	if c.LoadTimeout == 0 {
+		c.LoadTimeout = 500 * time.Millisecond
+	}
+	if c.ShardOf == nil {
+		c.ShardOf = func(graph.Slot) uint32 { return 0 }
 	}
 	if c.Rebuilds == (cache.RebuildLimits{}) {
 		c.Rebuilds = cache.DefaultRebuildLimits()
@@ -54,6 +66,7 @@ func (c *TierConfig) setDefaults() {
 type Tier struct {
 	cfg       TierConfig
 	conn      conn
+	batcher   batcher
 	next      cache.Source
 	rebuilds  *cache.RebuildLimiter
 	admission *admission
@@ -80,13 +93,12 @@ type Stats struct {
 // NewTier returns a Tier that loads missing entries from next. The client must be configured with
 // ReaderOptions.
 func NewTier(cfg TierConfig, client redis.UniversalClient, next cache.Source) *Tier {
-	cfg.setDefaults()
-	return newTier(cfg, &sharedConn{conn: newRedisConn(client), timeout: cfg.Timeout}, next)
+	return newTier(cfg, deadlineConn{newRedisConn(client)}, next)
 }
 
 func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 	cfg.setDefaults()
-	return &Tier{
+	t := &Tier{
 		cfg:       cfg,
 		conn:      c,
 		next:      next,
@@ -94,7 +106,14 @@ func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 		admission: newAdmission(),
 		breakers:  newBreakers(readerCooldown, cfg.OnBreakerOpen),
 	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	t.batcher = batcher{tier: t, maxDelay: cfg.Timeout / 10, ctx: ctx, cancel: cancel}
+	return t
 }
+
+// Close cancels the loads in progress and waits for them. Later reads miss.
+func (t *Tier) Close() { t.batcher.close() }
 
 // Stats returns the tier's counters.
 func (t *Tier) Stats() *Stats { return &t.stats }
@@ -119,24 +138,86 @@ func (k storedOnlySource) Load(ctx context.Context, reqs []cache.Request, got []
 }
 
 func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry, storedOnly bool) error {
-	l := lookup{
-		t:          t,
-		reqs:       reqs,
-		got:        got,
-		storedOnly: storedOnly,
-		outcomes:   make([]outcome, len(reqs)),
-		nonces:     make([]layout.Nonce, len(reqs)),
+	l, indexes := t.batcher.join(reqs, make([]int, 0, 32))
+	if l == nil || !t.awaitFetch(ctx, l) {
+		t.stats.Unavailable.Add(uint64(len(reqs)))
+		return nil
 	}
-	l.fetchAll(ctx)
-	t.count(l.outcomes)
-	return l.loadMissing(ctx)
+
+	var outcomes [numOutcomes]uint64
+	var loading []int
+	for i, index := range indexes {
+		if index == skipped {
+			outcomes[throttled]++
+			continue
+		}
+
+		r := &l.results[index]
+		outcome := r.outcome
+		switch {
+		case r.load != nil:
+			loading = append(loading, i)
+		case outcome == hit && r.entry.At < reqs[i].Min:
+			outcome = stale
+		default:
+			got[i] = r.entry
+		}
+		outcomes[outcome]++
+	}
+	t.count(&outcomes)
+	if len(loading) == 0 {
+		return nil
+	}
+
+	ctx, step := calltrace.Start(ctx, "load")
+	defer step.End()
+	ctx, cancel := context.WithTimeout(ctx, fallbackTimeout(ctx, t.cfg.LoadTimeout))
+	defer cancel()
+
+	var lastErr error
+	for _, i := range loading {
+		r := &l.results[indexes[i]]
+		if err := r.load.wait(ctx); err != nil {
+			lastErr = err
+		} else if r.entry.At >= reqs[i].Min && (r.reachedRedis || !storedOnly) {
+			got[i] = r.entry
+		}
+	}
+	return lastErr
 }
 
-func (t *Tier) count(outcomes []outcome) {
-	var n [numOutcomes]uint64
-	for _, m := range outcomes {
-		n[m]++
+// awaitFetch waits until l has its results from Redis. It returns false if the caller cannot wait that long.
+func (t *Tier) awaitFetch(ctx context.Context, l *lookup) bool {
+	// The lookup has its own timeouts, so only a caller with a close deadline needs a timer.
+	limit := t.batcher.maxDelay + maxFetches*t.cfg.Timeout
+	timeout := fallbackTimeout(ctx, limit)
+	if timeout == limit {
+		<-l.fetched
+		return true
 	}
+
+	select {
+	case <-l.fetched:
+		return true
+	case <-time.After(timeout):
+		return false
+	}
+}
+
+// fallbackTimeout returns limit or half the time until ctx's deadline, whichever is shorter. This
+// leaves the caller time to fall back to storage.
+func fallbackTimeout(ctx context.Context, limit time.Duration) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(limit, time.Until(deadline)/2)
+	}
+	return limit
+}
+
+// allowLoad applies the rate limit of an entry. Packed counts have none, because loading them costs little more than
+// an uncached query.
+func (t *Tier) allowLoad(k cache.Key) bool { return k.Kind == cache.KindCounts || t.rebuilds.Allow(k) }
+
+func (t *Tier) count(n *[numOutcomes]uint64) {
 	for m, c := range [numOutcomes]*atomic.Uint64{
 		&t.stats.Hits, &t.stats.Absent, &t.stats.Stale, &t.stats.Uninitialized,
 		&t.stats.Unavailable, &t.stats.Corrupt, &t.stats.Throttled,
@@ -152,15 +233,12 @@ func (t *Tier) do(ctx context.Context, calls []call) []reply {
 	if len(calls) == 0 {
 		return nil
 	}
-	timeout := cache.FallbackTimeout(ctx, t.cfg.Timeout)
-	callCtx, cancel := context.WithTimeout(ctx, timeout)
+
+	ctx, cancel := context.WithTimeout(ctx, t.cfg.Timeout)
 	defer cancel()
-	return t.breakers.do(callCtx, t.conn, calls, func(err error) error {
-		switch {
-		case isMigrating(err) || isReadOnly(err):
+	return t.breakers.do(ctx, t.conn, calls, func(err error) error {
+		if isMigrating(err) || isReadOnly(err) {
 			return nil
-		case ctx.Err() != nil || timeout < t.cfg.Timeout/5:
-			return errCallerGaveUp
 		}
 		return err
 	})
@@ -185,13 +263,8 @@ func (t *Tier) InvalidateSlot(ctx context.Context, slot graph.Slot) error {
 	defer cancel()
 
 	key := layout.HeaderKey(t.namespace(), slot)
-	c := t.conn
-	if shared, ok := c.(*sharedConn); ok {
-		c = shared.conn // A shared pipeline has the short timeout of reads.
-	}
-
 	for {
-		r := c.do(ctx, []call{{keys: []string{key}}})[0]
+		r := t.conn.do(ctx, []call{{keys: []string{key}}})[0]
 		if r.err != nil {
 			return r.err
 		}
@@ -205,7 +278,8 @@ func (t *Tier) InvalidateSlot(ctx context.Context, slot graph.Slot) error {
 		}
 
 		next := layout.SlotHeader{Nonce: layout.NewNonce(t.cfg.Rand), Applied: header.Applied}.Encode()
-		if r = c.do(ctx, []call{{scriptReset, []string{key}, []string{header.Encode(), next}}})[0]; r.err != nil {
+		r = t.conn.do(ctx, []call{{scriptReset, []string{key}, []string{header.Encode(), next}}})[0]
+		if r.err != nil {
 			return r.err
 		}
 		if string(r.values[0]) == next {

@@ -6,12 +6,13 @@
 // segment moves it to the young one.
 //
 // The caller hashes the keys, with a seed that keeps clients from choosing keys with equal hashes.
-// Such keys evict each other. Keys and values must be shorter than 64 KiB.
+// Such keys evict each other. Entries of 64 KiB or more are not stored.
 package bytecache
 
 import (
 	"bytes"
 	"encoding/binary"
+	"math"
 	"sync"
 )
 
@@ -44,6 +45,17 @@ func (c *Cache) Lock(hash uint64) *Stripe {
 	return s
 }
 
+// Bytes returns the approximate memory use of the cache. It includes replaced entries until their segment is dropped.
+func (c *Cache) Bytes() (n int) {
+	for i := range c {
+		s := &c[i]
+		s.Lock()
+		n += s.young.size() + s.old.size()
+		s.Unlock()
+	}
+	return n
+}
+
 // A Stripe is a part of a Cache. Its methods require its lock. The cache never overwrites the memory
 // of a value, so a value remains valid after unlocking unless the caller itself modifies values.
 type Stripe struct {
@@ -72,7 +84,7 @@ func (s *Stripe) Peek(hash uint64, key []byte) []byte {
 }
 
 // Put sets the value of key to the concatenation of parts. It removes the entry instead if it would
-// not fit into a segment.
+// be too large.
 func (s *Stripe) Put(hash uint64, key []byte, parts ...[]byte) {
 	s.Delete(hash)
 
@@ -81,7 +93,7 @@ func (s *Stripe) Put(hash uint64, key []byte, parts ...[]byte) {
 		n += len(part)
 	}
 	size := cellBytes + headerBytes + len(key) + n
-	if size > s.segmentBytes {
+	if size > min(s.segmentBytes, math.MaxUint16) {
 		return
 	}
 

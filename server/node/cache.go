@@ -16,13 +16,12 @@ import (
 )
 
 const (
-	trackedKeys     = 4096 // capacity of the hot key detector
-	hotKeyThreshold = 32   // reads in about one second that make a key hot
-	promoteAfter    = 2    // Redis lookups before an entry is also cached in process
-	// cacheLoadTimeout is how long a read waits for the cache before it falls back to storage.
+	trackedKeys = 4096 // capacity of the hot key detector
+	// cacheLoadTimeout is how long a read waits for a missing entry before it queries storage itself.
 	cacheLoadTimeout = 500 * time.Millisecond
 	// feedsPerStaleness is how many times changes are pushed to Redis in each CacheConfig.Staleness interval.
-	feedsPerStaleness = 10
+	// With fewer rounds, more changes of a slot share a script call. With more, writers bypass the cache for less time.
+	feedsPerStaleness = 4
 )
 
 // cacheStack holds this node's cache components. A gateway reads through its in-process cache and
@@ -98,10 +97,12 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 		Epoch:         n.dir.Identity().Epoch,
 		TTL:           cfg.TTL,
 		Timeout:       cfg.RedisTimeout,
+		LoadTimeout:   cacheLoadTimeout,
+		ShardOf:       n.router.Meta().ShardOf,
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
 	}, client, cache.NewSingleFlight(a.Storage))
 
-	hotKeys := cache.NewTopK(trackedKeys, hotKeyThreshold)
+	hotKeys := cache.NewTopK(trackedKeys)
 	if !n.dir.IsInMemory() {
 		hotSet := &tiers.HotSetFile{Path: n.dir.HotSetPath(), Keys: hotKeys}
 		if err := hotSet.Load(); err != nil {
@@ -110,8 +111,7 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 		n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
 	}
 
-	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, promoteAfter, uint64(n.memory.ReadCache),
-		cacheLoadTimeout)
+	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, int(n.memory.ReadCache))
 	poller := cache.NewPoller(cfg.Staleness)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)
@@ -146,6 +146,10 @@ func (c *cacheStack) warnings() []string {
 func (c *cacheStack) close() {
 	c.cancel()
 	c.workers.Wait()
+	if c.admin.Tier != nil {
+		c.admin.Tier.Close()
+	}
+
 	for _, client := range c.clients {
 		_ = client.Close() // The cache holds no data that could be lost.
 	}

@@ -198,7 +198,7 @@ type CacheConfig struct {
 	// Staleness is the maximum age of a cached result, from `100ms` to `1m`. Use the same value on all nodes.
 	Staleness time.Duration `yaml:"staleness"`
 	// MemoryPercent is the share of `memory` for the in-process cache in front of Redis, up to 30. 0 disables that
-	// cache.
+	// cache. -1 means 30 on a gateway without storage, and 6 on a node with both roles.
 	MemoryPercent int `yaml:"memory_percent"`
 	// TTL is the lifetime of an entry in Redis, from `1m` to `720h`. It does not affect freshness.
 	TTL time.Duration `yaml:"ttl"`
@@ -239,7 +239,7 @@ func DefaultConfig() Config {
 		},
 		Cache: CacheConfig{
 			Staleness:     time.Second,
-			MemoryPercent: 6,
+			MemoryPercent: autoMemoryPercent,
 			TTL:           time.Hour,
 			RedisTimeout:  25 * time.Millisecond,
 		},
@@ -251,11 +251,30 @@ func DefaultConfig() Config {
 // configure the garbage collector, because that affects the whole process. To enforce the budget, the caller
 // must call MemoryBudget().TuneGC.
 func (c Config) MemoryBudget() memory.Budget {
-	s := memory.Settings{Total: c.Memory, RaftLogBytes: c.Storage.RaftLogBytes}
-	if c.Redis.Addrs != "" {
-		s.ReadCachePercent = c.Cache.MemoryPercent
+	return memory.NewBudget(memory.Settings{
+		Total:            c.Memory,
+		ReadCachePercent: c.readCachePercent(),
+		RaftLogBytes:     c.Storage.RaftLogBytes,
+	})
+}
+
+const (
+	// autoMemoryPercent is the value of CacheConfig.MemoryPercent that chooses the share by the node's roles.
+	autoMemoryPercent = -1
+	// storageMemoryPercent is that share on a node whose store needs memory too.
+	storageMemoryPercent = 6
+)
+
+func (c Config) readCachePercent() int {
+	switch {
+	case c.Redis.Addrs == "" || !c.Cluster.HasRole(RoleGateway):
+		return 0
+	case c.Cache.MemoryPercent != autoMemoryPercent:
+		return c.Cache.MemoryPercent
+	case c.Cluster.HasRole(RoleStorage):
+		return storageMemoryPercent
 	}
-	return memory.NewBudget(s)
+	return memory.MaxReadCachePercent
 }
 
 func (c Config) expectsPeers() bool { return c.Cluster.Join != "" || c.Cluster.Replication > 1 }

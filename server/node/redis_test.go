@@ -29,11 +29,11 @@ func TestInvalidRedisAndCacheConfig(t *testing.T) {
 		"redis.tls: cert and key must be set together": func(c *Config) {
 			c.Redis.TLS = ClientTLSConfig{Enabled: true, Cert: "c"}
 		},
-		"redis.tls.enabled: must be true":            func(c *Config) { c.Redis.TLS.CA = "ca.pem" },
-		"cache.staleness: 1ms (allowed: 100ms to 1m": func(c *Config) { c.Cache.Staleness = 1e6 },
-		"cache.ttl: 1s (allowed":                     func(c *Config) { c.Cache.TTL = 1e9 },
-		"cache.redis_timeout: 0s (allowed":           func(c *Config) { c.Cache.RedisTimeout = 0 },
-		"cache.memory_percent: 50 (allowed: 0 to 30": func(c *Config) { c.Cache.MemoryPercent = 50 },
+		"redis.tls.enabled: must be true":             func(c *Config) { c.Redis.TLS.CA = "ca.pem" },
+		"cache.staleness: 1ms (allowed: 100ms to 1m":  func(c *Config) { c.Cache.Staleness = 1e6 },
+		"cache.ttl: 1s (allowed":                      func(c *Config) { c.Cache.TTL = 1e9 },
+		"cache.redis_timeout: 0s (allowed":            func(c *Config) { c.Cache.RedisTimeout = 0 },
+		"cache.memory_percent: 50 (allowed: -1 to 30": func(c *Config) { c.Cache.MemoryPercent = 50 },
 	} {
 		c := good
 		change(&c)

@@ -427,11 +427,10 @@ func fillRequestToProto(w graph.FillRequest) *peerv1.FillRequest {
 
 func fillToProto(e graph.Fill) *peerv1.Fill {
 	out := &peerv1.Fill{
-		Present:    e.Present,
-		Position:   uint64(e.Position),
-		Total:      e.Total,
-		Properties: e.Props,
-		Bits:       e.Bits,
+		Present:  e.Present,
+		Position: uint64(e.Position),
+		Total:    e.Total,
+		Bits:     e.Bits,
 		Metrics: mapSlice(e.Metrics, func(m graph.CounterValue) *peerv1.Metric {
 			return &peerv1.Metric{
 				Metric:   uint32(m.Counter.Metric),
@@ -440,15 +439,40 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 				ExpireAt: m.ExpireAt,
 			}
 		}),
-		Lengths: mapSlice(e.Counts, func(l graph.ListCount) *peerv1.Length {
-			return &peerv1.Length{Type: uint32(l.List.Type), Direction: uint32(l.List.Dir), Count: l.Count}
-		}),
+		Lengths: mapSlice(e.Counts, fillCountToProto),
 	}
 
 	prev := int64(0)
-	for _, edge := range e.Edges {
+	for i, edge := range e.Edges {
 		out.Neighbors, out.Times = append(out.Neighbors, edge.Neighbor), append(out.Times, edge.Time-prev)
 		prev = edge.Time
+
+		if len(edge.Props) > 0 {
+			out.Attributes = append(out.Attributes, make([][]byte, i-len(out.Attributes))...)
+			out.Attributes = append(out.Attributes, edge.Props)
+		}
+	}
+	return out
+}
+
+func fillCountToProto(c graph.FillCount) *peerv1.Length {
+	out := &peerv1.Length{
+		Type:       uint32(c.List.Type),
+		Direction:  uint32(c.List.Dir),
+		Count:      c.Count,
+		MoreLabels: c.MoreLabels,
+	}
+	for _, l := range c.Labels {
+		out.Labels = append(out.Labels, &peerv1.LabelCount{Label: []byte(l.Label), Count: l.Count})
+	}
+	return out
+}
+
+func fillCountFromProto(v graph.Vertex, c *peerv1.Length) graph.FillCount {
+	list := graph.ListKey{Vertex: v, Type: graph.EdgeType(c.GetType()), Dir: graph.Direction(c.GetDirection())}
+	out := graph.FillCount{ListCount: graph.ListCount{List: list, Count: c.GetCount()}, MoreLabels: c.GetMoreLabels()}
+	for _, l := range c.GetLabels() {
+		out.Labels = append(out.Labels, edgelist.LabelCount{Label: string(l.GetLabel()), Count: l.GetCount()})
 	}
 	return out
 }
@@ -460,7 +484,6 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 		Present:  e.GetPresent(),
 		Position: graph.Position(e.GetPosition()),
 		Total:    e.GetTotal(),
-		Props:    e.GetProperties(),
 		Bits:     e.GetBits(),
 		Metrics: mapSlice(e.GetMetrics(), func(m *peerv1.Metric) graph.CounterValue {
 			ref := graph.CounterRef{Vertex: w.List.Vertex, Metric: graph.Metric(m.GetMetric())}
@@ -471,13 +494,8 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 				ExpireAt: m.GetExpireAt(),
 			}
 		}),
-		Counts: mapSlice(e.GetLengths(), func(l *peerv1.Length) graph.ListCount {
-			list := graph.ListKey{
-				Vertex: w.List.Vertex,
-				Type:   graph.EdgeType(l.GetType()),
-				Dir:    graph.Direction(l.GetDirection()),
-			}
-			return graph.ListCount{List: list, Count: l.GetCount()}
+		Counts: mapSlice(e.GetLengths(), func(l *peerv1.Length) graph.FillCount {
+			return fillCountFromProto(w.List.Vertex, l)
 		}),
 	}
 
@@ -496,6 +514,9 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 	for i, neighbor := range e.GetNeighbors() {
 		prev += e.GetTimes()[i]
 		out.Edges = append(out.Edges, edgelist.Edge{Neighbor: neighbor, Time: prev})
+		if i < len(e.GetAttributes()) {
+			out.Edges[i].Props = e.GetAttributes()[i]
+		}
 	}
 	return out, nil
 }

@@ -77,7 +77,8 @@ func (l *peerService) InvalidateVertex(
 	_ context.Context, req *peerv1.InvalidateVertexRequest,
 ) (*peerv1.InvalidateVertexResponse, error) {
 	if l.admin.Memory != nil {
-		l.admin.Memory.Invalidate(graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()})
+		v := graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()}
+		l.admin.Memory.InvalidateSlot(graph.SlotOf(v))
 	}
 	return &peerv1.InvalidateVertexResponse{}, nil
 }

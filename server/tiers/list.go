@@ -88,13 +88,13 @@ func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCurso
 }
 
 // mergePages merges the cached edges of several lists into one page, newest first, and removes them
-// from results. It need not check graph.MaxPageBytes, because cached edges have no properties and
+// from results. It need not check graph.MaxPageBytes, because cached edges
 // are too small to reach that limit.
 func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, more bool) {
 	if len(results) == 1 { // The cache has applied q.Skip.
 		page.Edges = make([]edgelist.Edge, len(results[0].Edges))
 		for i, e := range results[0].Edges {
-			page.Edges[i] = edgelist.Edge{Neighbor: e.Neighbor, Time: e.Time}
+			page.Edges[i] = e.Stored()
 		}
 		return page, results[0].More
 	}
@@ -128,7 +128,7 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 		e := results[newest].Edges[0]
 		results[newest].Edges = results[newest].Edges[1:]
 		if n >= skip {
-			page.Edges = append(page.Edges, edgelist.Edge{Neighbor: e.Neighbor, Time: e.Time})
+			page.Edges = append(page.Edges, e.Stored())
 			page.NeighborTypes = append(page.NeighborTypes, q.NeighborTypes[newest])
 		}
 	}

@@ -21,10 +21,11 @@ func NewReader(router *router.Router, c *cache.Reader) *Reader {
 }
 
 // bypassesCache reports whether a read must go to the router. A standby region does not use its cache, because only
-// leaders update Redis, and because the cache would have to poll them.
+// leaders update Redis, and because the cache would have to poll them. A read that prefers the leader follows a write
+// that cannot have reached Redis yet.
 func (r *Reader) bypassesCache(ro graph.ReadOptions) bool {
 	isCacheTooOld := ro.MaxStaleness > 0 && ro.MaxStaleness < r.cache.Staleness()
-	return isCacheTooOld || r.IsStandby()
+	return isCacheTooOld || ro.PreferLeader || r.IsStandby()
 }
 
 // Lookup is the cached version of the router's Lookup. See cache.Reader.Lookup.

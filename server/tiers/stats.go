@@ -3,6 +3,7 @@ package tiers
 import (
 	"sync/atomic"
 
+	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
@@ -55,6 +56,7 @@ func (f *statList) miss(tier, reason string, v *atomic.Uint64) {
 // Help text for metrics that several tiers share.
 const (
 	hitsHelp     = "Cache hits by tier."
+	pagesHelp    = "Feed pages and other batches of lookups, by the slowest tier that they needed."
 	breakersHelp = "Redis servers whose circuit breaker is open."
 	missesHelp   = "Cache misses. The reason is absent if the entry was never loaded, expired or was evicted; " +
 		"stale if it is older than the read allows; not_covered if the query needs data that is not cached; " +
@@ -73,6 +75,10 @@ func (f *statList) addGatewayStats(admin *Admin) {
 	f.miss("reader", "absent", &r.Loads)
 	f.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
 	f.miss("reader", "not_covered", &r.NotCovered)
+
+	f.counter("memory", "pages_total", pagesHelp, &r.Pages[cache.FromMemory])
+	f.counter("redis", "pages_total", pagesHelp, &r.Pages[cache.FromRedis])
+	f.counter("storage", "pages_total", pagesHelp, &r.Pages[cache.FromStorage])
 
 	h := admin.Memory.Stats()
 	f.counter("memory", "hits_total", hitsHelp, &h.Hits)

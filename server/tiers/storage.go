@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
 )
@@ -67,27 +68,22 @@ func fillRequest(w *cache.Request) graph.FillRequest {
 }
 
 func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
-	e := cache.Entry{At: x.Position}
+	e := cache.Entry{At: x.Position, Kind: kind}
 	switch kind {
 	case cache.KindCounts:
-		e.Counts = countsOf(x)
+		e.Data = countsOf(x)
 	case cache.KindNewestEdges:
-		e.NewestEdges = newestEdgesOf(x)
+		e.Data = newestEdgesOf(x)
 	case cache.KindBitmap:
-		e.Bitmap = &cache.Bitmap{Bits: x.Bits}
+		e.Data = x.Bits
 	}
 	return e
 }
 
-// maxFields limits the number of fields in a cache.Counts entry, which holds a vertex's counters and edge
-// counts. A field's index is derived from the schema ID of its counter or edge type. Fields with an
-// index beyond the limit are not cached.
-const maxFields = 3 * 256
-
-func countsOf(x *graph.Fill) *cache.Counts {
+func countsOf(x *graph.Fill) cache.Counts {
 	var fields []cache.Field
 	set := func(i int, f cache.Field) {
-		if i >= maxFields {
+		if i >= cache.MaxFields {
 			return
 		}
 		for len(fields) <= i {
@@ -107,20 +103,32 @@ func countsOf(x *graph.Fill) *cache.Counts {
 		set(cache.MetricField(m.Counter.Metric), f)
 	}
 
+	var labels []cache.LabelCount
 	for _, c := range x.Counts {
-		set(cache.CountField(c.List), cache.FieldOf(int64(c.Count)))
+		field := cache.CountField(c.List)
+		if field >= cache.MaxFields {
+			continue
+		}
+
+		set(field, cache.FieldOf(int64(c.Count)))
+		for _, l := range c.Labels {
+			labels = append(labels, cache.LabelCount{Field: field, LabelCount: l})
+		}
+		if c.MoreLabels {
+			more := edgelist.LabelCount{Label: cache.MoreLabels}
+			labels = append(labels, cache.LabelCount{Field: field, LabelCount: more})
+		}
 	}
 
-	return cache.NewCounts(fields...)
+	return cache.NewCounts(fields, labels)
 }
 
-func newestEdgesOf(x *graph.Fill) *cache.NewestEdges {
-	w := &cache.NewestEdges{Edges: make([]cache.Edge, len(x.Edges)), Total: x.Total, HasProps: x.Props}
+func newestEdgesOf(x *graph.Fill) cache.NewestEdges {
+	var oldest cache.Edge
+	edges := make([]cache.Edge, len(x.Edges))
 	for i, e := range x.Edges {
-		w.Edges[len(x.Edges)-1-i] = cache.Edge{Time: e.Time, Neighbor: e.Neighbor}
+		oldest = cache.EdgeOf(e)
+		edges[len(edges)-1-i] = oldest
 	}
-	if !w.Complete() {
-		w.Cutoff = w.Edges[0]
-	}
-	return w
+	return cache.NewNewestEdges(edges, x.Total, oldest)
 }

@@ -132,7 +132,7 @@ func TestHelmChartRunsACluster(t *testing.T) {
 		return len(client.Keys(t.Context(), "liana:changes:*").Val()) > 0
 	})
 	poll.Until(t, "the cache has written to Redis", func() bool {
-		return len(client.Keys(t.Context(), "l2{*").Val()) > 0
+		return len(client.Keys(t.Context(), "l3{*").Val()) > 0
 	})
 
 	gateway.createKey("admin") // The first key must have this role.

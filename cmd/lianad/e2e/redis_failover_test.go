@@ -41,7 +41,7 @@ func TestRedisClusterFailover(t *testing.T) {
 			poll.Until(t, "the replica has the stream and cache entries", func() bool {
 				step()
 				return len(c.Keys(t.Context(), "liana:changes:0").Val()) > 0 &&
-					len(c.Keys(t.Context(), "l2*").Val()) > 0
+					len(c.Keys(t.Context(), "l3*").Val()) > 0
 			})
 
 			if fault == "kill" {

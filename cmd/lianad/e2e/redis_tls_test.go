@@ -30,7 +30,7 @@ const (
 	redisUser   = "liana"
 	redisSecret = "opensesame"
 	// cacheACL is the ACL that docs/scale.md recommends.
-	cacheACL = "~l2{* resetchannels -@all +@read +@write +@scripting +@connection +cluster +role"
+	cacheACL = "~l3{* resetchannels -@all +@read +@write +@scripting +@connection +cluster +role"
 	// sentinelACL is the ACL that the cache's Redis user needs on a sentinel.
 	sentinelACL = "allchannels -@all +@connection +@pubsub +sentinel"
 )

@@ -168,7 +168,7 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 	}
 	keys := []string{
 		"{", "}", "{}", "}{", "{{", "{a}b", "a{b}c", "{{a}}", "{}a", "note:{7}", "{note}:7", "{note:7}",
-		"l2{000}:1", "l2{123}00000000c1.1",
+		"l3{000}:1", "l3{123}00000000c1.1",
 	}
 	all := []string{"MGET"}
 	for i, key := range keys {
@@ -200,7 +200,7 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 		do("1", "DEL", key)
 		do("", "GET", key)
 	}
-	cacheKeyPattern := regexp.MustCompile(`^l2\{[0-9a-f]{3}\}[^{}]+$`)
+	cacheKeyPattern := regexp.MustCompile(`^l3\{[0-9a-f]{3}\}[^{}]+$`)
 	for _, s := range rc.servers {
 		one := s.NewClient()
 		defer one.Close()

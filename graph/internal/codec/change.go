@@ -55,6 +55,9 @@ func changeOf(r *Record) (graph.Change, error) {
 		if r.Kind == RecDelete {
 			c.Edge.Props, c.OldProps = nil, r.Props
 		}
+		if len(r.OldLabels) > 0 {
+			c.OldProps = r.OldLabels
+		}
 
 	case RecSync:
 		c.Kind = graph.EdgeDeleted

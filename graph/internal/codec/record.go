@@ -20,7 +20,7 @@ import (
 //	         | "old properties"                    if RecUpdate, in a change log
 //	         | bits                                if RecHide, RecSync or RecRequestDelete
 //	         | "properties"                        if flagProps
-//	         | "old labels"                        if flagOldLabels, in an outbox
+//	         | "old labels"                        if flagOldLabels
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
 //	         | ±change of the value                if RecCounter
 //	         | ±expiration time                    if flagExpires
@@ -151,8 +151,9 @@ type Record struct {
 	Props    []byte // for RecDelete in a change log, only the labels that the edge had
 	OldProps []byte // for RecUpdate in a change log
 	Newest   bool   // for RecAdd, the write had no time, so it wins against the tombstone of the list
-	// OldLabels is set for RecDelete, RecUpdate and RecHide in an outbox. It holds the former Props of the edge with
-	// only their labels. The receiver needs them for derived counters, even if it cannot read its own list.
+	// OldLabels is set for RecDelete, RecUpdate and RecHide of an inverse edge. It holds the former Props of the edge
+	// with only their labels. The receiver needs them for derived counters, even if it cannot read its own list. It
+	// logs them for the cache, which counts labels.
 	OldLabels []byte
 
 	Metric   graph.Metric
@@ -237,7 +238,7 @@ type RowWriter struct {
 	Position graph.Position
 	time     int64
 	// ChangeLog selects a change log row instead of an outbox row. Only a change log row holds
-	// CommitTime and Record.OldProps, and only an outbox row holds Record.OldLabels.
+	// CommitTime and Record.OldProps.
 	ChangeLog  bool
 	CommitTime int64 // Unix microseconds; must be set before the row's first record is added
 }
@@ -256,9 +257,6 @@ func (w *RowWriter) Add(r *Record) {
 
 	body := r.Kind.body()
 	flags := r.flags() & bodyFlags[body]
-	if w.ChangeLog {
-		flags &^= flagOldLabels
-	}
 
 	head := uint64(r.Kind)<<headKindShift | flagIf(flags != 0, headHasFlags) | flagIf(r.List.Dir == graph.In, headIn)
 	b := binary.AppendUvarint(w.Buf, head)

@@ -314,9 +314,9 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 }
 
 // useStoredLabels gives rec the labels of the inverse edge that it replaces, if a recovery may have lost a change of
-// those labels. Derived counters have counted the labels of the inverse edge.
+// those labels. Derived counters and the cache have counted the labels of the inverse edge.
 func (ew *edgeWriter) useStoredLabels(rec *codec.Record, old edgelist.Edge) {
-	if ew.meta.recoveries.RepairsFromLogs() {
+	if ew.meta.recoveries.NeedsRepair() {
 		rec.OldLabels = onlyLabels(old.Props)
 	}
 }

@@ -224,9 +224,7 @@ func (ew *edgeWriter) move(
 	if hiddenDir == graph.HiddenOut {
 		change.Cause = graph.CauseJob
 	}
-	if kind == codec.RecHide && hiddenDir == graph.HiddenOut {
-		change.Props = onlyLabels(codec.DecodeHiddenEdge(e).Edge.Props)
-	} else if kind == codec.RecShow {
+	if kind == codec.RecShow {
 		from = hidden
 		to = visible
 		hiddenChange = codec.RecDelete
@@ -234,9 +232,14 @@ func (ew *edgeWriter) move(
 		change.Props = e.Props
 	}
 
-	if _, _, err := from.w.Delete(e.Neighbor); err != nil {
+	old, _, err := from.w.Delete(e.Neighbor)
+	if err != nil {
 		return 0, from.wrap(err)
 	}
+	if kind == codec.RecHide {
+		change.Props = onlyLabels(old.Props)
+	}
+
 	inserted, err := to.w.Insert(e)
 	if err == nil && !inserted { // The edge was both visible and hidden.
 		ew.lists.reportDuplicate(to.key, e.Neighbor)

@@ -1,6 +1,10 @@
 package view
 
 import (
+	"bytes"
+	"errors"
+	"math"
+
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -12,7 +16,7 @@ func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	*fill = graph.Fill{Present: true, Position: v.Position}
 	if req.Kind == graph.FillCounts {
 		if fill.Metrics, err = v.metrics(req.List.Vertex); err == nil {
-			fill.Counts, err = v.Counts(req.List.Vertex)
+			fill.Counts, err = v.fillCounts(req.List.Vertex)
 		}
 		return err
 	}
@@ -72,14 +76,58 @@ func (v *View) Counts(x graph.Vertex) (out []graph.ListCount, err error) {
 	return out, nil
 }
 
+// fillCounts is like Counts, but also counts the labels of each list.
+func (v *View) fillCounts(x graph.Vertex) ([]graph.FillCount, error) {
+	lengths, err := v.Counts(x)
+	if err != nil {
+		return nil, err
+	}
+
+	counts := make([]graph.FillCount, len(lengths))
+	for i, length := range lengths {
+		counts[i].ListCount = length
+		def, _ := v.Schema.EdgeTypeByID(length.List.Type)
+		if def.Labels == graph.NoLabels || length.Count == 0 {
+			continue
+		}
+
+		if err := v.fillLabels(&counts[i]); err != nil {
+			return nil, err
+		}
+	}
+	return counts, nil
+}
+
+func (v *View) fillLabels(c *graph.FillCount) error {
+	list, err := v.List(c.List)
+	if err != nil {
+		return err
+	}
+
+	budget := maxSummedLabels
+	top, other, err := edgelist.TopLabels(
+		[]*edgelist.List{list}, graph.MaxFillLabels, math.MinInt64, math.MaxInt64, &budget)
+	if errors.Is(err, edgelist.ErrBudget) {
+		c.MoreLabels = true
+		return nil
+	}
+	if err != nil {
+		return v.ListError(err, c.List)
+	}
+
+	c.Labels = top
+	c.MoreLabels = other > 0
+	return nil
+}
+
 func fillNewest(fill *graph.Fill, l *edgelist.List, n int) error {
 	fill.Total = l.Count()
 	fill.Edges = make([]edgelist.Edge, 0, min(uint64(n), fill.Total))
 	it := l.Iter(edgelist.Query{Order: edgelist.ByTime, Descending: true})
 	for len(fill.Edges) < n && it.Next() {
 		edge := it.Edge()
-		fill.Props = fill.Props || len(edge.Props) > 0
-		fill.Edges = append(fill.Edges, edgelist.Edge{Neighbor: edge.Neighbor, Time: edge.Time})
+		edge.Props = bytes.Clone(edge.Props[:min(len(edge.Props), graph.MaxFillProps+1)])
+		fill.Edges = append(fill.Edges, edge)
 	}
 	return it.Err()
 }

@@ -4617,9 +4617,10 @@ type Fill struct {
 	// The length of the whole list.
 	Total uint64 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
 	// The newest edges, newest first. The times are delta-encoded.
-	Neighbors  []uint64 `protobuf:"fixed64,6,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
-	Times      []int64  `protobuf:"zigzag64,7,rep,packed,name=times,proto3" json:"times,omitempty"`
-	Properties bool     `protobuf:"varint,8,opt,name=properties,proto3" json:"properties,omitempty"`
+	Neighbors []uint64 `protobuf:"fixed64,6,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
+	Times     []int64  `protobuf:"zigzag64,7,rep,packed,name=times,proto3" json:"times,omitempty"`
+	// The attributes of the edges. Empty elements at the end are omitted.
+	Attributes [][]byte `protobuf:"bytes,8,rep,name=attributes,proto3" json:"attributes,omitempty"`
 	// A bitmap of the peers that exist in the requested range.
 	Bits          []byte `protobuf:"bytes,9,opt,name=bits,proto3" json:"bits,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4705,11 +4706,11 @@ func (x *Fill) GetTimes() []int64 {
 	return nil
 }
 
-func (x *Fill) GetProperties() bool {
+func (x *Fill) GetAttributes() [][]byte {
 	if x != nil {
-		return x.Properties
+		return x.Attributes
 	}
-	return false
+	return nil
 }
 
 func (x *Fill) GetBits() []byte {
@@ -4788,10 +4789,13 @@ func (x *Metric) GetExpireAt() int64 {
 }
 
 type Length struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Type          uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     uint32                 `protobuf:"varint,2,opt,name=direction,proto3" json:"direction,omitempty"`
-	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Type      uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
+	Direction uint32                 `protobuf:"varint,2,opt,name=direction,proto3" json:"direction,omitempty"`
+	Count     uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Labels    []*LabelCount          `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty"`
+	// Whether the list may have labels that the previous field omits.
+	MoreLabels    bool `protobuf:"varint,5,opt,name=more_labels,json=moreLabels,proto3" json:"more_labels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4841,6 +4845,72 @@ func (x *Length) GetDirection() uint32 {
 }
 
 func (x *Length) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Length) GetLabels() []*LabelCount {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *Length) GetMoreLabels() bool {
+	if x != nil {
+		return x.MoreLabels
+	}
+	return false
+}
+
+type LabelCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Label         []byte                 `protobuf:"bytes,1,opt,name=label,proto3" json:"label,omitempty"`
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LabelCount) Reset() {
+	*x = LabelCount{}
+	mi := &file_peer_v1_calls_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LabelCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LabelCount) ProtoMessage() {}
+
+func (x *LabelCount) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LabelCount.ProtoReflect.Descriptor instead.
+func (*LabelCount) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *LabelCount) GetLabel() []byte {
+	if x != nil {
+		return x.Label
+	}
+	return nil
+}
+
+func (x *LabelCount) GetCount() uint64 {
 	if x != nil {
 		return x.Count
 	}
@@ -5271,18 +5341,25 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tneighbors\x18\x06 \x03(\x06R\tneighbors\x12\x14\n" +
 	"\x05times\x18\a \x03(\x12R\x05times\x12\x1e\n" +
 	"\n" +
-	"properties\x18\b \x01(\bR\n" +
-	"properties\x12\x12\n" +
+	"attributes\x18\b \x03(\fR\n" +
+	"attributes\x12\x12\n" +
 	"\x04bits\x18\t \x01(\fR\x04bits\"k\n" +
 	"\x06Metric\x12\x16\n" +
 	"\x06metric\x18\x01 \x01(\rR\x06metric\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x12R\x05value\x12\x16\n" +
 	"\x06exists\x18\x03 \x01(\bR\x06exists\x12\x1b\n" +
-	"\texpire_at\x18\x04 \x01(\x03R\bexpireAt\"P\n" +
+	"\texpire_at\x18\x04 \x01(\x03R\bexpireAt\"\x9e\x01\n" +
 	"\x06Length\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x1c\n" +
 	"\tdirection\x18\x02 \x01(\rR\tdirection\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x04R\x05count24\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\x12+\n" +
+	"\x06labels\x18\x04 \x03(\v2\x13.peer.v1.LabelCountR\x06labels\x12\x1f\n" +
+	"\vmore_labels\x18\x05 \x01(\bR\n" +
+	"moreLabels\"8\n" +
+	"\n" +
+	"LabelCount\x12\x14\n" +
+	"\x05label\x18\x01 \x01(\fR\x05label\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count24\n" +
 	"\x05Calls\x12+\n" +
 	"\x04Call\x12\x10.peer.v1.Request\x1a\x11.peer.v1.ResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
 
@@ -5299,7 +5376,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -5363,8 +5440,9 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*Fill)(nil),                    // 59: peer.v1.Fill
 	(*Metric)(nil),                  // 60: peer.v1.Metric
 	(*Length)(nil),                  // 61: peer.v1.Length
-	nil,                             // 62: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 63: peer.v1.LookupResponse.PropertiesEntry
+	(*LabelCount)(nil),              // 62: peer.v1.LabelCount
+	nil,                             // 63: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 64: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
@@ -5414,8 +5492,8 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	3,  // 44: peer.v1.MutationResult.error:type_name -> peer.v1.Error
 	8,  // 45: peer.v1.MutationResult.quota:type_name -> peer.v1.QuotaStatus
 	22, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	62, // 47: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	63, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	63, // 47: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	64, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
 	21, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
 	22, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
 	20, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
@@ -5443,13 +5521,14 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	58, // 73: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
 	60, // 74: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
 	61, // 75: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 76: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 77: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	77, // [77:78] is the sub-list for method output_type
-	76, // [76:77] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	62, // 76: peer.v1.Length.labels:type_name -> peer.v1.LabelCount
+	1,  // 77: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 78: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	78, // [78:79] is the sub-list for method output_type
+	77, // [77:78] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5485,7 +5564,7 @@ func file_peer_v1_calls_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   63,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -11,7 +11,7 @@ import (
 )
 
 // KeyVersion prefixes all keys. It must change whenever a key or value format changes.
-const KeyVersion = "l2"
+const KeyVersion = "l3"
 
 // Nonce is a random 48-bit ID that is part of every entry's Redis key. Each slot's header
 // stores the current nonce, so changing it invalidates all of the slot's entries.
@@ -129,34 +129,40 @@ func IsBitmapKey(key string) bool {
 	return len(key) > at && key[at] == LetterBitmap
 }
 
-// KeyBuilder builds many keys in a single allocation.
-type KeyBuilder struct {
-	text []byte
-	keys []string
+// A StringsBuilder builds the keys and arguments of commands in a single allocation.
+type StringsBuilder struct {
+	text    []byte
+	strings []string
 }
 
-// NewKeyBuilder returns a KeyBuilder that can hold the given number of keys without moving them.
-func NewKeyBuilder(keys int) KeyBuilder {
-	const typical = 24
-	return KeyBuilder{make([]byte, 0, keys*typical), make([]string, 0, keys)}
+// NewStringsBuilder returns a StringsBuilder that can hold n strings without moving the result of Strings.
+func NewStringsBuilder(n int) StringsBuilder {
+	const typicalBytes = 30
+	return StringsBuilder{make([]byte, 0, n*typicalBytes), make([]string, 0, n)}
 }
 
-// AddHeader adds the key of a slot's header.
-func (n *KeyBuilder) AddHeader(ns Namespace, s graph.Slot) {
-	n.add(appendHeaderKey(n.text, ns, s))
+// AddHeaderKey adds the key of a slot's header.
+func (b *StringsBuilder) AddHeaderKey(ns Namespace, s graph.Slot) {
+	b.add(appendHeaderKey(b.text, ns, s))
 }
 
-// AddEntry adds the key of an entry.
-func (n *KeyBuilder) AddEntry(g Nonce, k *cache.Key) { n.add(appendEntryKey(n.text, g, k)) }
+// AddEntryKey adds the key of an entry.
+func (b *StringsBuilder) AddEntryKey(g Nonce, k *cache.Key) { b.add(appendEntryKey(b.text, g, k)) }
 
-// Keys returns the keys in the order in which they were added.
-func (n *KeyBuilder) Keys() []string { return n.keys }
+// AddHeader adds the value of a slot's header.
+func (b *StringsBuilder) AddHeader(h SlotHeader) { b.add(h.appendTo(b.text)) }
 
-// add records a key. text must be n.text with the key appended.
-func (n *KeyBuilder) add(text []byte) {
-	key := text[len(n.text):]
-	n.keys = append(n.keys, unsafe.String(unsafe.SliceData(key), len(key))) // These bytes are never modified.
-	n.text = text
+// Add adds a copy of s.
+func (b *StringsBuilder) Add(s []byte) { b.add(append(b.text, s...)) }
+
+// Strings returns the strings in the order in which they were added.
+func (b *StringsBuilder) Strings() []string { return b.strings }
+
+// add records a string. text must be b.text with that string appended.
+func (b *StringsBuilder) add(text []byte) {
+	s := text[len(b.text):]
+	b.strings = append(b.strings, unsafe.String(unsafe.SliceData(s), len(s))) // These bytes are never modified.
+	b.text = text
 }
 
 // ParseHeaderKey is the inverse of HeaderKey. It returns false for any other key.

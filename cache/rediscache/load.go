@@ -1,0 +1,99 @@
+package rediscache
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+)
+
+// A shardLoad loads the entries of one shard that a lookup has missed, and stores them in Redis. Each shard has its
+// own, so that a slow shard delays only the callers that need it.
+type shardLoad struct {
+	t       *Tier
+	reqs    []cache.Request
+	results []*result // results[i] belongs to reqs[i]
+	err     error
+	done    chan struct{} // closed when results and err are set
+}
+
+func (s *shardLoad) run(ctx context.Context) {
+	defer close(s.done)
+
+	loadCtx, cancel := context.WithTimeout(ctx, s.t.cfg.LoadTimeout)
+	defer cancel()
+	found := make([]cache.Entry, len(s.reqs))
+	if s.err = s.t.next.Load(loadCtx, s.reqs, found); s.err != nil {
+		return
+	}
+
+	for i, r := range s.results {
+		if found[i].IsZero() { // Storage does not consider this entry worth caching.
+			s.t.rebuilds.Postpone(s.reqs[i].Key)
+			continue
+		}
+		r.entry = found[i]
+		r.entry.Origin = cache.FromStorage
+	}
+	s.fill(ctx)
+}
+
+// wait returns the error of the load, or that of ctx if it ends first.
+func (s *shardLoad) wait(ctx context.Context) error {
+	select {
+	case <-s.done:
+		return s.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// fill stores the loaded entries in Redis. An entry that Redis rejects is still valid for the callers.
+func (s *shardLoad) fill(ctx context.Context) {
+	t := s.t
+	var calls []call
+	var called []*result
+	for i, r := range s.results {
+		if r.entry.IsZero() || r.outcome == unavailable || r.entry.At > cache.MaxPosition {
+			continue
+		}
+
+		key := &s.reqs[i].Key
+		name := layout.EntryKey(r.header.Nonce, key)
+		value := layout.EncodeEntry(&r.entry)
+		if !t.admission.shouldStore(key.Kind, len(value), t.cfg.Rand) {
+			t.admission.recordMiss(name)
+			t.stats.Throttled.Add(1)
+			continue
+		}
+
+		called = append(called, r)
+		calls = append(calls, call{
+			scriptFill,
+			[]string{layout.HeaderKey(t.namespace(), key.Slot), name},
+			[]string{layout.EncodeNumber(uint64(r.header.Nonce)), value, millis(t.randomTTL())},
+		})
+	}
+
+	for i, reply := range t.do(ctx, calls) {
+		if reply.err != nil {
+			continue
+		}
+
+		called[i].reachedRedis = true
+		if string(reply.values[0]) != "1" {
+			t.stats.FillsRejected.Add(1)
+			continue
+		}
+
+		// Only now is the miss certain. If the entry had been stored by a concurrent caller,
+		// recordMiss would mistake the miss for an eviction.
+		t.admission.recordMiss(calls[i].keys[1])
+		t.admission.recordStore(calls[i].keys[1])
+		t.stats.Fills.Add(1)
+	}
+}
+
+func millis(d time.Duration) string { return strconv.FormatInt(max(d.Milliseconds(), 1), 10) }
