@@ -38,9 +38,10 @@ type MemoryStats struct {
 	Stale  atomic.Uint64 // the entry was older than the required position
 }
 
-// memoryTTL is how long an entry stays in a gateway's memory cache. It ensures that the entry is dropped
-// even if the gateway misses an operator's invalidation request. Consistency does not depend on this limit.
-const memoryTTL = 10 * time.Minute
+// memoryTTL is how long an entry stays in a gateway's memory cache. It ensures that the entry is dropped if an
+// operator empties Redis, or if the gateway misses an invalidation request. Consistency does not depend on this limit.
+// A longer one would gain little, because a busy cluster changes each slot more often.
+const memoryTTL = time.Minute
 
 // The table has the following records. A header may be overwritten while its stripe is locked. Entry.Data never is,
 // so a hit need not copy it.

@@ -2397,7 +2397,7 @@ type ListEdgesRequest struct {
 	// Selects only the edges that have this label.
 	Label string `protobuf:"bytes,12,opt,name=label,proto3" json:"label,omitempty"`
 	// Leaves out the properties, labels and expiry of the edges. The page is then smaller, and the Redis
-	// cache can serve it even if the edges have any of them.
+	// cache can serve it even if they are long.
 	OmitDetails   bool `protobuf:"varint,13,opt,name=omit_details,json=omitDetails,proto3" json:"omit_details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
