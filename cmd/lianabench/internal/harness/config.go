@@ -26,6 +26,7 @@ type Config struct {
 	Seed       uint64
 	WorkDir    string
 	Output     string
+	ResultFile string // receives the report as JSON; empty to write none
 	Quiet      bool
 	PoolSize   int    // 0 tries several sizes
 	StoreDir   string // keeps prepared data directories; empty to discard them
@@ -50,6 +51,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.Uint64Var(&c.Seed, "seed", 1, "random seed of the workload")
 	f.StringVar(&c.WorkDir, "work-dir", os.TempDir(), "directory for server data, on the disk that you want to measure")
 	f.StringVarP(&c.Output, "output-format", "o", "table", "output format: table or json")
+	f.StringVar(&c.ResultFile, "result-file", "", "file in which to save the report as JSON, besides printing it")
 	f.BoolVarP(&c.Quiet, "quiet", "q", false, "do not print progress to standard error")
 
 	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the lianad binary to start")
@@ -103,6 +105,7 @@ func (c *Config) Validate() (workload.IDs, error) {
 	}
 
 	err := errors.Join(datadir.CheckLocalPath("--work-dir", c.WorkDir),
+		datadir.CheckLocalPath("--result-file", c.ResultFile),
 		datadir.CheckLocalPath("--baseline", c.Baseline), datadir.CheckLocalPath("--profile-dir", c.ProfileDir),
 		datadir.CheckLocalPath("--store-dir", c.StoreDir), datadir.CheckLocalPath("--lianad", c.Liana.Binary))
 	if err != nil {

@@ -240,6 +240,16 @@ func Run(cfg *Config, title string, out io.Writer, scenario func(*Harness) error
 	if err := h.writeReport(out); err != nil {
 		return err
 	}
+	if cfg.ResultFile != "" {
+		f, err := os.Create(cfg.ResultFile)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(h.Report.WriteJSON(f), f.Close()); err != nil {
+			return err
+		}
+	}
+
 	if h.failedSteps > 0 {
 		return fmt.Errorf("%d of the steps failed; see the notes in the report", h.failedSteps)
 	}

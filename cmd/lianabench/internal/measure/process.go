@@ -22,8 +22,6 @@ type Usage struct {
 	Resident uint64
 	// DiskRead and DiskWritten count bytes of storage I/O.
 	DiskRead, DiskWritten uint64
-	// WriteCalls counts the system calls that wrote to files and sockets.
-	WriteCalls uint64
 }
 
 // clockTick is the unit of CPU time in /proc (1/USER_HZ).
@@ -50,7 +48,6 @@ func UsageOf(pids ...int) Usage {
 		if disk, err := proc.IO(); err == nil {
 			u.DiskRead += disk.ReadBytes
 			u.DiskWritten += disk.WriteBytes
-			u.WriteCalls += disk.SyscW
 		}
 	}
 

@@ -4,74 +4,73 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 )
 
-// ScaleOutRow holds the results of one or more equal clusters that ran a load at the same time.
+// ScaleOutRow holds the results of one layout at saturation. Its times are those of machines with one core.
 type ScaleOutRow struct {
-	Mix      string `json:"mix"`
-	Load     string `json:"load"`
-	Clusters int    `json:"clusters"`
-	Nodes    int    `json:"nodes_per_cluster"`
-	// TotalCPU and BusiestCPU are the CPU times of all nodes and of a cluster's busiest node, without their
-	// idle use. Both are divided by the calls of all clusters.
-	TotalCPU   measure.Spread `json:"total_cpu_us"`
-	BusiestCPU measure.Spread `json:"busiest_cpu_us"`
-	// NodeCPU is the mean of the same for each storage node, and then for each gateway.
-	NodeCPU []float64 `json:"node_cpu_us"`
-	// Efficiency is the control's BusiestCPU divided by this one. It is nil for a row without a control.
-	Efficiency *measure.Spread    `json:"efficiency,omitempty"`
-	Rate       float64            `json:"calls_per_second"`
-	P50        float64            `json:"p50_us"`
-	P99        float64            `json:"p99_us"`
-	Events     map[string]float64 `json:"events_per_call"`
-	// HitPercent is the share of the lookups that used the cache, multiplied by the share of their entries that
-	// it had. It is nil if no lookup used a cache.
-	HitPercent *float64 `json:"hit_percent,omitempty"`
+	Layout string `json:"layout"`
+	Mix    string `json:"mix"`
+	Store  string `json:"store"`
+	// PerRound holds the calls per second of each round. Rate is that of all rounds together.
+	PerRound []float64 `json:"per_round"`
+	Rate     float64   `json:"calls_per_second"`
+	// These fields divide PerRound, Rate and the CPU time of storage by those of three storage nodes alone.
+	Ratio           measure.Spread `json:"ratio"`
+	OverallRatio    float64        `json:"overall_ratio"`
+	StorageCPURatio float64        `json:"storage_cpu_ratio"`
+	// CPU holds the microseconds per call of each tier.
+	CPU map[string]float64 `json:"cpu_us"`
+	// Busy holds the share of its quota that the busiest server used, overall and in each role. It also holds the
+	// load generator's share of a real core, and the share of the whole machine that was in use.
+	Busy   map[string]float64 `json:"busy_percent"`
+	Events map[string]float64 `json:"events_per_call"`
+	// CachedPages is the share of the pages that read nothing from storage. It is nil if no node counted pages.
+	CachedPages *float64 `json:"cached_pages_percent,omitempty"`
+	// Errors counts the failed calls, including those of the warm-up.
+	Errors     int64  `json:"errors"`
+	FirstError string `json:"first_error,omitempty"`
 }
 
 func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
-	if len(rows) == 0 {
-		return
-	}
-
-	const keys = "mix\tload\tnodes\t"
-	names := slices.Sorted(maps.Keys(rows[0].Events))
-	var costs, events, byNode, hits []string
+	var lines []string
 	for _, r := range rows {
-		nodes := strconv.Itoa(r.Nodes)
-		if r.Clusters > 1 {
-			nodes = fmt.Sprintf("%d × %d", r.Clusters, r.Nodes)
+		cached := "unknown"
+		if r.CachedPages != nil {
+			cached = fmt.Sprintf("%.1f%%", *r.CachedPages)
 		}
-
-		efficiency := ""
-		if r.Efficiency != nil {
-			efficiency = formatSpread(*r.Efficiency)
-		}
-		costs = append(costs, strings.Join([]string{
-			r.Mix, r.Load, nodes, efficiency, formatSpread(r.BusiestCPU), formatSpread(r.TotalCPU),
-			Number(r.Rate), Micros(r.P50), Micros(r.P99),
-		}, "\t"))
-
-		cells := []string{r.Mix, r.Load, nodes}
-		for _, name := range names {
-			cells = append(cells, fmt.Sprintf("%.3f", r.Events[name]))
-		}
-		events = append(events, strings.Join(cells, "\t"))
-
-		byNode = append(byNode, fmt.Sprintf("%s\t%s\t%s\t%.1f", r.Mix, r.Load, nodes, r.NodeCPU))
-		if r.HitPercent != nil {
-			hits = append(hits, fmt.Sprintf("%s\t%s\t%s\t%.1f%%", r.Mix, r.Load, nodes, *r.HitPercent))
-		}
+		lines = append(lines, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%.2f\t%.2f\t%s\t%d", r.Layout, r.Mix, r.Store,
+			Number(r.Rate), formatSpread(r.Ratio), r.OverallRatio, r.StorageCPURatio, cached, r.Errors))
 	}
 
-	t.writeTable("Capacity", keys+"efficiency\tbusiest µs/call\ttotal µs/call\tcalls/s\tp50\tp99", costs)
-	t.writeTable("CPU by node", keys+"µs/call", byNode)
-	t.writeTable("Events per call", keys+strings.Join(names, "\t"), events)
-	if len(hits) > 0 {
-		t.writeTable("Cache", keys+"hit rate", hits)
+	t.writeTable("Throughput at saturation", "layout\tmix\tstore\tcalls/s\tto alone, by round\toverall\t"+
+		"storage CPU to alone\tpages without storage\tfailed calls", lines)
+	t.writeByLayout("CPU per call (µs)", "%.1f", rows, func(r ScaleOutRow) map[string]float64 { return r.CPU })
+	t.writeByLayout("Busy", "%.0f%%", rows, func(r ScaleOutRow) map[string]float64 { return r.Busy })
+	t.writeByLayout("Events per call", "%.3f", rows, func(r ScaleOutRow) map[string]float64 { return r.Events })
+}
+
+// writeByLayout writes a table with a column for each layout, and a line for each key of a field.
+func (t *tableWriter) writeByLayout(
+	title, format string, rows []ScaleOutRow, field func(ScaleOutRow) map[string]float64,
+) {
+	header := ""
+	all := map[string]float64{}
+	for _, r := range rows {
+		header += "\t" + r.Layout
+		maps.Copy(all, field(r))
 	}
+
+	lines := slices.Sorted(maps.Keys(all))
+	for i, key := range lines {
+		for _, r := range rows {
+			cell := "–"
+			if value, ok := field(r)[key]; ok {
+				cell = fmt.Sprintf(format, value)
+			}
+			lines[i] += "\t" + cell
+		}
+	}
+	t.writeTable(title, header, lines)
 }

@@ -1,195 +1,271 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
+	"io"
+	"os"
+	"os/exec"
 	"slices"
+	"strings"
+	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 // scaleOutConfig holds the flags of the scale-out command.
 type scaleOutConfig struct {
-	roundsConfig
-	nodes []int
-	mixes []string
-	loads []string
-
-	controlCallers int // per node; 0 means that the load decides
+	harness.Config
+	layouts     []string
+	mix         string
+	store       string
+	gatewayArgs []string
+	slowdown    int
+	callers     int
+	warmupCalls int
+	rounds      int
+	duration    time.Duration
+	profileTime time.Duration
+	drive       string // the layout of which this process is the driver, if any
 }
 
-// scaleOutSettings shorten the start of a cluster, and keep the daily consistency check out of the rounds.
-// On shared cores, a process often waits for the CPU longer than the default timeout of Redis calls.
-const scaleOutSettings = `
-cluster: {max_concurrent_moves: 16, scrub_interval: 0s}
-cache: {redis_timeout: 250ms}`
+// A run is valid only if the ratio of its control, which should be 4, is within these bounds.
+const (
+	minControlRatio = 3.3
+	maxControlRatio = 4.7
+)
 
-// controlNodes is the size of each cluster of the control.
-const controlNodes = 3
+const scaleOutHelp = `Measure the throughput of cluster layouts at saturation, as if each server had
+a machine with one core. Each server gets an equal share of a core, and a clock
+that is slower in proportion. The layouts take turns, and the others are frozen
+meanwhile. The command needs root, cgroup v1, and the programs that
+"make -C cmd/lianabench build-slow" puts in bin/slow.
 
-// scaleOutLoads returns, by name, the numbers of callers and clients for a cluster of the given size.
-func scaleOutLoads(nodes int) map[string]concurrency {
-	return map[string]concurrency{
-		"normal":  {callers: 32 * nodes, clients: nodes / controlNodes},
-		"heavy":   {callers: 128 * nodes, clients: nodes / controlNodes},
-		"clients": {callers: 32 * nodes, clients: 2 * nodes},
-		"lone":    {callers: 1, clients: 1},
-	}
-}
+Layouts:
+  alone       three storage nodes, with which the other layouts are compared
+  control     four such clusters; the run fails unless they give 3.3 to 4.7
+  cached      three storage nodes with Redis
+  gateways-N  N gateways and Redis in front of three storage nodes
+  copies-N    N storage nodes, each with a full copy of the data
+  divided-N   N storage nodes with N/3 shards and no read replicas
 
-type concurrency struct{ callers, clients int }
+Suffixes of a layout:
+  +baseline  it runs the lianad in --baseline
+  +small     it has the small store, and is compared with alone+small
+
+Stores:
+  small          240,000 likes of 10,000 users on 50,000 notes
+  medium         3.6 million likes of 150,000 users on 750,000 notes
+  beyond-memory  24 million likes of 1 million users on 5 million notes, with a
+                 tenth of both active; a node and its file cache together get
+                 1.5 times --memory-mib`
 
 func newScaleOutCommand() *cobra.Command {
 	var c scaleOutConfig
 	cmd := &cobra.Command{
 		Use:   "scale-out",
-		Short: "Estimate how much capacity more machines would add",
-		Long: `Run clusters of several sizes on this machine. Their nodes share its cores, so
-their throughput says nothing about more machines. Capacity is instead the inverse
-of the busiest node's CPU time per call.
-
-A cluster of N nodes alternates with a control: N/3 separate clusters of three
-nodes, which divide the data and the callers. Efficiency is the cluster's capacity
-divided by the control's, so 1 means linear growth. --shards does not apply to
-the control.
-
-Loads:
-  normal   32 callers per node, and one client per three nodes
-  heavy    128 callers per node
-  clients  32 callers and two clients per node
-  lone     one caller, for its latency; it has no control
-
-A like takes longer in a larger cluster, so equal callers put fewer likes in each
-of its Raft entries. Lower --control-callers until the entries per call are equal.`,
-		Example: `  lianabench scale-out --memory-mib 256
-  lianabench scale-out --nodes 12 --shards 4 --read-replicas 0 --mix app --loads normal`,
+		Short: "Measure how much throughput more machines add",
+		Long:  scaleOutHelp,
+		Example: `  bin/slow/lianabench scale-out --layouts alone,control,copies-12,divided-12
+  bin/slow/lianabench scale-out --layouts alone,control,cached --mix write
+  bin/slow/lianabench scale-out --layouts alone,gateways-4 --store medium --store-dir /tmp/stores
+  bin/slow/lianabench scale-out --layouts alone,alone+baseline --baseline bin/slow/baseline`,
 	}
+	c.Liana.MemoryMiB = 256
 	bind(cmd, &c.Config, nil, c.check, c.run)
+
 	f := cmd.Flags()
-	f.IntSliceVar(&c.nodes, "nodes", []int{3, 6, 12}, "cluster sizes, which must be multiples of 3")
-	f.StringSliceVar(&c.mixes, "mix", []string{"app", "write"}, "workload mixes: app, write or app,write")
-	f.StringSliceVar(&c.loads, "loads", []string{"normal", "heavy", "clients", "lone"}, "loads to apply")
-	f.IntVar(&c.controlCallers, "control-callers", 0, "callers per node of the control (0: as many as in the cluster)")
-	f.BoolVar(&c.Liana.Cached, "cache", false, "give each cluster a Redis cache")
-	c.addRoundFlags(cmd)
+	f.StringSliceVar(&c.layouts, "layouts", []string{"alone", "control", "gateways-4"}, "layouts to measure")
+	f.StringVar(&c.mix, "mix", "app", "workload mix: app, example or write")
+	f.StringVar(&c.store, "store", "small", "initial data: small, medium or beyond-memory")
+	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
+	f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad binary of +baseline layouts")
+	f.StringArrayVar(&c.gatewayArgs, "gateway-arg", nil, "extra argument of gateways without +baseline (repeatable)")
+	f.IntVar(&c.slowdown, "slowdown", 16, "number of servers that share a core, and the factor that slows their clocks")
+	f.IntVar(&c.callers, "callers", 128, "concurrent callers per serving node")
+	f.IntVar(&c.warmupCalls, "warmup-calls", 20_000, "calls per serving node before the quotas apply")
+	f.IntVar(&c.rounds, "rounds", 8, "number of measurement rounds for each layout")
+	f.DurationVar(&c.duration, "duration", 3*time.Second, "real duration of each round")
+	f.DurationVar(&c.profileTime, "profile-time", time.Second, "duration of the profiles on the slow clock (1s to 10s)")
+	f.Lookup("profile-dir").Usage = "directory for a CPU profile of each node, which is taken after the rounds"
+	f.StringVar(&c.drive, "drive", "", "run one layout for a parent process")
+	f.Lookup("drive").Hidden = true
 	return cmd
 }
 
 func (c *scaleOutConfig) check() error {
-	for _, n := range c.nodes {
-		if n < controlNodes || n > 48 || n%controlNodes != 0 {
-			return fmt.Errorf("--nodes: %d is not allowed (allowed: multiples of 3 up to 48)", n)
-		}
-	}
-
-	known := slices.Sorted(maps.Keys(scaleOutLoads(controlNodes)))
-	for _, name := range c.loads {
-		if !slices.Contains(known, name) {
-			return fmt.Errorf("--loads: unknown load %q (allowed: %v)", name, known)
-		}
-	}
-
-	for _, mix := range c.mixes {
-		if mix != "app" && mix != "write" {
-			return fmt.Errorf("--mix: unknown mix %q (allowed: app, write)", mix)
-		}
-	}
-
 	switch {
-	case len(c.nodes) == 0 || len(c.mixes) == 0 || len(c.loads) == 0:
-		return errors.New("--nodes, --mix and --loads must not be empty")
-	case c.controlCallers < 0:
-		return fmt.Errorf("--control-callers: %d is not allowed (allowed: 0 or more)", c.controlCallers)
-	case slices.Contains(c.mixes[1:], "app"):
-		return errors.New("--mix: app checks the initial data, so put it first")
+	case !isService(c.mix) && c.mix != "write":
+		return fmt.Errorf("--mix: unknown mix %q (allowed: app, example, write)", c.mix)
+	case storeShapes()[c.store].users == 0:
+		return fmt.Errorf("--store: unknown store %q (allowed: small, medium, beyond-memory)", c.store)
+	case c.slowdown < 1 || c.slowdown > 1000:
+		return fmt.Errorf("--slowdown: %d is out of range (allowed: 1 to 1000)", c.slowdown)
+	case c.callers < 1 || c.rounds < 1 || c.duration <= 0:
+		return errors.New("--callers, --rounds and --duration must be positive")
 	}
-	return c.checkRounds()
+
+	for _, name := range c.layouts {
+		if _, err := c.parseLayout(name); err != nil {
+			return fmt.Errorf("--layouts: %w", err)
+		}
+		if !slices.Contains(c.layouts, referenceOf(name)) {
+			return fmt.Errorf("--layouts: add %s, with which %s is compared", referenceOf(name), name)
+		}
+	}
+	return nil
 }
 
 func (c *scaleOutConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
-	if err := h.ConfigureLiana(scaleOutSettings); err != nil {
-		return err
-	}
-	var steps []harness.Step
-	for _, n := range c.nodes {
-		steps = append(steps, harness.Step{
-			Name: fmt.Sprintf("%d nodes", n),
-			Run: func(ctx context.Context) error {
-				return c.measureSize(ctx, h, ids, n)
-			},
-		})
-	}
-	return h.RunSteps(ctx, steps)
-}
-
-// measureSize measures all mixes and loads on a cluster of the given size and on its control.
-func (c *scaleOutConfig) measureSize(ctx context.Context, h *harness.Harness, ids workload.IDs, nodes int) error {
-	groups := []*clusterGroup{{clusters: 1, nodes: nodes, options: c.Liana}}
-	if nodes > controlNodes {
-		control := &clusterGroup{clusters: nodes / controlNodes, nodes: controlNodes, options: c.Liana}
-		control.options.Shards = 0
-		groups = append(groups, control)
+	if c.drive != "" {
+		return c.runDriver(ctx, h, ids)
 	}
 
-	for i, name := range c.mixes {
-		for _, g := range groups {
-			var err error
-			g.mix, err = c.newMix(name, g.clusters, ids)
-			if err == nil && i == 0 {
-				err = g.start(ctx, h)
-			}
-			if err != nil {
-				return err
-			}
-		}
-
-		for _, load := range c.loads {
-			if err := c.measureLoad(ctx, h, groups, load); err != nil {
-				return fmt.Errorf("%s with the %s load: %w", name, load, err)
-			}
-		}
-	}
-	return nil
-}
-
-// measureLoad alternates between the groups, of which the second is the optional control. It reports a row for each.
-func (c *scaleOutConfig) measureLoad(
-	ctx context.Context, h *harness.Harness, groups []*clusterGroup, load string,
-) error {
-	if load == "lone" {
-		groups = groups[:1]
-	}
-
-	var runs []*groupRun
-	for i, g := range groups {
-		r := &groupRun{group: g, load: scaleOutLoads(g.nodes)[load]}
-		if isControl := i > 0; isControl && c.controlCallers > 0 {
-			r.load.callers = c.controlCallers * g.nodes
-		}
-		defer r.close()
-		runs = append(runs, r)
-	}
-
-	if err := c.alternate(ctx, h, runs); err != nil {
+	if err := c.alternate(ctx, h); err != nil {
 		return err
 	}
 
-	for i, r := range runs {
-		if err := r.verify(ctx); err != nil {
+	// A step makes an invalid run fail after its report has been written.
+	return h.RunSteps(ctx, []harness.Step{{
+		Name: "check the results",
+		Run:  func(context.Context) error { return compareLayouts(h) },
+	}})
+}
+
+// alternate starts a driver for each layout, lets the drivers take turns, and collects their results.
+func (c *scaleOutConfig) alternate(ctx context.Context, h *harness.Harness) error {
+	var drivers []*driverProcess
+	for _, name := range c.layouts {
+		h.Progress.Logf("starting and warming %s", name)
+		d, err := startDriver(ctx, name, cmp.Or(c.StoreDir, h.Dir))
+		if err != nil {
 			return err
 		}
+		defer d.stop()
 
-		row := r.row(load)
-		if i == 0 && len(runs) > 1 {
-			row.Efficiency = new(measure.RatioOf(runs[1].busiestCPU, r.busiestCPU))
+		if err := d.takeTurn(new(float64)); err != nil {
+			return err
 		}
-		h.Report.ScaleOut = append(h.Report.ScaleOut, row)
+		drivers = append(drivers, d)
+	}
+
+	for round := range c.rounds {
+		for _, d := range drivers {
+			var rate float64
+			if err := d.takeTurn(&rate); err != nil {
+				return err
+			}
+			h.Progress.Logf("%s · round %d/%d: %s calls/s", d.layout, round+1, c.rounds, report.Number(rate))
+		}
+	}
+
+	for _, d := range drivers {
+		var r report.Report
+		if err := d.takeTurn(&r); err != nil {
+			return err
+		}
+		h.Report.ScaleOut = append(h.Report.ScaleOut, r.ScaleOut...)
+		h.Report.Notes = append(h.Report.Notes, r.Notes...)
 	}
 	return nil
+}
+
+// compareLayouts adds the ratios and warnings to the report. It returns an error if the run is invalid.
+func compareLayouts(h *harness.Harness) error {
+	const saturated = 85 // percent
+	var errs []error
+	hasControl := false
+
+	rows := h.Report.ScaleOut
+	for i := range rows {
+		r := &rows[i]
+		alone := rows[slices.IndexFunc(rows, func(other report.ScaleOutRow) bool {
+			return other.Layout == referenceOf(r.Layout)
+		})]
+		r.Ratio = measure.RatioOf(r.PerRound, alone.PerRound)
+		r.OverallRatio = r.Rate / alone.Rate
+		r.StorageCPURatio = r.CPU[storageTier] / alone.CPU[storageTier]
+
+		if r.Busy[busiestServer] < saturated {
+			h.Notef("%s saturated no server; raise --callers or --slowdown.", r.Layout)
+		}
+		if max(r.Busy[loadGenerator], r.Busy[wholeMachine]) > saturated {
+			h.Notef("The load generator or the machine may have limited %s; raise --slowdown.", r.Layout)
+		}
+		if r.Errors > 0 {
+			errs = append(errs, fmt.Errorf("%d calls to %s failed; first error: %s", r.Errors, r.Layout, r.FirstError))
+		}
+
+		if strings.HasPrefix(r.Layout, "control") {
+			hasControl = true
+			if r.Ratio.Median < minControlRatio || r.Ratio.Median > maxControlRatio {
+				errs = append(errs, fmt.Errorf("the run is invalid: the control gave %.2f (allowed: %v to %v)",
+					r.Ratio.Median, minControlRatio, maxControlRatio))
+			}
+		}
+	}
+
+	if !hasControl {
+		h.Notef("The run has no control, so its validity is unknown.")
+	}
+	return errors.Join(errs...)
+}
+
+// A driverProcess is a child process that runs one layout. Each layout needs its own, because the clock of its
+// clients must stop with that of its servers.
+//
+// A byte on the driver's input starts a turn, and a JSON value on its output ends it. The first turn starts and
+// warms the layout. Each round is a turn that returns its rate. The last turn cleans up, and returns a report.
+type driverProcess struct {
+	layout string
+	cmd    *exec.Cmd
+	in     io.WriteCloser
+	out    *json.Decoder
+}
+
+func startDriver(ctx context.Context, layout, storeDir string) (*driverProcess, error) {
+	args := slices.Concat(os.Args[1:], []string{"--drive", layout, "--store-dir", storeDir, "-o", "json", "-q",
+		"--result-file", ""})
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
+	cmd.Args[0] = os.Args[0]
+	cmd.Stderr = os.Stderr
+
+	// A second signal would end the driver before it has cleaned up, so Ctrl-C must not reach it directly.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return nil, err
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	return &driverProcess{layout: layout, cmd: cmd, in: in, out: json.NewDecoder(out)}, cmd.Start()
+}
+
+func (d *driverProcess) takeTurn(result any) error {
+	if _, err := d.in.Write([]byte{'\n'}); err != nil {
+		return fmt.Errorf("start a turn of %s: %w", d.layout, err)
+	}
+	if err := d.out.Decode(result); err != nil {
+		return fmt.Errorf("the driver of %s has failed: %w", d.layout, err)
+	}
+	return nil
+}
+
+// stop waits until the driver has cleaned up. The driver prints its own errors.
+func (d *driverProcess) stop() {
+	_ = d.in.Close()
+	_ = d.cmd.Wait()
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -24,21 +23,6 @@ func startGateway(ctx context.Context, name, dir string, storage Server, o Liana
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	return s, nil
-}
-
-// RedisRoundTrips returns how often the Redis server of a cluster has written replies. It writes those of
-// a pipeline together, unless the pipeline is large.
-func (c *Cluster) RedisRoundTrips(ctx context.Context) (float64, error) {
-	info, err := c.redis.client.Do(ctx, c.redis.client.B().Info().Section("stats").Build()).ToString()
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(info, "total_writes_processed:")
-	var writes float64
-	if _, err := fmt.Sscan(rest, &writes); err != nil {
-		return 0, fmt.Errorf("read total_writes_processed from Redis: %w", err)
-	}
-	return writes, nil
 }
 
 // CacheStatsProvider is implemented by servers that report cache statistics.

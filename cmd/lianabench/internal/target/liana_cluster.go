@@ -24,6 +24,7 @@ type Cluster struct {
 	*lianaServer        // has no process, and holds the clients that know all nodes
 	layout       string // the placement of replicas and leaders that Prepare saw last
 	nodes        []*lianaServer
+	gateways     []*lianaServer
 	redis        *redisServer // nil without a cache
 }
 
@@ -205,7 +206,7 @@ func (c *Cluster) Settings() []string {
 	return append([]string{fmt.Sprintf("%d nodes", len(c.nodes)), c.layout}, c.nodes[0].Settings()[1:]...)
 }
 
-// PIDs returns the processes of the nodes, but not that of Redis.
+// PIDs returns the processes of the storage nodes.
 func (c *Cluster) PIDs() []int {
 	var all []int
 	for _, n := range c.nodes {
@@ -222,18 +223,14 @@ func (c *Cluster) Restart(ctx context.Context) error {
 	if err := c.forEachNode(func(n *lianaServer) error { return n.Restart(ctx) }); err != nil {
 		return err
 	}
-	var addrs []string
-	for _, n := range c.nodes {
-		addrs = append(addrs, n.addr)
-	}
-	c.addr = strings.Join(addrs, ",")
+	c.addr = joinAddrs(c.nodes)
 	return c.connect()
 }
 
 // Stop kills the nodes. In a graceful shutdown, they would try to hand their shards to each other.
 func (c *Cluster) Stop() error {
 	c.disconnect()
-	for _, n := range c.nodes {
+	for _, n := range slices.Concat(c.nodes, c.gateways) {
 		n.disconnect()
 		if n.proc != nil {
 			n.proc.kill()

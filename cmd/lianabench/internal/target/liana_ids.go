@@ -29,7 +29,7 @@ func (o *LianaOptions) schema() string {
 		return linksSchema
 	case o.UUIDs:
 		return uuidSchema
-	case o.mix == "example":
+	case o.Mix == "example":
 		return exampleSchema
 	}
 	return ""

@@ -165,7 +165,7 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs = kind == "liana-uuid"
 	o.Liana.Unary = kind == "liana-unary"
-	o.Liana.mix = o.Mix
+	o.Liana.Mix = o.Mix
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
 	}

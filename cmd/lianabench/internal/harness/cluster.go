@@ -1,0 +1,61 @@
+package harness
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+)
+
+// PrepareCluster is like PrepareStore for a Liana cluster. It returns a directory with the data of all nodes.
+func (h *Harness) PrepareCluster(ctx context.Context, nodes int, o target.LianaOptions, d Dataset) (string, error) {
+	base := fmt.Sprintf("cluster-%d-%s-shards-%d-read-replicas-%s-hidden-%d",
+		nodes, d.Name, o.Shards, cmp.Or(o.ReadReplicas, "auto"), h.Config.HiddenUsers)
+	store := filepath.Join(cmp.Or(h.Config.StoreDir, h.Dir), base)
+	if _, err := os.Stat(store); !errors.Is(err, fs.ErrNotExist) {
+		return store, err
+	}
+	if err := os.MkdirAll(filepath.Dir(store), 0o755); err != nil {
+		return "", err
+	}
+
+	dir, err := h.NewDir(base)
+	if err != nil {
+		return "", err
+	}
+	o.Cached = false
+	o.MemoryMiB = max(o.MemoryMiB, defaultMemoryMiB)
+	cluster, err := target.StartCluster(ctx, "store", dir, nodes, o)
+	if err != nil {
+		return "", err
+	}
+
+	_, err = h.Load(ctx, &System{Server: cluster}, d)
+	if err := errors.Join(err, cluster.Stop()); err != nil {
+		return "", err
+	}
+	return store, os.Rename(dir, store)
+}
+
+// CloneCluster returns a copy of a directory from PrepareCluster. A cold copy shares no files with other copies,
+// and none of it is in the file cache.
+func (h *Harness) CloneCluster(store string, cold bool) (string, error) {
+	parent, err := h.NewDir("cluster")
+	if err != nil {
+		return "", err
+	}
+
+	dir := filepath.Join(parent, "nodes")
+	if err := clone(store, dir, !cold); err != nil {
+		return "", fmt.Errorf("clone the prepared store (--store-dir and --work-dir need one file system): %w", err)
+	}
+	if cold {
+		return dir, evict(dir)
+	}
+	return dir, nil
+}
