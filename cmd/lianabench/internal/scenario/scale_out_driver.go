@@ -53,8 +53,10 @@ func (c *scaleOutConfig) runDriver(ctx context.Context, h *harness.Harness, ids 
 	if d.layout, err = c.parseLayout(c.drive); err != nil {
 		return err
 	}
-	if err := errors.Join(quota.CheckProgram("/proc/self/exe"), quota.CheckProgram(d.layout.options.Binary)); err != nil {
-		return err
+	for _, program := range []string{"/proc/self/exe", d.layout.options.Binary} {
+		if err := quota.CheckProgram(program); err != nil {
+			return err
+		}
 	}
 	if d.group, err = quota.NewGroup(h.Dir); err != nil {
 		return err
@@ -189,7 +191,8 @@ func (d *driver) fillCaches(ctx context.Context) error {
 		return nil
 	}
 
-	pages, calls := d.mix.Sweep()
+	const callers = 128
+	sweep, calls := d.mix.Sweep()
 	for _, cluster := range d.clusters {
 		servers := target.StorageNodes(cluster)
 		if d.layout.options.Cached {
@@ -197,14 +200,11 @@ func (d *driver) fillCaches(ctx context.Context) error {
 		}
 
 		for _, s := range servers {
-			for _, sweep := range []*workload.Mix{pages, d.mix.ListSweep()} {
-				const callers = 64
-				pool, err := harness.NewPool(ctx, s, sweep, callers, 0, 0)
-				if err != nil {
-					return err
-				}
-				d.load.start(ctx, pool.Workers, calls/callers+1)
+			pool, err := harness.NewPool(ctx, s, sweep, callers, 0, 0)
+			if err != nil {
+				return err
 			}
+			d.load.start(ctx, pool.Workers, calls/callers+1)
 		}
 	}
 

@@ -105,17 +105,6 @@ func (m *Mix) Sweep() (sweep *Mix, calls int) {
 	return sweep, max(m.Users, (m.Notes+PageSize-1)/PageSize)
 }
 
-// ListSweep returns a workload that reads the list page of each user of m in turn.
-func (m *Mix) ListSweep() *Mix {
-	sweep := new(*m)
-	sweep.next = func(s *Stream, op *Op) {
-		op.Kind = OwnLikes
-		op.Vertex = s.userID((s.count*s.callers + s.caller) % m.Users)
-		op.Limit = PageSize
-	}
-	return sweep
-}
-
 // Active returns a workload with the calls of the service m, but only for its most popular users and notes. Their
 // IDs are spread among those of the others. Only m describes the initial data.
 func (m *Mix) Active(users, notes int) *Mix {
