@@ -1,6 +1,7 @@
 """Draws NAME.svg for each NAME.json in a directory, which is the output of `lianabench NAME -o json`.
 
-The exception is main.json, which holds selected figures from several reports.
+There are two exceptions. main.json holds selected figures from several reports, and scale-out.json
+holds a list of reports.
 """
 
 import argparse
@@ -30,8 +31,15 @@ STYLE = {
     # Without a fixed salt, the IDs in the file are random.
     "svg.hashsalt": "liana",
 }
-# The size of each cluster in the control of `lianabench scale-out`.
-CONTROL_NODES = 3
+# These are the descriptions of the layouts, mixes and stores of `lianabench scale-out`.
+LAYOUTS = {
+    "cached": "3 nodes and Redis",
+    "copies": "{} nodes with full copies",
+    "divided": "{} nodes that divide the data",
+    "gateways": "3 nodes, {} gateways and Redis",
+}
+MIXES = {"app": "Like service", "example": "Spring example", "write": "Likes"}
+STORES = {"small": "240,000 likes", "medium": "3.6 million likes", "beyond-memory": "data beyond memory"}
 
 
 def plot_spreads(axes, spreads, label):
@@ -82,25 +90,27 @@ def draw_capacity(report):
     return figure
 
 
-def draw_scale_out(report):
-    # A control of N nodes has N/3 times the capacity of three nodes, and efficiency is relative to it.
-    capacities = {}
-    for row in report["scale_out"]:
-        if row["load"] != "normal" or "efficiency" not in row:
-            continue
-        nodes = row["nodes_per_cluster"]
-        by_nodes = capacities.setdefault(row["mix"], {CONTROL_NODES: {"median": 1, "min": 1, "max": 1}})
-        by_nodes[nodes] = {key: value * nodes / CONTROL_NODES for key, value in row["efficiency"].items()}
-    sizes = list(capacities["app"])
+def draw_scale_out(reports):
+    ratios = {}
+    for report in reports:
+        for row in report["scale_out"]:
+            kind, _, count = row["layout"].partition("-")
+            if kind in LAYOUTS and "+" not in row["layout"]:
+                label = f"{LAYOUTS[kind].format(count)}\n{MIXES[row['mix']]}, {STORES[row['store']]}"
+                ratios[label] = row["ratio"]
 
-    figure = Figure(figsize=(6.5, 3.6))
+    medians = [r["median"] for r in ratios.values()]
+    below = [r["median"] - r["min"] for r in ratios.values()]
+    above = [r["max"] - r["median"] for r in ratios.values()]
+
+    figure = Figure(figsize=(8, 1 + 0.5 * len(ratios)))
     axes = figure.subplots()
-    axes.plot(sizes, [nodes / CONTROL_NODES for nodes in sizes], "--", color="0.5", label="Linear growth")
-    for mix, by_nodes in capacities.items():
-        plot_spreads(axes, by_nodes, mix)
-    axes.set(title="Capacity relative to three nodes, estimated from CPU time", xlabel="Nodes", xticks=sizes)
-    axes.legend()
-    start_at_zero(axes)
+    bars = axes.barh(list(ratios), medians, xerr=[below, above], height=0.6, error_kw={"elinewidth": 0.8})
+    axes.bar_label(bars, fmt="%.2f", padding=4)
+    axes.axvline(1, linestyle="--", color="0.5")
+    axes.set(title="Throughput relative to three nodes alone", xlabel="Median and range of the rounds")
+    axes.set(axisbelow=True, xmargin=0.1)
+    axes.invert_yaxis()
     return figure
 
 
