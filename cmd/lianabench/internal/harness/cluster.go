@@ -39,7 +39,12 @@ func (h *Harness) PrepareCluster(ctx context.Context, nodes int, o target.LianaO
 	if err := errors.Join(err, cluster.Stop()); err != nil {
 		return "", err
 	}
-	return store, os.Rename(dir, store)
+
+	// Another run may have saved the same store meanwhile.
+	if err := os.Rename(dir, store); err != nil && !errors.Is(err, fs.ErrExist) {
+		return "", err
+	}
+	return store, nil
 }
 
 // CloneCluster returns a copy of a directory from PrepareCluster. A cold copy shares no files with other copies,
