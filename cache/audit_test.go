@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -46,21 +47,26 @@ func (f *fixedSource) Load(_ context.Context, reqs []Request, got []Entry) error
 }
 
 func newestEdges(total int, cutoff Edge, edges ...Edge) Entry {
-	return Entry{NewestEdges: &NewestEdges{Total: uint64(total), Cutoff: cutoff, Edges: edges}}
+	return Entry{Kind: KindNewestEdges, Data: NewNewestEdges(edges, uint64(total), cutoff)}
 }
 
-func counts(fields ...Field) Entry { return Entry{Counts: NewCounts(fields...)} }
+func counts(fields ...Field) Entry { return Entry{Kind: KindCounts, Data: NewCounts(fields, nil)} }
+
+func labelCount(label string, n uint64) Entry {
+	labels := []LabelCount{{LabelCount: edgelist.LabelCount{Label: label, Count: n}}}
+	return Entry{Kind: KindCounts, Data: NewCounts([]Field{9}, labels)}
+}
 
 func bitmapOf(neighbors ...uint64) Entry {
-	c := &Bitmap{Bits: make([]byte, BitmapBytes)}
+	c := make(Bitmap, BitmapBytes)
 	for _, p := range neighbors {
 		c.Set(p)
 	}
-	return Entry{Bitmap: c}
+	return Entry{Kind: KindBitmap, Data: c}
 }
 
 func TestAuditorFindsWrongEntries(t *testing.T) {
-	a, b, c := Edge{1, 1}, Edge{2, 2}, Edge{3, 3}
+	a, b, c := Edge{Time: 1, Neighbor: 1}, Edge{Time: 2, Neighbor: 2}, Edge{Time: 3, Neighbor: 3}
 	for name, k := range map[string]struct {
 		cached, stored Entry
 		wrong          bool
@@ -79,6 +85,10 @@ func TestAuditorFindsWrongEntries(t *testing.T) {
 		"longer cached list with wrong edge":  {newestEdges(9, a, a, b), newestEdges(9, c, c), true},
 		"empty cached list":                   {newestEdges(0, Edge{}), newestEdges(0, Edge{}), false},
 		"empty cached list with low cutoff":   {newestEdges(1, b), newestEdges(1, Edge{}, c), true},
+		"wrong label count":                   {labelCount("a", 1), labelCount("a", 2), true},
+		"missing label":                       {counts(9), labelCount("a", 2), true},
+		"uncounted label":                     {labelCount(MoreLabels, 0), labelCount("a", 2), false},
+		"wrong attributes":                    {newestEdges(1, a, Edge{Props: "p"}), newestEdges(1, a, Edge{}), true},
 		"equal bits":                          {bitmapOf(1, 2), bitmapOf(1, 2), false},
 		"extra bit":                           {bitmapOf(1, 2), bitmapOf(1), true},
 		"different kind":                      {bitmapOf(1, 2), counts(1), true},
@@ -149,7 +159,7 @@ func runAudit(
 
 func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		right := Entry{At: 5, Counts: NewCounts(1)}
+		right := Entry{At: 5, Kind: KindCounts, Data: NewCounts([]Field{1}, nil)}
 		storage := &auditStorage{entry: right}
 		storage.last.Store(5)
 		cached := &fixedSource{right}
@@ -170,7 +180,7 @@ func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
 		if n := samplesIn10s(); n < 9 || n > 11 {
 			t.Errorf("got %d samples of matching entries, want about 10", n)
 		}
-		*cached = fixedSource{Entry{At: right.At, Counts: NewCounts(2)}}
+		*cached = fixedSource{Entry{At: right.At, Kind: KindCounts, Data: NewCounts([]Field{2}, nil)}}
 		if n := samplesIn10s(); n < 140 {
 			t.Errorf("got %d samples of wrong entries, want at least 140", n)
 		}

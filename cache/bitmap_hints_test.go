@@ -10,14 +10,14 @@ import (
 func TestBitmapHintsRarelyCollide(t *testing.T) {
 	const lists = 2000
 	l, forgotten := new(bitmapHints), 0
-	long := Entry{NewestEdges: &NewestEdges{Edges: make([]Edge, MaxNewestEdges), Total: MaxNewestEdges + 1}}
+	long := newestEdges(MaxNewestEdges+1, Edge{}, make([]Edge, MaxNewestEdges)...)
 	for round := range 11 {
 		for user := range uint64(lists) {
 			k := BitmapKey(0, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: user}}, 0)
-			if round > 0 && !l.preferBitmap(k.hash()) {
+			if round > 0 && !l.preferBitmap(k.Hash()) {
 				forgotten++
 			}
-			l.observe(KindNewestEdges, &long, k.hash())
+			l.observe(KindNewestEdges, &long, k.Hash())
 		}
 	}
 	if share := float64(forgotten) / (10 * lists); share > 0.04 {

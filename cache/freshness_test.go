@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -34,7 +35,7 @@ func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) 
 		return err
 	}
 	for i := range reqs {
-		got[i] = Entry{At: at, Counts: NewCounts(Field(at))}
+		got[i] = Entry{At: at, Kind: KindCounts, Data: NewCounts([]Field{Field(at)}, nil)}
 	}
 	return nil
 }
@@ -128,7 +129,7 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &blockingSource{}
 		g.set(10, nil)
-		h := NewMemoryTier(g, NewTopK(8, 1), 1, 1<<16, 0)
+		h := NewMemoryTier(g, NewTopK(8), 1<<20)
 		load := func(number graph.Position) graph.Position {
 			got := make([]Entry, 1)
 			if err := h.Load(t.Context(), requestAt(number), got); err != nil {
@@ -151,20 +152,6 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 			t.Errorf("got %d loads after the TTL, want 3", g.count())
 		}
 	})
-}
-
-func TestMemoryTierSkipsColdKeys(t *testing.T) {
-	g := &blockingSource{}
-	g.set(10, nil)
-	h := NewMemoryTier(g, NewTopK(8, 5), 5, 1<<16, 0)
-	for i := range 10 {
-		if err := h.Load(t.Context(), requestAt(10), make([]Entry, 1)); err != nil {
-			t.Fatal(err)
-		}
-		if want := min(i+1, 5); g.count() != want {
-			t.Errorf("after read %d: %d loads, want %d", i+1, g.count(), want)
-		}
-	}
 }
 
 // requiredPosition returns the slot's minimum position, or false if reads must bypass the cache.
@@ -213,18 +200,15 @@ func TestTokenPositionIsLimitedToLastChange(t *testing.T) {
 func TestMemoryTierReplacesStaleEntries(t *testing.T) {
 	g := &blockingSource{}
 	g.set(10, nil)
-	h := NewMemoryTier(g, NewTopK(8, 100), 2, 1<<16, 0)
+	h := NewMemoryTier(g, NewTopK(8), 1<<20)
 	for _, at := range []graph.Position{10, 10, 10, 11, 11, 12, 12} {
 		g.set(at, nil)
-		if at > 10 {
-			h.reads = new(readCounter)
-		}
 		if err := h.Load(t.Context(), requestAt(at), make([]Entry, 1)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if g.count() != 4 {
-		t.Errorf("got %d loads, want 4", g.count())
+	if g.count() != 3 {
+		t.Errorf("got %d loads, want 3", g.count())
 	}
 }
 
@@ -314,12 +298,15 @@ func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
 	})
 }
 
-func (t *TopK) touchKey(k Key)   { t.touch([]Request{{Key: k}}) }
-func (t *TopK) isHot(k Key) bool { return t.areHot([]Request{{Key: k}}, []int{0})[0] }
+func (t *TopK) touchKey(k Key) { t.touch([]Request{{Key: k}}) }
+
+func (t *TopK) isHot(k Key) bool {
+	return slices.ContainsFunc(t.Top(100), func(h HotKey) bool { return h.Key == k && h.Count >= 50 })
+}
 
 func TestTopKFindsHotKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		top, r := NewTopK(100, 50), rand.New(rand.NewPCG(1, 1))
+		top, r := NewTopK(100), rand.New(rand.NewPCG(1, 1))
 		for i := range 40_000 {
 			k := CountsKey(1, graph.Vertex{Type: 1, ID: r.Uint64N(100_000) + 100})
 			if i%4 == 0 {

@@ -3,88 +3,11 @@ package cache
 import (
 	"context"
 	"errors"
-	"math"
-	"math/rand/v2"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 )
-
-func TestNeighborSetMatchesLinearSearch(t *testing.T) {
-	for _, neighbors := range [][]uint64{nil, {0}, {7}, {0, 1, math.MaxUint64 - 1, 1 << 63, 1<<53 + 1}} {
-		w := &NewestEdges{Total: uint64(len(neighbors))}
-		for i, p := range neighbors {
-			w.Edges = append(w.Edges, Edge{Time: int64(i), Neighbor: p})
-		}
-		for i := uint64(8); len(neighbors) > 1 && i < 1000; i++ {
-			w.Edges, w.Total = append(w.Edges, Edge{Time: int64(i), Neighbor: i << (i % 50)}), w.Total+1
-		}
-		probes := []uint64{
-			0, 1, 2, 7, 1 << 53, 1<<53 + 1, 1 << 63, 1<<63 + 1, math.MaxUint64, math.MaxUint64 - 1, 9 << 9, 9 << 10,
-		}
-		read := func() (found []bool) {
-			for _, p := range probes {
-				f, known := w.has(p)
-				if !known {
-					t.Errorf("complete cached list of %d edges returned unknown for neighbor %d", len(w.Edges), p)
-				}
-				found = append(found, f)
-			}
-			return found
-		}
-		first := read()
-		if built := w.neighbors.Load() != nil; built != (len(w.Edges) >= minSetEdges) {
-			t.Fatalf("%d edges: neighbor set built = %t", len(w.Edges), built)
-		} else if !built {
-			w.neighbors.Store(newNeighborSet(w.Edges))
-		}
-		for i, f := range read() {
-			if f != first[i] {
-				t.Errorf("%d edges, neighbor %d: set returned %v, linear search returned %v",
-					len(w.Edges), probes[i], f, first[i])
-			}
-		}
-		w.Total++
-		if _, known := w.has(3); known {
-			t.Error("partial cached list reported a neighbor as definitely absent")
-		}
-	}
-}
-
-func TestKeyIndexDeduplicates(t *testing.T) {
-	var x keyIndex
-	r := rand.New(rand.NewPCG(1, 1))
-	for _, n := range []int{1, 2, 300, 7} {
-		x.reset(n)
-		var reqs []Request
-		indexes := map[Key]int{}
-		for range n {
-			l := graph.ListKey{
-				Vertex: graph.Vertex{Type: graph.VertexType(r.IntN(2)), ID: r.Uint64N(4)},
-				Type:   graph.EdgeType(r.IntN(2)), Dir: graph.Direction(r.IntN(2)),
-			}
-			k := []Key{
-				CountsKey(graph.Slot(r.IntN(2)), l.Vertex), NewestEdgesKey(1, l),
-				BitmapKey(1, l, r.Uint64N(3)*BitmapNeighbors),
-			}[r.IntN(3)]
-			index, known := x.findOrAdd(reqs, &k)
-			want, exists := indexes[k]
-			if !exists {
-				want = len(reqs)
-			}
-			if known != exists || index != want {
-				t.Fatalf("findOrAdd(%v) = %d, %v with %d requests; want known = %v", k, index, known, len(reqs), exists)
-			}
-			if !known {
-				indexes[k] = index
-				reqs = append(reqs, Request{Key: k})
-			}
-		}
-	}
-}
 
 // listStorage serves one list and counts requests by entry kind. Kind 0 counts direct queries.
 type listStorage struct {
@@ -98,18 +21,18 @@ type listStorage struct {
 func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error {
 	for i := range reqs {
 		l.requests[reqs[i].Key.Kind]++
-		got[i].At = reqs[i].Min
 		switch {
 		case reqs[i].Key.Kind == KindNewestEdges:
-			w := &NewestEdges{Total: uint64(l.edges)}
+			var edges []Edge
 			for p := range min(l.edges, MaxNewestEdges) {
-				w.Edges = append(w.Edges, Edge{Time: 1, Neighbor: uint64(2*p) << l.idShift})
+				edges = append(edges, Edge{Time: 1, Neighbor: uint64(2*p) << l.idShift})
 			}
-			w.Cutoff = w.Edges[0]
-			got[i].NewestEdges = w
+			got[i] = newestEdges(l.edges, edges[0], edges...)
 		case l.bitmaps:
-			got[i].Bitmap = &Bitmap{Bits: make([]byte, BitmapBytes)}
+			got[i] = bitmapOf()
 		}
+		got[i].At = reqs[i].Min
+		got[i].Origin = FromRedis
 	}
 	return nil
 }
@@ -117,7 +40,7 @@ func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error
 func (l *listStorage) Lookup(
 	_ context.Context, ro graph.ReadOptions, qs []graph.Lookup, _ graph.Window, _ []graph.LookupResult,
 ) (*graph.Token, error) {
-	l.requests[0] += len(qs)
+	l.requests[0] += graph.CountRows(qs)
 	l.opts = ro
 	return &graph.Token{}, nil
 }
@@ -281,7 +204,7 @@ func TestBitmapsAreRequestedByDensity(t *testing.T) {
 }
 
 func TestHotSetAgesWithReadsNotTime(t *testing.T) {
-	top, now := NewTopK(16, 1), time.Now()
+	top, now := NewTopK(16), time.Now()
 	top.now = func() time.Time { return now }
 	for _, step := range []struct{ id, reads, hottest uint64 }{{1, 10_000, 1}, {2, 10, 1}, {2, 3000, 2}} {
 		for range step.reads {
@@ -296,52 +219,26 @@ func TestHotSetAgesWithReadsNotTime(t *testing.T) {
 }
 
 func TestSampledTouchesFindHotKeys(t *testing.T) {
-	top, now := NewTopK(100, 400), time.Now()
+	top, now := NewTopK(4096), time.Now()
 	top.now = func() time.Time { return now }
-	for i := range uint64(20_000) {
-		top.touchKey(CountsKey(1, graph.Vertex{Type: 1, ID: 1}))
-		top.touchKey(CountsKey(1, graph.Vertex{Type: 2, ID: i % 500}))
-	}
-	if !top.isHot(CountsKey(1, graph.Vertex{Type: 1, ID: 1})) || top.isHot(CountsKey(1, graph.Vertex{Type: 2, ID: 7})) {
-		t.Error("want the key with 20,000 reads to be hot and the key with 40 reads to be cold")
-	}
-	if n := top.Top(1)[0].Count; n < 15_000 || n > 25_000 {
-		t.Errorf("count = %d, want about 20,000", n)
-	}
-}
 
-// hangingSource blocks until the context is done.
-type hangingSource struct{}
+	// The first second sets the sampling interval. Each second has another hot key, at the end of each page.
+	for hot := range uint64(2) {
+		now = now.Add(topHalfLife)
+		top.samples = 0
+		for i := range uint64(20_000) {
+			top.touch([]Request{
+				{Key: CountsKey(1, graph.Vertex{Type: 2, ID: i % 500})},
+				{Key: CountsKey(1, graph.Vertex{Type: 1, ID: hot})},
+			})
+		}
+	}
 
-func (hangingSource) Load(ctx context.Context, _ []Request, _ []Entry) error {
-	<-ctx.Done()
-	return ctx.Err()
-}
-
-// A load times out early enough to fall back to storage, even if it is shared with another caller.
-func TestLoadLeavesTimeForFallback(t *testing.T) {
-	const wait = 500 * time.Millisecond
-	for _, maxBytes := range []uint64{0, 1 << 20} {
-		synctest.Test(t, func(t *testing.T) {
-			h := NewMemoryTier(hangingSource{}, NewTopK(16, 1), 1, maxBytes, wait)
-			var wg sync.WaitGroup
-			for i := range 20 {
-				timeout, want := time.Minute, wait
-				if i%2 > 0 {
-					timeout, want = 100*time.Millisecond, 50*time.Millisecond
-				}
-				wg.Go(func() {
-					time.Sleep(time.Duration(i) * 7 * time.Millisecond)
-					ctx, cancel := context.WithTimeout(t.Context(), timeout)
-					defer cancel()
-					start := time.Now()
-					err := h.Load(ctx, make([]Request, 1), make([]Entry, 1))
-					if err == nil || time.Since(start) != want {
-						t.Errorf("with timeout %v, Load took %v and returned %v", timeout, time.Since(start), err)
-					}
-				})
-			}
-			wg.Wait()
-		})
+	keys := top.Top(3)
+	if keys[0].Key.Vertex.ID != 1 || keys[0].Count < 15_000 || keys[0].Count > 25_000 || keys[2].Count > 400 {
+		t.Errorf("got %v, want vertex 1 with about 20,000 reads, and only one other hot key", keys)
+	}
+	if top.samples > 2*samplesPerHalfLife {
+		t.Errorf("recorded %d reads in a second, want about %d", top.samples, samplesPerHalfLife)
 	}
 }

@@ -14,7 +14,12 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func newMemoryTier(t *testing.T, next cache.Source) cache.Source {
-	h := cache.NewMemoryTier(next, cache.NewTopK(64, 1), 1, 1<<20, 0)
+	h := cache.NewMemoryTier(next, cache.NewTopK(64), 32<<20)
+	t.Cleanup(func() {
+		if h.Stats().Hits.Load() == 0 {
+			t.Error("the memory tier had no hits")
+		}
+	})
 	return h
 }
 

@@ -10,7 +10,7 @@ import (
 
 func TestWarmLoadsKeys(t *testing.T) {
 	m := cachetest.NewModel(4)
-	h := cache.NewMemoryTier(m, cache.NewTopK(512, 1), 1, 1<<20, 0)
+	h := cache.NewMemoryTier(m, cache.NewTopK(512), 1<<20)
 	var keys []cache.Key
 	for id := range uint64(300) {
 		l := cachetest.Like(id)
@@ -37,7 +37,7 @@ func TestWarmLoadsKeys(t *testing.T) {
 
 func TestMemoryTierStats(t *testing.T) {
 	m := cachetest.NewModel(4)
-	h := cache.NewMemoryTier(m, cache.NewTopK(64, 3), 3, 1<<20, 0)
+	h := cache.NewMemoryTier(m, cache.NewTopK(64), 1<<20)
 	load := func(id uint64, times int) {
 		k := cache.CountsKey(graph.Slot(id), cachetest.Like(id).Vertex)
 		for range times {
@@ -57,12 +57,14 @@ func TestMemoryTierStats(t *testing.T) {
 		t.Errorf("Top(2) = %+v, want vertex 1 with count 10, then vertex 2", top)
 	}
 	s := h.Stats()
-	if s.Hits.Load() != 6+2 || s.Absent.Load() != 3+3+1 || s.Stale.Load() != 1 {
-		t.Errorf("%d hits, %d absent, %d stale; want 8, 7, 1", s.Hits.Load(), s.Absent.Load(), s.Stale.Load())
+	if s.Hits.Load() != 8+4 || s.Absent.Load() != 3 || s.Stale.Load() != 1 {
+		t.Errorf("%d hits, %d absent, %d stale; want 12, 3, 1", s.Hits.Load(), s.Absent.Load(), s.Stale.Load())
 	}
-	before := h.Bytes()
-	h.Invalidate(cachetest.Like(1).Vertex)
-	if h.Bytes() >= before || before == 0 {
-		t.Errorf("size went from %d to %d bytes, want a decrease after Invalidate", before, h.Bytes())
+
+	h.InvalidateSlot(1)
+	load(1, 1)
+	load(2, 1)
+	if s.Absent.Load() != 4 || h.Bytes() == 0 {
+		t.Errorf("after InvalidateSlot: %d absent and %d bytes, want 4 and some", s.Absent.Load(), h.Bytes())
 	}
 }

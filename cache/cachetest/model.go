@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 )
@@ -19,6 +20,7 @@ import (
 // Bugs makes a Model violate the storage contract, to verify that tests detect the violation.
 type Bugs struct {
 	SplitResetsPosition bool // a shard created by a split restarts its change log at position 1
+	OmitsOldLabels      bool // the change log lacks the former labels of an edge
 }
 
 // Model is an in-memory cache.Storage and rediscache.Log. A vertex belongs to slot ID % Slots.
@@ -35,18 +37,13 @@ type Model struct {
 
 	mu      sync.Mutex
 	shards  []*shard
-	lists   map[graph.ListKey]map[uint64]edgeValue
+	lists   map[graph.ListKey]map[uint64]cache.Edge // with attributes of any length
 	metrics map[graph.Vertex]map[graph.Metric]cache.Field
 	last    map[graph.Slot]graph.Position
 	history map[graph.ListKey][]version
 	values  map[metricKey][]version
 	loads   int
 	reads   int
-}
-
-type edgeValue struct {
-	time  int64
-	props bool
 }
 
 type shard struct {
@@ -76,7 +73,7 @@ func NewModel(slots int) *Model {
 		Slots:          slots,
 		MaxNewestEdges: cache.MaxNewestEdges,
 		MinBitmapEdges: 2,
-		lists:          map[graph.ListKey]map[uint64]edgeValue{},
+		lists:          map[graph.ListKey]map[uint64]cache.Edge{},
 		metrics:        map[graph.Vertex]map[graph.Metric]cache.Field{},
 		last:           map[graph.Slot]graph.Position{},
 		history:        map[graph.ListKey][]version{},
@@ -99,7 +96,7 @@ func (m *Model) owner(s graph.Slot) *shard {
 }
 
 // Apply applies changes as one log entry and returns those that had an effect. It sets each returned
-// change's slot and change log position and, for a deleted or updated edge, the edge's previous timestamp.
+// change's slot and change log position and, for a deleted or updated edge, the edge's previous time and attributes.
 func (m *Model) Apply(cs ...graph.Change) []graph.Change {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -152,7 +149,7 @@ func (m *Model) mutate(c *graph.Change) bool {
 
 	l := m.lists[c.List]
 	if l == nil {
-		l = map[uint64]edgeValue{}
+		l = map[uint64]cache.Edge{}
 		m.lists[c.List] = l
 	}
 
@@ -161,15 +158,20 @@ func (m *Model) mutate(c *graph.Change) bool {
 		return false
 	}
 
+	if !m.Bugs.OmitsOldLabels {
+		c.OldProps = old.Stored().Props
+	}
+
+	edge := cache.Edge{Time: c.Edge.Time, Neighbor: c.Edge.Neighbor, Props: string(c.Edge.Props)}
 	switch c.Kind {
 	case graph.EdgeDeleted:
-		c.Edge.Time = old.time
+		c.Edge.Time = old.Time
 		delete(l, c.Edge.Neighbor)
 	case graph.EdgeUpdated:
-		c.OldTime = old.time
-		l[c.Edge.Neighbor] = edgeValue{c.Edge.Time, len(c.Edge.Props) > 0}
+		c.OldTime = old.Time
+		l[c.Edge.Neighbor] = edge
 	default:
-		l[c.Edge.Neighbor] = edgeValue{c.Edge.Time, len(c.Edge.Props) > 0}
+		l[c.Edge.Neighbor] = edge
 	}
 	return true
 }
@@ -211,12 +213,9 @@ func (m *Model) record(c *graph.Change) {
 
 // edges returns the current edges of l, oldest first.
 func (m *Model) edges(l graph.ListKey) []cache.Edge {
-	var out []cache.Edge
-	for neighbor, e := range m.lists[l] {
-		out = append(out, cache.Edge{Time: e.time, Neighbor: neighbor})
-	}
-	slices.SortFunc(out, cache.Edge.Compare)
-	return out
+	edges := slices.AppendSeq(make([]cache.Edge, 0, len(m.lists[l])), maps.Values(m.lists[l]))
+	slices.SortFunc(edges, cache.Edge.Compare)
+	return edges
 }
 
 // Last returns the position of the slot's last change.
@@ -264,17 +263,17 @@ func (m *Model) Entry(k *cache.Key) cache.Entry {
 }
 
 func (m *Model) entry(k *cache.Key) cache.Entry {
-	e := cache.Entry{At: m.owner(k.Slot).counter}
+	e := cache.Entry{At: m.owner(k.Slot).counter, Kind: k.Kind}
 
 	switch k.Kind {
 	case cache.KindCounts:
-		e.Counts = m.counts(k.Vertex)
+		e.Data = m.counts(k.Vertex)
 
 	case cache.KindNewestEdges:
-		e.NewestEdges = m.newestEdges(k.List())
+		e.Data = m.newestEdges(k.List())
 
 	case cache.KindBitmap:
-		c := &cache.Bitmap{Bits: make([]byte, cache.BitmapBytes)}
+		c := make(cache.Bitmap, cache.BitmapBytes)
 		n := 0
 		for neighbor := range m.lists[k.List()] {
 			if neighbor/cache.BitmapNeighbors == k.Block {
@@ -282,9 +281,10 @@ func (m *Model) entry(k *cache.Key) cache.Entry {
 				n++
 			}
 		}
-		if n >= m.MinBitmapEdges {
-			e.Bitmap = c
+		if n < m.MinBitmapEdges {
+			return cache.Entry{}
 		}
+		e.Data = c
 	}
 
 	return e
@@ -296,7 +296,7 @@ const (
 	EdgeTypes = 4
 )
 
-func (m *Model) counts(v graph.Vertex) *cache.Counts {
+func (m *Model) counts(v graph.Vertex) cache.Counts {
 	r := make([]cache.Field, 3*max(Metrics, EdgeTypes))
 	for i := range Metrics {
 		r[cache.MetricField(graph.Metric(i))] = cache.Absent
@@ -304,26 +304,35 @@ func (m *Model) counts(v graph.Vertex) *cache.Counts {
 			r[cache.MetricField(graph.Metric(i))] = f
 		}
 	}
+
+	var labels []cache.LabelCount
 	for e := range EdgeTypes {
 		for _, dir := range []graph.Direction{graph.Out, graph.In} {
 			l := graph.ListKey{Vertex: v, Type: graph.EdgeType(e), Dir: dir}
 			r[cache.CountField(l)] = cache.Field(len(m.lists[l]))
+
+			top, other := topLabels(maps.Values(m.lists[l]), graph.MaxFillLabels)
+			if other > 0 {
+				top = append(top, edgelist.LabelCount{Label: cache.MoreLabels})
+			}
+			for _, count := range top {
+				labels = append(labels, cache.LabelCount{Field: cache.CountField(l), LabelCount: count})
+			}
 		}
 	}
-	return cache.NewCounts(r...)
+	return cache.NewCounts(r, labels)
 }
 
-func (m *Model) newestEdges(l graph.ListKey) *cache.NewestEdges {
-	w := &cache.NewestEdges{Edges: m.edges(l)}
-	w.Total = uint64(len(w.Edges))
-	if n := len(w.Edges) - m.MaxNewestEdges; n > 0 {
-		w.Edges = w.Edges[n:]
-		w.Cutoff = w.Edges[0]
+func (m *Model) newestEdges(l graph.ListKey) cache.NewestEdges {
+	all := m.edges(l)
+	edges := all[max(0, len(all)-m.MaxNewestEdges):]
+
+	var oldest cache.Edge
+	for i, e := range slices.Backward(edges) {
+		oldest = cache.EdgeOf(e.Stored())
+		edges[i] = oldest
 	}
-	for _, e := range w.Edges {
-		w.HasProps = w.HasProps || m.lists[l][e.Neighbor].props
-	}
-	return w
+	return cache.NewNewestEdges(edges, uint64(len(all)), oldest)
 }
 
 // Read implements cache.Storage.
@@ -411,7 +420,7 @@ func (m *Model) StaleLeader() *Model {
 		MaxNewestEdges: m.MaxNewestEdges,
 		MinBitmapEdges: m.MinBitmapEdges,
 		last:           maps.Clone(m.last),
-		lists:          map[graph.ListKey]map[uint64]edgeValue{},
+		lists:          map[graph.ListKey]map[uint64]cache.Edge{},
 		metrics:        map[graph.Vertex]map[graph.Metric]cache.Field{},
 	}
 

@@ -2,10 +2,12 @@ package cachetest
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -13,7 +15,8 @@ import (
 func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 	var a Result
 	in := func(e cache.Edge) bool {
-		return e.Time >= q.Page.Since && (e.Time < q.Page.Until || q.Page.Until == 1<<63-1)
+		matches := q.Label == "" || slices.Contains(labelsOf(e), q.Label)
+		return matches && e.Time >= q.Page.Since && (e.Time < q.Page.Until || q.Page.Until == 1<<63-1)
 	}
 
 	switch q.Kind {
@@ -24,6 +27,7 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 		if i := slices.IndexFunc(edges, func(e cache.Edge) bool { return e.Neighbor == q.Neighbor }); i >= 0 {
 			a.Found = true
 			a.Value = edges[i].Time
+			a.Props = edges[i].Props
 		}
 
 	case CountEdges:
@@ -32,6 +36,19 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 				a.Count++
 			}
 		}
+
+	case Newest:
+		var r graph.LookupResult
+		for _, e := range slices.Backward(edges) {
+			if in(e) && r.Value < int64(q.Page.Limit) {
+				r.AppendNewest(e.Time, e.Neighbor)
+			}
+		}
+		a = Result{Value: r.Value, Props: string(r.Props)}
+
+	case TopLabels:
+		top, other := topLabels(slices.Values(edges), q.Page.Limit)
+		a = Result{Value: int64(len(edges)), Props: string(new(graph.LookupResult).SetTopLabels(nil, top, other))}
 
 	case ListPage:
 		skip := q.Page.Skip
@@ -63,9 +80,26 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 	return a
 }
 
+func labelsOf(e cache.Edge) []string { return edgelist.ParseAttributes([]byte(e.Props)).Labels }
+
+// topLabels returns the n most used labels, and the sum of the other counts.
+func topLabels(edges iter.Seq[cache.Edge], n int) (top []edgelist.LabelCount, other uint64) {
+	counts := map[string]uint64{}
+	for e := range edges {
+		for _, label := range labelsOf(e) {
+			counts[label]++
+		}
+	}
+
+	for label, count := range counts { // any order: RankLabels sorts them
+		top = append(top, edgelist.LabelCount{Label: label, Count: count})
+	}
+	return edgelist.RankLabels(top, n)
+}
+
 func equalResults(a, b *Result) bool {
 	return a.Found == b.Found && a.Count == b.Count && a.Value == b.Value && a.More == b.More &&
-		slices.Equal(a.Edges, b.Edges)
+		a.Props == b.Props && slices.Equal(a.Edges, b.Edges)
 }
 
 // Invocation describes a read: its query, consistency token, start time and staleness bound.
@@ -112,8 +146,8 @@ func (m *Model) Check(inv *Invocation, a *Result, t *graph.Token) error {
 }
 
 func describe(q *Query) string {
-	return fmt.Sprintf("query kind %d on list %v, neighbor %d, metric %d, page %+v",
-		q.Kind, q.List, q.Neighbor, q.Metric, q.Page)
+	return fmt.Sprintf("query kind %d on list %v, neighbor %d, metric %d, label %q, page %+v",
+		q.Kind, q.List, q.Neighbor, q.Metric, q.Label, q.Page)
 }
 
 func numberOf(t *graph.Token, s graph.Slot) graph.Position {

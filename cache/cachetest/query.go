@@ -17,7 +17,9 @@ const (
 	GetEdge    = QueryKind(graph.LookupEdge)
 	CountEdges = QueryKind(graph.LookupCount) // counts the edges from Page.Since to Page.Until
 	ReadMetric = QueryKind(graph.LookupCounter)
-	ListPage   = GetEdge + 1
+	Newest     = QueryKind(graph.LookupNewest)    // returns Page.Limit edges
+	TopLabels  = QueryKind(graph.LookupTopLabels) // returns Page.Limit labels
+	ListPage   = TopLabels + 1
 )
 
 // A Query is a lookup or a page. Tests use one type for both, so that they can generate and check any read.
@@ -28,6 +30,7 @@ type Query struct {
 	Neighbor uint64
 	Page     cache.PageQuery
 	Metric   graph.Metric
+	Label    string // selects the edges of CountEdges and Newest
 }
 
 // Result is the result of a Query. Which fields are set depends on the query's kind.
@@ -37,6 +40,7 @@ type Result struct {
 	Value int64        // result of a ReadMetric query, or the edge's time for GetEdge
 	Edges []cache.Edge // result of a ListPage query, newest first
 	More  bool         // whether another page follows Edges
+	Props string       // see graph.LookupResult
 }
 
 // Options holds the consistency token of a read, which may be zero.
@@ -115,6 +119,11 @@ func (r *Reader) lookup(
 	for j, i := range batch {
 		q := &qs[i]
 		lookups[j] = graph.Lookup{Kind: graph.LookupKind(q.Kind), List: q.List, Neighbor: q.Neighbor, Metric: q.Metric}
+		lookups[j].Key = q.Label
+		lookups[j].Limit = uint8(q.Page.Limit)
+	}
+	if len(lookups) > 1 {
+		lookups = new(graph.RowJoiner).Join(lookups)
 	}
 
 	t, err := r.Lookup(ctx, graph.ReadOptions{Token: &opt.Token}, lookups, qs[batch[0]].window(), found)
@@ -128,6 +137,7 @@ func (r *Reader) lookup(
 		default:
 			results[i] = Result{Found: f.Found, Value: f.Value}
 		}
+		results[i].Props = string(f.Props)
 	}
 	return t, err
 }
@@ -162,6 +172,7 @@ type lookupStorage struct{ Storage }
 func (s lookupStorage) Lookup(
 	ctx context.Context, ro graph.ReadOptions, lookups []graph.Lookup, w graph.Window, found []graph.LookupResult,
 ) (*graph.Token, error) {
+	lookups = graph.SplitRows(lookups)
 	qs := make([]Query, len(lookups))
 	results := make([]Result, len(lookups))
 	for i, q := range lookups {
@@ -171,7 +182,8 @@ func (s lookupStorage) Lookup(
 			List:     q.List,
 			Neighbor: q.Neighbor,
 			Metric:   q.Metric,
-			Page:     cache.PageQuery{Since: w.Since, Until: w.Until},
+			Page:     cache.PageQuery{Since: w.Since, Until: w.Until, Limit: int(q.Limit)},
+			Label:    q.Key,
 		}
 	}
 
@@ -182,6 +194,7 @@ func (s lookupStorage) Lookup(
 		} else {
 			found[i] = graph.LookupResult{Found: r.Found, Value: r.Value + int64(r.Count)}
 		}
+		found[i].Props = []byte(r.Props)
 	}
 	return &t, err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -37,6 +38,7 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 		{"LargeNumbers", testLargeNumbers},
 		{"Metrics", testMetrics},
 		{"Properties", testProperties},
+		{"Labels", testLabels},
 		{"Pages", testPages},
 		{"BigBatch", testBigBatch},
 		{"Random", testRandom},
@@ -88,8 +90,10 @@ func (w *harness) sync() {
 	}
 }
 
-// read runs queries with the session token and compares the results with the model. It runs them
-// three times to exercise missing, newly filled and already cached entries.
+// readRounds is enough repetitions of a read to exercise missing, newly filled and already cached entries.
+const readRounds = 3
+
+// read runs queries with the session token and compares the results with the model.
 func (w *harness) read(qs ...Query) {
 	w.t.Helper()
 
@@ -102,7 +106,7 @@ func (w *harness) read(qs ...Query) {
 		want[i] = evaluate(&qs[i], w.m.edgesOf(qs[i].List), w.m.valueOf(&qs[i]))
 	}
 
-	for round := range 3 {
+	for round := range readRounds {
 		results := make([]Result, len(qs))
 		if _, err := w.reader.Read(context.Background(), Options{Token: w.token}, qs, results); err != nil {
 			w.t.Fatal(err)
@@ -156,6 +160,45 @@ func Set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
 		Value:   int64(f),
 		Deleted: f == cache.Absent,
 	}
+}
+
+// WithAttributes gives the edge of c properties of the given size, and a label for each letter of labels.
+func WithAttributes(c graph.Change, size int, labels string) graph.Change {
+	c.Edge.Props = edgelist.Attributes{Labels: strings.Split(labels, ""), Data: make([]byte, size)}.Encode()
+	return c
+}
+
+// WithRandomAttributes may give attributes to an added or updated edge. Some are too long to be cached, and two edges
+// can have more labels than a cache counts.
+func WithRandomAttributes(r *rand.Rand, c graph.Change) graph.Change {
+	if c.Kind != graph.EdgeAdded && c.Kind != graph.EdgeUpdated {
+		return c
+	}
+
+	sizes := []int{0, 0, 0, 3, 9, graph.MaxFillProps}
+	labels := []string{"", "", "a", "b", "ab", "cdefghijk", "lmnopqrst"}
+	return WithAttributes(c, sizes[r.IntN(len(sizes))], labels[r.IntN(len(labels))])
+}
+
+// FeedPage returns a column of each kind of lookup. The IDs replace the vertex of l, or are neighbors in l.
+func (m *Model) FeedPage(l graph.ListKey, label string, ids ...uint64) (qs []Query) {
+	for _, q := range []Query{
+		{Kind: CountEdges}, {Kind: CountEdges, Label: label}, {Kind: ReadMetric, Metric: 1}, {Kind: HasEdge},
+		{Kind: GetEdge}, {Kind: TopLabels}, {Kind: Newest}, {Kind: Newest, Label: label},
+	} {
+		q.List = l
+		q.Page = cache.PageQuery{Limit: 2}.AllTime()
+		for _, id := range ids {
+			if q.Kind == HasEdge || q.Kind == GetEdge {
+				q.Neighbor = id
+			} else {
+				q.List.Vertex.ID = id
+			}
+			q.Slot = m.SlotOf(q.List.Vertex)
+			qs = append(qs, q)
+		}
+	}
+	return qs
 }
 
 func has(l graph.ListKey, neighbor uint64) Query {
@@ -302,21 +345,52 @@ func testMetrics(t *testing.T, w *harness) {
 	}
 }
 
+// readSynced is like read, but first updates the cache. Exactly misses of the queries must go to storage.
+func (w *harness) readSynced(misses int, qs ...Query) {
+	w.t.Helper()
+	w.sync()
+
+	_, before := w.m.Calls()
+	w.read(qs...)
+	if _, after := w.m.Calls(); after-before != readRounds*misses {
+		w.t.Errorf("got %d storage reads, want %d", after-before, readRounds*misses)
+	}
+}
+
 func testProperties(t *testing.T, w *harness) {
 	l := Like(7)
-	w.write(Add(l, 1, 1), Add(l, 2, 2))
-	w.read(page(l, 5), has(l, 1))
-	c := Add(l, 3, 3)
-	c.Edge.Props = []byte("p")
-	w.write(c)
-	w.sync()
-	loads, _ := w.m.Calls()
-	_, reads := w.m.Calls()
-	w.read(page(l, 5))
-	if _, now := w.m.Calls(); now < reads+3 {
-		t.Errorf("reading pages with properties caused %d storage reads (%d loads), want at least 3", now-reads, loads)
+	w.write(Add(l, 1, 1), Add(l, 2, 2), Add(l, 3, 3))
+
+	// Each update widens the cached list, until the attributes no longer fit.
+	for size := range graph.MaxFillProps + 1 {
+		c := WithAttributes(Update(l, 2, 2), size, "")
+		w.write(c)
+
+		misses := 0
+		if len(c.Edge.Props) > graph.MaxFillProps {
+			misses = 2
+		}
+		w.readSynced(misses, page(l, 5), Query{Kind: GetEdge, List: l, Neighbor: 2})
+		w.readSynced(0, page(l, 1), Query{Kind: GetEdge, List: l, Neighbor: 1}, has(l, 2), count(l))
 	}
-	w.read(has(l, 3), count(l))
+}
+
+func testLabels(t *testing.T, w *harness) {
+	l := Like(2)
+	for _, c := range []graph.Change{
+		Add(l, 1, 1), WithAttributes(Add(l, 2, 2), 0, "ab"), WithAttributes(Update(l, 1, 1), 0, "a"),
+		WithAttributes(Update(l, 2, 0), 0, "bz"), Remove(l, 2),
+		WithAttributes(Add(l, 3, 3), 0, "abcdefgh"), WithAttributes(Add(l, 4, 4), 0, "ijklmnop"),
+	} {
+		w.write(c, Set(l.Vertex, 1, 1), Set(l.Vertex, 1, cache.Field(c.Edge.Time)), Set(l.Vertex, 2, 9))
+		w.readSynced(0, w.m.FeedPage(l, "a", 1, 2, 3)...)
+		w.readSynced(0, w.m.FeedPage(l, "z", 1, 2, 3)...)
+	}
+
+	// Only storage can count the 17th label or find the top labels.
+	w.write(WithAttributes(Add(l, 5, 5), 0, "az"))
+	w.readSynced(1, w.m.FeedPage(l, "a", 1, 2, 3)...)
+	w.readSynced(2, w.m.FeedPage(l, "z", 1, 2, 3)...)
 }
 
 func testPages(t *testing.T, w *harness) {
@@ -388,15 +462,16 @@ func testRandom(t *testing.T, w *harness) {
 			neighbor := r.Uint64N(12)
 			switch r.IntN(8) {
 			case 0, 1, 2:
-				w.write(Add(l, neighbor, r.Int64N(9)))
+				w.write(WithRandomAttributes(r, Add(l, neighbor, r.Int64N(9))))
 			case 3:
 				w.write(Remove(l, neighbor))
 			case 4:
-				w.write(Update(l, neighbor, r.Int64N(9)))
+				w.write(WithRandomAttributes(r, Update(l, neighbor, r.Int64N(9))))
 			case 5:
 				w.write(Set(l.Vertex, graph.Metric(r.IntN(3)), cache.Field(r.IntN(100))))
 			case 6:
 				w.sync()
+				w.read(w.m.FeedPage(l, "a", l.Vertex.ID, neighbor, l.Vertex.ID+1)...)
 			}
 
 			q := page(l, r.IntN(14)+1)

@@ -54,9 +54,9 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	}
 	k := cache.CountsKey(1, l.Vertex)
 	e := w.m.Entry(&k)
-	fields := e.Counts.Fields()
+	fields := cache.Counts(e.Data).Fields()
 	fields[cache.CountField(l)] = 77
-	e.Counts = cache.NewCounts(fields...)
+	e.Data = cache.NewCounts(fields, nil)
 	key := layout.EntryKey(w.feeder.shards[1].slots[1].header.Nonce, &k)
 	must(t, clientOf(t, s).Set(ctx, key, layout.EncodeEntry(&e), time.Hour).Err())
 	if read() != 77 {

@@ -54,8 +54,8 @@ func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) re
 	}
 	tier := NewTier(TierConfig{Timeout: 10 * time.Second, TTL: 10 * time.Hour}, clients(), w.m)
 	must(b, NewFeeder(FeederConfig{}, clients(withFeederOptions), w.m).Sync(b.Context()))
-	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 1<<60), 1<<60, 1<<30, 0) // This tier never caches an entry.
-	hot := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 64), 2, 1<<30, 0)
+	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14), 0) // This tier never caches an entry.
+	hot := cache.NewMemoryTier(tier, cache.NewTopK(1<<14), 1<<30)
 	w.redis, w.hot = w.reader(b, cold), w.reader(b, hot)
 	for _, q := range w.allQueries() {
 		for range 2 {

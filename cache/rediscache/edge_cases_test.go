@@ -117,10 +117,11 @@ func TestCachedListKeepsNewestEdges(t *testing.T) {
 		must(t, err)
 		e, err := layout.DecodeEntry(cache.KindNewestEdges, v)
 		must(t, err)
+		list := cache.NewestEdges(e.Data)
 		held := min(n, cache.MaxNewestEdges)
-		if len(e.NewestEdges.Edges) != held || e.NewestEdges.Total != uint64(n) ||
-			e.NewestEdges.Edges[0].Neighbor != uint64(n-held+1) || e.NewestEdges.Edges[held-1].Neighbor != uint64(n) {
-			t.Fatalf("after %d edges the cached list holds %d of %d", n, len(e.NewestEdges.Edges), e.NewestEdges.Total)
+		if list.Len() != held || list.Total() != uint64(n) ||
+			list.Edge(0).Neighbor != uint64(n-held+1) || list.Edge(held-1).Neighbor != uint64(n) {
+			t.Fatalf("after %d edges the cached list holds %d of %d", n, list.Len(), list.Total())
 		}
 		nearLimit := n >= 999 && n <= 1001
 		if nearLimit || n == 1500 {
@@ -173,7 +174,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 		got = append(got, results[0].Edges...)
 		q.Page.From, more = &got[len(got)-1], results[0].More
 	}
-	want := w.m.Entry(&cache.Key{Slot: 1, Kind: cache.KindNewestEdges, Vertex: l.Vertex, Type: l.Type}).NewestEdges
+	want := decodeList(w.m.Entry(new(cache.NewestEdgesKey(1, l))).Data)
 	slices.Reverse(got)
 	if uint64(len(got)) != want.Total || !slices.Equal(got[len(got)-len(want.Edges):], want.Edges) ||
 		!slices.IsSortedFunc(got, cache.Edge.Compare) {
@@ -366,7 +367,8 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m, r := cachetest.NewModel(16), &countedConn{modelRedis: newModelRedis()}
 				tier := newTier(TierConfig{}, r, cache.NewSingleFlight(m))
-				hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 64), 64, 1<<20, 0)
+				defer tier.Close()
+				hot := cache.NewMemoryTier(tier, cache.NewTopK(64), 1<<20)
 				poller := cache.NewPoller(time.Second)
 				reader := cachetest.NewReader(m, hot, poller)
 				ctx, stop := context.WithCancel(t.Context())

@@ -31,8 +31,8 @@ func TestClustersAndEpochsDoNotShareEntries(t *testing.T) {
 		for range 2 {
 			got := make([]cache.Entry, 1)
 			must(t, tier.Load(t.Context(), requests, got))
-			if want := m.Entry(&requests[0].Key).Counts; !bytes.Equal(got[0].Counts.Bytes, want.Bytes) {
-				t.Errorf("%+v reads %v, want %v", node, got[0].Counts.Fields(), want.Fields())
+			if want := cache.Counts(m.Entry(&requests[0].Key).Data); !bytes.Equal(got[0].Data, want) {
+				t.Errorf("%+v reads %v, want %v", node, cache.Counts(got[0].Data).Fields(), want.Fields())
 			}
 		}
 		if hits := tier.Stats().Hits.Load(); hits != 1 {

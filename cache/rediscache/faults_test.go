@@ -40,6 +40,7 @@ func newRedisEnv(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClien
 		t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m),
 		poller: cache.NewPoller(envBound),
 	}
+	t.Cleanup(w.tier.Close)
 	w.reader = cachetest.NewReader(m, cache.NewSingleFlight(w.tier), w.poller)
 	for s := range uint64(16) {
 		w.checkRead(count(s))
@@ -342,6 +343,7 @@ func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
 				m, r := cachetest.NewModel(4), newModelRedis()
 				must(t, newFeeder(FeederConfig{}, r, m).Sync(t.Context()))
 				tier := newTier(TierConfig{}, &slowConn{r, c.latency}, m)
+				defer tier.Close()
 				reqs := make([]cache.Request, 4)
 				for i := range reqs {
 					reqs[i] = cache.Request{
@@ -352,6 +354,7 @@ func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), c.left)
 				defer cancel()
 				must(t, tier.Load(ctx, reqs, make([]cache.Entry, len(reqs))))
+				time.Sleep(c.latency) // The round trip outlasts a caller with a short deadline.
 				if tier.OpenBreakers() > 0 {
 					t.Error("circuit breaker is open, want closed")
 				}

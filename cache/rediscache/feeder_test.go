@@ -211,9 +211,9 @@ func TestChangesThatCannotBeApplied(t *testing.T) {
 	m.Apply(expiring)
 	must(t, f.Sync(t.Context()))
 	load()
-	if tier.Stats().Hits.Load() != 1 || got[0].Counts.Fields()[cache.MetricField(1)] != cache.Unknown {
+	if tier.Stats().Hits.Load() != 1 || cache.Counts(got[0].Data).Fields()[cache.MetricField(1)] != cache.Unknown {
 		t.Errorf("got %d hits and fields %v, want a hit with an unknown metric",
-			tier.Stats().Hits.Load(), got[0].Counts.Fields())
+			tier.Stats().Hits.Load(), cache.Counts(got[0].Data).Fields())
 	}
 }
 
@@ -239,8 +239,8 @@ func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	before := tier.Stats().Hits.Load()
 	load()
 	hit := tier.Stats().Hits.Load() > before
-	if !hit || !bytes.Equal(got[0].Counts.Bytes, m.Entry(&want[0].Key).Counts.Bytes) {
+	if !hit || !bytes.Equal(got[0].Data, m.Entry(&want[0].Key).Data) {
 		t.Errorf("hit = %v, fields = %v; want true, %v",
-			hit, got[0].Counts.Fields(), m.Entry(&want[0].Key).Counts.Fields())
+			hit, cache.Counts(got[0].Data).Fields(), cache.Counts(m.Entry(&want[0].Key).Data).Fields())
 	}
 }

@@ -310,7 +310,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	q := &queryHitCounter{loaded: map[cache.Key]bool{}, missed: map[cache.Key]bool{}}
 	tier := NewTier(TierConfig{Timeout: time.Second}, clientOf(b, s),
 		loadRecorder{cache.NewSingleFlight(w.m), q.loaded})
-	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024, 64), 2, 1<<20, 0)
+	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024), 1<<20)
 	feeder := NewFeeder(FeederConfig{}, clientOf(b, s, withFeederOptions), w.m)
 	must(b, feeder.Sync(ctx))
 	before := usedMemory(b, admin)

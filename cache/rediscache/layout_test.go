@@ -1,22 +1,27 @@
 package rediscache
 
 import (
-	"bytes"
 	"context"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
+
+func labeled(label string) []byte { return edgelist.Attributes{Labels: []string{label}}.Encode() }
+
+func emptyList() cache.NewestEdges { return cache.NewNewestEdges(nil, 0, cache.Edge{}) }
 
 func goldenEntries() []struct {
 	key   cache.Key
@@ -25,20 +30,28 @@ func goldenEntries() []struct {
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 1<<64 - 2}, Type: 40}
 	in := l
 	in.Dir = graph.In
-	bitmap := &cache.Bitmap{Bits: make([]byte, cache.BitmapBytes)}
+	bitmap := make(cache.Bitmap, cache.BitmapBytes)
 	bitmap.Set(3 * cache.BitmapNeighbors)
 	bitmap.Set(3*cache.BitmapNeighbors + 13)
+
+	counts := cache.NewCounts([]cache.Field{7, cache.Unknown, cache.Absent, -1, 300}, []cache.LabelCount{
+		{Field: 4, LabelCount: edgelist.LabelCount{Label: "a", Count: 256}},
+		{Field: 4, LabelCount: edgelist.LabelCount{Label: cache.MoreLabels}},
+	})
+	edges := []cache.Edge{
+		{Time: -2, Neighbor: 9},
+		{Time: 1, Neighbor: 1, OmitsProps: true},
+		{Time: 1_700_000_000_000_000, Neighbor: 1 << 63, Props: string(labeled("a"))},
+	}
+
 	return []struct {
 		key   cache.Key
 		entry cache.Entry
 	}{
-		{cache.CountsKey(4095, l.Vertex), cache.Entry{Counts: cache.NewCounts(7, cache.Unknown, cache.Absent, -1)}},
-		{cache.NewestEdgesKey(4095, l), cache.Entry{NewestEdges: &cache.NewestEdges{
-			Total: 300, Cutoff: cache.Edge{Time: -2, Neighbor: 9}, HasProps: true,
-			Edges: []cache.Edge{{Time: -2, Neighbor: 9}, {Time: 1_700_000_000_000_000, Neighbor: 1 << 63}},
-		}}},
-		{cache.NewestEdgesKey(0, in), cache.Entry{NewestEdges: &cache.NewestEdges{}}},
-		{cache.BitmapKey(4095, l, 3*cache.BitmapNeighbors+13), cache.Entry{Bitmap: bitmap}},
+		{cache.CountsKey(4095, l.Vertex), cache.Entry{Data: counts}},
+		{cache.NewestEdgesKey(4095, l), cache.Entry{Data: cache.NewNewestEdges(edges, 300, edges[0])}},
+		{cache.NewestEdgesKey(0, in), cache.Entry{Kind: cache.KindNewestEdges, Data: emptyList()}},
+		{cache.BitmapKey(4095, l, 3*cache.BitmapNeighbors+13), cache.Entry{Data: bitmap}},
 	}
 }
 
@@ -93,14 +106,15 @@ func TestGoldenLayout(t *testing.T) {
 		case "push":
 			l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 1}
 			metric := graph.CounterRef{Vertex: l.Vertex, Metric: 2}
-			for _, o := range groupOpsByEntry([]graph.Change{
+			pushes := newPushBuilder(&newFeeder(FeederConfig{}, nil, nil).cfg)
+			push := pushes.build(1, layout.SlotHeader{Nonce: 35, Applied: 5}, 10, []graph.Change{
 				{
 					Kind: graph.EdgeAdded, Position: 6, Slot: 1, List: l,
-					Edge: edgelist.Edge{Time: 3, Neighbor: 70000, Props: []byte("p")},
+					Edge: edgelist.Edge{Time: 3, Neighbor: 70000, Props: labeled("a")},
 				},
 				{
 					Kind: graph.EdgeUpdated, Position: 7, Slot: 1, List: l,
-					Edge: edgelist.Edge{Time: 4, Neighbor: 70000}, OldTime: 3,
+					Edge: edgelist.Edge{Time: 4, Neighbor: 70000}, OldTime: 3, OldProps: labeled("a"),
 				},
 				{
 					Kind: graph.CounterChanged, Position: 8, Slot: 1, List: graph.ListKey{Vertex: l.Vertex},
@@ -111,8 +125,9 @@ func TestGoldenLayout(t *testing.T) {
 					Kind: graph.CounterChanged, Position: 10, Slot: 1, List: graph.ListKey{Vertex: l.Vertex},
 					Counter: metric, Deleted: true,
 				},
-			}) {
-				fmt.Fprintf(&out, "%s\n  %c %x\n", layout.EntryKey(35, &o.key), o.ops[0], o.ops[1:])
+			})
+			for i, ops := range push.args[pushFixedArgs:] {
+				fmt.Fprintf(&out, "%s\n  %c %x\n", push.keys[1+i], ops[0], ops[1:])
 			}
 		}
 		return out.String()
@@ -134,12 +149,73 @@ func FuzzDecodeEntry(f *testing.F) {
 	for _, g := range goldenEntries() {
 		f.Add(uint8(g.key.Kind), []byte(layout.EncodeEntry(&g.entry)))
 	}
-	f.Fuzz(func(t *testing.T, kind uint8, b []byte) {
-		e, err := layout.DecodeEntry(cache.Kind(kind), b)
-		if err == nil && !bytes.Equal([]byte(layout.EncodeEntry(&e)), b) {
-			t.Errorf("%x decodes to %+v, which encodes to %x", b, e, layout.EncodeEntry(&e))
+	f.Fuzz(newEntryChecker())
+}
+
+// constantSource returns its entry for all keys of that kind.
+type constantSource struct{ entry cache.Entry }
+
+func (s *constantSource) Load(_ context.Context, reqs []cache.Request, got []cache.Entry) error {
+	for i := range reqs {
+		if reqs[i].Key.Kind == s.entry.Kind {
+			got[i] = s.entry
 		}
-	})
+	}
+	return nil
+}
+
+// newEntryChecker returns a function that runs all kinds of query on a value, unless decoding rejects it.
+func newEntryChecker() func(t *testing.T, kind uint8, value []byte) {
+	m, source, poller := cachetest.NewModel(1), new(constantSource), cache.NewPoller(time.Hour)
+	reader := cachetest.NewReader(m, source, poller)
+	l := cachetest.Like(1)
+	qs := append(m.FeedPage(l, "a", 1, 9, 1<<63),
+		cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 9}.AllTime()},
+		cachetest.Query{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{Until: 9}})
+
+	return func(t *testing.T, kind uint8, value []byte) {
+		e, err := layout.DecodeEntry(cache.Kind(kind), slices.Clip(value))
+		if err != nil {
+			return
+		}
+		if encoded := layout.EncodeEntry(&e); encoded != string(value) {
+			t.Errorf("%x decodes to %+v, which encodes to %x", value, e, encoded)
+		}
+		must(t, e.Verify(&e))
+
+		source.entry = e
+		for range 2 { // The first read makes the poller track the slot.
+			must(t, poller.PollOnce(t.Context(), m))
+			_, err = reader.Read(t.Context(), cachetest.Options{}, qs, make([]cachetest.Result, len(qs)))
+			must(t, err)
+		}
+	}
+}
+
+// corruptValues returns the golden counts and lists, cut off at each byte or with that byte replaced.
+func corruptValues() (values []string) {
+	for _, g := range goldenEntries() {
+		if g.key.Kind == cache.KindBitmap {
+			continue
+		}
+
+		value := layout.EncodeEntry(&g.entry)
+		for i := layout.NumberSize; i < len(value); i++ {
+			values = append(values, value[:i])
+			for _, b := range []string{"\x00", "\x01", "\x08", "\x0b", "\xff"} {
+				values = append(values, value[:i]+b+value[i+1:])
+			}
+		}
+	}
+	return values
+}
+
+func TestReaderToleratesCorruptValues(t *testing.T) {
+	check := newEntryChecker()
+	for _, value := range corruptValues() {
+		check(t, uint8(cache.KindCounts), []byte(value))
+		check(t, uint8(cache.KindNewestEdges), []byte(value))
+	}
 }
 
 func FuzzDecodeHeader(f *testing.F) {
@@ -159,10 +235,11 @@ func TestNewestEdgesMemoryUsage(t *testing.T) {
 	must(t, c.Set(ctx, layout.HeaderKey(0, 5), p.Encode(), 0).Err())
 	for _, n := range []int{0, 4, 10, 100, 500, 999, 1000} {
 		l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1<<60 + uint64(n)}, Type: 1}
-		w := &cache.NewestEdges{Total: uint64(n)}
+		var edges []cache.Edge
 		for i := range n {
-			w.Edges = append(w.Edges, cache.Edge{Time: int64(i), Neighbor: uint64(i)})
+			edges = append(edges, cache.Edge{Time: int64(i), Neighbor: uint64(i)})
 		}
+		list := cache.NewNewestEdges(edges, uint64(n), cache.Edge{})
 		k := cache.NewestEdgesKey(5, l)
 		key := layout.EntryKey(p.Nonce, &k)
 		r := conn.do(ctx, []call{
@@ -170,17 +247,14 @@ func TestNewestEdgesMemoryUsage(t *testing.T) {
 				scriptFill, []string{layout.HeaderKey(0, 5), key},
 				[]string{
 					layout.EncodeNumber(uint64(p.Nonce)),
-					layout.EncodeEntry(&cache.Entry{At: p.Applied, NewestEdges: w}), "3600000",
+					layout.EncodeEntry(&cache.Entry{At: p.Applied, Data: list}), "3600000",
 				},
 			},
 		})
 		must(t, r[0].err)
 		filled := c.MemoryUsage(ctx, key).Val()
-		sh := &shardFeeder{
-			Cursor: changelog.Cursor{First: 5, Last: 5},
-			cfg:    &newFeeder(FeederConfig{}, nil, nil).cfg,
-		}
-		push := sh.pushCall(0, p, p.Applied+1, []graph.Change{
+		pushes := newPushBuilder(&newFeeder(FeederConfig{}, nil, nil).cfg)
+		push := pushes.build(5, p, p.Applied+1, []graph.Change{
 			{
 				Kind: graph.EdgeAdded, Position: p.Applied + 1, Slot: 5, List: l,
 				Edge: edgelist.Edge{Time: 1e6, Neighbor: 1e6},

@@ -2,6 +2,7 @@ package rediscache
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -28,6 +29,7 @@ type oracle struct {
 	m       *cachetest.Model
 	readers []*cachetest.Reader
 	tiers   []*Tier
+	memory  *cache.MemoryTier // of the second gateway; that of the first is disabled
 	audits  []*cache.Auditor
 	reads   atomic.Int64
 	fewKeys bool // restrict clients to twenty lists
@@ -41,11 +43,13 @@ type dialer func(change ...func(*redis.UniversalOptions)) redis.UniversalClient
 func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dial dialer) *oracle {
 	o := &oracle{t: t, m: cachetest.NewModel(16)}
 	o.m.RecordHistory = true
-	for range 2 {
+	for _, memoryBytes := range []int{0, 8 << 20} {
 		tier := NewTier(TierConfig{Timeout: 100 * time.Millisecond}, dial(),
-			slowLoads{o.m})
+			cache.NewSingleFlight(slowLoads{o.m}))
+		t.Cleanup(tier.Close)
 		poller := cache.NewPoller(oracleBound)
-		hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 20), 20, 1<<20, 0)
+		hot := cache.NewMemoryTier(tier, cache.NewTopK(64), memoryBytes)
+		o.memory = hot
 		audit := cache.NewAuditor(hot, o.m, poller)
 		running.Go(func() { poller.Run(ctx, o.m, func(err error) { t.Error(err) }) })
 		running.Go(func() {
@@ -83,17 +87,20 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			l, neighbor = cachetest.Like(r.Uint64N(4)), r.Uint64N(8)
 		}
 		if r.IntN(10) == 0 {
-			applied := o.m.Apply([]graph.Change{
+			applied := o.m.Apply(cachetest.WithRandomAttributes(r, []graph.Change{
 				cachetest.Add(l, neighbor, r.Int64N(50)), cachetest.Remove(l, neighbor),
-				set(l.Vertex, 1, cache.Field(r.IntN(100))),
-			}[r.IntN(3)])
+				cachetest.Update(l, neighbor, r.Int64N(50)), set(l.Vertex, 1, cache.Field(r.IntN(100))),
+			}[r.IntN(4)]))
 			if len(applied) > 0 {
 				tok.Observe(applied[0].Slot, applied[0].Position)
 			}
 		}
 		q := cachetest.Query{
-			Kind: cachetest.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Neighbor: neighbor,
+			Kind: cachetest.QueryKind(1 + r.IntN(7)), List: l, Slot: o.m.SlotOf(l.Vertex), Neighbor: neighbor,
 			Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime(),
+		}
+		if q.Kind == cachetest.CountEdges || q.Kind == cachetest.Newest {
+			q.Label = []string{"", "a", "t"}[r.IntN(3)]
 		}
 		k := cachetest.Invocation{Query: q, Bound: oracleBound, At: time.Now()}
 		if r.IntN(2) == 0 {
@@ -200,6 +207,9 @@ func (o *oracle) waitUntilCached(ctx context.Context, admin redis.UniversalClien
 		awaitsAudit := matches == 0 && !o.fewKeys
 		if hits < 20 || awaitsAudit {
 			return fmt.Errorf("%d hits, %d matching audits", hits, matches)
+		}
+		if o.memory.Stats().Hits.Load() == 0 {
+			return errors.New("the memory tier had no hits")
 		}
 		kinds := map[cache.Kind]int{}
 		err := rediscachetest.Walk(ctx, admin.(*redis.Client), func(k cache.Key, _ cache.Entry) { kinds[k.Kind]++ })

@@ -48,7 +48,7 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 	feeder := NewFeeder(FeederConfig{}, clientOf(b, s, withFeederOptions), m)
 	gateway := func() func(cachetest.Query) {
 		hot := cache.NewMemoryTier(NewTier(TierConfig{}, clientOf(b, s), cache.NewSingleFlight(storage)),
-			cache.NewTopK(4096, 64), 2, 1<<24, 0)
+			cache.NewTopK(4096), 1<<24)
 		r := cachetest.NewReader(storage, hot, poller)
 		return func(q cachetest.Query) {
 			_, err := r.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q},

@@ -16,12 +16,22 @@ func simSeeds() uint64 {
 
 // The protocol must tolerate all faults at once.
 func TestProtocolHolds(t *testing.T) {
+	var memoryHits, redisHits uint64
 	for seed := range simSeeds() {
 		f := allFaults()
 		f.slowLoads = seed%3 == 0
-		if trace, violation := simulate(t, seed, f, 60); violation != nil {
-			t.Fatalf("seed %d: %v\n%s", seed, violation, strings.Join(trace, "\n"))
+		f.feedPages = seed%4 < 2
+		s, violation := simulate(t, seed, f, 60)
+		if violation != nil {
+			t.Fatalf("seed %d: %v\n%s", seed, violation, strings.Join(s.trace, "\n"))
 		}
+
+		redisHits += s.gateways[0].tier.Stats().Hits.Load()
+		memoryHits += s.gateways[1].memory.Stats().Hits.Load()
+	}
+
+	if min(memoryHits, redisHits) < simSeeds() {
+		t.Errorf("got %d hits in memory and %d in Redis, want at least one of each per seed", memoryHits, redisHits)
 	}
 }
 
@@ -30,7 +40,7 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 	testscale.SkipRace(t, "some violations take hundreds of seeds to find")
 	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
-		"cutoff includes the neighbor": 4228, "shared loads are checked": 458,
+		"cutoff includes the neighbor": 4294, "shared loads are checked": 469,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":    func(f *simFaults) { f.storage.SplitResetsPosition = true },
@@ -47,6 +57,8 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 		"changes are applied once":       func(f *simFaults) { f.redis.reapplyOldChanges = true },
 		"new header has new nonce":       func(f *simFaults) { f.oneGen = true },
 		"cutoff includes the neighbor":   func(f *simFaults) { f.redis.cutoffIsTime = true },
+		"former labels are logged":       func(f *simFaults) { f.storage.OmitsOldLabels, f.feedPages = true, true },
+		"excess labels are marked":       func(f *simFaults) { f.redis.omitsMoreLabels, f.feedPages = true, true },
 		"edges are inserted in order":    func(f *simFaults) { f.redis.addAppends = true },
 	} {
 		t.Run(name, func(t *testing.T) {

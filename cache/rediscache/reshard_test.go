@@ -159,8 +159,8 @@ func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
 		e, err := layout.DecodeEntry(k.Kind, v)
 		must(w.t, err)
 		want := w.m.Entry(&k)
-		if !bytes.Equal(e.Counts.Bytes, want.Counts.Bytes) {
-			w.t.Errorf("%v: cached %v, storage %v", k, e.Counts.Fields(), want.Counts.Fields())
+		if !bytes.Equal(e.Data, want.Data) {
+			w.t.Errorf("%v: cached %v, storage %v", k, cache.Counts(e.Data).Fields(), cache.Counts(want.Data).Fields())
 		}
 	}
 }

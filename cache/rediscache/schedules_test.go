@@ -471,7 +471,7 @@ func TestInvalidateSlot(t *testing.T) {
 		for k := range maps.Clone(w.redis.keys) { // Overwrite the counts entries with wrong values.
 			if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindCounts {
 				w.redis.keys[k] = layout.EncodeEntry(&cache.Entry{
-					At: 1, Counts: cache.NewCounts(make([]cache.Field, 12)...),
+					At: 1, Data: cache.NewCounts(make([]cache.Field, 12), nil),
 				})
 			}
 		}
@@ -510,7 +510,7 @@ type fixedSource graph.Position
 
 func (s fixedSource) Load(_ context.Context, reqs []cache.Request, got []cache.Entry) error {
 	for i := range reqs {
-		got[i] = cache.Entry{At: graph.Position(s), NewestEdges: &cache.NewestEdges{}}
+		got[i] = cache.Entry{At: graph.Position(s), Kind: cache.KindNewestEdges, Data: emptyList()}
 	}
 	return nil
 }

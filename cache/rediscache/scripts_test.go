@@ -12,19 +12,20 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // callGenerator generates random script calls. It uses few keys so that calls interact.
 type callGenerator struct {
-	r    *rand.Rand
-	slot graph.Slot
-	gens [2]layout.Nonce
-	at   graph.Position // position of the last change
+	r      *rand.Rand
+	slot   graph.Slot
+	gens   [2]layout.Nonce
+	at     graph.Position // position of the last change
+	filled []cache.Edge   // of the last generated list
 }
 
 func (s *callGenerator) number() graph.Position { return max(3, s.at) - graph.Position(s.r.Uint64N(3)) }
@@ -46,14 +47,40 @@ func (s *callGenerator) change() graph.Change {
 	e := s.edge()
 	c := graph.Change{
 		Kind: graph.ChangeKind(1 + s.r.IntN(4)), Position: s.at, Slot: s.slot, List: s.list(), OldTime: s.edge().Time,
-		Edge:    edgelist.Edge{Time: e.Time, Neighbor: e.Neighbor, Props: make([]byte, s.r.IntN(20)/19)},
+		Edge:    edgelist.Edge{Time: e.Time, Neighbor: e.Neighbor},
 		Counter: graph.CounterRef{Metric: graph.Metric(s.r.IntN(4))}, Value: int64(s.r.Uint64()),
 		Deleted: s.r.IntN(2) == 0,
 	}
 	if s.r.IntN(2) == 0 {
 		c.Kind = graph.EdgeAdded
 	}
-	return c
+
+	if c.Kind == graph.EdgeDeleted || c.Kind == graph.EdgeUpdated {
+		c.OldProps = s.props()
+		if len(s.filled) > 0 && s.r.IntN(4) > 0 { // A random edge is rarely in the list.
+			old := s.filled[s.r.IntN(len(s.filled))]
+			c.Edge = edgelist.Edge{Time: old.Time, Neighbor: old.Neighbor}
+			c.OldTime = old.Time
+		}
+	}
+	return cachetest.WithRandomAttributes(s.r, c)
+}
+
+func (s *callGenerator) props() []byte {
+	return cachetest.WithRandomAttributes(s.r, graph.Change{Kind: graph.EdgeAdded}).Edge.Props
+}
+
+// labels returns the label counts of the list that changes, and of another one.
+func (s *callGenerator) labels() (labels []cache.LabelCount) {
+	for _, field := range []int{2, cache.CountField(s.list())} {
+		for i := range rune(s.r.IntN(graph.MaxFillLabels + 1)) {
+			labels = append(labels, labelCount(field, string('a'+i), []uint64{1, 2, 255, 256, 1 << 32}[s.r.IntN(5)]))
+		}
+		if s.r.IntN(4) == 0 {
+			labels = append(labels, labelCount(field, cache.MoreLabels, 0))
+		}
+	}
+	return labels
 }
 
 // entry returns a random entry at or shortly after the last change.
@@ -61,14 +88,15 @@ func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 	e := cache.Entry{At: s.at + 2 - min(s.at, graph.Position(s.r.Uint64N(3)))}
 	switch kind {
 	case cache.KindCounts:
-		e.Counts = cache.NewCounts()
+		var fields []cache.Field
 		for range s.r.IntN(12) {
-			e.Counts = cache.NewCounts(append(e.Counts.Fields(), []cache.Field{
+			fields = append(fields, []cache.Field{
 				cache.Unknown, cache.Absent, -3, 1<<53 - 1, 1 << 53, 1 << 60, 1, 2, 0, 0, 0, 0,
-			}[s.r.IntN(12)])...)
+			}[s.r.IntN(12)])
 		}
+		e.Data = cache.NewCounts(fields, s.labels())
 	case cache.KindNewestEdges:
-		w := &cache.NewestEdges{HasProps: s.r.IntN(9) == 0}
+		w := new(modelList)
 		for range s.r.IntN(9) {
 			w.Edges = append(w.Edges, s.edge())
 		}
@@ -79,11 +107,17 @@ func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 			w.Total += s.r.Uint64N(4)
 			w.Cutoff = w.Edges[0]
 		}
-		e.NewestEdges = w
+		for i, edge := range w.Edges {
+			if s.r.IntN(4) == 0 {
+				w.Edges[i] = cache.EdgeOf(edgelist.Edge{Time: edge.Time, Neighbor: edge.Neighbor, Props: s.props()})
+			}
+		}
+		s.filled = w.Edges
+		e.Data = cache.NewNewestEdges(w.Edges, w.Total, w.Cutoff)
 	default:
-		e.Bitmap = &cache.Bitmap{Bits: make([]byte, cache.BitmapBytes)}
+		e.Data = make([]byte, cache.BitmapBytes)
 		for range 6 {
-			e.Bitmap.Set(s.edge().Neighbor)
+			cache.Bitmap(e.Data).Set(s.edge().Neighbor)
 		}
 	}
 	return e
@@ -127,11 +161,9 @@ func (s *callGenerator) next(now []byte) call {
 	if s.r.IntN(12) > 0 {
 		from = p.Applied
 	}
-	sh := &shardFeeder{
-		Cursor: changelog.Cursor{First: s.slot, Last: s.slot},
-		cfg:    &newFeeder(FeederConfig{MaxListEdges: 6, MinListEdges: 3}, nil, nil).cfg,
-	}
-	return sh.pushCall(0, layout.SlotHeader{Nonce: p.Nonce, Applied: from}, s.at+graph.Position(s.r.Uint64N(2)), cs)
+	pushes := newPushBuilder(&newFeeder(FeederConfig{MaxListEdges: 6, MinListEdges: 3}, nil, nil).cfg)
+	to := s.at + graph.Position(s.r.Uint64N(2))
+	return pushes.build(s.slot, layout.SlotHeader{Nonce: p.Nonce, Applied: from}, to, cs)
 }
 
 func ptr[T any](v T) *T { return &v }
@@ -214,15 +246,16 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p := layout.SlotHeader{Nonce: 3, Applied: 10}
 	must(t, c.Set(ctx, layout.HeaderKey(0, 5), p.Encode(), 0).Err())
-	sh := &shardFeeder{
-		Cursor: changelog.Cursor{First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
-	}
-	for _, foreign := range []string{
-		"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02" + string(make([]byte, 23)),
+	pushes := newPushBuilder(&newFeeder(FeederConfig{}, nil, nil).cfg)
+	for _, foreign := range append(corruptValues(),
+		"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02"+string(make([]byte, 23)),
 		"12345678\x04", "12345678\x01", "12345678\x08\x01", string(make([]byte, 33+7)), string(make([]byte, 5000)),
-	} {
+	) {
 		c1 := graph.Change{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}}
-		call := sh.pushCall(0, p, 11, []graph.Change{c1})
+		c2 := c1
+		c2.Kind = graph.EdgeDeleted
+		c2.OldProps = labeled("a")
+		call := pushes.build(5, p, 11, []graph.Change{cachetest.WithAttributes(c1, 9, "ab"), c2})
 		for _, k := range call.keys[1:] {
 			must(t, c.Set(ctx, k, foreign, 0).Err())
 		}
@@ -235,7 +268,7 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 			scriptFill, []string{call.keys[0], call.keys[1]},
 			[]string{
 				layout.EncodeNumber(3),
-				layout.EncodeEntry(&cache.Entry{At: 1 << 52, Counts: &cache.Counts{}}), "1000",
+				layout.EncodeEntry(&cache.Entry{At: 1 << 52}), "1000",
 			},
 		}
 		if r := conn.do(ctx, []call1{fill})[0]; r.err != nil {
@@ -271,10 +304,8 @@ func TestPushKeepsTTL(t *testing.T) {
 	c := clientOf(t, redistest.Start(t))
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := layout.SlotHeader{Nonce: 3, Applied: 10}, cache.NewestEdgesKey(5, l)
-	sh := &shardFeeder{
-		Cursor: changelog.Cursor{First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
-	}
-	push := sh.pushCall(0, p, 11, []graph.Change{
+	pushes := newPushBuilder(&newFeeder(FeederConfig{}, nil, nil).cfg)
+	push := pushes.build(5, p, 11, []graph.Change{
 		{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}},
 	})
 	for _, call := range []call{
@@ -283,7 +314,7 @@ func TestPushKeepsTTL(t *testing.T) {
 			scriptFill, []string{layout.HeaderKey(0, 5), layout.EntryKey(3, &k)},
 			[]string{
 				layout.EncodeNumber(3),
-				layout.EncodeEntry(&cache.Entry{At: 10, NewestEdges: &cache.NewestEdges{}}),
+				layout.EncodeEntry(&cache.Entry{At: 10, Kind: cache.KindNewestEdges, Data: emptyList()}),
 				"60000",
 			},
 		},
@@ -292,7 +323,7 @@ func TestPushKeepsTTL(t *testing.T) {
 		must(t, conn.do(ctx, []call1{call})[0].err)
 	}
 	v, err := c.Get(ctx, layout.EntryKey(3, &k)).Result()
-	if err != nil || len(v) != layout.NewestEdgesHeader+layout.EdgeSize {
+	if err != nil || len(v) != layout.NumberSize+len(emptyList())+cache.EdgeKeyBytes {
 		t.Errorf("got a %d-byte cached list, error %v; want one edge", len(v), err)
 	}
 	if ttl := c.PTTL(ctx, layout.EntryKey(3, &k)).Val(); ttl <= 0 || ttl > time.Minute {

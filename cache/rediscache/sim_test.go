@@ -35,6 +35,7 @@ type simFaults struct {
 	oldLeader     bool // a deposed leader keeps feeding Redis
 	groupCommit   bool
 	slowLoads     bool // loaded entries take long to reach the gateway
+	feedPages     bool // edges have attributes, and clients also read whole pages at the same time
 	countsWriters bool // writers update counts entries directly
 	unconfirmed   bool // a deposed leader responds to polls
 	noPolls       bool // polls always return position 0
@@ -94,6 +95,7 @@ type sim struct {
 type gateway struct {
 	name   string
 	tier   *Tier
+	memory *cache.MemoryTier
 	poller *cache.Poller
 	reader *cachetest.Reader
 	conn   *simConn
@@ -285,7 +287,8 @@ func (st *simStorage) SlotOf(v graph.Vertex) graph.Slot { return st.s.m.SlotOf(v
 func (st *simStorage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	found := make([]cache.Entry, len(got))
 	var err error
-	if e := st.s.call(ctx, st.name+" load", func() { err = st.s.m.Load(ctx, reqs, found) }); e != nil {
+	from := fmt.Sprintf("%s slot %d load", st.name, reqs[0].Key.Slot) // The loads of a lookup start in any order.
+	if e := st.s.call(ctx, from, func() { err = st.s.m.Load(ctx, reqs, found) }); e != nil {
 		return e
 	}
 	copy(got, found)
@@ -344,8 +347,13 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 		g := &gateway{name: fmt.Sprintf("g%d", i)}
 		g.conn = &simConn{s: s, name: g.name, usesOldMaster: make([]bool, len(s.nodes))}
 		st := &simStorage{s, g.name}
-		gens := rand.New(rand.NewPCG(seed, uint64(i)))
-		g.tier = newTier(TierConfig{Timeout: 10 * time.Second, Rand: gens.Uint64}, g.conn, st)
+		g.tier = newTier(TierConfig{
+			Timeout: 10 * time.Second, LoadTimeout: 10 * time.Second,
+			ShardOf: func(slot graph.Slot) uint32 { return uint32(slot / 2) },
+		}, g.conn, cache.NewSingleFlight(st))
+
+		// Only the second gateway has a memory tier.
+		g.memory = cache.NewMemoryTier(g.tier, cache.NewTopK(16), i<<20)
 		g.poller = cache.NewPoller(simBound)
 		g.reader = cachetest.NewReader(st, s.upperTiers(g), g.poller)
 		s.gateways = append(s.gateways, g)
@@ -357,14 +365,13 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 
 func (s *sim) upperTiers(g *gateway) cache.Source {
 	if s.faults.naiveFlights {
-		// Omit the memory tier, whose own load sharing would usually hide the bug.
+		// Omit the memory tier, whose hits would usually hide the bug.
 		return &naiveFlights{next: g.tier, inFlight: map[cache.Key]chan cache.Entry{}}
 	}
-	src := cache.NewSingleFlight(g.tier)
 	if s.faults.naiveMemory {
-		return &naiveMemory{next: src, copies: map[cache.Key]naiveCopy{}}
+		return &naiveMemory{next: g.tier, copies: map[cache.Key]naiveCopy{}}
 	}
-	return cache.NewMemoryTier(src, cache.NewTopK(16, 2), 2, 1<<16, 0)
+	return g.memory
 }
 
 func (s *sim) addFeeder(log Log) {
@@ -386,6 +393,9 @@ func (s *sim) run(steps int) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer s.procs.Wait()
 	defer stop()
+	for _, g := range s.gateways {
+		defer g.tier.Close()
+	}
 	s.warm(ctx)
 	for range steps {
 		s.step(ctx)
@@ -488,6 +498,15 @@ func (s *sim) write(ctx context.Context) {
 			cs = append(cs, cachetest.Set(l.Vertex, graph.Metric(s.r.IntN(2)), cache.Field(s.r.IntN(1000))))
 		}
 	}
+	if s.faults.feedPages {
+		for i := range cs {
+			cs[i] = cachetest.WithRandomAttributes(s.r, cs[i])
+		}
+		for range s.r.IntN(4) {
+			cs = append(cs, cachetest.Set(l.Vertex, 1, cache.Field(s.r.IntN(1000))))
+		}
+	}
+
 	applied := s.m.Apply(cs...)
 	s.logf("write %+v", applied)
 	if len(applied) == 0 {
@@ -512,7 +531,7 @@ func (s *sim) writeCounts(ctx context.Context, c *graph.Change) {
 		r := s.nodes[nodeOf(layout.HeaderKey(0, c.Slot), len(s.nodes))].master
 		name := layout.EntryKey(guess, &key)
 		if v, ok := r.keys[name]; ok {
-			if v, ok = r.apply(v, 'c', string(appendCountsOp(nil, c)), 3, 1); ok {
+			if v, ok = r.apply(v, 'c', string(appendCountsOps(nil, c)), pushLimits{}); ok {
 				r.keys[name] = v
 			}
 		}
@@ -540,26 +559,51 @@ func (s *sim) query() cachetest.Query {
 	return q
 }
 
-// read starts a verified read from a random session through a random gateway.
+// read starts verified reads through a random gateway.
 func (s *sim) read(ctx context.Context) {
-	g, session := s.gateways[s.r.IntN(len(s.gateways))], s.r.IntN(len(s.tokens)+2)
-	k := cachetest.Invocation{Query: s.query(), At: time.Now(), Bound: simBound}
+	g := s.gateways[s.r.IntN(len(s.gateways))]
+	g.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
+	g.tier.breakers = newReaderBreakers()
+	s.startRead(ctx, g, s.query())
+
+	// These pages share a lookup if the first read is waiting for Redis.
+	if s.faults.feedPages && s.r.IntN(3) == 0 {
+		for _, label := range []string{"a", "t"} {
+			synctest.Wait()
+			s.startRead(ctx, g, s.m.FeedPage(s.list(), label, 1, 2)...)
+		}
+	}
+}
+
+// startRead starts a verified read from a random session.
+func (s *sim) startRead(ctx context.Context, g *gateway, qs ...cachetest.Query) {
+	session := s.r.IntN(len(s.tokens) + 2)
+	k := cachetest.Invocation{At: time.Now(), Bound: simBound}
 	if session < len(s.tokens) {
 		k.Token = s.tokens[session]
 		k.Token.Seen = slices.Clone(k.Token.Seen)
 	}
-	g.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
-	g.tier.breakers = newReaderBreakers()
+
 	s.spawn(func() {
-		results := make([]cachetest.Result, 1)
-		tok, err := g.reader.Read(ctx, cachetest.Options{Token: k.Token}, []cachetest.Query{k.Query}, results)
+		results := make([]cachetest.Result, len(qs))
+		tok, err := g.reader.Read(ctx, cachetest.Options{Token: k.Token}, qs, results)
 		if err != nil {
 			return
 		}
-		s.logf("%s: %+v -> %+v with %+v", g.name, k, results[0], tok)
-		if err := s.m.Check(&k, &results[0], &tok); err != nil {
-			s.fail(fmt.Errorf("%s: %w", g.name, err))
+		s.logf("%s: %+v with %+v -> %+v with %+v", g.name, qs[0], k.Token, results[0], tok)
+
+		// A page is not a snapshot, so its token may be newer than some of its rows.
+		reached := &tok
+		if len(qs) > 1 {
+			reached = &k.Token
 		}
+		for i := range qs {
+			k.Query = qs[i]
+			if err := s.m.Check(&k, &results[i], reached); err != nil {
+				s.fail(fmt.Errorf("%s: %w", g.name, err))
+			}
+		}
+
 		if session < len(s.tokens) {
 			s.see(session, tok)
 		}
@@ -700,45 +744,22 @@ func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position
 		return nil // Readers would reject this entry as stale.
 	}
 	want := s.m.Entry(k)
-	if k.Kind == cache.KindBitmap && want.Bitmap == nil { // Storage omits bitmaps with too few edges.
+	if k.Kind == cache.KindBitmap && want.IsZero() { // Storage omits bitmaps with too few edges.
 		return nil
 	}
-	if w := e.NewestEdges; w != nil && !w.Complete() {
-		n := len(want.NewestEdges.Edges) - len(w.Edges)
-		if n > 0 {
-			want.NewestEdges.Edges = want.NewestEdges.Edges[n:]
-		}
-		want.NewestEdges.Cutoff = w.Cutoff
-	}
-	e.At, want.At = 0, 0
-	if w := e.NewestEdges; w != nil && w.Complete() {
-		want.NewestEdges.Cutoff = w.Cutoff
-	}
-	if w := e.NewestEdges; w != nil {
-		want.NewestEdges.HasProps = w.HasProps // A cached list never clears this flag.
-	}
-	if layout.EncodeEntry(&e) != layout.EncodeEntry(&want) {
-		return fmt.Errorf("cached %s, storage %s", formatEntry(&e), formatEntry(&want))
-	}
-	return nil
-}
 
-func formatEntry(e *cache.Entry) string {
-	switch {
-	case e.Counts != nil:
-		return fmt.Sprintf("%+v", *e.Counts)
-	case e.NewestEdges != nil:
-		return fmt.Sprintf("%+v", e.NewestEdges)
+	// Verify tolerates unknown fields, but this workload has none.
+	if k.Kind == cache.KindCounts && !slices.Equal(cache.Counts(e.Data).Fields(), cache.Counts(want.Data).Fields()) {
+		return fmt.Errorf("cached %x, storage %x", e.Data, want.Data)
 	}
-	return fmt.Sprintf("%x", e.Bitmap.Bits[:4])
+	return e.Verify(&want)
 }
 
 // simulate runs one seed with simulated time.
-func simulate(t *testing.T, seed uint64, f simFaults, steps int) (trace []string, violation error) {
+func simulate(t *testing.T, seed uint64, f simFaults, steps int) (s *sim, violation error) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSim(t, seed, f)
+		s = newSim(t, seed, f)
 		violation = s.run(steps)
-		trace = s.trace
 	})
-	return trace, violation
+	return s, violation
 }

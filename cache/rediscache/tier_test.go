@@ -18,7 +18,7 @@ import (
 
 // testTierConfig has a timeout that is long enough for a busy machine.
 func testTierConfig() TierConfig {
-	return TierConfig{Timeout: 10 * time.Second}
+	return TierConfig{Timeout: 10 * time.Second, LoadTimeout: time.Minute}
 }
 
 // stack returns a tier and a feeder backed by m.
@@ -37,7 +37,12 @@ func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 	for name, above := range map[string]func(*testing.T, *Tier) cache.Source{
 		"Redis": func(_ *testing.T, tier *Tier) cache.Source { return tier },
 		"MemoryOverRedis": func(t *testing.T, tier *Tier) cache.Source {
-			h := cache.NewMemoryTier(tier, cache.NewTopK(64, 1), 1, 1<<20, 0)
+			h := cache.NewMemoryTier(tier, cache.NewTopK(64), 32<<20)
+			t.Cleanup(func() {
+				if h.Stats().Hits.Load() == 0 {
+					t.Error("the memory tier had no hits")
+				}
+			})
 			return h
 		},
 	} {
@@ -48,6 +53,7 @@ func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 				tier, f := stack(m, reads, feeds)
 				must(t, f.Sync(context.Background()))
 				t.Cleanup(func() {
+					tier.Close()
 					s := tier.Stats()
 					hits, fills = hits+s.Hits.Load(), fills+s.Fills.Load()
 					if s.Corrupt.Load() > 0 || s.Unavailable.Load() > 0 {
@@ -72,7 +78,7 @@ func TestConformanceOfModel(t *testing.T) {
 func TestConformanceStandalone(t *testing.T) {
 	s := redistest.Start(t)
 	c := clientOf(t, s)
-	runSuite(t, &sharedConn{conn: newRedisConn(c), timeout: time.Minute},
+	runSuite(t, deadlineConn{newRedisConn(c)},
 		newRedisConn(clientOf(t, s, func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })), func() {
 			must(t, c.FlushAll(context.Background()).Err())
 		})
@@ -82,7 +88,7 @@ func TestConformanceCluster(t *testing.T) {
 	cl := startCluster(t)
 	c := newClient(t, cl.options()).(*redis.ClusterClient)
 	feeds := newClient(t, cl.options(), func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })
-	runSuite(t, &sharedConn{conn: newRedisConn(c), timeout: time.Minute}, newRedisConn(feeds), func() {
+	runSuite(t, deadlineConn{newRedisConn(c)}, newRedisConn(feeds), func() {
 		must(t, c.ForEachMaster(context.Background(),
 			func(ctx context.Context, n *redis.Client) error { return n.FlushAll(ctx).Err() }))
 	})
@@ -196,9 +202,9 @@ func TestListsPerCallAreLimited(t *testing.T) {
 			got, lists, rows := make([]cache.Entry, len(reqs)), 0, 0
 			must(t, tier.Load(t.Context(), reqs, got))
 			for i := range got {
-				if got[i].NewestEdges != nil {
+				if got[i].Kind == cache.KindNewestEdges {
 					lists++
-				} else if got[i].Counts != nil {
+				} else if got[i].Kind == cache.KindCounts {
 					rows++
 				}
 			}
@@ -321,11 +327,11 @@ func TestWarmCountsOnlyStoredEntries(t *testing.T) {
 
 // An empty cache must not report a high hit rate.
 func TestReadThatLoadsItsEntryIsNotAHit(t *testing.T) {
-	for name, memoryBytes := range map[string]uint64{"Redis": 0, "MemoryOverRedis": 1 << 20} {
+	for name, memoryBytes := range map[string]int{"Redis": 0, "MemoryOverRedis": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
 			w := newScenario(t, simFaults{})
 			poller := cache.NewPoller(time.Hour)
-			memory := cache.NewMemoryTier(w.tier, cache.NewTopK(64, 1), 1, memoryBytes, 0)
+			memory := cache.NewMemoryTier(w.tier, cache.NewTopK(64), memoryBytes)
 			reader := cachetest.NewReader(w.m, memory, poller)
 			v := graph.Vertex{Type: 1, ID: 7}
 			queries := []cachetest.Query{
