@@ -42,6 +42,13 @@ func (s *shardLoad) run(ctx context.Context) {
 
 // wait returns the error of the load, or that of ctx if it ends first.
 func (s *shardLoad) wait(ctx context.Context) error {
+	// The caller may have spent its time on another shard. It can still use a load that has finished.
+	select {
+	case <-s.done:
+		return s.err
+	default:
+	}
+
 	select {
 	case <-s.done:
 		return s.err
