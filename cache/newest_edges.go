@@ -167,7 +167,7 @@ func (q PageQuery) AllTime() PageQuery {
 	return q
 }
 
-// maxLocated is the most neighbors that one call of locate may look for. Its filter would pass too many edges otherwise.
+// maxLocated is the most neighbors that one call of locate may look for. More would saturate its filter.
 const maxLocated = 64
 
 // locate sets indexes[i] to the index of the edge to neighbors[i], or to -1 if that edge is not cached. It scans the
