@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -65,5 +66,43 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 		if readStorage := read() > before; readStorage != in {
 			t.Errorf("inverse list = %v, but read from storage = %v", in, readStorage)
 		}
+	}
+}
+
+func TestMemoryHitRarelyAllocates(t *testing.T) {
+	testscale.SkipRace(t, "the race detector makes pools drop buffers")
+	m, poller := cachetest.NewModel(64), cache.NewPoller(time.Hour)
+	r := cachetest.NewReader(m, newMemoryTier(t, m), poller)
+	likes, likers := cachetest.Like(1), graph.ListKey{Vertex: graph.Vertex{Type: 2}, Type: 1, Dir: graph.In}
+
+	var notes []uint64
+	for id := range uint64(20) {
+		notes = append(notes, id)
+		likers.Vertex.ID = id
+		m.Apply(cachetest.Add(likes, 2*id, 1), cachetest.WithAttributes(cachetest.Add(likers, 1, 1), 0, "ab"))
+	}
+
+	page := []graph.Lookup{
+		{Kind: graph.LookupCount, List: likers, IDs: notes},
+		{Kind: graph.LookupCount, List: likers, IDs: notes, Key: "a"},
+		{Kind: graph.LookupCounter, List: likers, IDs: notes, Metric: 1},
+		{Kind: graph.LookupTopLabels, List: likers, IDs: notes, Limit: 5},
+		{Kind: graph.LookupExists, List: likes, IDs: notes},
+		{Kind: graph.LookupEdge, List: likes, IDs: notes},
+	}
+	options, results := graph.ReadOptions{Token: new(graph.Token)}, make([]graph.LookupResult, graph.CountRows(page))
+	read := func() {
+		if _, err := r.Lookup(t.Context(), options, page, graph.AllTime(), results); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	read() // The poller polls only slots that have been read.
+	if err := poller.PollOnce(t.Context(), m); err != nil {
+		t.Fatal(err)
+	}
+
+	if n := testing.AllocsPerRun(100, read); n > 3 {
+		t.Errorf("a page made %v allocations, want at most 3", n)
 	}
 }

@@ -333,3 +333,25 @@ func TestPushKeepsTTL(t *testing.T) {
 		t.Errorf("header TTL = %v, want none", ttl)
 	}
 }
+
+// The script reads at most 1,000 keys at once, but all changes at one position must be in one push.
+func TestPushUpdatesManyKeys(t *testing.T) {
+	c := clientOf(t, redistest.Start(t))
+	var changes []graph.Change
+	for id := range uint64(1100) {
+		change := cachetest.Set(cachetest.Like(id).Vertex, 0, 7)
+		change.Position = 1
+		changes = append(changes, change)
+	}
+	push := newPushBuilder(new(FeederConfig)).build(0, layout.SlotHeader{}, 1, changes)
+
+	last := push.keys[len(push.keys)-1]
+	before := cache.Entry{Data: cache.NewCounts([]cache.Field{0}, nil)}
+	must(t, c.MSet(t.Context(), push.keys[0], push.args[0], last, layout.EncodeEntry(&before)).Err())
+	must(t, newRedisConn(c).do(t.Context(), []call{push})[0].err)
+
+	want := layout.EncodeEntry(&cache.Entry{At: 1, Data: cache.NewCounts([]cache.Field{7}, nil)})
+	if got := c.Get(t.Context(), last).Val(); got != want {
+		t.Errorf("the last entry is %x, want %x", got, want)
+	}
+}

@@ -42,9 +42,9 @@ func TestFillsMatchReads(t *testing.T) {
 	want := node.List(graph.ListQuery{List: l, PageSize: graph.MaxPageSize, Window: graph.AllTime()})
 
 	e := readFill(node, graph.FillRequest{Kind: graph.FillNewest, List: l, Edges: 500})
-	if e.Total != uint64(len(want)) || e.Props || !e.Present ||
+	if e.Total != uint64(len(want)) || !e.Present ||
 		!slices.EqualFunc(e.Edges, want[:500], func(a, b edgelist.Edge) bool {
-			return a.Neighbor == b.Neighbor && a.Time == b.Time
+			return a.Neighbor == b.Neighbor && a.Time == b.Time && len(a.Props) == 0
 		}) {
 		t.Errorf("the newest edges: %d of %d, want 500 of %d", len(e.Edges), e.Total, len(want))
 	}

@@ -52,3 +52,15 @@ func TestCacheMatchesMap(t *testing.T) {
 		t.Errorf("got %d bytes and %d hits, want at most %d bytes and at least 5,000 hits", size, hits, maxBytes)
 	}
 }
+
+// The length of a larger value would not fit in its record.
+func TestHugeValueRemovesEntry(t *testing.T) {
+	s, key := New(1<<30).Lock(1), []byte("key")
+	defer s.Unlock()
+
+	s.Put(1, key, []byte("small"))
+	s.Put(1, key, make([]byte, 1<<16))
+	if got := s.Get(1, key); got != nil {
+		t.Errorf("got a value of %d bytes, want none", len(got))
+	}
+}

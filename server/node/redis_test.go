@@ -77,3 +77,27 @@ func TestRedisClientsRejectHugeReplies(t *testing.T) {
 		client.Close()
 	}
 }
+
+func TestCacheMemoryDependsOnRoles(t *testing.T) {
+	byDefault := DefaultConfig().Cache.MemoryPercent
+	for _, test := range []struct {
+		roles, redis  string
+		setting, want int
+	}{
+		{RoleGateway, "redis:6379", byDefault, 30},
+		{RoleGateway + "," + RoleStorage, "redis:6379", byDefault, 6},
+		{RoleStorage, "redis:6379", byDefault, 0},
+		{RoleGateway, "", byDefault, 0},
+		{RoleGateway, "redis:6379", 0, 0},
+		{RoleGateway, "redis:6379", 10, 10},
+	} {
+		c := DefaultConfig()
+		c.Cluster.Roles = test.roles
+		c.Redis.Addrs = test.redis
+		c.Cache.MemoryPercent = test.setting
+
+		if got := c.readCachePercent(); got != test.want {
+			t.Errorf("%+v: got %d%%", test, got)
+		}
+	}
+}

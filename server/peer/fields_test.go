@@ -290,7 +290,6 @@ func (s sampler) adjust(pointer any) {
 	case *graph.Fill:
 		for i := range sampleLength {
 			p.Metrics[i].Counter.Key = "" // A metric has no key.
-			p.Edges[i].Props = nil        // The cache holds no properties.
 		}
 	}
 }

@@ -157,11 +157,17 @@ func testFills() []graph.Fill {
 			Metrics: []graph.CounterValue{
 				{Counter: graph.CounterRef{Vertex: note, Metric: 3}, Value: -4, Exists: true, ExpireAt: 8},
 			},
-			Counts: []graph.ListCount{{List: graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, Count: 12}},
+			Counts: []graph.FillCount{{
+				ListCount:  graph.ListCount{List: graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, Count: 12},
+				Labels:     []edgelist.LabelCount{{Label: "up", Count: 7}},
+				MoreLabels: true,
+			}},
 		},
 		{
-			Present: true, Position: 6, Total: 3, Props: true,
-			Edges: []edgelist.Edge{{Neighbor: 1 << 63, Time: 9}, {Neighbor: 3, Time: -2}},
+			Present: true, Position: 6, Total: 3,
+			Edges: []edgelist.Edge{
+				{Neighbor: 1 << 63, Time: 9, Props: []byte{}}, {Neighbor: 3, Time: -2, Props: []byte("p")}, {},
+			},
 		},
 		{Present: true, Position: 7, Bits: bits},
 		{},

@@ -51,7 +51,7 @@ func TestMessagesOfHitDoNotGrowWithShards(t *testing.T) {
 	for _, shards := range []int{1, 8} {
 		synctest.Test(t, func(t *testing.T) {
 			storage, requests := newGateway(t, shards)
-			tier := &countingSource{Source: cache.NewMemoryTier(storage, cache.NewTopK(100, 1000), 1, 1<<20, 0)}
+			tier := &countingSource{Source: cache.NewMemoryTier(storage, cache.NewTopK(100), 1<<20)}
 			poller := cache.NewPoller(time.Second)
 			go poller.Run(t.Context(), storage, func(err error) { t.Error(err) })
 			reader := cache.NewReader(storage, tier, poller)

@@ -18,7 +18,7 @@ func TestHotSetFileFormat(t *testing.T) {
 	want := []cache.HotKey{
 		{Key: cache.BitmapKey(slot, likers, 5000), Count: 9}, {Key: cache.CountsKey(slot, likers.Vertex), Count: 4},
 	}
-	f := HotSetFile{Path: golden, Keys: cache.NewTopK(64, 1)}
+	f := HotSetFile{Path: golden, Keys: cache.NewTopK(64)}
 	must(t, f.Load())
 	if got := f.Keys.HotSet(10); !slices.Equal(got, want) {
 		t.Errorf("loaded %v, want %v", got, want)

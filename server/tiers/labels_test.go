@@ -4,6 +4,7 @@ import (
 	"context"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,10 +46,15 @@ func TestLabelReadsJoinTheOtherMisses(t *testing.T) {
 		{Kind: graph.LookupCount, List: in, Key: "up"}, {Kind: graph.LookupNewest, List: in, Key: "up", Limit: 3},
 		{Kind: graph.LookupTopLabels, List: in, Limit: 1}, {Kind: graph.LookupEdge, List: out, Neighbor: 2},
 	}
-	wantMisses := []graph.LookupKind{graph.LookupCount, graph.LookupNewest, graph.LookupTopLabels, graph.LookupEdge}
-	// The edge starts without a label, so the cache can at first serve its details.
-	for _, labels := range [][]string{nil, {"up"}, {"down"}} {
+
+	// The last label is too long for a cached list, but it is still counted.
+	for _, labels := range [][]string{nil, {"up"}, {"down"}, {strings.Repeat("x", graph.MaxLabelBytes)}} {
 		props := edgelist.Attributes{Labels: labels}.Encode()
+		var wantCalls [][]graph.LookupKind
+		if len(props) > graph.MaxFillProps {
+			wantCalls = [][]graph.LookupKind{{graph.LookupNewest, graph.LookupEdge}}
+		}
+
 		_, token, err := r.Mutate(t.Context(),
 			[]graph.Mutation{{Op: graph.OpUpsert, Type: def.ID, Src: 1, Dst: 2, Props: props}}, graph.WaitBoth)
 		must(t, err)
@@ -67,8 +73,8 @@ func TestLabelReadsJoinTheOtherMisses(t *testing.T) {
 				t.Errorf("labels %q: the token %v does not cover %v", labels, token, wantToken)
 			}
 		}
-		if want := wantMisses[:3+len(labels)]; len(storage.calls) != 1 || !slices.Equal(storage.calls[0], want) {
-			t.Errorf("labels %q: got the storage calls %v, want only %v", labels, storage.calls, want)
+		if !reflect.DeepEqual(storage.calls, wantCalls) {
+			t.Errorf("labels %q: got the storage calls %v, want only %v", labels, storage.calls, wantCalls)
 		}
 	}
 }

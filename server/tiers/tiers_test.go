@@ -62,7 +62,7 @@ func TestCountsMarkUncacheableFields(t *testing.T) {
 	must(t, err)
 	got := make([]cache.Entry, 1)
 	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.CountsKey(graph.SlotOf(note), note)}}, got))
-	r := got[0].Counts
+	r := cache.Counts(got[0].Data)
 	if r == nil || got[0].At == 0 {
 		t.Fatalf("%+v", got[0])
 	}
@@ -72,9 +72,10 @@ func TestCountsMarkUncacheableFields(t *testing.T) {
 		f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
 		t.Errorf("unexpected fields %v", f)
 	}
-	high := countsOf(&graph.Fill{Counts: []graph.ListCount{{List: graph.ListKey{Type: 60000}, Count: 3}}})
-	if len(high.Fields()) > maxFields {
-		t.Errorf("counts entry has %d fields, want at most maxFields", len(high.Fields()))
+	count := graph.ListCount{List: graph.ListKey{Type: 60000}, Count: 3}
+	high := countsOf(&graph.Fill{Counts: []graph.FillCount{{ListCount: count}}})
+	if len(high.Fields()) > cache.MaxFields {
+		t.Errorf("counts entry has %d fields, want at most cache.MaxFields", len(high.Fields()))
 	}
 }
 

@@ -34,9 +34,14 @@ func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	t.Helper()
 	w.nodes = startClusterWithReplication(t, 1, 1, "--redis", addrs)
 	o := &cacheOracle{t: t, env: w, schema: graph.DefaultSchema(), stop: make(chan struct{})}
-	for range 2 {
-		o.gateways = append(o.gateways, w.nodes.addNode("--join", w.nodes.nodes[0].peer, "--roles", "gateway").daemon())
+
+	// Only the first gateway has a memory tier.
+	for _, percent := range []int{-1, 0} {
+		gateway := w.nodes.addNode(
+			"--join", w.nodes.nodes[0].peer, "--roles", "gateway", "--config", cacheMemoryConfig(t, percent))
+		o.gateways = append(o.gateways, gateway.daemon())
 	}
+
 	for i := range uint64(2) {
 		p := &subgraph{o: o, base: 10_000 * (i + 1), users: 4, notes: 26, history: newStateHistory()}
 		p.fill(1, 24) // enough edges for the list to be cached as a bitmap
@@ -202,6 +207,9 @@ func (o *cacheOracle) checkCoverage() {
 		if (sum == 0) == (f[1] != "audit_mismatches_total") && f[1] != "fills_rejected_total" {
 			o.t.Errorf("%v: %v", f, sum)
 		}
+	}
+	if hits := o.gateways[1].cacheMetric("memory", "hits_total", ""); hits > 0 {
+		o.t.Errorf("the disabled memory tier had %v hits", hits)
 	}
 	o.t.Logf("%d responses checked; %s", o.reads.Load(), strings.Join(output, ", "))
 }

@@ -134,11 +134,11 @@ func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objec
 func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 	o.t.Helper()
 	if k.Kind == cache.KindCounts {
-		return cache.Entry{Counts: o.storedCounts(k.Vertex, len(e.Counts.Fields()))}
+		return cache.Entry{Kind: k.Kind, Data: o.storedCounts(k.Vertex, len(cache.Counts(e.Data).Fields()))}
 	}
 	def, _ := o.schema.EdgeTypeByID(k.Type)
 	if k.Dir == graph.Out && o.schema.VertexTypeName(def.To) == "comment" { // The workload never likes a comment.
-		return cache.Entry{NewestEdges: new(cache.NewestEdges)}
+		return cache.Entry{Kind: k.Kind, Data: cache.NewNewestEdges(nil, 0, cache.Edge{})}
 	}
 	s := objectKey{o.schema.VertexTypeName(k.Vertex.Type), k.Vertex.ID, def.Name, pb.Direction_OUT}
 	if k.Dir == graph.In {
@@ -146,18 +146,18 @@ func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 	}
 	edges := o.read(o.gateways[0], s, pb.ReadLevel_LINEARIZABLE).edges
 	if k.Kind == cache.KindBitmap {
-		c := &cache.Bitmap{Bits: make([]byte, cache.BitmapBytes)}
+		c := make(cache.Bitmap, cache.BitmapBytes)
 		for _, e := range edges {
 			if e.Neighbor/cache.BitmapNeighbors == k.Block {
 				c.Set(e.Neighbor)
 			}
 		}
-		return cache.Entry{Bitmap: c}
+		return cache.Entry{Kind: k.Kind, Data: c}
 	}
-	return cache.Entry{NewestEdges: &cache.NewestEdges{Total: uint64(len(edges)), Edges: edges}}
+	return cache.Entry{Kind: k.Kind, Data: cache.NewNewestEdges(edges, uint64(len(edges)), cache.Edge{})}
 }
 
-func (o *cacheOracle) storedCounts(v graph.Vertex, fields int) *cache.Counts {
+func (o *cacheOracle) storedCounts(v graph.Vertex, fields int) cache.Counts {
 	o.t.Helper()
 	r := slices.Repeat([]cache.Field{cache.Unknown}, fields)
 	set := func(i int, f cache.Field) {
@@ -201,5 +201,5 @@ func (o *cacheOracle) storedCounts(v graph.Vertex, fields int) *cache.Counts {
 			set(cache.CountField(l), cache.Field(resp.GetCount()))
 		}
 	}
-	return cache.NewCounts(r...)
+	return cache.NewCounts(r, nil)
 }
