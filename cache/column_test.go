@@ -24,7 +24,8 @@ func (*metricStorage) Load(_ context.Context, reqs []Request, got []Entry) error
 	for i, req := range reqs {
 		if req.Key.Kind == KindCounts {
 			base := Field(10 * req.Key.Vertex.ID)
-			got[i] = Entry{At: req.Min, Kind: KindCounts, Data: NewCounts([]Field{base, 0, 0, base + 1, 0, 0, base + 2}, nil)}
+			got[i] = counts(base, 0, 0, base+1, 0, 0, base+2)
+			got[i].At = req.Min
 		}
 	}
 	return nil

@@ -390,11 +390,17 @@ func testGetVerticesInACluster(t *testing.T, c *simCluster, counter *tripCounter
 	newest, labeled := feedPage("note", 20), feedPage("note", 20)
 	newest.NewestNeighbors = listTops(newest.Counts[0], 2)
 	m.addLabelReads(labeled)
+
+	// Only storage can rank the labels of edges to several vertex types.
+	partlyCached := feedPage("note", 20)
+	partlyCached.Vertices = partlyCached.Vertices.Append(feedVertex("user:1"))
+	partlyCached.TopLabels = listTops(&pb.ListKind{Type: "like", Direction: pb.Direction_OUT}, 2)
+
 	for _, req := range []*pb.GetVerticesRequest{
-		feedPage("note", 20), feedPage("note", 1000), feedPage("comment", 3), newest, labeled,
+		feedPage("note", 20), feedPage("note", 1000), feedPage("comment", 3), newest, labeled, partlyCached,
 	} {
 		fromCache := onlyRedis
-		if req == labeled {
+		if req == partlyCached {
 			fromCache = func(trips map[string]int) bool {
 				counts := slices.Collect(maps.Values(trips))
 				return len(trips) > 1 && trips[counter.redis] == 1 && slices.Max(counts) == 1

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,10 +48,14 @@ type fedCache struct {
 	lists   []graph.ListKey
 }
 
-func newFedCache(t *testing.T) *fedCache {
+func newFedCache(t *testing.T, now func() time.Time) *fedCache {
 	schema, err := graph.ParseSchema([]byte(fedSchema))
 	must(t, err)
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards = schema, 3 })
+	node := storetest.NewNode(t, true, func(c *store.Config) {
+		c.Schema = schema
+		c.Shards = 3
+		c.Now = now
+	})
 	client := redistest.Start(t).NewClient()
 	t.Cleanup(func() { client.Close() })
 
@@ -180,7 +185,9 @@ func (c *fedCache) hasExpiringEdge(l graph.ListKey) bool {
 }
 
 func TestChangeLogMaintainsLabelsAndAttributes(t *testing.T) {
-	c, r := newFedCache(t), rand.New(rand.NewPCG(1, 1))
+	var skipped atomic.Int64
+	c := newFedCache(t, func() time.Time { return time.Now().Add(time.Duration(skipped.Load())) })
+	r := rand.New(rand.NewPCG(1, 1))
 	c.check("loading")
 
 	ops := []graph.Op{graph.OpAdd, graph.OpToggle, graph.OpUpdate, graph.OpDelete, graph.OpUpsert}
@@ -189,12 +196,13 @@ func TestChangeLogMaintainsLabelsAndAttributes(t *testing.T) {
 		c.check(fmt.Sprint("operation ", op))
 	}
 
-	c.mutate(r, graph.OpUpsert, time.Now().Add(3*time.Second).UnixMicro())
+	c.mutate(r, graph.OpUpsert, time.Now().Add(time.Hour).UnixMicro())
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexUnhide, graph.VertexDelete} {
 		c.runJob(op, graph.Vertex{Type: c.lists[0].Vertex.Type, ID: 3})
 		c.check(fmt.Sprint("job ", op))
 	}
 
+	skipped.Store(int64(time.Hour))
 	poll.Until(t, "the edges expire", func() bool { return !slices.ContainsFunc(c.lists, c.hasExpiringEdge) })
 	c.check("expiry")
 
