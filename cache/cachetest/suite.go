@@ -1,6 +1,7 @@
 package cachetest
 
 import (
+	"bytes"
 	"context"
 	"math"
 	"math/rand/v2"
@@ -164,7 +165,7 @@ func Set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
 
 // WithAttributes gives the edge of c properties of the given size, and a label for each letter of labels.
 func WithAttributes(c graph.Change, size int, labels string) graph.Change {
-	c.Edge.Props = edgelist.Attributes{Labels: strings.Split(labels, ""), Data: make([]byte, size)}.Encode()
+	c.Edge.Props = edgelist.Attributes{Labels: strings.Split(labels, ""), Data: bytes.Repeat([]byte("p"), size)}.Encode()
 	return c
 }
 
@@ -175,7 +176,7 @@ func WithRandomAttributes(r *rand.Rand, c graph.Change) graph.Change {
 		return c
 	}
 
-	sizes := []int{0, 0, 0, 3, 9, graph.MaxFillProps}
+	sizes := []int{0, 0, 0, 3, 9, graph.MaxFillProps + 1}
 	labels := []string{"", "", "a", "b", "ab", "cdefghijk", "lmnopqrst"}
 	return WithAttributes(c, sizes[r.IntN(len(sizes))], labels[r.IntN(len(labels))])
 }
@@ -362,7 +363,7 @@ func testProperties(t *testing.T, w *harness) {
 	w.write(Add(l, 1, 1), Add(l, 2, 2), Add(l, 3, 3))
 
 	// Each update widens the cached list, until the attributes no longer fit.
-	for size := range graph.MaxFillProps + 1 {
+	for size := range graph.MaxFillProps + 2 {
 		c := WithAttributes(Update(l, 2, 2), size, "")
 		w.write(c)
 
