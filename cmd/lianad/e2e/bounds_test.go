@@ -88,9 +88,12 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 }
 
 func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
+	// The memory tier would keep reads from reaching Redis.
+	config := sinkConfig + "\nstorage: {job_edges_per_second: 1000000}\ncache: {memory_percent: 0}\n"
+
 	// Read replicas would keep the largest responses off the links between the storage nodes.
 	tc := startClusterWithReplication(t, 2, 1, "--read-replicas=0", "--redis", redistest.Start(t).Addr,
-		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig+"\nstorage: {job_edges_per_second: 1000000}\n"),
+		"--config", testenv.WriteFile(t, "config.yaml", config),
 		"--schema", testenv.WriteFile(t, "schema.yaml", largestSchema))
 	r := &largestRun{
 		t: t, storage: tc.nodes[:2], gateway: tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon(),
@@ -364,7 +367,7 @@ func (r *largestRun) checkRanking(ctx context.Context) error {
 // checkCache requires a correct count from Redis, which serves an entry only if the feeder has caught up.
 func (r *largestRun) checkCache(ctx context.Context) error {
 	before := r.gateway.cacheMetric("redis", "hits_total", "")
-	r.calls++ // The memory tier does not have the next note.
+	r.calls++
 	id, want := r.firstNote+r.calls%100, 0
 	if _, liked := r.want.Edges[r.likeKey(id)]; liked {
 		want = 1

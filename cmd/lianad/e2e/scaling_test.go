@@ -158,7 +158,7 @@ func TestTiersScaleIndependently(t *testing.T) {
 // cached, and the only hash tag in a cache key is the slot.
 func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 	rc := startRedisCluster(t)
-	d := startDaemon(t, t.TempDir(), "--redis", rc.addrs())
+	d := startDaemon(t, t.TempDir(), "--redis", rc.addrs(), "--config", cacheMemoryConfig(t, 0))
 	c := dialRESP(t, d.info["resp"])
 	do := func(want string, args ...string) {
 		t.Helper()
