@@ -165,7 +165,8 @@ func Set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
 
 // WithAttributes gives the edge of c properties of the given size, and a label for each letter of labels.
 func WithAttributes(c graph.Change, size int, labels string) graph.Change {
-	c.Edge.Props = edgelist.Attributes{Labels: strings.Split(labels, ""), Data: bytes.Repeat([]byte("p"), size)}.Encode()
+	data := bytes.Repeat([]byte("p"), size)
+	c.Edge.Props = edgelist.Attributes{Labels: strings.Split(labels, ""), Data: data}.Encode()
 	return c
 }
 
