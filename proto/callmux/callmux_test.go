@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -384,4 +385,24 @@ func TestMisplacedTraceRecordsAreRejected(t *testing.T) {
 		_, _, _, err := cutTracedRecord(frame)
 		want(t, name, status.Code(err), codes.InvalidArgument)
 	}
+}
+
+func TestHandlersThatWakeTogetherShareFrames(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // With an idle core, each response may leave at once.
+
+	run(t, func(t *testing.T, e *env) {
+		const rounds, calls = 20, 100
+		for range rounds {
+			for range calls {
+				e.start(t.Context(), "1s")
+			}
+			time.Sleep(time.Second)
+			synctest.Wait()
+		}
+
+		const limit = rounds * calls / 10
+		if frames := e.client.currentStream().frames.Load(); frames > limit {
+			t.Errorf("%d responses took %d frames, want at most %d", rounds*calls, frames, limit)
+		}
+	})
 }

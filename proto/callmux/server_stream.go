@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -439,6 +440,14 @@ func (s *serverStream) nextFrame(empty []byte) (records []byte, last bool) {
 	defer s.mu.Unlock()
 	for len(s.unsent) == 0 && (!s.draining || len(s.calls) > 0) {
 		s.sendable.Wait()
+	}
+
+	// Handlers that waited for the same event become runnable together, but the scheduler runs this goroutine right
+	// after the first of them. Yielding lets their responses share a frame.
+	if len(s.calls) > 0 && s.queue.head == nil {
+		s.mu.Unlock()
+		runtime.Gosched()
+		s.mu.Lock()
 	}
 
 	records = s.unsent
