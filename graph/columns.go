@@ -103,7 +103,10 @@ func (j *RowJoiner) Join(qs []Lookup) []Lookup {
 func (j *RowJoiner) Clear() { clear(j.columns) }
 
 // isRowOf reports whether q has no IDs, and differs from column at most in its row.
-func (q *Lookup) isRowOf(column *Lookup) bool {
+func (q *Lookup) isRowOf(column *Lookup) bool { return len(q.IDs) == 0 && q.SameColumn(column) }
+
+// SameColumn reports whether q and column differ at most in their rows.
+func (q *Lookup) SameColumn(column *Lookup) bool {
 	list := q.List
 	if !q.ReadsEdges() {
 		list.Vertex.ID = column.List.Vertex.ID
@@ -111,5 +114,5 @@ func (q *Lookup) isRowOf(column *Lookup) bool {
 
 	sameValue := q.Kind == column.Kind && q.Metric == column.Metric && q.Key == column.Key
 	sameOptions := q.Limit == column.Limit && q.AllVariants == column.AllVariants
-	return len(q.IDs) == 0 && list == column.List && sameValue && sameOptions
+	return list == column.List && sameValue && sameOptions
 }

@@ -50,7 +50,7 @@ type ReadVersion struct {
 
 // ReadStats counts what a router has done with reads. A read is the part of a call that goes to one node.
 type ReadStats struct {
-	Merged       uint64 // reads that joined the request of another read
+	Merged       uint64 // calls that joined the batch of another call
 	Hedged       uint64 // slow reads that were also sent to another replica
 	HedgesWon    uint64 // hedges whose response was used
 	HedgesDenied uint64 // slow reads that the budget did not allow to be hedged

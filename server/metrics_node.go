@@ -130,7 +130,7 @@ func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
 }
 
 func (e emitter) reads(s graph.ReadStats) {
-	e.counter("liana_reads_merged_total", "Remote reads that joined the request of another call.",
+	e.counter("liana_reads_merged_total", "Calls whose lookups joined the batch of another call.",
 		float64(s.Merged))
 	e.counter("liana_reads_hedged_total", "Slow remote reads that were also sent to another replica.",
 		float64(s.Hedged))

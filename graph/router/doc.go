@@ -5,10 +5,16 @@
 // node, sent concurrently and reassembled in request order. The router learns leaders and slot owners
 // from [graph.MovedError] responses.
 //
-// The lookups and cache fills that concurrent calls send to one node are merged. A merged request has no
-// consistency token and no caller's deadline. Each call checks the versions of its own results, and asks
-// the leader only for those that are too old. If a merged request fails for good, each call repeats its
-// part alone, so an invalid call cannot fail another.
+// Concurrent calls of [Router.Lookup] share a batch, which sends one request to each node. The lookups
+// are routed by vertex and travel by column. A batch has these invariants:
+//
+//   - A call never joins a batch that has left, so it gets no data from before it began.
+//   - A call waits only for the nodes that serve its own shards, both before and after its batch leaves.
+//   - A batch has no consistency token. Each call checks the versions of its own results, and asks the
+//     leader only for those that are too old.
+//   - A batch has no caller's deadline. A call leaves at its own deadline, and the batch then no longer
+//     touches its lookups or results.
+//   - If a request fails for good, each call repeats its part alone, so an invalid call cannot fail another.
 //
 // A slow remote read is hedged: it is also sent to a second replica, and the first usable response wins
 // (Dean and Barroso, "The Tail at Scale", 2013). Reads then avoid the slow node for a few seconds.
@@ -27,6 +33,8 @@
 //
 // A readCall routes a batch read as a series of readAttempts. In each attempt, readPolicy makes the
 // decisions, requestGroup owns the requests to other nodes, and readProgress tracks the items.
+// A lookupCall makes its first attempts through a batchQueue, whose lookupBatch runs one readAttempt for
+// all of its calls.
 //
 // To add a read, add it to [Service] and write its Router method. Both are in reads.go.
 package router

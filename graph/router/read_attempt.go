@@ -3,14 +3,10 @@ package router
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/calltrace"
 )
-
-var errBehindToken = fmt.Errorf("the replica has not reached the consistency token: %w", graph.ErrNotFresh)
 
 // A readAttempt sends each unfinished item of a call to one node, and to a second one if that is slow.
 // It sends the requests to other nodes first, reads this node's items meanwhile, and then handles
@@ -24,19 +20,6 @@ type readAttempt[I, R any] struct {
 	progress readProgress
 }
 
-// newReadAttempt returns an attempt of a call. The first attempt has number 0.
-func newReadAttempt[I, R any](call *readCall[I, R], number int) *readAttempt[I, R] {
-	return &readAttempt[I, R]{
-		call: call,
-		policy: readPolicy[I, R]{
-			call:      call,
-			attempt:   number,
-			isStandby: call.router.IsStandby(),
-			isCutOff:  call.router.isCutOff(),
-		},
-	}
-}
-
 // run reads the given items. It returns an error only if the whole call must fail. Otherwise,
 // a.progress lists the items to retry.
 func (a *readAttempt[I, R]) run(ctx context.Context, indexes []int) error {
@@ -48,14 +31,16 @@ func (a *readAttempt[I, R]) run(ctx context.Context, indexes []int) error {
 	var local *readRequest[R]
 	for _, batch := range c.router.groupBy(indexes, c.slotAt, a.policy.chooseNode) {
 		req := &readRequest[R]{nodeBatch: batch}
-		if batch.node == c.router.cfg.Self {
+
+		// A batch treats this node like any other, so that a slow local replica delays only the calls that need it.
+		if batch.node == c.router.cfg.Self && c.batch == nil {
 			local = req
 		} else {
 			a.remote.add(req)
 		}
 	}
 
-	a.remote.open()
+	ctx = a.remote.open(ctx)
 	for _, req := range a.remote.requests {
 		a.send(ctx, req)
 	}
@@ -79,43 +64,27 @@ func (a *readAttempt[I, R]) readLocally(ctx context.Context, req *readRequest[R]
 	ctx, step := c.router.startSpan(ctx, req.node)
 	defer step.End()
 
-	items := selectItems(c.items, req.indexes)
 	if a.policy.attempt == 0 && c.localErr != nil {
 		req.err = c.localErr
 	} else {
-		c.execute(ctx, req, c.opts, items)
-	}
-
-	if a.policy.mustRepeatVersioned(req) {
-		c.observe(req)
-		c.executeVersioned(ctx, req, items)
+		c.execute(ctx, req, c.opts, selectItems(c.items, req.indexes))
 	}
 }
 
-// send starts a request to another node. It merges the request with those of other calls if possible.
+// send starts a request on another goroutine.
 func (a *readAttempt[I, R]) send(ctx context.Context, req *readRequest[R]) {
 	c := a.call
 	req.remote = c.router.remoteNode(req.node)
-	req.done = a.remote.done
-
-	bytes, ok := a.policy.mergedBytes(req)
-	if !ok || calltrace.IsSampled(ctx) { // A request can continue only one trace.
-		a.sendAlone(ctx, req)
-		return
+	req.latency = &req.remote.singleLatency
+	if c.batch != nil {
+		req.latency = &req.remote.batchLatency
 	}
 
-	req.begin(ctx, c.router, true /* merged */)
-	c.merge.merger(req.remote).add(req, c.items, bytes)
-}
-
-// sendAlone starts a request that belongs only to this call.
-func (a *readAttempt[I, R]) sendAlone(ctx context.Context, req *readRequest[R]) {
-	c := a.call
 	opts := a.policy.optionsFor(req)
-	sendCtx := a.remote.withCancel(req.begin(ctx, c.router, false /* merged */))
+	sendCtx := req.begin(ctx, c.router)
 	a.remote.senders.Go(func() {
 		c.execute(sendCtx, req, opts, selectItems(c.items, req.indexes))
-		req.done <- req
+		a.remote.done <- req
 	})
 }
 
@@ -136,7 +105,7 @@ func (a *readAttempt[I, R]) await(ctx context.Context) error {
 
 		select {
 		case req := <-a.remote.done:
-			if err := a.receive(ctx, req); err != nil {
+			if err := a.receive(req); err != nil {
 				return err
 			}
 		case <-hedgeNow:
@@ -177,24 +146,20 @@ func (a *readAttempt[I, R]) hedge(ctx context.Context, slow *readRequest[R]) {
 }
 
 // receive handles the response of another node.
-func (a *readAttempt[I, R]) receive(ctx context.Context, req *readRequest[R]) error {
+func (a *readAttempt[I, R]) receive(req *readRequest[R]) error {
 	req.end()
 	a.call.rateNode(req)
 	if a.progress.allSettled(req.indexes) {
 		return nil
 	}
 
-	switch {
-	case req.hedgeOf != nil:
+	if req.hedgeOf != nil {
 		if !a.policy.hedgeWins(req) {
 			return nil
 		}
 		r := a.call.router
 		r.readCounters.hedgesWon.Add(1)
 		r.avoid(req.hedgeOf.remote)
-	case a.policy.mustRepeatAlone(req):
-		a.sendAlone(ctx, req)
-		return nil
 	}
 
 	return a.settle(req)
@@ -202,47 +167,32 @@ func (a *readAttempt[I, R]) receive(ctx context.Context, req *readRequest[R]) er
 
 // settle stores the usable results of req, and leaves its other items to the next attempt.
 func (a *readAttempt[I, R]) settle(req *readRequest[R]) error {
-	if req.err != nil && !graph.CanRetryRead(req.err) {
+	c := a.call
+	switch {
+	case req.err == nil || graph.CanRetryRead(req.err):
+		c.observe(req)
+	case c.batch == nil: // In a batch, the error concerns only the calls that need req.
 		return req.err
 	}
 
-	c := a.call
-	c.observe(req)
-
-	// A merged response has no token, so one is built from the versions of the results that are used.
-	token := req.token
-	if req.merged {
-		token = &graph.Token{Seen: make([]graph.SlotPosition, 0, min(len(req.indexes), graph.MaxTokenSlots))}
-	}
-
-	var failure error
 	for j, i := range req.indexes {
-		if a.progress.isSettled(i) {
-			continue
-		}
-
-		err := req.err
-		if err == nil && req.merged && !c.isFresh(i, req.versions[j]) {
-			err = errBehindToken
-		}
-		if err != nil {
-			failure = err
-			a.progress.retryLater(i, err)
-			continue
-		}
-
-		a.progress.settle(i)
-		c.results[i] = req.results[j]
-		if req.merged && req.versions[j].Changed != 0 {
-			token.Observe(c.slots[i], req.versions[j].Changed)
+		switch {
+		case a.progress.isSettled(i):
+		case req.err != nil:
+			a.progress.retryLater(i, req.err)
+		case a.policy.accepts(req, j):
+			a.progress.settle(i)
+			c.results[i] = req.results[j]
 		}
 	}
 
-	if req.err == nil {
-		c.tokens = append(c.tokens, token)
-	}
-	if errors.Is(failure, graph.ErrNotFresh) {
+	if errors.Is(req.err, graph.ErrNotFresh) {
 		c.router.readCounters.behind.Add(1)
+	}
+	if c.batch != nil {
+		c.batch.advance(&a.progress)
+	} else if req.err == nil {
+		c.tokens = append(c.tokens, req.token)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// fastAttempts is the number of attempts that are merged and hedged: one on a follower and one on the
+// fastAttempts is the number of attempts that are batched and hedged: one on a follower and one on the
 // leader. Later attempts occur only during faults, when a call should not depend on any other.
 const fastAttempts = 2
 
@@ -21,42 +21,37 @@ type readCall[I, R any] struct {
 	results []R
 	slotOf  func(*I) graph.Slot
 	// read sends a request that belongs only to this call. It may be called concurrently.
-	read  func(context.Context, Service, graph.ReadOptions, []I, []R) (*graph.Token, error)
-	merge *mergeRules[I, R] // nil if the call cannot be merged
+	read func(context.Context, Service, graph.ReadOptions, []I, []R) (*graph.Token, error)
 	// localErr is set if the caller has already tried to read all items from the local replicas.
 	localErr error
+	// readBatched, if non-nil, makes an attempt together with other calls. It returns the same as attempt, except that
+	// failure may be any error, or nil if the call has joined no batch.
+	readBatched func(ctx context.Context, attempt int, indexes []int) (failed []int, failure, err error)
+	// batch is set if the items belong to several calls.
+	batch batchObserver[R]
 
-	slots  []graph.Slot   // of each item
 	tokens []*graph.Token // of the finished items
 }
 
-// mergeRules describes a kind of read that can be merged. A merged request carries no requirement of any
-// caller. Instead, its response has the version of each result, which the caller checks.
-type mergeRules[I, R any] struct {
-	merger func(*remoteNode) *merger[I, R]
-	send   mergedSender[I, R]
-	// bytes returns an upper bound on the encoded size of an item.
-	bytes func(*I) int
-	// required returns the position that an item needs in addition to the consistency token. It may be nil.
-	required func(*I) graph.Position
+// A batchObserver follows an attempt on behalf of the calls that share it.
+type batchObserver[R any] interface {
+	// isFresh reports whether a result of item i satisfies the tokens of all calls.
+	isFresh(i int, result *R) bool
+	// advance is called after a response has settled items.
+	advance(*readProgress)
 }
 
 // run stores the result of c.items[i] in c.results[i], and returns a consistency token.
 func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 	r := c.router
-	c.slots = make([]graph.Slot, len(c.items))
-	for i := range c.items {
-		c.slots[i] = c.slotOf(&c.items[i])
-	}
-
 	remaining := allIndexes(len(c.items))
 	for retries := newRetrier(r.cfg.Timeout); len(remaining) > 0; {
-		a := newReadAttempt(c, retries.attempt)
-		if err := a.run(ctx, remaining); err != nil {
+		failed, failure, err := c.attempt(ctx, retries.attempt, remaining)
+		if err != nil {
 			return nil, err
 		}
 
-		remaining = a.progress.retry
+		remaining = failed
 		if len(remaining) == 0 {
 			break
 		}
@@ -69,7 +64,7 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 			}
 			continue
 		}
-		if err := r.retryRead(ctx, &retries, a.progress.retryErr); err != nil {
+		if err := r.retryRead(ctx, &retries, failure); err != nil {
 			return nil, err
 		}
 	}
@@ -77,7 +72,28 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 	return graph.MergeTokens(c.tokens...), nil
 }
 
-// execute performs a request that is not merged.
+// attempt reads the given items once. It returns those to retry, and why one of them has failed. It sets err only if
+// the whole call must fail.
+func (c *readCall[I, R]) attempt(ctx context.Context, number int, indexes []int) (failed []int, failure, err error) {
+	policy := c.policy(number)
+	if c.readBatched != nil && policy.isFast() {
+		indexes, failure, err = c.readBatched(ctx, number, indexes)
+		if len(indexes) == 0 || !policy.mustRepeatAlone(failure) {
+			return indexes, failure, err
+		}
+	}
+
+	a := &readAttempt[I, R]{call: c, policy: policy}
+	err = a.run(ctx, indexes)
+	return a.progress.retry, a.progress.retryErr, err
+}
+
+// policy returns the policy of an attempt. The first attempt has number 0.
+func (c *readCall[I, R]) policy(attempt int) readPolicy[I, R] {
+	return readPolicy[I, R]{call: c, attempt: attempt, isStandby: c.router.IsStandby(), isCutOff: c.router.isCutOff()}
+}
+
+// execute performs a request.
 func (c *readCall[I, R]) execute(ctx context.Context, req *readRequest[R], opts graph.ReadOptions, items []I) {
 	req.results = make([]R, len(items))
 	req.err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) error {
@@ -89,18 +105,7 @@ func (c *readCall[I, R]) execute(ctx context.Context, req *readRequest[R], opts 
 	})
 }
 
-// executeVersioned performs req on this node in the form of a merged request, which carries no token
-// and returns the version of each result.
-func (c *readCall[I, R]) executeVersioned(ctx context.Context, req *readRequest[R], items []I) {
-	req.merged = true
-	req.results = make([]R, len(items))
-	req.versions = make([]graph.ReadVersion, len(items))
-	req.err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) error {
-		return c.merge.send(ctx, c.router.cfg.Local, items, req.results, req.versions)
-	})
-}
-
-func (c *readCall[I, R]) slotAt(i int) graph.Slot { return c.slots[i] }
+func (c *readCall[I, R]) slotAt(i int) graph.Slot { return c.slotOf(&c.items[i]) }
 
 // needsLeader reports whether no follower can serve the call.
 func (c *readCall[I, R]) needsLeader() bool {
@@ -110,40 +115,13 @@ func (c *readCall[I, R]) needsLeader() bool {
 	return c.opts.Token != nil && c.opts.Token.Overflow
 }
 
-// awaitsInverse reports whether item i must wait for an inverse edge, which its version cannot confirm.
-func (c *readCall[I, R]) awaitsInverse(i int) bool {
-	return c.opts.Token.Requirement(c.slots[i], c.slots[i]).Pending
-}
-
-// isFresh reports whether the result of item i from a merged request is recent enough for this call.
-func (c *readCall[I, R]) isFresh(i int, v graph.ReadVersion) bool {
-	if c.merge.required != nil && v.Applied < c.merge.required(&c.items[i]) {
-		return false
-	}
-
-	return c.opts.Token.Requirement(c.slots[i], c.slots[i]).MetAt(v.Applied)
-}
-
-// allFresh reports whether all results of a successful request are recent enough for this call.
-func (c *readCall[I, R]) allFresh(req *readRequest[R]) bool {
-	if !req.merged {
-		return true // The node has checked the token.
-	}
-	for j, i := range req.indexes {
-		if !c.isFresh(i, req.versions[j]) {
-			return false
-		}
-	}
-	return true
-}
-
 // rateNode records how another node has answered req. A success updates the node's mean latency and the
 // hedge budget. A failure makes reads avoid the node, unless it was only behind or the call needs the leader.
 func (c *readCall[I, R]) rateNode(req *readRequest[R]) {
 	behind := errors.Is(req.err, graph.ErrNotFresh)
 	switch {
 	case req.err == nil:
-		req.latency().add(time.Since(req.sent))
+		req.latency.add(time.Since(req.sent))
 		if req.hedgeOf == nil {
 			c.router.hedges.earn(len(req.indexes))
 		}

@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// A readPolicy makes the decisions of one attempt: where a request goes, and whether it is merged,
+// A readPolicy makes the decisions of one attempt: where a request goes, and whether it is batched,
 // hedged or repeated. It sends nothing and does not change during the attempt.
 type readPolicy[I, R any] struct {
 	call    *readCall[I, R]
@@ -26,7 +26,7 @@ func (p *readPolicy[I, R]) triesFollowers() bool {
 	return p.attempt == 0 && !p.call.opts.PreferLeader
 }
 
-// isFast reports whether the attempt may merge and hedge. A standby does neither in its later attempts, because a
+// isFast reports whether the attempt may batch and hedge. A standby does neither in its later attempts, because a
 // replica needs the options of the call to wait for its token, or to accept older data.
 func (p *readPolicy[I, R]) isFast() bool {
 	if p.isStandby {
@@ -61,22 +61,7 @@ func (p *readPolicy[I, R]) triesReadReplicas(shard uint32) bool {
 	return !p.call.router.Leads(shard) && p.call.router.knownLeader(shard) == ""
 }
 
-// mergedBytes reports whether req may share a message with the reads of other calls, and how many bytes it would add.
-func (p *readPolicy[I, R]) mergedBytes(req *readRequest[R]) (bytes int, ok bool) {
-	if p.call.merge == nil || !p.isFast() {
-		return 0, false
-	}
-
-	for _, i := range req.indexes {
-		bytes += p.call.merge.bytes(&p.call.items[i])
-		if bytes > maxPartBytes || p.call.awaitsInverse(i) {
-			return 0, false
-		}
-	}
-	return bytes, true
-}
-
-// optionsFor returns the options of a request to another node that is not merged.
+// optionsFor returns the options of a request to another node.
 func (p *readPolicy[I, R]) optionsFor(req *readRequest[R]) graph.ReadOptions {
 	opts := p.call.opts
 	if p.triesFollowers() || req.hedgeOf != nil {
@@ -96,24 +81,28 @@ func (p *readPolicy[I, R]) hedgeWins(req *readRequest[R]) bool {
 	if p.triesFollowers() {
 		return req.err == nil || errors.Is(req.err, graph.ErrNotFresh)
 	}
-	return req.err == nil && p.call.allFresh(req)
-}
-
-// mustRepeatAlone reports whether the node of a merged request has to see this call by itself.
-func (p *readPolicy[I, R]) mustRepeatAlone(req *readRequest[R]) bool {
-	switch {
-	case !req.merged:
-		return false
-	case req.err != nil:
-		return !graph.CanRetryRead(req.err) // Another call may have caused the error.
+	for j := range req.indexes {
+		if req.err == nil && p.accepts(req, j) {
+			return true
+		}
 	}
-	// Given the token, the node can wait for it, reject it, or name the actual leader.
-	return !p.triesFollowers() && !p.call.allFresh(req)
+	return false
 }
 
-// mustRepeatVersioned reports whether a local request is repeated without the token. If a replica is
-// behind the token, the attempt reads what it can, so that the leader gets only the items of the slots
-// that have changed.
-func (p *readPolicy[I, R]) mustRepeatVersioned(req *readRequest[R]) bool {
-	return errors.Is(req.err, graph.ErrNotFresh) && p.call.merge != nil && p.triesFollowers()
+// accepts reports whether result j of a successful request settles its item. No node checks the tokens of a batch, so
+// the hedge of a request to the leader may return a result that is too old. The item then waits for the leader.
+func (p *readPolicy[I, R]) accepts(req *readRequest[R], j int) bool {
+	if p.call.batch == nil || req.hedgeOf == nil || p.triesFollowers() {
+		return true
+	}
+	return p.call.batch.isFresh(req.indexes[j], &req.results[j])
+}
+
+// mustRepeatAlone reports whether the nodes have to see a call by itself, after a batch has left items unread.
+func (p *readPolicy[I, R]) mustRepeatAlone(failure error) bool {
+	if errors.Is(failure, errBehindToken) {
+		// Given the token, the presumed leader can wait for it, reject it, or name the actual leader.
+		return !p.triesFollowers()
+	}
+	return !graph.CanRetryRead(failure) // Another call may have caused the error.
 }

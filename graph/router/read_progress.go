@@ -3,10 +3,11 @@ package router
 // readProgress tracks the items of one attempt. An item is settled once the attempt has stored its
 // result or has left it to the next attempt. Later responses for a settled item are ignored.
 type readProgress struct {
-	settled   []bool // for each item of the call
-	unsettled int    // items that the attempt still waits for
-	retry     []int  // items for the next attempt
-	retryErr  error  // why the last of them failed
+	settled   []bool        // for each item of the call
+	unsettled int           // items that the attempt still waits for
+	retry     []int         // items for the next attempt
+	retryErr  error         // why the last of them failed
+	errs      map[int]error // why each of them failed
 }
 
 // init starts an attempt. total is the number of items in the call, and unsettled is how many the attempt must read.
@@ -40,4 +41,9 @@ func (p *readProgress) retryLater(i int, err error) {
 	p.settle(i)
 	p.retry = append(p.retry, i)
 	p.retryErr = err
+
+	if p.errs == nil {
+		p.errs = map[int]error{}
+	}
+	p.errs[i] = err
 }

@@ -2,8 +2,6 @@ package router
 
 import (
 	"context"
-	"math"
-	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -15,10 +13,11 @@ type Service interface {
 	Lookup(
 		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 	) (*graph.Token, error)
-	// LookupVersioned is Lookup at level MinimizeLatency for the merged lookups of several callers. It
-	// returns the version of each result, with which each caller checks and extends its own token.
+	// LookupVersioned is Lookup at level MinimizeLatency for the lookups of several callers. It
+	// stores the version of slots[i] in versions[i], with which each caller checks and extends its own token.
 	LookupVersioned(
-		ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+		ctx context.Context, qs []graph.Lookup, slots []graph.Slot,
+		results []graph.LookupResult, versions []graph.ReadVersion,
 	) error
 	ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 	// ReadLists and FindNeighbors read many lists per request, for traversals and set queries.
@@ -63,31 +62,7 @@ func (r *Router) Lookup(
 	if done {
 		return token, localErr
 	}
-
-	// The rows of a column belong to different nodes, which join their rows again.
-	call := readCall[graph.Lookup, graph.LookupResult]{
-		router:   r,
-		opts:     ro,
-		items:    graph.SplitRows(qs),
-		results:  results,
-		slotOf:   (*graph.Lookup).Slot,
-		localErr: localErr,
-		read: func(
-			ctx context.Context, s Service, ro graph.ReadOptions, qs []graph.Lookup, results []graph.LookupResult,
-		) (*graph.Token, error) {
-			return s.Lookup(ctx, ro, qs, w, results)
-		},
-	}
-
-	// A merged request serves several callers, so it has neither a time window nor a consistency level of its own.
-	if w.IsAll() && !call.needsLeader() {
-		call.merge = &mergeRules[graph.Lookup, graph.LookupResult]{
-			merger: func(n *remoteNode) *merger[graph.Lookup, graph.LookupResult] { return &n.lookups },
-			send:   sendLookups,
-			bytes:  lookupBytes,
-		}
-	}
-	return call.run(ctx)
+	return r.routeLookups(ctx, ro, qs, w, results, localErr)
 }
 
 // tryLocally calls read if this node can probably serve every shard, which saves the routing. If done is false, the
@@ -113,19 +88,6 @@ func (r *Router) tryLocally(
 		return false, err
 	}
 	return true, err
-}
-
-func sendLookups(
-	ctx context.Context, s Service, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
-) error {
-	return s.LookupVersioned(ctx, qs, results, versions)
-}
-
-func lookupBytes(q *graph.Lookup) int {
-	if q.Kind == graph.LookupTopLabels {
-		return maxPartBytes + 1 // It is never merged, because it may take long and has a work limit per request.
-	}
-	return 36 + len(q.Key)
 }
 
 // ListEdges returns one page of a list.
@@ -230,35 +192,7 @@ func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills 
 		) (*graph.Token, error) {
 			return nil, s.ReadFills(ctx, reqs, fills)
 		},
-		merge: &mergeRules[graph.FillRequest, graph.Fill]{
-			merger:   func(n *remoteNode) *merger[graph.FillRequest, graph.Fill] { return &n.fills },
-			send:     sendFills,
-			bytes:    fillBytes,
-			required: func(q *graph.FillRequest) graph.Position { return q.MinPosition },
-		},
 	}
 	_, err := call.run(ctx)
 	return err
 }
-
-// sendFills reads merged fills. It removes their minimum positions, so that no fill makes the others wait.
-// It leaves ReadVersion.Changed unset, because fills produce no consistency token.
-func sendFills(
-	ctx context.Context, s Service, reqs []graph.FillRequest, fills []graph.Fill, versions []graph.ReadVersion,
-) error {
-	reqs = slices.Clone(reqs)
-	for i := range reqs {
-		reqs[i].MinPosition = 0
-	}
-	err := s.ReadFills(ctx, reqs, fills)
-	for i := range fills {
-		versions[i].Applied = fills[i].Position
-		if !fills[i].Present { // An omitted fill has no data that could be stale.
-			versions[i].Applied = math.MaxUint64
-		}
-	}
-	return err
-}
-
-// fillBytes also charges for the requested edges, so that the response is small enough to be multiplexed.
-func fillBytes(q *graph.FillRequest) int { return 64 + 2*q.Edges + int(q.Span/64) }

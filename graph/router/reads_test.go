@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/callmux"
 )
 
 const invalidNote = 1 << 40
@@ -45,6 +45,7 @@ func (f *fakeReplica) serve(ctx context.Context, ro graph.ReadOptions, items int
 func (f *fakeReplica) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, _ graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
+	qs = graph.SplitRows(qs)
 	position, err := f.serve(ctx, ro, len(qs))
 	if err != nil {
 		return nil, err
@@ -62,11 +63,12 @@ func (f *fakeReplica) Lookup(
 }
 
 func (f *fakeReplica) LookupVersioned(
-	ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+	ctx context.Context, qs []graph.Lookup, slots []graph.Slot,
+	results []graph.LookupResult, versions []graph.ReadVersion,
 ) error {
 	_, err := f.Lookup(ctx, graph.ReadOptions{}, qs, graph.AllTime(), results)
-	for i, r := range results {
-		versions[i] = graph.ReadVersion{Applied: graph.Position(r.Time), Changed: 3}
+	for i := range slots {
+		versions[i] = graph.ReadVersion{Applied: graph.Position(results[0].Time), Changed: 3}
 	}
 	return err
 }
@@ -74,6 +76,9 @@ func (f *fakeReplica) LookupVersioned(
 func (f *fakeReplica) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
 	position, err := f.serve(ctx, graph.ReadOptions{}, len(reqs))
 	for i, q := range reqs {
+		if err == nil && q.MinPosition > position {
+			return graph.ErrNotFresh
+		}
 		fills[i] = graph.Fill{Present: true, Position: position, Total: q.List.Vertex.ID}
 	}
 	return err
@@ -207,8 +212,8 @@ func tokenAt(note uint64, position graph.Position) *graph.Token {
 	return &graph.Token{Seen: []graph.SlotPosition{{Slot: noteSlot(note), Position: position}}}
 }
 
-// mergedAndAlone returns a time window that allows merging and one that does not.
-func mergedAndAlone() []graph.Window { return []graph.Window{graph.AllTime(), {Since: 1, Until: 2}} }
+// batchedAndAlone returns a time window that allows batching and one that does not.
+func batchedAndAlone() []graph.Window { return []graph.Window{graph.AllTime(), {Since: 1, Until: 2}} }
 
 func TestRemoteReadsAreSpreadOverFollowers(t *testing.T) {
 	withFakeShard(t, func(t *testing.T, s *fakeShard) {
@@ -229,7 +234,7 @@ func TestRemoteReadsAreSpreadOverFollowers(t *testing.T) {
 	})
 }
 
-func TestConcurrentLookupsAreMerged(t *testing.T) {
+func TestConcurrentLookupsAreBatched(t *testing.T) {
 	withFakeShard(t, func(t *testing.T, s *fakeShard) {
 		a := s.prefer("a")
 		inOrder(50, func(i uint64) {
@@ -246,9 +251,17 @@ func TestConcurrentLookupsAreMerged(t *testing.T) {
 		if got := s.ReadStats(); got != (graph.ReadStats{Merged: 48}) {
 			t.Errorf("got %+v, want only 48 merged reads", got)
 		}
-		inOrder(50, func(i uint64) { s.read(nil, slices.Repeat([]uint64{i}, 100)...) })
-		if n := a.largest.Load(); n > 500 {
-			t.Errorf("a request had %d lookups, want at most 500", n)
+
+		inOrder(50, func(i uint64) {
+			notes := make([]uint64, 100)
+			for j := range notes {
+				notes[j] = 100*i + uint64(j)
+			}
+			s.read(nil, notes...)
+		})
+		const rowBytes = 10 // an ID and its slot
+		if n := a.largest.Load(); n*rowBytes > callmux.MaxRequestBytes {
+			t.Errorf("a request had %d rows, which is too large to be multiplexed", n)
 		}
 	})
 }
@@ -259,9 +272,10 @@ func TestOnlyLookupsBehindTokenGoToLeader(t *testing.T) {
 			s.prefer(node).tooStale.Store(false)
 			leader := s.nodes["leader"]
 			leader.position.Store(11)
+			leader.delay.Store(int64(3 * time.Millisecond)) // All calls reach it during its first request.
 			inOrder(20, func(i uint64) {
 				required := graph.Position(10 + i%2)
-				r := s.read(tokenAt(1, required), 1, 2)
+				r := s.read(tokenAt(i, required), i, 100)
 				if r.results[0].Time != int64(required) || r.results[1].Time != 10 {
 					t.Errorf("%s, token at %d: got %+v", node, required, r.results)
 				}
@@ -313,7 +327,7 @@ func TestFailedCallDoesNotFailItsNeighbors(t *testing.T) {
 }
 
 func TestStaleFollowerDoesNotServeSessions(t *testing.T) {
-	for _, w := range mergedAndAlone() {
+	for _, w := range batchedAndAlone() {
 		withFakeShard(t, func(t *testing.T, s *fakeShard) {
 			a := s.prefer("a")
 			a.tooStale.Store(true)
@@ -333,7 +347,7 @@ func TestStaleFollowerDoesNotServeSessions(t *testing.T) {
 // A read replica without a leader refuses the first attempts, but it is the last copy. A token does not make its
 // age acceptable.
 func TestOnlyMaxStalenessUsesReadReplicaWithoutVoters(t *testing.T) {
-	for _, w := range mergedAndAlone() {
+	for _, w := range batchedAndAlone() {
 		withFakeShard(t, func(t *testing.T, s *fakeShard) {
 			for _, voter := range []string{"leader", "a", "b"} {
 				s.nodes[voter].down.Store(true)
@@ -376,7 +390,7 @@ func TestSlowLinkHasSeveralRequestsInFlight(t *testing.T) {
 }
 
 func TestSlowReadIsHedged(t *testing.T) {
-	for _, w := range mergedAndAlone() {
+	for _, w := range batchedAndAlone() {
 		withFakeShard(t, func(t *testing.T, s *fakeShard) {
 			a := s.prefer("a")
 			a.delay.Store(int64(time.Second))
@@ -398,7 +412,7 @@ func TestSlowReadIsHedged(t *testing.T) {
 }
 
 func TestHedgeHonorsToken(t *testing.T) {
-	for _, w := range mergedAndAlone() {
+	for _, w := range batchedAndAlone() {
 		limits := map[string]time.Duration{"a": 15 * time.Millisecond, "leader": 501 * time.Millisecond}
 		for slow, limit := range limits {
 			withFakeShard(t, func(t *testing.T, s *fakeShard) {
@@ -415,16 +429,23 @@ func TestHedgeHonorsToken(t *testing.T) {
 }
 
 func TestHedgesDoNotFeedOverload(t *testing.T) {
-	withFakeShard(t, func(t *testing.T, s *fakeShard) {
-		s.setDelay(time.Second)
-		inOrder(1000, func(i uint64) { s.read(nil, i) })
-		if got := s.ReadStats(); got.Hedged != 200 || got.HedgesDenied != 800 {
-			t.Errorf("got %+v, want a burst of 200 hedges", got)
-		}
-	})
+	for _, w := range batchedAndAlone() {
+		withFakeShard(t, func(t *testing.T, s *fakeShard) {
+			s.setDelay(time.Hour)
+			inOrder(250, func(i uint64) {
+				time.Sleep(time.Duration(i) * 10 * time.Millisecond) // Each read is a batch of its own.
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				s.tryRead(ctx, nil, w, i)
+			})
+			if got := s.ReadStats(); got.Hedged != 200 || got.HedgesDenied != 50 {
+				t.Errorf("got %+v, want a burst of 200 hedges", got)
+			}
+		})
+	}
 }
 
-func TestConcurrentFillsAreMerged(t *testing.T) {
+func TestOnlyFillsBehindTheirPositionGoToLeader(t *testing.T) {
 	withFakeShard(t, func(t *testing.T, s *fakeShard) {
 		s.prefer("a")
 		s.nodes["leader"].position.Store(11)
@@ -436,6 +457,6 @@ func TestConcurrentFillsAreMerged(t *testing.T) {
 				t.Errorf("fill %d: got %+v, %v", i, fills[0], err)
 			}
 		})
-		s.wantRequests(map[string]int64{"a": 2, "leader": 1})
+		s.wantRequests(map[string]int64{"a": 12, "leader": 1})
 	})
 }

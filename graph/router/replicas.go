@@ -6,13 +6,11 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
-
-	"github.com/lianadb/liana/graph"
 )
 
 const (
 	// choiceDuration is how long a router sends a shard's reads to one replica before it moves on to the
-	// next equally good one. Reads merge only if they go to the same node.
+	// next equally good one. Reads share a message only if they go to the same node.
 	choiceDuration = 200 * time.Millisecond
 	// avoidDuration is how long a node is the last choice for reads after it was slow or has failed.
 	avoidDuration = 3 * time.Second
@@ -20,21 +18,16 @@ const (
 
 // remoteNode holds the state of the reads that go to one other node.
 type remoteNode struct {
-	id      string
-	lookups merger[graph.Lookup, graph.LookupResult]
-	fills   merger[graph.FillRequest, graph.Fill]
-	// The reads that cannot be merged have their own average, because they can be much larger.
-	mergedLatency, singleLatency meanLatency
-	avoidUntil                   atomic.Int64 // time since Router.started
+	id string
+	// Batches of lookups have their own average, because other reads can be much smaller or larger.
+	batchLatency, singleLatency meanLatency
+	avoidUntil                  atomic.Int64 // time since Router.started
 }
 
 func (r *Router) remoteNode(id string) *remoteNode {
 	n, ok := r.remotes.Load(id)
 	if !ok {
-		created := &remoteNode{id: id}
-		created.lookups.init(r, id, sendLookups)
-		created.fills.init(r, id, sendFills)
-		n, _ = r.remotes.LoadOrStore(id, created)
+		n, _ = r.remotes.LoadOrStore(id, &remoteNode{id: id})
 	}
 	return n.(*remoteNode)
 }
@@ -54,7 +47,7 @@ type replicaChoice struct {
 
 // chooseReplica returns the node for the first attempt of a read that any fresh replica can serve.
 func (r *Router) chooseReplica(shard uint32) string {
-	if r.cfg.Local.IsLeader(shard) || r.cfg.Local.CanServeStale(shard) {
+	if r.servesShard(shard) {
 		return r.cfg.Self
 	}
 

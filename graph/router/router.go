@@ -77,6 +77,11 @@ type Router struct {
 	hedges       hedgeBudget
 	readCounters readCounters
 
+	queues            [fastAttempts]batchQueue // by attempt
+	preferLeaderQueue batchQueue               // for first attempts with ReadOptions.PreferLeader
+	// These pools hold *lookupCall, *lookupBatch and *columnRequest.
+	lookupCalls, lookupBatches, columnRequests sync.Pool
+
 	admission routerAdmission
 }
 
@@ -156,10 +161,10 @@ func (r *Router) allShards(recent *recentAnswer, has func(shard uint32) bool) bo
 func (r *Router) leadsAllShards() bool { return r.allShards(&r.leadsAll, r.cfg.Local.IsLeader) }
 
 // servesAllShards reports whether the first attempt of every local read should go to this node.
-func (r *Router) servesAllShards() bool {
-	return r.allShards(&r.servesAll, func(shard uint32) bool {
-		return r.cfg.Local.IsLeader(shard) || r.cfg.Local.CanServeStale(shard)
-	})
+func (r *Router) servesAllShards() bool { return r.allShards(&r.servesAll, r.servesShard) }
+
+func (r *Router) servesShard(shard uint32) bool {
+	return r.cfg.Local.IsLeader(shard) || r.cfg.Local.CanServeStale(shard)
 }
 
 // chooseNode returns the node to try for a shard. In the primary region, only the first attempt of a read

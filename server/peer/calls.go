@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/graph"
@@ -49,6 +50,8 @@ type callsServer struct {
 	stopping <-chan struct{}
 	counts   *callCounts
 
+	lookupResults sync.Pool // see serveLookup
+
 	// reads, if non-nil, limits concurrent reads, to protect the node when many gateways lose their caches at
 	// once. Writes have no such limit, because it could cause a deadlock: client writes could use up
 	// the limit while they wait for cross-shard updates, which also arrive as writes.
@@ -85,7 +88,7 @@ func (s *callsServer) serve(ctx context.Context, req *peerv1.Request) (*peerv1.R
 			}
 			defer s.reads.Release(1)
 		}
-		return serveRead(ctx, s.local, req)
+		return s.serveRead(ctx, req)
 	case peerv1.Request_WRITE:
 		return serveWrite(graph.WithSchemaVersion(ctx, req.GetSchemaVersion()), s.local, req)
 	case peerv1.Request_CONTROL:

@@ -104,9 +104,12 @@ func (c *Client) checkLen(got, want int) error {
 	if got == want {
 		return nil
 	}
-	return &remoteError{
-		c.node, fmt.Sprintf("malformed response: got %d items, want %d", got, want), graph.ErrConnectionLost,
-	}
+	return c.errMalformed(fmt.Errorf("got %d items, want %d", got, want))
+}
+
+// errMalformed returns the error for a response that cannot be decoded.
+func (c *Client) errMalformed(cause error) error {
+	return &remoteError{c.node, "malformed response: " + cause.Error(), graph.ErrConnectionLost}
 }
 
 // Join adds the calling node to the remote node's cluster.

@@ -96,10 +96,10 @@ func (c *sampleCall) relateValues() {
 		mutations[1].Single = mutations[0].Single
 
 	case "Lookup":
-		removeIDs(c.args[1].([]graph.Lookup))
+		keepOneRow(c.args[1].([]graph.Lookup))
 
 	case "LookupVersioned":
-		removeIDs(c.args[0].([]graph.Lookup))
+		keepOneRow(c.args[0].([]graph.Lookup))
 
 	case "ReadFills":
 		// A fill describes the vertex of its request.
@@ -123,11 +123,10 @@ func (c *sampleCall) relateValues() {
 	}
 }
 
-// removeIDs makes each lookup a single row, which is the form in which lookups travel.
-func removeIDs(qs []graph.Lookup) {
-	for i := range qs {
-		qs[i].IDs = nil
-	}
+// keepOneRow gives each of the two lookups one result. Only the first has IDs.
+func keepOneRow(qs []graph.Lookup) {
+	qs[0].IDs = qs[0].IDs[:1]
+	qs[1].IDs = nil
 }
 
 // firstOutput returns the index of the first argument that the method fills with results.
@@ -328,9 +327,10 @@ func (n *mirrorNode) Lookup(
 }
 
 func (n *mirrorNode) LookupVersioned(
-	_ context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+	_ context.Context, qs []graph.Lookup, slots []graph.Slot,
+	results []graph.LookupResult, versions []graph.ReadVersion,
 ) error {
-	return n.serve(qs, results, versions)
+	return n.serve(qs, slots, results, versions)
 }
 
 func (n *mirrorNode) ListEdges(_ context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {

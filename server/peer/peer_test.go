@@ -74,11 +74,12 @@ func (e *fakeNode) Lookup(
 }
 
 func (e *fakeNode) LookupVersioned(
-	ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+	ctx context.Context, qs []graph.Lookup, slots []graph.Slot,
+	results []graph.LookupResult, versions []graph.ReadVersion,
 ) error {
 	results[0].Value = 4
 	versions[0] = graph.ReadVersion{Applied: 3, Changed: 2}
-	return e.record(ctx, []any{qs})
+	return e.record(ctx, []any{qs, slots})
 }
 
 func testToken(pos graph.Position) *graph.Token {
@@ -530,7 +531,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 	c, ctx := clientOf(t, p, "b"), testCtx(t)
 	small := func() error { _, err := lookupOne(ctx, c); return err }
 	large := func() error {
-		many := make([]graph.Lookup, 20_000) // too large to batch
+		many := make([]graph.Lookup, graph.MaxBatch) // too large to batch
 		_, err := c.Lookup(ctx, graph.ReadOptions{}, many, graph.AllTime(), make([]graph.LookupResult, len(many)))
 		return err
 	}
@@ -825,7 +826,7 @@ func TestLimitErrorsKeepTheirDetails(t *testing.T) {
 func TestLookupReturnsVersions(t *testing.T) {
 	_, c := serve(t, &fakeNode{}, nil)
 	results, versions := make([]graph.LookupResult, 1), make([]graph.ReadVersion, 1)
-	err := c.LookupVersioned(testCtx(t), make([]graph.Lookup, 1), results, versions)
+	err := c.LookupVersioned(testCtx(t), make([]graph.Lookup, 1), []graph.Slot{7}, results, versions)
 	want := graph.ReadVersion{Applied: 3, Changed: 2}
 	if err != nil || results[0].Value != 4 || versions[0] != want {
 		t.Errorf("got %+v, %+v, %v; want the value 4 and %+v", results, versions, err, want)

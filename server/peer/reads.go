@@ -9,7 +9,8 @@ import (
 
 // serveRead executes a request of class READ. A new kind of read needs a field in Request in
 // calls.proto, a case here and a Client method below.
-func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.Response, error) {
+func (s *callsServer) serveRead(ctx context.Context, req *peerv1.Request) (*peerv1.Response, error) {
+	local := s.local
 	ro, err := readOptionsFromProto(req.GetOptions())
 	if err != nil {
 		return nil, err
@@ -17,7 +18,7 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 
 	switch body := req.GetBody().(type) {
 	case *peerv1.Request_Lookup:
-		return serveLookup(ctx, local, ro, body.Lookup)
+		return serveLookup(ctx, local, &s.lookupResults, ro, body.Lookup)
 
 	case *peerv1.Request_ListEdges:
 		r := body.ListEdges
@@ -80,7 +81,7 @@ func (c *Client) read(ctx context.Context, ro graph.ReadOptions, req *peerv1.Req
 func (c *Client) token(text string) (*graph.Token, error) {
 	t, err := graph.ParseToken(text)
 	if err != nil {
-		return nil, &remoteError{c.node, "malformed response: " + err.Error(), graph.ErrConnectionLost}
+		return nil, c.errMalformed(err)
 	}
 	return t, nil
 }

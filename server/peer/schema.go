@@ -42,7 +42,7 @@ func (c *Client) exchangeSchema(
 
 	schema, err := graph.DecodeSchema(res.GetSchema())
 	if err != nil {
-		return nil, &remoteError{c.node, "malformed response: " + err.Error(), graph.ErrConnectionLost}
+		return nil, c.errMalformed(err)
 	}
 	if meta != nil {
 		meta.ObserveSchema(schema)

@@ -2014,20 +2014,16 @@ func (x *Window) GetUntil() int64 {
 	return 0
 }
 
-// LookupRequest holds a batch of graph.Lookup values in parallel arrays, which can be decoded
-// without an allocation per lookup.
+// LookupRequest holds a batch of graph.Lookup values. server/peer/lookup.go describes the encodings.
 type LookupRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// From the least significant bit: kind (7 bits), all variants (1), direction (1), limit (7),
-	// vertex type (16), edge type (16) and metric (16).
-	Selectors []uint64 `protobuf:"fixed64,1,rep,packed,name=selectors,proto3" json:"selectors,omitempty"`
-	VertexIds []uint64 `protobuf:"fixed64,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
-	Neighbors []uint64 `protobuf:"varint,3,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
-	Window    *Window  `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
-	// The counter keys and labels that are not empty. The key of the map is the index of the lookup.
-	Keys map[uint32][]byte `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Requests the version of each result instead of a token. The options and the window are ignored.
-	Versioned     bool `protobuf:"varint,6,opt,name=versioned,proto3" json:"versioned,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Window *Window                `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
+	// The number of lookups as a varint, and then each lookup without its IDs.
+	Lookups []byte `protobuf:"bytes,7,opt,name=lookups,proto3" json:"lookups,omitempty"`
+	// The IDs of all lookups, except for those that repeat the IDs of the previous one.
+	Ids []uint64 `protobuf:"fixed64,8,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	// If there are slots, the response has their versions instead of a token. The options and the window are ignored.
+	Slots         []uint32 `protobuf:"varint,9,rep,packed,name=slots,proto3" json:"slots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2062,27 +2058,6 @@ func (*LookupRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
-func (x *LookupRequest) GetSelectors() []uint64 {
-	if x != nil {
-		return x.Selectors
-	}
-	return nil
-}
-
-func (x *LookupRequest) GetVertexIds() []uint64 {
-	if x != nil {
-		return x.VertexIds
-	}
-	return nil
-}
-
-func (x *LookupRequest) GetNeighbors() []uint64 {
-	if x != nil {
-		return x.Neighbors
-	}
-	return nil
-}
-
 func (x *LookupRequest) GetWindow() *Window {
 	if x != nil {
 		return x.Window
@@ -2090,30 +2065,31 @@ func (x *LookupRequest) GetWindow() *Window {
 	return nil
 }
 
-func (x *LookupRequest) GetKeys() map[uint32][]byte {
+func (x *LookupRequest) GetLookups() []byte {
 	if x != nil {
-		return x.Keys
+		return x.Lookups
 	}
 	return nil
 }
 
-func (x *LookupRequest) GetVersioned() bool {
+func (x *LookupRequest) GetIds() []uint64 {
 	if x != nil {
-		return x.Versioned
+		return x.Ids
 	}
-	return false
+	return nil
+}
+
+func (x *LookupRequest) GetSlots() []uint32 {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
 }
 
 type LookupResponse struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Found  []bool                 `protobuf:"varint,1,rep,packed,name=found,proto3" json:"found,omitempty"`
-	Values []int64                `protobuf:"zigzag64,2,rep,packed,name=values,proto3" json:"values,omitempty"`
-	Times  []int64                `protobuf:"varint,3,rep,packed,name=times,proto3" json:"times,omitempty"`
-	// The key is the index of the lookup.
-	Properties map[uint32][]byte `protobuf:"bytes,4,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// These fields hold the graph.ReadVersion of each result if the request is versioned.
-	Applied       []uint64 `protobuf:"varint,6,rep,packed,name=applied,proto3" json:"applied,omitempty"`
-	Changed       []uint64 `protobuf:"varint,7,rep,packed,name=changed,proto3" json:"changed,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The result of each row, and then the version of each slot.
+	Results       []byte `protobuf:"bytes,8,opt,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2148,44 +2124,9 @@ func (*LookupResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
-func (x *LookupResponse) GetFound() []bool {
+func (x *LookupResponse) GetResults() []byte {
 	if x != nil {
-		return x.Found
-	}
-	return nil
-}
-
-func (x *LookupResponse) GetValues() []int64 {
-	if x != nil {
-		return x.Values
-	}
-	return nil
-}
-
-func (x *LookupResponse) GetTimes() []int64 {
-	if x != nil {
-		return x.Times
-	}
-	return nil
-}
-
-func (x *LookupResponse) GetProperties() map[uint32][]byte {
-	if x != nil {
-		return x.Properties
-	}
-	return nil
-}
-
-func (x *LookupResponse) GetApplied() []uint64 {
-	if x != nil {
-		return x.Applied
-	}
-	return nil
-}
-
-func (x *LookupResponse) GetChanged() []uint64 {
-	if x != nil {
-		return x.Changed
+		return x.Results
 	}
 	return nil
 }
@@ -5099,30 +5040,16 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tdirection\x18\x04 \x01(\rR\tdirection\"4\n" +
 	"\x06Window\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"\xa0\x02\n" +
-	"\rLookupRequest\x12\x1c\n" +
-	"\tselectors\x18\x01 \x03(\x06R\tselectors\x12\x1d\n" +
-	"\n" +
-	"vertex_ids\x18\x02 \x03(\x06R\tvertexIds\x12\x1c\n" +
-	"\tneighbors\x18\x03 \x03(\x04R\tneighbors\x12'\n" +
-	"\x06window\x18\x04 \x01(\v2\x0f.peer.v1.WindowR\x06window\x124\n" +
-	"\x04keys\x18\x05 \x03(\v2 .peer.v1.LookupRequest.KeysEntryR\x04keys\x12\x1c\n" +
-	"\tversioned\x18\x06 \x01(\bR\tversioned\x1a7\n" +
-	"\tKeysEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x90\x02\n" +
-	"\x0eLookupResponse\x12\x14\n" +
-	"\x05found\x18\x01 \x03(\bR\x05found\x12\x16\n" +
-	"\x06values\x18\x02 \x03(\x12R\x06values\x12\x14\n" +
-	"\x05times\x18\x03 \x03(\x03R\x05times\x12G\n" +
-	"\n" +
-	"properties\x18\x04 \x03(\v2'.peer.v1.LookupResponse.PropertiesEntryR\n" +
-	"properties\x12\x18\n" +
-	"\aapplied\x18\x06 \x03(\x04R\aapplied\x12\x18\n" +
-	"\achanged\x18\a \x03(\x04R\achanged\x1a=\n" +
-	"\x0fPropertiesEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa0\x02\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\xbf\x01\n" +
+	"\rLookupRequest\x12'\n" +
+	"\x06window\x18\x04 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12\x18\n" +
+	"\alookups\x18\a \x01(\fR\alookups\x12\x10\n" +
+	"\x03ids\x18\b \x03(\x06R\x03ids\x12\x14\n" +
+	"\x05slots\x18\t \x03(\rR\x05slotsJ\x04\b\x01\x10\x04J\x04\b\x05\x10\x06J\x04\b\x06\x10\aR\tselectorsR\n" +
+	"vertex_idsR\tneighborsR\x04keysR\tversioned\"p\n" +
+	"\x0eLookupResponse\x12\x18\n" +
+	"\aresults\x18\b \x01(\fR\aresultsJ\x04\b\x01\x10\x05J\x04\b\x06\x10\aJ\x04\b\a\x10\bR\x05foundR\x06valuesR\x05timesR\n" +
+	"propertiesR\aappliedR\achanged\"\xa0\x02\n" +
 	"\x10ListEdgesRequest\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12\x1b\n" +
@@ -5376,7 +5303,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -5441,8 +5368,6 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*Metric)(nil),                  // 60: peer.v1.Metric
 	(*Length)(nil),                  // 61: peer.v1.Length
 	(*LabelCount)(nil),              // 62: peer.v1.LabelCount
-	nil,                             // 63: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 64: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
@@ -5492,43 +5417,41 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	3,  // 44: peer.v1.MutationResult.error:type_name -> peer.v1.Error
 	8,  // 45: peer.v1.MutationResult.quota:type_name -> peer.v1.QuotaStatus
 	22, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	63, // 47: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	64, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	21, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	22, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	20, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	21, // 52: peer.v1.ListRead.list:type_name -> peer.v1.List
-	22, // 53: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	27, // 54: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	28, // 55: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	21, // 56: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
-	9,  // 57: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	35, // 58: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	39, // 59: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	36, // 60: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	7,  // 61: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
-	37, // 62: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 63: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	8,  // 64: peer.v1.EditResult.quota:type_name -> peer.v1.QuotaStatus
-	43, // 65: peer.v1.VertexJobsRequest.requests:type_name -> peer.v1.JobRequest
-	45, // 66: peer.v1.JobResult.job:type_name -> peer.v1.VertexJob
-	3,  // 67: peer.v1.JobResult.error:type_name -> peer.v1.Error
-	48, // 68: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
-	9,  // 69: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
-	45, // 70: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	54, // 71: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	9,  // 72: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	58, // 73: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	60, // 74: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	61, // 75: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	62, // 76: peer.v1.Length.labels:type_name -> peer.v1.LabelCount
-	1,  // 77: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 78: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	78, // [78:79] is the sub-list for method output_type
-	77, // [77:78] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	21, // 47: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	22, // 48: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	20, // 49: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	21, // 50: peer.v1.ListRead.list:type_name -> peer.v1.List
+	22, // 51: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	27, // 52: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	28, // 53: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	21, // 54: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
+	9,  // 55: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	35, // 56: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	39, // 57: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	36, // 58: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	7,  // 59: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
+	37, // 60: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 61: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	8,  // 62: peer.v1.EditResult.quota:type_name -> peer.v1.QuotaStatus
+	43, // 63: peer.v1.VertexJobsRequest.requests:type_name -> peer.v1.JobRequest
+	45, // 64: peer.v1.JobResult.job:type_name -> peer.v1.VertexJob
+	3,  // 65: peer.v1.JobResult.error:type_name -> peer.v1.Error
+	48, // 66: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
+	9,  // 67: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
+	45, // 68: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	54, // 69: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	9,  // 70: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	58, // 71: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	60, // 72: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	61, // 73: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	62, // 74: peer.v1.Length.labels:type_name -> peer.v1.LabelCount
+	1,  // 75: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 76: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	76, // [76:77] is the sub-list for method output_type
+	75, // [75:76] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5564,7 +5487,7 @@ func file_peer_v1_calls_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   64,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
