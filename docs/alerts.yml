@@ -188,6 +188,20 @@ groups:
         annotations:
           summary: 'Free disk space on {{ $labels.instance }} is below the reserve.'
           description: 'Writes continue, because the node has no voters. Free some space.'
+      - alert: LianaReadReplicaSpaceLow
+        expr: 'max by (job) (liana_read_replica_space_low_nodes) > 0'
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} nodes will drop their read replicas if their disks keep filling.'
+          description: 'Their reads will then need several times the CPU. Enlarge the disks. See docs/troubleshooting.md#read-replicas-do-not-fit.'
+      - alert: LianaReadReplicaSpaceExhausted
+        expr: 'max by (job) (liana_read_replica_space_exhausted_nodes) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} nodes lack the disk space for read replicas.'
+          description: 'Their reads need several times the CPU. Enlarge the disks. See docs/troubleshooting.md#read-replicas-do-not-fit.'
       - alert: LianaPrimaryUnreachable
         expr: 'max by (job) (liana_health_problems{condition="primary_unreachable"}) > 0'
         for: 1m

@@ -167,6 +167,31 @@ tests:
             exp_annotations:
               summary: 'Free disk space on a is below the reserve.'
               description: 'Writes continue, because the node has no voters. Free some space.'
+  - name: filling disks are reported before and after the read replicas are dropped
+    interval: 5m
+    input_series:
+      - series: 'liana_read_replica_space_low_nodes{job="liana",instance="a"}'
+        values: '0 2x7 0 0'
+      - series: 'liana_read_replica_space_exhausted_nodes{job="liana",instance="a"}'
+        values: '0 0x7 2 2'
+    alert_rule_test:
+      - {eval_time: 30m, alertname: LianaReadReplicaSpaceLow, exp_alerts: []}
+      - {eval_time: 40m, alertname: LianaReadReplicaSpaceExhausted, exp_alerts: []}
+      - {eval_time: 50m, alertname: LianaReadReplicaSpaceLow, exp_alerts: []}
+      - eval_time: 40m
+        alertname: LianaReadReplicaSpaceLow
+        exp_alerts:
+          - exp_labels: {job: liana, severity: warning}
+            exp_annotations:
+              summary: '2 nodes will drop their read replicas if their disks keep filling.'
+              description: 'Their reads will then need several times the CPU. Enlarge the disks. See docs/troubleshooting.md#read-replicas-do-not-fit.'
+      - eval_time: 50m
+        alertname: LianaReadReplicaSpaceExhausted
+        exp_alerts:
+          - exp_labels: {job: liana, severity: warning}
+            exp_annotations:
+              summary: '2 nodes lack the disk space for read replicas.'
+              description: 'Their reads need several times the CPU. Enlarge the disks. See docs/troubleshooting.md#read-replicas-do-not-fit.'
   - name: a standby that is down is only a warning
     interval: 5m
     input_series:

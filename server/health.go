@@ -88,6 +88,13 @@ func (e emitter) health(r health.Report) {
 			float64(r.Count(c)), "condition", string(c))
 	}
 
+	e.gauge("liana_read_replica_space_low_nodes",
+		"Nodes of the cluster that will drop their read replicas if their disks keep filling.",
+		float64(len(r.ReadReplicaSpace.Low)))
+	e.gauge("liana_read_replica_space_exhausted_nodes",
+		"Nodes of the cluster that have no read replicas and lack the disk space for them.",
+		float64(len(r.ReadReplicaSpace.Exhausted)))
+
 	e.gauge("liana_standby_node", "1 if the node is outside the primary region and has no voter.",
 		boolToFloat(r.IsStandbyNode))
 	for _, s := range r.Standbys {

@@ -60,7 +60,8 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 		MapVersion:  mp.Version,
 		Replication: uint32(mp.Replication),
 		Level:       mp.Level,
-		Warnings:    append(settingWarnings(mp, reports), saturationWarnings(mp, reports, groups)...),
+		Warnings: slices.Concat(settingWarnings(mp, reports), saturationWarnings(mp, reports, groups),
+			spaceWarnings(readReplicaSpace(mp, reports, groups))),
 
 		PrimaryRegion: mp.PrimaryRegion,
 	}

@@ -167,6 +167,7 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		c.Groups = append(c.Groups, groupHealth(s, groups[s.ID], running))
 	}
+	c.ReadReplicaSpace = readReplicaSpace(mp, reports, groups)
 	return c
 }
 

@@ -137,6 +137,10 @@ func headroom(report *peerv1.GetReplicasResponse, totalBytes uint64) uint64 {
 	return 2*report.GetDiskReserveBytes() + totalBytes/4
 }
 
+// neededBytes returns the free space that a node needs to get its missing read replicas. A node that has all of them
+// and this much space keeps them until the data has grown by at least a fifth.
+func (c copyCost) neededBytes() uint64 { return c.missingBytes + 2*headroom(c.report, c.totalBytes) }
+
 // cpuShare returns the fraction of the node's CPU that read replicas take from its voters. It is 0 if
 // the CPU is unknown, or if the operator has chosen the number of read replicas.
 func (p *readReplicaPolicy) cpuShare(c copyCost) float64 {
@@ -208,7 +212,7 @@ func (p *readReplicaPolicy) obstacle(c copyCost) string {
 		return fmt.Sprintf("%s at %s; the next attempt is %v later",
 			e.reason, e.at.UTC().Format(time.RFC3339), recopyDelay)
 	}
-	if need := c.missingBytes + 2*headroom(c.report, c.totalBytes); c.report.GetDiskFreeBytes() < need {
+	if need := c.neededBytes(); c.report.GetDiskFreeBytes() < need {
 		return fmt.Sprintf("they need %d GiB of free disk space; enlarge its disk or split a shard", need>>30+1)
 	}
 	if p.cpuShare(c) >= addCPUShare {

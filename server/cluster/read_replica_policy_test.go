@@ -11,6 +11,7 @@ import (
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/catalog"
+	"github.com/lianadb/liana/server/health"
 )
 
 // copySim is a cluster of six nodes with two cores each, and 40 GB of data. Its edits take effect at once.
@@ -24,6 +25,7 @@ type copySim struct {
 	rounds   uint64
 	edits    int
 	warnings []string
+	space    health.ReadReplicaSpace
 }
 
 func newCopySim(t *testing.T) *copySim {
@@ -50,6 +52,7 @@ func (c *copySim) run(d time.Duration) (layout string) {
 		reports := c.reports()
 		for id, r := range reports {
 			r.UsedCores, r.IdleCores, r.SpareCores, r.DiskFreeBytes = 1, 1, 1, 1e12
+			r.ReadReplicaLimit = int32(c.policy.limit)
 			if gb, limited := c.diskGB[id]; limited && c.mp.Shards[0].HasReadReplica(id) {
 				r.DiskFreeBytes = (gb - 40) * 1e9
 			} else if limited {
@@ -66,6 +69,7 @@ func (c *copySim) run(d time.Duration) (layout string) {
 			members := []raftMember{{node: "n03", lag: leader - n03}}
 			groups[0] = raftGroup{leader: "n00", applied: leader, members: members}
 		}
+		c.space = health.Evaluate(health.Node{}, clusterHealth("", c.mp, reports)).ReadReplicaSpace
 		var edits []catalog.Edit
 		edits, c.warnings = c.policy.decide(c.mp, reports, groups, c.status, c.now)
 		for _, e := range edits {
@@ -124,6 +128,45 @@ func TestReadReplicaPolicy(t *testing.T) {
 			if c.edits > 0 {
 				t.Errorf("%s after %v: %d edits under a constant load", name, delay, c.edits)
 			}
+		}
+	}
+}
+
+func TestFillingDiskIsReportedBeforeAndAfterDrop(t *testing.T) {
+	const all, others = "[3 4 5]", "[4 5]"
+	const low, exhausted = "will drop their read replicas", "lack the disk space"
+
+	c := newCopySim(t)
+	c.diskGB["n00"] = 1 // A voter of every shard has no read replicas to lose.
+	for _, step := range []struct {
+		diskGB          uint64
+		limit           ReadReplicas
+		layout, warning string
+	}{
+		{61, AutoReadReplicas, all, ""},
+		{59, AutoReadReplicas, all, low},
+		{51, AutoReadReplicas, all, low},
+		{49, AutoReadReplicas, others, exhausted},
+		{59, AutoReadReplicas, others, exhausted},
+		{59, 3, others, exhausted},
+		{59, 2, others, ""},
+		{59, 0, "[]", ""},
+		{61, AutoReadReplicas, all, ""},
+	} {
+		c.policy.reset() // Each step has a new catalog leader.
+		c.policy.limit = step.limit
+		c.diskGB["n03"] = step.diskGB
+		if got := c.run(3 * simRound); got != step.layout {
+			t.Errorf("%+v: got the layout %s", step, got)
+		}
+
+		got := spaceWarnings(c.space)
+		ok := len(got) == 0
+		if step.warning != "" {
+			ok = len(got) == 1 && strings.Contains(got[0], step.warning) && strings.HasSuffix(got[0], ": n03")
+		}
+		if !ok {
+			t.Errorf("%+v: got the warnings %q", step, got)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/server/catalog"
+	"github.com/lianadb/liana/server/health"
 )
 
 // clusterWarnings describes unreachable nodes and stuck shards for `liana cluster status`.
@@ -131,6 +132,48 @@ func (w *warningList) get() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.list
+}
+
+// readReplicaSpace returns the nodes whose disks are too small for read replicas. It depends on no history, so that a
+// new catalog leader does not hide the shortage.
+func readReplicaSpace(mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup) health.ReadReplicaSpace {
+	var space health.ReadReplicaSpace
+	var holders, limit ReadReplicas
+	loads := shardLoads(mp, reports, groups)
+
+	for _, n := range mp.ActiveStorageNodes(mp.PrimaryRegion) {
+		c := newCopyCost(mp, n, reports, loads)
+		if c.readReplicas > 0 {
+			holders++
+		}
+
+		switch {
+		case c.report == nil || c.report.DiskFreeBytes >= c.neededBytes():
+		case c.readReplicas > 0:
+			space.Low = append(space.Low, n.ID)
+		case c.missing > 0:
+			space.Exhausted = append(space.Exhausted, n.ID)
+			limit = ReadReplicas(c.report.ReadReplicaLimit)
+		}
+	}
+
+	if limit != AutoReadReplicas && holders >= limit { // The operator wants no further read replicas.
+		space.Exhausted = nil
+	}
+	return space
+}
+
+// spaceWarnings describes the result of readReplicaSpace.
+func spaceWarnings(space health.ReadReplicaSpace) (warnings []string) {
+	if len(space.Low) > 0 {
+		warnings = append(warnings, "these nodes will drop their read replicas if their disks keep filling, and their "+
+			"reads will then need several times the CPU; enlarge the disks or delete data: "+abbreviate(space.Low))
+	}
+	if len(space.Exhausted) > 0 {
+		warnings = append(warnings, "these nodes lack the disk space for read replicas, so their reads need several "+
+			"times the CPU; enlarge the disks, or lower --read-replicas to accept that: "+abbreviate(space.Exhausted))
+	}
+	return warnings
 }
 
 // settingWarnings describes the versions and settings that should be the same on all reachable nodes, but differ.

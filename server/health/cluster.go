@@ -25,10 +25,18 @@ type Cluster struct {
 	HasStandbyCopies bool
 	Backups          Backups
 	Checks           Checks
+	ReadReplicaSpace ReadReplicaSpace
 
 	Standbys []Standby
 	// StandbyNodes is true for the IDs of the nodes that are outside the primary region and have no voter.
 	StandbyNodes map[string]bool
+}
+
+// ReadReplicaSpace lists the IDs of the nodes whose disks are too small for read replicas. That is not a Condition,
+// because it costs only CPU time and must not hold up a split or an upgrade.
+type ReadReplicaSpace struct {
+	Low       []string // these nodes will drop their read replicas if the data keeps growing
+	Exhausted []string // these nodes have dropped them, or cannot get them
 }
 
 const noRecentPoll = "this node has no recent view of the cluster"

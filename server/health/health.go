@@ -64,7 +64,8 @@ type Report struct {
 	NotCaughtUp error
 	Standbys    []Standby
 	// IsStandbyNode is true if the local node is one of Cluster.StandbyNodes.
-	IsStandbyNode bool
+	IsStandbyNode    bool
+	ReadReplicaSpace ReadReplicaSpace
 
 	self    string
 	backups Backups
@@ -80,6 +81,7 @@ func Evaluate(self Node, cluster *Cluster) Report {
 		r.backups = cluster.Backups
 		r.checks = &cluster.Checks
 		r.Standbys = cluster.Standbys
+		r.ReadReplicaSpace = cluster.ReadReplicaSpace
 		r.IsStandbyNode = cluster.StandbyNodes[self.ID]
 	}
 
