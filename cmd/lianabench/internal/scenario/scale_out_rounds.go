@@ -41,8 +41,8 @@ func eventMetrics() map[string]string {
 		"Redis commands":    "total_commands_processed", // This includes the commands that scripts call.
 		"Redis round trips": "total_writes_processed",
 		"uncached lookups":  "liana_cache_storage_reads_total",
-		"pages from memory": `liana_cache_pages_total{source="memory"`,
-		storagePages:        `liana_cache_pages_total{source="storage"`,
+		"pages from memory": `liana_cache_pages_total{tier="memory"`,
+		storagePages:        `liana_cache_pages_total{tier="storage"`,
 		allPages:            "liana_cache_pages_total",
 	}
 }
