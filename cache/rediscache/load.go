@@ -2,12 +2,17 @@ package rediscache
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 )
+
+// maxPipelinedFills limits the fills of one round trip. A script takes Redis far longer than a read of a key, so the
+// fills of a whole lookup would time out while the cache is cold, and would open the circuit breaker.
+const maxPipelinedFills = 64
 
 // A shardLoad loads the entries of one shard that a lookup has missed, and stores them in Redis. Each shard has its
 // own, so that a slow shard delays only the callers that need it.
@@ -84,7 +89,12 @@ func (s *shardLoad) fill(ctx context.Context) {
 		})
 	}
 
-	for i, reply := range t.do(ctx, calls) {
+	var replies []reply
+	for pipeline := range slices.Chunk(calls, maxPipelinedFills) {
+		replies = append(replies, t.do(ctx, pipeline)...)
+	}
+
+	for i, reply := range replies {
 		if reply.err != nil {
 			continue
 		}
