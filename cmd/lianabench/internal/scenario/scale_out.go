@@ -94,7 +94,8 @@ func newScaleOutCommand() *cobra.Command {
 	f.IntVar(&c.callers, "callers", 128, "concurrent callers per serving node")
 	f.IntVar(&c.warmupCalls, "warmup-calls", 20_000, "calls per serving node before the quotas apply")
 	f.IntVar(&c.rounds, "rounds", 8, "number of measurement rounds for each layout")
-	f.DurationVar(&c.duration, "duration", 3*time.Second, "real duration of each round")
+	// A round covers a whole period of the cache's polls and pushes.
+	f.DurationVar(&c.duration, "duration", 250*time.Millisecond, "duration of each round on the slow clock")
 	f.DurationVar(&c.profileTime, "profile-time", time.Second, "duration of the profiles on the slow clock (1s to 10s)")
 	f.Lookup("profile-dir").Usage = "directory for a CPU profile of each node, which is taken after the rounds"
 	f.StringVar(&c.drive, "drive", "", "run one layout for a parent process")

@@ -191,7 +191,7 @@ func (d *driver) fillCaches(ctx context.Context) error {
 		return nil
 	}
 
-	const callers = 128
+	const callers = 32
 	sweep, calls := d.mix.Sweep()
 	for _, cluster := range d.clusters {
 		servers := target.StorageNodes(cluster)

@@ -24,8 +24,13 @@ const (
 	storagePages  = "pages from storage"
 )
 
-// settleTime lets the queues of a layout reach their steady lengths under the quotas.
-const settleTime = 100 * time.Millisecond
+const (
+	// settleTime lets the queues of a layout reach their steady lengths under the quotas.
+	settleTime = 100 * time.Millisecond
+	// cacheSettleTime replaces it if there is a cache. Writes make entries stale only after the staleness bound, so
+	// the first second has too many hits in memory.
+	cacheSettleTime = 2 * time.Second
+)
 
 // eventMetrics returns the prefix of the series that count each event.
 func eventMetrics() map[string]string {
@@ -62,6 +67,14 @@ func (d *driver) measure(ctx context.Context) error {
 		}
 	}
 
+	settle := settleTime
+	if d.layout.options.Cached {
+		settle = cacheSettleTime
+	}
+	if err := wait.Sleep(ctx, settle); err != nil {
+		return err
+	}
+
 	// Metrics cost the servers CPU time, so the driver reads them only before and after all rounds.
 	before, err := d.countEvents(ctx)
 	if err != nil {
@@ -91,9 +104,6 @@ func (d *driver) measure(ctx context.Context) error {
 }
 
 func (d *driver) runRounds(ctx context.Context, row *report.ScaleOutRow) error {
-	if err := wait.Sleep(ctx, settleTime); err != nil {
-		return err
-	}
 	if err := d.endTurn(0); err != nil {
 		return err
 	}
@@ -106,7 +116,7 @@ func (d *driver) runRounds(ctx context.Context, row *report.ScaleOutRow) error {
 		start := time.Now()
 		first := d.load.calls.Load()
 
-		if err := wait.Sleep(ctx, d.config.duration/time.Duration(d.config.slowdown)); err != nil {
+		if err := wait.Sleep(ctx, d.config.duration); err != nil {
 			return err
 		}
 
