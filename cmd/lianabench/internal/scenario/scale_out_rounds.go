@@ -42,7 +42,12 @@ func eventMetrics() map[string]string {
 		"peer writes":       `liana_peer_calls_total{kind="write"`,
 		"memory hits":       `liana_cache_hits_total{tier="memory"`,
 		"Redis hits":        `liana_cache_hits_total{tier="redis"`,
-		"Redis absent keys": "keyspace_misses",
+		"stale in memory":   `liana_cache_misses_total{reason="stale",tier="memory"`,
+		"stale in Redis":    `liana_cache_misses_total{reason="stale",tier="redis"`,
+		"absent in Redis":   `liana_cache_misses_total{reason="absent",tier="redis"`,
+		"Redis unavailable": `liana_cache_misses_total{reason="unavailable"`,
+		"freshness unknown": `liana_cache_misses_total{reason="freshness_unknown"`,
+		"not covered":       `liana_cache_misses_total{reason="not_covered"`,
 		"Redis commands":    "total_commands_processed", // This includes the commands that scripts call.
 		"Redis round trips": "total_writes_processed",
 		"uncached lookups":  "liana_cache_storage_reads_total",
