@@ -79,7 +79,13 @@ func (a *Auditor) Load(ctx context.Context, reqs []Request, got []Entry) error {
 	if got[i].IsZero() || got[i].At < reqs[i].Min || !a.sampleNext.CompareAndSwap(true, false) {
 		return nil
 	}
-	a.samples <- sample{reqs[i].Key, got[i], a.poller.maxStaleness(reqs[i].Key.Slot, got[i].At)}
+
+	// An entry is audited at the last position for which the reader would accept it.
+	e := got[i]
+	if since, through := a.poller.follower.unchanged(&reqs[i].Key); since <= e.At {
+		e.At = max(e.At, through)
+	}
+	a.samples <- sample{reqs[i].Key, e, a.poller.maxStaleness(reqs[i].Key.Slot, e.At)}
 	return nil
 }
 

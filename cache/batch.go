@@ -65,7 +65,7 @@ type slotState struct {
 	bypass   bool              // only storage may serve the slot
 	hit      bool              // the entry has served a row
 	required graph.Requirement // by the token
-	min      graph.Position    // oldest position at which the entry may serve a row
+	min      graph.Position    // the entry must include all changes up to this position
 }
 
 // newBatch returns a batch, which the caller must release.
@@ -236,19 +236,25 @@ func (b *batch) keyOf(kind Kind, list graph.ListKey, neighbor uint64) Key {
 // the session.
 func (b *batch) load(ctx context.Context, first int, session *graph.Token) (err error) {
 	reqs := b.reqs[first:]
-	for i := range reqs {
-		slot := reqs[i].Key.Slot
-		b.slots = append(b.slots, slotState{slot: slot, required: session.Requirement(slot, slot)})
-	}
+	b.slots = append(b.slots, make([]slotState, len(reqs))...)
 	b.entries = append(b.entries, make([]Entry, len(reqs))...)
 
 	slots, entries := b.slots[first:], b.entries[first:]
+	for i := range slots {
+		slot := reqs[i].Key.Slot
+		slots[i].slot = slot
+		slots[i].required = session.Requirement(slot, slot)
+	}
 	b.r.poller.setMinPositions(slots)
 
 	usable := make([]int, 0, 64)
 	for i := range slots {
 		s := &slots[i]
 		reqs[i].Min = s.min
+		if since, through := b.r.poller.follower.unchanged(&reqs[i].Key); s.min <= through {
+			reqs[i].Min = min(s.min, since)
+		}
+
 		s.bypass = s.bypass || !s.required.IsPositional()
 		if !s.bypass {
 			usable = append(usable, i)

@@ -56,6 +56,9 @@ func (k Key) String() string {
 	return fmt.Sprintf("newest edges of list %v", k.List())
 }
 
+// fibonacciMultiplier is 2^64 divided by the golden ratio. The high bits of its product with an ID are a cheap hash.
+const fibonacciMultiplier = 0x9e3779b97f4a7c15
+
 // Hash returns a hash of k. It has no seed, so a table that uses it must be small or tolerate collisions.
 func (k *Key) Hash() uint64 {
 	return graph.Mix64(graph.Mix64(graph.Mix64(k.Vertex.ID)^k.Block) ^ k.selector())

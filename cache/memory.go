@@ -40,8 +40,7 @@ type MemoryStats struct {
 
 // memoryTTL is how long an entry stays in a gateway's memory cache. It ensures that the entry is dropped if an
 // operator empties Redis, or if the gateway misses an invalidation request. Consistency does not depend on this limit.
-// A longer one would gain little, because a busy cluster changes each slot more often.
-const memoryTTL = time.Minute
+const memoryTTL = 10 * time.Minute
 
 // The table has the following records. A header may be overwritten while its stripe is locked. Entry.Data never is,
 // so a hit need not copy it.
@@ -212,7 +211,7 @@ func (m *MemoryTier) put(k *Key, generation uint32, e *Entry, now uint32) {
 	switch {
 	case found && at >= e.At:
 	case found && bytes.Equal(data, e.Data):
-		// Most entries become stale through a write to another vertex of their slot. They need no new memory.
+		// The entry became stale through a write to another one, so it needs no new memory.
 		copy(value, header[:])
 	default:
 		stripe.Put(hash, key, header[:], e.Data)

@@ -174,7 +174,7 @@ const maxLocated = 64
 // list only once, and a Bloom filter of the neighbors rules out most edges.
 func (w NewestEdges) locate(neighbors []uint64, indexes *[maxLocated]int) {
 	const hashBits = 11
-	hash := func(id uint64) uint64 { return id * 0x9e3779b97f4a7c15 >> (64 - hashBits) }
+	hash := func(id uint64) uint64 { return id * fibonacciMultiplier >> (64 - hashBits) }
 
 	var filter [1 << hashBits / 64]uint64
 	for i, neighbor := range neighbors {

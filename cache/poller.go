@@ -32,8 +32,9 @@ func (p *Poller) now() monoTime { return p.toMono(time.Now()) }
 // recently read slots. If a poll sent at time t returns position p, every entry at or after p
 // includes all writes acknowledged before t. Only the local monotonic clock is used.
 type Poller struct {
-	bound time.Duration
-	start time.Time
+	bound    time.Duration
+	start    time.Time
+	follower *LogFollower // nil if it is unknown which vertices of a slot have changed
 
 	mu       sync.Mutex
 	slots    [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
@@ -57,6 +58,10 @@ type slotPolls struct {
 func NewPoller(bound time.Duration) *Poller {
 	return &Poller{bound: bound, start: time.Now(), wake: make(chan struct{}, 1)}
 }
+
+// UseFollower lets entries serve reads for as long as f shows no change of their vertices. It must be called before
+// the first read, and f must answer the polls.
+func (p *Poller) UseFollower(f *LogFollower) { p.follower = f }
 
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
 func (p *Poller) record(slot graph.Slot, sentAt time.Time, at, head graph.Position) {

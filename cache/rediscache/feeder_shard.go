@@ -275,7 +275,7 @@ func (s *shardFeeder) appendPushes(calls []call, i int, cs []graph.Change) []cal
 	for len(cs) > 0 {
 		part, to := changelog.Cut(cs, maxPushChanges, s.After)
 		next := layout.SlotHeader{Nonce: header.Nonce, Applied: to}
-		if slices.ContainsFunc(part, invalidatesSlot) {
+		if slices.ContainsFunc(part, cache.InvalidatesSlot) {
 			next.Nonce = layout.NewNonce(s.cfg.Rand)
 			calls = append(calls, call{scriptReset, []string{s.headerKey(i)}, []string{header.Encode(), next.Encode()}})
 		} else {
@@ -285,16 +285,6 @@ func (s *shardFeeder) appendPushes(calls []call, i int, cs []graph.Change) []cal
 		cs = cs[len(part):]
 	}
 	return calls
-}
-
-// invalidatesSlot reports whether c cannot be applied to the slot's entries. After a repair, for
-// example, a cached list may or may not have the edge.
-func invalidatesSlot(c graph.Change) bool {
-	switch c.Kind {
-	case graph.EdgeAdded, graph.EdgeDeleted, graph.EdgeUpdated, graph.CounterChanged:
-		return c.Cause == graph.CauseRepair
-	}
-	return true
 }
 
 // handleReplies updates the slot states from the replies to calls. If Redis returned an unexpected

@@ -17,6 +17,9 @@ import (
 
 const (
 	trackedKeys = 4096 // capacity of the hot key detector
+	// The log follower gets 1/followerShare of the cache's memory, which is about one cell for each entry.
+	followerShare    = 9
+	maxFollowerBytes = 128 << 20
 	// cacheLoadTimeout is how long a read waits for a missing entry before it queries storage itself.
 	cacheLoadTimeout = 500 * time.Millisecond
 	// feedsPerStaleness is how many times changes are pushed to Redis in each CacheConfig.Staleness interval.
@@ -111,14 +114,18 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 		n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
 	}
 
-	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, int(n.memory.ReadCache))
+	followerBytes := int(min(n.memory.ReadCache/followerShare, maxFollowerBytes))
+	follower := cache.NewLogFollower(a.Storage, followerBytes)
 	poller := cache.NewPoller(cfg.Staleness)
+	poller.UseFollower(follower)
+
+	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, int(n.memory.ReadCache)-followerBytes)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)
 	n.cache.reader = tiers.NewReader(n.router, a.Reader)
 
 	n.cache.workers.Go(func() {
-		poller.Run(ctx, a.Storage, warnFunc(n.log, "cannot poll shard leaders; reads of their shards bypass the cache"))
+		poller.Run(ctx, follower, warnFunc(n.log, "cannot poll shard leaders; reads of their shards bypass the cache"))
 	})
 	n.cache.workers.Go(func() {
 		a.Auditor.Run(ctx, func(k cache.Key, err error) {

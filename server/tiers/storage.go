@@ -6,6 +6,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/graph/router"
 )
 
@@ -28,6 +29,19 @@ func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollF
 	return s.LastChanges(ctx, slots, func(slot graph.Slot, head graph.ShardHead, pos graph.Position) {
 		emit(slot, pos, head.Position)
 	})
+}
+
+// Shards implements cache.Logs.
+func (s *Storage) Shards() graph.Owners {
+	if s.IsStandby() {
+		return nil
+	}
+	return s.Meta().Owners()
+}
+
+// ReadChanges implements cache.Logs.
+func (s *Storage) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	return changelog.Read(ctx, s.ChangeRows, req, changelog.AllLists)
 }
 
 // Load implements cache.Source. It loads only the first graph.MaxFills requests and reports the
