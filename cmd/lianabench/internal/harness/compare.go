@@ -46,7 +46,6 @@ type Entry struct {
 	callRates []float64
 	serverCPU []float64 // microseconds per call in each round
 	clientCPU []float64
-	partCPU   [][]float64   // the same for each top-level process
 	events    report.Events // sums over the rounds
 	issued    int64         // all calls so far, including unmeasured ones
 }
@@ -103,7 +102,6 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	result := c.result()
 	h.Report.Loads = append(h.Report.Loads, result)
 	h.addWarnings(&result)
-	h.recordTiers(c)
 
 	for _, e := range c.Entries {
 		if e.Mix != nil && slices.Contains([]string{"example", "app", "counters"}, e.Mix.Name) {
@@ -189,30 +187,6 @@ func (s *System) cpuTimes() (times []time.Duration) {
 	return times
 }
 
-// recordTiers reports the CPU time of each tier of the systems that have a gateway.
-func (h *Harness) recordTiers(c *Comparison) {
-	var first *Entry
-	for _, e := range c.Entries {
-		tiers, ok := e.System.Server.(*target.Tiers)
-		if !ok {
-			continue
-		}
-		for i, part := range tiers.Parts {
-			h.Record(e.Label+": "+part.Name()+" CPU per call", "µs", e.partCPU[i]...)
-		}
-
-		if first = cmp.Or(first, e); first != e {
-			for i, part := range []string{"storage", "gateway"} {
-				h.Report.Metrics = append(h.Report.Metrics, report.Metric{
-					Name:  part + " CPU per call, " + first.Label + " / " + e.Label,
-					Unit:  "ratio",
-					Value: measure.RatioOf(first.partCPU[i], e.partCPU[i]),
-				})
-			}
-		}
-	}
-}
-
 // run applies the load, and also returns the client's CPU time.
 func (e *Entry) run(ctx context.Context, load measure.Load) (*measure.Result, time.Duration, error) {
 	before := measure.SelfCPU()
@@ -263,9 +237,7 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 
 	perCall := func(d time.Duration) float64 { return d.Seconds() * 1e6 / float64(max(r.Issued, 1)) }
 	server := 0.0
-	e.partCPU = resize(e.partCPU, len(before))
 	for i, after := range e.System.cpuTimes() {
-		e.partCPU[i] = append(e.partCPU[i], perCall(after-before[i]))
 		server += perCall(after - before[i])
 	}
 

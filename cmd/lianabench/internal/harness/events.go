@@ -79,9 +79,6 @@ func (h *Harness) ProfileNode(ctx context.Context, name string, s *System, load 
 		return func() error { return nil }
 	}
 
-	if tiers, ok := s.Server.(*target.Tiers); ok {
-		return h.StartProfile(ctx, name, tiers.Gateway(), load)
-	}
 	return h.StartProfile(ctx, name, nodes[0], load)
 }
 

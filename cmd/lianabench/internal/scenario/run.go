@@ -69,8 +69,7 @@ Targets:
   liana                one node, through the Go client
   liana-replicated     three nodes with three replicas
   liana-12-shards      the same with 12 shards
-  liana-gateway        one storage node behind a gateway
-  liana-cached         the same with a Redis cache
+  liana-cached         three nodes with three replicas and a Redis cache
   liana-unary          one node through plain unary gRPC
   liana-uuid           one node with UUIDs as vertex IDs
   postgres             PostgreSQL with synchronous commits
@@ -95,7 +94,7 @@ loop). With --rate, calls are scheduled at a fixed rate, and latency is measured
 from the scheduled time (open loop).`,
 		Example: `  lianabench run --mix write --targets liana-replicated,postgres-replicated
   lianabench run --mix example --targets liana,postgres,redis-fsync
-  lianabench run --mix app --callers 32 --likes 1000000 --targets liana-cached,liana-gateway
+  lianabench run --mix app --callers 32 --likes 1000000 --targets liana-cached,liana-replicated
   lianabench run --likes 120000000 --targets liana,liana+cold,liana+empty --store-dir /tmp/stores
   lianabench run --mix feed --rate 2000 -o json`,
 	}
@@ -319,7 +318,7 @@ func (c *runConfig) runMix(
 	}
 
 	comparison.Description = c.description(comparison.Entries[0].Callers, comparison.Entries[0].BatchSize)
-	return compareWithHitRates(ctx, h, comparison)
+	return h.Compare(ctx, comparison)
 }
 
 func (c *runConfig) isLoaded(name string) bool {
@@ -477,50 +476,4 @@ func (c *runConfig) description(callers, batch int) string {
 	}
 
 	return fmt.Sprintf("%d callers, %s%s, %s IDs, %v per round", callers, loop, size, c.IDs, c.duration)
-}
-
-// compareWithHitRates runs a comparison, and reports the hit rate of liana-cached. A low
-// rate means that the cache was not filled.
-func compareWithHitRates(ctx context.Context, h *harness.Harness, c *harness.Comparison) error {
-	i := slices.IndexFunc(c.Entries, func(e *harness.Entry) bool { return strings.HasPrefix(e.Label, "liana-cached") })
-	if i < 0 {
-		return h.Compare(ctx, c)
-	}
-
-	before, err := cacheStats(ctx, c.Entries[i].System)
-	if err != nil {
-		return err
-	}
-
-	if err := h.Compare(ctx, c); err != nil {
-		return err
-	}
-
-	after, err := cacheStats(ctx, c.Entries[i].System)
-	if err != nil {
-		return err
-	}
-
-	delta := func(name string) float64 { return after[name] - before[name] }
-	h.Record(c.Entries[i].Label+": Redis hit rate", "%",
-		100*delta("redis hits_total")/max(delta("redis hits_total")+delta("redis misses_total"), 1))
-	return nil
-}
-
-func cacheStats(ctx context.Context, s *harness.System) (map[string]float64, error) {
-	provider, ok := s.Server.(target.CacheStatsProvider)
-	if !ok {
-		return nil, fmt.Errorf("%s does not report cache stats", s.Name())
-	}
-	stats, err := provider.CacheStats(ctx)
-	if err != nil {
-		return nil, err
-	}
-	// A missing counter would be reported as zero reads.
-	for _, name := range []string{"redis hits_total", "redis misses_total"} {
-		if _, ok := stats[name]; !ok {
-			return nil, fmt.Errorf("%s does not report the cache statistic %q", s.Name(), name)
-		}
-	}
-	return stats, nil
 }

@@ -198,14 +198,13 @@ func TestAppMix(t *testing.T) {
 		"--pool", "2", "--store-dir", stores,
 	}
 	r := runCommand(t, append(args, "--targets",
-		"liana-replicated,liana-cached+cold,liana-gateway+cold,postgres-replicated,redis-fsync")...)
+		"liana-replicated,liana-cached,liana+cold,postgres-replicated,redis-fsync")...)
 	for _, c := range r.Loads[0].Cells {
 		if c.Calls != 300 || c.Errors != 0 || c.ServerCPU.Median <= 0 || c.ClientCPU.Median <= 0 || len(c.Kinds) < 3 {
 			t.Errorf("%+v", c)
 		}
 	}
-	if len(r.Loads[0].Ratios) != 10 || metric(t, r, "liana-cached+cold / liana-gateway+cold") <= 0 ||
-		metric(t, r, "users read to fill the cache") != 100 {
+	if len(r.Loads[0].Ratios) != 10 || metric(t, r, "users read to fill the cache") != 100 {
 		t.Errorf("incomplete report: %+v", r)
 	}
 	// The next run reuses the store, which the writes of the first run must not have changed.

@@ -32,11 +32,13 @@ func ResumeCluster(ctx context.Context, name, dir string, nodes int, o LianaOpti
 // AddGateway starts a gateway with extra arguments. After the next SetClients, sessions use only the gateways.
 func (c *Cluster) AddGateway(ctx context.Context, args []string) error {
 	o := c.opts
-	o.Args = slices.Concat(o.Args, args)
+	o.Shards = 0
+	o.Args = slices.Concat([]string{"--roles", "gateway", "--join", c.nodes[0].peer}, o.Args, args)
+
 	name := fmt.Sprintf("%s-gateway-%d", c.name, len(c.gateways)+1)
-	gateway, err := startGateway(ctx, name, filepath.Join(c.dir, name), c.nodes[0], o)
+	gateway, err := startLiana(ctx, &lianaServer{name: name, dir: filepath.Join(c.dir, name), opts: o})
 	if err != nil {
-		return err
+		return fmt.Errorf("start %s: %w", name, err)
 	}
 
 	c.gateways = append(c.gateways, gateway.(*lianaServer))

@@ -14,8 +14,6 @@ import (
 // sessions use only that node.
 func StorageNodes(s Server) (nodes []Server) {
 	switch s := s.(type) {
-	case *Tiers:
-		return s.Parts[:1]
 	case *Cluster:
 		for _, n := range s.nodes {
 			nodes = append(nodes, n)

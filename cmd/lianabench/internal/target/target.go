@@ -114,8 +114,7 @@ type Options struct {
 // Names returns the system names that Start accepts.
 func Names() []string {
 	return []string{
-		"liana", "liana-replicated", "liana-12-shards", "liana-gateway", "liana-cached",
-		"liana-unary", "liana-uuid",
+		"liana", "liana-replicated", "liana-12-shards", "liana-cached", "liana-unary", "liana-uuid",
 		"postgres", "postgres-replicated", "mysql", "mysql-direct", "redis-fsync", "redis", "redis-bitmap",
 	}
 }
@@ -142,7 +141,7 @@ func HasOption(name, option string) bool {
 func StoreKind(name string) string {
 	kind, _, _ := strings.Cut(name, "+")
 	switch kind {
-	case "liana-unary", "liana-gateway", "liana-cached":
+	case "liana-unary":
 		kind = "liana"
 	case "mysql-direct":
 		kind = "mysql"
@@ -165,6 +164,7 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs = kind == "liana-uuid"
 	o.Liana.Unary = kind == "liana-unary"
+	o.Liana.Cached = kind == "liana-cached"
 	o.Liana.Mix = o.Mix
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
@@ -181,10 +181,8 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 	case "liana-12-shards":
 		o.Liana.Shards = 12
 		fallthrough
-	case "liana-replicated":
+	case "liana-replicated", "liana-cached":
 		s, err = StartCluster(ctx, name, dir, 3, o.Liana)
-	case "liana-gateway", "liana-cached":
-		s, err = startTiers(ctx, name, dir, kind == "liana-cached", o.Liana)
 	case "redis-fsync", "redis", "redis-bitmap":
 		s, err = startRedis(ctx, name, dir, redisMode{
 			fsync:  kind == "redis-fsync",
