@@ -357,6 +357,9 @@ func (m *Model) value(q *Query) cache.Field {
 	return cache.Absent
 }
 
+// Shards implements cache.Logs.
+func (m *Model) Shards() graph.Owners { return m.LeaderShards() }
+
 // LeaderShards implements rediscache.Log.
 func (m *Model) LeaderShards() (out []graph.ShardDescriptor) {
 	m.mu.Lock()

@@ -47,6 +47,8 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 		t.Run(c.name, func(t *testing.T) {
 			m := NewModel(8)
 			w := &harness{t: t, m: m, s: build(t, m), poller: cache.NewPoller(stalenessBound)}
+			w.follower = cache.NewLogFollower(m, 1<<20)
+			w.poller.UseFollower(w.follower)
 			w.reader = NewReader(m, w.s.Source, w.poller)
 
 			for s := range m.Slots { // Read every slot once, because the poller ignores unread slots.
@@ -58,12 +60,13 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 }
 
 type harness struct {
-	t      *testing.T
-	m      *Model
-	s      Stack
-	poller *cache.Poller
-	reader *Reader
-	token  graph.Token
+	t        *testing.T
+	m        *Model
+	s        Stack
+	poller   *cache.Poller
+	follower *cache.LogFollower
+	reader   *Reader
+	token    graph.Token
 }
 
 // write applies each change as a separate log entry and updates the session token.
@@ -86,7 +89,7 @@ func (w *harness) sync() {
 	if w.s.Feed != nil {
 		w.s.Feed(w.t)
 	}
-	if err := w.poller.PollOnce(context.Background(), w.m); err != nil {
+	if err := w.poller.PollOnce(context.Background(), w.follower); err != nil {
 		w.t.Fatal(err)
 	}
 }

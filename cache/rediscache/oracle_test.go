@@ -48,10 +48,12 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 			cache.NewSingleFlight(slowLoads{o.m}))
 		t.Cleanup(tier.Close)
 		poller := cache.NewPoller(oracleBound)
+		follower := cache.NewLogFollower(o.m, memoryBytes)
+		poller.UseFollower(follower)
 		hot := cache.NewMemoryTier(tier, cache.NewTopK(64), memoryBytes)
 		o.memory = hot
 		audit := cache.NewAuditor(hot, o.m, poller)
-		running.Go(func() { poller.Run(ctx, o.m, func(err error) { t.Error(err) }) })
+		running.Go(func() { poller.Run(ctx, follower, func(err error) { t.Error(err) }) })
 		running.Go(func() {
 			audit.Run(ctx, func(k cache.Key, err error) { t.Errorf("audit mismatch for %v: %v", k, err) })
 		})

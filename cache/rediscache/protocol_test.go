@@ -21,6 +21,7 @@ func TestProtocolHolds(t *testing.T) {
 		f := allFaults()
 		f.slowLoads = seed%3 == 0
 		f.feedPages = seed%4 < 2
+		f.followsLogs = seed%5 > 0
 		s, violation := simulate(t, seed, f, 60)
 		if violation != nil {
 			t.Fatalf("seed %d: %v\n%s", seed, violation, strings.Join(s.trace, "\n"))
@@ -44,6 +45,8 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":    func(f *simFaults) { f.storage.SplitResetsPosition = true },
+		"gateways notice trims":          func(f *simFaults) { f.followsLogs, f.hidesTrims = true, true },
+		"gateways notice splits":         func(f *simFaults) { f.followsLogs, f.hidesSplits = true, true },
 		"leaders are polled":             func(f *simFaults) { f.noPolls = true },
 		"polls are linearizable":         func(f *simFaults) { f.unconfirmed = true },
 		"memory tier checks positions":   func(f *simFaults) { f.naiveMemory = true },

@@ -19,6 +19,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 // The simulator runs the real reader, tiers and feeder against models of Redis and storage. A seed
@@ -36,9 +37,12 @@ type simFaults struct {
 	groupCommit   bool
 	slowLoads     bool // loaded entries take long to reach the gateway
 	feedPages     bool // edges have attributes, and clients also read whole pages at the same time
+	followsLogs   bool // gateways answer their polls from the change logs, and each slot has two vertices
 	countsWriters bool // writers update counts entries directly
 	unconfirmed   bool // a deposed leader responds to polls
 	noPolls       bool // polls always return position 0
+	hidesTrims    bool // a gateway is not told that a log was trimmed
+	hidesSplits   bool // a gateway is not told that a shard has lost slots
 	naiveFlights  bool // shared loads skip the position check
 	entriesFirst  bool // the slot header is read after the entries
 	naiveMemory   bool // the memory tier skips the position check
@@ -93,12 +97,13 @@ type sim struct {
 }
 
 type gateway struct {
-	name   string
-	tier   *Tier
-	memory *cache.MemoryTier
-	poller *cache.Poller
-	reader *cachetest.Reader
-	conn   *simConn
+	name    string
+	tier    *Tier
+	memory  *cache.MemoryTier
+	poller  *cache.Poller
+	leaders cache.Leaders
+	reader  *cachetest.Reader
+	conn    *simConn
 }
 
 type simFeeder struct {
@@ -333,6 +338,39 @@ func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.P
 	return nil
 }
 
+func (st *simStorage) Shards() graph.Owners {
+	if st.s.faults.hidesSplits {
+		return graph.Owners{{Shard: 1, Last: 2}}
+	}
+	return st.s.m.Shards()
+}
+
+func (st *simStorage) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	var b *changelog.Batch
+	var readErr error
+	err := st.s.call(ctx, fmt.Sprintf("%s log%d", st.name, req.Shard), func() {
+		m := st.s.m
+		if st.s.old != nil && req.After != graph.ChangesNow && st.s.r.IntN(3) == 0 {
+			m = st.s.old // Any replica may serve the changes.
+		}
+		b, readErr = m.ReadChanges(ctx, req)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if readErr != nil {
+		return nil, readErr
+	}
+
+	if st.s.faults.hidesTrims {
+		b.Trimmed = 0
+	}
+	if st.s.faults.hidesSplits {
+		b.Owners = st.Shards()
+	}
+	return b, nil
+}
+
 // newSim creates two gateways, a feeder, two Redis nodes and empty storage.
 func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 	s := &sim{t: t, r: rand.New(rand.NewPCG(seed, 99)), faults: f, m: cachetest.NewModel(3)}
@@ -355,6 +393,12 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 		// Only the second gateway has a memory tier.
 		g.memory = cache.NewMemoryTier(g.tier, cache.NewTopK(16), i<<20)
 		g.poller = cache.NewPoller(simBound)
+		g.leaders = st
+		if f.followsLogs {
+			follower := cache.NewLogFollower(st, i<<17)
+			g.poller.UseFollower(follower)
+			g.leaders = follower
+		}
 		g.reader = cachetest.NewReader(st, s.upperTiers(g), g.poller)
 		s.gateways = append(s.gateways, g)
 	}
@@ -471,6 +515,9 @@ func (s *sim) list() graph.ListKey {
 	l := cachetest.Like(1)
 	if s.r.IntN(3) == 0 {
 		l = cachetest.Like(s.r.Uint64N(3))
+	}
+	if s.faults.followsLogs && s.r.IntN(3) == 0 {
+		l.Vertex.ID += 3
 	}
 	if s.r.IntN(5) == 0 {
 		l.Dir = graph.In
@@ -620,7 +667,7 @@ func (s *sim) see(session int, tok graph.Token) {
 }
 
 func (s *sim) poll(ctx context.Context, g *gateway) {
-	s.spawn(func() { _ = g.poller.PollOnce(ctx, &simStorage{s, g.name}) })
+	s.spawn(func() { _ = g.poller.PollOnce(ctx, g.leaders) })
 }
 
 func (s *sim) feed(ctx context.Context, f *simFeeder) {
@@ -722,7 +769,7 @@ func (s *sim) compare() error {
 }
 
 func (s *sim) keys(slot graph.Slot) (out []cache.Key) {
-	for id := range uint64(3) {
+	for id := range uint64(6) {
 		l := cachetest.Like(id)
 		if s.m.SlotOf(l.Vertex) == slot {
 			in := l

@@ -50,7 +50,9 @@ func newCachedSession(t *testing.T) *cachedSession {
 		storage := NewStorage(router)
 		s.readers[i] = NewReader(router,
 			cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
-		s.polls[i] = func() { must(t, poller.PollOnce(t.Context(), storage)) }
+		follower := cache.NewLogFollower(storage, 1<<20)
+		poller.UseFollower(follower)
+		s.polls[i] = func() { must(t, poller.PollOnce(t.Context(), follower)) }
 	}
 	for range 4 { // Fill both caches.
 		s.checkFeed()

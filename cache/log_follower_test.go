@@ -1,0 +1,143 @@
+package cache_test
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
+)
+
+// followedLogs counts the requests for the positions of slots.
+type followedLogs struct {
+	*cachetest.Model
+	shards    graph.Owners // never learns of a split
+	hangs     bool         // the replica that serves changes does not respond
+	slotPolls atomic.Int64
+}
+
+func (l *followedLogs) Shards() graph.Owners { return l.shards }
+
+func (l *followedLogs) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
+	l.slotPolls.Add(1)
+	return l.Model.Poll(ctx, slots, emit)
+}
+
+func (l *followedLogs) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	if l.hangs && req.After != graph.ChangesNow {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return l.Model.ReadChanges(ctx, req)
+}
+
+func TestWriteMakesOnlyItsVertexStale(t *testing.T) {
+	const slots, vertices = 4, 12
+	like := func(l *followedLogs) { l.Apply(cachetest.Add(cachetest.Like(3), 100, 1)) }
+
+	for _, c := range []struct {
+		name             string
+		change           func(*followedLogs)
+		loads, slotPolls int
+	}{
+		{"like", like, 1, 0},
+		{"counter with a key", func(l *followedLogs) {
+			l.Apply(graph.Change{Kind: graph.CounterChanged, Counter: graph.CounterRef{Key: "k"}})
+		}, 0, 0},
+		{"repair", func(l *followedLogs) {
+			change := cachetest.Add(cachetest.Like(3), 100, 1)
+			change.Cause = graph.CauseRepair
+			l.Apply(change)
+		}, vertices / slots, 0},
+		{"trim", func(l *followedLogs) {
+			like(l)
+			l.Trim(0)
+		}, vertices / slots, 1},
+		{"split", func(l *followedLogs) {
+			l.Split(3)
+			like(l)
+		}, vertices / slots, 1},
+		{"hung replica", func(l *followedLogs) {
+			l.hangs = true
+			like(l)
+		}, vertices / slots, 1},
+		{"import", func(l *followedLogs) {
+			for neighbor := range uint64(100) {
+				l.Apply(cachetest.Add(cachetest.Like(3), neighbor, 1))
+			}
+		}, vertices / slots, 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := cachetest.NewModel(slots)
+				logs := &followedLogs{Model: m, shards: m.Shards()}
+				pollAndRead := followingGateway(t, logs, vertices)
+				pollAndRead()
+				pollAndRead()
+
+				before, readsBefore := m.Calls()
+				c.change(logs)
+				pollAndRead()
+
+				loads, reads := m.Calls()
+				if loads-before != c.loads || reads != readsBefore || int(logs.slotPolls.Load()) != c.slotPolls {
+					t.Errorf("got %d loads, %d uncached reads and %d polls of slots; want %d, 0 and %d",
+						loads-before, reads-readsBefore, logs.slotPolls.Load(), c.loads, c.slotPolls)
+				}
+			})
+		})
+	}
+}
+
+// followingGateway returns a function that lets all polls expire, polls again, and checks the counts of the vertices.
+func followingGateway(t *testing.T, logs *followedLogs, vertices uint64) func() {
+	follower := cache.NewLogFollower(logs, 4<<20)
+	poller := cache.NewPoller(time.Second)
+	poller.UseFollower(follower)
+	reader := cachetest.NewReader(logs.Model, cache.NewMemoryTier(logs.Model, cache.NewTopK(16), 1<<20), poller)
+
+	return func() {
+		time.Sleep(2 * time.Second)
+		if err := poller.PollOnce(t.Context(), follower); err != nil {
+			t.Fatal(err)
+		}
+
+		for id := range vertices {
+			list := cachetest.Like(id)
+			qs := []cachetest.Query{{Kind: cachetest.CountEdges, List: list, Page: cache.PageQuery{}.AllTime()}}
+			results := make([]cachetest.Result, 1)
+			if _, err := reader.Read(t.Context(), cachetest.Options{}, qs, results); err != nil {
+				t.Fatal(err)
+			}
+
+			key := cache.NewestEdgesKey(logs.SlotOf(list.Vertex), list)
+			if want := cache.NewestEdges(logs.Entry(&key).Data).Total(); results[0].Count != want {
+				t.Errorf("vertex %d has %d edges, want %d", id, results[0].Count, want)
+			}
+		}
+	}
+}
+
+func TestFollowerRejectsShardThatWentBack(t *testing.T) {
+	m := cachetest.NewModel(4)
+	snapshot := m.StaleLeader()
+	m.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
+
+	logs := &followedLogs{Model: m, shards: m.Shards()}
+	follower := cache.NewLogFollower(logs, 0)
+	if _, err := cache.Positions(t.Context(), follower, []graph.Slot{1}); err != nil {
+		t.Fatal(err)
+	}
+
+	logs.Model = snapshot
+	positions, err := cache.Positions(t.Context(), follower, []graph.Slot{1})
+	if len(positions) > 0 || err == nil || !strings.Contains(err.Error(), "lost changes") {
+		t.Errorf("got the positions %v and the error %v, want only an error", positions, err)
+	}
+}
