@@ -23,7 +23,7 @@ type TierConfig struct {
 	// TTL is the average time to live of entries. It only reclaims memory and does not affect
 	// consistency. The default is 1 hour.
 	TTL time.Duration
-	// Timeout limits each round trip to Redis. The default is 25 ms.
+	// Timeout limits each round trip to Redis. The default is 100 ms.
 	Timeout time.Duration
 	// LoadTimeout limits how long a read waits for missing entries before it queries storage itself. The default
 	// is 500 ms.
@@ -43,7 +43,7 @@ func (c *TierConfig) setDefaults() {
 		c.TTL = time.Hour
 	}
 	if c.Timeout == 0 {
-		c.Timeout = 25 * time.Millisecond
+		c.Timeout = 100 * time.Millisecond
 	}
 	if c.LoadTimeout == 0 {
 		c.LoadTimeout = 500 * time.Millisecond

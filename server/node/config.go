@@ -203,6 +203,7 @@ type CacheConfig struct {
 	// TTL is the lifetime of an entry in Redis, from `1m` to `720h`. It does not affect freshness.
 	TTL time.Duration `yaml:"ttl"`
 	// RedisTimeout is how long a read waits for a Redis round trip before it falls back to storage, up to `250ms`.
+	// It includes the time until a busy gateway reads the reply, so a low value sends load peaks to storage.
 	RedisTimeout time.Duration `yaml:"redis_timeout"`
 }
 
@@ -241,7 +242,7 @@ func DefaultConfig() Config {
 			Staleness:     time.Second,
 			MemoryPercent: autoMemoryPercent,
 			TTL:           time.Hour,
-			RedisTimeout:  25 * time.Millisecond,
+			RedisTimeout:  100 * time.Millisecond,
 		},
 		Sink: SinkConfig{Start: "snapshot", Kafka: KafkaConfig{Topic: defaultKafkaTopic}, Stream: "liana:changes"},
 	}
