@@ -154,10 +154,8 @@ func (m *MemoryTier) lookup(reqs []Request, got []Entry, now uint32, misses *mem
 	}
 
 	m.stats.Hits.Add(uint64(len(reqs) - len(misses.reqs)))
-	if len(misses.reqs) > 0 {
-		m.stats.Absent.Add(uint64(len(misses.reqs)) - stale)
-		m.stats.Stale.Add(stale)
-	}
+	m.stats.Absent.Add(uint64(len(misses.reqs)) - stale)
+	m.stats.Stale.Add(stale)
 }
 
 // tableKey encodes k in buf.

@@ -152,11 +152,7 @@ func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []s
 		return
 	}
 
-	size := typicalValueBytes // Reserve room for the RESP array header.
-	for _, key := range keys {
-		size += estimateValueBytes(key)
-	}
-	s.buf = make(replyBuffer, 0, size)
+	s.buf = make(replyBuffer, 0, len(keys)*typicalValueBytes)
 	s.raw = redis.NewRawWriteToCmd(ctx, &s.buf, args...)
 	_ = pipe.Process(ctx, s.raw)
 }

@@ -7,28 +7,14 @@ import (
 	"io"
 	"slices"
 	"strconv"
-
-	"github.com/lianadb/liana/cache"
-	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 )
 
 // replyBuffer collects a raw RESP reply. Values of known length are read straight into the buffer
 // without an intermediate copy.
 type replyBuffer []byte
 
-// typicalValueBytes is the approximate RESP size of a small entry or a slot header.
-const typicalValueBytes = 32
-
-// bitmapValueBytes is the size of a cache.Bitmap in a RESP reply.
-const bitmapValueBytes = len("$264\r\n") + layout.NumberSize + cache.BitmapBytes + len("\r\n")
-
-// estimateValueBytes estimates the RESP size of key's value. It may overestimate for slot header keys.
-func estimateValueBytes(key string) int {
-	if layout.IsBitmapKey(key) {
-		return bitmapValueBytes
-	}
-	return typicalValueBytes
-}
+// typicalValueBytes is the average RESP size of the entries and slot headers of a feed page.
+const typicalValueBytes = 80
 
 func (t *replyBuffer) Write(p []byte) (int, error) {
 	*t = append(*t, p...)

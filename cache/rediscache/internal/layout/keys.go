@@ -123,12 +123,6 @@ func LetterOf(k cache.Kind) byte {
 	return LetterBitmap
 }
 
-// IsBitmapKey reports whether a key that this package built belongs to a bitmap.
-func IsBitmapKey(key string) bool {
-	const at = tagSize + nonceDigits
-	return len(key) > at && key[at] == LetterBitmap
-}
-
 // A StringsBuilder builds the keys and arguments of commands in a single allocation.
 type StringsBuilder struct {
 	text    []byte

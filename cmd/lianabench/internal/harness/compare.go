@@ -179,14 +179,6 @@ func (s *System) prepare(ctx context.Context) error {
 	return nil
 }
 
-// cpuTimes returns the CPU time of each top-level process, including its descendants.
-func (s *System) cpuTimes() (times []time.Duration) {
-	for _, pid := range s.PIDs() {
-		times = append(times, measure.UsageOf(pid).CPU)
-	}
-	return times
-}
-
 // run applies the load, and also returns the client's CPU time.
 func (e *Entry) run(ctx context.Context, load measure.Load) (*measure.Result, time.Duration, error) {
 	before := measure.SelfCPU()
@@ -224,7 +216,7 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	}
 	stop := h.Progress.Track(label, &live, 0)
 	finishProfile := h.profileRound(ctx, c, e, round)
-	before := e.System.cpuTimes()
+	before := measure.UsageOf(e.System.PIDs()...).CPU
 	r, client, err := e.run(ctx, load)
 	stop()
 	if err := errors.Join(err, stopEvicting(), finishProfile()); err != nil {
@@ -236,12 +228,8 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	}
 
 	perCall := func(d time.Duration) float64 { return d.Seconds() * 1e6 / float64(max(r.Issued, 1)) }
-	server := 0.0
-	for i, after := range e.System.cpuTimes() {
-		server += perCall(after - before[i])
-	}
-
-	e.serverCPU = append(e.serverCPU, server)
+	server := measure.UsageOf(e.System.PIDs()...).CPU - before
+	e.serverCPU = append(e.serverCPU, perCall(server))
 	e.clientCPU = append(e.clientCPU, perCall(client))
 	e.rates = append(e.rates, r.Rate())
 	e.callRates = append(e.callRates, float64(r.Calls)/r.Elapsed.Seconds())

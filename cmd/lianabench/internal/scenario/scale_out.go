@@ -28,7 +28,6 @@ type scaleOutConfig struct {
 	layouts     []string
 	mix         string
 	store       string
-	gatewayArgs []string
 	slowdown    int
 	callers     int
 	warmupCalls int
@@ -89,7 +88,6 @@ func newScaleOutCommand() *cobra.Command {
 	f.StringVar(&c.store, "store", "small", "initial data: small, medium or beyond-memory")
 	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
 	f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad binary of +baseline layouts")
-	f.StringArrayVar(&c.gatewayArgs, "gateway-arg", nil, "extra argument of gateways without +baseline (repeatable)")
 	f.IntVar(&c.slowdown, "slowdown", 16, "number of servers that share a core, and the factor that slows their clocks")
 	f.IntVar(&c.callers, "callers", 128, "concurrent callers per serving node")
 	f.IntVar(&c.warmupCalls, "warmup-calls", 20_000, "calls per serving node before the quotas apply")

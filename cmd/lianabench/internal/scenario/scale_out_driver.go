@@ -144,7 +144,7 @@ func (d *driver) startCluster(ctx context.Context, dir string, o target.LianaOpt
 	d.clusters = append(d.clusters, cluster)
 
 	for range d.layout.gateways {
-		if err := cluster.AddGateway(ctx, d.layout.gatewayArgs); err != nil {
+		if err := cluster.AddGateway(ctx); err != nil {
 			return err
 		}
 	}

@@ -30,12 +30,11 @@ func storeShapes() map[string]storeShape {
 
 // A layout is a set of equal, independent clusters that receive their load at the same time.
 type layout struct {
-	clusters    int
-	nodes       int // storage nodes per cluster
-	gateways    int
-	gatewayArgs []string
-	store       string
-	options     target.LianaOptions
+	clusters int
+	nodes    int // storage nodes per cluster
+	gateways int
+	store    string
+	options  target.LianaOptions
 }
 
 // servingNodes returns the number of nodes in each cluster to which clients connect.
@@ -50,7 +49,7 @@ func (c *scaleOutConfig) parseLayout(name string) (*layout, error) {
 	}
 	n, _ := strconv.Atoi(match[3]) // Only the layouts that have a number use it.
 
-	l := &layout{clusters: 1, nodes: 3, gatewayArgs: c.gatewayArgs, store: c.store, options: c.Liana}
+	l := &layout{clusters: 1, nodes: 3, store: c.store, options: c.Liana}
 	l.options.Mix = c.mix
 	switch match[1] + match[2] {
 	case "control":
@@ -77,7 +76,6 @@ func (c *scaleOutConfig) parseLayout(name string) (*layout, error) {
 			return nil, fmt.Errorf("%s needs --baseline, the directory of the other build", name)
 		}
 		l.options.Binary = filepath.Join(c.Baseline, "lianad")
-		l.gatewayArgs = nil
 	}
 	return l, nil
 }

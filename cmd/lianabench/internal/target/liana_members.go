@@ -29,11 +29,11 @@ func ResumeCluster(ctx context.Context, name, dir string, nodes int, o LianaOpti
 	return startCluster(ctx, name, dir, nodes, o, func(*Cluster) error { return nil })
 }
 
-// AddGateway starts a gateway with extra arguments. After the next SetClients, sessions use only the gateways.
-func (c *Cluster) AddGateway(ctx context.Context, args []string) error {
+// AddGateway starts a gateway. After the next SetClients, sessions use only the gateways.
+func (c *Cluster) AddGateway(ctx context.Context) error {
 	o := c.opts
 	o.Shards = 0
-	o.Args = slices.Concat([]string{"--roles", "gateway", "--join", c.nodes[0].peer}, o.Args, args)
+	o.Args = slices.Concat([]string{"--roles", "gateway", "--join", c.nodes[0].peer}, o.Args)
 
 	name := fmt.Sprintf("%s-gateway-%d", c.name, len(c.gateways)+1)
 	gateway, err := startLiana(ctx, &lianaServer{name: name, dir: filepath.Join(c.dir, name), opts: o})
