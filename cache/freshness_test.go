@@ -274,30 +274,6 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 	})
 }
 
-func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p, l := NewPoller(time.Second), &countingLeaders{}
-		const recent = 600
-		for slot := range graph.Slot(recent) {
-			requiredPosition(p, slot)
-		}
-		// Run polls at once, so it must start after the reads that make the gateway busy.
-		go p.Run(t.Context(), l, func(err error) { t.Error(err) })
-		time.Sleep(100 * time.Millisecond)
-		l.poller.Store(0)
-		misses := 0
-		for i := range graph.Slot(1000) {
-			if _, ok := requiredPosition(p, recent+i); !ok {
-				misses++
-			}
-			time.Sleep(time.Millisecond)
-		}
-		if polls := l.poller.Load(); polls != 4 || misses != 0 {
-			t.Errorf("got %d polls and %d misses in 1s, want 4 and 0", polls, misses)
-		}
-	})
-}
-
 func (t *TopK) touchKey(k Key) { t.touch([]Request{{Key: k}}) }
 
 func (t *TopK) isHot(k Key) bool {

@@ -94,24 +94,15 @@ func (f *LogFollower) unchanged(k *Key) (since, through graph.Position) {
 	return max(s.skipped.load(), f.cell(k.Slot, k.Vertex).load()), through
 }
 
-// Poll implements Leaders. It ignores the changes of data that is never cached.
+// Poll implements Leaders. It also reports the other slots of the same shards, so that their first reads need no poll.
+// It ignores the changes of data that is never cached.
 func (f *LogFollower) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
-	var wanted [graph.NumSlots]bool
-	for _, slot := range slots {
-		wanted[slot] = true
-	}
-	emitWanted := func(slot graph.Slot, at, head graph.Position) {
-		if wanted[slot] {
-			emit(slot, at, head)
-		}
-	}
-
 	shards := f.logs.Shards()
 	errs := make([]error, len(shards))
 	var polls sync.WaitGroup
 	for i, shard := range shards {
-		if slices.Contains(wanted[shard.First:shard.Last+1], true) {
-			polls.Go(func() { errs[i] = f.pollShard(ctx, &shard, emitWanted) })
+		if slices.ContainsFunc(slots, shard.Owns) {
+			polls.Go(func() { errs[i] = f.pollShard(ctx, &shard, emit) })
 		}
 	}
 

@@ -14,12 +14,13 @@ import (
 	"github.com/lianadb/liana/graph/changelog"
 )
 
-// followedLogs counts the requests for the positions of slots.
+// followedLogs counts the requests of a LogFollower.
 type followedLogs struct {
 	*cachetest.Model
 	shards    graph.Owners // never learns of a split
 	hangs     bool         // the replica that serves changes does not respond
 	slotPolls atomic.Int64
+	logReads  atomic.Int64
 }
 
 func (l *followedLogs) Shards() graph.Owners { return l.shards }
@@ -30,6 +31,7 @@ func (l *followedLogs) Poll(ctx context.Context, slots []graph.Slot, emit cache.
 }
 
 func (l *followedLogs) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	l.logReads.Add(1)
 	if l.hangs && req.After != graph.ChangesNow {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -122,6 +124,34 @@ func followingGateway(t *testing.T, logs *followedLogs, vertices uint64) func() 
 			}
 		}
 	}
+}
+
+func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := cachetest.NewModel(graph.NumSlots)
+		logs := &followedLogs{Model: m, shards: m.Shards()}
+		poller := cache.NewPoller(time.Second)
+		reader := cachetest.NewReader(m, m, poller)
+		read := func(id uint64) {
+			qs := []cachetest.Query{{Kind: cachetest.HasEdge, List: cachetest.Like(id)}}
+			if _, err := reader.Read(t.Context(), cachetest.Options{}, qs, make([]cachetest.Result, 1)); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		read(0)
+		go poller.Run(t.Context(), cache.NewLogFollower(logs, 0), func(err error) { t.Error(err) })
+		time.Sleep(100 * time.Millisecond)
+
+		logs.logReads.Store(0)
+		for id := range uint64(1000) {
+			read(1 + id)
+			time.Sleep(time.Millisecond)
+		}
+		if _, reads := m.Calls(); logs.logReads.Load() != 4 || reads != 1 {
+			t.Errorf("got %d polls and %d misses in 1s, want 4 and 0", logs.logReads.Load(), reads-1)
+		}
+	})
 }
 
 func TestFollowerRejectsShardThatWentBack(t *testing.T) {

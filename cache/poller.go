@@ -36,9 +36,8 @@ type Poller struct {
 	start    time.Time
 	follower *LogFollower // nil if it is unknown which vertices of a slot have changed
 
-	mu       sync.Mutex
-	slots    [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
-	pollsAll bool                                                      // the latest poll covered all slots
+	mu    sync.Mutex
+	slots [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
 	// newSlots holds the slots that were idle when they were read, until they are polled. wake triggers that poll.
 	newSlots []graph.Slot
 	wake     chan struct{}
@@ -109,7 +108,7 @@ func (p *Poller) setMinPositions(states []slotState) {
 	for i := range states {
 		state := &states[i]
 		s := p.slot(state.slot)
-		polled := p.pollsAll || p.isActive(s, now) // Check first: minPosition marks the slot as active.
+		polled := p.isActive(s, now) // Check first: minPosition marks the slot as active.
 
 		at, ok := s.minPosition(now, monoTime(p.bound))
 		if ok && state.required.Floor > 0 {
@@ -195,9 +194,6 @@ const (
 	idleBounds = 20
 	// maxPollsPerBound caps the polling rate when reads of previously idle slots trigger extra polls.
 	maxPollsPerBound = 100
-	// busySlots is the number of recently read slots above which all slots are polled. It is low, because a
-	// slot adds about 0.1 µs to a poll, whereas the read of an idle slot takes two requests to storage.
-	busySlots = graph.NumSlots / 8
 )
 
 // isActive reports whether the slot was read recently enough to be polled.
@@ -205,8 +201,7 @@ func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
 	return s.lastRead != 0 && now-s.lastRead <= idleBounds*monoTime(p.bound)
 }
 
-// slotsToPoll returns the slots that were read recently, or all slots if there are many. A busy gateway
-// would otherwise keep reading slots that have just become idle, and each would miss and trigger a poll.
+// slotsToPoll returns the slots that were read recently.
 func (p *Poller) slotsToPoll() []graph.Slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -219,14 +214,6 @@ func (p *Poller) slotsToPoll() []graph.Slot {
 			if p.isActive(&block[j], now) {
 				slots = append(slots, graph.Slot(i*slotsPerBlock+j))
 			}
-		}
-	}
-
-	p.pollsAll = len(slots) > busySlots
-	if p.pollsAll {
-		slots = slots[:0]
-		for slot := range graph.Slot(graph.NumSlots) {
-			slots = append(slots, slot)
 		}
 	}
 

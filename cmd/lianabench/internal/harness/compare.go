@@ -228,8 +228,8 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	}
 
 	perCall := func(d time.Duration) float64 { return d.Seconds() * 1e6 / float64(max(r.Issued, 1)) }
-	server := measure.UsageOf(e.System.PIDs()...).CPU - before
-	e.serverCPU = append(e.serverCPU, perCall(server))
+	server := perCall(measure.UsageOf(e.System.PIDs()...).CPU - before)
+	e.serverCPU = append(e.serverCPU, server)
 	e.clientCPU = append(e.clientCPU, perCall(client))
 	e.rates = append(e.rates, r.Rate())
 	e.callRates = append(e.callRates, float64(r.Calls)/r.Elapsed.Seconds())
