@@ -213,7 +213,8 @@ func (p *readReplicaPolicy) obstacle(c copyCost) string {
 			e.reason, e.at.UTC().Format(time.RFC3339), recopyDelay)
 	}
 	if need := c.neededBytes(); c.report.GetDiskFreeBytes() < need {
-		return fmt.Sprintf("they need %d GiB of free disk space; enlarge its disk or split a shard", need>>30+1)
+		return fmt.Sprintf("they need %d GiB of free disk space, and it has %d GiB; enlarge its disk",
+			need>>30+1, c.report.GetDiskFreeBytes()>>30)
 	}
 	if p.cpuShare(c) >= addCPUShare {
 		return "its voters need the CPU"

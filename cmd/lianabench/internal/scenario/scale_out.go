@@ -88,9 +88,9 @@ func newScaleOutCommand() *cobra.Command {
 	f.StringVar(&c.store, "store", "small", "initial data: small, medium or beyond-memory")
 	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
 	f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad binary of +baseline layouts")
-	f.IntVar(&c.slowdown, "slowdown", 16, "number of servers that share a core, and the factor that slows their clocks")
+	f.IntVar(&c.slowdown, "slowdown", 12, "number of servers that share a core, and the factor that slows their clocks")
 	f.IntVar(&c.callers, "callers", 128, "concurrent callers per serving node")
-	f.IntVar(&c.warmupCalls, "warmup-calls", 20_000, "calls per serving node before the quotas apply")
+	f.IntVar(&c.warmupCalls, "warmup-calls", 20_000, "warm-up calls per serving node, at most one per active user")
 	f.IntVar(&c.rounds, "rounds", 8, "number of measurement rounds for each layout")
 	// A round covers a whole period of the cache's polls and pushes.
 	f.DurationVar(&c.duration, "duration", 250*time.Millisecond, "duration of each round on the slow clock")

@@ -173,7 +173,9 @@ func (d *driver) warmUp(ctx context.Context) error {
 		return err
 	}
 
-	goal := d.load.calls.Load() + int64(d.config.warmupCalls*d.layout.servingNodes()*d.layout.clusters)
+	// More calls than users would add little, and would make a small control as slow to warm as a large store.
+	calls := min(d.config.warmupCalls, storeShapes()[d.layout.store].activeUsers)
+	goal := d.load.calls.Load() + int64(calls*d.layout.servingNodes()*d.layout.clusters)
 	for _, pool := range d.pools {
 		d.load.start(ctx, pool.Workers, math.MaxInt)
 	}
