@@ -22,8 +22,9 @@ func samples() []proto.Message {
 		&pb.AddEdgeRequest{Edge: like(), RequestId: "request-1"},
 		&pb.ListEdgesResponse{Edges: slices.Repeat([]*pb.Edge{like()}, 20)},
 		&pb.Edge{Properties: map[string]string{"émoji": "♥"}},
+		&pb.HasEdgesResponse{Exists: []bool{true, false}},
 		&peerv1.Response{
-			Lookup:     &peerv1.LookupResponse{Found: []bool{true, false}},
+			Lookup:     &peerv1.LookupResponse{Results: []byte{1, 0}},
 			Dictionary: &peerv1.DictionaryResponse{InternalIds: []uint64{1, 2}},
 		},
 	}
