@@ -202,7 +202,7 @@ func (b *batch) addRequests(queries []query) {
 				b.reqs = append(b.reqs, Request{Key: key})
 			}
 
-		case q.kind == KindCounts && counts != nil && sameVertices(q, counts):
+		case q.kind == KindCounts && counts != nil && q.column.SameVertices(counts.column):
 			q.entry = counts.entry
 
 		default:
@@ -214,10 +214,6 @@ func (b *batch) addRequests(queries []query) {
 			}
 		}
 	}
-}
-
-func sameVertices(a, b *query) bool {
-	return a.column.List.Vertex.Type == b.column.List.Vertex.Type && slices.Equal(a.ids, b.ids)
 }
 
 // keyOf returns the key of an entry of a list. Only a bitmap depends on the neighbor.

@@ -11,6 +11,11 @@ func (q *Lookup) ReadsPackedCount(w Window) bool {
 	return q.Key == "" && (isLength || q.Kind == LookupCounter)
 }
 
+// SameVertices reports whether two columns whose rows are vertices have the same rows.
+func (q *Lookup) SameVertices(other *Lookup) bool {
+	return q.List.Vertex.Type == other.List.Vertex.Type && slices.Equal(q.IDs, other.IDs)
+}
+
 // Rows returns the number of results of q.
 func (q *Lookup) Rows() int { return max(len(q.IDs), 1) }
 
@@ -61,7 +66,7 @@ func CountPackedColumns(qs []Lookup, w Window) int {
 	first := &qs[0]
 	for i := range qs {
 		q := &qs[i]
-		if !q.ReadsPackedCount(w) || q.List.Vertex.Type != first.List.Vertex.Type || !slices.Equal(q.IDs, first.IDs) {
+		if !q.ReadsPackedCount(w) || !q.SameVertices(first) {
 			return i
 		}
 	}

@@ -1,13 +1,9 @@
 package router
 
-import (
-	"slices"
-
-	"github.com/lianadb/liana/graph"
-)
+import "github.com/lianadb/liana/graph"
 
 // A vertexLookup is the unit in which lookups are routed. It is either the row of one vertex in several columns, or
-// a whole column that lies in one slot, such as the edges of a viewer. A feed page with 20 notes and one column of
+// a whole column of a single slot, such as the edges of a viewer. A feed page with 20 notes and one column of
 // edges has 21 of them, however many other columns it has.
 type vertexLookup struct {
 	columns  []graph.Lookup // shared by the rows of the same columns, which ignore their IDs
@@ -70,7 +66,7 @@ func splitByVertex(items []vertexLookup, columns []graph.Lookup) []vertexLookup 
 				stride:   1,
 			})
 		} else {
-			for n < len(columns) && readsSameVertices(&columns[n], q) {
+			for n < len(columns) && !readsOneSlot(&columns[n]) && columns[n].SameVertices(q) {
 				n++
 			}
 			for row, id := range q.IDs {
@@ -88,10 +84,6 @@ func splitByVertex(items []vertexLookup, columns []graph.Lookup) []vertexLookup 
 		columns = columns[n:]
 	}
 	return items
-}
-
-func readsSameVertices(q, first *graph.Lookup) bool {
-	return !readsOneSlot(q) && q.List.Vertex.Type == first.List.Vertex.Type && slices.Equal(q.IDs, first.IDs)
 }
 
 // columnRequest holds the lookups that go to one node, and the memory for their results.
