@@ -34,6 +34,7 @@ const (
 	batcherLoadTimeout = time.Second
 	batcherSlots       = 4
 	hungSlot           = 3 // its shard never responds
+	panickingVertex    = 1 << 20
 )
 
 // testBatcher runs test with simulated time. Redis has the counts of vertices 0 to 2, at position 1.
@@ -70,6 +71,9 @@ func (w *batcherEnv) do(ctx context.Context, calls []call) []reply {
 
 // Load waits for a position that the shard has not reached, as real storage does.
 func (w *batcherEnv) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	if reqs[0].Key.Vertex.ID == panickingVertex {
+		panic("a bug in storage")
+	}
 	if slices.ContainsFunc(reqs, func(r cache.Request) bool { return r.Key.Slot == hungSlot || r.Min > 1 }) {
 		<-ctx.Done()
 		return ctx.Err()
@@ -188,6 +192,14 @@ func TestStuckRoundTripDoesNotHoldUpLaterOnes(t *testing.T) {
 		w.hangsNext.Store(true)
 		w.start(pageRead{ids: []uint64{0}, entries: 1, took: batcherTimeout}) // Storage provides the entry.
 		w.start(pageRead{ids: []uint64{0}, entries: 1, took: batcherTimeout/10 + roundTripTime})
+	})
+}
+
+func TestPanicInLoadFailsOnlyItsPages(t *testing.T) {
+	testBatcher(t, func(w *batcherEnv) {
+		w.start(pageRead{ids: []uint64{panickingVertex}, took: roundTripTime, err: errLoadPanicked})
+		w.pages.Wait()
+		w.start(pageRead{ids: []uint64{0}, entries: 1, took: roundTripTime})
 	})
 }
 

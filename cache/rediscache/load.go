@@ -2,6 +2,8 @@ package rediscache
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -13,6 +15,8 @@ import (
 // maxPipelinedFills limits the fills of one round trip. A script takes Redis far longer than a read of a key, so the
 // fills of a whole lookup would time out while the cache is cold, and would open the circuit breaker.
 const maxPipelinedFills = 64
+
+var errLoadPanicked = errors.New("loading cache entries panicked")
 
 // A shardLoad loads the entries of one shard that a lookup has missed, and stores them in Redis. Each shard has its
 // own, so that a slow shard delays only the callers that need it.
@@ -26,6 +30,13 @@ type shardLoad struct {
 
 func (s *shardLoad) run(ctx context.Context) {
 	defer close(s.done)
+
+	// No handler is on this stack, so a panic in a read of local storage would end the process.
+	defer func() {
+		if cause := recover(); cause != nil {
+			s.err = fmt.Errorf("%w: %v", errLoadPanicked, cause)
+		}
+	}()
 
 	loadCtx, cancel := context.WithTimeout(ctx, s.t.cfg.LoadTimeout)
 	defer cancel()

@@ -607,6 +607,11 @@ func TestRepairSparesEdgeThatWasAddedAgainAfterASplit(t *testing.T) {
 
 // The author's counter has counted a label that the forward edge has lost.
 func TestDeleteDuringRepairSubtractsTheLabelThatWasCounted(t *testing.T) {
+	t.Run("from logs", func(t *testing.T) { testDeleteDuringRepair(t, codec.RepairFromLogs) })
+	t.Run("by check", func(t *testing.T) { testDeleteDuringRepair(t, codec.RepairByCheck) })
+}
+
+func testDeleteDuringRepair(t *testing.T, stage codec.RepairStage) {
 	c := newLossyCluster(t, 1)
 	user := graphtest.IDInSlots(1, 0, 10, 1)
 	note := graphtest.IDInSlots(2, graph.NumSlots-10, graph.NumSlots-1, 1)
@@ -623,7 +628,17 @@ func TestDeleteDuringRepairSubtractsTheLabelThatWasCounted(t *testing.T) {
 	c.logs[0] = c.logs[0][:kept]
 	c.promote(1)
 
+	for id := range uint32(len(c.machines)) {
+		m := c.machines[id]
+		r := m.Applied().Recoveries
+		c.apply(m, true, codec.StageChange{Incident: r.Incident, From: r.Stage, To: stage}.Encode())
+	}
+
 	write(graph.OpDelete, 2)
+	if r := c.runOfflineCheck(); r.Faults > 0 {
+		t.Errorf("got the faults %q before the repair", r.Findings)
+	}
+
 	c.repairAll(nil)
 	if r := c.runOfflineCheck(); r.Faults > 0 {
 		t.Errorf("got the faults %q", r.Findings)

@@ -72,8 +72,9 @@ func (d *driver) measure(ctx context.Context) error {
 		}
 	}
 
+	// Writes alone have no hits, and a longer time would give the cached layout a larger store than the others.
 	settle := settleTime
-	if d.layout.options.Cached {
+	if d.layout.options.Cached && d.config.mix != "write" {
 		settle = cacheSettleTime
 	}
 	if err := wait.Sleep(ctx, settle); err != nil {
