@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 // Logs gives a LogFollower access to all shards.
@@ -35,8 +36,8 @@ const (
 var (
 	errTooManyChanges = errors.New("the change log has too many unread changes")
 	errReplicaBehind  = errors.New("the replica is behind its leader")
-	errLostChanges    = errors.New("the shard has lost changes that the cache may hold; " +
-		"empty Redis and restart this node")
+	errLostChanges    = errors.New("the cluster has lost changes that this node has read, " +
+		"probably through a disk snapshot; restart this node, whose reads bypass the cache until then")
 )
 
 // A LogFollower answers polls from the change logs, and so learns which vertices have changed. A write then makes only
@@ -49,6 +50,8 @@ var (
 type LogFollower struct {
 	logs  Logs
 	slots [graph.NumSlots]followedSlot
+	// diverged is never cleared, because the entries in memory and the positions above belong to the lost history.
+	diverged atomic.Bool
 
 	// changed holds the position of the last change that was read, by slot and hash of the vertex.
 	changed  []atomicPosition
@@ -56,9 +59,10 @@ type LogFollower struct {
 }
 
 type followedSlot struct {
-	through atomicPosition // the other positions account for all changes up to this one
-	last    atomicPosition // at or after the last change
-	skipped atomicPosition // at or after the last change whose vertices are unknown
+	through atomicPosition                  // the other positions account for all changes up to this one
+	last    atomicPosition                  // at or after the last change
+	skipped atomicPosition                  // at or after the last change whose vertices are unknown
+	head    atomic.Pointer[changelog.Batch] // the result of a recent read at graph.ChangesNow, or nil
 }
 
 type atomicPosition struct{ value atomic.Uint64 }
@@ -94,6 +98,23 @@ func (f *LogFollower) unchanged(k *Key) (since, through graph.Position) {
 	return max(s.skipped.load(), f.cell(k.Slot, k.Vertex).load()), through
 }
 
+// TimelineAt returns the timeline of a position according to a recent poll of the slot.
+func (f *LogFollower) TimelineAt(slot graph.Slot, p graph.Position) timeline.ID {
+	head := f.slots[slot].head.Load()
+	if head == nil {
+		return timeline.Unknown
+	}
+	return p.Timeline(head.History)
+}
+
+// Err returns an error if a shard has lost changes that f has seen. All later polls fail.
+func (f *LogFollower) Err() error {
+	if f.diverged.Load() {
+		return errLostChanges
+	}
+	return nil
+}
+
 // Poll implements Leaders. It also reports the other slots of the same shards, so that their first reads need no poll.
 // It ignores the changes of data that is never cached.
 func (f *LogFollower) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
@@ -111,11 +132,11 @@ func (f *LogFollower) Poll(ctx context.Context, slots []graph.Slot, emit PollFun
 }
 
 func (f *LogFollower) pollShard(ctx context.Context, shard *graph.ShardDescriptor, emit PollFunc) error {
-	err := f.readLog(ctx, shard)
-	if errors.Is(err, errLostChanges) {
+	head, err := f.readHead(ctx, shard)
+	if err != nil {
 		return fmt.Errorf("shard %d: %w", shard.Shard, err)
 	}
-	if err != nil {
+	if err := f.readLog(ctx, shard, head); err != nil {
 		return f.skipLog(ctx, shard, emit)
 	}
 
@@ -126,16 +147,33 @@ func (f *LogFollower) pollShard(ctx context.Context, shard *graph.ShardDescripto
 	return nil
 }
 
-// readLog records all changes of a shard's slots that were acknowledged before the call.
-func (f *LogFollower) readLog(ctx context.Context, shard *graph.ShardDescriptor) error {
-	cursor := changelog.Cursor{First: shard.First, Last: shard.Last, After: changelog.NoEnd}
-	for slot := shard.First; slot <= shard.Last; slot++ {
-		cursor.After = min(cursor.After, f.slots[slot].through.load())
+// readHead returns the end of a shard's log. It checks that the log continues that of the previous poll.
+func (f *LogFollower) readHead(ctx context.Context, shard *graph.ShardDescriptor) (*changelog.Batch, error) {
+	var seen changelog.Cursor
+	if previous := f.slots[shard.First].head.Load(); previous != nil {
+		seen.Seek(previous.Through, previous.History)
 	}
 
 	head, err := f.logs.ReadChanges(ctx, graph.ChangesRequest{Shard: shard.Shard, After: graph.ChangesNow})
 	if err != nil {
-		return err
+		return nil, err
+	}
+
+	own := head.Owners.OfShard(shard.Shard)
+	if own.Owns(shard.First) && seen.Diverges(head) {
+		f.diverged.Store(true)
+	}
+	for slot := shard.First; slot <= shard.Last && own.Owns(slot); slot++ {
+		f.slots[slot].head.Store(head)
+	}
+	return head, f.Err()
+}
+
+// readLog records all changes of a shard's slots up to head.
+func (f *LogFollower) readLog(ctx context.Context, shard *graph.ShardDescriptor, head *changelog.Batch) error {
+	cursor := changelog.Cursor{First: shard.First, Last: shard.Last, After: changelog.NoEnd}
+	for slot := shard.First; slot <= shard.Last; slot++ {
+		cursor.After = min(cursor.After, f.slots[slot].through.load())
 	}
 
 	own := head.Owners.OfShard(shard.Shard)
@@ -143,9 +181,7 @@ func (f *LogFollower) readLog(ctx context.Context, shard *graph.ShardDescriptor)
 	switch {
 	case !own.Owns(shard.First) || !own.Owns(shard.Last):
 		return changelog.ErrSplit
-	case head.Through < cursor.After:
-		return errLostChanges
-	case head.Through-cursor.After > limit:
+	case head.Through > cursor.After+limit:
 		return errTooManyChanges
 	}
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 // ChangeKind is the type of a Change.
@@ -65,6 +66,7 @@ type Change struct {
 type ChangeBounds struct {
 	Descriptor    *ShardDescriptor // the slots that the shard currently owns, or nil
 	Trimmed, Last Position
+	History       timeline.History
 }
 
 // Covers checks that s declares the edge type or metric that c refers to, and returns ErrNotFresh
@@ -131,8 +133,11 @@ type ChangeRows struct {
 	// TrimmedTime is an upper bound on the commit time of the changes up to Trimmed, in Unix microseconds.
 	TrimmedTime int64
 	// Through is the last position that this response covers. Rows includes every requested
-	// change up to that number.
+	// change up to that number. It is less than the requested position only if the whole shard has not reached that.
 	Through Position
+	// History has the timelines of the requested position and of all later ones. For ChangesNow, it has the earlier
+	// ones too. It is empty if a follower has not reached the requested position.
+	History timeline.History
 	Rows    [][]byte // the first row may include changes before the requested position
 	// Time is the shard's clock in Unix microseconds. It is set only for ChangesNow. No change after
 	// Through has an earlier commit time.

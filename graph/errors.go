@@ -22,6 +22,8 @@ var (
 	// ErrWrongCluster means that a token was issued by another cluster, or by the other side of two
 	// separate recoveries.
 	ErrWrongCluster = errors.New("the token is from another cluster")
+	// ErrDiverged means that a shard lacks changes that a reader of its change log has seen. See DivergedError.
+	ErrDiverged = errors.New("the shard has lost changes")
 	// ErrNotFresh means that a replica or node did not catch up in time. The request can be
 	// retried.
 	ErrNotFresh = errors.New("the replica has not yet applied the changes that the request depends on")
@@ -95,6 +97,20 @@ var (
 		"to be recent enough; accept older data with consistency.max_staleness_ms, "+
 		"or promote this region if the primary is lost%.0w", kv.ErrNotLeader)
 )
+
+// DivergedError reports that a reader's position belongs to another history than that of the shard.
+type DivergedError struct {
+	Shard    uint32
+	Position Position
+}
+
+func (e *DivergedError) Error() string {
+	return fmt.Sprintf("shard %d has lost changes that were read up to position %d, probably through a disk snapshot",
+		e.Shard, e.Position)
+}
+
+// Unwrap returns ErrDiverged and ErrWrongCluster, because a reader must treat the shard like that of another cluster.
+func (e *DivergedError) Unwrap() []error { return []error{ErrDiverged, ErrWrongCluster} }
 
 // TrimmedError reports that a read starts before the oldest change that a shard retains.
 type TrimmedError struct {

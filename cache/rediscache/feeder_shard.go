@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 const (
@@ -40,12 +41,14 @@ type shardFeeder struct {
 	pushes   *pushBuilder
 	stats    *FeederStats
 	slots    []slotState
-	syncedAt time.Time // all changes logged before this time are in Redis
+	history  timeline.History // covers all positions that the feeder has read
+	syncedAt time.Time        // all changes logged before this time are in Redis
 }
 
 type slotState struct {
 	known bool // whether the header field is believed to match Redis
-	// needsReset is set if entries may have missed changes during a Redis Cluster migration.
+	// needsReset is set if entries may have missed changes during a Redis Cluster migration, or if the shard
+	// has lost changes that they may have.
 	needsReset   bool
 	header       layout.SlotHeader
 	readThrough  graph.Position // changes up to this position have been sent to Redis
@@ -61,11 +64,17 @@ func (s *shardFeeder) headerKey(i int) string {
 	return layout.HeaderKey(layout.NamespaceOf(s.cfg.Cluster, s.cfg.Epoch), s.slot(i))
 }
 
+func (s *shardFeeder) newHeader(nonce layout.Nonce, applied graph.Position) layout.SlotHeader {
+	return layout.SlotHeader{Nonce: nonce, Applied: applied, Timeline: applied.Timeline(s.history)}
+}
+
 // sync pushes the changes within the bounds b, which were read after the time start.
 func (s *shardFeeder) sync(ctx context.Context, b graph.ChangeBounds, start time.Time) error {
 	if b.Last > cache.MaxPosition {
 		return fmt.Errorf("change log position %d exceeds 2^53-1, the largest that Redis scripts can handle", b.Last)
 	}
+	s.history = b.History
+
 	// Run every step even after an error, so that slots on healthy servers make progress.
 	err := errors.Join(s.refreshHeaders(ctx, b), s.pushLog(ctx, b.Last), s.advanceIdleSlots(ctx, b.Last))
 	if s.isSynced(b.Last) {
@@ -99,10 +108,15 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 		}
 	}
 
+	replies := s.client.get(ctx, keys)
+	if err := s.checkHistory(ctx, b, indexes, replies); err != nil {
+		return err
+	}
+
 	var firstErr error
 	var repairs []call
 	var repairSlots []int
-	for j, r := range s.client.get(ctx, keys) {
+	for j, r := range replies {
 		i := indexes[j]
 		if r.err != nil {
 			firstErr = s.recordFailure(i, r.err, firstErr)
@@ -134,6 +148,39 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 	return firstErr
 }
 
+// checkHistory marks all slots for a reset if a header shows that the shard has lost changes. Even the entries of a
+// slot without such changes may have a lost position, and would then skip the changes up to that position.
+func (s *shardFeeder) checkHistory(ctx context.Context, b graph.ChangeBounds, indexes []int, headers []reply) error {
+	var head *changelog.Batch
+	for j, r := range headers {
+		if r.err != nil || r.values[0] == nil || s.slots[indexes[j]].needsReset {
+			continue
+		}
+		h, err := layout.DecodeHeader(r.values[0])
+		if err != nil || !h.Timeline.Conflicts(h.Applied.Timeline(b.History)) {
+			continue
+		}
+
+		// The header may come from a later leader, so only a linearizable read can decide.
+		if head == nil {
+			head, err = s.log.ReadChanges(ctx, graph.ChangesRequest{Shard: s.shard, After: graph.ChangesNow})
+			if err != nil {
+				return err
+			}
+		}
+
+		at := changelog.Cursor{After: h.Applied, Timeline: h.Timeline}
+		if head.Owners.OfShard(s.shard).Owns(s.slot(indexes[j])) && at.Diverges(head) {
+			for i := range s.slots {
+				s.slots[i].known = false
+				s.slots[i].needsReset = true
+			}
+			return nil
+		}
+	}
+	return nil
+}
+
 // checkHeader records value, which was read from Redis, as the header of slot i. If the header is
 // missing or unusable, checkHeader instead returns the script call that replaces it.
 func (s *shardFeeder) checkHeader(i int, value []byte, b graph.ChangeBounds) (c call, needsRepair bool) {
@@ -143,7 +190,7 @@ func (s *shardFeeder) checkHeader(i int, value []byte, b graph.ChangeBounds) (c 
 		return call{}, false
 	}
 	sl.known = false
-	fresh := layout.SlotHeader{Nonce: layout.NewNonce(s.cfg.Rand), Applied: b.Last}.Encode()
+	fresh := s.newHeader(layout.NewNonce(s.cfg.Rand), b.Last).Encode()
 	if value == nil {
 		return call{scriptInit, []string{s.headerKey(i)}, []string{fresh}}, true
 	}
@@ -177,12 +224,13 @@ func (s *shardFeeder) recordFailure(i int, err, first error) error {
 // pushLog reads the shard's change log up to position last and applies the changes in Redis. It
 // starts at the position of the slot that is furthest behind.
 func (s *shardFeeder) pushLog(ctx context.Context, last graph.Position) error {
-	s.After = last
+	from := last
 	for i := range s.slots {
 		if s.slots[i].known {
-			s.After = min(s.After, s.slots[i].readThrough)
+			from = min(from, s.slots[i].readThrough)
 		}
 	}
+	s.Seek(from, s.history)
 
 	for s.After < last {
 		// Even after an error, the changes that the cursor has passed must be pushed.
@@ -203,6 +251,10 @@ func (s *shardFeeder) collect(ctx context.Context, last graph.Position) error {
 		b, err := s.log.ReadChanges(ctx, graph.ChangesRequest{Shard: s.shard, After: s.After})
 		if err != nil {
 			return err
+		}
+
+		if b.Through.Timeline(b.History).Conflicts(b.Through.Timeline(s.history)) {
+			return errors.New("the shard has had an election") // The next sync knows the new timeline.
 		}
 
 		from, to, err := s.Advance(b, changelog.NoEnd)
@@ -274,12 +326,12 @@ func (s *shardFeeder) appendPushes(calls []call, i int, cs []graph.Change) []cal
 	header := s.slots[i].header
 	for len(cs) > 0 {
 		part, to := changelog.Cut(cs, maxPushChanges, s.After)
-		next := layout.SlotHeader{Nonce: header.Nonce, Applied: to}
+		next := s.newHeader(header.Nonce, to)
 		if slices.ContainsFunc(part, cache.InvalidatesSlot) {
 			next.Nonce = layout.NewNonce(s.cfg.Rand)
 			calls = append(calls, call{scriptReset, []string{s.headerKey(i)}, []string{header.Encode(), next.Encode()}})
 		} else {
-			calls = append(calls, s.pushes.build(s.slot(i), header, to, part))
+			calls = append(calls, s.pushes.build(s.slot(i), header, next, part))
 		}
 		header = next
 		cs = cs[len(part):]
@@ -347,6 +399,10 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to graph.Position) e
 		if sl.lastUncached > sl.header.Applied {
 			interval = min(interval, uncachedAdvanceInterval)
 		}
+		// Readers also reject the entries that were loaded in another timeline than that of the header.
+		if sl.header.Timeline != to.Timeline(s.history) {
+			interval = 0
+		}
 
 		if !sl.known || sl.header.Applied >= to || sl.readThrough < to {
 			continue
@@ -355,7 +411,7 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to graph.Position) e
 			continue
 		}
 
-		calls = append(calls, s.pushes.build(s.slot(i), sl.header, to, nil))
+		calls = append(calls, s.pushes.build(s.slot(i), sl.header, s.newHeader(sl.header.Nonce, to), nil))
 		indexes = append(indexes, i)
 	}
 

@@ -107,7 +107,8 @@ func TestGoldenLayout(t *testing.T) {
 			l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 1}
 			metric := graph.CounterRef{Vertex: l.Vertex, Metric: 2}
 			pushes := newPushBuilder(&newFeeder(FeederConfig{}, nil, nil).cfg)
-			push := pushes.build(1, layout.SlotHeader{Nonce: 35, Applied: 5}, 10, []graph.Change{
+			before := layout.SlotHeader{Nonce: 35, Applied: 5, Timeline: 7}
+			push := pushes.build(1, before, advanced(before, 10), []graph.Change{
 				{
 					Kind: graph.EdgeAdded, Position: 6, Slot: 1, List: l,
 					Edge: edgelist.Edge{Time: 3, Neighbor: 70000, Props: labeled("a")},
@@ -254,7 +255,7 @@ func TestNewestEdgesMemoryUsage(t *testing.T) {
 		must(t, r[0].err)
 		filled := c.MemoryUsage(ctx, key).Val()
 		pushes := newPushBuilder(&newFeeder(FeederConfig{}, nil, nil).cfg)
-		push := pushes.build(5, p, p.Applied+1, []graph.Change{
+		push := pushes.build(5, p, advanced(p, p.Applied+1), []graph.Change{
 			{
 				Kind: graph.EdgeAdded, Position: p.Applied + 1, Slot: 5, List: l,
 				Edge: edgelist.Edge{Time: 1e6, Neighbor: 1e6},

@@ -49,8 +49,8 @@ func newPushBuilder(cfg *FeederConfig) *pushBuilder {
 	return &pushBuilder{namespace: layout.NamespaceOf(cfg.Cluster, cfg.Epoch), limits: limits}
 }
 
-// build returns a push that applies changes to a slot with the given header, and advances it to the position to.
-func (p *pushBuilder) build(slot graph.Slot, header layout.SlotHeader, to graph.Position, changes []graph.Change) call {
+// build returns a push that applies changes to a slot with the given header, and replaces that with next.
+func (p *pushBuilder) build(slot graph.Slot, header, next layout.SlotHeader, changes []graph.Change) call {
 	p.index.reset(entriesPerChange * len(changes))
 	p.ops = p.ops[:0]
 	for i := range changes {
@@ -66,7 +66,7 @@ func (p *pushBuilder) build(slot graph.Slot, header layout.SlotHeader, to graph.
 	}
 
 	text.AddHeader(header)
-	text.AddHeader(layout.SlotHeader{Nonce: header.Nonce, Applied: to})
+	text.AddHeader(next)
 	text.Add(p.limits)
 	for _, ops := range p.ops {
 		text.Add(ops)

@@ -163,7 +163,8 @@ func (s *callGenerator) next(now []byte) call {
 	}
 	pushes := newPushBuilder(&newFeeder(FeederConfig{MaxListEdges: 6, MinListEdges: 3}, nil, nil).cfg)
 	to := s.at + graph.Position(s.r.Uint64N(2))
-	return pushes.build(s.slot, layout.SlotHeader{Nonce: p.Nonce, Applied: from}, to, cs)
+	header := layout.SlotHeader{Nonce: p.Nonce, Applied: from}
+	return pushes.build(s.slot, header, advanced(header, to), cs)
 }
 
 func ptr[T any](v T) *T { return &v }
@@ -255,7 +256,7 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 		c2 := c1
 		c2.Kind = graph.EdgeDeleted
 		c2.OldProps = labeled("a")
-		call := pushes.build(5, p, 11, []graph.Change{cachetest.WithAttributes(c1, 9, "ab"), c2})
+		call := pushes.build(5, p, advanced(p, 11), []graph.Change{cachetest.WithAttributes(c1, 9, "ab"), c2})
 		for _, k := range call.keys[1:] {
 			must(t, c.Set(ctx, k, foreign, 0).Err())
 		}
@@ -305,7 +306,7 @@ func TestPushKeepsTTL(t *testing.T) {
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := layout.SlotHeader{Nonce: 3, Applied: 10}, cache.NewestEdgesKey(5, l)
 	pushes := newPushBuilder(&newFeeder(FeederConfig{}, nil, nil).cfg)
-	push := pushes.build(5, p, 11, []graph.Change{
+	push := pushes.build(5, p, advanced(p, 11), []graph.Change{
 		{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}},
 	})
 	for _, call := range []call{
@@ -343,7 +344,7 @@ func TestPushUpdatesManyKeys(t *testing.T) {
 		change.Position = 1
 		changes = append(changes, change)
 	}
-	push := newPushBuilder(new(FeederConfig)).build(0, layout.SlotHeader{}, 1, changes)
+	push := newPushBuilder(new(FeederConfig)).build(0, layout.SlotHeader{}, layout.SlotHeader{Applied: 1}, changes)
 
 	last := push.keys[len(push.keys)-1]
 	before := cache.Entry{Data: cache.NewCounts([]cache.Field{0}, nil)}
@@ -354,4 +355,9 @@ func TestPushUpdatesManyKeys(t *testing.T) {
 	if got := c.Get(t.Context(), last).Val(); got != want {
 		t.Errorf("the last entry is %x, want %x", got, want)
 	}
+}
+
+func advanced(h layout.SlotHeader, to graph.Position) layout.SlotHeader {
+	h.Applied = to
+	return h
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 // TierConfig configures a Tier.
@@ -30,6 +31,8 @@ type TierConfig struct {
 	LoadTimeout time.Duration
 	// ShardOf returns the shard of a slot. The result may be outdated. By default, all slots have the same shard.
 	ShardOf func(graph.Slot) uint32
+	// TimelineAt returns the timeline of a position of a slot. The result may be outdated. By default, it is unknown.
+	TimelineAt func(graph.Slot, graph.Position) timeline.ID
 	// Rebuilds limits how often an entry is loaded. The default is cache.DefaultRebuildLimits.
 	Rebuilds cache.RebuildLimits
 	// Rand is the source of TTL jitter, cache admission decisions and nonces. It defaults to rand.Uint64.
@@ -50,6 +53,9 @@ func (c *TierConfig) setDefaults() {
 	}
 	if c.ShardOf == nil {
 		c.ShardOf = func(graph.Slot) uint32 { return 0 }
+	}
+	if c.TimelineAt == nil {
+		c.TimelineAt = func(graph.Slot, graph.Position) timeline.ID { return timeline.Unknown }
 	}
 	if c.Rebuilds == (cache.RebuildLimits{}) {
 		c.Rebuilds = cache.DefaultRebuildLimits()
@@ -159,6 +165,8 @@ func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry
 			loading = append(loading, i)
 		case outcome == hit && r.entry.At < reqs[i].Min:
 			outcome = stale
+		case outcome == hit && !storedOnly && t.hasOtherTimeline(reqs[i].Key.Slot, r):
+			outcome = stale // The shard may have lost the entry's changes, and the feeder has not noticed that yet.
 		default:
 			got[i] = r.entry
 		}
@@ -184,6 +192,10 @@ func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry
 		}
 	}
 	return lastErr
+}
+
+func (t *Tier) hasOtherTimeline(slot graph.Slot, r *result) bool {
+	return r.header.Timeline.Conflicts(t.cfg.TimelineAt(slot, r.entry.At))
 }
 
 // awaitFetch waits until l has its results from Redis. It returns false if the caller cannot wait that long.
@@ -277,7 +289,9 @@ func (t *Tier) InvalidateSlot(ctx context.Context, slot graph.Slot) error {
 			return err
 		}
 
-		next := layout.SlotHeader{Nonce: layout.NewNonce(t.cfg.Rand), Applied: header.Applied}.Encode()
+		renewed := header
+		renewed.Nonce = layout.NewNonce(t.cfg.Rand)
+		next := renewed.Encode()
 		r = t.conn.do(ctx, []call{{scriptReset, []string{key}, []string{header.Encode(), next}}})[0]
 		if r.err != nil {
 			return r.err

@@ -2,15 +2,17 @@
 // change archive.
 //
 // A reader fetches a [Batch] with [Read] and passes it to its [Cursor], which returns each change
-// once and in order. The cursor never skips a change silently. Two events can interrupt a log:
+// once and in order. The cursor never skips a change silently. Three events can interrupt a log:
 //
 //   - Retention limits, a bulk load or a recovery remove unread changes. The cursor returns a
 //     [graph.TrimmedError].
 //   - A split moves slots to a new shard, whose log continues the parent's positions. The
 //     cursor returns [ErrSplit]. A cursor refers to slots instead of a shard, so it remains valid:
 //     [Cursor.Divide] and [Cursor.Locate] find the logs in which it continues.
+//   - The shard starts from an old copy of its disks, and lacks changes that the cursor has passed. The cursor
+//     returns a [graph.DivergedError], even if the shard has used the same positions again. See package timeline.
 //
-// Each reader stores its cursor in its own way, and decides how to recover from a trimmed log.
+// Each reader stores its cursor in its own way, and decides how to recover from these errors.
 package changelog
 
 import (
@@ -20,6 +22,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 // ErrSplit means that a shard no longer owns all slots of a cursor.
@@ -33,13 +36,33 @@ const NoEnd = math.MaxUint64
 type Cursor struct {
 	First, Last graph.Slot
 	After       graph.Position
+	Timeline    timeline.ID // of After
 }
 
 // Covers reports whether the slot is in the cursor's range.
 func (c *Cursor) Covers(s graph.Slot) bool { return s >= c.First && s <= c.Last }
 
-// Check returns a *graph.TrimmedError unless the log that b comes from can continue at the cursor.
+// Seek moves the cursor to a position that h covers.
+func (c *Cursor) Seek(after graph.Position, h timeline.History) {
+	c.After = after
+	c.Timeline = after.Timeline(h)
+}
+
+// Diverges reports whether b proves that its shard lacks changes that the cursor has passed. A batch for
+// graph.ChangesNow must have been read after those changes.
+func (c *Cursor) Diverges(b *Batch) bool {
+	if b.Through < c.After {
+		return b.Through < b.After // Otherwise, the log may continue after the batch.
+	}
+	return c.Timeline.Conflicts(c.After.Timeline(b.History))
+}
+
+// Check returns a *graph.DivergedError or a *graph.TrimmedError unless the log that b comes from can continue at the
+// cursor.
 func (c *Cursor) Check(b *Batch) error {
+	if c.Diverges(b) {
+		return &graph.DivergedError{Shard: b.Shard, Position: c.After}
+	}
 	if b.Trimmed > c.After {
 		return &graph.TrimmedError{Shard: b.Shard, Requested: c.After, Oldest: b.Trimmed}
 	}
@@ -70,7 +93,9 @@ func (c *Cursor) Advance(b *Batch, end graph.Position) (from, to int, err error)
 		return sort.Search(len(b.Changes), func(i int) bool { return b.Changes[i].Position > c.After })
 	}
 	from = next()
-	c.After = max(c.After, min(b.Through, end))
+	if last := min(b.Through, end); last > c.After {
+		c.Seek(last, b.History)
+	}
 	return from, next(), nil
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -34,6 +35,8 @@ type Round struct {
 	Time int64
 	// Gap reports that the round had no cursors, or that Begin has moved one past changes that are no longer available.
 	Gap bool
+	// Diverged reports that the gap is due to a cursor from another history. See Cursor.Diverges.
+	Diverged bool
 
 	source Source
 	owners graph.Owners
@@ -59,7 +62,7 @@ func NewRound(source Source, owners graph.Owners, cursors []Cursor) (*Round, err
 	return &Round{Cursors: cursors, Gap: isFirst, source: source, owners: owners}, nil
 }
 
-// Begin waits for the given delay, or until a shard has a large backlog. It then sets Time and Gap.
+// Begin waits for the given delay, or until a shard has a large backlog. It then sets Time, Gap and Diverged.
 func (r *Round) Begin(ctx context.Context, delay time.Duration) error {
 	for deadline := time.Now().Add(delay); time.Now().Before(deadline); {
 		if err := r.readHeads(ctx, false); err != nil {
@@ -120,6 +123,9 @@ func (r *Round) readHeads(ctx context.Context, tick bool) error {
 
 func (r *Round) head(c *Cursor) graph.ChangeRows { return r.heads[r.owners.OfSlot(c.First).Shard] }
 
+// History returns the history of the shard that owns the slots of a cursor. Begin must have succeeded.
+func (r *Round) History(c *Cursor) timeline.History { return r.head(c).History }
+
 // locate is like Cursor.Locate, but never returns an end beyond that of the round.
 func (r *Round) locate(c *Cursor) (shard uint32, end graph.Position, err error) {
 	shard, end, err = c.Locate(r.owners.OfSlot(c.First).Shard, func(shard uint32) (*graph.SplitOrigin, error) {
@@ -131,10 +137,12 @@ func (r *Round) locate(c *Cursor) (shard uint32, end graph.Position, err error) 
 // skipGap moves c to the oldest retained change if it cannot continue. The archive then covers as many
 // backups as possible.
 func (r *Round) skipGap(c *Cursor) error {
-	if c.After > r.head(c).Through {
-		c.After = 0
+	if c.Diverges(&Batch{ChangeRows: r.head(c), After: graph.ChangesNow}) {
+		c.Seek(0, "")
 		r.Gap = true
+		r.Diverged = true
 	}
+
 	for {
 		shard, end, err := r.locate(c)
 		trimmed := r.heads[shard].Trimmed
@@ -144,7 +152,7 @@ func (r *Round) skipGap(c *Cursor) error {
 		if trimmed <= c.After {
 			return nil
 		}
-		c.After = min(trimmed, end)
+		c.Seek(min(trimmed, end), r.History(c))
 		r.Gap = true
 	}
 }

@@ -142,7 +142,7 @@ func mayDiffer(key []byte) bool {
 		return false
 	}
 	switch key[6] {
-	case codec.LocalChange, codec.LocalRetention:
+	case codec.LocalChange, codec.LocalRetention, codec.LocalTimelines:
 		return true
 	}
 	return false

@@ -18,6 +18,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 const (
@@ -38,6 +39,9 @@ type Slot uint16
 // A Position numbers the changes of a shard in the order in which they were applied. It is not a Raft
 // index. Positions increase but may have gaps, and they are comparable only within one cluster.
 type Position uint64
+
+// Timeline returns the timeline of p in a shard's history.
+func (p Position) Timeline(h timeline.History) timeline.ID { return h.At(uint64(p)) }
 
 // A ClusterTag is the short form of a cluster ID that tokens and cache keys carry. Another cluster may use the
 // same positions for different changes, even if it was restored from a backup of this one.

@@ -27,6 +27,7 @@ import (
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -46,6 +47,7 @@ type ID struct {
 type Info struct {
 	Owners      []graph.ShardDescriptor // owners of all slots, as known to the shard
 	Position    graph.Position
+	History     timeline.History
 	Time        int64  // the shard's Raft log timestamp, in Unix microseconds
 	Schema      uint64 // schema version
 	Backfilling bool   // a derived counter is being backfilled
@@ -210,6 +212,7 @@ func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
 	info := Info{
 		Owners:      v.Owners,
 		Position:    v.Position,
+		History:     v.History,
 		Time:        v.Now,
 		Schema:      v.Schema.Version,
 		Backfilling: len(v.Backfills) > 0,

@@ -25,6 +25,7 @@ func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 		Descriptor: v.Descriptor,
 		Trimmed:    v.ChangesTrimmed,
 		Last:       v.Position,
+		History:    v.History,
 	}, nil
 }
 
@@ -91,8 +92,19 @@ func (r *Reader) changeRows(
 	case req.After == graph.ChangesNow:
 		out.Through = v.Position
 		out.Time = v.Now
+		out.History = v.History
 		return out, nil
-	case req.After < out.Trimmed || req.After >= v.Position:
+	case req.After > v.Position && r.replicas.IsLeader(req.Shard):
+		// Only a linearizable read tells a shard that has lost changes from a deposed leader.
+		out, err = r.changeRows(ctx, graph.ChangesRequest{Shard: req.Shard, After: graph.ChangesNow}, floor)
+		out.Through = min(out.Through, req.After)
+		return out, err
+	case req.After > v.Position:
+		return out, nil
+	}
+
+	out.History = v.History.From(uint64(req.After))
+	if req.After < out.Trimmed || req.After == v.Position {
 		return out, nil
 	}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -26,6 +27,8 @@ const (
 	// encoded form.
 	changeOverhead = 300
 )
+
+var errFeedDiverged = errors.New("the feed has read changes that its shard has lost")
 
 // changeBatch is a buffered batch. Only its converted field is mutable.
 type changeBatch struct {
@@ -67,9 +70,12 @@ type feed struct {
 
 	done    sync.WaitGroup
 	changed wait.Notifier
+	// diverged is set if the shard has lost changes that the feed has read. A new feed then replaces this one.
+	diverged atomic.Bool
+
 	mu      sync.Mutex
 	started bool
-	head    graph.Position // position up to which the shard was read
+	head    changelog.Cursor // up to which the shard was read; it has no slots
 	// batches holds the most recent changes without gaps, up to the position in head.
 	batches []*changeBatch
 	size    int
@@ -81,10 +87,16 @@ func (f *feed) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		req := graph.ChangesRequest{Shard: f.shard, After: graph.ChangesNow}
 		if f.started {
-			req.After = f.head
+			req.After = f.head.After
 			req.Wait = feedPollTimeout
 		}
 		b, err := f.hub.readBatch(ctx, req)
+		if err == nil && f.head.Diverges(b.Batch) {
+			f.diverged.Store(true)
+			f.update(nil, errFeedDiverged)
+			return
+		}
+
 		f.update(b, err)
 		switch {
 		case err != nil:
@@ -108,13 +120,13 @@ func (f *feed) update(b *changeBatch, err error) {
 	case err != nil:
 	case !f.started:
 		f.started = true
-		f.head = b.Through
-	case b.Trimmed > f.head: // Unread changes were trimmed; subscribers get a TrimmedError.
-		f.head = max(b.Trimmed, b.Through)
+		f.head.Seek(b.Through, b.History)
+	case b.Trimmed > f.head.After: // Unread changes were trimmed; subscribers get a TrimmedError.
+		f.head.Seek(max(b.Trimmed, b.Through), b.History)
 		f.batches = nil
 		f.size = 0
-	case b.Through > f.head:
-		f.head = b.Through
+	case b.Through > f.head.After:
+		f.head.Seek(b.Through, b.History)
 		f.batches = append(f.batches, b)
 		f.size += b.size
 		for f.size > feedBufferBytes && len(f.batches) > 1 {
@@ -159,7 +171,7 @@ func (f *feed) next(ctx context.Context, after graph.Position) (*changeBatch, er
 			if err != nil {
 				return b, err
 			}
-			if b.Through > after || b.Trimmed > after {
+			if b.Through != after || b.Trimmed > after {
 				return b, nil
 			}
 			continue
@@ -183,7 +195,7 @@ func (f *feed) lookup(after graph.Position) (b *changeBatch, behind bool, err er
 	if f.err != nil && !graph.CanRetryRead(f.err) && !errors.Is(f.err, context.Canceled) {
 		return nil, false, f.err
 	}
-	if !f.started || after >= f.head {
+	if !f.started || after >= f.head.After {
 		return nil, false, nil
 	}
 	for _, b := range f.batches {

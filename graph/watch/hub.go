@@ -48,7 +48,7 @@ func (h *Hub) subscribe(id uint32) *feed {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.feeds[id]
-	if f == nil {
+	if f == nil || f.diverged.Load() {
 		ctx, cancel := context.WithCancel(h.ctx)
 		f = &feed{hub: h, shard: id, stop: cancel}
 		h.feeds[id] = f
@@ -68,7 +68,7 @@ func (h *Hub) unsubscribe(f *feed) {
 	h.mu.Lock()
 	f.subscribers--
 	last := f.subscribers == 0
-	if last {
+	if last && h.feeds[f.shard] == f {
 		delete(h.feeds, f.shard)
 	}
 	h.mu.Unlock()
@@ -99,6 +99,30 @@ func (h *Hub) splitOrigin(ctx context.Context, id uint32) (*graph.SplitOrigin, e
 // head returns the current bounds of a shard's change log.
 func (h *Hub) head(ctx context.Context, shard uint32) (*changeBatch, error) {
 	return h.readBatch(ctx, graph.ChangesRequest{Shard: shard, After: graph.ChangesNow})
+}
+
+// verify returns a *graph.DivergedError unless the shards have all changes that a cursor has passed. A feed cannot
+// show that for a cursor that is ahead of it. verify waits for a shard that is unavailable.
+func (h *Hub) verify(ctx context.Context, at changelog.Cursor) error {
+	for at.First <= at.Last {
+		shard := h.meta.Owners().OfSlot(at.First).Shard
+		head, err := h.head(ctx, shard)
+		if err != nil && !graph.CanRetryRead(err) {
+			return err
+		}
+		if err != nil || !head.Owners.OfShard(shard).Owns(at.First) {
+			if err := wait.Sleep(ctx, retryDelay); err != nil {
+				return err
+			}
+			continue
+		}
+
+		if at.Diverges(head.Batch) {
+			return withRemedy(at.Check(head.Batch))
+		}
+		at.First = head.Owners.OfShard(shard).Last + 1
+	}
+	return nil
 }
 
 // readBatch reads changes directly from a shard. It updates the node's slot owners.
@@ -166,12 +190,13 @@ func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, er
 			return nil, errShardsChanged
 		}
 
-		c := changelog.Cursor{First: owner.First, Last: owner.Last, After: head.Through}
+		c := changelog.Cursor{First: owner.First, Last: owner.Last}
+		c.Seek(head.Through, head.History)
 		if q.Start == StartOldest {
 			if head, err = h.oldestLog(ctx, head); err != nil {
 				return nil, err
 			}
-			c.After = head.Trimmed
+			c.Seek(head.Trimmed, head.History)
 			if q.CompleteAfter != 0 && head.TrimmedTime > q.CompleteAfter {
 				return nil, fmt.Errorf("the change log of shard %d is complete only after %s: %w", owner.Shard,
 					time.UnixMicro(head.TrimmedTime).UTC().Format(time.RFC3339Nano), graph.ErrTrimmed)

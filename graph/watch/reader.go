@@ -26,12 +26,18 @@ func (w *watch) readRange(ctx context.Context, at changelog.Cursor) error {
 				return err
 			}
 
-			if f == nil || f.shard != shard {
+			if f == nil || f.shard != shard || f.diverged.Load() {
 				w.hub.unsubscribe(f)
 				f = w.hub.subscribe(shard)
+				if err := w.hub.verify(ctx, at); err != nil {
+					return err
+				}
 			}
 
 			update.Batch, err = w.readNext(ctx, f, &update.cursors[0], end)
+			if errors.Is(err, errFeedDiverged) {
+				continue // This cursor may precede the lost changes.
+			}
 			if errors.Is(err, changelog.ErrSplit) && !slices.Equal(owners, meta.Owners()) {
 				continue // The read has told this node about the new owners.
 			}

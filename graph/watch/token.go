@@ -9,16 +9,17 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wire"
 )
 
 // resumeToken holds cursors for ascending ranges that cover all slots. Its encoding is
 //
-//	base64url( version [1] | cluster tag [8] | n × (slot count, position) (uvarint) | CRC-32C [4] )
+//	base64url( version [1] | cluster tag [8] | n × (slot count, position, timeline) (uvarint) | CRC-32C [4] )
 type resumeToken []changelog.Cursor
 
 const (
-	watchTokenVersion = 1
+	watchTokenVersion = 2
 	maxWatchToken     = 96 << 10 // characters; enough for one range per slot
 )
 
@@ -28,6 +29,7 @@ func (t resumeToken) Encode(cluster graph.ClusterTag) string {
 	for _, p := range t {
 		b = binary.AppendUvarint(b, uint64(p.Last-p.First)+1)
 		b = binary.AppendUvarint(b, uint64(p.After))
+		b = binary.AppendUvarint(b, uint64(p.Timeline))
 	}
 	return consistency.EncodeText(b)
 }
@@ -37,9 +39,10 @@ func TokenAt(cluster graph.ClusterTag, cursors []changelog.Cursor) string {
 	return resumeToken(cursors).Encode(cluster)
 }
 
-// errWrongCluster rejects a resume token, because the cluster may lack changes that the consumer has seen.
-var errWrongCluster = fmt.Errorf("%w; discard the data that was built from its changes, and start again without it",
-	graph.ErrWrongCluster)
+// withRemedy completes an error for a cluster that may lack changes that the consumer has seen.
+func withRemedy(err error) error {
+	return fmt.Errorf("%w; discard the data that was built from its changes, and start again without the token", err)
+}
 
 // parseResumeToken decodes a token of the given cluster. It returns nil for "".
 func parseResumeToken(cluster graph.ClusterTag, text string) (t resumeToken, err error) {
@@ -61,13 +64,15 @@ func parseResumeToken(cluster graph.ClusterTag, text string) (t resumeToken, err
 	for len(d.Rest) > 0 && d.Err == nil {
 		n := d.Uvarint()
 		pos := d.Uvarint()
+		id := d.Uint32()
 		if n == 0 || n > graph.NumSlots-next || pos >= 1<<63 {
 			return nil, invalid("the token's slot ranges are malformed")
 		}
 		t = append(t, changelog.Cursor{
-			First: graph.Slot(next),
-			Last:  graph.Slot(next + n - 1),
-			After: graph.Position(pos),
+			First:    graph.Slot(next),
+			Last:     graph.Slot(next + n - 1),
+			After:    graph.Position(pos),
+			Timeline: timeline.ID(id),
 		})
 		next += n
 	}
@@ -76,7 +81,7 @@ func parseResumeToken(cluster graph.ClusterTag, text string) (t resumeToken, err
 		return nil, invalid("the token's slot ranges are malformed")
 	}
 	if issuer != cluster {
-		return nil, errWrongCluster
+		return nil, withRemedy(graph.ErrWrongCluster)
 	}
 	return t, nil
 }

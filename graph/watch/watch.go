@@ -58,7 +58,7 @@ func (w *Batch) size() int { return len(w.Changes) + len(w.Converted) }
 // batch holds only the starting token. Changes of one slot arrive in position order. Watch
 // continues across leader changes, replica moves and splits until ctx ends, emit fails or
 // Query.UntilCaughtUp is satisfied. It returns graph.ErrTrimmed if the next changes are no longer
-// retained, and graph.ErrWrongCluster if the token is from another cluster.
+// retained, and graph.ErrWrongCluster if the token is from another cluster or history.
 func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error {
 	if q.Rows != nil {
 		return h.decode(ctx, &q, emit)
@@ -87,6 +87,13 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 	if q.UntilCaughtUp {
 		if w.end, err = h.startCursors(ctx, &Query{Start: StartNow}); err != nil {
 			return err
+		}
+
+		// A token that is ahead of the shards would end the watch before its readers have checked it.
+		for _, at := range cursors {
+			if err := h.verify(ctx, at); err != nil {
+				return err
+			}
 		}
 	}
 

@@ -124,8 +124,14 @@ func (r *Repository) after(ctx context.Context, c Chain, m *Manifest) (Chain, er
 
 // ChainAfter returns the segments that roll a backup forward the furthest, or nil if there are none.
 // Every time from m.Time to the chain's End can be restored. chains is the result of Chains.
+// It returns ErrTwoHistories instead of choosing between chains that contradict each other.
 func (r *Repository) ChainAfter(ctx context.Context, chains map[string][]Chain, m *Manifest) (best Chain, err error) {
-	for _, c := range chains[m.ClusterID] {
+	later, err := r.laterChains(ctx, chains, m)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, c := range later {
 		if c.End() < m.Time() || c.End() <= best.End() {
 			continue
 		}

@@ -38,4 +38,10 @@
 // and times to other changes. Backups and segments therefore have an epoch. A chain continues only
 // the backups of its own epoch, and a repository that has data of a later epoch accepts no backup
 // of an earlier one.
+//
+// # Histories
+//
+// A cluster that starts from an old copy of its disks keeps its epoch, but also reuses positions. Each
+// position therefore has a timeline. A writer calls [Tips.CheckCluster] before it adds anything. Two
+// copies that run at the same time can both pass that check, so readers compare the timelines too.
 package backup

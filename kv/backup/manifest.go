@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 // Manifest describes the content of a backup.
@@ -46,6 +48,8 @@ type Shard struct {
 	// leader assigns through the Raft log, in microseconds since the Unix epoch.
 	Position uint64 `json:"position"`
 	Time     int64  `json:"time"`
+	// History shows whether a segment or a cluster has the same changes as the snapshot.
+	History timeline.History `json:"history,omitempty"`
 	// Rows and Bytes are the totals of the data blocks. StoredBytes also includes the index blocks.
 	Rows        uint64 `json:"rows"`
 	Bytes       uint64 `json:"bytes"`
@@ -138,6 +142,16 @@ func (m *Manifest) Time() (t int64) {
 		t = max(t, s.Time)
 	}
 	return t
+}
+
+// Positions returns the positions of the shards in slot order.
+func (m *Manifest) Positions() []LogPosition {
+	var positions []LogPosition
+	for _, s := range m.Shards {
+		positions = append(positions, LogPosition{s.FirstSlot, s.LastSlot, s.Position, s.History})
+	}
+	slices.SortFunc(positions, func(a, b LogPosition) int { return int(a.FirstSlot) - int(b.FirstSlot) })
+	return positions
 }
 
 // Follows reports whether the backup has all changes up to the given positions.

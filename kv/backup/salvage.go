@@ -53,13 +53,14 @@ func (s *slotPositions) advance(positions []LogPosition) {
 func (r *Repository) SalvageChain(
 	ctx context.Context, chains map[string][]Chain, m *Manifest, until int64,
 ) (Chain, error) {
+	later, err := r.laterChains(ctx, chains, m)
+	if err != nil {
+		return nil, err
+	}
+
 	var sources []Chain
 	var end int64
-	for _, c := range chains[m.ClusterID] {
-		if c.Last().Epoch != m.Epoch || c.Last().Time < m.Time() {
-			continue
-		}
-
+	for _, c := range later {
 		rest, err := r.after(ctx, c, m)
 		if err != nil && !IsDamage(err) {
 			return nil, err
@@ -75,13 +76,7 @@ func (r *Repository) SalvageChain(
 	}
 
 	s := &salvager{repo: r, backup: m, until: until, done: map[string]bool{}}
-	for _, shard := range m.Shards {
-		s.reached.advance([]LogPosition{{
-			FirstSlot: shard.FirstSlot,
-			LastSlot:  shard.LastSlot,
-			Position:  shard.Position,
-		}})
-	}
+	s.reached.advance(m.Positions())
 
 	// Progress in one chain can get past the damage in another.
 	for before := -1; before < len(s.done); {

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -27,6 +28,8 @@ type LogPosition struct {
 	FirstSlot uint16 `json:"first_slot"`
 	LastSlot  uint16 `json:"last_slot"`
 	Position  uint64 `json:"position"`
+	// History is that of the shard that owns the slots.
+	History timeline.History `json:"history,omitempty"`
 }
 
 // SegmentInfo is the part of a segment that its name shows:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest/goldentest"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 func TestGoldenSegment(t *testing.T) {
@@ -18,7 +19,8 @@ func TestGoldenSegment(t *testing.T) {
 		SegmentInfo: SegmentInfo{
 			ClusterID: "c-d", Parent: "0123456789abcdef", Time: 1_797_487_262_000_001, More: true,
 		},
-		FeatureLevel: 7, Start: []LogPosition{{0, 4095, 4}}, End: []LogPosition{{0, 9, 5}, {10, 4095, 6}},
+		FeatureLevel: 7, Start: []LogPosition{{0, 4095, 4, ""}},
+		End:  []LogPosition{{0, 9, 5, ""}, {10, 4095, 6, timeline.History("").Start(7, 2)}},
 		Rows: [][]byte{{1, 2}, {3}},
 	}
 	content, err := want.encode()

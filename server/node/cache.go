@@ -95,6 +95,9 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 	cfg := n.cfg.Cache
 	a := &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
+	followerBytes := int(min(n.memory.ReadCache/followerShare, maxFollowerBytes))
+	a.Follower = cache.NewLogFollower(a.Storage, followerBytes)
+
 	a.Tier = rediscache.NewTier(rediscache.TierConfig{
 		Cluster:       consistency.TagOf(n.dir.Identity().ClusterID),
 		Epoch:         n.dir.Identity().Epoch,
@@ -102,6 +105,7 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 		Timeout:       cfg.RedisTimeout,
 		LoadTimeout:   cacheLoadTimeout,
 		ShardOf:       n.router.Meta().ShardOf,
+		TimelineAt:    a.Follower.TimelineAt,
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
 	}, client, cache.NewSingleFlight(a.Storage))
 
@@ -114,10 +118,8 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 		n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
 	}
 
-	followerBytes := int(min(n.memory.ReadCache/followerShare, maxFollowerBytes))
-	follower := cache.NewLogFollower(a.Storage, followerBytes)
 	poller := cache.NewPoller(cfg.Staleness)
-	poller.UseFollower(follower)
+	poller.UseFollower(a.Follower)
 
 	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, int(n.memory.ReadCache)-followerBytes)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
@@ -125,7 +127,8 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 	n.cache.reader = tiers.NewReader(n.router, a.Reader)
 
 	n.cache.workers.Go(func() {
-		poller.Run(ctx, follower, warnFunc(n.log, "cannot poll shard leaders; reads of their shards bypass the cache"))
+		poller.Run(ctx, a.Follower,
+			warnFunc(n.log, "cannot poll shard leaders; reads of their shards bypass the cache"))
 	})
 	n.cache.workers.Go(func() {
 		a.Auditor.Run(ctx, func(k cache.Key, err error) {

@@ -7,6 +7,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/timeline"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -46,6 +47,7 @@ func (k *backupServer) PinSnapshot(
 	return &peerv1.PinSnapshotResponse{
 		Owners:        mapSlice(f.Owners, descriptorToProto),
 		Position:      uint64(f.Position),
+		History:       []byte(f.History),
 		Time:          f.Time,
 		Sent:          convertValues[uint64](f.Queued),
 		Trimmed:       convertValues[uint64](f.Trimmed),
@@ -159,6 +161,7 @@ func (c *Client) PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.In
 	return snapshot.Info{
 		Owners:      mapSlice(r.GetOwners(), descriptorFromProto),
 		Position:    graph.Position(r.GetPosition()),
+		History:     timeline.History(r.GetHistory()),
 		Time:        r.GetTime(),
 		Queued:      convertValues[graph.Position](r.GetSent()),
 		Trimmed:     convertValues[graph.Position](r.GetTrimmed()),

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/timeline"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -32,6 +33,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			Through:   uint64(rows.Through),
 			Rows:      rows.Rows,
 			Time:      rows.Time,
+			History:   []byte(rows.History),
 		}
 		if rows.Origin != nil {
 			out.Origin = &peerv1.SplitOrigin{Parent: rows.Origin.Parent, Base: uint64(rows.Origin.Base)}
@@ -126,6 +128,7 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 		Rows:        rows.GetRows(),
 		TrimmedTime: rows.GetFloorTime(),
 		Time:        rows.GetTime(),
+		History:     timeline.History(rows.GetHistory()),
 	}
 	if b := rows.GetOrigin(); b != nil {
 		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: graph.Position(b.GetBase())}

@@ -74,7 +74,7 @@ func (a *attempt) run(ctx context.Context) (err error) {
 func (a *attempt) loadCheckpoint(ctx context.Context) error {
 	for {
 		err := a.planFromHead(ctx)
-		stopped := errors.Is(err, errTrimmed) || errors.Is(err, errWrongCluster)
+		stopped := errors.Is(err, errTrimmed) || errors.Is(err, errWrongCluster) || errors.Is(err, errDiverged)
 		waiting := errors.Is(err, errWaiting)
 		if err != nil && !stopped && !waiting {
 			return err
@@ -173,7 +173,10 @@ func (a *attempt) publishChanges(ctx context.Context, last graph.Position) error
 		}
 
 		next := a.at
-		next.Position = end
+		if end > next.Position {
+			next.Position = end
+			next.Timeline = end.Timeline(b.History)
+		}
 		changes = changes[len(part):]
 		if err := a.publish(ctx, events, next); err != nil {
 			return err

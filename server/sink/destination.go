@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 // A Destination is an external system that stores events and checkpoints.
@@ -38,7 +39,7 @@ type Writer interface {
 	// retention limit. It must be the generation of the last call to Publish.
 	Trimmed(ctx context.Context, generation Generation) (bool, error)
 	// Publish stores the events in order, and then the checkpoint. It may postpone storing a
-	// checkpoint in which only Position has changed. Even without events, it eventually detects that
+	// checkpoint in which only Position and Timeline have changed. Even without events, it eventually detects that
 	// the destination has lost data or that another Writer has taken over, and returns ErrConflict.
 	//
 	// The pending checkpoint of a new generation does not conflict with another Writer's progress in an
@@ -85,6 +86,8 @@ type Checkpoint struct {
 	Since graph.Position `json:"since"`
 	// All events up to Position have been published. If Pending is true, the generation will start there.
 	Position graph.Position `json:"position"`
+	// Timeline is that of Position. It may be unknown if Pending is true.
+	Timeline timeline.ID `json:"timeline,omitempty"`
 	// Schema is the graph.Schema.Version at the start of the generation.
 	Schema uint64 `json:"schema"`
 	// Deleted is true if the shard has been published, but its events were deleted together with
@@ -94,7 +97,7 @@ type Checkpoint struct {
 
 // cursor returns a cursor at c. It has no slots, because a worker publishes its shard's whole log.
 func (c Checkpoint) cursor() *changelog.Cursor {
-	return &changelog.Cursor{After: c.Position}
+	return &changelog.Cursor{After: c.Position, Timeline: c.Timeline}
 }
 
 // Supersedes reports whether c is from a later epoch of the same cluster as other. The writer of other must

@@ -42,6 +42,7 @@
 //
 // A checkpoint has the ID of its cluster, and a worker stops at that of another one until an operator resumes it.
 // A cluster that was restored from a backup cannot know whether it replaces the original or runs beside it.
+// A worker also stops at a checkpoint whose changes the shard has lost; see package timeline.
 //
 // # Epochs
 //

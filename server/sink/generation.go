@@ -168,6 +168,7 @@ func (a *attempt) claimGeneration(
 	if err != nil {
 		return err
 	}
+	a.at.Timeline = position.Timeline(head.History)
 
 	if start == StartSnapshot {
 		a.progress.setState(health.SinkSnapshot, nil)

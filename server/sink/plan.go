@@ -97,11 +97,8 @@ func hasWholeHistory(shard uint32, head *changelog.Batch) bool {
 
 // checkContinues returns an error unless the change log continues where c ends.
 func checkContinues(c Checkpoint, head *changelog.Batch) error {
-	switch {
-	case c.Pending:
+	if c.Pending {
 		return nil
-	case c.Position > head.Through: // The data directory was replaced with an older copy.
-		return errWrongCluster
 	}
 	return explain(c.cursor().Check(head))
 }
@@ -131,6 +128,7 @@ func planChild(
 
 	inherited := *parent
 	inherited.Position = base
+	inherited.Timeline = base.Timeline(head.History)
 	return inherited, checkContinues(inherited, head)
 }
 

@@ -28,12 +28,17 @@ var (
 		"a bulk load or a clock reset")
 	errWrongCluster = errors.New("the destination holds changes of another cluster; " +
 		"unless this cluster replaces that one, give it another topic or stream prefix and do not resume it")
+	errDiverged = errors.New("the shard has lost changes that it has published, probably through a disk snapshot; " +
+		"either restore a backup into a new cluster to get them back, or give them up and resume the sink")
 )
 
 // explain replaces an error of a changelog.Cursor with one that describes its effect on the destination.
 func explain(err error) error {
-	if errors.Is(err, graph.ErrTrimmed) {
+	switch {
+	case errors.Is(err, graph.ErrTrimmed):
 		return errTrimmed
+	case errors.Is(err, graph.ErrDiverged):
+		return errDiverged
 	}
 	return err
 }
@@ -138,7 +143,7 @@ func (w *worker) waitAfter(ctx context.Context, err error) {
 
 	w.cfg.OnError(fmt.Errorf("shard %d: %w", w.shard, err))
 	switch {
-	case errors.Is(err, errWrongCluster):
+	case errors.Is(err, errWrongCluster), errors.Is(err, errDiverged):
 		w.progress.setState(health.SinkWrongCluster, err)
 		<-ctx.Done()
 

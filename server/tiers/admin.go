@@ -25,11 +25,12 @@ type Admin struct {
 	Graph      *store.Store
 	Dictionary *dictionary.Dictionary
 	// These fields are nil unless the node is a gateway.
-	Reader  *cache.Reader
-	Memory  *cache.MemoryTier
-	Auditor *cache.Auditor
-	Tier    *rediscache.Tier
-	Storage *Storage
+	Reader   *cache.Reader
+	Memory   *cache.MemoryTier
+	Auditor  *cache.Auditor
+	Tier     *rediscache.Tier
+	Storage  *Storage
+	Follower *cache.LogFollower
 	// Feeder pushes changes to the Redis cache. It is nil unless the node has the storage role.
 	Feeder *rediscache.Feeder
 

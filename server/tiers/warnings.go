@@ -14,6 +14,9 @@ func (a *Admin) Warnings() (out []string) {
 		return nil // A breaker can stay open, because a standby sends nothing to Redis.
 	}
 
+	if a.Follower != nil && a.Follower.Err() != nil {
+		out = append(out, fmt.Sprintf("node %s: %v", a.Self, a.Follower.Err()))
+	}
 	if a.Tier != nil {
 		if n := a.Tier.OpenBreakers(); n > 0 {
 			out = append(out, fmt.Sprintf("node %s: cannot read from %s; reads fall back to storage",

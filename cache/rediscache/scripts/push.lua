@@ -1,7 +1,7 @@
 -- Applies changes to the entries that exist and advances the slot header. Does nothing unless the
 -- header has the expected value. Returns the header. Entries that contradict a change are deleted.
 -- KEYS: header, entries.
--- ARGV: expected header [16], new header [16], limits, and for each entry its kind letter followed
+-- ARGV: expected header [20], new header [20], limits, and for each entry its kind letter followed
 --       by its operations.
 -- Limits: max edges of a list [2] | min edges of a partial list [2] | max labels of a list [2]
 

@@ -29,6 +29,7 @@ const (
 	LocalRecoveries  = 'r' // Recoveries
 	LocalLevel       = 'v' // feature level; absent at graph.FirstFeatureLevel
 	LocalRetention   = 'h' // LogRetention
+	LocalTimelines   = 'e' // Timelines
 	LocalBackfills   = 'k' // BackfillCursors
 	LocalPurge       = 'g' // Purge
 	LocalLoad        = 'l' // UploadState of the current or last bulk load
@@ -43,7 +44,7 @@ const (
 // a hash slot.
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
-	LocalPurge, LocalLoad, LocalWriters, LocalLevel,
+	LocalPurge, LocalLoad, LocalWriters, LocalLevel, LocalTimelines,
 	LocalRetention, LocalBackfills, LocalRestore, LocalChange, LocalOutbox, LocalStreams,
 }
 

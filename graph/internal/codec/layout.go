@@ -35,6 +35,7 @@ var layouts = indexLayouts(
 	layoutOf[LogHold]("After Bytes"),
 	layoutOf[LogMark]("Position Time Written"),
 	layoutOf[LogRetention]("Bounds Marks -Written Hold"),
+	layoutOf[Timelines]("Term History"),
 	layoutOf[Loss]("FirstLost Cursors Received Skipped Corrected"),
 	layoutOf[Mark]("State Scanned Job StartTime Total Done LastRequest Cursor Clear Caller"),
 	layoutOf[MarkCommand]("Op Vertex Clear Caller ID"),

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 // Meta is the row that every batch of a shard writes.
@@ -21,3 +22,19 @@ func (m Meta) Encode() []byte { return encode(metaVersion, m) }
 
 // DecodeMeta decodes a row written by Meta.Encode.
 func DecodeMeta(row []byte) (*Meta, error) { return decodeRow[*Meta](metaVersion, row) }
+
+// Timelines is the history of a shard's positions.
+type Timelines struct {
+	Term    uint64 // the Raft term of the last timeline, or 0 if that belongs to the shard's parent
+	History timeline.History
+}
+
+const timelinesVersion = 1
+
+// Encode returns the encoded row value.
+func (t Timelines) Encode() []byte { return encode(timelinesVersion, t) }
+
+// DecodeTimelines decodes a row written by Timelines.Encode.
+func DecodeTimelines(row []byte) (Timelines, error) {
+	return decodeRow[Timelines](timelinesVersion, row)
+}

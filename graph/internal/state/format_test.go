@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/kvtest/goldentest"
+	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -217,6 +218,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	}
 	line("recoveries",
 		codec.Recoveries{Count: 300, ClusterEpoch: 4, Stage: codec.RepairFromLogs, Incident: 7, Loss: loss}.Encode())
+	line("timelines", codec.Timelines{Term: 3, History: timeline.History("").Start(timeline.NewID(3, 9), 5)}.Encode())
 	line("cmd clear list", codec.EncodeClearList(l))
 	line("cmd guard", codec.Guard(1<<48|2, codec.EncodeCheckpoint(300)))
 	line("cmd checkpoint", codec.EncodeCheckpoint(300))

@@ -276,6 +276,7 @@ func (m *Machine) SetLeader(leader bool) {
 func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 	m.meta.clock = dedupe.Clock{Now: e.Now, Elapsed: e.Elapsed}
 	m.entry = entryState{}
+	m.log.observeTerm(e.Term, e.Now)
 	if e.RewoundFrom != 0 {
 		m.rewindClock(e.RewoundFrom)
 	}

@@ -65,6 +65,7 @@ func (m *Machine) applyRecover(c codec.Recover) {
 	// Watchers and caches may have seen changes that the recovery lost. Restart the change log to
 	// force them to resynchronize.
 	m.log.restartForReaders(m.log.pos+gaps*codec.RecoveryGap, m.meta.clock.Now)
+	m.log.startTimeline("", m.meta.clock.Now) // The operator has accepted the loss, so readers must see only a gap.
 	for s := range graph.Slot(graph.NumSlots) {
 		if m.meta.serves(s) {
 			m.log.touch(s)

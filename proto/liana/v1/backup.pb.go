@@ -164,7 +164,9 @@ type BackupShard struct {
 	// The position of the last change in the snapshot.
 	Position uint64 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
 	// The shard's log time at the snapshot, in microseconds since the Unix epoch.
-	Time          int64 `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`
+	Time int64 `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`
+	// The shard's recent timelines in the internal storage format.
+	History       []byte `protobuf:"bytes,7,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -239,6 +241,13 @@ func (x *BackupShard) GetTime() int64 {
 		return x.Time
 	}
 	return 0
+}
+
+func (x *BackupShard) GetHistory() []byte {
+	if x != nil {
+		return x.History
+	}
+	return nil
 }
 
 type ReadBackupRequest struct {
@@ -611,10 +620,12 @@ func (x *RecordBackupResponse) GetRevokedKeys() []string {
 
 // ChangeLogPosition is the position up to which the changes of a range of slots have been read.
 type ChangeLogPosition struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	FirstSlot     uint32                 `protobuf:"varint,1,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
-	LastSlot      uint32                 `protobuf:"varint,2,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	Position      uint64                 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	FirstSlot uint32                 `protobuf:"varint,1,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
+	LastSlot  uint32                 `protobuf:"varint,2,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
+	Position  uint64                 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
+	// Tells apart different changes that have this position. It is 0 if it is unknown.
+	Timeline      uint32 `protobuf:"fixed32,5,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -666,6 +677,13 @@ func (x *ChangeLogPosition) GetLastSlot() uint32 {
 func (x *ChangeLogPosition) GetPosition() uint64 {
 	if x != nil {
 		return x.Position
+	}
+	return 0
+}
+
+func (x *ChangeLogPosition) GetTimeline() uint32 {
+	if x != nil {
+		return x.Timeline
 	}
 	return 0
 }
@@ -741,7 +759,11 @@ type ReadChangeLogsResponse struct {
 	// The positions after these rows.
 	Positions []*ChangeLogPosition `protobuf:"bytes,6,rep,name=positions,proto3" json:"positions,omitempty"`
 	// The cluster's epoch, which changes with each recovery from a lost quorum.
-	Epoch         string `protobuf:"bytes,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch string `protobuf:"bytes,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The reason for the gap is that the cluster lacks changes up to the requested positions.
+	Diverged bool `protobuf:"varint,8,opt,name=diverged,proto3" json:"diverged,omitempty"`
+	// Only in the first response: the recent timelines for each of the positions, in the internal storage format.
+	Histories     [][]byte `protobuf:"bytes,9,rep,name=histories,proto3" json:"histories,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -825,6 +847,20 @@ func (x *ReadChangeLogsResponse) GetEpoch() string {
 	return ""
 }
 
+func (x *ReadChangeLogsResponse) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
+	}
+	return false
+}
+
+func (x *ReadChangeLogsResponse) GetHistories() [][]byte {
+	if x != nil {
+		return x.Histories
+	}
+	return nil
+}
+
 var File_liana_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_v1_backup_proto_rawDesc = "" +
@@ -840,7 +876,7 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x05epoch\x18\x05 \x01(\tR\x05epoch\x12#\n" +
 	"\rrestored_from\x18\x06 \x01(\tR\frestoredFrom\x12\x1f\n" +
 	"\vrestored_at\x18\a \x01(\x03R\n" +
-	"restoredAt\"\x9d\x01\n" +
+	"restoredAt\"\xb7\x01\n" +
 	"\vBackupShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -848,7 +884,8 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\tlast_slot\x18\x03 \x01(\rR\blastSlot\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12\x1a\n" +
 	"\bposition\x18\x05 \x01(\x04R\bposition\x12\x12\n" +
-	"\x04time\x18\x06 \x01(\x03R\x04time\"\x92\x01\n" +
+	"\x04time\x18\x06 \x01(\x03R\x04time\x12\x18\n" +
+	"\ahistory\x18\a \x01(\fR\ahistory\"\x92\x01\n" +
 	"\x11ReadBackupRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x12\n" +
@@ -871,15 +908,16 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x16\n" +
 	"\x06retire\x18\x04 \x01(\bR\x06retire\"9\n" +
 	"\x14RecordBackupResponse\x12!\n" +
-	"\frevoked_keys\x18\x01 \x03(\tR\vrevokedKeys\"k\n" +
+	"\frevoked_keys\x18\x01 \x03(\tR\vrevokedKeys\"\x87\x01\n" +
 	"\x11ChangeLogPosition\x12\x1d\n" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
 	"\tlast_slot\x18\x02 \x01(\rR\blastSlot\x12\x1a\n" +
-	"\bposition\x18\x04 \x01(\x04R\bposition\"m\n" +
+	"\bposition\x18\x04 \x01(\x04R\bposition\x12\x1a\n" +
+	"\btimeline\x18\x05 \x01(\aR\btimeline\"m\n" +
 	"\x15ReadChangeLogsRequest\x129\n" +
 	"\tpositions\x18\x01 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x19\n" +
-	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xd8\x01\n" +
+	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\x92\x02\n" +
 	"\x16ReadChangeLogsResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -888,7 +926,9 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x03gap\x18\x04 \x01(\bR\x03gap\x12\x12\n" +
 	"\x04rows\x18\x05 \x03(\fR\x04rows\x129\n" +
 	"\tpositions\x18\x06 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\tR\x05epoch2\xbe\x03\n" +
+	"\x05epoch\x18\a \x01(\tR\x05epoch\x12\x1a\n" +
+	"\bdiverged\x18\b \x01(\bR\bdiverged\x12\x1c\n" +
+	"\thistories\x18\t \x03(\fR\thistories2\xbe\x03\n" +
 	"\x06Backup\x12T\n" +
 	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12Q\n" +
 	"\n" +

@@ -172,7 +172,9 @@ type PinSnapshotResponse struct {
 	Received      map[uint32]uint64 `protobuf:"bytes,6,rep,name=received,proto3" json:"received,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	SchemaVersion uint64            `protobuf:"varint,7,opt,name=schema_version,json=schemaVersion,proto3" json:"schema_version,omitempty"`
 	// The shard is still backfilling a new derived counter.
-	Backfilling   bool `protobuf:"varint,9,opt,name=backfilling,proto3" json:"backfilling,omitempty"`
+	Backfilling bool `protobuf:"varint,9,opt,name=backfilling,proto3" json:"backfilling,omitempty"`
+	// See timeline.History.
+	History       []byte `protobuf:"bytes,10,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -261,6 +263,13 @@ func (x *PinSnapshotResponse) GetBackfilling() bool {
 		return x.Backfilling
 	}
 	return false
+}
+
+func (x *PinSnapshotResponse) GetHistory() []byte {
+	if x != nil {
+		return x.History
+	}
+	return nil
 }
 
 type RetainSnapshotsRequest struct {
@@ -1033,7 +1042,7 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x13PauseWritesResponse\"B\n" +
 	"\x12PinSnapshotRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard\"\xbb\x04\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\"\xd5\x04\n" +
 	"\x13PinSnapshotResponse\x120\n" +
 	"\x06owners\x18\x01 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x12\n" +
@@ -1042,7 +1051,9 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\atrimmed\x18\x05 \x03(\v2).peer.v1.PinSnapshotResponse.TrimmedEntryR\atrimmed\x12F\n" +
 	"\breceived\x18\x06 \x03(\v2*.peer.v1.PinSnapshotResponse.ReceivedEntryR\breceived\x12%\n" +
 	"\x0eschema_version\x18\a \x01(\x04R\rschemaVersion\x12 \n" +
-	"\vbackfilling\x18\t \x01(\bR\vbackfilling\x1a7\n" +
+	"\vbackfilling\x18\t \x01(\bR\vbackfilling\x12\x18\n" +
+	"\ahistory\x18\n" +
+	" \x01(\fR\ahistory\x1a7\n" +
 	"\tSentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a:\n" +

@@ -2756,7 +2756,9 @@ type ChangeRowsResponse struct {
 	// See graph.ChangeRows.FloorTime.
 	FloorTime int64 `protobuf:"varint,7,opt,name=floor_time,json=floorTime,proto3" json:"floor_time,omitempty"`
 	// See graph.ChangeRows.Time.
-	Time          int64 `protobuf:"varint,8,opt,name=time,proto3" json:"time,omitempty"`
+	Time int64 `protobuf:"varint,8,opt,name=time,proto3" json:"time,omitempty"`
+	// See graph.ChangeRows.History.
+	History       []byte `protobuf:"bytes,9,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2838,6 +2840,13 @@ func (x *ChangeRowsResponse) GetTime() int64 {
 		return x.Time
 	}
 	return 0
+}
+
+func (x *ChangeRowsResponse) GetHistory() []byte {
+	if x != nil {
+		return x.History
+	}
+	return nil
 }
 
 type SplitOrigin struct {
@@ -5095,7 +5104,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\x04R\x04wait\x12\x12\n" +
-	"\x04tick\x18\x04 \x01(\bR\x04tick\"\xeb\x01\n" +
+	"\x04tick\x18\x04 \x01(\bR\x04tick\"\x85\x02\n" +
 	"\x12ChangeRowsResponse\x120\n" +
 	"\x06owners\x18\x02 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x12,\n" +
 	"\x06origin\x18\x03 \x01(\v2\x14.peer.v1.SplitOriginR\x06origin\x12\x14\n" +
@@ -5104,7 +5113,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04rows\x18\x06 \x03(\fR\x04rows\x12\x1d\n" +
 	"\n" +
 	"floor_time\x18\a \x01(\x03R\tfloorTime\x12\x12\n" +
-	"\x04time\x18\b \x01(\x03R\x04time\"9\n" +
+	"\x04time\x18\b \x01(\x03R\x04time\x12\x18\n" +
+	"\ahistory\x18\t \x01(\fR\ahistory\"9\n" +
 	"\vSplitOrigin\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\rR\x06parent\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x04R\x04base\"q\n" +

@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/timeline"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/backend"
 )
@@ -79,9 +80,10 @@ func (s *backupService) ReadChangeLogs(
 	var cursors []changelog.Cursor
 	for _, p := range req.GetPositions() {
 		cursors = append(cursors, changelog.Cursor{ // NewRound rejects graph.NumSlots.
-			First: graph.Slot(min(p.FirstSlot, graph.NumSlots)),
-			Last:  graph.Slot(min(p.LastSlot, graph.NumSlots)),
-			After: graph.Position(p.Position),
+			First:    graph.Slot(min(p.FirstSlot, graph.NumSlots)),
+			Last:     graph.Slot(min(p.LastSlot, graph.NumSlots)),
+			After:    graph.Position(p.Position),
+			Timeline: timeline.ID(p.Timeline),
 		})
 	}
 	round, err := changelog.NewRound(s.logs.ChangeRows, s.owners(), cursors)
@@ -89,12 +91,13 @@ func (s *backupService) ReadChangeLogs(
 		return err
 	}
 
-	send := func(rows [][]byte) error {
+	respond := func(rows [][]byte) *pb.ReadChangeLogsResponse {
 		resp := &pb.ReadChangeLogsResponse{
 			ClusterId: s.clusterID,
 			Level:     s.cluster.FeatureLevel(),
 			Time:      round.Time,
 			Gap:       round.Gap,
+			Diverged:  round.Diverged,
 			Rows:      rows,
 			Epoch:     s.epoch.String(),
 		}
@@ -103,16 +106,23 @@ func (s *backupService) ReadChangeLogs(
 				FirstSlot: uint32(c.First),
 				LastSlot:  uint32(c.Last),
 				Position:  uint64(c.After),
+				Timeline:  uint32(c.Timeline),
 			})
 		}
-		return stream.Send(resp)
+		return resp
 	}
 
 	if err := round.Begin(stream.Context(), delay); err != nil {
 		return err
 	}
-	if err := send(nil); err != nil {
+
+	first := respond(nil)
+	for _, c := range round.Cursors {
+		first.Histories = append(first.Histories, []byte(round.History(&c)))
+	}
+	if err := stream.Send(first); err != nil {
 		return err
 	}
-	return round.Read(stream.Context(), send)
+
+	return round.Read(stream.Context(), func(rows [][]byte) error { return stream.Send(respond(rows)) })
 }

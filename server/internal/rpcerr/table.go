@@ -112,8 +112,8 @@ var rules = []rule{
 	// The request ID is a UUIDv7 that is more than 10 minutes old, or that is from before the cluster's clock was
 	// set back.
 	{graph.ErrIDTooOld, "REQUEST_ID_TOO_OLD", codes.FailedPrecondition, never, short},
-	// A resume token is from another cluster, for example after a restore, or a consistency token is from nodes
-	// that were recovered separately. Discard the token.
+	// A resume token is from another cluster or history, for example after a restore or a start from a disk snapshot,
+	// or a consistency token is from nodes that were recovered separately. Discard the token.
 	{graph.ErrWrongCluster, "WRONG_CLUSTER", codes.FailedPrecondition, never, short},
 	// The schema change may delete data. Set `confirm` to apply it.
 	{graph.ErrUnconfirmed, "CONFIRMATION_REQUIRED", codes.FailedPrecondition, never, short},

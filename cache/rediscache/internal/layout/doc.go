@@ -15,7 +15,7 @@
 //
 // Sizes are in bytes and integers are big-endian.
 //
-//	slot header     nonce [8] | applied position [8]
+//	slot header     nonce [8] | applied position [8] | timeline [4]
 //	packed counts   position [8] | cache.Counts
 //	newest edges    position [8] | cache.NewestEdges
 //	bitmap          position [8] | cache.Bitmap [256]

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 // corruptf returns the error for a Redis value that cannot be decoded.
@@ -16,14 +17,15 @@ func corruptf(format string, args ...any) error {
 // These are sizes in the value formats that the package comment describes.
 const (
 	NumberSize     = 8
-	slotHeaderSize = 2 * NumberSize
+	slotHeaderSize = 2*NumberSize + 4
 )
 
 // SlotHeader is the per-slot metadata in Redis. Nonce is the ID in the keys of the slot's valid
 // entries. Applied is the change log position through which those entries are up to date.
 type SlotHeader struct {
-	Nonce   Nonce
-	Applied graph.Position
+	Nonce    Nonce
+	Applied  graph.Position
+	Timeline timeline.ID // of Applied
 }
 
 // Encode returns the Redis value for h.
@@ -34,7 +36,8 @@ func (h SlotHeader) Encode() string {
 
 func (h SlotHeader) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(h.Nonce))
-	return binary.BigEndian.AppendUint64(b, uint64(h.Applied))
+	b = binary.BigEndian.AppendUint64(b, uint64(h.Applied))
+	return binary.BigEndian.AppendUint32(b, uint32(h.Timeline))
 }
 
 // DecodeHeader is the inverse of SlotHeader.Encode.
@@ -42,7 +45,11 @@ func DecodeHeader(b []byte) (SlotHeader, error) {
 	if len(b) != slotHeaderSize {
 		return SlotHeader{}, corruptf("slot header has invalid length %d", len(b))
 	}
-	h := SlotHeader{Nonce: Nonce(binary.BigEndian.Uint64(b)), Applied: graph.Position(binary.BigEndian.Uint64(b[8:]))}
+	h := SlotHeader{
+		Nonce:    Nonce(binary.BigEndian.Uint64(b)),
+		Applied:  graph.Position(binary.BigEndian.Uint64(b[8:])),
+		Timeline: timeline.ID(binary.BigEndian.Uint32(b[16:])),
+	}
 	if h.Applied > cache.MaxPosition || h.Nonce>>NonceBits != 0 {
 		return SlotHeader{}, corruptf("slot header position %d or nonce %x is out of range", h.Applied, uint64(h.Nonce))
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -34,6 +35,11 @@ type archiver struct {
 	last  backup.Segment // the last stored segment, without rows; only ClusterID is set if there is none
 	epoch epoch.Epoch    // of the cluster; last may be of another one
 	chain int            // changes whenever last does not continue its previous value
+
+	// A cluster can return to a disk snapshot only during an outage. After each error, the archiver therefore
+	// compares it with the tips of all backups and chains, which may be ahead of last.
+	tips       backup.Tips // nil if they have not been read
+	hasChecked bool
 }
 
 // A round is the state of the archiver after it has tried to store a round.
@@ -75,16 +81,25 @@ func (a *archiver) archive(ctx context.Context, delay time.Duration) round {
 	if errors.Is(err, errOtherCluster) {
 		err = a.storeRound(ctx, 0)
 	}
+	a.hasChecked = err == nil
 	return round{last: a.last, chain: a.chain, err: err}
 }
 
 func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
+	if !a.hasChecked && a.tips == nil {
+		var err error
+		if a.tips, err = a.Repo.Tips(ctx); err != nil {
+			return err
+		}
+	}
+
 	req := &lianav1.ReadChangeLogsRequest{DelayMs: uint32(delay.Milliseconds())}
 	for _, p := range a.last.End {
 		req.Positions = append(req.Positions, &lianav1.ChangeLogPosition{
 			FirstSlot: uint32(p.FirstSlot),
 			LastSlot:  uint32(p.LastSlot),
 			Position:  p.Position,
+			Timeline:  uint32(p.Timeline()),
 		})
 	}
 
@@ -100,10 +115,14 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 				return a.resume(ctx, resp.ClusterId, e)
 			}
 
-			s.End = logPositions(resp.Positions)
+			s.End = logPositions(resp, s.End)
 			s.FeatureLevel = resp.Level
 			s.Rows = append(s.Rows, resp.Rows...)
 			if s.Start == nil {
+				if err := a.checkHistory(resp, s.End); err != nil {
+					return err
+				}
+
 				s.ClusterID = resp.ClusterId
 				s.Epoch = e
 				s.Time = resp.Time
@@ -130,13 +149,31 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 	return a.store(ctx, &s, false)
 }
 
-func logPositions(positions []*lianav1.ChangeLogPosition) (out []backup.LogPosition) {
-	for _, p := range positions {
-		out = append(out, backup.LogPosition{
-			FirstSlot: uint16(p.FirstSlot),
-			LastSlot:  uint16(p.LastSlot),
-			Position:  p.Position,
-		})
+// checkHistory returns backup.ErrDiverged if the first response of a round shows that the cluster has lost changes.
+func (a *archiver) checkHistory(resp *lianav1.ReadChangeLogsResponse, current []backup.LogPosition) error {
+	if resp.Diverged && a.last.Epoch == a.epoch {
+		return backup.ErrDiverged
+	}
+	if err := a.tips.CheckCluster(resp.ClusterId, a.epoch, current); err != nil {
+		return err
+	}
+
+	a.tips = nil
+	return nil
+}
+
+// logPositions returns the positions of a response. previous holds those of the round's previous response.
+func logPositions(resp *lianav1.ReadChangeLogsResponse, previous []backup.LogPosition) []backup.LogPosition {
+	out := make([]backup.LogPosition, len(resp.Positions))
+	copy(out, previous) // Only the first response has the histories.
+
+	for i, p := range resp.Positions {
+		out[i].FirstSlot = uint16(p.FirstSlot)
+		out[i].LastSlot = uint16(p.LastSlot)
+		out[i].Position = p.Position
+		if i < len(resp.Histories) {
+			out[i].History = timeline.History(resp.Histories[i])
+		}
 	}
 	return out
 }

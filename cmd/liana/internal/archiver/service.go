@@ -192,7 +192,7 @@ func isPermanent(err error) bool {
 // update brings the survey up to date with the last round, and reports it to the cluster.
 func (s *Service) update(ctx context.Context) error {
 	if err := s.refreshSurvey(ctx); err != nil {
-		if time.Since(s.confirmed) > failureGrace {
+		if time.Since(s.confirmed) > failureGrace || errors.Is(err, backup.ErrDiverged) {
 			_ = s.report(ctx, err.Error()) // If this fails too, the cluster notices that the range is old.
 		}
 		return err

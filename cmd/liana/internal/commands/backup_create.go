@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
@@ -163,6 +164,11 @@ func previousShards(ctx context.Context, repo *backup.Repository) ([]backup.Shar
 const keepAliveInterval = 15 * time.Second
 
 func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
+	tips, err := s.repo.Tips(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	now := time.Now()
 	m := &backup.Manifest{Name: backup.NameAt(now), StartTime: now.UTC()}
 
@@ -195,19 +201,25 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	}()
 
 	for _, sh := range start.GetShards() {
-		shard := backup.Shard{
+		m.Shards = append(m.Shards, backup.Shard{
 			ID:        sh.GetId(),
 			FirstSlot: uint16(sh.GetFirstSlot()),
 			LastSlot:  uint16(sh.GetLastSlot()),
 			Position:  sh.GetPosition(),
 			Time:      sh.GetTime(),
-		}
-		w := s.repo.NewShardWriter(&shard)
+			History:   timeline.History(sh.GetHistory()),
+		})
+	}
+	if err := tips.CheckCluster(m.ClusterID, m.Epoch, m.Positions()); err != nil {
+		return nil, err
+	}
+
+	for i, sh := range start.GetShards() {
+		w := s.repo.NewShardWriter(&m.Shards[i])
 		if err := cmp.Or(s.copyShard(ctx, w, start.GetBackup(), sh), w.Flush(ctx)); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
 
-		m.Shards = append(m.Shards, shard)
 		s.bytesWritten += w.WrittenBytes()
 		s.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
 	}

@@ -204,8 +204,18 @@ func isInFuture(micros int64) bool { return time.Until(time.UnixMicro(micros)) >
 
 // checkSingleHistory returns an error if repo has the data of several clusters, unless each of them but one was
 // succeeded by a cluster that was restored from it. The newest backup may otherwise be that of a rehearsal, of an
-// empty cluster that was created in place of a lost one, or of the predecessor of the lost one.
+// empty cluster that was created in place of a lost one, or of the predecessor of the lost one. It also returns an
+// error if copies of one cluster have written different changes.
 func checkSingleHistory(ctx context.Context, repo *backup.Repository, location string) error {
+	tips, err := repo.Tips(ctx)
+	if err != nil {
+		return err
+	}
+	if err := tips.CheckOneHistory(); err != nil {
+		return fmt.Errorf("nothing was changed: %w; choose a backup from `liana backup list`, "+
+			"and add its name after the location", err)
+	}
+
 	backups, err := newestBackups(ctx, repo)
 	if err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -19,6 +18,7 @@ import (
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/timeline"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -115,16 +115,9 @@ type logReader struct {
 
 func newLogReader(opts *Options, b *base) *logReader {
 	r := &logReader{opts: opts, base: b, time: b.Time()}
-	for _, s := range b.Shards {
-		r.addPosition(backup.LogPosition{
-			FirstSlot: s.FirstSlot,
-			LastSlot:  s.LastSlot,
-			Position:  s.Position,
-		})
+	for _, p := range b.Positions() {
+		r.addPosition(p)
 	}
-	slices.SortFunc(r.positions, func(a, b *lianav1.ChangeLogPosition) int {
-		return int(a.FirstSlot) - int(b.FirstSlot)
-	})
 	return r
 }
 
@@ -133,6 +126,7 @@ func (r *logReader) addPosition(p backup.LogPosition) {
 		FirstSlot: uint32(p.FirstSlot),
 		LastSlot:  uint32(p.LastSlot),
 		Position:  p.Position,
+		Timeline:  uint32(p.Timeline()),
 	})
 }
 
@@ -273,7 +267,11 @@ func (r *logReader) readCluster(ctx context.Context, visit func(rows [][]byte) e
 	req := &lianav1.ReadChangeLogsRequest{Positions: r.positions}
 	err := cli.Receive(ctx, stallTimeout, r.opts.Backup.ReadChangeLogs, req,
 		func(resp *lianav1.ReadChangeLogsResponse) error {
-			if resp.Gap || resp.ClusterId != r.base.ClusterID || resp.Epoch != r.base.Epoch.String() {
+			isSameEpoch := resp.ClusterId == r.base.ClusterID && resp.Epoch == r.base.Epoch.String()
+			if resp.Diverged && isSameEpoch {
+				return backup.ErrDiverged
+			}
+			if resp.Gap || !isSameEpoch {
 				return fmt.Errorf("%w after %s, so it is unknown what has been changed or erased since; "+
 					"undo cannot reach a mistake before a gap (see `liana backup list`)", errGap, cli.FormatTime(end))
 			}
@@ -298,9 +296,10 @@ func (r *logReader) token() string {
 	var cursors []changelog.Cursor
 	for _, p := range r.positions {
 		cursors = append(cursors, changelog.Cursor{
-			First: graph.Slot(p.FirstSlot),
-			Last:  graph.Slot(p.LastSlot),
-			After: graph.Position(p.Position),
+			First:    graph.Slot(p.FirstSlot),
+			Last:     graph.Slot(p.LastSlot),
+			After:    graph.Position(p.Position),
+			Timeline: timeline.ID(p.Timeline),
 		})
 	}
 	return watch.TokenAt(consistency.TagOf(r.base.ClusterID), cursors)

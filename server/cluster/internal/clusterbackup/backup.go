@@ -162,6 +162,7 @@ func (c *Coordinator) trySnapshot(
 			}
 			errs[i] = err
 			s.Position = uint64(states[i].Position)
+			s.History = []byte(states[i].History)
 			s.Time = states[i].Time
 		})
 	}
