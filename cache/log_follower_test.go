@@ -170,4 +170,9 @@ func TestFollowerRejectsShardThatWentBack(t *testing.T) {
 	if len(positions) > 0 || err == nil || !strings.Contains(err.Error(), "lost changes") {
 		t.Errorf("got the positions %v and the error %v, want only an error", positions, err)
 	}
+
+	snapshot.Apply(cachetest.Add(cachetest.Like(1), 2, 1))
+	if _, err := cache.Positions(t.Context(), follower, []graph.Slot{1}); err == nil || follower.Err() == nil {
+		t.Error("the error ended when the shard had caught up")
+	}
 }

@@ -118,7 +118,8 @@ func (h *Hub) verify(ctx context.Context, at changelog.Cursor) error {
 		}
 
 		if at.Diverges(head.Batch) {
-			return withRemedy(at.Check(head.Batch))
+			return fmt.Errorf("%w; either restore a backup to get them back, "+
+				"or discard the data that was built from them and start again without the token", at.Check(head.Batch))
 		}
 		at.First = head.Owners.OfShard(shard).Last + 1
 	}

@@ -39,10 +39,9 @@ func TokenAt(cluster graph.ClusterTag, cursors []changelog.Cursor) string {
 	return resumeToken(cursors).Encode(cluster)
 }
 
-// withRemedy completes an error for a cluster that may lack changes that the consumer has seen.
-func withRemedy(err error) error {
-	return fmt.Errorf("%w; discard the data that was built from its changes, and start again without the token", err)
-}
+// errWrongCluster rejects a resume token, because the cluster may lack changes that the consumer has seen.
+var errWrongCluster = fmt.Errorf("%w; discard the data that was built from its changes, and start again without it",
+	graph.ErrWrongCluster)
 
 // parseResumeToken decodes a token of the given cluster. It returns nil for "".
 func parseResumeToken(cluster graph.ClusterTag, text string) (t resumeToken, err error) {
@@ -81,7 +80,7 @@ func parseResumeToken(cluster graph.ClusterTag, text string) (t resumeToken, err
 		return nil, invalid("the token's slot ranges are malformed")
 	}
 	if issuer != cluster {
-		return nil, withRemedy(graph.ErrWrongCluster)
+		return nil, errWrongCluster
 	}
 	return t, nil
 }

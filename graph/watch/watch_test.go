@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -517,5 +518,45 @@ func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 	})
 	if received != 1 {
 		t.Errorf("got %d changes, want 1", received)
+	}
+}
+
+// A gateway and its feeds can outlive the disks of the storage nodes.
+func TestWatchStopsWhenItsShardLosesChanges(t *testing.T) {
+	for _, laterLikes := range []uint64{1, 3, 9} {
+		newHistory := func(note, likes uint64) *storetest.Node {
+			n := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+			for user := range likes {
+				n.Add(n.EdgeType("like"), user, note, 1)
+			}
+			return n
+		}
+		lost := newHistory(1, 3)
+		reverted := newHistory(2, laterLikes)
+
+		var current atomic.Pointer[store.Store]
+		current.Store(lost.Store)
+		source := func(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+			req.Wait /= 100
+			return current.Load().ChangeRows(ctx, req)
+		}
+		h := watch.NewHub(t.Context(), lost.Store.Meta(), source, lost.Router().Dictionary())
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		seen := newReplay(t)
+		err := h.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(b watch.Batch) error {
+			if seen.changes+len(b.Changes) == 3 {
+				current.Store(reverted.Store)
+			}
+			return seen.applyBatch(b)
+		})
+		if !errors.Is(err, graph.ErrDiverged) || seen.changes != 3 {
+			t.Fatalf("%d later likes: got %d changes and %v, want 3 and ErrDiverged", laterLikes, seen.changes, err)
+		}
+
+		if err := h.Watch(ctx, watch.Query{Token: seen.token}, seen.applyBatch); !errors.Is(err, graph.ErrDiverged) {
+			t.Errorf("%d later likes: resuming returned %v, want ErrDiverged", laterLikes, err)
+		}
 	}
 }

@@ -49,7 +49,7 @@ func TestPlan(t *testing.T) {
 		{"new destination, log has moved slots", splitParent, nil, nil, pending(StartSnapshot), nil},
 		{"continue", partial, nil, at(current, 7, 0, 50), at(current, 7, 0, 50), nil},
 		{"trimmed", partial, nil, at(current, 7, 0, 49), nil, errTrimmed},
-		{"ahead of the log", partial, nil, at(current, 7, 0, 101), nil, errWrongCluster},
+		{"ahead of the log", partial, nil, at(current, 7, 0, 101), nil, errDiverged},
 		{"other cluster", partial, nil, at(other, 7, 0, 60), nil, errWrongCluster},
 		{"other cluster with fewer shards", complete, at(other, 7, 0, 60), nil, nil, errWrongCluster},
 		{"parent has not started", child, nil, nil, nil, errWaiting},
@@ -73,7 +73,8 @@ func TestPlan(t *testing.T) {
 		},
 	} {
 		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own},
-			&Config{ClusterID: current, Start: StartSnapshot}, 1, &changelog.Batch{ChangeRows: test.head}, 0)
+			&Config{ClusterID: current, Start: StartSnapshot}, 1,
+			&changelog.Batch{ChangeRows: test.head, After: graph.ChangesNow}, 0)
 		wrongPlan := err == nil && test.err == nil && got != *test.want
 		if !errors.Is(err, test.err) || wrongPlan {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", test.name, got, err, test.want, test.err)
