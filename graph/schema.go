@@ -72,7 +72,7 @@ type EdgeTypeDef struct {
 	From, To  VertexType
 	Inverse   string
 	Symmetric bool
-	// MaxOutDegree limits the number of edges of this type that one source vertex may have, across
+	// MaxOutDegree limits the visible edges of this type that one source vertex may have, across
 	// all destination types. Zero means no limit.
 	MaxOutDegree uint64
 	EdgeOptions

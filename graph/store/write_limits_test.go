@@ -45,9 +45,17 @@ func describeResult(r graph.MutationResult) string {
 // limitsModel predicts the results of edge writes with a max_out_degree of 4.
 type limitsModel struct {
 	edges  map[graph.EdgeName]bool
-	degree map[uint64]int
 	used   map[string]int64
 	hidden bool // whether the destinations with ID 1 are hidden
+}
+
+func (m *limitsModel) visibleDegree(src uint64) (degree int) {
+	for edge := range m.edges {
+		if edge.Src == src && (!m.hidden || edge.Dst != 1) {
+			degree++
+		}
+	}
+	return degree
 }
 
 func (m *limitsModel) apply(mu graph.Mutation) string {
@@ -61,9 +69,8 @@ func (m *limitsModel) apply(mu graph.Mutation) string {
 		return "changed"
 	case exists:
 		delete(m.edges, edge)
-		m.degree[mu.Src]--
 		return "changed"
-	case m.degree[mu.Src] == 4:
+	case m.visibleDegree(mu.Src) >= 4:
 		return "degree"
 	case mu.Quota != nil:
 		key := fmt.Sprint(mu.Src, mu.Quota.Name)
@@ -73,7 +80,6 @@ func (m *limitsModel) apply(mu graph.Mutation) string {
 		m.used[key]++
 	}
 	m.edges[edge] = true
-	m.degree[mu.Src]++
 	return "created"
 }
 
@@ -87,7 +93,7 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Schema = schema })
 	like, _ := schema.EdgeType("like")
 	rng := rand.New(rand.NewSource(1))
-	model := limitsModel{edges: map[graph.EdgeName]bool{}, degree: map[uint64]int{}, used: map[string]int64{}}
+	model := limitsModel{edges: map[graph.EdgeName]bool{}, used: map[string]int64{}}
 	type request struct {
 		ms   []graph.Mutation
 		want []string

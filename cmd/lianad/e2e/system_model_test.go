@@ -278,7 +278,7 @@ func (m *systemModel) rejections(mu edgeMutation) (reasons []string) {
 	if free := mu.edge.kind.maxOutDegree; free > 0 && !m.stored[mu.edge].exists() {
 		free += m.schema.slack
 		for e, v := range m.stored {
-			if e.src == mu.edge.src && e.kind.name == mu.edge.kind.name && v.exists() {
+			if e.src == mu.edge.src && e.kind.name == mu.edge.kind.name && v.exists() && !m.isHidden(e) {
 				free--
 			}
 		}

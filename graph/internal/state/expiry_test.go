@@ -107,12 +107,34 @@ func TestOverdueEdgesDoNotCountTowardMaxOutDegree(t *testing.T) {
 	}
 	s.markVertex(graph.VertexHide, graph.Vertex{Type: 2, ID: 2}, true)
 	s.finishJobs()
+	s.wantOutcome(graph.Changed, expiringLike(1, 6, expiryStep)) // It takes the place of the hidden edge.
 	s.wantOutcome(graph.RejectedDegree, expiringLike(1, 3, 0))
 	s.clockOffset = expiryStep
 	s.wantOutcome(graph.Changed, expiringLike(1, 3, 0))
 	s.wantOutcome(graph.Changed, expiringLike(1, 4, 0))
 	s.wantOutcome(graph.RejectedDegree, expiringLike(1, 5, 0))
 	s.wantEdgesAndEntries(3, 0)
+}
+
+func TestHiddenEdgesDoNotCountTowardMaxOutDegree(t *testing.T) {
+	s := newJobCluster(t, 1)
+	s.setLikeOptions(`"max_out_degree":1`)
+	first := graph.Vertex{Type: 2, ID: 1}
+	s.wantOutcome(graph.Changed, expiringLike(1, 1, 0))
+
+	s.markVertex(graph.VertexHide, first, true)
+	s.finishJobs()
+	s.wantOutcome(graph.Changed, expiringLike(1, 2, 0))
+
+	// Unhiding loses no edge, so the user must then delete both to make room.
+	s.markVertex(graph.VertexUnhide, first, true)
+	s.finishJobs()
+	s.wantEdgesAndEntries(2, 0)
+	for _, note := range []uint64{1, 2} {
+		s.wantOutcome(graph.RejectedDegree, expiringLike(1, 3, 0))
+		s.wantOutcome(graph.Changed, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: 1, Dst: note})
+	}
+	s.wantOutcome(graph.Changed, expiringLike(1, 3, 0))
 }
 
 // A tombstone is a counter, and a counter edit removes expired counters. It must leave overdue edges alone.

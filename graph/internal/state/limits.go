@@ -53,20 +53,20 @@ func (ew *edgeWriter) updateWithinQuota(d *edgeDraft, cause graph.Cause) (graph.
 }
 
 // outDegree counts the source vertex's outgoing edges of f's edge type, across all destination
-// vertex types. It includes hidden edges, so that unhiding them later cannot exceed max_out_degree.
+// vertex types. It omits hidden edges, because a user cannot see them to make room. Unhiding them
+// can therefore leave a vertex above max_out_degree, as lowering that limit can.
 func (ew *edgeWriter) outDegree(f forwardEdge) (degree uint64, err error) {
 	for _, def := range f.def.Variants() {
-		for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {
-			if !ew.lists.mayHave(def.ID, dir) {
-				continue
-			}
-			n, err := ew.lists.count(def.ForwardList(f.src).WithDir(dir))
-			if err != nil {
-				return 0, err
-			}
-			ew.work.charge(1)
-			degree += n
+		if !ew.lists.mayHave(def.ID, graph.Out) {
+			continue
 		}
+
+		n, err := ew.lists.count(def.ForwardList(f.src))
+		if err != nil {
+			return 0, err
+		}
+		ew.work.charge(1)
+		degree += n
 	}
 	return degree, nil
 }
