@@ -37,7 +37,14 @@ func TestTimesInOtherUnitsAreRejected(t *testing.T) {
 			return errorOnly(r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: edge(), Allow1970: allow}))
 		}},
 		{"edge.time", func() error {
-			return errorOnly(r.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: edge(), Allow1970: allow}))
+			req := &pb.UpdateEdgeRequest{Edge: edge(), Allow1970: allow}
+			req.Edge.Properties = map[string]string{"k": "v"} // The update needs a field even if the time is 0.
+			return errorOnly(r.graph.UpdateEdge(ctx, req))
+		}},
+		{"mutations[1].time", func() error {
+			ms := batch()
+			ms[1].Op, ms[1].UpdateMask = pb.MutationOp_UPDATE, []pb.EdgeField{pb.EdgeField_ALL_FIELDS}
+			return errorOnly(r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms, Allow1970: allow}))
 		}},
 		{"edge.time", func() error {
 			return errorOnly(r.graph.ToggleEdge(ctx, &pb.ToggleEdgeRequest{Edge: edge(), Allow1970: allow}))

@@ -8,6 +8,7 @@ curl -s 127.0.0.1:7401/v1/edges --json '{"edge": {"src": {"type": "user", "id": 
 curl -s 127.0.0.1:7401/v1/vertices/user/42/edges/like/note/7:exists  # → "exists":true
 curl -s -X PATCH 127.0.0.1:7401/v1/edges --json '{"edge": {"src": {"type": "user", "id": 42}, "type": "like", "dst": {"type": "note", "id": 7}, "time": "1700000000000000", "properties": {"device": "phone"}}}'  # → "changed":true
 curl -s 127.0.0.1:7401/v1/vertices/user/42/edges/like/note/7  # → "time":"1700000000000000","properties":{"device":"phone"}
+curl -s -X PATCH 127.0.0.1:7401/v1/edges --json '{"edge": {"src": {"type": "user", "id": 42}, "type": "like", "dst": {"type": "note", "id": 7}, "properties": {"device": "phone"}}}'  # → "changed":false
 curl -s 127.0.0.1:7401/v1/edges:mutate --json '{"mutations": [{"op": "ADD", "type": "like", "src_id": "43", "dst_id": "7"}, {"op": "DELETE", "type": "like", "src_id": "44", "dst_id": "7"}]}'  # → "outcomes":["CHANGED","UNCHANGED"]
 curl -s 127.0.0.1:7401/v1/edges:has --json '{"type": "like", "src_ids": ["42"], "dst_ids": ["7", "8"]}'  # → "exists":[true,false]
 curl -s '127.0.0.1:7401/v1/vertices/note/7/edges/like:count?direction=IN&consistency.level=LINEARIZABLE'  # → "count":"2"

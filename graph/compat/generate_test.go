@@ -136,7 +136,7 @@ func (g *generator) configure(jobRate int) func(*node.Config) {
 	return func(cfg *node.Config) {
 		cfg.Storage.JobEdgesPerSecond = jobRate
 		// A retention that differs from the previous start makes the leader propose a command.
-		cfg.Storage.ChangeLogEntries += uint64(jobRate)
+		cfg.Storage.ChangeLogEntries = 1<<20 + uint64(jobRate)
 		// With small pages, a few dozen edges make a tree of three levels.
 		cfg.Host.Lists = edgelist.DefaultOptions()
 		cfg.Host.Lists.SplitEntries, cfg.Host.Lists.MaxChildren = 8, 4
@@ -242,7 +242,8 @@ func (r round) writeEdges() {
 	r.addMany(10, 39, "like note:1")
 	r.add(withProperties(r.edge("user:$01 like note:2", -6), "device", "phone"))
 	call(r.server, r.graph.UpdateEdge, &pb.UpdateEdgeRequest{
-		Edge: withProperties(r.edge("user:$01 like note:2", -4), "device", "tablet", "language", "日本語"),
+		Edge:       withProperties(r.edge("user:$01 like note:2", -4), "device", "tablet", "language", "日本語"),
+		UpdateMask: []pb.EdgeField{pb.EdgeField_ALL_FIELDS},
 	})
 	call(r.server, r.graph.UpdateEdge, &pb.UpdateEdgeRequest{
 		Edge:       r.edge("user:$01 like note:2", -5),

@@ -72,7 +72,8 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 	covers := func(a, b *graph.Token) bool { return a.Position(b.Seen[0].Slot) >= b.Seen[0].Position }
 	obsolete := graph.Token{Cluster: previous.Cluster + 1, Seen: previous.Seen}
 	for _, w := range [][2]string{
-		{"Graph.AddEdge", `"edge": {` + edge + `}`}, {"Graph.UpdateEdge", `"edge": {` + edge + `}`},
+		{"Graph.AddEdge", `"edge": {` + edge + `}`},
+		{"Graph.UpdateEdge", `"update_mask": ["TIME"], "edge": {` + edge + `}`},
 		{"Graph.ToggleEdge", `"edge": {` + edge + `}`}, {"Graph.DeleteEdge", edge},
 		{"Graph.MutateEdges", mutations}, {"Graph.MutateEdges", strings.ReplaceAll(mutations, "ADD", "DELETE")},
 		{"Counters.IncrBy", `"increment": {"delta": 1, ` + counter + `}`},

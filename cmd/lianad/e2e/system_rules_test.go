@@ -24,14 +24,29 @@ func (m edgeMutation) written() edgeValue {
 }
 
 func allEdgeFields() []pb.EdgeField {
-	return []pb.EdgeField{pb.EdgeField_TIME, pb.EdgeField_PROPERTIES, pb.EdgeField_LABELS, pb.EdgeField_EXPIRE_AT}
+	return []pb.EdgeField{
+		pb.EdgeField_TIME, pb.EdgeField_PROPERTIES, pb.EdgeField_LABELS, pb.EdgeField_EXPIRE_AT,
+		pb.EdgeField_ALL_FIELDS,
+	}
 }
 
+// ignores reports whether the mutation is an update that keeps the stored value of a field.
 func (m edgeMutation) ignores(field pb.EdgeField) bool {
-	return len(m.mask) > 0 && !slices.Contains(m.mask, field)
+	if m.op != pb.MutationOp_UPDATE || slices.Contains(m.mask, pb.EdgeField_ALL_FIELDS) {
+		return false
+	}
+	if len(m.mask) > 0 {
+		return !slices.Contains(m.mask, field)
+	}
+	return map[pb.EdgeField]bool{
+		pb.EdgeField_TIME:       m.value.time == 0,
+		pb.EdgeField_PROPERTIES: m.value.tag == "",
+		pb.EdgeField_LABELS:     m.value.labels == 0,
+		pb.EdgeField_EXPIRE_AT:  m.value.expireAt == 0,
+	}[field]
 }
 
-// applyMask returns the value of an existing edge after an update with a mask.
+// applyMask returns the value of an existing edge after an update.
 func (m edgeMutation) applyMask(old edgeValue) edgeValue {
 	if m.ignores(pb.EdgeField_TIME) {
 		m.value.time = old.time
@@ -66,7 +81,7 @@ func (m edgeMutation) applyTo(old edgeValue, deletedAt int64) edgeValue {
 		return old
 	case !old.exists():
 		return v
-	case len(m.mask) > 0:
+	case m.op == pb.MutationOp_UPDATE:
 		return m.applyMask(old)
 	case m.op == pb.MutationOp_DELETE, isToggle && old.labels&given == given:
 		removesLastLabel := old.labels != 0 && old.labels&^given == 0

@@ -87,6 +87,8 @@ const (
 	// All labels together.
 	EdgeField_LABELS    EdgeField = 3
 	EdgeField_EXPIRE_AT EdgeField = 4
+	// Selects a full replacement, like the mask `*` of https://google.aip.dev/134.
+	EdgeField_ALL_FIELDS EdgeField = 5
 )
 
 // Enum value maps for EdgeField.
@@ -97,6 +99,7 @@ var (
 		2: "PROPERTIES",
 		3: "LABELS",
 		4: "EXPIRE_AT",
+		5: "ALL_FIELDS",
 	}
 	EdgeField_value = map[string]int32{
 		"EDGE_FIELD_UNSPECIFIED": 0,
@@ -104,6 +107,7 @@ var (
 		"PROPERTIES":             2,
 		"LABELS":                 3,
 		"EXPIRE_AT":              4,
+		"ALL_FIELDS":             5,
 	}
 )
 
@@ -741,9 +745,11 @@ type UpdateEdgeRequest struct {
 	Writer *WriterCall `protobuf:"bytes,7,opt,name=writer,proto3" json:"writer,omitempty"`
 	// Up to 4 conditions, which must all hold.
 	Conditions []*Condition `protobuf:"bytes,8,rep,name=conditions,proto3" json:"conditions,omitempty"`
-	// The fields to replace, or empty for all. The others keep their stored values, and their values in
-	// the request are ignored. A field in the mask that the request leaves unset gets its default, as in
-	// a new edge.
+	// The fields to replace. The others keep their stored values, and their values in the request are
+	// ignored. A field in the mask that the request leaves unset gets its default, as in a new edge.
+	//
+	// Without a mask, the update replaces the fields that are neither zero nor empty in the request. It
+	// fails with INVALID_FIELD if there is no such field.
 	UpdateMask    []EdgeField `protobuf:"varint,11,rep,packed,name=update_mask,json=updateMask,proto3,enum=liana.v1.EdgeField" json:"update_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3802,7 +3808,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x04Wait\x12\x14\n" +
 	"\x10WAIT_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04BOTH\x10\x01\x12\v\n" +
-	"\aFORWARD\x10\x02*\\\n" +
+	"\aFORWARD\x10\x02*l\n" +
 	"\tEdgeField\x12\x1a\n" +
 	"\x16EDGE_FIELD_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04TIME\x10\x01\x12\x0e\n" +
@@ -3810,7 +3816,9 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"PROPERTIES\x10\x02\x12\n" +
 	"\n" +
 	"\x06LABELS\x10\x03\x12\r\n" +
-	"\tEXPIRE_AT\x10\x04*V\n" +
+	"\tEXPIRE_AT\x10\x04\x12\x0e\n" +
+	"\n" +
+	"ALL_FIELDS\x10\x05*V\n" +
 	"\n" +
 	"MutationOp\x12\x1b\n" +
 	"\x17MUTATION_OP_UNSPECIFIED\x10\x00\x12\a\n" +

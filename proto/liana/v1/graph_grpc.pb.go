@@ -60,7 +60,7 @@ type GraphClient interface {
 	AddEdge(ctx context.Context, in *AddEdgeRequest, opts ...grpc.CallOption) (*AddEdgeResponse, error)
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(ctx context.Context, in *DeleteEdgeRequest, opts ...grpc.CallOption) (*DeleteEdgeResponse, error)
-	// Replaces the time, properties, labels and expiry of an edge, or only those in update_mask. Fails
+	// Replaces the fields of an edge that the request populates, or those in update_mask. Fails
 	// with EDGE_NOT_FOUND if the edge does not exist. A type with `conflicts.by_time` rejects updates.
 	// Use AddEdge for it, which replaces the whole edge, and adds it again if it was deleted earlier.
 	UpdateEdge(ctx context.Context, in *UpdateEdgeRequest, opts ...grpc.CallOption) (*UpdateEdgeResponse, error)
@@ -381,7 +381,7 @@ type GraphServer interface {
 	AddEdge(context.Context, *AddEdgeRequest) (*AddEdgeResponse, error)
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(context.Context, *DeleteEdgeRequest) (*DeleteEdgeResponse, error)
-	// Replaces the time, properties, labels and expiry of an edge, or only those in update_mask. Fails
+	// Replaces the fields of an edge that the request populates, or those in update_mask. Fails
 	// with EDGE_NOT_FOUND if the edge does not exist. A type with `conflicts.by_time` rejects updates.
 	// Use AddEdge for it, which replaces the whole edge, and adds it again if it was deleted earlier.
 	UpdateEdge(context.Context, *UpdateEdgeRequest) (*UpdateEdgeResponse, error)

@@ -5,13 +5,33 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// decodeAttributes returns the value for graph.Mutation.Props.
-func decodeAttributes(m interface {
+// edgeValues is a *pb.Edge or a *pb.Mutation.
+type edgeValues interface {
+	GetTime() int64
 	GetProperties() map[string]string
 	GetLabels() []string
 	GetExpireAt() int64
-},
-) ([]byte, error) {
+}
+
+// populatedFields returns the fields of an edge that are neither zero nor empty.
+func populatedFields(edge edgeValues) (fields []pb.EdgeField) {
+	if edge.GetTime() != 0 {
+		fields = append(fields, pb.EdgeField_TIME)
+	}
+	if len(edge.GetProperties()) > 0 {
+		fields = append(fields, pb.EdgeField_PROPERTIES)
+	}
+	if len(edge.GetLabels()) > 0 {
+		fields = append(fields, pb.EdgeField_LABELS)
+	}
+	if edge.GetExpireAt() != 0 {
+		fields = append(fields, pb.EdgeField_EXPIRE_AT)
+	}
+	return fields
+}
+
+// decodeAttributes returns the value for graph.Mutation.Props.
+func decodeAttributes(m edgeValues) ([]byte, error) {
 	return graph.Attributes{Properties: m.GetProperties(), Labels: m.GetLabels(), ExpireAt: m.GetExpireAt()}.Encode()
 }
 

@@ -60,14 +60,24 @@ func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
 	return 0, graph.Invalidf(field, "ADD, DELETE, UPDATE, UPSERT", "missing or unknown enum value %d", op)
 }
 
-// decodeKeptFields returns the fields that an update keeps, which are those that a non-empty mask does not name.
-func decodeKeptFields(op graph.Op, mask []pb.EdgeField) (graph.EdgeFields, error) {
-	if len(mask) == 0 {
+// decodeKeptFields returns the fields that an update keeps, which are those that its mask does not name. As in
+// https://google.aip.dev/134, an empty mask stands for the fields that edge populates.
+func decodeKeptFields(op graph.Op, mask []pb.EdgeField, edge edgeValues) (graph.EdgeFields, error) {
+	if op != graph.OpUpdate && len(mask) == 0 {
 		return 0, nil
 	}
 	if op != graph.OpUpdate {
 		return 0, graph.Invalidf("update_mask", "only with UPDATE",
 			"only an update can change some fields of an edge; use UPDATE or omit the mask")
+	}
+
+	if len(mask) == 0 {
+		mask = populatedFields(edge)
+	}
+	if len(mask) == 0 {
+		return 0, graph.Invalidf("update_mask", "at least one field if the edge populates none",
+			"the update names no field; set a time, properties, labels or expire_at, "+
+				"or name the fields to reset in the mask")
 	}
 
 	keep := graph.AllEdgeFields
@@ -81,8 +91,10 @@ func decodeKeptFields(op graph.Op, mask []pb.EdgeField) (graph.EdgeFields, error
 			keep &^= graph.FieldLabels
 		case pb.EdgeField_EXPIRE_AT:
 			keep &^= graph.FieldExpiry
+		case pb.EdgeField_ALL_FIELDS:
+			keep = 0
 		default:
-			return 0, graph.Invalidf(elementPath("update_mask", i), "TIME, PROPERTIES, LABELS, EXPIRE_AT",
+			return 0, graph.Invalidf(elementPath("update_mask", i), "TIME, PROPERTIES, LABELS, EXPIRE_AT, ALL_FIELDS",
 				"missing or unknown enum value %d", field)
 		}
 	}

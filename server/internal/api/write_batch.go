@@ -41,7 +41,9 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 
 func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
 	for i, m := range batch {
-		if mask := m.GetUpdateMask(); len(mask) > 0 && !slices.Contains(mask, pb.EdgeField_TIME) {
+		mask := m.GetUpdateMask()
+		namesTime := slices.Contains(mask, pb.EdgeField_TIME) || slices.Contains(mask, pb.EdgeField_ALL_FIELDS)
+		if len(mask) > 0 && !namesTime {
 			continue // The time is ignored.
 		}
 		if err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970); err != nil {
@@ -193,7 +195,7 @@ func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err e
 	if out.Op, err = decodeOp("op", m.GetOp()); err != nil {
 		return err
 	}
-	if out.Keep, err = decodeKeptFields(out.Op, m.GetUpdateMask()); err != nil {
+	if out.Keep, err = decodeKeptFields(out.Op, m.GetUpdateMask(), m); err != nil {
 		return err
 	}
 

@@ -104,7 +104,7 @@ func decodeOperation(req edgeWriteRequest) (graph.Mutation, *pb.Edge, error) {
 		return m, req.GetEdge(), nil
 
 	case *pb.UpdateEdgeRequest:
-		keep, err := decodeKeptFields(graph.OpUpdate, req.GetUpdateMask())
+		keep, err := decodeKeptFields(graph.OpUpdate, req.GetUpdateMask(), req.GetEdge())
 		m.Op = graph.OpUpdate
 		m.Keep = keep
 		return m, req.GetEdge(), err

@@ -193,6 +193,12 @@ func (c *CounterSync) increment(
 	if err != nil {
 		return err
 	}
+
+	for _, result := range resp.GetResults() {
+		if result.GetErrorReason() == shardStopped {
+			return status.Error(codes.DataLoss, result.GetErrorMessage())
+		}
+	}
 	if i := slices.IndexFunc(resp.GetResults(), failedTemporarily); i >= 0 {
 		return status.Errorf(codes.Aborted, "writing counters: %s", resp.GetResults()[i].GetErrorMessage())
 	}

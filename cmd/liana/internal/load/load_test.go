@@ -271,3 +271,39 @@ func TestResentBatchSupersedesItsEarlierAttempts(t *testing.T) {
 		t.Error("two pending batches had the same writer")
 	}
 }
+
+func TestRowOfStoppedShardIsNeitherSkippedNorRetried(t *testing.T) {
+	tally := &batchTally{}
+	resend, err := tally.record([]int{0}, []lianav1.Outcome{lianav1.Outcome_FAILED},
+		[]*lianav1.MutationError{{Reason: "SHARD_STOPPED"}})
+	if err == nil || isRetryable(err) || IsRejected(err) {
+		t.Errorf("got the error %v and the rows %v to resend, want an error that ends the load", err, resend)
+	}
+}
+
+// populatedClient records its last mutation, and reports that each edge exists already.
+type populatedClient struct {
+	lianav1.GraphClient
+	last *lianav1.Mutation
+}
+
+func (c *populatedClient) MutateEdges(
+	_ context.Context, req *lianav1.MutateEdgesRequest, _ ...grpc.CallOption,
+) (*lianav1.MutateEdgesResponse, error) {
+	c.last = req.Mutations[0]
+	return &lianav1.MutateEdgesResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_UNCHANGED}}, nil
+}
+
+func TestOverwriteAlsoResetsTheFieldsThatARowLacks(t *testing.T) {
+	client := &populatedClient{}
+	err := Run(t.Context(), Options{
+		Client:    client,
+		Source:    &mutationSource{{Op: lianav1.MutationOp_ADD, SrcId: "1", DstId: "7"}},
+		InFlight:  1,
+		Overwrite: func(context.Context, []*lianav1.Mutation) ([]bool, error) { return []bool{true}, nil },
+		OnBatch:   func(*Batch, Result) error { return nil },
+	})
+	if err != nil || !slices.Contains(client.last.GetUpdateMask(), lianav1.EdgeField_ALL_FIELDS) {
+		t.Errorf("sent %v with the error %v, want an update of all fields", client.last, err)
+	}
+}

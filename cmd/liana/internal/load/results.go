@@ -84,6 +84,9 @@ func (t *batchTally) record(
 			t.Created++
 			t.InversePending++
 		case lianav1.Outcome_OUTCOME_UNKNOWN, lianav1.Outcome_FAILED:
+			if failure.GetReason() == shardStopped { // The row is valid, so it must not be skipped as a bad one.
+				return nil, status.Error(codes.DataLoss, failure.GetMessage())
+			}
 			if outcome == lianav1.Outcome_FAILED && failure != nil && !failure.GetRetryable() {
 				t.reject(indexes[i], failure.GetMessage())
 				if failure.GetReason() == "VERTEX_HIDDEN" {
@@ -123,11 +126,13 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 		if !overwrite[i] {
 			continue
 		}
-		m.Op = lianav1.MutationOp_UPDATE
 		indexes = append(indexes, t.existingIndexes[i])
 		edge := l.order.hash(m.GetSrcId(), m.GetDstId())
 		if updated[edge] { // The earlier update may make the edge expire at once.
 			m.Op = lianav1.MutationOp_UPSERT
+		} else {
+			m.Op = lianav1.MutationOp_UPDATE
+			m.UpdateMask = []lianav1.EdgeField{lianav1.EdgeField_ALL_FIELDS}
 		}
 		updated[edge] = true
 	}
@@ -193,6 +198,9 @@ func (l *loader) send(ctx context.Context, t *batchTally, indexes []int) error {
 	}
 	return nil
 }
+
+// shardStopped is the reason of a failure that neither a retry nor a corrected row can avoid.
+const shardStopped = "SHARD_STOPPED"
 
 // mutationIndex matches the field path of a mutation in a server error.
 var mutationIndex = regexp.MustCompile(`mutations\[(\d+)\]\.?`)

@@ -173,10 +173,13 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 		return m
 	}
 
-	m.Op = lianav1.MutationOp_UPDATE
 	if t.def.ConflictWindow > 0 { // Such a type rejects updates.
 		m.Op = lianav1.MutationOp_UPSERT
+	} else {
+		m.Op = lianav1.MutationOp_UPDATE
+		m.UpdateMask = []lianav1.EdgeField{lianav1.EdgeField_ALL_FIELDS}
 	}
+
 	if !v.hasTime(source) || t.united {
 		m.Time = stored.GetTime()
 	}

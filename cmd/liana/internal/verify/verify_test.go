@@ -39,6 +39,10 @@ func TestRepairMutation(t *testing.T) {
 		m.Properties["a"] != "new" {
 		t.Errorf("got %v, want an update with the source's properties and Liana's time", m)
 	}
+	bare := &edgeRecord{edgeID: id, time: 9}
+	if m := v.repairMutation(id, bare, stored); !slices.Contains(m.UpdateMask, lianav1.EdgeField_ALL_FIELDS) {
+		t.Errorf("row without properties: got %v, want an update that removes those in Liana", m)
+	}
 	if m := v.repairMutation(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {
 		t.Errorf("missing edge: got %v, want an add", m)
 	}
