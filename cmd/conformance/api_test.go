@@ -119,12 +119,22 @@ func testQuotas(sc *scenario) {
 	})
 }
 
-// An update with a mask replaces the fields that it names, and keeps the others.
+// An update replaces the fields that its mask names, or else those that it populates. It keeps the others.
 func testPartialUpdates(sc *scenario) {
 	ctx, reader := sc.t.Context(), sc.cluster.Client.Linearizable()
 	now := time.Now().Truncate(time.Second)
 	sc.each(func(a actor) {
-		for user, mask := range [][]string{{"TIME"}, {"PROPERTIES"}, {"LABELS"}, {"EXPIRE_AT"}, {"TIME", "LABELS"}} {
+		a.wantError(a.edge("update", 0, "react", 0), "invalid", "INVALID_FIELD")
+		a.wantError(mutate(a.mutation("update", 0, "react", 0)), "invalid", "INVALID_FIELD")
+
+		for user, mask := range [][]string{
+			nil, {"TIME"}, {"PROPERTIES"}, {"LABELS"}, {"EXPIRE_AT"}, {"TIME", "LABELS"}, {"ALL_FIELDS"},
+		} {
+			replaced := mask
+			if mask == nil {
+				replaced = []string{"PROPERTIES"}
+			}
+
 			update := protocol.Update{Properties: map[string]string{"new": "2"}, UpdateMask: mask}
 			single, item := a.edge("update", user, "react", 0), a.mutation("update", user, "react", 1)
 			single.Update, item.Update = update, update
@@ -145,7 +155,7 @@ func testPartialUpdates(sc *scenario) {
 					"LABELS":     slices.Equal(got.Labels, old.Labels),
 					"EXPIRE_AT":  got.ExpireAt.Equal(old.ExpireAt),
 				} {
-					if kept == slices.Contains(mask, field) {
+					if kept == (slices.Contains(replaced, field) || replaced[0] == "ALL_FIELDS") {
 						a.fatalf("%s: %s is wrong in %+v, which was %+v", describe(req), field, got, old)
 					}
 				}
@@ -157,14 +167,21 @@ func testPartialUpdates(sc *scenario) {
 func testBatches(sc *scenario) {
 	sc.each(func(a actor) {
 		a = a.resume("")
+		update := a.mutation("update", 2, "pin", 1)
+		update.UpdateMask = []string{"TIME"}
 		a.want(mutate(
 			a.mutation("add", 1, "pin", 1), a.mutation("add", 1, "pin", 1), a.mutation("add", 1, "pin", 2),
 			a.mutation("add", 1, "pin", 3), a.mutation("delete", 1, "pin", 1), a.mutation("delete", 1, "pin", 1),
-			a.mutation("update", 2, "pin", 1), a.mutation("add", 2, "pin", 1),
-		), response{Results: []string{
+			update, a.mutation("add", 2, "pin", 1),
+		), response{Failed: true, Results: []string{
 			"CHANGED", "UNCHANGED", "CHANGED", "DEGREE_LIMIT_EXCEEDED", "CHANGED", "UNCHANGED", "UNCHANGED", "CHANGED",
 		}})
 		a.want(request{Op: "list", Vertex: a.user(1), Type: "pin"}, response{IDs: []string{a.id(2)}})
+
+		incr := request{Op: "incr_batch", Vertices: []string{a.note(1)}, Metric: "views", Delta: "9223372036854775807"}
+		a.want(incr, response{Results: []string{"CHANGED"}})
+		incr.Vertices = append(incr.Vertices, a.note(2))
+		a.want(incr, response{Failed: true, Results: []string{"OVERFLOW", "CHANGED"}})
 
 		invalid := mutate(a.mutation("add", 3, "like", 1), a.mutation("add", 3, "unknown", 1))
 		a.wantError(invalid, "invalid", "INVALID_FIELD")

@@ -98,7 +98,7 @@ func testUnknownOutcome(sc *scenario) {
 				resp, err := proxied.within(2 * time.Second).try(u.write)
 				e, _ := errors.AsType[*protocol.Error](err)
 				if (e == nil || e.Kind != "outcome_unknown") &&
-					!slices.Equal(resp.Results, slices.Repeat([]string{"OUTCOME_UNKNOWN"}, 3)) {
+					(!resp.Failed || !slices.Equal(resp.Results, slices.Repeat([]string{"OUTCOME_UNKNOWN"}, 3))) {
 					a.fatalf("%s: got %s (error: %v), want an unknown outcome", describe(u.write), canonical(resp), err)
 				}
 			})

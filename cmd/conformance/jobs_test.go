@@ -100,7 +100,8 @@ func testJobOfList(sc *scenario) {
 		for _, method := range []string{"hide", "unhide", "delete"} {
 			a.want(job(method), response{}) // An empty list needs no call.
 		}
-		a.want(job("hide", "tag:a", "tag:b", "tag:c", "tag:d"), response{Results: []string{"tag:b VERTEX_BUSY"}})
+		a.want(job("hide", "tag:a", "tag:b", "tag:c", "tag:d"),
+			response{Failed: true, Results: []string{"tag:b VERTEX_BUSY"}})
 
 		node.mu.Lock()
 		defer node.mu.Unlock()

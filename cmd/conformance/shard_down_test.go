@@ -62,7 +62,7 @@ func testShardDown(sc *scenario) {
 
 		user, note := a.vertexWhere(userType, lost, false), a.vertexWhere(noteType, lost, false)
 		a.want(mutate(a.mutation("add", lostUser, "favorite", note), a.mutation("add", user, "favorite", note)),
-			response{Results: []string{"SHARD_DOWN", "CHANGED"}})
+			response{Failed: true, Results: []string{"SHARD_DOWN", "CHANGED"}})
 	})
 
 	node.Restart(sc.t)

@@ -41,7 +41,7 @@ edges:
 func testEdges(t *testing.T, s *client.Session) {
 	ctx, ann := t.Context(), client.V("user", "ann")
 	e := client.E(ann, "like", client.V("comment", "1"))
-	wantError(t, errorOf(s.UpdateEdge(ctx, e)), client.ErrNotFound)
+	wantError(t, errorOf(s.UpdateEdge(ctx, e, client.WithUpdateMask(client.FieldTime))), client.ErrNotFound)
 	for range 2 {
 		want(t, "{true true 1  <nil>}", must(s.AddEdge(ctx, e, client.ReturnCount(), client.WithRequestID("first"))))
 	}

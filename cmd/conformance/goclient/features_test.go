@@ -110,7 +110,8 @@ func testConditions(t *testing.T, s *client.Session) {
 	must(s.AddEdge(ctx, client.E(bob, "block", ann)))
 	wantError(t, errorOf(s.AddEdge(ctx, follow, blocked, client.If(client.Absent("block")))), client.ErrConditionFailed)
 	wantError(t, errorOf(s.ToggleEdge(ctx, follow, blocked)), client.ErrConditionFailed)
-	wantError(t, errorOf(s.UpdateEdge(ctx, follow, blocked)), client.ErrConditionFailed)
+	wantError(t, errorOf(s.UpdateEdge(ctx, follow, blocked, client.WithUpdateMask(client.FieldTime))),
+		client.ErrConditionFailed)
 	wantError(t, errorOf(s.DeleteEdge(ctx, follow, blocked)), client.ErrConditionFailed)
 	results, err := s.MutateEdges(ctx, []client.Mutation{
 		{Op: client.Add, Edge: follow, If: []client.Condition{client.Exists("block")}},

@@ -54,8 +54,9 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	case "feed":
 		return feed(ctx, c, req)
 	case "mutate":
-		results, err := mutate(ctx, c, req)
-		return protocol.Response{Results: results}, err
+		return mutate(ctx, c, req)
+	case "incr_batch":
+		return incrBatch(ctx, c, req)
 	case "incr":
 		delta, err := strconv.ParseInt(req.Delta, 10, 64)
 		if err != nil {
@@ -67,8 +68,7 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 		value, err := c.GetCounter(ctx, counter)
 		return protocol.Response{Value: decimal(value)}, err
 	case "job":
-		rejected, err := runJob(ctx, c, req)
-		return protocol.Response{Results: rejected}, err
+		return runJob(ctx, c, req)
 	case "clear":
 		list.Since, list.Until = req.Since, req.Until
 		if _, err := c.ClearEdges(ctx, list); err != nil {
@@ -107,6 +107,7 @@ func updateMask(u protocol.Update) []client.EdgeField {
 		"PROPERTIES": client.FieldProperties,
 		"LABELS":     client.FieldLabels,
 		"EXPIRE_AT":  client.FieldExpireAt,
+		"ALL_FIELDS": client.AllFields,
 	}
 	var mask []client.EdgeField
 	for _, name := range u.UpdateMask {
@@ -192,7 +193,7 @@ func feed(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	return resp, err
 }
 
-func mutate(ctx context.Context, c *client.Client, req protocol.Request) ([]string, error) {
+func mutate(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
 	ops := map[string]client.Op{"add": client.Add, "delete": client.Delete, "update": client.Update}
 	var mutations []client.Mutation
 	for _, m := range req.Mutations {
@@ -202,9 +203,27 @@ func mutate(ctx context.Context, c *client.Client, req protocol.Request) ([]stri
 	}
 
 	results, err := c.MutateEdges(ctx, mutations, writeOptions(req)...)
+	return batchResponse(results, err, func(r client.MutationResult) bool { return r.Changed })
+}
+
+func incrBatch(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
+	delta, err := strconv.ParseInt(req.Delta, 10, 64)
+	if err != nil {
+		return protocol.Response{}, err
+	}
+
+	var increments []client.Increment
+	for _, text := range req.Vertices {
+		increments = append(increments, client.Increment{Counter: vertex(text).Metric(req.Metric), Delta: delta})
+	}
+	results, err := c.IncrByBatch(ctx, increments)
+	return batchResponse(results, err, func(r client.IncrResult) bool { return r.Changed })
+}
+
+func batchResponse[R any](results []R, err error, changed func(R) bool) (protocol.Response, error) {
 	failed, partial := errors.AsType[*client.BatchError](err)
 	if err != nil && !partial {
-		return nil, err
+		return protocol.Response{}, err
 	}
 
 	var out []string
@@ -212,24 +231,24 @@ func mutate(ctx context.Context, c *client.Client, req protocol.Request) ([]stri
 		switch {
 		case partial && failed.Items[i] != nil:
 			out = append(out, describe(failed.Items[i]).Reason)
-		case r.Changed:
+		case changed(r):
 			out = append(out, "CHANGED")
 		default:
 			out = append(out, "UNCHANGED")
 		}
 	}
-	return out, nil
+	return protocol.Response{Results: out, Failed: partial}, nil
 }
 
 // runJob starts a job for a list and waits for it. It returns the rejected vertices.
-func runJob(ctx context.Context, c *client.Client, req protocol.Request) ([]string, error) {
+func runJob(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
 	start := map[string]func(context.Context, []client.Vertex) (client.SetJob, error){
 		"hide":   c.HideVertices,
 		"unhide": c.UnhideVertices,
 		"delete": c.DeleteVertices,
 	}[req.Method]
 	if start == nil {
-		return nil, fmt.Errorf("unknown job %q", req.Method)
+		return protocol.Response{}, fmt.Errorf("unknown job %q", req.Method)
 	}
 
 	var vertices []client.Vertex
@@ -237,18 +256,19 @@ func runJob(ctx context.Context, c *client.Client, req protocol.Request) ([]stri
 		vertices = append(vertices, vertex(text))
 	}
 	job, err := start(ctx, vertices)
-	if err != nil {
-		return nil, err
+	partial := errors.As(err, new(*client.BatchError))
+	if err != nil && !partial {
+		return protocol.Response{}, err
 	}
 	if _, err := c.WaitForJobs(ctx, job.Unfinished); err != nil {
-		return nil, err
+		return protocol.Response{}, err
 	}
 
 	var rejected []string
 	for _, r := range job.Rejected {
 		rejected = append(rejected, r.Vertex.String()+" "+r.Reason)
 	}
-	return rejected, nil
+	return protocol.Response{Results: rejected, Failed: partial}, nil
 }
 
 // watch reports changes until the watch fails.

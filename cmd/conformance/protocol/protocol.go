@@ -100,6 +100,9 @@ type Response struct {
 	Change  *Change  `json:"change,omitempty"`
 	Calls   int64    `json:"calls,omitempty"`
 
+	// Failed means that the call has failed for some of its items, and has still reported Results.
+	Failed bool `json:"failed,omitempty"`
+
 	Quota *QuotaStatus `json:"quota,omitempty"`
 	Dump  string       `json:"dump,omitempty"`
 }

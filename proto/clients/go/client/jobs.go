@@ -92,14 +92,15 @@ func (c *Client) DeleteVertices(ctx context.Context, vertices []Vertex) (SetJob,
 	})
 }
 
-// HideVertices is HideVertex for up to 10,000 vertices. Check the Rejected field of the result.
+// HideVertices is HideVertex for up to 10,000 vertices. If some have a conflicting job, the error is a
+// [*BatchError]. The result is then valid too, and the job runs for the other vertices.
 func (c *Client) HideVertices(ctx context.Context, vertices []Vertex) (SetJob, error) {
 	return callForSet(vertices, func(batch *pb.VertexBatch) (*pb.VertexJob, error) {
 		return c.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertices: batch})
 	})
 }
 
-// UnhideVertices is UnhideVertex for up to 10,000 vertices. Check the Rejected field of the result.
+// UnhideVertices is UnhideVertex for up to 10,000 vertices. It fails like HideVertices.
 func (c *Client) UnhideVertices(ctx context.Context, vertices []Vertex) (SetJob, error) {
 	return callForSet(vertices, func(batch *pb.VertexBatch) (*pb.VertexJob, error) {
 		return c.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertices: batch})
@@ -148,13 +149,16 @@ func callForSet(vertices []Vertex, call func(*pb.VertexBatch) (*pb.VertexJob, er
 		}
 		job.Unfinished = append(job.Unfinished, vertices[i])
 	}
+
+	failures := make([]*Error, len(vertices))
 	for _, r := range resp.Rejected {
 		if int(r.Index) >= len(vertices) {
 			return SetJob{}, errMalformed
 		}
 		job.Rejected = append(job.Rejected, RejectedVertex{Vertex: vertices[r.Index], Reason: r.Reason})
+		failures[r.Index] = itemError(r.Reason, vertices[r.Index].String()+" has a conflicting job", false)
 	}
-	return job, nil
+	return job, batchError(failures)
 }
 
 // ClearEdges starts a job that deletes the edges in a list, including hidden ones. It deletes only the edges from

@@ -94,6 +94,8 @@ const (
 	FieldProperties = EdgeField(pb.EdgeField_PROPERTIES)
 	FieldLabels     = EdgeField(pb.EdgeField_LABELS)
 	FieldExpireAt   = EdgeField(pb.EdgeField_EXPIRE_AT)
+	// AllFields selects a full replacement.
+	AllFields = EdgeField(pb.EdgeField_ALL_FIELDS)
 )
 
 func (f EdgeField) proto() pb.EdgeField { return pb.EdgeField(f) }

@@ -109,7 +109,7 @@ func WithUpsert() WriteOption {
 }
 
 // WithUpdateMask makes UpdateEdge replace only the given fields, of which there must be at least one. The others
-// keep their stored values.
+// keep their stored values. A given field that the edge leaves unset gets its default, as in a new edge.
 func WithUpdateMask(fields ...EdgeField) WriteOption {
 	return WriteOption{optionMask, func(o *writeOptions) { o.updateMask = convert(fields, EdgeField.proto) }}
 }
@@ -255,15 +255,16 @@ func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	return edgeResult(true, resp.Exists, resp.Count, resp.PreviousLabel, resp.Quota)
 }
 
-// UpdateEdge replaces the time, properties, labels and expiry of an edge, or fails with ErrNotFound.
-// To replace only some of them, use [WithUpdateMask]. A type with `conflicts.by_time` rejects updates
+// UpdateEdge replaces those of an edge's time, properties, labels and expiry that are neither zero nor
+// empty in e. It fails with ErrInvalid if there are none, and with ErrNotFound if the edge does not exist.
+// To reset a field, name it in [WithUpdateMask]. A type with `conflicts.by_time` rejects updates
 // with ErrInvalid. Use AddEdge for it, which also adds an edge that was deleted earlier.
 func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
 	o, err := edgeOptions(opts, optionMask)
 	if err != nil {
 		return edgeError(err)
 	}
-	if o.updateMask != nil && len(o.updateMask) == 0 { // The server would replace all fields.
+	if o.updateMask != nil && len(o.updateMask) == 0 { // The server would replace the populated fields.
 		return edgeError(invalidField("update_mask", "at least one field", "must not be empty"))
 	}
 
@@ -334,7 +335,8 @@ type Mutation struct {
 	If []Condition
 	// DeleteAt is the time of a Delete, which ignores Edge.Time. See the option [DeleteAt].
 	DeleteAt time.Time
-	// UpdateMask, if not empty, lists the only fields that an Update replaces. See [WithUpdateMask].
+	// UpdateMask, lists the fields that an Update replaces. The default is those that Edge populates.
+	// See [WithUpdateMask].
 	UpdateMask []EdgeField
 }
 

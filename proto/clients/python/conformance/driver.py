@@ -10,7 +10,7 @@ import json
 import re
 import sys
 import threading
-from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -77,6 +77,8 @@ def update_of(r: Json) -> Json:
 def dump_error(error: liana.LianaError) -> str:
     if isinstance(error, liana.BatchError):
         return repr((error.results, {i: dump_error(item) for i, item in error.errors.items()}))
+    if isinstance(error, liana.VerticesRejectedError):
+        return repr(error.job)
     return repr((error, error.metadata))
 
 
@@ -195,16 +197,17 @@ class Driver:
                     "metrics": [str(n) for n in result.metrics[metric]],
                 }
             case "mutate":
-                return {"results": await self.mutate(c, r.get("mutations") or [], r.get("as_import", False))}
+                return await self.mutate(c, r.get("mutations") or [], r.get("as_import", False))
+            case "incr_batch":
+                increments = [liana.Increment(v, metric, int(r["delta"])) for v in r["vertices"]]
+                return await self.write_batch(lambda: c.incr_by_batch(increments))
             case "incr":
                 result = await value(c.incr_by(vertex, metric, int(r.get("delta") or 0), quota=quota))
                 return with_quota({"value": str(result.value)}, result.quota)
             case "get":
                 return {"value": str(await value(c.get_counter(vertex, metric)))}
             case "job":
-                result = await value(getattr(c, r["method"] + "_vertices")(r.get("vertices", [])))
-                await value(c.wait_for_jobs(result.unfinished))
-                return {"results": [f"{item.vertex} {item.reason}" for item in result.rejected]}
+                return await self.run_job(c, r["method"], r.get("vertices", []))
             case "clear":
                 since, until = (datetime.strptime(r[key], "%Y-%m-%dT%H:%M:%S%z") for key in ("since", "until"))
                 await value(c.clear_edges(vertex, edge_type, incoming=incoming, since=since, before=until))
@@ -217,17 +220,29 @@ class Driver:
 
         raise ValueError(f"unknown op {r['op']}")
 
-    async def mutate(self, c: Any, items: list[Json], as_import: bool) -> list[str]:
-        mutations = [liana.Mutation(m["op"], m["src"], m["type"], m["dst"], **update_of(m)) for m in items]
-        outcomes = {}
+    async def run_job(self, c: Any, method: str, vertices: list[str]) -> Json:
+        failed = False
         try:
-            results = dict(enumerate(await value(c.mutate_edges(mutations, as_import=as_import))))
+            job = await value(getattr(c, method + "_vertices")(vertices))
+        except liana.VerticesRejectedError as e:
+            job, failed = e.job, True
+        await value(c.wait_for_jobs(job.unfinished))
+        return {"results": [f"{item.vertex} {item.reason}" for item in job.rejected], "failed": failed}
+
+    async def mutate(self, c: Any, items: list[Json], as_import: bool) -> Json:
+        mutations = [liana.Mutation(m["op"], m["src"], m["type"], m["dst"], **update_of(m)) for m in items]
+        return await self.write_batch(lambda: c.mutate_edges(mutations, as_import=as_import))
+
+    async def write_batch(self, write: Callable[[], Any]) -> Json:
+        outcomes, failed = {}, False
+        try:
+            results = dict(enumerate(await value(write())))
         except liana.BatchError as e:
-            results = e.results
+            results, failed = e.results, True
             outcomes = {i: error.reason for i, error in e.errors.items()}
         for i, result in results.items():
             outcomes[i] = "CHANGED" if result.changed else "UNCHANGED"
-        return [outcomes[i] for i in range(len(items))]
+        return {"results": [outcomes[i] for i in range(len(outcomes))], "failed": failed}
 
     async def exercise(self, c: Any, method: str) -> str:
         name = re.sub("([A-Z])", r"_\1", method).lower()

@@ -45,6 +45,17 @@ interface Request {
   from_oldest?: boolean;
 }
 
+async function describeBatch(call: Promise<readonly { changed: boolean }[]>) {
+  const describe = (result: { changed: boolean } | liana.LianaError) =>
+    result instanceof liana.LianaError ? result.reason : result.changed ? "CHANGED" : "UNCHANGED";
+  try {
+    return { results: (await call).map(describe) };
+  } catch (error) {
+    if (!(error instanceof liana.BatchError)) throw error;
+    return { results: error.results.map(describe), failed: true };
+  }
+}
+
 const errorKinds = Object.entries({
   invalid: liana.InvalidArgumentError,
   not_found: liana.NotFoundError,
@@ -172,13 +183,12 @@ async function call(api: liana.Api, r: Request): Promise<object> {
         updateMask: m.update_mask,
       }));
       const cause = r.as_import ? "IMPORT" : undefined;
-      const results = await api.mutateEdges(batch, { timeoutMs, cause }).catch((error: unknown) => {
-        if (error instanceof liana.BatchError) return (error as liana.BatchError<liana.MutationResult>).results;
-        throw error;
-      });
-      const describe = (result: liana.MutationResult | liana.LianaError) =>
-        result instanceof liana.LianaError ? result.reason : result.changed ? "CHANGED" : "UNCHANGED";
-      return { results: results.map(describe) };
+      return describeBatch(api.mutateEdges(batch, { timeoutMs, cause }));
+    }
+    case "incr_batch": {
+      const delta = BigInt(r.delta ?? 0);
+      const batch = (r.vertices ?? []).map((v) => ({ counter: { vertex: parseVertex(v), metric: r.metric }, delta }));
+      return describeBatch(api.incrByBatch(batch, { timeoutMs }));
     }
     case "incr": {
       const result = await api.incrBy(counter, BigInt(r.delta ?? 0), { timeoutMs, quota });
@@ -188,9 +198,14 @@ async function call(api: liana.Api, r: Request): Promise<object> {
       return { value: await api.getCounter(counter, read) };
     case "job": {
       const start = `${r.method as "hide" | "unhide" | "delete"}Vertices` as const;
-      const job = await api[start]((r.vertices ?? []).map(parseVertex), { timeoutMs });
+      let failed = false;
+      const job = await api[start]((r.vertices ?? []).map(parseVertex), { timeoutMs }).catch((error: unknown) => {
+        if (!(error instanceof liana.VerticesRejectedError)) throw error;
+        failed = true;
+        return error.job;
+      });
       await api.waitForJobs(job.unfinished, { timeoutMs });
-      return { results: job.rejected.map(({ vertex, reason }) => `${vertex.type}:${vertex.id} ${reason}`) };
+      return { results: job.rejected.map(({ vertex, reason }) => `${vertex.type}:${vertex.id} ${reason}`), failed };
     }
     case "clear": {
       const { vertex, type, direction } = list;

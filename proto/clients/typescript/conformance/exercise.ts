@@ -107,6 +107,7 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
 /** Drops the stack of a typed error, which is not deterministic. */
 function withoutStack(value: unknown): unknown {
   if (value instanceof liana.BatchError) return value.results.map(withoutStack);
+  if (value instanceof liana.VerticesRejectedError) return value.job;
   if (value instanceof liana.LianaError) return { ...value, message: value.message };
   if (value instanceof Error) throw value;
   return value;

@@ -1,6 +1,6 @@
 import type { CallOptions } from "./call";
 import type { Batch, Connection, Method, ReadOptions } from "./connection";
-import { invalid, itemError, malformed } from "./errors";
+import { invalid, itemError, malformed, VerticesRejectedError } from "./errors";
 import { ChangesDefinition, type WatchRequest } from "./gen/liana/v1/changes";
 import * as counters from "./gen/liana/v1/counters";
 import * as graph from "./gen/liana/v1/graph";
@@ -163,8 +163,8 @@ export class Api {
   }
 
   /**
-   * Replaces the time, properties, labels and expiry of an edge, or fails with a NotFoundError. With `updateMask`, such
-   * as `["PROPERTIES"]`, it replaces only those fields. A replaced field that `edge` omits gets its default.
+   * Replaces the fields that are set and not empty in `edge`, or fails with a NotFoundError. With `updateMask`, such
+   * as `["PROPERTIES"]`, it replaces those fields instead. A replaced field that `edge` omits gets its default.
    * A type with `conflicts.by_time` rejects updates. Use `addEdge` for it, which also adds an edge that was deleted
    * earlier.
    */
@@ -373,8 +373,8 @@ export class Api {
   }
 
   /**
-   * Starts one job that hides up to 10,000 vertices of any types, which is much faster than a call for each. It skips
-   * the vertices that have a conflicting job, so check `rejected` in the result. See `waitForJobs`.
+   * Starts one job that hides up to 10,000 vertices of any types, which is much faster than a call for each. If some
+   * have a conflicting job, it hides the others and throws a VerticesRejectedError. See `waitForJobs`.
    */
   hideVertices(vertices: readonly VertexInput[], options?: CallOptions): Promise<VertexJob> {
     return callForList(vertices, (batch) => this.#write(graphRpc.hideVertex, { vertices: batch, ...options }));
@@ -522,11 +522,13 @@ async function callForList(
 ): Promise<VertexJob> {
   const list = vertices.map(({ type, id }) => vertex(type, id));
   const job = list.length === 0 ? jobs.VertexJob.fromPartial({}) : await call(vertexBatch(list));
-  return {
+  const result = {
     ...toJob(job),
     unfinished: job.unfinished.map((index) => at(list, index)),
     rejected: job.rejected.map(({ index, reason }) => ({ vertex: at(list, index), reason })),
   };
+  if (result.rejected.length > 0) throw new VerticesRejectedError(result);
+  return result;
 }
 
 function vertexBatch(vertices: readonly VertexInput[]): { types: string[]; ids: Id[] } {

@@ -1,5 +1,6 @@
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { type ServiceError, status } from "@grpc/grpc-js";
+import type { VertexJob } from "./results";
 import { toDate } from "./time";
 
 /**
@@ -68,6 +69,16 @@ export class BatchError<Result = unknown> extends Error {
   constructor(readonly results: readonly (Result | LianaError)[]) {
     const failed = results.filter((result) => result instanceof LianaError);
     super(`${failed.length} of ${results.length} items failed; the first error is: ${failed[0]?.message}`);
+  }
+}
+
+/** Some vertices of a list have a conflicting job, and were skipped. The job runs for the others. */
+export class VerticesRejectedError extends Error {
+  override readonly name = "VerticesRejectedError";
+
+  /** `job` is the job that has started. Its `rejected` lists the skipped vertices. */
+  constructor(readonly job: VertexJob) {
+    super(`the job has rejected ${job.rejected.length} of its vertices, the first with ${job.rejected[0]?.reason}`);
   }
 }
 

@@ -16,6 +16,7 @@ export {
   TimeoutError,
   UnauthorizedError,
   UnavailableError,
+  VerticesRejectedError,
   WrongClusterError,
 } from "./errors";
 export type { EdgeField } from "./gen/liana/v1/graph";

@@ -112,9 +112,9 @@ function convertValue(
   field: string,
 ): Problem | undefined {
   if (value instanceof Date) return convertDate(value, message, field);
-  // The server would take an empty mask for all fields.
+  // The server would take an empty mask for the populated fields.
   if (field === "updateMask" && Array.isArray(value) && value.length === 0) {
-    return { path: "", problem: "the mask must name a field; omit it to replace all fields" };
+    return { path: "", problem: "the mask must name a field; omit it to replace the populated fields" };
   }
   // A property of an edge may have the name of a time field, but it is a string.
   if (typeof message?.[key] === "bigint" && value !== null && isTimeField.has(field)) {

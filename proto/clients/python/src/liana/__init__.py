@@ -10,7 +10,7 @@ from liana._client import AsyncClient, Client
 from liana._errors import (
     BatchError, ChangesTrimmedError, ClosedError, ConditionFailedError, InvalidError, InversePendingError, LianaError,
     ListFullError, NotFoundError, OutcomeUnknownError, QuotaExceededError, UnauthorizedError, UnavailableError,
-    VertexInactiveError, WrongClusterError,
+    VertexInactiveError, VerticesRejectedError, WrongClusterError,
 )
 from liana._node import TLS
 from liana._observer import CallObserver
@@ -31,9 +31,9 @@ __all__ = [
     "ChangeKind", "ChangesTrimmedError", "Client", "ClosedError", "Condition", "ConditionFailedError", "Counter",
     "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeField", "EdgeList", "EdgeLookups", "EdgePage", "Feed",
     "IncrResult", "Increment", "Intersection", "InvalidError", "InversePendingError", "Jobs", "LabelCounts",
-    "LianaError", "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult", "NotFoundError",
-    "Order", "OutcomeUnknownError", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex",
-    "Ranking", "ReachedVertex", "RejectedVertex", "SetMember", "SetOp", "Step", "ToggleResult", "Traversal",
-    "TraversalLimit", "Truncation", "UnauthorizedError", "UnavailableError", "Vertex", "VertexInactiveError",
-    "VertexJob", "VertexLike", "VertexState", "Window", "WriteResult", "WrongClusterError", "pb", "rpc",
+    "LianaError", "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult", "NotFoundError", "Order",
+    "OutcomeUnknownError", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex", "Ranking", "ReachedVertex",
+    "RejectedVertex", "SetMember", "SetOp", "Step", "ToggleResult", "Traversal", "TraversalLimit", "Truncation",
+    "UnauthorizedError", "UnavailableError", "Vertex", "VertexInactiveError", "VertexJob", "VertexLike", "VertexState",
+    "VerticesRejectedError", "Window", "WriteResult", "WrongClusterError", "pb", "rpc",
 ]

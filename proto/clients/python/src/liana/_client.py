@@ -13,7 +13,9 @@ import liana._retry as _retry
 import liana.pb as pb
 import liana.rpc as rpc
 from liana._call import Call
-from liana._errors import BatchError, Code, InvalidError, LianaError, WrongClusterError, invalid, unavailable
+from liana._errors import (
+    BatchError, Code, InvalidError, LianaError, VerticesRejectedError, WrongClusterError, invalid, unavailable,
+)
 from liana._node import TLS
 from liana._observer import CallObserver, observe
 from liana._pool import Pool
@@ -265,9 +267,9 @@ class _BaseClient:
         update_mask: Sequence[EdgeField] | None = None, conditions: Sequence[Condition] = (),
         return_count: bool = False, request_id: str = "", wait_for_inverse: bool = True, allow_1970: bool = False,
     ) -> Steps[WriteResult]:
-        """Replaces the details of an existing edge, or raises NotFoundError.
+        """Replaces the fields that you pass and that are not empty, or raises NotFoundError.
 
-        With `update_mask`, it replaces only those fields, and the others keep their stored values. A replaced field
+        With `update_mask`, it replaces those fields instead. The others keep their stored values. A replaced field
         that you do not pass gets its default, which for the time is the current one. A type with `conflicts.by_time`
         rejects updates. Use `add_edge` for it, which also adds an edge that was deleted earlier. See `add_edge` for the
         other options.
@@ -682,7 +684,7 @@ class _BaseClient:
     def hide_vertices(self, vertices: Iterable[VertexLike]) -> Steps[VertexJob]:
         """Starts one job that hides up to 10,000 vertices of any types, which is much faster than a call for each.
 
-        It skips the vertices that have a conflicting job, so check `rejected` in the result. See `wait_for_jobs`.
+        If some have a conflicting job, it hides the others and raises VerticesRejectedError. See `wait_for_jobs`.
         """
         return self._call_for_list(rpc.HideVertex, vertices)
 
@@ -698,7 +700,16 @@ class _BaseClient:
         if not listed:
             return job_of(pb.VertexJob())
         request = method.request(vertices=to_batch([v.type for v in listed], [v.id for v in listed]))
-        return job_of((yield from self._call(method, request, deadline)), listed)
+        job = job_of((yield from self._call(method, request, deadline)), listed)
+        if not job.rejected:
+            return job
+
+        first = job.rejected[0]
+        error = VerticesRejectedError(
+            f"{len(job.rejected)} of {len(listed)} vertices were rejected, first {first.vertex}: {first.reason}"
+        )
+        error.job = job
+        raise error
 
     @_operation
     def clear_edges(

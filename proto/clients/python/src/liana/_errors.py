@@ -3,13 +3,16 @@
 import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import grpc
 from google.protobuf.message import DecodeError
 
 import liana.pb as pb
 from liana._status import ErrorInfo, RetryInfo, Status
+
+if TYPE_CHECKING:
+    from liana._results import VertexJob
 
 Code = grpc.StatusCode
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -18,8 +21,8 @@ EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 class LianaError(Exception):
     """A failed call or batch item.
 
-    A write has changed nothing unless the error is an OutcomeUnknownError, an InversePendingError or a
-    BatchError.
+    A write has changed nothing unless the error is an OutcomeUnknownError, an InversePendingError, a
+    BatchError or a VerticesRejectedError.
 
     Attributes:
         message: A description whose wording may change.
@@ -119,6 +122,16 @@ class BatchError(LianaError):
     errors: dict[int, LianaError]
     results: dict[int, Any]
     response: Any
+
+
+class VerticesRejectedError(LianaError):
+    """Some vertices of a list have a conflicting job, and were skipped. The job runs for the others.
+
+    Attributes:
+        job: The job that has started. Its `rejected` lists the skipped vertices.
+    """
+
+    job: "VertexJob"
 
 
 _BY_REASON: dict[str, type[LianaError]] = {

@@ -41,6 +41,7 @@ class EdgeField(enum.Enum):
     PROPERTIES = pb.PROPERTIES
     LABELS = pb.LABELS
     EXPIRE_AT = pb.EXPIRE_AT
+    ALL_FIELDS = pb.ALL_FIELDS
 
 
 class SetOp(enum.Enum):
@@ -283,9 +284,9 @@ def to_cause(as_import: bool) -> pb.Cause | None:
 def to_update_mask(fields: Sequence[EdgeField] | None) -> list[str] | None:
     if fields is None:
         return None
-    # The server would take an empty mask for all fields.
+    # The server would take an empty mask for the populated fields.
     if not fields or not all(isinstance(field, EdgeField) for field in fields):
-        raise invalid("update_mask", "must list at least one liana.EdgeField; pass None to replace all fields")
+        raise invalid("update_mask", "must list at least one liana.EdgeField; pass None for the populated fields")
     return [field.name for field in fields]
 
 

@@ -60,7 +60,8 @@ public final class AsyncLiana {
             return nothing();
         }
         var request = MutateEdgesRequest.newBuilder().addAllMutations(Protos.map(mutations, m -> m.proto));
-        return start(GraphGrpc.getMutateEdgesMethod(), WriteOption.apply(request, options).build(), Batch::results);
+        return start(GraphGrpc.getMutateEdgesMethod(), WriteOption.apply(request, options).build(),
+                r -> Batch.requireSuccess(Batch.results(r)));
     }
 
     public CompletableFuture<Boolean> hasEdge(Edge edge) {
@@ -196,7 +197,8 @@ public final class AsyncLiana {
             return nothing();
         }
         var request = IncrByBatchRequest.newBuilder().addAllIncrements(Protos.map(increments, i -> i.proto));
-        return start(CountersGrpc.getIncrByBatchMethod(), WriteOption.apply(request, options).build(), Batch::results);
+        return start(CountersGrpc.getIncrByBatchMethod(), WriteOption.apply(request, options).build(),
+                r -> Batch.requireSuccess(Batch.results(r)));
     }
 
     public CompletableFuture<Long> getCounter(Counter counter) {
@@ -310,7 +312,16 @@ public final class AsyncLiana {
         if (list.isEmpty()) {
             return CompletableFuture.completedFuture(VertexJob.IDLE);
         }
-        return start(method, request.apply(Protos.batch(list)), r -> VertexJob.fromProto(r, list));
+        return start(method, request.apply(Protos.batch(list)), r -> {
+            VertexJob job = VertexJob.fromProto(r, list);
+            if (job.rejected().isEmpty()) {
+                return job;
+            }
+
+            VertexJob.Rejection first = job.rejected().get(0);
+            throw new LianaException.VerticesRejected(job.rejected().size() + " of " + list.size()
+                    + " vertices were rejected, first " + first.vertex() + ": " + first.reason(), job);
+        });
     }
 
     public CompletableFuture<Jobs> listJobs() {

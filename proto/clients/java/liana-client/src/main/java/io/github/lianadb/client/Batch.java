@@ -128,6 +128,18 @@ final class Batch {
         return response.build();
     }
 
+    /** Returns the results if every item has succeeded, and otherwise throws an exception that carries them. */
+    static List<ItemResult> requireSuccess(List<ItemResult> results) {
+        List<ItemResult> failed = results.stream().filter(result -> !result.succeeded()).toList();
+        if (failed.isEmpty()) {
+            return results;
+        }
+
+        ItemResult first = failed.get(0);
+        throw new LianaException.BatchFailed(failed.size() + " of " + results.size() + " items failed, first item "
+                + results.indexOf(first) + ": " + first.error().getMessage(), results);
+    }
+
     static List<ItemResult> results(MutateEdgesResponse response) {
         var errors = new HashMap<Integer, MutationError>();
         response.getErrorsList().forEach(e -> errors.put(e.getIndex(), e));

@@ -8,15 +8,15 @@ import java.util.Objects;
 /**
  * A directed edge. Its type and its two vertices identify it.
  *
- * @param time the time in microsecond precision; in a write, null selects the server's current time
+ * @param time the time in microsecond precision; in an add, null selects the server's current time
  * @param labels at most one label if the type has {@code labels: one}, and at most 16 with {@code labels: many}
  * @param properties at most 1 KiB in total, together with the labels
- * @param expireAt when the edge is deleted, or null; in a write, null selects the {@code ttl} of the type
+ * @param expireAt when the edge is deleted, or null; in an add, null selects the {@code ttl} of the type
  */
 public record Edge(Vertex src, String type, Vertex dst, Instant time, List<String> labels,
         Map<String, String> properties, Instant expireAt) {
     /** A part of an edge that an update can replace. See {@link WriteOption#updateMask}. */
-    public enum Field { TIME, PROPERTIES, LABELS, EXPIRE_AT }
+    public enum Field { TIME, PROPERTIES, LABELS, EXPIRE_AT, ALL_FIELDS }
 
     public Edge {
         Objects.requireNonNull(src, "src");

@@ -3,7 +3,7 @@ package io.github.lianadb.client;
 import java.util.Optional;
 
 /**
- * The result of one item of a batch.
+ * The result of one item of a batch. Only {@link LianaException.BatchFailed#results} has items that failed.
  *
  * @param value for an increment, the counter's value after it; otherwise 0
  * @param previousLabel for a mutation, the label that it replaced or found; otherwise ""

@@ -68,7 +68,7 @@ public class Liana {
     }
 
     /**
-     * Replaces the time, labels, properties and expiry of an edge, or only those in {@link WriteOption#updateMask}.
+     * Replaces the fields that are neither null nor empty in the edge, or those in {@link WriteOption#updateMask}.
      * It throws {@link LianaException.NotFound} if the edge does not exist. A type with {@code conflicts.by_time}
      * rejects updates. Use {@link #addEdge} for it, which also adds an edge that was deleted earlier.
      */
@@ -83,7 +83,7 @@ public class Liana {
 
     /**
      * Applies up to 10,000 mutations and returns one result for each. Mutations with the same source are applied in
-     * order. It throws only if the whole batch failed, so check every result.
+     * order. If some fail, it applies the others and throws {@link LianaException.BatchFailed}.
      */
     public List<ItemResult> mutateEdges(List<Mutation> mutations, WriteOption... options) {
         return await(calls.mutateEdges(mutations, options));
@@ -167,7 +167,7 @@ public class Liana {
         return await(calls.incrBy(counter, delta, options));
     }
 
-    /** Applies up to 10,000 increments. It throws only if the whole batch failed, so check every result. */
+    /** Applies up to 10,000 increments. It fails like {@link #mutateEdges}. */
     public List<ItemResult> incrByBatch(List<Increment> increments, WriteOption... options) {
         return await(calls.incrByBatch(increments, options));
     }
@@ -238,8 +238,9 @@ public class Liana {
     }
 
     /**
-     * Starts one job that hides up to 10,000 vertices of any types, which is much faster than a call for each. It
-     * skips the vertices that have a conflicting job, so check {@link VertexJob#rejected}. See {@link #waitForJobs}.
+     * Starts one job that hides up to 10,000 vertices of any types, which is much faster than a call for each. If
+     * some have a conflicting job, it hides the others and throws {@link LianaException.VerticesRejected}.
+     * See {@link #waitForJobs}.
      */
     public VertexJob hideVertices(List<Vertex> vertices) {
         return await(calls.hideVertices(vertices));

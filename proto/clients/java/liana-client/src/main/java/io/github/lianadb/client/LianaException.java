@@ -9,12 +9,13 @@ import io.grpc.Status;
 import io.grpc.protobuf.StatusProto;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.List;
 import java.util.Map;
 
 /**
  * A call or a batch item failed, and retries did not help. A write that fails with anything other than
- * {@link OutcomeUnknown} or {@link InversePending} has changed nothing. For an error without a subclass, such as
- * VERTEX_HIDDEN, match on {@link #reason}.
+ * {@link OutcomeUnknown}, {@link InversePending}, {@link BatchFailed} or {@link VerticesRejected} has changed nothing.
+ * For an error without a subclass, such as VERTEX_HIDDEN, match on {@link #reason}.
  */
 public class LianaException extends RuntimeException {
     static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
@@ -42,7 +43,10 @@ public class LianaException extends RuntimeException {
         return details.code;
     }
 
-    /** Returns a stable reason from docs/reference/errors.md, TOO_MANY_WAITING_CALLS, or "" if no server responded. */
+    /**
+     * Returns a stable reason from docs/reference/errors.md, or "" if no server responded. The client adds the reasons
+     * TOO_MANY_WAITING_CALLS, BATCH_FAILED and VERTICES_REJECTED.
+     */
     public String reason() {
         return details.reason;
     }
@@ -124,6 +128,36 @@ public class LianaException extends RuntimeException {
     public static final class InversePending extends LianaException {
         private InversePending(Details details) {
             super(details);
+        }
+    }
+
+    /** Some items of a batch failed. The other items were applied, so do not repeat the whole batch. */
+    public static final class BatchFailed extends LianaException {
+        private final transient List<ItemResult> results;
+
+        BatchFailed(String text, List<ItemResult> results) {
+            super(new Details(Code.UNKNOWN, "BATCH_FAILED", text, Map.of(), Duration.ZERO));
+            this.results = results;
+        }
+
+        /** Returns the result or the error of each item, in request order. They are not serialized. */
+        public List<ItemResult> results() {
+            return results;
+        }
+    }
+
+    /** Some vertices of a list have a conflicting job, and were skipped. The job runs for the others. */
+    public static final class VerticesRejected extends LianaException {
+        private final transient VertexJob job;
+
+        VerticesRejected(String text, VertexJob job) {
+            super(new Details(Code.UNKNOWN, "VERTICES_REJECTED", text, Map.of(), Duration.ZERO));
+            this.job = job;
+        }
+
+        /** Returns the job that has started. See {@link VertexJob#rejected}. It is not serialized. */
+        public VertexJob job() {
+            return job;
         }
     }
 

@@ -28,7 +28,7 @@ public final class Mutation {
         return new Mutation(MutationOp.DELETE, edge, options);
     }
 
-    /** Replaces the details of an edge. A missing edge is reported as unchanged. */
+    /** Works like {@link Liana#updateEdge}, but a missing edge is reported as unchanged. */
     public static Mutation update(Edge edge, WriteOption... options) {
         return new Mutation(MutationOp.UPDATE, edge, options);
     }

@@ -40,7 +40,7 @@ public final class WriteOption {
      */
     public static WriteOption updateMask(Edge.Field... fields) {
         if (fields.length == 0) {
-            throw LianaException.invalid("update_mask", "must name a field; omit the option to replace all fields");
+            throw LianaException.invalid("update_mask", "must name a field; omit the option for the populated fields");
         }
         return new WriteOption("update_mask",
                 Protos.map(List.of(fields), field -> EdgeField.valueOf(field.name()).getValueDescriptor()));

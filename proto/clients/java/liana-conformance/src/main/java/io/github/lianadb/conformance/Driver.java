@@ -188,9 +188,11 @@ public final class Driver {
             case "feed" -> feed(r);
             case "mutate" -> {
                 List<Mutation> batch = map(r.mutations, Driver::mutation);
-                var results = call(r, l -> l.mutateEdges(batch, r.options()), l -> l.mutateEdges(batch, r.options()));
-                yield Map.of("results", map(results,
-                        i -> !i.succeeded() ? i.error().reason() : i.changed() ? "CHANGED" : "UNCHANGED"));
+                yield writeBatch(r, l -> l.mutateEdges(batch, r.options()), l -> l.mutateEdges(batch, r.options()));
+            }
+            case "incr_batch" -> {
+                List<Increment> batch = map(r.vertices, v -> Increment.of(Request.vertex(v).metric(r.metric), r.delta));
+                yield writeBatch(r, l -> l.incrByBatch(batch), l -> l.incrByBatch(batch));
             }
             case "incr" -> {
                 Counter c = Request.vertex(r.vertex).metric(r.metric);
@@ -201,7 +203,7 @@ public final class Driver {
                 Counter c = Request.vertex(r.vertex).metric(r.metric);
                 yield Map.of("value", call(r, l -> l.getCounter(c), l -> l.getCounter(c)).toString());
             }
-            case "job" -> Map.of("results", map(runJob(r).rejected(), v -> v.vertex() + " " + v.reason()));
+            case "job" -> runJob(r);
             case "clear" -> {
                 EdgeList list = r.list().between(Instant.parse(r.since), Instant.parse(r.until));
                 call(r, l -> l.clearEdges(list), l -> l.clearEdges(list));
@@ -219,7 +221,22 @@ public final class Driver {
     }
 
     private <T> T call(Request r, Function<Liana, T> blocking, Function<AsyncLiana, CompletableFuture<T>> future) {
-        return async ? future.apply(view(r).async()).join() : blocking.apply(view(r));
+        try {
+            return async ? future.apply(view(r).async()).join() : blocking.apply(view(r));
+        } catch (CompletionException e) {
+            throw e.getCause() instanceof LianaException cause ? cause : e;
+        }
+    }
+
+    private Map<String, ?> writeBatch(Request r, Function<Liana, List<ItemResult>> blocking,
+            Function<AsyncLiana, CompletableFuture<List<ItemResult>>> future) {
+        Function<ItemResult, String> outcome =
+                i -> !i.succeeded() ? i.error().reason() : i.changed() ? "CHANGED" : "UNCHANGED";
+        try {
+            return Map.of("results", map(call(r, blocking, future), outcome));
+        } catch (LianaException.BatchFailed e) {
+            return Map.of("results", map(e.results(), outcome), "failed", true);
+        }
     }
 
     private LianaClient client(Request r) {
@@ -262,16 +279,28 @@ public final class Driver {
         };
     }
 
-    private VertexJob runJob(Request r) {
+    private Map<String, ?> runJob(Request r) {
+        try {
+            return Map.of("results", awaitJob(r, startJob(r)));
+        } catch (LianaException.VerticesRejected e) {
+            return Map.of("results", awaitJob(r, e.job()), "failed", true);
+        }
+    }
+
+    private VertexJob startJob(Request r) {
         List<Vertex> vertices = map(r.vertices, Request::vertex);
-        VertexJob job = switch (r.method) {
+        return switch (r.method) {
             case "hide" -> call(r, l -> l.hideVertices(vertices), l -> l.hideVertices(vertices));
             case "unhide" -> call(r, l -> l.unhideVertices(vertices), l -> l.unhideVertices(vertices));
             case "delete" -> call(r, l -> l.deleteVertices(vertices), l -> l.deleteVertices(vertices));
             default -> throw new UnsupportedOperationException("unknown job " + r.method);
         };
+    }
+
+    /** Waits for a job, and returns its rejected vertices. */
+    private List<String> awaitJob(Request r, VertexJob job) {
         call(r, l -> l.waitForJobs(job.unfinished(), MAX_WAIT), l -> l.waitForJobs(job.unfinished(), MAX_WAIT));
-        return job;
+        return map(job.rejected(), v -> v.vertex() + " " + v.reason());
     }
 
     private List<Edge> list(Request r) {

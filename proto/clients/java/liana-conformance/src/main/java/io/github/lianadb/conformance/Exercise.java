@@ -37,6 +37,10 @@ final class Exercise {
     static String dump(Liana liana, String method) {
         try {
             return call(liana, method).toString();
+        } catch (LianaException.BatchFailed e) {
+            return describe(e.results()).toString();
+        } catch (LianaException.VerticesRejected e) {
+            return e.job().toString();
         } catch (LianaException e) {
             return e + " " + e.metadata();
         }

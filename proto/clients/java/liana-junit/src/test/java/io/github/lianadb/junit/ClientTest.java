@@ -91,8 +91,8 @@ class ClientTest {
         assertEquals(new IncrResult(4, true, first.quota()), first);
         assertEquals(1, first.quota().orElseThrow().remaining());
         assertEquals(new IncrResult(4, false, Optional.empty()), session.incrBy(views, 2, WriteOption.max(5)));
-        List<ItemResult> results = session.incrByBatch(
-                List.of(Increment.of(Counter.of("visits"), 7), Increment.of(views, 6, five)));
+        List<ItemResult> results = assertThrows(LianaException.BatchFailed.class, () -> session.incrByBatch(
+                List.of(Increment.of(Counter.of("visits"), 7), Increment.of(views, 6, five)))).results();
         assertEquals(new ItemResult(true, 7, "", Optional.empty(), null), results.get(0));
         var error = assertInstanceOf(LianaException.QuotaExceeded.class, results.get(1).error());
         assertEquals(0, error.resetAt().getEpochSecond() % 86400);
