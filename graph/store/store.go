@@ -44,8 +44,7 @@ type Config struct {
 	WriteBufferBytes int
 	// Lists sets the page sizes of edge lists. The default is edgelist.DefaultOptions.
 	Lists edgelist.Options
-	// Retention limits the change log of each shard that this node leads. The default is 1,048,576
-	// changes and 256 MiB.
+	// Retention limits the change log of each shard that this node leads. The default is 256 MiB.
 	Retention graph.Retention
 	// LogReaders describes the readers for which a shard keeps changes beyond Retention. It returns false
 	// while that is unknown. By default, there are none.
@@ -83,7 +82,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.Schema = cmp.Or(c.Schema, graph.DefaultSchema())
 	c.CacheBytes = cmp.Or(c.CacheBytes, 128<<20)
 	c.Lists = cmp.Or(c.Lists, edgelist.DefaultOptions())
-	c.Retention = cmp.Or(c.Retention, graph.Retention{Entries: 1 << 20, Bytes: 256 << 20})
+	c.Retention = cmp.Or(c.Retention, graph.Retention{Bytes: 256 << 20})
 	c.MaxBacklogBytes = cmp.Or(c.MaxBacklogBytes, 64<<20)
 	c.MaxBacklogAge = cmp.Or(c.MaxBacklogAge, 5*time.Second)
 	c.TokenWaitTimeout = cmp.Or(c.TokenWaitTimeout, 2*time.Second)

@@ -177,7 +177,8 @@ type StorageConfig struct {
 	// RaftLogBytes is the size up to which all Raft logs together keep entries for replicas that are down or lag.
 	// The log of a large shard may exceed it, up to half the size of the shard.
 	RaftLogBytes int64 `yaml:"raft_log_bytes"`
-	// ChangeLogEntries is the number of changes that each shard keeps for watchers, the cache and the sink.
+	// ChangeLogEntries is the maximum number of changes in each shard's change log. 0 means that only its size and
+	// age limit it.
 	ChangeLogEntries uint64 `yaml:"change_log_entries"`
 	// ChangeLogBytes is the maximum uncompressed size of each shard's change log.
 	ChangeLogBytes uint64 `yaml:"change_log_bytes"`
@@ -232,7 +233,6 @@ func DefaultConfig() Config {
 		},
 		Storage: StorageConfig{
 			RaftLogBytes:         256 << 20,
-			ChangeLogEntries:     1 << 20,
 			ChangeLogBytes:       256 << 20,
 			ChangeLogUnreadBytes: 16 << 30,
 			ChangeLogAge:         7 * 24 * time.Hour,

@@ -12,6 +12,13 @@ func TestDefaultsAreValid(t *testing.T) {
 	}
 }
 
+// A limit on entries would end a watcher's history long before the log has reached its size.
+func TestDefaultChangeLogIsLimitedBySize(t *testing.T) {
+	if c := DefaultConfig().Storage; c.ChangeLogEntries != 0 || c.ChangeLogBytes == 0 {
+		t.Errorf("got limits of %d entries and %d bytes, want only the latter", c.ChangeLogEntries, c.ChangeLogBytes)
+	}
+}
+
 func TestEmptyFileKeepsDefaults(t *testing.T) {
 	c := DefaultConfig()
 	if err := c.DecodeYAML([]byte("# nothing\n")); err != nil || !reflect.DeepEqual(c, DefaultConfig()) {

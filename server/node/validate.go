@@ -101,7 +101,7 @@ func (c ClusterConfig) validate() error {
 func (c StorageConfig) validate() error {
 	return errors.Join(
 		checkRange("storage.raft_log_bytes", c.RaftLogBytes, 1<<20, 1<<40),
-		checkRange("storage.change_log_entries", c.ChangeLogEntries, 1, 1<<40),
+		checkRange("storage.change_log_entries", c.ChangeLogEntries, 0, 1<<40),
 		checkRange("storage.change_log_bytes", c.ChangeLogBytes, 1<<20, 1<<44),
 		checkOptionalRange("storage.change_log_unread_bytes", c.ChangeLogUnreadBytes, 1<<20, 1<<44),
 		checkOptionalRange("storage.change_log_age", c.ChangeLogAge, time.Minute, 100*365*24*time.Hour),
