@@ -90,6 +90,8 @@ var (
 	// ErrShardDown means that a request needs a shard that has lost its quorum, so no election will end the wait.
 	ErrShardDown = fmt.Errorf("a shard is down, because most of its voters do not respond; nothing was changed%.0w",
 		kv.ErrNotLeader)
+	// ErrShardStopped means that all voters of a shard have failed, so it serves nothing until an operator acts.
+	ErrShardStopped = fmt.Errorf("a shard has stopped, and retrying does not help%.0w", kv.ErrNotLeader)
 	// ErrPrimaryUnreachable means that a node in a standby region cannot serve a read without the primary region.
 	ErrPrimaryUnreachable = fmt.Errorf("the primary region is unreachable, and no copy in this region is known "+
 		"to be recent enough; accept older data with consistency.max_staleness_ms, "+

@@ -84,8 +84,8 @@ func (r *Router) routeItems(
 		}
 
 		// Retries wait for an election, which a shard without a quorum cannot hold.
-		if len(remaining) > 0 && r.allDown(remaining, slotAt) {
-			err = graph.ErrShardDown
+		if outage := r.outageOfAll(remaining, slotAt); outage != nil {
+			err = outage
 			break
 		}
 		if len(remaining) == 0 || !retries.next(ctx) {

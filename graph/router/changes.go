@@ -43,8 +43,11 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 		if err != nil || kind == kindLeaderRead {
 			r.observeResponse(req.Shard, node, err)
 		}
-		if !canRetry(err, kind) || !retries.next(ctx) {
+		if !canRetry(err, kind) {
 			return rows, err
+		}
+		if !retries.next(ctx) {
+			return rows, r.finalError(req.Shard, err)
 		}
 	}
 }
@@ -113,7 +116,7 @@ func (r *Router) lastChangesOf(
 			return err
 		}
 		if err := r.retryRead(ctx, &retries, err); err != nil {
-			return err
+			return r.finalError(id, err)
 		}
 		for _, s := range slots {
 			if r.meta.ShardOf(s) != id {

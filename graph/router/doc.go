@@ -22,6 +22,7 @@
 // Failed attempts are retried with backoff for up to [Config.Timeout]. A write is retried only if
 // it certainly had no effect, or if a request ID or writer ID deduplicates it. A call does not wait for a
 // shard that has lost its quorum while other shards work. It fails with [graph.ErrShardDown].
+// A request for a shard whose voters have all failed ends with [graph.ErrShardStopped].
 //
 // Reads stay in their region while a replica there can serve them. A node in a standby region tries its region
 // several times before it asks a leader. If it can reach no voter, it tries each copy in its region and then fails.

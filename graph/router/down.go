@@ -32,24 +32,50 @@ func (r *Router) isDown(slot graph.Slot) bool {
 	return slices.ContainsFunc(r.meta.Owners(), func(d graph.ShardDescriptor) bool { return !r.hasLostQuorum(d.Shard) })
 }
 
-// allDown reports whether each of the given items belongs to a shard that is down.
-func (r *Router) allDown(indexes []int, slotAt func(i int) graph.Slot) bool {
-	return !slices.ContainsFunc(indexes, func(i int) bool { return !r.isDown(slotAt(i)) })
+// outage returns an error if no election can give the shard of a slot a leader, because it has stopped or is down.
+func (r *Router) outage(slot graph.Slot) error {
+	if err := r.cfg.Stopped(r.meta.ShardOf(slot)); err != nil {
+		return err
+	}
+	if r.isDown(slot) {
+		return graph.ErrShardDown
+	}
+	return nil
 }
 
-// checkDestinations returns graph.ErrShardDown if the inverse edge of a mutation belongs to a shard that is down.
+// outageOfAll returns the outage of one of the given items if each of them has one, and otherwise nil.
+func (r *Router) outageOfAll(indexes []int, slotAt func(i int) graph.Slot) (err error) {
+	for _, i := range indexes {
+		if err = r.outage(slotAt(i)); err == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// checkDestinations returns an error if the inverse edge of a mutation belongs to a shard that has an outage.
 func (r *Router) checkDestinations(s *graph.Schema, ms []graph.Mutation) error {
 	if r.cfg.IsDown == nil || len(r.meta.Owners()) == 1 {
 		return nil
 	}
-	if r.allShards(&r.haveQuorum, func(shard uint32) bool { return !r.hasLostQuorum(shard) }) {
+
+	hasQuorum := func(shard uint32) bool { return !r.hasLostQuorum(shard) && r.cfg.Stopped(shard) == nil }
+	if r.allShards(&r.haveQuorum, hasQuorum) {
 		return nil
 	}
 
 	for i := range ms {
-		if r.isDown(graph.SlotOf(destination(s, &ms[i]))) {
-			return graph.ErrShardDown
+		if err := r.outage(graph.SlotOf(destination(s, &ms[i]))); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// finalError returns the error of a request to one shard whose retries have ended with err.
+func (r *Router) finalError(shard uint32, err error) error {
+	if stopped := r.cfg.Stopped(shard); stopped != nil {
+		return stopped
+	}
+	return err
 }

@@ -124,7 +124,7 @@ func (r *Router) shardRanking(
 			return part, cmp.Or(notReady, err)
 		}
 		if err := r.retryRead(ctx, &retries, cmp.Or(notReady, err)); err != nil {
-			return part, err
+			return part, r.finalError(id, err)
 		}
 	}
 }

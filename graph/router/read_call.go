@@ -57,10 +57,10 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 		}
 		slices.Sort(remaining)
 
-		if r.allDown(remaining, c.slotAt) {
+		if outage := r.outageOfAll(remaining, c.slotAt); outage != nil {
 			retries.attempt++ // The read tries the remaining copies without waiting for a leader.
 			if retries.attempt >= downAttempts {
-				return nil, graph.ErrShardDown
+				return nil, outage
 			}
 			continue
 		}

@@ -45,6 +45,9 @@ type Config struct {
 	Regions Regions
 	// IsDown, if non-nil, reports whether another node has been failing for some time. It must not block.
 	IsDown func(node string) bool
+	// Stopped, if non-nil, returns an error that matches graph.ErrShardStopped if all voters of a shard are known to
+	// have failed. It must not block.
+	Stopped func(shard uint32) error
 	// Service returns a client for another node.
 	Service func(node string) (Service, error)
 	// Writable, if non-nil, is called before a write is routed. Its error rejects the write.
@@ -92,6 +95,9 @@ func New(cfg Config) *Router {
 	}
 	if cfg.StateCheckTimeout == 0 {
 		cfg.StateCheckTimeout = stateCheckTimeout
+	}
+	if cfg.Stopped == nil {
+		cfg.Stopped = func(uint32) error { return nil }
 	}
 	if cfg.Regions == nil {
 		cfg.Regions = noRegions{}
@@ -271,8 +277,8 @@ func (r *Router) routeOne(
 		if !canRetry(err, kind) {
 			return err
 		}
-		if r.isDown(slot) {
-			return graph.ErrShardDown
+		if err := r.outage(slot); err != nil {
+			return err
 		}
 		if !retries.next(ctx) {
 			return err

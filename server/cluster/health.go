@@ -32,6 +32,7 @@ type pollResult struct {
 	cluster    *health.Cluster
 	expires    time.Time
 	spareBytes map[uint32]uint64 // by shard
+	stopped    map[uint32]error  // by shard
 }
 
 // healthPoller polls all nodes in the background to collect the input for health checks and for the
@@ -69,7 +70,12 @@ func (h *healthPoller) run(ctx context.Context) {
 		interval = min(interval, limit)
 
 		now := time.Now()
-		h.lastPoll.Store(&pollResult{cluster, now.Add(interval + pollGrace), space.update(mp, reports, now)})
+		h.lastPoll.Store(&pollResult{
+			cluster:    cluster,
+			expires:    now.Add(interval + pollGrace),
+			spareBytes: space.update(mp, reports, now),
+			stopped:    stoppedShards(mp, reports),
+		})
 		_ = wait.Sleep(ctx, interval)
 	}
 }

@@ -157,10 +157,14 @@ func (c *nodeClients) split(ctx context.Context, node string, id, child uint32, 
 }
 
 // Leaders returns the leader of each shard that has one. It does not wait for the nodes of a standby region.
-func (c *nodeClients) Leaders(ctx context.Context, mp *catalog.Map) map[uint32]string {
+// It fails if a shard has stopped.
+func (c *nodeClients) Leaders(ctx context.Context, mp *catalog.Map) (map[uint32]string, error) {
 	nodes := slices.DeleteFunc(slices.Clone(mp.Nodes), func(n catalog.Node) bool { return mp.IsNonVotingStandby(n.ID) })
 	reports, _ := c.pollNodes(ctx, nodes)
-	return leadersOf(raftGroups(reports))
+	if err := checkNoneStopped(mp, reports); err != nil {
+		return nil, err
+	}
+	return leadersOf(raftGroups(reports)), nil
 }
 
 // Topology implements clustercheck.Cluster.
@@ -188,6 +192,7 @@ func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
 		Healthy:     len(failed) == 0 && fullyReplicated(mp, groups),
 		Learners:    map[uint32][]string{},
 		Standby:     standby,
+		Stopped:     checkNoneStopped(mp, reports),
 	}
 
 	for _, s := range mp.Shards {

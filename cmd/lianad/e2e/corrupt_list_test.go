@@ -44,6 +44,12 @@ func TestRestoreReplacesCorruptList(t *testing.T) {
 	if _, err := tc.node(0).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(user, likes+1)}); err == nil {
 		t.Fatal("a write to a corrupt list succeeded")
 	}
+	out, err := exec.Command(testenv.Binary(t, "liana"), "check", "--repair", "--addr", tc.node(0).info["grpc"]).
+		CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "liana restore") {
+		t.Errorf("the repair printed %q with the error %v; want the remedy", out, err)
+	}
+
 	p.stop()
 	again := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...)
 	poll.Until(t, "the restarted node reports the corruption", func() bool {
@@ -68,4 +74,65 @@ func TestRestoreReplacesCorruptList(t *testing.T) {
 		}
 	}
 	restored.check()
+}
+
+func TestStoppedShardIsNotReportedAsTemporary(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				tc := startClusterWithReplication(t, nodes, nodes)
+				tc.node(0).addLikes(1, 1, 1)
+				tc.verifyConsistent()
+				tc.overwriteListEverywhere(graph.Vertex{Type: 1, ID: 1}, graph.Out, []byte("not a list"))
+				tc.waitForStable()
+
+				expectStoppedShard(t, tc.node(0))
+
+				// A restarted node fails while it replays the write, and so never prints its addresses.
+				p, info := tc.nodes[0], tc.node(0).info
+				p.stop()
+				expectStoppedShard(t, p.launch("--peer-addr", p.peer, "--grpc-addr", info["grpc"]).connect(info))
+			})
+		})
+	}
+}
+
+// expectStoppedShard makes calls that need the shard of user 1. Each must name the corruption and the restore.
+func expectStoppedShard(t *testing.T, d *daemon) {
+	slowPoll.UntilSuccess(t, "a write to the list has stopped its shard", func() error {
+		_, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 2)})
+		if reason(err) != "SHARD_STOPPED" {
+			return fmt.Errorf("the write returned %v", err)
+		}
+		return nil
+	})
+
+	errs := map[string]error{}
+	_, errs["repair"] = d.runCheck(testCtx(t), &pb.CheckRequest{Repair: true})
+	_, errs["backup"] = pb.NewBackupClient(d.conn).BeginBackup(testCtx(t), &pb.BeginBackupRequest{})
+	_, errs["count"] = d.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: user(1), Type: "like"})
+	_, errs["list"] = d.graph.ListEdges(testCtx(t), &pb.ListEdgesRequest{Vertex: user(1), Type: "like"})
+	_, errs["lookup"] = d.graph.HasEdge(testCtx(t), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)})
+	_, errs["hide"] = d.graph.HideVertex(testCtx(t), &pb.HideVertexRequest{Vertex: user(1)})
+	_, errs["jobs"] = d.graph.ListJobs(testCtx(t), &pb.ListJobsRequest{})
+	_, errs["inverse edge"] = d.graph.AddEdge(testCtx(t),
+		&pb.AddEdgeRequest{Edge: &pb.Edge{Src: user(2), Type: "follow", Dst: user(1)}})
+	errs["batch"] = d.mutateLikes(testCtx(t), pb.MutationOp_ADD, 3, 1, 1)
+
+	watch, err := pb.NewChangesClient(d.conn).Watch(testCtx(t), &pb.WatchRequest{})
+	if err == nil {
+		_, err = watch.Recv()
+	}
+	errs["watch"] = err
+
+	for call, err := range errs {
+		reason, metadata := reasonOf(err)
+		if reason != "SHARD_STOPPED" || metadata["retryable"] != "false" ||
+			!strings.Contains(err.Error(), "is corrupt; restore a backup") {
+			t.Errorf("%s: got %v (%s), want SHARD_STOPPED and the remedy", call, err, reason)
+		}
+	}
+	if err := errs["repair"]; !strings.Contains(fmt.Sprint(err), "the failure is: ") {
+		t.Errorf("repair: got %v, want the replica's fault", err)
+	}
 }

@@ -170,6 +170,9 @@ var rules = []rule{
 	// The node has not caught up with the token or with a new schema, or the cluster was recovered without this
 	// node.
 	{graph.ErrNotFresh, "TOKEN_NOT_REACHED", codes.Unavailable, soon, short},
+	// All voters of a shard have failed, for example because its only replica is corrupt. Nothing was changed. An
+	// operator must act, and may have to restore a backup. See docs/recovery.md.
+	{graph.ErrShardStopped, "SHARD_STOPPED", codes.DataLoss, never, long},
 	// Most voters of a shard have not responded for 2.5 s, while other shards work. The node does not wait for that
 	// shard. An edge write also needs the shard of its destination, unless it has `wait: FORWARD`.
 	{graph.ErrShardDown, "SHARD_DOWN", codes.Unavailable, later, hidden},
@@ -190,7 +193,7 @@ var rules = []rule{
 	{shard.ErrTooLarge, "COMMAND_TOO_LARGE", codes.InvalidArgument, never, hidden},
 	// The node's replica of the shard is shutting down.
 	{kv.ErrStopped, "STOPPING/shard", codes.Unavailable, later, hidden},
-	// The node's replica of the shard has failed. The node's log has the cause.
+	// The node's replica of the shard has failed, but another may work. The node's log has the cause.
 	{kv.ErrReplicaFailed, "SHARD_FAILED", codes.Unavailable, later, hidden},
 	// Entries are missing from the Raft log. See docs/recovery.md.
 	{shard.ErrLogLost, "LOG_LOST", codes.DataLoss, never, hidden},

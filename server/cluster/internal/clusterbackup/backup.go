@@ -29,7 +29,8 @@ type Cluster interface {
 	Map() *catalog.Map
 	// Poll returns the reports of the reachable nodes by node ID.
 	Poll(ctx context.Context, mp *catalog.Map) map[string]*peerv1.GetReplicasResponse
-	Leaders(ctx context.Context, mp *catalog.Map) map[uint32]string
+	// Leaders returns the leader of each shard that has one, or an error that matches graph.ErrShardStopped.
+	Leaders(ctx context.Context, mp *catalog.Map) (map[uint32]string, error)
 	BackupSource(node string) (peer.BackupSource, error)
 }
 
@@ -91,6 +92,9 @@ func (c *Coordinator) snapshot(
 		res, err := c.trySnapshot(ctx, backupID, validate)
 		elapsed := time.Since(attemptStart)
 
+		if errors.Is(err, graph.ErrShardStopped) {
+			return nil, err
+		}
 		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // The attempt paused no writes, so no cleanup is needed.
 			if time.Since(start)+elapsed > graph.LeaderTimeout {
 				return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
@@ -126,8 +130,12 @@ func (c *Coordinator) trySnapshot(
 	mp := c.cluster.Map()
 	res := &pb.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
 
+	leaderOf, err := c.cluster.Leaders(ctx, mp)
+	if err != nil {
+		return nil, err
+	}
+
 	leaders := map[string]bool{}
-	leaderOf := c.cluster.Leaders(ctx, mp)
 	for _, s := range mp.Shards {
 		node := leaderOf[s.ID]
 		if node == "" {

@@ -64,7 +64,8 @@ type Topology struct {
 	Learners    map[uint32][]string // the members that do not vote
 	Standby     map[string]bool     // see catalog.Map.IsNonVotingStandby
 	OutboxStuck bool
-	Healthy     bool // every shard has all its voters, and no replica has failed
+	Healthy     bool  // every shard has all its voters, and no replica has failed
+	Stopped     error // set if all voters of a shard have failed
 }
 
 // Shards proposes checksum and repair commands to the shard leaders.
@@ -202,6 +203,9 @@ func (c *pass) loadTopology(ctx context.Context) error {
 	c.leaders = t.Leaders
 	c.unreachable = t.Unreachable
 
+	if t.Stopped != nil {
+		return t.Stopped
+	}
 	for _, s := range c.mp.Shards {
 		if c.leaders[s.ID] == "" {
 			return fmt.Errorf("shard %d has no leader: %w", s.ID, kv.ErrNotLeader)
