@@ -372,8 +372,8 @@ func (fakeCluster) Check(context.Context, bool, func(check.Progress)) (check.Rep
 	return check.Report{Edges: 60}, nil
 }
 
-func (fakeCluster) EditKeys(_ context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
-	_, err := edit(nil)
+func (fakeCluster) EditKeys(_ context.Context, edit func(auth.KeySet) (auth.KeySet, error)) error {
+	_, err := edit(auth.KeySet{})
 	return err
 }
 

@@ -15,7 +15,7 @@ import (
 func (s *Server) NodeHealth(a *Attachment) health.Node {
 	n := health.Node{ID: a.Node.NodeID, NotServing: a.Backend.Ready(), Replicas: a.Backend.ReplicaHealth()}
 	n.Bootstrapping = a.Cluster.Bootstrapped()
-	if n.Bootstrapping == nil && a.Backend.Schema().AwaitsRestore {
+	if n.Bootstrapping == nil && s.interceptor.awaitsRestore(a.Backend.Schema()) {
 		n.Bootstrapping = backend.ErrRestoring
 	}
 

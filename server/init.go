@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -77,16 +78,21 @@ func (c *interceptor) authenticatorFor(method string) (*auth.Authenticator, erro
 	return a, a.UpdateKeys(1, keys)
 }
 
+// awaitsRestore reports whether a node with the given schema must serve no data yet. The restored schema can arrive
+// through the shards before the restored API keys arrive through the catalog.
+func (c *interceptor) awaitsRestore(schema *graph.Schema) bool {
+	return schema.AwaitsRestore || schema.RestoredFrom != "" && !c.authenticator.IsRestored()
+}
+
 // checkRestore returns an error if the cluster awaits a restore, unless the method is needed to perform or observe
-// that. In particular, nobody can create an API key before the restore has revoked those that the old cluster had.
+// that. In particular, nobody can create an API key before the restore has set those of the old cluster.
 func (c *interceptor) checkRestore(method string) error {
-	if !c.schema().AwaitsRestore {
+	if !c.awaitsRestore(c.schema()) {
 		return nil
 	}
 
 	switch method {
-	case pb.Admin_InitCluster_FullMethodName, pb.Admin_GetStatus_FullMethodName,
-		pb.Auth_ListKeys_FullMethodName, pb.Auth_RevokeKey_FullMethodName:
+	case pb.Admin_InitCluster_FullMethodName, pb.Admin_GetStatus_FullMethodName:
 		return nil
 	}
 

@@ -76,7 +76,7 @@ func (c *interceptor) auditRESPCommand(caller *auth.Caller, from net.Addr, comma
 }
 
 func (s *Server) respBackend() resp.Backend {
-	if a := s.attached.Load(); a != nil && !a.Backend.Schema().AwaitsRestore {
+	if a := s.attached.Load(); a != nil && !s.interceptor.awaitsRestore(a.Backend.Schema()) {
 		return pacedRESPBackend{a.Backend, s.interceptor}
 	}
 	return nil

@@ -7,7 +7,7 @@
 //	2026-12-17T06-01-02.345Z  manifest, named after the backup's start time
 //	blocks/3f/3f9a…           block, named after the SHA-256 of its content
 //	changes/CLUSTER/…         segment of the change archive; see [Segment]
-//	revoked-keys/ID           empty file that records the revocation of an API key
+//	keys/CLUSTER              block with the latest hashed API keys of a cluster
 //	NAME.1234.part            temporary file for NAME
 //
 // Integers are big-endian, and each checksum covers all preceding bytes of its file.

@@ -68,7 +68,7 @@ func isOwnFile(name string) bool {
 	name = partialName.ReplaceAllString(name, "$1")
 	_, isBlock := parseBlockName(name)
 	_, isSegment := parseSegmentName(name)
-	return isBlock || isSegment || isManifestName(name) || revokedKeyName.MatchString(name)
+	return isBlock || isSegment || isManifestName(name) || keysName.MatchString(name)
 }
 
 func isLockName(name string) bool {

@@ -38,9 +38,11 @@ func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...stri
 	return r.prune(ctx, keep, "", removeClusters)
 }
 
-// PruneCluster is like Prune, but retains all backups of other clusters, and requires none of them.
-func (r *Repository) PruneCluster(ctx context.Context, cluster string, keep int) (PruneResult, error) {
-	return r.prune(ctx, keep, cluster, nil)
+// PruneCluster is like Prune, but applies keep to only one cluster, and requires no backup of another.
+func (r *Repository) PruneCluster(
+	ctx context.Context, cluster string, keep int, removeClusters ...string,
+) (PruneResult, error) {
+	return r.prune(ctx, keep, cluster, removeClusters)
 }
 
 // prune applies keep to the cluster with the ID only, or to all clusters if only is empty.

@@ -54,7 +54,7 @@ type Storage interface {
 type Mode int
 
 // These are the access modes. Create is like ReadWrite, but also accepts an empty location. Append is
-// like Create, but takes no lock. It may be used only to add segments and revoked keys.
+// like Create, but takes no lock. It may be used only to store segments and API keys.
 const (
 	ReadOnly Mode = iota
 	ReadWrite

@@ -36,13 +36,14 @@ type Authenticator struct {
 	nodeAdmin *Caller // nil unless SetAdminSecret was called
 	keyring   atomic.Pointer[keyring]
 	updateMu  sync.Mutex
+	restored  atomic.Bool
 }
 
 // keyring is one immutable version of the key set.
 type keyring struct {
 	version uint64
 	keys    []Key
-	revoked []string           // IDs
+	encoded []byte
 	callers map[string]*Caller // by key ID
 	// anonymous is the identity given to clients without an API key. It is nil if a key is required.
 	anonymous *Caller
@@ -78,9 +79,8 @@ func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 		return nil
 	}
 
-	set, err := parseSet(encoded)
-	keys := set.Keys
-	next := &keyring{version: version, keys: keys, revoked: set.Revoked, callers: make(map[string]*Caller, len(keys))}
+	keys, err := Parse(encoded)
+	next := &keyring{version: version, keys: keys, encoded: encoded, callers: make(map[string]*Caller, len(keys))}
 	if err != nil {
 		next.keys = nil
 	}
@@ -114,8 +114,14 @@ func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 // Keys returns the current keys. The slice must not be modified.
 func (a *Authenticator) Keys() []Key { return a.keyring.Load().keys }
 
-// RevokedKeys returns the IDs of the last MaxKeys keys that were revoked. The slice must not be modified.
-func (a *Authenticator) RevokedKeys() []string { return a.keyring.Load().revoked }
+// EncodedKeys returns the current KeySet as UpdateKeys has received it. The slice must not be modified.
+func (a *Authenticator) EncodedKeys() []byte { return a.keyring.Load().encoded }
+
+// MarkRestored records that UpdateKeys has received the keys of the restore that created the cluster, if one did.
+func (a *Authenticator) MarkRestored() { a.restored.Store(true) }
+
+// IsRestored reports whether MarkRestored has been called.
+func (a *Authenticator) IsRestored() bool { return a.restored.Load() }
 
 // Usage counts the requests of one API key on this node.
 type Usage struct {

@@ -1,16 +1,11 @@
 package auth
 
 import (
-	"bytes"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"regexp"
-	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -162,62 +157,6 @@ func (k *Key) validate() error {
 		}
 	}
 	return nil
-}
-
-// keySet is the JSON document stored in the catalog.
-type keySet struct {
-	Keys []Key `json:"keys"`
-	// Revoked has the IDs of the keys that were removed last, oldest first.
-	Revoked []string `json:"revoked,omitempty"`
-}
-
-// Encode validates keys and encodes them for the catalog.
-func Encode(keys []Key) ([]byte, error) { return Replace(nil, keys) }
-
-// Replace is like Encode, but the result succeeds previous. It records the keys that only previous has as revoked.
-func Replace(previous []byte, keys []Key) ([]byte, error) {
-	if err := validate(keys); err != nil {
-		return nil, err
-	}
-	old, err := parseSet(previous)
-	if err != nil {
-		return nil, err
-	}
-
-	revoked := old.Revoked
-	for _, k := range old.Keys {
-		if !slices.ContainsFunc(keys, func(kept Key) bool { return kept.ID == k.ID }) {
-			revoked = append(revoked, k.ID)
-		}
-	}
-
-	// A backup service has long saved the oldest IDs by the time that they are dropped.
-	revoked = revoked[max(0, len(revoked)-MaxKeys):]
-	return json.Marshal(keySet{Keys: keys, Revoked: revoked})
-}
-
-// Parse decodes the output of Encode. It rejects unknown fields, because they may be restrictions
-// that this version cannot enforce.
-func Parse(encoded []byte) ([]Key, error) {
-	s, err := parseSet(encoded)
-	return s.Keys, err
-}
-
-func parseSet(encoded []byte) (keySet, error) {
-	if len(encoded) == 0 {
-		return keySet{}, nil
-	}
-
-	var s keySet
-	dec := json.NewDecoder(bytes.NewReader(encoded))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&s); err != nil {
-		return keySet{}, fmt.Errorf("parse API keys: %w", err)
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return keySet{}, errors.New("parse API keys: unexpected trailing data")
-	}
-	return s, validate(s.Keys)
 }
 
 func validate(keys []Key) error {

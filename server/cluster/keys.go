@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
 
@@ -20,10 +21,10 @@ type keyManager struct {
 
 // EditKeys replaces the API keys with the result of edit. If a concurrent update conflicts, it
 // calls edit again with the latest keys.
-func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
+func (k *keyManager) EditKeys(ctx context.Context, edit func(auth.KeySet) (auth.KeySet, error)) error {
 	return k.catalog.retryIfStale(ctx, func() error {
 		mp := k.catalog.maps.Map()
-		keys, err := auth.Parse(mp.Keys)
+		keys, err := auth.ParseSet(mp.Keys)
 		if err != nil {
 			return err
 		}
@@ -31,12 +32,17 @@ func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth
 			return err
 		}
 
-		text, err := auth.Replace(mp.Keys, keys)
+		// A backup service has long saved the oldest IDs by the time that they are dropped.
+		keys.Revoked = keys.Revoked[max(0, len(keys.Revoked)-auth.MaxKeys):]
+		text, err := keys.Encode()
 		if err != nil {
 			return err
 		}
 		if err := k.catalog.editForOperator(ctx, mp.Version, &catalogv1.SetKeys{Text: text}); err != nil {
 			return err
+		}
+		if bytes.Equal(text, mp.Keys) {
+			return nil // The catalog creates no new version.
 		}
 
 		// Apply the keys now, so that the caller can use a new key on this node immediately.
@@ -56,5 +62,12 @@ func (k *keyManager) applyKeys(mp *catalog.Map) {
 	}
 	if err := k.auth.UpdateKeys(mp.KeysVersion, mp.Keys); err != nil {
 		k.log.Error("cannot parse the API keys; rejecting all clients", "error", err)
+	}
+
+	// A restore sets the keys before its schema can reach the map.
+	if !k.auth.IsRestored() && len(mp.Schema) > 0 {
+		if schema, err := schemaOf(mp); err == nil && !schema.AwaitsRestore {
+			k.auth.MarkRestored()
+		}
 	}
 }

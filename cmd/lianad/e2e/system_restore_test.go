@@ -152,6 +152,12 @@ func (s *systemRun) restore(rng *rand.Rand) error {
 		return err
 	}
 
+	if simulation == nil { // The location has an archive, so the cluster expects a backup service.
+		if err := s.runCLI(rng, "backup", "retire"); err != nil {
+			return err
+		}
+	}
+
 	b := s.lastBackup
 	if s.schema.generation != b.schema.generation {
 		s.count("restore of an older schema")

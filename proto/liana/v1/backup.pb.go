@@ -70,7 +70,9 @@ type BeginBackupResponse struct {
 	// The ID of the cluster from whose backup this one was created, if any.
 	RestoredFrom string `protobuf:"bytes,6,opt,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"`
 	// When that restore began, in Unix microseconds.
-	RestoredAt    int64 `protobuf:"varint,7,opt,name=restored_at,json=restoredAt,proto3" json:"restored_at,omitempty"`
+	RestoredAt int64 `protobuf:"varint,7,opt,name=restored_at,json=restoredAt,proto3" json:"restored_at,omitempty"`
+	// The API keys, as in RecordBackupResponse.
+	Keys          []byte `protobuf:"bytes,8,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -152,6 +154,13 @@ func (x *BeginBackupResponse) GetRestoredAt() int64 {
 		return x.RestoredAt
 	}
 	return 0
+}
+
+func (x *BeginBackupResponse) GetKeys() []byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
 }
 
 type BackupShard struct {
@@ -565,9 +574,11 @@ func (x *RecordBackupRequest) GetRetire() bool {
 
 type RecordBackupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The IDs of the API keys that were revoked last, at most 1,000. The caller must save them in the backup
-	// location, so that a restore can revoke them in the new cluster too.
-	RevokedKeys   []string `protobuf:"bytes,1,rep,name=revoked_keys,json=revokedKeys,proto3" json:"revoked_keys,omitempty"`
+	// The hashed API keys and the IDs of revoked ones, in an internal format. Empty if the cluster has no keys. The
+	// caller must save them in the backup location, so that a restore can give them to the new cluster.
+	Keys []byte `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"`
+	// The cluster that has these keys.
+	ClusterId     string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -602,11 +613,18 @@ func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_backup_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *RecordBackupResponse) GetRevokedKeys() []string {
+func (x *RecordBackupResponse) GetKeys() []byte {
 	if x != nil {
-		return x.RevokedKeys
+		return x.Keys
 	}
 	return nil
+}
+
+func (x *RecordBackupResponse) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
 }
 
 // ChangeLogPosition is the position up to which the changes of a range of slots have been read.
@@ -741,7 +759,9 @@ type ReadChangeLogsResponse struct {
 	// The positions after these rows.
 	Positions []*ChangeLogPosition `protobuf:"bytes,6,rep,name=positions,proto3" json:"positions,omitempty"`
 	// The cluster's epoch, which changes with each recovery from a lost quorum.
-	Epoch         string `protobuf:"bytes,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch string `protobuf:"bytes,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The ID of the cluster from whose backup this one was created, if any.
+	RestoredFrom  string `protobuf:"bytes,8,opt,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -825,12 +845,19 @@ func (x *ReadChangeLogsResponse) GetEpoch() string {
 	return ""
 }
 
+func (x *ReadChangeLogsResponse) GetRestoredFrom() string {
+	if x != nil {
+		return x.RestoredFrom
+	}
+	return ""
+}
+
 var File_liana_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"\x15liana/v1/backup.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"\x14\n" +
-	"\x12BeginBackupRequest\"\xed\x01\n" +
+	"\x12BeginBackupRequest\"\x81\x02\n" +
 	"\x13BeginBackupResponse\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x1d\n" +
 	"\n" +
@@ -840,7 +867,8 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x05epoch\x18\x05 \x01(\tR\x05epoch\x12#\n" +
 	"\rrestored_from\x18\x06 \x01(\tR\frestoredFrom\x12\x1f\n" +
 	"\vrestored_at\x18\a \x01(\x03R\n" +
-	"restoredAt\"\x9d\x01\n" +
+	"restoredAt\x12\x12\n" +
+	"\x04keys\x18\b \x01(\fR\x04keys\"\x9d\x01\n" +
 	"\vBackupShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -869,9 +897,11 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\farchive_time\x18\x01 \x01(\x03R\varchiveTime\x12#\n" +
 	"\rarchive_start\x18\x02 \x01(\x03R\farchiveStart\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x16\n" +
-	"\x06retire\x18\x04 \x01(\bR\x06retire\"9\n" +
-	"\x14RecordBackupResponse\x12!\n" +
-	"\frevoked_keys\x18\x01 \x03(\tR\vrevokedKeys\"k\n" +
+	"\x06retire\x18\x04 \x01(\bR\x06retire\"I\n" +
+	"\x14RecordBackupResponse\x12\x12\n" +
+	"\x04keys\x18\x01 \x01(\fR\x04keys\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x02 \x01(\tR\tclusterId\"k\n" +
 	"\x11ChangeLogPosition\x12\x1d\n" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
@@ -879,7 +909,7 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\bposition\x18\x04 \x01(\x04R\bposition\"m\n" +
 	"\x15ReadChangeLogsRequest\x129\n" +
 	"\tpositions\x18\x01 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x19\n" +
-	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xd8\x01\n" +
+	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xfd\x01\n" +
 	"\x16ReadChangeLogsResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -888,7 +918,8 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x03gap\x18\x04 \x01(\bR\x03gap\x12\x12\n" +
 	"\x04rows\x18\x05 \x03(\fR\x04rows\x129\n" +
 	"\tpositions\x18\x06 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\tR\x05epoch2\xbe\x03\n" +
+	"\x05epoch\x18\a \x01(\tR\x05epoch\x12#\n" +
+	"\rrestored_from\x18\b \x01(\tR\frestoredFrom2\xbe\x03\n" +
 	"\x06Backup\x12T\n" +
 	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12Q\n" +
 	"\n" +

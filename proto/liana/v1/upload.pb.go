@@ -134,7 +134,12 @@ type BeginRestoreRequest struct {
 	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	// Total size of the keys and values in each of the 4,096 slots. The restore is rejected unless
 	// every node with a replica has the disk space for its slots. If empty, space is not checked.
-	SlotBytes     []uint64 `protobuf:"varint,4,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
+	SlotBytes []uint64 `protobuf:"varint,4,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
+	// The API keys to add and to revoke, in the format of RecordBackupResponse.keys. They apply from the next call on,
+	// and replace those that an earlier restore has added.
+	Keys []byte `protobuf:"bytes,5,opt,name=keys,proto3" json:"keys,omitempty"`
+	// The cluster is degraded until a backup service has made it recoverable, or backups are retired.
+	ExpectBackups bool `protobuf:"varint,6,opt,name=expect_backups,json=expectBackups,proto3" json:"expect_backups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -195,6 +200,20 @@ func (x *BeginRestoreRequest) GetSlotBytes() []uint64 {
 		return x.SlotBytes
 	}
 	return nil
+}
+
+func (x *BeginRestoreRequest) GetKeys() []byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *BeginRestoreRequest) GetExpectBackups() bool {
+	if x != nil {
+		return x.ExpectBackups
+	}
+	return false
 }
 
 type BeginRestoreResponse struct {
@@ -1020,13 +1039,15 @@ const file_liana_v1_upload_proto_rawDesc = "" +
 	"\x15liana/v1/upload.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"D\n" +
 	"\bUploadId\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.UploadKindR\x04kind\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x04R\x02id\"~\n" +
+	"\x02id\x18\x02 \x01(\x04R\x02id\"\xb9\x01\n" +
 	"\x13BeginRestoreRequest\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\fR\x06schema\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1d\n" +
 	"\n" +
-	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"\x90\x01\n" +
+	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\x12\x12\n" +
+	"\x04keys\x18\x05 \x01(\fR\x04keys\x12%\n" +
+	"\x0eexpect_backups\x18\x06 \x01(\bR\rexpectBackups\"\x90\x01\n" +
 	"\x14BeginRestoreResponse\x12*\n" +
 	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12-\n" +
 	"\x06shards\x18\x02 \x03(\v2\x15.liana.v1.UploadShardR\x06shards\x12\x1d\n" +

@@ -50,20 +50,23 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 		}
 	}
 
-	err = s.cluster.EditKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
-		if slices.ContainsFunc(keys, func(k auth.Key) bool { return k.ID == key.ID }) {
-			return nil, graph.Invalidf("id", "an unused ID", "key %s already exists", key.ID)
+	err = s.cluster.EditKeys(ctx, func(set auth.KeySet) (auth.KeySet, error) {
+		if _, found := set.Find(key.ID); found {
+			return set, graph.Invalidf("id", "an unused ID", "key %s already exists", key.ID)
 		}
-		if len(keys) == 0 && role != auth.Admin {
-			return nil, graph.Invalidf("role", "admin for the first key",
+		if slices.Contains(set.Revoked, key.ID) {
+			return set, graph.Invalidf("id", "an unused ID", "key %s was revoked", key.ID)
+		}
+		if len(set.Keys) == 0 && role != auth.Admin {
+			return set, graph.Invalidf("role", "admin for the first key",
 				"a first key with role %v would lock you out, because only an admin can create more keys", role)
 		}
 
-		keys = append(slices.Clone(keys), key)
-		if _, err := auth.Encode(keys); err != nil {
-			return nil, graph.Invalidf("name", "see the message", "%v", err)
+		set.Keys = append(set.Keys, key)
+		if _, err := set.Encode(); err != nil {
+			return set, graph.Invalidf("name", "see the message", "%v", err)
 		}
-		return keys, nil
+		return set, nil
 	})
 	if err != nil {
 		return nil, err
@@ -111,14 +114,15 @@ func (s *authService) ListKeys(context.Context, *pb.ListKeysRequest) (*pb.ListKe
 }
 
 func (s *authService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (*pb.RevokeKeyResponse, error) {
-	return &pb.RevokeKeyResponse{}, s.cluster.EditKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
-		rest := slices.DeleteFunc(slices.Clone(keys), func(k auth.Key) bool { return k.ID == req.GetId() })
-		if len(rest) == len(keys) {
-			return nil, graph.Invalidf("id", "an ID returned by ListKeys", "key %.64q does not exist",
+	return &pb.RevokeKeyResponse{}, s.cluster.EditKeys(ctx, func(set auth.KeySet) (auth.KeySet, error) {
+		if _, found := set.Find(req.GetId()); !found {
+			return set, graph.Invalidf("id", "an ID returned by ListKeys", "key %.64q does not exist",
 				auth.Redact(req.GetId()))
 		}
-		if !slices.ContainsFunc(rest, func(k auth.Key) bool { return k.Role == auth.Admin }) {
-			return nil, graph.Invalidf("id", "any key except the last admin key",
+
+		rest := set.Merge(auth.KeySet{Revoked: []string{req.GetId()}})
+		if !rest.HasAdmin() {
+			return set, graph.Invalidf("id", "any key except the last admin key",
 				"%s is the last admin key; create another before revoking it", req.GetId())
 		}
 		return rest, nil

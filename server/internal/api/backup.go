@@ -25,7 +25,7 @@ type backupService struct {
 	logs        changeLogReader
 	schema      schemaFunc
 	owners      func() graph.Owners
-	revokedKeys func() []string
+	encodedKeys func() []byte
 	clusterID   string
 	epoch       epoch.Epoch
 }
@@ -37,6 +37,7 @@ func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupReques
 	}
 	resp.Epoch = s.epoch.String()
 	resp.RestoredFrom, resp.RestoredAt = s.schema().RestoredFrom, s.schema().RestoredAt
+	resp.Keys = s.encodedKeys()
 	return resp, nil
 }
 
@@ -55,7 +56,7 @@ func (s *backupService) RecordBackup(
 	end := req.GetArchiveTime()
 	problem := req.GetProblem()
 	isReport := start != 0 || end != 0 || problem != ""
-	resp := &pb.RecordBackupResponse{RevokedKeys: s.revokedKeys()}
+	resp := &pb.RecordBackupResponse{Keys: s.encodedKeys(), ClusterId: s.clusterID}
 
 	switch {
 	case isReport && req.GetRetire():
@@ -98,6 +99,7 @@ func (s *backupService) ReadChangeLogs(
 			Rows:      rows,
 			Epoch:     s.epoch.String(),
 		}
+		resp.RestoredFrom = s.schema().RestoredFrom
 		for _, c := range round.Cursors {
 			resp.Positions = append(resp.Positions, &pb.ChangeLogPosition{
 				FirstSlot: uint32(c.First),

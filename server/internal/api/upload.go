@@ -7,6 +7,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
@@ -31,6 +32,7 @@ type uploadService struct {
 	ids             idCodec
 	uploader        Uploader
 	backup          backend.Backup
+	cluster         backend.Cluster
 	maxMessageBytes int
 	now             func() time.Time // returns the cluster time
 }
@@ -38,15 +40,54 @@ type uploadService struct {
 func (s *uploadService) BeginRestore(
 	ctx context.Context, req *pb.BeginRestoreRequest,
 ) (*pb.BeginRestoreResponse, error) {
+	keys, err := auth.ParseSet(req.GetKeys())
+	if err != nil {
+		return nil, graph.Invalidf("keys", "keys that RecordBackup has returned", "%v", err)
+	}
+
+	// The shards come first, because they refuse a cluster that is in use.
 	shards, err := s.backup.BeginRestore(ctx, req)
 	if err != nil {
 		return nil, err
 	}
+	if err := s.restoreKeys(ctx, keys, req.GetSchema()); err != nil {
+		return nil, err
+	}
+
+	var report string // An empty report clears that of an earlier attempt.
+	if req.GetExpectBackups() {
+		report = "nothing since the restore; start `liana backup run`, " +
+			"or run `liana backup retire` if you no longer want backups"
+	}
+	if err := s.cluster.RecordArchive(ctx, 0, 0, report); err != nil {
+		return nil, err
+	}
+
 	return &pb.BeginRestoreResponse{
 		Upload:    &pb.UploadId{Kind: pb.UploadKind_UPLOAD_RESTORE, Id: shards[0].ID},
 		Shards:    s.encodeShards(shards),
 		PartBytes: s.partBytes(),
 	}, nil
+}
+
+// restoreKeys merges the API keys from a backup location into those with which the cluster was created.
+func (s *uploadService) restoreKeys(ctx context.Context, saved auth.KeySet, encodedSchema []byte) error {
+	schema, err := graph.DecodeSchema(encodedSchema)
+	if err != nil {
+		return err
+	}
+
+	return s.cluster.EditKeys(ctx, func(current auth.KeySet) (auth.KeySet, error) {
+		next := current.Restore(saved, schema.EdgeNameByIdentity)
+		if len(next.Keys) == 0 && len(current.Keys) > 0 {
+			return next, fmt.Errorf("%w: the cluster requires API keys, but this backup would leave it none",
+				graph.ErrRestore)
+		}
+		if _, err := next.Encode(); err != nil {
+			return next, fmt.Errorf("%w: %v", graph.ErrRestore, err)
+		}
+		return next, nil
+	})
 }
 
 // partBytes returns the largest target size of a part.

@@ -65,7 +65,7 @@ type Cluster interface {
 	EditSchema(ctx context.Context, edit func(current *graph.Schema) (*graph.Schema, error)) error
 	// EditKeys replaces the API keys with the result of edit. It calls edit again after a
 	// concurrent update. If edit fails, nothing is changed.
-	EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error
+	EditKeys(ctx context.Context, edit func(auth.KeySet) (auth.KeySet, error)) error
 }
 
 // AutoSplitStats counts automatic splits.

@@ -97,6 +97,9 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 				return err
 			}
 			if resp.ClusterId != a.last.ClusterID || e != a.epoch {
+				if err := checkRelated(ctx, a.Repo, resp.ClusterId, resp.RestoredFrom); err != nil {
+					return err
+				}
 				return a.resume(ctx, resp.ClusterId, e)
 			}
 

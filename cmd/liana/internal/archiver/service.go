@@ -83,7 +83,7 @@ type Service struct {
 	// verdicts says by name whether a backup can be restored. It overrides Manifest.Verified.
 	verdicts map[string]bool
 	failures map[string]failure // by task name
-	keysErr  error              // from the last attempt to save the revoked API keys
+	keysErr  error              // from the last attempt to save the API keys
 	warning  string             // the last problem that was logged
 }
 
@@ -206,6 +206,9 @@ func (s *Service) update(ctx context.Context) error {
 }
 
 func (s *Service) refreshSurvey(ctx context.Context) error {
+	if errors.Is(s.round.err, errUnrelated) {
+		s.survey = survey{} // Its range is that of another cluster.
+	}
 	if s.round.err != nil {
 		s.surveyed = time.Time{} // The cause may have been damage to the location.
 		return fmt.Errorf("archiving failed: %w", s.round.err)
@@ -262,8 +265,8 @@ func (s *Service) report(ctx context.Context, problem string) error {
 	}
 
 	// The location is only written to after a good round, which has checked that it is still a repository.
-	if s.round.err == nil {
-		s.keysErr = s.cfg.Repo.AddRevokedKeys(ctx, resp.GetRevokedKeys())
+	if last := s.round.last; s.round.err == nil && resp.GetClusterId() == last.ClusterID {
+		s.keysErr = SaveKeys(ctx, s.cfg.Repo, last.ClusterID, last.Epoch, resp.GetKeys())
 	}
 	return nil
 }

@@ -40,6 +40,7 @@ type world struct {
 	listErr   error
 	verifyErr error // kv.ErrCorruption lasts until a full backup
 	cluster   string
+	origin    backup.Manifest // has RestoredFrom and RestoredAt
 	epoch     epoch.Epoch
 	position  uint64
 	floor     uint64
@@ -116,7 +117,8 @@ func (w *world) ReadChangeLogs(
 	for _, position := range []uint64{start, w.position} {
 		stream.responses = append(stream.responses, &lianav1.ReadChangeLogsResponse{
 			ClusterId: w.cluster, Epoch: w.epoch.String(), Time: time.Now().UnixMicro(), Gap: gap,
-			Positions: []*lianav1.ChangeLogPosition{{Position: position}},
+			Positions:    []*lianav1.ChangeLogPosition{{Position: position}},
+			RestoredFrom: w.origin.RestoredFrom,
 		})
 	}
 	return stream, nil
@@ -150,10 +152,12 @@ func (w *world) copy(ctx context.Context, repo *backup.Repository, full bool) (*
 	shard.Position = w.position
 	shard.Time = time.Now().UnixMicro()
 	return &backup.Manifest{
-		Name:      backup.NameAt(time.Now()),
-		ClusterID: w.cluster,
-		Epoch:     w.epoch,
-		Shards:    []backup.Shard{shard},
+		Name:         backup.NameAt(time.Now()),
+		ClusterID:    w.cluster,
+		Epoch:        w.epoch,
+		RestoredFrom: w.origin.RestoredFrom,
+		RestoredAt:   w.origin.RestoredAt,
+		Shards:       []backup.Shard{shard},
 	}, nil
 }
 
@@ -442,7 +446,7 @@ func TestScheduleAndRetention(t *testing.T) {
 		}
 		w.wantBackups("a", 5)
 
-		w.locked(func() { w.cluster = "b" })
+		w.restoreAs("b", time.Now().Add(-time.Minute)) // The clusters overlap, as in a drill.
 		w.awaitProblem(time.Minute, "cannot be restored")
 		w.awaitHealthy(5 * time.Minute)
 		r := w.staysHealthy(200 * time.Minute)

@@ -18,11 +18,12 @@ import (
 
 // The names of the tasks appear in reports.
 const (
-	backupTask  = "the backup"
-	verifyTask  = "the verification"
-	scrubTask   = "the scrub"
-	historyTask = "the scrub of the oldest backup"
-	pruneTask   = "pruning"
+	backupTask      = "the backup"
+	verifyTask      = "the verification"
+	scrubTask       = "the scrub"
+	historyTask     = "the scrub of the oldest backup"
+	pruneTask       = "pruning"
+	predecessorTask = "pruning the backups of earlier clusters"
 )
 
 const maxRetryDelay = 10 * time.Minute
@@ -114,6 +115,9 @@ func (s *Service) dueTasks() []task {
 	if oldest := s.oldestRetained(); oldest != v.backups[0] {
 		due = append(due, s.prune(oldest))
 	}
+	if s.predecessorsAreDue() {
+		due = append(due, s.prunePredecessors(v.base.ClusterID))
+	}
 
 	changes := changesSince(v.base, s.round.last.End)
 	switch {
@@ -126,10 +130,13 @@ func (s *Service) dueTasks() []task {
 	return due
 }
 
+// retentionStart returns the earliest commit time that must stay recoverable.
+func (s *Service) retentionStart() int64 { return s.round.last.Time - s.cfg.Retain.Microseconds() }
+
 // oldestRetained returns the backup that is needed to restore the start of the retention period. It never
 // returns one that follows the base.
 func (s *Service) oldestRetained() *backup.Manifest {
-	cutoff := s.round.last.Time - s.cfg.Retain.Microseconds()
+	cutoff := s.retentionStart()
 	oldest := s.survey.backups[0]
 	for _, m := range s.survey.backups {
 		if m.Time() > cutoff {

@@ -78,7 +78,7 @@ func (c *Conn) dial() (*client.Conn, error) {
 	}
 
 	var err error
-	if cfg.APIKey, err = c.loadKey(); err != nil {
+	if cfg.APIKey, err = c.Key(); err != nil {
 		return nil, err
 	}
 	if cfg.TLS, err = c.TLS.Config("--", "LIANA_"); err != nil {

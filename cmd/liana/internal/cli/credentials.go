@@ -9,15 +9,9 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// KeyID returns the ID of the API key with which c authenticates, or "" if it has none.
-func (c *Conn) KeyID() (string, error) {
-	key, err := c.loadKey()
-	return auth.KeyID(key), err
-}
-
-// loadKey returns the API key, or "". The key is never taken from an argument, because other users
+// Key returns the API key, or "". The key is never taken from an argument, because other users
 // of the machine can read command lines.
-func (c *Conn) loadKey() (string, error) {
+func (c *Conn) Key() (string, error) {
 	path := c.KeyFile
 	if path == "" {
 		if key := os.Getenv("LIANA_KEY"); key != "" {

@@ -28,7 +28,7 @@ func TestLoadKey(t *testing.T) {
 	} {
 		t.Setenv("LIANA_KEY", c.env)
 		t.Setenv("LIANA_KEY_FILE", c.envFile)
-		got, err := (&Conn{KeyFile: c.flag}).loadKey()
+		got, err := (&Conn{KeyFile: c.flag}).Key()
 		if got != c.want || (err != nil) != c.wantErr {
 			t.Errorf("%+v: %q, %v", c, got, err)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
@@ -55,13 +56,8 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 				return fmt.Errorf("backup failed: %w", err)
 			}
 
-			resp, err := env.Backup().RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{})
-			if err != nil {
-				env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated, "+
-					"and the API keys that it has revoked were not saved: %v", err)
-			}
-			if err := repo.AddRevokedKeys(cmd.Context(), resp.GetRevokedKeys()); err != nil {
-				return fmt.Errorf("backup %s is complete, but a restore could bring back revoked keys: %w", m.Name, err)
+			if err := finishManualBackup(cmd.Context(), env, repo, m); err != nil {
+				return fmt.Errorf("backup %s is complete, but %w", m.Name, err)
 			}
 
 			info := newBackupInfo(m)
@@ -75,6 +71,30 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 	addRateFlag(cmd, &rateMiB)
 	cmd.Flags().BoolVar(&full, "full", false, "download all data again, which replaces any corrupt blocks in LOCATION")
 	return withLocation(cmd)
+}
+
+// finishManualBackup reports a committed backup to the cluster, and tells the user if it will expire.
+func finishManualBackup(ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest) error {
+	resp, err := env.Backup().RecordBackup(ctx, &lianav1.RecordBackupRequest{})
+	if err != nil {
+		env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated, "+
+			"and changes of API keys during the backup were not saved: %v", err)
+	}
+	if resp.GetClusterId() == m.ClusterID {
+		if err := archiver.SaveKeys(ctx, repo, m.ClusterID, m.Epoch, resp.GetKeys()); err != nil {
+			return fmt.Errorf("changes of API keys during the backup were not saved: %w", err)
+		}
+	}
+
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return fmt.Errorf("the location cannot be listed: %w", err)
+	}
+	if len(chains) > 0 {
+		env.Logf("this backup expires: a backup service uses the location, and deletes what its --retain " +
+			"no longer needs; to keep a backup, create it in another location")
+	}
+	return nil
 }
 
 func addRateFlag(cmd *cobra.Command, rateMiB *int) {
@@ -193,6 +213,11 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx),
 			&lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
 	}()
+
+	// The keys precede the manifest, so every complete backup has them.
+	if err := archiver.SaveKeys(ctx, s.repo, m.ClusterID, m.Epoch, start.GetKeys()); err != nil {
+		return nil, err
+	}
 
 	for _, sh := range start.GetShards() {
 		shard := backup.Shard{

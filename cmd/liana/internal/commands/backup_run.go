@@ -39,6 +39,8 @@ many changes, and whenever the archive has a gap or a file is lost. It deletes t
 that --retain no longer needs. It continues where it stopped, and retries if the cluster or LOCATION
 is unavailable. List several nodes in --addr.
 
+The service refuses a LOCATION that has only backups of unrelated clusters.
+
 From the first run on, "liana status" reports a degraded cluster unless the last minute can be
 restored. "liana backup retire" ends that.`,
 		Example: `  liana backup run /backup/liana

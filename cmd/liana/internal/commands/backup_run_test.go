@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/kv/backup"
@@ -79,4 +80,29 @@ func corruptDataBlock(t *testing.T, location string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func TestLocationWithServiceAffectsManualCommands(t *testing.T) {
+	t.Parallel()
+	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
+	wantNotice := func(want bool) {
+		t.Helper()
+		r := liana("--addr", n.addr, "backup", "create", location)
+		if r.code != 0 || strings.Contains(r.stderr, "this backup expires") != want {
+			t.Errorf("got %+v, want a notice of expiry: %t", r, want)
+		}
+	}
+
+	wantNotice(false)
+	restoreNewNode(t, location).await("status", `health +healthy\nbackups +not configured`)
+
+	archiveOnce(t, n.addr, location)
+	wantNotice(true)
+
+	restored := restoreNewNode(t, location)
+	if r := liana("--addr", restored.addr, "status"); !strings.Contains(r.stdout, "nothing since the restore") {
+		t.Errorf("got %+v, want a cluster that expects backups", r)
+	}
+	archiveOnce(t, restored.addr, location)
+	restored.await("status", `health +healthy\nbackups +recoverable`)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
@@ -64,6 +65,11 @@ It then loads the backup into a temporary store under --temp-dir and runs the sa
 			if err != nil {
 				return fmt.Errorf("backup %s is intact, but the changes after it cannot be restored: %w", m.Name, err)
 			}
+			if _, err := archiver.LoadKeys(cmd.Context(), repo, m.ClusterID); err != nil {
+				return fmt.Errorf("backup %s is intact, but the API keys cannot be restored until the next backup: %w",
+					m.Name, err)
+			}
+
 			info.setRange(m, chain)
 			return env.Out.Value(info, func(w io.Writer) {
 				fmt.Fprintf(w, "backup\t%s\nrows\t%d\n", info.Name, info.Rows)

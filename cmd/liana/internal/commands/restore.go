@@ -35,8 +35,9 @@ The backup is verified, as by "liana backup verify", and then uploaded. If a fil
 the same moment is restored from an older backup or from another copy of the changes, if LOCATION
 has one. The cluster serves nothing until it has all data. If the command fails, run it again.
 
-The cluster gets the backup's schema, including all limits. It gets the API keys of the node's
-auth.initial_keys_file, except for those that the old cluster had revoked.`
+The cluster gets the backup's schema, including all limits. It gets the latest API keys in LOCATION,
+even with --to-time, and those of the node's auth.initial_keys_file. A revoked key stays revoked. If
+the old cluster had keys, the command needs an admin key.`
 
 // latestTime is the value of --to-time that selects the end of a backup's recoverable range.
 const latestTime = "latest"
@@ -82,8 +83,13 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 		return err
 	}
 
+	req, err := newRestoreRequest(ctx, env, repo, point.ClusterID)
+	if err != nil {
+		return err
+	}
+
 	// Unpacking can take hours, so a wrong target must be refused first.
-	if err := createRestoreTarget(ctx, env, repo); err != nil {
+	if err := createRestoreTarget(ctx, env); err != nil {
 		return err
 	}
 
@@ -92,7 +98,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	if err != nil {
 		return unfinishedRestore(fmt.Errorf("backup %s cannot be restored: %w", point.Name, err))
 	}
-	if err := errors.Join(f.upload(ctx, env, a), a.close()); err != nil {
+	if err := errors.Join(f.upload(ctx, env, a, req), a.close()); err != nil {
 		return err
 	}
 
@@ -114,50 +120,31 @@ func unusableTarget(err error) error {
 	return fmt.Errorf("%w. If none can finish, restart all nodes with empty data directories", unfinishedRestore(err))
 }
 
-// createRestoreTarget creates a cluster that awaits a restore, and revokes the keys that repo lists as revoked.
-func createRestoreTarget(ctx context.Context, env *cli.Env, repo *backup.Repository) error {
-	revoked, err := repo.RevokedKeys(ctx)
+// newRestoreRequest returns a request with what the new cluster inherits from the old one besides its data.
+func newRestoreRequest(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, cluster string,
+) (*lianav1.BeginRestoreRequest, error) {
+	keys, err := keysToRestore(ctx, env, repo, cluster)
 	if err != nil {
-		return err
-	}
-	own, err := env.Conn.KeyID()
-	if err != nil {
-		return err
-	}
-	if revoked[own] {
-		return cli.Usagef("the API key %s was revoked in the cluster that was backed up, so nothing was changed; "+
-			"use another admin key, which must be in the node's auth.initial_keys_file", own)
+		return nil, err
 	}
 
-	err = initcluster.Run(ctx, env.Admin(),
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &lianav1.BeginRestoreRequest{Keys: keys, ExpectBackups: len(chains[cluster]) > 0}, nil
+}
+
+// createRestoreTarget creates a cluster that awaits a restore.
+func createRestoreTarget(ctx context.Context, env *cli.Env) error {
+	err := initcluster.Run(ctx, env.Admin(),
 		initcluster.Options{Wait: env.Conn.Timeout, ForRestore: true, OnWait: logWait(env)})
 	if initcluster.IsExists(err) {
 		return fmt.Errorf("%w; a restore needs nodes that were started with empty data directories, "+
 			"and a single node also needs --await-init", err)
 	}
-	if err != nil {
-		return err
-	}
-
-	keys, err := env.Auth().ListKeys(ctx, new(lianav1.ListKeysRequest))
-	if err != nil {
-		return unfinishedRestore(err)
-	}
-	if len(keys.GetKeys()) == 0 {
-		env.Logf("the new cluster has no stored API keys, because backups contain none; see `liana auth create-key`")
-	}
-	for _, k := range keys.GetKeys() {
-		if !revoked[k.GetId()] {
-			continue
-		}
-
-		env.Logf("revoking the API key %s (%s), as the old cluster had done; remove it from auth.initial_keys_file",
-			k.GetName(), k.GetId())
-		if _, err := env.Auth().RevokeKey(ctx, &lianav1.RevokeKeyRequest{Id: k.GetId()}); err != nil {
-			return unusableTarget(err)
-		}
-	}
-	return nil
+	return err
 }
 
 // restoreInfo is the output of a restore.
@@ -179,19 +166,25 @@ const (
 )
 
 // upload sends a backup to the cluster, commits the restore and waits until the cluster serves the data.
-func (f *restoreFlags) upload(ctx context.Context, env *cli.Env, a *unpackedBackup) error {
+func (f *restoreFlags) upload(
+	ctx context.Context, env *cli.Env, a *unpackedBackup, req *lianav1.BeginRestoreRequest,
+) error {
 	if err := a.repair(ctx, env); err != nil {
 		return unfinishedRestore(fmt.Errorf("backup %s cannot be restored: %w", a.manifest.Name, err))
 	}
 
 	env.Logf("uploading the data to the cluster")
-	started, err := f.begin(ctx, env, a)
+	started, err := f.begin(ctx, env, a, req)
 	if err != nil {
 		return unusableTarget(err)
 	}
 
 	u := upload.Upload{Client: env.Uploads(), ID: started.GetUpload()}
-	if err := stageBackup(ctx, env, u, a, started); err != nil {
+	err = stageBackup(ctx, env, u, a, started)
+	if status.Code(err) == codes.Unauthenticated { // A node without keys has accepted any key until now.
+		err = fmt.Errorf("%w; %s", err, restoreKeyRemedy)
+	}
+	if err != nil {
 		return unfinishedRestore(fmt.Errorf("uploading the backup failed: %w", err))
 	}
 
@@ -214,14 +207,16 @@ func (f *restoreFlags) upload(ctx context.Context, env *cli.Env, a *unpackedBack
 }
 
 func (f *restoreFlags) begin(
-	ctx context.Context, env *cli.Env, a *unpackedBackup,
+	ctx context.Context, env *cli.Env, a *unpackedBackup, req *lianav1.BeginRestoreRequest,
 ) (*lianav1.BeginRestoreResponse, error) {
 	schema, position, err := a.Schema()
 	if err != nil {
 		return nil, err
 	}
 
-	req := &lianav1.BeginRestoreRequest{Schema: schema, Position: uint64(position), Level: a.level}
+	req.Schema = schema
+	req.Position = uint64(position)
+	req.Level = a.level
 	if !f.skipSpaceCheck {
 		if req.SlotBytes, err = a.SlotBytes(ctx); err != nil {
 			return nil, err

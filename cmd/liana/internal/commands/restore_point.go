@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph/archive"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/epoch"
@@ -206,7 +204,7 @@ func isInFuture(micros int64) bool { return time.Until(time.UnixMicro(micros)) >
 // succeeded by a cluster that was restored from it. The newest backup may otherwise be that of a rehearsal, of an
 // empty cluster that was created in place of a lost one, or of the predecessor of the lost one.
 func checkSingleHistory(ctx context.Context, repo *backup.Repository, location string) error {
-	backups, err := newestBackups(ctx, repo)
+	backups, err := repo.NewestBackups(ctx)
 	if err != nil {
 		return err
 	}
@@ -222,10 +220,7 @@ func checkSingleHistory(ctx context.Context, repo *backup.Repository, location s
 		latest = max(latest, end)
 		delete(chains, m.ClusterID)
 
-		// Clusters that ran at the same time have different writes, so neither succeeds the other.
-		succeeds := func(next *backup.Manifest) bool {
-			return next.RestoredFrom == m.ClusterID && next.RestoredAt > end
-		}
+		succeeds := func(next *backup.Manifest) bool { return next.Succeeds(m.ClusterID, end) }
 		if !slices.ContainsFunc(backups, succeeds) {
 			rows, _, _ := m.Size()
 			candidates = append(candidates, fmt.Sprintf("%s (cluster %s, %d rows)", m.Name, m.ClusterID, rows))
@@ -254,29 +249,4 @@ func lastChange(chains []backup.Chain) (end int64) {
 		end = max(end, c.End())
 	}
 	return end
-}
-
-// newestBackups returns the newest intact backup of each cluster in repo, starting with the newest.
-func newestBackups(ctx context.Context, repo *backup.Repository) (backups []*backup.Manifest, _ error) {
-	names, err := repo.Names(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	seen := map[string]bool{}
-	for _, name := range slices.Backward(names) {
-		m, err := repo.Load(ctx, name)
-		if errors.Is(err, kv.ErrCorruption) || errors.Is(err, backup.ErrFormat) { // It cannot be restored.
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-
-		if !seen[m.ClusterID] {
-			seen[m.ClusterID] = true
-			backups = append(backups, m)
-		}
-	}
-	return backups, nil
 }

@@ -293,6 +293,8 @@ func TestBackupServiceOutlivesCluster(t *testing.T) {
 	// An operator creates an empty cluster by mistake.
 	s.replaceWithEmptyNode()
 	s.want("cluster init", "was created")
+	s.want("backup run --once "+location, "error:.*the location belongs to another cluster")
+	s.run("backup create " + location)
 	like(5)
 
 	s.replaceWithEmptyNode()
