@@ -81,7 +81,8 @@ func (c *interceptor) authenticatorFor(method string) (*auth.Authenticator, erro
 // awaitsRestore reports whether a node with the given schema must serve no data yet. The restored schema can arrive
 // through the shards before the restored API keys arrive through the catalog.
 func (c *interceptor) awaitsRestore(schema *graph.Schema) bool {
-	return schema.AwaitsRestore || schema.RestoredFrom != "" && !c.authenticator.IsRestored()
+	awaitsKeys := schema.RestoredFrom != "" && !c.authenticator.IsRestored()
+	return schema.AwaitsRestore || awaitsKeys
 }
 
 // checkRestore returns an error if the cluster awaits a restore, unless the method is needed to perform or observe

@@ -1,11 +1,13 @@
 package spring
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // productionPage holds the code blocks of docs/production.md. TestTranslationsMatch in cmd/arch checks that the
@@ -297,6 +299,10 @@ func (p production) testRotateKey(t *testing.T) {
 	p.run(t, `cp prod/admin.key old.key`)
 	p.run(t, p.page.rotateKey)
 	p.waitFor(t, `grep API_KEY_INVALID <(liana status --key-file old.key 2>&1)`)
+
+	// The next step loses all disks. Like a write, a revocation survives that only once it has been archived.
+	p.waitFor(t, fmt.Sprintf(`end=$(liana status | sed -n 's/^backups .* to //p')
+		test -n "$end" && test "$(date -d "$end" +%%s)" -ge %d`, time.Now().Unix()+1))
 }
 
 func (p production) testLostDisks(t *testing.T) {

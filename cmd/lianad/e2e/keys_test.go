@@ -132,6 +132,19 @@ func TestKeyWithAClientGeneratedSecret(t *testing.T) {
 	if with, without := d.authCode(secret), d.authCode(""); with != codes.OK || without != codes.Unauthenticated {
 		t.Errorf("with the key: %v, without: %v", with, without)
 	}
+
+	// A restore would take a new key with the ID of a revoked one for revoked.
+	ctx := withKey(testCtx(t), secret)
+	req := &pb.CreateKeyRequest{Name: "feed", Role: "read", Id: "feed0000", SecretSha256: key.Hash}
+	if _, err := d.auth().CreateKey(ctx, req); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.auth().RevokeKey(ctx, &pb.RevokeKeyRequest{Id: req.Id}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.auth().CreateKey(ctx, req); status.Code(err) != codes.InvalidArgument {
+		t.Errorf("with the ID of a revoked key: got %v, want InvalidArgument", err)
+	}
 }
 
 func TestInitialKeysDoNotRestoreRevokedKeys(t *testing.T) {

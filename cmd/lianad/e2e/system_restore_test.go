@@ -153,7 +153,7 @@ func (s *systemRun) restore(rng *rand.Rand) error {
 	}
 
 	if simulation == nil { // The location has an archive, so the cluster expects a backup service.
-		if err := s.runCLI(rng, "backup", "retire"); err != nil {
+		if err := s.runCLI(rand.New(rand.NewSource(0)), "backup", "retire"); err != nil {
 			return err
 		}
 	}

@@ -100,9 +100,10 @@ func TestLocationWithServiceAffectsManualCommands(t *testing.T) {
 	wantNotice(true)
 
 	restored := restoreNewNode(t, location)
-	if r := liana("--addr", restored.addr, "status"); !strings.Contains(r.stdout, "nothing since the restore") {
-		t.Errorf("got %+v, want a cluster that expects backups", r)
-	}
+	poll.Until(t, "the restored cluster expects backups", func() bool {
+		r := liana("--addr", restored.addr, "status")
+		return r.code == exitDegraded && strings.Contains(r.stdout, "nothing since the restore")
+	})
 	archiveOnce(t, restored.addr, location)
 	restored.await("status", `health +healthy\nbackups +recoverable`)
 }

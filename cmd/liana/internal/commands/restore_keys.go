@@ -85,7 +85,9 @@ func lastKeys(
 			saved.Keys = withoutNewGrants(env, saved.Keys, keys)
 		}
 
-		required = required || inLineage && !saved.IsEmpty()
+		if inLineage && !saved.IsEmpty() {
+			required = true
+		}
 		keys = keys.Merge(saved)
 	}
 
