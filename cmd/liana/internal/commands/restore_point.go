@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph/archive"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/epoch"
@@ -216,7 +214,7 @@ func checkSingleHistory(ctx context.Context, repo *backup.Repository, location s
 			"and add its name after the location", err)
 	}
 
-	backups, err := newestBackups(ctx, repo)
+	backups, err := repo.NewestBackups(ctx)
 	if err != nil {
 		return err
 	}
@@ -232,10 +230,7 @@ func checkSingleHistory(ctx context.Context, repo *backup.Repository, location s
 		latest = max(latest, end)
 		delete(chains, m.ClusterID)
 
-		// Clusters that ran at the same time have different writes, so neither succeeds the other.
-		succeeds := func(next *backup.Manifest) bool {
-			return next.RestoredFrom == m.ClusterID && next.RestoredAt > end
-		}
+		succeeds := func(next *backup.Manifest) bool { return next.Succeeds(m.ClusterID, end) }
 		if !slices.ContainsFunc(backups, succeeds) {
 			rows, _, _ := m.Size()
 			candidates = append(candidates, fmt.Sprintf("%s (cluster %s, %d rows)", m.Name, m.ClusterID, rows))
@@ -264,29 +259,4 @@ func lastChange(chains []backup.Chain) (end int64) {
 		end = max(end, c.End())
 	}
 	return end
-}
-
-// newestBackups returns the newest intact backup of each cluster in repo, starting with the newest.
-func newestBackups(ctx context.Context, repo *backup.Repository) (backups []*backup.Manifest, _ error) {
-	names, err := repo.Names(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	seen := map[string]bool{}
-	for _, name := range slices.Backward(names) {
-		m, err := repo.Load(ctx, name)
-		if errors.Is(err, kv.ErrCorruption) || errors.Is(err, backup.ErrFormat) { // It cannot be restored.
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-
-		if !seen[m.ClusterID] {
-			seen[m.ClusterID] = true
-			backups = append(backups, m)
-		}
-	}
-	return backups, nil
 }
