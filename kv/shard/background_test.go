@@ -103,7 +103,8 @@ func TestConfigurationIsNotWrittenInBackground(t *testing.T) {
 }
 
 func TestCommitDoesNotOverwriteSnapshot(t *testing.T) {
-	from, want := newFilledFSM(t, 40)
+	from, want := testFSM(t, kvtest.NewMem(nil))
+	from.ApplyBatch([]*raft.Log{commandLog(1, 1, "a"), commandLog(2, 1, "a"), commandLog(40, 1, "b")})
 	h := holdCommit(t, nil)
 	h.releaseSoon()
 

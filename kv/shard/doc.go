@@ -34,7 +34,8 @@
 //
 //	version [1] | kind [1] | term | log time | time in term | n | n × (length | command)
 //
-// Kind 1 carries commands, kind 2 opens a term, and kind 3 only advances the clocks.
+// Kind 1 carries commands, kind 2 opens a term, and kind 3 only advances the clocks. The entry's
+// extensions hold the leader's applied index as a uvarint.
 //
 // # Lock order
 //

@@ -153,6 +153,7 @@ func (s *fsm) install(h snapshot.Handle) error {
 // stops the replica, because the in-memory state then no longer matches the store.
 func (s *fsm) reload(p snapshot.Applied) error {
 	s.applied = p
+	s.advanceCommitted(p.History())
 	s.unwritten = 0
 	s.installedAt = installedRow{p.Index, p.Term}
 	s.written.Store(&p)

@@ -316,7 +316,7 @@ func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture
 
 // apply passes an encoded entry to Raft. The caller must pass the future to await.
 func (p *proposer) apply(data []byte) raft.ApplyFuture {
-	future := p.raft().Apply(data, 0)
+	future := p.raft().ApplyLog(newCommandEntry(data, p.fsm.AppliedIndex()), 0)
 	p.futures.Add(1)
 	return future
 }

@@ -16,6 +16,7 @@
 //	Ignores the snapshot's term at startup      RaiseTerm              TestInitialTerm
 //	Sends a new replica the log from entry 1    splitFence             TestLogReplay
 //	Continues after a failed append             guard                  TestFailedAppend
+//	Lets a leader replace committed entries     checkHistory           TestCommittedEntries
 //
 // # Liveness
 //

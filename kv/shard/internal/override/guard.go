@@ -113,6 +113,10 @@ func (l guardedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft
 
 func (l guardedLog) StoreLogs(entries []*raft.Log) error {
 	l.guard.exitIfRetired()
+	if err := l.guard.filter(nil); err != nil { // A diverged replica must not store the leader's later entries.
+		return err
+	}
+
 	l.guard.state.Prefetch(entries)
 	err := l.timer.Do(func() error { return l.Log.StoreLogs(entries) }, l.guard.state.Fail)
 	if err := l.guard.filter(err); err != nil {
@@ -128,8 +132,12 @@ func (l guardedLog) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
+// DeleteRange removes a suffix that conflicts with the leader's log, unless it is committed. See checkHistory.
 func (l guardedLog) DeleteRange(min, max uint64) error {
 	l.guard.exitIfRetired()
+	if min <= l.guard.state.Committed().Index {
+		return l.guard.filter(ErrDiverged)
+	}
 	return l.guard.filter(l.Log.DeleteRange(min, max))
 }
 

@@ -369,6 +369,9 @@ func (s *fakeState) ValidateKey([]byte) error          { return nil }
 func (s *fakeState) Fail(err error)                    { s.fault.CompareAndSwap(nil, &err) }
 func (s *fakeState) Prefetch([]*raft.Log)              {}
 
+func (s *fakeState) Committed() snapshot.History         { return s.Written().History() }
+func (s *fakeState) CheckHistory(snapshot.History) error { return nil }
+
 func (s *fakeState) Fault() error {
 	if err := s.fault.Load(); err != nil {
 		return *err

@@ -15,6 +15,11 @@ func (t *raftTransport) deliver(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		t.appendsReceived.Add(1)
+		if err := t.checkHistory(req); err != nil {
+			rpc.Respond(new(raft.AppendEntriesResponse), err)
+			return
+		}
+
 		capCommitIndex(req)
 		t.skipCompacted(req)
 	case *raft.RequestVoteRequest:

@@ -154,6 +154,32 @@ func TestResentAppend(t *testing.T) {
 	})
 }
 
+func TestCommittedEntries(t *testing.T) {
+	known := []snapshot.TermStart{{Term: 2, Index: 2, Previous: 1, Checksum: 1}}
+	for name, c := range map[string]struct {
+		entry raft.Log
+		terms []snapshot.TermStart
+	}{
+		"later term":  {entry: raft.Log{Index: 2, Term: 3, Type: raft.LogNoop}},
+		"reused term": {entry: raft.Log{Index: 2, Term: 2, Data: []byte("other")}, terms: known},
+	} {
+		t.Run(name, func(t *testing.T) {
+			compare(t, "accepted another entry", true, false, func(f *fixture) bool {
+				f.start()
+				if !f.b.append(appendArgs{term: 2, prevIndex: 1, prevTerm: 1, entries: 4}) {
+					f.t.Fatal("setup failed")
+				}
+				f.a.state.written.Store(&snapshot.Applied{Index: 5, Term: 2, Terms: c.terms})
+
+				req := appendArgs{term: c.entry.Term, prevIndex: 1, prevTerm: 1}.request(f.c.id)
+				req.Entries = []*raft.Log{&c.entry}
+				var resp raft.AppendEntriesResponse
+				return f.c.AppendEntries(idA, idA, req, &resp) == nil && resp.Success
+			})
+		})
+	}
+}
+
 func TestDivergentLog(t *testing.T) {
 	compare(t, "accepted the entry after the snapshot", false, true, func(f *fixture) bool {
 		f.start()

@@ -22,6 +22,8 @@ import (
 type State interface {
 	raft.BatchingFSM
 	AppliedIndex() uint64
+	// Committed returns the entries that the replica knows to be committed. They include the applied ones.
+	Committed() snapshot.History
 	// Prefetch is called with new entries before they are synced to the log. It must not block.
 	Prefetch([]*raft.Log)
 	// Written returns the index of the last log entry whose effects are written to the state store.

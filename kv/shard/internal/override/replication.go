@@ -67,6 +67,7 @@ func (t *raftTransport) AppendEntries(
 
 	delays := backoff.ExponentialBackOff{InitialInterval: minRetryDelay, Multiplier: 2, MaxInterval: maxRetryDelay}
 	for {
+		t.attachHistory(req)
 		*resp = raft.AppendEntriesResponse{}
 		err := t.NetworkTransport.AppendEntries(id, target, req, resp)
 		if err == nil || !t.replicatesTo(id, req.Term) || wait.Sleep(t.ctx, delays.NextBackOff()) != nil {

@@ -37,6 +37,7 @@ func testSpan() kv.Span { return kv.Span{Lower: []byte{1, 2}, Upper: []byte{3}} 
 func testPosition() Applied {
 	members := raft.Configuration{Servers: []raft.Server{{ID: "n1-00000000000000ff", Address: "n1-00000000000000ff"}}}
 	return Applied{Index: 300, Term: 2, Now: 3, Elapsed: 4, TermBase: 5,
+		Terms:              []TermStart{{Term: 2, Index: 9, Previous: 7, Checksum: 8}},
 		ConfigurationIndex: 6, Configuration: raft.EncodeConfiguration(members)}
 }
 
@@ -106,9 +107,10 @@ func FuzzDecodeHandle(f *testing.F) {
 // memTarget is a replica at index 2 that owns the keys with prefix 1.
 type memTarget struct{ kv.Store }
 
-func (memTarget) AppliedIndex() uint64     { return 2 }
-func (memTarget) IsVoterIn([]byte) bool    { return true }
-func (memTarget) ValidateKey([]byte) error { return nil }
+func (memTarget) AppliedIndex() uint64       { return 2 }
+func (memTarget) CheckHistory(History) error { return nil }
+func (memTarget) IsVoterIn([]byte) bool      { return true }
+func (memTarget) ValidateKey([]byte) error   { return nil }
 
 func (m memTarget) StartReplacement(kv.Span) (kv.Replacement, kv.SpanSet, error) {
 	parts := kv.SpanSet{Data: kv.PrefixSpan([]byte{1})}

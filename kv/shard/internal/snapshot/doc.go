@@ -17,5 +17,7 @@
 //	row:       n uvarint | key [n] | n uvarint | value [n]
 //	response:  code [1] | n [1] | reason for rejection [n]
 //	handle:    version [1] | ID [8] | applied
-//	applied:   version [1] | Index, Term, Now, Elapsed, TermBase, ConfigurationIndex [8 each] | Configuration
+//	applied:   version [1] | Index, Term, Now, Elapsed, TermBase, ConfigurationIndex [8 each] | terms | Configuration
+//	history:   Index uvarint | terms
+//	terms:     n uvarint | n × (Term, Index, Previous, Checksum [uvarint each])
 package snapshot

@@ -96,6 +96,8 @@ func (r *Receiver) discard(in *Incoming) error {
 // Target is the replica that receives a snapshot.
 type Target interface {
 	AppliedIndex() uint64
+	// CheckHistory returns an error if the history of a snapshot conflicts with the replica's.
+	CheckHistory(History) error
 	// IsVoterIn reports whether the replica votes according to an encoded Raft configuration.
 	IsVoterIn(configuration []byte) bool
 	// StartReplacement prepares to replace the replica's state with a snapshot whose data covers the
@@ -145,6 +147,10 @@ func (r *Receiver) SpaceError() error {
 func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) error {
 	h, err := readHeader(conn)
 	if err != nil {
+		return err
+	}
+
+	if err := target.CheckHistory(h.Applied.History()); err != nil {
 		return err
 	}
 
