@@ -14,7 +14,8 @@ type replicaLocation struct {
 }
 
 // failureTracker decides when failed replicas are rebuilt. A corrupt replica is rebuilt
-// immediately. Any other failure waits for Config.DeadAfter, because a restart may fix it.
+// immediately. Any other failure waits for Config.DeadAfter, because a restart may fix it. A diverged
+// replica is never rebuilt, because it may have the only copy of acknowledged writes.
 type failureTracker struct {
 	since map[string]time.Time // when each replica was first seen to have failed
 }
@@ -47,7 +48,7 @@ func (m *failureTracker) update(
 	due = map[string]bool{}
 	for _, s := range failed {
 		remaining := m.remainingDelay(s, delay, now)
-		replaceable := limit >= 0 || s.learner
+		replaceable := (limit >= 0 || s.learner) && !s.diverged
 		due[s.replica] = remaining <= 0 && replaceable
 		warnings = append(warnings, s.warning(remaining, replaceable))
 	}
@@ -71,11 +72,12 @@ func (m *failureTracker) remainingDelay(s failedReplica, delay time.Duration, no
 
 type failedReplica struct {
 	replicaLocation
-	replica string
-	learner bool // also true if it is no longer a member
-	corrupt bool
-	age     time.Duration // 0 if unknown
-	cause   string
+	replica  string
+	learner  bool // also true if it is no longer a member
+	corrupt  bool
+	diverged bool
+	age      time.Duration // 0 if unknown
+	cause    string
 }
 
 // failedReplicas returns all failed replicas and the number of nodes that have a failed voter.
@@ -92,6 +94,7 @@ func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []fai
 				replica:         r.GetReplica(),
 				learner:         groups[r.GetShard()].lacksVoter(r.GetReplica()),
 				corrupt:         r.GetCorrupt(),
+				diverged:        r.GetDiverged(),
 				age:             time.Duration(r.GetAgeSeconds()) * time.Second,
 				cause:           r.GetFault(),
 			}
@@ -104,6 +107,16 @@ func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []fai
 		}
 	}
 	return out, nodes
+}
+
+// checkNoneDiverged returns a rejection that names a diverged replica, if there is one.
+func checkNoneDiverged(failed []failedReplica) error {
+	for _, s := range failed {
+		if s.diverged {
+			return rejectOperation(fmt.Errorf("%s on node %s: %s", catalog.ShardName(s.shard), s.node, s.cause))
+		}
+	}
+	return nil
 }
 
 func (s failedReplica) warning(remaining time.Duration, replaceable bool) string {

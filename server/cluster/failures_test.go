@@ -126,3 +126,16 @@ func countDue(due map[string]bool) (n int) {
 	}
 	return n
 }
+
+func TestDivergedReplicaIsNeverReplaced(t *testing.T) {
+	reports := reportsWithFailures(true, "b")
+	reports["b"].Replicas[0].Diverged = true
+
+	var m failureTracker
+	for _, now := range []time.Time{time.Now(), time.Now().Add(time.Hour)} {
+		due, warnings := m.update(reports, raftGroups(reports), 0, 1, time.Minute, now)
+		if countDue(due) > 0 || !strings.Contains(strings.Join(warnings, "\n"), "will not be rebuilt automatically") {
+			t.Errorf("%d replicas are due, with the warnings %q", countDue(due), warnings)
+		}
+	}
+}

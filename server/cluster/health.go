@@ -43,18 +43,24 @@ type healthPoller struct {
 	lastPoll atomic.Pointer[pollResult]
 }
 
-// run keeps LastPoll current until ctx ends.
-func (h *healthPoller) run(ctx context.Context) {
+// run keeps LastPoll current until ctx ends. On a gateway, it calls onLostMap and returns if the catalog has lost
+// the node's cluster map.
+func (h *healthPoller) run(ctx context.Context, isGateway bool, onLostMap func(error)) {
 	_ = h.catalog.waitForInitialMap(ctx) // It fails only if ctx ends.
 
 	// A node that has caught up is not checked again. Otherwise every election or drain would affect the
 	// probes of all nodes at once.
 	caughtUp := false
 	var space spareSpace
+	var lostMap lostMapDetector
 	for interval := firstPollInterval; ctx.Err() == nil; interval *= 2 {
 		mp := h.nodes.Map()
 		reports, samples := h.nodes.pollWithClocks(ctx, mp)
 		h.clocks.observe(mp, samples)
+		if err := lostMap.observe(mp.Version, reports, time.Now()); err != nil && isGateway {
+			onLostMap(err)
+			return
+		}
 
 		cluster := h.nodes.healthOf(mp, reports)
 		if cluster != nil && !caughtUp {

@@ -65,8 +65,8 @@ type Config struct {
 	// Schema, if non-nil, is the configured schema file. It is only compared with the cluster's schema.
 	Schema *graph.Schema
 
-	// OnExpelled is called once if this node is removed or its binary becomes too old for the
-	// cluster. The node must then shut down.
+	// OnExpelled is called if this node is removed, if it is a gateway whose map the catalog has lost, or if its
+	// binary becomes too old for the cluster. The node must then shut down.
 	OnExpelled func(error)
 	Log        *slog.Logger
 }
@@ -257,7 +257,7 @@ func (m *Member) Start(local Local) {
 	loadPeriod := min(cfg.AutoSplit.Delay/4, maxLoadPeriod)
 	m.wg.Go(func() { m.reporter.meter.run(ctx, m.shards, loadPeriod) })
 	m.wg.Go(func() { m.api.Scrubber.Run(ctx) })
-	m.wg.Go(func() { m.api.healthPoller.run(ctx) })
+	m.wg.Go(func() { m.api.healthPoller.run(ctx, !cfg.Self.Storage, cfg.OnExpelled) })
 }
 
 // AwaitInitialKeys waits until a node that creates a cluster enforces that cluster's API keys. They arrive with the

@@ -182,6 +182,7 @@ func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
 	t := clustercheck.Topology{
 		Map:         mp,
 		Unreachable: unreachableNodes(mp, reports),
+		Diverged:    checkNoneDiverged(failed),
 		Leaders:     leadersOf(groups),
 		Members:     map[uint32][]string{},
 		OutboxStuck: outboxStuck(reports),

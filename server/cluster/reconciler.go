@@ -292,7 +292,7 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 }
 
 // destroyStaleReplicas deletes leftover replicas that are not members of their Raft group.
-// It spares those that may still join it.
+// It spares those that may still join it, and those that have diverged.
 func (l *reconciler) destroyStaleReplicas(
 	ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup,
 ) {
@@ -300,7 +300,7 @@ func (l *reconciler) destroyStaleReplicas(
 		for _, r := range rep.GetReplicas() {
 			s := mp.Shard(r.GetShard())
 			group := groups[r.GetShard()]
-			if s == nil || group.leader == "" || r.GetReplica() == "" || mayJoin(s, node, r) ||
+			if s == nil || group.leader == "" || r.GetReplica() == "" || r.GetDiverged() || mayJoin(s, node, r) ||
 				slices.ContainsFunc(group.members, func(m raftMember) bool { return m.replica == r.GetReplica() }) {
 				continue
 			}

@@ -89,8 +89,12 @@ func (r *localReplicas) start(id uint32, join bool) error {
 }
 
 // destroy deletes this node's replica of the given shard, but only if the replica's ID matches the
-// replica argument.
+// replica argument. It refuses to delete a diverged replica.
 func (r *localReplicas) destroy(id uint32, replica string) error {
+	if g, err := r.group(id); err == nil && g.Diverged() {
+		return shard.ErrDiverged
+	}
+
 	destroy := r.shards.DestroyReplica
 	if id == catalogShard {
 		destroy = func(_ uint32, replica string) error { return r.catalog.destroy(replica) }
@@ -170,6 +174,7 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	rep.LastIndex = st.LastLog
 	rep.Term = st.Term
 	rep.LeaderNode, _ = g.Leader()
+	rep.Diverged = g.Diverged()
 	rep.LogAhead = g.LogAhead() > 0
 	if st.Age != math.MaxInt64 {
 		rep.StalenessMs = new(uint64(st.Age.Milliseconds()) + 1)

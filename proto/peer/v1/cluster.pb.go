@@ -1198,7 +1198,9 @@ type Replica struct {
 	// The replica has every write that was acknowledged more than this long ago. Absent if that is unknown.
 	StalenessMs *uint64 `protobuf:"varint,30,opt,name=staleness_ms,json=stalenessMs,proto3,oneof" json:"staleness_ms,omitempty"`
 	// The last entry of the log, or 0 if it is empty.
-	LastIndex     uint64 `protobuf:"varint,32,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	LastIndex uint64 `protobuf:"varint,32,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// The replica has writes that a leader lacked. Only an operator may discard it.
+	Diverged      bool `protobuf:"varint,33,opt,name=diverged,proto3" json:"diverged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1336,6 +1338,13 @@ func (x *Replica) GetLastIndex() uint64 {
 		return x.LastIndex
 	}
 	return 0
+}
+
+func (x *Replica) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
+	}
+	return false
 }
 
 // ShardLoad describes a replica during the last measurement period.
@@ -1644,7 +1653,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04wall\x18\x02 \x01(\x03R\x04wall\x12\x12\n" +
 	"\x04vote\x18\x03 \x01(\x03R\x04vote\x12\x1c\n" +
-	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xd1\x03\n" +
+	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xed\x03\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
@@ -1664,7 +1673,8 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\tlog_ahead\x18\r \x01(\bR\blogAhead\x12&\n" +
 	"\fstaleness_ms\x18\x1e \x01(\x04H\x00R\vstalenessMs\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"last_index\x18  \x01(\x04R\tlastIndexB\x0f\n" +
+	"last_index\x18  \x01(\x04R\tlastIndex\x12\x1a\n" +
+	"\bdiverged\x18! \x01(\bR\bdivergedB\x0f\n" +
 	"\r_staleness_ms\"y\n" +
 	"\tShardLoad\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +

@@ -59,6 +59,7 @@ type Cluster interface {
 type Topology struct {
 	Map         *catalog.Map
 	Unreachable []string
+	Diverged    error               // set if a replica has writes that its leader lacks
 	Leaders     map[uint32]string   // by shard ID
 	Members     map[uint32][]string // nodes in the Raft group of each data shard
 	Learners    map[uint32][]string // the members that do not vote
@@ -195,6 +196,10 @@ type pass struct {
 // loadTopology polls the nodes. It fails unless every shard has a leader, which reports the shard's members.
 func (c *pass) loadTopology(ctx context.Context) error {
 	t := c.topology(ctx)
+	if t.Diverged != nil { // A repair would mix two histories.
+		return t.Diverged
+	}
+
 	c.mp = t.Map
 	c.nodes = t.Members
 	c.learners = t.Learners

@@ -1,0 +1,34 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+func TestLostMapDetector(t *testing.T) {
+	type poll struct{ own, leader, unapplied uint64 }
+	for name, c := range map[string]struct {
+		polls []poll
+		lost  bool
+	}{
+		"lost versions":  {[]poll{{9, 5, 0}, {9, 6, 0}}, true},
+		"equal versions": {[]poll{{9, 9, 0}, {9, 9, 0}}, false},
+		"one poll":       {[]poll{{9, 9, 0}, {9, 5, 0}}, false},
+		"busy leader":    {[]poll{{9, 8, 0}, {10, 9, 0}, {11, 10, 0}}, false},
+		"stalled leader": {[]poll{{9, 8, 1}, {9, 8, 1}}, false},
+	} {
+		var d lostMapDetector
+		var err error
+		now := time.Now()
+		for _, p := range c.polls {
+			leader := &peerv1.Replica{Shard: catalogShard, Leader: true, Applied: 20, LastIndex: 20 + p.unapplied}
+			err = d.observe(p.own, nodeReports{"a": {MapVersion: p.leader, Replicas: []*peerv1.Replica{leader}}}, now)
+			now = now.Add(lostMapTimeout)
+		}
+		if (err != nil) != c.lost {
+			t.Errorf("%s: got error %v, want one: %t", name, err, c.lost)
+		}
+	}
+}
