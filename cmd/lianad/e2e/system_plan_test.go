@@ -9,6 +9,8 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // systemConfig is the kind of deployment that a seed runs, or that an operation needs.
@@ -18,6 +20,8 @@ type systemConfig struct {
 	// A simulation has these only if its procedure needs them.
 	sink     bool
 	shortLog bool // change logs are short, and disks can be filled
+
+	realRedis *redistest.Server // the cache of a simulation; see redisBridge
 }
 
 func systemConfigs() []systemConfig {

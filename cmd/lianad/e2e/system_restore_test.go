@@ -87,6 +87,7 @@ func (s *systemRun) replaceCluster(rng *rand.Rand) error {
 		return err
 	}
 	s.watcher.stop()
+	s.archived = nil // Each cluster has its own archive.
 
 	hadGateway := s.gateway != nil
 	if hadGateway {

@@ -16,9 +16,9 @@ const wrongClockName = "wrong clock"
 // simulatedSystemFaults returns the faults of TestSimulation.
 func simulatedSystemFaults() []systemFault {
 	faults := slices.DeleteFunc(systemFaults(), func(f systemFault) bool {
-		// Pauses and stalls need processes. The fault "skew" can make most clocks wrong, but the
+		// Pauses, stalls and the faults of Redis need processes. The fault "skew" can make most clocks wrong, but the
 		// simulation requires accurate times.
-		return slices.Contains([]string{"pause", "stall", "skew"}, f.name)
+		return slices.Contains([]string{"pause", "stall", "Redis faults", "skew"}, f.name)
 	})
 	return append(faults,
 		systemFault{name: wrongClockName, inject: (*systemRun).runWithWrongClock},

@@ -319,6 +319,10 @@ func (r *regionRun) settleAndVerify() error {
 		}
 	}
 
+	if err := r.checkArchiveContinues(r.rng); err != nil {
+		return err
+	}
+
 	// The check compares the replicas of both regions with each other, and repairs nothing.
 	var report *pb.CheckResponse
 	err := r.waitFor("a check", func(ctx context.Context, d *daemon) (err error) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // TestSimulation runs the model of TestWholeSystem on simulated clusters, where a fault costs only a
@@ -50,31 +51,41 @@ func simulateSeeds(t *testing.T, simulateSeed func(t *testing.T, seed int64) (fa
 // simulateSeed returns the number of faults that the seed has injected, and whether it passed.
 func simulateSeed(t *testing.T, seed int64) (faults int, passed bool) {
 	passed = t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-		simulate(t, func(t *testing.T) {
-			config, rounds := simulationPlan(t, seed)
-			s := startSystem(t, seed, config, rounds)
-			defer func() { // If a node does not start, the run ends before its next checks.
-				if err := s.checkLogs(); err != nil {
-					t.Error(violationPrefix, err)
-				}
-			}()
-			if config.cluster && seed%2 == 0 { // All reads of a gateway are remote.
-				s.ensureGateway()
-			}
-			if err := s.run(); err != nil {
-				t.Fatal(violationPrefix, s.abortOn(err))
-			}
-			if err := s.checkRemoteReads(); err != nil {
-				t.Fatal(violationPrefix, s.abortOn(err))
-			}
-			if err := s.checkHealth(s.rng); err != nil {
-				t.Fatal(violationPrefix, s.abortOn(err))
-			}
-			faults = int(s.faults.Load())
-			t.Logf("%d faults in %v of simulated time", faults, time.Since(s.started).Round(time.Second))
-		})
+		config, rounds := simulationPlan(t, seed)
+		faults = simulateRounds(t, seed, config, rounds)
 	})
 	return faults, passed
+}
+
+// simulateRounds returns the number of faults that the rounds have injected.
+func simulateRounds(t *testing.T, seed int64, config systemConfig, rounds []systemRound) (faults int) {
+	if config.cache {
+		config.realRedis = redistest.Start(t)
+	}
+
+	simulate(t, func(t *testing.T) {
+		s := startSystem(t, seed, config, rounds)
+		defer func() { // If a node does not start, the run ends before its next checks.
+			if err := s.checkLogs(); err != nil {
+				t.Error(violationPrefix, err)
+			}
+		}()
+		if config.cluster && seed%2 == 0 { // All reads of a gateway are remote.
+			s.ensureGateway()
+		}
+		if err := s.run(); err != nil {
+			t.Fatal(violationPrefix, s.abortOn(err))
+		}
+		if err := s.checkRemoteReads(); err != nil {
+			t.Fatal(violationPrefix, s.abortOn(err))
+		}
+		if err := s.checkHealth(s.rng); err != nil {
+			t.Fatal(violationPrefix, s.abortOn(err))
+		}
+		faults = int(s.faults.Load())
+		t.Logf("%d faults in %v of simulated time", faults, time.Since(s.started).Round(time.Second))
+	})
+	return faults
 }
 
 // violationPrefix distinguishes the failures of the model and its checks from those of the harness.
@@ -102,6 +113,10 @@ func simulationProcedures() []procedure {
 		staleSurvivorsProcedure(),
 		returningNodesProcedure(),
 		restoreProcedure(),
+
+		// Old copies of disks
+		revertOneProcedure(),
+		revertAllProcedure(),
 
 		// Checks
 		orphanProcedure(),
@@ -142,7 +157,7 @@ func simulationPlan(t *testing.T, seed int64) (systemConfig, []systemRound) {
 	rounds := adminRounds(seed, &faults)
 
 	procedures := slices.DeleteFunc(simulationProcedures(), func(p procedure) bool {
-		return !config.provides(p.needs)
+		return p.needs.cluster && !config.cluster
 	})
 	if seed != 0 && len(procedures) > 0 {
 		// Consecutive seeds take the procedures in turn. Each pass is shifted by one, because the seed's remainders
@@ -150,6 +165,7 @@ func simulationPlan(t *testing.T, seed int64) (systemConfig, []systemRound) {
 		n := uint64(len(procedures))
 		p := procedures[(uint64(seed)+uint64(seed)/n)%n]
 		t.Logf("procedure %s", p.name)
+		config.cache = p.needs.cache
 		config.sink = p.needs.sink
 		config.shortLog = p.needs.shortLog
 		rounds = append(rounds, p.rounds(faults.draw(faultsPerProcedure))...)

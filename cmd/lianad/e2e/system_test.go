@@ -17,6 +17,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
 
+	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
@@ -131,13 +132,18 @@ type systemRun struct {
 	lastBackup    systemBackup
 	gateway       *clusterNode
 	draining      *clusterNode
+	redisBridge   *redisBridge
+
+	archived      []*pb.ChangeLogPosition // the end of the last round of checkArchiveContinues
+	expectsAlarms bool                    // disks have been reverted, and the remedies are not finished
+	alarmsEnd     map[*process]int        // the length of each log when the last remedies were finished
 }
 
 // newSystemRun returns a run that has no cluster yet.
 func newSystemRun(t *testing.T, seed int64) *systemRun {
 	s := &systemRun{
 		t: t, rng: rand.New(rand.NewSource(seed)), dir: t.TempDir(),
-		operating: semaphore.NewWeighted(systemClients), hurry: make(chan struct{}),
+		operating: semaphore.NewWeighted(systemClients), hurry: make(chan struct{}), alarmsEnd: map[*process]int{},
 	}
 	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
 	s.isDefaultSeed = seed < int64(len(systemConfigs()))
@@ -175,7 +181,12 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	}
 	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
 	s.cache = &redisFaultEnv{}
-	if config.cache {
+	switch {
+	case config.realRedis != nil:
+		s.cache.servers = []*redistest.Server{config.realRedis}
+		s.redisBridge = startRedisBridge(t, config.realRedis.Addr)
+		args = append(args, "--redis", s.redisBridge.addr)
+	case config.cache:
 		s.cache.servers = []*redistest.Server{redistest.Start(t)}
 		args = append(args, "--redis", s.cache.servers[0].Addr)
 	}

@@ -40,6 +40,7 @@ func systemChecks() []systemCheck {
 		{"Admin.ListHiddenVertices", (*systemRun).checkHiddenVertices},
 		{"Changes.Watch", (*systemRun).checkWatcher},
 		{"Sink.GetSinkStatus Sink.ResumeSink", (*systemRun).checkSink},
+		{"archive", (*systemRun).checkArchiveContinues},
 		{"rankings", (*systemRun).checkRankings},
 		{"self-repair", (*systemRun).checkNoSelfRepair},
 	}
@@ -338,7 +339,9 @@ func (s *systemRun) checkExportedCounts(rng *rand.Rand) error {
 
 // systemWatcher maintains a copy of the data from the change stream, through all faults.
 type systemWatcher struct {
-	stop func()
+	stop    func()
+	request *pb.WatchRequest // has the last resume token once stop has returned
+
 	mu   sync.Mutex
 	data dataCopy
 	// renamed is the name of the renamed type in data. Watch may report it under any of its names.
@@ -363,6 +366,7 @@ func (s *systemRun) startWatcher(rng *rand.Rand) error {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var done sync.WaitGroup
 	w := &systemWatcher{data: s.expectedData(), renamed: s.schema.renamed(), stop: func() { cancel(); done.Wait() }}
+	w.request = req
 	s.watcher, rng = w, forkRand(rng)
 	done.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(retryInterval) {
@@ -446,7 +450,7 @@ func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
 	return s.checkLogs()
 }
 
-// checkLogs fails if a node has logged corruption or a bug. No fault of this test damages synced data.
+// checkLogs fails if a node has logged corruption, a bug or a false alarm. No fault of this test damages synced data.
 func (s *systemRun) checkLogs() error {
 	// A metric counts the mismatches too, but a restart resets it.
 	forbidden := []string{
@@ -461,5 +465,5 @@ func (s *systemRun) checkLogs() error {
 			}
 		}
 	}
-	return nil
+	return s.checkNoFalseAlarm()
 }

@@ -1,0 +1,511 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/testenv/clustertest"
+)
+
+// The procedures in this file start nodes from old copies of their disks, as docs/recovery.md forbids. Everything
+// that has seen the lost writes must raise an alarm, and the remedies must lead to the data of the model.
+
+// These are parts of the alarms. No node may log one unless disks have been reverted.
+const (
+	lostChangesText     = "has lost changes"
+	divergedReplicaText = "has writes that its leader lacks"
+	lostMapText         = "the cluster map has gone back"
+)
+
+// TestRevertedDisks runs the main steps of the procedures without other faults.
+func TestRevertedDisks(t *testing.T) {
+	none := systemFault{name: "none", inject: func(*systemRun, *rand.Rand) {}}
+	rounds := slices.Concat(revertAllRounds(none, true), divergedReplicaRounds(none))
+	simulateRounds(t, seedOf(t, 3), revertConfig(), rounds)
+}
+
+func revertConfig() systemConfig { return systemConfig{cluster: true, cache: true, sink: true} }
+
+func revertOneProcedure() procedure {
+	rounds := func(faults systemFault) []systemRound {
+		return append([]systemRound{{admin: harmlessRevertOp(), fault: faults}}, divergedReplicaRounds(faults)...)
+	}
+	return procedure{name: "revert-one", needs: revertConfig(), rounds: rounds}
+}
+
+func revertAllProcedure() procedure {
+	rounds := func(faults systemFault) []systemRound {
+		return slices.Concat(revertAllRounds(faults, false), revertAllRounds(faults, true))
+	}
+	return procedure{name: "revert-all", needs: revertConfig(), rounds: rounds}
+}
+
+// diskCopies holds the directory with the copy of each node's disk.
+type diskCopies map[*clusterNode]string
+
+// copyDisks kills the nodes, copies their disks and starts them again.
+func (s *systemRun) copyDisks(nodes ...*clusterNode) diskCopies {
+	for _, p := range nodes {
+		p.kill()
+	}
+
+	copies := diskCopies{}
+	s.restartNodes(nodes, func(p *clusterNode) {
+		copies[p] = s.t.TempDir()
+		if err := os.CopyFS(copies[p], os.DirFS(p.dir)); err != nil {
+			s.t.Fatal(err)
+		}
+	})
+	return copies
+}
+
+// revert kills a node and replaces its disk with the copy.
+func (c diskCopies) revert(p *clusterNode) {
+	p.destroy()
+	if err := errors.Join(os.Rename(c[p], p.dir), os.Chmod(p.dir, 0o700)); err != nil {
+		p.cluster.t.Fatal(err)
+	}
+}
+
+// harmlessRevertOp reverts one node while the others have every write. It must catch up without an alarm.
+func harmlessRevertOp() adminOp {
+	var victim *clusterNode
+	var copies diskCopies
+	before := func(s *systemRun, rng *rand.Rand) error {
+		victim = drawFrom(rng, s.storageNodes()...)
+		copies = s.copyDisks(victim)
+		return nil
+	}
+	after := func(s *systemRun, rng *rand.Rand) error {
+		if err := s.awaitRest(rng); err != nil {
+			return err
+		}
+
+		defer s.recordFault("revert a node")()
+		copies.revert(victim)
+		if err := s.awaitCluster(rng, "led by the others", allHaveLeaders); err != nil {
+			return err
+		}
+		victim.restart()
+		return nil
+	}
+	return adminOp{name: "revert a node that is not needed", before: before, after: after}
+}
+
+func divergedReplicaRounds(faults systemFault) (rounds []systemRound) {
+	for _, keep := range []bool{false, true} {
+		op := adminOp{
+			name:   fmt.Sprint("elect a leader that lacks writes, and keep them: ", keep),
+			before: func(s *systemRun, rng *rand.Rand) error { return s.divergeReplica(rng, keep) },
+		}
+		rounds = append(rounds, systemRound{admin: op, fault: faults})
+	}
+	return rounds
+}
+
+// divergeReplica lets a reverted node and a lagging one elect leaders that lack writes. Only the third node, the
+// witness, still has those. divergeReplica then keeps them or gives them up, as the alarm describes.
+func (s *systemRun) divergeReplica(rng *rand.Rand, keep bool) error {
+	hadGateway := s.gateway != nil
+	if err := cmp.Or(s.shrinkToThreeNodes(rng), s.awaitQuiet(rng, s.cluster.nodes...)); err != nil {
+		return err
+	}
+	nodes := shuffledCopy(rng, s.cluster.nodes)
+	witness, reverted, lagging := nodes[0], nodes[1], nodes[2]
+
+	drawFrom(rng, lagging.stop, lagging.kill)()
+	copies := s.copyDisks(reverted)
+	lost, err := s.writeLostChanges(rng)
+	if err != nil {
+		return err
+	}
+
+	defer s.recordFault("revert a node of the quorum")()
+	copies.revert(reverted)
+	drawFrom(rng, witness.stop, witness.kill, func() { witness.cutSimulatedPower(0) })()
+	s.restartNodes(nodes[1:], func(*clusterNode) {})
+	if err := s.checkLossIsNoticed(rng, lost); err != nil {
+		return err
+	}
+
+	for range 2 { // A restart must change nothing.
+		if err := s.checkReplicaStops(rng, witness); err != nil {
+			return err
+		}
+	}
+
+	survivors, replaced, want := nodes[1:], nodes[:1], lost.before
+	if keep {
+		survivors, replaced, want = nodes[:1], nodes[1:], lost.after
+		reverted.kill()
+		lagging.kill()
+	}
+	s.forgetAllBut(survivors)
+	if keep {
+		if err := s.recoverSurvivors(rng, survivors); err != nil {
+			return err
+		}
+	}
+
+	if err := cmp.Or(s.finishRecovery(rng, replaced, hadGateway), s.checkMarker(rng, want)); err != nil {
+		return err
+	}
+	return s.clearAlarms(rng)
+}
+
+// shrinkToThreeNodes leaves three storage nodes, each of which then has a voter of every shard.
+func (s *systemRun) shrinkToThreeNodes(rng *rand.Rand) error {
+	s.removeGateway()
+	for len(s.cluster.nodes) > 3 {
+		if err := s.awaitRest(rng); err != nil {
+			return err
+		}
+
+		p := s.cluster.nodes[0]
+		id := p.member(s.cluster.overview()).GetId()
+		p.stop()
+		s.forgetAllBut(slices.Clone(s.cluster.nodes[1:]))
+		err := s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
+			_, err := d.cluster.RemoveNode(ctx, &pb.RemoveNodeRequest{Node: id})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return s.awaitRest(rng)
+}
+
+func (s *systemRun) removeGateway() {
+	if s.gateway != nil {
+		s.gateway.stop()
+		s.forgetAllBut(s.storageNodes())
+	}
+}
+
+// checkReplicaStops runs a node whose replica of shard 0 has diverged, tries to repair it, and kills the node.
+func (s *systemRun) checkReplicaStops(rng *rand.Rand, p *clusterNode) error {
+	launched := p.relaunch()
+	defer launched.wait()
+	defer p.cutSimulatedPower(0)
+
+	isReported := func(cluster *pb.GetClusterResponse) bool {
+		namesChoices := func(p *pb.HealthProblem) bool {
+			return strings.Contains(p.GetMessage(), divergedReplicaText) &&
+				strings.Contains(p.GetMessage(), "docs/recovery.md")
+		}
+		return cluster.GetHealth().GetState() == "unhealthy" && !clustertest.IsStable(cluster) &&
+			slices.ContainsFunc(cluster.GetHealth().GetProblems(), namesChoices) &&
+			hasWarning(cluster, "will not be rebuilt automatically")
+	}
+	if err := s.awaitCluster(rng, "reporting a diverged replica", isReported); err != nil {
+		return err
+	}
+
+	err := s.eventually(rng, func(ctx context.Context, d *daemon) error {
+		report, err := d.runCheck(ctx, &pb.CheckRequest{Cluster: true, Repair: true})
+		s.logf("  check via %s: error %v: %v", d.info["peer"], err, report)
+		if isTransient(err) || !strings.Contains(fmt.Sprint(report, err), divergedReplicaText) {
+			return fmt.Errorf("a repair does not report the diverged replica as final: error %v: %v", err, report)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	time.Sleep(5 * time.Second) // A corrupt replica would be rebuilt by now.
+	return s.awaitCluster(rng, "reporting a diverged replica after a repair", isReported)
+}
+
+// revertAllRounds copies the disks of all storage nodes, runs a round, and returns to the copies. A gateway keeps
+// running. If catchUp is true, the readers of the change logs return only when their positions are in use again.
+func revertAllRounds(faults systemFault, catchUp bool) []systemRound {
+	var copies diskCopies
+	var revertModel func()
+
+	copyAll := func(s *systemRun, rng *rand.Rand) error {
+		s.removeGateway()
+		if err := s.awaitQuiet(rng, s.cluster.nodes...); err != nil {
+			return err
+		}
+		revertModel = s.snapshotModel()
+		copies = s.copyDisks(s.cluster.nodes...)
+		return s.joinGateway(rng)
+	}
+	revertAll := func(s *systemRun, rng *rand.Rand) error {
+		if err := s.revertAll(rng, copies, catchUp); err != nil {
+			return err
+		}
+		revertModel()
+		return cmp.Or(s.resolveCounters(rng), s.startWatcher(rng), s.clearAlarms(rng))
+	}
+	return []systemRound{
+		{admin: adminOp{name: "copy all disks", before: copyAll}, fault: faults},
+		{admin: adminOp{name: fmt.Sprint("revert all disks, catch up: ", catchUp), before: revertAll}, fault: faults},
+	}
+}
+
+// snapshotModel returns a function that resets the model to its present state, and starts new sessions.
+func (s *systemRun) snapshotModel() (revert func()) {
+	keys := slices.Clone(s.keys.active)
+	var restoreModels []func()
+	for _, c := range s.clients {
+		restoreModels = append(restoreModels, c.model.snapshot())
+	}
+
+	return func() {
+		s.keys.active = keys
+		for i, c := range s.clients {
+			restoreModels[i]()
+			c.token, c.covered, c.replays = "", map[any]bool{}, nil
+		}
+	}
+}
+
+func (s *systemRun) revertAll(rng *rand.Rand, copies diskCopies, catchUp bool) error {
+	for range 10 { // The restarts below must not use up the lost versions of the cluster map.
+		if err := s.createKey(rng, s.newRecoveryKey(), "read"); err != nil {
+			return err
+		}
+	}
+	lost, err := s.writeLostChanges(rng)
+	if err != nil {
+		return err
+	}
+
+	defer s.recordFault("revert all nodes")()
+	if catchUp {
+		s.cluster.isolate(slices.Index(s.cluster.nodes, s.gateway))
+	}
+	s.sink.broker.SetDown(catchUp)
+	s.redisBridge.down.Store(catchUp)
+	gateway := s.gateway.markDown()
+	s.forgetAllBut(s.storageNodes())
+	s.restartNodes(s.cluster.nodes, copies.revert)
+
+	if catchUp {
+		err = s.writePast(rng, s.archived)
+	} else {
+		err = s.checkTokenIsNotReached(rng, lost.token)
+	}
+	if err != nil {
+		return err
+	}
+
+	s.cluster.proxy.heal()
+	s.sink.broker.SetDown(false)
+	s.redisBridge.down.Store(false)
+	return cmp.Or(s.checkLossIsNoticed(rng, lost), s.checkGatewayExits(gateway, lost), s.joinGateway(rng))
+}
+
+// lostChanges describes increments of the marker, a counter in shard 0 that is not part of the model.
+type lostChanges struct {
+	before, after int64
+	token         string // the consistency token of the last increment
+	resumeToken   string // of a watch that has seen it
+}
+
+func markerRef() *pb.CounterRef { return &pb.CounterRef{Key: newBacklog(1).keys[0]} }
+
+// writeLostChanges increments the marker, and waits until the archive, the sink, the watcher and the caches have
+// seen that. It stops the watcher.
+func (s *systemRun) writeLostChanges(rng *rand.Rand) (lost lostChanges, err error) {
+	const increments = 20
+	for range increments {
+		req := &pb.IncrByRequest{
+			Increment: &pb.Increment{Counter: markerRef(), Delta: 1},
+			RequestId: fmt.Sprint("marker", rng.Int63()),
+		}
+		err := s.retry(rng, func(ctx context.Context, d *daemon) error {
+			resp, err := d.counters.IncrBy(ctx, req)
+			lost.after, lost.token = resp.GetValue(), resp.GetToken()
+			return err
+		})
+		if err != nil {
+			return lost, err
+		}
+	}
+	lost.before = lost.after - increments
+
+	if err := s.awaitPublished(rng, &backlog{keys: []string{markerRef().GetKey()}, value: lost.after}); err != nil {
+		return lost, err
+	}
+	time.Sleep(10 * time.Second) // The sink stores its checkpoint, and the watcher catches up.
+	s.watcher.stop()
+	lost.resumeToken = s.watcher.request.GetResumeToken()
+
+	if err := cmp.Or(s.checkMarker(rng, lost.after), s.checkArchiveContinues(rng), s.checkLogs()); err != nil {
+		return lost, err
+	}
+	s.expectsAlarms = true
+	return lost, nil
+}
+
+func readMarker(ctx context.Context, d *daemon, c *pb.Consistency) (int64, error) {
+	resp, err := d.counters.Get(ctx, &pb.GetCounterRequest{Counter: markerRef(), Consistency: c})
+	if err != nil {
+		return 0, err
+	}
+	return resp.GetCounters()[0].GetValue(), nil
+}
+
+// checkMarker reads the marker often enough that the caches admit it. No read may return another value.
+func (s *systemRun) checkMarker(rng *rand.Rand, want int64) error {
+	for range 100 {
+		err := s.retry(rng, func(ctx context.Context, d *daemon) error {
+			got, err := readMarker(ctx, d, nil)
+			return cmp.Or(err, checkOneOf("the marker at "+d.peer, got, want))
+		})
+		if err != nil {
+			return err
+		}
+		time.Sleep(retryInterval)
+	}
+	return nil
+}
+
+// checkTokenIsNotReached requires that a read fails if its token is ahead of the shard.
+func (s *systemRun) checkTokenIsNotReached(rng *rand.Rand, token string) error {
+	c := &pb.Consistency{Level: pb.ReadLevel_AT_LEAST_AS_FRESH, Token: token}
+	value, err := readMarker(s.ctx, s.drawNode(rng), c)
+	s.logf("  read with a lost token: error %v", err)
+	if !hasReason(err, "TOKEN_NOT_REACHED") {
+		return fmt.Errorf("a read with the token of a lost write returned %d, %v", value, err)
+	}
+	return nil
+}
+
+// writePast increments counters outside the model until all shards have passed the given positions.
+func (s *systemRun) writePast(rng *rand.Rand, positions []*pb.ChangeLogPosition) error {
+	req := &pb.IncrByBatchRequest{}
+	for i := range backlogCounters {
+		counter := &pb.CounterRef{Key: fmt.Sprint(expiringPrefix, "filler", i)}
+		req.Increments = append(req.Increments, &pb.Increment{Counter: counter, Delta: 1})
+	}
+
+	isBehind := func(p *pb.ChangeLogPosition) bool {
+		return slices.ContainsFunc(positions, func(lost *pb.ChangeLogPosition) bool {
+			overlaps := lost.GetFirstSlot() <= p.GetLastSlot() && p.GetFirstSlot() <= lost.GetLastSlot()
+			return overlaps && p.GetPosition() <= lost.GetPosition()
+		})
+	}
+	for reached := []*pb.ChangeLogPosition(nil); reached == nil || slices.ContainsFunc(reached, isBehind); {
+		err := s.retry(rng, func(ctx context.Context, d *daemon) error {
+			_, err := d.counters.IncrByBatch(ctx, req)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+
+		round, err := s.readChangeLogs(rng, reached)
+		if err != nil {
+			return err
+		}
+		reached = round[len(round)-1].GetPositions()
+	}
+	return nil
+}
+
+// checkLossIsNoticed requires that no cache serves the lost changes, and that no reader continues after them.
+func (s *systemRun) checkLossIsNoticed(rng *rand.Rand, lost lostChanges) error {
+	if err := s.checkMarker(rng, lost.before); err != nil {
+		return err
+	}
+	if err := s.checkArchiveContinues(rng); !errors.Is(err, errArchiveDiverged) {
+		return fmt.Errorf("the archive has not noticed the loss: error %v", err)
+	}
+
+	err := s.retry(rng, func(ctx context.Context, d *daemon) error {
+		_, err := receiveAll(d.changes.Watch(ctx, &pb.WatchRequest{ResumeToken: lost.resumeToken}))
+		return err
+	})
+	if !hasReason(err, "WRONG_CLUSTER") || !strings.Contains(err.Error(), lostChangesText) {
+		return fmt.Errorf("the watcher has not noticed the loss: error %v", err)
+	}
+
+	return s.awaitCluster(rng, "reporting that the sink has stopped", func(cluster *pb.GetClusterResponse) bool {
+		return slices.ContainsFunc(cluster.GetHealth().GetProblems(), func(p *pb.HealthProblem) bool {
+			return p.GetCondition() == string(health.SinkResumeRequired) &&
+				strings.Contains(p.GetMessage(), lostChangesText)
+		})
+	})
+}
+
+// checkGatewayExits requires that a gateway serves no lost change, and exits because it has a lost cluster map.
+func (s *systemRun) checkGatewayExits(gateway *daemon, lost lostChanges) error {
+	for start := time.Now(); time.Since(start) < systemTimeout; {
+		ctx, cancel := context.WithTimeout(s.ctx, time.Second)
+		value, err := readMarker(ctx, gateway, nil)
+		cancel()
+		if err == nil && value != lost.before {
+			return fmt.Errorf("the marker is %d at the old gateway, want %d", value, lost.before)
+		}
+
+		select {
+		case <-gateway.exited:
+			return checkOneOf("the gateway names the cause", strings.Contains(gateway.stderr.String(), lostMapText), true)
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+	return errors.New("the gateway still runs with a lost cluster map")
+}
+
+// clearAlarms resumes the sink and starts a new archive. Any later alarm is a false one.
+func (s *systemRun) clearAlarms(rng *rand.Rand) error {
+	if err := cmp.Or(s.awaitRecovery(rng), s.checkSink(rng)); err != nil {
+		return err
+	}
+
+	s.archived = nil
+	s.expectsAlarms = false
+	for _, p := range s.cluster.launched {
+		s.alarmsEnd[p] = len(p.stderr.String())
+	}
+	return s.checkArchiveContinues(rng)
+}
+
+var errArchiveDiverged = errors.New("the archive belongs to another history")
+
+// checkArchiveContinues reads the next round of the archive. That may have a gap, because no hold protects it.
+func (s *systemRun) checkArchiveContinues(rng *rand.Rand) error {
+	round, err := s.readChangeLogs(rng, s.archived)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(round, (*pb.ReadChangeLogsResponse).GetDiverged) {
+		return fmt.Errorf("%w: %v", errArchiveDiverged, s.archived)
+	}
+
+	s.archived = round[len(round)-1].GetPositions()
+	return nil
+}
+
+// checkNoFalseAlarm fails if a node has reported a loss that no reverted disk explains.
+func (s *systemRun) checkNoFalseAlarm() error {
+	if s.expectsAlarms {
+		return nil
+	}
+
+	for _, p := range s.cluster.launched {
+		for line := range strings.Lines(p.stderr.String()[s.alarmsEnd[p]:]) {
+			for _, text := range []string{lostChangesText, divergedReplicaText, lostMapText} {
+				if strings.Contains(line, text) {
+					return fmt.Errorf("node %s raised a false alarm: %s", p.peer, line)
+				}
+			}
+		}
+	}
+	return nil
+}
