@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
-// receiveFixture holds a snapshot receiver (index 2, term 1, counter a = 1) and a sender (index 300, a = z = 1).
+// receiveFixture holds a snapshot receiver (index 2, term 1, counter a = 1) and a sender (index 300, y = z = 1).
 type receiveFixture struct {
 	t        *testing.T
 	from, to *fsm
@@ -21,7 +21,7 @@ type receiveFixture struct {
 
 func newReceiveFixture(t *testing.T) receiveFixture {
 	from, _ := testFSM(t, kvtest.NewMem(nil))
-	from.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a"), commandLog(300, 2, "z")})
+	from.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "y"), commandLog(300, 2, "z")})
 	to, m := testFSM(t, kvtest.NewMem(nil))
 	to.onInstall = func(installedRow) error { return nil }
 	to.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")})

@@ -24,6 +24,7 @@ func startRedisBridge(t *testing.T, serverAddr string) *redisBridge {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = listener.Close() })
 
 	b := &redisBridge{addr: listener.Addr().String()}
 	go func() {
