@@ -144,17 +144,18 @@ func (s *systemRun) divergeReplica(rng *rand.Rand, keep bool) error {
 		}
 	}
 
-	survivors, replaced, want := nodes[1:], nodes[:1], lost.before
+	replaced, want := nodes[:1], lost.before
 	if keep {
-		survivors, replaced, want = nodes[:1], nodes[1:], lost.after
+		replaced, want = nodes[1:], lost.after
 		reverted.kill()
 		lagging.kill()
-	}
-	s.forgetAllBut(survivors)
-	if keep {
-		if err := s.recoverSurvivors(rng, survivors); err != nil {
+		s.forgetAllBut(nodes[:1])
+		if err := s.recoverSurvivors(rng, nodes[:1]); err != nil {
 			return err
 		}
+	} else {
+		s.forgetAllBut(nodes[1:])
+		s.restartNodes(nodes[1:], (*clusterNode).stop)
 	}
 
 	if err := cmp.Or(s.finishRecovery(rng, replaced, hadGateway), s.checkMarker(rng, want)); err != nil {
@@ -194,6 +195,7 @@ func (s *systemRun) removeGateway() {
 }
 
 // checkReplicaStops runs a node whose replica of shard 0 has diverged, tries to repair it, and kills the node.
+// If that replica wins an election, the other replicas stop instead.
 func (s *systemRun) checkReplicaStops(rng *rand.Rand, p *clusterNode) error {
 	launched := p.relaunch()
 	defer launched.wait()
@@ -248,7 +250,14 @@ func revertAllRounds(faults systemFault, catchUp bool) []systemRound {
 			return err
 		}
 		revertModel()
-		return cmp.Or(s.resolveCounters(rng), s.startWatcher(rng), s.clearAlarms(rng))
+		if err := cmp.Or(s.resolveCounters(rng), s.startWatcher(rng), s.clearAlarms(rng)); err != nil {
+			return err
+		}
+
+		if rng.Intn(2) == 0 { // The new shard may get the ID of a lost one.
+			splitRandomShard(s.cluster, rng)
+		}
+		return nil
 	}
 	return []systemRound{
 		{admin: adminOp{name: "copy all disks", before: copyAll}, fault: faults},
@@ -274,6 +283,9 @@ func (s *systemRun) snapshotModel() (revert func()) {
 }
 
 func (s *systemRun) revertAll(rng *rand.Rand, copies diskCopies, catchUp bool) error {
+	if rng.Intn(2) == 0 { // The readers then know a shard that will not exist.
+		splitRandomShard(s.cluster, rng)
+	}
 	for range 10 { // The restarts below must not use up the lost versions of the cluster map.
 		if err := s.createKey(rng, s.newRecoveryKey(), "read"); err != nil {
 			return err
@@ -455,7 +467,8 @@ func (s *systemRun) checkGatewayExits(gateway *daemon, lost lostChanges) error {
 
 		select {
 		case <-gateway.exited:
-			return checkOneOf("the gateway names the cause", strings.Contains(gateway.stderr.String(), lostMapText), true)
+			namesCause := strings.Contains(gateway.stderr.String(), lostMapText)
+			return checkOneOf("the gateway names the cause of its exit", namesCause, true)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

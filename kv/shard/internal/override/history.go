@@ -10,11 +10,12 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
-// ErrDiverged means that a leader lacks entries that this replica knows to be committed.
+// ErrDiverged means that a leader lacks entries that this replica knows to be committed. The replicas of
+// both histories can report it, because either may win an election.
 var ErrDiverged = errors.New("the replica has writes that its leader lacks, because a node was started from " +
-	"an old copy of its data. It has stopped, and keeps its data. To give up those writes, replace this node with " +
-	"an empty one. To keep them instead of the leader's, stop the other nodes, restart this one and run " +
-	"`liana cluster promote`. Read docs/recovery.md first")
+	"an old copy of its data; it has stopped and keeps them. Choose the nodes whose writes you keep, stop the " +
+	"others, and restart the chosen ones. If they are a majority, replace the others with empty nodes; otherwise " +
+	"run `liana cluster promote`. Delete nothing, and read docs/recovery.md first")
 
 // historyPrefix distinguishes a history from the address that hashicorp/raft puts in the same field.
 const historyPrefix = "\x00"
