@@ -52,7 +52,11 @@ func plan(
 		return Checkpoint{}, err
 	case isLost(own, cfg.ClusterID, seen):
 	case own != nil && own.ClusterID == cfg.ClusterID:
-		return *own, checkContinues(*own, head)
+		err := checkContinues(*own, head)
+		if errors.Is(err, errDiverged) && head.Origin != nil && own.Epoch == cfg.Epoch {
+			return planDivergedChild(ctx, r, own, head)
+		}
+		return *own, err
 	case head.Origin != nil:
 		// Only a new shard may continue its parent's generation. Any other has lost its checkpoint.
 		if started, err := r.Started(ctx, head.Origin.Parent, cfg.ClusterID); err != nil {
@@ -101,6 +105,22 @@ func checkContinues(c Checkpoint, head *changelog.Batch) error {
 		return nil
 	}
 	return explain(c.cursor().Check(head))
+}
+
+// planDivergedChild implements plan for a shard that a split created, and whose checkpoint is from another history.
+// If the parent was resumed before the split, the checkpoint belongs to a lost shard with the same ID, and the operator
+// has accepted that loss.
+func planDivergedChild(
+	ctx context.Context, r checkpointReader, own *Checkpoint, head *changelog.Batch,
+) (Checkpoint, error) {
+	parent, err := r.Checkpoint(ctx, head.Origin.Parent)
+	if err != nil {
+		return Checkpoint{}, err
+	}
+	if parent == nil || parent.Generation <= own.Generation || parent.Since >= head.Origin.Base {
+		return *own, errDiverged
+	}
+	return planChild(ctx, r, own.ClusterID, nil, head)
 }
 
 // planChild implements plan for a new shard that a split created. own is nil or from another cluster.

@@ -63,6 +63,12 @@ func TestPlan(t *testing.T) {
 		{"child trimmed while waiting", trimmedChild, at(current, 7, 0, 60), nil, nil, errTrimmed},
 		{"child that was taken over", child, at(current, 7, 9, 60), at(other, 8, 0, 52), nil, errWrongCluster},
 		{"child of another cluster's parent", child, at(other, 7, 0, 60), at(other, 6, 0, 52), nil, errWrongCluster},
+		{"child has lost changes", child, at(current, 7, 9, 60), at(current, 7, 9, 101), nil, errDiverged},
+		{"only the parent was resumed", child, at(current, 8, 50, 60), at(current, 7, 9, 101), nil, errDiverged},
+		{
+			"child reuses the ID of a lost shard", child, at(current, 8, 40, 60), at(current, 7, 9, 101),
+			at(current, 8, 40, 50), nil,
+		},
 		{
 			"parent is taking over", child, &Checkpoint{ClusterID: current, Generation: 7, Pending: true},
 			at(other, 6, 0, 52), nil, errWaiting,
