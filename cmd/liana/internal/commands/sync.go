@@ -82,7 +82,7 @@ func addSyncFlags(c *sqlsync.Config, cmd *cobra.Command) {
 		"what to do with a row that is invalid or that MySQL rejects: stop or skip (report it and continue)")
 	flags.BoolVar(&c.Full, "full", false, "start by comparing all rows, even if there is a saved position")
 	flags.BoolVar(&c.TrustLiana, "trust-liana", false,
-		"let a comparison reset the counts of more than 1% of the rows to 0")
+		"let a comparison reset the counts of more than 1% of the rows to 0, or remove more than 10% of a column")
 	flags.DurationVar(&c.Interval, "sync-interval", 5*time.Second,
 		"how often to write the rows that have changed, 10ms to 1h")
 	flags.BoolVar(&c.UntilCaughtUp, "until-caught-up", false,

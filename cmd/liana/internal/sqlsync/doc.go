@@ -7,8 +7,9 @@
 //
 // Without a usable token, a comparison of all rows finds the vertices that are dirty. It starts after a new
 // token has been taken, so each vertex is either changed later, which a round notices, or is constant while it
-// is compared. Rounds continue meanwhile, because the change logs may be shorter than the comparison. The
-// token is saved only when the comparison has ended.
+// is compared. Rounds continue meanwhile, because the change logs may be shorter than the comparison. Their
+// writes wait until the comparison has found that it would not destroy much of a column. The token is saved
+// only when the comparison has ended.
 //
 // A vertex whose row is locked in MySQL is blocked. It stays dirty, and later rounds try it again. The saved token
 // and the reported time stay before the oldest change that a blocked vertex lacks.

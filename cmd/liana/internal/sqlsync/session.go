@@ -212,7 +212,12 @@ func (s *session) loadPosition(ctx context.Context) error {
 // follow runs a round in each interval. Between the rounds, it corrects what a comparison finds.
 func (s *session) follow(ctx context.Context) error {
 	var background sync.WaitGroup
-	defer background.Wait()
+	defer func() {
+		background.Wait()
+		if s.comparison != nil {
+			s.comparison.queue.Reset()
+		}
+	}()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -293,7 +298,7 @@ func (s *session) prepareComparison(ctx context.Context) error {
 	}
 
 	s.logf("comparing all rows of %s with Liana", cli.Plural(len(s.tables.set.Tables), "table"))
-	s.comparison = &comparison{worker: s.worker, tables: s.tables, mapping: s.mapping, token: s.readToken}
+	s.comparison = newComparison(s)
 	return nil
 }
 
@@ -312,6 +317,12 @@ func (s *session) round(ctx context.Context) (caughtUp bool, err error) {
 	// This check follows the watch, because the changes of a type that was renamed meanwhile mark no vertices.
 	if err := s.checkMapping(ctx); err != nil {
 		return false, err
+	}
+
+	if s.comparison != nil {
+		if ids, err = s.comparison.postpone(ids); err != nil {
+			return false, err
+		}
 	}
 
 	for batch := range slices.Chunk(ids, batchVertices) {
