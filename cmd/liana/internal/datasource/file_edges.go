@@ -141,13 +141,24 @@ func (s *edgeFile) doubts(ctx context.Context, edges []*lianav1.Mutation) ([]Dou
 
 	needsLabel := func(m *lianav1.Mutation) bool { return s.byType[m.Type].needsLabel() }
 	more, err := s.columnDoubts(ctx, s.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
-	return append(doubts, more...), err
+	if err != nil {
+		return nil, err
+	}
+	doubts = append(doubts, more...)
+
+	hasExpiry := slices.ContainsFunc(s.columns.roles, func(r string) bool { return strings.HasPrefix(r, "expire_at") })
+	if s.opts.TimeZone != "" && !s.columns.hasTime() && !hasExpiry {
+		doubts = append(doubts, Doubt{Reason: "--time-zone applies to no column; " +
+			"give a column the role time in --columns, or omit the flag"})
+	}
+	return doubts, nil
 }
 
 func (s *edgeFile) Info() Info {
 	info := s.baseInfo(&s.opts)
 	info.Size = s.Size()
 	info.DefaultTime = s.defaultTime
+	info.ZoneOption = asFlags.mention("time-zone")
 	info.doubts = s.doubts
 	info.resolveDuplicates = s.resolveDuplicates
 	info.duplicates = []string{"first", "last", "newest"}

@@ -35,7 +35,7 @@ func (f *dataFile) columnDoubts(ctx context.Context, needsLabel bool) (doubts []
 
 	selectors := judgeIgnored(summaries, "several conditions can select several values of a column", f.logf)
 	if len(selectors) > 0 && needsLabel {
-		selectors[0].Remedies = append(c.labelRemedies(columns, summaries), selectors[0].Remedies...)
+		selectors[0].offerLabels(summaries, asFlags, func(i int) Setting { return c.withColumn("label", columns[i]) })
 	} else if len(labels.Remedies) > 0 && needsLabel && c.inferred {
 		doubts = append(doubts, labels)
 	}
@@ -206,24 +206,6 @@ func (c *fileColumns) roleRemedy(role string, column datafile.Column) Remedy {
 		If:       fmt.Sprintf("column %q is %s", column.Name, role),
 		Settings: []Setting{c.withColumn(role, column)},
 	}
-}
-
-// labelRemedies returns the remedies that make a column with few values the label.
-func (c *fileColumns) labelRemedies(columns []datafile.Column, summaries []*ignoredColumn) (remedies []Remedy) {
-	for i, summary := range summaries {
-		if !summary.selectsRows() || summary.others > 0 {
-			continue
-		}
-
-		if len(summary.values) == 2 && summary.index["1"] != nil && summary.index["-1"] != nil {
-			votes := c.roleRemedy("label", columns[i])
-			votes.If += ", with 1 for up and -1 for down"
-			votes.Settings = append(votes.Settings, Setting{"label", "up=1,down=-1"})
-			remedies = append(remedies, votes)
-		}
-		remedies = append(remedies, c.roleRemedy("label", columns[i]))
-	}
-	return remedies
 }
 
 // checkWatched returns an error if a record shows that an ignored column may select rows.

@@ -43,15 +43,17 @@ type Mapping struct {
 	// allow1970 accepts times in 1970. defaultTime, which stands in for a missing time, is always accepted.
 	allow1970   bool
 	defaultTime int64
-	unitAdvice  string // overrides columnUnitAdvice
-	vertices    vertexColumns
-	def         graph.EdgeTypeDef // set by bindSchema
-	duplicates  string            // the value of --duplicates, set by prepare
-	hasTime     bool
-	provides    Attributes
-	columns     []columnParser
-	typeIndex   int   // index of the type column, or -1
-	maxTime     int64 // latest accepted time, in microseconds
+	// hasChosenDefault is true if the user has set defaultTime. It then also stands in for a missing time column.
+	hasChosenDefault bool
+	unitAdvice       string // overrides columnUnitAdvice
+	vertices         vertexColumns
+	def              graph.EdgeTypeDef // set by bindSchema
+	duplicates       string            // the value of --duplicates, set by prepare
+	hasTime          bool
+	provides         Attributes
+	columns          []columnParser
+	typeIndex        int   // index of the type column, or -1
+	maxTime          int64 // latest accepted time, in microseconds
 }
 
 // FileColumnRoles lists the valid entries of Mapping.Columns, for help and error messages.

@@ -107,14 +107,19 @@ func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
 	}
 }
 
+// usesDefaultTime reports whether all edges get the default time instead of the time of the import. If their type
+// resolves conflicts by time, the latter would defeat every earlier write and delete of the application.
+func (m *Mapping) usesDefaultTime() bool {
+	return !m.hasTime && (m.hasChosenDefault || m.def.ConflictWindow > 0)
+}
+
 // applyOptions completes a mutation according to the options of its edge type, and checks it against them.
 func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 	if m.Label != "" && m.labelOf == nil {
 		mutation.Labels = []string{m.Label}
 	}
 
-	if m.def.ConflictWindow > 0 && !m.hasTime {
-		// The time of the import would defeat every earlier write and delete of the application.
+	if m.usesDefaultTime() {
 		mutation.Time = m.defaultTime
 		if mutation.Time == 0 {
 			return rejectf("the row has no time, but edge type %q resolves conflicts by time; "+
@@ -150,7 +155,7 @@ func (m *Mapping) Warning(mutation *lianav1.Mutation) string {
 	switch byTime := m.def.ConflictWindow > 0; {
 	case HasExpired(&m.def, mutation.Time, mutation.ExpireAt):
 		return "the edge's expire_at, or its time plus the ttl, has passed, so it is deleted at once"
-	case byTime && !m.hasTime:
+	case m.usesDefaultTime():
 		return "the source has no timestamp; using " + cli.FormatTime(m.defaultTime)
 	case byTime && (m.duplicates == "first" || m.duplicates == "last"):
 		return "the edge type resolves conflicts by time, so the newest write wins regardless of " +

@@ -204,3 +204,7 @@ func isMissingTime(field []byte) bool {
 // MinPlausibleTime is about the year 1980. An earlier timestamp suggests a wrong unit, such as
 // seconds that were read as milliseconds.
 const MinPlausibleTime = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
+
+// FallbackTime replaces a missing time in a table or in Redis, unless the user chooses another. It is so early that
+// such edges come last in their lists.
+const FallbackTime = "1970-01-02"

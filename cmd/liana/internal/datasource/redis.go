@@ -49,6 +49,18 @@ func (o *RedisOptions) Contents() (c Contents) {
 	return c
 }
 
+// IgnoredKeys returns the keys of a migration file that can have no effect on the source. The options must have been
+// compiled.
+func (o *RedisOptions) IgnoredKeys() (keys []string) {
+	if len(o.Contents().Variants) == 0 {
+		keys = append(keys, "default_time", "duplicates")
+	}
+	if !slices.ContainsFunc(o.keys, (*keyMapping).hasValues) {
+		keys = append(keys, "score", "allow_1970", "ignore_columns")
+	}
+	return keys
+}
+
 // Compile validates and parses the options. It must be called once, before they are used.
 func (o *RedisOptions) Compile(now time.Time) error {
 	for _, group := range []struct {

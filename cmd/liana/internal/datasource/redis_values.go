@@ -82,6 +82,9 @@ func (s *redisSource) doubts(ctx context.Context, _ []*lianav1.Mutation) (doubts
 		logf := func(format string, args ...any) { s.logf("%s: %s", key.setting, fmt.Sprintf(format, args...)) }
 		for _, doubt := range judgeIgnored([]*ignoredColumn{column}, "", logf) {
 			doubt.Reason = "in " + key.setting + ", " + doubt.Reason
+			if key.edges.needsLabel() {
+				doubt.warnOfNoLabel("give each value a source of its own, with where and a pattern that ends in :LABEL")
+			}
 			doubts = append(doubts, doubt)
 		}
 		if column.needsWatching() {

@@ -41,6 +41,8 @@ type Info struct {
 	DefaultTime int64
 	// UnitAdvice names the flags that select the unit of times. It is empty if the unit is known.
 	UnitAdvice string
+	// ZoneOption names the option that selects the time zone of dates. It is empty if there is none.
+	ZoneOption string
 	Mappings   []*Mapping
 	// ByType is true if each row names its edge type. mappings is then empty.
 	ByType bool

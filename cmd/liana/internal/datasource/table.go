@@ -2,13 +2,13 @@ package datasource
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -59,9 +59,26 @@ func (o *TableOptions) Contents() Contents {
 	return c
 }
 
-// timeColumn returns the index of the column with the "time" role, or -1.
+// IgnoredKeys returns the keys of a migration file that can have no effect on the table. The options must have been
+// compiled.
+func (o *TableOptions) IgnoredKeys() (keys []string) {
+	if o.hasCounters() {
+		keys = append(keys, "default_time")
+	}
+	if o.timeColumn() < 0 {
+		keys = append(keys, "allow_1970")
+	}
+
+	// The zone also applies to the dates in a condition.
+	if o.Where == "" && !slices.ContainsFunc(o.sqlColumns, func(c sqltable.Column) bool { return c.IsTime }) {
+		keys = append(keys, "time_zone")
+	}
+	return keys
+}
+
+// timeColumn returns the index of the column with a time role, or -1.
 func (o *TableOptions) timeColumn() int {
-	return slices.Index(strings.Split(o.Mapping.Columns, ","), "time")
+	return slices.IndexFunc(strings.Split(o.Mapping.Columns, ","), isTimeRole)
 }
 
 // TableColumnRoles lists the valid roles in TableOptions.Columns, for help and error messages.
@@ -116,11 +133,16 @@ func (o *TableOptions) Compile(now time.Time) error {
 
 	o.Mapping.Columns = strings.Join(roles, ",")
 	if o.DefaultTime != "reject" {
-		if o.defaultTime, err = cli.ParseEdgeTime("default_time", o.DefaultTime, now); err != nil {
+		text := cmp.Or(o.DefaultTime, FallbackTime)
+		if o.defaultTime, err = cli.ParseEdgeTime("default_time", text, now); err != nil {
 			return err
 		}
+	} else if o.timeColumn() < 0 {
+		return cli.Usagef("default_time: reject would reject every row, because columns has no time; " +
+			"add a time column, or give a time such as 2020-01-01")
 	}
 
+	o.Mapping.hasChosenDefault = o.DefaultTime != ""
 	o.Mapping.allow1970 = o.Allow1970
 	o.Mapping.defaultTime = o.defaultTime
 	o.Mapping.allowDamaged = o.AllowDamaged
@@ -170,23 +192,19 @@ func OpenTable(
 	}
 
 	set, err := sqltable.OpenSet(ctx, databases, sqltable.Selection{
-		Table:      opts.Table,
-		Columns:    opts.sqlColumns,
-		Where:      opts.Where,
-		KeyColumns: opts.KeyColumns,
-		ShardedBy:  opts.ShardedBy,
+		Table:        opts.Table,
+		Columns:      opts.sqlColumns,
+		Where:        opts.Where,
+		KeyColumns:   opts.KeyColumns,
+		ShardedBy:    opts.ShardedBy,
+		AllowRepeats: !opts.hasCounters(),
 	})
 	if err != nil {
 		return nil, err
 	}
 
 	s := &tableSource{Set: set, opts: opts, logf: logf}
-	for _, database := range databases {
-		if err := s.logSelection(ctx, database, logf); err != nil {
-			return nil, err
-		}
-	}
-
+	s.logSelection()
 	if err := s.checkTableCount(); err != nil {
 		return nil, err
 	}
@@ -214,28 +232,62 @@ func (s *tableSource) checkTableCount() error {
 		want, s.opts.Table, cli.Plural(got, "table"))
 }
 
-// logSelection reports which tables of a database match a pattern, and the time zone that is assumed for them.
-func (s *tableSource) logSelection(ctx context.Context, d *sqltable.Database, logf func(string, ...any)) error {
-	var names, zoneless []string
-	for _, t := range s.TablesIn(d) {
-		names = append(names, t.Name())
-		zoneless = append(zoneless, t.Zoneless...)
+// logSelection reports which tables match a pattern, and what may surprise the user about them.
+func (s *tableSource) logSelection() {
+	for _, d := range s.Databases {
+		var names []string
+		for _, t := range s.TablesIn(d) {
+			names = append(names, t.Name())
+		}
+		if len(s.Databases) > 1 || sqltable.IsPattern(s.opts.Table) {
+			s.logf("reading %s of %s: %s", cli.Plural(len(names), "table"), d.Address, strings.Join(names, ", "))
+		}
 	}
 
-	if len(s.Databases) > 1 || sqltable.IsPattern(s.opts.Table) {
-		logf("reading %s of %s: %s", cli.Plural(len(names), "table"), d.Address, strings.Join(names, ", "))
+	if t := s.keylessTable(); t != nil {
+		s.logf("%s has no key; if it is large, an index on (%s) avoids a scan for each page",
+			t.Name(), strings.Join(t.KeyNames(), ", "))
 	}
+	if s.opts.TimeZone != "" && !slices.ContainsFunc(s.Tables, hasZonelessColumn) {
+		s.logf("warning: time_zone changes no imported time, because it applies only to dates without a zone")
+	}
+}
 
-	if len(zoneless) == 0 {
-		return nil
+// keylessTable returns the first table that has no key, or nil.
+func (s *tableSource) keylessTable() *sqltable.Table {
+	for _, t := range s.Tables {
+		if t.Keyless {
+			return t
+		}
 	}
-	zone, err := d.Zone(ctx)
-	if err != nil {
-		return err
-	}
-	slices.Sort(zoneless)
-	logf("%s has no time zone; assuming %s", strings.Join(slices.Compact(zoneless), ", "), zone)
 	return nil
+}
+
+func hasZonelessColumn(t *sqltable.Table) bool { return len(t.Zoneless) > 0 }
+
+// zoneDoubts returns a doubt if neither a date column nor the options have a time zone. The server's zone is only a
+// guess, because a driver such as JDBC writes the application's local time. The values rarely reveal a wrong guess.
+func (s *tableSource) zoneDoubts(ctx context.Context) ([]Doubt, error) {
+	if s.opts.TimeZone != "" {
+		return nil, nil
+	}
+
+	for _, d := range s.Databases {
+		tables := s.TablesIn(d)
+		i := slices.IndexFunc(tables, hasZonelessColumn)
+		if i < 0 {
+			continue
+		}
+
+		zone, err := d.Zone(ctx)
+		if err != nil {
+			return nil, err
+		}
+		reason := fmt.Sprintf("the column %s has no time zone; add the zone in which the application writes it, as "+
+			"in time_zone: '+08:00'; that need not be the zone of the database (%s)", tables[i].Zoneless[0], zone)
+		return []Doubt{{Reason: reason}}, nil
+	}
+	return nil, nil
 }
 
 func closeDatabases(databases []*sqltable.Database) (err error) {
@@ -266,6 +318,7 @@ func (s *tableSource) Info() Info {
 		doubts:            s.doubts,
 		resolveDuplicates: s.findSuperseded,
 		UnitAdvice:        tableUnitAdvice,
+		ZoneOption:        asKeys.mention("time-zone"),
 		ShardedBy:         s.shardedBy(),
 	}
 }
@@ -298,11 +351,18 @@ type tableBookmark struct {
 	sqltable.Position
 }
 
+// keylessPageRows is the least size of a page if a table has no key, because each page may then scan the table.
+const keylessPageRows = 50_000
+
 func (s *tableSource) Rows(ctx context.Context, after json.RawMessage, pageRows int) (RowReader, error) {
 	at, err := decodeBookmark[tableBookmark](after)
 	if err != nil {
 		return nil, err
 	}
+	if s.keylessTable() != nil {
+		pageRows = max(pageRows, keylessPageRows)
+	}
+
 	r := &tableRows{table: s, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), bookmark: at}
 	r.estimate, err = s.Estimate(ctx)
 	return r, err
@@ -314,7 +374,7 @@ type tableRows struct {
 	opts     *TableOptions
 	pageRows int
 	estimate uint64
-	// timeColumn is the index of the column with the "time" role, or -1.
+	// timeColumn is the index of the column with a time role, or -1.
 	timeColumn int
 
 	bookmark tableBookmark
@@ -357,9 +417,9 @@ func (r *tableRows) Next(ctx context.Context) (Row, error) {
 	}
 
 	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
-		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
+		read.Values[i] = []byte(cli.FormatTime(r.opts.defaultTime)) // A date does not depend on the column's unit.
 		out.Warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s",
-			r.opts.sqlColumns[i].Name, cli.FormatTime(r.opts.defaultTime))
+			r.opts.sqlColumns[i].Name, read.Values[i])
 	}
 	out.Text = r.describe(read)
 	return out, nil

@@ -40,7 +40,14 @@ func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]Doub
 		return nil, err
 	}
 	cases, err := s.caseDoubts(ctx)
-	return append(ignored, cases...), err
+	if err != nil {
+		return nil, err
+	}
+	zones, err := s.zoneDoubts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(ignored, cases, zones), nil
 }
 
 // ignoredDoubts samples the ignored columns once, and starts to watch them.
@@ -86,6 +93,11 @@ func (s *tableSource) ignoredDoubts(ctx context.Context) ([]Doubt, error) {
 	}
 
 	if doubts := judgeIgnored(all, historyRemedy, s.logf); doubts != nil {
+		if s.opts.Mapping.needsLabel() {
+			doubts[0].offerLabels(all, asKeys, func(i int) Setting {
+				return Setting{"columns", strings.Join(s.opts.Columns, ",") + ",label=" + all[i].name}
+			})
+		}
 		return doubts, nil
 	}
 

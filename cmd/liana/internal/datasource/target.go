@@ -15,6 +15,7 @@ type Target struct {
 	Admin    lianav1.AdminClient
 	Uploads  lianav1.UploadsClient
 	Changes  lianav1.ChangesClient
+	Sink     lianav1.SinkClient
 	// Addr is the server address. It appears in commands that are suggested to the user.
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.

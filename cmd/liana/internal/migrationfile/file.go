@@ -67,6 +67,12 @@ func Load(path string) ([]*Source, error) {
 		}
 		sources = append(sources, s)
 	}
+
+	for _, e := range shared {
+		if !slices.ContainsFunc(sources, func(s *Source) bool { return s.uses(e.key) }) {
+			return nil, e.errorf("the key has no effect on any source; correct the sources, or remove the key")
+		}
+	}
 	return sources, nil
 }
 

@@ -166,9 +166,6 @@ func IsKey(key string) bool {
 		redisFields(new(Source), new(datasource.RedisOptions))[key] != nil
 }
 
-// defaultTime is the time of an edge that has none. It is so early that such edges come last in their lists.
-const defaultTime = "1970-01-02"
-
 // decodeSource returns the source that has its own settings, and the shared ones that it does not override.
 func decodeSource(name string, own, shared []entry) (*Source, error) {
 	settings := slices.Clone(own)
@@ -191,10 +188,10 @@ func decodeSource(name string, own, shared []entry) (*Source, error) {
 	var fields map[string]any
 	if strings.HasPrefix(s.URLs[0], "redis") {
 		kind = "Redis"
-		s.Redis = &datasource.RedisOptions{DefaultTime: defaultTime, ScoreUnit: "s", Expiring: "keep"}
+		s.Redis = &datasource.RedisOptions{DefaultTime: datasource.FallbackTime, ScoreUnit: "s", Expiring: "keep"}
 		fields = redisFields(s, s.Redis)
 	} else {
-		s.Table = &datasource.TableOptions{DefaultTime: defaultTime}
+		s.Table = &datasource.TableOptions{}
 		fields = tableFields(s, s.Table)
 	}
 
@@ -214,7 +211,22 @@ func decodeSource(name string, own, shared []entry) (*Source, error) {
 	if err := s.compile(); err != nil {
 		return nil, fmt.Errorf("source %s: %w", name, err)
 	}
+
+	for _, e := range own {
+		if !s.uses(e.key) {
+			return nil, e.errorf("the key has no effect on the columns or patterns of source %s; "+
+				"correct them, or remove the key", name)
+		}
+	}
 	return s, nil
+}
+
+// uses reports whether a key can have an effect on the source, which must have been compiled.
+func (s *Source) uses(key string) bool {
+	if s.Redis != nil {
+		return redisFields(s, s.Redis)[key] != nil && !slices.Contains(s.Redis.IgnoredKeys(), key)
+	}
+	return tableFields(s, s.Table)[key] != nil && !slices.Contains(s.Table.IgnoredKeys(), key)
 }
 
 // compile checks the settings without connecting to the source.

@@ -9,6 +9,13 @@ import (
 	"strings"
 )
 
+// maxRepeats limits the rows with the same key that are compared at the end of a page.
+const maxRepeats = 10_000
+
+var errNoKey = errors.New("pagination needs a primary key, or a unique key whose columns are all NOT NULL, " +
+	"but there is no usable one; for a table without a key, a view or a parent table, " +
+	"name the columns that identify a row in key_columns (--key-columns for a sync)")
+
 // chooseKey sets the key to paginate by. If names is empty, it uses one of the table's unique keys.
 func (t *Table) chooseKey(ctx context.Context, names []string) (err error) {
 	if len(names) == 0 {
@@ -67,10 +74,34 @@ func (t *Table) findKey(ctx context.Context) error {
 		}
 		return nil
 	}
-	return errors.New("pagination needs a primary key, or a unique key whose columns are all NOT NULL, " +
-		"but there is no usable one; for a view or a parent table, " +
-		"name the columns that identify a row in key_columns (--key-columns for a sync)")
+
+	if !t.allowRepeats {
+		return errNoKey
+	}
+	return t.useAllColumns(ctx)
 }
+
+// useAllColumns makes the requested columns the key of a join table, such as one that JPA generates for a list. It
+// refuses a table with other columns, because one of them may give the order in which the rows of an edge count.
+func (t *Table) useAllColumns(ctx context.Context) error {
+	var names []string
+	for _, column := range t.columns {
+		names = append(names, column.Name)
+	}
+	if err := t.chooseKey(ctx, names); err != nil {
+		return errors.Join(errNoKey, err)
+	}
+
+	others, err := t.IgnoredColumns(ctx)
+	if err != nil || len(others) > 0 {
+		return errors.Join(errNoKey, err)
+	}
+	t.Keyless = true
+	return nil
+}
+
+// KeyNames returns the names of the columns by which the table is paginated.
+func (t *Table) KeyNames() []string { return t.keyNames }
 
 // HasUniqueKey reports whether the table's key is the given column alone, and a constraint guarantees
 // that it is unique.
@@ -78,21 +109,27 @@ func (t *Table) HasUniqueKey(column string) bool {
 	return !t.uncheckedKey && slices.Equal(t.keyNames, []string{column})
 }
 
-// checkKeys returns an error if a row has a NULL in its key, or the same key as the previous row.
+// checkKeys returns an error if a row has a NULL in its key, or has the key of the previous row without repeating it.
 func (t *Table) checkKeys(rows []Row) error {
 	for i, row := range rows {
 		if at := slices.IndexFunc(row.Key, func(value []byte) bool { return value == nil }); at >= 0 {
-			return fmt.Errorf("table %s: key columns: column %s is NULL in some rows; choose other columns",
-				t.name, t.keyNames[at])
+			return fmt.Errorf("table %s: key columns: column %s is NULL in some rows; correct or exclude "+
+				"those rows, or choose other columns in key_columns (--key-columns for a sync)", t.name, t.keyNames[at])
 		}
-		if i > 0 && slices.EqualFunc(row.Key, rows[i-1].Key, bytes.Equal) {
+		if i > 0 && slices.EqualFunc(row.Key, rows[i-1].Key, bytes.Equal) && !t.isRepeat(row, rows[i-1]) {
 			return t.duplicateKeyError(row.Key)
 		}
 	}
 	return nil
 }
 
-// checkPageBoundary returns an error if a page that starts after key would skip rows. The condition
+// isRepeat reports whether a reader that gets one of two rows may miss the other.
+func (t *Table) isRepeat(a, b Row) bool {
+	return t.allowRepeats && slices.EqualFunc(a.Values, b.Values, bytes.Equal) &&
+		slices.EqualFunc(a.Watched, b.Watched, bytes.Equal)
+}
+
+// checkPageBoundary returns an error if a page that starts after key would skip rows other than repeats. The condition
 // "greater than key" omits other rows with an equal key, and rows for which the comparison reaches
 // a NULL. Checking each boundary can use an index, unlike checking the whole table in advance.
 func (t *Table) checkPageBoundary(ctx context.Context, key []any) error {
@@ -110,14 +147,21 @@ func (t *Table) checkPageBoundary(ctx context.Context, key []any) error {
 		alternatives = append(alternatives, strings.Join(terms, " AND "))
 	}
 
-	rows, err := t.read(ctx, strings.Join(alternatives, " OR "), " LIMIT 2", args)
-	if err == nil {
-		err = t.checkKeys(rows)
+	rows, err := t.read(ctx, strings.Join(alternatives, " OR "), fmt.Sprintf(" LIMIT %d", maxRepeats), args)
+	if err != nil {
+		return err
 	}
-	if err == nil && len(rows) > 1 { // The keys differ as text, but are equal in the server's collation.
-		err = t.duplicateKeyError(rows[0].Key)
+	if err := t.checkKeys(rows); err != nil {
+		return err
 	}
-	return err
+
+	// Keys that differ as text may be equal in the server's collation.
+	for i := 1; i < len(rows); i++ {
+		if !t.isRepeat(rows[0], rows[i]) || len(rows) == maxRepeats {
+			return t.duplicateKeyError(rows[0].Key)
+		}
+	}
+	return nil
 }
 
 func (t *Table) duplicateKeyError(key Key) error {

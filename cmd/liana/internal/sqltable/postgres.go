@@ -34,9 +34,21 @@ func openPostgres(address *url.URL, password, timeZone string) (*sql.DB, error) 
 	// A query then fails if a policy would hide some rows from it.
 	config.RuntimeParams["row_security"] = "off"
 	if timeZone != "" {
-		config.RuntimeParams["TimeZone"] = timeZone
+		config.RuntimeParams["TimeZone"] = postgresZone(timeZone)
 	}
 	return stdlib.OpenDB(*config), nil
+}
+
+// postgresZone returns the value of the setting TimeZone for a name or an offset such as +08:00. PostgreSQL reads
+// an offset with a colon as POSIX does, where a positive one is west of Greenwich.
+func postgresZone(zone string) string {
+	if offset, ok := strings.CutPrefix(zone, "+"); ok {
+		return "UTC-" + offset
+	}
+	if offset, ok := strings.CutPrefix(zone, "-"); ok {
+		return "UTC+" + offset
+	}
+	return zone
 }
 
 func (postgresDialect) quote(name string) string { return pgx.Identifier{name}.Sanitize() }

@@ -52,6 +52,9 @@ type Selection struct {
 	// not NULL in the selected rows. The default is the primary key, or else the first unique key
 	// whose columns are NOT NULL.
 	KeyColumns []string
+	// AllowRepeats accepts rows that are equal in the key and in all values that are read. A reader gets at least
+	// one of them. A table that has only Columns then needs no key.
+	AllowRepeats bool
 	// ShardedBy, if not empty, is the element of Columns whose value alone selects the table of a row, at all
 	// times. It needs an index, and must be in the filter of every Lookup.
 	ShardedBy string
@@ -70,6 +73,10 @@ type Table struct {
 	key, keyNames, keyTypes []string
 	// uncheckedKey is true if no constraint guarantees that the key is unique and not NULL.
 	uncheckedKey bool
+	// allowRepeats is Selection.AllowRepeats.
+	allowRepeats bool
+	// Keyless is true if the table has no key, and is paginated by all of its columns instead.
+	Keyless bool
 	// These are the quoted names, types and SELECT expressions of the requested columns.
 	names, types, expressions []string
 	// columns is Selection.Columns.
@@ -86,7 +93,7 @@ type Table struct {
 
 // openTable opens a table or view for reading.
 func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
-	t := &Table{db: d, name: s.Table, condition: s.Where, columns: s.Columns}
+	t := &Table{db: d, name: s.Table, condition: s.Where, columns: s.Columns, allowRepeats: s.AllowRepeats}
 	if schema, rest, found := strings.Cut(s.Table, "."); found {
 		t.schema = schema
 		t.name = rest
