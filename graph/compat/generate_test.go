@@ -179,7 +179,8 @@ func (g *generator) restoreAndLoad(t *testing.T) {
 	for id := range int64(6) {
 		rows += fmt.Sprintf("%d,7,%d,csv\n", id+1, at(-id-1))
 	}
-	g.liana("import", "edges", testenv.WriteFile(g.t, "edges.csv", rows), "--mode", "bulk", "--edge-type", "loaded",
+	g.liana("import", "edges", testenv.WriteFile(g.t, "edges.csv", rows), "--mode", "bulk", "--yes",
+		"--edge-type", "loaded",
 		"--from", "user", "--to", "note", "--columns", "src,dst,time_us,prop:origin")
 	g.putSchema(importedType)
 }

@@ -207,7 +207,7 @@ func checkTransfersAcrossConnections(t *testing.T, addr string, storage *daemon)
 		fmt.Fprintf(&csv, "%d,%d\n", i+1, i%100+edges+1)
 	}
 	liana("import", "edges", testenv.WriteFile(t, "follows.csv", csv.String()), "--edge-type", "follow",
-		"--from", "user", "--to", "user", "--columns", "src,dst", "--mode", "bulk")
+		"--from", "user", "--to", "user", "--columns", "src,dst", "--mode", "bulk", "--yes")
 	backups := filepath.Join(t.TempDir(), "backups")
 	liana("backup", "create", backups)
 

@@ -222,7 +222,7 @@ func (r *regionBench) load(primary *benchRegion) {
 	}
 
 	start := time.Now()
-	r.run(primary, "import edges --mode bulk --edge-type like --from user --to note --columns src,dst,time_ms "+
+	r.run(primary, "import edges --mode bulk --yes --edge-type like --from user --to note --columns src,dst,time_ms "+
 		file.Name())
 	r.report(time.Since(start).Seconds(), "load-s")
 }

@@ -157,7 +157,7 @@ func (b *bulkRound) loadType(s *systemRun, rng *rand.Rand, t modelEdgeType) erro
 			}
 		}
 		failed = true
-		err := s.runCLIOnce(d, append(args, "--mode", "bulk")...)
+		err := s.runCLIOnce(d, append(args, "--mode", "bulk", "--yes")...)
 		if rejected = t.byTime && err != nil && strings.Contains(err.Error(), "remembers deletes"); rejected {
 			return nil
 		}

@@ -145,8 +145,8 @@ func (bl *bulkLoader) checkMarks(def *graph.EdgeTypeDef) (rejected string, err e
 		return fmt.Sprintf("%s has a running job and may have %s edges; wait until `liana vertex jobs` lists none",
 			name, def.Name), nil
 	}
-	return fmt.Sprintf("%s is hidden and may have %s edges; unhide the vertices that `liana vertex hidden` lists "+
-		"until the load has ended, or omit their edges with --mode online --policy skip", name, def.Name), nil
+	return fmt.Sprintf("%s is hidden and may have %s edges; "+
+		"omit the edges of hidden vertices with --mode online --policy skip", name, def.Name), nil
 }
 
 // begin fences the shard.

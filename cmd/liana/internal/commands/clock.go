@@ -32,7 +32,8 @@ func newResetClockCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana cluster reset-clock`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			action := fmt.Sprintf("set the time of the cluster at %s to about %s",
+			action := fmt.Sprintf("set the time of the cluster at %s to about %s "+
+				"(setting it back interrupts watchers, the sink and backups)",
 				env.Conn.Addr, time.Now().UTC().Format(time.RFC3339))
 			if err := env.Confirm(cmd.Context(), action); err != nil {
 				return err

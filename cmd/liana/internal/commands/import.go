@@ -18,6 +18,12 @@ const addHelp = `With --add NAME, the values are added to Liana's counters inste
 stores a receipt for NAME, so it is changed only once, even if the import is repeated later, on another
 machine or with other values. A counter that already has the receipt counts as existing.`
 
+const bulkHelp = `--mode bulk is much faster, but needs an empty edge type, the admin role, and about 70 bytes per edge
+in --temp-dir. Until the load ends, the edge type reads as empty and rejects writes. A load that stops
+at a bad row imports nothing. A bulk load discards the change log of all types, which interrupts
+watchers, the sink, backups and undo. The command therefore asks for confirmation, and a script
+must add --yes.`
+
 // importFlags holds the flags of all commands that import.
 type importFlags struct {
 	importer.Options
@@ -39,8 +45,8 @@ func (f *importFlags) register(cmd *cobra.Command, env *cli.Env, source string) 
 		"checkpoint file for resuming (default: "+source+".liana-progress)")
 	flags.IntVar(&f.Rate, "rows-per-second", 0, "maximum rows per second (default: unlimited)")
 	flags.StringVar(&f.Mode, "mode", "auto",
-		"online (ordinary writes), bulk (much faster; needs an empty edge type), "+
-			"or auto (bulk for files of 8 MiB or more, if possible)")
+		"online (ordinary writes), bulk (much faster, but interrupts watchers, the sink and backups), "+
+			"or auto (bulk only for a file of 8 MiB or more and an unused cluster)")
 	flags.StringVar(&f.TempDir, "temp-dir", "",
 		"directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
@@ -62,6 +68,16 @@ func (f *importFlags) validate(cmd *cobra.Command) (err error) {
 		return cli.Usagef("--add: want a name for this import, such as legacy-views")
 	}
 	return f.Validate()
+}
+
+// confirmBulk asks the user to accept the consequences of --mode bulk.
+func (f *importFlags) confirmBulk(ctx context.Context, env *cli.Env) error {
+	if f.Mode != "bulk" || f.dryRun {
+		return nil
+	}
+	return env.RequireConfirmation(ctx, fmt.Sprintf("load in bulk and discard the change log of all types in the "+
+		"cluster at %s (watchers and the sink stop and miss changes, earlier deletes can no longer be undone, and "+
+		"no later write is backed up until a new backup exists; --mode online avoids this)", env.Conn.Addr))
 }
 
 // run imports a source, or shows its first rows in a dry run.
@@ -101,6 +117,9 @@ func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (d
 		}
 		defer source.Close()
 
+		if err := f.confirmBulk(cmd.Context(), env); err != nil {
+			return err
+		}
 		return f.run(cmd.Context(), env, source, migrationTarget(env))
 	}
 }
@@ -171,6 +190,7 @@ func migrationTarget(env *cli.Env) datasource.Target {
 		Addr:         env.Conn.Addr,
 		Uploads:      env.Uploads(),
 		Changes:      env.Changes(),
+		Sink:         env.Sink(),
 		StallTimeout: env.StallTimeout,
 	}
 }

@@ -48,7 +48,7 @@ func TestBulkImportMatchesOnlineImport(t *testing.T) {
 		n := startBulkNode(t)
 		for _, args := range imports {
 			args = "import edges " + args +
-				" --from user --columns src,dst_type,dst,time_s,prop:p --policy skip --mode " + mode
+				" --from user --columns src,dst_type,dst,time_s,prop:p --policy skip --yes --mode " + mode
 			results = append(results,
 				fmt.Sprintln(importJSON(t, exitPartial, append(strings.Fields(args), "--addr", n.Info().GRPCAddr)...)))
 		}
@@ -64,32 +64,136 @@ func TestImportChoosesMode(t *testing.T) {
 	t.Parallel()
 	n := startBulkNode(t)
 	addr := n.Info().GRPCAddr
-	large := writeTempFile(t, strings.Repeat("1,2,"+strings.Repeat("x", 1<<19)+"\n", 16))
+	large := writeLargeFile(t)
 	auto := func(edgeType string) result {
 		return liana(importArgs(addr, large, "--columns", "src,dst,-", "--edge-type", edgeType)...)
 	}
 	watchError := n.startWatch(new(lianav1.WatchRequest))
-	auto("like").expect(t, 0, "loading in bulk")
+	auto("like").expect(t, 0, "loading in bulk", "not yet backed up")
 	err := watchError()
 	if err == nil || err.Reason != "CHANGES_TRIMMED" || !strings.Contains(err.Error(), "bulk load") {
 		t.Errorf("the watch ended with %v, want CHANGES_TRIMMED and a mention of the bulk load", err)
 	}
-	auto("like").expect(t, 0, "ordinary writes", "is not empty")
-	auto("pin").expect(t, 0, "ordinary writes", "max_out_degree")
+	auto("like").expect(t, 0, "ordinary writes", "in use")
+	unused := startBulkNode(t).Info().GRPCAddr
+	liana(importArgs(unused, large, "--columns", "src,dst,-", "--edge-type", "pin")...).
+		expect(t, 0, "ordinary writes", "max_out_degree")
 	n.want("vertex hide note:5", "")
-	liana(importArgs(addr, large, "--columns", "src,dst,-", "--edge-type", "wrote", "--mode", "bulk")...).
+	liana(importArgs(addr, large, "--columns", "src,dst,-", "--edge-type", "wrote", "--mode", "bulk", "--yes")...).
 		expect(t, 1, "is hidden")
 
 	friends := func(text string) result {
 		return lianaWith(Config{Stdin: strings.NewReader(text)},
-			importArgs(addr, "-", "--edge-type", "friend", "--to", "user", "--mode", "bulk")...)
+			importArgs(addr, "-", "--edge-type", "friend", "--to", "user", "--mode", "bulk", "--yes")...)
 	}
 	truncated := gzipText(t, "1,2\n1,3\n")
 	friends(truncated[:len(truncated)-4]).expect(t, 1, "aborted and imported nothing")
 	n.want("import status", "no bulk load")
-	friends("1,9\n1,3\n1,5\nbad\n1,4\n").expect(t, 1, "all earlier rows were imported")
+	friends("1,9\n1,3\n1,5\nbad\n1,4\n").expect(t, 1, "imported nothing", "line 4")
+	friends("1,9\n1,3\n1,5\n").expect(t, 0)
 	n.want("edge list user:1 friend --oldest", `(?s)user:9.*user:3.*user:5`)
 	n.want("edge count user:1 friend", `\b3\n`)
+}
+
+// writeLargeFile returns a file with the columns src,dst,- that is large enough for an automatic bulk load.
+func writeLargeFile(t *testing.T) string {
+	return writeTempFile(t, strings.Repeat("1,2,"+strings.Repeat("x", 1<<19)+"\n", 16))
+}
+
+func TestImportKeepsHistoryOfOtherData(t *testing.T) {
+	t.Parallel()
+	n := startBulkNode(t)
+	command := "import edges --columns src,dst,- " + writeLargeFile(t)
+
+	// Only the change log shows that this cluster is in use.
+	n.want("edge add user:8 pin note:9", "")
+	n.want("edge delete user:8 pin note:9", "")
+
+	n.runOn("like", command+" --mode bulk").expect(t, exitUsage, "add --yes", "watchers", "undone", "backed up")
+	n.runOn("like", command).expect(t, 0, "ordinary writes")
+	n.want("watch --start oldest --until-caught-up", "user:8")
+
+	n.runOn("wrote", command+" --mode bulk --yes").expect(t, 0, "not yet backed up")
+}
+
+// runningSink reports that the cluster has a sink.
+type runningSink struct{ lianav1.SinkClient }
+
+func (runningSink) GetSinkStatus(
+	context.Context, *lianav1.GetSinkStatusRequest, ...grpc.CallOption,
+) (*lianav1.GetSinkStatusResponse, error) {
+	return &lianav1.GetSinkStatusResponse{Destination: "kafka"}, nil
+}
+
+func TestAutomaticBulkLoadYields(t *testing.T) {
+	t.Parallel()
+	large := writeLargeFile(t)
+	command := "import edges --columns src,dst,- " + large
+	run := func(t *testing.T, n *schemaNode, change func(*datasource.Target)) error {
+		env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: n.Info().GRPCAddr}}
+		defer env.Conn.Close()
+		target := migrationTarget(env)
+		change(&target)
+
+		file := datasource.EdgeFileOptions{Mapping: datasource.Mapping{Type: "like", From: "user", To: "note"}}
+		file.Columns = "src,dst,-"
+		file.Nulls = []string{`\N`, "NULL"} // The command resumes only a load that had the same options.
+		source, err := datasource.OpenEdgeFile(large, nil, file, t.Logf)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer source.Close()
+
+		opts := importer.Options{Mode: "auto", BatchOptions: load.BatchOptions{BatchSize: 100, InFlight: 1}}
+		_, err = importer.Run(t.Context(), source, target, opts, env.Console)
+		return err
+	}
+
+	t.Run("to a sink", func(t *testing.T) {
+		n := startBulkNode(t)
+		if err := run(t, n, func(target *datasource.Target) { target.Sink = runningSink{} }); err != nil {
+			t.Fatal(err)
+		}
+		n.want("watch --start oldest --until-caught-up", "note:2")
+	})
+
+	t.Run("to a write during the upload", func(t *testing.T) {
+		n := startBulkNode(t)
+		err := run(t, n, func(target *datasource.Target) {
+			write := func() { n.want("edge add user:8 pin note:9", "") }
+			target.Uploads = &hookedLoadClient{UploadsClient: target.Uploads, parts: 2, hook: write}
+		})
+		if err == nil || !strings.Contains(err.Error(), "imported nothing") {
+			t.Fatalf("got error %v, want an aborted load", err)
+		}
+
+		n.runOn("like", command).prints(t, 0, "created 1")
+		n.want("watch --start oldest --until-caught-up", "user:8")
+	})
+
+	t.Run("to a write after an interruption", func(t *testing.T) {
+		n := startBulkNode(t)
+		err := run(t, n, func(target *datasource.Target) { target.Uploads = &failingLoadClient{target.Uploads, 1} })
+		if err == nil {
+			t.Fatal("the load was not interrupted")
+		}
+
+		n.want("edge add user:8 pin note:9", "")
+		n.runOn("like", command).expect(t, exitFailed, "resume it with --mode bulk")
+		n.runOn("like", command+" --mode bulk --yes").expect(t, 0, "resuming an interrupted bulk load")
+	})
+}
+
+func TestBadRowStopsBulkLoadOfAllTypes(t *testing.T) {
+	t.Parallel()
+	addr := startBulkNode(t).Info().GRPCAddr
+	run := func(friend string) result {
+		file := writeTempFile(t, "src,type,dst\nuser:1,like,note:1\nuser:1,friend,"+friend+"\n")
+		return liana("import", "edges", file, "--mode", "bulk", "--yes", "--addr", addr)
+	}
+
+	run("user:x").expect(t, exitFailed, "imported nothing", "line 3")
+	run("user:2").prints(t, 0, "created 2")
 }
 
 // failingLoadClient fails after it has uploaded a number of parts.

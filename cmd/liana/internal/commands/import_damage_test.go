@@ -50,7 +50,7 @@ func TestImportStopsAtDamagedValuesInFiles(t *testing.T) {
 		{"counters", "key,value\n1.31164E+18,1\n", rounded, true},
 		{"counters", "vertex,metric,value\nuser:1.31164E+18,visits,1\n", rounded, true},
 
-		{edges + " --mode bulk", "src,dst\na,1.31164E+18\n", rounded, false},
+		{edges + " --mode bulk --yes", "src,dst\na,1.31164E+18\n", rounded, false},
 		{edges, "src,dst,time\na,1,1.7E+15\n", rounded, false},
 		{"counters", "key,value\na,1.2E+11\n", rounded, false},
 		{edges, "src,dst,label\na,1,\xe9\n", "not valid UTF-8", false},

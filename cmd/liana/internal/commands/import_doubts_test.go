@@ -138,7 +138,7 @@ func TestImportStopsAtDoubtsUntilFlagsSettleThem(t *testing.T) {
 			name, edgeType := writeTempFile(t, c.text), fmt.Sprint("e", i)
 			for j, attempt := range c.attempts {
 				r := liana(strings.Fields(fmt.Sprintf(
-					"import edges %s --edge-type %s --from user --to note --no-resume --mode %s --addr %s %s",
+					"import edges %s --edge-type %s --from user --to note --no-resume --yes --mode %s --addr %s %s",
 					name, edgeType, mode, addr, attempt[0]))...)
 				last, want := j == len(c.attempts)-1, ""
 				if last {
@@ -201,10 +201,14 @@ func TestImportNewestMatchesModel(t *testing.T) {
 			}
 			newest[edges[1]] = vote{9, true}
 		}
-		args := strings.Fields(fmt.Sprintf("import edges %s --edge-type %s --mode %[2]s --from user --to user "+
+		args := strings.Fields(fmt.Sprintf("import edges %s --edge-type %s --yes --mode %[2]s --from user --to user "+
 			"--columns src,dst,time,- "+
 			"--where 4=true --duplicates newest --batch 7 --addr %s", writeTempFile(t, text+"bad\n"), mode, addr))
 		liana(args...).expect(t, exitFailed, "line 301")
+		if mode == "bulk" {
+			wantEdges(t, addr, mode, nil)
+			liana(append(args, "--policy", "skip")...).expect(t, exitPartial, "line 301")
+		}
 		var want []string
 		for _, edge := range edges {
 			want = append(want, fmt.Sprintf("%s@2024-01-0%dT00:00:00", edge, newest[edge].day))
@@ -328,7 +332,7 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for kind, flags := range map[string][]string{"edges": {"--mode", c[1]}, "counters": nil} {
+		for kind, flags := range map[string][]string{"edges": {"--yes", "--mode", c[1]}, "counters": nil} {
 			name := filepath.Join(t.TempDir(), kind)
 			mustRun(t, "export", kind, "--file-format", c[0], "--file", name, "--addr", from)
 			got := importJSON(t, 0, append([]string{"import", kind, name, "--addr", addr}, flags...)...)

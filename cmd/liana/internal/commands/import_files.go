@@ -74,7 +74,7 @@ several destination types, list them in --to and add a dst_type column. If there
 but no dst_type column, src and dst have the form type:id.
 
 The summary counts each row as created, existing or rejected. Rejected rows are reported with
-their line numbers. With --policy stop, the import exits with code 1 at the first bad row, after
+their line numbers. With --policy stop, an online import exits with code 1 at the first bad row, after
 importing all earlier rows. If the server rejects the row, for example because of max_out_degree,
 later rows that were already sent are imported too. With --policy skip, the import continues and
 exits with code 3, or with code 1 if every row of the file is rejected.
@@ -82,11 +82,11 @@ exits with code 3, or with code 1 if every row of the file is rejected.
 To resume an interrupted import, run the same command again. Rows that were written after the
 last checkpoint then count as existing. The progress file is deleted when the import completes.
 
-A file of 8 MiB or more is loaded in bulk if the edge type is empty (see --mode). A bulk load needs
-the admin role and about 70 bytes per edge in --temp-dir. Until it ends, the edge type reads as empty
-and rejects writes. It produces no change events, so watchers and sinks must resynchronize. A resumed
-bulk load sorts the input again and uploads what is missing. "liana import abort" cancels it. A file
-with several edge types is loaded one type at a time.`
+` + bulkHelp + `
+
+Without --mode, a file of 8 MiB or more is loaded in bulk if the cluster has no data and no sink. A
+resumed bulk load sorts the input again and uploads what is missing. "liana import abort" cancels it.
+A file with several edge types is loaded one type at a time.`
 
 func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{

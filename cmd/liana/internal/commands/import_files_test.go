@@ -171,7 +171,7 @@ edges:
 	for format, mode := range map[string]string{"csv": "auto", "jsonl": "bulk", "parquet": "auto"} {
 		n, to := start()
 		for range 2 {
-			to("import", "edges", export("edges", format), "--mode", mode)
+			to("import", "edges", export("edges", format), "--yes", "--mode", mode)
 			to("import", "counters", export("counters", format))
 			mode = "auto"
 		}
@@ -190,7 +190,7 @@ func TestBulkImportOfSeveralTypesResumes(t *testing.T) {
 		"src,type,dst\nuser:1,like,note:1\nbad\nuser:1,pin,note:1\nuser:1,friend,user:2\nuser:x,friend,user:2\n"+
 			"user:1,love,note:1\nuser:2,like,note:1\n")
 	run := func(mode string) result {
-		return liana(strings.Fields(fmt.Sprintf("import edges %s --policy skip --mode %s --addr %s",
+		return liana(strings.Fields(fmt.Sprintf("import edges %s --policy skip --yes --mode %s --addr %s",
 			name, mode, n.Info().GRPCAddr))...)
 	}
 	run("bulk").expect(t, exitFailed, `edge type "like" rejects writes`, "line 3: ", "line 7: ", "max_out_degree")

@@ -109,7 +109,8 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 	for _, mode := range []string{"online", "bulk"} {
 		n, rejects := startLabelNode(t), filepath.Join(t.TempDir(), "rejects")
 		if mode == "bulk" {
-			n.runOn("react", command+" --mode bulk").expect(t, exitFailed, "imported nothing", "at most 16 labels")
+			n.runOn("react", command+" --mode bulk --yes").
+				expect(t, exitFailed, "imported nothing", "at most 16 labels")
 			n.runOn("react", command+" --duplicates last").expect(t, exitFailed, "would replace all labels")
 			n.runOn("react", command+" --dry-run --label x").expect(t, exitUsage, "only one of")
 			untimed := "import edges " + writeTempFile(t, "1,2\n") + " --label x --dry-run"
@@ -122,7 +123,7 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 		}
 		for _, edgeType := range []string{"first", "last", "react", "rate"} {
 			flags := map[string]string{"last": " --duplicates last"}[edgeType]
-			r := n.runOn(edgeType, command+flags+" --policy skip --rejects "+rejects+" --mode "+mode)
+			r := n.runOn(edgeType, command+flags+" --policy skip --rejects "+rejects+" --yes --mode "+mode)
 			want, wantRejected := importModel(edgeType, keys, rows)
 			if got := n.liveEdges(edgeType); !maps.Equal(got, want) {
 				t.Errorf("%s, %s: got %v, want %v\n%s", mode, edgeType, got, want, r.stderr)

@@ -27,6 +27,11 @@ func TestImportAndVerifySelectedRows(t *testing.T) {
 			s.exec("root", "shop", votesTable...)
 			t.Run("where", func(t *testing.T) { testWhere(t, s) })
 			t.Run("key columns", func(t *testing.T) { testKeyColumns(t, s) })
+			t.Run("bad row in a bulk load", func(t *testing.T) { testBadRowInBulkLoad(t, s) })
+			t.Run("time zone", func(t *testing.T) { testTimeZone(t, s) })
+			t.Run("default time", func(t *testing.T) { testDefaultTime(t, s) })
+			t.Run("join table", func(t *testing.T) { testJoinTable(t, s) })
+			t.Run("votes", func(t *testing.T) { testAdviceForTableOfVotes(t, s) })
 			if scheme == "postgres" {
 				t.Run("extreme dates", func(t *testing.T) { testExtremeDates(t, s) })
 			}
@@ -161,7 +166,7 @@ func testExtremeDates(t *testing.T, s *databaseServer) {
 	_, addr := startFake(t)
 	for _, column := range []string{"day", "at"} {
 		r := liana(tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time="+column, "--default-time",
-			"reject", "--policy", "skip", "--ignore-columns", "day,at",
+			"reject", "--policy", "skip", "--ignore-columns", "day,at", "--time-zone", "UTC",
 			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)
 		if r.code != exitPartial || !strings.HasPrefix(r.stdout, "read 3 ") ||
 			!strings.HasSuffix(r.stdout, "rejected 2\n") {

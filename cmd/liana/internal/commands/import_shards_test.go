@@ -125,7 +125,7 @@ func (s *shardTest) insert(shard, user int) {
 
 func (s *shardTest) flags(source []string) []string {
 	return slices.Concat(source, strings.Fields("--edge-type like --from user --to note "+
-		"--columns src=user_id,dst=note_id,time=created_at --addr "+s.addr))
+		"--columns src=user_id,dst=note_id,time=created_at --time-zone +00:00 --addr "+s.addr))
 }
 
 func (s *shardTest) run(command string, source []string) result {
@@ -134,7 +134,7 @@ func (s *shardTest) run(command string, source []string) result {
 }
 
 func (s *shardTest) load() {
-	s.run("migrate import --mode bulk --progress-file "+filepath.Join(s.TempDir(), "progress"), s.args()).
+	s.run("migrate import --mode bulk --yes --progress-file "+filepath.Join(s.TempDir(), "progress"), s.args()).
 		expect(s.T, 0, "reading 8 tables of")
 	s.check()
 }

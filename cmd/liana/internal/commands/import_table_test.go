@@ -36,11 +36,10 @@ func TestImportTableCornerCases(t *testing.T) {
 			f, addr := startFake(t)
 			progress := filepath.Join(t.TempDir(), "progress")
 			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at,prop:name=name",
-				"--progress-file", progress, "--policy", "skip")
+				"--progress-file", progress, "--policy", "skip", "--time-zone", "+05:30")
 			r := liana(args...)
 			r.expect(t, exitPartial,
 				"row 1: src: id 18446744073709551615 is outside 0 to 18446744073709551614",
-				"created_at has no time zone; assuming",
 				"row 10: dst: must not be NULL",
 				"created_at is NULL, zero or invalid; using 1970-01-02T00:00:00Z")
 			if r.stdout != "read 12 = created 9 + existing 1 + rejected 2\n" {

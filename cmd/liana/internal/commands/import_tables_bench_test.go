@@ -52,7 +52,8 @@ type tableBench struct {
 func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int, flags string) *tableBench {
 	s := &tableBench{db: db, prefix: prefix, addr: startWithSchema(b, migrationSchema), tables: tables}
 	s.args = strings.Fields(fmt.Sprintf("%s --table %s_* --tables %d %s --addr %s --edge-type like --from user "+
-		"--to note --columns src=user_id,dst=note_id,time=created_at", db.URL(), prefix, tables, flags, s.addr))
+		"--to note --columns src=user_id,dst=note_id,time=created_at --time-zone +00:00",
+		db.URL(), prefix, tables, flags, s.addr))
 
 	for i := range tables {
 		db.Exec(b, "CREATE TABLE "+s.table(i)+` (id BIGINT AUTO_INCREMENT PRIMARY KEY, user_id BIGINT NOT NULL,
@@ -64,7 +65,7 @@ func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int
 	}
 	progress := filepath.Join(b.TempDir(), "progress")
 	mustRun(b, slices.Concat([]string{"migrate", "import"}, s.args,
-		[]string{"--mode", "bulk", "--progress-file", progress})...)
+		[]string{"--mode", "bulk", "--yes", "--progress-file", progress})...)
 	return s
 }
 

@@ -27,6 +27,7 @@ runs. docs/migration.md has the steps. One file describes the sources:
       tables: 256
       sharded_by: user_id
       columns: src=user_id,dst=note_id,time=created_at
+      time_zone: '+08:00'
       where: deleted_at IS NULL
       edge_type: like
       from: user
@@ -72,8 +73,7 @@ retries for two minutes. Rows that change meanwhile may be missed, so a repair m
 If it is doubtful how a source should be read, nothing is imported, and the error names the keys to
 add to the file. Use --dry-run to see the tables that match, and how the first rows are read.
 
---mode bulk is much faster, but needs an empty edge type and the admin role. Until the load ends,
-the edge type reads as empty and rejects writes. Counters and Redis keys always get ordinary writes.
+` + bulkHelp + ` Counters and Redis keys always get ordinary writes.
 
 A counter is incremented by the difference between its values in the source and in Liana.
 
@@ -99,8 +99,11 @@ See "liana import edges --help" for the summary and for rejected rows.`,
 				}
 			}
 
-			if flags.Mode == "bulk" {
+			if flags.Mode == "bulk" && slices.ContainsFunc(sources, allowsBulk) {
 				if err := checkBulkSources(sources); err != nil {
+					return err
+				}
+				if err := flags.confirmBulk(cmd.Context(), env); err != nil {
 					return err
 				}
 			}

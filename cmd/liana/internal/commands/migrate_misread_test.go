@@ -84,7 +84,7 @@ func TestLateIDInOtherCaseStopsImport(t *testing.T) {
 	db.exec("root", "shop", "CREATE TABLE likes (id int PRIMARY KEY, u varchar(20), n int) "+
 		"SELECT seq id, IF(seq = 50100, 'Ann', 'ann') u, seq n FROM seq_1_to_100200")
 
-	liana(likesArgs(t, db, "import", addr, "--where", "id % 100 = 0", "--mode", "bulk")...).
+	liana(likesArgs(t, db, "import", addr, "--where", "id % 100 = 0", "--mode", "bulk", "--yes")...).
 		expect(t, exitFailed, "stopped at the row id=50100", "exact_ids: true")
 	wantEdges(t, addr, "like", nil)
 }
@@ -106,7 +106,7 @@ func TestTablesThatWouldBeMisread(t *testing.T) {
 			}
 			db.exec("root", "shop", "CREATE TABLE likes (u int PRIMARY KEY, n int, t "+dateType+", x "+dateType+")",
 				"INSERT INTO likes VALUES (1, 7, '2024-01-01', '"+never+"')")
-			run("--columns", "time=t,expire_at=x").expect(t, 0)
+			run("--columns", "time=t,expire_at=x", "--time-zone", "+05:30").expect(t, 0)
 			wantEdges(t, addr, "like", []string{"1>7@2023-12-31T18:30:00"})
 
 			alias := strings.Replace(db.url(db.account(), "shop"), "127.0.0.1", "localhost", 1)

@@ -77,17 +77,18 @@ func TestImportBesideHiddenVertex(t *testing.T) {
 	run := startModerated(t)
 	run("vertex hide user:bot --wait").expect(t, 0)
 
-	run(likes+" --mode bulk").expect(t, exitFailed, `user:"bot" is hidden`, "--mode online --policy skip")
+	run(likes+" --mode bulk --yes").expect(t, exitFailed, `user:"bot" is hidden`,
+		"like edges; omit the edges of hidden vertices with --mode online --policy skip")
 	run(likes).expect(t, exitFailed, "line 2: user:bot is hidden", "--policy skip")
 	run(likes+" --mode online --policy skip").expect(t, exitPartial)
 	wantCount(t, run("edge count note:1 like --in --linearizable"), "2")
 
 	run("vertex unhide user:bot --wait").expect(t, 0)
-	run(follows+" --mode bulk").expect(t, 0)
+	run(follows+" --mode bulk --yes").expect(t, 0)
 	run("vertex hide user:bot --wait").expect(t, 0)
 
 	more := importFollows + writeTempFile(t, "ann,bot\n")
-	run(more).expect(t, exitFailed, "line 1: user:bot is hidden", "unhide it")
+	run(more).expect(t, exitFailed, "line 1: user:bot is hidden; add --policy skip")
 	run("vertex unhide user:bot --wait").expect(t, 0)
 	run(more).expect(t, 0)
 	wantCount(t, run("edge count user:bot follow --in --linearizable"), "2")

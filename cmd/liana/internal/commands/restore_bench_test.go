@@ -91,7 +91,8 @@ func bulkLoadLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 	}
 	s.WaitReady(b)
 	// A child process inherits the peak memory of this one, so this one must not do the work.
-	args := "import edges --mode bulk --edge-type like --from user --to note --columns src,dst,time_ms --addr " + s.Addr
+	args := "import edges --mode bulk --yes --edge-type like --from user --to note " +
+		"--columns src,dst,time_ms --addr " + s.Addr
 	load := exec.Command(testenv.Binary(b, "liana"), append(strings.Fields(args), file.Name())...)
 	if out, err := load.CombinedOutput(); err != nil {
 		b.Fatalf("%v: %s", err, out)

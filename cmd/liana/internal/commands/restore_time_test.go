@@ -438,7 +438,7 @@ func testArchiveGap(t *testing.T, location string) {
 	beforeGap, _ := archive()
 	poll.Until(t, "the metric has advanced", func() bool { return metric() >= beforeGap/1e6 })
 
-	liana(importArgs(addr, writeTempFile(t, "1,1\n2,1\n"), "--mode", "bulk")...).expect(t, 0)
+	liana(importArgs(addr, writeTempFile(t, "1,1\n2,1\n"), "--mode", "bulk", "--yes")...).expect(t, 0)
 	inGap, log := archive()
 	if !strings.Contains(log, "creating a backup, because the archive has a gap") {
 		t.Errorf("after a gap, the service logged %q", log)

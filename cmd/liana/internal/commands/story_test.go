@@ -81,7 +81,7 @@ func newStory(t testing.TB, users, writers, nodes int) *story {
 	_, file, _ := strings.Cut(s.guide, "```yaml\n")
 	file, _, _ = strings.Cut(file, "```")
 	file = strings.NewReplacer("liana@db1", "app@"+s.app.likes.servers[0].Addr, "liana@db2",
-		"app@"+s.app.likes.servers[1].Addr, "liana@db3", "app@"+postgres.addr).Replace(file)
+		"app@"+s.app.likes.servers[1].Addr, "liana@db3", "app@"+postgres.addr, "+08:00", "+00:00").Replace(file)
 	if err := os.WriteFile(filepath.Join(s.dir, "migration.yaml"), []byte(file), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -264,7 +264,7 @@ func (s *story) run(actionsPerSecond int) {
 
 	s.step("dry run", func() { s.must("migrate import migration.yaml --dry-run") })
 	s.step("import that is killed", s.killImport)
-	s.step("import", func() { s.must(storyImport) })
+	s.step("import", func() { s.must(storyImport, "--yes") })
 
 	app.setMode(copyMode)
 	s.step("repair in COPY", s.repair)
@@ -300,7 +300,7 @@ func (s *story) killImport() {
 	}
 	defer listener.Close()
 
-	command := s.command(storyImport, "--addr", listener.Addr().String())
+	command := s.command(storyImport, "--yes", "--addr", listener.Addr().String())
 	var log strings.Builder
 	command.Stderr = &log
 	if err := command.Start(); err != nil {

@@ -269,6 +269,7 @@ func TestSync(t *testing.T) {
 		"counts":         testSyncCounts,
 		"count batches":  testSyncWritesOncePerInterval,
 		"count mistakes": testSyncCountMistakes,
+		"old totals":     testSyncKeepsOldTotals,
 		"shards":         testSyncShards,
 		"failover":       testSyncSurvivesFailover,
 		"recomputation":  testSyncWaitsForRecomputation,
@@ -304,7 +305,7 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 		"INSERT INTO users VALUES ('O''Neil', 7, 7)",
 		"INSERT INTO notes VALUES (100, 5, 5), (101, NULL, 0)") // Liana never hears of these two.
 	for note := 1; note < syncNotes; note++ { // Note 0 has no row.
-		db.exec(fmt.Sprintf("INSERT INTO notes VALUES (%d, 99, 0)", note))
+		db.exec(fmt.Sprintf("INSERT INTO notes VALUES (%d, 9, 0)", note))
 	}
 	notes := countSource(db, "notes", "note", "metric:views=view_count,vertex_id=id,count:like:in=like_count")
 	users := countSource(db, "users", "user", "vertex_id=name,metric:likes_received=received,count:like:out:note=likes")
@@ -379,7 +380,8 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	c.syncOnce(notes).expect(c.T, 1, `no metric "views"`)
 	c.run("schema put " + writeTempFile(c.T, syncSchema))
 	clear(views)
-	c.syncOnce(notes).expect(c.T, 0, "comparing")
+	c.syncOnce(notes).expect(c.T, 1, "comparing", "10% of view_count")
+	c.syncOnce(notes, "--trust-liana").expect(c.T, 0)
 	await("after a drop")
 }
 
@@ -390,7 +392,8 @@ func testSyncWritesOncePerInterval(c *syncCluster, db, _ syncDatabase) {
 	c.syncOnce(source).expect(c.T, 0, "found 0 differences")
 
 	// A bulk load logs no changes.
-	c.run("import edges --mode bulk --edge-type like --from user --to note", writeTempFile(c.T, "src,dst\na,2\nb,2\n"))
+	c.run("import edges --mode bulk --yes --edge-type like --from user --to note",
+		writeTempFile(c.T, "src,dst\na,2\nb,2\n"))
 	c.syncOnce(source).expect(c.T, 0, "CHANGES_TRIMMED", "found 1 difference")
 
 	for i := range 20 {
@@ -410,6 +413,36 @@ func testSyncWritesOncePerInterval(c *syncCluster, db, _ syncDatabase) {
 	db.exec("INSERT INTO hot VALUES (3, 0, 0)")
 	c.syncOnce(source, "--full").expect(c.T, 0, "found 1 difference")
 	db.want("SELECT likes FROM hot WHERE id = 3", "1")
+}
+
+func testSyncKeepsOldTotals(c *syncCluster, _, db syncDatabase) {
+	db.exec("CREATE TABLE old_notes (id BIGINT PRIMARY KEY, like_count INT, new_count INT)",
+		"INSERT INTO old_notes SELECT seq, 501, NULL FROM seq_1_to_1000")
+	c.importEdges("like", 1000, func(note int) string { return fmt.Sprint("1,", note) })
+	source := countSource(db, "old_notes", "note", "vertex_id=id,count:like:in=like_count")
+
+	c.syncOnce(source).expect(c.T, 1, "501000 in MySQL and 1000 in Liana", "add a new column")
+	c.syncOnce(countSource(db, "old_notes", "note", "vertex_id=id,count:like:in=new_count")).expect(c.T, 0)
+	db.want("SELECT CONCAT(SUM(like_count), ' ', SUM(new_count)) FROM old_notes", "501000 1000")
+
+	// The condition slows the scan down, so that a like arrives during the comparison.
+	startSlowly := func(user string) *syncProcess {
+		process := c.startSync(source, "--where", "id <> 999 OR SLEEP(0.5) = 0")
+		c.awaitLog(process, "comparing all rows")
+		c.run("edge add " + user + " like note:1")
+		return process
+	}
+	c.awaitLog(startSlowly("user:a"), "no count was changed")
+	db.want("SELECT SUM(like_count) FROM old_notes", "501000")
+
+	// A few rows can hold most of the total.
+	db.exec("UPDATE old_notes SET like_count = IF(id = 7, 5000, 1)")
+	c.syncOnce(source).expect(c.T, 1, "5999 in MySQL")
+
+	// A small drift needs no confirmation.
+	db.exec("UPDATE old_notes SET like_count = IF(id < 50, 2, 1)")
+	startSlowly("user:b")
+	db.await("SELECT SUM(like_count) FROM old_notes", "1002")
 }
 
 func testSyncCountMistakes(c *syncCluster, _, db syncDatabase) {

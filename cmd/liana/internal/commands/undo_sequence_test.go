@@ -740,7 +740,7 @@ func (w *undoWorld) leaveGap() {
 		op.unreachable = true
 	}
 
-	command := "import edges --mode bulk --edge-type loaded --from note --to note --columns src,dst,time_s " +
+	command := "import edges --mode bulk --yes --edge-type loaded --from note --to note --columns src,dst,time_s " +
 		writeTempFile(w.t, "1,2,1700000000\n")
 	w.record(command, &operation{apply: func(data map[string]string) { data["note:1 loaded note:2"] = "" }})
 }

@@ -16,36 +16,66 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/upload"
 	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 const (
 	// minAutoBulkBytes is the size of the smallest file for which --mode auto tries a bulk load. A
-	// smaller file takes only seconds to import with ordinary writes. Unlike a bulk load, these do
-	// not block other writes of the edge type or force watchers to resynchronize.
+	// smaller file takes only seconds to import with ordinary writes.
 	minAutoBulkBytes = 8 << 20
 	// bulkAbortTimeout limits the attempt to abort a bulk load after an error.
 	bulkAbortTimeout = 10 * time.Second
 )
 
 // wantsBulk reports whether the import should try a bulk load.
-func (r *importer) wantsBulk(opts Options) bool {
+func (r *importer) wantsBulk(ctx context.Context, opts Options) (bool, error) {
 	switch opts.Mode {
 	case "bulk":
-		return true
+		return true, nil
 	case "online":
-		return false
+		return false, nil
 	}
-	return r.source.Size >= minAutoBulkBytes && opts.Rate == 0 && r.checkpoint.Bookmark == nil
+	if r.source.Size < minAutoBulkBytes || opts.Rate > 0 || r.checkpoint.Bookmark != nil {
+		return false, nil
+	}
+
+	// A failed check must not stop the import, because an API key may be allowed to write but not to export.
+	reason := checkUnused(ctx, r.target)
+	if reason == nil {
+		return true, nil
+	}
+	if err := r.checkNoLoad(ctx); err != nil {
+		return false, err
+	}
+
+	r.logf("importing with ordinary writes instead of a bulk load (see --mode): %s", status.Convert(reason).Message())
+	return false, nil
+}
+
+// checkNoLoad returns an error if it finds an unfinished bulk load that would block the import's ordinary writes.
+func (r *importer) checkNoLoad(ctx context.Context) error {
+	// The call needs the admin role. Without it, the writes report the load.
+	res, _ := r.target.Uploads.GetUpload(ctx, &lianav1.GetUploadRequest{Kind: lianav1.UploadKind_UPLOAD_BULK_LOAD})
+	for _, shard := range res.GetShards() {
+		if shard.GetActive() && (r.source.ByType || shard.GetType() == r.source.Mappings[0].Type) {
+			return fmt.Errorf("a bulk load of edge type %q is unfinished; resume it with --mode bulk, "+
+				"or run `liana import abort` and repeat this command", shard.GetType())
+		}
+	}
+	return nil
 }
 
 // beginBulk starts or resumes a bulk load. It returns nil if the import should use ordinary writes.
 func (r *importer) beginBulk(ctx context.Context, opts Options) (*upload.Session, error) {
 	auto := opts.Mode != "bulk"
 	edgeType := r.checkpoint.currentType()
-	noKnownType := r.source.ByType && edgeType == ""
-	if !r.wantsBulk(opts) || noKnownType {
+	if r.source.ByType && edgeType == "" {
 		return nil, nil
 	}
+	if wanted, err := r.wantsBulk(ctx, opts); err != nil || !wanted {
+		return nil, err
+	}
+
 	if edgeType == "" {
 		if len(r.source.Mappings) != 1 || r.source.ReadCounters != nil {
 			return nil, cli.Usagef("--mode: a bulk load reads only edges from a file or a table; use --mode online")
@@ -83,21 +113,22 @@ func (r *importer) beginBulk(ctx context.Context, opts Options) (*upload.Session
 	return session, nil
 }
 
-// loadBulk imports all rows in one bulk load. If a bad row stops the import, the earlier rows are
-// still loaded, as they are by an online import.
-func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batches load.BatchSource) error {
+// loadBulk imports all rows in one bulk load, or none of them. auto says that the user has not asked for the load.
+func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batches load.BatchSource, auto bool) error {
 	defer session.Close()
+
 	// No row is imported before the commit, so no checkpoint may be saved until then.
 	before := r.checkpoint
 	progress := r.progress
 	r.checkpoint.Warnings = maps.Clone(before.Warnings)
 	r.progress = progressFile{}
-	defer func() { r.progress = progress }()
 
-	readErr := r.readBulk(ctx, session, batches)
-	err := readErr
-	if _, badRow := errors.AsType[*badRowError](readErr); badRow || readErr == nil {
-		err = r.commitBulk(ctx, session, r.counts.Created-before.Counts.Created)
+	err := r.readBulk(ctx, session, batches)
+	if bad, ok := errors.AsType[*badRowError](err); ok {
+		err = r.refuseRow(bad.RejectedRow)
+	}
+	if err == nil {
+		err = r.commitBulk(ctx, session, r.counts.Created-before.Counts.Created, auto)
 	}
 	if err != nil {
 		r.checkpoint = before
@@ -105,11 +136,25 @@ func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batche
 		r.stopped = true
 		return abandonBulk(ctx, session, err)
 	}
+
+	r.progress = progress
 	if err := session.Wait(ctx); err != nil {
 		return fmt.Errorf(
 			"the bulk load is committed and the cluster will complete it, but waiting for that failed: %v", err)
 	}
-	return readErr
+	return nil
+}
+
+// errBadRow is the cause of a bulk load's failure at an invalid row.
+var errBadRow = errors.New("correct the row and repeat the command, or add --policy skip to omit all bad rows")
+
+// refuseRow records the row at which a bulk load fails, and returns an error that wraps errBadRow.
+func (r *importer) refuseRow(bad load.RejectedRow) error {
+	err := fmt.Errorf("%s %d: %s: %q; %w", r.source.RowNoun, bad.Number, bad.Reason, bad.Text, errBadRow)
+	if r.stopped { // recordBatch has recorded the row.
+		return err
+	}
+	return errors.Join(err, r.writeRejected(bad))
 }
 
 // readBulk passes the rows to the session. It counts all valid rows as created.
@@ -135,8 +180,7 @@ func (r *importer) readBulk(ctx context.Context, session *upload.Session, batche
 	return ctx.Err()
 }
 
-// rejectLabels implements upload.Options.OnLabelLimit. Later rows are already part of the load, so the
-// import cannot stop at this row. Unless bad rows are skipped, it gives up the whole load.
+// rejectLabels implements upload.Options.OnLabelLimit. Unless bad rows are skipped, it gives up the whole load.
 func (r *importer) rejectLabels(bad load.RejectedRow) error {
 	if r.stopAtBadRow {
 		return fmt.Errorf("%s %d: %w (use --policy skip to omit such rows)",
@@ -150,7 +194,7 @@ func (r *importer) rejectLabels(bad load.RejectedRow) error {
 
 // commitBulk uploads and commits the session's edges. rows is the number of valid input rows. It
 // corrects the import's statistics, so that duplicate rows count as existing instead of created.
-func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows uint64) error {
+func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows uint64, auto bool) error {
 	if rows == 0 {
 		return session.Abort(ctx) // A commit would make the watchers resynchronize for nothing.
 	}
@@ -163,15 +207,26 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 		return err
 	}
 
-	for _, c := range []*Counts{&r.counts, &r.checkpoint.Counts} {
-		// The checkpoint omits a batch that contains a bad row, so it may count fewer rows than
-		// there are duplicates.
-		duplicates := min(rows-edges-(r.counts.Rejected-rejected), c.Created)
-		c.Created = c.Created - duplicates
-		c.Existing = c.Existing + duplicates
+	duplicates := rows - edges - (r.counts.Rejected - rejected)
+	r.counts.Created -= duplicates
+	r.counts.Existing += duplicates
+	r.checkpoint.Counts = r.counts
+
+	if auto { // An application may have started during the upload.
+		err := checkNoChanges(ctx, r.target)
+		if errors.Is(err, errInUse) {
+			return fmt.Errorf("%w now; repeat the command to import with ordinary writes", err)
+		}
+		if err != nil {
+			return err
+		}
 	}
 
-	return session.Commit(ctx)
+	if err := session.Commit(ctx); err != nil {
+		return err
+	}
+	r.loadedInBulk = true
+	return nil
 }
 
 // abandonBulk handles a failed bulk load and returns the error to show. If the load is not worth
@@ -182,7 +237,8 @@ func abandonBulk(ctx context.Context, session *upload.Session, cause error) erro
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), bulkAbortTimeout)
 	defer cancel()
-	permanent := cli.ErrorInfo(cause).GetReason() == "BULK_LOAD_REJECTED" || errors.Is(cause, graph.ErrLabelLimit)
+	permanent := cli.ErrorInfo(cause).GetReason() == "BULK_LOAD_REJECTED" || errors.Is(cause, graph.ErrLabelLimit) ||
+		errors.Is(cause, errBadRow) || errors.Is(cause, errInUse)
 	if (!session.HasParts() || permanent) && session.Abort(ctx) == nil {
 		return fmt.Errorf("the bulk load was aborted and imported nothing: %w", cause)
 	}

@@ -198,7 +198,7 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		return err
 	}
 	if session != nil {
-		return r.loadBulk(ctx, session, batches)
+		return r.loadBulk(ctx, session, batches, opts.Mode != "bulk")
 	}
 
 	err = load.Run(ctx, load.Options{
@@ -217,8 +217,8 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		OnBatch:    r.recordBatch,
 	})
 	if bad, ok := errors.AsType[*badRowError](err); ok && bad.Hidden != nil {
-		bad.Reason = r.nameHiddenVertex(ctx, bad.Hidden) + " is hidden; unhide it and repeat the command, " +
-			"or add --policy skip to omit the rows of hidden vertices and all other bad rows"
+		bad.Reason = r.nameHiddenVertex(ctx, bad.Hidden) + " is hidden; " +
+			"add --policy skip to omit the rows of hidden vertices and all other bad rows"
 	}
 	if err != nil {
 		return err

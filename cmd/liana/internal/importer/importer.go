@@ -11,6 +11,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/datasource"
@@ -33,6 +34,7 @@ type importer struct {
 	counts     Counts
 	// stopped is set when a bad row stops the import. The checkpoint then stays before that row.
 	stopped        bool
+	loadedInBulk   bool // a bulk load has been committed
 	inversePending uint64
 	earliest       int64 // earliest time found in a row, or 0
 
@@ -140,6 +142,7 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 		}
 	}
 
+	r.explainFutureTimes(b, s.Rejected)
 	rejects := slices.Concat(b.Rejected, s.Rejected)
 	slices.SortFunc(rejects, func(a, b load.RejectedRow) int { return cmp.Compare(a.Number, b.Number) })
 	for _, reject := range rejects {
@@ -176,6 +179,21 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 		return r.save()
 	}
 	return nil
+}
+
+// explainFutureTimes adds the likely cause to each rejected mutation of b whose time is in the future.
+func (r *importer) explainFutureTimes(b *load.Batch, rejected []load.RejectedRow) {
+	if r.source.ZoneOption == "" {
+		return
+	}
+
+	now := time.Now().UnixMicro()
+	for i := range rejected {
+		if at := slices.Index(b.RowNumbers, rejected[i].Number); at >= 0 && b.Mutations[at].Time > now {
+			rejected[i].Reason += fmt.Sprintf("; %s is in the future, so check %s",
+				cli.FormatTime(b.Mutations[at].Time), r.source.ZoneOption)
+		}
+	}
 }
 
 // reportRejected counts a rejected row and writes it to the rejects file or stderr.
@@ -280,5 +298,10 @@ func (r *importer) printWarnings() {
 	}
 	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
 		r.logf("warning: %s: %s", cli.Plural(r.checkpoint.Warnings[text], "row"), text)
+	}
+
+	if r.loadedInBulk {
+		r.logf("the bulk load is not yet backed up, and neither is any later write; wait for the next backup " +
+			"of the backup service, or run `liana backup create`; if the cluster has a sink, run `liana sink resume`")
 	}
 }

@@ -3,19 +3,28 @@ package importer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // loadSource imports the rows after the checkpoint. A bulk load fills only one edge type, so a file
 // that has several is read once for each of them.
 func (r *importer) loadSource(ctx context.Context, source datasource.Source, opts Options) (err error) {
-	if r.source.ByType && r.checkpoint.Types == nil && r.wantsBulk(opts) {
-		if r.checkpoint.Types, err = r.findTypes(ctx, source); err != nil {
+	if r.source.ByType && r.checkpoint.Types == nil {
+		wanted, err := r.wantsBulk(ctx, opts)
+		if err != nil {
 			return err
+		}
+		if wanted {
+			if r.checkpoint.Types, err = r.findTypes(ctx, source); err != nil {
+				return err
+			}
 		}
 	}
 	if r.checkpoint.Types == nil {
@@ -40,7 +49,8 @@ func (r *importer) loadSource(ctx context.Context, source datasource.Source, opt
 	return nil
 }
 
-// findTypes reads the whole source, and returns its edge types in the order in which they appear.
+// findTypes reads the whole source, and returns its edge types in the order in which they appear. Unless bad
+// rows are skipped, it also checks the rows, so that a bad one is found before the first type is committed.
 func (r *importer) findTypes(ctx context.Context, source datasource.Source) (types []string, err error) {
 	if r.source.Path == "" {
 		return nil, cli.Usagef("--mode: a bulk load reads its input once for each edge type, so it needs a file; " +
@@ -65,6 +75,15 @@ func (r *importer) findTypes(ctx context.Context, source datasource.Source) (typ
 		}
 		if err != nil && !datasource.IsRowError(err) {
 			return nil, err
+		}
+
+		if err == nil && r.stopAtBadRow {
+			err = row.Mapping.Apply(new(lianav1.Mutation), row.Fields)
+		}
+		if err != nil && r.stopAtBadRow {
+			r.progress = progressFile{} // There is nothing to resume.
+			bad := load.RejectedRow{Number: row.Number, Reason: err.Error(), Text: datasource.TruncateRow(row.Text)}
+			return nil, fmt.Errorf("the bulk load imported nothing: %w", r.refuseRow(bad))
 		}
 
 		if row.Mapping != nil && !slices.Contains(types, row.Mapping.Type) {

@@ -103,7 +103,7 @@ func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges work
 func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string, csv io.Reader) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.opts.Binary), "liana"), "import", "edges", "-",
 		"--addr", s.addr, "--edge-type", edgeType, "--from", userType, "--to", noteType, "--columns", columns,
-		"--mode", "bulk", "--timeout", "10m")
+		"--mode", "bulk", "--yes", "--timeout", "10m")
 	out := &tailBuffer{}
 	cmd.Stdin = csv
 	cmd.Stdout = out

@@ -1,0 +1,150 @@
+package commands
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+)
+
+const voteSchema = `vertices: [{name: user}, {name: note}]
+edges: [{name: like, from: user, to: note, labels: one, allowed_labels: [up, down]}]`
+
+// series returns a table whose column seq has the numbers from 1 to n.
+func (s *databaseServer) series(n int) string {
+	if s.scheme == "postgres" {
+		return fmt.Sprintf("generate_series(1, %d) seq", n)
+	}
+	return fmt.Sprintf("seq_1_to_%d", n)
+}
+
+// localTimeType returns the type of a time without a zone.
+func (s *databaseServer) localTimeType() string {
+	if s.scheme == "postgres" {
+		return "timestamp"
+	}
+	return "datetime"
+}
+
+func testBadRowInBulkLoad(t *testing.T, db *databaseServer) {
+	db.exec("root", "shop", "CREATE TABLE holes (id int PRIMARY KEY, u int, n int)",
+		"INSERT INTO holes SELECT seq, NULLIF(seq, 2001), 7 FROM "+db.series(5000))
+	addr := startWithSchema(t, migrationSchema)
+	args := likesArgs(t, db, "import", addr, "--table", "holes", "--mode", "bulk", "--yes")
+
+	liana(args...).expect(t, exitFailed, "imported nothing", "id=2001")
+	wantEdges(t, addr, "like", nil)
+
+	db.exec("root", "shop", "DELETE FROM holes WHERE u IS NULL")
+	liana(args...).prints(t, 0, "created 4999")
+}
+
+func testTimeZone(t *testing.T, db *databaseServer) {
+	now := time.Now().UTC()
+	inShanghai := now.Add(8 * time.Hour).Format(time.DateTime)
+	db.exec("root", "shop", "CREATE TABLE zoned (u int PRIMARY KEY, n int, t "+db.localTimeType()+")",
+		"INSERT INTO zoned VALUES (1, 7, '2020-01-01 08:00:00'), (2, 7, '"+inShanghai+"')")
+	addr := startWithSchema(t, migrationSchema)
+	run := func(flags string) result {
+		return liana(likesArgs(t, db, "import", addr, strings.Fields("--table zoned --columns time=t "+flags)...)...)
+	}
+
+	for _, flags := range []string{"", "--dry-run", "--policy skip", "--where u=1", "--mode bulk --yes"} {
+		run(flags).expect(t, exitFailed, "nothing was written", "time_zone: '+08:00'")
+	}
+	run("--mode bulk --yes --time-zone +00:00").expect(t, exitFailed, "imported nothing", "future", "time_zone")
+	run("--dry-run --where u=1 --time-zone -03:30").prints(t, 0, "2020-01-01T11:30:00Z")
+	wantEdges(t, addr, "like", nil)
+
+	run("--mode bulk --yes --time-zone +08:00").expect(t, 0)
+	wantOutput(t, 0, "2020-01-01T00:00:00Z", "edge", "list", "user:1", "like", "--addr", addr)
+	wantOutput(t, 0, now.Format(time.RFC3339), "edge", "list", "user:2", "like", "--addr", addr)
+}
+
+func testDefaultTime(t *testing.T, db *databaseServer) {
+	db.exec("root", "shop", "CREATE TABLE undated (u int PRIMARY KEY, n int, t int)",
+		"INSERT INTO undated VALUES (1, 7, NULL), (2, 7, 0)")
+
+	for _, column := range []string{"--ignore-columns t", "--columns time_s=t"} {
+		addr := startWithSchema(t, migrationSchema)
+		flags := strings.Fields("--table undated --default-time 2020-01-01T00:00:00Z " + column)
+		liana(likesArgs(t, db, "import", addr, flags...)...).expect(t, 0)
+		wantEdges(t, addr, "like", []string{"1>7@2020-01-01T00:00:00", "2>7@2020-01-01T00:00:00"})
+		liana(likesArgs(t, db, "verify", addr, append(flags, "--full")...)...).prints(t, 0, "no differences")
+	}
+}
+
+func testJoinTable(t *testing.T, db *databaseServer) {
+	db.exec("root", "shop", "CREATE TABLE joined (u bigint NOT NULL, n bigint NOT NULL)",
+		"INSERT INTO joined SELECT seq % 50, seq FROM "+db.series(5000), "INSERT INTO joined VALUES (1, 1), (1, 1)")
+	addr := startWithSchema(t, migrationSchema)
+	run := func(step, flags string) result {
+		return liana(likesArgs(t, db, step, addr, strings.Fields("--table joined "+flags)...)...)
+	}
+
+	run("import", "").prints(t, 0, "created 5000 + existing 2")
+	run("verify", "--full").prints(t, 0, "no differences")
+
+	// A page may end within the repeats, but not within rows that differ.
+	run("import", "--key-columns u,n --where n<4 --batch 1").prints(t, 0, "read 3 ")
+	db.exec("root", "shop", "DELETE FROM joined WHERE n > 3",
+		"ALTER TABLE joined ADD t "+db.localTimeType()+" DEFAULT '2020-01-01'",
+		"INSERT INTO joined VALUES (1, 1, '2021-01-01')")
+	const timed = "--columns time=t --time-zone +08:00 --duplicates last --batch 1"
+	run("import", timed+" --key-columns u,n").expect(t, exitFailed, "several rows have u=1 n=1")
+	run("import", timed+" --key-columns u,n,t").prints(t, 0, "read 4 ")
+	run("import", timed).prints(t, 0, "read 6 ")
+}
+
+// wantVotes checks that there are two upvotes, one downvote and no other edges.
+func wantVotes(t *testing.T, addr string) {
+	t.Helper()
+	exported := mustRun(t, "export", "edges", "--addr", addr)
+	want := map[string]int{`"up"`: 2, `"down"`: 1, "user:": 3}
+	got := make(map[string]int)
+	for text := range want {
+		got[text] = strings.Count(exported, text)
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func testAdviceForTableOfVotes(t *testing.T, db *databaseServer) {
+	db.exec("root", "shop", "CREATE TABLE ballots (u int PRIMARY KEY, n int, vote int)",
+		"INSERT INTO ballots VALUES (1, 7, 1), (2, 7, -1), (3, 7, 0), (4, 7, 1)")
+	addr := startWithSchema(t, voteSchema)
+	args := likesArgs(t, db, "import", addr, "--table", "ballots")
+
+	liana(args...).expect(t, exitFailed, "columns: src=u,dst=n,label=vote", "label: up=1,down=-1", `where: "vote != 0"`)
+	liana(append(args, "--columns", "label=vote", "--label", "up=1,down=-1", "--where", "vote != 0")...).expect(t, 0)
+	wantVotes(t, addr)
+}
+
+func TestAdviceForFileOfVotesKeepsLabels(t *testing.T) {
+	t.Parallel()
+	addr := startWithSchema(t, voteSchema)
+	refused := liana(importArgs(addr, writeTempFile(t, "user,note,vote\n1,7,1\n2,7,-1\n3,7,0\n4,7,1\n"))...)
+	for line := range strings.Lines(refused.stderr) {
+		if command := offeredCommand(line); command != "" && !strings.Contains(command, "--label") {
+			t.Fatalf("this command discards the votes: %s", command)
+		}
+	}
+
+	lianaVerbatim(Config{}, shellWords(t, offeredCommand(refused.stderr))...).expect(t, 0)
+	wantVotes(t, addr)
+
+	// Other codes have no usual meaning.
+	liana(importArgs(addr, writeTempFile(t, "user,note,vote\n1,8,2\n2,8,3\n3,8,3\n"))...).
+		expect(t, exitFailed, "--label LABEL=VALUE", "every row counts, and no edge needs a label")
+}
+
+func TestImportRefusesFlagsWithoutEffect(t *testing.T) {
+	t.Parallel()
+	_, addr := startFake(t)
+	liana(importArgs(addr, writeTempFile(t, "1,7\n"), "--time-zone", "+08:00")...).
+		expect(t, exitFailed, "--time-zone applies to no column")
+	liana(importArgs(addr, writeTempFile(t, `{"src":1,"dst":7}`), "--comment", "#")...).
+		expect(t, exitFailed, "do not apply to JSON Lines")
+}
