@@ -106,6 +106,7 @@ func (f fixture) testBackup(t *testing.T) {
 	}
 	s := startRestored(t, t.TempDir(), clockFrom(time.Hour), []string{location, filepath.Base(manifests[0])})
 	s.checkRestored(readContents(t, f.dir, 1), 1)
+	f.checkKeys(s)
 }
 
 func (f fixture) testArchive(t *testing.T) {
@@ -113,6 +114,7 @@ func (f fixture) testArchive(t *testing.T) {
 	args := []string{location, "--to-time", f.AfterRound2.Format(time.RFC3339Nano)}
 	s := startRestored(t, t.TempDir(), clockFrom(time.Hour), args)
 	s.checkRestored(readContents(t, f.dir, 2), 2)
+	f.checkKeys(s)
 }
 
 func (s *server) checkRestored(want *contents, rounds int) {

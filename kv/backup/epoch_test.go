@@ -17,8 +17,8 @@ func TestGoldenSegmentWithEpoch(t *testing.T) {
 	must(t, err)
 	s.ID = segmentID(content)
 
-	goldentest.Check(t, "segment-epoch.v10", content)
-	goldentest.Check(t, "segment-epoch-name.v10", []byte(s.name()+"\n"))
+	goldentest.Check(t, "segment-epoch.v11", content)
+	goldentest.Check(t, "segment-epoch-name.v11", []byte(s.name()+"\n"))
 	if got, ok := parseSegmentName(s.name()); !ok || got != s.SegmentInfo {
 		t.Errorf("parsed name = %+v, %v; want %+v", got, ok, s.SegmentInfo)
 	}

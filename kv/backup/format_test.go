@@ -42,8 +42,8 @@ func golden(t *testing.T, name string) []byte {
 func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
-	goldentest.Check(t, "manifest.v10", file)
-	m, err := decodeManifest(golden(t, "manifest.v10"))
+	goldentest.Check(t, "manifest.v11", file)
+	m, err := decodeManifest(golden(t, "manifest.v11"))
 	if err != nil || m.Shards[0].Index[0].Digest != DigestOf(nil) || m.Name != goldenManifest.Name {
 		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
 	}

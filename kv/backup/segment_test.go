@@ -25,9 +25,9 @@ func TestGoldenSegment(t *testing.T) {
 	}
 	content, err := want.encode()
 	must(t, err)
-	goldentest.Check(t, "segment.v10", content)
+	goldentest.Check(t, "segment.v11", content)
 	want.ID = segmentID(content)
-	goldentest.Check(t, "segment-name.v10", []byte(want.name()+"\n"))
+	goldentest.Check(t, "segment-name.v11", []byte(want.name()+"\n"))
 	if got, err := decodeSegment(content); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("decoded segment = %+v, %v; want %+v", got, err, want)
 	}

@@ -137,10 +137,10 @@ func TestOpenErrors(t *testing.T) {
 		wantErr  error
 		wantText string
 	}{
-		{"newer format", edit(`"format": 10`, `"format": 11`), Options{}, ErrFormat, "format 11, written by a newer"},
+		{"newer format", edit(`"format": 11`, `"format": 12`), Options{}, ErrFormat, "format 12, written by a newer"},
 		{
-			"newer format with unknown fields", content(identityFile, `{"format": 11, "nodes": []}`), Options{},
-			ErrFormat, "format 10",
+			"newer format with unknown fields", content(identityFile, `{"format": 12, "nodes": []}`), Options{},
+			ErrFormat, "format 11",
 		},
 		{"unknown key", edit(`"shards"`, `"shads"`), Options{}, kv.ErrCorruption, `unknown field "shads"`},
 		{"shard count mismatch", valid, Options{Shards: 3}, ErrShardCount, "has 2, but 3 were requested"},
@@ -148,7 +148,7 @@ func TestOpenErrors(t *testing.T) {
 		{"data without identity", content("raft.db", "x"), Options{}, ErrNotDataDir, `"raft.db"`},
 		{"empty identity", content(identityFile, ""), Options{}, kv.ErrCorruption, "JSON"},
 		{
-			"truncated identity", content(identityFile, `{"format": 10, "cluster_id": "`), Options{},
+			"truncated identity", content(identityFile, `{"format": 11, "cluster_id": "`), Options{},
 			kv.ErrCorruption, "JSON",
 		},
 		{"no format", content(identityFile, `{"shards": 2}`), Options{}, kv.ErrCorruption, "no format"},
@@ -223,7 +223,7 @@ func TestOpenRejectsRegularFile(t *testing.T) {
 func TestOpenAfterInterruptedCreation(t *testing.T) {
 	path := t.TempDir()
 	writeFile(t, filepath.Join(path, lockFile), "")
-	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 10, "clus`)
+	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 11, "clus`)
 	mustClose(t, mustOpen(t, path, Options{}))
 	mustClose(t, mustOpen(t, path, Options{}))
 }

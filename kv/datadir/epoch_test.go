@@ -44,5 +44,5 @@ func TestGoldenEpochState(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	goldentest.Check(t, "LIANA.v10.epoch", text)
+	goldentest.Check(t, "LIANA.v11.epoch", text)
 }

@@ -30,7 +30,7 @@ func TestGoldenIdentity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	goldentest.Check(t, "LIANA.v10", golden)
+	goldentest.Check(t, "LIANA.v11", golden)
 	if got, err := decodeIdentity(golden); err != nil || !reflect.DeepEqual(got, id) {
 		t.Errorf("decoded %+v, %v", got, err)
 	}

@@ -15,7 +15,7 @@ import (
 
 // Format is the only data directory version that this binary can open. It covers the layout of the
 // directory and the encoding of the rows and log entries in it.
-const Format = 10
+const Format = 11
 
 // MaxShards is the maximum number of shards. Each shard owns at least one of the 4,096 slots.
 const MaxShards = 4096

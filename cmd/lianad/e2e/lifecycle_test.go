@@ -142,11 +142,11 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := strings.Replace(string(b), `"format": 10`, `"format": 11`, 1)
+	other := strings.Replace(string(b), `"format": 11`, `"format": 12`, 1)
 	if err := os.WriteFile(identity, []byte(other), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, testenv.StartArgs(dir)...).wantExit(exitFailed, "format 10", "use the version of Liana that wrote it")
+	launch(t, testenv.StartArgs(dir)...).wantExit(exitFailed, "format 11", "use the version of Liana that wrote it")
 
 	// Combine the identity file of one node with the data of another.
 	if err := os.Remove(identity); err != nil {
