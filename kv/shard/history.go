@@ -21,7 +21,10 @@ var ErrDiverged = override.ErrDiverged
 // Diverged reports whether the replica has stopped with ErrDiverged, even before a restart, and has applied no new
 // entry since. It may then have the only copy of acknowledged writes, so the caller must not destroy it.
 func (s *Shard) Diverged() bool {
-	return errors.Is(s.fault.get(), ErrDiverged) || s.divergedAt > 0 && s.fsm.Committed().Index <= s.divergedAt
+	if errors.Is(s.fault.get(), ErrDiverged) {
+		return true
+	}
+	return s.divergedAt > 0 && s.fsm.Committed().Index <= s.divergedAt
 }
 
 // divergedKey returns the key of Shard.divergedAt in the stable store.
