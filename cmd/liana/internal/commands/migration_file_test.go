@@ -113,7 +113,11 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"import", "score: ms\n" + head + "  a: " + valid, "line 1: score: the key has no effect on any source"},
 		{"import", "time_zone: UTC\n" + head + "  a: " + valid, "time_zone: the key has no effect"},
 		{"import", "default_time: reject\n" + head + "  a: " + valid, "would reject every row"},
-		{"import", head + "  a: {urls: redis://a, set: 'l:{src}=a:b:c', score: ms}", "score: the key has no effect"},
+		{
+			"import",
+			head + "  a: {urls: 'redis://127.0.0.1:1', set: 'l:{src}=a:b:c', score: ms}",
+			"score: the key has no effect",
+		},
 		{
 			"import",
 			head + "  a: {table: t, vertex_type: v, columns: 'vertex_id=a,metric:b=b', default_time: 2020-01-01}",
