@@ -15,7 +15,7 @@ var (
 	// ErrDiverged means that a cluster must add nothing to a repository, which would otherwise hold two histories.
 	ErrDiverged = errors.New("the cluster has lost changes that the backup location has, probably through a disk " +
 		"snapshot; either run `liana restore` on a new cluster to get them back, " +
-		"or give them up and back up to a new location")
+		"or give them up, back up to a new location, and repeat recent erasures and revocations of API keys")
 	// ErrTwoHistories means that copies of one cluster have written different changes to a repository.
 	ErrTwoHistories = errors.New("the location has two histories of one cluster, as after a start from a disk snapshot")
 )

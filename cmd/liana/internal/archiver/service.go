@@ -206,7 +206,8 @@ func (s *Service) update(ctx context.Context) error {
 }
 
 func (s *Service) refreshSurvey(ctx context.Context) error {
-	if errors.Is(s.round.err, errUnrelated) {
+	isOtherCluster := len(s.survey.backups) > 0 && s.survey.backups[0].ClusterID != s.round.last.ClusterID
+	if isOtherCluster || errors.Is(s.round.err, errUnrelated) {
 		s.survey = survey{} // Its range is that of another cluster.
 	}
 	if s.round.err != nil {

@@ -43,6 +43,7 @@ type world struct {
 	origin    backup.Manifest // has RestoredFrom and RestoredAt
 	epoch     epoch.Epoch
 	position  uint64
+	diverged  bool
 	floor     uint64
 	report    *lianav1.RecordBackupRequest
 }
@@ -117,7 +118,7 @@ func (w *world) ReadChangeLogs(
 	for _, position := range []uint64{start, w.position} {
 		stream.responses = append(stream.responses, &lianav1.ReadChangeLogsResponse{
 			ClusterId: w.cluster, Epoch: w.epoch.String(), Time: time.Now().UnixMicro(), Gap: gap,
-			Positions:    []*lianav1.ChangeLogPosition{{Position: position}},
+			Positions: []*lianav1.ChangeLogPosition{{Position: position}}, Diverged: w.diverged,
 			RestoredFrom: w.origin.RestoredFrom,
 		})
 	}

@@ -56,3 +56,16 @@ func TestServiceRefusesUnrelatedCluster(t *testing.T) {
 		w.wantBackups("a", 1)
 	})
 }
+
+func TestServiceStopsAtRevertedPredecessor(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.locked(func() { w.cluster, w.restoredFrom = "b", "a" })
+		w.awaitProblem(2*time.Minute, "until a backup is complete")
+		w.awaitHealthy(10 * time.Minute)
+
+		w.locked(func() { w.cluster, w.restoredFrom, w.diverged = "a", "", true })
+		if r := w.awaitProblem(time.Minute, backup.ErrDiverged.Error()); r.ArchiveTime != 0 {
+			w.t.Errorf("the report %v has the range of the restored cluster", r)
+		}
+	})
+}
