@@ -160,8 +160,10 @@ func verifyTableAttributes(t *testing.T, s *databaseServer) {
 			now-100))
 	n := startLabelNode(t)
 	args := func(command, edgeType, columns string, more ...string) []string {
-		return tableArgs(s, command, n.Info().GRPCAddr, append(more, "--time-zone", "+05:30",
-			"--ignore-columns", "l,ends",
+		if strings.Contains(columns, "=ends") {
+			more = append(more, "--time-zone", "+05:30")
+		}
+		return tableArgs(s, command, n.Info().GRPCAddr, append(more, "--ignore-columns", "l,ends",
 			"--table", "marks", "--edge-type", edgeType, "--columns", "src=u,dst=n,time_s=at"+columns)...)
 	}
 	repair := func(code int, edgeType, columns string) verify.Report {
