@@ -59,11 +59,11 @@ func TestServiceRefusesUnrelatedCluster(t *testing.T) {
 
 func TestServiceStopsAtRevertedPredecessor(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.locked(func() { w.cluster, w.restoredFrom = "b", "a" })
+		w.restoreAs("b", time.Now())
 		w.awaitProblem(2*time.Minute, "until a backup is complete")
 		w.awaitHealthy(10 * time.Minute)
 
-		w.locked(func() { w.cluster, w.restoredFrom, w.diverged = "a", "", true })
+		w.locked(func() { w.cluster, w.origin, w.diverged = "a", backup.Manifest{}, true })
 		if r := w.awaitProblem(time.Minute, backup.ErrDiverged.Error()); r.ArchiveTime != 0 {
 			w.t.Errorf("the report %v has the range of the restored cluster", r)
 		}

@@ -84,7 +84,7 @@ quote IDs that contain unprintable characters. Times can have these formats:
 
 If standard input is a terminal, a command that destroys more than one edge or counter asks first,
 unless you add --yes. In the background, it fails instead. With any other input, such as a pipe,
---yes is needed only for undo, a schema that drops data, and a bulk load in a cluster that is in use.
+--yes is needed only for undo, a schema that drops data, and --mode bulk.
 
 Exit codes: 0 success, 1 failure, 2 invalid usage, 3 an import or sync skipped rows.
 The check, verify and status commands list their own exit codes.`,
