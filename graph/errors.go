@@ -22,8 +22,9 @@ var (
 	// ErrWrongCluster means that a token was issued by another cluster, or by the other side of two
 	// separate recoveries.
 	ErrWrongCluster = errors.New("the token is from another cluster")
-	// ErrDiverged means that a shard lacks changes that a reader of its change log has seen. See DivergedError.
-	ErrDiverged = errors.New("the shard has lost changes")
+	// ErrDiverged means that a shard lacks changes that a reader of its change log has seen. It matches
+	// ErrWrongCluster, because the reader must treat the shard like that of another cluster.
+	ErrDiverged = fmt.Errorf("the shard has lost changes%.0w", ErrWrongCluster)
 	// ErrNotFresh means that a replica or node did not catch up in time. The request can be
 	// retried.
 	ErrNotFresh = errors.New("the replica has not yet applied the changes that the request depends on")
@@ -111,8 +112,8 @@ func (e *DivergedError) Error() string {
 		e.Shard, e.Position)
 }
 
-// Unwrap returns ErrDiverged and ErrWrongCluster, because a reader must treat the shard like that of another cluster.
-func (e *DivergedError) Unwrap() []error { return []error{ErrDiverged, ErrWrongCluster} }
+// Unwrap returns ErrDiverged.
+func (e *DivergedError) Unwrap() error { return ErrDiverged }
 
 // TrimmedError reports that a read starts before the oldest change that a shard retains.
 type TrimmedError struct {

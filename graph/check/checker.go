@@ -28,6 +28,8 @@ type Replica struct {
 	Acquire func() (*view.View, error)
 	// Fail stops a corrupt replica. It returns false if the other replicas do not form a majority.
 	Fail func(error) bool
+	// Stopped is set if the replica has stopped although its data is intact.
+	Stopped error
 }
 
 // A Host is the node whose replicas are checked.
@@ -81,6 +83,11 @@ func (c *Checker) check(ctx context.Context, replicas []*Replica, progress func(
 	defer s.views.release()
 	mismatches := make([]uint64, len(replicas))
 	for i, r := range replicas {
+		if r.Stopped != nil {
+			s.report.Faultf("shard %d: the replica has stopped: %v", r.Views.Shard(), r.Stopped)
+			continue
+		}
+
 		mismatches[i] = r.Views.UnexpectedMismatches.Load()
 		v, err := r.Acquire()
 		if fault := r.Views.Fault(); fault != nil && errors.Is(err, kv.ErrReplicaFailed) {

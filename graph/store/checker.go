@@ -6,6 +6,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/shard"
 )
 
 // checkHost implements check.Host, so that package check does not depend on Raft.
@@ -15,7 +16,11 @@ type checkHost struct {
 }
 
 func toCheckReplica(r *replica.Replica) *check.Replica {
-	return &check.Replica{Views: r.Views, Outbox: r.Outbox, Acquire: r.AcquireForScan, Fail: r.StopIfCorrupt}
+	c := &check.Replica{Views: r.Views, Outbox: r.Outbox, Acquire: r.AcquireForScan, Fail: r.StopIfCorrupt}
+	if group := r.Group(); group != nil && r.Views.Fault() == nil && !shard.IsCorrupt(group.Fault()) {
+		c.Stopped = group.Fault()
+	}
+	return c
 }
 
 func (h checkHost) Replicas() (all []*check.Replica) {

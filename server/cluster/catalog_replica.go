@@ -168,7 +168,14 @@ func (c *catalogReplica) propose(ctx context.Context, cmd []byte) (catalog.Resul
 	if err != nil {
 		return catalog.Result{}, err
 	}
-	return res.(catalog.Result), nil
+
+	// After a crash, only a later entry shows a replica that this one was committed. A leader with an old disk could
+	// otherwise replace it, while the replica's node keeps the saved map, including its API keys.
+	result := res.(catalog.Result)
+	if result.Changed {
+		_ = s.Tick(ctx) // The edit has taken effect in any case.
+	}
+	return result, nil
 }
 
 func resultToProto(r catalog.Result) *peerv1.ProposeResponse {

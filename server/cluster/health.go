@@ -58,7 +58,7 @@ func (h *healthPoller) run(ctx context.Context, isGateway bool, onLostMap func(e
 		mp := h.nodes.Map()
 		reports, samples := h.nodes.pollWithClocks(ctx, mp)
 		h.clocks.observe(mp, samples)
-		if err := lostMap.observe(mp.Version, reports, time.Now()); err != nil && isGateway {
+		if err := lostMap.observe(mp, reports, time.Now()); err != nil && isGateway {
 			onLostMap(err)
 			return
 		}

@@ -2,11 +2,23 @@ package cluster
 
 import (
 	"fmt"
+	"hash/crc32"
 	"time"
+
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // lostMapTimeout is much longer than a deposed leader takes to step down.
 const lostMapTimeout = 10 * time.Second
+
+const lostMapAdvice = "probably through a disk snapshot; " +
+	"start this gateway again, with an empty data directory if it has one"
+
+// mapChecksum covers the parts of a map that a node receives only when they change.
+func mapChecksum(mp *catalog.Map) uint32 {
+	return crc32.Update(crc32.ChecksumIEEE(mp.Schema), crc32.IEEETable, mp.Keys)
+}
 
 // lostMapDetector notices that a gateway has a cluster map that the catalog has lost. Such a gateway would ignore the
 // next versions of the map, so it would accept revoked keys and write with a schema that no longer exists.
@@ -15,31 +27,36 @@ type lostMapDetector struct {
 	since   time.Time // of the first poll that has shown that
 }
 
-// observe returns an error once the catalog's leader has lacked a version for lostMapTimeout. version is that of
-// this node's map before it has requested the reports.
-func (d *lostMapDetector) observe(version uint64, reports nodeReports, now time.Time) error {
-	current, known := catalogVersion(reports)
+// observe returns an error once the catalog's leader has lacked a version for lostMapTimeout, or has another map with
+// that version. mp is this node's map from before it has requested the reports.
+func (d *lostMapDetector) observe(mp *catalog.Map, reports nodeReports, now time.Time) error {
+	leader := catalogLeaderReport(reports)
+	version := mp.Version
+	current := leader.GetMapVersion()
+
 	switch {
-	case !known || current >= version:
+	case current == version && leader.GetMapChecksum() != mapChecksum(mp):
+		return fmt.Errorf("the cluster map has gone back and reached version %d again, %s", version, lostMapAdvice)
+	case current == 0 || current >= version:
 		*d = lostMapDetector{}
 	case current >= d.version:
 		*d = lostMapDetector{version: version, since: now}
 	case now.Sub(d.since) >= lostMapTimeout:
-		return fmt.Errorf("the cluster map has gone back from version %d to %d, probably through a disk snapshot; "+
-			"start this gateway again, with an empty data directory if it has one", version, current)
+		return fmt.Errorf("the cluster map has gone back from version %d to %d, %s", version, current, lostMapAdvice)
 	}
 	return nil
 }
 
-// catalogVersion returns the map version of the catalog's leader. That is unknown while the leader has unapplied
-// entries, because its followers may be ahead of it.
-func catalogVersion(reports nodeReports) (version uint64, known bool) {
+// catalogLeaderReport returns the report of the catalog's leader, or nil. It ignores a leader with unapplied entries,
+// because its followers may be ahead of it.
+func catalogLeaderReport(reports nodeReports) (leader *peerv1.GetReplicasResponse) {
 	for _, report := range reports {
 		for _, r := range report.GetReplicas() {
-			if r.GetShard() == catalogShard && r.GetLeader() && !r.GetFailed() && r.GetApplied() >= r.GetLastIndex() {
-				version = max(version, report.GetMapVersion())
+			leads := r.GetShard() == catalogShard && r.GetLeader() && !r.GetFailed()
+			if leads && r.GetApplied() >= r.GetLastIndex() && report.GetMapVersion() > leader.GetMapVersion() {
+				leader = report
 			}
 		}
 	}
-	return version, version > 0
+	return leader
 }

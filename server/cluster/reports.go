@@ -44,11 +44,13 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 		replica.Load = load.shards[replica.GetShard()]
 	}
 
+	mp := r.maps.Map()
 	report := &peerv1.GetReplicasResponse{
 		NodeId:             r.self,
 		Version:            r.local.Version,
 		Replicas:           replicas,
-		MapVersion:         r.maps.Map().Version,
+		MapVersion:         mp.Version,
+		MapChecksum:        mapChecksum(mp),
 		Warnings:           append(r.local.Warnings(), r.warnings.get()...),
 		Problems:           health.Encode(self.Problems()),
 		HasSink:            self.HasSink,

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/testenv/clustertest"
 )
@@ -32,6 +33,51 @@ func TestRevertedDisks(t *testing.T) {
 	none := systemFault{name: "none", inject: func(*systemRun, *rand.Rand) {}}
 	rounds := slices.Concat(revertAllRounds(none, true), divergedReplicaRounds(none))
 	simulateRounds(t, seedOf(t, 3), revertConfig(), rounds)
+}
+
+// A node saves the keys of the catalog's last entry at once, but a crash loses the fact that it has applied that entry.
+func TestCrashedNodeKeepsItsLastCatalogEdit(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startThreeNodes(t)
+		tc.waitForStable()
+		s := &systemRun{t: t}
+
+		// An election would add later entries, so the catalog's leader keeps running.
+		cluster := tc.overview()
+		i := slices.IndexFunc(tc.nodes, func(p *clusterNode) bool {
+			return p.member(cluster).GetId() == leaders(cluster)[catalog.CatalogShard]
+		})
+		witness, reverted, lagging := tc.nodes[i], tc.nodes[(i+1)%3], tc.nodes[(i+2)%3]
+		copies := s.copyDisks(reverted)
+		tc.waitForStable()
+		lagging.stop()
+
+		d := witness.daemon()
+		d.addLikes(1, 1, 20)
+		d.addLikes(2, 1, 20)
+		key, err := pb.NewAuthClient(d.conn).CreateKey(testCtx(t), &pb.CreateKeyRequest{Name: "ops", Role: "admin"})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		witness.cutSimulatedPower(0)
+		d.wait()
+		copies.revert(reverted)
+		s.restartNodes([]*clusterNode{reverted, lagging}, func(*clusterNode) {})
+		slowPoll.Until(t, "the other nodes lead all shards", func() bool { return allHaveLeaders(tc.overview()) })
+		time.Sleep(time.Second) // The new leaders commit their first entries.
+		d = witness.launch("--peer-addr", witness.peer, "--grpc-addr", d.info["grpc"]).connect(d.info)
+
+		slowPoll.Until(t, "the catalog's replica has stopped", func() bool {
+			return slices.ContainsFunc(tc.tryOverview().GetWarnings(), func(warning string) bool {
+				return strings.Contains(warning, "catalog") && strings.Contains(warning, divergedReplicaText)
+			})
+		})
+		slowPoll.Until(t, "a check of only that node finds its stopped replicas", func() bool {
+			report, _ := d.runCheck(withKey(testCtx(t), key.GetSecret()), &pb.CheckRequest{})
+			return strings.Contains(fmt.Sprint(report.GetFindings()), divergedReplicaText)
+		})
+	})
 }
 
 func revertConfig() systemConfig { return systemConfig{cluster: true, cache: true, sink: true} }

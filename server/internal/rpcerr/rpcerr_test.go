@@ -35,6 +35,7 @@ var expectedErrors = map[string]struct {
 	"graph.ErrInversePending":      {graph.ErrInversePending, codes.Aborted, "INVERSE_PENDING", false},
 	"graph.ErrBacklogged":          {graph.ErrBacklogged, codes.ResourceExhausted, "OVERLOADED", true},
 	"graph.ErrWrongCluster":        {graph.ErrWrongCluster, codes.FailedPrecondition, "WRONG_CLUSTER", false},
+	"graph.ErrDiverged":            {graph.ErrDiverged, codes.FailedPrecondition, "WRONG_CLUSTER", false},
 	"graph.ErrTrimmed":             {graph.ErrTrimmed, codes.OutOfRange, "CHANGES_TRIMMED", false},
 	"graph.ErrNotFresh":            {graph.ErrNotFresh, codes.Unavailable, "TOKEN_NOT_REACHED", true},
 	"graph.ErrUnreachable":         {graph.ErrUnreachable, codes.Unavailable, "UNREACHABLE", true},
@@ -97,6 +98,7 @@ var expectedErrors = map[string]struct {
 	"kv/shard.ErrNoReplica":     {shard.ErrNoReplica, codes.Internal, "INTERNAL", false},
 	"kv/shard.ErrLagging":       {shard.ErrLagging, codes.Internal, "INTERNAL", false},
 	"kv/shard.ErrNoQuorum":      {shard.ErrNoQuorum, codes.Internal, "INTERNAL", false},
+	"kv/shard.ErrDiverged":      {shard.ErrDiverged, codes.Internal, "INTERNAL", false}, // ErrReplicaFailed wraps it.
 	"kv/shard.ErrLogLost":       {shard.ErrLogLost, codes.DataLoss, "LOG_LOST", false},
 }
 

@@ -48,6 +48,27 @@ func SaveKeys(ctx context.Context, repo *backup.Repository, cluster string, e ep
 	return repo.WriteKeys(ctx, cluster, merged)
 }
 
+// checkRevocations returns an error if the encoded keys of a cluster include one that repo lists as revoked. The change
+// logs do not show that loss, because the catalog stores the keys.
+func checkRevocations(ctx context.Context, repo *backup.Repository, cluster string, encoded []byte) error {
+	current, err := auth.ParseSet(encoded)
+	if err != nil {
+		return err
+	}
+	stored, err := LoadKeys(ctx, repo, cluster)
+	if err != nil {
+		return err
+	}
+
+	for _, id := range stored.Revoked {
+		if key, found := current.Find(id); found {
+			return fmt.Errorf("the cluster accepts the revoked API key %q again, probably because of a disk snapshot "+
+				"or a promotion; run `liana auth revoke %s`", key.Name, id)
+		}
+	}
+	return nil
+}
+
 // LoadKeys returns the API keys that SaveKeys has stored for a cluster.
 func LoadKeys(ctx context.Context, repo *backup.Repository, cluster string) (auth.KeySet, error) {
 	file, err := repo.ReadKeys(ctx, cluster)

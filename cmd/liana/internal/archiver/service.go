@@ -83,7 +83,7 @@ type Service struct {
 	// verdicts says by name whether a backup can be restored. It overrides Manifest.Verified.
 	verdicts map[string]bool
 	failures map[string]failure // by task name
-	keysErr  error              // from the last attempt to save the API keys
+	keysErr  error              // from the last attempt to save and check the API keys
 	warning  string             // the last problem that was logged
 }
 
@@ -268,6 +268,9 @@ func (s *Service) report(ctx context.Context, problem string) error {
 	// The location is only written to after a good round, which has checked that it is still a repository.
 	if last := s.round.last; s.round.err == nil && resp.GetClusterId() == last.ClusterID {
 		s.keysErr = SaveKeys(ctx, s.cfg.Repo, last.ClusterID, last.Epoch, resp.GetKeys())
+		if s.keysErr == nil {
+			s.keysErr = checkRevocations(ctx, s.cfg.Repo, last.ClusterID, resp.GetKeys())
+		}
 	}
 	return nil
 }

@@ -220,11 +220,6 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 			&lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
 	}()
 
-	// The keys precede the manifest, so every complete backup has them.
-	if err := archiver.SaveKeys(ctx, s.repo, m.ClusterID, m.Epoch, start.GetKeys()); err != nil {
-		return nil, err
-	}
-
 	for _, sh := range start.GetShards() {
 		m.Shards = append(m.Shards, backup.Shard{
 			ID:        sh.GetId(),
@@ -236,6 +231,11 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		})
 	}
 	if err := tips.CheckCluster(m.ClusterID, m.Epoch, m.Positions()); err != nil {
+		return nil, err
+	}
+
+	// The keys precede the manifest, so every complete backup has them.
+	if err := archiver.SaveKeys(ctx, s.repo, m.ClusterID, m.Epoch, start.GetKeys()); err != nil {
 		return nil, err
 	}
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/kvtest/polltest"
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -100,6 +101,38 @@ func TestDiskSnapshotStopsEveryConsumer(t *testing.T) {
 			n.await("cluster status", `\bhealthy`)
 		})
 	}
+}
+
+func TestDiskSnapshotChangesNoRightsSilently(t *testing.T) {
+	t.Parallel()
+	location := t.TempDir()
+	n := startSchemaNode(t, func(*node.Config) {})
+	_, admin := n.createKey("admin --role admin")
+	revoked, _ := n.createKey("revoked" + admin)
+	revoke := "auth revoke " + auth.KeyID(revoked)
+	archive := "backup run --once " + location + admin
+
+	snapshot := n.stopAndCopy()
+	n = n.startAgain(n.cfg.DataDir)
+	n.want(revoke+admin, "")
+	n.want(archive, "")
+	n.stopAndCopy()
+
+	n = n.startAgain(snapshot)
+	n.want(archive, "error:.*accepts the revoked API key.*"+revoke)
+	n.want(revoke+admin, "")
+
+	snapshot = n.stopAndCopy()
+	n = n.startAgain(n.cfg.DataDir)
+	n.want("edge add user:1 like note:1"+admin, "")
+	n.want(archive, "")
+	n.stopAndCopy()
+
+	// A refused backup must not add its keys to the other history.
+	n = n.startAgain(snapshot)
+	_, late := n.createKey("late" + admin)
+	n.want("backup create "+location+admin, "error:.*has lost changes")
+	restoreNewNode(t, location+admin).want(countLikesOf(1)+late, "error:(?s).*API_KEY_INVALID")
 }
 
 // Two copies of a cluster can each pass the check of a location before the other has written to it.
