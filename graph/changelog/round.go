@@ -143,17 +143,21 @@ func (r *Round) skipGap(c *Cursor) error {
 		r.Diverged = true
 	}
 
-	for {
-		shard, end, err := r.locate(c)
-		trimmed := r.heads[shard].Trimmed
+	// The log of a new shard can have a gap although its parent still has the changes before the split.
+	for next := *c; ; {
+		shard, end, err := r.locate(&next)
 		if err != nil {
 			return err
 		}
-		if trimmed <= c.After {
+		if trimmed := r.heads[shard].Trimmed; trimmed > next.After {
+			c.Seek(min(trimmed, end), r.History(c))
+			r.Gap = true
+		}
+
+		if shard == r.owners.OfSlot(c.First).Shard {
 			return nil
 		}
-		c.Seek(min(trimmed, end), r.History(c))
-		r.Gap = true
+		next.After = end
 	}
 }
 

@@ -95,6 +95,14 @@ func TestRoundFollowsSplitsAndReportsGaps(t *testing.T) {
 	next(time.Hour, true, 419, nil, nil)
 }
 
+func TestRoundSkipsGapThatFollowsSplit(t *testing.T) {
+	l := &splitLogs{heads: [2]graph.Position{5, 9}, trimmed: [2]graph.Position{0, 8}}
+	r, got := l.read(t, []Cursor{{Last: graph.NumSlots - 1, After: 1}}, 0)
+	if !r.Gap || !slices.Equal(got[0], []graph.Position{3, 5}) || !slices.Equal(got[1], []graph.Position{9}) {
+		t.Errorf("got gap %t and the changes %v, want a gap, [3 5] and [9]", r.Gap, got)
+	}
+}
+
 func TestRoundRejectsIncompleteCursors(t *testing.T) {
 	for _, cursors := range [][]Cursor{
 		{{Last: 9}}, {{First: 1, Last: 4095}}, {{Last: 9}, {First: 9, Last: 4095}}, {{Last: graph.NumSlots}},

@@ -239,7 +239,7 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, peer, node.RoleGateway
 	})
 	empty.createForRestore()
-	restored.await("auth list", "") // The gateway has joined.
+	restored.await("auth list", "error:.*serves nothing until") // The gateway has joined.
 
 	restored.restore(backup + " --addr " + restored.addr + "," + empty.addr)
 	restored.await("schema get", `version: 2\n`)

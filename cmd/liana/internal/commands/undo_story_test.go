@@ -463,7 +463,6 @@ func TestUndoAMistake(t *testing.T) {
 	for _, node := range nodes {
 		node.Kill()
 	}
-	t.Setenv("LIANA_KEY_FILE", "")
 	replacement := startLianad(t, "--await-init")
 	replacement.restore(location)
 	app.awaitModel(replacement)
