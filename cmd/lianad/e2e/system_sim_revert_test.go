@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/health"
@@ -446,34 +447,47 @@ func (s *systemRun) checkTokenIsNotReached(rng *rand.Rand, token string) error {
 
 // writePast increments counters outside the model until all shards have passed the given positions.
 func (s *systemRun) writePast(rng *rand.Rand, positions []*pb.ChangeLogPosition) error {
-	req := &pb.IncrByBatchRequest{}
-	for i := range backlogCounters {
-		counter := &pb.CounterRef{Key: fmt.Sprint(expiringPrefix, "filler", i)}
-		req.Increments = append(req.Increments, &pb.Increment{Counter: counter, Delta: 1})
-	}
-
 	isBehind := func(p *pb.ChangeLogPosition) bool {
 		return slices.ContainsFunc(positions, func(lost *pb.ChangeLogPosition) bool {
 			overlaps := lost.GetFirstSlot() <= p.GetLastSlot() && p.GetFirstSlot() <= lost.GetLastSlot()
 			return overlaps && p.GetPosition() <= lost.GetPosition()
 		})
 	}
-	for reached := []*pb.ChangeLogPosition(nil); reached == nil || slices.ContainsFunc(reached, isBehind); {
-		err := s.retry(rng, func(ctx context.Context, d *daemon) error {
+
+	var reached []*pb.ChangeLogPosition
+	for {
+		round, err := s.readChangeLogs(rng, reached)
+		if err != nil {
+			return err
+		}
+		reached = round[len(round)-1].GetPositions()
+
+		i := slices.IndexFunc(reached, isBehind)
+		if i < 0 {
+			return nil
+		}
+
+		req := fillerIncrements(reached[i])
+		err = s.retry(rng, func(ctx context.Context, d *daemon) error {
 			_, err := d.counters.IncrByBatch(ctx, req)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-
-		round, err := s.readChangeLogs(rng, reached)
-		if err != nil {
-			return err
-		}
-		reached = round[len(round)-1].GetPositions()
 	}
-	return nil
+}
+
+// fillerIncrements returns increments in the slots of p. Random keys could miss a shard that has few slots.
+func fillerIncrements(p *pb.ChangeLogPosition) *pb.IncrByBatchRequest {
+	req := &pb.IncrByBatchRequest{}
+	for i := 0; len(req.Increments) < backlogCounters; i++ {
+		key := fmt.Sprint(expiringPrefix, "filler", i)
+		if slot := uint32((&graph.CounterRef{Key: key}).Slot()); p.GetFirstSlot() <= slot && slot <= p.GetLastSlot() {
+			req.Increments = append(req.Increments, &pb.Increment{Counter: &pb.CounterRef{Key: key}, Delta: 1})
+		}
+	}
+	return req
 }
 
 // checkLossIsNoticed requires that no cache serves the lost changes, and that no reader continues after them.

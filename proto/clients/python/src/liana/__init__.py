@@ -10,7 +10,7 @@ from liana._client import AsyncClient, Client
 from liana._errors import (
     BatchError, ChangesTrimmedError, ClosedError, ConditionFailedError, InvalidError, InversePendingError, LianaError,
     ListFullError, NotFoundError, OutcomeUnknownError, QuotaExceededError, UnauthorizedError, UnavailableError,
-    VertexInactiveError, VerticesRejectedError, WrongClusterError,
+    VertexInactiveError, WrongClusterError,
 )
 from liana._node import TLS
 from liana._observer import CallObserver
@@ -18,7 +18,7 @@ from liana._results import (
     Backfill, Cause, Change, ChangeBatch, ChangeKind, Counter, DropJob, Edge, EdgeDetails, EdgeLookups, EdgePage, Feed,
     IncrResult, Intersection, Jobs, LabelCounts, MemberPage, MutationResult, QuotaStatus, RankedVertex, Ranking,
     ReachedVertex, RejectedVertex, SetMember, ToggleResult, Traversal, TraversalLimit, Truncation, VertexJob,
-    VertexState, WriteResult,
+    VertexState, VerticesRejectedError, WriteResult,
 )
 from liana._session import COOKIE_NAME
 from liana._types import (

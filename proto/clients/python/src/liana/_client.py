@@ -13,18 +13,16 @@ import liana._retry as _retry
 import liana.pb as pb
 import liana.rpc as rpc
 from liana._call import Call
-from liana._errors import (
-    BatchError, Code, InvalidError, LianaError, VerticesRejectedError, WrongClusterError, invalid, unavailable,
-)
+from liana._errors import BatchError, Code, InvalidError, LianaError, WrongClusterError, invalid, unavailable
 from liana._node import TLS
 from liana._observer import CallObserver, observe
 from liana._pool import Pool
 from liana._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
-    MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Traversal, VertexJob, WriteResult, absent_edges,
-    count_of, counter_of, details_by_row, edge_of, edge_page_of, incr_results_of, job_of, jobs_of, label_counts_of,
-    lookups_of, member_of, member_page_of, mutation_results_of, neighbors_of, quota_of, ranking_of, top_labels_of,
-    traversal_of, vertex_of,
+    MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Traversal, VertexJob, VerticesRejectedError,
+    WriteResult, absent_edges, count_of, counter_of, details_by_row, edge_of, edge_page_of, incr_results_of, job_of,
+    jobs_of, label_counts_of, lookups_of, member_of, member_page_of, mutation_results_of, neighbors_of, quota_of,
+    ranking_of, top_labels_of, traversal_of, vertex_of,
 )
 from liana._retry import Emit
 from liana._session import Tracker

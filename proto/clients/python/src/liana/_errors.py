@@ -3,16 +3,13 @@
 import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import grpc
 from google.protobuf.message import DecodeError
 
 import liana.pb as pb
 from liana._status import ErrorInfo, RetryInfo, Status
-
-if TYPE_CHECKING:
-    from liana._results import VertexJob
 
 Code = grpc.StatusCode
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -122,16 +119,6 @@ class BatchError(LianaError):
     errors: dict[int, LianaError]
     results: dict[int, Any]
     response: Any
-
-
-class VerticesRejectedError(LianaError):
-    """Some vertices of a list have a conflicting job, and were skipped. The job runs for the others.
-
-    Attributes:
-        job: The job that has started. Its `rejected` lists the skipped vertices.
-    """
-
-    job: "VertexJob"
 
 
 _BY_REASON: dict[str, type[LianaError]] = {

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from typing import Any, Literal
 
 import liana.pb as pb
-from liana._errors import EPOCH
+from liana._errors import EPOCH, LianaError
 from liana._types import ListKind, Vertex
 
 
@@ -276,6 +276,16 @@ class VertexJob:
     def running(self) -> bool:
         """Whether the job has yet to finish."""
         return self.clearing or self.state in (VertexState.DELETING, VertexState.HIDING, VertexState.UNHIDING)
+
+
+class VerticesRejectedError(LianaError):
+    """Some vertices of a list have a conflicting job, and were skipped. The job runs for the others.
+
+    Attributes:
+        job: The job that has started. Its `rejected` lists the skipped vertices.
+    """
+
+    job: VertexJob
 
 
 @dataclass(slots=True)
