@@ -247,6 +247,7 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 				m.value.expireAt = 0
 			}
 			m.value.time = time
+			m.mask = []pb.EdgeField{pb.EdgeField_ALL_FIELDS}
 			if m.op == pb.MutationOp_DELETE {
 				m = c.deleteOf(m.edge)
 			}
