@@ -72,7 +72,8 @@ func (s KeySet) Restore(saved KeySet, nameOf NameFunc) KeySet {
 			merged.Restored = append(merged.Restored, k.ID)
 		}
 
-		// The keys can be newer than the schema, which may give an unknown identity to another type later.
+		// A key can name a type that was created after the restored moment. The schema may later give that type's
+		// identity to another type, to which the grant must not apply.
 		k.Grants = slices.Clone(k.Grants)
 		for j, g := range k.Grants {
 			if nameOf(g.Identity) == "" {

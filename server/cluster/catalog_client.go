@@ -26,6 +26,7 @@ type catalogClient struct {
 	replica *catalogReplica
 	pool    *peer.Pool
 	log     *slog.Logger
+	stopped func(shard uint32) error // See Member.Stopped.
 }
 
 const (
@@ -188,6 +189,10 @@ func (c *catalogClient) edit(ctx context.Context, expected uint64, e catalog.Edi
 
 	res, err := c.propose(ctx, cmd)
 	if err != nil {
+		// A command with an unknown outcome may still be applied after a restart, which the caller must learn.
+		if stopped := c.stopped(catalogShard); stopped != nil && !errors.Is(err, kv.ErrOutcomeUnknown) {
+			return stopped
+		}
 		return fmt.Errorf("catalog: %w", err)
 	}
 	if res.Err != nil { // Every rejection matches ErrRejected. %.0w wraps it without printing it.

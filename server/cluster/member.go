@@ -105,10 +105,16 @@ type adminAPI struct {
 // New returns a Member that is not running yet.
 func New(cfg Config) *Member {
 	replica := &catalogReplica{node: cfg.Node, store: cfg.State}
-	return &Member{
-		cfg:     cfg,
-		catalog: &catalogClient{self: cfg.Self.ID, maps: cfg.Maps, replica: replica, pool: cfg.Pool, log: cfg.Log},
+	m := &Member{cfg: cfg}
+	m.catalog = &catalogClient{
+		self:    cfg.Self.ID,
+		maps:    cfg.Maps,
+		replica: replica,
+		pool:    cfg.Pool,
+		log:     cfg.Log,
+		stopped: m.Stopped,
 	}
+	return m
 }
 
 // NewDeliverer returns a Deliverer, which sends cross-shard updates from this node's shards to other nodes.

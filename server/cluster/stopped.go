@@ -32,18 +32,19 @@ func stoppedVoter(mp *catalog.Map, shard uint32, reports nodeReports) (voter *pe
 // stoppedError returns the error for a result of stoppedVoter. Applications see it, so it omits the voter's fault,
 // which may contain file paths and keys.
 func stoppedError(voter *peerv1.Replica) error {
+	name := catalog.ShardName(voter.GetShard())
 	if voter.GetCorrupt() {
-		return fmt.Errorf("%w: every replica of shard %d is corrupt; "+
-			"restore a backup with `liana restore` (see docs/recovery.md)", graph.ErrShardStopped, voter.GetShard())
+		return fmt.Errorf("%w: every replica of %s is corrupt; "+
+			"restore a backup with `liana restore` (see docs/recovery.md)", graph.ErrShardStopped, name)
 	}
-	return fmt.Errorf("%w: every replica of shard %d has failed; fix the cause that `liana status` shows and "+
-		"restart the nodes, or restore a backup (see docs/recovery.md)", graph.ErrShardStopped, voter.GetShard())
+	return fmt.Errorf("%w: every replica of %s has failed; fix the cause that `liana status` shows and "+
+		"restart the nodes, or restore a backup (see docs/recovery.md)", graph.ErrShardStopped, name)
 }
 
-// stoppedShards returns the error of each shard that has stopped.
+// stoppedShards returns the error of each shard that has stopped, including the catalog.
 func stoppedShards(mp *catalog.Map, reports nodeReports) map[uint32]error {
 	stopped := map[uint32]error{}
-	for _, s := range mp.Shards {
+	for _, s := range mp.Groups() {
 		if voter := stoppedVoter(mp, s.ID, reports); voter != nil {
 			stopped[s.ID] = stoppedError(voter)
 		}

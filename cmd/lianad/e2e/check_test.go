@@ -90,20 +90,33 @@ func (p *clusterNode) overwriteStoredList(v graph.Vertex, dir graph.Direction, w
 	})
 }
 
-// editStoredList calls edit with each row of a vertex's lists in one direction, and returns the number of rows.
-func (p *clusterNode) editStoredList(v graph.Vertex, dir graph.Direction, edit func(kv.Batch, []byte) error) int {
+// openStoredState opens the state store of a stopped node.
+func (p *clusterNode) openStoredState() (_ kv.Store, closeStore func()) {
 	t := p.cluster.t
 	t.Helper()
 	dd, err := datadir.Open(p.dir, datadir.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer dd.Close()
 	store, err := pebblekv.Open(dd.StatePath(), pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
 	if err != nil {
-		t.Fatal(err)
+		t.Fatal(errors.Join(err, dd.Close()))
 	}
-	defer store.Close()
+
+	return store, func() {
+		if err := errors.Join(store.Close(), dd.Close()); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// editStoredList calls edit with each row of a vertex's lists in one direction, and returns the number of rows.
+func (p *clusterNode) editStoredList(v graph.Vertex, dir graph.Direction, edit func(kv.Batch, []byte) error) int {
+	t := p.cluster.t
+	t.Helper()
+	store, closeStore := p.openStoredState()
+	defer closeStore()
+
 	prefix := binary.BigEndian.AppendUint16(nil, uint16(graph.SlotOf(v)))
 	prefix = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(prefix, uint16(v.Type)), v.ID)
 	it, err := store.NewIter(kv.PrefixSpan(prefix))

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"os/exec"
 	"strings"
@@ -8,7 +9,9 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -95,6 +98,34 @@ func TestStoppedShardIsNotReportedAsTemporary(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStoppedCatalogIsNotReportedAsTemporary(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startClusterWithReplication(t, 1, 1)
+		tc.waitForStable()
+		p, info := tc.nodes[0], tc.node(0).info
+		p.stop()
+
+		store, closeStore := p.openStoredState()
+		b := store.NewBatch()
+		err := kv.ForEach(store, catalog.Parts().Data, func(key, _ []byte) error {
+			return b.Set(key, []byte("not a row"))
+		})
+		if err := errors.Join(err, b.Commit(kv.Sync)); err != nil {
+			t.Fatal(err)
+		}
+		closeStore()
+
+		d := p.launch("--peer-addr", p.peer, "--grpc-addr", info["grpc"]).connect(info)
+		slowPoll.UntilSuccess(t, "an edit names the catalog and the restore", func() error {
+			_, err := pb.NewAuthClient(d.conn).CreateKey(testCtx(t), &pb.CreateKeyRequest{Name: "ops", Role: "admin"})
+			if reason(err) != "SHARD_STOPPED" || !strings.Contains(err.Error(), "the catalog is corrupt; restore") {
+				return fmt.Errorf("the edit returned %v", err)
+			}
+			return nil
+		})
+	})
 }
 
 // expectStoppedShard makes calls that need the shard of user 1. Each must name the corruption and the restore.

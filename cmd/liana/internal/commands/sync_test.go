@@ -333,7 +333,7 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	c.change()
 	metricsAddr := freeport.Addr()
 	first := c.startSync(notes, "--metrics-addr", metricsAddr)
-	c.startSync(users)
+	userSync := c.startSync(users)
 	await("at the start")
 
 	c.change()
@@ -371,7 +371,14 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 		c.Fatal(err)
 	}
 	startEmptyNode(c.T, func(cfg *node.Config) { cfg.GRPCAddr = c.addr }).restore(backup)
+	c.awaitLog(second, "add --full once")
+	c.awaitLog(userSync, "add --full once")
+	c.syncOnce(notes).expect(c.T, 1, "writes that this cluster lacks")
+	await("for the lost history")
+
 	c.likes = saved
+	second = c.startSync(notes, "--full")
+	c.startSync(users, "--full")
 	await("after a restore")
 
 	// Dropping a metric logs no change.

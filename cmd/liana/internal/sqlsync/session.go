@@ -41,6 +41,9 @@ var (
 	errRoundFull          = errors.New("the round has reached a limit")
 	errIncompleteResponse = errors.New("the server's response lacks some of the requested values; check that the " +
 		"server has the same version as this program")
+	errOtherHistory = errors.New("the tables may count writes that this cluster lacks, as after a restore, a " +
+		"promotion or a disk snapshot; either connect to a cluster that has those writes, " +
+		"or add --full once to overwrite the counts")
 )
 
 // A position is a point up to which the changes have been read. The zero value is before the comparison.
@@ -95,6 +98,9 @@ func (w *worker) runSession(ctx context.Context, tables *tables) error {
 	}
 
 	err = s.follow(ctx)
+	if cli.ErrorInfo(err).GetReason() == "WRONG_CLUSTER" {
+		return errOtherHistory // The position stays saved, so a restarted process also stops.
+	}
 	if !isPositionLost(err) {
 		return err
 	}
@@ -105,11 +111,10 @@ func (w *worker) runSession(ctx context.Context, tables *tables) error {
 		errStartOver, cli.ErrorInfo(err).GetReason())
 }
 
-// isPositionLost reports whether changes were trimmed or not logged, or the position is from another cluster.
+// isPositionLost reports whether changes were trimmed or not logged, or the saved token is malformed.
 func isPositionLost(err error) bool {
 	info := cli.ErrorInfo(err)
-	return info.GetReason() == "CHANGES_TRIMMED" || info.GetReason() == "WRONG_CLUSTER" ||
-		info.GetMetadata()["field"] == "resume_token"
+	return info.GetReason() == "CHANGES_TRIMMED" || info.GetMetadata()["field"] == "resume_token"
 }
 
 // bind returns the mapping for the current schema. It fails with cli.ErrUnfinished if the values are not final.

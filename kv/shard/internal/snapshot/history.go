@@ -17,7 +17,8 @@ const maxTerms = 32
 type TermStart struct {
 	Term  uint64
 	Index uint64
-	// Previous is the index of the entry that the machine received before. Raft's no-op entries lie in between.
+	// Previous is the index of the machine's previous entry. It can be less than Index-1, because the machine does
+	// not receive Raft's no-op entries.
 	Previous uint64
 	// Checksum covers the entry's data, which includes a timestamp. It distinguishes two terms with the same
 	// number, which can exist if a node has forgotten its vote.

@@ -335,7 +335,7 @@ type Mutation struct {
 	If []Condition
 	// DeleteAt is the time of a Delete, which ignores Edge.Time. See the option [DeleteAt].
 	DeleteAt time.Time
-	// UpdateMask, lists the fields that an Update replaces. The default is those that Edge populates.
+	// UpdateMask lists the fields that an Update replaces. The default is those that Edge populates.
 	// See [WithUpdateMask].
 	UpdateMask []EdgeField
 }
