@@ -2,7 +2,10 @@ module github.com/lianadb/liana
 
 go 1.26.0
 
-replace github.com/lianadb/liana/proto => ./proto
+replace (
+	github.com/lianadb/liana/clients/go => ./clients/go
+	github.com/lianadb/liana/proto => ./proto
+)
 
 require (
 	github.com/KimMachineGun/automemlimit v1.0.2
@@ -27,6 +30,7 @@ require (
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/klauspost/compress v1.20.5
+	github.com/lianadb/liana/clients/go v0.0.0
 	github.com/lianadb/liana/proto v0.0.0
 	github.com/minio/minio-go/v7 v7.0.99
 	github.com/parquet-go/parquet-go v0.33.0

@@ -5,7 +5,7 @@ inputs:
     paths: [liana]
 plugins:
   - local: ["go", "run", "github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.33.0"]
-    out: ../server/internal/web/gateway
+    out: ../server/internal/web/routes
     opt: [standalone=true, module=github.com/lianadb/liana/proto/liana/v1]
   - local: ["go", "run", "github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-openapiv2@v2.33.0"]
     out: ../server/internal/web

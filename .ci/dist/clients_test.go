@@ -66,12 +66,12 @@ func checkClientsRun(t *testing.T, repo, dist string) {
 			mustRun(t, dir, nil, "python3", "-m", "venv", ".")
 			mustRun(t, dir, nil, "bin/pip", "install", "--no-compile",
 				filepath.Join(dist, "liana_client-"+pythonVersion+suffix))
-			mustRun(t, dir, nil, "bin/python", filepath.Join(repo, "docs/examples/python/likes.py"), addr)
+			mustRun(t, dir, nil, "bin/python", filepath.Join(repo, "examples/python/likes.py"), addr)
 		})
 	}
 	withServer("npm", func(t *testing.T, dir, addr string) {
 		must(t, os.WriteFile(filepath.Join(dir, "package.json"), []byte("{}"), 0o644))
-		must(t, copyFile(filepath.Join(repo, "docs/examples/node/quickstart.mjs"), filepath.Join(dir, "main.mjs")))
+		must(t, copyFile(filepath.Join(repo, "examples/node/quickstart.mjs"), filepath.Join(dir, "main.mjs")))
 		mustRun(t, dir, nil, "npm", "install", "--prefer-offline", "--ignore-scripts", "--no-audit",
 			filepath.Join(dist, "lianadb-client-"+testVersion+".tgz"))
 		requireText(t, "the output", mustRun(t, dir, nil, "node", "main.mjs", addr), "liked=true likes=1")

@@ -20,10 +20,19 @@ import (
 func checkModule(t *testing.T, repo string) {
 	released, proxy := t.TempDir(), t.TempDir()
 	mustRun(t, repo, nil, "git", "clone", "-q", ".", released)
-	// docs/development.md lists this step of a release.
-	mustRun(t, released, nil, "go", "mod", "edit", "-dropreplace", protoModule, "-require", protoModule+"@"+testTag)
-	publishModule(t, proxy, released)
-	publishModule(t, proxy, filepath.Join(released, "proto"))
+
+	// docs/development.md lists these steps of a release.
+	client := filepath.Join(released, "clients/go")
+	requireRelease := func(dir, path string) {
+		mustRun(t, dir, nil, "go", "mod", "edit", "-dropreplace", path, "-require", path+"@"+testTag)
+	}
+	requireRelease(client, protoModule)
+	requireRelease(released, protoModule)
+	requireRelease(released, clientModule)
+
+	for _, dir := range []string{filepath.Join(released, "proto"), client, released} {
+		publishModule(t, proxy, dir)
+	}
 
 	bin := t.TempDir()
 	env := []string{

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-const chartDir = "docs/deploy/helm"
+const chartDir = "deploy/helm"
 
 // hatchling is pinned, because a wheel records the version of the tool that built it.
 const hatchling = "hatchling==1.33.0"
@@ -51,7 +51,7 @@ func (r *release) packageChart() error {
 // packageJava writes the jar and the POM of each module that applications use, and their parent POM.
 // It also writes an SBOM for the client, whose POM does not list the libraries inside its jar.
 func (r *release) packageJava() error {
-	dir := filepath.Join(r.src, "proto/clients/java")
+	dir := filepath.Join(r.src, "clients/java")
 	modules := []string{"liana-client", "liana-junit", "liana-spring-boot-starter"}
 
 	poms, err := filepath.Glob(filepath.Join(dir, "*", "pom.xml"))
@@ -101,7 +101,7 @@ var buildRequirements = regexp.MustCompile(`(?m)^requires = (\[.*\])$`)
 
 // packagePython writes a wheel and a source distribution.
 func (r *release) packagePython() error {
-	dir := filepath.Join(r.src, "proto/clients/python")
+	dir := filepath.Join(r.src, "clients/python")
 	venv := filepath.Join(r.work, "venv")
 	project := filepath.Join(dir, "pyproject.toml")
 	python := filepath.Join(venv, "bin/python")
@@ -131,7 +131,7 @@ func (r *release) packagePython() error {
 // packageNPM writes the tarball of the TypeScript client. The field "private" only keeps a
 // development version from being published by mistake.
 func (r *release) packageNPM() error {
-	dir := filepath.Join(r.src, "proto/clients/typescript")
+	dir := filepath.Join(r.src, "clients/typescript")
 	if err := r.copyLicense(dir); err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func checkPublishedPorts(t *testing.T, repo, dist string) {
 	}
 	stop()
 
-	guide := strings.ReplaceAll(readFile(t, repo, "docs/deploy/README.md"), "\\\n", "")
+	guide := strings.ReplaceAll(readFile(t, repo, "deploy/README.md"), "\\\n", "")
 	start := findCommand(t, guide, `docker run .* -v liana:/data -p 127\.0\.0\.1:7400-7401:7400-7401 liana (.*)`)
 	_, stop = waitUntilReady(t, inside(append(c.config.Entrypoint, start...)...))
 	requireText(t, "edge list", requireSuccess(t, listLikes()), "user:42")

@@ -13,6 +13,7 @@ import (
 const (
 	serverModule = "github.com/lianadb/liana"
 	protoModule  = serverModule + "/proto"
+	clientModule = serverModule + "/clients/go"
 	uPlotDir     = "server/internal/console/static/uplot"
 )
 
@@ -95,7 +96,7 @@ var licenseFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)([.-](md|t
 // thirdPartyNotices returns the licenses of the code that is linked into the programs. Most of those
 // licenses require that a binary distribution includes them.
 func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
-	const own = `or .Main (eq .Path "` + protoModule + `")`
+	const own = `or .Main (eq .Path "` + protoModule + `" "` + clientModule + `")`
 	const format = "{{with .Module}}{{if not (" + own + ")}}{{.Path}}@{{.Version}}\t{{.Dir}}{{end}}{{end}}"
 	list, err := output(r.src, p.env(), append([]string{"go", "list", "-deps", "-f", format}, programPackages...)...)
 	if err != nil {

@@ -22,6 +22,7 @@ func checkSBOMs(t *testing.T, repo, dist string) {
 	}
 	want[serverModule] = testTag
 	want[protoModule] = testTag
+	want[clientModule] = testTag
 	want["stdlib"] = strings.TrimPrefix(mustRun(t, repo, nil, "go", "env", "GOVERSION"), "go")
 	for name, version := range want {
 		if versions[name] != version {

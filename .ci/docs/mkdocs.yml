@@ -12,13 +12,16 @@ extra:
   sources:
     - README*.md
     - cache/DESIGN.md
+    - deploy/README.md
+    - deploy/monitoring/*
     - docs/*.*
     - docs/*/*.md
     - docs/images/*
     - docs/results/*
     - kv/shard/DESIGN.md
-    - proto/clients/README.md
-    - proto/clients/*/README.md
+    - clients/README.md
+    - clients/*/README.md
+    - tests/README.md
   # Links to other files lead here. With the standard repo_url, each page would call GitHub's API.
   source_url: https://github.com/lianadb/liana/blob/main/
 
@@ -76,12 +79,12 @@ nav:
       - docs/changes.md
       - docs/import.md
       - Clients:
-          - Java: proto/clients/java/README.md
-          - Python: proto/clients/python/README.md
-          - TypeScript: proto/clients/typescript/README.md
+          - Java: clients/java/README.md
+          - Python: clients/python/README.md
+          - TypeScript: clients/typescript/README.md
   - Operate:
       - docs/security.md
-      - docs/deploy/README.md
+      - deploy/README.md
       - docs/scale.md
       - docs/regions.md
       - docs/backup.md
@@ -99,9 +102,10 @@ nav:
   - Contribute:
       - docs/architecture.md
       - docs/development.md
+      - tests/README.md
       - Shards and Raft: kv/shard/DESIGN.md
       - cache/DESIGN.md
-      - Client conventions: proto/clients/README.md
+      - Client conventions: clients/README.md
   - 中文:
       - 简介: README.zh-CN.md
       - docs/concepts.zh-CN.md

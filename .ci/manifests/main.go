@@ -1,4 +1,4 @@
-// Command manifests validates the Helm chart and the Compose file in docs/deploy with the parsers of
+// Command manifests validates the Helm chart and the Compose file in deploy with the parsers of
 // those projects. It is a separate module, so that Liana does not depend on them.
 package main
 

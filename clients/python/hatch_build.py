@@ -84,7 +84,7 @@ def stubs_module(file: FileDescriptorProto) -> str:
 class GenerateStubs(BuildHookInterface):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         root = Path(self.root)
-        source, include = root / "src", root.parent.parent
+        source, include = root / "src", root.parent.parent / "proto"
         output = source / "liana" / "v1"
         if (root / "PKG-INFO").exists():
             return  # A source distribution already contains the generated code.

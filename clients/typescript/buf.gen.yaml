@@ -1,12 +1,12 @@
 version: v2
 clean: true
 inputs:
-  - directory: ../..
+  - directory: ../../proto
     paths:
-      - ../../liana/v1/changes.proto
-      - ../../liana/v1/counters.proto
-      - ../../liana/v1/graph.proto
-      - ../../liana/v1/multiplexer.proto
+      - ../../proto/liana/v1/changes.proto
+      - ../../proto/liana/v1/counters.proto
+      - ../../proto/liana/v1/graph.proto
+      - ../../proto/liana/v1/multiplexer.proto
 plugins:
   - local: protoc-gen-ts_proto
     out: src/gen

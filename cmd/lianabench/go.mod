@@ -4,6 +4,7 @@ go 1.26.0
 
 replace (
 	github.com/lianadb/liana => ../..
+	github.com/lianadb/liana/clients/go => ../../clients/go
 	github.com/lianadb/liana/proto => ../../proto
 )
 
@@ -13,6 +14,7 @@ require (
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/lianadb/liana v0.0.0
+	github.com/lianadb/liana/clients/go v0.0.0
 	github.com/lianadb/liana/proto v0.0.0
 	github.com/prometheus/procfs v0.22.0
 	github.com/redis/rueidis v1.0.72

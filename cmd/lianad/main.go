@@ -5,8 +5,8 @@ package main
 import (
 	"os"
 
-	"github.com/lianadb/liana/cmd/lianad/internal/command"
 	"github.com/lianadb/liana/server/buildinfo"
+	"github.com/lianadb/liana/server/command"
 	"github.com/lianadb/liana/server/node"
 )
 

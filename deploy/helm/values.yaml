@@ -1,5 +1,5 @@
 # This chart is experimental, because it has not run on real Kubernetes nodes. See
-# docs/deploy/README.md for usage. The chart creates no Secrets. It refers to existing ones in the
+# deploy/README.md for usage. The chart creates no Secrets. It refers to existing ones in the
 # release's namespace.
 
 image:
@@ -25,10 +25,10 @@ requireSeparateNodes: true
 
 # Each pod takes its cluster.zone from its label topology.kubernetes.io/zone, and the pods prefer
 # different zones. If this is true, storage pods must be spread evenly over the zones, and do not
-# start without the label. See "Zones" in docs/deploy/README.md.
+# start without the label. See "Zones" in deploy/README.md.
 requireZones: false
 
-# The region of all pods of this release. See "Regions" in docs/deploy/README.md.
+# The region of all pods of this release. See "Regions" in deploy/README.md.
 region: ""
 # The peer addresses (host:port) of the storage pods in other regions. If there are any, this release
 # joins their cluster, and never creates one.
@@ -73,7 +73,7 @@ envFrom: []
 secretMounts: []
 
 storage:
-  # To lower this value, see "Scale" in docs/deploy/README.md.
+  # To lower this value, see "Scale" in deploy/README.md.
   replicas: 3
   # With OnDelete, a change restarts no pod, and takes effect in each pod that you delete.
   updateStrategy: RollingUpdate
@@ -166,7 +166,7 @@ backup:
   tolerations: []
 
 # The next two sections render objects that are not part of the release, so only `helm template`
-# accepts them. See "Restore" and "Recover" in docs/deploy/README.md.
+# accepts them. See "Restore" and "Recover" in deploy/README.md.
 
 # A Job that creates the cluster from backup.location, with the pod settings of the backup service.
 restore:

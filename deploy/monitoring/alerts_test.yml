@@ -1,4 +1,4 @@
-# Unit tests for alerts.yml. Run them with `promtool test rules docs/alerts_test.yml`.
+# Unit tests for alerts.yml. Run them with `promtool test rules deploy/monitoring/alerts_test.yml`.
 # Each test starts at Unix time 0.
 rule_files: [alerts.yml]
 evaluation_interval: 5m

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 )
 
 func routes(c *client.Client, dailyLimit int64) http.Handler {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
@@ -38,7 +38,7 @@ func readFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-const guide = "../../clients.md"
+const guide = "../../docs/clients.md"
 
 // TestDocumentedRequests sends the requests in the guide and expects the documented responses.
 func TestDocumentedRequests(t *testing.T) {

@@ -1,6 +1,6 @@
 // Likes is the example of a like service in docs/clients.md. Start Liana with "make run", then:
 //
-//	go run ./docs/examples/likes
+//	go run ./examples/likes
 package main
 
 import (
@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 )
 
 func main() { log.Fatal(run()) }

@@ -1,5 +1,5 @@
 // This example likes notes, reads a feed page and watches changes. To install the client, see
-// proto/clients/typescript/README.md.
+// clients/typescript/README.md.
 //
 //   node quickstart.mjs [HOST:PORT ...]
 import { Client, vertex } from "@lianadb/client";

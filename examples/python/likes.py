@@ -1,4 +1,4 @@
-"""A quick start for the Python client. See proto/clients/python/README.md.
+"""A quick start for the Python client. See clients/python/README.md.
 
     python3 likes.py [HOST:PORT,...]
 """

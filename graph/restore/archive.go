@@ -1,4 +1,4 @@
-// Package archive prepares a backup for verification and restore.
+// Package restore prepares a backup for verification and restore.
 //
 // A backup contains each shard's state, including its outbox, the queue of updates for other
 // shards. An [Archive] loads the shards into a temporary store and delivers the queued updates. It
@@ -8,7 +8,7 @@
 // For a point-in-time restore, [Archive.Replay] then applies the change archive in the same way.
 //
 // An undo reads the change archive with [ForEachChange], and single vertices of a backup with a [Lookup].
-package archive
+package restore
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package archive
+package restore
 
 import (
 	"errors"

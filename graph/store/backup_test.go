@@ -13,10 +13,10 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
@@ -28,7 +28,7 @@ import (
 
 // savedShard is one shard of an in-memory backup.
 type savedShard struct {
-	archive.Shard
+	restore.Shard
 	blocks [][]byte
 }
 
@@ -89,7 +89,7 @@ func takeBackup(node *storetest.Node, name uint64) []savedShard {
 	states := pinSnapshots(node, name, snapshot.CheckCut)
 	var out []savedShard
 	for _, c := range node.Store.Meta().Owners() {
-		s := savedShard{Shard: archive.Shard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
+		s := savedShard{Shard: restore.Shard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
 			b, err := node.Store.Snapshots.ReadSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard},
 				after, backup.Digest{})
@@ -109,7 +109,7 @@ func takeBackup(node *storetest.Node, name uint64) []savedShard {
 func loadArchive(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
 	db := kvtest.NewMem(graph.Merger())
-	a := &testArchive{archive.New(db), db}
+	a := &testArchive{restore.New(db), db}
 	for _, s := range shards {
 		graphtest.Must(t, a.Load(s.Shard, func(add func(key, value []byte) error) error {
 			for _, b := range s.blocks {
@@ -279,7 +279,7 @@ func mustPropsOf(t testing.TB, props map[string]string) []byte {
 
 // testArchive is an archive with its underlying store.
 type testArchive struct {
-	*archive.Archive
+	*restore.Archive
 	store kv.Store
 }
 

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/backup"
@@ -343,7 +343,7 @@ func (s *backupFiles) read(name string) (out []savedShard, err error) {
 	}
 	for _, sh := range m.Shards {
 		saved := savedShard{
-			Shard: archive.Shard{
+			Shard: restore.Shard{
 				ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time,
 			},
 		}

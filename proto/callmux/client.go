@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lianadb/liana/proto/internal/goroutines"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/proto/protocodec"
 )
@@ -49,7 +48,7 @@ type Client struct {
 	callPool   sync.Pool
 	closed     context.Context
 	close      context.CancelFunc
-	goroutines goroutines.Group
+	goroutines sync.WaitGroup
 
 	stream atomic.Pointer[clientStream] // the newest stream, or nil; changed under mu
 

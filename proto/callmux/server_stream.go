@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/proto/internal/goroutines"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -45,7 +44,7 @@ type serverStream struct {
 	server  *Server
 	rpc     pb.Multiplexer_MultiplexServer
 	values  context.Context
-	workers goroutines.Group
+	workers sync.WaitGroup
 	ended   chan struct{} // closed when no further frame will be sent
 
 	mu       sync.Mutex

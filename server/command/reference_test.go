@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-const repositoryRoot = "../../../.."
+const repositoryRoot = "../.."
 
 // The test generates docs/reference/settings.md from the fields of node.Config, and loads the page's example.
 func TestSettingsReference(t *testing.T) {

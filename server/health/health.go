@@ -13,7 +13,7 @@
 //
 // Seen from the primary region, a standby makes the cluster at worst Degraded.
 //
-// A new Condition needs an alert in docs/alerts.yml.
+// A new Condition needs an alert in deploy/monitoring/alerts.yml.
 package health
 
 import (

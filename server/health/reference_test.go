@@ -18,7 +18,7 @@ func TestHealthReference(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rules, err := os.ReadFile("../../docs/alerts.yml")
+	rules, err := os.ReadFile("../../deploy/monitoring/alerts.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func TestHealthReference(t *testing.T) {
 			alerts = append(alerts, "`"+m[1]+"`")
 		}
 		if len(alerts) == 0 {
-			t.Errorf("docs/alerts.yml has no alert for %s", c)
+			t.Errorf("deploy/monitoring/alerts.yml has no alert for %s", c)
 		}
 
 		fmt.Fprintf(&page, "\n### %s\n\nState: **%s**. Alerts: %s.\n\n%s\n",

@@ -38,7 +38,7 @@ func GoBuild(args ...string) *exec.Cmd {
 
 var (
 	buildCommands = sync.OnceValues(func() (string, error) { return buildPrograms("./cmd/liana", "./cmd/lianad") })
-	buildExample  = sync.OnceValues(func() (string, error) { return buildPrograms("./docs/examples/likes") })
+	buildExample  = sync.OnceValues(func() (string, error) { return buildPrograms("./examples/likes") })
 )
 
 // buildPrograms compiles programs into bin/test and returns that directory. All test packages share it,

@@ -26,7 +26,7 @@ const (
 )
 
 // layers lists the top-level directories. Outside tests, each may import only those before it.
-var layers = []string{"proto", "edgelist", "kv", "graph", "cache", "server", "cmd", "docs"}
+var layers = []string{"proto", "clients/go", "edgelist", "kv", "graph", "cache", "server", "cmd", "examples", "tests"}
 
 // owner lists the packages that may import a third-party module. Those in testsOf may do so only in
 // tests. A pattern that ends in "/..." includes all sub-packages.
@@ -44,13 +44,13 @@ var owners = []owner{
 	{"github.com/hashicorp/go-hclog", []string{"kv/shard/..."}, nil},
 	{"github.com/hashicorp/go-metrics", []string{"kv/shard/..."}, nil},
 	{"go.etcd.io/bbolt", []string{"kv/shard/..."}, nil},
-	{"github.com/klauspost/compress", []string{"kv/backup", "cmd/liana/internal/datafile"}, nil},
+	{"github.com/klauspost/compress", []string{"kv/backup", "cmd/liana/internal/migrate/datafile"}, nil},
 	{
 		"github.com/redis/go-redis/v9",
 		[]string{
 			"server/node/...", "cache/rediscache/...", "server/sink/redissink", "server/sink/sinktest",
-			"server/testenv/redistest", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/...",
-		}, []string{"server/sink"},
+			"server/testenv/redistest", "server/command", "cmd/lianabench/...", "cmd/liana/...",
+		}, []string{"server/sink", "tests/..."},
 	},
 	{
 		"github.com/twmb/franz-go",
@@ -58,67 +58,68 @@ var owners = []owner{
 			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest",
 			"cmd/lianabench/internal/target",
 		},
-		[]string{"server/sink", "cmd/..."},
+		[]string{"server/sink", "cmd/...", "tests/..."},
 	},
 	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest"}, []string{"server/sink"}},
 	{
-		"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"},
+		"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/migrate/sqltable"},
 		[]string{"cmd/liana/..."},
 	},
 	{
 		"github.com/go-sql-driver/mysql",
 		[]string{
-			"cmd/lianabench/...", "cmd/liana/internal/sqltable", "server/testenv/mysqltest",
+			"cmd/lianabench/...", "cmd/liana/internal/migrate/sqltable", "server/testenv/mysqltest",
 		},
 		[]string{"cmd/liana/..."},
 	},
 	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},
 	{
-		"github.com/minio/minio-go/v7", []string{"cmd/liana/internal/s3storage/...", "server/testenv/s3test"},
+		"github.com/minio/minio-go/v7", []string{"cmd/liana/internal/backup/s3storage/...", "server/testenv/s3test"},
 		[]string{"cmd/liana/..."},
 	},
-	{"github.com/aws/aws-sdk-go-v2", []string{"cmd/liana/internal/s3storage"}, nil},
+	{"github.com/aws/aws-sdk-go-v2", []string{"cmd/liana/internal/backup/s3storage"}, nil},
 	{"github.com/redis/rueidis", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/tidwall/redcon", []string{"server/..."}, nil},
 	{
 		"github.com/prometheus/client_golang",
 		[]string{
-			"server/...", "cmd/liana/internal/promserver", "cmd/liana/internal/sqlsync",
+			"server/...", "cmd/liana/internal/migrate/promserver", "cmd/liana/internal/migrate/sqlsync",
 		},
-		[]string{"cmd/lianad/..."},
+		[]string{"tests/e2e"},
 	},
 	{"github.com/prometheus/client_model", []string{"server/..."}, nil},
 	{"github.com/prometheus/common", []string{"server/..."}, nil},
 	{
 		"google.golang.org/grpc",
-		[]string{"proto/...", "server/...", "cmd/...", "docs/..."},
+		[]string{"proto/...", "clients/go/...", "server/...", "cmd/...", "examples/...", "tests/..."},
 		[]string{"graph/compat"},
 	},
 	{
 		"google.golang.org/protobuf",
 		[]string{
-			"server/catalog", "proto/...", "server/...", "cmd/...",
+			"proto/...", "clients/go/...", "server/...", "cmd/...", "tests/...",
 		}, nil,
 	},
 	{
-		"google.golang.org/genproto", []string{"proto/...", "server/...", "cmd/...", "docs/..."},
+		"google.golang.org/genproto",
+		[]string{"proto/...", "clients/go/...", "server/...", "cmd/...", "examples/...", "tests/..."},
 		[]string{"graph/compat"},
 	},
 	{
 		"google.golang.org/genproto/googleapis/api", []string{"proto/...", "server/internal/web/..."},
-		[]string{"cmd/lianad/e2e"},
+		[]string{"tests/e2e"},
 	},
 	{"github.com/grpc-ecosystem/grpc-gateway/v2", []string{"server/internal/web/..."}, nil},
 	{"github.com/planetscale/vtprotobuf", []string{"proto/..."}, nil},
-	{"github.com/spf13/cobra", []string{"cmd/..."}, nil},
-	{"github.com/spf13/pflag", []string{"cmd/..."}, nil},
-	{"go.yaml.in/yaml/v3", []string{"kv/datadir", "graph", "server/...", "cmd/..."}, nil},
-	{"go.opentelemetry.io", []string{"server/internal/tracing"}, []string{"cmd/lianad/...", "cmd/conformance/..."}},
+	{"github.com/spf13/cobra", []string{"server/command", "cmd/..."}, nil},
+	{"github.com/spf13/pflag", []string{"server/command", "cmd/..."}, nil},
+	{"go.yaml.in/yaml/v3", []string{"kv/datadir", "graph", "server/...", "cmd/..."}, []string{"tests/..."}},
+	{"go.opentelemetry.io", []string{"server/internal/tracing"}, []string{"tests/..."}},
 	{"github.com/google/btree", []string{"..."}, nil},
 	{"github.com/cespare/xxhash/v2", []string{"..."}, nil},
 	{"golang.org/x/sync", []string{"..."}, nil},
-	{"golang.org/x/text", []string{"cmd/liana/internal/datafile"}, nil},
+	{"golang.org/x/text", []string{"cmd/liana/internal/migrate/datafile"}, nil},
 	{"golang.org/x/time", []string{"..."}, nil},
 	{"golang.org/x/sys", []string{"..."}, nil},
 	{"go.uber.org/goleak", nil, []string{"..."}},
@@ -163,8 +164,9 @@ var unreachable = []struct {
 
 // topLevel lists the entries of the repository root that Git may track, except for hidden files.
 var topLevel = []string{
-	"cmd", "graph", "edgelist", "kv", "cache", "server", "proto", // the code
-	"docs", "LICENSE", "README.md", "README.zh-CN.md", "Makefile", "go.mod", "go.sum",
+	"cmd", "graph", "edgelist", "kv", "cache", "server", "proto", // the server and its tools
+	"clients", "deploy", "docs", "examples", "tests",
+	"LICENSE", "README.md", "README.zh-CN.md", "Makefile", "go.mod", "go.sum",
 }
 
 // listedPackage is a package in the output of `go list -json`.
@@ -183,8 +185,8 @@ type listedPackage struct {
 
 func (p listedPackage) name() string { return strings.TrimPrefix(p.ImportPath, module+"/") }
 
-// goList runs `go list` with the given flags in dir, which is "." or benchModule. The former includes proto,
-// and omits the top-level directories that a user has added.
+// goList runs `go list` with the given flags in dir, which is "." or benchModule. The former includes proto and
+// clients/go, and omits the top-level directories that a user has added.
 func goList(dir string, flags ...string) (map[string]listedPackage, error) {
 	args := append([]string{
 		"list", "-json=ImportPath,Dir,Doc,Export,Standard,GoFiles,Imports,Deps,TestImports,XTestImports",

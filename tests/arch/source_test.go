@@ -137,7 +137,9 @@ var bans = []struct {
 		names: []string{
 			"os.Exit", "log.Fatal", "log.Fatalf", "log.Fatalln", "log.Panic", "log.Panicf", "log.Panicln",
 		},
-		applies: func(file string) bool { return !within(file, "cmd") && !within(file, "docs") },
+		applies: func(file string) bool {
+			return !matches([]string{"cmd/...", "server/command/...", "examples/...", "tests/..."}, file)
+		},
 		instead: "return an error: only a command ends the process",
 	},
 	{
@@ -145,7 +147,7 @@ var bans = []struct {
 			"log.Print", "log.Printf", "log.Println", "fmt.Print", "fmt.Printf", "fmt.Println", "log/slog.Default",
 			"log/slog.SetDefault",
 		},
-		applies: func(file string) bool { return !within(file, "docs") }, // Examples print their results.
+		applies: func(file string) bool { return !within(file, "examples") }, // Examples print their results.
 		instead: "take a *slog.Logger or an io.Writer",
 	},
 	{

@@ -25,7 +25,7 @@ var tours = []struct {
 }{
 	{"docs/quickstart.md", false, 10},
 	{"docs/api.md", false, 20},
-	{"docs/examples/http.sh", false, 60},
+	{"examples/http.sh", false, 60},
 	{"docs/clients.md", true, 3}, // `make test-clients` runs the examples of the clients.
 	{"docs/resp.md", false, 4},
 	{"docs/data-model.md", false, 28},
@@ -151,7 +151,7 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 	dir := t.TempDir()
 	at := startServer(ctx, t, filepath.Join(bin, "lianad"), dir)
 	writeCLIWrapper(t, dir, filepath.Join(bin, "liana"), at.grpc)
-	if err := os.Symlink(filepath.Join(bin, "../docs"), filepath.Join(dir, "docs")); err != nil {
+	if err := os.Symlink(filepath.Join(bin, "../examples"), filepath.Join(dir, "examples")); err != nil {
 		t.Fatal(err)
 	}
 	if inRoot {

@@ -3,7 +3,7 @@ package conformance
 import (
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/protocol"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 // A busy client behind a TCP load balancer moves its calls to another node when its connection reaches the

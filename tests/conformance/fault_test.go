@@ -12,11 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/protocol"
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/graph/consistency"
-	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/clustertest"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 // An unrepeatable is a write that gives a different result if it is applied twice.

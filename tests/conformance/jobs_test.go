@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/protocol"
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 func job(method string, vertices ...string) request {

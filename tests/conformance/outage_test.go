@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/cmd/conformance/protocol"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 // All connections of an idle client die silently, as after a NAT timeout, but new connections work.

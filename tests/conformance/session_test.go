@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lianadb/liana/cmd/conformance/protocol"
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/graph/consistency"
-	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/testenv/clustertest"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 var cookieSafe = regexp.MustCompile(`^[A-Za-z0-9._~-]+$`)

@@ -15,11 +15,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/drivertest"
-	"github.com/lianadb/liana/cmd/conformance/protocol"
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
-	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/testenv/clustertest"
+	"github.com/lianadb/liana/tests/conformance/drivertest"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 var poll = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: waitTimeout}

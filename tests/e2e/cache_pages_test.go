@@ -69,7 +69,7 @@ func TestWarmExamplePageReadsNothingFromStorage(t *testing.T) {
 	for tier, percent := range map[string]int{"memory": -1, "redis": 0} {
 		t.Run(tier, func(t *testing.T) {
 			d := startDaemon(t, t.TempDir(), "--redis", redistest.Start(t).Addr,
-				"--schema", "../../../docs/examples/spring/liana-schema.yaml",
+				"--schema", "../../examples/spring/liana-schema.yaml",
 				"--config", cacheMemoryConfig(t, percent))
 			pagesFrom := func(tier string) float64 { return d.cacheMetric(tier, "pages_total", "") }
 

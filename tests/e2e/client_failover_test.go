@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	liana "github.com/lianadb/liana/proto/clients/go/client"
+	liana "github.com/lianadb/liana/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 

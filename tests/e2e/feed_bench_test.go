@@ -10,8 +10,8 @@ import (
 	"testing"
 	"text/tabwriter"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/clustertest"

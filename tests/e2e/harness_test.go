@@ -19,10 +19,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/cmd/lianad/internal/command"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/command"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
 )

@@ -73,7 +73,7 @@ func TestMetricsReference(t *testing.T) {
 	}
 
 	exported := parseMetrics(text)
-	preamble := goldentest.CheckReference(t, "../../../docs/reference/metrics.md", metricsReference(exported))
+	preamble := goldentest.CheckReference(t, "../../docs/reference/metrics.md", metricsReference(exported))
 	_, examples, _ := strings.Cut(preamble, "```promql")
 	for _, query := range slices.Concat(dashboardQueries(t), alertQueries(t), []string{examples}) {
 		for _, name := range regexp.MustCompile(`\b(liana|go|process)_\w+`).FindAllString(query, -1) {
@@ -177,7 +177,7 @@ func TestDashboardQueriesAreValid(t *testing.T) {
 // dashboardQueries returns the PromQL expressions of the Grafana dashboard.
 func dashboardQueries(t *testing.T) (queries []string) {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/grafana.json")
+	text, err := os.ReadFile("../../deploy/monitoring/grafana.json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func dashboardQueries(t *testing.T) (queries []string) {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
 	if err := json.Unmarshal(text, &dashboard); err != nil || len(dashboard.Panels) == 0 {
-		t.Fatalf("docs/grafana.json: %d panels, %v", len(dashboard.Panels), err)
+		t.Fatalf("deploy/monitoring/grafana.json: %d panels, %v", len(dashboard.Panels), err)
 	}
 	for _, p := range dashboard.Panels {
 		for _, target := range p.Targets {
@@ -197,7 +197,7 @@ func dashboardQueries(t *testing.T) (queries []string) {
 
 func alertQueries(t *testing.T) (queries []string) {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/alerts.yml")
+	text, err := os.ReadFile("../../deploy/monitoring/alerts.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,12 +211,12 @@ func alertQueries(t *testing.T) (queries []string) {
 		}
 	}
 	if err := yaml.Unmarshal(text, &file); err != nil || len(file.Groups) != 1 {
-		t.Fatalf("docs/alerts.yml: %d groups, %v", len(file.Groups), err)
+		t.Fatalf("deploy/monitoring/alerts.yml: %d groups, %v", len(file.Groups), err)
 	}
 	for _, r := range file.Groups[0].Rules {
 		if r.Alert == "" || r.Expr == "" || r.Labels["severity"] == "" || r.Annotations.Summary == "" ||
 			r.Annotations.Description == "" {
-			t.Errorf("docs/alerts.yml: incomplete: %+v", r)
+			t.Errorf("deploy/monitoring/alerts.yml: incomplete: %+v", r)
 		}
 		queries = append(queries, r.Expr)
 	}

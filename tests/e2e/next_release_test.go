@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	moduleRoot = "../../.."
+	moduleRoot = "../.."
 	nextLevel  = graph.CurrentFeatureLevel + 1
 	// stampProperty is the property in which the next release returns its new attribute.
 	stampProperty = "stamp"

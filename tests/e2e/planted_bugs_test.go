@@ -133,7 +133,7 @@ func plantBugs(t *testing.T) map[string]string {
 	sources := map[string]string{}
 	for _, bug := range plantedBugs() {
 		for _, edit := range bug.edits {
-			path, err := filepath.Abs(filepath.Join("../../..", edit.file))
+			path, err := filepath.Abs(filepath.Join("../..", edit.file))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/lianad/internal/command"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/command"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
 )

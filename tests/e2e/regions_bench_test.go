@@ -20,8 +20,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
-	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/clustertest"

@@ -26,7 +26,7 @@ func TestRegionsGuide(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 
-	script, checked := readGuideScript(t, "../../../docs/regions.md")
+	script, checked := readGuideScript(t, "../../docs/regions.md")
 	if len(checked) < 5 {
 		t.Fatalf("the guide checks only %d commands", len(checked))
 	}

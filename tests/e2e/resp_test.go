@@ -414,7 +414,7 @@ func installIORedis(t *testing.T) string {
 	cmd := exec.Command(testenv.Program(t, "npm"), "ci", "--prefer-offline", "--ignore-scripts", "--no-audit")
 	cmd.Dir = t.TempDir()
 	for _, name := range []string{"package.json", "package-lock.json"} {
-		text, err := os.ReadFile(filepath.Join("../../../docs/examples/node", name))
+		text, err := os.ReadFile(filepath.Join("../../examples/node", name))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 

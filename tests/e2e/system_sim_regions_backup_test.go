@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/kvtest"
@@ -18,9 +18,9 @@ import (
 
 // memoryBackup is a backup that has been unpacked in memory, as `liana restore` does on disk.
 type memoryBackup struct {
-	*archive.Archive
+	*restore.Archive
 	store       kv.Store
-	shards      []archive.Shard
+	shards      []restore.Shard
 	needsRepair bool
 }
 
@@ -28,7 +28,7 @@ type memoryBackup struct {
 func (s *systemRun) takeBackup(rng *rand.Rand) (b *memoryBackup, _ error) {
 	err := s.eventually(rng, func(ctx context.Context, d *daemon) error {
 		store := kvtest.NewMem(graph.Merger())
-		b = &memoryBackup{Archive: archive.New(store), store: store}
+		b = &memoryBackup{Archive: restore.New(store), store: store}
 		return b.download(ctx, pb.NewBackupClient(d.conn))
 	})
 	if err != nil {
@@ -50,7 +50,7 @@ func (b *memoryBackup) download(ctx context.Context, client pb.BackupClient) err
 	defer func() { _, _ = client.KeepBackup(ctx, &pb.KeepBackupRequest{Backup: start.GetBackup(), Done: true}) }()
 
 	for _, s := range start.GetShards() {
-		shard := archive.Shard{
+		shard := restore.Shard{
 			ID:       s.GetId(),
 			First:    graph.Slot(s.GetFirstSlot()),
 			Last:     graph.Slot(s.GetLastSlot()),
@@ -166,13 +166,13 @@ func (b *memoryBackup) read(ctx context.Context) (*restoredData, error) {
 	scan := func(_ context.Context, _ uint32, span kv.Span, fn func(key, value []byte) error) error {
 		return kv.ForEach(b.store, span, func(key, value []byte) error { return fn(key, slices.Clone(value)) })
 	}
-	lookup, err := archive.NewLookup(ctx, b.shards, scan)
+	lookup, err := restore.NewLookup(ctx, b.shards, scan)
 	if err != nil {
 		return nil, err
 	}
 
 	data := &restoredData{map[string]taggedEdge{}, map[vertexName]int64{}, map[vertexName]bool{}}
-	err = b.Edges(ctx, lookup.Schema.EdgeTypes(), func(e archive.Edge) error {
+	err = b.Edges(ctx, lookup.Schema.EdgeTypes(), func(e restore.Edge) error {
 		var ends []vertexName
 		hidden := false
 		for _, v := range []graph.Vertex{{Type: e.Type.From, ID: e.Src}, {Type: e.Type.To, ID: e.Dst}} {

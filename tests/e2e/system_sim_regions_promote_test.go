@@ -639,9 +639,9 @@ func regionBugs() []plantedBug {
 		bug("repair repeats no erasure", "graph/internal/state/repair.go",
 			"applyErasure(e codec.Erasure) error {", "$OLD if $BUG { return nil }"),
 		bug("edge outlives its string ID", "graph/internal/state/repair.go", "if lost", "$OLD && !$BUG"),
-		bug("backup that needs a repair is rejected", "graph/archive/archive.go",
+		bug("backup that needs a repair is rejected", "graph/restore/archive.go",
 			"if recoveries.NeedsRepair()", "$OLD && !$BUG"),
-		bug("restore repairs nothing", "graph/archive/repair.go", "n := newNetwork()", "if $BUG { return nil }; $OLD"),
+		bug("restore repairs nothing", "graph/restore/repair.go", "n := newNetwork()", "if $BUG { return nil }; $OLD"),
 		{name: "job stops the replicas at a damaged list", needsRegions: true, edits: []sourceEdit{
 			{"graph/store/jobs.go", "v.NextJobStep(job, n); err == nil", "$OLD || $BUG"},
 			{"graph/internal/state/jobs.go", "if !l.IsInverse()", "$OLD || $BUG"},

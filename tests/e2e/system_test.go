@@ -506,5 +506,5 @@ func (s *systemRun) report(seed int64) {
 		}
 	}
 	test, _, _ := strings.Cut(s.t.Name(), "/")
-	s.t.Logf("to repeat: LIANA_SEED=%d go test -tags invariants ./cmd/lianad/e2e -run '%s$' -v", seed, test)
+	s.t.Logf("to repeat: LIANA_SEED=%d go test -tags invariants ./tests/e2e -run '%s$' -v", seed, test)
 }

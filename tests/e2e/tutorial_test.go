@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -43,7 +43,7 @@ edges:
 `
 )
 
-// The service in docs/examples/likes must hide the loss of a node from its users. Integer IDs and
+// The service in examples/likes must hide the loss of a node from its users. Integer IDs and
 // UUIDs are compared with the same model, so they must give the same counts and lists.
 func TestTutorialSurvivesNodeFailure(t *testing.T) {
 	testenv.Program(t, "redis-server")

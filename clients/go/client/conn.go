@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,7 +19,6 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/lianadb/liana/proto/callmux"
-	"github.com/lianadb/liana/proto/internal/goroutines"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -43,7 +43,7 @@ type Conn struct {
 	limit             callLimit
 	reached           atomic.Bool // a call has reached a node
 	stop              context.CancelFunc
-	monitors          goroutines.Group
+	monitors          sync.WaitGroup
 }
 
 var _ grpc.ClientConnInterface = (*Conn)(nil)

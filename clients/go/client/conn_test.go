@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 

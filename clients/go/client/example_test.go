@@ -11,7 +11,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

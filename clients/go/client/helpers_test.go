@@ -1,13 +1,13 @@
 package client_test
 
-// The tests in cmd/conformance/goclient share this file through a symbolic link.
+// The tests in tests/conformance/goclient share this file through a symbolic link.
 
 import (
 	"errors"
 	"fmt"
 	"testing"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 )
 
 func newClient(t *testing.T, cfg client.Config) *client.Client {

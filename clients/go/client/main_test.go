@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestMain leaves the examples to cmd/conformance/goclient, which runs them against a node. It looks for leaked
+// TestMain leaves the examples to tests/conformance/goclient, which runs them against a node. It looks for leaked
 // goroutines without a library, because applications inherit every requirement of this module.
 func TestMain(m *testing.M) {
 	flag.Parse()

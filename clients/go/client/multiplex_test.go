@@ -11,8 +11,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/proto/callmux"
-	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 

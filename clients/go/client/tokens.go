@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// See "Sessions" in proto/clients/README.md.
+// See "Sessions" in clients/README.md.
 const (
 	emptyToken     = "."
 	tokenSeparator = "."

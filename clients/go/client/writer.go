@@ -8,7 +8,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// writerPool holds the writers that have no call in progress. See "Writer IDs" in proto/clients/README.md.
+// writerPool holds the writers that have no call in progress. See "Writer IDs" in clients/README.md.
 type writerPool struct {
 	mu sync.Mutex
 	// idle holds the last call of each writer. It is a stack, so that as few writers as possible are in

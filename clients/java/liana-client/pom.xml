@@ -81,7 +81,7 @@
           <pluginId>grpc-java</pluginId>
           <pluginArtifact>io.grpc:protoc-gen-grpc-java:${grpc.version}:exe:${os.detected.classifier}</pluginArtifact>
           <pluginParameter>@generated=omit</pluginParameter>
-          <protoSourceRoot>${project.basedir}/../../..</protoSourceRoot>
+          <protoSourceRoot>${project.basedir}/../../../proto</protoSourceRoot>
           <attachProtoSources>false</attachProtoSources>
           <checkStaleness>true</checkStaleness>
           <!-- These are the application API and its imports. The classes of google/api come with gRPC. -->

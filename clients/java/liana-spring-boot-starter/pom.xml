@@ -17,7 +17,7 @@
       <dependency>
         <groupId>org.springframework.boot</groupId>
         <artifactId>spring-boot-dependencies</artifactId>
-        <!-- Keep docs/examples/spring at the same version, so that a build downloads Spring only once. -->
+        <!-- Keep examples/spring at the same version, so that a build downloads Spring only once. -->
         <version>3.5.6</version>
         <type>pom</type>
         <scope>import</scope>

@@ -1,4 +1,4 @@
-"""The driver of the conformance suite in cmd/conformance. It uses only the client's public API.
+"""The driver of the conformance suite in tests/conformance. It uses only the client's public API.
 
 Both modes share the coroutines below. In the mode sync, each runs on a thread of its own and never suspends.
 """

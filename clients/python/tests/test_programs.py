@@ -21,7 +21,7 @@ def run(*args: str | Path) -> str:
 
 
 def test_quick_start(liana_server: Server) -> None:
-    assert run(ROOT / "../../../docs/examples/python/likes.py", liana_server.addr).splitlines() == [
+    assert run(ROOT / "../../examples/python/likes.py", liana_server.addr).splitlines() == [
         "likes of note 21: 1",
         "likes of note 22: 1",
         "likes of note 23: 1",

@@ -1,4 +1,4 @@
-// The driver of the conformance suite in cmd/conformance. It reads one JSON request per line, handles the
+// The driver of the conformance suite in tests/conformance. It reads one JSON request per line, handles the
 // requests concurrently, and writes one JSON response per line.
 
 import { readFileSync } from "node:fs";

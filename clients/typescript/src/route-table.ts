@@ -15,7 +15,7 @@ export interface RoutedFields extends Source {
   edge?: Source | undefined;
 }
 
-/** Remembers which nodes have sent a hint for which slots. See "Write hints" in proto/clients/README.md. */
+/** Remembers which nodes have sent a hint for which slots. See "Write hints" in clients/README.md. */
 export class RouteTable<Node> {
   /** The ranges are disjoint. */
   #routes: { slots: Slots; node: Node }[] = [];

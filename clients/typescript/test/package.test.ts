@@ -26,7 +26,7 @@ after(() => rmSync(app, { recursive: true }));
 test("the quick start has valid types and runs as an ES module", async (t) => {
   const server = await startServer();
   t.after(() => server.stop());
-  copyFileSync(join(root, "../../../docs/examples/node/quickstart.mjs"), join(app, "quickstart.mjs"));
+  copyFileSync(join(root, "../../examples/node/quickstart.mjs"), join(app, "quickstart.mjs"));
   const options = "--noEmit --strict --skipLibCheck --allowJs --checkJs --module node16 --types node".split(" ");
   await run(join(root, "node_modules/.bin/tsc"), ...options, "quickstart.mjs");
   const output = await run(process.execPath, "quickstart.mjs", server.address);

@@ -143,7 +143,7 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- end -}}
 {{- /* A later upgrade or rollback would repeat a restore that is part of the release. */ -}}
 {{- if and (or $v.restore.enabled $v.recover.pod) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
-  {{- fail `restore.enabled and recover.pod are only for helm template; see "Restore" and "Recover" in docs/deploy/README.md` -}}
+  {{- fail `restore.enabled and recover.pod are only for helm template; see "Restore" and "Recover" in deploy/README.md` -}}
 {{- end -}}
 {{- if and $v.backup.enabled $v.auth.adminKeySecret.name (not $v.backup.keySecret.name) -}}
   {{- fail "backup.keySecret.name is required, because the backup service needs an API key with the backup role" -}}

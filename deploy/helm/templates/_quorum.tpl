@@ -16,7 +16,7 @@ can be removed only after its drain, and then exits with a message that says so.
   {{- $isRemoved := dig "status" "containerStatuses" list $pod | toJson | contains "the node was removed from cluster" -}}
   {{- /* Deleting a pending pod stops no replica. */ -}}
   {{- if and $isDropped (eq (dig "status" "phase" "" $pod) "Running") (not $isRemoved) -}}
-    {{- fail (printf `storage.replicas cannot be lowered to %d, because the node of %s has not been removed from the cluster. Drain and remove it, wait until it has exited, and repeat the upgrade. See "Scale" in docs/deploy/README.md.` $replicas $podName) -}}
+    {{- fail (printf `storage.replicas cannot be lowered to %d, because the node of %s has not been removed from the cluster. Drain and remove it, wait until it has exited, and repeat the upgrade. See "Scale" in deploy/README.md.` $replicas $podName) -}}
   {{- end -}}
 {{- end -}}
 {{- end }}
@@ -52,7 +52,7 @@ with the last pod regardless. It allows a change that restarts only that pod, su
 
   {{- range $podName := $outdated -}}
     {{- with without $down $podName -}}
-      {{- fail (printf `this change would restart %s while other storage pods are not ready: %s. Wait until they are. If the change is their remedy, add --set storage.updateStrategy=OnDelete, which restarts no pod, and delete the pods that need it. See "Change pods that are down" in docs/deploy/README.md.` $podName (join ", " .)) -}}
+      {{- fail (printf `this change would restart %s while other storage pods are not ready: %s. Wait until they are. If the change is their remedy, add --set storage.updateStrategy=OnDelete, which restarts no pod, and delete the pods that need it. See "Change pods that are down" in deploy/README.md.` $podName (join ", " .)) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

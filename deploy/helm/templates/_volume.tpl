@@ -27,7 +27,7 @@ volumeClaimTemplates of a StatefulSet. It fails before Helm has changed any othe
 
   %s
 
-Then repeat the upgrade, and replace the volumes one at a time. See "Replace a volume" in docs/deploy/README.md.` $size $class $want.size $want.storageClassName $orphan) -}}
+Then repeat the upgrade, and replace the volumes one at a time. See "Replace a volume" in deploy/README.md.` $size $class $want.size $want.storageClassName $orphan) -}}
   {{- else if gt $growth 0 -}}
     {{- fail (printf `storage.volume.size changed from %s to %s, but Kubernetes does not resize the volumes of a StatefulSet. Run these commands, which stop no pod:
 
@@ -35,7 +35,7 @@ Then repeat the upgrade, and replace the volumes one at a time. See "Replace a v
     xargs %s patch -p '{"spec":{"resources":{"requests":{"storage":"%s"}}}}' &&
   %s
 
-Then repeat the upgrade. The StorageClass must allow volume expansion. See "Enlarge the volumes" in docs/deploy/README.md.` $size $want.size $kubectl $.Release.Name $kubectl $want.size $orphan) -}}
+Then repeat the upgrade. The StorageClass must allow volume expansion. See "Enlarge the volumes" in deploy/README.md.` $size $want.size $kubectl $.Release.Name $kubectl $want.size $orphan) -}}
   {{- end -}}
 {{- end -}}
 {{- end }}

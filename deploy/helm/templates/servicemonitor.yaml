@@ -6,7 +6,7 @@ kind: ServiceMonitor
 metadata:
   {{- merge $metadata (dict "labels" $v.serviceMonitor.labels) | toYaml | nindent 2 }}
 spec:
-  # The rules in docs/alerts.yml expect job="liana".
+  # The rules in deploy/monitoring/alerts.yml expect job="liana".
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:

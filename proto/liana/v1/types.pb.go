@@ -1006,7 +1006,7 @@ func (x *WriteHint) GetSeed() uint64 {
 
 // Identifies a write or batch, so that a retry returns the original result and is not applied again.
 // A writer makes one call at a time, so a client needs one writer for each concurrent call. See
-// "Writer IDs" in proto/clients/README.md.
+// "Writer IDs" in clients/README.md.
 type WriterCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The first half of the writer ID, which is 128 bits from a secure random number generator.

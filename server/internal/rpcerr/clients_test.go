@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -25,7 +25,7 @@ func TestClientsNameOnlyKnownReasons(t *testing.T) {
 	known["TOO_MANY_WAITING_CALLS"] = true // The client creates this error itself.
 	known["RST_STREAM"] = true             // This is a frame type of HTTP/2.
 	patterns := []string{
-		"proto/clients/go/client/*.go", "cmd/liana/internal/cli/errors.go", "cmd/liana/internal/load/*.go",
+		"clients/go/client/*.go", "cmd/liana/internal/cli/errors.go", "cmd/liana/internal/load/*.go",
 	}
 	for _, pattern := range patterns {
 		files, _ := filepath.Glob(filepath.Join("../../..", pattern))

@@ -18,9 +18,9 @@ var (
 	curlPath   = regexp.MustCompile(`127\.0\.0\.1:7401(/v1/[^\s'"?]*)`)
 )
 
-// Every RPC with an HTTP route needs a curl example in docs/examples/http.sh, which `make tour` runs.
+// Every RPC with an HTTP route needs a curl example in examples/http.sh, which `make tour` runs.
 func TestEveryRouteHasExample(t *testing.T) {
-	doc, err := os.ReadFile("../../../docs/examples/http.sh")
+	doc, err := os.ReadFile("../../../examples/http.sh")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestEveryRouteHasExample(t *testing.T) {
 				return
 			}
 		}
-		t.Errorf("docs/examples/http.sh has no curl example for %s", m.FullName())
+		t.Errorf("examples/http.sh has no curl example for %s", m.FullName())
 	})
 }
 

@@ -16,7 +16,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/capacity"
-	gateway "github.com/lianadb/liana/server/internal/web/gateway"
+	routes "github.com/lianadb/liana/server/internal/web/routes"
 )
 
 // Config configures a Gateway.
@@ -61,13 +61,13 @@ func New(cfg Config) (*Gateway, error) {
 
 	ctx := context.Background() // the gateway does not own the connection, so there is nothing to cancel
 	return g, errors.Join(
-		gateway.RegisterGraphHandlerClient(ctx, g.mux, pb.NewGraphClient(cfg.Conn)),
-		gateway.RegisterCountersHandlerClient(ctx, g.mux, pb.NewCountersClient(cfg.Conn)),
-		gateway.RegisterAdminHandlerClient(ctx, g.mux, pb.NewAdminClient(cfg.Conn)),
-		gateway.RegisterClusterHandlerClient(ctx, g.mux, pb.NewClusterClient(cfg.Conn)),
-		gateway.RegisterCacheHandlerClient(ctx, g.mux, pb.NewCacheClient(cfg.Conn)),
-		gateway.RegisterChangesHandlerClient(ctx, g.mux, pb.NewChangesClient(cfg.Conn)),
-		gateway.RegisterActivityHandlerClient(ctx, g.mux, pb.NewActivityClient(cfg.Conn)),
+		routes.RegisterGraphHandlerClient(ctx, g.mux, pb.NewGraphClient(cfg.Conn)),
+		routes.RegisterCountersHandlerClient(ctx, g.mux, pb.NewCountersClient(cfg.Conn)),
+		routes.RegisterAdminHandlerClient(ctx, g.mux, pb.NewAdminClient(cfg.Conn)),
+		routes.RegisterClusterHandlerClient(ctx, g.mux, pb.NewClusterClient(cfg.Conn)),
+		routes.RegisterCacheHandlerClient(ctx, g.mux, pb.NewCacheClient(cfg.Conn)),
+		routes.RegisterChangesHandlerClient(ctx, g.mux, pb.NewChangesClient(cfg.Conn)),
+		routes.RegisterActivityHandlerClient(ctx, g.mux, pb.NewActivityClient(cfg.Conn)),
 	)
 }
 

@@ -29,8 +29,8 @@ func serviceFiles() []protoreflect.FileDescriptor {
 	}
 }
 
-// routes maps "METHOD pattern" to a route.
-type routes map[string]route
+// routeTable maps "METHOD pattern" to a route.
+type routeTable map[string]route
 
 // route describes how an HTTP request maps to a request message.
 type route struct {
@@ -42,8 +42,8 @@ type route struct {
 // pathVariable matches {field} or {field=pattern} in a path template.
 var pathVariable = regexp.MustCompile(`\{([^}=]+)(?:=([^}]+))?\}`)
 
-func newRoutes(files []protoreflect.FileDescriptor) routes {
-	rs := routes{}
+func newRoutes(files []protoreflect.FileDescriptor) routeTable {
+	rs := routeTable{}
 	for _, f := range files {
 		for i := range f.Services().Len() {
 			methods := f.Services().Get(i).Methods()
@@ -55,7 +55,7 @@ func newRoutes(files []protoreflect.FileDescriptor) routes {
 	return rs
 }
 
-func (rs routes) add(m protoreflect.MethodDescriptor) {
+func (rs routeTable) add(m protoreflect.MethodDescriptor) {
 	rule, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
 	if rule == nil {
 		return
@@ -90,7 +90,7 @@ func methodAndPattern(r *annotations.HttpRule) (method, pattern string) {
 
 // validate is a middleware that rejects invalid input that grpc-gateway would silently accept, such
 // as a misspelled query parameter or a path value that is not valid UTF-8.
-func (rs routes) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
+func (rs routeTable) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request, params map[string]string) {
 		pattern, _ := runtime.HTTPPattern(r.Context())
 		rt, ok := rs[r.Method+" "+pattern.String()]

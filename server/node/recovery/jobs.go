@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/server/cluster"
 )
 
@@ -47,7 +47,7 @@ const maxClockSkew = time.Second
 // loggedJob is what the change logs of this node say about a job.
 type loggedJob struct {
 	vertex     graph.Vertex
-	start      *archive.Job // nil if no log has the start
+	start      *restore.Job // nil if no log has the start
 	position   graph.Position
 	commitTime int64 // of the record at position
 	endTime    int64 // math.MaxInt64 until the job ends or another one replaces it
@@ -58,7 +58,7 @@ type loggedJob struct {
 func (j *loggedJob) isRunning() bool { return j.endTime == math.MaxInt64 }
 
 // covers reports whether j already does the work of a record, which then repeats or joins it.
-func (j *loggedJob) covers(record *archive.Job) bool {
+func (j *loggedJob) covers(record *restore.Job) bool {
 	return j.isRunning() && j.start.StartTime == record.StartTime && j.start.Clear.Before >= record.Clear.Before
 }
 
@@ -87,8 +87,8 @@ func newJobFinder() *jobFinder {
 }
 
 // add must be called with the changes of each vertex in order.
-func (f *jobFinder) add(schema *graph.Schema, c *archive.Change, isLost bool) {
-	if c.Kind == archive.JobChanged {
+func (f *jobFinder) add(schema *graph.Schema, c *restore.Change, isLost bool) {
+	if c.Kind == restore.JobChanged {
 		f.addJobRecord(c, isLost)
 		return
 	}
@@ -99,15 +99,15 @@ func (f *jobFinder) add(schema *graph.Schema, c *archive.Change, isLost bool) {
 	}
 
 	// The log does not say what has deleted a hidden edge.
-	mayBeFromJob := c.Cause == graph.CauseJob || c.Kind == archive.HiddenEdgeDeleted
-	if mayBeFromJob || c.Kind == archive.EdgeDeleted {
+	mayBeFromJob := c.Cause == graph.CauseJob || c.Kind == restore.HiddenEdgeDeleted
+	if mayBeFromJob || c.Kind == restore.EdgeDeleted {
 		dst := graph.Vertex{Type: def.To, ID: c.Neighbor}
 		change := lostEdgeChange{c.List.Vertex, c.Position, c.CommitTime, mayBeFromJob}
 		f.lostChanges[dst] = append(f.lostChanges[dst], change)
 	}
 }
 
-func (f *jobFinder) addJobRecord(c *archive.Change, isLost bool) {
+func (f *jobFinder) addJobRecord(c *restore.Change, isLost bool) {
 	v := c.Job.Vertex
 	var last *loggedJob
 	if jobs := f.jobs[v]; len(jobs) > 0 {
@@ -194,7 +194,7 @@ func (d *Dir) writeLostJobs(
 
 		cut, isLossy := cutOf(end, id, log)
 		err := log.ForEachRows(ctx, 0, func(rows [][]byte) error {
-			return archive.ForEachChange(rows, func(c *archive.Change) error {
+			return restore.ForEachChange(rows, func(c *restore.Change) error {
 				finder.add(log.Schema, c, isLossy && c.Position > cut.After && c.CommitTime >= cut.Since)
 				return nil
 			})

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 )
 
 func TestJobFinder(t *testing.T) {
@@ -14,30 +14,30 @@ func TestJobFinder(t *testing.T) {
 	like, _ := schema.EdgeType("like")
 	user, note := graph.Vertex{Type: like.From, ID: 1}, graph.Vertex{Type: like.To, ID: 7}
 
-	start := func(v graph.Vertex, state graph.VertexState, startTime int64) archive.Change {
+	start := func(v graph.Vertex, state graph.VertexState, startTime int64) restore.Change {
 		job := graph.VertexJob{Vertex: v, State: state, StartTime: startTime}
-		return archive.Change{Kind: archive.JobChanged, Job: &archive.Job{VertexJob: job, Running: true}}
+		return restore.Change{Kind: restore.JobChanged, Job: &restore.Job{VertexJob: job, Running: true}}
 	}
-	clearUntil := func(until int64) archive.Change {
+	clearUntil := func(until int64) restore.Change {
 		c := start(note, graph.VertexActive, 1)
 		c.Job.Clearing = true
 		c.Job.Clear = graph.Clear{Type: like.ID, Dir: graph.In, Before: until}
 		return c
 	}
-	deleteEdge := func(cause graph.Cause) archive.Change {
+	deleteEdge := func(cause graph.Cause) restore.Change {
 		list := like.ForwardList(user.ID)
-		return archive.Change{Kind: archive.EdgeDeleted, Cause: cause, List: list, Neighbor: note.ID}
+		return restore.Change{Kind: restore.EdgeDeleted, Cause: cause, List: list, Neighbor: note.ID}
 	}
 
 	// A history is a sequence of these records, 10 seconds apart. The prefix "!" marks a lost one.
-	records := map[string]archive.Change{
+	records := map[string]restore.Change{
 		"delete":       start(note, graph.VertexDeleting, 1),
 		"hide":         start(note, graph.VertexHiding, 2),
 		"unhide":       start(note, graph.VertexUnhiding, 3),
 		"clear":        clearUntil(100),
 		"clear-longer": clearUntil(200),
 		"delete-user":  start(user, graph.VertexDeleting, 4),
-		"end":          {Kind: archive.JobChanged, Job: &archive.Job{VertexJob: graph.VertexJob{Vertex: note}}},
+		"end":          {Kind: restore.JobChanged, Job: &restore.Job{VertexJob: graph.VertexJob{Vertex: note}}},
 		"step":         deleteEdge(graph.CauseJob),
 		"unlike":       deleteEdge(graph.CauseApplication),
 	}

@@ -2,7 +2,7 @@
 // nodes.
 //
 // Form is the only place that knows how a cluster is created and when it is ready. Start uses it with real
-// processes, and cmd/lianad/e2e with nodes of its own.
+// processes, and tests/e2e with nodes of its own.
 //
 // The package runs the program that $LIANAD names, and expects liana in the same directory. If the
 // variable is empty, it builds both programs.
@@ -20,7 +20,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )

@@ -20,7 +20,7 @@ const (
 
 var poll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: waitLimit}
 
-// A Member is a node of a cluster. *Node implements it. So do the nodes of cmd/lianad/e2e, which are
+// A Member is a node of a cluster. *Node implements it. So do the nodes of tests/e2e, which are
 // simulated or run behind a proxy that injects faults.
 type Member interface {
 	// Peer returns the address at which other nodes reach this one.

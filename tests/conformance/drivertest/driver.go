@@ -1,4 +1,4 @@
-// Package drivertest starts the driver of a client and sends it requests. proto/clients/README.md
+// Package drivertest starts the driver of a client and sends it requests. clients/README.md
 // describes the protocol.
 package drivertest
 
@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/protocol"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 // These are the messages of the protocol.
@@ -30,7 +30,7 @@ type (
 // grace is how long a driver may take to start, to exit, or to respond after the deadline of a call.
 const grace = time.Minute
 
-// Names returns the names of all drivers. A name consists of a directory in proto/clients and, after a
+// Names returns the names of all drivers. A name consists of a directory in clients and, after a
 // hyphen, an optional mode.
 func Names() []string {
 	return []string{"go", "java-blocking", "java-async", "python-sync", "python-asyncio", "typescript"}
@@ -129,10 +129,10 @@ func command(t testing.TB, name string) *exec.Cmd {
 	root := filepath.Dir(strings.TrimSpace(string(goMod)))
 	if name != "go" {
 		dir, mode, _ := strings.Cut(name, "-")
-		return exec.Command(filepath.Join(root, "proto", "clients", dir, "scripts", "driver"), strings.Fields(mode)...)
+		return exec.Command(filepath.Join(root, "clients", dir, "scripts", "driver"), strings.Fields(mode)...)
 	}
 	path := filepath.Join(root, "bin", "test", "godriver")
-	build := testenv.GoBuild("-o", path, "./cmd/conformance/godriver")
+	build := testenv.GoBuild("-o", path, "./tests/conformance/godriver")
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("cannot build the Go driver: %v\n%s", err, out)

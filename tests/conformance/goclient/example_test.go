@@ -1,1 +1,1 @@
-../../../proto/clients/go/client/example_test.go
+../../../clients/go/client/example_test.go

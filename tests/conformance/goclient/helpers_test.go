@@ -1,1 +1,1 @@
-../../../proto/clients/go/client/helpers_test.go
+../../../clients/go/client/helpers_test.go

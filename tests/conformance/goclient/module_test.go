@@ -38,7 +38,9 @@ func TestApplicationKeepsItsVersions(t *testing.T) {
 	for path, version := range versions {
 		runGo("mod", "edit", "-require", path+"@"+version)
 	}
-	runGo("mod", "edit", "-replace", "github.com/lianadb/liana/proto="+must(filepath.Abs("../../../proto")))
+	for _, module := range []string{"proto", "clients/go"} {
+		runGo("mod", "edit", "-replace", "github.com/lianadb/liana/"+module+"="+must(filepath.Abs("../../../"+module)))
+	}
 	runGo("mod", "tidy")
 
 	want(t, "1.25.0", runGo("list", "-m", "-f", "{{.GoVersion}}"))

@@ -15,9 +15,9 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/proto/callmux"
-	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 

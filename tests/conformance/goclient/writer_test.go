@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
-// This test follows the rules in proto/clients/README.md, as a client in another language does.
+// This test follows the rules in clients/README.md, as a client in another language does.
 func TestWriterProtocol(t *testing.T) {
 	t.Parallel()
 	c := newClient(t, client.Config{Addrs: []string{lianatest.Start(t).Addr}, DisableRetries: true})

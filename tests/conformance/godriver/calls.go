@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/protocol"
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 func vertex(text string) client.Vertex {

@@ -8,7 +8,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 )
 
 func methodNames() []string {

@@ -1,5 +1,5 @@
 // Command godriver is the conformance driver of the Go client. It reads requests from standard input and
-// writes responses to standard output, as proto/clients/README.md describes.
+// writes responses to standard output, as clients/README.md describes.
 package main
 
 import (
@@ -17,8 +17,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/protocol"
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
+	"github.com/lianadb/liana/tests/conformance/protocol"
 )
 
 func main() {

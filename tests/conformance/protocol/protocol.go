@@ -1,5 +1,5 @@
 // Package protocol defines the JSON messages that the conformance suite exchanges with a driver.
-// proto/clients/README.md describes the operations and their fields.
+// clients/README.md describes the operations and their fields.
 package protocol
 
 import (

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// productionPage holds the code blocks of docs/production.md. TestTranslationsMatch in cmd/arch checks that the
+// productionPage holds the code blocks of docs/production.md. TestTranslationsMatch in tests/arch checks that the
 // Chinese page has the same ones.
 type productionPage struct {
 	setUp, startApp, like, replaceDisk, replaceHost, restore, drill, upgrade, renew, replaceAuthority, rotateKey string

@@ -23,7 +23,7 @@ import (
 
 var poll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 3 * time.Minute}
 
-const exampleDir = "../../../docs/examples/spring"
+const exampleDir = "../../../examples/spring"
 
 // patientFeed keeps the example from omitting the counts of a feed page during a failover or on a busy machine.
 const patientFeed = "--likes.feed-timeout=10s"
@@ -40,7 +40,7 @@ func built(t *testing.T, name string) string {
 	path, err := filepath.Abs(filepath.Join(exampleDir, "target", name))
 	must(t, err)
 	if _, err := os.Stat(path); err != nil {
-		t.Fatalf("%v: run docs/examples/spring/scripts/check", err)
+		t.Fatalf("%v: run examples/spring/scripts/check", err)
 	}
 	return path
 }

@@ -38,11 +38,11 @@ func startSite(t *testing.T) *site {
 
 	scripts, err := filepath.Abs("testdata/production")
 	must(t, err)
-	docs, err := filepath.Abs("../../../docs")
+	examples, err := filepath.Abs("../../../examples")
 	must(t, err)
 
 	s := &site{dir: t.TempDir()}
-	must(t, os.Symlink(docs, filepath.Join(s.dir, "docs")))
+	must(t, os.Symlink(examples, filepath.Join(s.dir, "examples")))
 	must(t, os.WriteFile(filepath.Join(s.dir, "variables"), fmt.Appendf(nil, `
 		export PATH=%q:%q TEST_DIR=%q TEST_PROGRAMS=%q
 		export JAVA_TOOL_OPTIONS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/clustertest"

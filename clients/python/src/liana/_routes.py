@@ -1,4 +1,4 @@
-"""Finds the node that leads the shard of a write. See "Write hints" in proto/clients/README.md."""
+"""Finds the node that leads the shard of a write. See "Write hints" in clients/README.md."""
 
 from typing import Any, Generic, TypeVar
 

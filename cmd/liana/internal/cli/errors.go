@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
 // UsageError reports an invalid command line. Its text names the argument and the expected format.

@@ -19,7 +19,7 @@ func NewBackOff() backoff.BackOff {
 }
 
 // RetryPolicy defines which errors are retried, and for how long. It is for SQL queries, Redis
-// commands and streams. Package proto/clients/go/client retries other calls to Liana.
+// commands and streams. Package clients/go/client retries other calls to Liana.
 type RetryPolicy struct {
 	// Retryable reports whether an error is temporary.
 	Retryable func(error) bool

@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/backup/scratchstore"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/scratchstore"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
 )
 
@@ -23,7 +23,7 @@ func addTempDirFlag(cmd *cobra.Command, tempDir *string) {
 
 // unpackedBackup is a verified backup in a temporary store.
 type unpackedBackup struct {
-	*archive.Archive
+	*restore.Archive
 	manifest *backup.Manifest
 	report   check.Report
 	level    uint32 // the feature level that the data requires
@@ -60,7 +60,7 @@ func unpackPoint(
 		// The cause is not wrapped, so that a missing directory is not taken for a lost file of the backup.
 		return nil, errors.New("--temp-dir: " + err.Error())
 	}
-	a = &unpackedBackup{Archive: archive.New(store.Store), manifest: m.Manifest, store: store}
+	a = &unpackedBackup{Archive: restore.New(store.Store), manifest: m.Manifest, store: store}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, a.close())
@@ -70,7 +70,7 @@ func unpackPoint(
 	r := newBlockReader(env, m.Manifest)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
-		shard := archive.Shard{
+		shard := restore.Shard{
 			ID:       s.ID,
 			First:    graph.Slot(s.FirstSlot),
 			Last:     graph.Slot(s.LastSlot),

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lianadb/liana/cmd/liana/internal/archiver"
+	"github.com/lianadb/liana/cmd/liana/internal/backup/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"

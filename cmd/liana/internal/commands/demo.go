@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 )
 
 // demoResult describes the loaded data, and the vertices used in the suggested commands.

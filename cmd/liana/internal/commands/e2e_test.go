@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/importer"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/clustertest"

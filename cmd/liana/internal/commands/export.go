@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
 	"github.com/lianadb/liana/graph"
 )
 

@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
-	"github.com/lianadb/liana/cmd/liana/internal/importer"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 )
 
 // One doubt about a file can hide another: duplicates appear only once the IDs can be read. A refused import

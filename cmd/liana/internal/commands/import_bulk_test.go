@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
-	"github.com/lianadb/liana/cmd/liana/internal/importer"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"

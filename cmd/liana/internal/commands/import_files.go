@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 )
 
 // addFileFlags adds the flags that describe a file. Call the returned function after they are parsed.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/verify"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 	"github.com/lianadb/liana/server/node"
 )
 

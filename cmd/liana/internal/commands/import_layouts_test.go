@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/liana/internal/verify"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 	"github.com/lianadb/liana/server/testenv"
 )
 

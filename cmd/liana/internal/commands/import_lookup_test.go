@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
-	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
-	"github.com/lianadb/liana/cmd/liana/internal/verify"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/cmd/liana/internal/importer"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 )
 
 // failAt returns a batch hook that fails permanently from batch n on. Batches are numbered as

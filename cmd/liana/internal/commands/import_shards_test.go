@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 	"github.com/lianadb/liana/server/testenv/mysqltest"
 )
 

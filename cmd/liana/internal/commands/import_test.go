@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datafile"
-	"github.com/lianadb/liana/cmd/liana/internal/importer"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
-	"github.com/lianadb/liana/cmd/liana/internal/fence"
-	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/cutover"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
 )
 
 const migrateHelp = `Move edges and counters from MySQL, MariaDB, PostgreSQL or Redis to Liana, while the application
@@ -189,7 +189,7 @@ func fencedTarget(
 		return target, err
 	}
 
-	target.Fence = fence.New(target.Counters, schema, name, contents).Check
+	target.Fence = cutover.New(target.Counters, schema, name, contents).Check
 	return target, nil
 }
 
@@ -225,9 +225,9 @@ repeat.`,
 }
 
 func finishSources(ctx context.Context, env *cli.Env, sources []*migrationfile.Source, revert bool) error {
-	change, effect := (*fence.Fence).Raise, "refused"
+	change, effect := (*cutover.Fence).Raise, "refused"
 	if revert {
-		change, effect = (*fence.Fence).Lower, "allowed"
+		change, effect = (*cutover.Fence).Lower, "allowed"
 		action := fmt.Sprintf("let repairs delete the edges in the cluster at %s that the sources lack", env.Conn.Addr)
 		if err := env.Confirm(ctx, action); err != nil {
 			return err
@@ -241,7 +241,7 @@ func finishSources(ctx context.Context, env *cli.Env, sources []*migrationfile.S
 
 	finished := make(map[string]bool)
 	for _, s := range sources {
-		if err := change(fence.New(env.Counters(), schema, s.Name, s.Contents()), ctx); err != nil {
+		if err := change(cutover.New(env.Counters(), schema, s.Name, s.Contents()), ctx); err != nil {
 			return cli.Annotate(err, "source "+s.Name)
 		}
 		finished[s.Name] = !revert

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
-	"github.com/lianadb/liana/cmd/liana/internal/verify"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 )
 
 func addVerifyFlags(f *verify.Options, cmd *cobra.Command, env *cli.Env) {

@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
 )
 
 func readTextFile(t *testing.T, path string) string {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/node"

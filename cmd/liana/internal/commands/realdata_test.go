@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/lianadb/liana/cmd/liana/internal/importer"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"

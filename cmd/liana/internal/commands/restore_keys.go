@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/archiver"
+	"github.com/lianadb/liana/cmd/liana/internal/backup/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/server/auth"

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/epoch"
@@ -127,7 +127,7 @@ type restorePoint struct {
 	chain backup.Chain
 	time  int64 // Unix microseconds
 	// rollForward, if not nil, replays the changes instead of chain.
-	rollForward func(*archive.Archive) error
+	rollForward func(*restore.Archive) error
 }
 
 // findRestorePoint returns the newest of the named backups whose recoverable range includes toTime. Without

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/undo"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
 )
 
@@ -201,7 +201,7 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) 
 	}
 	defer discard()
 
-	f.Unpack = func(m *backup.Manifest, rollForward func(*archive.Archive) error) (*archive.Archive, error) {
+	f.Unpack = func(m *backup.Manifest, rollForward func(*restore.Archive) error) (*restore.Archive, error) {
 		discard()
 		data, err := unpackPoint(ctx, env, f.Repo, restorePoint{Manifest: m, rollForward: rollForward}, f.tempDir)
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/lianadb/liana/cmd/liana/internal/undo"
+	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"

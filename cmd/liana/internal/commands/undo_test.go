@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/undo"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"

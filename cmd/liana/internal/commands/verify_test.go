@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/liana/internal/verify"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 )
 
 // verifyJSON runs a verify command, checks its exit code and returns its report.

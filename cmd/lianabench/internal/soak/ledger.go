@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
 // A phase counts how often the jobs of a user have started or ended. Those jobs hide and unhide the user in turn.

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
 const (

@@ -7,10 +7,10 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
-	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
 // Data is the initial data of a workload.

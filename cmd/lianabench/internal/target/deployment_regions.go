@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/clients/go/client"
 )
 
 const (

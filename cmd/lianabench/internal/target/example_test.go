@@ -11,7 +11,7 @@ import (
 )
 
 func TestExampleSchemaMatchesTheExample(t *testing.T) {
-	want, err := os.ReadFile("../../../../docs/examples/spring/liana-schema.yaml")
+	want, err := os.ReadFile("../../../../examples/spring/liana-schema.yaml")
 	if err != nil || string(want) != exampleSchema {
 		t.Errorf("exampleSchema differs from the example's schema (error %v):\n%s", err, want)
 	}

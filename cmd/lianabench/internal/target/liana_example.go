@@ -4,11 +4,11 @@ import (
 	"context"
 	"slices"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
-// exampleSchema is a copy of docs/examples/spring/liana-schema.yaml.
+// exampleSchema is a copy of examples/spring/liana-schema.yaml.
 const exampleSchema = `vertices:
   - name: user
     metrics: [{name: likes_received, derived: {sum: like, over: published}}]

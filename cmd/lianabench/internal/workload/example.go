@@ -1,6 +1,6 @@
 package workload
 
-// These constants are parameters of the "example" workload, which is the application in docs/examples/spring.
+// These constants are parameters of the "example" workload, which is the application in examples/spring.
 const (
 	RankingSize      = 10 // notes in a read of the ranking
 	reactionsPerUser = LikesPerUser / 4

@@ -12,7 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -98,9 +98,9 @@ func compareStored(a, b graph.Vertex) int {
 // readVertex modifies only the entries that read names, so calls for different vertices can run concurrently.
 func (h *history) readVertex(ctx context.Context, v graph.Vertex, read backupRead) error {
 	rows := h.mistake.base.rows
-	edges := make([]*archive.Edge, len(read.edges))
+	edges := make([]*restore.Edge, len(read.edges))
 	for i, key := range read.edges {
-		edges[i] = &archive.Edge{Type: h.types[key.edgeType], Src: key.src.ID, Dst: key.dst.ID, Time: h.edges[key].time}
+		edges[i] = &restore.Edge{Type: h.types[key.edgeType], Src: key.src.ID, Dst: key.dst.ID, Time: h.edges[key].time}
 	}
 	if err := rows.ReadProps(ctx, v, edges); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -21,11 +21,11 @@ import (
 const dropSuffix = "drop"
 
 // selectDrop sets the period in which the shards adopted the last schema that dropped m.Type.
-func (m *mistake) selectDrop(events []archive.Change) {
+func (m *mistake) selectDrop(events []restore.Change) {
 	schemas := map[uint64]*graph.Schema{}
 	first := map[uint64]int64{} // the earliest commit time of each version
 	for _, c := range events {
-		if c.Kind != archive.SchemaChanged {
+		if c.Kind != restore.SchemaChanged {
 			continue
 		}
 		version := c.Schema.Version
@@ -51,7 +51,7 @@ func (m *mistake) selectDrop(events []archive.Change) {
 	}
 
 	for _, c := range events {
-		if m.schema != nil && c.Kind == archive.SchemaChanged && c.Schema.Version == m.schema.Version {
+		if m.schema != nil && c.Kind == restore.SchemaChanged && c.Schema.Version == m.schema.Version {
 			m.end = max(m.end, c.CommitTime)
 		}
 	}
@@ -84,7 +84,7 @@ func (u *Undo) prepareDrop(ctx context.Context) (err error) {
 		u.opts.Console.Logf("there is also an earlier %s; select it with --through %s", m, cli.FormatTime(m.earlier))
 	}
 
-	u.data, err = u.opts.Unpack(m.base.Manifest, func(a *archive.Archive) error {
+	u.data, err = u.opts.Unpack(m.base.Manifest, func(a *restore.Archive) error {
 		u.opts.Console.Logf("replaying the changes up to %s", cli.FormatTime(m.end))
 		return a.Replay(ctx, m.end, m.schema.Version, func(add func(row []byte) error) error {
 			return newLogReader(&u.opts, m.base).readRows(ctx, m.end, func(rows [][]byte) error {
@@ -183,7 +183,7 @@ func (p *pass) recoverDropped(ctx context.Context) error {
 	}
 
 	var round []*lostEdge
-	err := p.data.Edges(ctx, p.droppedEdgeTypes(), func(stored archive.Edge) error {
+	err := p.data.Edges(ctx, p.droppedEdgeTypes(), func(stored restore.Edge) error {
 		e, err := p.droppedEdge(stored)
 		if err != nil {
 			return err
@@ -207,7 +207,7 @@ func (p *pass) recoverDropped(ctx context.Context) error {
 	return p.recoverDroppedCounters(ctx)
 }
 
-func (u *Undo) droppedEdge(stored archive.Edge) (*lostEdge, error) {
+func (u *Undo) droppedEdge(stored restore.Edge) (*lostEdge, error) {
 	e := &lostEdge{
 		dropped: keyOf(stored.Type, stored.Src, stored.Dst),
 		version: version{time: stored.Time, props: stored.Props, written: u.mistake.start, hidden: stored.Hidden},

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 )
 
 const (
@@ -135,9 +135,9 @@ func (h *history) addTypes(schema *graph.Schema) {
 // findDeletedEdges reads the period of a DeletedEdges mistake, so that the history can follow its edges from the base.
 func (h *history) findDeletedEdges(ctx context.Context, opts *Options) error {
 	m := h.mistake
-	return newLogReader(opts, m.base).read(ctx, m.Until, func(c *archive.Change) error {
+	return newLogReader(opts, m.base).read(ctx, m.Until, func(c *restore.Change) error {
 		inPeriod := c.CommitTime > m.After && c.CommitTime <= m.Until
-		if c.Kind != archive.EdgeDeleted || !c.Cause.IsWrite() || !inPeriod {
+		if c.Kind != restore.EdgeDeleted || !c.Cause.IsWrite() || !inPeriod {
 			return nil
 		}
 
@@ -162,18 +162,18 @@ func (h *history) follow(key edgeKey) error {
 
 // catchUp applies every change that the cluster has acknowledged.
 func (h *history) catchUp(ctx context.Context) error {
-	return h.log.read(ctx, forever, func(c *archive.Change) error {
+	return h.log.read(ctx, forever, func(c *restore.Change) error {
 		switch c.Kind {
-		case archive.SchemaChanged:
+		case restore.SchemaChanged:
 			h.addTypes(c.Schema)
-		case archive.MetricChanged:
+		case restore.MetricChanged:
 			h.applyCounter(c)
-		case archive.ReceiptStored:
+		case restore.ReceiptStored:
 			if len(h.jobs.byVertex[c.Counter.Vertex]) > 0 && strings.HasPrefix(c.Receipt, receiptPrefix) {
 				h.receipts[receiptKey{c.Counter, c.Receipt}] = c.Position
 			}
 			return h.jobs.apply(ctx, c)
-		case archive.JobChanged:
+		case restore.JobChanged:
 			return h.jobs.apply(ctx, c)
 		default:
 			return h.applyEdge(c)
@@ -182,7 +182,7 @@ func (h *history) catchUp(ctx context.Context) error {
 	})
 }
 
-func (h *history) applyEdge(c *archive.Change) error {
+func (h *history) applyEdge(c *restore.Change) error {
 	def := h.types[c.List.Type]
 	if def == nil {
 		return nil
@@ -192,7 +192,7 @@ func (h *history) applyEdge(c *archive.Change) error {
 	}
 
 	key := keyOf(def, c.List.Vertex.ID, c.Neighbor)
-	if h.affects(key) && h.edges[key] == nil && c.Kind != archive.TombstoneStored {
+	if h.affects(key) && h.edges[key] == nil && c.Kind != restore.TombstoneStored {
 		if err := h.follow(key); err != nil {
 			return err
 		}
@@ -203,12 +203,12 @@ func (h *history) applyEdge(c *archive.Change) error {
 	}
 
 	switch c.Kind {
-	case archive.TombstoneStored:
+	case restore.TombstoneStored:
 		if e.deleted != notDeleted && c.CommitTime > e.deletedAt {
 			e.tombstone = c.EdgeTime
 		}
-	case archive.EdgeStored, archive.EdgeHidden:
-		hidden := c.Kind == archive.EdgeHidden // The delete before such a change only moved the edge.
+	case restore.EdgeStored, restore.EdgeHidden:
+		hidden := c.Kind == restore.EdgeHidden // The delete before such a change only moved the edge.
 		lost := !hidden && h.isLost(key, e)
 		*e = edgeHistory{seen: true, hitBefore: e.hitBefore || lost}
 		e.version = version{time: c.EdgeTime, props: bytes.Clone(c.Props), written: c.CommitTime, hidden: hidden}
@@ -229,20 +229,20 @@ func (h *history) affects(key edgeKey) bool {
 	return m.Kind == DeletedVertex || m.edgeType.HasVariant(key.edgeType)
 }
 
-func (h *history) applyDelete(e *edgeHistory, c *archive.Change) {
+func (h *history) applyDelete(e *edgeHistory, c *restore.Change) {
 	if !e.seen {
 		e.seen = true
 		e.inBackup = true
 		e.version = version{
 			time:    c.EdgeTime,
 			written: h.mistake.base.rows.ShardOf(c.Slot).Time,
-			hidden:  c.Kind == archive.HiddenEdgeDeleted,
+			hidden:  c.Kind == restore.HiddenEdgeDeleted,
 		}
 	}
 
 	e.deletedAt = c.CommitTime
 	switch {
-	case c.Kind == archive.HiddenEdgeDeleted:
+	case c.Kind == restore.HiddenEdgeDeleted:
 		e.deleted = byUnknown
 	case c.Cause == graph.CauseExpiry:
 		e.deleted = byExpiry
@@ -342,7 +342,7 @@ func (h *history) deleter(key edgeKey, e *edgeHistory) (nearest *job) {
 	return nearest
 }
 
-func (h *history) applyCounter(c *archive.Change) {
+func (h *history) applyCounter(c *restore.Change) {
 	if h.mistake.Kind != DeletedVertex || !h.affectedVertices[c.Counter.Vertex] {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -18,7 +18,7 @@ const ledgerKey = "liana:undo"
 
 // A job deletes a vertex or clears one of its lists.
 type job struct {
-	archive.Job
+	restore.Job
 	// name identifies the job in receipts. It does not reveal the vertex, which may be erased later.
 	name string
 	// start and end are commit times, and end is forever while the job runs.
@@ -61,23 +61,23 @@ func newJobSet(b *base) *jobSet {
 func (s *jobSet) isUndone(j *job) bool { return j.selected || s.ledger[j.name] != 0 }
 
 // apply ignores the changes that do not concern jobs.
-func (s *jobSet) apply(ctx context.Context, c *archive.Change) error {
+func (s *jobSet) apply(ctx context.Context, c *restore.Change) error {
 	switch {
 	case c.IsReceiptOf(ledgerKey):
 		s.ledger[c.Receipt] = c.CommitTime
-	case c.Kind == archive.MetricChanged:
+	case c.Kind == restore.MetricChanged:
 		j, _ := s.removerOf(c)
 		if j != nil {
 			j.empty = false
 		}
-	case c.Kind == archive.JobChanged && c.Position > s.applied[c.Slot]:
+	case c.Kind == restore.JobChanged && c.Position > s.applied[c.Slot]:
 		s.applied[c.Slot] = c.Position
 		return s.applyJob(ctx, c)
 	}
 	return nil
 }
 
-func (s *jobSet) applyJob(ctx context.Context, c *archive.Change) error {
+func (s *jobSet) applyJob(ctx context.Context, c *restore.Change) error {
 	v := c.Job.Vertex
 	if _, known := s.byVertex[v]; !known {
 		s.byVertex[v] = nil
@@ -110,7 +110,7 @@ func (s *jobSet) applyJob(ctx context.Context, c *archive.Change) error {
 
 // addEarlier adds the job that was running at the time of the backup, if there was one. first is the first change
 // of the vertex's jobs, which is then either the end of that job or a copy of its state.
-func (s *jobSet) addEarlier(ctx context.Context, first *archive.Change) (err error) {
+func (s *jobSet) addEarlier(ctx context.Context, first *restore.Change) (err error) {
 	state := first.Job
 	switch {
 	case !state.Running:
@@ -126,7 +126,7 @@ func (s *jobSet) addEarlier(ctx context.Context, first *archive.Change) (err err
 }
 
 // add returns nil unless state is that of a running deletion or clear.
-func (s *jobSet) add(state *archive.Job, start int64, position graph.Position) *job {
+func (s *jobSet) add(state *restore.Job, start int64, position graph.Position) *job {
 	if state.State != graph.VertexDeleting && !state.Clearing {
 		return nil
 	}
@@ -145,7 +145,7 @@ func (s *jobSet) add(state *archive.Job, start int64, position graph.Position) *
 // removerOf returns the deletion that can have removed the metric in c, or nil. A deletion removes the metrics in
 // the Raft log entry that starts it, in the one that ends it, and in each failed attempt to end it. step is the
 // position of that start or end, or that of c.
-func (s *jobSet) removerOf(c *archive.Change) (remover *job, step graph.Position) {
+func (s *jobSet) removerOf(c *restore.Change) (remover *job, step graph.Position) {
 	if c.Cause != graph.CauseJob {
 		return nil, 0
 	}

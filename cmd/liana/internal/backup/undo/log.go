@@ -12,9 +12,9 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
@@ -55,7 +55,7 @@ func damagedBackup(err error) string {
 // A base is a backup, from which a history starts.
 type base struct {
 	*backup.Manifest
-	rows *archive.Lookup
+	rows *restore.Lookup
 }
 
 func openBase(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (*base, error) {
@@ -63,11 +63,11 @@ func openBase(ctx context.Context, repo *backup.Repository, m *backup.Manifest) 
 		return nil, fmt.Errorf("backup %s: %w", m.Name, err)
 	}
 
-	var shards []archive.Shard
+	var shards []restore.Shard
 	byID := map[uint32]*backup.Shard{}
 	for i, s := range m.Shards {
 		byID[s.ID] = &m.Shards[i]
-		shards = append(shards, archive.Shard{
+		shards = append(shards, restore.Shard{
 			ID:       s.ID,
 			First:    graph.Slot(s.FirstSlot),
 			Last:     graph.Slot(s.LastSlot),
@@ -80,7 +80,7 @@ func openBase(ctx context.Context, repo *backup.Repository, m *backup.Manifest) 
 	scan := func(ctx context.Context, shard uint32, span kv.Span, fn func(key, value []byte) error) error {
 		return scanner.Scan(ctx, byID[shard], span, fn)
 	}
-	rows, err := archive.NewLookup(ctx, shards, scan)
+	rows, err := restore.NewLookup(ctx, shards, scan)
 	if err != nil {
 		return nil, &backupError{m.Name, err}
 	}
@@ -88,8 +88,8 @@ func openBase(ctx context.Context, repo *backup.Repository, m *backup.Manifest) 
 }
 
 // has reports whether the backup includes the effect of a change.
-func (b *base) has(c *archive.Change) bool {
-	return c.Kind != archive.SchemaChanged && c.Position <= b.rows.ShardOf(c.Slot).Position
+func (b *base) has(c *restore.Change) bool {
+	return c.Kind != restore.SchemaChanged && c.Position <= b.rows.ShardOf(c.Slot).Position
 }
 
 func checkLevel(level uint32) error {
@@ -132,10 +132,10 @@ func (r *logReader) addPosition(p backup.LogPosition) {
 
 // read is like readRows, but calls fn once for each change that the backup lacks. The changes of a slot arrive
 // in order. Only schema changes can repeat, or precede the backup.
-func (r *logReader) read(ctx context.Context, until int64, fn func(*archive.Change) error) error {
+func (r *logReader) read(ctx context.Context, until int64, fn func(*restore.Change) error) error {
 	return r.readRows(ctx, until, func(rows [][]byte) error {
-		return archive.ForEachChange(rows, func(c *archive.Change) error {
-			if c.Kind != archive.SchemaChanged {
+		return restore.ForEachChange(rows, func(c *restore.Change) error {
+			if c.Kind != restore.SchemaChanged {
 				if c.Position <= r.delivered[c.Slot] || r.base.has(c) {
 					return nil
 				}

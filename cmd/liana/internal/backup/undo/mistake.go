@@ -12,7 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -92,7 +92,7 @@ type search struct {
 	opts   *Options
 	target *Target
 	bases  []*base          // newest first
-	events []archive.Change // the changes that concern jobs, schemas and the ledger
+	events []restore.Change // the changes that concern jobs, schemas and the ledger
 	found  *mistake
 }
 
@@ -138,16 +138,16 @@ func (s *search) readEvents(ctx context.Context, b *base) error {
 		until = newer.Time()
 	}
 
-	var events []archive.Change
+	var events []restore.Change
 	lastJob := map[graph.Vertex]int64{} // commit times
-	err := newLogReader(s.opts, b).read(ctx, until, func(c *archive.Change) error {
+	err := newLogReader(s.opts, b).read(ctx, until, func(c *restore.Change) error {
 		switch {
-		case c.Kind == archive.SchemaChanged:
+		case c.Kind == restore.SchemaChanged:
 		case newer != nil && !newer.has(c):
 			return nil
-		case c.Kind == archive.JobChanged:
+		case c.Kind == restore.JobChanged:
 			lastJob[c.Job.Vertex] = c.CommitTime
-		case c.Kind == archive.MetricChanged && lastJob[c.Counter.Vertex] == c.CommitTime:
+		case c.Kind == restore.MetricChanged && lastJob[c.Counter.Vertex] == c.CommitTime:
 		case !c.IsReceiptOf(ledgerKey):
 			return nil
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -31,7 +31,7 @@ func (u *Undo) nameVertices(ctx context.Context, vertices []graph.Vertex) (map[g
 	}
 
 	for batch := range slices.Chunk(unknown, batchSize) {
-		row := archive.RowMentioning(u.live, batch)
+		row := restore.RowMentioning(u.live, batch)
 		if len(row) == 0 {
 			continue
 		}

@@ -45,7 +45,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -65,7 +65,7 @@ type Options struct {
 	Backups []*backup.Manifest
 	// Unpack loads a whole backup, calls rollForward and checks the result. Only the undo of a drop calls it.
 	// A further call may discard the previous result.
-	Unpack func(m *backup.Manifest, rollForward func(*archive.Archive) error) (*archive.Archive, error)
+	Unpack func(m *backup.Manifest, rollForward func(*restore.Archive) error) (*restore.Archive, error)
 
 	// Examples limits Skipped.Examples.
 	Examples int
@@ -108,7 +108,7 @@ type Undo struct {
 	// hit holds the edges that the mistake has deleted, unless it is a drop.
 	hit []edgeKey
 	// For a drop, these fields hold the data and the schema from just before it.
-	data *archive.Archive
+	data *restore.Archive
 	old  *graph.Schema
 }
 

@@ -1,4 +1,4 @@
-// Package fence keeps the source of a finished migration from changing Liana.
+// Package cutover keeps the source of a finished migration from changing Liana.
 //
 // Once the application writes only to Liana, its old tables are frozen. A repair from them would delete every new
 // edge, and an import would bring back every deleted one. Revoking the API key of the migration does not prevent
@@ -11,7 +11,7 @@
 //
 // A command checks the fence after it has read the source, and before it writes. What it then writes was read while
 // the application still wrote to the source.
-package fence
+package cutover
 
 import (
 	"context"
@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )

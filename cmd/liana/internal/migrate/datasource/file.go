@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 )
 
 // FileOptions describe how to read a file of edges or counters. The fields correspond to the flags

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 )
 
 // If the names of the columns do not settle their roles, the import proposes the likeliest columns. It never uses

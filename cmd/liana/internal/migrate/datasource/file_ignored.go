@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 )
 
 // fileSampleRows is the number of rows at the start of a file whose ignored columns are sampled.

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )

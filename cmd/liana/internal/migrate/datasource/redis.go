@@ -12,7 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/rediskeys"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )

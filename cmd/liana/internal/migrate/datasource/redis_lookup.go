@@ -3,7 +3,7 @@ package datasource
 import (
 	"context"
 
-	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/rediskeys"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/rediskeys"
 )
 
 // keyMapping maps the Redis keys that match a pattern to edges or counters.

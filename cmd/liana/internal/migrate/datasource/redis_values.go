@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/rediskeys"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

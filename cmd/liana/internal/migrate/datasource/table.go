@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 )
 
 // TableOptions select a table and map its rows to edges or to the metrics of vertices. The fields

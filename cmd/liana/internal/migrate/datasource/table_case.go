@@ -8,7 +8,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 )
 
 // MySQL's default collations treat ann, Ann and Änn as equal, so all three satisfy a foreign key to one user. Liana

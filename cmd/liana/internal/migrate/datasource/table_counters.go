@@ -10,7 +10,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )

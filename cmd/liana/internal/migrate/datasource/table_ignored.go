@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

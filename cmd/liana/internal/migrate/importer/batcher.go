@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

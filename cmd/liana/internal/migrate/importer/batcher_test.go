@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

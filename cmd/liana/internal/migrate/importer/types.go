@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

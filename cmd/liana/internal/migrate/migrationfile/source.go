@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/kv/datadir"
 )
 

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 	"github.com/lianadb/liana/kv/extsort"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 )
 
 // tables holds the open tables of a session.

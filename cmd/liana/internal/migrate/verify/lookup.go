@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

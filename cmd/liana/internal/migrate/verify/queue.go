@@ -3,7 +3,7 @@ package verify
 import (
 	"fmt"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/kv/extsort"
 )
 

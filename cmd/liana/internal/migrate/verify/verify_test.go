@@ -10,7 +10,7 @@ import (
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 
-	"github.com/lianadb/liana/cmd/liana/internal/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/extsort"
 )

@@ -13,7 +13,7 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Remembers which nodes have sent a hint for which slots. See "Write hints" in proto/clients/README.md. Its
+ * Remembers which nodes have sent a hint for which slots. See "Write hints" in clients/README.md. Its
  * state belongs to the I/O thread.
  */
 final class RouteTable {

@@ -31,7 +31,7 @@ import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Consumer;
 import java.util.function.Function;
 
-/** Executes the requests of the suite in cmd/conformance through the client's public API. */
+/** Executes the requests of the suite in tests/conformance through the client's public API. */
 public final class Driver {
     private static final Duration MAX_WAIT = Duration.ofSeconds(30);
 

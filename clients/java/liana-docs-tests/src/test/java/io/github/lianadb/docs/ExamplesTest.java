@@ -26,7 +26,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 
 /** Compiles the Java blocks of the documentation, and runs those that show their output. */
 class ExamplesTest {
-    private static final Path ROOT = Path.of("../../../..").toAbsolutePath().normalize();
+    private static final Path ROOT = Path.of("../../..").toAbsolutePath().normalize();
     private static final Path SPRING_GUIDE = ROOT.resolve("docs/spring.md");
 
     @TempDir
@@ -34,10 +34,10 @@ class ExamplesTest {
 
     static List<Example> examples() throws IOException {
         var examples = new ArrayList<Example>();
-        for (String directory : List.of("", "docs", "docs/deploy", "proto/clients/java")) {
+        for (String directory : List.of("", "docs", "deploy", "clients/java")) {
             try (var pages = Files.newDirectoryStream(ROOT.resolve(directory), "*.md")) {
                 for (Path page : pages) {
-                    // A test in cmd/arch keeps the blocks of a translation equal to those of its original.
+                    // A test in tests/arch keeps the blocks of a translation equal to those of its original.
                     if (!page.toString().endsWith(".zh-CN.md") && !page.equals(SPRING_GUIDE)) {
                         examples.addAll(Example.readAll(page));
                     }
@@ -107,7 +107,7 @@ class ExamplesTest {
     @MethodSource("springExcerpts")
     void springGuideQuotesItsService(Example excerpt) throws IOException {
         var service = new StringBuilder();
-        Path sources = ROOT.resolve("docs/examples/spring/src/main/java/com/example/likes");
+        Path sources = ROOT.resolve("examples/spring/src/main/java/com/example/likes");
         try (var files = Files.newDirectoryStream(sources, "*.java")) {
             for (Path file : files) {
                 service.append(Files.readString(file));

@@ -1,0 +1,21 @@
+// Applications inherit these versions with the Go client, so keep them as old as `make vuln-check` allows.
+module github.com/lianadb/liana/clients/go
+
+go 1.25.0
+
+require (
+	github.com/lianadb/liana/proto v0.0.0
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa
+	google.golang.org/grpc v1.83.2
+	google.golang.org/protobuf v1.36.11
+)
+
+require (
+	github.com/planetscale/vtprotobuf v0.6.1-0.20240319094008-0393e58bdf10 // indirect
+	golang.org/x/net v0.58.0 // indirect
+	golang.org/x/sys v0.47.0 // indirect
+	golang.org/x/text v0.41.0 // indirect
+	google.golang.org/genproto/googleapis/api v0.0.0-20260526163538-3dc84a4a5aaa // indirect
+)
+
+replace github.com/lianadb/liana/proto => ../../proto
