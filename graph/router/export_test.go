@@ -34,6 +34,6 @@ func (r *Router) CountNodesForWrites(items int, slotAt func(int) graph.Slot) int
 
 // SetMarksLease gives a shard a lease without marks that is due for renewal, and ends after d.
 func (r *Router) SetMarksLease(shard uint32, d time.Duration) {
-	r.marks[shard].granted.Store(&grantedMarks{end: time.Since(r.started) + d})
-	r.marks[shard].renewAt.Store(0)
+	r.marks.byShard[shard].granted.Store(&grantedMarks{end: r.marks.now() + d})
+	r.marks.byShard[shard].renewAt.Store(0)
 }

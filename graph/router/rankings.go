@@ -7,14 +7,20 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/graph"
 )
 
 // rankingCacheTTL is how long a router reuses a ranking instead of asking every shard again.
 const rankingCacheTTL = 500 * time.Millisecond
+
+// rankingCache holds the last result of each ranking. It is safe for concurrent use.
+type rankingCache struct {
+	byIndex [graph.MaxRankings]atomic.Pointer[cachedRanking]
+}
 
 type cachedRanking struct {
 	graph.Ranking
@@ -23,19 +29,26 @@ type cachedRanking struct {
 	requested time.Time
 }
 
-// Ranking returns the first limit vertices of a ranking. It fails unless every shard responds.
-func (r *Router) Ranking(ctx context.Context, def *graph.RankingDef, limit int) (graph.Ranking, error) {
-	cache := &r.rankings[def.Index]
-	c := cache.Load()
-	if c == nil || c.def != def || c.limit < limit || time.Since(c.requested) > rankingCacheTTL {
-		c = &cachedRanking{def: def, limit: limit, requested: time.Now()}
-		var err error
-		if c.Ranking, err = r.mergeRankings(ctx, def, limit); err != nil {
+// get returns the first limit vertices of a ranking. It calls load unless it has a recent result that is long enough.
+func (c *rankingCache) get(
+	def *graph.RankingDef, limit int, load func() (graph.Ranking, error),
+) (_ graph.Ranking, err error) {
+	// A schema change can give the index to another ranking, so the definition must match too.
+	last := c.byIndex[def.Index].Load()
+	if last == nil || last.def != def || last.limit < limit || time.Since(last.requested) > rankingCacheTTL {
+		last = &cachedRanking{def: def, limit: limit, requested: time.Now()}
+		if last.Ranking, err = load(); err != nil {
 			return graph.Ranking{}, err
 		}
-		cache.Store(c)
+		c.byIndex[def.Index].Store(last)
 	}
-	return graph.Ranking{Entries: c.Entries[:min(limit, len(c.Entries))], Since: c.Since}, nil
+
+	return graph.Ranking{Entries: last.Entries[:min(limit, len(last.Entries))], Since: last.Since}, nil
+}
+
+// Ranking returns the first limit vertices of a ranking. It fails unless every shard responds.
+func (r *Router) Ranking(ctx context.Context, def *graph.RankingDef, limit int) (graph.Ranking, error) {
+	return r.rankings.get(def, limit, func() (graph.Ranking, error) { return r.mergeRankings(ctx, def, limit) })
 }
 
 // mergeRankings merges the rankings of all shards. It starts over if a shard has split, or if the clock of a
@@ -49,18 +62,19 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		owners := r.meta.Owners()
 		parts := make([]graph.Ranking, len(owners))
-		errs := make([]error, len(owners))
-		var wg sync.WaitGroup
+		var reads errgroup.Group
 		for i, shard := range owners {
 			q := graph.RankingQuery{Key: def.Key, Shard: shard, Since: since, Limit: limit}
-			wg.Go(func() { parts[i], errs[i] = r.shardRanking(ctx, def, q) })
+			reads.Go(func() (err error) {
+				parts[i], err = r.shardRanking(ctx, def, q)
+				return err
+			})
 		}
-		wg.Wait()
+		err := reads.Wait()
 
 		if !r.meta.Schema().HasRanking(def) {
 			return graph.Ranking{}, graph.ErrSchemaChanged
 		}
-		err := cmp.Or(errs...)
 		if err != nil && slices.Equal(owners, r.meta.Owners()) {
 			return graph.Ranking{}, err
 		}
@@ -120,10 +134,14 @@ func (r *Router) shardRanking(
 			r.observeResponse(id, node, err)
 		}
 
-		if !slices.Contains(r.meta.Owners(), q.Shard) || !r.meta.Schema().HasRanking(def) {
-			return part, cmp.Or(notReady, err)
+		// A replica that is still computing the ranking explains more than one that cannot be reached.
+		if notReady != nil {
+			err = notReady
 		}
-		if err := r.retryRead(ctx, &retries, cmp.Or(notReady, err)); err != nil {
+		if !slices.Contains(r.meta.Owners(), q.Shard) || !r.meta.Schema().HasRanking(def) {
+			return part, err
+		}
+		if err := r.retryRead(ctx, &retries, err); err != nil {
 			return part, r.finalError(id, err)
 		}
 	}

@@ -68,9 +68,9 @@ type Router struct {
 	leaders    [graph.MaxShards]atomic.Pointer[string] // last known leader node of each shard
 	hub        *watch.Hub
 	dictionary *dictionary.Dictionary
-	marks      [graph.MaxShards]marksLease
-	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking]
-	started    time.Time // base of the monotonic times in marks, choices and remotes
+	marks      markLeases
+	rankings   rankingCache
+	started    time.Time // base of the monotonic times in choices and remotes
 
 	leadsAll, servesAll, cutOff, haveQuorum recentAnswer
 
@@ -106,6 +106,7 @@ func New(cfg Config) *Router {
 	r := &Router{
 		cfg:       cfg,
 		started:   time.Now(),
+		marks:     markLeases{started: time.Now()},
 		meta:      cfg.Local.Meta(),
 		spread:    rand.IntN(1 << 16),
 		admission: newRouterAdmission(),

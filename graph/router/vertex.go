@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -159,58 +158,11 @@ func destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 // stateCheckTimeout keeps a write from waiting for a destination shard that has no leader.
 const stateCheckTimeout = 250 * time.Millisecond
 
-// marksLease lets writes skip the check for hidden or deleted vertices on a shard that has no up-to-date replica on
-// this node. Only the vertices in a recent filter of the shard's marks need the check. The times are durations since
-// Router.started, and the zero value has expired.
-type marksLease struct {
-	granted atomic.Pointer[grantedMarks]
-	renewAt atomic.Int64
-}
-
-type grantedMarks struct {
-	filter graph.VertexFilter
-	end    time.Duration
-}
-
-// grant makes a filter valid for graph.MarksTTL from start.
-func (l *marksLease) grant(filter graph.VertexFilter, start time.Duration) {
-	l.granted.Store(&grantedMarks{filter: filter, end: start + graph.MarksTTL})
-	l.renewAt.Store(int64(start + graph.MarksTTL - stateCheckTimeout))
-}
-
-// extend renews the lease of a shard that does not respond. It keeps the last filter, so that the vertices that are
-// known to have marks are still checked.
-func (l *marksLease) extend(now time.Duration) {
-	var filter graph.VertexFilter
-	if granted := l.granted.Load(); granted != nil {
-		filter = granted.filter
-	}
-	l.grant(filter, now)
-}
-
-// endsSoon reports whether a query of the shard should also request its marks.
-func (l *marksLease) endsSoon(now time.Duration) bool {
-	granted := l.granted.Load()
-	return granted == nil || now >= granted.end-stateCheckTimeout
-}
-
-// mustCheck reports whether the caller must query the shard for the state of v. Shortly before the lease ends, it
-// also returns true to one caller with any vertex, so that an unresponsive shard does not delay the others.
-func (l *marksLease) mustCheck(v graph.Vertex, now time.Duration) bool {
-	granted := l.granted.Load()
-	if granted == nil || now >= granted.end || granted.filter.MayContain(v) {
-		return true
-	}
-
-	renewAt := l.renewAt.Load()
-	return int64(now) >= renewAt && l.renewAt.CompareAndSwap(renewAt, int64(granted.end))
-}
-
 // verticesToCheck returns the destination vertices of the edges that ms adds, if their state must
 // be read from a shard leader. local holds the vertices that a local replica shows as hidden or
 // being deleted. remote holds the vertices whose shard has no up-to-date replica on this node.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
-	now := time.Since(r.started)
+	now := r.marks.now()
 	hasReplica := map[uint32]bool{}
 	seen := map[graph.Vertex]bool{}
 	for i := range ms {
@@ -235,7 +187,7 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 				local = append(local, v)
 				seen[v] = true
 			}
-		case r.marks[id].mustCheck(v, now):
+		case r.marks.mustCheck(id, v, now):
 			remote = append(remote, v)
 			seen[v] = true
 		}
@@ -257,7 +209,7 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 	}
 	for i, v := range vs {
 		if !resolved[i] && ctx.Err() == nil {
-			r.marks[r.meta.ShardOf(graph.SlotOf(v))].extend(time.Since(r.started))
+			r.marks.extend(r.meta.ShardOf(graph.SlotOf(v)))
 		}
 	}
 }
@@ -276,7 +228,7 @@ func (r *Router) vertexStates(
 	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, slotAt,
 		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
 			got := make([]graph.VertexState, len(indexes))
-			asked := time.Since(r.started) // The answer may be outdated by the time that it arrives.
+			asked := r.marks.now() // The answer may be outdated by the time that it arrives.
 			selected := selectItems(vs, indexes)
 			marks, err := s.VertexStates(ctx, selected, r.leasesToRenew(selected, asked), got)
 			if err != nil && !graph.CanRetryRead(err) && ctx.Err() == nil {
@@ -288,7 +240,7 @@ func (r *Router) vertexStates(
 
 			for _, m := range marks {
 				if m.Shard < graph.MaxShards {
-					r.marks[m.Shard].grant(m.Filter, asked)
+					r.marks.grant(m.Shard, m.Filter, asked)
 				}
 			}
 
@@ -317,7 +269,7 @@ func (r *Router) vertexStates(
 func (r *Router) leasesToRenew(vs []graph.Vertex, now time.Duration) (shards []uint32) {
 	for _, v := range vs {
 		id := r.meta.ShardOf(graph.SlotOf(v))
-		if r.marks[id].endsSoon(now) && !slices.Contains(shards, id) && !r.cfg.Local.CanServeStale(id) {
+		if r.marks.endsSoon(id, now) && !slices.Contains(shards, id) && !r.cfg.Local.CanServeStale(id) {
 			shards = append(shards, id)
 		}
 	}
