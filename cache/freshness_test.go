@@ -311,8 +311,7 @@ func TestTopKFindsHotKeys(t *testing.T) {
 
 func TestRebuildsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		limits := DefaultRebuildLimits()
-		r, k, start := NewRebuildLimiter(limits), CountsKey(1, graph.Vertex{Type: 1, ID: 1}), time.Now()
+		r, k, start := NewRebuildLimiter(), CountsKey(1, graph.Vertex{Type: 1, ID: 1}), time.Now()
 		var at []time.Duration
 		for time.Since(start) < 5*time.Minute {
 			if r.Allow(k) {
@@ -321,7 +320,7 @@ func TestRebuildsAreLimited(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for i := 3; i < len(at); i++ {
-			if at[i]-at[i-3] < limits.Period {
+			if at[i]-at[i-3] < rebuildPeriod {
 				t.Fatalf("four rebuilds within %v: %v", at[i]-at[i-3], at)
 			}
 		}
@@ -335,13 +334,13 @@ func TestRebuildsAreLimited(t *testing.T) {
 			}
 		}
 		r.Postpone(CountsKey(1, graph.Vertex{Type: 1, ID: 2}))
-		time.Sleep(limits.MaxBackoff - time.Nanosecond)
+		time.Sleep(maxRebuildBackoff - time.Nanosecond)
 		if r.Allow(CountsKey(1, graph.Vertex{Type: 1, ID: 2})) {
-			t.Error("postponed load was allowed before MaxBackoff")
+			t.Error("postponed load was allowed before the maximum backoff")
 		}
 		time.Sleep(time.Nanosecond)
 		if !r.Allow(CountsKey(1, graph.Vertex{Type: 1, ID: 2})) {
-			t.Error("postponed load was rejected after MaxBackoff")
+			t.Error("postponed load was rejected after the maximum backoff")
 		}
 		for i := range uint64(3 * maxRebuildKeys) {
 			r.Allow(CountsKey(1, graph.Vertex{Type: 2, ID: i}))

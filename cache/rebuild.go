@@ -7,33 +7,21 @@ import (
 	"github.com/cenkalti/backoff/v5"
 )
 
-// RebuildLimits limits how often an entry is loaded from storage.
-type RebuildLimits struct {
-	// Loads is the maximum number of times that one entry may be loaded in any period of length Period.
-	Loads  int
-	Period time.Duration
-	// MinBackoff and MaxBackoff bound the exponential backoff for an entry that exceeds the limit.
-	MinBackoff, MaxBackoff time.Duration
-}
+const (
+	// maxRebuilds is how often one entry may be loaded in any period of length rebuildPeriod.
+	maxRebuilds   = 3
+	rebuildPeriod = 10 * time.Second
 
-// DefaultRebuildLimits allows 3 loads per 10 s, with a backoff of 0.5 s to 30 s.
-func DefaultRebuildLimits() RebuildLimits {
-	return RebuildLimits{
-		Loads:      3,
-		Period:     10 * time.Second,
-		MinBackoff: 500 * time.Millisecond,
-		MaxBackoff: 30 * time.Second,
-	}
-}
+	// These constants bound the exponential backoff for an entry that exceeds the limit.
+	minRebuildBackoff = 500 * time.Millisecond
+	maxRebuildBackoff = 30 * time.Second
 
-const maxRebuildKeys = 65536
+	maxRebuildKeys = 65536
+)
 
 // RebuildLimiter limits how often each cache entry is loaded from storage. Without a limit, reloading an
 // entry that the cache keeps evicting or rejecting would put more load on storage than uncached queries do.
 type RebuildLimiter struct {
-	limits RebuildLimits
-	now    func() time.Time
-
 	mu    sync.Mutex
 	byKey map[Key]*rebuildState
 }
@@ -51,9 +39,9 @@ func (b *rebuildState) lastLoad() (at time.Time) {
 	return at
 }
 
-// NewRebuildLimiter returns a RebuildLimiter with the given limits.
-func NewRebuildLimiter(l RebuildLimits) *RebuildLimiter {
-	return &RebuildLimiter{limits: l, now: time.Now, byKey: map[Key]*rebuildState{}}
+// NewRebuildLimiter returns a RebuildLimiter that has recorded no loads.
+func NewRebuildLimiter() *RebuildLimiter {
+	return &RebuildLimiter{byKey: map[Key]*rebuildState{}}
 }
 
 // Allow reports whether k may be loaded now, and if so records the load.
@@ -61,21 +49,21 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	now := r.now()
+	now := time.Now()
 	b := r.get(k, now)
 	if now.Before(b.blockedUntil) {
 		return false
 	}
-	if now.Sub(b.blockedUntil) > r.limits.MaxBackoff {
+	if now.Sub(b.blockedUntil) > maxRebuildBackoff {
 		b.backoff.Reset()
 	}
 
-	if len(b.times) < r.limits.Loads {
+	if len(b.times) < maxRebuilds {
 		b.times = append(b.times, now)
 		return true
 	}
 
-	if now.Sub(b.times[0]) < r.limits.Period {
+	if now.Sub(b.times[0]) < rebuildPeriod {
 		b.blockedUntil = now.Add(b.backoff.NextBackOff())
 		return false
 	}
@@ -85,12 +73,12 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 	return true
 }
 
-// Postpone blocks loads of k for MaxBackoff. It is used for entries that are not worth caching.
+// Postpone blocks loads of k for the maximum backoff. It is used for entries that are not worth caching.
 func (r *RebuildLimiter) Postpone(k Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.now()
-	r.get(k, now).blockedUntil = now.Add(r.limits.MaxBackoff)
+	now := time.Now()
+	r.get(k, now).blockedUntil = now.Add(maxRebuildBackoff)
 }
 
 func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
@@ -100,8 +88,8 @@ func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
 			r.prune(now)
 		}
 		b = &rebuildState{backoff: backoff.ExponentialBackOff{
-			InitialInterval: min(r.limits.MinBackoff, r.limits.MaxBackoff),
-			MaxInterval:     r.limits.MaxBackoff,
+			InitialInterval: minRebuildBackoff,
+			MaxInterval:     maxRebuildBackoff,
 			Multiplier:      2,
 		}}
 		r.byKey[k] = b
@@ -113,7 +101,7 @@ func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
 // it clears the whole map.
 func (r *RebuildLimiter) prune(now time.Time) {
 	for k, b := range r.byKey {
-		if now.After(b.blockedUntil) && now.Sub(b.lastLoad()) > r.limits.Period {
+		if now.After(b.blockedUntil) && now.Sub(b.lastLoad()) > rebuildPeriod {
 			delete(r.byKey, k)
 		}
 	}

@@ -81,7 +81,7 @@ func (w *scenario) checkRead(q cachetest.Query, tok graph.Token) (cachetest.Resu
 	must(w.t, err)
 	must(w.t, poller.PollOnce(context.Background(), w.leaders))
 	inv := cachetest.Invocation{Query: q, At: time.Now(), Token: tok}
-	w.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
+	w.tier.rebuilds = cache.NewRebuildLimiter()
 	time.Sleep(2 * time.Millisecond) // The model can order writes and reads only if time passes.
 	got, err := reader.Read(context.Background(), cachetest.Options{Token: tok}, []cachetest.Query{q}, results)
 	must(w.t, err)

@@ -609,7 +609,7 @@ func (s *sim) query() cachetest.Query {
 // read starts verified reads through a random gateway.
 func (s *sim) read(ctx context.Context) {
 	g := s.gateways[s.r.IntN(len(s.gateways))]
-	g.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
+	g.tier.rebuilds = cache.NewRebuildLimiter()
 	g.tier.breakers = newReaderBreakers()
 	s.startRead(ctx, g, s.query())
 

@@ -33,8 +33,6 @@ type TierConfig struct {
 	ShardOf func(graph.Slot) uint32
 	// TimelineAt returns the timeline of a position of a slot. The result may be outdated. By default, it is unknown.
 	TimelineAt func(graph.Slot, graph.Position) timeline.ID
-	// Rebuilds limits how often an entry is loaded. The default is cache.DefaultRebuildLimits.
-	Rebuilds cache.RebuildLimits
 	// Rand is the source of TTL jitter, cache admission decisions and nonces. It defaults to rand.Uint64.
 	Rand func() uint64
 	// OnBreakerOpen, if non-nil, is called with the error that opened a server's circuit breaker.
@@ -56,9 +54,6 @@ func (c *TierConfig) setDefaults() {
 	}
 	if c.TimelineAt == nil {
 		c.TimelineAt = func(graph.Slot, graph.Position) timeline.ID { return timeline.Unknown }
-	}
-	if c.Rebuilds == (cache.RebuildLimits{}) {
-		c.Rebuilds = cache.DefaultRebuildLimits()
 	}
 	if c.Rand == nil {
 		c.Rand = rand.Uint64
@@ -108,7 +103,7 @@ func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 		cfg:       cfg,
 		conn:      c,
 		next:      next,
-		rebuilds:  cache.NewRebuildLimiter(cfg.Rebuilds),
+		rebuilds:  cache.NewRebuildLimiter(),
 		admission: newAdmission(),
 		breakers:  newBreakers(readerCooldown, cfg.OnBreakerOpen),
 	}

@@ -66,9 +66,6 @@ type NodeConfig struct {
 // Limits holds the resource limits of a node. A zero field selects the default, given in
 // parentheses.
 type Limits struct {
-	// EntryCommands limits the commands in one Raft log entry; its default and maximum is 4,096. EntryBytes
-	// (default 1 MiB) limits the entry's size. A command larger than EntryBytes gets an entry of its own.
-	EntryCommands, EntryBytes int
 	// MaxInflight (default 9) limits the proposed but unapplied entries of a shard. A shard uses more
 	// than two only if its network or disk is slow.
 	MaxInflight int
@@ -119,8 +116,6 @@ func (c *NodeConfig) setDefaults() {
 	setDefault(&c.PeerHeartbeat, time.Second)
 
 	l := &c.Limits
-	setDefault(&l.EntryCommands, MaxEntryCommands)
-	setDefault(&l.EntryBytes, 1<<20)
 	setDefault(&l.MaxInflight, pace.MaxInFlight+1)
 	setDefault(&l.QueueCommands, 32<<10)
 	setDefault(&l.QueueBytes, 64<<20)
@@ -146,10 +141,7 @@ func (c *NodeConfig) validate() error {
 	case c.Heartbeat < 10*time.Millisecond, c.PeerHeartbeat < c.Heartbeat:
 		return fmt.Errorf("shard: Heartbeat (%v) must be between 10ms and PeerHeartbeat (%v)",
 			c.Heartbeat, c.PeerHeartbeat)
-	case l.EntryCommands < 1 || l.EntryCommands > MaxEntryCommands:
-		return fmt.Errorf("shard: Limits.EntryCommands is %d; it must be between 1 and %d",
-			l.EntryCommands, MaxEntryCommands)
-	case min(l.EntryBytes, l.MaxInflight, l.QueueCommands, l.QueueBytes, l.Snapshots) < 1,
+	case min(l.MaxInflight, l.QueueCommands, l.QueueBytes, l.Snapshots) < 1,
 		l.LogBytes < 1, l.KeepBytes < 0, l.CopyLogBytes < 0, l.TransferBytes < 0, l.StoreTimeout < time.Millisecond:
 		return errors.New("shard: limits must not be negative, and StoreTimeout must be at least 1ms")
 	}

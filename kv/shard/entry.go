@@ -16,6 +16,10 @@ const (
 	MaxEntryCommands = 4096
 )
 
+// targetEntryBytes limits the size of the commands that a leader combines in one entry. A larger command gets an
+// entry of its own.
+const targetEntryBytes = 1 << 20
+
 const entryVersion = 1
 
 type entryKind byte

@@ -21,13 +21,12 @@ const openTermRetryDelay = 20 * time.Millisecond
 // also has up to Limits.MaxInflight workers. Each worker builds one log entry from the queued
 // commands, waits until the entry is applied, and returns the results to the callers.
 type proposer struct {
-	shard  uint32
-	limits Limits
-	raft   func() *override.Raft // returns the current instance
-	queue  *queue
-	fsm    *fsm
-	log    *raftlog.Log
-	clock  Clock
+	shard uint32
+	raft  func() *override.Raft // returns the current instance
+	queue *queue
+	fsm   *fsm
+	log   *raftlog.Log
+	clock Clock
 
 	confirmClock func() bool
 	rewind       atomic.Bool // the next entry sets the log time back
@@ -242,7 +241,7 @@ func (p *proposer) awaitBatch() {
 		}
 	}
 
-	p.queue.gather(p.limits.EntryCommands)
+	p.queue.gather(MaxEntryCommands)
 }
 
 // replicateBatch proposes the queued commands as one entry, waits until it is applied, and delivers the results.
@@ -287,7 +286,7 @@ func (p *proposer) replicate(current *atomic.Pointer[inflightEntry]) ([]any, err
 // send moves proposals from the queue to current and passes their commands to Raft. It returns nil
 // if no log entry is needed. The caller must hold p.lock.
 func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture {
-	batch := &inflightEntry{proposals: p.queue.take(nil, p.limits.EntryCommands, p.limits.EntryBytes)}
+	batch := &inflightEntry{proposals: p.queue.take(nil, MaxEntryCommands, targetEntryBytes)}
 	e := logEntry{kind: kindTick, term: p.servingTerm.Load()}
 	commands, tick := batch.buildCommands()
 	current.Store(batch)

@@ -51,9 +51,6 @@ type Status struct {
 	Fault error // the error that stopped the replica, or nil
 }
 
-// ID returns the shard ID.
-func (s *Shard) ID() uint32 { return s.id }
-
 // Fault returns the error that stopped the replica, or nil if it has not failed.
 func (s *Shard) Fault() error { return s.fault.get() }
 
