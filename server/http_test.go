@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/lianadb/liana/kv"
@@ -87,8 +89,9 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 	now := clock.New(clock.System(), "n")
 	now.Observe(nil, 0)
 	s.Attach(Attachment{Cluster: fakeCluster{}, Backend: newFakeBackend(), Node: Node{Version: "v"}, Disk: monitor,
-		Clock:  now,
-		Stores: []Store{{Name: "state", Stats: func() kv.Stats { return kv.Stats{DiskBytes: 77} }}}})
+		Clock:   now,
+		Metrics: []prometheus.Collector{ClusterMetrics(fakeCluster{})},
+		Stores:  []Store{{Name: "state", Stats: func() kv.Stats { return kv.Stats{DiskBytes: 77} }}}})
 	conn := dial(t, s)
 	if _, err := pb.NewGraphClient(conn).HasEdge(testCtx(t), hasRequest); err != nil {
 		t.Fatal(err)

@@ -196,27 +196,6 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit.gauge("liana_backup_last_success_timestamp_seconds",
 		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.",
 		float64(a.Cluster.LastBackup()))
-	start, end := a.Cluster.ArchiveRange()
-	emit.gauge("liana_backup_archive_start_timestamp_seconds",
-		"Unix time of the earliest moment that the backups can restore, or 0 if no range is confirmed.",
-		float64(start))
-	emit.gauge("liana_backup_archive_timestamp_seconds",
-		"Unix time of the latest moment that the backups are confirmed to restore, or 0 without backups.",
-		float64(end))
-
-	emit.scrub(a.Cluster.ScrubStats())
-	emit.autoSplits(a.Cluster.AutoSplitStats())
-	if a.ReadStats != nil {
-		emit.reads(a.ReadStats())
-	}
-	if a.PeerCalls != nil {
-		emit.peerCalls(a.PeerCalls())
-	}
-	if a.AdmissionStats != nil {
-		small, batch := a.AdmissionStats()
-		emit.admission("small", small)
-		emit.admission("batch", batch)
-	}
 
 	if a.Cache != nil {
 		for _, f := range a.Cache.LocalStats() {

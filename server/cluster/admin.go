@@ -37,7 +37,7 @@ func (a *admin) RecordArchive(ctx context.Context, start, end int64, problem str
 		&catalogv1.RecordBackup{Archive: true, ArchiveStart: start, Time: end, Problem: problem})
 }
 
-// ArchiveRange implements backend.Cluster.
+// ArchiveRange implements backend.ClusterStats.
 func (a *admin) ArchiveRange() (start, end int64) {
 	mp := a.catalog.maps.Map()
 	return mp.ArchiveStart, mp.ArchiveTime

@@ -92,7 +92,7 @@ type Member struct {
 	stopRegistering func()
 }
 
-// adminAPI combines the components that implement backend.Cluster.
+// adminAPI combines the components that implement backend.Cluster and backend.ClusterStats.
 type adminAPI struct {
 	*admin
 	*schemaManager
@@ -186,6 +186,9 @@ func (m *Member) Attach(shards Shards) {
 
 // Admin returns the cluster administration API. Attach must be called first.
 func (m *Member) Admin() backend.Cluster { return m.api }
+
+// Stats returns the source of the cluster's metrics. Attach must be called first.
+func (m *Member) Stats() backend.ClusterStats { return m.api }
 
 // Backup returns the backup, export and restore API. Attach must be called first.
 func (m *Member) Backup() backend.Backup { return m.backup }

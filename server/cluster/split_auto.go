@@ -107,7 +107,7 @@ func (a *autoSplitter) describe() (lines []string) {
 	return lines
 }
 
-// AutoSplitStats implements backend.Cluster.
+// AutoSplitStats implements backend.ClusterStats.
 func (a *autoSplitter) AutoSplitStats() backend.AutoSplitStats {
 	a.mu.Lock()
 	defer a.mu.Unlock()

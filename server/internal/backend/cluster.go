@@ -45,17 +45,11 @@ type Cluster interface {
 	// Check verifies all nodes, compares the replicas of each shard, and verifies edges that span
 	// nodes. If repair is set, it also repairs the faults.
 	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)
-	// ScrubStats describes the scrubs of the cluster.
-	ScrubStats() ScrubStats
-	// AutoSplitStats describes the automatic splits that this node has handled as the catalog leader.
-	AutoSplitStats() AutoSplitStats
 	// RecordBackup saves the current time in the cluster map as the time of the last backup.
 	RecordBackup(ctx context.Context) error
 	// RecordArchive saves a report of the backup service: the recoverable range in Unix seconds, and any
 	// failure. A failure without a range keeps the previous end. An empty report retires the service.
 	RecordArchive(ctx context.Context, start, end int64, problem string) error
-	// ArchiveRange returns the range that RecordArchive has saved.
-	ArchiveRange() (start, end int64)
 	// FeatureLevel returns the cluster's feature level.
 	FeatureLevel() uint32
 	// LastBackup returns the Unix time in seconds that RecordBackup last saved, or 0.
@@ -68,13 +62,23 @@ type Cluster interface {
 	EditKeys(ctx context.Context, edit func(auth.KeySet) (auth.KeySet, error)) error
 }
 
+// ClusterStats provides the state of the cluster that only metrics report.
+type ClusterStats interface {
+	// ScrubStats describes the scrubs of the cluster.
+	ScrubStats() ScrubStats
+	// AutoSplitStats describes the automatic splits that this node has handled as the catalog leader.
+	AutoSplitStats() AutoSplitStats
+	// ArchiveRange returns the range that Cluster.RecordArchive has saved.
+	ArchiveRange() (start, end int64)
+}
+
 // AutoSplitStats counts automatic splits.
 type AutoSplitStats struct {
 	Started uint64 // since the process started
 	Waiting int    // splits that are needed but not due
 }
 
-// ScrubStats describes the most recent scrub, which is a background check of the cluster.
+// ScrubStats describes the most recent scrub.
 type ScrubStats struct {
 	Interval time.Duration // the pause after the last scrub, or 0 if this node runs no scrubs
 	Running  time.Duration // how long this node has been working on a scrub without an interruption

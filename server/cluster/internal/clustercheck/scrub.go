@@ -352,7 +352,7 @@ func (s *Scrubber) finish(ctx context.Context, c *pass) error {
 	return nil
 }
 
-// ScrubStats implements backend.Cluster.
+// ScrubStats implements backend.ClusterStats.
 func (s *Scrubber) ScrubStats() backend.ScrubStats {
 	state := s.load()
 	return backend.ScrubStats{
