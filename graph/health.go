@@ -1,8 +1,6 @@
 package graph
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
 	"time"
 )
@@ -56,6 +54,9 @@ type StuckOutbox struct {
 
 // String describes the stuck outbox for operators.
 func (s *StuckOutbox) String() string {
-	return fmt.Sprintf("the outbox to shard %d has been stuck for %v: %v", s.To, s.For.Round(time.Second),
-		cmp.Or(s.Err, errors.New("no response")))
+	reason := "no response"
+	if s.Err != nil {
+		reason = s.Err.Error()
+	}
+	return fmt.Sprintf("the outbox to shard %d has been stuck for %v: %s", s.To, s.For.Round(time.Second), reason)
 }

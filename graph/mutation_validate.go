@@ -1,7 +1,6 @@
 package graph
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -66,8 +65,19 @@ func (s *Schema) normalizeMutation(field func(string) string, m *Mutation, now i
 		return err
 	}
 
-	return cmp.Or(validateTime(field("time"), m.Time, now), validateAttributes(field, def, m),
-		validateConflicts(field, def, m), s.validateConditions(field, def, m), validateEdgeQuota(field, def, m))
+	if err := validateTime(field("time"), m.Time, now); err != nil {
+		return err
+	}
+	if err := validateAttributes(field, def, m); err != nil {
+		return err
+	}
+	if err := validateConflicts(field, def, m); err != nil {
+		return err
+	}
+	if err := s.validateConditions(field, def, m); err != nil {
+		return err
+	}
+	return validateEdgeQuota(field, def, m)
 }
 
 // normalizePartialUpdate validates m.Keep, and clears the fields that it names.

@@ -36,6 +36,10 @@ type rankingDoc struct {
 
 func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	path := fmt.Sprintf("rankings[%s]", doc.Name)
+	if err := validateName(path+".name", doc.Name); err != nil {
+		return err
+	}
+
 	d := &RankingDef{Name: doc.Name, Index: len(s.rankings)}
 	_, duplicate := s.Ranking(doc.Name)
 	var known bool
@@ -55,7 +59,7 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	default:
 		err = d.resolveMetric(s, path, doc)
 	}
-	if err := cmp.Or(validateName(path+".name", doc.Name), err); err != nil {
+	if err != nil {
 		return err
 	}
 
@@ -97,10 +101,12 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 	}
 
 	if doc.Window != "" {
-		d.Window, err = parseDuration(path+".window", doc.Window, time.Minute)
+		if d.Window, err = parseDuration(path+".window", doc.Window, time.Minute); err != nil {
+			return err
+		}
 	}
 	d.Weights = doc.Weights
-	return cmp.Or(err, d.Weights.validate(path+".weights", def))
+	return d.Weights.validate(path+".weights", def)
 }
 
 func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error {

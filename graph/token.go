@@ -1,7 +1,6 @@
 package graph
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -130,6 +129,8 @@ func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error 
 		}
 	}
 
-	return fmt.Errorf("this node does not have the schema that the consistency token requires yet: %w",
-		cmp.Or(err, ErrNotFresh))
+	if err == nil {
+		err = ErrNotFresh
+	}
+	return fmt.Errorf("this node does not have the schema that the consistency token requires yet: %w", err)
 }

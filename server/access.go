@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -227,7 +226,10 @@ func (s *authorizedStream) RecvMsg(m any) error {
 	}
 
 	current := s.interceptor.schema()
-	return cmp.Or(current.CheckVersion(s.schema.Version), checkEdgeTypes(s.caller, current, m))
+	if err := current.CheckVersion(s.schema.Version); err != nil {
+		return err
+	}
+	return checkEdgeTypes(s.caller, current, m)
 }
 
 func (s *authorizedStream) SendMsg(m any) error {

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,7 +106,10 @@ type deferredCommand struct {
 
 func (c *deferredCommand) Build() []byte { return c.build(true) }
 func (c *deferredCommand) Done(result any, err error) {
-	c.command.Done(codec.DeliverResults(result), cmp.Or(err, c.err))
+	if err == nil {
+		err = c.err
+	}
+	c.command.Done(codec.DeliverResults(result), err)
 }
 
 // build encodes the command. It returns nil if a backup has paused deliveries since the command was
@@ -148,7 +150,10 @@ func (t *Transport) Execute(ctx context.Context, to uint32, cmd []byte) (codec.D
 		results, err = t.callRemote(ctx, to, cmd)
 	}
 	if err != nil {
-		return codec.DeliverResult{}, cmp.Or(ctx.Err(), err)
+		if ctx.Err() != nil {
+			err = ctx.Err()
+		}
+		return codec.DeliverResult{}, err
 	}
 	return results[0], nil
 }

@@ -251,7 +251,10 @@ func (s *Store) Ready() error {
 	if !s.reconciler.initialized.Load() {
 		return errors.New("shards are starting")
 	}
-	return cmp.Or(s.Replicas.CheckServing(), s.meta.CheckClock())
+	if err := s.Replicas.CheckServing(); err != nil {
+		return err
+	}
+	return s.meta.CheckClock()
 }
 
 // Meta returns the cluster metadata that the store keeps up to date.

@@ -1,15 +1,15 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -362,16 +362,10 @@ func (u *Uploader) step(ctx context.Context, s *graph.UploadShard, cmd codec.Upl
 // forEachShard calls fn concurrently for all shards. It returns only the first error, because the
 // shards usually fail for the same reason.
 func forEachShard(shards []graph.UploadShard, fn func(*graph.UploadShard) error) error {
-	var wg sync.WaitGroup
-	errs := make([]error, len(shards))
-	semaphore := make(chan struct{}, uploadConcurrency)
+	var calls errgroup.Group
+	calls.SetLimit(uploadConcurrency)
 	for i := range shards {
-		semaphore <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-semaphore }()
-			errs[i] = fn(&shards[i])
-		})
+		calls.Go(func() error { return fn(&shards[i]) })
 	}
-	wg.Wait()
-	return cmp.Or(errs...)
+	return calls.Wait()
 }

@@ -1,10 +1,10 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"slices"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // slotPositions holds for each slot the position up to which changes have been read. The zero value is at
@@ -140,15 +140,20 @@ func (s *salvager) connectsTo(segment *Segment) bool {
 // readIntact reads segments concurrently. The result has nil for each one that is damaged.
 func (s *salvager) readIntact(ctx context.Context, batch Chain) ([]*Segment, error) {
 	segments := make([]*Segment, len(batch))
-	errs := make([]error, len(batch))
-	var reads sync.WaitGroup
+	var reads errgroup.Group
 	for i := range batch {
-		reads.Go(func() { segments[i], errs[i] = s.repo.ReadSegment(ctx, batch[i]) })
+		reads.Go(func() (err error) {
+			if segments[i], err = s.repo.ReadSegment(ctx, batch[i]); IsDamage(err) {
+				return nil
+			}
+			return err
+		})
 	}
-	reads.Wait()
 
-	errs = slices.DeleteFunc(errs, IsDamage)
-	return segments, cmp.Or(ctx.Err(), cmp.Or(errs...))
+	if err := reads.Wait(); err != nil {
+		return nil, err
+	}
+	return segments, ctx.Err()
 }
 
 // add appends a segment if it has new changes, or shows that there are none up to a later time.

@@ -99,8 +99,11 @@ func (s *writerSet) load(view kv.Reader, prefix []byte) error {
 
 	return kv.ForEach(view, kv.PrefixSpan(prefix), func(key, row []byte) error {
 		w, err := parseWriter(row)
-		if err != nil || len(key) != len(prefix)+len(WriterID{}) {
-			return cmp.Or(err, kv.Corruptionf("the key of a stored writer has %d bytes", len(key)))
+		if err != nil {
+			return err
+		}
+		if len(key) != len(prefix)+len(WriterID{}) {
+			return kv.Corruptionf("the key of a stored writer has %d bytes", len(key))
 		}
 
 		if id := WriterID(key[len(prefix):]); id == (WriterID{}) {
@@ -211,13 +214,16 @@ func (s *writerSet) write(b kv.Batch, prefix []byte, ids []WriterID) (err error)
 	for _, id := range ids {
 		key = append(append(key[:0], prefix...), id[:]...)
 		if w := s.get(id); w == nil {
-			err = cmp.Or(err, b.Delete(key))
+			err = b.Delete(key)
 		} else {
 			row = w.append(row[:0])
-			err = cmp.Or(err, b.Set(key, row))
+			err = b.Set(key, row)
+		}
+		if err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (s *writerSet) committed() {

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -99,7 +98,10 @@ func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error)
 		if err != nil {
 			return cfg, fmt.Errorf("config: %w", err)
 		}
-		if err := cmp.Or(cfg.DecodeYAML(text), fileOnly.DecodeYAML(text)); err != nil {
+		if err := cfg.DecodeYAML(text); err != nil {
+			return cfg, fmt.Errorf("config: %s: %w", path, err)
+		}
+		if err := fileOnly.DecodeYAML(text); err != nil {
 			return cfg, fmt.Errorf("config: %s: %w", path, err)
 		}
 	}

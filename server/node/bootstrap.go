@@ -101,7 +101,10 @@ func (n *instance) fetchMap(ctx context.Context) error {
 	defer context.AfterFunc(n.lifetime, cancel)()
 
 	err := n.discovery.fetchMap(ctx, n.dir.Identity().ClusterID)
-	return cmp.Or(context.Cause(n.lifetime), err)
+	if cause := context.Cause(n.lifetime); cause != nil {
+		return cause
+	}
+	return err
 }
 
 // firstSchema returns the schema with which a cluster is created. file may be nil.

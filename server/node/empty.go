@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -164,7 +163,12 @@ func (e *emptyNode) checkSeeds(ctx context.Context) error {
 			return err
 		}
 	}
-	return cmp.Or(errs...)
+	for _, err := range errs {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (e *emptyNode) checkSeed(ctx context.Context, seed string) error {

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -143,7 +142,7 @@ func (l *link) retire(r *route) {
 	_ = r.client.Close()
 }
 
-// dial opens a connection on the path of r. A dial that is slow or fails casts doubt on the path, unless another
+// dial opens a connection on the path of r. A slow or failed dial makes the path suspect, unless another
 // one has succeeded meanwhile.
 func (l *link) dial(ctx context.Context, r *route) (net.Conn, error) {
 	dialed := r.dialed.Changed()
@@ -320,10 +319,11 @@ func (l *link) pingCurrent(ctx context.Context, r *route, minWait time.Duration)
 		}
 	})
 
-	if err := l.ping(ctx, r.path); err != nil {
-		return cmp.Or(context.Cause(ctx), err)
+	err := l.ping(ctx, r.path)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
 	}
-	return nil
+	return err
 }
 
 // findPath tests the alternatives to the current path concurrently and returns the first that works.

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -70,8 +69,10 @@ func readLinkRequest(conn net.Conn) (r linkRequest, err error) {
 	if r.sender, err = wire.ReadShortString(conn); err != nil {
 		return r, err
 	}
-	r.target, err = wire.ReadShortString(conn)
-	return r, cmp.Or(err, conn.SetReadDeadline(time.Time{}))
+	if r.target, err = wire.ReadShortString(conn); err != nil {
+		return r, err
+	}
+	return r, conn.SetReadDeadline(time.Time{})
 }
 
 // respond accepts a link request, or rejects it if reason is not nil. It reports whether the connection

@@ -165,7 +165,13 @@ func (e *Event) describe(s *graph.Schema, c *graph.Change) (err error) {
 func edgeOf(s *graph.Schema, c *graph.Change) (*Edge, error) {
 	def, _ := s.EdgeTypeByID(c.List.Type)
 	a, err := graph.DecodeAttributes(c.Edge.Props)
-	old, oldErr := graph.DecodeAttributes(c.OldProps)
+	if err != nil {
+		return nil, err
+	}
+	old, err := graph.DecodeAttributes(c.OldProps)
+	if err != nil {
+		return nil, err
+	}
 
 	e := &Edge{
 		Src:           vertexName(s, c.List.Vertex, c.StringID),
@@ -180,7 +186,7 @@ func edgeOf(s *graph.Schema, c *graph.Change) (*Edge, error) {
 	if c.Kind == graph.EdgeUpdated {
 		e.OldTime = new(c.OldTime)
 	}
-	return e, cmp.Or(err, oldErr)
+	return e, nil
 }
 
 func counterOf(s *graph.Schema, c *graph.Change) *Counter {

@@ -242,6 +242,9 @@ func (c *typedPackage) checkUses(file *ast.File) {
 			if ok && c.qualifiedName(id) == "panic" && !isAssertion(n) && panics[function] == "" {
 				c.report(n, `panic: return an error, or use panic("bug: …") for an assertion`)
 			}
+			if types.ExprString(n.Fun) == "cmp.Or" && c.info.TypeOf(n).String() == "error" {
+				c.report(n, "cmp.Or of errors: return each error where it occurs")
+			}
 		case *ast.BlockStmt:
 			c.markSorted(n.List, sorted)
 		case *ast.RangeStmt:

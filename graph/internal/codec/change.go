@@ -10,13 +10,16 @@ import (
 // memory with row, and fn must not retain the pointer. It skips the records that only the change
 // archive or a repair reads.
 func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) error {
-	return ForEachChangeOrMark(row, after, fn, nil)
+	return ForEachChangeOrMark(row, after, func(c *graph.Change) error {
+		fn(c)
+		return nil
+	}, nil)
 }
 
 // ForEachChangeOrMark is like ForEachChange, but also calls onMark, unless it is nil, with each vertex whose job
 // has started or ended.
 func ForEachChangeOrMark(
-	row []byte, after graph.Position, fn func(*graph.Change), onMark func(graph.Vertex),
+	row []byte, after graph.Position, fn func(*graph.Change) error, onMark func(graph.Vertex) error,
 ) (err error) {
 	r := ReadRow(row)
 	var c graph.Change
@@ -24,7 +27,9 @@ func ForEachChangeOrMark(
 		k := r.Rec.Kind
 		if k == RecState && onMark != nil && r.Rec.Position > after {
 			if v, isMark := ParseMarkKey([]byte(r.Rec.Key)); isMark {
-				onMark(v)
+				if err := onMark(v); err != nil {
+					return err
+				}
 			}
 		}
 
@@ -35,7 +40,9 @@ func ForEachChangeOrMark(
 			return err
 		}
 		c.CommitTime = r.CommitTime
-		fn(&c)
+		if err := fn(&c); err != nil {
+			return err
+		}
 	}
 	return r.Err()
 }

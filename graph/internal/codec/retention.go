@@ -1,7 +1,6 @@
 package codec
 
 import (
-	"cmp"
 	"math"
 	"time"
 
@@ -184,10 +183,13 @@ func (r *LogRetention) Encode() []byte { return encode(retentionVersion, r) }
 // DecodeLogRetention decodes a row written by LogRetention.Encode.
 func DecodeLogRetention(row []byte) (LogRetention, error) {
 	r, err := decodeRow[LogRetention](retentionVersion, row)
-	if err == nil && len(r.Marks) == 0 {
-		err = kv.Corruptionf("stored change log retention state has no positions at which to trim the log")
+	if err != nil {
+		return r, err
 	}
-	return r, cmp.Or(err, SetRetention{Bounds: r.Bounds}.validate())
+	if len(r.Marks) == 0 {
+		return r, kv.Corruptionf("stored change log retention state has no positions at which to trim the log")
+	}
+	return r, SetRetention{Bounds: r.Bounds}.validate()
 }
 
 // SetRetention is the command that sets the bounds of the change log.

@@ -21,7 +21,6 @@
 package edgefilter
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"sync"
@@ -298,7 +297,9 @@ func (fs *Set) complete(s *slot, maxWords int) {
 
 	var err error
 	for _, t := range f.types {
-		err = cmp.Or(err, s.scan(fs.store, f, t))
+		if err = s.scan(fs.store, f, t); err != nil {
+			break
+		}
 	}
 
 	s.mu.Lock()

@@ -2,7 +2,6 @@ package ranking
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -235,7 +234,7 @@ func (s *Service) load() error {
 
 // save writes the checkpoints that have changed. It forgets the rankings and replicas that have been gone for
 // a while. It does not do so at once, because the replica of a new shard starts after its tracker.
-func (s *Service) save() (err error) {
+func (s *Service) save() error {
 	b := s.store.NewBatch()
 	defer b.Close()
 
@@ -246,18 +245,19 @@ func (s *Service) save() (err error) {
 			s.mu.Lock()
 			delete(s.trackers, id)
 			s.mu.Unlock()
-			err = cmp.Or(err, b.Delete(key))
+			if err := b.Delete(key); err != nil {
+				return err
+			}
 			changed = true
 		} else if row := t.checkpoint(); row != nil && !bytes.Equal(row, t.saved) {
-			err = cmp.Or(err, b.Set(key, row))
+			if err := b.Set(key, row); err != nil {
+				return err
+			}
 			changed = true
 			t.saved = row
 		}
 	}
 
-	if err != nil {
-		return err
-	}
 	if !changed {
 		return nil
 	}

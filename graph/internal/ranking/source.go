@@ -1,7 +1,6 @@
 package ranking
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/lianadb/liana/edgelist"
@@ -105,7 +104,10 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64,
 		}
 
 		score, err := s.countRow(it)
-		if err := cmp.Or(err, ctx.Err()); err != nil {
+		if err != nil {
+			return 0, err
+		}
+		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
 		total = total.Plus(score)

@@ -1,7 +1,6 @@
 package ranking
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -75,14 +74,17 @@ func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSpli
 
 	for t.Position < v.Position {
 		rows, through, err := v.ChangeRows(ctx, t.Position)
-		for _, row := range rows {
-			decodeErr := codec.ForEachChangeOrMark(row, t.Position,
-				func(c *graph.Change) { err = cmp.Or(err, t.apply(src, c, onSplit)) },
-				func(v graph.Vertex) { err = cmp.Or(err, t.recount(src, v)) })
-			err = cmp.Or(err, decodeErr)
-		}
 		if err != nil {
-			return nil, err // Applying these changes again only loosens the bounds.
+			return nil, err
+		}
+
+		for _, row := range rows {
+			err := codec.ForEachChangeOrMark(row, t.Position,
+				func(c *graph.Change) error { return t.apply(src, c, onSplit) },
+				func(v graph.Vertex) error { return t.recount(src, v) })
+			if err != nil {
+				return nil, err // Applying these changes again only loosens the bounds.
+			}
 		}
 		t.Position = through
 	}

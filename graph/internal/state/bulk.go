@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -65,7 +64,7 @@ func (bl *bulkLoader) abortIfPartsMayBeLost() {
 }
 
 // check also rejects a type that has tombstones, because the loaded edges are not compared with them.
-// The fence keeps new ones from being written during the load.
+// The lock keeps new ones from being written during the load.
 func (bl *bulkLoader) check(cmd *codec.UploadCommand) (rejected string, err error) {
 	if rejected = bl.checkTypes(cmd.Types); rejected != "" {
 		return rejected, nil
@@ -149,7 +148,7 @@ func (bl *bulkLoader) checkMarks(def *graph.EdgeTypeDef) (rejected string, err e
 		"omit the edges of hidden vertices with --mode online --policy skip", name, def.Name), nil
 }
 
-// begin fences the shard.
+// begin locks the shard for the load.
 func (bl *bulkLoader) begin(cmd *codec.UploadCommand) (rejected string) {
 	if bl.Active || bl.dirty {
 		return "another bulk load is in progress; wait for it or run `liana import abort`"
@@ -239,16 +238,18 @@ func (bl *bulkLoader) discard(until []byte) {
 	bl.dirty = true
 }
 
-func (bl *bulkLoader) write(b kv.Batch) (err error) {
+func (bl *bulkLoader) write(b kv.Batch) error {
 	if !bl.dirty {
 		return nil
 	}
 	for _, span := range bl.clearing {
-		err = cmp.Or(err, bl.deleteLists(b, span))
+		if err := bl.deleteLists(b, span); err != nil {
+			return err
+		}
 	}
 	bl.dirty = false
 	bl.clearing = nil
-	return cmp.Or(err, b.Set(bl.rows.key(codec.LocalLoad), bl.Encode()))
+	return b.Set(bl.rows.key(codec.LocalLoad), bl.Encode())
 }
 
 // deleteLists deletes the lists and expiry entries of the load's edge types in a span. A list may lack its

@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -41,7 +40,10 @@ func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.To
 		rows = append(rows, kv.Row{Key: key, Value: value})
 		return nil
 	})
-	if err := cmp.Or(err, kv.CheckAscending(rows)); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := kv.CheckAscending(rows); err != nil {
 		return nil, nil, err
 	}
 

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -72,8 +71,12 @@ func (ew *edgeWriter) rememberPeriod(def *graph.EdgeTypeDef, l graph.ListKey, ad
 
 	for i, p := range periods[:min(len(periods), maxClearedPeriods)] {
 		since, before := codec.PeriodTombstoneRefs(l, i)
-		err = cmp.Or(err, ew.counters.putState(since, p.since, p.expireAt))
-		err = cmp.Or(err, ew.counters.putState(before, p.before, p.expireAt))
+		if err := ew.counters.putState(since, p.since, p.expireAt); err != nil {
+			return err
+		}
+		if err := ew.counters.putState(before, p.before, p.expireAt); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -102,11 +101,13 @@ func (qs *edgeQueues) pendingRows() (n int) {
 	return n
 }
 
-func (qs *edgeQueues) write(b kv.Batch) (err error) {
+func (qs *edgeQueues) write(b kv.Batch) error {
 	for _, q := range qs.queues {
-		err = cmp.Or(err, q.WriteBatch(b))
+		if err := q.WriteBatch(b); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 func (qs *edgeQueues) committed() {

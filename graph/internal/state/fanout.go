@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -66,13 +65,16 @@ func (s *fanOutSet) remove(key codec.FanOutKey) {
 func (s *fanOutSet) write(b kv.Batch) (err error) {
 	for key := range s.dirty { // any order: the keys are distinct
 		if f, found := s.list.Get(key); found {
-			err = cmp.Or(err, b.Set(key.RowKey(), f.Encode()))
+			err = b.Set(key.RowKey(), f.Encode())
 		} else {
-			err = cmp.Or(err, b.Delete(key.RowKey()))
+			err = b.Delete(key.RowKey())
+		}
+		if err != nil {
+			return err
 		}
 	}
 	clear(s.dirty)
-	return err
+	return nil
 }
 
 func (s summand) key() codec.FanOutKey {

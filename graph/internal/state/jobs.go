@@ -149,8 +149,10 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	case clearing:
 		err = jr.startClear(v, cmd.Clear, &old, &mark)
 	case next == graph.VertexDeleting:
-		_, err = jr.counters.removeVertex(v, maxStepRows) // applyEnd removes the rest.
-		err = cmp.Or(err, jr.rememberJob(v, &mark, mark.StartTime))
+		if _, err := jr.counters.removeVertex(v, maxStepRows); err != nil { // applyEnd removes the rest.
+			return res, err
+		}
+		err = jr.rememberJob(v, &mark, mark.StartTime)
 	}
 	if err != nil {
 		return res, err

@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -154,13 +153,16 @@ func compareVertices(a, b graph.Vertex) int { return codec.PrefixOf(a).Compare(c
 func (ms *markSet) write(b kv.Batch) (err error) {
 	for v := range ms.dirty { // any order: the keys are distinct
 		if mark, ok := ms.byVertex[v]; ok {
-			err = cmp.Or(err, b.Set(codec.MarkKey(nil, v), mark.Encode()))
+			err = b.Set(codec.MarkKey(nil, v), mark.Encode())
 		} else {
-			err = cmp.Or(err, b.Delete(codec.MarkKey(nil, v)))
+			err = b.Delete(codec.MarkKey(nil, v))
+		}
+		if err != nil {
+			return err
 		}
 	}
 	clear(ms.dirty)
-	return err
+	return nil
 }
 
 func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {

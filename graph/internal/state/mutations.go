@@ -152,7 +152,7 @@ func (ew *edgeWriter) find(d *edgeDraft) (err error) {
 	}
 	// The rules encode the stored attributes again, which would drop unknown ones.
 	if err := edgelist.CheckAttributes(d.old.Props); err != nil {
-		return kv.Corruptionf("list %v: %d", d.list(), err)
+		return kv.Corruptionf("list %v: %w", d.list(), err)
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -134,18 +133,21 @@ func (p *purger) write(b kv.Batch) (err error) {
 	slices.SortFunc(p.deletes, bytes.Compare)
 	for _, key := range slices.CompactFunc(p.deletes, bytes.Equal) {
 		if l, _, isList := codec.ParseListKey(key); isList {
-			err = cmp.Or(err, p.deleteList(b, l))
+			err = p.deleteList(b, l)
 		} else {
-			err = cmp.Or(err, b.Delete(key))
+			err = b.Delete(key)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	p.deletes = nil
 	p.dirty = false
 
 	if p.running == nil {
-		return cmp.Or(err, b.Delete(p.rows.key(codec.LocalPurge)))
+		return b.Delete(p.rows.key(codec.LocalPurge))
 	}
-	return cmp.Or(err, b.Set(p.rows.key(codec.LocalPurge), p.running.Encode()))
+	return b.Set(p.rows.key(codec.LocalPurge), p.running.Encode())
 }
 
 // deleteList deletes all pages of a list. It uses a range deletion only if the list has several
@@ -158,8 +160,12 @@ func (p *purger) deleteList(b kv.Batch, l graph.ListKey) error {
 		return err
 	}
 	defer it.Close()
-	if isTree := it.First() && it.Next(); !isTree {
-		return cmp.Or(it.Error(), b.Delete(span.Lower))
+
+	if isTree := it.First() && it.Next(); isTree {
+		return b.DeleteRange(span)
 	}
-	return b.DeleteRange(span)
+	if err := it.Error(); err != nil {
+		return err
+	}
+	return b.Delete(span.Lower)
 }

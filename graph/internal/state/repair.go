@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 
 	"github.com/cespare/xxhash/v2"
@@ -126,13 +125,18 @@ func (ew *edgeWriter) applyErasure(e codec.Erasure) error {
 	return err
 }
 
-func (ew *edgeWriter) applyRepairInverse(edges []graph.EdgeName) (err error) {
-	for i := 0; i < len(edges) && err == nil; i++ {
-		if f, ok := ew.resolve(edges[i].Type, edges[i].Src, edges[i].Dst); ok && !ew.meta.bulk.Fences(f.def.ID) {
-			err = cmp.Or(ew.requeue(f), ew.sendSync(f))
+func (ew *edgeWriter) applyRepairInverse(edges []graph.EdgeName) error {
+	for _, e := range edges {
+		if f, ok := ew.resolve(e.Type, e.Src, e.Dst); ok && !ew.meta.bulk.Fences(f.def.ID) {
+			if err := ew.requeue(f); err != nil {
+				return err
+			}
+			if err := ew.sendSync(f); err != nil {
+				return err
+			}
 		}
 	}
-	return err
+	return nil
 }
 
 // requeue adds the entry that an edge needs in the expiry queue, if it needs one.

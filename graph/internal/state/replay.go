@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -170,15 +169,22 @@ func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
 func (m *Machine) RestartJobs(unhidden []graph.Vertex) error {
 	for _, v := range slices.Concat(slices.SortedFunc(maps.Keys(m.marks.byVertex), compareVertices), unhidden) {
 		mark := m.marks.byVertex[v]
-		hidden, _, hiddenErr := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexUnhiding})
+		hidden, _, err := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexUnhiding})
+		if err != nil {
+			return err
+		}
 		all, _, err := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexHiding})
-		if err = cmp.Or(hiddenErr, err); err == nil && m.bufferFull() {
-			err = m.Commit()
+		if err != nil {
+			return err
+		}
+
+		if m.bufferFull() {
+			if err := m.Commit(); err != nil {
+				return err
+			}
 		}
 
 		switch {
-		case err != nil:
-			return err
 		case mark.Running():
 		case mark.State == graph.VertexHidden && all > hidden:
 			mark.State = graph.VertexHiding

@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"maps"
 	"math"
@@ -194,10 +193,10 @@ func (ss *streamSet) hasSharedUpTo(pos graph.Position) (found bool, err error) {
 	var oldest []byte
 	if it.First() {
 		oldest, err = it.Value()
-	} else if len(ss.shared) > 0 {
+	} else if err = it.Error(); err == nil && len(ss.shared) > 0 {
 		oldest = ss.shared[0].Value
 	}
-	if err = cmp.Or(err, it.Error()); err != nil {
+	if err != nil {
 		return false, err
 	}
 
@@ -290,33 +289,46 @@ func (ss *streamSet) scan(span kv.Span, fn func(last graph.Position, row []byte)
 }
 
 func (ss *streamSet) write(b kv.Batch) error {
-	var err error
 	for _, span := range ss.deletes {
-		err = cmp.Or(err, b.DeleteRange(span))
+		if err := b.DeleteRange(span); err != nil {
+			return err
+		}
 	}
 	for _, key := range ss.trimmed {
-		err = cmp.Or(err, b.Delete(key))
+		if err := b.Delete(key); err != nil {
+			return err
+		}
 	}
 	reset(&ss.trimmed)
 
 	var key []byte
 	for _, r := range ss.shared {
 		key = codec.OutboxKey(key[:0], ss.rows.shard, codec.SharedOutbox, r.Last)
-		err = cmp.Or(err, b.Set(key, r.Value))
+		if err := b.Set(key, r.Value); err != nil {
+			return err
+		}
 	}
 	for _, s := range ss.dirty {
 		if s.dirty {
-			err = cmp.Or(err, ss.writeStreamRow(b, s.Remote))
+			if err := ss.writeStreamRow(b, s.Remote); err != nil {
+				return err
+			}
 		}
 	}
-	err = cmp.Or(err, ss.writeRows(b, ss.moved), ss.writeRows(b, ss.spilled))
+
+	if err := ss.writeRows(b, ss.moved); err != nil {
+		return err
+	}
+	if err := ss.writeRows(b, ss.spilled); err != nil {
+		return err
+	}
 
 	ss.dirty = ss.dirty[:0]
 	ss.shared = nil
 	ss.spilled = nil
 	ss.moved = nil
 	ss.deletes = nil
-	return err
+	return nil
 }
 
 // writeStreamRow writes the row that holds the stream of remote. Several streams share that row, so
@@ -336,12 +348,15 @@ func (ss *streamSet) writeRows(b kv.Batch, rows []codec.OutboxRow) (err error) {
 	for _, r := range rows {
 		key := ss.key(r.To, r.Last)
 		if r.Records == nil {
-			err = cmp.Or(err, b.Delete(key))
+			err = b.Delete(key)
 		} else {
-			err = cmp.Or(err, b.Set(key, r.Records))
+			err = b.Set(key, r.Records)
+		}
+		if err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (ss *streamSet) publishCursors(views *view.Publisher) {

@@ -176,10 +176,10 @@ func sendProgressDuring(
 	})
 
 	report, err := runCheck(ctx, send)
-	if err != nil {
-		return report, cmp.Or(context.Cause(ctx), err)
+	if err != nil && ctx.Err() != nil {
+		return report, context.Cause(ctx)
 	}
-	return report, nil
+	return report, err
 }
 
 func encodeFindings(all []string) []string {

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"math"
 
 	"github.com/lianadb/liana/graph"
@@ -136,14 +135,19 @@ func decodeWindow(w *pb.Window) (graph.Window, error) {
 		return out, nil
 	}
 	// The extreme values are a common way to say "unbounded", and cannot be a mistaken unit.
-	var sinceErr, untilErr error
 	if w.Since != nil && *w.Since != math.MinInt64 {
-		out.Since, sinceErr = *w.Since, graph.ValidateTimeUnit("window.since", *w.Since, w.Allow1970)
+		if err := graph.ValidateTimeUnit("window.since", *w.Since, w.Allow1970); err != nil {
+			return out, err
+		}
+		out.Since = *w.Since
 	}
 	if w.Until != nil && *w.Until != math.MaxInt64 {
-		out.Until, untilErr = *w.Until, graph.ValidateTimeUnit("window.until", *w.Until, w.Allow1970)
+		if err := graph.ValidateTimeUnit("window.until", *w.Until, w.Allow1970); err != nil {
+			return out, err
+		}
+		out.Until = *w.Until
 	}
-	return out, cmp.Or(sinceErr, untilErr)
+	return out, nil
 }
 
 func encodeOutcome(o graph.Outcome) pb.Outcome {

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -126,9 +125,10 @@ func (s *graphService) CountEdges(
 		if n := req.GetTopLabels(); n == 0 {
 			list.addCounts(b)
 		} else { // This lookup also returns the count, so both come from one snapshot.
-			err := cmp.Or(checkTopLimit("top_labels", n, maxTopLabels),
-				checkTopLabels("top_labels", list.variants[0], list.label))
-			if err != nil {
+			if err := checkTopLimit("top_labels", n, maxTopLabels); err != nil {
+				return err
+			}
+			if err := checkTopLabels("top_labels", list.variants[0], list.label); err != nil {
 				return err
 			}
 			l := listLookup{kind: graph.LookupTopLabels, dir: list.Dir, limit: uint8(n)}

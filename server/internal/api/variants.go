@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -67,7 +66,10 @@ func (sc schemaCodec) decodeListKind(req listKindRequest) (k listKind, err error
 	}
 	if r, ok := req.(interface{ GetLabel() string }); ok && r.GetLabel() != "" { // A traversal step lacks the field.
 		k.label = r.GetLabel()
-		return k, cmp.Or(requireLabels("label", k.def), graph.ValidateLabel("label", k.label))
+		if err := requireLabels("label", k.def); err != nil {
+			return k, err
+		}
+		return k, graph.ValidateLabel("label", k.label)
 	}
 	return k, nil
 }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -217,11 +216,21 @@ func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err e
 		return graph.Invalidf("expire_at", "0 with DELETE", "use UPDATE to make an edge expire")
 	}
 
-	var propsErr, srcErr, dstErr error
-	out.Type, sc = def.ID, sc.creating(needsStableIDs(def, out))
-	out.Props, propsErr = decodeAttributes(m)
-	out.Src, srcErr = sc.decodeID("src_id", def.From, m.GetSrcId())
-	out.Dst, dstErr = sc.decodeID("dst_id", def.To, m.GetDstId())
+	if err := checkDeleteTime(def, out); err != nil {
+		return err
+	}
+
+	out.Type = def.ID
+	sc = sc.creating(needsStableIDs(def, out))
+	if out.Props, err = decodeAttributes(m); err != nil {
+		return err
+	}
+	if out.Src, err = sc.decodeID("src_id", def.From, m.GetSrcId()); err != nil {
+		return err
+	}
+	if out.Dst, err = sc.decodeID("dst_id", def.To, m.GetDstId()); err != nil {
+		return err
+	}
 	out.Conditions, err = sc.decodeConditions(def, m.GetConditions())
-	return cmp.Or(checkDeleteTime(def, out), propsErr, srcErr, dstErr, err)
+	return err
 }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"strconv"
 	"time"
@@ -242,7 +241,10 @@ func (w *preparedMutation) resultError() error {
 				"remaining", strconv.FormatInt(r.Quota.Remaining, 10),
 				"reset_at", strconv.FormatInt(r.Quota.ResetAt, 10))
 		}
-		return rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending), metadata...)
+		if r.Err != nil {
+			return rpcerr.WithMetadata(r.Err, metadata...)
+		}
+		return rpcerr.WithMetadata(graph.ErrInversePending, metadata...)
 	}
 	return r.Err
 }

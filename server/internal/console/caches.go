@@ -55,15 +55,15 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 	}
 
 	p := cachesPage{HotUnknown: hotErr != nil, Unreachable: nameNodes(cluster).ofAll(stats.GetUnreachableNodes())}
-	if statsErr == nil {
-		p.addStats(stats.GetNodes())
-	}
-
 	for _, k := range hot.GetKeys() {
 		p.Hot = append(p.Hot, hotKeyRow{k, exploreLink(k.GetVertex())})
 	}
 
-	return p, cmp.Or(statsErr, hotErr)
+	if statsErr != nil {
+		return p, statsErr
+	}
+	p.addStats(stats.GetNodes())
+	return p, hotErr
 }
 
 // addStats aggregates the stats of all nodes.

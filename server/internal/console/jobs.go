@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -83,10 +82,14 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 		return nil, clusterErr
 	}
 
+	if runningErr == nil {
+		runningErr = clusterErr // The running jobs include those of the shards.
+	}
+
 	names := nameNodes(cluster)
 	p := jobsPage{
 		Running:       append(dataJobs(running), shardJobs(cluster, names)...),
-		RunningError:  status.Convert(cmp.Or(runningErr, clusterErr)).Message(),
+		RunningError:  status.Convert(runningErr).Message(),
 		FinishedError: status.Convert(finishedErr).Message(),
 		Unreachable:   names.ofAll(finished.GetUnreachableNodes()),
 	}

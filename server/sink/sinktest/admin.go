@@ -30,7 +30,7 @@ func (b *Broker) retry(t testing.TB, what string, f func(context.Context, *kgo.C
 			return
 		}
 		if ctx.Err() != nil {
-			t.Fatalf("%s: %v", what, cmp.Or(last, err))
+			t.Fatalf("%s: %v", what, errors.Join(last, err))
 		}
 		last = err
 	}
@@ -64,8 +64,11 @@ func (b *Broker) CreateTopic(t testing.TB, name string, partitions int32) {
 		if err != nil {
 			return err
 		}
+		if err := errorOf(resp.Topics[0].ErrorCode, kerr.TopicAlreadyExists); err != nil {
+			return err
+		}
 		_, err = describe(ctx, client, name)
-		return cmp.Or(errorOf(resp.Topics[0].ErrorCode, kerr.TopicAlreadyExists), err)
+		return err
 	})
 }
 
@@ -101,7 +104,10 @@ func (b *Broker) DeleteTopic(t testing.TB, name string) {
 		req.TopicNames = []string{name}
 		req.Topics = []kmsg.DeleteTopicsRequestTopic{{TopicID: id}}
 		_, err = req.RequestWith(ctx, client)
-		return cmp.Or(err, errors.New("the topic still exists"))
+		if err != nil {
+			return err
+		}
+		return errors.New("the topic still exists")
 	})
 }
 
@@ -147,7 +153,10 @@ func (b *Broker) SetConfig(t testing.TB, topic, name, value string) {
 		if c := resp.Resources[0].Configs; len(c) == 1 && c[0].Value != nil && *c[0].Value == value {
 			return nil
 		}
-		return cmp.Or(kerr.ErrorForCode(altered.Resources[0].ErrorCode), errors.New("the broker reports another value"))
+		if err := kerr.ErrorForCode(altered.Resources[0].ErrorCode); err != nil {
+			return err
+		}
+		return errors.New("the broker reports another value")
 	})
 }
 

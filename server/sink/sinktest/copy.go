@@ -3,7 +3,6 @@
 package sinktest
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -121,7 +120,12 @@ type event struct {
 }
 
 // Equal is like Data.Equal, but first returns the result of Err.
-func (c *Copy) Equal(want Data) error { return cmp.Or(c.Err(), c.Data.Equal(want)) }
+func (c *Copy) Equal(want Data) error {
+	if err := c.Err(); err != nil {
+		return err
+	}
+	return c.Data.Equal(want)
+}
 
 // ErrMissed means that a consumer has missed events, and that no RESET has followed.
 var ErrMissed = errors.New("the consumer has missed events")

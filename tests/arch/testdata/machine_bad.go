@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log"
@@ -80,4 +81,9 @@ func ranges() (sum int) {
 		sum += n
 	}
 	return sum
+}
+
+func firstError(err error) (int, error) {
+	n := cmp.Or(table["a"], 1)
+	return n, cmp.Or(err, errAllowed) // want: cmp.Or of errors
 }

@@ -4,7 +4,6 @@ package drivertest
 
 import (
 	"bufio"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -156,7 +155,10 @@ func (d *Driver) dispatch(stdout io.Reader) error {
 			handle(resp)
 		}
 	}
-	return cmp.Or(lines.Err(), fmt.Errorf("the driver %s has exited; has its scripts/check built it?", d.Name))
+	if err := lines.Err(); err != nil {
+		return err
+	}
+	return fmt.Errorf("the driver %s has exited; has its scripts/check built it?", d.Name)
 }
 
 // Stream sends a request and passes each of its responses to handle, which must not block. Responses

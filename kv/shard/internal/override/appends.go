@@ -1,7 +1,6 @@
 package override
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"sync/atomic"
@@ -80,7 +79,12 @@ func (p *sharedPipeline) AppendEntries(
 		d := wire.Decoder{Rest: response}
 		term := d.Uvarint()
 		success := d.Uvarint() == 1
-		if f.err = cmp.Or(err, d.Err); f.err == nil {
+		switch {
+		case err != nil:
+			f.err = err
+		case d.Err != nil:
+			f.err = d.Err
+		default:
 			resp.Term = term
 			resp.Success = success
 		}
@@ -111,18 +115,25 @@ func (f *appendFuture) Response() *raft.AppendEntriesResponse { return f.resp }
 // term | success.
 func serveAppends(conns *transport.Conns, handle func(req any) raft.RPCResponse) {
 	for a := range conns.Appends() {
-		var result raft.RPCResponse
-		req, err := decodeAppend(a.Request)
-		if err = cmp.Or(err, conns.Context().Err()); err == nil {
-			result = handle(req)
-		}
-		var b []byte
-		if resp, ok := result.Response.(*raft.AppendEntriesResponse); ok {
-			b = binary.AppendUvarint(b, resp.Term)
-			b = wire.AppendBool(b, resp.Success)
-		}
-		a.Respond(b, cmp.Or(err, result.Error))
+		a.Respond(serveAppend(conns.Context(), a.Request, handle))
 	}
+}
+
+func serveAppend(ctx context.Context, request []byte, handle func(req any) raft.RPCResponse) (b []byte, _ error) {
+	req, err := decodeAppend(request)
+	if err != nil {
+		return nil, err
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+
+	result := handle(req)
+	if resp, ok := result.Response.(*raft.AppendEntriesResponse); ok {
+		b = binary.AppendUvarint(b, resp.Term)
+		b = wire.AppendBool(b, resp.Success)
+	}
+	return b, result.Error
 }
 
 // encodeAppend returns leader | term | previous index | previous term | commit index, followed by

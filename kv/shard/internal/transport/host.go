@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -118,7 +117,10 @@ func (h *Host) accept(conn net.Conn) error {
 	defer h.handshakes.Release(1)
 
 	defer context.AfterFunc(h.ctx, func() { _ = conn.Close() })()
-	if err := cmp.Or(h.ctx.Err(), conn.SetDeadline(time.Now().Add(Timeout))); err != nil {
+	if err := h.ctx.Err(); err != nil {
+		return err
+	}
+	if err := conn.SetDeadline(time.Now().Add(Timeout)); err != nil {
 		return err
 	}
 

@@ -13,7 +13,6 @@
 package clustercheck
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -229,9 +228,13 @@ func (c *pass) requireVoters() error {
 
 // runForCaller runs all steps from the start. It counts a voter that could not be compared as skipped.
 func (c *pass) runForCaller(ctx context.Context, repair bool) error {
-	err := c.loadTopology(ctx)
-	if err = cmp.Or(c.requireVoters(), err); err != nil {
+	// An unreachable voter is reported first, because it may be why a shard has no leader.
+	topologyErr := c.loadTopology(ctx)
+	if err := c.requireVoters(); err != nil {
 		return err
+	}
+	if topologyErr != nil {
+		return topologyErr
 	}
 
 	// A shard that cannot be read must not prevent the steps that find out why, so it only keeps its incident.

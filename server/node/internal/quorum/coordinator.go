@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -117,7 +116,10 @@ func (a *Agent) survey(
 	surveyCtx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	responses, silent := a.collect(surveyCtx, nodes, func(*peerv1.GetReportResponse) bool { return true })
-	if err := cmp.Or(ctx.Err(), silent[a.self]); err != nil {
+	if err := ctx.Err(); err != nil {
+		return nil, nil, err
+	}
+	if err := silent[a.self]; err != nil {
 		return nil, nil, err
 	}
 
@@ -196,7 +198,10 @@ func (a *Agent) awaitReport(
 		}
 
 		if wait.Sleep(ctx, pollInterval) != nil {
-			return nil, cmp.Or(err, fmt.Errorf("node %s has not stopped its replicas", node.Node))
+			if err != nil {
+				return nil, err
+			}
+			return nil, fmt.Errorf("node %s has not stopped its replicas", node.Node)
 		}
 	}
 }
