@@ -27,11 +27,6 @@ type generated interface {
 	UnmarshalVT([]byte) error
 }
 
-// A SelfDecoder is a message that decodes itself, in order to reuse its memory. It must validate its input.
-type SelfDecoder interface {
-	DecodeSelf([]byte) error
-}
-
 // Size returns the encoded size of m in bytes.
 func Size(m proto.Message) int {
 	if g, ok := m.(generated); ok {
@@ -62,9 +57,6 @@ func Unmarshal(b []byte, m proto.Message) error { return GRPC{}.Decode(b, m) }
 
 // Decode is like the function Unmarshal, but applies c.Requests.
 func (c GRPC) Decode(b []byte, m proto.Message) error {
-	if d, ok := m.(SelfDecoder); ok {
-		return d.DecodeSelf(b)
-	}
 	if g, ok := m.(generated); ok && isRegular(m, b) {
 		g.Reset()
 		if g.UnmarshalVT(b) == nil {

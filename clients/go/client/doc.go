@@ -10,11 +10,6 @@
 // keeps its own deadline and error. Requests above 32 KiB and calls with gRPC metadata or call options
 // use plain unary gRPC. See Config.DisableMultiplexing.
 //
-// # Feed pages
-//
-// [Client.GetVertices] reads any data of any vertices. If the vertices have one type and integer IDs, prepare a
-// query with [PrepareFeed] and pass it to [Client.ReadFeed], which needs less CPU time.
-//
 // # Read routing
 //
 // A node gets a streak of up to 32 reads or 100 ms, so that concurrent reads share a message. A node that

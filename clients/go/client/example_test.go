@@ -60,18 +60,12 @@ func ExampleNew() {
 	defer c.Close()
 }
 
-func ExampleClient_ReadFeed() {
+func ExampleClient_GetVertices() {
 	c, err := client.New(client.Config{Addrs: []string{os.Getenv("LIANA_ADDR")}})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close()
-
-	// Prepare the query once, and share it between all requests.
-	query := client.PrepareFeed("note", client.FeedColumns{
-		Counts:      []client.ListKind{client.In("like")},
-		ViewerEdges: []string{"like"},
-	})
 
 	ctx := context.Background()
 	session := c.Session("")
@@ -80,13 +74,17 @@ func ExampleClient_ReadFeed() {
 		log.Fatal(err)
 	}
 
-	var page client.FeedPage
-	notes := []uint64{101, 102}
-	if err := session.ReadFeed(ctx, query, user, notes, &page); err != nil {
+	notes := []client.Vertex{client.V("note", "101"), client.V("note", "102")}
+	page, err := session.GetVertices(ctx, notes, client.VertexQuery{
+		Counts:      []client.ListKind{client.In("like")},
+		Viewer:      user,
+		ViewerEdges: []string{"like"},
+	})
+	if err != nil {
 		log.Fatal(err)
 	}
-	for i, id := range notes {
-		fmt.Println(id, "likes:", page.Counts[0][i], "liked:", page.ViewerEdges[0][i])
+	for _, note := range page {
+		fmt.Println(note.Vertex.ID, "likes:", note.Counts[0], "liked:", note.ViewerEdges[0].Exists)
 	}
 	// Output:
 	// 101 likes: 1 liked: true

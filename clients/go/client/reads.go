@@ -346,7 +346,7 @@ type ViewerEdge struct {
 }
 
 // GetVertices returns the data that q selects for up to 1,000 vertices in one call, for example to
-// render a feed. For vertices with integer IDs, [Client.ReadFeed] is faster.
+// render a feed.
 func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQuery) ([]VertexData, error) {
 	req := &pb.GetVerticesRequest{
 		Vertices:        vertexBatch(vertices),

@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"fmt"
-	"math"
 	"reflect"
 	"testing"
 	"time"
@@ -11,7 +10,7 @@ import (
 	"github.com/lianadb/liana/server/lianatest"
 )
 
-func TestReadFeed(t *testing.T) {
+func TestFeedPage(t *testing.T) {
 	t.Parallel()
 	s := lianatest.Start(t).Session("")
 	ctx, me := t.Context(), client.V("user", "1")
@@ -20,27 +19,37 @@ func TestReadFeed(t *testing.T) {
 	must(s.AddEdge(ctx, client.E(me, "favorite", client.V("note", "9"))))
 	must(s.IncrBy(ctx, client.V("note", "8").Metric("views"), 5))
 
-	query := client.PrepareFeed("note", client.FeedColumns{
-		Counts:      []client.ListKind{client.In("like"), client.In("favorite")},
-		Metrics:     []string{"views"},
-		ViewerEdges: []string{"like", "favorite"},
-	})
-	var page client.FeedPage
-	read := func(s *client.Session, viewer client.Vertex, ids ...uint64) string {
-		err := s.ReadFeed(ctx, query, viewer, ids, &page)
-		return fmt.Sprint(page.Counts, page.Metrics, page.ViewerEdges, err)
+	read := func(s *client.Session, viewer client.Vertex, ids ...string) string {
+		var notes []client.Vertex
+		for _, id := range ids {
+			notes = append(notes, client.V("note", id))
+		}
+		page := must(s.GetVertices(ctx, notes, client.VertexQuery{
+			Counts:      []client.ListKind{client.In("like"), client.In("favorite")},
+			Metrics:     []string{"views"},
+			Viewer:      viewer,
+			ViewerEdges: []string{"like", "favorite"},
+		}))
+
+		var rows []string
+		for _, note := range page {
+			liked, favorited := note.ViewerEdges[0].Exists, note.ViewerEdges[1].Exists
+			rows = append(rows, fmt.Sprint(note.Counts, note.Metrics, liked, favorited))
+		}
+		return fmt.Sprint(rows)
 	}
 
-	want(t, "[[2 0 0 2] [0 0 1 0]] [[0 5 0 0]] [[true false false true] [false false true false]] <nil>",
-		read(s, me, 7, 8, 9, 7))
-	want(t, "[[2] [0]] [[0]] [[false] [false]] <nil>", read(s, client.Vertex{}, 7))
-	want(t, "[[] []] [[]] [[] []] <nil>", read(s, me))
+	want(t, "[[2 0] [0] true false [0 0] [5] false false [0 1] [0] false true [2 0] [0] true false]",
+		read(s, me, "7", "8", "9", "7"))
+	want(t, "[[2 0] [0] false false]", read(s, client.Vertex{}, "7"))
+	want(t, "[]", read(s, me))
 
 	// A session drops a token that the server cannot parse, and tries again.
-	want(t, "[[0]] [[false] [false]] <nil>", read(s.Session("garbage"), me, 10)[len("[[0] [0]] "):])
+	want(t, "[[0 0] [0] false false]", read(s.Session("garbage"), me, "10"))
 
-	wantError(t, s.ReadFeed(ctx, query, me, []uint64{7, math.MaxUint64}, &page), client.ErrInvalid)
-	want(t, "[] [] []", page.Counts, page.Metrics, page.ViewerEdges)
+	tooLarge := []client.Vertex{client.V("note", "7"), client.V("note", "18446744073709551615")}
+	_, err := s.GetVertices(ctx, tooLarge, client.VertexQuery{Metrics: []string{"views"}})
+	wantError(t, err, client.ErrInvalid)
 }
 
 // A list of this length is a tree, whose edges are in the leaves and in the tail.

@@ -85,7 +85,7 @@ func (c *capacityConfig) spareDisk() (int, error) {
 }
 
 func (c *capacityConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
-	// The daily consistency check first runs after ten minutes, so it would disturb only the large sizes.
+	// The scrub first runs after ten minutes, so it would disturb only the large sizes.
 	if err := h.ConfigureLiana("cluster: {scrub_interval: 0s}"); err != nil {
 		return err
 	}

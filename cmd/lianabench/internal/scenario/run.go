@@ -233,7 +233,7 @@ func (c *runConfig) setDefaultSizes() {
 func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	c.setDefaultSizes()
 
-	// A node starts its daily consistency check after ten minutes. The check would slow down the rounds of all
+	// A node starts its first scrub after ten minutes. That would slow down the rounds of all
 	// systems, and its whole cost would be charged to the calls of a few seconds.
 	if err := h.ConfigureLiana("cluster: {scrub_interval: 0s}"); err != nil {
 		return err

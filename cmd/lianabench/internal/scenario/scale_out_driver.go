@@ -22,7 +22,7 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 )
 
-// scaleOutSettings shorten the creation of a cluster, and keep the daily consistency check out of the rounds.
+// scaleOutSettings shorten the creation of a cluster, and keep the scrub out of the rounds.
 const scaleOutSettings = "cluster: {max_concurrent_moves: 16, scrub_interval: 0s}"
 
 // A driver runs the servers and callers of one layout in a driverProcess. Its times are those of the slow clock.

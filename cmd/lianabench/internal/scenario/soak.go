@@ -47,7 +47,7 @@ restore the backup into a new cluster.
 
 The command fails if resources or latency keep growing, if a kill misses the
 leader, if a restart causes a snapshot, if the archive has a gap, or if the
-background check or "liana check" is not clean. It also fails if the store,
+scrub or "liana check" is not clean. It also fails if the store,
 Kafka, the promoted cluster or the new cluster differs from the client's record
 of the writes and hidden users. It prints the report and keeps the logs in any
 case.

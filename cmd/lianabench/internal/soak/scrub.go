@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
-// A scrub is a background check that has ended. Its times are Unix times in seconds.
+// A scrub describes one of the cluster's scrubs that has ended. Its times are Unix times in seconds.
 type scrub struct {
 	start, end int64
 	faults     float64 // those that it could not repair
@@ -53,6 +53,6 @@ func (m *monitor) checkScrubs(context.Context) (string, error) {
 	if complete == 0 {
 		return "", fmt.Errorf("no scrub both began and succeeded during the load: %+v", m.scrubs)
 	}
-	return fmt.Sprintf("%d complete background checks under load found no fault, and took up to %v",
+	return fmt.Sprintf("%d complete scrubs under load found no fault, and took up to %v",
 		complete, longest), nil
 }

@@ -27,50 +27,18 @@ func (s *lianaSession) resume(user uint64) (*client.Session, client.Vertex) {
 	return s.client.Session(text), client.V(userType, s.ids.format(user))
 }
 
-func feedColumns() client.FeedColumns {
-	return client.FeedColumns{
-		Counts:      []client.ListKind{client.In(likeType), client.In(favoriteType)},
-		Metrics:     []string{viewsMetric},
-		ViewerEdges: []string{likeType},
-	}
-}
-
 func (s *lianaSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
-	if s.ids.uuids {
-		return s.readFeedByStrings(ctx, viewer, notes, page)
-	}
-
-	session, me := s.resume(viewer)
-	if err := session.ReadFeed(ctx, s.feed, me, notes, &s.page); err != nil {
-		return err
-	}
-
-	for i := range notes {
-		page[i] = workload.Note{
-			Likes:     s.page.Counts[0][i],
-			Favorites: s.page.Counts[1][i],
-			Views:     s.page.Metrics[0][i],
-			Liked:     s.page.ViewerEdges[0][i],
-		}
-	}
-	return nil
-}
-
-func (s *lianaSession) readFeedByStrings(
-	ctx context.Context, viewer uint64, notes []uint64, page []workload.Note,
-) error {
 	s.notes = s.notes[:0]
 	for _, id := range notes {
 		s.notes = append(s.notes, client.V(noteType, s.ids.format(id)))
 	}
 
 	session, me := s.resume(viewer)
-	columns := feedColumns()
 	data, err := session.GetVertices(ctx, s.notes, client.VertexQuery{
-		Counts:      columns.Counts,
-		Metrics:     columns.Metrics,
+		Counts:      []client.ListKind{client.In(likeType), client.In(favoriteType)},
+		Metrics:     []string{viewsMetric},
 		Viewer:      me,
-		ViewerEdges: columns.ViewerEdges,
+		ViewerEdges: []string{likeType},
 	})
 	for i, d := range data {
 		page[i] = workload.Note{

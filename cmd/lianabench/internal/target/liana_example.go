@@ -86,7 +86,6 @@ func newLianaExample(s *lianaSession) ExampleSession {
 	return &lianaExample{lianaSession: s, query: query, labels: labels}
 }
 
-// Feed uses GetVertices, because ReadFeed returns no labels.
 func (s *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
 	s.notes = s.notes[:0]
 	for _, id := range notes {

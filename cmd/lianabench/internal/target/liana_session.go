@@ -24,8 +24,6 @@ type lianaSession struct {
 	client    *client.Client
 	cookies   *cookieJar
 	notes     []client.Vertex // reused
-	feed      *client.FeedQuery
-	page      client.FeedPage // reused
 	graph     lianav1.GraphClient
 	ids       idFormat
 	mutations []*lianav1.Mutation // reused
@@ -36,7 +34,6 @@ func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lian
 	return &lianaSession{
 		client:  c,
 		cookies: cookies,
-		feed:    client.PrepareFeed(noteType, feedColumns()),
 		graph:   lianav1.NewGraphClient(c.Conn()),
 		ids:     idFormat{o.UUIDs},
 		source:  make([]uint64, 1),
