@@ -59,7 +59,7 @@ jobs:
         with:
           key: >-
             ${{ matrix.stage }}-${{ steps.go.outputs.version }}-${{
-            hashFiles('Makefile', '.ci/go.mk', '**/go.sum', '**/pom.xml', '**/package-lock.json') }}
+            hashFiles('Makefile', '.ci/**/*.mk', '**/go.sum', '**/pom.xml', '**/package-lock.json') }}
           path: |
             /go/pkg/mod
             ${{ steps.java.outputs.home }}/.m2/repository

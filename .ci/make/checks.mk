@@ -1,0 +1,50 @@
+##@ Checks
+
+GO_DIRS   := proto edgelist kv graph cache server cmd clients/go examples tests .ci
+GO_FILES   = $$(find $(GO_DIRS) -name node_modules -prune -o -name '*.go' -print)
+
+.PHONY: fmt-check
+fmt-check: ## List the Go files that gofmt would change
+	@unformatted=$$(gofmt -l $(GO_FILES)); \
+	if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
+
+.PHONY: vet
+vet: ## Run go vet
+	$(PLAIN) go vet ./... $(PROTO)/... $(GO_CLIENT)/...
+
+.PHONY: staticcheck
+staticcheck: ## Run staticcheck at its pinned version
+	$(PLAIN) go run $(STATICCHECK) ./... $(PROTO)/... $(GO_CLIENT)/...
+
+# The second command checks the library versions that an application inherits with the Go client.
+.PHONY: vuln-check
+vuln-check: ## Look for known vulnerabilities with govulncheck (needs vuln.go.dev)
+	$(PLAIN) go run $(GOVULNCHECK) ./... $(PROTO)/... $(GO_CLIENT)/...
+	$(PLAIN) go -C clients/go run $(GOVULNCHECK) ./...
+	$(PLAIN) go -C $(LIANABENCH) run $(GOVULNCHECK) ./...
+
+.PHONY: mod-check
+mod-check: ## Check that go.mod and go.sum are tidy, writing nothing
+	go mod tidy -diff
+	go -C proto mod tidy -diff
+	go -C clients/go mod tidy -diff
+	go -C $(LIANABENCH) mod tidy -diff
+	go mod verify
+
+.PHONY: alerts-check
+alerts-check: ## Check and test deploy/monitoring/alerts.yml (needs promtool)
+	@promtool check rules deploy/monitoring/alerts.yml && promtool test rules deploy/monitoring/alerts_test.yml
+
+.PHONY: deploy-check
+deploy-check: ## Lint and render the Helm chart, and check the other files in deploy
+	@.ci/deps
+	@$(MAKE) --no-print-directory alerts-check
+	@cd .ci/manifests && $(PLAIN) go run . ../../deploy
+
+.PHONY: workflow-check
+workflow-check: ## Check the GitHub Actions workflows (needs actionlint)
+	actionlint .github/workflows/*.yml
+
+.PHONY: proto-check
+proto-check: ## Check the .proto files for breaking changes, and that the generated code matches them
+	@$(PLAIN) .ci/proto-check $(BUF)

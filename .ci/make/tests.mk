@@ -1,0 +1,81 @@
+##@ Tests (tests/README.md says which to extend)
+
+# This variable can be set on the command line.
+CLIENTS ?= java spring python typescript
+
+ALL_PKGS = $(patsubst github.com/lianadb/liana/%,./%,$(shell go list ./...)) $(PROTO)/... $(GO_CLIENT)/...
+
+# The black-box tests use whole nodes from the outside.
+E2E_PKG        := ./tests/e2e
+CLI_PKG        := ./cmd/liana/internal/commands
+CLIENT_PKGS    := ./tests/conformance ./tests/conformance/spring
+BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKG) $(SMOKE_PKG) $(CLIENT_PKGS)
+UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS),$(ALL_PKGS))
+
+# test-race covers the concurrent core. test-long runs all other packages with the race detector.
+RACE_PKGS := ./graph/store ./server ./server/node ./kv/shard/... ./kv/pebblekv ./kv/writebehind ./graph/router \
+  ./graph/watch ./cache ./server/peer ./tests/conformance/goclient $(PROTO)/callmux $(GO_CLIENT)/client
+
+# The tests in cmd are not saved, because some of their directories have the same names as those of the server.
+.PHONY: test-units
+test-units: ## Run all unit tests at their ordinary sizes, with real servers and a browser (TEST_FLAGS)
+	@.ci/deps
+	@packages=$(call tested,$(filter-out ./cmd/%,$(UNIT_PKGS))); $(FULL_TEST) $(SAVE_TESTS) -p 2 -parallel 4 $$packages
+	@$(FULL_TEST) -p 2 -parallel 4 $(filter ./cmd/%,$(UNIT_PKGS))
+
+.PHONY: test-race
+test-race: ## Run the tests of the concurrent core with the race detector (TEST_FLAGS)
+	$(RARE_GC) $(RACE) $(GOTEST) $(TEST_BUILD) $(RACE_FLAGS) -short -p 2 -parallel 4 -timeout 1h $(TEST_FLAGS) \
+	  $(RACE_PKGS)
+
+# .ci/run fills the build cache with this target while the CPU is partly idle.
+.PHONY: compile-ahead
+compile-ahead:
+	$(PLAIN) go list -tags invariants -test -export $(E2E_PKG) >/dev/null
+	$(RACE) go list $(RACE_FLAGS) -test -export $(RACE_PKGS) >/dev/null
+
+# The black-box tests are divided into jobs that make can run at the same time. Each job is a process, because some
+# tests set environment variables. The jobs of E2E_PKG take its files in turn. They leave out the test of the
+# whole system, which needs a build with assertions.
+E2E_JOBS    := test-e2e-1 test-e2e-2 test-e2e-3 test-e2e-4
+MODEL_TESTS := '^Test(WholeSystem|Simulation)$$'
+SYSTEM_JOBS := test-cli $(E2E_JOBS) test-whole-system test-simulation-seed
+
+.PHONY: test-system $(SYSTEM_JOBS)
+test-system: $(SYSTEM_JOBS) ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
+# Some of these tests measure the memory of the liana command, so they need the default garbage collection.
+DEFAULT_GC := GOGC= GOMEMLIMIT=
+test-cli: RARE_GC := $(DEFAULT_GC)
+test-cli:
+	$(FULL_TEST) $(CLI_PKG)
+$(E2E_JOBS): test-e2e-%:
+	@tests=$$(ls $(E2E_PKG)/*_test.go | awk 'NR % $(words $(E2E_JOBS)) == $* - 1' | xargs .ci/test-pattern); \
+	$(FULL_TEST) -run "$$tests" -skip $(MODEL_TESTS) $(E2E_PKG)
+test-whole-system:
+	$(FULL_TEST) -tags invariants -run '^TestWholeSystem$$' $(E2E_PKG)
+test-simulation-seed:
+	$(FULL_TEST) -run '^TestSimulation$$' $(E2E_PKG)
+
+# The Spring example needs the Java client. Each client has drivers for the conformance suite.
+drivers-java       := java-blocking java-async
+drivers-python     := python-sync python-asyncio
+drivers-typescript := typescript
+DRIVERS             = go $(foreach client,$(CLIENTS),$(drivers-$(client)))
+
+.PHONY: test-clients
+test-clients: export LIANAD = $(CURDIR)/bin/lianad
+test-clients: build ## Check the Go client and others, and run their conformance suite (CLIENTS, TEST_FLAGS)
+	@.ci/deps
+	@.ci/check-clients $(CLIENTS)
+	export LIANA_CLIENTS=1 LIANA_DRIVERS=$${LIANA_DRIVERS:-$$(echo $(DRIVERS) | tr ' ' ,)}; \
+	$(FULL_TEST) -p 1 ./tests/conformance $(if $(filter spring,$(CLIENTS)),./tests/conformance/spring)
+
+.PHONY: test-dist
+test-dist: ## Build the artifacts of a release for this machine, and test them (TEST_FLAGS)
+	@.ci/deps
+	cd .ci/dist && PLATFORMS='$(PLATFORMS)' $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h $(TEST_FLAGS) .
+
+.PHONY: tour
+tour: build ## Run the commands in the guides
+	@.ci/deps
+	LIANA_TOUR=1 $(PLAIN) $(GOTEST) -count 1 -run TestTours $(TEST_FLAGS) ./tests/arch
