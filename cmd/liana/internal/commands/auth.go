@@ -18,14 +18,14 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-func newAuthCommand(env *cli.Env) *cobra.Command {
+func NewKeyCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use:     "list",
 		Short:   "List the API keys, without their secrets",
 		Example: "  liana auth list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return printCall(cmd.Context(), env, env.Auth().ListKeys, new(lianav1.ListKeysRequest), printKeys)
+			return PrintCall(cmd.Context(), env, env.Auth().ListKeys, new(lianav1.ListKeysRequest), printKeys)
 		},
 	}
 
@@ -49,10 +49,10 @@ disks know only that file.`,
 		},
 	}
 
-	return newGroup("auth", "Create, list and revoke API keys", newCreateKeyCommand(env), list, revoke)
+	return NewGroup("auth", "Create, list and revoke API keys", newKeyCreateCommand(env), list, revoke)
 }
 
-func newCreateKeyCommand(env *cli.Env) *cobra.Command {
+func newKeyCreateCommand(env *cli.Env) *cobra.Command {
 	req := &lianav1.CreateKeyRequest{}
 	cmd := &cobra.Command{
 		Use:   "create-key NAME",

@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 )
 
-func newBackupCommand(env *cli.Env) *cobra.Command {
-	return newGroup("backup", "Run the backup service, or manage backups by hand",
+func NewBackupCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("backup", "Run the backup service, or manage backups by hand",
 		newBackupRunCommand(env), newBackupCreateCommand(env), newBackupVerifyCommand(env),
 		newBackupListCommand(env), newBackupPruneCommand(env), newBackupRetireCommand(env))
 }
@@ -132,7 +132,7 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 						continue
 					}
 					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows,
-						formatSize(i.StoredBytes), yesNo(i.Verified), i.formatRange())
+						formatSize(i.StoredBytes), YesNo(i.Verified), i.formatRange())
 				}
 			})
 		},
@@ -193,6 +193,6 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 	cmd.Flags().StringSliceVar(&removeClusters, "remove-cluster", nil,
 		"delete all backups of the cluster with this `ID`, as shown by \"liana backup list\"")
 	_ = cmd.MarkFlagRequired("keep")
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	return withLocation(cmd)
 }

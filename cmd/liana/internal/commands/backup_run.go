@@ -107,11 +107,11 @@ func (o *backupRunOptions) run(cmd *cobra.Command, env *cli.Env, location string
 			if err := checkLevel("backup "+m.Name, m.FeatureLevel); err != nil {
 				return err
 			}
-			unpacked, err := unpackBackup(ctx, env, repo, restorePoint{Manifest: m}, o.tempDir)
+			unpacked, err := unpackBackup(ctx, env, repo, RestorePoint{Manifest: m}, o.tempDir)
 			if err != nil {
 				return err
 			}
-			return unpacked.close()
+			return unpacked.Close()
 		},
 	})
 

@@ -15,9 +15,9 @@ import (
 // with those of other chains, and a damaged backup with an older one. The result is always the state at p.time.
 // A point without a chain stands for exactly that backup, so it has no other copy.
 func unpackBackup(
-	ctx context.Context, env *cli.Env, repo *backup.Repository, p restorePoint, tempDir string,
-) (*unpackedBackup, error) {
-	a, damage := unpackPoint(ctx, env, repo, p, tempDir)
+	ctx context.Context, env *cli.Env, repo *backup.Repository, p RestorePoint, tempDir string,
+) (*UnpackedBackup, error) {
+	a, damage := UnpackPoint(ctx, env, repo, p, tempDir)
 	if !backup.IsDamage(damage) || p.chain == nil {
 		return a, damage
 	}
@@ -43,7 +43,7 @@ func unpackBackup(
 			continue
 		}
 
-		a, err := unpackPoint(ctx, env, repo, other, tempDir)
+		a, err := UnpackPoint(ctx, env, repo, other, tempDir)
 		if !backup.IsDamage(err) {
 			return a, err
 		}
@@ -69,7 +69,7 @@ func loadOlderBackups(ctx context.Context, repo *backup.Repository, m *backup.Ma
 
 // salvageChainTo returns intact segments that roll m forward to the state of p.
 func salvageChainTo(
-	ctx context.Context, repo *backup.Repository, chains map[string][]backup.Chain, m *backup.Manifest, p restorePoint,
+	ctx context.Context, repo *backup.Repository, chains map[string][]backup.Chain, m *backup.Manifest, p RestorePoint,
 ) (backup.Chain, error) {
 	chain, err := repo.SalvageChain(ctx, chains, m, p.time)
 	if err != nil {

@@ -21,19 +21,19 @@ func addTempDirFlag(cmd *cobra.Command, tempDir *string) {
 		"directory for temporary files; needs space for the uncompressed backup")
 }
 
-// unpackedBackup is a verified backup in a temporary store.
-type unpackedBackup struct {
+// UnpackedBackup is a verified backup in a temporary store.
+type UnpackedBackup struct {
 	*restore.Archive
 	manifest *backup.Manifest
-	report   check.Report
+	Report   check.Report
 	level    uint32 // the feature level that the data requires
-	store    *scratchstore.Store
+	Scratch  *scratchstore.Store
 }
 
-func (a *unpackedBackup) close() error { return a.store.Close() }
+func (a *UnpackedBackup) Close() error { return a.Scratch.Close() }
 
 // replay rolls the backup forward to p.time.
-func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.Repository, p restorePoint) error {
+func (a *UnpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.Repository, p RestorePoint) error {
 	if p.rollForward != nil {
 		return p.rollForward(a.Archive)
 	}
@@ -49,21 +49,21 @@ func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.
 	})
 }
 
-// unpackPoint loads a backup into a temporary store, rolls it forward and verifies the result, so that
+// UnpackPoint loads a backup into a temporary store, rolls it forward and verifies the result, so that
 // corrupt data never reaches a cluster.
-func unpackPoint(
-	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, tempDir string,
-) (a *unpackedBackup, err error) {
+func UnpackPoint(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, m RestorePoint, tempDir string,
+) (a *UnpackedBackup, err error) {
 	replays := m.chain != nil || m.rollForward != nil
 	store, err := scratchstore.Create(tempDir, replays)
 	if err != nil {
 		// The cause is not wrapped, so that a missing directory is not taken for a lost file of the backup.
 		return nil, errors.New("--temp-dir: " + err.Error())
 	}
-	a = &unpackedBackup{Archive: restore.New(store.Store), manifest: m.Manifest, store: store}
+	a = &UnpackedBackup{Archive: restore.New(store.Store), manifest: m.Manifest, Scratch: store}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, a.close())
+			err = errors.Join(err, a.Close())
 		}
 	}()
 
@@ -100,55 +100,55 @@ func unpackPoint(
 
 	r.bar.Clear()
 	env.Logf("checking the data of backup %s", m.Name)
-	return a, a.check(ctx)
+	return a, a.Verify(ctx)
 }
 
-// check sets a.report, and returns an error if the backup cannot be restored.
-func (a *unpackedBackup) check(ctx context.Context) error {
+// Verify sets a.report, and returns an error if the backup cannot be restored.
+func (a *UnpackedBackup) Verify(ctx context.Context) error {
 	needsRepair, err := a.NeedsRepair()
 	if err != nil {
 		return err
 	}
-	if a.report, err = a.Check(ctx, nil); err != nil {
+	if a.Report, err = a.Check(ctx, nil); err != nil {
 		return err
 	}
 
-	tolerated := a.report.StaleTotals // A restore counts the edges again.
+	tolerated := a.Report.StaleTotals // A restore counts the edges again.
 	if needsRepair {
-		tolerated = a.report.Repairable
+		tolerated = a.Report.Repairable
 	}
-	if a.report.Faults > tolerated {
-		return fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
+	if a.Report.Faults > tolerated {
+		return fmt.Errorf("found %s; the first is: %s", cli.Plural(a.Report.Faults, "fault"), a.Report.Findings[0])
 	}
-	if a.report.Skipped > 0 {
+	if a.Report.Skipped > 0 {
 		return fmt.Errorf("%s could not be verified by the consistency check of the backup's data",
-			cli.Plural(a.report.Skipped, "item"))
+			cli.Plural(a.Report.Skipped, "item"))
 	}
 	return nil
 }
 
-// repair repairs what a recovery had lost when the backup was taken.
-func (a *unpackedBackup) repair(ctx context.Context, env *cli.Env) error {
+// RepairFaults repairs what a recovery had lost when the backup was taken.
+func (a *UnpackedBackup) RepairFaults(ctx context.Context, env *cli.Env) error {
 	// The repair of the edges reveals wrong counters, so one round may find more faults than the one before.
 	const maxFutileRounds = 5
 
-	fewest := a.report.Faults
-	for futile := 0; a.report.Faults > a.report.StaleTotals; futile++ {
+	fewest := a.Report.Faults
+	for futile := 0; a.Report.Faults > a.Report.StaleTotals; futile++ {
 		if futile == maxFutileRounds {
 			return fmt.Errorf("%s could not be repaired; the first is: %s",
-				cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
+				cli.Plural(a.Report.Faults, "fault"), a.Report.Findings[0])
 		}
 
-		env.Logf("repairing %s that a recovery had left in the backup", cli.Plural(a.report.Faults, "fault"))
-		if err := a.Repair(ctx, &a.report); err != nil {
+		env.Logf("repairing %s that a recovery had left in the backup", cli.Plural(a.Report.Faults, "fault"))
+		if err := a.Repair(ctx, &a.Report); err != nil {
 			return err
 		}
-		if err := a.check(ctx); err != nil {
+		if err := a.Verify(ctx); err != nil {
 			return err
 		}
 
-		if a.report.Faults < fewest {
-			fewest = a.report.Faults
+		if a.Report.Faults < fewest {
+			fewest = a.Report.Faults
 			futile = 0
 		}
 	}

@@ -15,19 +15,19 @@ import (
 )
 
 // loseInverseEdges deletes the lists of a note from a backup, as if its shard had lost them.
-func loseInverseEdges(a *unpackedBackup, note uint64) error {
+func loseInverseEdges(a *UnpackedBackup, note uint64) error {
 	v := graph.Vertex{Type: 2, ID: note}
 	prefix := binary.BigEndian.AppendUint16(nil, uint16(graph.SlotOf(v)))
 	prefix = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(prefix, uint16(v.Type)), v.ID)
 
-	b := a.store.Store.NewBatch()
+	b := a.Scratch.Store.NewBatch()
 	defer b.Close()
 	return errors.Join(b.DeleteRange(kv.PrefixSpan(prefix)), b.Commit(kv.NoSync))
 }
 
 // markRecovered makes shard 0 of a backup need a repair.
-func markRecovered(a *unpackedBackup) error {
-	b := a.store.Store.NewBatch()
+func markRecovered(a *UnpackedBackup) error {
+	b := a.Scratch.Store.NewBatch()
 	defer b.Close()
 
 	row := check.Recoveries{Count: 1, Stage: 1, Incident: 1}.Encode()
@@ -57,19 +57,19 @@ func TestBackupThatNeedsARepairIsAcceptedAndRepaired(t *testing.T) {
 	must(err)
 
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output(), HideProgress: true}}
-	a, err := unpackPoint(t.Context(), env, repo, restorePoint{Manifest: m}, t.TempDir())
+	a, err := UnpackPoint(t.Context(), env, repo, RestorePoint{Manifest: m}, t.TempDir())
 	must(err)
-	defer a.close()
+	defer a.Close()
 
 	must(loseInverseEdges(a, 1))
-	if a.check(t.Context()) == nil {
+	if a.Verify(t.Context()) == nil {
 		t.Fatal("a backup with missing edges was accepted, although no recovery explains them")
 	}
 
 	must(markRecovered(a))
-	must(a.check(t.Context()))
-	must(a.repair(t.Context(), env))
-	if r := a.report; r.Faults > 0 || r.Edges != 2*(likes+1) {
+	must(a.Verify(t.Context()))
+	must(a.RepairFaults(t.Context(), env))
+	if r := a.Report; r.Faults > 0 || r.Edges != 2*(likes+1) {
 		t.Errorf("got %d edges and the faults %q, want %d edges", r.Edges, r.Findings, 2*(likes+1))
 	}
 }

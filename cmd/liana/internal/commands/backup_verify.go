@@ -50,12 +50,12 @@ It then loads the backup into a temporary store under --temp-dir and runs the sa
 			if quick {
 				err = verifyChecksums(cmd.Context(), env, repo, m)
 			} else {
-				var a *unpackedBackup
-				if a, err = unpackBackup(cmd.Context(), env, repo, restorePoint{Manifest: m}, tempDir); err == nil {
-					info.Lists = a.report.Lists
-					info.Edges = a.report.Edges
-					info.Counters = a.report.Counters
-					err = a.close()
+				var a *UnpackedBackup
+				if a, err = unpackBackup(cmd.Context(), env, repo, RestorePoint{Manifest: m}, tempDir); err == nil {
+					info.Lists = a.Report.Lists
+					info.Edges = a.Report.Edges
+					info.Counters = a.Report.Counters
+					err = a.Close()
 				}
 			}
 			if err != nil {

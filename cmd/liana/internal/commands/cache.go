@@ -13,8 +13,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newCacheCommand(env *cli.Env) *cobra.Command {
-	return newGroup("cache", "Inspect, warm and invalidate the cache",
+func NewCacheCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("cache", "Inspect, warm and invalidate the cache",
 		newCacheHotCommand(env), newCacheWarmCommand(env), newCacheStatsCommand(env), newCacheInvalidateCommand(env))
 }
 
@@ -32,7 +32,7 @@ func newCacheHotCommand(env *cli.Env) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req := &lianav1.ListHotKeysRequest{Limit: limit}
-			return printCall(cmd.Context(), env, env.Cache().ListHotKeys, req, printHotKeys)
+			return PrintCall(cmd.Context(), env, env.Cache().ListHotKeys, req, printHotKeys)
 		},
 	}
 	cmd.Flags().Uint32Var(&limit, "limit", 20, "number of most frequently read cache entries to include, up to 4096")
@@ -120,7 +120,7 @@ liana_cache_* metrics.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req := new(lianav1.GetCacheStatsRequest)
-			return printCall(cmd.Context(), env, env.Cache().GetCacheStats, req, printCacheStats)
+			return PrintCall(cmd.Context(), env, env.Cache().GetCacheStats, req, printCacheStats)
 		},
 	}
 }

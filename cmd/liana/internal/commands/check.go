@@ -44,7 +44,7 @@ items could not be verified, or if it covers only a node that has no replicas.
 
 Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`
 
-func newCheckCommand(env *cli.Env) *cobra.Command {
+func NewCheckCommand(env *cli.Env) *cobra.Command {
 	var cluster, repair bool
 	cmd := &cobra.Command{
 		Use:   "check",

@@ -54,7 +54,7 @@ func newResetClockCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	return cmd
 }
 

@@ -19,16 +19,16 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newClusterCommand(env *cli.Env) *cobra.Command {
-	return newGroup("cluster", "Manage nodes, replicas and shards",
-		newClusterInitCommand(env), newClusterStatusCommand(env), newClusterAddCommand(env),
+func NewClusterCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("cluster", "Manage nodes, replicas and shards",
+		newClusterInitCommand(env), newClusterStatusCommand(env), newClusterJoinCommand(env),
 		newClusterDrainCommand(env), newClusterActivateCommand(env),
-		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env),
+		newClusterRemoveCommand(env), newClusterWaitBalancedCommand(env), newClusterSplitCommand(env),
 		newClusterReplicationCommand(env), newClusterSwitchCommand(env), newClusterPromoteCommand(env),
 		newResetClockCommand(env))
 }
 
-func newClusterAddCommand(env *cli.Env) *cobra.Command {
+func newClusterJoinCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add-node",
 		Short: "Print the command that adds a node",
@@ -262,7 +262,7 @@ func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 	}
 }
 
-func newClusterRebalanceCommand(env *cli.Env) *cobra.Command {
+func newClusterWaitBalancedCommand(env *cli.Env) *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "rebalance",

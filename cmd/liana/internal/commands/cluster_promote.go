@@ -56,7 +56,7 @@ It is safe to run the command again after any interruption, on any survivor.`,
 
 	cmd.Flags().StringSliceVar(&lost, "lost", nil,
 		"give up these storage `NODES`, which do not respond; those of the old primary region may be omitted")
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	cmd.Flag("yes").Usage = "promote instead of showing a preview; this cannot be undone"
 	return cmd
 }

@@ -11,8 +11,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newCounterCommand(env *cli.Env) *cobra.Command {
-	return newGroup("counter", "Increment, read, set and delete counters",
+func NewCounterCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("counter", "Increment, read, set and delete counters",
 		newCounterIncrCommand(env), newCounterGetCommand(env), newCounterSetCommand(env), newCounterDeleteCommand(env))
 }
 
@@ -123,7 +123,7 @@ that case, because a relative time differs on each retry.`,
   liana counter incr note:7 views -3 --request-id visit-1
   liana counter incr note:7 views --quota user:42=5/1d
   liana counter incr --key daily:user:42 --max 5 --expire-at +1d`,
-		Annotations: map[string]string{takesNegatives: "yes"},
+		Annotations: map[string]string{TakesNegatives: "yes"},
 		Args:        cobra.MaximumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := flags.request(cmd, args)
@@ -135,7 +135,7 @@ that case, because a relative time differs on each retry.`,
 				return err
 			}
 			return env.Out.Message(resp, func(w io.Writer) {
-				changed := yesNo(resp.GetChanged())
+				changed := YesNo(resp.GetChanged())
 				if !resp.GetChanged() {
 					changed = "no (limit reached)"
 				}
@@ -180,7 +180,7 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 				request.Metrics = args[1:]
 			}
 
-			return printCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
+			return PrintCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
 		},
 	}
 
@@ -197,7 +197,7 @@ func printCounters(w io.Writer, resp *lianav1.GetCounterResponse) {
 			expires = cli.FormatTime(counter.GetExpireAt())
 		}
 		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", cli.FormatCounter(counter.GetCounter()), counter.GetValue(),
-			yesNo(counter.GetExists()), expires)
+			YesNo(counter.GetExists()), expires)
 	}
 }
 
@@ -209,7 +209,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 		Short: "Set a counter to a value",
 		Example: `  liana counter set note:7 views 1000
   liana counter set --key balance -25 --expire-at 2030-01-01`,
-		Annotations: map[string]string{takesNegatives: "yes"},
+		Annotations: map[string]string{TakesNegatives: "yes"},
 		Args:        cobra.MaximumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			counter, rest, err := flags.counter(cmd, args)
@@ -265,7 +265,7 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 			}
 
 			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintf(w, "CHANGED\n%s\n", yesNo(resp.GetChanged()))
+				fmt.Fprintf(w, "CHANGED\n%s\n", YesNo(resp.GetChanged()))
 			})
 		},
 	}

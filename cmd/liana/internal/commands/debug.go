@@ -26,7 +26,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newDebugCommand(env *cli.Env) *cobra.Command {
+func NewDebugCommand(env *cli.Env) *cobra.Command {
 	var cpuSeconds uint32
 	cmd := &cobra.Command{
 		Use:   "bundle FILE",
@@ -45,7 +45,7 @@ errors.txt and exits with code 1.`,
 		},
 	}
 	cmd.Flags().Uint32Var(&cpuSeconds, "cpu-seconds", 5, "length of each node's CPU profile; 0 omits it")
-	return newGroup("debug", "Collect information for troubleshooting", cmd)
+	return NewGroup("debug", "Collect information for troubleshooting", cmd)
 }
 
 func runDebugBundle(ctx context.Context, env *cli.Env, path string, cpuSeconds uint32) error {

@@ -25,10 +25,10 @@ type demoResult struct {
 	Liker string `json:"liker"`
 }
 
-func newDemoCommand(env *cli.Env) *cobra.Command {
+func NewDemoCommand(env *cli.Env) *cobra.Command {
 	flags := new(struct {
 		load.BatchOptions
-		ackFlag
+		AckFlag
 		seed  uint64
 		likes int
 	})
@@ -45,16 +45,16 @@ generates the same likes.`,
 			if err := flags.Validate(); err != nil {
 				return err
 			}
-			if flags.likes < 1 || flags.likes > demoLikes {
-				return cli.Usagef("--likes: want 1 to %d, got %d", demoLikes, flags.likes)
+			if flags.likes < 1 || flags.likes > DemoLikes {
+				return cli.Usagef("--likes: want 1 to %d, got %d", DemoLikes, flags.likes)
 			}
-			wait, err := flags.wait()
+			wait, err := flags.Wait()
 			if err != nil {
 				return err
 			}
 
 			env.UseBulkMode()
-			source := &demoSource{likes: generateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
+			source := &demoSource{likes: GenerateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
 			opts := load.Options{
 				Client:   env.Graph(),
 				Source:   source,
@@ -65,14 +65,14 @@ generates the same likes.`,
 		},
 	}
 
-	addBatchFlags(&flags.BatchOptions, cmd)
-	flags.ackFlag.register(cmd)
+	AddBatchFlags(&flags.BatchOptions, cmd)
+	flags.AckFlag.Register(cmd)
 	cmd.Flags().Uint64Var(&flags.seed, "seed", 1, "random seed")
-	cmd.Flags().IntVar(&flags.likes, "likes", demoLikes, "number of likes to load, oldest first")
+	cmd.Flags().IntVar(&flags.likes, "likes", DemoLikes, "number of likes to load, oldest first")
 	return cmd
 }
 
-func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoLike) error {
+func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []DemoLike) error {
 	// Fail quickly if the server is unreachable or its schema has no "like" edge type.
 	if err := datasource.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
 		return err
@@ -103,24 +103,24 @@ func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoL
 
 // pickDemoVertices finds the user with the most likes given, the note with the most
 // received, and one liker of that note.
-func pickDemoVertices(likes []demoLike) *demoResult {
+func pickDemoVertices(likes []DemoLike) *demoResult {
 	users := make(map[uint64]int)
 	notes := make(map[uint64]int)
 	var user, note, liker uint64
 	for _, like := range likes {
-		users[like.user]++
-		notes[like.note]++
-		if users[like.user] > users[user] {
-			user = like.user
+		users[like.User]++
+		notes[like.Note]++
+		if users[like.User] > users[user] {
+			user = like.User
 		}
-		if notes[like.note] > notes[note] {
-			note = like.note
+		if notes[like.Note] > notes[note] {
+			note = like.Note
 		}
 	}
 
 	for _, like := range likes {
-		if like.note == note {
-			liker = like.user
+		if like.Note == note {
+			liker = like.User
 		}
 	}
 

@@ -16,32 +16,32 @@ import (
 // The demo data has the same size and time span as MovieTweetings 100k, a data set of movie ratings. User
 // activity and note popularity follow Zipf distributions that are fitted to that data set.
 const (
-	demoLikes    = 100_000
+	DemoLikes    = 100_000
 	demoUsers    = 16_554
 	demoNotes    = 10_506
 	demoUserZipf = 0.586
 	demoNoteZipf = 0.886
 )
 
-// demoLike is a generated like. IDs start at 1, and the time is in microseconds.
-type demoLike struct {
-	user, note uint64
-	time       int64
+// DemoLike is a generated like. IDs start at 1, and the time is in microseconds.
+type DemoLike struct {
+	User, Note uint64
+	Time       int64
 }
 
-// generateLikes generates the demo likes from seed and returns at most limit of them, oldest first. In
+// GenerateLikes generates the demo likes from seed and returns at most limit of them, oldest first. In
 // the full set, every user and note has at least one like. The other likes follow a Zipf distribution.
-func generateLikes(seed uint64, limit int) []demoLike {
-	rng := rand.New(rand.NewPCG(seed, demoLikes))
+func GenerateLikes(seed uint64, limit int) []DemoLike {
+	rng := rand.New(rand.NewPCG(seed, DemoLikes))
 	users := newZipf(demoUsers, demoUserZipf, rng)
 	notes := newZipf(demoNotes, demoNoteZipf, rng)
 
-	likes := make([]demoLike, 0, demoLikes)
-	taken := make(map[[2]uint64]bool, demoLikes)
+	likes := make([]DemoLike, 0, DemoLikes)
+	taken := make(map[[2]uint64]bool, DemoLikes)
 	add := func(user, note uint64) {
 		if pair := [2]uint64{user, note}; !taken[pair] {
 			taken[pair] = true
-			likes = append(likes, demoLike{user: user, note: note})
+			likes = append(likes, DemoLike{User: user, Note: note})
 		}
 	}
 
@@ -52,13 +52,13 @@ func generateLikes(seed uint64, limit int) []demoLike {
 			add(user, notes.draw(rng))
 		}
 	}
-	for len(likes) < demoLikes {
+	for len(likes) < DemoLikes {
 		add(users.draw(rng), notes.draw(rng))
 	}
 
 	rng.Shuffle(len(likes), func(i, j int) { likes[i], likes[j] = likes[j], likes[i] })
 	for i, t := range demoTimes(rng) {
-		likes[i].time = t
+		likes[i].Time = t
 	}
 	return likes[:min(limit, len(likes))]
 }
@@ -67,7 +67,7 @@ func generateLikes(seed uint64, limit int) []demoLike {
 func demoTimes(rng *rand.Rand) []int64 {
 	from := time.Date(2013, 2, 28, 0, 0, 0, 0, time.UTC).UnixMicro()
 	until := time.Date(2013, 9, 2, 0, 0, 0, 0, time.UTC).UnixMicro()
-	times := make([]int64, demoLikes)
+	times := make([]int64, DemoLikes)
 	for i := range times {
 		times[i] = from + rng.Int64N(until-from)
 	}
@@ -100,7 +100,7 @@ func (z *zipf) draw(rng *rand.Rand) uint64 {
 
 // demoSource implements load.BatchSource.
 type demoSource struct {
-	likes []demoLike
+	likes []DemoLike
 	batch int
 	sent  int
 }
@@ -117,9 +117,9 @@ func (s *demoSource) Next(context.Context) (*load.Batch, error) {
 			Op:      lianav1.MutationOp_ADD,
 			Type:    "like",
 			DstType: "note",
-			SrcId:   lianav1.FormatID(like.user),
-			DstId:   lianav1.FormatID(like.note),
-			Time:    like.time,
+			SrcId:   lianav1.FormatID(like.User),
+			DstId:   lianav1.FormatID(like.Note),
+			Time:    like.Time,
 		})
 	}
 

@@ -12,20 +12,20 @@ import (
 )
 
 func TestDemoDataResemblesMovieTweetings(t *testing.T) {
-	likes := generateLikes(1, demoLikes)
+	likes := GenerateLikes(1, DemoLikes)
 	users, notes, pairs := map[uint64]int{}, map[uint64]int{}, map[[2]uint64]bool{}
 	for _, like := range likes {
-		users[like.user]++
-		notes[like.note]++
-		pairs[[2]uint64{like.user, like.note}] = true
+		users[like.User]++
+		notes[like.Note]++
+		pairs[[2]uint64{like.User, like.Note}] = true
 	}
-	if len(likes) != demoLikes || len(pairs) != demoLikes || len(users) != demoUsers || len(notes) != demoNotes {
+	if len(likes) != DemoLikes || len(pairs) != DemoLikes || len(users) != demoUsers || len(notes) != demoNotes {
 		t.Errorf("%d likes, %d pairs, %d users, %d notes", len(likes), len(pairs), len(users), len(notes))
 	}
-	if !slices.IsSortedFunc(likes, func(a, b demoLike) int { return int(a.time - b.time) }) {
+	if !slices.IsSortedFunc(likes, func(a, b DemoLike) int { return int(a.Time - b.Time) }) {
 		t.Error("the likes are not sorted by time")
 	}
-	first, last := time.UnixMicro(likes[0].time).UTC(), time.UnixMicro(likes[demoLikes-1].time).UTC()
+	first, last := time.UnixMicro(likes[0].Time).UTC(), time.UnixMicro(likes[DemoLikes-1].Time).UTC()
 	if first.Format(time.DateOnly) != "2013-02-28" || last.Format(time.DateOnly) != "2013-09-01" {
 		t.Errorf("the likes span %s to %s, want 2013-02-28 to 2013-09-01", first, last)
 	}
@@ -43,10 +43,10 @@ func TestDemoDataResemblesMovieTweetings(t *testing.T) {
 	if largest := degrees[len(degrees)-1]; largest < 900 || largest > 5000 {
 		t.Errorf("the top note has %d likes", largest)
 	}
-	if fraction := float64(top) / demoLikes; fraction < 0.3 || fraction > 0.6 {
+	if fraction := float64(top) / DemoLikes; fraction < 0.3 || fraction > 0.6 {
 		t.Errorf("the top notes have %.2f of the likes", fraction)
 	}
-	if !slices.Equal(likes, generateLikes(1, demoLikes)) || slices.Equal(likes, generateLikes(2, demoLikes)) {
+	if !slices.Equal(likes, GenerateLikes(1, DemoLikes)) || slices.Equal(likes, GenerateLikes(2, DemoLikes)) {
 		t.Error("want the same likes for the same seed, and different likes for another seed")
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/deploy"
 )
 
-func newDeployCommand(env *cli.Env) *cobra.Command {
-	return newGroup("deploy", "Set up a cluster with TLS, API keys and backups on hosts with systemd",
+func NewDeployCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("deploy", "Set up a cluster with TLS, API keys and backups on hosts with systemd",
 		newDeployInitCommand(env), newDeployInstallCommand(env), newDeployUpdateCommand(env),
 		newDeployRenewCommand(env), newDeployIssueCommand(env))
 }

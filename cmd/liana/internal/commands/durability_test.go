@@ -28,7 +28,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	file := ratingsFile()
 	if file == "" {
 		t.Log("LIANA_RATINGS names no file; using generated data")
-		file = generatedRatings(t, demoLikes)
+		file = generatedRatings(t, DemoLikes)
 	}
 	model := &likeModel{now: time.Now().Add(-time.Minute).UnixMicro()}
 	model.out, model.in = readRatings(t, file)

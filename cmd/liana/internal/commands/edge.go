@@ -14,8 +14,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newEdgeCommand(env *cli.Env) *cobra.Command {
-	return newGroup("edge", "Read and write edges",
+func NewEdgeCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("edge", "Read and write edges",
 		newEdgeAddCommand(env), newEdgeUpdateCommand(env), newEdgeDeleteCommand(env), newEdgeToggleCommand(env),
 		newEdgeHasCommand(env), newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env),
 		newEdgeClearCommand(env))
@@ -181,7 +181,7 @@ func direction(in bool) lianav1.Direction {
 	return lianav1.Direction_OUT
 }
 
-func yesNo(b bool) string {
+func YesNo(b bool) string {
 	if b {
 		return "yes"
 	}

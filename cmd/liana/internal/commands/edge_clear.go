@@ -59,7 +59,7 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 	cmd.Flags().StringVar(&since, "since", "", "delete only edges with a timestamp at or after this time")
 	cmd.Flags().StringVar(&until, "until", "", "delete only edges with a timestamp before this time (default: now)")
 	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	return cmd
 }
 

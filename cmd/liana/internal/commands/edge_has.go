@@ -55,7 +55,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 		if err != nil {
 			return err
 		}
-		return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, yesNo(resp.GetExists())) })
+		return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, YesNo(resp.GetExists())) })
 	}
 
 	many := &lianav1.HasEdgesResponse{Exists: make([]bool, len(m.dsts))}
@@ -72,7 +72,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 	return env.Out.Message(many, func(w io.Writer) {
 		fmt.Fprintln(w, "DST\tEXISTS")
 		for i, exists := range many.GetExists() {
-			fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(m.dsts[i]), yesNo(exists))
+			fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(m.dsts[i]), YesNo(exists))
 		}
 	})
 }

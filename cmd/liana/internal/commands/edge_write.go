@@ -18,7 +18,7 @@ import (
 // edgeWrite holds the arguments of a command that writes one edge.
 type edgeWrite struct {
 	writeFlags
-	ackFlag                    ackFlag
+	ackFlag                    AckFlag
 	count, allow1970, allowOld bool
 	time, expireAt             string
 	properties, labels         []string
@@ -35,12 +35,12 @@ func (w *edgeWrite) register(cmd *cobra.Command) {
 	cmd.Args = cobra.ExactArgs(3)
 	cmd.PreRunE = w.parse
 
-	w.ackFlag.register(cmd)
+	w.ackFlag.Register(cmd)
 	w.writeFlags.register(cmd)
 	cmd.Flags().BoolVar(&w.count, "return-count", false,
 		"also print the number of edges of this type that point to DST")
 	cmd.Flags().StringVar(&w.time, "time", "", "timestamp of the write (default: the server's current time)")
-	addAllow1970Flag(&w.allow1970, cmd)
+	AddAllow1970Flag(&w.allow1970, cmd)
 	cmd.Flags().StringArrayVar(&w.labels, "label", nil,
 		`label of the edge; a comma is part of the label, so repeat the flag to give several ("labels: many" only)`)
 
@@ -108,7 +108,7 @@ func (w *edgeWrite) parse(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	if w.wait, err = w.ackFlag.wait(); err != nil {
+	if w.wait, err = w.ackFlag.Wait(); err != nil {
 		return err
 	}
 	if w.count && w.wait == lianav1.Wait_FORWARD {
@@ -179,9 +179,9 @@ declares "conflicts". If the type declares "labels: many", an existing edge gain
 			}
 
 			if upsert {
-				return w.print(env, resp, "CHANGED\tCREATED", yesNo(resp.Changed)+"\t"+yesNo(resp.Created), resp.Count)
+				return w.print(env, resp, "CHANGED\tCREATED", YesNo(resp.Changed)+"\t"+YesNo(resp.Created), resp.Count)
 			}
-			return w.print(env, resp, "CHANGED", yesNo(resp.Changed), resp.Count)
+			return w.print(env, resp, "CHANGED", YesNo(resp.Changed), resp.Count)
 		},
 	}
 
@@ -259,7 +259,7 @@ it again if it was deleted earlier.`,
 			if err != nil {
 				return err
 			}
-			return w.print(env, resp, "CHANGED", yesNo(resp.Changed), resp.Count)
+			return w.print(env, resp, "CHANGED", YesNo(resp.Changed), resp.Count)
 		},
 	}
 
@@ -300,7 +300,7 @@ other label remains. --time requires a type that declares conflicts.by_time.`,
 			if err != nil {
 				return err
 			}
-			return w.print(env, resp, "CHANGED", yesNo(resp.Changed), resp.Count)
+			return w.print(env, resp, "CHANGED", YesNo(resp.Changed), resp.Count)
 		},
 	}
 
@@ -336,7 +336,7 @@ whether the edge has the label afterward.`,
 			if err != nil {
 				return err
 			}
-			return w.print(env, resp, "EXISTS", yesNo(resp.Exists), resp.Count)
+			return w.print(env, resp, "EXISTS", YesNo(resp.Exists), resp.Count)
 		},
 	}
 	w.register(cmd)

@@ -87,8 +87,8 @@ acknowledged before it started. You can connect to any node, and writes continue
 
 With --file, the file is created or replaced only when the export is complete.`
 
-func newExportCommand(env *cli.Env) *cobra.Command {
-	return newGroup("export", "Export edges, counters, or the counts of each vertex",
+func NewExportCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("export", "Export edges, counters, or the counts of each vertex",
 		newExportEdgesCommand(env), newExportCountersCommand(env), newExportVerticesCommand(env))
 }
 

@@ -85,7 +85,7 @@ func exportedValues(req *lianav1.ExportVerticesRequest) cli.Values {
 }
 
 func addExportedCounts(req *lianav1.ExportVerticesRequest, counts []string) error {
-	lists, err := parseListKinds("--count", counts)
+	lists, err := ParseListKinds("--count", counts)
 	if err != nil {
 		return err
 	}

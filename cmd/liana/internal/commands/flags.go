@@ -75,15 +75,15 @@ func (f *writeFlags) register(cmd *cobra.Command) {
 		"idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
 }
 
-// ackFlag is the --ack flag of commands that write edges.
-type ackFlag struct{ text string }
+// AckFlag is the --ack flag of commands that write edges.
+type AckFlag struct{ text string }
 
-func (f *ackFlag) register(cmd *cobra.Command) {
+func (f *AckFlag) Register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.text, "ack", "both", "which copies of the edge must be durable before a write "+
 		"returns: both (source and destination) or forward (source only)")
 }
 
-func (f *ackFlag) wait() (lianav1.Wait, error) {
+func (f *AckFlag) Wait() (lianav1.Wait, error) {
 	switch f.text {
 	case "both":
 		return lianav1.Wait_BOTH, nil
@@ -94,8 +94,8 @@ func (f *ackFlag) wait() (lianav1.Wait, error) {
 	}
 }
 
-// addYesFlag adds the flag of every command that calls env.Confirm or env.RequireConfirmation.
-func addYesFlag(cmd *cobra.Command, env *cli.Env) {
+// AddYesFlag adds the flag of every command that calls env.Confirm or env.RequireConfirmation.
+func AddYesFlag(cmd *cobra.Command, env *cli.Env) {
 	cmd.Flags().BoolVar(&env.Yes, "yes", false, "confirm in advance, so that the command does not ask")
 }
 
@@ -125,10 +125,10 @@ func addWindowFlags(cmd *cobra.Command, f *cli.WindowFlags) {
 		"include only edges with this timestamp or a later one; a date is in UTC")
 	cmd.Flags().StringVar(&f.Until, "until", "",
 		"include only edges with a timestamp before this time; a date is in UTC")
-	addAllow1970Flag(&f.Allow1970, cmd)
+	AddAllow1970Flag(&f.Allow1970, cmd)
 }
 
-func addAllow1970Flag(allow *bool, cmd *cobra.Command) {
+func AddAllow1970Flag(allow *bool, cmd *cobra.Command) {
 	cmd.Flags().BoolVar(allow, "allow-1970", false, "accept times before 1971, which usually result from a wrong unit")
 }
 
@@ -137,7 +137,7 @@ func addAllowDamagedFlag(allow *bool, cmd *cobra.Command) {
 		"accept text that looks as if another tool had damaged it, such as the string ID 1.31164E+18")
 }
 
-func addBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {
+func AddBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {
 	// Large batches need less CPU per edge, because more of their edges share a list or a Raft entry.
 	cmd.Flags().IntVar(&f.BatchSize, "batch", 8000, "edges per request, 1 to 10000")
 	cmd.Flags().IntVar(&f.InFlight, "in-flight", 2, "maximum number of concurrent requests, 1 to 256")

@@ -27,15 +27,15 @@ must add --yes.`
 // importFlags holds the flags of all commands that import.
 type importFlags struct {
 	importer.Options
-	ack    ackFlag
+	ack    AckFlag
 	dryRun bool
 }
 
 // register adds the flags to cmd. source is the word for the source in its usage line.
 func (f *importFlags) register(cmd *cobra.Command, env *cli.Env, source string) {
-	f.ack.register(cmd)
-	addYesFlag(cmd, env)
-	addBatchFlags(&f.BatchOptions, cmd)
+	f.ack.Register(cmd)
+	AddYesFlag(cmd, env)
+	AddBatchFlags(&f.BatchOptions, cmd)
 
 	flags := cmd.Flags()
 	flags.StringVar(&f.Policy, "policy", "stop",
@@ -61,7 +61,7 @@ func (f *importFlags) registerAdd(cmd *cobra.Command) {
 
 // validate completes the options, or returns a usage error.
 func (f *importFlags) validate(cmd *cobra.Command) (err error) {
-	if f.Wait, err = f.ack.wait(); err != nil {
+	if f.Wait, err = f.ack.Wait(); err != nil {
 		return err
 	}
 	if cmd.Flags().Changed("add") && f.Add == "" { // An unset shell variable must not overwrite the counters.
@@ -120,7 +120,7 @@ func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (d
 		if err := f.confirmBulk(cmd.Context(), env); err != nil {
 			return err
 		}
-		return f.run(cmd.Context(), env, source, migrationTarget(env))
+		return f.run(cmd.Context(), env, source, NewTarget(env))
 	}
 }
 
@@ -129,7 +129,7 @@ func confirmImport(ctx context.Context, env *cli.Env, source datasource.Source, 
 	if !env.Asks() {
 		return nil
 	}
-	overwrites, err := opts.Overwrites(ctx, source, migrationTarget(env))
+	overwrites, err := opts.Overwrites(ctx, source, NewTarget(env))
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func runImport(
 }
 
 func previewImport(ctx context.Context, env *cli.Env, source datasource.Source, opts importer.Options) error {
-	preview, err := importer.Preview(ctx, source, migrationTarget(env), opts)
+	preview, err := importer.Preview(ctx, source, NewTarget(env), opts)
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func previewImport(ctx context.Context, env *cli.Env, source datasource.Source, 
 	return err
 }
 
-func migrationTarget(env *cli.Env) datasource.Target {
+func NewTarget(env *cli.Env) datasource.Target {
 	env.UseBulkMode()
 	return datasource.Target{
 		Graph:        env.Graph(),
@@ -195,8 +195,8 @@ func migrationTarget(env *cli.Env) datasource.Target {
 	}
 }
 
-func newImportCommand(env *cli.Env) *cobra.Command {
-	cmd := newGroup("import", "Import edges or counters from a file",
+func NewImportCommand(env *cli.Env) *cobra.Command {
+	cmd := NewGroup("import", "Import edges or counters from a file",
 		newImportEdgesCommand(env), newImportCountersCommand(env),
 		newImportStatusCommand(env), newImportAbortCommand(env))
 	cmd.Long = `Import edges or counters from a file. For MySQL, PostgreSQL and Redis, see "liana migrate --help".`
@@ -208,8 +208,8 @@ func addPasswordFlag(f *datasource.Credentials, cmd *cobra.Command) {
 		"file that contains the password of the source database (default: the password in $"+datasource.PasswordEnv+")")
 }
 
-// addDoubtFlags adds the flags that settle the doubts that every kind of source can raise.
-func addDoubtFlags(f *datasource.ReadOptions, cmd *cobra.Command) {
+// addAmbiguityFlags adds the flags that settle the doubts that every kind of source can raise.
+func addAmbiguityFlags(f *datasource.ReadOptions, cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&f.IgnoreColumns, "ignore-columns", nil,
 		"comma-separated columns without a role that do not decide which rows count, although their values suggest it")
 	cmd.Flags().StringArrayVar(&f.IDWrappers, "id-wrapper", nil,

@@ -48,7 +48,7 @@ func configureFileImport(env *cli.Env, cmd *cobra.Command, addFlags func(*cobra.
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		err := run(cmd, args)
-		refusal, ok := errors.AsType[*datasource.DoubtError](err)
+		refusal, ok := errors.AsType[*datasource.AmbiguityError](err)
 		if !ok {
 			return err
 		}
@@ -73,8 +73,8 @@ func (b *prefixBuffer) Write(data []byte) (int, error) {
 
 // attempt is the user's command with remedies for some doubts.
 type attempt struct {
-	settings []datasource.Setting
-	doubts   []datasource.Doubt
+	settings    []datasource.Setting
+	ambiguities []datasource.Ambiguity
 	// notes holds the condition of each remedy. After a successful dry run, its first row follows.
 	notes []string
 }
@@ -96,29 +96,29 @@ type adviser struct {
 }
 
 // advise returns the refusal with the doubts that it hid, followed by the commands.
-func (a *adviser) advise(ctx context.Context, refusal *datasource.DoubtError) error {
+func (a *adviser) advise(ctx context.Context, refusal *datasource.AmbiguityError) error {
 	a.deadline = time.Now().Add(searchTime)
-	a.explore(ctx, attempt{settings: givenSettings(a.cmd.Flags())}, refusal.Doubts[0], maxCommands)
+	a.explore(ctx, attempt{settings: givenSettings(a.cmd.Flags())}, refusal.Ambiguities[0], maxCommands)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 
-	doubts := refusal.Doubts
+	ambiguities := refusal.Ambiguities
 	if len(a.succeeded) > 0 {
-		for _, doubt := range a.succeeded[0].doubts {
-			if !hasDoubt(doubts, doubt) {
-				doubts = append(doubts, doubt)
+		for _, ambiguity := range a.succeeded[0].ambiguities {
+			if !hasAmbiguity(ambiguities, ambiguity) {
+				ambiguities = append(ambiguities, ambiguity)
 			}
 		}
 	}
-	for i := range doubts { // A remedy that was tried is part of a command, or cannot succeed.
-		doubts[i].Remedies = slices.DeleteFunc(doubts[i].Remedies, func(r datasource.Remedy) bool {
+	for i := range ambiguities { // A remedy that was tried is part of a command, or cannot succeed.
+		ambiguities[i].Remedies = slices.DeleteFunc(ambiguities[i].Remedies, func(r datasource.Remedy) bool {
 			flags := datasource.FormatFlags(r.Settings)
 			return a.tried[flags] || hasControls(flags)
 		})
 	}
 
-	text := (&datasource.DoubtError{Doubts: doubts, Rows: refusal.Rows}).Error()
+	text := (&datasource.AmbiguityError{Ambiguities: ambiguities, Rows: refusal.Rows}).Error()
 	switch {
 	case len(a.succeeded) > 0 && a.file == "-":
 		text += "\npipe the same input to the command whose conditions hold, or adapt the closest one:"
@@ -134,17 +134,17 @@ func (a *adviser) advise(ctx context.Context, refusal *datasource.DoubtError) er
 	return errors.New(text)
 }
 
-func hasDoubt(doubts []datasource.Doubt, doubt datasource.Doubt) bool {
-	return slices.ContainsFunc(doubts, func(other datasource.Doubt) bool { return other.Reason == doubt.Reason })
+func hasAmbiguity(ambiguities []datasource.Ambiguity, ambiguity datasource.Ambiguity) bool {
+	return slices.ContainsFunc(ambiguities, func(other datasource.Ambiguity) bool { return other.Reason == ambiguity.Reason })
 }
 
 // hasControls reports whether text from a file could control the terminal, or could not be copied from it.
 func hasControls(text string) bool { return strings.ContainsFunc(text, unicode.IsControl) }
 
 // explore tries the remedies of a doubt that stopped an attempt. It adds at most limit elements to a.succeeded.
-func (a *adviser) explore(ctx context.Context, from attempt, doubt datasource.Doubt, limit int) {
+func (a *adviser) explore(ctx context.Context, from attempt, ambiguity datasource.Ambiguity, limit int) {
 	start := len(a.succeeded)
-	for i, remedy := range doubt.Remedies {
+	for i, remedy := range ambiguity.Remedies {
 		found := len(a.succeeded) - start
 		hasResult := len(a.succeeded) > 0 || a.failure != nil
 		isLate := hasResult && time.Now().After(a.deadline)
@@ -160,13 +160,13 @@ func (a *adviser) explore(ctx context.Context, from attempt, doubt datasource.Do
 		a.tried[flags] = true
 
 		share := limit - found
-		if i+1 < len(doubt.Remedies) && !doubt.Remedies[i+1].Unlikely { // Leave room for the other remedies.
+		if i+1 < len(ambiguity.Remedies) && !ambiguity.Remedies[i+1].Unlikely { // Leave room for the other remedies.
 			share = (share + 1) / 2
 		}
 		a.try(ctx, attempt{
-			settings: a.apply(from.settings, remedy.Settings),
-			doubts:   append(slices.Clip(from.doubts), doubt),
-			notes:    append(slices.Clip(from.notes), "if "+remedy.If),
+			settings:    a.apply(from.settings, remedy.Settings),
+			ambiguities: append(slices.Clip(from.ambiguities), ambiguity),
+			notes:       append(slices.Clip(from.notes), "if "+remedy.If),
 		}, share)
 	}
 }
@@ -180,13 +180,13 @@ func (a *adviser) try(ctx context.Context, next attempt, limit int) {
 		return
 	}
 
-	if refusal, ok := errors.AsType[*datasource.DoubtError](err); ok {
-		doubt := refusal.Doubts[0]
-		if len(doubt.Remedies) > 0 && !hasDoubt(next.doubts, doubt) {
-			a.explore(ctx, next, doubt, limit)
+	if refusal, ok := errors.AsType[*datasource.AmbiguityError](err); ok {
+		ambiguity := refusal.Ambiguities[0]
+		if len(ambiguity.Remedies) > 0 && !hasAmbiguity(next.ambiguities, ambiguity) {
+			a.explore(ctx, next, ambiguity, limit)
 			return
 		}
-		err = errors.New(doubt.Reason)
+		err = errors.New(ambiguity.Reason)
 	}
 	a.failure = cmp.Or(a.failure, fmt.Errorf("%s, the import still fails: %v", strings.Join(next.notes, ", and "), err))
 }
@@ -197,7 +197,7 @@ func (a *adviser) dryRun(ctx context.Context, settings []datasource.Setting) (fi
 	trial := new(cobra.Command)
 	open := a.addFlags(trial)
 	flags := trial.Flags()
-	addBatchFlags(&opts.BatchOptions, trial)
+	AddBatchFlags(&opts.BatchOptions, trial)
 	flags.StringVar(&opts.Duplicates, "duplicates", "", "")
 	flags.StringVar(&opts.Policy, "policy", "", "")
 	for _, s := range settings {
@@ -215,7 +215,7 @@ func (a *adviser) dryRun(ctx context.Context, settings []datasource.Setting) (fi
 	}
 	defer source.Close()
 
-	preview, err := importer.Preview(ctx, source, migrationTarget(a.env), opts)
+	preview, err := importer.Preview(ctx, source, NewTarget(a.env), opts)
 	if err != nil {
 		return "", err
 	}

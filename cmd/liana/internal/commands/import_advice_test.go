@@ -274,7 +274,7 @@ func TestOfferedCommandKeepsFlagsAndReadsStandardInput(t *testing.T) {
 	}
 }
 
-func TestConditionDoesNotChangeOtherDoubts(t *testing.T) {
+func TestConditionDoesNotChangeOtherAmbiguities(t *testing.T) {
 	t.Parallel()
 	_, addr := startFake(t)
 	text := "src,dst,liked,city,device\n"
@@ -282,11 +282,11 @@ func TestConditionDoesNotChangeOtherDoubts(t *testing.T) {
 		text += fmt.Sprintf("%d,7,%t,%d,%s\n", i, i%50 == 0, 1+i%100, []string{"web", "app"}[i%2])
 	}
 
-	doubted := func(flags ...string) string {
+	ambiguousColumns := func(flags ...string) string {
 		r := liana(importArgs(addr, writeTempFile(t, text), flags...)...)
 		return strings.Join(regexp.MustCompile(`column "\w+":`).FindAllString(r.stderr, -1), " ")
 	}
-	before, after := doubted(), doubted("--where", "liked=true")
+	before, after := ambiguousColumns(), ambiguousColumns("--where", "liked=true")
 	if before != `column "liked": column "device":` || after != `column "device":` {
 		t.Errorf("got doubts about %s without the condition, and about %s with it", before, after)
 	}

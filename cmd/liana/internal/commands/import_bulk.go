@@ -99,6 +99,6 @@ accepts writes again. Online imports are not affected.`,
 		},
 	}
 
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	return cmd
 }

@@ -51,8 +51,8 @@ func storedEdges(t *testing.T, addr, edgeType string) string {
 const votesFile = "user_id,note_id,direction,time\n1,502,true,2024-01-02 00:00:00\n2,502,false,2024-01-01 00:00:00\n" +
 	"3,502,false,2024-01-03 00:00:00\n3,502,true,2024-01-01 00:00:00\n"
 
-// doubtCases lists files and the attempts to import them. All but the last attempt must write nothing.
-var doubtCases = []struct {
+// ambiguityCases lists files and the attempts to import them. All but the last attempt must write nothing.
+var ambiguityCases = []struct {
 	name, text string
 	stringIDs  bool        // the file has IDs that are not integers
 	attempts   [][2]string // flags, and text in the error or notices
@@ -123,15 +123,15 @@ var doubtCases = []struct {
 		"3f2b8c1e-0000-4000-8000-00000000a001>64b000000000000000000a01"},
 }
 
-func TestImportStopsAtDoubtsUntilFlagsSettleThem(t *testing.T) {
+func TestImportStopsAtAmbiguitiesUntilFlagsResolveThem(t *testing.T) {
 	t.Parallel()
 	for ids, mode := range map[string]string{"": "online", ", ids: string": "bulk"} {
 		schema := fmt.Sprintf("vertices: [{name: user%[1]s}, {name: note%[1]s}]\nedges:\n", ids)
-		for i := range doubtCases {
+		for i := range ambiguityCases {
 			schema += fmt.Sprintf("- {name: e%d, from: user, to: note}\n", i)
 		}
 		addr := startWithSchema(t, schema)
-		for i, c := range doubtCases {
+		for i, c := range ambiguityCases {
 			if c.stringIDs && ids == "" {
 				continue
 			}

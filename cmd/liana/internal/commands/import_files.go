@@ -36,7 +36,7 @@ func addFileFlags(f *datasource.FileOptions, cmd *cobra.Command, roles string) (
 			"are alternatives; without a header, COLUMN is a number starting at 1")
 	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect gzip, bzip2 and zstd)")
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
-	addDoubtFlags(&f.ReadOptions, cmd)
+	addAmbiguityFlags(&f.ReadOptions, cmd)
 
 	return func() {
 		if flags.Changed("header") {
@@ -117,7 +117,7 @@ func addEdgeFileFlags(cmd *cobra.Command) openFile {
 	cmd.Flags().StringVar(&opts.DefaultTime, "default-time", "",
 		"time for rows that have none (default: reject a NULL time, "+
 			"and use the current time if there is no time column)")
-	addAllow1970Flag(&opts.Allow1970, cmd)
+	AddAllow1970Flag(&opts.Allow1970, cmd)
 
 	return func(name string, stdin io.Reader, logf func(string, ...any)) (datasource.Source, error) {
 		finish()

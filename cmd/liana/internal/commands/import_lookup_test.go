@@ -53,14 +53,14 @@ func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (verify.
 
 	var opts verify.Options
 	cmd := new(cobra.Command)
-	addVerifyFlags(&opts, cmd, env)
+	AddVerifyFlags(&opts, cmd, env)
 	cmd.Flags().StringVar(&env.Conn.Addr, "addr", "", "")
 	if err := cmd.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
 	source := openSource(t, args[2])
 
-	target := migrationTarget(env)
+	target := NewTarget(env)
 	target.Graph = recheckHook{target.Graph, beforeRead}
 	return verify.Run(t.Context(), source, target, opts, env.Console)
 }

@@ -42,8 +42,8 @@ password_file names. Relative paths start at the current directory.
 
 Each step applies to all sources, or to those that are named after FILE.`
 
-func newMigrateCommand(env *cli.Env) *cobra.Command {
-	cmd := newGroup("migrate", "Move edges and counters from SQL tables or Redis to Liana",
+func NewMigrateCommand(env *cli.Env) *cobra.Command {
+	cmd := NewGroup("migrate", "Move edges and counters from SQL tables or Redis to Liana",
 		newMigrateImportCommand(env), newMigrateVerifyCommand(env), newMigrateFinishCommand(env))
 	cmd.Long = migrateHelp
 
@@ -168,28 +168,28 @@ func importSource(ctx context.Context, env *cli.Env, s *migrationfile.Source, fl
 	}
 	defer source.Close()
 
-	fenced := s.Contents()
+	guarded := s.Contents()
 	if flags.Add != "" { // Old values are added once the source has stopped counting.
-		fenced = datasource.Contents{Variants: fenced.Variants}
+		guarded = datasource.Contents{Variants: guarded.Variants}
 	}
-	target, err := fencedTarget(ctx, env, s.Name, fenced)
+	target, err := GuardedTarget(ctx, env, s.Name, guarded)
 	if err != nil {
 		return err
 	}
 	return s.Explain(flags.run(ctx, env, source, target))
 }
 
-// fencedTarget returns the cluster as a target that refuses a source once the migration of its contents has finished.
-func fencedTarget(
+// GuardedTarget returns the cluster as a target that refuses a source once the migration of its contents has finished.
+func GuardedTarget(
 	ctx context.Context, env *cli.Env, name string, contents datasource.Contents,
 ) (datasource.Target, error) {
-	target := migrationTarget(env)
+	target := NewTarget(env)
 	schema, err := cli.FetchSchema(ctx, target.Admin)
 	if err != nil {
 		return target, err
 	}
 
-	target.Fence = cutover.New(target.Counters, schema, name, contents).Check
+	target.Guard = cutover.New(target.Counters, schema, name, contents).Check
 	return target, nil
 }
 
@@ -220,14 +220,14 @@ repeat.`,
 
 	cmd.Flags().BoolVar(&revert, "revert", false,
 		"allow imports and repairs again; only for an application that has never stopped writing to the sources")
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	return cmd
 }
 
 func finishSources(ctx context.Context, env *cli.Env, sources []*migrationfile.Source, revert bool) error {
-	change, effect := (*cutover.Fence).Raise, "refused"
+	change, effect := (*cutover.Marker).Set, "refused"
 	if revert {
-		change, effect = (*cutover.Fence).Lower, "allowed"
+		change, effect = (*cutover.Marker).Clear, "allowed"
 		action := fmt.Sprintf("let repairs delete the edges in the cluster at %s that the sources lack", env.Conn.Addr)
 		if err := env.Confirm(ctx, action); err != nil {
 			return err

@@ -14,8 +14,8 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 )
 
-func addVerifyFlags(f *verify.Options, cmd *cobra.Command, env *cli.Env) {
-	addYesFlag(cmd, env)
+func AddVerifyFlags(f *verify.Options, cmd *cobra.Command, env *cli.Env) {
+	AddYesFlag(cmd, env)
 	flags := cmd.Flags()
 	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
 
@@ -107,7 +107,7 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 
-	addVerifyFlags(&opts, cmd, env)
+	AddVerifyFlags(&opts, cmd, env)
 	return cmd
 }
 
@@ -140,7 +140,7 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 	}
 	defer source.Close()
 
-	target, err := fencedTarget(ctx, env, s.Name, s.Contents())
+	target, err := GuardedTarget(ctx, env, s.Name, s.Contents())
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: err}
 	}

@@ -10,8 +10,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newRankingCommand(env *cli.Env) *cobra.Command {
-	return newGroup("ranking", "Read the rankings that the schema declares", newRankingGetCommand(env),
+func NewRankingCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("ranking", "Read the rankings that the schema declares", newRankingGetCommand(env),
 		newRankingListCommand(env))
 }
 
@@ -56,7 +56,7 @@ by ID. The result is exact, but up to 10 seconds old. It omits hidden vertices.`
 			}
 
 			req := &lianav1.GetRankingRequest{Name: args[0], Limit: limit}
-			return printCall(cmd.Context(), env, env.Graph().GetRanking, req, printRanking)
+			return PrintCall(cmd.Context(), env, env.Graph().GetRanking, req, printRanking)
 		},
 	}
 

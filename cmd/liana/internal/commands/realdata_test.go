@@ -46,7 +46,7 @@ func TestImportedRatingsMatchFile(t *testing.T) {
 // TestGeneratedRatingsMatchFile is like TestImportedRatingsMatchFile, but uses generated data.
 func TestGeneratedRatingsMatchFile(t *testing.T) {
 	t.Parallel()
-	likes := testscale.RaiseForLong(10_000, demoLikes)
+	likes := testscale.RaiseForLong(10_000, DemoLikes)
 	importAndCompare(t, generatedRatings(t, likes), likes)
 }
 
@@ -54,8 +54,8 @@ func TestGeneratedRatingsMatchFile(t *testing.T) {
 func generatedRatings(t *testing.T, likes int) string {
 	t.Helper()
 	var b strings.Builder
-	for _, l := range generateLikes(11, likes) {
-		fmt.Fprintf(&b, "%07d::%d::7::%d\n", l.user, l.note, l.time/1e6)
+	for _, l := range GenerateLikes(11, likes) {
+		fmt.Fprintf(&b, "%07d::%d::7::%d\n", l.User, l.Note, l.Time/1e6)
 	}
 	file := filepath.Join(t.TempDir(), "ratings.dat")
 	if err := os.WriteFile(file, []byte(b.String()), 0o600); err != nil {

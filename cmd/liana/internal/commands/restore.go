@@ -47,7 +47,7 @@ type restoreFlags struct {
 	skipSpaceCheck  bool
 }
 
-func newRestoreCommand(env *cli.Env) *cobra.Command {
+func NewRestoreCommand(env *cli.Env) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
 		Use:   "restore LOCATION [BACKUP]",
@@ -98,14 +98,14 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	if err != nil {
 		return unfinishedRestore(fmt.Errorf("backup %s cannot be restored: %w", point.Name, err))
 	}
-	if err := errors.Join(f.upload(ctx, env, a, req), a.close()); err != nil {
+	if err := errors.Join(f.upload(ctx, env, a, req), a.Close()); err != nil {
 		return err
 	}
 
 	info := restoreInfo{backupInfo: newBackupInfo(a.manifest), Time: cli.FormatTime(point.time)}
-	info.Lists = a.report.Lists
-	info.Edges = a.report.Edges
-	info.Counters = a.report.Counters
+	info.Lists = a.Report.Lists
+	info.Edges = a.Report.Edges
+	info.Counters = a.Report.Counters
 	return env.Out.Value(info, info.print)
 }
 
@@ -167,9 +167,9 @@ const (
 
 // upload sends a backup to the cluster, commits the restore and waits until the cluster serves the data.
 func (f *restoreFlags) upload(
-	ctx context.Context, env *cli.Env, a *unpackedBackup, req *lianav1.BeginRestoreRequest,
+	ctx context.Context, env *cli.Env, a *UnpackedBackup, req *lianav1.BeginRestoreRequest,
 ) error {
-	if err := a.repair(ctx, env); err != nil {
+	if err := a.RepairFaults(ctx, env); err != nil {
 		return unfinishedRestore(fmt.Errorf("backup %s cannot be restored: %w", a.manifest.Name, err))
 	}
 
@@ -207,7 +207,7 @@ func (f *restoreFlags) upload(
 }
 
 func (f *restoreFlags) begin(
-	ctx context.Context, env *cli.Env, a *unpackedBackup, req *lianav1.BeginRestoreRequest,
+	ctx context.Context, env *cli.Env, a *UnpackedBackup, req *lianav1.BeginRestoreRequest,
 ) (*lianav1.BeginRestoreResponse, error) {
 	schema, position, err := a.Schema()
 	if err != nil {
@@ -227,7 +227,7 @@ func (f *restoreFlags) begin(
 
 // stageBackup sends the rows of a backup to the shards.
 func stageBackup(
-	ctx context.Context, env *cli.Env, u upload.Upload, a *unpackedBackup, started *lianav1.BeginRestoreResponse,
+	ctx context.Context, env *cli.Env, u upload.Upload, a *UnpackedBackup, started *lianav1.BeginRestoreResponse,
 ) error {
 	partBytes := min(stageBytes, int(started.GetPartBytes()))
 	bar := env.NewProgress("MiB")

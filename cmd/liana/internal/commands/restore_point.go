@@ -20,22 +20,22 @@ import (
 // choosePoint returns the moment that the command line asks for.
 func (f *restoreFlags) choosePoint(
 	cmd *cobra.Command, env *cli.Env, repo *backup.Repository, args []string,
-) (restorePoint, error) {
+) (RestorePoint, error) {
 	ctx := cmd.Context()
 	named := len(args) > 1
 	hasTime := cmd.Flags().Changed("to-time")
 
 	names, err := backupNames(ctx, repo, args)
 	if err != nil {
-		return restorePoint{}, err
+		return RestorePoint{}, err
 	}
 	m, err := loadFirstIntact(ctx, env, repo, names)
 	if err != nil {
-		return restorePoint{}, err
+		return RestorePoint{}, err
 	}
 	if !named {
 		if err := checkSingleHistory(ctx, repo, args[0]); err != nil {
-			return restorePoint{}, err
+			return RestorePoint{}, err
 		}
 	}
 
@@ -44,7 +44,7 @@ func (f *restoreFlags) choosePoint(
 		return findRestorePoint(ctx, repo, args[1:], f.toTime)
 	case named && !hasTime:
 		env.Logf("archived changes are not applied to a named backup unless you add --to-time latest")
-		return restorePoint{Manifest: m, time: m.Time()}, nil
+		return RestorePoint{Manifest: m, time: m.Time()}, nil
 	}
 
 	p, err := latestRestorePoint(ctx, repo, m)
@@ -73,10 +73,10 @@ func loadFirstIntact(
 }
 
 // latestRestorePoint returns the end of a backup's recoverable range. It fails if the archive goes on after a gap.
-func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (restorePoint, error) {
+func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (RestorePoint, error) {
 	chains, err := repo.Chains(ctx)
 	if err != nil {
-		return restorePoint{}, err
+		return RestorePoint{}, err
 	}
 
 	var archived int64
@@ -92,13 +92,13 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 		chain, err = repo.SalvageChain(ctx, chains, m, archived)
 	}
 	if err != nil {
-		return restorePoint{}, err
+		return RestorePoint{}, err
 	}
 	if isInFuture(chain.End()) { // See findRestorePoint.
-		return restorePoint{}, fmt.Errorf("the archive ends at %s, which is in the future", cli.FormatTime(chain.End()))
+		return RestorePoint{}, fmt.Errorf("the archive ends at %s, which is in the future", cli.FormatTime(chain.End()))
 	}
 
-	p := restorePoint{Manifest: m, time: max(m.Time(), chain.End())}
+	p := RestorePoint{Manifest: m, time: max(m.Time(), chain.End())}
 	p.chain = chain.Until(p.time)
 
 	for _, c := range chains[m.ClusterID] {
@@ -121,8 +121,8 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 	return p, nil
 }
 
-// restorePoint is a backup, and optionally the segments that roll it forward to a commit time.
-type restorePoint struct {
+// RestorePoint is a backup, and optionally the segments that roll it forward to a commit time.
+type RestorePoint struct {
 	*backup.Manifest
 	chain backup.Chain
 	time  int64 // Unix microseconds
@@ -134,7 +134,7 @@ type restorePoint struct {
 // names, it considers all backups.
 func findRestorePoint(
 	ctx context.Context, repo *backup.Repository, names []string, toTime string,
-) (p restorePoint, err error) {
+) (p RestorePoint, err error) {
 	named := len(names) > 0
 	if p.time, err = cli.ParseExactTime("--to-time", toTime, time.Now()); err == nil && !named {
 		names, err = repo.Names(ctx)

@@ -140,15 +140,15 @@ func addCommands(root *cobra.Command, env *cli.Env) {
 		}
 	}
 
-	add("Set up", newDemoCommand(env), newDeployCommand(env), newSchemaCommand(env), newAuthCommand(env))
-	add("Read and write data", newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env),
-		newRankingCommand(env), newWatchCommand(env))
+	add("Set up", NewDemoCommand(env), NewDeployCommand(env), NewSchemaCommand(env), NewKeyCommand(env))
+	add("Read and write data", NewEdgeCommand(env), NewVertexCommand(env), NewCounterCommand(env),
+		NewRankingCommand(env), NewWatchCommand(env))
 	add("Query several lists", newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env),
 		newUnionCommand(env))
-	add("Migrate data", newMigrateCommand(env), newImportCommand(env), newExportCommand(env), newSyncCommand(env))
-	add("Back up and recover", newBackupCommand(env), newRestoreCommand(env), newUndoCommand(env))
-	add("Operate the cluster", newClusterCommand(env), newCacheCommand(env), newSinkCommand(env))
-	add("Monitor and troubleshoot", newStatusCommand(env), newCheckCommand(env), newDebugCommand(env))
+	add("Migrate data", NewMigrateCommand(env), NewImportCommand(env), NewExportCommand(env), NewSyncCommand(env))
+	add("Back up and recover", NewBackupCommand(env), NewRestoreCommand(env), NewUndoCommand(env))
+	add("Operate the cluster", NewClusterCommand(env), NewCacheCommand(env), NewSinkCommand(env))
+	add("Monitor and troubleshoot", NewStatusCommand(env), NewCheckCommand(env), NewDebugCommand(env))
 	root.AddCommand(newVersionCommand(env))
 }
 
@@ -168,9 +168,9 @@ func checkRootFlags(cmd *cobra.Command, env *cli.Env, format string) error {
 	return nil
 }
 
-// newGroup returns a command that only contains subcommands. It fails for an unknown subcommand,
+// NewGroup returns a command that only contains subcommands. It fails for an unknown subcommand,
 // whereas cobra's default is to print help and succeed.
-func newGroup(use, short string, children ...*cobra.Command) *cobra.Command {
+func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   use,
 		Short: short,
@@ -186,8 +186,8 @@ func newGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// printCall calls a unary method and prints its response as JSON, or with the table function.
-func printCall[Req, Resp proto.Message](ctx context.Context, env *cli.Env,
+// PrintCall calls a unary method and prints its response as JSON, or with the table function.
+func PrintCall[Req, Resp proto.Message](ctx context.Context, env *cli.Env,
 	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req, table func(io.Writer, Resp),
 ) error {
 	resp, err := method(ctx, req)
@@ -205,8 +205,8 @@ func checkResults(results, vertices int) error {
 	return nil
 }
 
-// takesNegatives marks commands whose last argument is a number that may be negative.
-const takesNegatives = "liana.takes-negatives"
+// TakesNegatives marks commands whose last argument is a number that may be negative.
+const TakesNegatives = "liana.takes-negatives"
 
 var negativeNumber = regexp.MustCompile(`^-[0-9]+$`)
 
@@ -215,7 +215,7 @@ var negativeNumber = regexp.MustCompile(`^-[0-9]+$`)
 // number last, so the order of their arguments does not change.
 func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	cmd, _, err := root.Find(args)
-	if err != nil || cmd.Annotations[takesNegatives] == "" {
+	if err != nil || cmd.Annotations[TakesNegatives] == "" {
 		return args
 	}
 

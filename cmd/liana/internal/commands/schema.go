@@ -13,7 +13,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newSchemaCommand(env *cli.Env) *cobra.Command {
+func NewSchemaCommand(env *cli.Env) *cobra.Command {
 	get := &cobra.Command{
 		Use:   "get",
 		Short: "Print the schema as YAML",
@@ -30,7 +30,7 @@ func newSchemaCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	return newGroup("schema", "Show and change the schema", get, newSchemaPutCommand(env))
+	return NewGroup("schema", "Show and change the schema", get, newSchemaPutCommand(env))
 }
 
 func newSchemaPutCommand(env *cli.Env) *cobra.Command {
@@ -75,7 +75,7 @@ it publishes a GAP event instead.`,
 		},
 	}
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "print the changes without applying them")
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	cmd.Flags().Uint64Var(&req.IfVersion, "if-version", 0, "fail unless the current schema has this version")
 	return cmd
 }

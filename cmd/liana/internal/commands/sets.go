@@ -31,7 +31,7 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 		cmd.Flags().StringVar(&f.window.Since, "since", "",
 			"from the second list, use only edges at this time or later")
 		cmd.Flags().StringVar(&f.window.Until, "until", "", "from the second list, use only edges before this time")
-		addAllow1970Flag(&f.window.Allow1970, cmd)
+		AddAllow1970Flag(&f.window.Allow1970, cmd)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/lianadb/liana/server/health"
 )
 
-func newSinkCommand(env *cli.Env) *cobra.Command {
-	return newGroup("sink", "Inspect and resume the publishing of changes to Kafka or Redis",
+func NewSinkCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("sink", "Inspect and resume the publishing of changes to Kafka or Redis",
 		newSinkStatusCommand(env), newSinkResumeCommand(env))
 }
 

@@ -10,7 +10,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newStatusCommand(env *cli.Env) *cobra.Command {
+func NewStatusCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
 		Short:   "Show the health of the cluster and the shards of one node",
@@ -41,7 +41,7 @@ func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
 			state += fmt.Sprintf(", backfilling %s %s (%.0f%%)", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 		}
 		fmt.Fprintf(w, "%d\t%d-%d\t%s\t%d\t%d\t%d\t%s\n", shard.GetId(), shard.GetFirstSlot(), shard.GetLastSlot(),
-			yesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
+			YesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
 	}
 	printProblems(w, status.GetHealth())
 }

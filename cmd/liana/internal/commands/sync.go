@@ -13,8 +13,8 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqlsync"
 )
 
-func newSyncCommand(env *cli.Env) *cobra.Command {
-	return newGroup("sync", "Keep count columns in another database current", newSyncMySQLCommand(env))
+func NewSyncCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("sync", "Keep count columns in another database current", newSyncMySQLCommand(env))
 }
 
 func newSyncMySQLCommand(env *cli.Env) *cobra.Command {
@@ -60,7 +60,7 @@ unless you add --yes.`,
 
 	addPasswordFlag(&credentials, cmd)
 	addSyncFlags(config, cmd)
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	return cmd
 }
 

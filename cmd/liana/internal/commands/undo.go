@@ -29,8 +29,8 @@ const undoJobHelp = `With --after, it undoes every such job that started in the 
 job of each given vertex. Vertices and --by-key narrow the selection. "liana vertex jobs --finished"
 shows the times and API keys of recent jobs.`
 
-func newUndoCommand(env *cli.Env) *cobra.Command {
-	return newGroup("undo", "Recover deleted vertices, cleared lists or a dropped type from the backups",
+func NewUndoCommand(env *cli.Env) *cobra.Command {
+	return NewGroup("undo", "Recover deleted vertices, cleared lists or a dropped type from the backups",
 		configureUndo(env, undo.DeletedVertex, &cobra.Command{
 			Use:   "vertex LOCATION [VERTEX...]",
 			Short: "Undo deletions of vertices",
@@ -60,7 +60,7 @@ func newUndoCommand(env *cli.Env) *cobra.Command {
 		}))
 }
 
-type undoFlags struct {
+type UndoFlags struct {
 	undo.Options
 	after, through string
 	file, tempDir  string
@@ -69,7 +69,7 @@ type undoFlags struct {
 }
 
 func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Command {
-	var f undoFlags
+	var f UndoFlags
 	cmd.Long = cmd.Short + "." + undoHelp
 
 	flags := cmd.Flags()
@@ -87,13 +87,13 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		flags.StringVar(&f.through, "through", "", "undo only jobs that had started by this `TIME` (default: now)")
 		flags.StringArrayVar(&f.keys, "by-key", nil,
 			"undo only the jobs of the API key with this `NAME` or ID (repeatable)")
-		addVerticesFileFlag(cmd, &f.file)
+		AddVerticesFileFlag(cmd, &f.file)
 	}
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
 	}
 
-	addYesFlag(cmd, env)
+	AddYesFlag(cmd, env)
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the preview and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("yes", "dry-run")
 	flags.IntVar(&f.Examples, "limit", 5, "how many skipped edges to name for each reason")
@@ -119,12 +119,12 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		f.Counters = env.Counters()
 		f.Graph = env.Graph()
 		f.Console = env.Console
-		return f.run(cmd.Context(), env, target)
+		return f.Run(cmd.Context(), env, target)
 	}
 	return withLocation(cmd)
 }
 
-func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, err error) {
+func (f *UndoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, err error) {
 	t = &undo.Target{Kind: kind, Keys: f.keys, Dir: graph.Out}
 	if f.in {
 		t.Dir = graph.In
@@ -145,7 +145,7 @@ func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, 
 		return nil, cli.Usagef("--after: want a time before --through, got %s", cli.FormatTime(t.After))
 	}
 
-	if t.Vertices, err = readVertices(args, f.file); err != nil {
+	if t.Vertices, err = ReadVertices(args, f.file); err != nil {
 		return nil, err
 	}
 	if kind != undo.DroppedType && len(t.Vertices) == 0 && t.After == 0 {
@@ -181,7 +181,7 @@ func parsePastTime(flag, text string, now time.Time) (int64, error) {
 	return max(t, 1), nil
 }
 
-func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) (err error) {
+func (f *UndoFlags) Run(ctx context.Context, env *cli.Env, target *undo.Target) (err error) {
 	if err := cli.CheckClock(ctx, env.Admin()); err != nil {
 		return err
 	}
@@ -189,12 +189,12 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) 
 		return err
 	}
 
-	var unpacked *unpackedBackup
+	var unpacked *UnpackedBackup
 	discard := func() {
 		if unpacked == nil {
 			return
 		}
-		if err := unpacked.close(); err != nil {
+		if err := unpacked.Close(); err != nil {
 			env.Logf("warning: cannot remove the temporary files: %v", err)
 		}
 		unpacked = nil
@@ -203,13 +203,13 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) 
 
 	f.Unpack = func(m *backup.Manifest, rollForward func(*restore.Archive) error) (*restore.Archive, error) {
 		discard()
-		data, err := unpackPoint(ctx, env, f.Repo, restorePoint{Manifest: m, rollForward: rollForward}, f.tempDir)
+		data, err := UnpackPoint(ctx, env, f.Repo, RestorePoint{Manifest: m, rollForward: rollForward}, f.tempDir)
 		if err != nil {
 			return nil, err
 		}
 
 		unpacked = data
-		if err := data.repair(ctx, env); err != nil {
+		if err := data.RepairFaults(ctx, env); err != nil {
 			return nil, err
 		}
 		return data.Archive, nil
@@ -222,7 +222,7 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) 
 	return f.confirmAndApply(ctx, env, u)
 }
 
-func (f *undoFlags) confirmAndApply(ctx context.Context, env *cli.Env, u *undo.Undo) error {
+func (f *UndoFlags) confirmAndApply(ctx context.Context, env *cli.Env, u *undo.Undo) error {
 	if !env.Yes {
 		summary, err := u.Preview(ctx)
 		if err != nil {
@@ -263,7 +263,7 @@ type undoInfo struct {
 }
 
 func (u undoInfo) print(w io.Writer) {
-	fmt.Fprintf(w, "mistake\t%s\ntime\t%s to %s\n", u.Mistake, u.Start, u.End)
+	fmt.Fprintf(w, "mistake\t%s\ntime\t%s to %s\n", u.Incident, u.Start, u.End)
 	for _, key := range slices.Sorted(maps.Keys(u.Jobs)) {
 		fmt.Fprintf(w, "jobs\t%d by %s\n", u.Jobs[key], cli.Escape(key))
 	}

@@ -335,7 +335,7 @@ func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race
 	defer env.Conn.Close()
 
 	clients := racingClients{env.Graph(), env.Counters(), sync.OnceFunc(race)}
-	flags := undoFlags{Options: undo.Options{
+	flags := UndoFlags{Options: undo.Options{
 		Admin:    env.Admin(),
 		Backup:   &unsteadyLogs{BackupClient: env.Backup()},
 		Changes:  env.Changes(),
@@ -344,7 +344,7 @@ func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race
 		Console:  env.Console,
 		Repo:     repo,
 	}}
-	err = flags.run(t.Context(), env, target)
+	err = flags.Run(t.Context(), env, target)
 	return out.String(), err
 }
 

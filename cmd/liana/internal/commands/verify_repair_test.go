@@ -245,7 +245,7 @@ func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
-	target := migrationTarget(env)
+	target := NewTarget(env)
 	target.Admin = exportHook{target.Admin, func() {
 		s.run("DEL likers:3")
 		mustRun(t, "vertex", "delete", "note:3", "--wait", "--yes", "--addr", addr)
@@ -379,7 +379,7 @@ func (m *redisMigration) repairWithHook(beforeWrite func()) (verify.Report, erro
 		m.Fatal(err)
 	}
 
-	target, err := fencedTarget(m.Context(), env, "test", sources[0].Contents())
+	target, err := GuardedTarget(m.Context(), env, "test", sources[0].Contents())
 	if err != nil {
 		m.Fatal(err)
 	}

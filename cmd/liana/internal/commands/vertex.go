@@ -23,7 +23,7 @@ const jobWaitHelp = "wait for the job to finish; TOTAL EDGES is the number of ed
 
 const jobPollInterval = 200 * time.Millisecond
 
-func newVertexCommand(env *cli.Env) *cobra.Command {
+func NewVertexCommand(env *cli.Env) *cobra.Command {
 	status := &cobra.Command{
 		Use:     "status VERTEX",
 		Short:   "Show the state of a vertex and the progress of its background job",
@@ -36,9 +36,9 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 
 	deleteCmd := newVertexChangeCommand(env, deleteVertices, "Delete all edges and counters of vertices",
 		vertexDeleteHelp)
-	addYesFlag(deleteCmd, env)
+	AddYesFlag(deleteCmd, env)
 
-	return newGroup("vertex", "Read, delete, hide and unhide vertices",
+	return NewGroup("vertex", "Read, delete, hide and unhide vertices",
 		newVertexGetCommand(env), deleteCmd,
 		newVertexChangeCommand(env, hideVertices, "Hide the edges of vertices from all lists and counts",
 			"Start a background job that hides a vertex's edges from all lists and counts.\n"+
@@ -48,7 +48,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			"Start a background job that makes a hidden vertex's edges visible again.\n"+
 				"Edges to or from other hidden vertices stay hidden.\n\n"+
 				"It does not bring back a deleted vertex. For that, see docs/backup.md."),
-		newVertexHiddenCommand(env), status, newVertexJobsCommand(env))
+		newVertexHiddenCommand(env), status, NewJobsCommand(env))
 }
 
 // A vertexChange is an operation on one vertex or on many.
@@ -103,7 +103,7 @@ func newVertexChangeCommand(env *cli.Env, change vertexChange, short, long strin
 				return change.runForOne(cmd.Context(), env, args[0], wait)
 			}
 
-			vertices, err := readVertices(args, file)
+			vertices, err := ReadVertices(args, file)
 			if err != nil {
 				return err
 			}
@@ -113,13 +113,13 @@ func newVertexChangeCommand(env *cli.Env, change vertexChange, short, long strin
 			return change.runForSet(cmd.Context(), env, vertices, wait)
 		},
 	}
-	addVerticesFileFlag(cmd, &file)
+	AddVerticesFileFlag(cmd, &file)
 	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
 	return cmd
 }
 
 func (c vertexChange) runForOne(ctx context.Context, env *cli.Env, name string, await bool) error {
-	if _, err := parseVertexArg(name); err != nil {
+	if _, err := ParseVertexArg(name); err != nil {
 		return err
 	}
 
@@ -162,7 +162,7 @@ The command needs the admin role if the cluster has API keys.`,
 				env.Admin().ListHiddenVertices, new(lianav1.ListHiddenVerticesRequest),
 				func(resp *lianav1.ListHiddenVerticesResponse) (err error) {
 					for _, hidden := range resp.GetVertices() {
-						line := []byte(formatVertexLine(hidden.GetVertex()))
+						line := []byte(FormatVertexLine(hidden.GetVertex()))
 						if env.Out.JSON {
 							if line, err = cli.MarshalJSON(hidden); err != nil {
 								return err
@@ -185,7 +185,7 @@ backup can bring the data back (see docs/backup.md), so use "liana vertex hide" 
 The deleted data remains in the change log (7 days by default), in backups and elsewhere.
 See docs/backup.md.`
 
-func newVertexJobsCommand(env *cli.Env) *cobra.Command {
+func NewJobsCommand(env *cli.Env) *cobra.Command {
 	var finished bool
 	cmd := &cobra.Command{
 		Use:   "jobs",
@@ -196,10 +196,10 @@ func newVertexJobsCommand(env *cli.Env) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if finished {
-				return printCall(cmd.Context(), env, env.Activity().ListFinishedJobs,
+				return PrintCall(cmd.Context(), env, env.Activity().ListFinishedJobs,
 					new(lianav1.ListFinishedJobsRequest), printFinishedJobs)
 			}
-			return printCall(cmd.Context(), env, env.Graph().ListJobs, new(lianav1.ListJobsRequest), printJobs)
+			return PrintCall(cmd.Context(), env, env.Graph().ListJobs, new(lianav1.ListJobsRequest), printJobs)
 		},
 	}
 

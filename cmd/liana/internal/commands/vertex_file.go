@@ -17,7 +17,7 @@ import (
 // maxFileVertices limits the memory for the vertices in --vertices-file.
 const maxFileVertices = 1_000_000
 
-func addVerticesFileFlag(cmd *cobra.Command, path *string) {
+func AddVerticesFileFlag(cmd *cobra.Command, path *string) {
 	const usage = "read vertices from this `file`, one type:id per line and nothing else"
 	cmd.Flags().Func("vertices-file", usage, func(name string) error {
 		switch {
@@ -31,8 +31,8 @@ func addVerticesFileFlag(cmd *cobra.Command, path *string) {
 	})
 }
 
-// readVertices returns the vertices in the file at path, unless that is empty, and those in args.
-func readVertices(args []string, path string) (vertices []*lianav1.Vertex, err error) {
+// ReadVertices returns the vertices in the file at path, unless that is empty, and those in args.
+func ReadVertices(args []string, path string) (vertices []*lianav1.Vertex, err error) {
 	if path != "" {
 		if vertices, err = readVertexFile(path); err != nil {
 			return nil, err
@@ -40,7 +40,7 @@ func readVertices(args []string, path string) (vertices []*lianav1.Vertex, err e
 	}
 
 	for _, arg := range args {
-		v, err := parseVertexArg(arg)
+		v, err := ParseVertexArg(arg)
 		if err != nil {
 			return nil, err
 		}
@@ -49,8 +49,8 @@ func readVertices(args []string, path string) (vertices []*lianav1.Vertex, err e
 	return vertices, nil
 }
 
-// parseVertexArg rejects an argument such as "user:a,user:b", which is a valid string ID but more likely a list.
-func parseVertexArg(arg string) (*lianav1.Vertex, error) {
+// ParseVertexArg rejects an argument such as "user:a,user:b", which is a valid string ID but more likely a list.
+func ParseVertexArg(arg string) (*lianav1.Vertex, error) {
 	v, err := cli.ParseVertex("VERTEX", arg)
 	if err != nil {
 		return nil, err
@@ -101,8 +101,8 @@ func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
 	return vertices, nil
 }
 
-// formatVertexLine returns the line of a --vertices-file for v.
-func formatVertexLine(v *lianav1.Vertex) string {
+// FormatVertexLine returns the line of a --vertices-file for v.
+func FormatVertexLine(v *lianav1.Vertex) string {
 	if strings.ContainsFunc(v.GetId(), isSeparator) {
 		return v.GetType() + ":" + strconv.Quote(v.GetId())
 	}
@@ -123,7 +123,7 @@ func parseVertexLine(name, line string) (*lianav1.Vertex, error) {
 		}
 	} else if strings.ContainsFunc(v.Id, isSeparator) {
 		return nil, cli.Usagef("%s: %q has a comma, a semicolon, a space or an invisible character; "+
-			"keep only type:id, or write %s if all of it is the ID", name, line, formatVertexLine(v))
+			"keep only type:id, or write %s if all of it is the ID", name, line, FormatVertexLine(v))
 	}
 	return v, nil
 }

@@ -191,7 +191,7 @@ func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVe
 	}
 
 	var errCounts, errLabels, errNewest error
-	req.Counts, errCounts = parseListKinds("--count", f.counts)
+	req.Counts, errCounts = ParseListKinds("--count", f.counts)
 	req.TopLabels, errLabels = f.parseListTops("--top-labels", f.topLabels)
 	req.NewestNeighbors, errNewest = f.parseListTops("--newest", f.newest)
 	if f.viewer != "" {
@@ -200,8 +200,8 @@ func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVe
 	return req, cmp.Or(errCounts, errLabels, errNewest, err)
 }
 
-// parseListKinds parses the values of a flag that selects edge lists.
-func parseListKinds(flag string, values []string) (lists []*lianav1.ListKind, _ error) {
+// ParseListKinds parses the values of a flag that selects edge lists.
+func ParseListKinds(flag string, values []string) (lists []*lianav1.ListKind, _ error) {
 	for _, text := range values {
 		list, err := cli.ParseListKind(flag, text)
 		if err != nil {
@@ -213,7 +213,7 @@ func parseListKinds(flag string, values []string) (lists []*lianav1.ListKind, _ 
 }
 
 func (f *vertexGetFlags) parseListTops(flag string, values []string) (tops []*lianav1.ListTop, _ error) {
-	lists, err := parseListKinds(flag, values)
+	lists, err := ParseListKinds(flag, values)
 	for _, list := range lists {
 		tops = append(tops, &lianav1.ListTop{List: list, Limit: f.limit})
 	}
@@ -259,7 +259,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 		}
 
 		for j, c := range resp.ViewerEdges {
-			fmt.Fprintf(w, "\t%s", yesNo(c.Exists[i]))
+			fmt.Fprintf(w, "\t%s", YesNo(c.Exists[i]))
 			switch {
 			case f.details && c.Exists[i]:
 				fmt.Fprintf(w, "\t%s", details[j].row(c.DetailsAt(i)))

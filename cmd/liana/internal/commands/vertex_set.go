@@ -128,7 +128,7 @@ func (j *setJob) record(batch []*lianav1.Vertex, started *lianav1.VertexJob) {
 		j.unfinished = append(j.unfinished, batch[i])
 	}
 	for _, i := range started.WithoutEdges {
-		j.WithoutEdges = append(j.WithoutEdges, formatVertexLine(batch[i]))
+		j.WithoutEdges = append(j.WithoutEdges, FormatVertexLine(batch[i]))
 	}
 	for _, r := range started.Rejected {
 		j.Rejected[cli.FormatVertex(batch[r.Index])] = r.Reason

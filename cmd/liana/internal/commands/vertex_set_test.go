@@ -31,7 +31,7 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 	bots := []string{"b0", "b1", "b2", " padded ", `"quoted`, "two\nlines", "a,b c"}
 	var file strings.Builder
 	for i, bot := range bots {
-		fmt.Fprintln(&file, formatVertexLine(&lianav1.Vertex{Type: "user", Id: bot}))
+		fmt.Fprintln(&file, FormatVertexLine(&lianav1.Vertex{Type: "user", Id: bot}))
 		next := "user:" + bots[(i+1)%len(bots)]
 		for _, edge := range [][]string{
 			{"user:" + bot, "like", "note:1"},

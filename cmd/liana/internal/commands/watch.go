@@ -26,7 +26,7 @@ type watchFlags struct {
 	vertex                        string
 }
 
-func newWatchCommand(env *cli.Env) *cobra.Command {
+func NewWatchCommand(env *cli.Env) *cobra.Command {
 	flags := new(watchFlags)
 	cmd := &cobra.Command{
 		Use:   "watch",

@@ -85,7 +85,7 @@ func (h *history) readBackup(ctx context.Context, console cli.Console, keys []ed
 	}
 
 	if err := group.Wait(); err != nil {
-		return &backupError{h.mistake.base.Name, err}
+		return &backupError{h.incident.base.Name, err}
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func compareStored(a, b graph.Vertex) int {
 
 // readVertex modifies only the entries that read names, so calls for different vertices can run concurrently.
 func (h *history) readVertex(ctx context.Context, v graph.Vertex, read backupRead) error {
-	rows := h.mistake.base.rows
+	rows := h.incident.base.rows
 	edges := make([]*restore.Edge, len(read.edges))
 	for i, key := range read.edges {
 		edges[i] = &restore.Edge{Type: h.types[key.edgeType], Src: key.src.ID, Dst: key.dst.ID, Time: h.edges[key].time}
@@ -124,7 +124,7 @@ func (h *history) readVertex(ctx context.Context, v graph.Vertex, read backupRea
 }
 
 func (p *pass) recoverDeleted(ctx context.Context) error {
-	if err := p.recordMistake(ctx); err != nil {
+	if err := p.recordIncident(ctx); err != nil {
 		return err
 	}
 
@@ -192,7 +192,7 @@ func (h *history) judgeDeleted(lost *lostEdge) (reason string, covering []*job) 
 
 	covering = h.coveringJobs(lost.key, e)
 	fromJob := slices.ContainsFunc(covering, func(j *job) bool { return j.tombstoneTime() == e.tombstone })
-	fromProgram := h.mistake.Kind == DeletedEdges && e.tombstone <= h.mistake.Until
+	fromProgram := h.incident.Kind == DeletedEdges && e.tombstone <= h.incident.Until
 	if e.tombstone != 0 && !fromJob && !fromProgram {
 		return reasonNewer, nil
 	}

@@ -21,7 +21,7 @@ import (
 const dropSuffix = "drop"
 
 // selectDrop sets the period in which the shards adopted the last schema that dropped m.Type.
-func (m *mistake) selectDrop(events []restore.Change) {
+func (m *incident) selectDrop(events []restore.Change) {
 	schemas := map[uint64]*graph.Schema{}
 	first := map[uint64]int64{} // the earliest commit time of each version
 	for _, c := range events {
@@ -70,11 +70,11 @@ func dropSameName(a, b *graph.Schema) bool {
 }
 
 // dropName identifies a drop in the ledger.
-func (m *mistake) dropName() string { return fmt.Sprintf("%d-%s", m.schema.Version, dropSuffix) }
+func (m *incident) dropName() string { return fmt.Sprintf("%d-%s", m.schema.Version, dropSuffix) }
 
 // prepareDrop rolls the base forward to just before the drop.
 func (u *Undo) prepareDrop(ctx context.Context) (err error) {
-	m := u.mistake
+	m := u.incident
 	if undoneAt := m.jobs.ledger[m.dropName()]; undoneAt != 0 && undoneAt < m.droppedAgain {
 		// The later drop took the receipts and the history that prevent a second recovery.
 		return fmt.Errorf("the %s at %s has been undone, and its data was dropped again at %s; "+
@@ -124,7 +124,7 @@ func (u *Undo) followRedeclaredTypes() {
 
 func (u *Undo) droppedEdgeTypes() []*graph.EdgeTypeDef {
 	return slices.DeleteFunc(slices.Clone(u.old.EdgeTypes()), func(def *graph.EdgeTypeDef) bool {
-		return !u.mistake.schema.EdgeTypeDropped(def.ID)
+		return !u.incident.schema.EdgeTypeDropped(def.ID)
 	})
 }
 
@@ -167,7 +167,7 @@ func (u *Undo) droppedVertex(v graph.Vertex) (named *lianav1.Vertex, live graph.
 	}
 
 	if !u.live.HasVertexType(v.Type) {
-		if current, ok := u.mistake.internalVertex(u.live, named); ok {
+		if current, ok := u.incident.internalVertex(u.live, named); ok {
 			return named, current, nil
 		}
 	}
@@ -178,7 +178,7 @@ func (p *pass) recoverDropped(ctx context.Context) error {
 	if err := p.recoverSchema(ctx); err != nil {
 		return err
 	}
-	if err := p.recordMistake(ctx); err != nil {
+	if err := p.recordIncident(ctx); err != nil {
 		return err
 	}
 
@@ -210,7 +210,7 @@ func (p *pass) recoverDropped(ctx context.Context) error {
 func (u *Undo) droppedEdge(stored restore.Edge) (*lostEdge, error) {
 	e := &lostEdge{
 		dropped: keyOf(stored.Type, stored.Src, stored.Dst),
-		version: version{time: stored.Time, props: stored.Props, written: u.mistake.start, hidden: stored.Hidden},
+		version: version{time: stored.Time, props: stored.Props, written: u.incident.start, hidden: stored.Hidden},
 	}
 
 	src, liveSrc, err := u.droppedVertex(e.dropped.src)
@@ -248,7 +248,7 @@ func (p *pass) recoverDroppedCounters(ctx context.Context) error {
 	var batch []*lostValue
 	err := p.data.Metrics(ctx, time.Now().UnixMicro(), func(c graph.CounterValue) error {
 		def, ok := p.old.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric)
-		if !ok || def.Derived || !p.mistake.schema.MetricDropped(c.Counter.Vertex.Type, def.ID) {
+		if !ok || def.Derived || !p.incident.schema.MetricDropped(c.Counter.Vertex.Type, def.ID) {
 			return nil
 		}
 		v, err := p.droppedValue(c, def.Name)
@@ -279,12 +279,12 @@ func (u *Undo) droppedValue(c graph.CounterValue, metric string) (*lostValue, er
 	v := &lostValue{
 		counter: graph.CounterRef{Vertex: live},
 		dropped: c.Counter.Vertex,
-		lostAt:  u.mistake.start,
+		lostAt:  u.incident.start,
 		increment: &lianav1.Increment{
 			Counter:  &lianav1.CounterRef{Vertex: named, Metric: metric},
 			Delta:    c.Value,
 			ExpireAt: c.ExpireAt,
-			Receipt:  receiptPrefix + u.mistake.dropName(),
+			Receipt:  receiptPrefix + u.incident.dropName(),
 		},
 	}
 	if def, ok := u.live.Metric(live.Type, metric); ok {

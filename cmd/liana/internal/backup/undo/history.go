@@ -23,9 +23,9 @@ const (
 
 // A history summarizes the changes of the affected edges and counters since the base of a mistake.
 type history struct {
-	mistake *mistake
-	jobs    *jobSet
-	log     *logReader
+	incident *incident
+	jobs     *jobSet
+	log      *logReader
 
 	// types holds every edge type that has existed since the base.
 	types map[graph.EdgeType]*graph.EdgeTypeDef
@@ -106,9 +106,9 @@ type receiptKey struct {
 	receipt string
 }
 
-func newHistory(opts *Options, m *mistake) *history {
+func newHistory(opts *Options, m *incident) *history {
 	h := &history{
-		mistake:          m,
+		incident:         m,
 		jobs:             m.jobs,
 		log:              newLogReader(opts, m.base),
 		types:            map[graph.EdgeType]*graph.EdgeTypeDef{},
@@ -134,7 +134,7 @@ func (h *history) addTypes(schema *graph.Schema) {
 
 // findDeletedEdges reads the period of a DeletedEdges mistake, so that the history can follow its edges from the base.
 func (h *history) findDeletedEdges(ctx context.Context, opts *Options) error {
-	m := h.mistake
+	m := h.incident
 	return newLogReader(opts, m.base).read(ctx, m.Until, func(c *restore.Change) error {
 		inPeriod := c.CommitTime > m.After && c.CommitTime <= m.Until
 		if c.Kind != restore.EdgeDeleted || !c.Cause.IsWrite() || !inPeriod {
@@ -219,7 +219,7 @@ func (h *history) applyEdge(c *restore.Change) error {
 }
 
 func (h *history) affects(key edgeKey) bool {
-	m := h.mistake
+	m := h.incident
 	if m.Kind == DroppedType {
 		return h.affectedTypes[key.edgeType]
 	}
@@ -235,7 +235,7 @@ func (h *history) applyDelete(e *edgeHistory, c *restore.Change) {
 		e.inBackup = true
 		e.version = version{
 			time:    c.EdgeTime,
-			written: h.mistake.base.rows.ShardOf(c.Slot).Time,
+			written: h.incident.base.rows.ShardOf(c.Slot).Time,
 			hidden:  c.Kind == restore.HiddenEdgeDeleted,
 		}
 	}
@@ -255,7 +255,7 @@ func (h *history) applyDelete(e *edgeHistory, c *restore.Change) {
 
 // isLost reports whether the last change of an edge is a delete, and the mistake made it or would have made it.
 func (h *history) isLost(key edgeKey, e *edgeHistory) bool {
-	m := h.mistake
+	m := h.incident
 	if m.Kind == DeletedEdges {
 		return e.deleted == byClient && !e.hitBefore && e.deletedAt > m.After && e.deletedAt <= m.Until
 	}
@@ -343,7 +343,7 @@ func (h *history) deleter(key edgeKey, e *edgeHistory) (nearest *job) {
 }
 
 func (h *history) applyCounter(c *restore.Change) {
-	if h.mistake.Kind != DeletedVertex || !h.affectedVertices[c.Counter.Vertex] {
+	if h.incident.Kind != DeletedVertex || !h.affectedVertices[c.Counter.Vertex] {
 		return
 	}
 

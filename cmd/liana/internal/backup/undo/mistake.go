@@ -24,8 +24,8 @@ const (
 	maxNamed = 5
 )
 
-// A mistake is what a Target selects in a history.
-type mistake struct {
+// A incident is what a Target selects in a history.
+type incident struct {
 	*Target
 	// start is 0 if the history has no such mistake.
 	start, end int64
@@ -42,8 +42,8 @@ type mistake struct {
 	earlier, droppedAgain int64
 }
 
-// findMistake searches the history, from the newest backup to older ones, so that it reads no more than it must.
-func findMistake(ctx context.Context, opts *Options, t *Target) (*mistake, error) {
+// findIncident searches the history, from the newest backup to older ones, so that it reads no more than it must.
+func findIncident(ctx context.Context, opts *Options, t *Target) (*incident, error) {
 	latest := cmp.Or(t.After, t.Until)
 	first := slices.IndexFunc(opts.Backups, func(b *backup.Manifest) bool { return b.Time() <= latest })
 	if first < 0 {
@@ -93,7 +93,7 @@ type search struct {
 	target *Target
 	bases  []*base          // newest first
 	events []restore.Change // the changes that concern jobs, schemas and the ledger
-	found  *mistake
+	found  *incident
 }
 
 // extend adds the events between an older backup and the previous one, and selects the mistake again.
@@ -103,7 +103,7 @@ func (s *search) extend(ctx context.Context, manifest *backup.Manifest) error {
 		return err
 	}
 
-	m := &mistake{Target: s.target, jobs: newJobSet(b)}
+	m := &incident{Target: s.target, jobs: newJobSet(b)}
 	if m.Kind != DeletedEdges {
 		if err := s.readEvents(ctx, b); err != nil {
 			return err
@@ -163,7 +163,7 @@ func (s *search) readEvents(ctx context.Context, b *base) error {
 }
 
 // isComplete reports whether an older backup could not change the result.
-func (m *mistake) isComplete() bool {
+func (m *incident) isComplete() bool {
 	since := m.jobs.base.Time()
 	if m.After != 0 {
 		return m.start == 0 || since < m.neededFrom()
@@ -175,7 +175,7 @@ func (m *mistake) isComplete() bool {
 }
 
 // neededFrom returns the time that the base should precede.
-func (m *mistake) neededFrom() int64 {
+func (m *incident) neededFrom() int64 {
 	if len(m.selected) == 0 {
 		return m.start
 	}
@@ -202,7 +202,7 @@ func (s *search) chooseBase() error {
 	return nil
 }
 
-func (m *mistake) notFoundError() error {
+func (m *incident) notFoundError() error {
 	check := "the name and the period"
 	if m.Kind == ClearedList {
 		check = "the names, --in and the period"
@@ -220,7 +220,7 @@ func (m *mistake) notFoundError() error {
 		m, cli.FormatTime(max(m.After, m.jobs.base.Time())), until, check, restoreNote(m.jobs.base.Manifest))
 }
 
-func (m *mistake) selectJobs() {
+func (m *incident) selectJobs() {
 	for _, all := range m.jobs.byVertex { // any order: sorted below
 		jobs := slices.DeleteFunc(slices.Clone(all), func(j *job) bool {
 			return !m.matchesExceptKey(j) || !m.matchesKey(j.Caller)
@@ -241,7 +241,7 @@ func (m *mistake) selectJobs() {
 }
 
 // lastWithRepetitions returns the last of a vertex's jobs. If that only repeated earlier ones, it returns those too.
-func (m *mistake) lastWithRepetitions(jobs []*job) []*job {
+func (m *incident) lastWithRepetitions(jobs []*job) []*job {
 	first := len(jobs) - 1
 	for ; first > 0 && !m.jobs.isUndone(jobs[first-1]); first-- {
 		previous := jobs[first-1]
@@ -261,7 +261,7 @@ func (m *mistake) lastWithRepetitions(jobs []*job) []*job {
 }
 
 // missing returns the named vertices that have no selected job.
-func (m *mistake) missing() (names []string) {
+func (m *incident) missing() (names []string) {
 	for v, named := range m.vertices { // any order: sorted below
 		if !slices.ContainsFunc(m.jobs.byVertex[v], isSelected) {
 			names = append(names, cli.FormatVertex(named))
@@ -272,7 +272,7 @@ func (m *mistake) missing() (names []string) {
 }
 
 // keysInPeriod counts the jobs of each API key that the target would match without its keys.
-func (m *mistake) keysInPeriod() map[string]int {
+func (m *incident) keysInPeriod() map[string]int {
 	keys := map[string]int{}
 	for _, jobs := range m.jobs.byVertex { // any order: computes sums
 		for _, j := range jobs {
@@ -285,7 +285,7 @@ func (m *mistake) keysInPeriod() map[string]int {
 }
 
 // selectedKeys counts the selected jobs of each API key.
-func (m *mistake) selectedKeys() map[string]int {
+func (m *incident) selectedKeys() map[string]int {
 	keys := map[string]int{}
 	for _, j := range m.selected {
 		keys[j.Caller]++
@@ -303,7 +303,7 @@ func describeKeys(keys map[string]int) string {
 
 // checkSelection fails if the selected jobs may not be the ones that the user means.
 func (u *Undo) checkSelection(ctx context.Context) error {
-	m := u.mistake
+	m := u.incident
 	keys := m.selectedKeys()
 	if len(m.Keys) == 0 && len(keys) > 1 {
 		return fmt.Errorf("the selected jobs were started by several API keys: %s; "+
@@ -345,11 +345,11 @@ func (u *Undo) checkSelection(ctx context.Context) error {
 
 // checkStringIDs verifies the internal IDs that Target.resolve has chosen.
 func (u *Undo) checkStringIDs(ctx context.Context) error {
-	names, err := u.nameVertices(ctx, slices.Collect(maps.Keys(u.mistake.vertices)))
+	names, err := u.nameVertices(ctx, slices.Collect(maps.Keys(u.incident.vertices)))
 	if err != nil {
 		return err
 	}
-	for v, named := range u.mistake.vertices { // any order: each is an error
+	for v, named := range u.incident.vertices { // any order: each is an error
 		if id := names[v].Id; id != "" && id != named.Id {
 			return fmt.Errorf("the IDs %q and %q have the same hash, and the job belongs to the former", id, named.Id)
 		}
@@ -359,7 +359,7 @@ func (u *Undo) checkStringIDs(ctx context.Context) error {
 
 // obstacle returns a job of j's vertex that has not been undone, and that deleted the vertex again after j, or left
 // nothing for j to delete. It returns nil if there is none.
-func (m *mistake) obstacle(j *job) *job {
+func (m *incident) obstacle(j *job) *job {
 	for _, other := range m.jobs.byVertex[j.Vertex] {
 		later := other.startPosition > j.startPosition
 		switch {
@@ -376,12 +376,12 @@ func (m *mistake) obstacle(j *job) *job {
 // reportObstacles warns of the selected jobs that have an obstacle.
 func (u *Undo) reportObstacles(ctx context.Context) error {
 	var obstacles []*job
-	for _, j := range u.mistake.selected {
-		if other := u.mistake.obstacle(j); other != nil {
+	for _, j := range u.incident.selected {
+		if other := u.incident.obstacle(j); other != nil {
 			obstacles = append(obstacles, other)
 		}
 	}
-	u.mistake.obstructed = len(obstacles)
+	u.incident.obstructed = len(obstacles)
 	if len(obstacles) == 0 {
 		return nil
 	}

@@ -76,18 +76,18 @@ func (p *pass) reject(name, reason string) {
 	p.opts.Console.Logf("cannot write %s: %s", name, reason)
 }
 
-// recordMistake adds the mistake to the ledger. It precedes the writes, so that of two concurrent undos that share
+// recordIncident adds the mistake to the ledger. It precedes the writes, so that of two concurrent undos that share
 // an edge, at least one knows of the other.
-func (p *pass) recordMistake(ctx context.Context) error {
+func (p *pass) recordIncident(ctx context.Context) error {
 	if p.preview {
 		return nil
 	}
 
 	var names []string
-	if p.mistake.Kind == DroppedType {
-		names = append(names, p.mistake.dropName())
+	if p.incident.Kind == DroppedType {
+		names = append(names, p.incident.dropName())
 	}
-	for _, j := range p.mistake.selected {
+	for _, j := range p.incident.selected {
 		names = append(names, j.name)
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return p.history.jobs.ledger[name] != 0 })
@@ -139,7 +139,7 @@ func (p *pass) showProgress() {
 // admit reports whether to add e, and sets its time. Otherwise it counts e as skipped or rejected.
 func (p *pass) admit(e *lostEdge) bool {
 	judge := p.history.judgeDeleted
-	if p.mistake.Kind == DroppedType {
+	if p.incident.Kind == DroppedType {
 		judge = p.history.judgeDropped
 	}
 
@@ -168,8 +168,8 @@ func (p *pass) admit(e *lostEdge) bool {
 	}
 
 	if def.ConflictWindow > 0 {
-		if p.mistake.Kind == DeletedEdges {
-			e.time = max(e.named.Time, p.mistake.Until) + 1
+		if p.incident.Kind == DeletedEdges {
+			e.time = max(e.named.Time, p.incident.Until) + 1
 		}
 		for _, j := range covering {
 			e.time = max(e.time, e.named.Time+1, min(j.end, p.history.log.time)+1, j.tombstoneTime()+1)
@@ -190,7 +190,7 @@ func (p *pass) countAdded(edges []*lostEdge) {
 		if e.version.hidden {
 			p.result.Unhidden++
 		}
-		if p.mistake.Kind == DroppedType {
+		if p.incident.Kind == DroppedType {
 			delete(p.history.edges, e.key) // Otherwise the history would grow with the edges of the type.
 		}
 	}

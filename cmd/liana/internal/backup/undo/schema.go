@@ -54,7 +54,7 @@ func (u *Undo) schemaWithDropped() (string, error) {
 	var old, dropped, live schemaFile
 	err := errors.Join(
 		yaml.Unmarshal([]byte(u.old.YAML()), &old),
-		yaml.Unmarshal([]byte(u.mistake.schema.YAML()), &dropped),
+		yaml.Unmarshal([]byte(u.incident.schema.YAML()), &dropped),
 		yaml.Unmarshal([]byte(u.live.YAML()), &live))
 	if err != nil {
 		return "", err
@@ -63,11 +63,11 @@ func (u *Undo) schemaWithDropped() (string, error) {
 	for _, v := range u.old.VertexTypes() {
 		name := u.vertexTypeName(v.ID)
 		declared := old.Vertices.find(v.Name)
-		if u.mistake.schema.VertexTypeDropped(v.ID) {
+		if u.incident.schema.VertexTypeDropped(v.ID) {
 			live.Vertices.add(name, declared)
 		}
 		for _, m := range v.Metrics {
-			if u.mistake.schema.MetricDropped(v.ID, m.ID) {
+			if u.incident.schema.MetricDropped(v.ID, m.ID) {
 				live.Vertices.add(name, declared).Metrics.add(m.Name, declared.Metrics.find(m.Name))
 			}
 		}
@@ -98,7 +98,7 @@ func (u *Undo) destinations(def *graph.EdgeTypeDef) (names []string) {
 	}
 	for _, variant := range def.Variants() {
 		name := u.vertexTypeName(variant.To)
-		if u.mistake.schema.EdgeTypeDropped(variant.ID) && !slices.Contains(names, name) {
+		if u.incident.schema.EdgeTypeDropped(variant.ID) && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}

@@ -73,9 +73,9 @@ type Options struct {
 
 // Summary is the result of an undo or of its preview.
 type Summary struct {
-	Mistake string `json:"mistake"`
-	Start   string `json:"start"`
-	End     string `json:"end"`
+	Incident string `json:"mistake"`
+	Start    string `json:"start"`
+	End      string `json:"end"`
 	// Jobs counts the selected deletions or clears by the API key that started them.
 	Jobs          map[string]int `json:"jobs,omitempty"`
 	SchemaChanges []string       `json:"schema_changes,omitempty"`
@@ -100,10 +100,10 @@ type Skipped struct {
 
 // An Undo undoes one mistake. It is not safe for concurrent use.
 type Undo struct {
-	opts    Options
-	live    *graph.Schema
-	mistake *mistake
-	history *history
+	opts     Options
+	live     *graph.Schema
+	incident *incident
+	history  *history
 
 	// hit holds the edges that the mistake has deleted, unless it is a drop.
 	hit []edgeKey
@@ -147,11 +147,11 @@ func Prepare(ctx context.Context, target *Target, opts Options) (*Undo, error) {
 }
 
 func (u *Undo) prepare(ctx context.Context, target *Target) (err error) {
-	if u.mistake, err = findMistake(ctx, &u.opts, target); err != nil {
+	if u.incident, err = findIncident(ctx, &u.opts, target); err != nil {
 		return err
 	}
 
-	u.history = newHistory(&u.opts, u.mistake)
+	u.history = newHistory(&u.opts, u.incident)
 	switch target.Kind {
 	case DroppedType:
 		err = u.prepareDrop(ctx)
@@ -185,7 +185,7 @@ func (u *Undo) readUntilJobsEnd(ctx context.Context) error {
 		if err := u.history.catchUp(ctx); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(u.mistake.selected, func(j *job) bool { return j.end == forever }) {
+		if !slices.ContainsFunc(u.incident.selected, func(j *job) bool { return j.end == forever }) {
 			break
 		}
 
@@ -197,15 +197,15 @@ func (u *Undo) readUntilJobsEnd(ctx context.Context) error {
 		}
 	}
 
-	for _, j := range u.mistake.selected {
-		u.mistake.end = max(u.mistake.end, j.end)
+	for _, j := range u.incident.selected {
+		u.incident.end = max(u.incident.end, j.end)
 	}
 	return nil
 }
 
 // CheckUseful returns an error if s, the result of Apply, suggests that the wrong mistake was selected.
 func (u *Undo) CheckUseful(s *Summary) error {
-	m := u.mistake
+	m := u.incident
 	switch {
 	case s.Edges+s.Counters+s.Rejected+s.Raced > 0:
 		return nil
@@ -226,15 +226,15 @@ func (u *Undo) Preview(ctx context.Context) (Summary, error) { return u.run(ctx,
 func (u *Undo) Apply(ctx context.Context) (Summary, error) { return u.run(ctx, false) }
 
 func (u *Undo) run(ctx context.Context, preview bool) (Summary, error) {
-	m := u.mistake
+	m := u.incident
 	p := &pass{Undo: u, preview: preview, bar: u.opts.Console.NewProgress("edges")}
 	defer p.bar.Clear()
 	p.result = Summary{
-		Mistake: m.String(),
-		Start:   cli.FormatTime(m.start),
-		End:     cli.FormatTime(m.end),
-		Jobs:    m.selectedKeys(),
-		Skipped: map[string]Skipped{},
+		Incident: m.String(),
+		Start:    cli.FormatTime(m.start),
+		End:      cli.FormatTime(m.end),
+		Jobs:     m.selectedKeys(),
+		Skipped:  map[string]Skipped{},
 	}
 
 	recoverData := p.recoverDeleted

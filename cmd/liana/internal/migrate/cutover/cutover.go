@@ -27,8 +27,8 @@ import (
 // keyPrefix starts the key of every counter of a fence.
 const keyPrefix = "liana:migrated:"
 
-// Fence is the fence of one source.
-type Fence struct {
+// Marker is the fence of one source.
+type Marker struct {
 	client lianav1.CountersClient
 	source string
 	refs   []*lianav1.CounterRef
@@ -37,35 +37,35 @@ type Fence struct {
 }
 
 // New returns the fence for the contents of a source. name is that of the source in its migration file.
-func New(client lianav1.CountersClient, schema *graph.Schema, name string, contents datasource.Contents) *Fence {
-	f := &Fence{client: client, source: name}
+func New(client lianav1.CountersClient, schema *graph.Schema, name string, contents datasource.Contents) *Marker {
+	m := &Marker{client: client, source: name}
 	for _, v := range contents.Variants {
-		f.add("edges:%s:%s", v.EdgeType, v.DstType)
+		m.add("edges:%s:%s", v.EdgeType, v.DstType)
 		if def := findVariant(schema, v); def != nil {
-			f.add("edge-id:%d", def.ID)
+			m.add("edge-id:%d", def.ID)
 		} else {
-			f.unknown = v.String()
+			m.unknown = v.String()
 		}
 	}
 
-	for _, m := range contents.Metrics {
-		f.add("metric:%s:%s", m.VertexType, m.Name)
-		vertexType, _ := schema.VertexType(m.VertexType)
-		if def, ok := schema.Metric(vertexType, m.Name); ok {
-			f.add("metric-id:%d:%d", vertexType, def.ID)
+	for _, metric := range contents.Metrics {
+		m.add("metric:%s:%s", metric.VertexType, metric.Name)
+		vertexType, _ := schema.VertexType(metric.VertexType)
+		if def, ok := schema.Metric(vertexType, metric.Name); ok {
+			m.add("metric-id:%d:%d", vertexType, def.ID)
 		} else {
-			f.unknown = fmt.Sprintf("metric %s of a %s", m.Name, m.VertexType)
+			m.unknown = fmt.Sprintf("metric %s of a %s", metric.Name, metric.VertexType)
 		}
 	}
 
 	for _, prefix := range contents.KeyPrefixes {
-		f.add("keys:%x", prefix) // A prefix need not be valid UTF-8.
+		m.add("keys:%x", prefix) // A prefix need not be valid UTF-8.
 	}
-	return f
+	return m
 }
 
-func (f *Fence) add(format string, args ...any) {
-	f.refs = append(f.refs, &lianav1.CounterRef{Key: keyPrefix + fmt.Sprintf(format, args...)})
+func (m *Marker) add(format string, args ...any) {
+	m.refs = append(m.refs, &lianav1.CounterRef{Key: keyPrefix + fmt.Sprintf(format, args...)})
 }
 
 func findVariant(schema *graph.Schema, v datasource.Variant) *graph.EdgeTypeDef {
@@ -77,27 +77,27 @@ func findVariant(schema *graph.Schema, v datasource.Variant) *graph.EdgeTypeDef 
 	return nil
 }
 
-// Raise makes Check fail from now on. It is safe to repeat.
-func (f *Fence) Raise(ctx context.Context) error {
+// Set makes Check fail from now on. It is safe to repeat.
+func (m *Marker) Set(ctx context.Context) error {
 	// Fencing another cluster by mistake would leave the right one open.
-	if f.unknown != "" {
-		return fmt.Errorf("the schema has no %s; check --addr and the migration file", f.unknown)
+	if m.unknown != "" {
+		return fmt.Errorf("the schema has no %s; check --addr and the migration file", m.unknown)
 	}
 
-	for _, ref := range f.refs {
+	for _, ref := range m.refs {
 		req := &lianav1.SetCounterRequest{Counter: ref, Value: time.Now().UnixMicro(), Cause: lianav1.Cause_IMPORT}
-		if _, err := f.client.Set(ctx, req); err != nil {
+		if _, err := m.client.Set(ctx, req); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Lower undoes Raise. It is safe to repeat.
-func (f *Fence) Lower(ctx context.Context) error {
-	for _, ref := range f.refs {
+// Clear undoes Raise. It is safe to repeat.
+func (m *Marker) Clear(ctx context.Context) error {
+	for _, ref := range m.refs {
 		req := &lianav1.DeleteCounterRequest{Counter: ref, Cause: lianav1.Cause_IMPORT}
-		if _, err := f.client.Delete(ctx, req); err != nil {
+		if _, err := m.client.Delete(ctx, req); err != nil {
 			return err
 		}
 	}
@@ -105,13 +105,13 @@ func (f *Fence) Lower(ctx context.Context) error {
 }
 
 // Check returns an error if the fence is raised, or if that cannot be determined.
-func (f *Fence) Check(ctx context.Context) error {
-	if len(f.refs) == 0 {
+func (m *Marker) Check(ctx context.Context) error {
+	if len(m.refs) == 0 {
 		return nil
 	}
 
-	resp, err := f.client.BatchGet(ctx, &lianav1.BatchGetCountersRequest{
-		Counters:    f.refs,
+	resp, err := m.client.BatchGet(ctx, &lianav1.BatchGetCountersRequest{
+		Counters:    m.refs,
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 	})
 	if err != nil {
@@ -122,7 +122,7 @@ func (f *Fence) Check(ctx context.Context) error {
 		if counter.GetExists() {
 			return fmt.Errorf("the migration of the data in %s finished at %s, so that source may no longer change "+
 				"Liana; only if the application has never stopped writing to it, run "+
-				"`liana migrate finish FILE %[1]s --revert`", f.source, cli.FormatTime(counter.GetValue()))
+				"`liana migrate finish FILE %[1]s --revert`", m.source, cli.FormatTime(counter.GetValue()))
 		}
 	}
 	return nil

@@ -73,7 +73,7 @@ func labelDamage(label string) string {
 }
 
 // rejectDamaged returns a *rowError if describe finds damage in the value of a role.
-func (s spelling) rejectDamaged(role, value string, describe func(string) string) error {
+func (s optionSyntax) rejectDamaged(role, value string, describe func(string) string) error {
 	damage := describe(value)
 	if damage == "" {
 		return nil
@@ -83,7 +83,7 @@ func (s spelling) rejectDamaged(role, value string, describe func(string) string
 
 // rejectDamagedEdge returns a *rowError if any text of an edge is visibly damaged.
 func (m *Mapping) rejectDamagedEdge(edge *lianav1.Mutation) (err error) {
-	s := m.spelling
+	s := m.syntax
 	if m.vertices.hasStringIDs { // Integer IDs have been parsed.
 		err = cmp.Or(s.rejectDamaged("src", edge.SrcId, idDamage), s.rejectDamaged("dst", edge.DstId, idDamage))
 	}
@@ -98,7 +98,7 @@ func (m *Mapping) rejectDamagedEdge(edge *lianav1.Mutation) (err error) {
 }
 
 // rejectDamagedCounter returns a *rowError if the key or the vertex ID of a counter is visibly damaged.
-func (s spelling) rejectDamagedCounter(ref *lianav1.CounterRef) error {
+func (s optionSyntax) rejectDamagedCounter(ref *lianav1.CounterRef) error {
 	if ref.Vertex != nil {
 		return s.rejectDamaged("vertex", ref.Vertex.Id, idDamage)
 	}

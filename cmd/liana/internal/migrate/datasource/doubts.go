@@ -132,44 +132,44 @@ func (s *sample) addEdge(r Row) {
 	}
 }
 
-// doubts returns the doubts about the sampled part.
-func (s sample) doubts(part sourcePart) (doubts []Doubt) {
+// ambiguities returns the doubts about the sampled part.
+func (s sample) ambiguities(part sourcePart) (ambiguities []Ambiguity) {
 	if len(s.wrapped) > 0 && 100*len(s.wrapped) >= wrappedPercent*s.rows {
-		doubts = append(doubts, s.wrapperDoubt(part))
+		ambiguities = append(ambiguities, s.wrapperAmbiguity(part))
 	}
 	if 2*s.early > s.times {
-		doubts = append(doubts, s.timeDoubt(part))
+		ambiguities = append(ambiguities, s.timeAmbiguity(part))
 	}
-	if len(doubts) > 0 || part.name == "" || s.valid > 0 {
-		return doubts
+	if len(ambiguities) > 0 || part.name == "" || s.valid > 0 {
+		return ambiguities
 	}
 
 	if s.rows == 0 {
 		reason := part.name + " matches nothing; check it for a typo, and check the address of the source"
-		return []Doubt{{Reason: reason}}
+		return []Ambiguity{{Reason: reason}}
 	}
 	reason := fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
 		part.name, cli.Plural(s.rows, "row"))
 	if s.firstError != nil {
 		reason += fmt.Sprintf(" (%v)", s.firstError)
 	}
-	return []Doubt{{Reason: reason}}
+	return []Ambiguity{{Reason: reason}}
 }
 
-func (s sample) wrapperDoubt(part sourcePart) Doubt {
-	doubt := wrapperDoubt(s.wrapped)
+func (s sample) wrapperAmbiguity(part sourcePart) Ambiguity {
+	ambiguity := wrapperAmbiguity(s.wrapped)
 	lacksSpace := func(text string) bool { return outerWrapper(text) != " "+idPlaceholder }
 	if part.delimiter != "" && !slices.ContainsFunc(s.wrapped, lacksSpace) {
 		// Removing the space from the IDs alone would leave it in labels.
-		doubt.Reason = "the IDs start with a space"
-		doubt.Remedies[0].Unlikely = true
-		doubt.Remedies = slices.Insert(doubt.Remedies, 0,
+		ambiguity.Reason = "the IDs start with a space"
+		ambiguity.Remedies[0].Unlikely = true
+		ambiguity.Remedies = slices.Insert(ambiguity.Remedies, 0,
 			remedy("a space follows each delimiter", "delimiter", escapeTemplate(part.delimiter)+" "))
 	}
-	return doubt
+	return ambiguity
 }
 
-func (s sample) timeDoubt(part sourcePart) Doubt {
+func (s sample) timeAmbiguity(part sourcePart) Ambiguity {
 	remedies := part.notTimes
 	for _, role := range []string{"time_us", "time_ms", "time_s"} {
 		unit := timeUnits[role]
@@ -184,7 +184,7 @@ func (s sample) timeDoubt(part sourcePart) Doubt {
 		}
 	}
 
-	return Doubt{
+	return Ambiguity{
 		Reason: fmt.Sprintf("the times are in 1970: as %s, one is %s",
 			timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime)),
 		Remedies: append(remedies, remedy("the times in 1970 are correct", "allow-1970", "true").unlikely()),
@@ -210,32 +210,32 @@ func Prepare(
 		m.duplicates = duplicates
 	}
 
-	var doubts []Doubt
+	var ambiguities []Ambiguity
 	for _, part := range info.parts {
 		s, err := readSample(ctx, part, min(pageRows, samplePageRows))
 		if err != nil {
 			return out, err
 		}
-		doubts = append(doubts, s.doubts(part)...)
+		ambiguities = append(ambiguities, s.ambiguities(part)...)
 		out.edges = append(out.edges, s.edges...)
 	}
 
-	if info.doubts != nil {
-		own, err := info.doubts(ctx, out.edges)
+	if info.ambiguities != nil {
+		own, err := info.ambiguities(ctx, out.edges)
 		if err != nil {
 			return out, err
 		}
-		doubts = append(own, doubts...)
+		ambiguities = append(own, ambiguities...)
 	}
 
 	if info.resolveDuplicates != nil {
 		more, err := info.resolveDuplicates(ctx, duplicates)
-		if err != nil && len(doubts) == 0 { // Otherwise the error may be a consequence of a doubt.
+		if err != nil && len(ambiguities) == 0 { // Otherwise the error may be a consequence of a doubt.
 			return out, err
 		}
-		doubts = append(doubts, more...)
+		ambiguities = append(ambiguities, more...)
 	}
-	return out, doubtError(ctx, source, doubts...)
+	return out, ambiguityError(ctx, source, ambiguities...)
 }
 
 // PrepareImport is like Prepare, but also checks that the source can be imported. add says that its counters would
@@ -295,7 +295,7 @@ func (in Inspection) CheckOverwrite(ctx context.Context, source Source, target T
 	if 2*differing <= len(edges) {
 		return nil
 	}
-	return doubtError(ctx, source, Doubt{
+	return ambiguityError(ctx, source, Ambiguity{
 		Reason: fmt.Sprintf("%d of the first %s already exist with another time or other properties, labels or expiry",
 			differing, cli.Plural(len(edges), "edge")),
 		Remedies: []Remedy{
@@ -342,14 +342,14 @@ func StoredEdges(
 	return stored, workers.Wait()
 }
 
-// doubtError returns a *DoubtError that shows how the first rows would be read. It returns nil if there are no
+// ambiguityError returns a *DoubtError that shows how the first rows would be read. It returns nil if there are no
 // doubts.
-func doubtError(ctx context.Context, source Source, doubts ...Doubt) error {
-	if len(doubts) == 0 {
+func ambiguityError(ctx context.Context, source Source, ambiguities ...Ambiguity) error {
+	if len(ambiguities) == 0 {
 		return nil
 	}
 
-	refusal := &DoubtError{Doubts: doubts}
+	refusal := &AmbiguityError{Ambiguities: ambiguities}
 	if preview, err := ReadPreview(ctx, source, false); err == nil && len(preview.Rows) > 0 {
 		refusal.Rows = "\nthe first rows would be read as follows:"
 		for _, row := range preview.Rows {

@@ -113,7 +113,7 @@ func (f *dataFile) withFirstRows(err error) error {
 	if rows == "" {
 		return err
 	}
-	if refusal, ok := errors.AsType[*DoubtError](err); ok {
+	if refusal, ok := errors.AsType[*AmbiguityError](err); ok {
 		refusal.Rows = "\nthe first rows are:" + rows
 		return refusal
 	}

@@ -36,7 +36,7 @@ func (c *fileColumns) undecided(file *datafile.File, kind recordKind, reason str
 		return cli.Usagef("%s; choose with --columns %s", reason, kind.example)
 	}
 	if c.mayBeHeader { // The proposals depend on it.
-		return &DoubtError{Doubts: []Doubt{headerDoubt(file)}}
+		return &AmbiguityError{Ambiguities: []Ambiguity{headerAmbiguity(file)}}
 	}
 
 	candidates, err := readCandidates(file, c.selection.Header)
@@ -44,7 +44,7 @@ func (c *fileColumns) undecided(file *datafile.File, kind recordKind, reason str
 		return err
 	}
 
-	doubt := Doubt{Reason: reason}
+	ambiguity := Ambiguity{Reason: reason}
 	best := math.MinInt
 	for _, a := range candidates {
 		for _, b := range candidates {
@@ -53,14 +53,14 @@ func (c *fileColumns) undecided(file *datafile.File, kind recordKind, reason str
 				continue
 			}
 			if score > best {
-				best, doubt.Remedies = score, nil
+				best, ambiguity.Remedies = score, nil
 			}
-			if len(doubt.Remedies) < maxProposals {
-				doubt.Remedies = append(doubt.Remedies, kind.propose(file, candidates, a, b))
+			if len(ambiguity.Remedies) < maxProposals {
+				ambiguity.Remedies = append(ambiguity.Remedies, kind.propose(file, candidates, a, b))
 			}
 		}
 	}
-	return &DoubtError{Doubts: []Doubt{doubt}}
+	return &AmbiguityError{Ambiguities: []Ambiguity{ambiguity}}
 }
 
 func readCandidates(file *datafile.File, header bool) (candidates []*candidate, _ error) {
@@ -164,15 +164,15 @@ func (k recordKind) propose(file *datafile.File, candidates []*candidate, a, b *
 	return remedy(strings.Join(clauses, ", "), "columns", strings.Join(entries, ","))
 }
 
-// headerDoubt returns the doubt about a first row that has only words.
-func headerDoubt(file *datafile.File) Doubt {
+// headerAmbiguity returns the doubt about a first row that has only words.
+func headerAmbiguity(file *datafile.File) Ambiguity {
 	isData := remedy("the first row is data", "header", "false")
 	candidates, _ := readCandidates(file, true) // The import reports an error.
 	isData.Unlikely = slices.ContainsFunc(candidates, func(c *candidate) bool {
 		return len(c.values) > 0 && allValues(c.values, isCount)
 	})
 
-	return Doubt{
+	return Ambiguity{
 		Reason:   fmt.Sprintf("the first row, %s, could be a header or data", quoteAll(file.Names)),
 		Remedies: []Remedy{remedy("the first row is a header", "header", "true"), isData},
 	}

@@ -123,8 +123,8 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 func (s *counterFile) Info() Info {
 	info := s.baseInfo(&s.opts)
 	info.bind = func(schema *graph.Schema) { s.schema = schema }
-	info.doubts = func(ctx context.Context, _ []*lianav1.Mutation) ([]Doubt, error) {
-		return s.columnDoubts(ctx, false)
+	info.ambiguities = func(ctx context.Context, _ []*lianav1.Mutation) ([]Ambiguity, error) {
+		return s.columnAmbiguities(ctx, false)
 	}
 	info.parts = []sourcePart{s.part(s.newRows)}
 	info.duplicates = []string{"first", "last", "sum"}

@@ -126,13 +126,13 @@ func (s *edgeFile) hasLocalTimes() bool {
 	return a != b
 }
 
-// doubts implements Info.doubts.
-func (s *edgeFile) doubts(ctx context.Context, edges []*lianav1.Mutation) ([]Doubt, error) {
-	var doubts []Doubt
+// ambiguities implements Info.doubts.
+func (s *edgeFile) ambiguities(ctx context.Context, edges []*lianav1.Mutation) ([]Ambiguity, error) {
+	var ambiguities []Ambiguity
 	if c := s.columns; c.inferred && s.mapping != nil && s.typeIndex >= 0 && len(edges) == 0 {
 		if value := s.firstValue(c.selection.Columns[s.typeIndex]); value != nil && string(value) != s.mapping.Type {
 			others := strings.Join(slices.Delete(slices.Clone(c.spec), s.typeIndex, s.typeIndex+1), ",")
-			doubts = []Doubt{{
+			ambiguities = []Ambiguity{{
 				Reason:   fmt.Sprintf("the type column has values such as %.80q instead of %s", value, s.mapping.Type),
 				Remedies: []Remedy{remedy("the type column does not hold edge types", "columns", others)},
 			}}
@@ -140,18 +140,18 @@ func (s *edgeFile) doubts(ctx context.Context, edges []*lianav1.Mutation) ([]Dou
 	}
 
 	needsLabel := func(m *lianav1.Mutation) bool { return s.byType[m.Type].needsLabel() }
-	more, err := s.columnDoubts(ctx, s.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
+	more, err := s.columnAmbiguities(ctx, s.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
 	if err != nil {
 		return nil, err
 	}
-	doubts = append(doubts, more...)
+	ambiguities = append(ambiguities, more...)
 
 	hasExpiry := slices.ContainsFunc(s.columns.roles, func(r string) bool { return strings.HasPrefix(r, "expire_at") })
 	if s.opts.TimeZone != "" && !s.columns.hasTime() && !hasExpiry {
-		doubts = append(doubts, Doubt{Reason: "--time-zone applies to no column; " +
+		ambiguities = append(ambiguities, Ambiguity{Reason: "--time-zone applies to no column; " +
 			"give a column the role time in --columns, or omit the flag"})
 	}
-	return doubts, nil
+	return ambiguities, nil
 }
 
 func (s *edgeFile) Info() Info {
@@ -159,7 +159,7 @@ func (s *edgeFile) Info() Info {
 	info.Size = s.Size()
 	info.DefaultTime = s.defaultTime
 	info.ZoneOption = asFlags.mention("time-zone")
-	info.doubts = s.doubts
+	info.ambiguities = s.ambiguities
 	info.resolveDuplicates = s.resolveDuplicates
 	info.duplicates = []string{"first", "last", "newest"}
 	if !s.columns.isExport || s.opts.Columns != "" {

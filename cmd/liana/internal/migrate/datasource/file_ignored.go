@@ -14,12 +14,12 @@ import (
 // fileSampleRows is the number of rows at the start of a file whose ignored columns are sampled.
 const fileSampleRows = 1_000_000
 
-// columnDoubts returns the doubts about the header and the ignored columns, and starts to watch those
+// columnAmbiguities returns the doubts about the header and the ignored columns, and starts to watch those
 // columns. needsLabel is true if the edge type has labels, but the import provides none.
-func (f *dataFile) columnDoubts(ctx context.Context, needsLabel bool) (doubts []Doubt, err error) {
+func (f *dataFile) columnAmbiguities(ctx context.Context, needsLabel bool) (ambiguities []Ambiguity, err error) {
 	c := f.columns
 	if c.mayBeHeader {
-		doubts = append(doubts, headerDoubt(f.File))
+		ambiguities = append(ambiguities, headerAmbiguity(f.File))
 	}
 
 	columns, summaries := f.ignoredColumns()
@@ -30,19 +30,19 @@ func (f *dataFile) columnDoubts(ctx context.Context, needsLabel bool) (doubts []
 
 	times, labels := c.missingRoles(columns, summaries)
 	if len(times.Remedies) > 0 && c.inferred && slices.Contains(c.roles, "src") && !c.hasTime() {
-		doubts = append(doubts, times)
+		ambiguities = append(ambiguities, times)
 	}
 
-	selectors := judgeIgnored(summaries, "several conditions can select several values of a column", f.logf)
+	selectors := selectorAmbiguities(summaries, "several conditions can select several values of a column", f.logf)
 	if len(selectors) > 0 && needsLabel {
 		selectors[0].offerLabels(summaries, asFlags, func(i int) Setting { return c.withColumn("label", columns[i]) })
 	} else if len(labels.Remedies) > 0 && needsLabel && c.inferred {
-		doubts = append(doubts, labels)
+		ambiguities = append(ambiguities, labels)
 	}
-	doubts = append(doubts, selectors...)
+	ambiguities = append(ambiguities, selectors...)
 
 	if len(newKeys) > 0 {
-		doubts = append(doubts, newKeyDoubt(newKeys))
+		ambiguities = append(ambiguities, newKeyAmbiguity(newKeys))
 	}
 
 	for i, summary := range summaries {
@@ -51,7 +51,7 @@ func (f *dataFile) columnDoubts(ctx context.Context, needsLabel bool) (doubts []
 			f.watched = append(f.watched, summary)
 		}
 	}
-	return doubts, nil
+	return ambiguities, nil
 }
 
 // ignoredColumns returns the columns that have no role, and an empty summary for each. A column of
@@ -160,13 +160,13 @@ func (f *dataFile) checkNewKey(name string) error {
 		name, selectorRemedy)
 }
 
-// newKeyDoubt returns the doubt about JSON keys that the start of the file lacks.
-func newKeyDoubt(keys []string) Doubt {
+// newKeyAmbiguity returns the doubt about JSON keys that the start of the file lacks.
+func newKeyAmbiguity(keys []string) Ambiguity {
 	absent := Remedy{If: "only the lines without these keys count"}
 	for _, key := range keys {
 		absent.Settings = append(absent.Settings, Setting{"where", key + "="})
 	}
-	return Doubt{
+	return Ambiguity{
 		Reason:   fmt.Sprintf("only some lines have the keys %s, which may decide which rows count", quoteAll(keys)),
 		Remedies: []Remedy{absent, remedy("these keys do not matter", "ignore-columns", strings.Join(keys, ","))},
 	}
@@ -174,25 +174,25 @@ func newKeyDoubt(keys []string) Doubt {
 
 // missingRoles returns the doubts that an ignored column holds the time or the label. A doubt has no remedies if no
 // column could.
-func (c *fileColumns) missingRoles(columns []datafile.Column, summaries []*ignoredColumn) (times, labels Doubt) {
-	doubtAbout := func(reason string, roleOf func(*ignoredColumn) string) Doubt {
-		doubt := Doubt{Reason: reason}
+func (c *fileColumns) missingRoles(columns []datafile.Column, summaries []*ignoredColumn) (times, labels Ambiguity) {
+	ambiguityAbout := func(reason string, roleOf func(*ignoredColumn) string) Ambiguity {
+		ambiguity := Ambiguity{Reason: reason}
 		var candidates []*ignoredColumn
 		for i, summary := range summaries {
 			if role := roleOf(summary); role != "" && !summary.confirmed && !summary.inWhere {
 				candidates = append(candidates, summary)
-				doubt.Remedies = append(doubt.Remedies, c.roleRemedy(role, columns[i]))
+				ambiguity.Remedies = append(ambiguity.Remedies, c.roleRemedy(role, columns[i]))
 			}
 		}
 		if len(candidates) > 0 {
-			doubt.Remedies = append(doubt.Remedies,
+			ambiguity.Remedies = append(ambiguity.Remedies,
 				Remedy{If: "that is intended", Settings: []Setting{confirm(candidates)}, Unlikely: true})
 		}
-		return doubt
+		return ambiguity
 	}
 
-	times = doubtAbout("every edge would get the current time", (*ignoredColumn).timeRole)
-	labels = doubtAbout("the edge type has labels, but no edge would get one", func(column *ignoredColumn) string {
+	times = ambiguityAbout("every edge would get the current time", (*ignoredColumn).timeRole)
+	labels = ambiguityAbout("the edge type has labels, but no edge would get one", func(column *ignoredColumn) string {
 		if column.timeRole() != "" || column.numbersRows() {
 			return ""
 		}

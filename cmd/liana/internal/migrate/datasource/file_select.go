@@ -234,16 +234,16 @@ var independentRows = remedy("no row cancels another, as a share does not cancel
 // scan runs findDuplicates on the rows of f. It returns a doubt if --where matches nothing.
 func (f *dataFile) scan(
 	ctx context.Context, rows RowReader, newest bool, visit func(*occurrence, occurrence),
-) (doubts []Doubt, err error) {
+) (ambiguities []Ambiguity, err error) {
 	result, err := findDuplicates(ctx, rows, visit)
 	switch {
 	case err != nil || !f.Seekable():
 		return nil, err
 	case len(f.where) > 0 && result.matching == 0:
-		return []Doubt{{Reason: fmt.Sprintf("%s matches none of the %s; values are compared exactly, including case",
+		return []Ambiguity{{Reason: fmt.Sprintf("%s matches none of the %s; values are compared exactly, including case",
 			quoteAll(f.where), cli.Plural(result.excluded, "row"))}}, nil
 	case newest && result.unreadable != 0:
-		return []Doubt{{
+		return []Ambiguity{{
 			Reason: fmt.Sprintf("%s %d could cancel an earlier row, but its time, type or properties are invalid",
 				f.rowNoun(), result.unreadable),
 			Remedies: []Remedy{independentRows},
@@ -262,7 +262,7 @@ func (f *dataFile) scan(
 
 // resolveDuplicates implements Info.resolveDuplicates. The first or last of several rows wins
 // when the edges are written, so only --duplicates newest and --where need a scan.
-func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []Doubt, err error) {
+func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
 	for _, m := range s.byType { // any order: the mappings are independent
 		m.duplicates = duplicates
 	}
@@ -274,7 +274,7 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 	case !s.Seekable() && newest:
 		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file")
 	case !s.Seekable() && duplicates == "" && len(s.where) > 0:
-		return []Doubt{{
+		return []Ambiguity{{
 			Reason:   "an excluded row may cancel another; to have that checked, save standard input to a file",
 			Remedies: []Remedy{independentRows},
 		}}, nil
@@ -284,7 +284,7 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 
 	s.opts.Newest = newest
 	var conflict string
-	doubts, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), newest, func(kept *occurrence, next occurrence) {
+	ambiguities, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), newest, func(kept *occurrence, next occurrence) {
 		switch {
 		case newest:
 			if next.value >= kept.value {
@@ -299,21 +299,21 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 		}
 	})
 	if conflict == "" {
-		return doubts, err
+		return ambiguities, err
 	}
 
-	doubt := Doubt{conflict, []Remedy{independentRows}}
+	ambiguity := Ambiguity{conflict, []Remedy{independentRows}}
 	if s.columns.hasTime() {
-		doubt.Remedies = append(doubt.Remedies,
+		ambiguity.Remedies = append(ambiguity.Remedies,
 			remedy("a later row cancels an earlier one, as an unlike cancels a like", "duplicates", "newest"))
 	} else {
-		doubt.Reason += "; if a later row cancels an earlier one, the rows need a time"
+		ambiguity.Reason += "; if a later row cancels an earlier one, the rows need a time"
 	}
-	return append(doubts, doubt), err
+	return append(ambiguities, ambiguity), err
 }
 
 // resolveDuplicates implements Info.resolveDuplicates. It sees only the start of standard input.
-func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []Doubt, err error) {
+func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
 	if !s.Seekable() && duplicates != "" {
 		if duplicates == "last" { // The rows are written in order.
 			return nil, nil
@@ -323,18 +323,18 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 
 	s.opts.Duplicates = duplicates
 	s.choice.sums = make(map[uint64]int64)
-	var doubt Doubt
-	doubts, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
+	var ambiguity Ambiguity
+	ambiguities, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
 		sum := kept.value + next.value
 		switch {
-		case !next.matches || doubt.Reason != "":
+		case !next.matches || ambiguity.Reason != "":
 			return
 		case !kept.matches:
 			*kept = next
 			return
 		case duplicates == "":
-			doubt.Reason = fmt.Sprintf("%ss %d and %d set the same counter", s.rowNoun(), kept.number, next.number)
-			doubt.Remedies = []Remedy{
+			ambiguity.Reason = fmt.Sprintf("%ss %d and %d set the same counter", s.rowNoun(), kept.number, next.number)
+			ambiguity.Remedies = []Remedy{
 				remedy("the rows of a counter add up", "duplicates", "sum"),
 				remedy("the last row of a counter has its value", "duplicates", "last"),
 				remedy("the first row of a counter has its value", "duplicates", "first"),
@@ -343,7 +343,7 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		case duplicates == "last":
 			*kept, next = next, *kept
 		case duplicates == "sum" && (sum < kept.value) != (next.value < 0):
-			doubt.Reason = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits",
+			ambiguity.Reason = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits",
 				s.rowNoun(), next.number)
 			return
 		case duplicates == "sum":
@@ -353,8 +353,8 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		s.choice.drop(next.number)
 	})
 
-	if doubt.Reason != "" {
-		doubts = append(doubts, doubt)
+	if ambiguity.Reason != "" {
+		ambiguities = append(ambiguities, ambiguity)
 	}
-	return doubts, err
+	return ambiguities, err
 }

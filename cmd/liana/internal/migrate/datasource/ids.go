@@ -33,12 +33,12 @@ type idFormat struct {
 	wrappers []wrapper
 	// keepOthers accepts an ID that appears to have another wrapper.
 	keepOthers bool
-	spelling   spelling
+	syntax     optionSyntax
 }
 
 // parseIDFormat parses the values of --id-wrapper.
-func parseIDFormat(names []string, s spelling) (f idFormat, err error) {
-	f.spelling = s
+func parseIDFormat(names []string, s optionSyntax) (f idFormat, err error) {
+	f.syntax = s
 	if len(names) > maxWrappers {
 		return f, cli.Usagef("%s: want at most %d wrappers, got %d; give the IDs fewer forms in the source",
 			s.name("id-wrapper"), maxWrappers, len(names))
@@ -102,8 +102,8 @@ func (f idFormat) unwrap(text string) (string, error) {
 	return "", &wrappedIDError{err, text}
 }
 
-// spellings returns every text that the source may have for an ID.
-func (f idFormat) spellings(id string) []string {
+// encodings returns every text that the source may have for an ID.
+func (f idFormat) encodings(id string) []string {
 	texts := []string{id}
 	for _, w := range f.wrappers {
 		if text := w.wrap(id); text != "" && !slices.Contains(texts, text) {
@@ -113,9 +113,9 @@ func (f idFormat) spellings(id string) []string {
 	return texts
 }
 
-// spells reports whether a lookup of an ID finds a row that has text.
-func (f idFormat) spells(id, text string) bool {
-	return id == text || slices.Contains(f.spellings(id), text)
+// isEncodedAs reports whether a lookup of an ID finds a row that has text.
+func (f idFormat) isEncodedAs(id, text string) bool {
+	return id == text || slices.Contains(f.encodings(id), text)
 }
 
 // wrapsNumber reports whether text is a number in a wrapper, even in one that --id-wrapper does not name.
@@ -171,21 +171,21 @@ func (f idFormat) parseUnwrapped(text string, stringIDs bool) (string, error) {
 }
 
 // wrapperSetting returns the setting that names a wrapper.
-func (f idFormat) wrapperSetting(name string) string { return f.spelling.setting("id-wrapper", name) }
+func (f idFormat) wrapperSetting(name string) string { return f.syntax.setting("id-wrapper", name) }
 
-// wrapperDoubt returns the doubt about IDs that were rejected with a *wrappedIDError.
-func wrapperDoubt(texts []string) Doubt {
-	doubt := Doubt{Reason: "the IDs have a wrapper of a serializer or an exporter"}
+// wrapperAmbiguity returns the doubt about IDs that were rejected with a *wrappedIDError.
+func wrapperAmbiguity(texts []string) Ambiguity {
+	ambiguity := Ambiguity{Reason: "the IDs have a wrapper of a serializer or an exporter"}
 	if r := chooseWrappers(texts); len(r.Settings) > 0 && len(r.Settings) <= maxWrappers {
-		doubt.Remedies = []Remedy{r}
+		ambiguity.Remedies = []Remedy{r}
 	} else {
-		doubt.Reason += fmt.Sprintf("; wrappers such as that of %.80q cannot be removed exactly, "+
+		ambiguity.Reason += fmt.Sprintf("; wrappers such as that of %.80q cannot be removed exactly, "+
 			"so correct the IDs in the source", texts[0])
 	}
 
 	keep := remedy("the application uses the IDs with their wrappers", "id-wrapper", "none")
-	doubt.Remedies = append(doubt.Remedies, keep.unlikely())
-	return doubt
+	ambiguity.Remedies = append(ambiguity.Remedies, keep.unlikely())
+	return ambiguity
 }
 
 // chooseWrappers returns a remedy that removes the wrappers of as many texts as possible. It gives up once it has

@@ -254,9 +254,9 @@ func (c *ignoredColumn) check(value []byte, remedy string) error {
 	return c.err
 }
 
-// judgeIgnored prints the names of the ignored columns, and returns one doubt about all that may select rows. hint,
+// selectorAmbiguities prints the names of the ignored columns, and returns one doubt about all that may select rows. hint,
 // if not empty, is the last line of its reason.
-func judgeIgnored(columns []*ignoredColumn, hint string, logf func(string, ...any)) []Doubt {
+func selectorAmbiguities(columns []*ignoredColumn, hint string, logf func(string, ...any)) []Ambiguity {
 	var names []string
 	var selectors []*ignoredColumn
 	reason := "the values of ignored columns suggest that some rows do not count:"
@@ -284,7 +284,7 @@ func judgeIgnored(columns []*ignoredColumn, hint string, logf func(string, ...an
 	if hint != "" {
 		reason += "\n  " + hint
 	}
-	return []Doubt{{reason, selectorRemedies(selectors)}}
+	return []Ambiguity{{reason, selectorRemedies(selectors)}}
 }
 
 // selectorRemedies returns the remedies that each select one value of one column. The remedy that confirms all

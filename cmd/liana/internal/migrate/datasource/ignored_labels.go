@@ -7,7 +7,7 @@ import (
 
 // offerLabels adapts the doubt of judgeIgnored to an edge type whose labels the mapping does not provide. asLabel
 // returns the setting that gives one of the columns the role label.
-func (d *Doubt) offerLabels(columns []*ignoredColumn, s spelling, asLabel func(column int) Setting) {
+func (d *Ambiguity) offerLabels(columns []*ignoredColumn, s optionSyntax, asLabel func(column int) Setting) {
 	d.warnOfNoLabel(fmt.Sprintf("give a column the role label in %s, and translate any codes as in %s",
 		s.mention("columns"), s.setting("label", "LABEL=VALUE,LABEL=VALUE")))
 
@@ -30,7 +30,7 @@ func (d *Doubt) offerLabels(columns []*ignoredColumn, s spelling, asLabel func(c
 }
 
 // warnOfNoLabel makes each remedy say that it stores no labels, and adds advice on how to keep them.
-func (d *Doubt) warnOfNoLabel(advice string) {
+func (d *Ambiguity) warnOfNoLabel(advice string) {
 	d.Reason += "\n  the edge type has labels; to store them, " + advice
 	for i := range d.Remedies {
 		d.Remedies[i].If += ", and no edge needs a label"

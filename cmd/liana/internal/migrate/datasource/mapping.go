@@ -33,9 +33,9 @@ type Mapping struct {
 	Columns string `json:"columns"`
 	Label   string `json:"label,omitempty"` // the label of every row, or LABEL=VALUE pairs for the label column
 
-	zone     *time.Location // see timeParser.zone
-	ids      idFormat
-	spelling spelling
+	zone   *time.Location // see timeParser.zone
+	ids    idFormat
+	syntax optionSyntax
 	// labelOf translates the values of the label column. It is nil if they are the labels.
 	labelOf map[string]string
 	// allowDamaged accepts text that looks as if another tool had damaged it.
@@ -62,7 +62,7 @@ const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
-	s := m.spelling
+	s := m.syntax
 	for _, option := range [][2]string{{"edge-type", m.Type}, {"from", m.From}, {"to", m.To}} {
 		if option[1] == "" {
 			return cli.Usagef("%s is required: specify the edge type with %s, and its vertex types with %s and %s",
@@ -108,7 +108,7 @@ func (m *Mapping) compile(now time.Time) error {
 	if err != nil {
 		return err
 	}
-	m.vertices, err = newVertexColumns(m.From, m.To, names, m.spelling)
+	m.vertices, err = newVertexColumns(m.From, m.To, names, m.syntax)
 	return err
 }
 
@@ -189,7 +189,7 @@ func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64)
 	if micros < graph.StartOf1971 && !m.allow1970 && micros != m.defaultTime {
 		return &earlyTimeError{
 			rejectf("%s: the time %s is in 1970; check the unit, or use %s",
-				name, cli.FormatTime(micros), m.spelling.enable("allow-1970")),
+				name, cli.FormatTime(micros), m.syntax.enable("allow-1970")),
 			micros,
 		}
 	}

@@ -33,7 +33,7 @@ func (m *Mapping) compileAttributes(roles []string) error {
 
 	if labels > 1 || expiries > 1 {
 		return cli.Usagef("%s: want at most one expire_at column, and only one of the roles label and labels, "+
-			"or else %s; got %q", m.spelling.name("columns"), m.spelling.setting("label", "NAME"), m.Columns)
+			"or else %s; got %q", m.syntax.name("columns"), m.syntax.setting("label", "NAME"), m.Columns)
 	}
 	m.provides.LabelRows = m.Label != "" || slices.Contains(roles, "label")
 	m.provides.Properties = count("prop") > 0
@@ -54,7 +54,7 @@ func (m *Mapping) parseLabelValues() error {
 		label, value, found := strings.Cut(entry, "=")
 		if _, repeats := m.labelOf[value]; !found || repeats {
 			return cli.Usagef("%s: want LABEL=VALUE pairs with distinct values, as in up=1,down=-1; got %q",
-				m.spelling.name("label"), m.Label)
+				m.syntax.name("label"), m.Label)
 		}
 		m.labelOf[value] = label
 	}
@@ -67,7 +67,7 @@ func (m *Mapping) labelColumn(mutation *lianav1.Mutation, field []byte) error {
 	if m.labelOf != nil && field != nil {
 		var ok bool
 		if label, ok = m.labelOf[label]; !ok {
-			return rejectf("label: the value %.80q is not listed in %s", field, m.spelling.mention("label"))
+			return rejectf("label: the value %.80q is not listed in %s", field, m.syntax.mention("label"))
 		}
 	}
 
@@ -101,7 +101,7 @@ func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
 		if at := mutation.ExpireAt; at < graph.StartOf1971 || at >= graph.StartOf10000 {
 			return rejectf("%s: %s is not in the years 1971 to 9999; check the unit "+
 				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in %s)",
-				name, field, m.spelling.mention("columns"))
+				name, field, m.syntax.mention("columns"))
 		}
 		return nil
 	}
@@ -124,7 +124,7 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 		if mutation.Time == 0 {
 			return rejectf("the row has no time, but edge type %q resolves conflicts by time; "+
 				"add a time to %s, or use %s", m.Type,
-				m.spelling.mention("columns"), m.spelling.mention("default-time"))
+				m.syntax.mention("columns"), m.syntax.mention("default-time"))
 		}
 	}
 
@@ -132,7 +132,7 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 		if m.provides.LabelRows {
 			return rejectf("%s would replace all labels of an edge with the label of one row; "+
 				"use %s, which unites them",
-				m.spelling.setting("duplicates", "last"), m.spelling.setting("duplicates", "first"))
+				m.syntax.setting("duplicates", "last"), m.syntax.setting("duplicates", "first"))
 		}
 		mutation.Op = lianav1.MutationOp_UPSERT // An add would keep the stored labels.
 	}
@@ -159,7 +159,7 @@ func (m *Mapping) Warning(mutation *lianav1.Mutation) string {
 		return "the source has no timestamp; using " + cli.FormatTime(m.defaultTime)
 	case byTime && (m.duplicates == "first" || m.duplicates == "last"):
 		return "the edge type resolves conflicts by time, so the newest write wins regardless of " +
-			m.spelling.mention("duplicates")
+			m.syntax.mention("duplicates")
 	}
 	return m.vertices.warning(mutation)
 }

@@ -17,8 +17,8 @@ import (
 // endpoint describes the vertex type at one end of the imported edges.
 type endpoint struct {
 	name string
-	// label is the value that selects this type in a dst_type column.
-	label string
+	// typeCode is the value that selects this type in a dst_type column.
+	typeCode string
 	// stringIDs is true if the vertex type has string IDs instead of integers. bindSchema sets it.
 	stringIDs bool
 	ids       idFormat
@@ -72,8 +72,8 @@ func (m *Mapping) Variants() (all []Variant) {
 // CanLookUp reports whether a lookup of an edge finds the row from which it was read. It does not find an integer
 // that is written as 007.
 func (m *Mapping) CanLookUp(edge *lianav1.Mutation, fields [][]byte) bool {
-	return m.ids.spells(edge.SrcId, string(fields[m.vertices.src])) &&
-		m.ids.spells(edge.DstId, string(fields[m.vertices.dst]))
+	return m.ids.isEncodedAs(edge.SrcId, string(fields[m.vertices.src])) &&
+		m.ids.isEncodedAs(edge.DstId, string(fields[m.vertices.dst]))
 }
 
 // vertexColumns reads the source and destination of an edge from a row.
@@ -88,32 +88,32 @@ type vertexColumns struct {
 	hasSrcType bool
 	// hasStringIDs is true if any endpoint has string IDs.
 	hasStringIDs bool
-	spelling     spelling
+	syntax       optionSyntax
 }
 
 // newVertexColumns parses --from and --to. roles must contain "src" and "dst".
-func newVertexColumns(from, to string, roles []string, s spelling) (vertexColumns, error) {
+func newVertexColumns(from, to string, roles []string, s optionSyntax) (vertexColumns, error) {
 	c := vertexColumns{
-		from:     endpoint{name: from},
-		src:      slices.Index(roles, "src"),
-		dst:      slices.Index(roles, "dst"),
-		dstType:  slices.Index(roles, "dst_type"),
-		spelling: s,
+		from:    endpoint{name: from},
+		src:     slices.Index(roles, "src"),
+		dst:     slices.Index(roles, "dst"),
+		dstType: slices.Index(roles, "dst_type"),
+		syntax:  s,
 	}
 	c.prefixed = c.dstType < 0 && slices.Contains(roles, "type")
 	c.hasSrcType = slices.Contains(roles, "src_type")
 
 	for entry := range strings.SplitSeq(to, ",") {
-		name, label, labeled := strings.Cut(entry, "=")
-		e := endpoint{name: name, label: cmp.Or(label, name)}
-		emptyLabel := labeled && label == ""
+		name, typeCode, hasCode := strings.Cut(entry, "=")
+		e := endpoint{name: name, typeCode: cmp.Or(typeCode, name)}
+		emptyCode := hasCode && typeCode == ""
 		switch {
-		case name == "" || emptyLabel:
+		case name == "" || emptyCode:
 			return c, cli.Usagef("%s: want vertex types such as note,comment or note=1,comment=2, got %q",
 				s.name("to"), to)
-		case labeled && c.dstType < 0:
+		case hasCode && c.dstType < 0:
 			return c, cli.Usagef("%s: %s requires a dst_type column in %s", s.name("to"), entry, s.mention("columns"))
-		case slices.ContainsFunc(c.to, func(o endpoint) bool { return o.name == e.name || o.label == e.label }):
+		case slices.ContainsFunc(c.to, func(o endpoint) bool { return o.name == e.name || o.typeCode == e.typeCode }):
 			return c, cli.Usagef("%s: %s repeats an earlier type or value", s.name("to"), entry)
 		}
 		c.to = append(c.to, e)
@@ -129,25 +129,25 @@ func newVertexColumns(from, to string, roles []string, s spelling) (vertexColumn
 // destination returns the destination type of a row.
 func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
 	role := "dst"
-	label := c.to[0].label
+	typeCode := c.to[0].typeCode
 	if c.dstType >= 0 {
 		role = "dst_type"
-		label = string(fields[c.dstType])
+		typeCode = string(fields[c.dstType])
 	} else if c.prefixed {
 		if name, _, found := strings.Cut(string(fields[c.dst]), ":"); found {
-			label = name
+			typeCode = name
 		} else if len(c.to) > 1 {
 			return endpoint{}, rejectf("dst: want type:id, got %q", name)
 		}
 	}
 
 	for _, e := range c.to {
-		if e.label == label {
+		if e.typeCode == typeCode {
 			return e, nil
 		}
 	}
 	return endpoint{}, rejectf("%s: destination type %q is not listed in %s",
-		role, label, c.spelling.mention("to"))
+		role, typeCode, c.syntax.mention("to"))
 }
 
 // dstEndpoint returns the destination type of one of the mapping's variants.
@@ -267,7 +267,7 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 	def, ok := schema.EdgeType(m.Type)
 	if !ok {
 		return fmt.Errorf("%s: %q is not the name of an edge type; an inverse name, such as liked_by for like, "+
-			"cannot be imported or verified", m.spelling.name("edge-type"), m.Type)
+			"cannot be imported or verified", m.syntax.name("edge-type"), m.Type)
 	}
 	m.useSchema(schema, def)
 	return nil

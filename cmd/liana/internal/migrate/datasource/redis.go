@@ -179,7 +179,7 @@ func (s *redisSource) Info() Info {
 		DefaultTime:    opts.defaultTime,
 		ReadCounters:   s.readCounters,
 		bind:           opts.bind,
-		doubts:         s.doubts,
+		ambiguities:    s.ambiguities,
 		countersExpire: true,
 		duplicates:     []string{"first", "last"},
 		UnitAdvice:     scoreUnitAdvice,

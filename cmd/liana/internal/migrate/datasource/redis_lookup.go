@@ -27,8 +27,8 @@ func (k *keyMapping) queries(pattern int, e EdgeLookup) (items []rediskeys.Item)
 		id, other = other, id
 	}
 
-	for _, inKey := range k.ids.spellings(id) {
-		for _, member := range k.ids.spellings(other) {
+	for _, inKey := range k.ids.encodings(id) {
+		for _, member := range k.ids.encodings(other) {
 			items = append(items, rediskeys.Item{Pattern: pattern, Key: k.Key(inKey, other), Member: member})
 		}
 	}
@@ -66,7 +66,7 @@ func (s *redisSource) listKeys(v Variant, d lianav1.Direction, id string) (_ *ke
 	if key.inbound != (d == lianav1.Direction_IN) || key.Kind == rediskeys.Bitmap || len(key.conditions) > 0 {
 		return nil, nil
 	}
-	for _, text := range key.ids.spellings(id) {
+	for _, text := range key.ids.encodings(id) {
 		names = append(names, key.Key(text, ""))
 	}
 	return key, names

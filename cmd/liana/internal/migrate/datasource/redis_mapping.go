@@ -66,7 +66,7 @@ func parseEdgeKeys(option string, kind rediskeys.Kind, text string, now time.Tim
 			Type:       parts[1],
 			To:         parts[2],
 			Columns:    "src,dst,time",
-			spelling:   asKeys,
+			syntax:     asKeys,
 			unitAdvice: scoreUnitAdvice,
 			Label:      strings.Join(parts[3:], ""),
 		}}

@@ -62,8 +62,8 @@ func (k *keyMapping) selects(item *rediskeys.Item) bool {
 	return len(k.conditions) == 0 || satisfies(k.value(item), k.conditions)
 }
 
-// doubts implements Info.doubts. It samples the values that score: none ignores, and starts to watch them.
-func (s *redisSource) doubts(ctx context.Context, _ []*lianav1.Mutation) (doubts []Doubt, err error) {
+// ambiguities implements Info.doubts. It samples the values that score: none ignores, and starts to watch them.
+func (s *redisSource) ambiguities(ctx context.Context, _ []*lianav1.Mutation) (ambiguities []Ambiguity, err error) {
 	for i, key := range s.opts.keys {
 		if !key.hasValues() || s.opts.scoreMicros != 0 {
 			continue
@@ -80,18 +80,18 @@ func (s *redisSource) doubts(ctx context.Context, _ []*lianav1.Mutation) (doubts
 		}
 
 		logf := func(format string, args ...any) { s.logf("%s: %s", key.setting, fmt.Sprintf(format, args...)) }
-		for _, doubt := range judgeIgnored([]*ignoredColumn{column}, "", logf) {
-			doubt.Reason = "in " + key.setting + ", " + doubt.Reason
+		for _, ambiguity := range selectorAmbiguities([]*ignoredColumn{column}, "", logf) {
+			ambiguity.Reason = "in " + key.setting + ", " + ambiguity.Reason
 			if key.edges.needsLabel() {
-				doubt.warnOfNoLabel("give each value a source of its own, with where and a pattern that ends in :LABEL")
+				ambiguity.warnOfNoLabel("give each value a source of its own, with where and a pattern that ends in :LABEL")
 			}
-			doubts = append(doubts, doubt)
+			ambiguities = append(ambiguities, ambiguity)
 		}
 		if column.needsWatching() {
 			key.watched = column
 		}
 	}
-	return doubts, nil
+	return ambiguities, nil
 }
 
 // sampleValues adds the first members of a pattern to column.

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// A Doubt is a reason to believe that a source would be misread. An import and a repair stop before they write
+// A Ambiguity is a reason to believe that a source would be misread. An import and a repair stop before they write
 // if there is any doubt.
-type Doubt struct {
+type Ambiguity struct {
 	// Reason is a clause that can follow "because". It may have further lines, which are indented.
 	Reason string
 	// Remedies are the alternatives that settle the doubt, with the unlikely ones last. There are none if the user
@@ -29,18 +29,18 @@ type Remedy struct {
 // ignore-columns, and the conditions in where. It replaces the value of any other option.
 type Setting struct{ Name, Value string }
 
-// spelling is the way in which the user writes the options of a source. Messages about any kind of source need it.
-type spelling int
+// optionSyntax is the way in which the user writes the options of a source. Messages about any kind of source need it.
+type optionSyntax int
 
 const (
 	// asFlags is the spelling for a file, as in --id-wrapper json.
-	asFlags spelling = iota
+	asFlags optionSyntax = iota
 	// asKeys is the spelling of a migration file, as in id_wrapper: json.
 	asKeys
 )
 
 // name spells the name of an option, such as id-wrapper.
-func (s spelling) name(option string) string {
+func (s optionSyntax) name(option string) string {
 	if s == asKeys {
 		return strings.ReplaceAll(option, "-", "_")
 	}
@@ -48,7 +48,7 @@ func (s spelling) name(option string) string {
 }
 
 // mention is like name, but it is unambiguous within a sentence.
-func (s spelling) mention(option string) string {
+func (s optionSyntax) mention(option string) string {
 	if s == asKeys {
 		return "the key " + s.name(option)
 	}
@@ -56,7 +56,7 @@ func (s spelling) mention(option string) string {
 }
 
 // setting spells an option with its value.
-func (s spelling) setting(option, value string) string {
+func (s optionSyntax) setting(option, value string) string {
 	if s == asKeys {
 		return s.name(option) + ": " + YAMLWord(value)
 	}
@@ -64,7 +64,7 @@ func (s spelling) setting(option, value string) string {
 }
 
 // enable spells a Boolean option that is true.
-func (s spelling) enable(option string) string {
+func (s optionSyntax) enable(option string) string {
 	if s == asKeys {
 		return s.setting(option, "true")
 	}
@@ -89,21 +89,21 @@ func (r Remedy) unlikely() Remedy {
 	return r
 }
 
-// DoubtError reports that nothing was written because of doubts.
-type DoubtError struct {
-	Doubts []Doubt
+// AmbiguityError reports that nothing was written because of doubts.
+type AmbiguityError struct {
+	Ambiguities []Ambiguity
 	// Rows shows the first rows of the source. It is empty, or starts with a line break.
 	Rows string
 }
 
-func (e *DoubtError) Error() string { return e.Describe(FormatFlags) }
+func (e *AmbiguityError) Error() string { return e.Describe(FormatFlags) }
 
 // Describe returns the text of the error. format writes the settings of a remedy as the user would give them.
-func (e *DoubtError) Describe(format func([]Setting) string) string {
+func (e *AmbiguityError) Describe(format func([]Setting) string) string {
 	var texts []string
-	for _, doubt := range e.Doubts {
-		text := doubt.Reason
-		for _, r := range doubt.Remedies {
+	for _, ambiguity := range e.Ambiguities {
+		text := ambiguity.Reason
+		for _, r := range ambiguity.Remedies {
 			text += "\n  if " + r.If + ", use " + format(r.Settings)
 		}
 		texts = append(texts, text)

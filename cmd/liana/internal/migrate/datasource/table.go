@@ -97,7 +97,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 		return err
 	}
 	o.Mapping.ids = ids
-	o.Mapping.spelling = asKeys
+	o.Mapping.syntax = asKeys
 	o.Mapping.unitAdvice = tableUnitAdvice
 
 	var roles []string
@@ -111,7 +111,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 		column := sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"}
 		column.IsExpiry = role == "expire_at"
 		if role == "src" || role == "dst" {
-			column.Spellings = ids.spellings
+			column.Encodings = ids.encodings
 		}
 		o.sqlColumns = append(o.sqlColumns, column)
 
@@ -265,9 +265,9 @@ func (s *tableSource) keylessTable() *sqltable.Table {
 
 func hasZonelessColumn(t *sqltable.Table) bool { return len(t.Zoneless) > 0 }
 
-// zoneDoubts returns a doubt if neither a date column nor the options have a time zone. The server's zone is only a
+// zoneAmbiguities returns a doubt if neither a date column nor the options have a time zone. The server's zone is only a
 // guess, because a driver such as JDBC writes the application's local time. The values rarely reveal a wrong guess.
-func (s *tableSource) zoneDoubts(ctx context.Context) ([]Doubt, error) {
+func (s *tableSource) zoneAmbiguities(ctx context.Context) ([]Ambiguity, error) {
 	if s.opts.TimeZone != "" {
 		return nil, nil
 	}
@@ -285,7 +285,7 @@ func (s *tableSource) zoneDoubts(ctx context.Context) ([]Doubt, error) {
 		}
 		reason := fmt.Sprintf("the column %s has no time zone; add the zone in which the application writes it, as "+
 			"in time_zone: '+08:00'; that need not be the zone of the database (%s)", tables[i].Zoneless[0], zone)
-		return []Doubt{{Reason: reason}}, nil
+		return []Ambiguity{{Reason: reason}}, nil
 	}
 	return nil, nil
 }
@@ -315,7 +315,7 @@ func (s *tableSource) Info() Info {
 		Mappings:          []*Mapping{&opts.Mapping},
 		duplicates:        []string{"first", "last"},
 		parts:             []sourcePart{s.part()},
-		doubts:            s.doubts,
+		ambiguities:       s.ambiguities,
 		resolveDuplicates: s.findSuperseded,
 		UnitAdvice:        tableUnitAdvice,
 		ZoneOption:        asKeys.mention("time-zone"),

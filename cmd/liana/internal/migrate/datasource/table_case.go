@@ -72,8 +72,8 @@ func (c *caseCheck) add(vertexType string, id []byte) (example string) {
 	}
 }
 
-// caseDoubts applies checkCase to the ends of the tables. If that finds nothing, all later rows are checked too.
-func (s *tableSource) caseDoubts(ctx context.Context) ([]Doubt, error) {
+// caseAmbiguities applies checkCase to the ends of the tables. If that finds nothing, all later rows are checked too.
+func (s *tableSource) caseAmbiguities(ctx context.Context) ([]Ambiguity, error) {
 	columns := &s.opts.Mapping.vertices
 	if s.opts.ExactIDs || !columns.hasStringIDs {
 		return nil, nil
@@ -92,7 +92,7 @@ func (s *tableSource) caseDoubts(ctx context.Context) ([]Doubt, error) {
 		for _, row := range slices.DeleteFunc(rows, func(row sqltable.Row) bool { return row.Excluded }) {
 			if problem := s.checkCase(row); problem != "" {
 				s.cases = nil // The refusal shows the first rows.
-				return []Doubt{{Reason: problem, Remedies: []Remedy{exactIDsRemedy}}}, nil
+				return []Ambiguity{{Reason: problem, Remedies: []Remedy{exactIDsRemedy}}}, nil
 			}
 		}
 	}

@@ -110,7 +110,7 @@ func (s *counterTable) Info() Info {
 
 // findRepeatedID implements Info.resolveDuplicates. It returns a doubt if several rows have the
 // same vertex, because only one of their values could be imported.
-func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []Doubt, err error) {
+func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguities []Ambiguity, err error) {
 	column := s.opts.sqlColumns[0].Name
 	if s.HasUniqueKey(column) && len(s.opts.IDWrappers) == 0 { // A key does not keep 7 and "7" apart.
 		return nil, nil
@@ -120,10 +120,10 @@ func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []D
 		return nil, err
 	}
 	_, err = findDuplicates(ctx, rows, func(kept *occurrence, next occurrence) {
-		doubts = []Doubt{{Reason: fmt.Sprintf("rows %d and %d have the same %s; select one row for each vertex "+
+		ambiguities = []Ambiguity{{Reason: fmt.Sprintf("rows %d and %d have the same %s; select one row for each vertex "+
 			"with the key where, or read a view that sums them", kept.number, next.number, column)}}
 	})
-	return doubts, err
+	return ambiguities, err
 }
 
 func (s *counterTable) Rows(ctx context.Context, after json.RawMessage, pageRows int) (RowReader, error) {

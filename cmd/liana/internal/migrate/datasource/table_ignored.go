@@ -33,25 +33,25 @@ const historyRemedy = "if a later row cancels an earlier one, select only the la
 const tableRemedy = "select the rows that count with the key where, or give the column a role in columns; " +
 	"only if a column does not matter, confirm that with ignore_columns: NAME; " + historyRemedy
 
-// doubts implements Info.doubts.
-func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]Doubt, error) {
-	ignored, err := s.ignoredDoubts(ctx)
+// ambiguities implements Info.doubts.
+func (s *tableSource) ambiguities(ctx context.Context, _ []*lianav1.Mutation) ([]Ambiguity, error) {
+	ignored, err := s.ignoredAmbiguities(ctx)
 	if err != nil {
 		return nil, err
 	}
-	cases, err := s.caseDoubts(ctx)
+	cases, err := s.caseAmbiguities(ctx)
 	if err != nil {
 		return nil, err
 	}
-	zones, err := s.zoneDoubts(ctx)
+	zones, err := s.zoneAmbiguities(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return slices.Concat(ignored, cases, zones), nil
 }
 
-// ignoredDoubts samples the ignored columns once, and starts to watch them.
-func (s *tableSource) ignoredDoubts(ctx context.Context) ([]Doubt, error) {
+// ignoredAmbiguities samples the ignored columns once, and starts to watch them.
+func (s *tableSource) ignoredAmbiguities(ctx context.Context) ([]Ambiguity, error) {
 	if s.watched != nil {
 		return nil, nil
 	}
@@ -92,13 +92,13 @@ func (s *tableSource) ignoredDoubts(ctx context.Context) ([]Doubt, error) {
 		}
 	}
 
-	if doubts := judgeIgnored(all, historyRemedy, s.logf); doubts != nil {
+	if ambiguities := selectorAmbiguities(all, historyRemedy, s.logf); ambiguities != nil {
 		if s.opts.Mapping.needsLabel() {
-			doubts[0].offerLabels(all, asKeys, func(i int) Setting {
+			ambiguities[0].offerLabels(all, asKeys, func(i int) Setting {
 				return Setting{"columns", strings.Join(s.opts.Columns, ",") + ",label=" + all[i].name}
 			})
 		}
-		return doubts, nil
+		return ambiguities, nil
 	}
 
 	s.watched = make([][]*ignoredColumn, len(s.Tables))
@@ -143,7 +143,7 @@ func (s *tableSource) endRows() int { return max(tableSampleRows/2/len(s.Tables)
 
 // findSuperseded implements Info.resolveDuplicates. It returns the historyDoubt of the sample, or else that of
 // all rows of some edges that have an excluded row in the sample.
-func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (doubts []Doubt, err error) {
+func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
 	if duplicates != "" || s.opts.Where == "" {
 		return nil, nil
 	}
@@ -156,8 +156,8 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (do
 		}
 		sample = append(sample, rows...)
 	}
-	if doubt := s.historyDoubt(sample); doubt != "" {
-		return []Doubt{{Reason: doubt}}, nil
+	if ambiguity := s.historyAmbiguity(sample); ambiguity != "" {
+		return []Ambiguity{{Reason: ambiguity}}, nil
 	}
 
 	limited, cancel := context.WithTimeout(ctx, historyTimeout)
@@ -167,14 +167,14 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (do
 		return nil, ctx.Err()
 	}
 	if err != nil {
-		return []Doubt{{
+		return []Ambiguity{{
 			Reason:   fmt.Sprintf("cannot look up whether excluded rows cancel others (%v); %s", err, historyRemedy),
 			Remedies: []Remedy{independentRows},
 		}}, nil
 	}
 
-	if doubt := s.historyDoubt(rows); doubt != "" {
-		return []Doubt{{Reason: doubt}}, nil
+	if ambiguity := s.historyAmbiguity(rows); ambiguity != "" {
+		return []Ambiguity{{Reason: ambiguity}}, nil
 	}
 	return nil, nil
 }
@@ -199,10 +199,10 @@ func (s *tableSource) excludedLookups(sample []sqltable.Row) (lookups []sqltable
 	return lookups
 }
 
-// historyDoubt returns a doubt if an edge has a selected row, but the condition excludes its last one.
+// historyAmbiguity returns a doubt if an edge has a selected row, but the condition excludes its last one.
 // The source may then be a history, in which that row takes back the earlier one. The rows of each edge must be
 // ordered by table and key.
-func (s *tableSource) historyDoubt(rows []sqltable.Row) string {
+func (s *tableSource) historyAmbiguity(rows []sqltable.Row) string {
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
 	last := make(map[string]sqltable.Row)
 	for _, row := range slices.Backward(rows) {

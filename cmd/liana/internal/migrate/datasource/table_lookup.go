@@ -79,7 +79,7 @@ func (s *tableSource) listRows(v Variant, d lianav1.Direction, id string) (int, 
 	}
 	filter := sqltable.Filter{owner: id}
 	if columns.dstType >= 0 {
-		filter[columns.dstType] = columns.dstEndpoint(v).label
+		filter[columns.dstType] = columns.dstEndpoint(v).typeCode
 	}
 	return neighbor, filter
 }

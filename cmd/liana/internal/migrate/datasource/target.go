@@ -20,14 +20,14 @@ type Target struct {
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.
 	StallTimeout time.Duration
-	// Fence, if not nil, returns an error once the source may no longer change the cluster.
-	Fence func(context.Context) error
+	// Guard, if not nil, returns an error once the source may no longer change the cluster.
+	Guard func(context.Context) error
 }
 
-// CheckFence calls Fence, if there is one.
-func (t Target) CheckFence(ctx context.Context) error {
-	if t.Fence == nil {
+// CheckCutover calls Fence, if there is one.
+func (t Target) CheckCutover(ctx context.Context) error {
+	if t.Guard == nil {
 		return nil
 	}
-	return t.Fence(ctx)
+	return t.Guard(ctx)
 }

@@ -77,8 +77,8 @@ func TestWrapperAdviceRoundTrips(t *testing.T) {
 		}
 
 		id, err := format.unwrap(c.text)
-		if id != c.id || err != nil || !slices.Contains(format.spellings(id), c.text) {
-			t.Errorf("%q: got %q, %v and the spellings %q, want %q", c.text, id, err, format.spellings(id), c.id)
+		if id != c.id || err != nil || !slices.Contains(format.encodings(id), c.text) {
+			t.Errorf("%q: got %q, %v and the spellings %q, want %q", c.text, id, err, format.encodings(id), c.id)
 		}
 	}
 }

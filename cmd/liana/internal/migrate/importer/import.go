@@ -110,7 +110,7 @@ type Summary struct {
 func Run(
 	ctx context.Context, source datasource.Source, target datasource.Target, opts Options, console cli.Console,
 ) (*Summary, error) {
-	if err := target.CheckFence(ctx); err != nil {
+	if err := target.CheckCutover(ctx); err != nil {
 		return nil, err
 	}
 
@@ -252,7 +252,7 @@ func (f fencedBatches) Next(ctx context.Context) (*load.Batch, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.target.CheckFence(ctx); err != nil {
+	if err := f.target.CheckCutover(ctx); err != nil {
 		return nil, err
 	}
 	return b, nil
@@ -263,7 +263,7 @@ func (r *importer) readCounters(ctx context.Context, rows []*load.CounterRow) er
 	if err := r.source.ReadCounters(ctx, rows); err != nil {
 		return err
 	}
-	return r.target.CheckFence(ctx)
+	return r.target.CheckCutover(ctx)
 }
 
 // hasDegreeLimit implements load.Options.Sequential. The limit must reject the last rows of a vertex.

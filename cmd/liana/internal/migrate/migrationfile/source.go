@@ -50,7 +50,7 @@ func (s *Source) Contents() datasource.Contents {
 // Explain returns err, unless it lists doubts about the source. It then rewrites their remedies as the keys that
 // the entry of the source must have.
 func (s *Source) Explain(err error) error {
-	if refusal, ok := errors.AsType[*datasource.DoubtError](err); ok {
+	if refusal, ok := errors.AsType[*datasource.AmbiguityError](err); ok {
 		return errors.New(refusal.Describe(s.formatSettings))
 	}
 	return err

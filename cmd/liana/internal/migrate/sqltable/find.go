@@ -97,10 +97,10 @@ func equalsAny(operand string, values []string) string {
 	return operand + " IN (" + strings.Join(values, ", ") + ")"
 }
 
-// spellings returns the texts that a column may have for the value in a Filter.
-func (t *Table) spellings(column int, value string) []string {
-	if spellings := t.columns[column].Spellings; spellings != nil {
-		return spellings(value)
+// encodings returns the texts that a column may have for the value in a Filter.
+func (t *Table) encodings(column int, value string) []string {
+	if encodings := t.columns[column].Encodings; encodings != nil {
+		return encodings(value)
 	}
 	return []string{value}
 }
@@ -109,7 +109,7 @@ func (t *Table) spellings(column int, value string) []string {
 // column's type cannot be compared exactly. A lookup on such a column could miss existing rows, and a repair would
 // then delete their edges.
 func (t *Table) lookupArguments(column int, value string) (args []any, _ error) {
-	for _, text := range t.spellings(column, value) {
+	for _, text := range t.encodings(column, value) {
 		arg, err := t.db.lookupArgument(t.types[column], text)
 		if errors.Is(err, errInexactType) {
 			return nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: "+

@@ -60,14 +60,14 @@ func (s *Set) Find(ctx context.Context, lookups []Lookup) ([]Row, error) {
 func (s *Set) locate(ctx context.Context, lookups []Lookup) (located []Lookup, _ error) {
 	var probes []Lookup
 	tables := make(map[string][]int)
-	spelled := make(map[string]string)
+	valueOf := make(map[string]string)
 	for _, l := range lookups {
 		value := l.Filter[s.shardColumn]
 		if _, asked := tables[value]; !asked && len(l.Tables) == 0 {
 			tables[value] = nil
 			probes = append(probes, Lookup{Filter: Filter{s.shardColumn: value}})
-			for _, text := range s.Tables[0].spellings(s.shardColumn, value) {
-				spelled[text] = value
+			for _, text := range s.Tables[0].encodings(s.shardColumn, value) {
+				valueOf[text] = value
 			}
 		}
 	}
@@ -79,7 +79,7 @@ func (s *Set) locate(ctx context.Context, lookups []Lookup) (located []Lookup, _
 	// A table may return a value in yet another form, for example with padding. It is then asked for all values.
 	unclear := make(map[int]bool)
 	for _, row := range found {
-		if value, asked := spelled[string(row.Values[0])]; asked {
+		if value, asked := valueOf[string(row.Values[0])]; asked {
 			tables[value] = append(tables[value], row.Table)
 		} else {
 			unclear[row.Table] = true

@@ -22,8 +22,8 @@ type Column struct {
 	IsTime bool
 	// IsExpiry, if true, causes infinity to be read as a date in the year 9999 instead of NULL.
 	IsExpiry bool
-	// Spellings, if non-nil, returns all texts that the column may have for the value in a Filter.
-	Spellings func(value string) []string
+	// Encodings, if non-nil, returns all texts that the column may have for the value in a Filter.
+	Encodings func(value string) []string
 }
 
 // Row is a table row. Values are in the server's text format, and nil is NULL.

@@ -71,44 +71,44 @@ func (t *typeTally) addMismatch(d mismatch) {
 	}
 }
 
-// repairDoubts returns the reasons to believe that the source is misread. It judges each type separately, because
+// reasonsToRefuseRepair returns the reasons to believe that the source is misread. It judges each type separately, because
 // the edges of a correct key pattern would otherwise hide a mistyped one.
-func (v *verifier) repairDoubts() (doubts []string) {
+func (v *verifier) reasonsToRefuseRepair() (reasons []string) {
 	for i, t := range v.types {
-		var doubt string
+		var reason string
 		switch tally := v.tallies[i]; {
 		case tally.deletesTooMany():
-			doubt = fmt.Sprintf("it would delete %d of Liana's %s to a %s",
+			reason = fmt.Sprintf("it would delete %d of Liana's %s to a %s",
 				tally.extra, cli.Plural(tally.stored, t.name+" edge"), t.to)
 		case v.opts.Full && tally.outdated > tally.allowed(): // The time zone may be wrong.
-			doubt = fmt.Sprintf("it would overwrite %d of Liana's %s to a %s",
+			reason = fmt.Sprintf("it would overwrite %d of Liana's %s to a %s",
 				tally.outdated, cli.Plural(tally.stored, t.name+" edge"), t.to)
 		case !v.opts.Full && tally.missing > 0 && tally.missing == tally.source:
-			doubt = fmt.Sprintf("Liana has none of the %s to a %s",
+			reason = fmt.Sprintf("Liana has none of the %s to a %s",
 				cli.Plural(tally.source, "sampled "+t.name+" edge"), t.to)
 		default:
 			continue
 		}
 
 		for _, id := range v.tallies[i].examples {
-			doubt += "\n  in the source:  " + v.formatEdge(id)
+			reason += "\n  in the source:  " + v.formatEdge(id)
 		}
 		for _, id := range v.tallies[i].extraExamples {
-			doubt += "\n  only in Liana:  " + v.formatEdge(id)
+			reason += "\n  only in Liana:  " + v.formatEdge(id)
 		}
-		doubts = append(doubts, doubt)
+		reasons = append(reasons, reason)
 	}
-	return doubts
+	return reasons
 }
 
 // checkRepair judges a repair as a whole, after the recheck and before the first write.
 func (v *verifier) checkRepair() error {
-	doubts := v.repairDoubts()
-	if !v.opts.Repair || v.opts.TrustSource || len(doubts) == 0 {
+	reasons := v.reasonsToRefuseRepair()
+	if !v.opts.Repair || v.opts.TrustSource || len(reasons) == 0 {
 		return nil
 	}
 
-	text := strings.Join(doubts, "\nand because ") +
+	text := strings.Join(reasons, "\nand because ") +
 		"\nsee the differences without --repair, and check the entry of the source in the migration file; if " +
 		"it is right, and the application still writes every edge to the source, add --trust-source"
 	if v.opts.DryRun {

@@ -126,7 +126,7 @@ func (v *verifier) changePosition(ctx context.Context) (position string, _ error
 func (v *verifier) writeRepairs(ctx context.Context, mismatches []mismatch, position string) error {
 	// A comparison can take hours, during which the migration may finish, and the source may fail over or gain
 	// a table.
-	if err := v.target.CheckFence(ctx); err != nil {
+	if err := v.target.CheckCutover(ctx); err != nil {
 		return err
 	}
 	if err := v.source.RequirePrimary(ctx); err != nil {

@@ -350,7 +350,7 @@ func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *susp
 	batch = slices.DeleteFunc(batch, func(s suspect) bool { return v.inactive.cached(v.endpoints(s.edgeID)) })
 	v.report.Skipped += uint64(all - len(batch))
 
-	mayRepair := v.opts.Repair && (v.opts.TrustSource || len(v.repairDoubts()) == 0)
+	mayRepair := v.opts.Repair && (v.opts.TrustSource || len(v.reasonsToRefuseRepair()) == 0)
 	if v.opts.Full && confirmed.len >= MaxSuspects && !mayRepair {
 		v.report.Plan = nil
 		for _, s := range batch {

@@ -85,7 +85,7 @@ func Run(
 	ctx context.Context, source datasource.LiveSource, target datasource.Target, opts Options, console cli.Console,
 ) (_ Report, err error) {
 	if opts.Repair {
-		if err := target.CheckFence(ctx); err != nil {
+		if err := target.CheckCutover(ctx); err != nil {
 			return Report{}, err
 		}
 		if err := source.RequirePrimary(ctx); err != nil {
