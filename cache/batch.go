@@ -11,12 +11,13 @@ import (
 // of all queries at once, and evaluates each query. It repeats them once for the existence checks that another kind of
 // entry may serve.
 type batch struct {
-	request
+	readState
 	scratch
 }
 
-type request struct {
-	r            *Reader
+// readState holds the arguments and the progress of a read. It is cleared between reads.
+type readState struct {
+	reader       *Reader
 	window       graph.Window
 	results      []graph.LookupResult
 	pages        []Page // replaces results for lookups of kind lookupPage
@@ -69,20 +70,20 @@ type slotState struct {
 }
 
 // newBatch returns a batch, which the caller must release.
-func (r *Reader) newBatch(qs []graph.Lookup, w graph.Window, results []graph.LookupResult) *batch {
+func (r *Reader) newBatch(lookups []graph.Lookup, w graph.Window, results []graph.LookupResult) *batch {
 	b := r.batches.Get().(*batch)
-	b.request = request{r: r, window: w, results: results}
-	b.columns = b.joiner.Join(qs)
-	b.done = append(b.done[:0], make([]bool, graph.CountRows(qs))...)
+	b.readState = readState{reader: r, window: w, results: results}
+	b.columns = b.joiner.Join(lookups)
+	b.done = append(b.done[:0], make([]bool, graph.CountRows(lookups))...)
 	return b
 }
 
 // release clears references to entries and returns the batch to the pool.
 func (b *batch) release() {
-	r := b.r
+	r := b.reader
 	clear(b.entries)
 	b.joiner.Clear()
-	b.request = request{}
+	b.readState = readState{}
 	b.reqs, b.slots, b.entries = b.reqs[:0], b.slots[:0], b.entries[:0]
 	b.queries, b.retries = b.queries[:0], b.retries[:0]
 	r.batches.Put(b)
@@ -98,8 +99,9 @@ func (b *batch) read(ctx context.Context, session *graph.Token) (misses int) {
 	}
 	b.token = b.buildToken(session)
 
+	// All reads share these counters, so a read without misses updates only one.
 	hits := b.served[FromMemory] + b.served[FromRedis]
-	stats := &b.r.stats
+	stats := &b.reader.stats
 	stats.Hits.Add(hits)
 	if int(hits) < len(b.done) {
 		stats.Loads.Add(b.served[FromStorage])
@@ -118,7 +120,7 @@ func (b *batch) plan() {
 		result += len(column.IDs)
 
 		switch {
-		case q.kind == 0:
+		case q.kind == 0: // Only storage can serve the column.
 		case column.Kind == graph.LookupExists:
 			b.planExists(&q)
 		default:
@@ -134,6 +136,7 @@ func (b *batch) kindOf(column *graph.Lookup) Kind {
 		return KindCounts
 
 	case graph.LookupCount, graph.LookupTopLabels:
+		// Packed counts cover the whole list of one variant. A count by time needs the edges.
 		if b.window.IsAll() && !column.AllVariants {
 			return KindCounts
 		}
@@ -154,15 +157,16 @@ func (b *batch) kindOf(column *graph.Lookup) Kind {
 // planExists plans a column of existence checks. Each row whose bitmap is likely to be cached gets a query of its own.
 func (b *batch) planExists(q *query) {
 	list := q.column.List
-	slot := b.r.storage.SlotOf(list.Vertex)
-	if !b.r.hints.hasBitmaps(NewestEdgesKey(slot, list)) {
+	slot := b.reader.storage.SlotOf(list.Vertex)
+	if !b.reader.hints.hasBitmaps(NewestEdgesKey(slot, list)) {
 		b.queries = append(b.queries, *q)
 		return
 	}
 
+	// Consecutive rows without a bitmap share a query, which looks for their edges together.
 	for i, id := range q.ids {
 		last := len(b.queries) - 1
-		if bitmap := BitmapKey(slot, list, id); b.r.hints.preferBitmap(bitmap.Hash()) {
+		if bitmap := BitmapKey(slot, list, id); b.reader.hints.preferBitmap(bitmap.Hash()) {
 			b.queries = append(b.queries, q.row(i, KindBitmap))
 		} else if i > 0 && b.queries[last].kind == KindNewestEdges {
 			b.queries[last].ids = q.ids[i-len(b.queries[last].ids) : i+1]
@@ -195,6 +199,7 @@ func (b *batch) addRequests(queries []query) {
 
 		switch {
 		case q.column.ReadsEdges():
+			// All rows are in one entry. The previous query has requested it if it reads the same list or bitmap.
 			key := b.keyOf(q.kind, list, q.ids[0])
 			if i > 0 && b.reqs[q.entry-1].Key == key {
 				q.entry--
@@ -203,6 +208,7 @@ func (b *batch) addRequests(queries []query) {
 			}
 
 		case q.kind == KindCounts && counts != nil && q.column.SameVertices(counts.column):
+			// One entry holds all counts of a vertex, so the columns of a feed page share their entries.
 			q.entry = counts.entry
 
 		default:
@@ -218,7 +224,7 @@ func (b *batch) addRequests(queries []query) {
 
 // keyOf returns the key of an entry of a list. Only a bitmap depends on the neighbor.
 func (b *batch) keyOf(kind Kind, list graph.ListKey, neighbor uint64) Key {
-	slot := b.r.storage.SlotOf(list.Vertex)
+	slot := b.reader.storage.SlotOf(list.Vertex)
 	switch kind {
 	case KindCounts:
 		return CountsKey(slot, list.Vertex)
@@ -235,31 +241,38 @@ func (b *batch) load(ctx context.Context, first int, session *graph.Token) (err 
 	b.slots = append(b.slots, make([]slotState, len(reqs))...)
 	b.entries = append(b.entries, make([]Entry, len(reqs))...)
 
+	// The token and the staleness bound each require a position of the slot, and an entry must satisfy both.
 	slots, entries := b.slots[first:], b.entries[first:]
 	for i := range slots {
 		slot := reqs[i].Key.Slot
 		slots[i].slot = slot
 		slots[i].required = session.Requirement(slot, slot)
 	}
-	b.r.poller.setMinPositions(slots)
+	b.reader.poller.setMinPositions(slots)
 
 	usable := make([]int, 0, 64)
 	for i := range slots {
 		s := &slots[i]
+
+		// Most changes of a slot concern other vertices. If the change log shows that this vertex has not changed
+		// since an earlier position, an entry from that position is still current.
 		reqs[i].Min = s.min
-		if since, through := b.r.poller.follower.unchanged(&reqs[i].Key); s.min <= through {
+		if since, through := b.reader.poller.follower.unchanged(&reqs[i].Key); s.min <= through {
 			reqs[i].Min = min(s.min, since)
 		}
 
+		// An entry has only a position, so it cannot prove that a pending inverse edge has arrived.
 		s.bypass = s.bypass || !s.required.IsPositional()
 		if !s.bypass {
 			usable = append(usable, i)
 		}
 	}
+
 	if len(usable) > 0 {
-		err = loadSubset(ctx, b.r.source, reqs, entries, usable)
+		err = loadSubset(ctx, b.reader.source, reqs, entries, usable)
 	}
 
+	// The evaluation trusts every entry that is not zero, so none may remain that is too old.
 	for i := range entries {
 		if entries[i].At < reqs[i].Min {
 			entries[i] = Entry{}
@@ -276,6 +289,7 @@ func (b *batch) buildToken(session *graph.Token) *graph.Token {
 		maxSlots = graph.SessionSlots
 	}
 
+	// The positions are collected in a reused buffer, because most pages overflow and need no copy.
 	b.seen = graph.Token{Seen: b.seen.Seen[:0]}
 	for i := range b.slots {
 		if b.slots[i].hit {
@@ -292,22 +306,25 @@ func (b *batch) buildToken(session *graph.Token) *graph.Token {
 	return &graph.Token{Seen: slices.Clone(b.seen.Seen)}
 }
 
-// readFromStorage sends the rows that the cache could not serve to storage. qs is the whole batch, and misses is
+// readFromStorage sends the rows that the cache could not serve to storage. lookups is the whole batch, and misses is
 // the number of those rows.
 func (b *batch) readFromStorage(
-	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, misses int,
+	ctx context.Context, ro graph.ReadOptions, lookups []graph.Lookup, misses int,
 ) (*graph.Token, error) {
-	b.r.stats.StorageReads.Add(uint64(misses))
+	b.reader.stats.StorageReads.Add(uint64(misses))
+
+	// If the cache has served no row, storage can write directly to the caller's results.
 	if b.token == nil {
-		return b.r.storage.Lookup(ctx, ro, qs, b.window, b.results)
+		return b.reader.storage.Lookup(ctx, ro, lookups, b.window, b.results)
 	}
 
 	results := make([]graph.LookupResult, misses)
-	t, err := b.r.storage.Lookup(ctx, ro, b.missingColumns(misses), b.window, results)
+	t, err := b.reader.storage.Lookup(ctx, ro, b.missingColumns(misses), b.window, results)
 	if err != nil {
 		return nil, err
 	}
 
+	// Storage returns the missing rows in their original order.
 	for i, done := range b.done {
 		if !done {
 			b.results[i] = results[0]

@@ -50,6 +50,7 @@ func (b *batch) evaluateCounts(q *query) {
 	column := q.column
 	field := CountField(column.List)
 
+	// The top labels of all rows share one buffer, which saves an allocation per row.
 	var labels []byte
 	if column.Kind == graph.LookupTopLabels {
 		labels = make([]byte, 0, len(q.ids)*typicalTopLabelsBytes)
@@ -62,6 +63,7 @@ func (b *batch) evaluateCounts(q *query) {
 			continue
 		}
 
+		// An entry may lack the value, for example if the counter expires or is newer in the schema than the entry.
 		counts := Counts(b.entries[q.entry+i].Data)
 		result := &results[i]
 		var known bool
@@ -118,6 +120,7 @@ func (b *batch) evaluateEdges(q *query) {
 			known := found || list.Complete()
 			b.results[result] = graph.LookupResult{Found: found}
 
+			// An entry holds only short attributes. Storage must return an edge that has longer ones.
 			if found && q.column.Kind == graph.LookupEdge {
 				edge := list.Edge(index)
 				b.results[result] = graph.LookupResult{Found: true, Time: edge.Time, Props: edge.Stored().Props}
@@ -138,13 +141,16 @@ func (b *batch) evaluateEdges(q *query) {
 func (b *batch) considerBitmaps(q *query) {
 	e := &b.entries[q.entry]
 	list := NewestEdges(e.Data)
+
+	// A complete list answers every check, so a bitmap could only save fetching a long list from Redis. If the IDs
+	// are sparse, nearly every row would need its own bitmap.
 	isCheap := list.Complete() && (e.Origin == FromMemory || list.Len() < minLongListEdges)
 	if isCheap || !list.isDense() {
 		return
 	}
 
 	for i, id := range q.ids {
-		b.r.hints.observeEdge(KindNewestEdges, e, BitmapKey(b.slots[q.entry].slot, q.column.List, id))
+		b.reader.hints.observeEdge(KindNewestEdges, e, BitmapKey(b.slots[q.entry].slot, q.column.List, id))
 		if !b.done[q.result+i] {
 			b.retries = append(b.retries, q.row(i, KindBitmap))
 		}
@@ -159,7 +165,7 @@ func (b *batch) evaluateBitmap(q *query) {
 	}
 
 	e := &b.entries[q.entry]
-	b.r.hints.observeEdge(KindBitmap, e, b.reqs[q.entry].Key)
+	b.reader.hints.observeEdge(KindBitmap, e, b.reqs[q.entry].Key)
 	if !found {
 		b.retries = append(b.retries, q.row(0, KindNewestEdges))
 		return

@@ -100,6 +100,7 @@ func (m *MemoryTier) InvalidateSlot(slot graph.Slot) { m.generations[slot].Add(1
 
 // Load implements Source.
 func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) error {
+	// Hot keys are counted in this tier, because the lower ones see only its misses.
 	m.top.touch(reqs)
 	if m.table == nil {
 		m.stats.Absent.Add(uint64(len(reqs)))
@@ -147,6 +148,8 @@ func (m *MemoryTier) lookup(reqs []Request, got []Entry, now uint32, misses *mem
 		if found {
 			stale++
 		}
+
+		// The generation is saved before the load, so that an invalidation during the load also hides its result.
 		misses.reqs = append(misses.reqs, *req)
 		misses.got = append(misses.got, Entry{})
 		misses.indexes = append(misses.indexes, i)
@@ -198,6 +201,7 @@ func (m *MemoryTier) put(k *Key, generation uint32, e *Entry, now uint32) {
 	stripe := m.table.Lock(hash)
 	defer stripe.Unlock()
 
+	// Concurrent loads can finish in any order, so the table may already have a newer entry.
 	value := stripe.Peek(hash, key)
 	data, at, found := decodeMemoryValue(value, now)
 	if invariants.Slow && found && at == e.At {

@@ -36,25 +36,26 @@ func (r *Reader) Stats() *Stats { return &r.stats }
 // Staleness returns the maximum age of a result from the cache.
 func (r *Reader) Staleness() time.Duration { return r.poller.bound }
 
-// Lookup stores the result of each row of qs in results. It sends the rows that the cache cannot serve to
+// Lookup stores the result of each row of lookups in results. It sends the rows that the cache cannot serve to
 // storage. The time window w applies only to edge counts. The lookups must be valid for the schema, and
 // their lists must be in the form that Schema.Resolve returns.
 func (r *Reader) Lookup(
-	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+	ctx context.Context, ro graph.ReadOptions, lookups []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	// Only the counters of vertices are cached.
+	// Only the counters of vertices are cached. An invalid window also goes to storage, which reports the error.
 	hasKey := func(q graph.Lookup) bool { return q.Key != "" && q.Kind == graph.LookupCounter }
-	if r.bypasses(ro, graph.CountRows(qs)) || w.Since > w.Until || slices.ContainsFunc(qs, hasKey) {
+	if r.bypasses(ro, graph.CountRows(lookups)) || w.Since > w.Until || slices.ContainsFunc(lookups, hasKey) {
 		r.stats.Pages[FromStorage].Add(1)
-		return r.storage.Lookup(ctx, ro, qs, w, results)
+		return r.storage.Lookup(ctx, ro, lookups, w, results)
 	}
 
-	b := r.newBatch(qs, w, results)
+	b := r.newBatch(lookups, w, results)
 	defer b.release()
 
+	// A miss does not discard the hits. Storage reads only the remaining rows.
 	if misses := b.read(ctx, ro.Token); misses > 0 {
 		r.stats.Pages[FromStorage].Add(1)
-		return b.readFromStorage(ctx, ro, qs, misses)
+		return b.readFromStorage(ctx, ro, lookups, misses)
 	}
 
 	r.stats.Pages[b.origin].Add(1)
@@ -76,11 +77,14 @@ func (r *Reader) ReadPages(ctx context.Context, ro graph.ReadOptions, pages []Pa
 	if r.bypasses(ro, 1) {
 		return nil, false
 	}
-	qs := make([]graph.Lookup, len(pages))
+
+	// A batch plans only lookups, so each page is represented by one.
+	lookups := make([]graph.Lookup, len(pages))
 	for i := range pages {
-		qs[i] = graph.Lookup{Kind: lookupPage, List: pages[i].List}
+		lookups[i] = graph.Lookup{Kind: lookupPage, List: pages[i].List}
 	}
-	b := r.newBatch(qs, graph.AllTime(), nil)
+
+	b := r.newBatch(lookups, graph.AllTime(), nil)
 	defer b.release()
 	b.pages = pages
 	if b.read(ctx, ro.Token) > 0 {
@@ -99,9 +103,9 @@ const lookupPage graph.LookupKind = 0
 // MayContain also uses lists of incoming edges. Those lists are updated asynchronously, so a result
 // of false does not prove that the edge itself is absent.
 func (r *Reader) MayContain(
-	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, results []graph.LookupResult,
+	ctx context.Context, ro graph.ReadOptions, lookups []graph.Lookup, results []graph.LookupResult,
 ) *graph.Token {
-	b := r.newBatch(qs, graph.AllTime(), results)
+	b := r.newBatch(lookups, graph.AllTime(), results)
 	defer b.release()
 
 	if !r.bypasses(ro, len(b.done)) {
@@ -109,6 +113,8 @@ func (r *Reader) MayContain(
 		b.read(ctx, ro.Token)
 	}
 
+	// The list may contain any neighbor that the cache could not check. The caller reads all candidates from
+	// storage.
 	var remaining uint64
 	for i, done := range b.done {
 		results[i].Found = results[i].Found || !done
@@ -120,7 +126,8 @@ func (r *Reader) MayContain(
 	return b.token
 }
 
-// bypasses reports whether a read must be linearizable, and if so counts its queries.
+// bypasses reports whether a read must be linearizable, and if so counts its queries. A token that has overflowed
+// no longer has the positions against which an entry could be checked.
 func (r *Reader) bypasses(ro graph.ReadOptions, queries int) bool {
 	if ro.Level != graph.Linearizable && (ro.Token == nil || !ro.Token.Overflow) {
 		return false

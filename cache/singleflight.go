@@ -84,6 +84,7 @@ func (f *SingleFlight) loadOrJoin(
 		}
 	}
 
+	// The caller finishes its own loads before it waits. Otherwise two callers could wait for each other.
 	if len(own) > 0 {
 		if err := f.loadOwned(ctx, reqs, got, own, flights); err != nil {
 			return nil, err
@@ -98,6 +99,7 @@ func (f *SingleFlight) loadOrJoin(
 			return nil, ctx.Err()
 		}
 
+		// The other load may have failed only because its caller gave up, so its error is not passed on.
 		stale := !fl.entry.IsZero() && fl.entry.At < reqs[i].Min
 		if fl.failed || stale {
 			retry = append(retry, i)
@@ -112,14 +114,16 @@ func (f *SingleFlight) loadOrJoin(
 // join returns the load in progress for req. If there is none, it registers one and sets isOwner,
 // and the caller must then perform the load with loadOwned.
 func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
-	p := f.stripe(req.Key)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if fl := p.inFlight[req.Key]; fl != nil {
+	stripe := f.stripe(req.Key)
+	stripe.mu.Lock()
+	defer stripe.mu.Unlock()
+	if fl := stripe.inFlight[req.Key]; fl != nil {
 		return fl, false
 	}
+
+	// The load counts as failed until it succeeds, so the waiters also retry after a panic.
 	fl = &flight{done: make(chan struct{}), failed: true}
-	p.inFlight[req.Key] = fl
+	stripe.inFlight[req.Key] = fl
 	return fl, true
 }
 
@@ -128,10 +132,10 @@ func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
 func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entry, own []int, flights []*flight) error {
 	defer func() { // Release the waiters even if the source panics.
 		for j, i := range own {
-			p := f.stripe(reqs[i].Key)
-			p.mu.Lock()
-			delete(p.inFlight, reqs[i].Key)
-			p.mu.Unlock()
+			stripe := f.stripe(reqs[i].Key)
+			stripe.mu.Lock()
+			delete(stripe.inFlight, reqs[i].Key)
+			stripe.mu.Unlock()
 			close(flights[j].done)
 		}
 	}()
@@ -153,11 +157,13 @@ func loadSubset(ctx context.Context, s Source, reqs []Request, got []Entry, inde
 	if len(indexes) == len(reqs) {
 		return s.Load(ctx, reqs, got)
 	}
+
 	subset := make([]Request, len(indexes))
 	found := make([]Entry, len(indexes))
 	for j, i := range indexes {
 		subset[j] = reqs[i]
 	}
+
 	err := s.Load(ctx, subset, found)
 	for j, i := range indexes {
 		got[i] = found[j]

@@ -50,6 +50,7 @@ func (b *batcher) join(reqs []cache.Request, indexes []int) (*lookup, []int) {
 		return nil, nil
 	}
 
+	// The requests of a caller are never divided, so that it waits for only one lookup.
 	if b.full == nil || len(b.last.reqs)+len(reqs) > maxSharedEntries || b.lists+lists > cache.MaxLists {
 		b.startLocked(len(reqs))
 	}
@@ -65,8 +66,9 @@ func (b *batcher) startLocked(n int) {
 		close(b.full)
 	}
 
+	// Under a steady load, consecutive lookups have similar sizes.
 	previous := b.last
-	l := &lookup{t: b.tier, fetched: make(chan struct{})}
+	l := &lookup{tier: b.tier, fetched: make(chan struct{})}
 	if previous != nil {
 		l.reqs = make([]cache.Request, 0, len(previous.reqs)*5/4)
 	}
@@ -86,6 +88,7 @@ func (b *batcher) addLocked(req *cache.Request) int {
 		return skipped
 	}
 
+	// Callers that need the same entry share one key and, after a miss, one load.
 	i := b.index.findOrAdd(&req.Key)
 	if i < len(l.reqs) {
 		l.reqs[i].Min = max(l.reqs[i].Min, req.Min)
@@ -111,6 +114,7 @@ func (b *batcher) send(l, previous *lookup, full <-chan struct{}) {
 	// Yield, so that the remaining pages of the frame can add their requests.
 	runtime.Gosched()
 
+	// The lookup must accept no more requests, because run reads them without the lock.
 	b.mu.Lock()
 	if b.last == l {
 		b.full = nil

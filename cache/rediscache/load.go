@@ -21,7 +21,7 @@ var errLoadPanicked = errors.New("loading cache entries panicked")
 // A shardLoad loads the entries of one shard that a lookup has missed, and stores them in Redis. Each shard has its
 // own, so that a slow shard delays only the callers that need it.
 type shardLoad struct {
-	t       *Tier
+	tier    *Tier
 	reqs    []cache.Request
 	results []*result // results[i] belongs to reqs[i]
 	err     error
@@ -38,16 +38,16 @@ func (s *shardLoad) run(ctx context.Context) {
 		}
 	}()
 
-	loadCtx, cancel := context.WithTimeout(ctx, s.t.cfg.LoadTimeout)
+	loadCtx, cancel := context.WithTimeout(ctx, s.tier.cfg.LoadTimeout)
 	defer cancel()
 	found := make([]cache.Entry, len(s.reqs))
-	if s.err = s.t.next.Load(loadCtx, s.reqs, found); s.err != nil {
+	if s.err = s.tier.next.Load(loadCtx, s.reqs, found); s.err != nil {
 		return
 	}
 
 	for i, r := range s.results {
 		if found[i].IsZero() { // Storage does not consider this entry worth caching.
-			s.t.rebuilds.Postpone(s.reqs[i].Key)
+			s.tier.rebuilds.Postpone(s.reqs[i].Key)
 			continue
 		}
 		r.entry = found[i]
@@ -75,9 +75,12 @@ func (s *shardLoad) wait(ctx context.Context) error {
 
 // fill stores the loaded entries in Redis. An entry that Redis rejects is still valid for the callers.
 func (s *shardLoad) fill(ctx context.Context) {
-	t := s.t
+	t := s.tier
 	var calls []call
 	var called []*result
+
+	// Each fill includes the nonce that the lookup saw. Redis rejects it if the slot has since been reset, or has
+	// received a change that the entry may lack.
 	for i, r := range s.results {
 		if r.entry.IsZero() || r.outcome == unavailable || r.entry.At > cache.MaxPosition {
 			continue

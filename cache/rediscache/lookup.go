@@ -27,7 +27,7 @@ const maxFetches = 3
 
 // A lookup reads the entries that one or more callers have requested. Each caller checks the positions of its own.
 type lookup struct {
-	t       *Tier
+	tier    *Tier
 	reqs    []cache.Request // have distinct keys, and the highest Min of all callers
 	results []result        // results[i] belongs to reqs[i]
 	fetched chan struct{}   // closed when results is set
@@ -54,6 +54,7 @@ func (l *lookup) run(ctx context.Context) {
 		indexes = l.fetch(ctx, indexes)
 	}
 
+	// The callers are released before the loads start, so a page of hits does not wait for the misses of another.
 	loads := l.planLoads()
 	close(l.fetched)
 
@@ -79,15 +80,18 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 	var calls []call
 	var group []int
 	keys := layout.NewStringsBuilder(2 * len(indexes))
-	crossSlot := l.t.conn.allowsCrossSlot()
+	crossSlot := l.tier.conn.allowsCrossSlot()
 
+	// A header and its entries must be in the same MGET. The position in the header says nothing about an entry that
+	// was read at another time.
 	for rest := indexes; len(rest) > 0; {
 		group, rest = l.cutSlot(rest)
 		first := &l.reqs[group[0]]
 		from := len(keys.Strings())
-		keys.AddHeaderKey(l.t.namespace(), first.Key.Slot)
+		keys.AddHeaderKey(l.tier.namespace(), first.Key.Slot)
 
-		guess := layout.Nonce(l.t.nonces[first.Key.Slot].Load())
+		// The key of an entry contains the nonce of its header. Using the last known nonce saves a round trip.
+		guess := layout.Nonce(l.tier.nonces[first.Key.Slot].Load())
 		for _, i := range group {
 			l.results[i].header.Nonce = guess
 			keys.AddEntryKey(guess, &l.reqs[i].Key)
@@ -95,7 +99,8 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 		calls = appendMGet(calls, keys.Strings()[from:], crossSlot)
 	}
 
-	for j, r := range l.t.do(ctx, calls) {
+	// The replies have the order of the keys: each header is followed by its entries.
+	for j, r := range l.tier.do(ctx, calls) {
 		for at := 0; at < len(calls[j].keys); at += 1 + len(group) {
 			group, indexes = l.cutSlot(indexes)
 			if r.err != nil {
@@ -110,9 +115,9 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 	return retry
 }
 
-func (l *lookup) setOutcome(group []int, m outcome) {
+func (l *lookup) setOutcome(group []int, o outcome) {
 	for _, i := range group {
-		l.results[i].outcome = m
+		l.results[i].outcome = o
 	}
 }
 
@@ -126,7 +131,7 @@ func (l *lookup) decodeGroup(group []int, rawHeader []byte, values [][]byte) boo
 	case err != nil:
 		l.setOutcome(group, corrupt)
 	case header.Nonce != l.results[group[0]].header.Nonce:
-		l.t.nonces[l.reqs[group[0]].Key.Slot].Store(uint64(header.Nonce))
+		l.tier.nonces[l.reqs[group[0]].Key.Slot].Store(uint64(header.Nonce))
 		return false
 	default:
 		for j, i := range group {
@@ -170,15 +175,15 @@ func (l *lookup) planLoads() map[uint32]*shardLoad {
 		}
 
 		req := l.reqs[i]
-		if planned == cache.MaxLoads || !l.t.allowLoad(req.Key) {
-			l.t.stats.Throttled.Add(1)
+		if planned == cache.MaxLoads || !l.tier.allowLoad(req.Key) {
+			l.tier.stats.Throttled.Add(1)
 			continue
 		}
 		planned++
 
-		shard := l.t.cfg.ShardOf(req.Key.Slot)
+		shard := l.tier.cfg.ShardOf(req.Key.Slot)
 		if loads[shard] == nil {
-			loads[shard] = &shardLoad{t: l.t, done: make(chan struct{})}
+			loads[shard] = &shardLoad{tier: l.tier, done: make(chan struct{})}
 		}
 		r.load = loads[shard]
 

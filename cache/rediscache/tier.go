@@ -139,12 +139,15 @@ func (k storedOnlySource) Load(ctx context.Context, reqs []cache.Request, got []
 }
 
 func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry, storedOnly bool) error {
+	// A slow Redis is not an error. The entries stay zero, and the reader sends their rows to storage.
 	l, indexes := t.batcher.join(reqs, make([]int, 0, 32))
 	if l == nil || !t.awaitFetch(ctx, l) {
 		t.stats.Unavailable.Add(uint64(len(reqs)))
 		return nil
 	}
 
+	// The callers of a lookup have different tokens, so each checks the positions for itself. A stale entry is not
+	// reloaded, because the feeder is about to update it.
 	var outcomes [numOutcomes]uint64
 	var loading []int
 	for i, index := range indexes {
@@ -172,11 +175,13 @@ func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry
 		return nil
 	}
 
+	// The loads belong to the lookup, so they continue to fill Redis if this caller stops waiting.
 	ctx, step := calltrace.Start(ctx, "load")
 	defer step.End()
 	ctx, cancel := context.WithTimeout(ctx, fallbackTimeout(ctx, t.cfg.LoadTimeout))
 	defer cancel()
 
+	// A shard that fails does not keep the caller from using the entries of the others.
 	var lastErr error
 	for _, i := range loading {
 		r := &l.results[indexes[i]]

@@ -37,14 +37,14 @@ type bufferedRow struct {
 }
 
 // fieldMarks records which counters in a row State.GetAndMark has already returned. The marks are
-// valid for one batch, a number that the caller changes after each batch.
-type fieldMarks struct{ batch, fields uint64 }
+// valid for one round, which the caller numbers.
+type fieldMarks struct{ round, fields uint64 }
 
-// mark sets the bit for field and reports whether the bit was previously unset. If batch differs
+// mark sets the bit for field and reports whether the bit was previously unset. If round differs
 // from that of the last call, mark first clears all bits.
-func (m *fieldMarks) mark(batch uint64, field uint16) bool {
-	if m.batch != batch {
-		*m = fieldMarks{batch: batch}
+func (m *fieldMarks) mark(round uint64, field uint16) bool {
+	if m.round != round {
+		*m = fieldMarks{round: round}
 	}
 	marked := m.fields&(1<<field) != 0
 	m.fields |= 1 << field
@@ -60,27 +60,30 @@ func (c *rowBuffer) load(key []byte) (*bufferedRow, error) {
 	r := &bufferedRow{key: string(key)}
 	r.values = r.inline[:0]
 	if err := c.read(key, &r.record); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("counter row %x: %w", key, err)
 	}
 
 	c.byKey[r.key] = r
 	return r, nil
 }
 
+// read decodes a stored row. It leaves into empty if the key does not exist.
 func (c *rowBuffer) read(key []byte, into *record) error {
 	stored, err := c.cache.ReadCounterRow(c.view, c.buf[:0], key)
 	if errors.Is(err, kv.ErrNotFound) {
 		return nil
 	}
-	if err == nil {
-		c.buf = stored
-		var row Row
-		if row, err = ParseRow(stored); err == nil {
-			into.fill(row)
-			return nil
-		}
+	if err != nil {
+		return err
 	}
-	return fmt.Errorf("counter row %x: %w", key, err)
+	c.buf = stored
+
+	row, err := ParseRow(stored)
+	if err != nil {
+		return err
+	}
+	into.fill(row)
+	return nil
 }
 
 // keysWithPrefix returns the first limit keys that have a prefix, in order. The result does not depend on which
@@ -141,6 +144,8 @@ func (c *rowBuffer) hasRows(prefixes [][]byte) (bool, error) {
 	return false, it.Error()
 }
 
+// markDirty queues a changed row for the next overlay and the next batch. These need separate lists, because readers
+// get many overlays between two batches.
 func (c *rowBuffer) markDirty(r *bufferedRow) {
 	if !r.unpublished {
 		r.unpublished = true
@@ -156,6 +161,7 @@ func (c *rowBuffer) markDirty(r *bufferedRow) {
 func (c *rowBuffer) writeBatch(b kv.Batch) error {
 	slices.SortFunc(c.dirty, func(x, y *bufferedRow) int { return cmp.Compare(x.key, y.key) })
 
+	// The cache gets every written row. It would otherwise serve the old one after this buffer has been emptied.
 	var key []byte
 	for _, r := range c.dirty {
 		key = append(key[:0], r.key...)
@@ -166,6 +172,7 @@ func (c *rowBuffer) writeBatch(b kv.Batch) error {
 			}
 			continue
 		}
+
 		c.buf = r.appendTo(c.buf[:0])
 		c.cache.CounterRowWritten(key, c.buf)
 		if err := b.Set(key, c.buf); err != nil {

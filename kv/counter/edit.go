@@ -93,6 +93,7 @@ func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
 	case !e.If.holds(old, e.ExpireAt), e.Kind == Expire && !old.Exists:
 		outcome = ConditionFailed
 	case e.Kind == Add:
+		// The first expiry time stays, so further increments do not extend the period that the counter measures.
 		next.Value, outcome = bounds.add(old.Value, e.Value)
 		next.Exists, next.ExpireAt = true, cmp.Or(old.ExpireAt, e.ExpireAt)
 	case e.Kind == Put && !bounds.Contains(e.Value):
@@ -123,13 +124,18 @@ func (s *State) Edit(e Edit, now int64) (EditResult, error) {
 	if e.Kind < Read || e.Kind > Expire {
 		return EditResult{}, fmt.Errorf("%v: unknown edit kind %d", e.Ref, e.Kind)
 	}
+
 	row, err := s.load(e.Ref)
-	if err == nil {
-		err = s.expiry.CleanUp(e.Slot, now, cleanUpLimit)
-	}
 	if err != nil {
 		return EditResult{}, err
 	}
+
+	// Edits help a sweep that has fallen behind, so they cannot create expiring counters faster than those are removed.
+	if err := s.expiry.CleanUp(e.Slot, now, cleanUpLimit); err != nil {
+		return EditResult{}, err
+	}
+
+	// Only the buffered row changes. WriteBatch stores it once, however many edits it has had.
 	res, next := e.Evaluate(row.at(e.Field, now), now)
 	if !next.Exists {
 		s.remove(row, e.Ref) // This also removes a counter that has expired.

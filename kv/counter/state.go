@@ -90,14 +90,14 @@ func (s *State) Get(ref Ref, now int64) (Counter, error) {
 }
 
 // GetAndMark is like Get, but also reports whether this is the first call for this counter and
-// batch. It lets the caller emit only one change record per counter. batch is a number that the
-// caller must change after each batch.
-func (s *State) GetAndMark(ref Ref, now int64, batch uint64) (c Counter, first bool, err error) {
+// round. It lets the caller emit only one change record per counter. The caller starts a new round by
+// passing another number.
+func (s *State) GetAndMark(ref Ref, now int64, round uint64) (c Counter, first bool, err error) {
 	row, err := s.load(ref)
 	if err != nil {
 		return Counter{}, false, err
 	}
-	return row.at(ref.Field, now), row.marks.mark(batch, ref.Field), nil
+	return row.at(ref.Field, now), row.marks.mark(round, ref.Field), nil
 }
 
 // ApplyDerived adds delta to a counter that is computed from edges. Such a counter has no bounds or

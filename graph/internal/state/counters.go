@@ -92,6 +92,7 @@ func (cs *counterSet) ref(c *graph.CounterRef) counter.Ref {
 	return r
 }
 
+// markChanged adds a counter to those that logChanges will log.
 func (cs *counterSet) markChanged(c graph.CounterRef, before int64, cause graph.Cause) {
 	if n := len(cs.changed); n == 0 || cs.changed[n-1].CounterRef != c {
 		cs.changed = append(cs.changed, changedCounter{c, before, cause})
@@ -155,12 +156,15 @@ func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 			break
 		}
 
+		// The schema may have changed, or the shard may have split, since the leader validated the edit.
 		bounds, allowed := cs.schemaBounds(&e)
 		if !allowed || !cs.meta.serves(e.Counter.Slot()) {
 			continue
 		}
+
 		var err error
-		if results[i], err = cs.editOnce(&e, bounds, rest[:len(rest)-len(d.Rest)]); err != nil {
+		encoded := rest[:len(rest)-len(d.Rest)]
+		if results[i], err = cs.editOnce(&e, bounds, encoded); err != nil {
 			return nil, fmt.Errorf("edit %d: %w", i, err)
 		}
 	}
@@ -173,6 +177,8 @@ func (cs *counterSet) schemaBounds(e *graph.CounterEdit) (b counter.Bounds, allo
 	if e.Counter.Key != "" {
 		return b, true
 	}
+
+	// A derived counter follows from edges, so clients may only read it.
 	def, ok := cs.meta.schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric)
 	if !ok || def.Derived {
 		return b, ok && e.Kind == counter.Read
@@ -188,6 +194,7 @@ func (cs *counterSet) editOnce(e *graph.CounterEdit, bounds counter.Bounds, args
 		return editResult(e, effect), err
 	}
 
+	// The request includes a hash of the arguments, which tells a retry from another edit that reuses the ID.
 	req := dedupe.NewRequest(uint16(e.Counter.Slot()), e.ID, args)
 	var effect codec.EditEffect
 	status, saved, err := cs.requests.Find(req, cs.meta.clock)
@@ -227,6 +234,7 @@ func editResult(e *graph.CounterEdit, effect codec.EditEffect) graph.EditResult 
 	return res
 }
 
+// edit applies e, unless its receipt, its quota or the bounds reject it. A rejection is an effect, not an error.
 func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect codec.EditEffect, err error) {
 	// A record sums up the edits of a counter, so it must not span edits with different causes.
 	if e.Cause != cs.editCause {
@@ -249,6 +257,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		RejectPastExpiry: e.RejectPastExpiry,
 	}
 
+	// A receipt is stored as a counter of its own. If it exists, an earlier edit with this receipt has been applied.
 	var receipt counter.Ref
 	if e.Receipt != "" {
 		receipt = codec.ReceiptRef(&e.Counter, e.Receipt)
@@ -258,7 +267,8 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		}
 	}
 
-	if e.Quota != nil { // The quota is the last check, so that a rejected edit does not consume it.
+	// The quota is the last check, so that a rejected edit does not consume it.
+	if e.Quota != nil {
 		if effect, err = cs.chargeEdit(edit, e.Quota); err != nil {
 			return effect, err
 		}
@@ -267,17 +277,26 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		}
 	}
 
-	effect.EditResult, err = cs.state.Edit(edit, now)
-	if effect.Changed {
-		cs.markChanged(e.Counter, effect.Before.Value, e.Cause)
-		if e.Receipt != "" {
-			expireAt := receiptExpiry(e, effect.Before)
-			_, err = cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put, ExpireAt: expireAt}, now)
-			// The record shares its commit time with the new value, so a restore to a time has both or neither.
-			cs.log.appendState(receipt.Row, codec.EncodeCounterState(codec.CounterState{ExpireAt: expireAt}))
-		}
+	if effect.EditResult, err = cs.state.Edit(edit, now); err != nil {
+		return effect, err
 	}
-	return effect, err
+	if !effect.Changed {
+		return effect, nil
+	}
+
+	// The change is logged later, so that the increments of a hot counter in one entry share a record.
+	cs.markChanged(e.Counter, effect.Before.Value, e.Cause)
+
+	if e.Receipt != "" {
+		expireAt := receiptExpiry(e, effect.Before)
+		if _, err := cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put, ExpireAt: expireAt}, now); err != nil {
+			return effect, err
+		}
+
+		// The record shares its commit time with the new value, so a restore to a time has both or neither.
+		cs.log.appendState(receipt.Row, codec.EncodeCounterState(codec.CounterState{ExpireAt: expireAt}))
+	}
+	return effect, nil
 }
 
 // receiptExpiry returns when the receipt of e expires, or 0 for never. An edit with an expiration time must leave
@@ -297,6 +316,8 @@ func (cs *counterSet) chargeEdit(edit counter.Edit, q *graph.Quota) (effect code
 	if err != nil {
 		return effect, err
 	}
+
+	// A dry run shows whether to charge. An increment that its bounds reject costs nothing, but reports the quota.
 	res, _ := edit.Evaluate(old, now)
 	if !res.Changed && res.Outcome != counter.Capped {
 		return effect, nil // The increment fails.

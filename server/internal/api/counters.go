@@ -63,11 +63,13 @@ func (s *counterService) decodeEdits(
 		}
 	}
 
+	// The edits of a request share its ID. The ordinal gives each its own saved result for a retry.
 	for i := range es {
 		es[i].Cause = cause
 		es[i].ID = id
 		es[i].ID.Ordinal = uint32(i)
 	}
+
 	ctx, err = s.ids.write(ctx, decode, func(md *graph.Metadata) error { return fields.rename(md.ValidateEdits(es)) })
 	return ctx, session, err
 }
@@ -135,6 +137,7 @@ func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Prepa
 		return nil, err
 	}
 
+	// Only the edits of one shard share a batch, so that a slow shard delays no others.
 	e.Single = true
 	w.key = batchKey{
 		schemaVersion: graph.SchemaVersionFrom(w.ctx),
@@ -164,7 +167,7 @@ func (w *preparedEdit) apply(ctx context.Context, batch []Prepared) error {
 func (w *preparedEdit) Finish() (any, error) {
 	e := &w.edit[0]
 	r := &w.result[0]
-	repeatIfBlameless(w, r.Err)
+	retryAloneIfNeeded(w, r.Err)
 	if w.err != nil {
 		return nil, w.fields.rename(w.err)
 	}
@@ -178,6 +181,8 @@ func (w *preparedEdit) Finish() (any, error) {
 		return nil, w.fields.rename(r.Err)
 	}
 
+	// An increment that its bounds reject is a normal result, with Changed unset. The response to a Set has no such
+	// field, so it needs an error.
 	token := w.session.extend(w.ctx, result)
 	switch e.Kind {
 	case counter.Put:

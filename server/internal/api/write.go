@@ -110,9 +110,9 @@ func writeAlone[Response any](w Prepared, err error) (*Response, error) {
 	return response.(*Response), nil
 }
 
-// repeatIfBlameless applies w again by itself if it may have failed because of another write in its batch.
+// retryAloneIfNeeded applies w again by itself if it may have failed because of another write in its batch.
 // failure is the error in w's own result.
-func repeatIfBlameless(w Prepared, failure error) {
+func retryAloneIfNeeded(w Prepared, failure error) {
 	if s := w.member(); s.shared && (mayConcernOneWrite(s.err) || isInvalid(failure)) {
 		Apply(s.ctx, []Prepared{w})
 	}

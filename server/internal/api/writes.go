@@ -144,7 +144,7 @@ func (w *preparedMutation) apply(ctx context.Context, batch []Prepared) error {
 }
 
 func (w *preparedMutation) Finish() (any, error) {
-	repeatIfBlameless(w, w.result.Err)
+	retryAloneIfNeeded(w, w.result.Err)
 
 	fields := requestFields(w.mutation.Op)
 	if w.err != nil {
