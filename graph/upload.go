@@ -29,7 +29,7 @@ const (
 
 	// UploadLoad fills an empty edge type with prebuilt lists.
 	//
-	// Until it is released, a shard is fenced: it rejects splits, writes of the edge type, and
+	// Until it is released, a shard is locked: it rejects splits, writes of the edge type, and
 	// requests to delete or hide vertices that the type can connect. Staging starts once all earlier
 	// updates between shards have been delivered. An inverse edge therefore never reaches a list that
 	// is incomplete or being deleted. The rows are staged under their final keys, but readers see
@@ -117,12 +117,12 @@ type Upload struct {
 // InProgress reports whether the upload is active.
 func (u *Upload) InProgress() bool { return u != nil && u.Active }
 
-// Fences reports whether writes of an edge type must be rejected.
-func (u *Upload) Fences(t EdgeType) bool { return u.InProgress() && slices.Contains(u.Types, t) }
+// Locks reports whether writes of an edge type must be rejected.
+func (u *Upload) Locks(t EdgeType) bool { return u.InProgress() && slices.Contains(u.Types, t) }
 
 // Hides reports whether the stored lists of an edge type may be incomplete and must read as empty.
 func (u *Upload) Hides(t EdgeType) bool {
-	return u.Fences(t) && u.Phase >= UploadStaging && u.Phase <= UploadAborting
+	return u.Locks(t) && u.Phase >= UploadStaging && u.Phase <= UploadAborting
 }
 
 // UploadShard is the upload status of one shard.

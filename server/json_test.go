@@ -452,7 +452,7 @@ func TestSlowBodyTimesOut(t *testing.T) {
 	wantHTTPError(t, httpResponse{resp.StatusCode, resp.Header, string(b)}, 408, "BODY_TIMEOUT", "")
 }
 
-// The gateway buffers a body before the interceptor counts the call. Incomplete bodies must
+// The JSON adapter buffers a body before the interceptor counts the call. Incomplete bodies must
 // therefore have their own memory limit.
 func TestHalfSentBodiesAreBounded(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) {

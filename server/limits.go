@@ -24,7 +24,7 @@ type sharedLimits struct {
 	// requestBytes limits the encoded size of the requests in flight. gRPC has already decoded them, so the
 	// limit only bounds the memory of requests that are waiting for disks or other nodes.
 	requestBytes *capacity.Limit
-	// bodyBytes is separate because the JSON gateway buffers a whole body before requestBytes applies.
+	// bodyBytes is separate because the JSON adapter buffers a whole body before requestBytes applies.
 	bodyBytes *capacity.Limit
 	streams   *capacity.Limit
 	// Every connection may open a health watch and a stream for multiplexed calls. They have their own

@@ -67,7 +67,7 @@ type Map struct {
 	// BackupProblem is the failure that the backup service last reported, if any.
 	BackupProblem string
 
-	// Scrub is the state of the background check. It is opaque to this package.
+	// Scrub is the state of the scrub. It is opaque to this package.
 	Scrub []byte
 
 	// DeletionVersion is the map version at which a node was last deleted from Nodes, or at which the catalog

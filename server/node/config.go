@@ -126,8 +126,8 @@ type ClusterConfig struct {
 	// MoveBytesPerSecond limits the rate at which the node sends Raft snapshots. Higher values shorten moves but
 	// slow down reads. 0 means 2 MiB/s per core.
 	MoveBytesPerSecond int64 `yaml:"move_bytes_per_second"`
-	// ScrubInterval is the time between background consistency checks, which repair what they find. It grows to
-	// four times the duration of the last check. 0 disables them.
+	// ScrubInterval is the time between scrubs, which check all data and repair what they find. It grows to
+	// four times the duration of the last scrub. 0 disables them.
 	ScrubInterval time.Duration `yaml:"scrub_interval"`
 	// AutoSplit decides when the cluster splits a shard by itself. The catalog leader's values apply.
 	AutoSplit cluster.AutoSplitConfig `yaml:"auto_split"`

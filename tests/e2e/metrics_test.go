@@ -120,7 +120,7 @@ var metricSections = []struct{ pattern, title, introduction string }{
 	{"sink", "Sink", "These metrics exist only with a sink. A node reports the gauges of the shards that it leads."},
 	{"store", "Storage engines", "A node has one engine for its data and one for its Raft logs."},
 	{"backup", "Backups", "Every node reports the state of the cluster's [backups](../backup.md)."},
-	{"scrub", "Scrubs", "A scrub is a background consistency check. A clean `liana check --cluster` counts as one."},
+	{"scrub", "Scrubs", "A scrub checks and repairs all data. A clean `liana check --cluster` counts as one."},
 	{"", "Node and cluster", "See also the [health conditions](health.md)."},
 }
 

@@ -266,7 +266,7 @@ func (data *restoredData) checkUser(u *modelUser, possible []survivingPrefix, ma
 // checkRestoredNote returns an error unless the data has the edges of a note whose job has been resolved.
 func (r *regionRun) checkRestoredNote(data *restoredData, n *popularNote) error {
 	for _, e := range n.edges {
-		if data.edges[e.tag] != e && !r.doubtful[e.tag] {
+		if data.edges[e.tag] != e && !r.uncertain[e.tag] {
 			return fmt.Errorf("a restored backup lacks the edge %v", e)
 		}
 	}

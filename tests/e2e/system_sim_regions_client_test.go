@@ -269,10 +269,10 @@ func (c *regionClient) checkEdgeWrite(ctx context.Context, d *daemon, u *modelUs
 		return err
 	}
 
-	outgoing = slices.DeleteFunc(outgoing, func(e *pb.Edge) bool { return c.r.doubtful[e.GetProperties()["tag"]] })
+	outgoing = slices.DeleteFunc(outgoing, func(e *pb.Edge) bool { return c.r.uncertain[e.GetProperties()["tag"]] })
 	var want []taggedEdge
 	for e, tag := range u.state.edges {
-		if e.kind == w.edge.kind && !c.r.doubtful[tag] {
+		if e.kind == w.edge.kind && !c.r.uncertain[tag] {
 			want = append(want, taggedEdge{u.vertexName, e, tag})
 		}
 	}
@@ -348,7 +348,7 @@ func (c *regionClient) resolve(window lossWindow, restored *restoredData) (lost 
 		}
 	}
 
-	var doubts []func() error
+	var cleanups []func() error
 	for _, u := range c.users {
 		got, prefixes, err := c.matchingPrefixes(u, window)
 		if err != nil {
@@ -366,8 +366,8 @@ func (c *regionClient) resolve(window lossWindow, restored *restoredData) (lost 
 		}
 		u.reset(newest.userState)
 		u.hasJob = true
-		c.doubtLostPosts(u, got)
-		doubts = append(doubts, func() error { return c.deleteDoubtfulFollows(u, prefixes) })
+		c.markLostPosts(u, got)
+		cleanups = append(cleanups, func() error { return c.deleteUncertainFollows(u, prefixes) })
 
 		if len(writes) > 0 {
 			if err := c.retryIncrement(u, writes[len(writes)-1], newest.writes == len(writes)); err != nil {
@@ -376,8 +376,8 @@ func (c *regionClient) resolve(window lossWindow, restored *restoredData) (lost 
 		}
 	}
 
-	for _, resolveDoubt := range doubts {
-		if err := resolveDoubt(); err != nil {
+	for _, cleanup := range cleanups {
+		if err := cleanup(); err != nil {
 			return nil, err
 		}
 	}
@@ -388,19 +388,19 @@ func (c *regionClient) resolve(window lossWindow, restored *restoredData) (lost 
 func (c *regionClient) mayLack(e userEdge, tag string) bool {
 	stored, isPost := c.posts[e.dst]
 	isNewPost := isPost && stored.IsZero()
-	return isNewPost || c.r.doubtful[tag]
+	return isNewPost || c.r.uncertain[tag]
 }
 
-// doubtLostPosts marks the edges whose destination may have lost its string ID. The repair deletes such an edge,
+// markLostPosts marks the edges whose destination may have lost its string ID. The repair deletes such an edge,
 // unless the ID is written again first.
-func (c *regionClient) doubtLostPosts(u *modelUser, got observedUser) {
+func (c *regionClient) markLostPosts(u *modelUser, got observedUser) {
 	for e, tag := range u.state.edges {
 		switch {
-		case !c.mayLack(e, tag) || c.r.doubtful[tag]:
+		case !c.mayLack(e, tag) || c.r.uncertain[tag]:
 		case got.destinations[tag] == e.dst:
 			c.posts[e.dst] = time.Now()
 		default:
-			c.r.doubtful[tag] = true
+			c.r.uncertain[tag] = true
 		}
 	}
 }
@@ -454,9 +454,9 @@ func (c *regionClient) retryIncrement(u *modelUser, w *userWrite, wasApplied boo
 	return err
 }
 
-// deleteDoubtfulFollows deletes the follows on which the possible states of a user disagree. Reads cannot tell
+// deleteUncertainFollows deletes the follows on which the possible states of a user disagree. Reads cannot tell
 // whether such an edge is hidden or absent.
-func (c *regionClient) deleteDoubtfulFollows(u *modelUser, possible []survivingPrefix) error {
+func (c *regionClient) deleteUncertainFollows(u *modelUser, possible []survivingPrefix) error {
 	for _, friend := range u.friends {
 		e := userEdge{"follow", friend.vertexName}
 		if !slices.ContainsFunc(possible, func(p survivingPrefix) bool { return p.edges[e] != u.state.edges[e] }) {

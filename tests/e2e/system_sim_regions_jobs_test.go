@@ -219,7 +219,7 @@ func (r *regionRun) resolveJob(n *popularNote, window lossWindow) error {
 	r.count("job that a promotion lost")
 	for _, e := range n.edges {
 		if n.erases(e) {
-			r.doubtful[e.tag] = true
+			r.uncertain[e.tag] = true
 		}
 	}
 	return nil

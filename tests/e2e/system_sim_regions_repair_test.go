@@ -160,16 +160,16 @@ func (r *regionRun) checkRepairMethod(o outage, before []string) error {
 	return nil
 }
 
-// resolveDoubts removes from the model the visible, doubtful edges that are gone. The repair must have ended, and the
-// clients must be stopped.
-func (r *regionRun) resolveDoubts(ctx context.Context, d *daemon) error {
+// resolveUncertainEdges removes from the model the visible, uncertain edges that are gone. The repair must have
+// ended, and the clients must be stopped.
+func (r *regionRun) resolveUncertainEdges(ctx context.Context, d *daemon) error {
 	if err := checkIdle(ctx, d); err != nil {
 		return err
 	}
 
 	byList := map[userEdge][]taggedEdge{}
 	for _, e := range r.visibleEdges() {
-		if r.doubtful[e.tag] {
+		if r.uncertain[e.tag] {
 			byList[e.userEdge] = append(byList[e.userEdge], e)
 		}
 	}
@@ -182,7 +182,7 @@ func (r *regionRun) resolveDoubts(ctx context.Context, d *daemon) error {
 		}
 
 		for _, e := range edges {
-			delete(r.doubtful, e.tag)
+			delete(r.uncertain, e.tag)
 			if !slices.ContainsFunc(got, func(other *pb.Edge) bool { return edgeLineOf(other) == e.String() }) {
 				r.forgetEdge(e)
 			}

@@ -61,9 +61,9 @@ type regionRun struct {
 	notes     []*popularNote
 	// probeLikes holds the likes that were written during promotions.
 	probeLikes []taggedEdge
-	// doubtful holds the tags of the edges that may or may not exist after the repair. It changes only while the
+	// uncertain holds the tags of the edges that may or may not exist after the repair. It changes only while the
 	// clients are stopped.
-	doubtful  map[string]bool
+	uncertain map[string]bool
 	announced announcements
 	// mayNeedRepair is true from a promotion until the cluster has settled.
 	mayNeedRepair atomic.Bool
@@ -101,7 +101,7 @@ func startRegionRun(t *testing.T, seed int64) *regionRun {
 	r := &regionRun{systemRun: newSystemRun(t, seed), primary: "east", standby: "west", shards: 4}
 	r.isDefaultSeed = seed == 0
 	r.nodeIDs = map[string]string{}
-	r.doubtful = map[string]bool{}
+	r.uncertain = map[string]bool{}
 	r.announced.received = map[string]bool{}
 	t.Cleanup(func() { resumeRepair() })
 	t.Setenv(simulateDiskEnv, "1")
@@ -299,7 +299,7 @@ func (r *regionRun) settleAndVerify() error {
 	r.stopClients()
 	r.mayNeedRepair.Store(false)
 	stopped := time.Now()
-	if err := r.waitFor("the end of the jobs", r.resolveDoubts); err != nil {
+	if err := r.waitFor("the end of the jobs", r.resolveUncertainEdges); err != nil {
 		return err
 	}
 

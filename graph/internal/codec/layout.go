@@ -31,7 +31,7 @@ var layouts = indexLayouts(
 	layoutOf[JobEnd]("Vertex Job"),
 	layoutOf[JobStep]("Vertex Job From Edges Incoming"),
 	layoutOf[Lineage]("Root First Last Base"),
-	layoutOf[LoadProgress]("FencePosition Totals"),
+	layoutOf[LoadProgress]("LockPosition Totals"),
 	layoutOf[LogHold]("After Bytes"),
 	layoutOf[LogMark]("Position Time Written"),
 	layoutOf[LogRetention]("Bounds Marks -Written Hold"),

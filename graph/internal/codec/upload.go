@@ -69,8 +69,8 @@ type UploadState struct {
 
 // LoadProgress is the part of an UploadState that only bulk loads use.
 type LoadProgress struct {
-	FencePosition graph.Position // the shard's position when it was fenced
-	Totals        Totals         // edges in the staged parts
+	LockPosition graph.Position // the shard's position when the load locked it
+	Totals       Totals         // edges in the staged parts
 }
 
 const uploadVersion = 5

@@ -154,7 +154,7 @@ func (bl *bulkLoader) begin(cmd *codec.UploadCommand) (rejected string) {
 		return "another bulk load is in progress; wait for it or run `liana import abort`"
 	}
 	bl.reset(cmd, graph.UploadWaiting, bl.meta.clock.Now)
-	bl.Load = codec.LoadProgress{FencePosition: bl.log.pos}
+	bl.Load = codec.LoadProgress{LockPosition: bl.log.pos}
 	bl.meta.bulk = bl.shared()
 	return ""
 }

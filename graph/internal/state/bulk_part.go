@@ -70,7 +70,7 @@ func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.To
 // accepts reports whether the load may store list l in the given slot.
 func (bl *bulkLoader) accepts(l graph.ListKey, slot graph.Slot) bool {
 	resolved, err := bl.meta.schema.Resolve(l)
-	return err == nil && resolved == l && bl.Fences(l.Type) && slot == graph.SlotOf(l.Vertex) && bl.meta.own.Owns(slot)
+	return err == nil && resolved == l && bl.Locks(l.Type) && slot == graph.SlotOf(l.Vertex) && bl.meta.own.Owns(slot)
 }
 
 // inspectList verifies the rows that a part has of one list. If they include the head page, it returns

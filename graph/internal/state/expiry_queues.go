@@ -61,7 +61,7 @@ func (qs *edgeQueues) active() (queues []*expiry.Queue) {
 		return qs.queues
 	}
 	for i, t := range qs.types {
-		if !qs.meta.bulk.Fences(t) {
+		if !qs.meta.bulk.Locks(t) {
 			queues = append(queues, qs.queues[i])
 		}
 	}

@@ -285,7 +285,7 @@ func sampleUploadState() codec.UploadState {
 		},
 		Schema: []byte("s"),
 		Load: codec.LoadProgress{
-			FencePosition: 13, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}},
+			LockPosition: 13, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}},
 		},
 	}
 }

@@ -91,7 +91,7 @@ func (md *metadata) serves(s graph.Slot) bool { return md.own.Owns(s) && !md.clo
 // loadConnects reports whether a bulk load in progress may add edges to vertices of type t.
 func (md *metadata) loadConnects(t graph.VertexType) bool {
 	return slices.ContainsFunc(md.schema.EdgeTypes(), func(def *graph.EdgeTypeDef) bool {
-		return md.bulk.Fences(def.ID) && (def.From == t || def.To == t)
+		return md.bulk.Locks(def.ID) && (def.From == t || def.To == t)
 	})
 }
 

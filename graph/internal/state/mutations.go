@@ -80,8 +80,8 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 // effect after the later mutations in that batch.
 func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
 	// This rejection is temporary, so it is not saved as the result of the write.
-	if ew.meta.bulk.Fences(f.def.ID) ||
-		slices.ContainsFunc(mu.Conditions, func(c graph.Condition) bool { return ew.meta.bulk.Fences(c.Type) }) {
+	if ew.meta.bulk.Locks(f.def.ID) ||
+		slices.ContainsFunc(mu.Conditions, func(c graph.Condition) bool { return ew.meta.bulk.Locks(c.Type) }) {
 		return effectOf(graph.RejectedLoading, nil)
 	}
 

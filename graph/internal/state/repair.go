@@ -36,7 +36,7 @@ func (m *Machine) applyCheckpoint(id codec.Checkpoint) codec.DeliverResult {
 // applyAdjust applies a repair command that corrects either a counter computed from edges or the
 // shard's total edge counts for one edge type.
 func (m *Machine) applyAdjust(a codec.Adjustment) error {
-	if m.meta.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Fences(a.Type) {
+	if m.meta.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Locks(a.Type) {
 		return nil
 	}
 
@@ -92,7 +92,7 @@ func (m *Machine) servesDerived(c graph.CounterRef) bool {
 // edge totals or counters, because the repair adds the edges back without incrementing them.
 func (ew *edgeWriter) applyClearList(key graph.ListKey) error {
 	if !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) ||
-		ew.meta.bulk.Fences(key.Type) {
+		ew.meta.bulk.Locks(key.Type) {
 		return nil
 	}
 	l, err := ew.lists.openEmpty(key)
@@ -109,7 +109,7 @@ func (ew *edgeWriter) applyClearList(key graph.ListKey) error {
 // applyErasure applies one item of a CmdErase.
 func (ew *edgeWriter) applyErasure(e codec.Erasure) error {
 	f, ok := ew.resolve(e.Edge.Type, e.Edge.Src, e.Edge.Dst)
-	if !ok || ew.meta.bulk.Fences(f.def.ID) {
+	if !ok || ew.meta.bulk.Locks(f.def.ID) {
 		return nil
 	}
 
@@ -127,7 +127,7 @@ func (ew *edgeWriter) applyErasure(e codec.Erasure) error {
 
 func (ew *edgeWriter) applyRepairInverse(edges []graph.EdgeName) error {
 	for _, e := range edges {
-		if f, ok := ew.resolve(e.Type, e.Src, e.Dst); ok && !ew.meta.bulk.Fences(f.def.ID) {
+		if f, ok := ew.resolve(e.Type, e.Src, e.Dst); ok && !ew.meta.bulk.Locks(f.def.ID) {
 			if err := ew.requeue(f); err != nil {
 				return err
 			}

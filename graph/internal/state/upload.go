@@ -83,7 +83,7 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 
 	res.Owners, res.Detail = m.meta.owners, codec.EncodeUploadStatus(graph.UploadShard{
 		Upload:      u.Upload,
-		Delivering:  u.Phase == graph.UploadWaiting && !m.streams.trimmedUpTo(u.Load.FencePosition),
+		Delivering:  u.Phase == graph.UploadWaiting && !m.streams.trimmedUpTo(u.Load.LockPosition),
 		Backfilling: len(m.derived.backfills) > 0,
 	})
 	return res, err

@@ -158,7 +158,7 @@ func (c *clientSide) CloseSend() error {
 	return nil
 }
 
-// Header blocks until the handler sends its first response or fails. The HTTP gateway can then
+// Header blocks until the handler sends its first response or fails. The JSON adapter can then
 // report an early failure with an HTTP error status.
 func (c *clientSide) Header() (metadata.MD, error) {
 	select {

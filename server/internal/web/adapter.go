@@ -19,7 +19,7 @@ import (
 	routes "github.com/lianadb/liana/server/internal/web/routes"
 )
 
-// Config configures a Gateway.
+// Config configures an Adapter.
 type Config struct {
 	// Conn executes the RPCs. Its errors must be gRPC statuses.
 	Conn grpc.ClientConnInterface
@@ -37,16 +37,16 @@ type Config struct {
 	Console http.Handler
 }
 
-// Gateway translates HTTP requests into RPCs.
-type Gateway struct {
+// Adapter translates JSON requests over HTTP into RPCs.
+type Adapter struct {
 	cfg Config
 	mux *runtime.ServeMux
 }
 
-// New returns a Gateway. It does not need to be closed.
-func New(cfg Config) (*Gateway, error) {
-	g := &Gateway{cfg: cfg}
-	g.mux = runtime.NewServeMux(
+// New returns an Adapter. It does not need to be closed.
+func New(cfg Config) (*Adapter, error) {
+	a := &Adapter{cfg: cfg}
+	a.mux = runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler()),
 		runtime.WithErrorHandler(handleRPCError),
 		runtime.WithRoutingErrorHandler(handleRoutingError),
@@ -59,15 +59,15 @@ func New(cfg Config) (*Gateway, error) {
 		runtime.WithMiddlewares(newRoutes(serviceFiles()).validate),
 	)
 
-	ctx := context.Background() // the gateway does not own the connection, so there is nothing to cancel
-	return g, errors.Join(
-		routes.RegisterGraphHandlerClient(ctx, g.mux, pb.NewGraphClient(cfg.Conn)),
-		routes.RegisterCountersHandlerClient(ctx, g.mux, pb.NewCountersClient(cfg.Conn)),
-		routes.RegisterAdminHandlerClient(ctx, g.mux, pb.NewAdminClient(cfg.Conn)),
-		routes.RegisterClusterHandlerClient(ctx, g.mux, pb.NewClusterClient(cfg.Conn)),
-		routes.RegisterCacheHandlerClient(ctx, g.mux, pb.NewCacheClient(cfg.Conn)),
-		routes.RegisterChangesHandlerClient(ctx, g.mux, pb.NewChangesClient(cfg.Conn)),
-		routes.RegisterActivityHandlerClient(ctx, g.mux, pb.NewActivityClient(cfg.Conn)),
+	ctx := context.Background() // the adapter does not own the connection, so there is nothing to cancel
+	return a, errors.Join(
+		routes.RegisterGraphHandlerClient(ctx, a.mux, pb.NewGraphClient(cfg.Conn)),
+		routes.RegisterCountersHandlerClient(ctx, a.mux, pb.NewCountersClient(cfg.Conn)),
+		routes.RegisterAdminHandlerClient(ctx, a.mux, pb.NewAdminClient(cfg.Conn)),
+		routes.RegisterClusterHandlerClient(ctx, a.mux, pb.NewClusterClient(cfg.Conn)),
+		routes.RegisterCacheHandlerClient(ctx, a.mux, pb.NewCacheClient(cfg.Conn)),
+		routes.RegisterChangesHandlerClient(ctx, a.mux, pb.NewChangesClient(cfg.Conn)),
+		routes.RegisterActivityHandlerClient(ctx, a.mux, pb.NewActivityClient(cfg.Conn)),
 	)
 }
 
@@ -77,10 +77,10 @@ func dropHeader(string) (string, bool) { return "", false }
 
 // Handler serves the API under /v1/ and passes other paths to next. Do not mount it in an
 // http.ServeMux, whose path cleaning would turn the counter key a//b into the different key a/b.
-func (g *Gateway) Handler(next http.Handler) http.Handler {
-	api := g.CheckHost(g.CheckOrigin(http.HandlerFunc(g.serveAPI)))
+func (a *Adapter) Handler(next http.Handler) http.Handler {
+	api := a.CheckHost(a.CheckOrigin(http.HandlerFunc(a.serveAPI)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		tw := &timeoutWriter{ResponseWriter: w, timeout: g.cfg.IOTimeout}
+		tw := &timeoutWriter{ResponseWriter: w, timeout: a.cfg.IOTimeout}
 		defer tw.setDeadline() // net/http writes the end of the response after the handler returns
 		if strings.HasPrefix(r.URL.Path, "/v1/") {
 			api.ServeHTTP(tw, r)
@@ -91,11 +91,11 @@ func (g *Gateway) Handler(next http.Handler) http.Handler {
 }
 
 // Mount registers the console, the OpenAPI document and Swagger UI with mux.
-func (g *Gateway) Mount(mux *http.ServeMux) {
-	mux.Handle("/console/", g.CheckOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		g.cfg.Console.ServeHTTP(w, r.WithContext(withPeer(r)))
+func (a *Adapter) Mount(mux *http.ServeMux) {
+	mux.Handle("/console/", a.CheckOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		a.cfg.Console.ServeHTTP(w, r.WithContext(withPeer(r)))
 	})))
-	mux.Handle("/openapi.json", g.CheckOrigin(openAPIHandler()))
+	mux.Handle("/openapi.json", a.CheckOrigin(openAPIHandler()))
 	mux.Handle("GET /docs", docsFile("static/docs.html"))
 	mux.Handle("GET /docs/docs.js", docsFile("static/docs.js"))
 	mux.Handle("GET /docs/swagger-ui.css", swaggerUIFile("swagger-ui.css.gz", "text/css"))
@@ -103,23 +103,23 @@ func (g *Gateway) Mount(mux *http.ServeMux) {
 }
 
 // serveAPI handles an API request that has passed the host and origin checks.
-func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
+func (a *Adapter) serveAPI(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 
-	memory, err := g.cfg.Admit(r)
+	memory, err := a.cfg.Admit(r)
 	if err != nil {
 		writeError(w, err)
 		return
 	}
 
 	body := &meteredBody{
-		ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)),
+		ReadCloser: http.MaxBytesReader(w, r.Body, int64(a.cfg.MaxBodyBytes)),
 		memory:     memory,
 	}
 	defer body.release()
 	r.Body = body
-	if err := g.readBody(w, r); err != nil {
+	if err := a.readBody(w, r); err != nil {
 		writeError(w, err)
 		return
 	}
@@ -130,7 +130,7 @@ func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 		r.URL.RawPath = strings.NewReplacer("%2F", "/", "%2f", "/").Replace(r.URL.RawPath)
 	}
 
-	g.mux.ServeHTTP(w, r.WithContext(withPeer(r)))
+	a.mux.ServeHTTP(w, r.WithContext(withPeer(r)))
 }
 
 // withPeer adds the client's address, Authorization header and trace context to the request's context,

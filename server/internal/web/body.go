@@ -16,7 +16,7 @@ import (
 
 // readBody reads the whole request body into memory and replaces r.Body with it. Reading it first
 // ensures that a slow client ties up only its connection, not an RPC.
-func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
+func (a *Adapter) readBody(w http.ResponseWriter, r *http.Request) error {
 	hasBody := r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
 	switch {
 	case hasBody:
@@ -29,15 +29,15 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	rc := http.NewResponseController(w)
-	_ = rc.SetReadDeadline(time.Now().Add(g.cfg.IOTimeout)) // not every ResponseWriter supports deadlines
+	_ = rc.SetReadDeadline(time.Now().Add(a.cfg.IOTimeout)) // not every ResponseWriter supports deadlines
 	b, err := io.ReadAll(r.Body)
 	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {
 	case errors.Is(err, capacity.ErrExhausted):
 		return err
 	case tooLarge:
-		return fmt.Errorf("%w of %d bytes", rpcerr.ErrBodyTooLarge, g.cfg.MaxBodyBytes)
+		return fmt.Errorf("%w of %d bytes", rpcerr.ErrBodyTooLarge, a.cfg.MaxBodyBytes)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("%w within %v", rpcerr.ErrSlowBody, g.cfg.IOTimeout)
+		return fmt.Errorf("%w within %v", rpcerr.ErrSlowBody, a.cfg.IOTimeout)
 	case err != nil:
 		return fmt.Errorf("%w: it could not be read completely", rpcerr.ErrBody)
 	}

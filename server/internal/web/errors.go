@@ -51,8 +51,8 @@ func handleRPCError(
 ) {
 	st := status.Convert(err)
 	_, malformed := errors.AsType[*runtime.HTTPStatusError](err)
-	rejectedByGateway := len(st.Details()) == 0 && st.Code() == codes.InvalidArgument
-	if malformed || rejectedByGateway {
+	rejectedByAdapter := len(st.Details()) == 0 && st.Code() == codes.InvalidArgument
+	if malformed || rejectedByAdapter {
 		method, _ := runtime.RPCMethod(ctx)
 		st = invalidRequest(method, st.Message())
 	}

@@ -13,9 +13,9 @@ import (
 
 // CheckHost rejects requests with an unknown Host header. This prevents DNS rebinding, in which an
 // attacker points their own domain at this server so that a browser treats it as the same origin.
-func (g *Gateway) CheckHost(next http.Handler) http.Handler {
+func (a *Adapter) CheckHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !g.allowsHost(hostname(r.Host)) {
+		if !a.allowsHost(hostname(r.Host)) {
 			writeError(w, rpcerr.ErrHost)
 			return
 		}
@@ -25,11 +25,11 @@ func (g *Gateway) CheckHost(next http.Handler) http.Handler {
 
 // allowsHost reports whether host may refer to this server. All IP addresses are allowed because a
 // DNS rebinding attack requires a domain name.
-func (g *Gateway) allowsHost(host string) bool {
+func (a *Adapter) allowsHost(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" {
 		return true
 	}
-	return slices.ContainsFunc(g.cfg.Hosts, func(h string) bool { return strings.EqualFold(h, host) })
+	return slices.ContainsFunc(a.cfg.Hosts, func(h string) bool { return strings.EqualFold(h, host) })
 }
 
 // hostname strips the port and IPv6 brackets from a Host header.
@@ -42,13 +42,13 @@ func hostname(host string) string {
 
 // CheckOrigin rejects cross-origin browser requests unless their origin is in Config.Origins. It
 // also sets the CORS headers and responds to preflight requests.
-func (g *Gateway) CheckOrigin(next http.Handler) http.Handler {
+func (a *Adapter) CheckOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add("Vary", "Origin")
 		origin := r.Header.Get("Origin")
 		switch {
 		case origin == "" && !isCrossSiteEmbed(r), origin != "" && sameOrigin(origin, r):
-		case origin != "" && g.allowsOrigin(origin):
+		case origin != "" && a.allowsOrigin(origin):
 			setCORSHeaders(w, r, origin)
 		default:
 			writeError(w, rpcerr.ErrOrigin)
@@ -62,8 +62,8 @@ func (g *Gateway) CheckOrigin(next http.Handler) http.Handler {
 	})
 }
 
-func (g *Gateway) allowsOrigin(origin string) bool {
-	return slices.Contains(g.cfg.Origins, "*") || slices.Contains(g.cfg.Origins, origin)
+func (a *Adapter) allowsOrigin(origin string) bool {
+	return slices.Contains(a.cfg.Origins, "*") || slices.Contains(a.cfg.Origins, origin)
 }
 
 // isCrossSiteEmbed reports whether another site caused the request, for example with an image or a

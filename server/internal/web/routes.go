@@ -20,7 +20,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// serviceFiles returns the proto files of the services that the gateway exposes.
+// serviceFiles returns the proto files of the services that the adapter exposes.
 func serviceFiles() []protoreflect.FileDescriptor {
 	return []protoreflect.FileDescriptor{
 		pb.File_liana_v1_graph_proto, pb.File_liana_v1_counters_proto, pb.File_liana_v1_admin_proto,

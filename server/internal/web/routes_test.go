@@ -92,14 +92,14 @@ func (c *recordingConn) NewStream(
 func TestRoutesInvokeTheirRPC(t *testing.T) {
 	conn := &recordingConn{}
 	memory := capacity.NewLimit("bytes", "max_bytes", 1000).Share(capacity.Unauthenticated, capacity.Read)
-	g, err := New(Config{
+	adapter, err := New(Config{
 		Conn: conn, Admit: func(*http.Request) (capacity.Share, error) { return memory, nil },
 		MaxBodyBytes: 1000, IOTimeout: time.Second,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := g.Handler(http.NotFoundHandler())
+	h := adapter.Handler(http.NotFoundHandler())
 	paths := 0
 	forEachMethod(func(m protoreflect.MethodDescriptor) {
 		rule, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
@@ -134,16 +134,16 @@ type deadlineRecorder struct {
 	deadline time.Time
 }
 
-func (g *deadlineRecorder) SetWriteDeadline(at time.Time) error {
-	g.deadline = at
+func (adapter *deadlineRecorder) SetWriteDeadline(at time.Time) error {
+	adapter.deadline = at
 	return nil
 }
 
 // HTTP/2 resets a stream at its write deadline even if the client has read everything.
 func TestIdleStreamHasNoWriteDeadline(t *testing.T) {
 	w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
-	g := &Gateway{cfg: Config{IOTimeout: time.Minute}}
-	g.Handler(http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
+	adapter := &Adapter{cfg: Config{IOTimeout: time.Minute}}
+	adapter.Handler(http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
 		if _, err := out.Write([]byte("{}\n")); err != nil || w.deadline.IsZero() {
 			t.Errorf("after Write: deadline %v, error %v; want a deadline", w.deadline, err)
 		}

@@ -14,7 +14,7 @@
 //	Counts learners in VerifyLeader             Raft.CheckLeadership   TestVerifyLeader
 //	Lets a heartbeat lower the term             Raft.HandleHeartbeat   TestHeartbeatTerm
 //	Ignores the snapshot's term at startup      RaiseTerm              TestInitialTerm
-//	Sends a new replica the log from entry 1    splitFence             TestLogReplay
+//	Sends a new replica the log from entry 1    replayGate             TestLogReplay
 //	Continues after a failed append             guard                  TestFailedAppend
 //	Lets a leader replace committed entries     checkHistory           TestCommittedEntries
 //

@@ -92,12 +92,12 @@ type guardedLog struct {
 	*raftlog.Log
 	guard    *guard
 	timer    *diskmon.Timer
-	fence    splitFence
+	gate     replayGate
 	onStored func(commands int)
 }
 
 func (l guardedLog) GetLog(index uint64, entry *raft.Log) error {
-	if l.fence.hides(index) {
+	if l.gate.hides(index) {
 		return raft.ErrLogNotFound
 	}
 	if err := l.Log.GetLog(index, entry); err != nil {

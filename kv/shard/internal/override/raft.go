@@ -114,7 +114,7 @@ func Start(cfg Config) (_ *Raft, err error) {
 		Log:   cfg.Log,
 		guard: g,
 		timer: &cfg.Timers.Log,
-		fence: t.fence,
+		gate:  t.gate,
 		onStored: func(commands int) {
 			cfg.OnStored(commands)
 			t.quiescer.wake()
@@ -122,7 +122,7 @@ func Start(cfg Config) (_ *Raft, err error) {
 	}
 	t.log = log
 	stable := guardedStable{store: cfg.Stable, replica: cfg.Replica, guard: g, timer: &cfg.Timers.Stable}
-	snapshots := &snapshotStore{state: cfg.State, canSend: func() bool { return t.fence.allowsSnapshot(t.raft.Load()) }}
+	snapshots := &snapshotStore{state: cfg.State, canSend: func() bool { return t.gate.allowsSnapshot(t.raft.Load()) }}
 
 	defer func() {
 		if p := recover(); p != nil { // The library panics if it cannot read its log or save its term.

@@ -48,7 +48,7 @@ func TestFailedReadFailsReplicaAndNeverReturns(t *testing.T) {
 		f.openLog() // Empty the entry cache.
 		f.start()
 		f.store.failing.Store(true)
-		log := guardedLog{Log: f.log, guard: f.r.guard, fence: f.r.transport.fence}
+		log := guardedLog{Log: f.log, guard: f.r.guard, gate: f.r.transport.gate}
 		_, exited := blocks(func() { f.t.Errorf("GetLog returned %v", log.GetLog(1, new(raft.Log))) })
 		if err := f.a.state.Fault(); !errors.Is(err, errDisk) {
 			f.t.Errorf("fault = %v, want %v", err, errDisk)

@@ -58,8 +58,8 @@ func (t *raftTransport) AppendEntries(
 	if isHeartbeat(req) {
 		return t.sendHeartbeat(target, req, resp)
 	}
-	if req.PrevLogEntry == 0 && len(req.Entries) > 0 && !t.fence.allowsReplay(req.Term) {
-		return errFenced
+	if req.PrevLogEntry == 0 && len(req.Entries) > 0 && !t.gate.allowsReplay(req.Term) {
+		return errNeedsCurrentSnapshot
 	}
 
 	limitAppendSize(req)

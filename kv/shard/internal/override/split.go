@@ -10,15 +10,15 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 )
 
-var errFenced = errors.New("the shard may have been split, so a new replica must wait for a current snapshot")
+var errNeedsCurrentSnapshot = errors.New("the shard may have been split, so a new replica must wait for a current snapshot")
 
-// splitFence ensures that a replica that joins a shard after a split starts from a post-split
+// replayGate ensures that a replica that joins a shard after a split starts from a post-split
 // snapshot instead of replaying the Raft log.
 //
 // Safety: if the leader still has log entry 1, hashicorp/raft sends a new replica the whole log.
 // Replaying the log would overwrite rows that the split moved to a new (child) shard. It would also
 // repeat the split and create a child replica that the child's Raft group does not know.
-type splitFence struct {
+type replayGate struct {
 	state    State
 	log      *raftlog.Log
 	openTerm func() uint64
@@ -26,19 +26,19 @@ type splitFence struct {
 
 // hides reports whether to pretend that the log entry at index was truncated, so that
 // hashicorp/raft sends a snapshot instead.
-func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.ForbidsReplay() }
+func (f replayGate) hides(index uint64) bool { return index == 1 && f.state.ForbidsReplay() }
 
 // allowsReplay reports whether the leader may send a follower the log from entry 1, which is safe
 // only if the shard has never split. A new leader may have an unapplied split command, so it also
 // scans its log for one. The leader cannot wait until the log is applied, because committing the
 // log may require this follower's acknowledgment.
-func (f splitFence) allowsReplay(term uint64) bool {
+func (f replayGate) allowsReplay(term uint64) bool {
 	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.ForbidsReplay()
 }
 
 // allowsSnapshot reports whether r may send a snapshot. It returns false if r is a new leader whose
 // log may contain a shard split that has not been applied yet.
-func (f splitFence) allowsSnapshot(r *raft.Raft) bool {
+func (f replayGate) allowsSnapshot(r *raft.Raft) bool {
 	return r == nil || r.State() != raft.Leader || f.openTerm() != 0 || !f.state.MaySplit(f.log)
 }
 

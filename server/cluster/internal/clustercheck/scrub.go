@@ -201,7 +201,7 @@ func (s *Scrubber) reportObstacle(ctx context.Context, err error) {
 	}
 
 	if last := s.obstacle.Swap(&err); last == nil || (*last).Error() != err.Error() {
-		s.checker.log.Warn("the scrub (periodic consistency check) or repair is interrupted; it will resume",
+		s.checker.log.Warn("the scrub or repair is interrupted; it will resume",
 			"error", err)
 	}
 }
