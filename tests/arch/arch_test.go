@@ -28,6 +28,14 @@ const (
 // layers lists the top-level directories. Outside tests, each may import only those before it.
 var layers = []string{"proto", "clients/go", "edgelist", "kv", "graph", "cache", "server", "cmd", "examples", "tests"}
 
+// commandGroups lists the packages that define the commands of the CLI. Each group includes its sub-packages.
+var commandGroups = []string{
+	"cmd/liana/internal/backup",
+	"cmd/liana/internal/commands/admin",
+	"cmd/liana/internal/commands/data",
+	"cmd/liana/internal/migrate",
+}
+
 // owner lists the packages that may import a third-party module. Those in testsOf may do so only in
 // tests. A pattern that ends in "/..." includes all sub-packages.
 type owner struct {
@@ -309,6 +317,7 @@ func TestRulesNameExistingPackages(t *testing.T) {
 			require("unreachable", imported, path+"/...")
 		}
 	}
+	require("commandGroups", local, commandGroups...)
 	require("deterministic", local, deterministic...)
 	require("clientLibraries", imported, clientLibraries...)
 }
@@ -332,6 +341,23 @@ func TestTopLevelImportsRunOneWay(t *testing.T) {
 		for _, imp := range p.Imports {
 			if rank(imp) > rank(p.ImportPath) {
 				t.Errorf("%s imports %s, but a directory may import only those before it in %v", name, imp, layers)
+			}
+		}
+	}
+}
+
+func TestCommandGroupsDoNotImportEachOther(t *testing.T) {
+	for name, p := range listModule(t) {
+		// Only the root of the command tree may use every group.
+		if name == "cmd/liana/internal/commands" {
+			continue
+		}
+
+		for _, imp := range slices.Concat(p.Imports, p.TestImports, p.XTestImports) {
+			for _, group := range commandGroups {
+				if within(imp, module+"/"+group) && !within(name, group) {
+					t.Errorf("%s imports %s; move what they share out of %s", name, imp, group)
+				}
 			}
 		}
 	}
@@ -479,7 +505,7 @@ func isSource(path string) bool {
 		return false
 	}
 	switch filepath.Ext(path) {
-	case ".go", ".md", ".proto", ".yaml", ".yml", ".html", ".css", ".js", ".lua":
+	case ".go", ".md", ".proto", ".yaml", ".yml", ".html", ".css", ".js", ".lua", ".mk":
 		return true
 	}
 	return filepath.Base(path) == "Makefile" || filepath.Base(filepath.Dir(path)) == ".ci"

@@ -83,7 +83,7 @@ func TestServiceUnitIsWellFormed(t *testing.T) {
 		t.Fatal(err)
 	}
 	programs := strings.NewReplacer("/usr/local/bin/lianad", self, "/usr/local/bin/liana", self)
-	const embedded = "../cmd/liana/internal/deploy/files/"
+	const embedded = "../cmd/liana/internal/commands/admin/deploy/files/"
 	for _, name := range []string{embedded + "lianad.service", embedded + "liana-backup.service"} {
 		unit := filepath.Join(t.TempDir(), filepath.Base(name))
 		text := programs.Replace(string(deployFile(t, name)))

@@ -1,4 +1,4 @@
-package commands
+package backup
 
 import (
 	"fmt"
@@ -8,11 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/kv/backup"
 )
 
-func NewBackupCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("backup", "Run the backup service, or manage backups by hand",
+// NewCommand returns the command "liana backup".
+func NewCommand(env *cli.Env) *cobra.Command {
+	return cmdutil.NewGroup("backup", "Run the backup service, or manage backups by hand",
 		newBackupRunCommand(env), newBackupCreateCommand(env), newBackupVerifyCommand(env),
 		newBackupListCommand(env), newBackupPruneCommand(env), newBackupRetireCommand(env))
 }
@@ -132,7 +134,7 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 						continue
 					}
 					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows,
-						formatSize(i.StoredBytes), YesNo(i.Verified), i.formatRange())
+						formatSize(i.StoredBytes), cli.YesNo(i.Verified), i.formatRange())
 				}
 			})
 		},
@@ -193,6 +195,6 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 	cmd.Flags().StringSliceVar(&removeClusters, "remove-cluster", nil,
 		"delete all backups of the cluster with this `ID`, as shown by \"liana backup list\"")
 	_ = cmd.MarkFlagRequired("keep")
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	return withLocation(cmd)
 }

@@ -1,4 +1,4 @@
-package commands
+package backup
 
 import (
 	"context"
@@ -47,6 +47,7 @@ type restoreFlags struct {
 	skipSpaceCheck  bool
 }
 
+// NewRestoreCommand returns the command "liana restore".
 func NewRestoreCommand(env *cli.Env) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
@@ -139,7 +140,7 @@ func newRestoreRequest(
 // createRestoreTarget creates a cluster that awaits a restore.
 func createRestoreTarget(ctx context.Context, env *cli.Env) error {
 	err := initcluster.Run(ctx, env.Admin(),
-		initcluster.Options{Wait: env.Conn.Timeout, ForRestore: true, OnWait: logWait(env)})
+		initcluster.Options{Wait: env.Conn.Timeout, ForRestore: true, OnWait: env.LogWait})
 	if initcluster.IsExists(err) {
 		return fmt.Errorf("%w; a restore needs nodes that were started with empty data directories, "+
 			"and a single node also needs --await-init", err)

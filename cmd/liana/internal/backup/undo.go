@@ -1,4 +1,4 @@
-package commands
+package backup
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
@@ -29,8 +30,9 @@ const undoJobHelp = `With --after, it undoes every such job that started in the 
 job of each given vertex. Vertices and --by-key narrow the selection. "liana vertex jobs --finished"
 shows the times and API keys of recent jobs.`
 
+// NewUndoCommand returns the command "liana undo".
 func NewUndoCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("undo", "Recover deleted vertices, cleared lists or a dropped type from the backups",
+	return cmdutil.NewGroup("undo", "Recover deleted vertices, cleared lists or a dropped type from the backups",
 		configureUndo(env, undo.DeletedVertex, &cobra.Command{
 			Use:   "vertex LOCATION [VERTEX...]",
 			Short: "Undo deletions of vertices",
@@ -60,6 +62,7 @@ func NewUndoCommand(env *cli.Env) *cobra.Command {
 		}))
 }
 
+// UndoFlags holds the options of an undo command.
 type UndoFlags struct {
 	undo.Options
 	after, through string
@@ -87,13 +90,13 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		flags.StringVar(&f.through, "through", "", "undo only jobs that had started by this `TIME` (default: now)")
 		flags.StringArrayVar(&f.keys, "by-key", nil,
 			"undo only the jobs of the API key with this `NAME` or ID (repeatable)")
-		AddVerticesFileFlag(cmd, &f.file)
+		cmdutil.AddVerticesFileFlag(cmd, &f.file)
 	}
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
 	}
 
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the preview and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("yes", "dry-run")
 	flags.IntVar(&f.Examples, "limit", 5, "how many skipped edges to name for each reason")
@@ -145,7 +148,7 @@ func (f *UndoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, 
 		return nil, cli.Usagef("--after: want a time before --through, got %s", cli.FormatTime(t.After))
 	}
 
-	if t.Vertices, err = ReadVertices(args, f.file); err != nil {
+	if t.Vertices, err = cmdutil.ReadVertices(args, f.file); err != nil {
 		return nil, err
 	}
 	if kind != undo.DroppedType && len(t.Vertices) == 0 && t.After == 0 {
@@ -181,6 +184,7 @@ func parsePastTime(flag, text string, now time.Time) (int64, error) {
 	return max(t, 1), nil
 }
 
+// Run finds what target selects, asks for confirmation, and recovers the data.
 func (f *UndoFlags) Run(ctx context.Context, env *cli.Env, target *undo.Target) (err error) {
 	if err := cli.CheckClock(ctx, env.Admin()); err != nil {
 		return err
@@ -251,7 +255,7 @@ func (f *UndoFlags) confirmAndApply(ctx context.Context, env *cli.Env, u *undo.U
 	}
 
 	if summary.Rejected > 0 || summary.Raced > 0 {
-		return &cli.ExitError{Code: exitPartial}
+		return &cli.ExitError{Code: cli.ExitPartial}
 	}
 	return u.CheckUseful(&summary)
 }

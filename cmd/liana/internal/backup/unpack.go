@@ -1,4 +1,4 @@
-package commands
+package backup
 
 import (
 	"context"
@@ -30,6 +30,7 @@ type UnpackedBackup struct {
 	Scratch  *scratchstore.Store
 }
 
+// Close removes the temporary store.
 func (a *UnpackedBackup) Close() error { return a.Scratch.Close() }
 
 // replay rolls the backup forward to p.time.
@@ -103,7 +104,7 @@ func UnpackPoint(
 	return a, a.Verify(ctx)
 }
 
-// Verify sets a.report, and returns an error if the backup cannot be restored.
+// Verify sets a.Report, and returns an error if the backup cannot be restored.
 func (a *UnpackedBackup) Verify(ctx context.Context) error {
 	needsRepair, err := a.NeedsRepair()
 	if err != nil {

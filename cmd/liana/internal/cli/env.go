@@ -86,3 +86,6 @@ type Console struct {
 func (c Console) Logf(format string, args ...any) {
 	fmt.Fprintln(c.Stderr, auth.Redact(fmt.Sprintf(format, args...)))
 }
+
+// LogWait prints the reason that a command is waiting.
+func (c Console) LogWait(reason string) { c.Logf("waiting: %s", reason) }

@@ -25,6 +25,19 @@ func Usagef(format string, args ...any) error {
 	return &UsageError{fmt.Sprintf(format, args...)}
 }
 
+// Exit codes of most commands.
+const (
+	ExitFailed  = 1 // a request or file operation failed
+	ExitUsage   = 2 // the command line is invalid
+	ExitPartial = 3 // the cluster rejected a part of the input
+)
+
+// Exit codes of the check and verify commands.
+const (
+	ExitFaults     = 1
+	ExitNotChecked = 2
+)
+
 // ExitError makes a command exit with a specific code. If Err is nil, nothing is printed.
 type ExitError struct {
 	Code int

@@ -120,3 +120,11 @@ func FormatCounter(ref *lianav1.CounterRef) string {
 	}
 	return FormatVertex(ref.GetVertex()) + " " + ref.GetMetric()
 }
+
+// YesNo formats a Boolean for a table.
+func YesNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}

@@ -221,3 +221,15 @@ func ParseListKind(flag, text string) (*lianav1.ListKind, error) {
 	}
 	return list, nil
 }
+
+// ParseListKinds parses the values of a flag that selects edge lists.
+func ParseListKinds(flag string, values []string) (lists []*lianav1.ListKind, _ error) {
+	for _, text := range values {
+		list, err := ParseListKind(flag, text)
+		if err != nil {
+			return nil, err
+		}
+		lists = append(lists, list)
+	}
+	return lists, nil
+}

@@ -1,4 +1,4 @@
-package commands
+package cmdutil
 
 import (
 	"bufio"
@@ -17,6 +17,7 @@ import (
 // maxFileVertices limits the memory for the vertices in --vertices-file.
 const maxFileVertices = 1_000_000
 
+// AddVerticesFileFlag adds --vertices-file. ReadVertices reads that file.
 func AddVerticesFileFlag(cmd *cobra.Command, path *string) {
 	const usage = "read vertices from this `file`, one type:id per line and nothing else"
 	cmd.Flags().Func("vertices-file", usage, func(name string) error {
@@ -109,7 +110,7 @@ func FormatVertexLine(v *lianav1.Vertex) string {
 	return cli.FormatVertex(v)
 }
 
-// parseVertexLine is the inverse of formatVertexLine. Any text is a valid string ID, so a second column or a comment
+// parseVertexLine is the inverse of FormatVertexLine. Any text is a valid string ID, so a second column or a comment
 // would otherwise become part of the ID, and the command would miss the vertex.
 func parseVertexLine(name, line string) (*lianav1.Vertex, error) {
 	v, err := cli.ParseVertex(name, line)

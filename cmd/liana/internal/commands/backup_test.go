@@ -77,6 +77,17 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	}
 }
 
+// backupInfo is a part of the JSON output of the backup and restore commands.
+type backupInfo struct {
+	Name            string    `json:"name"`
+	ClusterID       string    `json:"cluster_id"`
+	Bytes           uint64    `json:"bytes"`
+	StoredBytes     int64     `json:"stored_bytes"`
+	WrittenBytes    *int64    `json:"written_bytes"`
+	RecoverableFrom time.Time `json:"recoverable_from"`
+	RecoverableTo   time.Time `json:"recoverable_to"`
+}
+
 func parseBackupInfo(t *testing.T, r result) (i backupInfo) {
 	t.Helper()
 	r.expect(t, 0)
@@ -148,11 +159,20 @@ func usedDataBlock(t *testing.T, dir string) string {
 		t.Fatal(err)
 	}
 	defer repo.Close()
-	shards, err := previousShards(t.Context(), repo)
-	if err != nil || len(shards) == 0 {
-		t.Fatalf("got %d shards and error %v, want a backup", len(shards), err)
+
+	names, err := repo.Names(t.Context())
+	if err != nil || len(names) == 0 {
+		t.Fatalf("got the backups %q and error %v, want a backup", names, err)
 	}
-	b, err := repo.NewCursor(&shards[0]).BlockAfter(t.Context(), nil)
+	m, err := repo.Load(t.Context(), names[len(names)-1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := repo.CheckStored(t.Context(), m); err != nil {
+		t.Fatal(err)
+	}
+
+	b, err := repo.NewCursor(&m.Shards[0]).BlockAfter(t.Context(), nil)
 	if err != nil || b == nil {
 		t.Fatalf("got block %v and error %v, want a block", b, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	backupcmd "github.com/lianadb/liana/cmd/liana/internal/backup"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
@@ -15,7 +16,7 @@ import (
 )
 
 // loseInverseEdges deletes the lists of a note from a backup, as if its shard had lost them.
-func loseInverseEdges(a *UnpackedBackup, note uint64) error {
+func loseInverseEdges(a *backupcmd.UnpackedBackup, note uint64) error {
 	v := graph.Vertex{Type: 2, ID: note}
 	prefix := binary.BigEndian.AppendUint16(nil, uint16(graph.SlotOf(v)))
 	prefix = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(prefix, uint16(v.Type)), v.ID)
@@ -26,7 +27,7 @@ func loseInverseEdges(a *UnpackedBackup, note uint64) error {
 }
 
 // markRecovered makes shard 0 of a backup need a repair.
-func markRecovered(a *UnpackedBackup) error {
+func markRecovered(a *backupcmd.UnpackedBackup) error {
 	b := a.Scratch.Store.NewBatch()
 	defer b.Close()
 
@@ -57,7 +58,7 @@ func TestBackupThatNeedsARepairIsAcceptedAndRepaired(t *testing.T) {
 	must(err)
 
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output(), HideProgress: true}}
-	a, err := UnpackPoint(t.Context(), env, repo, RestorePoint{Manifest: m}, t.TempDir())
+	a, err := backupcmd.UnpackPoint(t.Context(), env, repo, backupcmd.RestorePoint{Manifest: m}, t.TempDir())
 	must(err)
 	defer a.Close()
 

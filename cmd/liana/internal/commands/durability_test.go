@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/data"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -28,7 +29,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	file := ratingsFile()
 	if file == "" {
 		t.Log("LIANA_RATINGS names no file; using generated data")
-		file = generatedRatings(t, DemoLikes)
+		file = generatedRatings(t, data.DemoLikes)
 	}
 	model := &likeModel{now: time.Now().Add(-time.Minute).UnixMicro()}
 	model.out, model.in = readRatings(t, file)

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
@@ -190,27 +189,5 @@ rankings: [{name: top_notes, count: reacted_by}]
 		if r.code != step.code || !strings.Contains(got, step.want) {
 			t.Errorf("%s: got exit code %d and %q, want %d and %q", step.line, r.code, got, step.code, step.want)
 		}
-	}
-}
-
-func TestRankingTable(t *testing.T) {
-	var out strings.Builder
-	printRanking(&out, &lianav1.GetRankingResponse{Entries: []*lianav1.RankedVertex{
-		{Vertex: &lianav1.Vertex{Type: "note", Id: "7"}, Count: 3},
-	}})
-	if got, want := out.String(), "RANK\tVERTEX\tCOUNT\n1\tnote:7\t3\n"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-// A later page of a list can need columns that the first one lacks.
-func TestEdgeTableRepeatsHeaderForNewColumns(t *testing.T) {
-	var out strings.Builder
-	var table edgeTable
-	for _, labels := range [][]string{nil, nil, {"a"}, nil} {
-		table.print(&out, &lianav1.Edge{Labels: labels})
-	}
-	if text := out.String(); strings.Count(text, "SRC") != 2 || !strings.HasSuffix(text, "Z\t-\t\n") {
-		t.Errorf("got\n%s", text)
 	}
 }

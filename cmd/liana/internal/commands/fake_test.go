@@ -77,6 +77,9 @@ type edgeKey struct {
 
 var fakeEdgeTypes = map[string][2]string{"like": {"user", "note"}, "follow": {"user", "user"}}
 
+// maxPageSize is the API's limit on edges per page.
+const maxPageSize = 10_000
+
 func startFake(t *testing.T) (*fakeServer, string) {
 	t.Helper()
 	f := &fakeServer{edges: map[edgeKey]*lianav1.Edge{}, counters: map[string]*lianav1.Counter{},

@@ -170,7 +170,7 @@ func loadWithHook(t *testing.T, addr, rows string, hook func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	target := NewTarget(env)
+	target := datasource.NewTarget(env)
 	target.Uploads = &hookedLoadClient{UploadsClient: target.Uploads, hook: hook}
 	opts := importer.Options{Mode: "bulk", Policy: "stop", BatchOptions: load.BatchOptions{BatchSize: 1000}}
 	if _, err := importer.Run(t.Context(), source, target, opts, env.Console); err != nil {

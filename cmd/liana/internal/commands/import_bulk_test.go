@@ -132,7 +132,7 @@ func TestAutomaticBulkLoadYields(t *testing.T) {
 	run := func(t *testing.T, n *schemaNode, change func(*datasource.Target)) error {
 		env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: n.Info().GRPCAddr}}
 		defer env.Conn.Close()
-		target := NewTarget(env)
+		target := datasource.NewTarget(env)
 		change(&target)
 
 		file := datasource.EdgeFileOptions{Mapping: datasource.Mapping{Type: "like", From: "user", To: "note"}}
@@ -226,7 +226,7 @@ func loadParts(t *testing.T, addr string, n, parts int) error {
 	if err != nil {
 		t.Fatal(err)
 	}
-	target := NewTarget(env)
+	target := datasource.NewTarget(env)
 	target.Uploads = &failingLoadClient{target.Uploads, parts}
 	_, err = importer.Run(t.Context(), source, target,
 		importer.Options{Mode: "bulk", BatchOptions: load.BatchOptions{BatchSize: 100}}, env.Console)

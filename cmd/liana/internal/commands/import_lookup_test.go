@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
@@ -53,14 +54,14 @@ func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (verify.
 
 	var opts verify.Options
 	cmd := new(cobra.Command)
-	AddVerifyFlags(&opts, cmd, env)
+	migrate.AddVerifyFlags(&opts, cmd, env)
 	cmd.Flags().StringVar(&env.Conn.Addr, "addr", "", "")
 	if err := cmd.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
 	source := openSource(t, args[2])
 
-	target := NewTarget(env)
+	target := datasource.NewTarget(env)
 	target.Graph = recheckHook{target.Graph, beforeRead}
 	return verify.Run(t.Context(), source, target, opts, env.Console)
 }

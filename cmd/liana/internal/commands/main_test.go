@@ -17,6 +17,17 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 )
 
+// The tests repeat the documented exit codes, because scripts depend on their values.
+const (
+	exitFailed  = 1
+	exitUsage   = 2
+	exitPartial = 3
+
+	exitFaults     = 1 // check and verify
+	exitNotChecked = 2 // check and verify
+	exitDegraded   = 3 // status
+)
+
 // runAsCommandEnv makes the test binary act as the liana command, so that tests can kill it.
 const runAsCommandEnv = "LIANA_TEST_AS_COMMAND"
 

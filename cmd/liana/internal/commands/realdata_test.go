@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/data"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -46,7 +47,7 @@ func TestImportedRatingsMatchFile(t *testing.T) {
 // TestGeneratedRatingsMatchFile is like TestImportedRatingsMatchFile, but uses generated data.
 func TestGeneratedRatingsMatchFile(t *testing.T) {
 	t.Parallel()
-	likes := testscale.RaiseForLong(10_000, DemoLikes)
+	likes := testscale.RaiseForLong(10_000, data.DemoLikes)
 	importAndCompare(t, generatedRatings(t, likes), likes)
 }
 
@@ -54,7 +55,7 @@ func TestGeneratedRatingsMatchFile(t *testing.T) {
 func generatedRatings(t *testing.T, likes int) string {
 	t.Helper()
 	var b strings.Builder
-	for _, l := range GenerateLikes(11, likes) {
+	for _, l := range data.GenerateLikes(11, likes) {
 		fmt.Fprintf(&b, "%07d::%d::7::%d\n", l.User, l.Note, l.Time/1e6)
 	}
 	file := filepath.Join(t.TempDir(), "ratings.dat")

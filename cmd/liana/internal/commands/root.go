@@ -1,4 +1,7 @@
-// Package commands defines the commands, flags and help text of the liana client.
+// Package commands assembles the command tree of the liana client, and runs a command line.
+//
+// The packages [data], [admin], [backup] and [migrate] define the commands, and do not import each
+// other. Tests that run whole commands are in this package, because most of them use several groups.
 //
 // Commands use only the public gRPC API, except for "backup verify" and "restore", which also open
 // local stores. They validate argument syntax and leave all other validation to the server. Results
@@ -9,7 +12,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"regexp"
@@ -18,17 +20,13 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/backup"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-)
-
-// Exit codes. The check, verify and status commands define their own.
-const (
-	exitFailed  = 1 // a request or file operation failed
-	exitUsage   = 2 // the command line is invalid
-	exitPartial = 3 // the cluster rejected a part of the input
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/admin"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/data"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
 const defaultTimeout = 10 * time.Second
@@ -132,23 +130,28 @@ The check, verify and status commands list their own exit codes.`,
 
 // addCommands adds the top-level commands, grouped by task for the help.
 func addCommands(root *cobra.Command, env *cli.Env) {
-	add := func(task string, commands ...*cobra.Command) {
+	add := func(task string, constructors ...func(*cli.Env) *cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: task, Title: task + ":"})
-		for _, cmd := range commands {
+		for _, newCommand := range constructors {
+			cmd := newCommand(env)
 			cmd.GroupID = task
 			root.AddCommand(cmd)
 		}
 	}
 
-	add("Set up", NewDemoCommand(env), NewDeployCommand(env), NewSchemaCommand(env), NewKeyCommand(env))
-	add("Read and write data", NewEdgeCommand(env), NewVertexCommand(env), NewCounterCommand(env),
-		NewRankingCommand(env), NewWatchCommand(env))
-	add("Query several lists", newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env),
-		newUnionCommand(env))
-	add("Migrate data", NewMigrateCommand(env), NewImportCommand(env), NewExportCommand(env), NewSyncCommand(env))
-	add("Back up and recover", NewBackupCommand(env), NewRestoreCommand(env), NewUndoCommand(env))
-	add("Operate the cluster", NewClusterCommand(env), NewCacheCommand(env), NewSinkCommand(env))
-	add("Monitor and troubleshoot", NewStatusCommand(env), NewCheckCommand(env), NewDebugCommand(env))
+	add("Set up",
+		data.NewDemoCommand, admin.NewDeployCommand, data.NewSchemaCommand, admin.NewKeyCommand)
+	add("Read and write data",
+		data.NewEdgeCommand, data.NewVertexCommand, data.NewCounterCommand, data.NewRankingCommand,
+		data.NewQueryCommand, data.NewWatchCommand)
+	add("Migrate data",
+		migrate.NewCommand, migrate.NewImportCommand, migrate.NewExportCommand, migrate.NewSyncCommand)
+	add("Back up and recover",
+		backup.NewCommand, backup.NewRestoreCommand, backup.NewUndoCommand)
+	add("Operate the cluster",
+		admin.NewClusterCommand, admin.NewCacheCommand, admin.NewSinkCommand)
+	add("Monitor and troubleshoot",
+		admin.NewStatusCommand, data.NewJobsCommand, admin.NewCheckCommand, admin.NewDebugCommand)
 	root.AddCommand(newVersionCommand(env))
 }
 
@@ -168,54 +171,14 @@ func checkRootFlags(cmd *cobra.Command, env *cli.Env, format string) error {
 	return nil
 }
 
-// NewGroup returns a command that only contains subcommands. It fails for an unknown subcommand,
-// whereas cobra's default is to print help and succeed.
-func NewGroup(use, short string, children ...*cobra.Command) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   use,
-		Short: short,
-		Args:  cobra.ArbitraryArgs,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cli.Usagef("unknown command %q for %q", args[0], cmd.CommandPath())
-			}
-			return cli.Usagef("%q requires a subcommand", cmd.CommandPath())
-		},
-	}
-	cmd.AddCommand(children...)
-	return cmd
-}
-
-// PrintCall calls a unary method and prints its response as JSON, or with the table function.
-func PrintCall[Req, Resp proto.Message](ctx context.Context, env *cli.Env,
-	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req, table func(io.Writer, Resp),
-) error {
-	resp, err := method(ctx, req)
-	if err != nil {
-		return err
-	}
-	return env.Out.Message(resp, func(w io.Writer) { table(w, resp) })
-}
-
-// checkResults returns an error unless a batch read has one result per vertex.
-func checkResults(results, vertices int) error {
-	if results != vertices {
-		return fmt.Errorf("the server returned %d results for %d vertices", results, vertices)
-	}
-	return nil
-}
-
-// TakesNegatives marks commands whose last argument is a number that may be negative.
-const TakesNegatives = "liana.takes-negatives"
-
 var negativeNumber = regexp.MustCompile(`^-[0-9]+$`)
 
 // escapeNegativeArgs moves negative numbers to the end of args, after "--", so that -3 is not
-// parsed as a flag. It applies only to commands marked with takesNegatives. Those commands take the
-// number last, so the order of their arguments does not change.
+// parsed as a flag. It applies only to commands marked with cmdutil.TakesNegatives. Those commands
+// take the number last, so the order of their arguments does not change.
 func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	cmd, _, err := root.Find(args)
-	if err != nil || cmd.Annotations[TakesNegatives] == "" {
+	if err != nil || cmd.Annotations[cmdutil.TakesNegatives] == "" {
 		return args
 	}
 
@@ -269,10 +232,10 @@ func exitCode(env *cli.Env, cmd *cobra.Command, err error) int {
 	case errors.As(err, &usage):
 		env.Logf("error: %v", err)
 		env.Logf("run '%s --help' for usage", cmd.CommandPath())
-		return exitUsage
+		return cli.ExitUsage
 
 	default:
 		env.PrintError(err)
-		return exitFailed
+		return cli.ExitFailed
 	}
 }

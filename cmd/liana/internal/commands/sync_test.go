@@ -483,7 +483,9 @@ func testSyncCountMistakes(c *syncCluster, _, db syncDatabase) {
 	// The saved position is not valid in another cluster.
 	c.addr = startWithSchema(c.T, syncSchema)
 	c.run("counter set note:2 views 1")
-	c.syncOnce(source).expect(c.T, 0, "WRONG_CLUSTER")
+	c.syncOnce(source).expect(c.T, 1, "add --full once")
+	db.want("SELECT SUM(views) FROM pages", "3")
+	c.syncOnce(source, "--full").expect(c.T, 0)
 	db.want("SELECT SUM(views) FROM pages", "1")
 
 	c.syncOnce(source, "--policy", "ignore").expect(c.T, exitUsage, "want stop or skip")

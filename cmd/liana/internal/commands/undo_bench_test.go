@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -94,7 +95,7 @@ func measureUndo(b *testing.B, s *lianadProcess, location string, first, n int) 
 	out, err := cmd.Output()
 	seconds = time.Since(start).Seconds()
 
-	var info undoInfo
+	var info undo.Summary
 	if err := cmp.Or(err, json.Unmarshal(out, &info)); err != nil || info.Jobs["anonymous"] != n {
 		b.Fatalf("got the error %v, want an undo of %d jobs: %s", err, n, out)
 	}

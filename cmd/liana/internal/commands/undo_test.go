@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	backupcmd "github.com/lianadb/liana/cmd/liana/internal/backup"
 	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
@@ -172,7 +173,7 @@ func (m *undoModel) check() {
 }
 
 // runUndo runs "liana undo" with the given arguments.
-func runUndo(s *lianadProcess, line string) (info undoInfo) {
+func runUndo(s *lianadProcess, line string) (info undo.Summary) {
 	s.t.Helper()
 	if err := json.Unmarshal([]byte(s.run("-o json undo "+line)), &info); err != nil {
 		s.t.Fatal(err)
@@ -335,7 +336,7 @@ func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race
 	defer env.Conn.Close()
 
 	clients := racingClients{env.Graph(), env.Counters(), sync.OnceFunc(race)}
-	flags := UndoFlags{Options: undo.Options{
+	flags := backupcmd.UndoFlags{Options: undo.Options{
 		Admin:    env.Admin(),
 		Backup:   &unsteadyLogs{BackupClient: env.Backup()},
 		Changes:  env.Changes(),

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/cutover"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -245,7 +247,7 @@ func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
-	target := NewTarget(env)
+	target := datasource.NewTarget(env)
 	target.Admin = exportHook{target.Admin, func() {
 		s.run("DEL likers:3")
 		mustRun(t, "vertex", "delete", "note:3", "--wait", "--yes", "--addr", addr)
@@ -379,7 +381,7 @@ func (m *redisMigration) repairWithHook(beforeWrite func()) (verify.Report, erro
 		m.Fatal(err)
 	}
 
-	target, err := GuardedTarget(m.Context(), env, "test", sources[0].Contents())
+	target, err := cutover.GuardedTarget(m.Context(), env, "test", sources[0].Contents())
 	if err != nil {
 		m.Fatal(err)
 	}

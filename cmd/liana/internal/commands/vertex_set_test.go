@@ -1,25 +1,26 @@
 package commands
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
-	"google.golang.org/grpc"
-
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/sink/sinktest"
 )
 
 func sortedLines(text string) []string { return slices.Sorted(strings.Lines(text)) }
+
+// setSummary is a part of the JSON output of a change to a set of vertices.
+type setSummary struct {
+	Vertices, Unchanged, Running int
+	Rejected                     map[string]string
+}
 
 // Connected bots are hidden, listed, exported, unhidden and deleted. An undo then brings them back.
 func TestSetOfVerticesFromHideToUndo(t *testing.T) {
@@ -31,7 +32,7 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 	bots := []string{"b0", "b1", "b2", " padded ", `"quoted`, "two\nlines", "a,b c"}
 	var file strings.Builder
 	for i, bot := range bots {
-		fmt.Fprintln(&file, FormatVertexLine(&lianav1.Vertex{Type: "user", Id: bot}))
+		fmt.Fprintln(&file, cmdutil.FormatVertexLine(&lianav1.Vertex{Type: "user", Id: bot}))
 		next := "user:" + bots[(i+1)%len(bots)]
 		for _, edge := range [][]string{
 			{"user:" + bot, "like", "note:1"},
@@ -171,57 +172,4 @@ func TestSetOfVerticesReportsWhatItSkips(t *testing.T) {
 	if got := run("vertex hidden").stdout; got != "user:2\n" {
 		t.Errorf("got the hidden vertices %q, want user:2", got)
 	}
-}
-
-// slowJobs is a server that finishes at most 3,000 jobs per poll.
-type slowJobs struct {
-	lianav1.GraphClient
-	running          map[string]bool
-	started, maxHeld int
-}
-
-func (s *slowJobs) HideVertex(
-	_ context.Context, req *lianav1.HideVertexRequest, _ ...grpc.CallOption,
-) (*lianav1.VertexJob, error) {
-	job := new(lianav1.VertexJob)
-	for i, id := range req.Vertices.Ids {
-		s.running[id] = true
-		job.Unfinished = append(job.Unfinished, uint32(i))
-	}
-	s.started += req.Vertices.Len()
-	s.maxHeld = max(s.maxHeld, len(s.running))
-	return job, nil
-}
-
-func (s *slowJobs) GetVertexJob(
-	_ context.Context, req *lianav1.GetVertexJobRequest, _ ...grpc.CallOption,
-) (*lianav1.VertexJob, error) {
-	job := new(lianav1.VertexJob)
-	for i, id := range req.Vertices.Ids {
-		if i < 3000 {
-			delete(s.running, id)
-		} else {
-			job.Unfinished = append(job.Unfinished, uint32(i))
-		}
-	}
-	return job, graph.ValidateBatchSize("vertices", req.Vertices.Len())
-}
-
-func TestLongFileStaysWithinTheLimitOfJobs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var vertices []*lianav1.Vertex
-		for id := range uint64(45_000) {
-			vertices = append(vertices, &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(id)})
-		}
-
-		server := &slowJobs{running: map[string]bool{}}
-		job := &setJob{graph: server, bar: cli.Console{HideProgress: true}.NewProgress("edges")}
-		if err := job.run(t.Context(), hideVertices, vertices, true); err != nil {
-			t.Fatal(err)
-		}
-		if server.started != len(vertices) || len(server.running) > 0 || server.maxHeld > 2*graph.MaxBatch {
-			t.Errorf("started %d jobs, of which %d ran at once and %d remain",
-				server.started, server.maxHeld, len(server.running))
-		}
-	})
 }

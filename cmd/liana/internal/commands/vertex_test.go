@@ -111,14 +111,3 @@ func TestUnhideOfDeletedVertexExplainsItself(t *testing.T) {
 	s.run("vertex delete note:7 --wait")
 	liana("vertex", "unhide", "note:7", "--addr", s.Addr).expect(t, 0, "nothing to unhide", "docs/backup.md")
 }
-
-func TestJobsShowKeyColumnOnlyWithKeys(t *testing.T) {
-	for _, caller := range []string{"", "ops (k1)"} {
-		var out strings.Builder
-		printJobs(&out, &lianav1.ListJobsResponse{Vertices: []*lianav1.VertexJob{{}, {Caller: caller}}})
-		hasColumn := strings.Contains(out.String(), "API KEY")
-		if hasColumn != (caller != "") || !strings.Contains(out.String(), caller) {
-			t.Errorf("caller %q:\n%s", caller, &out)
-		}
-	}
-}

@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -115,20 +114,6 @@ func TestWatchReportsRetryReasonOnce(t *testing.T) {
 	r := liana("watch", "--until-caught-up", "--addr", fake.serve(t))
 	if n := strings.Count(r.stderr, "the server is starting; retrying"); r.code != 0 || n != 1 {
 		t.Errorf("got exit code %d and %d retry messages, want 0 and 1:\n%s", r.code, n, r.stderr)
-	}
-}
-
-func TestWatchEscapesControlCharacters(t *testing.T) {
-	var out bytes.Buffer
-	c := &cli.Env{Stdout: &out}
-	for key, want := range map[string]string{"é k:1": "é k:1", "a\x1b[2J\nb\t": `"a\x1b[2J\nb\t"`} {
-		out.Reset()
-		if err := printChange(c, &lianav1.Change{Counter: &lianav1.CounterRef{Key: key}}); err != nil {
-			t.Fatal(err)
-		}
-		if got := strings.Split(out.String(), "\t")[1]; got != want {
-			t.Errorf("%q is shown as %s", key, got)
-		}
 	}
 }
 

@@ -29,6 +29,17 @@ type Reader struct {
 	Console cli.Console
 }
 
+// NewReader returns a Reader for the cluster of env.
+func NewReader(env *cli.Env, filter Filter) Reader {
+	return Reader{
+		Admin:        env.Admin(),
+		Graph:        env.Graph(),
+		Filter:       filter,
+		StallTimeout: env.StallTimeout,
+		Console:      env.Console,
+	}
+}
+
 // Filter selects edges and metrics by their vertices, as the same fields of a WatchRequest do. The
 // zero value selects everything.
 type Filter struct {

@@ -199,3 +199,17 @@ func (w *writer) nextCall() *lianav1.WriterCall {
 		Sequence: w.sequence,
 	}
 }
+
+// CheckEdgeType verifies that the server's schema allows edgeType between the two vertex types. Mutations
+// omit the type of the source vertex, so the server could not detect a wrong type during the import.
+func CheckEdgeType(ctx context.Context, client lianav1.GraphClient, from, edgeType, to string) error {
+	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
+		Src:  &lianav1.Vertex{Type: from, Id: "1"},
+		Type: edgeType,
+		Dst:  &lianav1.Vertex{Type: to, Id: "1"},
+	})
+	if err != nil && IsRejected(err) {
+		return cli.Annotate(err, fmt.Sprintf("the edge type %s from %s to %s", edgeType, from, to))
+	}
+	return err
+}

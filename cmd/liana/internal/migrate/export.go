@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"cmp"
@@ -12,7 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -87,8 +88,9 @@ acknowledged before it started. You can connect to any node, and writes continue
 
 With --file, the file is created or replaced only when the export is complete.`
 
+// NewExportCommand returns the command "liana export".
 func NewExportCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("export", "Export edges, counters, or the counts of each vertex",
+	return cmdutil.NewGroup("export", "Export edges, counters, or the counts of each vertex",
 		newExportEdgesCommand(env), newExportCountersCommand(env), newExportVerticesCommand(env))
 }
 
@@ -135,7 +137,7 @@ command needs the admin role, and exports all of its edges from a snapshot. The 
 				}
 				rows := export.NewEdgeWriter(flags.format, w, allColumns || slices.ContainsFunc(schema.EdgeTypes(),
 					func(def *graph.EdgeTypeDef) bool { return def.Labels != graph.NoLabels || def.TTL > 0 }))
-				n, err := exportReader(env, filter).Edges(cmd.Context(), edgeType, rows.Write)
+				n, err := export.NewReader(env, filter).Edges(cmd.Context(), edgeType, rows.Write)
 				if err != nil {
 					return n, err
 				}
@@ -189,7 +191,7 @@ up to a second. The export waits while one is being computed, or its edges are b
 			return runExport(env, flags, "counter", func(w io.Writer) (uint64, error) {
 				rows := export.NewCounterWriter(flags.format, w)
 				n, err := exportFinalValues(cmd.Context(), env, values, func() (uint64, error) {
-					return exportReader(env, filter).Counters(cmd.Context(), rows.Write)
+					return export.NewReader(env, filter).Counters(cmd.Context(), rows.Write)
 				})
 				if err != nil {
 					return n, err
@@ -201,16 +203,6 @@ up to a second. The export waits while one is being computed, or its edges are b
 	addFilterFlags(cmd, "export only the metrics of")
 	flags.register(cmd)
 	return cmd
-}
-
-func exportReader(env *cli.Env, filter export.Filter) export.Reader {
-	return export.Reader{
-		Admin:        env.Admin(),
-		Graph:        env.Graph(),
-		Filter:       filter,
-		StallTimeout: env.StallTimeout,
-		Console:      env.Console,
-	}
 }
 
 // runExport calls write with the output file or stdout, and prints the number of rows written.

@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"encoding/hex"
@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -55,7 +55,7 @@ has characters other than ASCII letters, digits and underscores.
 			return runExport(env, flags, "row", func(w io.Writer) (uint64, error) {
 				rows := export.NewVertexWriter(flags.format, w, columns)
 				n, err := exportFinalValues(cmd.Context(), env, exportedValues(req), func() (uint64, error) {
-					return exportReader(env, export.Filter{}).Vertices(cmd.Context(), req, rows.Write)
+					return export.NewReader(env, export.Filter{}).Vertices(cmd.Context(), req, rows.Write)
 				})
 				if err != nil {
 					return n, err
@@ -85,7 +85,7 @@ func exportedValues(req *lianav1.ExportVerticesRequest) cli.Values {
 }
 
 func addExportedCounts(req *lianav1.ExportVerticesRequest, counts []string) error {
-	lists, err := ParseListKinds("--count", counts)
+	lists, err := cli.ParseListKinds("--count", counts)
 	if err != nil {
 		return err
 	}

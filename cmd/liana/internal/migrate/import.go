@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 )
@@ -27,15 +28,15 @@ must add --yes.`
 // importFlags holds the flags of all commands that import.
 type importFlags struct {
 	importer.Options
-	ack    AckFlag
+	ack    cmdutil.AckFlag
 	dryRun bool
 }
 
 // register adds the flags to cmd. source is the word for the source in its usage line.
 func (f *importFlags) register(cmd *cobra.Command, env *cli.Env, source string) {
 	f.ack.Register(cmd)
-	AddYesFlag(cmd, env)
-	AddBatchFlags(&f.BatchOptions, cmd)
+	cmdutil.AddYesFlag(cmd, env)
+	cmdutil.AddBatchFlags(&f.BatchOptions, cmd)
 
 	flags := cmd.Flags()
 	flags.StringVar(&f.Policy, "policy", "stop",
@@ -120,7 +121,7 @@ func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (d
 		if err := f.confirmBulk(cmd.Context(), env); err != nil {
 			return err
 		}
-		return f.run(cmd.Context(), env, source, NewTarget(env))
+		return f.run(cmd.Context(), env, source, datasource.NewTarget(env))
 	}
 }
 
@@ -129,7 +130,7 @@ func confirmImport(ctx context.Context, env *cli.Env, source datasource.Source, 
 	if !env.Asks() {
 		return nil
 	}
-	overwrites, err := opts.Overwrites(ctx, source, NewTarget(env))
+	overwrites, err := opts.Overwrites(ctx, source, datasource.NewTarget(env))
 	if err != nil {
 		return err
 	}
@@ -153,13 +154,13 @@ func runImport(
 		return err
 	}
 	if s.Rejected > 0 {
-		return &cli.ExitError{Code: exitPartial}
+		return &cli.ExitError{Code: cli.ExitPartial}
 	}
 	return nil
 }
 
 func previewImport(ctx context.Context, env *cli.Env, source datasource.Source, opts importer.Options) error {
-	preview, err := importer.Preview(ctx, source, NewTarget(env), opts)
+	preview, err := importer.Preview(ctx, source, datasource.NewTarget(env), opts)
 	if err != nil {
 		return err
 	}
@@ -176,27 +177,14 @@ func previewImport(ctx context.Context, env *cli.Env, source datasource.Source, 
 
 	if err == nil && slices.ContainsFunc(preview.Rows,
 		func(row datasource.PreviewRow) bool { return row.Rejected != "" }) {
-		return &cli.ExitError{Code: exitPartial}
+		return &cli.ExitError{Code: cli.ExitPartial}
 	}
 	return err
 }
 
-func NewTarget(env *cli.Env) datasource.Target {
-	env.UseBulkMode()
-	return datasource.Target{
-		Graph:        env.Graph(),
-		Counters:     env.Counters(),
-		Admin:        env.Admin(),
-		Addr:         env.Conn.Addr,
-		Uploads:      env.Uploads(),
-		Changes:      env.Changes(),
-		Sink:         env.Sink(),
-		StallTimeout: env.StallTimeout,
-	}
-}
-
+// NewImportCommand returns the command "liana import".
 func NewImportCommand(env *cli.Env) *cobra.Command {
-	cmd := NewGroup("import", "Import edges or counters from a file",
+	cmd := cmdutil.NewGroup("import", "Import edges or counters from a file",
 		newImportEdgesCommand(env), newImportCountersCommand(env),
 		newImportStatusCommand(env), newImportAbortCommand(env))
 	cmd.Long = `Import edges or counters from a file. For MySQL, PostgreSQL and Redis, see "liana migrate --help".`
@@ -225,4 +213,9 @@ func addMappingFlags(m *datasource.Mapping, cmd *cobra.Command) {
 			"map them as note=1,comment=2")
 	cmd.Flags().StringVar(&m.Label, "label", "",
 		"label of every edge, if no column has the role label; a comma is part of the label")
+}
+
+func addAllowDamagedFlag(allow *bool, cmd *cobra.Command) {
+	cmd.Flags().BoolVar(allow, "allow-damaged", false,
+		"accept text that looks as if another tool had damaged it, such as the string ID 1.31164E+18")
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"bytes"
@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 )
@@ -197,7 +198,7 @@ func (a *adviser) dryRun(ctx context.Context, settings []datasource.Setting) (fi
 	trial := new(cobra.Command)
 	open := a.addFlags(trial)
 	flags := trial.Flags()
-	AddBatchFlags(&opts.BatchOptions, trial)
+	cmdutil.AddBatchFlags(&opts.BatchOptions, trial)
 	flags.StringVar(&opts.Duplicates, "duplicates", "", "")
 	flags.StringVar(&opts.Policy, "policy", "", "")
 	for _, s := range settings {
@@ -215,7 +216,7 @@ func (a *adviser) dryRun(ctx context.Context, settings []datasource.Setting) (fi
 	}
 	defer source.Close()
 
-	preview, err := importer.Preview(ctx, source, NewTarget(a.env), opts)
+	preview, err := importer.Preview(ctx, source, datasource.NewTarget(a.env), opts)
 	if err != nil {
 		return "", err
 	}

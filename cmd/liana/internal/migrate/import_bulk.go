@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/upload"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -99,6 +100,6 @@ accepts writes again. Online imports are not affected.`,
 		},
 	}
 
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	return cmd
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"io"
@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 )
 
@@ -117,7 +118,7 @@ func addEdgeFileFlags(cmd *cobra.Command) openFile {
 	cmd.Flags().StringVar(&opts.DefaultTime, "default-time", "",
 		"time for rows that have none (default: reject a NULL time, "+
 			"and use the current time if there is no time column)")
-	AddAllow1970Flag(&opts.Allow1970, cmd)
+	cmdutil.AddAllow1970Flag(&opts.Allow1970, cmd)
 
 	return func(name string, stdin io.Reader, logf func(string, ...any)) (datasource.Source, error) {
 		finish()

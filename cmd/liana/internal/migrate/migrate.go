@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/cutover"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
@@ -42,8 +43,9 @@ password_file names. Relative paths start at the current directory.
 
 Each step applies to all sources, or to those that are named after FILE.`
 
-func NewMigrateCommand(env *cli.Env) *cobra.Command {
-	cmd := NewGroup("migrate", "Move edges and counters from SQL tables or Redis to Liana",
+// NewCommand returns the command "liana migrate".
+func NewCommand(env *cli.Env) *cobra.Command {
+	cmd := cmdutil.NewGroup("migrate", "Move edges and counters from SQL tables or Redis to Liana",
 		newMigrateImportCommand(env), newMigrateVerifyCommand(env), newMigrateFinishCommand(env))
 	cmd.Long = migrateHelp
 
@@ -172,25 +174,11 @@ func importSource(ctx context.Context, env *cli.Env, s *migrationfile.Source, fl
 	if flags.Add != "" { // Old values are added once the source has stopped counting.
 		guarded = datasource.Contents{Variants: guarded.Variants}
 	}
-	target, err := GuardedTarget(ctx, env, s.Name, guarded)
+	target, err := cutover.GuardedTarget(ctx, env, s.Name, guarded)
 	if err != nil {
 		return err
 	}
 	return s.Explain(flags.run(ctx, env, source, target))
-}
-
-// GuardedTarget returns the cluster as a target that refuses a source once the migration of its contents has finished.
-func GuardedTarget(
-	ctx context.Context, env *cli.Env, name string, contents datasource.Contents,
-) (datasource.Target, error) {
-	target := NewTarget(env)
-	schema, err := cli.FetchSchema(ctx, target.Admin)
-	if err != nil {
-		return target, err
-	}
-
-	target.Guard = cutover.New(target.Counters, schema, name, contents).Check
-	return target, nil
 }
 
 func newMigrateFinishCommand(env *cli.Env) *cobra.Command {
@@ -220,7 +208,7 @@ repeat.`,
 
 	cmd.Flags().BoolVar(&revert, "revert", false,
 		"allow imports and repairs again; only for an application that has never stopped writing to the sources")
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	return cmd
 }
 

@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"context"
@@ -9,12 +9,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqlsync"
 )
 
+// NewSyncCommand returns the command "liana sync".
 func NewSyncCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("sync", "Keep count columns in another database current", newSyncMySQLCommand(env))
+	return cmdutil.NewGroup("sync", "Keep count columns in another database current", newSyncMySQLCommand(env))
 }
 
 func newSyncMySQLCommand(env *cli.Env) *cobra.Command {
@@ -60,7 +62,7 @@ unless you add --yes.`,
 
 	addPasswordFlag(&credentials, cmd)
 	addSyncFlags(config, cmd)
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	return cmd
 }
 
@@ -117,7 +119,7 @@ func runSync(ctx context.Context, env *cli.Env, config *sqlsync.Config) error {
 	}
 
 	if status.Rejected > 0 {
-		return &cli.ExitError{Code: exitPartial}
+		return &cli.ExitError{Code: cli.ExitPartial}
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate
 
 import (
 	"context"
@@ -10,12 +10,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/cutover"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 )
 
+// AddVerifyFlags adds the flags of "liana migrate verify".
 func AddVerifyFlags(f *verify.Options, cmd *cobra.Command, env *cli.Env) {
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	flags := cmd.Flags()
 	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
 
@@ -97,7 +100,7 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
 				action := fmt.Sprintf("delete or overwrite the edges in the cluster at %s that differ from the source",
 					env.Conn.Addr)
 				if err := env.Confirm(cmd.Context(), action); err != nil {
-					return &cli.ExitError{Code: exitNotChecked, Err: err}
+					return &cli.ExitError{Code: cli.ExitNotChecked, Err: err}
 				}
 			}
 
@@ -136,24 +139,24 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 
 	source, err := s.Open(ctx, env.Logf)
 	if err != nil {
-		return &cli.ExitError{Code: exitNotChecked, Err: err}
+		return &cli.ExitError{Code: cli.ExitNotChecked, Err: err}
 	}
 	defer source.Close()
 
-	target, err := GuardedTarget(ctx, env, s.Name, s.Contents())
+	target, err := cutover.GuardedTarget(ctx, env, s.Name, s.Contents())
 	if err != nil {
-		return &cli.ExitError{Code: exitNotChecked, Err: err}
+		return &cli.ExitError{Code: cli.ExitNotChecked, Err: err}
 	}
 	report, err := verify.Run(ctx, source, target, opts, env.Console)
 	if err != nil {
-		return &cli.ExitError{Code: exitNotChecked, Err: s.Explain(err)}
+		return &cli.ExitError{Code: cli.ExitNotChecked, Err: s.Explain(err)}
 	}
 
 	if err := env.Out.Value(report, func(w io.Writer) { printVerifyReport(w, report) }); err != nil {
 		return err
 	}
 	if report.DifferenceCount > 0 {
-		return &cli.ExitError{Code: exitFaults}
+		return &cli.ExitError{Code: cli.ExitFaults}
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"fmt"
@@ -10,11 +10,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// NewCacheCommand returns the command "liana cache".
 func NewCacheCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("cache", "Inspect, warm and invalidate the cache",
+	return cmdutil.NewGroup("cache", "Inspect, warm and invalidate the cache",
 		newCacheHotCommand(env), newCacheWarmCommand(env), newCacheStatsCommand(env), newCacheInvalidateCommand(env))
 }
 
@@ -32,7 +34,7 @@ func newCacheHotCommand(env *cli.Env) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req := &lianav1.ListHotKeysRequest{Limit: limit}
-			return PrintCall(cmd.Context(), env, env.Cache().ListHotKeys, req, printHotKeys)
+			return cmdutil.PrintCall(cmd.Context(), env, env.Cache().ListHotKeys, req, printHotKeys)
 		},
 	}
 	cmd.Flags().Uint32Var(&limit, "limit", 20, "number of most frequently read cache entries to include, up to 4096")
@@ -120,7 +122,7 @@ liana_cache_* metrics.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req := new(lianav1.GetCacheStatsRequest)
-			return PrintCall(cmd.Context(), env, env.Cache().GetCacheStats, req, printCacheStats)
+			return cmdutil.PrintCall(cmd.Context(), env, env.Cache().GetCacheStats, req, printCacheStats)
 		},
 	}
 }

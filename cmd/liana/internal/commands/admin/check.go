@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"cmp"
@@ -12,12 +12,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-)
-
-// Exit codes of the check and verify commands.
-const (
-	exitFaults     = 1
-	exitNotChecked = 2
 )
 
 // checkStallTimeout limits the wait for a progress message. The server sends one at least every 5 seconds.
@@ -44,6 +38,7 @@ items could not be verified, or if it covers only a node that has no replicas.
 
 Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`
 
+// NewCheckCommand returns the command "liana check".
 func NewCheckCommand(env *cli.Env) *cobra.Command {
 	var cluster, repair bool
 	cmd := &cobra.Command{
@@ -72,7 +67,7 @@ func NewCheckCommand(env *cli.Env) *cobra.Command {
 			last, err := checkServer(cmd.Context(), env, req, report)
 			bar.Clear()
 			if err != nil {
-				return &cli.ExitError{Code: exitNotChecked, Err: err}
+				return &cli.ExitError{Code: cli.ExitNotChecked, Err: err}
 			}
 
 			return printCheck(env, last)
@@ -129,14 +124,14 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 			cli.Plural(last.GetLists(), "list"), cli.Plural(last.GetEdges(), "edge"), outcome)
 	})
 	if err != nil {
-		return &cli.ExitError{Code: exitNotChecked, Err: err}
+		return &cli.ExitError{Code: cli.ExitNotChecked, Err: err}
 	}
 
 	if last.GetFaults() > 0 {
-		return &cli.ExitError{Code: exitFaults}
+		return &cli.ExitError{Code: cli.ExitFaults}
 	}
 	if last.GetSkipped() > 0 {
-		return &cli.ExitError{Code: exitNotChecked,
+		return &cli.ExitError{Code: cli.ExitNotChecked,
 			Err: errors.New("the check is incomplete; with all nodes running, repeat it as: liana check --cluster")}
 	}
 	return nil

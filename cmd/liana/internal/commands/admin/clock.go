@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -54,7 +55,7 @@ func newResetClockCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	return cmd
 }
 

@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"cmp"
@@ -15,12 +15,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// NewClusterCommand returns the command "liana cluster".
 func NewClusterCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("cluster", "Manage nodes, replicas and shards",
+	return cmdutil.NewGroup("cluster", "Manage nodes, replicas and shards",
 		newClusterInitCommand(env), newClusterStatusCommand(env), newClusterJoinCommand(env),
 		newClusterDrainCommand(env), newClusterActivateCommand(env),
 		newClusterRemoveCommand(env), newClusterWaitBalancedCommand(env), newClusterSplitCommand(env),

@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"fmt"
@@ -30,7 +30,7 @@ The command waits up to --timeout for nodes that are still starting, and then fo
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			env.UseBulkMode()
 			err := initcluster.Run(cmd.Context(), env.Admin(),
-				initcluster.Options{Wait: env.Conn.Timeout, OnWait: logWait(env)})
+				initcluster.Options{Wait: env.Conn.Timeout, OnWait: env.LogWait})
 			if err != nil && !(ifNotExists && initcluster.IsExists(err)) {
 				return err
 			}
@@ -48,8 +48,4 @@ The command waits up to --timeout for nodes that are still starting, and then fo
 
 	cmd.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "succeed without a change if a cluster exists")
 	return cmd
-}
-
-func logWait(env *cli.Env) func(reason string) {
-	return func(reason string) { env.Logf("waiting: %s", reason) }
 }

@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -56,7 +57,7 @@ It is safe to run the command again after any interruption, on any survivor.`,
 
 	cmd.Flags().StringSliceVar(&lost, "lost", nil,
 		"give up these storage `NODES`, which do not respond; those of the old primary region may be omitted")
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	cmd.Flag("yes").Usage = "promote instead of showing a preview; this cannot be undone"
 	return cmd
 }

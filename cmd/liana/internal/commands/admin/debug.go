@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"archive/zip"
@@ -23,9 +23,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// NewDebugCommand returns the command "liana debug".
 func NewDebugCommand(env *cli.Env) *cobra.Command {
 	var cpuSeconds uint32
 	cmd := &cobra.Command{
@@ -45,7 +47,7 @@ errors.txt and exits with code 1.`,
 		},
 	}
 	cmd.Flags().Uint32Var(&cpuSeconds, "cpu-seconds", 5, "length of each node's CPU profile; 0 omits it")
-	return NewGroup("debug", "Collect information for troubleshooting", cmd)
+	return cmdutil.NewGroup("debug", "Collect information for troubleshooting", cmd)
 }
 
 func runDebugBundle(ctx context.Context, env *cli.Env, path string, cpuSeconds uint32) error {

@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"cmp"
@@ -13,11 +13,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/deploy"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/admin/deploy"
 )
 
+// NewDeployCommand returns the command "liana deploy".
 func NewDeployCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("deploy", "Set up a cluster with TLS, API keys and backups on hosts with systemd",
+	return cmdutil.NewGroup("deploy", "Set up a cluster with TLS, API keys and backups on hosts with systemd",
 		newDeployInitCommand(env), newDeployInstallCommand(env), newDeployUpdateCommand(env),
 		newDeployRenewCommand(env), newDeployIssueCommand(env))
 }

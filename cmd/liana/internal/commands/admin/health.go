@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"cmp"
@@ -102,5 +102,5 @@ func healthExit(h *lianav1.Health) error {
 	case health.Degraded.String():
 		return &cli.ExitError{Code: exitDegraded}
 	}
-	return &cli.ExitError{Code: exitFailed}
+	return &cli.ExitError{Code: cli.ExitFailed}
 }

@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"cmp"
@@ -14,10 +14,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
 
+// NewKeyCommand returns the command "liana key".
 func NewKeyCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use:     "list",
@@ -25,7 +27,7 @@ func NewKeyCommand(env *cli.Env) *cobra.Command {
 		Example: "  liana auth list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return PrintCall(cmd.Context(), env, env.Auth().ListKeys, new(lianav1.ListKeysRequest), printKeys)
+			return cmdutil.PrintCall(cmd.Context(), env, env.Auth().ListKeys, new(lianav1.ListKeysRequest), printKeys)
 		},
 	}
 
@@ -49,7 +51,7 @@ disks know only that file.`,
 		},
 	}
 
-	return NewGroup("auth", "Create, list and revoke API keys", newKeyCreateCommand(env), list, revoke)
+	return cmdutil.NewGroup("auth", "Create, list and revoke API keys", newKeyCreateCommand(env), list, revoke)
 }
 
 func newKeyCreateCommand(env *cli.Env) *cobra.Command {

@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"cmp"
@@ -11,12 +11,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 )
 
+// NewSinkCommand returns the command "liana sink".
 func NewSinkCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("sink", "Inspect and resume the publishing of changes to Kafka or Redis",
+	return cmdutil.NewGroup("sink", "Inspect and resume the publishing of changes to Kafka or Redis",
 		newSinkStatusCommand(env), newSinkResumeCommand(env))
 }
 
@@ -54,7 +56,7 @@ The exit code is 1 if a shard is in one of the last four states.`,
 			}
 			for _, s := range resp.GetShards() {
 				if !slices.Contains(working, health.SinkState(s.GetState())) {
-					return &cli.ExitError{Code: exitFailed}
+					return &cli.ExitError{Code: cli.ExitFailed}
 				}
 			}
 			return nil

@@ -1,4 +1,4 @@
-package commands
+package admin
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// NewStatusCommand returns the command "liana status".
 func NewStatusCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
@@ -41,7 +42,7 @@ func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
 			state += fmt.Sprintf(", backfilling %s %s (%.0f%%)", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 		}
 		fmt.Fprintf(w, "%d\t%d-%d\t%s\t%d\t%d\t%d\t%s\n", shard.GetId(), shard.GetFirstSlot(), shard.GetLastSlot(),
-			YesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
+			cli.YesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
 	}
 	printProblems(w, status.GetHealth())
 }

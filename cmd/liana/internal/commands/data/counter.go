@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"fmt"
@@ -8,11 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// NewCounterCommand returns the command "liana counter".
 func NewCounterCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("counter", "Increment, read, set and delete counters",
+	return cmdutil.NewGroup("counter", "Increment, read, set and delete counters",
 		newCounterIncrCommand(env), newCounterGetCommand(env), newCounterSetCommand(env), newCounterDeleteCommand(env))
 }
 
@@ -123,7 +125,7 @@ that case, because a relative time differs on each retry.`,
   liana counter incr note:7 views -3 --request-id visit-1
   liana counter incr note:7 views --quota user:42=5/1d
   liana counter incr --key daily:user:42 --max 5 --expire-at +1d`,
-		Annotations: map[string]string{TakesNegatives: "yes"},
+		Annotations: map[string]string{cmdutil.TakesNegatives: "yes"},
 		Args:        cobra.MaximumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := flags.request(cmd, args)
@@ -135,7 +137,7 @@ that case, because a relative time differs on each retry.`,
 				return err
 			}
 			return env.Out.Message(resp, func(w io.Writer) {
-				changed := YesNo(resp.GetChanged())
+				changed := cli.YesNo(resp.GetChanged())
 				if !resp.GetChanged() {
 					changed = "no (limit reached)"
 				}
@@ -180,7 +182,7 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 				request.Metrics = args[1:]
 			}
 
-			return PrintCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
+			return cmdutil.PrintCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
 		},
 	}
 
@@ -197,7 +199,7 @@ func printCounters(w io.Writer, resp *lianav1.GetCounterResponse) {
 			expires = cli.FormatTime(counter.GetExpireAt())
 		}
 		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", cli.FormatCounter(counter.GetCounter()), counter.GetValue(),
-			YesNo(counter.GetExists()), expires)
+			cli.YesNo(counter.GetExists()), expires)
 	}
 }
 
@@ -209,7 +211,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 		Short: "Set a counter to a value",
 		Example: `  liana counter set note:7 views 1000
   liana counter set --key balance -25 --expire-at 2030-01-01`,
-		Annotations: map[string]string{TakesNegatives: "yes"},
+		Annotations: map[string]string{cmdutil.TakesNegatives: "yes"},
 		Args:        cobra.MaximumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			counter, rest, err := flags.counter(cmd, args)
@@ -265,7 +267,7 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 			}
 
 			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintf(w, "CHANGED\n%s\n", YesNo(resp.GetChanged()))
+				fmt.Fprintf(w, "CHANGED\n%s\n", cli.YesNo(resp.GetChanged()))
 			})
 		},
 	}

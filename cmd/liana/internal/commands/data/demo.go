@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 )
 
 // demoResult describes the loaded data, and the vertices used in the suggested commands.
@@ -25,10 +25,11 @@ type demoResult struct {
 	Liker string `json:"liker"`
 }
 
+// NewDemoCommand returns the command "liana demo".
 func NewDemoCommand(env *cli.Env) *cobra.Command {
 	flags := new(struct {
 		load.BatchOptions
-		AckFlag
+		cmdutil.AckFlag
 		seed  uint64
 		likes int
 	})
@@ -65,7 +66,7 @@ generates the same likes.`,
 		},
 	}
 
-	AddBatchFlags(&flags.BatchOptions, cmd)
+	cmdutil.AddBatchFlags(&flags.BatchOptions, cmd)
 	flags.AckFlag.Register(cmd)
 	cmd.Flags().Uint64Var(&flags.seed, "seed", 1, "random seed")
 	cmd.Flags().IntVar(&flags.likes, "likes", DemoLikes, "number of likes to load, oldest first")
@@ -74,7 +75,7 @@ generates the same likes.`,
 
 func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []DemoLike) error {
 	// Fail quickly if the server is unreachable or its schema has no "like" edge type.
-	if err := datasource.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
+	if err := load.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
 		return err
 	}
 

@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"cmp"
@@ -11,11 +11,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// NewEdgeCommand returns the command "liana edge".
 func NewEdgeCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("edge", "Read and write edges",
+	return cmdutil.NewGroup("edge", "Read and write edges",
 		newEdgeAddCommand(env), newEdgeUpdateCommand(env), newEdgeDeleteCommand(env), newEdgeToggleCommand(env),
 		newEdgeHasCommand(env), newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env),
 		newEdgeClearCommand(env))
@@ -179,11 +181,4 @@ func direction(in bool) lianav1.Direction {
 		return lianav1.Direction_IN
 	}
 	return lianav1.Direction_OUT
-}
-
-func YesNo(b bool) string {
-	if b {
-		return "yes"
-	}
-	return "no"
 }

@@ -1,13 +1,13 @@
-package commands
+package data
 
 import (
-	"context"
 	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -44,22 +44,29 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 					return err
 				}
 			}
-			return runVertexCall(cmd.Context(), env, args[0], args[1], wait, "cleared",
-				func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-					req.Vertex = v
-					action := fmt.Sprintf("delete %s in the cluster at %s", describeClear(req), env.Conn.Addr)
-					if err := env.Confirm(ctx, action); err != nil {
-						return nil, err
-					}
-					return g.ClearEdges(ctx, req)
-				})
+			if req.Vertex, err = cli.ParseVertex("VERTEX", args[0]); err != nil {
+				return err
+			}
+
+			action := fmt.Sprintf("delete %s in the cluster at %s", describeClear(req), env.Conn.Addr)
+			if err := env.Confirm(cmd.Context(), action); err != nil {
+				return err
+			}
+
+			job, err := env.Graph().ClearEdges(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+
+			report := jobReport{vertex: req.Vertex, clearedType: req.Type, finalState: "cleared", await: wait}
+			return report.print(cmd.Context(), env, job)
 		},
 	}
 	addDirectionFlag(cmd, &in)
 	cmd.Flags().StringVar(&since, "since", "", "delete only edges with a timestamp at or after this time")
 	cmd.Flags().StringVar(&until, "until", "", "delete only edges with a timestamp before this time (default: now)")
 	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	return cmd
 }
 

@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"cmp"
@@ -55,7 +55,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 		if err != nil {
 			return err
 		}
-		return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, YesNo(resp.GetExists())) })
+		return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, cli.YesNo(resp.GetExists())) })
 	}
 
 	many := &lianav1.HasEdgesResponse{Exists: make([]bool, len(m.dsts))}
@@ -72,7 +72,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 	return env.Out.Message(many, func(w io.Writer) {
 		fmt.Fprintln(w, "DST\tEXISTS")
 		for i, exists := range many.GetExists() {
-			fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(m.dsts[i]), YesNo(exists))
+			fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(m.dsts[i]), cli.YesNo(exists))
 		}
 	})
 }
@@ -112,5 +112,13 @@ func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, o
 		out.Exists[i] = resp.GetExists()[j]
 	}
 	out.Token = resp.GetToken()
+	return nil
+}
+
+// checkResults returns an error unless a batch read has one result per vertex.
+func checkResults(results, vertices int) error {
+	if results != vertices {
+		return fmt.Errorf("the server returned %d results for %d vertices", results, vertices)
+	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"errors"
@@ -12,13 +12,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // edgeWrite holds the arguments of a command that writes one edge.
 type edgeWrite struct {
 	writeFlags
-	ackFlag                    AckFlag
+	ackFlag                    cmdutil.AckFlag
 	count, allow1970, allowOld bool
 	time, expireAt             string
 	properties, labels         []string
@@ -40,7 +41,7 @@ func (w *edgeWrite) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&w.count, "return-count", false,
 		"also print the number of edges of this type that point to DST")
 	cmd.Flags().StringVar(&w.time, "time", "", "timestamp of the write (default: the server's current time)")
-	AddAllow1970Flag(&w.allow1970, cmd)
+	cmdutil.AddAllow1970Flag(&w.allow1970, cmd)
 	cmd.Flags().StringArrayVar(&w.labels, "label", nil,
 		`label of the edge; a comma is part of the label, so repeat the flag to give several ("labels: many" only)`)
 
@@ -179,9 +180,9 @@ declares "conflicts". If the type declares "labels: many", an existing edge gain
 			}
 
 			if upsert {
-				return w.print(env, resp, "CHANGED\tCREATED", YesNo(resp.Changed)+"\t"+YesNo(resp.Created), resp.Count)
+				return w.print(env, resp, "CHANGED\tCREATED", cli.YesNo(resp.Changed)+"\t"+cli.YesNo(resp.Created), resp.Count)
 			}
-			return w.print(env, resp, "CHANGED", YesNo(resp.Changed), resp.Count)
+			return w.print(env, resp, "CHANGED", cli.YesNo(resp.Changed), resp.Count)
 		},
 	}
 
@@ -259,7 +260,7 @@ it again if it was deleted earlier.`,
 			if err != nil {
 				return err
 			}
-			return w.print(env, resp, "CHANGED", YesNo(resp.Changed), resp.Count)
+			return w.print(env, resp, "CHANGED", cli.YesNo(resp.Changed), resp.Count)
 		},
 	}
 
@@ -300,7 +301,7 @@ other label remains. --time requires a type that declares conflicts.by_time.`,
 			if err != nil {
 				return err
 			}
-			return w.print(env, resp, "CHANGED", YesNo(resp.Changed), resp.Count)
+			return w.print(env, resp, "CHANGED", cli.YesNo(resp.Changed), resp.Count)
 		},
 	}
 
@@ -336,7 +337,7 @@ whether the edge has the label afterward.`,
 			if err != nil {
 				return err
 			}
-			return w.print(env, resp, "EXISTS", YesNo(resp.Exists), resp.Count)
+			return w.print(env, resp, "EXISTS", cli.YesNo(resp.Exists), resp.Count)
 		},
 	}
 	w.register(cmd)

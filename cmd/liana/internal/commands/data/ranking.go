@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"fmt"
@@ -7,11 +7,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// NewRankingCommand returns the command "liana ranking".
 func NewRankingCommand(env *cli.Env) *cobra.Command {
-	return NewGroup("ranking", "Read the rankings that the schema declares", newRankingGetCommand(env),
+	return cmdutil.NewGroup("ranking", "Read the rankings that the schema declares", newRankingGetCommand(env),
 		newRankingListCommand(env))
 }
 
@@ -56,7 +58,7 @@ by ID. The result is exact, but up to 10 seconds old. It omits hidden vertices.`
 			}
 
 			req := &lianav1.GetRankingRequest{Name: args[0], Limit: limit}
-			return PrintCall(cmd.Context(), env, env.Graph().GetRanking, req, printRanking)
+			return cmdutil.PrintCall(cmd.Context(), env, env.Graph().GetRanking, req, printRanking)
 		},
 	}
 

@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"context"
@@ -10,9 +10,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// NewSchemaCommand returns the command "liana schema".
 func NewSchemaCommand(env *cli.Env) *cobra.Command {
 	get := &cobra.Command{
 		Use:   "get",
@@ -30,7 +32,7 @@ func NewSchemaCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	return NewGroup("schema", "Show and change the schema", get, newSchemaPutCommand(env))
+	return cmdutil.NewGroup("schema", "Show and change the schema", get, newSchemaPutCommand(env))
 }
 
 func newSchemaPutCommand(env *cli.Env) *cobra.Command {
@@ -75,7 +77,7 @@ it publishes a GAP event instead.`,
 		},
 	}
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "print the changes without applying them")
-	AddYesFlag(cmd, env)
+	cmdutil.AddYesFlag(cmd, env)
 	cmd.Flags().Uint64Var(&req.IfVersion, "if-version", 0, "fail unless the current schema has this version")
 	return cmd
 }

@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -31,7 +32,7 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 		cmd.Flags().StringVar(&f.window.Since, "since", "",
 			"from the second list, use only edges at this time or later")
 		cmd.Flags().StringVar(&f.window.Until, "until", "", "from the second list, use only edges before this time")
-		AddAllow1970Flag(&f.window.Allow1970, cmd)
+		cmdutil.AddAllow1970Flag(&f.window.Allow1970, cmd)
 	}
 }
 

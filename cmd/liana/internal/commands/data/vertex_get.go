@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"cmp"
@@ -165,7 +165,7 @@ func (f *vertexGetFlags) selectAll(ctx context.Context, env *cli.Env, vertices [
 // vertex would look like one that has no edges.
 func logInactiveVertices(ctx context.Context, env *cli.Env, vertices []*lianav1.Vertex) error {
 	for _, v := range vertices {
-		job, err := getVertexJob(ctx, env.Graph(), v)
+		job, err := env.Graph().GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
 		if err != nil {
 			return err
 		}
@@ -191,7 +191,7 @@ func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVe
 	}
 
 	var errCounts, errLabels, errNewest error
-	req.Counts, errCounts = ParseListKinds("--count", f.counts)
+	req.Counts, errCounts = cli.ParseListKinds("--count", f.counts)
 	req.TopLabels, errLabels = f.parseListTops("--top-labels", f.topLabels)
 	req.NewestNeighbors, errNewest = f.parseListTops("--newest", f.newest)
 	if f.viewer != "" {
@@ -200,20 +200,8 @@ func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVe
 	return req, cmp.Or(errCounts, errLabels, errNewest, err)
 }
 
-// ParseListKinds parses the values of a flag that selects edge lists.
-func ParseListKinds(flag string, values []string) (lists []*lianav1.ListKind, _ error) {
-	for _, text := range values {
-		list, err := cli.ParseListKind(flag, text)
-		if err != nil {
-			return nil, err
-		}
-		lists = append(lists, list)
-	}
-	return lists, nil
-}
-
 func (f *vertexGetFlags) parseListTops(flag string, values []string) (tops []*lianav1.ListTop, _ error) {
-	lists, err := ParseListKinds(flag, values)
+	lists, err := cli.ParseListKinds(flag, values)
 	for _, list := range lists {
 		tops = append(tops, &lianav1.ListTop{List: list, Limit: f.limit})
 	}
@@ -259,7 +247,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 		}
 
 		for j, c := range resp.ViewerEdges {
-			fmt.Fprintf(w, "\t%s", YesNo(c.Exists[i]))
+			fmt.Fprintf(w, "\t%s", cli.YesNo(c.Exists[i]))
 			switch {
 			case f.details && c.Exists[i]:
 				fmt.Fprintf(w, "\t%s", details[j].row(c.DetailsAt(i)))

@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -128,7 +129,7 @@ func (j *setJob) record(batch []*lianav1.Vertex, started *lianav1.VertexJob) {
 		j.unfinished = append(j.unfinished, batch[i])
 	}
 	for _, i := range started.WithoutEdges {
-		j.WithoutEdges = append(j.WithoutEdges, FormatVertexLine(batch[i]))
+		j.WithoutEdges = append(j.WithoutEdges, cmdutil.FormatVertexLine(batch[i]))
 	}
 	for _, r := range started.Rejected {
 		j.Rejected[cli.FormatVertex(batch[r.Index])] = r.Reason
@@ -196,7 +197,7 @@ func (j *setJob) report(env *cli.Env, change vertexChange) error {
 		env.Logf("skipped %s: %s", v, j.Rejected[v])
 	}
 	return &cli.ExitError{
-		Code: exitPartial,
+		Code: cli.ExitPartial,
 		Err:  fmt.Errorf("%d of the vertices had another job; repeat the command when it has finished", len(rejected)),
 	}
 }

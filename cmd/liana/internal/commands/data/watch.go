@@ -1,4 +1,4 @@
-package commands
+package data
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -26,6 +26,7 @@ type watchFlags struct {
 	vertex                        string
 }
 
+// NewWatchCommand returns the command "liana watch".
 func NewWatchCommand(env *cli.Env) *cobra.Command {
 	flags := new(watchFlags)
 	cmd := &cobra.Command{
@@ -260,7 +261,7 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 	}
 
 	filter := export.Filter{Vertex: request.Vertex, VertexTypes: request.VertexTypes}
-	reader := exportReader(env, export.Filter{}) // With a vertex, the reader would not take a snapshot.
+	reader := export.NewReader(env, export.Filter{}) // With a vertex, the reader would not take a snapshot.
 	reader.Console.HideProgress = true
 
 	kinds := request.EdgeTypes

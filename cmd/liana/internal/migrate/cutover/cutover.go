@@ -127,3 +127,17 @@ func (m *Marker) Check(ctx context.Context) error {
 	}
 	return nil
 }
+
+// GuardedTarget returns the cluster as a target that refuses a source once the migration of its contents has finished.
+func GuardedTarget(
+	ctx context.Context, env *cli.Env, name string, contents datasource.Contents,
+) (datasource.Target, error) {
+	target := datasource.NewTarget(env)
+	schema, err := cli.FetchSchema(ctx, target.Admin)
+	if err != nil {
+		return target, err
+	}
+
+	target.Guard = New(target.Counters, schema, name, contents).Check
+	return target, nil
+}

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
 )
 
 // recordKind describes the columns of either edge files or counter files.

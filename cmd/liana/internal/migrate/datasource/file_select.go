@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/extsort"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

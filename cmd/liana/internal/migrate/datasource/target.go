@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -24,7 +25,22 @@ type Target struct {
 	Guard func(context.Context) error
 }
 
-// CheckCutover calls Fence, if there is one.
+// NewTarget returns the cluster of env, and configures its connection for a long transfer.
+func NewTarget(env *cli.Env) Target {
+	env.UseBulkMode()
+	return Target{
+		Graph:        env.Graph(),
+		Counters:     env.Counters(),
+		Admin:        env.Admin(),
+		Addr:         env.Conn.Addr,
+		Uploads:      env.Uploads(),
+		Changes:      env.Changes(),
+		Sink:         env.Sink(),
+		StallTimeout: env.StallTimeout,
+	}
+}
+
+// CheckCutover calls Guard, if there is one.
 func (t Target) CheckCutover(ctx context.Context) error {
 	if t.Guard == nil {
 		return nil

@@ -11,9 +11,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

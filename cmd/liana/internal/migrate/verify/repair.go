@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

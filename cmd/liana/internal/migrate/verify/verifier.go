@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/export"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/extsort"
 	"github.com/lianadb/liana/kv/wait"

@@ -1,0 +1,2 @@
+// Package data defines the commands that read and write edges, vertices, counters and the schema.
+package data
