@@ -21,7 +21,7 @@ var (
 	ErrMissingKey = errors.New("request has no API key")
 	// ErrNotLocal means that a remote client contacted a cluster that has no keys.
 	ErrNotLocal = errors.New("this cluster has no API keys yet and accepts only local connections; " +
-		"create the first key on one of its nodes: liana auth create-key NAME --role admin")
+		"create the first key on one of its nodes: liana key create NAME --role admin")
 	// ErrInvalidKey means that the key is unknown or revoked.
 	ErrInvalidKey = errors.New("API key is unknown or was revoked")
 	// ErrForbidden means that the key's role or edge types do not permit the request.

@@ -31,7 +31,7 @@ func (a actor) vertexWhere(vertexType graph.VertexType, shard *pb.ClusterShard, 
 func testShardDown(sc *scenario) {
 	const limit = 2
 
-	sc.cluster.CLI(sc.t, "cluster", "rebalance")
+	sc.cluster.CLI(sc.t, "cluster", "wait-balanced")
 	shards := clustertest.WaitStable(sc.t, sc.cluster.Nodes).Shards
 	catalog := shards[slices.IndexFunc(shards, (*pb.ClusterShard).GetCatalog)]
 	lost := shards[slices.IndexFunc(shards, func(s *pb.ClusterShard) bool { return s.Leader != catalog.Leader })]

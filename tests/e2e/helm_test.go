@@ -91,7 +91,7 @@ func (p *kubePod) createKey(role string) (secret string) {
 	attempt := 0
 	slowPoll.UntilSuccess(p.t, "the key is created", func() (err error) {
 		attempt++
-		secret, err = p.runCLI("auth", "create-key", fmt.Sprint(role, "-", attempt), "--role", role)
+		secret, err = p.runCLI("key", "create", fmt.Sprint(role, "-", attempt), "--role", role)
 		return err
 	})
 	return strings.TrimSpace(secret)

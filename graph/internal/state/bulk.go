@@ -141,7 +141,7 @@ func (bl *bulkLoader) checkMarks(def *graph.EdgeTypeDef) (rejected string, err e
 	name := bl.meta.schema.VertexTypeName(v.Type) + ":" + id
 
 	if !bl.marks.state(v).HidesEdges() {
-		return fmt.Sprintf("%s has a running job and may have %s edges; wait until `liana vertex jobs` lists none",
+		return fmt.Sprintf("%s has a running job and may have %s edges; wait until `liana jobs` lists none",
 			name, def.Name), nil
 	}
 	return fmt.Sprintf("%s is hidden and may have %s edges; "+

@@ -116,7 +116,7 @@ func (s *authService) ListKeys(context.Context, *pb.ListKeysRequest) (*pb.ListKe
 func (s *authService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (*pb.RevokeKeyResponse, error) {
 	return &pb.RevokeKeyResponse{}, s.cluster.EditKeys(ctx, func(set auth.KeySet) (auth.KeySet, error) {
 		if _, found := set.Find(req.GetId()); !found {
-			return set, graph.Invalidf("id", "an ID from ListKeys or `liana auth list`", "key %.64q does not exist",
+			return set, graph.Invalidf("id", "an ID from ListKeys or `liana key list`", "key %.64q does not exist",
 				auth.Redact(req.GetId()))
 		}
 

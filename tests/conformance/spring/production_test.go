@@ -113,7 +113,7 @@ func (p production) testSecrets(t *testing.T) {
 		`^db3:/etc/liana/backup.env\ndb3:/etc/liana/backup.key\n$`)
 
 	p.reject(t, `ssh db1 liana status --addr db1:7400 --ca /etc/liana/ca.pem`, "API_KEY_MISSING")
-	p.reject(t, `liana auth list --key-file prod/app.key`, "has the role write")
+	p.reject(t, `liana key list --key-file prod/app.key`, "has the role write")
 	p.reject(t, `liana edge list note:7 like --in --key-file prod/metrics.key`, "has the role metrics")
 	p.run(t, `promtool check config prod/prometheus.yml`)
 	p.run(t, scrape("db2")+` | grep ^liana_certificate`, `liana_certificate_expiry_timestamp_seconds.*node.pem`)

@@ -27,7 +27,7 @@ func keysToRestore(ctx context.Context, env *cli.Env, repo *backup.Repository, c
 		key, _ := auth.GenerateKey(auth.Key{Name: "placeholder", Role: auth.Admin, Created: time.Now().Unix()})
 		keys.Keys = []auth.Key{key}
 		env.Logf("warning: no API key can be restored, so the new cluster accepts only those in its settings; " +
-			"check them with `liana auth list`, and create the others again")
+			"check them with `liana key list`, and create the others again")
 	}
 
 	secret, err := env.Conn.Key()

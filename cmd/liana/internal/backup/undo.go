@@ -27,7 +27,7 @@ Without --yes, it shows a preview and asks for confirmation. It exits with code 
 some of the data.`
 
 const undoJobHelp = `With --after, it undoes every such job that started in the period. Without it, it undoes the last
-job of each given vertex. Vertices and --by-key narrow the selection. "liana vertex jobs --finished"
+job of each given vertex. Vertices and --by-key narrow the selection. "liana jobs --finished"
 shows the times and API keys of recent jobs.`
 
 // NewUndoCommand returns the command "liana undo".
@@ -99,7 +99,7 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	cmdutil.AddYesFlag(cmd, env)
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the preview and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("yes", "dry-run")
-	flags.IntVar(&f.Examples, "limit", 5, "how many skipped edges to name for each reason")
+	flags.IntVar(&f.Examples, "show", 5, "how many skipped edges to name for each reason")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := rejectEmptyFlags(cmd, "after", "through"); err != nil {

@@ -63,7 +63,7 @@ func (v Values) CheckFinished(ctx context.Context, client lianav1.GraphClient, s
 	}
 	for _, b := range jobs.GetBackfills() {
 		if v.HasMetric(b.GetVertexType(), b.GetMetric()) {
-			return fmt.Errorf("%w until the derived counter %s.%s has been computed; see `liana vertex jobs`",
+			return fmt.Errorf("%w until the derived counter %s.%s has been computed; see `liana jobs`",
 				ErrUnfinished, b.GetVertexType(), b.GetMetric())
 		}
 	}

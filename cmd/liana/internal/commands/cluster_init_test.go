@@ -113,5 +113,5 @@ func TestNewClusterEnforcesKeysFromFirstRequest(t *testing.T) {
 	}
 	defer n.Close()
 
-	endpoint{t, n.Info().GRPCAddr}.want("auth list", "error:(?s).*API_KEY_MISSING")
+	endpoint{t, n.Info().GRPCAddr}.want("key list", "error:(?s).*API_KEY_MISSING")
 }

@@ -164,9 +164,9 @@ func TestSplitAndRebalanceWaitForCompletion(t *testing.T) {
 	liana("cluster", "split", "0", "--addr", addr).expect(t, 0, "waiting for a bulk load")
 	liana("cluster", "split", "9", "--addr", addr).expect(t, 1, "before the operation finished")
 	liana("cluster", "split", "x", "--addr", addr).expect(t, exitUsage, "want a number")
-	out := mustRun(t, "cluster", "rebalance", "--dry-run", "--addr", addr)
+	out := mustRun(t, "cluster", "wait-balanced", "--dry-run", "--addr", addr)
 	if out != "shard 1: bbbb to aaaa\nmoves completed: 2, remaining: 0\n" {
-		t.Errorf("rebalance printed %q", out)
+		t.Errorf("wait-balanced printed %q", out)
 	}
 	if !f.last["rebalance"].(*lianav1.RebalanceRequest).GetDryRun() {
 		t.Error("--dry-run was not set in the request")
@@ -196,7 +196,7 @@ func TestSchemaPut(t *testing.T) {
 
 func TestAddNodeJoinsActiveStorageNodes(t *testing.T) {
 	_, addr := startFake(t)
-	if out := mustRun(t, "cluster", "add-node", "--addr", addr); !strings.Contains(out, "--join h:1 ") {
+	if out := mustRun(t, "cluster", "join-command", "--addr", addr); !strings.Contains(out, "--join h:1 ") {
 		t.Errorf("got %q, want only the active node after --join", out)
 	}
 }

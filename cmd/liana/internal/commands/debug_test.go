@@ -33,7 +33,7 @@ func readBundle(t *testing.T, data string) map[string][]string {
 func TestDebugBundle(t *testing.T) {
 	storage := startLianad(t, "--config", testenv.WriteFile(t, "liana.yaml", "cluster: {zone: password=misplaced}"))
 	gateway := startLianad(t, "--join", storage.Peer(), "--roles", "gateway")
-	secret := strings.TrimSpace(storage.run("auth create-key ops --role admin"))
+	secret := strings.TrimSpace(storage.run("key create ops --role admin"))
 	keyFile := testenv.WriteFile(t, "key", secret)
 	if err := os.Chmod(keyFile, 0o600); err != nil {
 		t.Fatal(err)

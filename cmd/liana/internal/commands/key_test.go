@@ -42,7 +42,7 @@ func (fullDiskWriter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 // Creating the first key without saving it would lock everyone out.
 func TestAKeyThatCannotBeSavedIsNotCreated(t *testing.T) {
 	f, addr := startFake(t)
-	args := []string{"auth", "create-key", "ops", "--role", "admin", "--addr", addr}
+	args := []string{"key", "create", "ops", "--role", "admin", "--addr", addr}
 	var stderr bytes.Buffer
 	code := Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: fullDiskWriter{}, Stderr: &stderr})
 	if code != exitFailed || f.keys.created.Load() != nil {
@@ -54,14 +54,14 @@ func TestAKeyIsPrintedEvenIfTheResponseIsLost(t *testing.T) {
 	for _, name := range []string{"ops", "lost"} {
 		f, addr := startFake(t)
 		var stdout, stderr bytes.Buffer
-		code := Run(t.Context(), []string{"auth", "create-key", name, "--role", "admin", "--addr", addr},
+		code := Run(t.Context(), []string{"key", "create", name, "--role", "admin", "--addr", addr},
 			Config{Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr})
 		sum := sha256.Sum256(bytes.TrimSuffix(stdout.Bytes(), []byte("\n")))
 		if !bytes.Equal(sum[:], f.keys.created.Load().GetSecretSha256()) {
 			t.Errorf("%s: printed %q, which is not the key that was created", name, &stdout)
 		}
 		lost := name == "lost"
-		if (code != 0) != lost || strings.Contains(stderr.String(), "liana auth list --key-file") != lost {
+		if (code != 0) != lost || strings.Contains(stderr.String(), "liana key list --key-file") != lost {
 			t.Errorf("%s: exit code %d:\n%s", name, code, &stderr)
 		}
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/lianadb/liana/server/node"
 )
 
-// createKey runs a create-key command. It returns the new key, and the flag that makes a command use it.
+// createKey runs "liana key create". It returns the new key, and the flag that makes a command use it.
 func (n *schemaNode) createKey(args string) (secret, flag string) {
-	secret = strings.TrimSpace(n.want("auth create-key "+args, "."))
+	secret = strings.TrimSpace(n.want("key create "+args, "."))
 	return secret, " --key-file " + writeTempFile(n.t, secret)
 }
 
@@ -104,7 +104,7 @@ func TestBackupRoleBacksUpButChangesNothing(t *testing.T) {
 	n.want("edge add user:1 like note:1", "")
 	_, asAdmin := n.createKey("ops --role admin")
 	_, asBackup := n.createKey("backups --role backup" + asAdmin)
-	n.want("auth create-key some --role backup --edge-type like"+asAdmin, "error:(?s).*cannot be limited")
+	n.want("key create some --role backup --edge-type like"+asAdmin, "error:(?s).*cannot be limited")
 
 	n.want("backup create "+location+asBackup, "")
 	n.want("backup run --once "+location+asBackup, "recoverable")
@@ -114,7 +114,7 @@ func TestBackupRoleBacksUpButChangesNothing(t *testing.T) {
 	for _, command := range []string{
 		"restore " + location,
 		"edge delete user:1 like note:1",
-		"auth create-key more --role admin",
+		"key create more --role admin",
 		"check --repair",
 	} {
 		n.want(command+asBackup, "error:(?s).*has the role backup")

@@ -109,7 +109,7 @@ func TestDiskSnapshotChangesNoRightsSilently(t *testing.T) {
 	n := startSchemaNode(t, func(*node.Config) {})
 	_, admin := n.createKey("admin --role admin")
 	revoked, _ := n.createKey("revoked" + admin)
-	revoke := "auth revoke " + auth.KeyID(revoked)
+	revoke := "key revoke " + auth.KeyID(revoked)
 	archive := "backup run --once " + location + admin
 
 	snapshot := n.stopAndCopy()

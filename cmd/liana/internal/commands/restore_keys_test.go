@@ -20,7 +20,7 @@ const (
 // addKey returns the flag that selects a new key, with a leading space, and the key's ID.
 func addKey(t *testing.T, n endpoint, args string) (flag, id string) {
 	t.Helper()
-	secret := strings.TrimSpace(n.want("auth create-key "+args, "^liana_"))
+	secret := strings.TrimSpace(n.want("key create "+args, "^liana_"))
 	return " --key-file " + writeTempFile(t, secret), auth.KeyID(secret)
 }
 
@@ -37,7 +37,7 @@ func TestRestoreGivesCallersTheirLastRights(t *testing.T) {
 			reader, _ := addKey(t, old, "feed --role read --edge-type like"+admin)
 			former, formerID := addKey(t, old, "former --role admin"+admin)
 			old.want(command+location+admin, "")
-			old.want("auth revoke "+formerID+admin, "")
+			old.want("key revoke "+formerID+admin, "")
 			old.want(command+location+admin, "")
 
 			n := startEmptyNode(t, func(c *node.Config) { c.Insecure = true })
@@ -70,7 +70,7 @@ func TestRestoreTakesKeysOfSuccessorButNotOfDrill(t *testing.T) {
 	restoreNewNode(t, first).want(readWithKey+added, `^0\n`)
 
 	// The old cluster goes on, so the second one was a drill.
-	old.want("auth revoke "+formerID+admin, "")
+	old.want("key revoke "+formerID+admin, "")
 	old.want("edge add user:1 like note:1"+admin, "")
 	old.want("backup create "+location+admin, "")
 	second.want("backup create "+location+admin, "")
@@ -100,5 +100,5 @@ func TestRestoreWithDamagedKeysStaysClosed(t *testing.T) {
 
 	// The stored key closes the nodes that have no auth.admin_key_file.
 	n.restore(location + " --key-file " + secretFile)
-	n.want("auth list --key-file "+secretFile, "placeholder")
+	n.want("key list --key-file "+secretFile, "placeholder")
 }

@@ -145,7 +145,7 @@ func TestRestoreRefusesExistingCluster(t *testing.T) {
 	asAdmin := keys.as["ops"]
 
 	other := startLianad(t, "--config", keys.config)
-	other.run("auth revoke " + keys.id["app"] + asAdmin)
+	other.run("key revoke " + keys.id["app"] + asAdmin)
 	other.run("backup create " + foreign + asAdmin)
 	other.Kill()
 
@@ -222,7 +222,7 @@ func TestRestoreKeepsKeysRevoked(t *testing.T) {
 			s.run(command + " " + location + asAdmin)
 			earliest := location + " " + listBackups(t, location)[0].Name
 			s.run("edge add user:1 like note:1" + keys.as["former"])
-			s.run("auth revoke " + keys.id["former"] + asAdmin)
+			s.run("key revoke " + keys.id["former"] + asAdmin)
 			s.run(command + " " + location + asAdmin)
 
 			s.Flags = append(s.Flags, "--await-init")

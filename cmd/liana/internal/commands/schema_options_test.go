@@ -225,7 +225,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	s.run("backup create " + backups)
 	wantOutput(t, 0, "clean\n", "backup", "verify", backups)
 	for _, state := range []string{"unhiding", "hiding", "deleting"} {
-		wantOutput(t, 0, state, "--addr", s.Addr, "vertex", "jobs")
+		wantOutput(t, 0, state, "--addr", s.Addr, "jobs")
 	}
 
 	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
@@ -233,7 +233,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	restored.restore(backups)
 	restored.run("vertex unhide user:1000001 --wait")
 	poll.Until(t, "the vertex jobs finish", func() bool {
-		return !strings.Contains(restored.run("vertex jobs"), "user:")
+		return !strings.Contains(restored.run("jobs"), "user:")
 	})
 	for user, want := range []string{"200\n", "200\n", "0\n", "0\n"} {
 		if got := restored.run(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {

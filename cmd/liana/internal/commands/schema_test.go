@@ -218,7 +218,7 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	n.want(drop+" --yes", "version 3")
 	n.want("export edges --edge-type liked_by", `^src.*\nuser:1,like,note:1.*\n$`)
 	n.await("counter get user:9 total", `\b1\b`)
-	n.await("vertex jobs", `^.*\n$`)
+	n.await("jobs", `^.*\n$`)
 	if e := n.firstEdgeChange("liked_by"); e.GetDst().GetType() != "note" {
 		t.Errorf("Watch returned %v, want the like of the note", e)
 	}
@@ -239,7 +239,7 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, peer, node.RoleGateway
 	})
 	empty.createForRestore()
-	restored.await("auth list", "error:.*serves nothing until") // The gateway has joined.
+	restored.await("key list", "error:.*serves nothing until") // The gateway has joined.
 
 	restored.restore(backup + " --addr " + restored.addr + "," + empty.addr)
 	restored.await("schema get", `version: 2\n`)
@@ -258,14 +258,14 @@ func TestBackupDuringDropRestoresIntoOtherSchema(t *testing.T) {
 	}
 	n.want("schema put --yes "+clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "",
 		"{name: total, derived: {sum: like, over: wrote}}", ""), "")
-	n.await("vertex jobs", `vertex type clip +dropping +[1-9]`)
+	n.await("jobs", `vertex type clip +dropping +[1-9]`)
 	n.want("check --cluster", "clean")
 	backup := t.TempDir()
 	n.want("backup create "+backup, "")
 
 	other := restoreNewNode(t, backup)
 	other.want("export edges", `^src.*\n(.*note:1.*\n){2}$`)
-	other.await("vertex jobs", `^.*\n$`)
+	other.await("jobs", `^.*\n$`)
 	other.want("check --cluster", "clean")
 }
 
@@ -281,11 +281,11 @@ func TestInverseNamesAndRenames(t *testing.T) {
 	n.want("edge get clip:5 liked_by user:2", `user:2 +like +clip:5`)
 	n.want("edge has clip:5 liked_by user:2", "yes")
 	n.want("edge has clip:5 liked_by user:3 user:2", "(?s)no.*yes")
-	n.want("intersect clip:5 liked_by note:1 liked_by", `^.*\nuser:1 .*\n$`)
-	n.want("difference clip:5 liked_by note:1 like:in", `^.*\nuser:2 .*\n$`)
-	n.want("union user:2 liked_by:in user:3 like", `^.*\nclip:5 .*\n$`)
-	n.want("intersect note:1 liked_by clip:5 clip:6 liked_by", `clip:5 .*user:1`)
-	n.want("traverse user:9 wrote liked_by", `user:2 .*clip:5`)
+	n.want("query intersect clip:5 liked_by note:1 liked_by", `^.*\nuser:1 .*\n$`)
+	n.want("query difference clip:5 liked_by note:1 like:in", `^.*\nuser:2 .*\n$`)
+	n.want("query union user:2 liked_by:in user:3 like", `^.*\nclip:5 .*\n$`)
+	n.want("query intersect note:1 liked_by clip:5 clip:6 liked_by", `clip:5 .*user:1`)
+	n.want("query traverse user:9 wrote liked_by", `user:2 .*clip:5`)
 	n.want("export edges --edge-type liked_by --file-format jsonl", `"type": ?"clip", ?"id": ?"5"`)
 	n.want("edge add note:1 liked_by user:3", `error:.*inverse name.*use "like"`)
 
@@ -297,7 +297,7 @@ func TestInverseNamesAndRenames(t *testing.T) {
 
 	keyFlag := func(args string) string {
 		path := filepath.Join(t.TempDir(), "key")
-		secret := regexp.MustCompile(`liana_\w+`).FindString(n.want("auth create-key "+args, "liana_"))
+		secret := regexp.MustCompile(`liana_\w+`).FindString(n.want("key create "+args, "liana_"))
 		if err := os.WriteFile(path, []byte(secret), 0o600); err != nil {
 			t.Fatal(err)
 		}

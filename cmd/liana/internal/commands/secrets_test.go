@@ -28,7 +28,7 @@ func TestMisplacedSecretsAreNotEchoed(t *testing.T) {
 		"status --addr https://ops:hunter2x@127.0.0.1:1 --timeout 1s",
 		"status --key-file " + key,
 		"status " + key,
-		"auth revoke " + key + " --addr 127.0.0.1:1 --timeout 1s",
+		"key revoke " + key + " --addr 127.0.0.1:1 --timeout 1s",
 	} {
 		r := liana(strings.Fields(line)...)
 		output := strings.ToLower(r.stdout + r.stderr)

@@ -56,19 +56,19 @@ func (f *fakeServer) IntersectMany(
 func TestQueryCommandsBuildRequests(t *testing.T) {
 	f, addr := startFake(t)
 	for _, c := range []struct{ line, name, want, shown string }{
-		{"traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us " +
+		{"query traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us " +
 			"--allow-1970 --token x", "traverse",
 			`start:{type:"user" id:"42"} steps:{type:"follow" direction:OUT order:OLDEST_FIRST window:{since:5 allow1970:true}} steps:{type:"like" direction:IN order:OLDEST_FIRST window:{since:5 allow1970:true} limit:50} depth:3 limit:9 max_edges:8 consistency:{level:AT_LEAST_AS_FRESH token:"x"}`,
 			"user:8"},
-		{"intersect user:42 follow note:7 like:in --limit 5 --until 9us --allow-1970 --page-token p", "sets",
+		{"query intersect user:42 follow note:7 like:in --limit 5 --until 9us --allow-1970 --page-token p", "sets",
 			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} b:{vertex:{type:"note" id:"7"} type:"like" direction:IN window:{until:9 allow1970:true}} page_size:5 page_token:"p" op:INTERSECTION`,
 			"1970-01-01T00:00:01Z"},
-		{"intersect user:42 follow note:7 note:9 like:in --linearizable", "sets",
+		{"query intersect user:42 follow note:7 note:9 like:in --linearizable", "sets",
 			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} vertices:{types:"note" ids:"7" ids:"9"} type:"like" direction:IN consistency:{level:LINEARIZABLE}`,
 			"note:9"},
-		{"difference user:1 follow user:1 follow:in --max-edges 7", "sets",
+		{"query difference user:1 follow user:1 follow:in --max-edges 7", "sets",
 			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} max_edges:7 op:DIFFERENCE`, "TIME A"},
-		{"union user:1 follow user:1 follow:in", "sets",
+		{"query union user:1 follow user:1 follow:in", "sets",
 			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} op:UNION`, "VERTEX"},
 	} {
 		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
@@ -82,8 +82,8 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 			t.Errorf("%s shows\n%s", c.line, out)
 		}
 	}
-	runJSON(t, new(lianav1.TraverseResponse), "traverse", "user:1", "follow", "--addr", addr)
-	page := runJSON(t, new(lianav1.CombineListsResponse), "intersect", "user:1", "follow", "note:7", "like:in",
+	runJSON(t, new(lianav1.TraverseResponse), "query", "traverse", "user:1", "follow", "--addr", addr)
+	page := runJSON(t, new(lianav1.CombineListsResponse), "query", "intersect", "user:1", "follow", "note:7", "like:in",
 		"--addr", addr)
 	if page.NextPageToken != "n" || page.Members[0].BTime != nil {
 		t.Errorf("%v", page)
@@ -92,11 +92,11 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 
 func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 	for _, line := range []string{
-		"traverse user:42", "traverse 42 follow", "traverse user:42 follow:up", "traverse user:42 follow:in:0",
-		"traverse user:42 :in",
-		"traverse user:42 a:in:5:6", "intersect user:1 follow note:7", "intersect user:1 follow note:7 like:up",
-		"difference user:1 follow 7 like",
-		"intersect user:1 follow note:7 note:8 like:in --page-token x", "union user:1 follow user:2 follow --since -1d",
+		"query traverse user:42", "query traverse 42 follow", "query traverse user:42 follow:up", "query traverse user:42 follow:in:0",
+		"query traverse user:42 :in",
+		"query traverse user:42 a:in:5:6", "query intersect user:1 follow note:7", "query intersect user:1 follow note:7 like:up",
+		"query difference user:1 follow 7 like",
+		"query intersect user:1 follow note:7 note:8 like:in --page-token x", "query union user:1 follow user:2 follow --since -1d",
 	} {
 		liana(strings.Fields(line)...).expect(t, exitUsage, "--help")
 	}
@@ -111,17 +111,17 @@ func TestCommandsWithSeveralDestinationTypes(t *testing.T) {
 	for line, want := range map[string]string{
 		"edge has user:1 like note:8 comment:8 note:7 comment:7": "" +
 			"note:8 no comment:8 yes note:7 yes comment:7 no",
-		"edge has comment:8 liked_by user:2 user:1":                     "no yes",
-		"edge list user:1 like":                                         "comment:8 note:7",
-		"edge list user:1 like --neighbor-type note":                    "note:7",
-		"edge count user:1 like":                                        "2",
-		"edge count user:1 like --neighbor-type comment":                "1",
-		"edge count comment:8 like --in":                                "1",
-		"traverse user:1 like published:in":                             "comment:8 note:7",
-		"traverse user:1 like like:in --neighbor-type comment,":         "comment:8",
-		"difference user:1 like user:1 favorite":                        "comment:8 note:7",
-		"union user:2 like user:1 like --neighbor-type comment":         "comment:8",
-		"intersect user:1 like user:1 user:2 like --neighbor-type note": "note:7",
+		"edge has comment:8 liked_by user:2 user:1":                           "no yes",
+		"edge list user:1 like":                                               "comment:8 note:7",
+		"edge list user:1 like --neighbor-type note":                          "note:7",
+		"edge count user:1 like":                                              "2",
+		"edge count user:1 like --neighbor-type comment":                      "1",
+		"edge count comment:8 like --in":                                      "1",
+		"query traverse user:1 like published:in":                             "comment:8 note:7",
+		"query traverse user:1 like like:in --neighbor-type comment,":         "comment:8",
+		"query difference user:1 like user:1 favorite":                        "comment:8 note:7",
+		"query union user:2 like user:1 like --neighbor-type comment":         "comment:8",
+		"query intersect user:1 like user:1 user:2 like --neighbor-type note": "note:7",
 	} {
 		if out := run(line + " --linearizable"); strings.Join(results.FindAllString(out, -1), " ") != want {
 			t.Errorf("%s printed\n%swant %s", line, out, want)

@@ -341,11 +341,11 @@ func TestUndoAMistake(t *testing.T) {
 
 	keyFiles := map[string]string{}
 	for _, key := range [][2]string{{"operator", "admin"}, {"script", "write"}, {"erasure", "write"}} {
-		keyFiles[key[0]] = writeTempFile(t, first.retry("auth create-key "+key[0]+" --role "+key[1]))
+		keyFiles[key[0]] = writeTempFile(t, first.retry("key create "+key[0]+" --role "+key[1]))
 		t.Setenv("LIANA_KEY_FILE", keyFiles["operator"])
 	}
 	for _, node := range nodes {
-		node.retry("auth list") // Each node must know the keys.
+		node.retry("key list") // Each node must know the keys.
 	}
 	conn := &cli.Conn{Addr: nodes[1].Addr, Timeout: time.Minute}
 	defer conn.Close()

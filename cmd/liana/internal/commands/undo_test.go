@@ -69,11 +69,11 @@ func exportedData(s *lianadProcess) sinktest.Data {
 	return data
 }
 
-// jobEnd returns the end time that "vertex jobs --finished" prints for the last job of a vertex.
+// jobEnd returns the end time that "jobs --finished" prints for the last job of a vertex.
 func jobEnd(s *lianadProcess, vertex string) (until string) {
 	s.t.Helper()
 	poll.Until(s.t, "the job is listed as finished", func() bool {
-		for line := range strings.Lines(s.retry("vertex jobs --finished")) {
+		for line := range strings.Lines(s.retry("jobs --finished")) {
 			if f := strings.Fields(line); slices.Contains(f, vertex) {
 				until = f[1]
 				return true

@@ -91,7 +91,7 @@ func TestVerifyRedis(t *testing.T) {
 	node := startLianad(t, "--replication", "1", "--read-replicas=0")
 	other := startLianad(t, "--join", node.Peer(), "--read-replicas=0")
 	poll.Until(t, "no node has all shards", func() bool {
-		node.run("cluster rebalance")
+		node.run("cluster wait-balanced")
 		partial := func(addr string) bool {
 			r := liana("status", "--addr", addr, "-o", "json")
 			return r.code == 0 && strings.Count(r.stdout, `"applied"`) <= 3

@@ -70,8 +70,8 @@ edges:
 
 func TestVertexGetWithRestrictedKey(t *testing.T) {
 	addr := lianatest.Start(t).Addr
-	admin := testenv.WriteFile(t, "admin", mustRun(t, "auth", "create-key", "ops", "--role", "admin", "--addr", addr))
-	key := testenv.WriteFile(t, "likes", mustRun(t, "auth", "create-key", "likes", "--role", "read",
+	admin := testenv.WriteFile(t, "admin", mustRun(t, "key", "create", "ops", "--role", "admin", "--addr", addr))
+	key := testenv.WriteFile(t, "likes", mustRun(t, "key", "create", "likes", "--role", "read",
 		"--edge-type", "like", "--key-file", admin, "--addr", addr))
 	get := func(args ...string) result {
 		return liana(append([]string{"vertex", "get", "--key-file", key, "--addr", addr}, args...)...)

@@ -64,7 +64,7 @@ func TestVertexCommands(t *testing.T) {
 		{"vertex hide user:42 --wait", "vertex job", "hidden"},
 		{"vertex unhide user:42", "unhide vertex", "active"},
 		{"vertex status user:42", "vertex job", "hidden"},
-		{"vertex jobs", "", "25%"},
+		{"jobs", "", "25%"},
 	} {
 		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
 		if !strings.Contains(out, c.shown) {

@@ -34,6 +34,7 @@ var sharedMeanings = map[string]string{
 	"progress-file":   "the file from which the next run resumes",
 	"quota":           "a limit on writes per period",
 	"repair":          "fix what the command finds",
+	"show":            "the maximum number of examples to print; it does not limit the changes",
 	"since":           "the inclusive lower bound of edge times",
 	"start":           "where a stream of changes begins",
 	"temp-dir":        "the directory for temporary files",
@@ -161,21 +162,19 @@ var confirmedCommands = []string{
 // unconfirmedCommands lists all other commands by the reason that they do not ask.
 var unconfirmedCommands = map[string][]string{
 	"only reads the cluster": {
-		"auth list", "backup list", "backup verify", "cache hot", "cache stats", "cluster add-node",
-		"cluster status", "counter get", "debug bundle", "difference", "edge count", "edge get",
-		"edge has", "edge list", "export counters", "export edges",
-		"import status", "intersect", "ranking get",
-		"export vertices", "ranking list", "schema get", "sink status", "status", "traverse", "union", "version",
-		"vertex get", "vertex hidden", "vertex jobs", "vertex status", "watch",
+		"backup list", "backup verify", "cache hot", "cache stats", "cluster join-command", "cluster status",
+		"counter get", "debug bundle", "edge count", "edge get", "edge has", "edge list", "export counters",
+		"export edges", "export vertices", "import status", "jobs", "key list", "query difference",
+		"query intersect", "query traverse", "query union", "ranking get", "ranking list", "schema get",
+		"sink status", "status", "version", "vertex get", "vertex hidden", "vertex status", "watch",
 	},
 	"changes one edge or counter": {
 		"counter delete", "counter incr", "counter set", "edge add", "edge delete", "edge toggle", "edge update",
 	},
 	"keeps all edges and counters": {
-		"auth create-key", "auth revoke", "backup create", "backup retire", "cache invalidate", "cache warm",
-		"cluster activate", "cluster drain", "cluster rebalance", "cluster remove-node", "cluster replication",
-		"cluster split", "demo", "sink resume",
-		"cluster switch", "vertex hide", "vertex unhide",
+		"backup create", "backup retire", "cache invalidate", "cache warm", "cluster activate", "cluster drain",
+		"cluster remove-node", "cluster replication", "cluster split", "cluster switch", "cluster wait-balanced",
+		"demo", "key create", "key revoke", "sink resume", "vertex hide", "vertex unhide",
 	},
 	"refuses a cluster that exists": {"cluster init", "restore"},
 	"writes only files and services": {

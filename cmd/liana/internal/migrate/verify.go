@@ -33,7 +33,7 @@ func AddVerifyFlags(f *verify.Options, cmd *cobra.Command, env *cli.Env) {
 	flags.IntVar(&f.Samples, "samples", 1000, "number of random edges to compare; ignored with --full")
 	flags.DurationVar(&f.Tolerance, "tolerance", time.Second,
 		"maximum allowed difference between an edge's time in the source and in Liana")
-	flags.IntVar(&f.MaxListed, "limit", 100,
+	flags.IntVar(&f.MaxListed, "show", 100,
 		"maximum number of differences to list; the reported total includes unlisted ones")
 	cmd.MarkFlagsMutuallyExclusive("full", "samples")
 }

@@ -63,7 +63,7 @@ func checkRevocations(ctx context.Context, repo *backup.Repository, cluster stri
 	for _, id := range stored.Revoked {
 		if key, found := current.Find(id); found {
 			return fmt.Errorf("the cluster accepts the revoked API key %q again, probably because of a disk snapshot "+
-				"or a promotion; run `liana auth revoke %s`", key.Name, id)
+				"or a promotion; run `liana key revoke %s`", key.Name, id)
 		}
 	}
 	return nil

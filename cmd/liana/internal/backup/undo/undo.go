@@ -190,7 +190,7 @@ func (u *Undo) readUntilJobsEnd(ctx context.Context) error {
 		}
 
 		if delay == firstDelay {
-			u.opts.Console.Logf("waiting for the selected jobs to finish; see `liana vertex jobs`")
+			u.opts.Console.Logf("waiting for the selected jobs to finish; see `liana jobs`")
 		}
 		if err := wait.Sleep(ctx, delay); err != nil {
 			return err

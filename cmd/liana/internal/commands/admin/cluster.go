@@ -32,14 +32,14 @@ func NewClusterCommand(env *cli.Env) *cobra.Command {
 
 func newClusterJoinCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
-		Use:   "add-node",
+		Use:   "join-command",
 		Short: "Print the command that adds a node",
 		Long: `Print the lianad command that adds a node to this cluster. The node joins when it starts,
 and the cluster then moves replicas to it. If the cluster has regions, the command names the
 primary one. Change that name to add the node to a standby.
 
 If "liana deploy" has set up the cluster, use "liana deploy update" instead.`,
-		Example: `  liana cluster add-node`,
+		Example: `  liana cluster join-command`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
@@ -258,7 +258,7 @@ func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 			}
 
 			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintln(w, "replication updated; follow the progress with: liana cluster rebalance")
+				fmt.Fprintln(w, "replication updated; follow the progress with: liana cluster wait-balanced")
 			})
 		},
 	}
@@ -267,12 +267,12 @@ func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 func newClusterWaitBalancedCommand(env *cli.Env) *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use:   "rebalance",
+		Use:   "wait-balanced",
 		Short: "Wait until replicas are spread evenly over the nodes",
 		Long: `Wait until replicas are spread evenly over the nodes, and show the moves. The cluster
 rebalances automatically, so interrupting this command does not stop it.`,
-		Example: `  liana cluster rebalance
-  liana cluster rebalance --dry-run`,
+		Example: `  liana cluster wait-balanced
+  liana cluster wait-balanced --dry-run`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			stream, err := env.Cluster().Rebalance(cmd.Context(), &lianav1.RebalanceRequest{DryRun: dryRun})

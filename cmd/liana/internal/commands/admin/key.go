@@ -24,7 +24,7 @@ func NewKeyCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use:     "list",
 		Short:   "List the API keys, without their secrets",
-		Example: "  liana auth list",
+		Example: "  liana key list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return cmdutil.PrintCall(cmd.Context(), env, env.Auth().ListKeys, new(lianav1.ListKeysRequest), printKeys)
@@ -35,11 +35,11 @@ func NewKeyCommand(env *cli.Env) *cobra.Command {
 		Use:   "revoke ID",
 		Short: "Revoke an API key",
 		Long: `Revoke an API key on all nodes, including on connections that are already open.
-ID is a key ID from "liana auth list", or the key itself.
+ID is a key ID from "liana key list", or the key itself.
 
 If the key is in the nodes' auth.initial_keys_file, remove it there too. Nodes that have lost their
 disks know only that file.`,
-		Example: "  liana auth revoke k7f3zq2m",
+		Example: "  liana key revoke k7f3zq2m",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id := cmp.Or(auth.KeyID(args[0]), args[0])
@@ -51,13 +51,13 @@ disks know only that file.`,
 		},
 	}
 
-	return cmdutil.NewGroup("auth", "Create, list and revoke API keys", newKeyCreateCommand(env), list, revoke)
+	return cmdutil.NewGroup("key", "Create, list and revoke API keys", newKeyCreateCommand(env), list, revoke)
 }
 
 func newKeyCreateCommand(env *cli.Env) *cobra.Command {
 	req := &lianav1.CreateKeyRequest{}
 	cmd := &cobra.Command{
-		Use:   "create-key NAME",
+		Use:   "create NAME",
 		Short: "Create an API key",
 		Long: `Create an API key and print it to standard output. Save it: Liana stores only a hash and
 cannot show the key again. NAME identifies the user or service that will use it.
@@ -66,10 +66,10 @@ The first key must have the admin role. Once it exists, every request requires a
 
 The key is printed before the cluster activates it, so a lost response cannot lock you
 out. If the command fails after printing, keep the output and follow its instructions.`,
-		Example: `  liana auth create-key ops --role admin > admin.key
-  liana auth create-key feed --role read
-  liana auth create-key backups --role backup > backup.key
-  liana auth create-key importer --role write --edge-type like --requests-per-second 500`,
+		Example: `  liana key create ops --role admin > admin.key
+  liana key create feed --role read
+  liana key create backups --role backup > backup.key
+  liana key create importer --role write --edge-type like --requests-per-second 500`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
@@ -87,7 +87,7 @@ out. If the command fails after printing, keep the output and follow its instruc
 // keyOutcomeUnknown is the message for a CreateKey call that failed but may still have created the
 // key. Its format argument is the key ID.
 const keyOutcomeUnknown = `key %s may be active. Keep the printed key; do not overwrite its file. To check, run:
-  liana auth list --key-file FILE
+  liana key list --key-file FILE
 with an admin key in FILE (the printed key, if it is the first). If the id is listed, the key
 works. Otherwise create another key, in a different file.
 `

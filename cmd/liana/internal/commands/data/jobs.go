@@ -26,8 +26,8 @@ func NewJobsCommand(env *cli.Env) *cobra.Command {
 		Use:   "jobs",
 		Short: "List running or finished background jobs",
 		Long: "List running background jobs: vertices that are being deleted, hidden or unhidden, lists that\n" +
-			"are being cleared, bulk loads, and derived counters that are being backfilled.",
-		Example: "  liana vertex jobs\n  liana vertex jobs --finished",
+			"are being cleared, bulk loads, drops, and derived counters that are being backfilled.",
+		Example: "  liana jobs\n  liana jobs --finished",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if finished {

@@ -50,9 +50,9 @@ note. Results are ordered by their time in the shorter list, newest first. If yo
 vertices for the second list, each of their lists is intersected with the first.
 
 ` + edgeListHelp,
-		Example: `  liana intersect user:42 follow note:7 like:in
-  liana intersect user:42 like user:43 like --neighbor-type comment
-  liana intersect user:42 follow note:7 note:8 note:9 like:in --limit 5`,
+		Example: `  liana query intersect user:42 follow note:7 like:in
+  liana query intersect user:42 like user:43 like --neighbor-type comment
+  liana query intersect user:42 follow note:7 note:8 note:9 like:in --limit 5`,
 		Args: cobra.MinimumNArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 4 {
@@ -73,7 +73,7 @@ func newDifferenceCommand(env *cli.Env) *cobra.Command {
 		Short: "List the vertices that are in one edge list but not in another",
 		Long: "List the vertices that are in the first edge list but not in the second, newest first.\n" +
 			"For example, find the users you follow who do not follow you back.\n\n" + edgeListHelp,
-		Example: "  liana difference user:42 follow user:42 follow:in",
+		Example: "  liana query difference user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return flags.combine(cmd.Context(), env, lianav1.SetOp_DIFFERENCE, args)
@@ -89,7 +89,7 @@ func newUnionCommand(env *cli.Env) *cobra.Command {
 		Use:     "union VERTEX TYPE VERTEX TYPE",
 		Short:   "List the vertices that are in either of two edge lists",
 		Long:    "List the vertices that are in either of two edge lists, ordered by ID.\n\n" + edgeListHelp,
-		Example: "  liana union user:42 follow user:42 follow:in",
+		Example: "  liana query union user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return flags.combine(cmd.Context(), env, lianav1.SetOp_UNION, args)

@@ -33,10 +33,10 @@ depth and the vertex from which it was reached.
 A STEP is TYPE[:in|:out][:LIMIT]. It gives the edge type, the direction (default out) and the
 maximum number of edges to follow per vertex (default 1000). The last step repeats up to --depth.
 If a step reaches several vertex types, the next step continues from those that have its edge type.`,
-		Example: `  liana traverse user:42 follow --depth 2
-  liana traverse user:42 follow like:50 --limit 500
-  liana traverse user:42 follow like --neighbor-type user,comment
-  liana traverse user:42 like like:in --since -7d -o json`,
+		Example: `  liana query traverse user:42 follow --depth 2
+  liana query traverse user:42 follow like:50 --limit 500
+  liana query traverse user:42 follow like --neighbor-type user,comment
+  liana query traverse user:42 like like:in --since -7d -o json`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := flags.request(args)

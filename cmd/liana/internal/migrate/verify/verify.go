@@ -30,7 +30,7 @@ func (o *Options) Validate() error {
 		return cli.Usagef("--dry-run, --trust-source and --save-dir require --repair")
 	}
 	if o.Samples < 1 || o.Tolerance < 0 || o.MaxListed < 0 {
-		return cli.Usagef("--samples must be at least 1, and --tolerance and --limit must not be negative")
+		return cli.Usagef("--samples must be at least 1, and --tolerance and --show must not be negative")
 	}
 	return nil
 }

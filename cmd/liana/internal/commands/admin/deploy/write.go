@@ -91,7 +91,7 @@ func (d *Deployment) hashedKeys() (string, error) {
 		key := auth.Key{Name: k.name, Role: k.role, Created: info.ModTime().Unix()}
 		key = key.WithSecret(strings.TrimSpace(string(secret)))
 		if !auth.ValidID(key.ID) {
-			return "", fmt.Errorf(`%s must contain a key from "liana auth create-key"`, path)
+			return "", fmt.Errorf(`%s must contain a key from "liana key create"`, path)
 		}
 		keys = append(keys, key)
 	}
