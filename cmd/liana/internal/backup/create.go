@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -241,7 +240,11 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 
 	for i, sh := range start.GetShards() {
 		w := s.repo.NewShardWriter(&m.Shards[i])
-		if err := cmp.Or(s.copyShard(ctx, w, start.GetBackup(), sh), w.Flush(ctx)); err != nil {
+		if err := s.copyShard(ctx, w, start.GetBackup(), sh); err != nil {
+			_ = w.Flush(ctx) // Wait for the uploads that have started.
+			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
+		}
+		if err := w.Flush(ctx); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
 

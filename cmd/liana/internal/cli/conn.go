@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -31,9 +30,13 @@ type Conn struct {
 
 // Invoke implements grpc.ClientConnInterface. It applies CheckUTF8 and Timeout to each call.
 func (c *Conn) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
-	if err := cmp.Or(c.connect(), CheckUTF8(req.(proto.Message))); err != nil {
+	if err := c.connect(); err != nil {
 		return err
 	}
+	if err := CheckUTF8(req.(proto.Message)); err != nil {
+		return err
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	return c.conn.Invoke(ctx, method, req, resp, opts...)

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"math"
 	"strconv"
@@ -183,11 +182,21 @@ func (f WindowFlags) Window(now time.Time) (*lianav1.Window, error) {
 			return nil, nil
 		}
 		micros, err := parseTime(name, text, now)
-		return &micros, cmp.Or(err, Reject1970(name, micros, f.Allow1970))
+		if err != nil {
+			return nil, err
+		}
+		return &micros, Reject1970(name, micros, f.Allow1970)
 	}
-	since, sinceErr := bound("--since", f.Since)
-	until, untilErr := bound("--until", f.Until)
-	return &lianav1.Window{Since: since, Until: until, Allow1970: f.Allow1970}, cmp.Or(sinceErr, untilErr)
+
+	since, err := bound("--since", f.Since)
+	if err != nil {
+		return nil, err
+	}
+	until, err := bound("--until", f.Until)
+	if err != nil {
+		return nil, err
+	}
+	return &lianav1.Window{Since: since, Until: until, Allow1970: f.Allow1970}, nil
 }
 
 // Reject1970 returns a usage error if the time of the named flag is nonzero and before 1971, unless

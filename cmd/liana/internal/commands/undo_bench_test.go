@@ -94,9 +94,12 @@ func measureUndo(b *testing.B, s *lianadProcess, location string, first, n int) 
 	start := time.Now()
 	out, err := cmd.Output()
 	seconds = time.Since(start).Seconds()
+	if err != nil {
+		b.Fatalf("%v: %s", err, out)
+	}
 
 	var info undo.Summary
-	if err := cmp.Or(err, json.Unmarshal(out, &info)); err != nil || info.Jobs["anonymous"] != n {
+	if err := json.Unmarshal(out, &info); err != nil || info.Jobs["anonymous"] != n {
 		b.Fatalf("got the error %v, want an undo of %d jobs: %s", err, n, out)
 	}
 	return seconds, info.Edges

@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -147,12 +146,18 @@ func runImport(
 	if s == nil {
 		return err
 	}
+
+	// A failed import also prints how far it got.
 	printErr := env.Out.Value(s, func(w io.Writer) {
 		fmt.Fprintf(w, "read %d = created %d + existing %d + rejected %d\n", s.Read, s.Created, s.Existing, s.Rejected)
 	})
-	if err := cmp.Or(err, printErr); err != nil {
+	if err != nil {
 		return err
 	}
+	if printErr != nil {
+		return printErr
+	}
+
 	if s.Rejected > 0 {
 		return &cli.ExitError{Code: cli.ExitPartial}
 	}

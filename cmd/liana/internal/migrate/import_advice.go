@@ -189,7 +189,9 @@ func (a *adviser) try(ctx context.Context, next attempt, limit int) {
 		}
 		err = errors.New(ambiguity.Reason)
 	}
-	a.failure = cmp.Or(a.failure, fmt.Errorf("%s, the import still fails: %v", strings.Join(next.notes, ", and "), err))
+	if a.failure == nil {
+		a.failure = fmt.Errorf("%s, the import still fails: %v", strings.Join(next.notes, ", and "), err)
+	}
 }
 
 // dryRun returns how the first row would be read. Unless invalid rows are skipped, they are an error.

@@ -1,7 +1,6 @@
 package upload
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -116,7 +115,10 @@ func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) erro
 		m := &c.mutations[i]
 		*m = graph.Mutation{Op: graph.OpAdd, Type: to.def.ID, Time: in.GetTime()}
 		c.defs = append(c.defs, to.def)
-		if err := cmp.Or(c.from.add(in.GetSrcId(), &m.Src), to.add(in.GetDstId(), &m.Dst)); err != nil {
+		if err := c.from.add(in.GetSrcId(), &m.Src); err != nil {
+			return err
+		}
+		if err := to.add(in.GetDstId(), &m.Dst); err != nil {
 			return err
 		}
 	}

@@ -91,7 +91,10 @@ func checkServer(ctx context.Context, env *cli.Env, req *lianav1.CheckRequest,
 	if last.GetDone() {
 		return last, nil
 	}
-	return nil, cmp.Or(err, errors.New("the server closed the stream before the check finished"))
+	if err != nil {
+		return nil, err
+	}
+	return nil, errors.New("the server closed the stream before the check finished")
 }
 
 func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {

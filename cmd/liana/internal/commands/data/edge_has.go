@@ -1,7 +1,6 @@
 package data
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -30,9 +29,12 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
   liana edge has user:42 like note:7 note:8 comment:9 -o json`,
 		Args: cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			src, errSrc := cli.ParseVertex("SRC", args[0])
+			src, err := cli.ParseVertex("SRC", args[0])
+			if err != nil {
+				return err
+			}
 			dsts, err := parseVertices("DST", args[2:])
-			if err := cmp.Or(errSrc, err); err != nil {
+			if err != nil {
 				return err
 			}
 			return printHasEdges(cmd.Context(), env, &hasQuery{src, args[1], dsts, flags.consistency})
@@ -104,7 +106,10 @@ func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, o
 	}
 
 	resp, err := env.Graph().HasEdges(ctx, request)
-	if err := cmp.Or(err, checkResults(len(resp.GetExists()), len(indexes))); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := checkResults(len(resp.GetExists()), len(indexes)); err != nil {
 		return err
 	}
 

@@ -102,21 +102,30 @@ func newUnionCommand(env *cli.Env) *cobra.Command {
 // parseList parses the arguments VERTEX TYPE[:in|:out].
 func (f *setFlags) parseList(vertex, kind string) (*lianav1.EdgeList, error) {
 	v, err := cli.ParseVertex("VERTEX", vertex)
+	if err != nil {
+		return nil, err
+	}
+
 	edgeType, dir, rest := cutDirection(kind)
-	if err == nil && (edgeType == "" || len(rest) > 0) {
-		err = cli.Usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", kind)
+	if edgeType == "" || len(rest) > 0 {
+		return nil, cli.Usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", kind)
 	}
 	dir = cmp.Or(dir, lianav1.Direction_OUT)
-	return &lianav1.EdgeList{Vertex: v, Type: edgeType, Direction: dir, NeighborType: f.neighborType}, err
+	return &lianav1.EdgeList{Vertex: v, Type: edgeType, Direction: dir, NeighborType: f.neighborType}, nil
 }
 
 // parseLists parses the arguments VERTEX TYPE VERTEX [VERTEX...] TYPE, and the flags that apply to
 // them. List b belongs to the first vertex after list a.
 func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, err error) {
-	a, errA := f.parseList(args[0], args[1])
-	b, errB := f.parseList(args[2], args[len(args)-1])
+	if a, err = f.parseList(args[0], args[1]); err != nil {
+		return nil, nil, err
+	}
+	if b, err = f.parseList(args[2], args[len(args)-1]); err != nil {
+		return nil, nil, err
+	}
+
 	b.Window, err = f.window.Window(time.Now())
-	return a, b, cmp.Or(errA, errB, err)
+	return a, b, err
 }
 
 // combine requests one page of a set operation and prints it.
@@ -165,9 +174,13 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 	if flags.pageToken != "" {
 		return cli.Usagef("--page-token cannot be used with more than two lists")
 	}
-	a, b, errLists := flags.parseLists(args)
+
+	a, b, err := flags.parseLists(args)
+	if err != nil {
+		return err
+	}
 	vertices, err := parseVertices("VERTEX", args[2:len(args)-1])
-	if err := cmp.Or(errLists, err); err != nil {
+	if err != nil {
 		return err
 	}
 
@@ -181,7 +194,10 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 		MaxEdges:    flags.maxEdges,
 		Consistency: flags.consistency,
 	})
-	if err := cmp.Or(err, checkResults(len(resp.GetResults()), len(vertices))); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := checkResults(len(resp.GetResults()), len(vertices)); err != nil {
 		return err
 	}
 

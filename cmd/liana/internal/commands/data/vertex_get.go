@@ -190,14 +190,19 @@ func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVe
 		Consistency: f.consistency,
 	}
 
-	var errCounts, errLabels, errNewest error
-	req.Counts, errCounts = cli.ParseListKinds("--count", f.counts)
-	req.TopLabels, errLabels = f.parseListTops("--top-labels", f.topLabels)
-	req.NewestNeighbors, errNewest = f.parseListTops("--newest", f.newest)
+	if req.Counts, err = cli.ParseListKinds("--count", f.counts); err != nil {
+		return nil, err
+	}
+	if req.TopLabels, err = f.parseListTops("--top-labels", f.topLabels); err != nil {
+		return nil, err
+	}
+	if req.NewestNeighbors, err = f.parseListTops("--newest", f.newest); err != nil {
+		return nil, err
+	}
 	if f.viewer != "" {
 		req.Viewer, err = cli.ParseVertex("--viewer", f.viewer)
 	}
-	return req, cmp.Or(errCounts, errLabels, errNewest, err)
+	return req, err
 }
 
 func (f *vertexGetFlags) parseListTops(flag string, values []string) (tops []*lianav1.ListTop, _ error) {

@@ -1,7 +1,6 @@
 package datasource
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,7 +79,9 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 		}
 
 		s.rows++
-		s.firstError = cmp.Or(s.firstError, err)
+		if s.firstError == nil {
+			s.firstError = err
+		}
 		if wrapped, ok := errors.AsType[*wrappedIDError](err); ok {
 			s.wrapped = append(s.wrapped, wrapped.text)
 		}
@@ -100,7 +101,9 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 func (s *sample) addEdge(r Row) {
 	m := new(lianav1.Mutation)
 	err := r.Mapping.Apply(m, r.Fields)
-	s.firstError = cmp.Or(s.firstError, err)
+	if s.firstError == nil {
+		s.firstError = err
+	}
 
 	isValid := err == nil
 	if IsWrappedID(err) { // The wrapper must not hide a doubt about the time.

@@ -1,7 +1,6 @@
 package datasource
 
 import (
-	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -82,19 +81,32 @@ func (s optionSyntax) rejectDamaged(role, value string, describe func(string) st
 }
 
 // rejectDamagedEdge returns a *rowError if any text of an edge is visibly damaged.
-func (m *Mapping) rejectDamagedEdge(edge *lianav1.Mutation) (err error) {
+func (m *Mapping) rejectDamagedEdge(edge *lianav1.Mutation) error {
 	s := m.syntax
 	if m.vertices.hasStringIDs { // Integer IDs have been parsed.
-		err = cmp.Or(s.rejectDamaged("src", edge.SrcId, idDamage), s.rejectDamaged("dst", edge.DstId, idDamage))
+		if err := s.rejectDamaged("src", edge.SrcId, idDamage); err != nil {
+			return err
+		}
+		if err := s.rejectDamaged("dst", edge.DstId, idDamage); err != nil {
+			return err
+		}
 	}
+
 	for _, label := range edge.Labels {
-		err = cmp.Or(err, s.rejectDamaged("label", label, labelDamage))
+		if err := s.rejectDamaged("label", label, labelDamage); err != nil {
+			return err
+		}
 	}
+
 	for name, value := range edge.Properties {
-		err = cmp.Or(err, s.rejectDamaged("property name", name, textDamage))
-		err = cmp.Or(err, s.rejectDamaged("property", value, textDamage))
+		if err := s.rejectDamaged("property name", name, textDamage); err != nil {
+			return err
+		}
+		if err := s.rejectDamaged("property", value, textDamage); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // rejectDamagedCounter returns a *rowError if the key or the vertex ID of a counter is visibly damaged.

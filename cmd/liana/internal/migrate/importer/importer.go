@@ -267,8 +267,10 @@ func (r *importer) finish(err error) error {
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("interrupted after %s %d; run the same command again to resume",
 			r.source.RowNoun, r.checkpoint.LastRow)
+	case err != nil:
+		return err
 	}
-	return cmp.Or(err, closeErr)
+	return closeErr
 }
 
 // closeFiles removes the progress file if the import is complete, and saves it otherwise. It also

@@ -1,7 +1,6 @@
 package sqlsync
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -263,7 +262,10 @@ func (s *session) follow(ctx context.Context) error {
 		case err := <-compared:
 			if err != nil {
 				// A refusal must not advise the operator to trust values that are not final.
-				return cmp.Or(s.checkMapping(ctx), err)
+				if err := s.checkMapping(ctx); err != nil {
+					return err
+				}
+				return err
 			}
 			s.logf("compared %s, and found %s", cli.Plural(s.comparison.rows.Load(), "row"),
 				cli.Plural(s.comparison.differences.Load(), "difference"))

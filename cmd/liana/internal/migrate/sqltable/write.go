@@ -1,7 +1,6 @@
 package sqltable
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"database/sql"
@@ -289,7 +288,16 @@ func (w *Writer) SaveState(ctx context.Context, state string) error {
 		}
 		return err
 	})
-	return cmp.Or(err, cmp.Or(timeouts...))
+	if err != nil {
+		return err
+	}
+
+	for _, err := range timeouts {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // IsLockTimeout reports whether a statement has failed because of the locks of another transaction.

@@ -29,7 +29,6 @@ package deploy
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -90,7 +89,10 @@ func Create(dir string, s Settings, backupEnv []string) (*Deployment, error) {
 	}
 
 	d := &Deployment{dir: dir}
-	if err := cmp.Or(d.createSources(backupEnv), d.save(s)); err != nil {
+	if err := d.createSources(backupEnv); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	if err := d.save(s); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	return d, nil
