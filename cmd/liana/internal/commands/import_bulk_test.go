@@ -62,37 +62,62 @@ func TestBulkImportMatchesOnlineImport(t *testing.T) {
 
 func TestImportChoosesMode(t *testing.T) {
 	t.Parallel()
-	n := startBulkNode(t)
-	addr := n.Info().GRPCAddr
 	large := writeLargeFile(t)
-	auto := func(edgeType string) result {
-		return liana(importArgs(addr, large, "--columns", "src,dst,-", "--edge-type", edgeType)...)
+	importLarge := func(n *schemaNode, flags ...string) result {
+		return liana(append(importArgs(n.Info().GRPCAddr, large, "--columns", "src,dst,-"), flags...)...)
 	}
-	watchError := n.startWatch(new(lianav1.WatchRequest))
-	auto("like").expect(t, 0, "loading in bulk", "not yet backed up")
-	err := watchError()
-	if err == nil || err.Reason != "CHANGES_TRIMMED" || !strings.Contains(err.Error(), "bulk load") {
-		t.Errorf("the watch ended with %v, want CHANGES_TRIMMED and a mention of the bulk load", err)
-	}
-	auto("like").expect(t, 0, "ordinary writes", "in use")
-	unused := startBulkNode(t).Info().GRPCAddr
-	liana(importArgs(unused, large, "--columns", "src,dst,-", "--edge-type", "pin")...).
-		expect(t, 0, "ordinary writes", "max_out_degree")
-	n.want("vertex hide note:5", "")
-	liana(importArgs(addr, large, "--columns", "src,dst,-", "--edge-type", "wrote", "--mode", "bulk", "--yes")...).
-		expect(t, 1, "is hidden")
 
-	friends := func(text string) result {
-		return lianaWith(Config{Stdin: strings.NewReader(text)},
-			importArgs(addr, "-", "--edge-type", "friend", "--to", "user", "--mode", "bulk", "--yes")...)
+	t.Run("bulk only while the cluster is unused", func(t *testing.T) {
+		n := startBulkNode(t)
+		watchError := n.startWatch(new(lianav1.WatchRequest))
+
+		importLarge(n).expect(t, 0, "loading in bulk", "not yet backed up")
+		err := watchError()
+		if err == nil || err.Reason != "CHANGES_TRIMMED" || !strings.Contains(err.Error(), "bulk load") {
+			t.Errorf("the watch ended with %v, want CHANGES_TRIMMED and a mention of the bulk load", err)
+		}
+
+		importLarge(n).expect(t, 0, "ordinary writes", "in use")
+	})
+
+	t.Run("ordinary writes for a type with a degree limit", func(t *testing.T) {
+		importLarge(startBulkNode(t), "--edge-type", "pin").expect(t, 0, "ordinary writes", "max_out_degree")
+	})
+
+	t.Run("no fallback from an explicit bulk load", func(t *testing.T) {
+		n := startBulkNode(t)
+		n.want("vertex hide note:5", "")
+
+		importLarge(n, "--edge-type", "wrote", "--mode", "bulk", "--yes").expect(t, 1, "is hidden")
+	})
+}
+
+func TestFailedBulkLoadOfStandardInputLeavesNothing(t *testing.T) {
+	t.Parallel()
+	compressed := gzipText(t, "1,2\n1,3\n")
+
+	for _, tc := range []struct {
+		name, input string
+		want        []string
+	}{
+		{"truncated input", compressed[:len(compressed)-4], []string{"aborted and imported nothing"}},
+		{"invalid row", "1,9\n1,3\n1,5\nbad\n1,4\n", []string{"imported nothing", "line 4"}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			n := startBulkNode(t)
+			n.want("vertex hide note:5", "") // A hidden note must not prevent a load of edges between users.
+			args := importArgs(n.Info().GRPCAddr, "-",
+				"--edge-type", "friend", "--to", "user", "--mode", "bulk", "--yes")
+
+			lianaWith(Config{Stdin: strings.NewReader(tc.input)}, args...).expect(t, 1, tc.want...)
+			n.want("import status", "no bulk load")
+
+			// The next load stores only its own rows, in their order.
+			lianaWith(Config{Stdin: strings.NewReader("1,9\n1,3\n1,5\n")}, args...).expect(t, 0)
+			n.want("edge list user:1 friend --oldest", `(?s)user:9.*user:3.*user:5`)
+			n.want("edge count user:1 friend", `\b3\n`)
+		})
 	}
-	truncated := gzipText(t, "1,2\n1,3\n")
-	friends(truncated[:len(truncated)-4]).expect(t, 1, "aborted and imported nothing")
-	n.want("import status", "no bulk load")
-	friends("1,9\n1,3\n1,5\nbad\n1,4\n").expect(t, 1, "imported nothing", "line 4")
-	friends("1,9\n1,3\n1,5\n").expect(t, 0)
-	n.want("edge list user:1 friend --oldest", `(?s)user:9.*user:3.*user:5`)
-	n.want("edge count user:1 friend", `\b3\n`)
 }
 
 // writeLargeFile returns a file with the columns src,dst,- that is large enough for an automatic bulk load.

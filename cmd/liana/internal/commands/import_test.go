@@ -408,7 +408,7 @@ func TestImportUsage(t *testing.T) {
 func TestImportDoesNotOverwriteInput(t *testing.T) {
 	_, addr := startFake(t)
 	const text = "1,2\nbad\n"
-	name := filepath.Join(t.TempDir(), "edges.tmp")
+	name := filepath.Join(t.TempDir(), "edges.csv")
 	link := name + ".link"
 	if err := errors.Join(os.WriteFile(name, []byte(text), 0o600), os.Link(name, link)); err != nil {
 		t.Fatal(err)
@@ -416,9 +416,8 @@ func TestImportDoesNotOverwriteInput(t *testing.T) {
 	for _, more := range [][]string{
 		{"--rejects", name},
 		{"--rejects", link},
-		{"--rejects", filepath.Join(filepath.Dir(name), "x", "..", "edges.tmp")},
+		{"--rejects", filepath.Join(filepath.Dir(name), "x", "..", "edges.csv")},
 		{"--progress-file", name},
-		{"--progress-file", strings.TrimSuffix(name, ".tmp")}, // This name plus ".tmp" is the input file.
 		{"--progress-file", name + ".p", "--rejects", name + ".p"},
 	} {
 		liana(importArgs(addr, name, append(more, "--policy", "skip")...)...).expect(t, exitUsage, "file")

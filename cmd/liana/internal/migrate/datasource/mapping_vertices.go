@@ -3,75 +3,12 @@ package datasource
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
-
-// endpoint describes the vertex type at one end of the imported edges.
-type endpoint struct {
-	name string
-	// typeCode is the value that selects this type in a dst_type column.
-	typeCode string
-	// stringIDs is true if the vertex type has string IDs instead of integers. bindSchema sets it.
-	stringIDs bool
-	ids       idFormat
-}
-
-// parseID returns the canonical form of an ID, without its "type:" prefix. The prefix is optional
-// for integer IDs. A string ID could itself begin with "type:", so its prefix is removed only if
-// prefixed is true.
-func (e endpoint) parseID(text string, prefixed bool) (string, error) {
-	id, found := e.cutPrefix(text, prefixed)
-	id, err := e.ids.unwrap(id)
-	if err != nil {
-		return "", err
-	}
-	if !found { // The prefix may be inside a wrapper.
-		id, found = e.cutPrefix(id, prefixed)
-	}
-
-	if !found && prefixed && e.stringIDs {
-		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)",
-			e.name, text)
-	}
-	return e.ids.parseUnwrapped(id, e.stringIDs)
-}
-
-func (e endpoint) cutPrefix(text string, prefixed bool) (id string, found bool) {
-	if name, id, found := strings.Cut(text, ":"); found && name == e.name && (prefixed || !e.stringIDs) {
-		return id, true
-	}
-	return text, false
-}
-
-// looksPrefixed reports whether an ID begins with "type:".
-func (e endpoint) looksPrefixed(id string) bool {
-	return e.stringIDs && strings.HasPrefix(id, e.name+":")
-}
-
-// Variant is an edge type, restricted to one of its destination types.
-type Variant struct{ EdgeType, DstType string }
-
-func (v Variant) String() string { return v.EdgeType + " edges to a " + v.DstType }
-
-// Variants returns the kinds of edges that a compiled mapping produces.
-func (m *Mapping) Variants() (all []Variant) {
-	for _, to := range m.vertices.to {
-		all = append(all, Variant{m.Type, to.name})
-	}
-	return all
-}
-
-// CanLookUp reports whether a lookup of an edge finds the row from which it was read. It does not find an integer
-// that is written as 007.
-func (m *Mapping) CanLookUp(edge *lianav1.Mutation, fields [][]byte) bool {
-	return m.ids.isEncodedAs(edge.SrcId, string(fields[m.vertices.src])) &&
-		m.ids.isEncodedAs(edge.DstId, string(fields[m.vertices.dst]))
-}
 
 // vertexColumns reads the source and destination of an edge from a row.
 type vertexColumns struct {
@@ -103,6 +40,7 @@ func newVertexColumns(from, to string, roles []string, s optionSyntax) (vertexCo
 	for entry := range strings.SplitSeq(to, ",") {
 		name, typeCode, hasCode := strings.Cut(entry, "=")
 		e := endpoint{name: name, typeCode: cmp.Or(typeCode, name)}
+
 		emptyCode := hasCode && typeCode == ""
 		switch {
 		case name == "" || emptyCode:
@@ -125,6 +63,7 @@ func newVertexColumns(from, to string, roles []string, s optionSyntax) (vertexCo
 
 // destination returns the destination type of a row.
 func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
+	// The type comes from its own column, or else from the prefix of the ID. A row with neither has the only type.
 	role := "dst"
 	typeCode := c.to[0].typeCode
 	if c.dstType >= 0 {
@@ -167,23 +106,12 @@ func (c *vertexColumns) parseNeighbors(v Variant, d lianav1.Direction, texts []s
 	return ids
 }
 
-// PossibleDestinations returns the vertices to which an invalid row may lead. edge holds the fields that Apply could
-// parse. If the row's destination type is not recognized, there is one vertex for each type that can have its ID.
-func (m *Mapping) PossibleDestinations(edge *lianav1.Mutation, fields [][]byte) (vertices []*lianav1.Vertex) {
-	for _, to := range m.vertices.to {
-		id, err := m.vertices.parseID("dst", to, fields[m.vertices.dst])
-		if err == nil && (edge.DstType == "" || edge.DstType == to.name) {
-			vertices = append(vertices, &lianav1.Vertex{Type: to.name, Id: id})
-		}
-	}
-	return vertices
-}
-
 // apply sets the vertex fields of m. On error, m keeps the fields that were parsed so far.
 func (c *vertexColumns) apply(m *lianav1.Mutation, fields [][]byte) (err error) {
 	if m.SrcId, err = c.parseID("src", c.from, fields[c.src]); err != nil {
 		return err
 	}
+
 	to, err := c.destination(fields)
 	if err != nil {
 		return err
@@ -193,10 +121,12 @@ func (c *vertexColumns) apply(m *lianav1.Mutation, fields [][]byte) (err error) 
 	return err
 }
 
+// parseID parses a field that has the role src or dst. Its errors reject the row.
 func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, error) {
 	if field == nil {
 		return "", rejectf("%s: must not be NULL", role)
 	}
+
 	id, err := e.parseID(string(field), c.prefixed)
 	if err != nil {
 		return "", rejectID(role, err)
@@ -222,9 +152,42 @@ func (c *vertexColumns) warning(m *lianav1.Mutation) string {
 	if c.prefixed || c.hasSrcType {
 		return ""
 	}
+
 	prefixesDst := func(e endpoint) bool { return e.looksPrefixed(m.DstId) }
 	if !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, prefixesDst) {
 		return ""
 	}
 	return `a "type:" prefix was kept as part of a string ID; to import an export, give a column the role type`
+}
+
+// Variant is an edge type, restricted to one of its destination types.
+type Variant struct{ EdgeType, DstType string }
+
+func (v Variant) String() string { return v.EdgeType + " edges to a " + v.DstType }
+
+// Variants returns the kinds of edges that a compiled mapping produces.
+func (m *Mapping) Variants() (all []Variant) {
+	for _, to := range m.vertices.to {
+		all = append(all, Variant{m.Type, to.name})
+	}
+	return all
+}
+
+// CanLookUp reports whether a lookup of an edge finds the row from which it was read. It does not find an integer
+// that is written as 007.
+func (m *Mapping) CanLookUp(edge *lianav1.Mutation, fields [][]byte) bool {
+	return m.ids.isEncodedAs(edge.SrcId, string(fields[m.vertices.src])) &&
+		m.ids.isEncodedAs(edge.DstId, string(fields[m.vertices.dst]))
+}
+
+// PossibleDestinations returns the vertices to which an invalid row may lead. edge holds the fields that Apply could
+// parse. If the row's destination type is not recognized, there is one vertex for each type that can have its ID.
+func (m *Mapping) PossibleDestinations(edge *lianav1.Mutation, fields [][]byte) (vertices []*lianav1.Vertex) {
+	for _, to := range m.vertices.to {
+		id, err := m.vertices.parseID("dst", to, fields[m.vertices.dst])
+		if err == nil && (edge.DstType == "" || edge.DstType == to.name) {
+			vertices = append(vertices, &lianav1.Vertex{Type: to.name, Id: id})
+		}
+	}
+	return vertices
 }

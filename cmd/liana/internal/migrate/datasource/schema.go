@@ -37,12 +37,14 @@ func bindSchema(ctx context.Context, target Target, info Info) (*graph.Schema, e
 	return schema, checkMetrics(schema, info.metrics, false)
 }
 
+// bind checks the mapping's types against the server, and calls useSchema.
 func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *graph.Schema) error {
 	for _, to := range m.vertices.to {
 		if err := load.CheckEdgeType(ctx, client, m.From, m.Type, to.name); err != nil {
 			return err
 		}
 	}
+
 	def, ok := schema.EdgeType(m.Type)
 	if !ok {
 		return fmt.Errorf("%s: %q is not the name of an edge type; an inverse name, such as liked_by for like, "+
@@ -52,6 +54,7 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 	return nil
 }
 
+// useSchema records the definition of the edge type, and how to parse the IDs at each end.
 func (m *Mapping) useSchema(schema *graph.Schema, def *graph.EdgeTypeDef) {
 	m.def = *def
 	m.vertices.from.stringIDs = cli.HasStringIDs(schema, m.From)

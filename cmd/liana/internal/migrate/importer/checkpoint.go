@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 // Counts holds the row counts of an import.
@@ -84,13 +86,6 @@ type progressFile struct {
 	lastSaved time.Time
 }
 
-func (f *progressFile) tempName() string {
-	if f.name == "" {
-		return ""
-	}
-	return f.name + ".tmp"
-}
-
 func (f *progressFile) save(c *checkpoint) error {
 	f.lastSaved = time.Now()
 	if f.name == "" {
@@ -100,14 +95,7 @@ func (f *progressFile) save(c *checkpoint) error {
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", f.name, err)
 	}
-	// Write a temporary file and rename it, so that a killed process never leaves a partial checkpoint.
-	if err := os.WriteFile(f.tempName(), append(text, '\n'), 0o644); err != nil {
-		return fmt.Errorf("writing the progress file: %w", err)
-	}
-	if err := os.Rename(f.tempName(), f.name); err != nil {
-		return fmt.Errorf("writing the progress file: %w", err)
-	}
-	return nil
+	return cli.ReplaceFile(f.name, append(text, '\n'), 0o644)
 }
 
 func (f *progressFile) due() bool { return time.Since(f.lastSaved) >= saveInterval }

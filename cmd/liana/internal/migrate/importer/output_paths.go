@@ -12,7 +12,7 @@ func checkOutputPaths(input, rejects string, progress progressFile) error {
 	switch {
 	case sameFile(rejects, input):
 		return cli.Usagef("--rejects: %s is the input file; choose another path", rejects)
-	case sameFile(progress.name, input), sameFile(progress.tempName(), input):
+	case sameFile(progress.name, input):
 		return cli.Usagef("--progress-file: would overwrite the input file %s; choose another path", input)
 	case sameFile(rejects, progress.name):
 		return cli.Usagef("--rejects: %s is the progress file; choose another path", rejects)

@@ -152,9 +152,6 @@ func (t *Table) readDefinition(ctx context.Context) error {
 // Name returns "schema.name".
 func (t *Table) Name() string { return t.schema + "." + t.name }
 
-// Address returns the address of the table's database.
-func (t *Table) Address() string { return t.db.Address }
-
 // String returns the address of the database and the name of the table.
 func (t *Table) String() string { return t.db.Address + " " + t.Name() }
 
@@ -328,9 +325,6 @@ func (t *Table) Estimate(ctx context.Context) (uint64, error) {
 	rows, _ := strconv.ParseUint(text, 10, 64) // A table without statistics reports -1 or NULL.
 	return rows, nil
 }
-
-// Type returns the database's name for the type of a requested column, such as "UNSIGNED BIGINT".
-func (t *Table) Type(column int) string { return t.types[column] }
 
 // IgnoresCase reports whether a requested column treats texts as equal that differ in case, and perhaps in accents.
 func (t *Table) IgnoresCase(column int) bool { return t.ignoresCase[column] }
