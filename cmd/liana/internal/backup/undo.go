@@ -267,7 +267,7 @@ type undoInfo struct {
 }
 
 func (u undoInfo) print(w io.Writer) {
-	fmt.Fprintf(w, "mistake\t%s\ntime\t%s to %s\n", u.Incident, u.Start, u.End)
+	fmt.Fprintf(w, "incident\t%s\ntime\t%s to %s\n", u.Incident, u.Start, u.End)
 	for _, key := range slices.Sorted(maps.Keys(u.Jobs)) {
 		fmt.Fprintf(w, "jobs\t%d by %s\n", u.Jobs[key], cli.Escape(key))
 	}

@@ -158,7 +158,7 @@ var shapedFiles = []shapedFile{
 		meaning: []string{"src=personID,dst=friendID"},
 	},
 	{
-		name:   "doubts that hide each other",
+		name:   "ambiguities that hide each other",
 		header: "who's it,what,type,ts\n",
 		row: func(i int) (string, string) {
 			return fmt.Sprintf("%dL,b'%d',%s,%d", i%200, i%50, []string{"thumbs up", "undo"}[i/200], 1500000000+i/200),
@@ -288,7 +288,7 @@ func TestConditionDoesNotChangeOtherAmbiguities(t *testing.T) {
 	}
 	before, after := ambiguousColumns(), ambiguousColumns("--where", "liked=true")
 	if before != `column "liked": column "device":` || after != `column "device":` {
-		t.Errorf("got doubts about %s without the condition, and about %s with it", before, after)
+		t.Errorf("got ambiguities about %s without the condition, and about %s with it", before, after)
 	}
 }
 

@@ -169,7 +169,7 @@ var fileRemedies = []remedyCase{
 		want:   "1>7 2>7",
 	},
 	{
-		name:   "all doubts at once",
+		name:   "all ambiguities at once",
 		source: "src,dst,ts,gone,kind\n'1',7 ,1500000000,,a\n'2',7 ,1500000000,2024-01-01,a\n'3',7 ,1500000000,,b\n",
 		advice: []string{"gone= (2 rows)", "kind=a", `--id-wrapper '{id} ' --id-wrapper ''\''{id}'\'''`, "time_s=ts"},
 		remedy: `--where gone= --where kind=a --id-wrapper '{id} ' --id-wrapper ''\''{id}'\''' ` +

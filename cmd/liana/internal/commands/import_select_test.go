@@ -78,7 +78,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 			"where: want an SQL condition")
 	}
 
-	// A selection that is doubtful or empty changes nothing.
+	// A selection that is ambiguous or empty changes nothing.
 	before := node.sortedEdges()
 	liana(votesArgs(t, s, "import", node.Addr)...).
 		expect(t, exitFailed, `column "score"`, `column "deleted_at"`, `where: "score = 1"`,

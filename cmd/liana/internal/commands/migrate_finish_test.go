@@ -32,7 +32,7 @@ func TestFinishRefusesImportsAndRepairs(t *testing.T) {
 	// A source of other edges is not, although it has the same name.
 	mustRun(t, redisArgs(t, "import", m.source, m.addr, "--set", "likes:{user}=user:like:comment")...)
 
-	// The fence follows an edge type that is renamed.
+	// The cutover marker follows an edge type that is renamed.
 	m.run("schema put " + writeTempFile(t, strings.Replace(migrationSchema, "like,", "love, renamed_from: like,", 1)))
 	liana(redisArgs(t, "verify", m.source, m.addr, "--set", "likes:{user}=user:love:note", "--repair")...).
 		expect(t, exitNotChecked, finishedMessage)

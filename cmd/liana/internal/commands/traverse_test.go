@@ -92,11 +92,17 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 
 func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 	for _, line := range []string{
-		"query traverse user:42", "query traverse 42 follow", "query traverse user:42 follow:up", "query traverse user:42 follow:in:0",
+		"query traverse user:42",
+		"query traverse 42 follow",
+		"query traverse user:42 follow:up",
+		"query traverse user:42 follow:in:0",
 		"query traverse user:42 :in",
-		"query traverse user:42 a:in:5:6", "query intersect user:1 follow note:7", "query intersect user:1 follow note:7 like:up",
+		"query traverse user:42 a:in:5:6",
+		"query intersect user:1 follow note:7",
+		"query intersect user:1 follow note:7 like:up",
 		"query difference user:1 follow 7 like",
-		"query intersect user:1 follow note:7 note:8 like:in --page-token x", "query union user:1 follow user:2 follow --since -1d",
+		"query intersect user:1 follow note:7 note:8 like:in --page-token x",
+		"query union user:1 follow user:2 follow --since -1d",
 	} {
 		liana(strings.Fields(line)...).expect(t, exitUsage, "--help")
 	}

@@ -97,7 +97,7 @@ func configureImport(env *cli.Env, cmd *cobra.Command, open func(name string) (d
 	f.register(cmd, env, "FILE")
 	cmd.Flags().StringVar(&f.Duplicates, "duplicates", "",
 		"which version of a repeated edge wins: first (keep the stored time and properties), "+
-			"last (overwrite them) or newest (default: first, but stop if that is doubtful)")
+			"last (overwrite them) or newest (default: first, but stop if that is ambiguous)")
 	if cmd.Name() == "counters" {
 		f.registerAdd(cmd)
 	}
@@ -201,7 +201,7 @@ func addPasswordFlag(f *datasource.Credentials, cmd *cobra.Command) {
 		"file that contains the password of the source database (default: the password in $"+datasource.PasswordEnv+")")
 }
 
-// addAmbiguityFlags adds the flags that settle the doubts that every kind of source can raise.
+// addAmbiguityFlags adds the flags that resolve the ambiguities that every kind of source can raise.
 func addAmbiguityFlags(f *datasource.ReadOptions, cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&f.IgnoreColumns, "ignore-columns", nil,
 		"comma-separated columns without a role that do not decide which rows count, although their values suggest it")

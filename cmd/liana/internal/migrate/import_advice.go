@@ -22,9 +22,9 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 )
 
-// One doubt about a file can hide another: duplicates appear only once the IDs can be read. A refused import
-// therefore makes the attempts that the user would make. It tries each remedy in a dry run, follows the doubts that
-// remain, and prints only the commands whose dry run succeeds.
+// One ambiguity about a file can hide another: duplicates appear only once the IDs can be read. A refused import
+// therefore makes the attempts that the user would make. It tries each remedy in a dry run, follows the
+// ambiguities that remain, and prints only the commands whose dry run succeeds.
 
 const (
 	// maxCommands is the largest number of commands that a refusal offers.
@@ -72,7 +72,7 @@ func (b *prefixBuffer) Write(data []byte) (int, error) {
 	return len(data), nil
 }
 
-// attempt is the user's command with remedies for some doubts.
+// attempt is the user's command with remedies for some ambiguities.
 type attempt struct {
 	settings    []datasource.Setting
 	ambiguities []datasource.Ambiguity
@@ -80,7 +80,7 @@ type attempt struct {
 	notes []string
 }
 
-// adviser searches for commands that settle all doubts about a file.
+// adviser searches for commands that resolve all ambiguities about a file.
 type adviser struct {
 	env      *cli.Env
 	cmd      *cobra.Command
@@ -96,7 +96,7 @@ type adviser struct {
 	failure error
 }
 
-// advise returns the refusal with the doubts that it hid, followed by the commands.
+// advise returns the refusal with the ambiguities that it hid, followed by the commands.
 func (a *adviser) advise(ctx context.Context, refusal *datasource.AmbiguityError) error {
 	a.deadline = time.Now().Add(searchTime)
 	a.explore(ctx, attempt{settings: givenSettings(a.cmd.Flags())}, refusal.Ambiguities[0], maxCommands)
@@ -136,13 +136,15 @@ func (a *adviser) advise(ctx context.Context, refusal *datasource.AmbiguityError
 }
 
 func hasAmbiguity(ambiguities []datasource.Ambiguity, ambiguity datasource.Ambiguity) bool {
-	return slices.ContainsFunc(ambiguities, func(other datasource.Ambiguity) bool { return other.Reason == ambiguity.Reason })
+	return slices.ContainsFunc(ambiguities, func(other datasource.Ambiguity) bool {
+		return other.Reason == ambiguity.Reason
+	})
 }
 
 // hasControls reports whether text from a file could control the terminal, or could not be copied from it.
 func hasControls(text string) bool { return strings.ContainsFunc(text, unicode.IsControl) }
 
-// explore tries the remedies of a doubt that stopped an attempt. It adds at most limit elements to a.succeeded.
+// explore tries the remedies of an ambiguity that stopped an attempt. It adds at most limit elements to a.succeeded.
 func (a *adviser) explore(ctx context.Context, from attempt, ambiguity datasource.Ambiguity, limit int) {
 	start := len(a.succeeded)
 	for i, remedy := range ambiguity.Remedies {
@@ -172,7 +174,7 @@ func (a *adviser) explore(ctx context.Context, from attempt, ambiguity datasourc
 	}
 }
 
-// try makes a dry run, and explores its first doubt if it has one.
+// try makes a dry run, and explores its first ambiguity if it has one.
 func (a *adviser) try(ctx context.Context, next attempt, limit int) {
 	firstRow, err := a.dryRun(ctx, next.settings)
 	if err == nil {

@@ -59,13 +59,13 @@ A time is a date, such as 2024-06-07 08:09:10, or a number since 1970 that may h
 role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns.
 
 The role label or the flag --label gives an edge its label, and the role expire_at its expiry. With
-"labels: many", the labels of all rows of an edge are united. If the label column holds codes,
+"labels: many", the labels of all rows of an edge are merged. If the label column holds codes,
 translate them as in --label up=1,down=-1.
 
-If it is doubtful how the file should be read, nothing is imported. The error lists the doubts, and ends
-with a complete command for each likely meaning of the file. Examples of doubts are columns with unknown
-names, an ignored column whose values suggest that some rows do not count, IDs in a wrapper such as "7",
-and times in 1970.
+If the file is ambiguous, nothing is imported. The error lists the ambiguities, and ends with a complete
+command for each likely meaning of the file. Examples of ambiguities are columns with unknown names, an
+ignored column whose values suggest that some rows do not count, IDs in a wrapper such as "7", and times
+in 1970.
 
 --where selects rows. With --duplicates newest, only the row with the latest time counts for each
 edge. It is chosen before --where applies, so a later dislike cancels a like.

@@ -72,7 +72,7 @@ A table is read in pages of --batch rows, in the order of its primary key. Redis
 incrementally. Neither holds a lock or a transaction. If a database becomes unavailable, the import
 retries for two minutes. Rows that change meanwhile may be missed, so a repair must follow.
 
-If it is doubtful how a source should be read, nothing is imported, and the error names the keys to
+If a source can be read in several ways, nothing is imported, and the error names the keys to
 add to the file. Use --dry-run to see the tables that match, and how the first rows are read.
 
 ` + bulkHelp + ` Counters and Redis keys always get ordinary writes.

@@ -80,11 +80,11 @@ type Service struct {
 	succeeded map[string]time.Time // when each task last succeeded, by name
 	// loss describes damage that left a backup to restore from, until a new backup is complete.
 	loss string
-	// verdicts says by name whether a backup can be restored. It overrides Manifest.Verified.
-	verdicts map[string]bool
-	failures map[string]failure // by task name
-	keysErr  error              // from the last attempt to save and check the API keys
-	warning  string             // the last problem that was logged
+	// restorable says by name whether a backup can be restored. It overrides Manifest.Verified.
+	restorable map[string]bool
+	failures   map[string]failure // by task name
+	keysErr    error              // from the last attempt to save and check the API keys
+	warning    string             // the last problem that was logged
 }
 
 // New returns a Service.
@@ -95,7 +95,7 @@ func New(cfg Config) *Service {
 		newestScrubber: scrubber{fullInterval: fullScrubInterval},
 		oldestScrubber: scrubber{fullInterval: fullHistoryScrubInterval},
 		succeeded:      map[string]time.Time{},
-		verdicts:       map[string]bool{},
+		restorable:     map[string]bool{},
 		failures:       map[string]failure{},
 	}
 }

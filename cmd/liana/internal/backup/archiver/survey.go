@@ -33,14 +33,14 @@ func (v *survey) newest() *backup.Manifest {
 }
 
 func (s *Service) isVerified(m *backup.Manifest) bool {
-	if ok, known := s.verdicts[m.Name]; known {
+	if ok, known := s.restorable[m.Name]; known {
 		return ok
 	}
 	return m.Verified
 }
 
 func (s *Service) isRejected(m *backup.Manifest) bool {
-	ok, known := s.verdicts[m.Name]
+	ok, known := s.restorable[m.Name]
 	return known && !ok
 }
 

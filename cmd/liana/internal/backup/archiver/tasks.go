@@ -36,8 +36,8 @@ type task struct {
 
 // findings holds what a task has learned about backups.
 type findings struct {
-	verdicts map[string]bool // see Service.verdicts
-	loss     string          // see Service.loss
+	restorable map[string]bool // see Service.restorable
+	loss       string          // see Service.loss
 }
 
 type result struct {
@@ -55,7 +55,7 @@ type failure struct {
 
 func (t task) do(ctx context.Context) result {
 	start := time.Now()
-	found := findings{verdicts: map[string]bool{}}
+	found := findings{restorable: map[string]bool{}}
 	err := t.run(ctx, &found)
 	return result{findings: found, name: t.name, elapsed: time.Since(start), err: err}
 }
@@ -63,7 +63,7 @@ func (t task) do(ctx context.Context) result {
 // finish records the result of a task.
 func (s *Service) finish(r result) {
 	s.surveyed = time.Time{}
-	maps.Copy(s.verdicts, r.verdicts)
+	maps.Copy(s.restorable, r.restorable)
 	s.loss = cmp.Or(r.loss, s.loss)
 	if r.err != nil {
 		delay := min(maxRetryDelay, max(2*s.failures[r.name].delay, s.cfg.ArchiveInterval, r.elapsed))
@@ -169,7 +169,7 @@ func (s *Service) backup(reason string) task {
 		s.cfg.Logf("creating a backup, because %s", reason)
 		err := s.cfg.withLock(func(repo *backup.Repository) error { return s.cfg.createBackup(ctx, repo, full) })
 		if errors.Is(err, kv.ErrCorruption) {
-			s.cfg.reject(ctx, v.covered, found.verdicts) // They may share the corrupt block.
+			s.cfg.reject(ctx, v.covered, found.restorable) // They may share the corrupt block.
 		}
 		return err
 	}}
@@ -212,7 +212,7 @@ func (s *Service) verify(m *backup.Manifest) task {
 		if err != nil {
 			s.cfg.Logf("warning: backup %s failed its verification: %v", m.Name, err)
 		}
-		found.verdicts[m.Name] = err == nil
+		found.restorable[m.Name] = err == nil
 		return nil
 	}}
 }
@@ -225,7 +225,7 @@ func (s *Service) scrub(v survey) task {
 			return err
 		}
 		s.cfg.Logf("warning: backup %s or the archive after it is damaged: %v", v.base.Name, err)
-		s.cfg.reject(ctx, v.covered, found.verdicts) // They need the same segments, and may share blocks.
+		s.cfg.reject(ctx, v.covered, found.restorable) // They need the same segments, and may share blocks.
 		return nil
 	}}
 }
@@ -265,7 +265,7 @@ func (s *Service) scrubOldest(ctx context.Context, m *backup.Manifest, verified 
 	}
 
 	s.cfg.Logf("warning: backup %s or the archive after it is damaged: %v", m.Name, damage)
-	s.cfg.reject(ctx, []*backup.Manifest{m}, found.verdicts)
+	s.cfg.reject(ctx, []*backup.Manifest{m}, found.restorable)
 	if verified {
 		found.loss = fmt.Sprintf("backup %s or the archive after it is damaged", m.Name)
 	}
@@ -274,9 +274,9 @@ func (s *Service) scrubOldest(ctx context.Context, m *backup.Manifest, verified 
 
 // reject excludes backups from the recoverable range. It marks their manifests, so that a restart does not
 // include them again.
-func (c *Config) reject(ctx context.Context, backups []*backup.Manifest, verdicts map[string]bool) {
+func (c *Config) reject(ctx context.Context, backups []*backup.Manifest, restorable map[string]bool) {
 	for _, m := range backups {
-		verdicts[m.Name] = false
+		restorable[m.Name] = false
 		err := c.withLock(func(repo *backup.Repository) error { return repo.MarkUnverified(ctx, m.Name) })
 		if err != nil {
 			c.Logf("warning: cannot mark backup %s as unverified: %v", m.Name, err)

@@ -22,10 +22,11 @@ import (
 // concurrentReads hides the latency of object storage.
 const concurrentReads = 8
 
-// hitEdges returns the edges that the mistake has deleted at some time. Those of one source are adjacent.
-func (h *history) hitEdges() (keys []edgeKey) {
+// edgesDeletedByIncident returns the edges that the incident has deleted at some time. Those of one source are
+// adjacent.
+func (h *history) edgesDeletedByIncident() (keys []edgeKey) {
 	for key, e := range h.edges { // any order: sorted below
-		if e.hitBefore || h.isLost(key, e) {
+		if e.lostEarlier || h.isLost(key, e) {
 			keys = append(keys, key)
 		}
 	}
@@ -128,8 +129,8 @@ func (p *pass) recoverDeleted(ctx context.Context) error {
 		return err
 	}
 
-	p.total = uint64(len(p.hit))
-	for round := range slices.Chunk(p.hit, roundSize) {
+	p.total = uint64(len(p.deletedEdges))
+	for round := range slices.Chunk(p.deletedEdges, roundSize) {
 		edges, err := p.deletedEdges(ctx, round)
 		if err != nil {
 			return err
@@ -180,8 +181,8 @@ func (p *pass) deletedEdges(ctx context.Context, keys []edgeKey) (edges []*lostE
 	return edges, nil
 }
 
-// judgeDeleted returns why a deleted edge must stay as it is. Otherwise it returns the jobs that cover the edge.
-func (h *history) judgeDeleted(lost *lostEdge) (reason string, covering []*job) {
+// checkDeleted returns why a deleted edge must stay as it is. Otherwise it returns the jobs that cover the edge.
+func (h *history) checkDeleted(lost *lostEdge) (reason string, covering []*job) {
 	e := h.edges[lost.key]
 	switch {
 	case e.deleted == notDeleted:

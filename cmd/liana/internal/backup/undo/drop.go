@@ -231,8 +231,8 @@ func (u *Undo) droppedEdge(stored restore.Edge) (*lostEdge, error) {
 	return e, err
 }
 
-// judgeDropped is like judgeDeleted for an edge of a dropped type.
-func (h *history) judgeDropped(lost *lostEdge) (reason string, covering []*job) {
+// checkDropped is like checkDeleted for an edge of a dropped type.
+func (h *history) checkDropped(lost *lostEdge) (reason string, covering []*job) {
 	if e := h.edges[lost.key]; e != nil {
 		if e.deleted == notDeleted {
 			return reasonExists, nil

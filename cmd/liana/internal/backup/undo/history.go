@@ -21,7 +21,7 @@ const (
 	receiptPrefix = "undo-"
 )
 
-// A history summarizes the changes of the affected edges and counters since the base of a mistake.
+// A history summarizes the changes of the affected edges and counters since the base of an incident.
 type history struct {
 	incident *incident
 	jobs     *jobSet
@@ -81,8 +81,8 @@ type edgeHistory struct {
 	// tombstone is the time of the last delete after that one, if the edge's type remembers those.
 	tombstone int64
 
-	// hitBefore is true if the mistake has deleted an earlier version.
-	hitBefore bool
+	// lostEarlier is true if the incident has deleted an earlier version.
+	lostEarlier bool
 }
 
 type counterHistory struct {
@@ -132,7 +132,7 @@ func (h *history) addTypes(schema *graph.Schema) {
 	}
 }
 
-// findDeletedEdges reads the period of a DeletedEdges mistake, so that the history can follow its edges from the base.
+// findDeletedEdges reads the period of a DeletedEdges incident, so that the history can follow its edges from the base.
 func (h *history) findDeletedEdges(ctx context.Context, opts *Options) error {
 	m := h.incident
 	return newLogReader(opts, m.base).read(ctx, m.Until, func(c *restore.Change) error {
@@ -210,7 +210,7 @@ func (h *history) applyEdge(c *restore.Change) error {
 	case restore.EdgeStored, restore.EdgeHidden:
 		hidden := c.Kind == restore.EdgeHidden // The delete before such a change only moved the edge.
 		lost := !hidden && h.isLost(key, e)
-		*e = edgeHistory{seen: true, hitBefore: e.hitBefore || lost}
+		*e = edgeHistory{seen: true, lostEarlier: e.lostEarlier || lost}
 		e.version = version{time: c.EdgeTime, props: bytes.Clone(c.Props), written: c.CommitTime, hidden: hidden}
 	default:
 		h.applyDelete(e, c)
@@ -253,11 +253,11 @@ func (h *history) applyDelete(e *edgeHistory, c *restore.Change) {
 	}
 }
 
-// isLost reports whether the last change of an edge is a delete, and the mistake made it or would have made it.
+// isLost reports whether the last change of an edge is a delete, and the incident made it or would have made it.
 func (h *history) isLost(key edgeKey, e *edgeHistory) bool {
 	m := h.incident
 	if m.Kind == DeletedEdges {
-		return e.deleted == byClient && !e.hitBefore && e.deletedAt > m.After && e.deletedAt <= m.Until
+		return e.deleted == byClient && !e.lostEarlier && e.deletedAt > m.After && e.deletedAt <= m.Until
 	}
 	if h.deleter(key, e) == nil {
 		return false
@@ -380,7 +380,7 @@ func (h *history) deletionsSince(v graph.Vertex, t int64) []*job {
 	return slices.DeleteFunc(slices.Clone(h.jobs.byVertex[v]), func(j *job) bool { return j.Clearing || j.end < t })
 }
 
-// anyStands reports whether one of the jobs has not been undone.
-func (h *history) anyStands(jobs []*job) bool {
+// anyInEffect reports whether one of the jobs has not been undone.
+func (h *history) anyInEffect(jobs []*job) bool {
 	return slices.ContainsFunc(jobs, func(j *job) bool { return !h.jobs.isUndone(j) })
 }

@@ -24,19 +24,19 @@ const (
 	maxNamed = 5
 )
 
-// A incident is what a Target selects in a history.
+// An incident is the set of accidental deletions that a Target selects in a history.
 type incident struct {
 	*Target
-	// start is 0 if the history has no such mistake.
+	// start is 0 if the history has no such incident.
 	start, end int64
 	jobs       *jobSet
 	// base is the backup from which the lost data is read. It can be newer than that of jobs.
 	base *base
 
-	selected   []*job        // for DeletedVertex and ClearedList, in order
-	obstructed int           // the number of selected jobs with an obstacle
-	ambiguous  [][2]*job     // two jobs of a vertex of which the target may mean either or both
-	schema     *graph.Schema // for DroppedType, the first schema without the type
+	selected  []*job        // for DeletedVertex and ClearedList, in order
+	conflicts int           // the number of selected jobs that have a conflicting job
+	ambiguous [][2]*job     // two jobs of a vertex of which the target may mean either or both
+	schema    *graph.Schema // for DroppedType, the first schema without the type
 	// earlier is the start of an earlier drop that has not been undone, and droppedAgain that of the last later drop
 	// of the same names. Each is 0 if there is none.
 	earlier, droppedAgain int64
@@ -96,7 +96,7 @@ type search struct {
 	found  *incident
 }
 
-// extend adds the events between an older backup and the previous one, and selects the mistake again.
+// extend adds the events between an older backup and the previous one, and selects the incident again.
 func (s *search) extend(ctx context.Context, manifest *backup.Manifest) error {
 	b, err := openBase(ctx, s.opts.Repo, manifest)
 	if err != nil {
@@ -182,7 +182,7 @@ func (m *incident) neededFrom() int64 {
 	return m.jobs.earliestRelated(m.start)
 }
 
-// chooseBase sets the base of the mistake, or fails if the search has not found all of it.
+// chooseBase sets the base of the incident, or fails if the search has not found all of it.
 func (s *search) chooseBase() error {
 	m := s.found
 	oldest := m.jobs.base
@@ -251,7 +251,7 @@ func (m *incident) lastWithRepetitions(jobs []*job) []*job {
 			continue
 		}
 
-		// A repetition can also find a few new edges, and a real erasure can precede the mistake.
+		// A repetition can also find a few new edges, and a real erasure can precede the incident.
 		if (soon || next.empty) && m.jobs.ledger[next.name] == 0 {
 			m.ambiguous = append(m.ambiguous, [2]*job{previous, next})
 		}
@@ -357,9 +357,9 @@ func (u *Undo) checkStringIDs(ctx context.Context) error {
 	return nil
 }
 
-// obstacle returns a job of j's vertex that has not been undone, and that deleted the vertex again after j, or left
-// nothing for j to delete. It returns nil if there is none.
-func (m *incident) obstacle(j *job) *job {
+// conflictingJob returns a job of j's vertex that has not been undone, and that deleted the vertex again after j,
+// or left nothing for j to delete. It returns nil if there is none.
+func (m *incident) conflictingJob(j *job) *job {
 	for _, other := range m.jobs.byVertex[j.Vertex] {
 		later := other.startPosition > j.startPosition
 		switch {
@@ -373,21 +373,21 @@ func (m *incident) obstacle(j *job) *job {
 	return nil
 }
 
-// reportObstacles warns of the selected jobs that have an obstacle.
-func (u *Undo) reportObstacles(ctx context.Context) error {
-	var obstacles []*job
+// reportConflicts warns of the selected jobs that have a conflicting job.
+func (u *Undo) reportConflicts(ctx context.Context) error {
+	var conflicts []*job
 	for _, j := range u.incident.selected {
-		if other := u.incident.obstacle(j); other != nil {
-			obstacles = append(obstacles, other)
+		if other := u.incident.conflictingJob(j); other != nil {
+			conflicts = append(conflicts, other)
 		}
 	}
-	u.incident.obstructed = len(obstacles)
-	if len(obstacles) == 0 {
+	u.incident.conflicts = len(conflicts)
+	if len(conflicts) == 0 {
 		return nil
 	}
 
 	var vertices []graph.Vertex
-	examples := obstacles[:min(len(obstacles), maxNamed)]
+	examples := conflicts[:min(len(conflicts), maxNamed)]
 	for _, j := range examples {
 		vertices = append(vertices, j.Vertex)
 	}
@@ -402,7 +402,7 @@ func (u *Undo) reportObstacles(ctx context.Context) error {
 	}
 	u.opts.Console.Logf("warning: the data of %s stays deleted because of other jobs of the same vertices, "+
 		"such as %s; if those were mistakes too, undo them as well",
-		cli.Plural(len(obstacles), "selected job"), strings.Join(parts, ", "))
+		cli.Plural(len(conflicts), "selected job"), strings.Join(parts, ", "))
 	return nil
 }
 

@@ -12,8 +12,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// ledgerKey is the free-form counter whose receipts record which mistakes have been undone. The counter itself is
-// deleted again, but its receipts remain. A receipt starts with the time of its mistake and a hyphen.
+// ledgerKey is the free-form counter whose receipts record which incidents have been undone. The counter itself is
+// deleted again, but its receipts remain. A receipt starts with the time of its incident and a hyphen.
 const ledgerKey = "liana:undo"
 
 // A job deletes a vertex or clears one of its lists.
@@ -57,7 +57,7 @@ func newJobSet(b *base) *jobSet {
 	return &jobSet{base: b, byVertex: map[graph.Vertex][]*job{}, ledger: map[string]int64{}}
 }
 
-// isUndone reports whether this undo or another one has declared j a mistake.
+// isUndone reports whether this undo or another one has selected j.
 func (s *jobSet) isUndone(j *job) bool { return j.selected || s.ledger[j.name] != 0 }
 
 // apply ignores the changes that do not concern jobs.
@@ -181,7 +181,7 @@ func (s *jobSet) earliestRelated(t int64) int64 {
 	return t
 }
 
-// recordUndone adds the names of mistakes to the ledger.
+// recordUndone adds the names of incidents to the ledger.
 func recordUndone(ctx context.Context, counters lianav1.CountersClient, names []string) error {
 	ref := &lianav1.CounterRef{Key: ledgerKey}
 	req := &lianav1.IncrByBatchRequest{Cause: lianav1.Cause_UNDO}

@@ -44,7 +44,7 @@ type pass struct {
 	done, total uint64 // edges; total is 0 if it is unknown
 }
 
-// A lostEdge is a version of an edge that the mistake has deleted.
+// A lostEdge is a version of an edge that the incident has deleted.
 type lostEdge struct {
 	key     edgeKey // in the live schema
 	dropped edgeKey // in the schema before a drop
@@ -54,7 +54,7 @@ type lostEdge struct {
 	time int64
 }
 
-// A lostValue is a value that the mistake has removed from a counter.
+// A lostValue is a value that the incident has removed from a counter.
 type lostValue struct {
 	counter   graph.CounterRef // in the live schema
 	dropped   graph.Vertex     // in the schema before a drop
@@ -76,7 +76,7 @@ func (p *pass) reject(name, reason string) {
 	p.opts.Console.Logf("cannot write %s: %s", name, reason)
 }
 
-// recordIncident adds the mistake to the ledger. It precedes the writes, so that of two concurrent undos that share
+// recordIncident adds the incident to the ledger. It precedes the writes, so that of two concurrent undos that share
 // an edge, at least one knows of the other.
 func (p *pass) recordIncident(ctx context.Context) error {
 	if p.preview {
@@ -138,18 +138,18 @@ func (p *pass) showProgress() {
 
 // admit reports whether to add e, and sets its time. Otherwise it counts e as skipped or rejected.
 func (p *pass) admit(e *lostEdge) bool {
-	judge := p.history.judgeDeleted
+	check := p.history.checkDeleted
 	if p.incident.Kind == DroppedType {
-		judge = p.history.judgeDropped
+		check = p.history.checkDropped
 	}
 
-	reason, covering := judge(e)
+	reason, covering := check(e)
 	switch {
 	case e.named.Src.Id == "" || e.named.Dst.Id == "":
 		reason = reasonLostID
 	case hasExpired(e.named.ExpireAt):
 		reason = reasonExpired
-	case p.history.anyStands(covering):
+	case p.history.anyInEffect(covering):
 		reason = reasonOtherJob
 	}
 	if reason != "" {
@@ -340,7 +340,8 @@ func (p *pass) admitValue(v *lostValue) bool {
 		reason = reasonExpired
 	case h.receipts[receiptKey{v.counter, inc.Receipt}] != 0:
 		reason = reasonRecovered
-	case h.anyStands(h.deletionsSince(v.counter.Vertex, v.lostAt)), h.anyStands(h.deletionsSince(v.dropped, v.lostAt)):
+	case h.anyInEffect(h.deletionsSince(v.counter.Vertex, v.lostAt)),
+		h.anyInEffect(h.deletionsSince(v.dropped, v.lostAt)):
 		reason = reasonOtherJob
 	default:
 		return true

@@ -48,7 +48,7 @@ func (ds *declarations) add(name string, old *declaration) *declaration {
 	return d
 }
 
-// schemaWithDropped returns the live schema in YAML, with the declarations that the mistake has dropped.
+// schemaWithDropped returns the live schema in YAML, with the declarations that the incident has dropped.
 // Those that have been added again stay as they are.
 func (u *Undo) schemaWithDropped() (string, error) {
 	var old, dropped, live schemaFile

@@ -11,10 +11,10 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Kind is a kind of mistake.
+// Kind is a kind of incident.
 type Kind int
 
-// These are the mistakes that can be undone.
+// These are the incidents that can be undone.
 const (
 	DeletedVertex Kind = iota
 	ClearedList
@@ -22,7 +22,7 @@ const (
 	DeletedEdges // A client deleted single edges.
 )
 
-// A Target describes the mistake to look for. Times are commit times in Unix microseconds.
+// A Target describes the incident to look for. Times are commit times in Unix microseconds.
 type Target struct {
 	Kind Kind
 	// Vertices and Keys, unless they are empty, limit DeletedVertex and ClearedList to the jobs of these vertices,

@@ -3,10 +3,10 @@
 //
 // # One history
 //
-// Every decision rests on one stream of changes. It starts at a backup from before the mistake, runs through the
+// Every decision rests on one stream of changes. It starts at a backup from before the incident, runs through the
 // change archive, and continues in the cluster's change logs at the positions where the archive ends. It therefore
 // reaches the present, or the undo fails. A first read of it finds the jobs and schema changes, from which the
-// [Target] selects the mistake. A second read follows the affected edges and counters, and continues after each
+// [Target] selects the incident. A second read follows the affected edges and counters, and continues after each
 // write. The backup supplies only the attributes of lost data, from the blocks of the affected vertices. A drop is
 // the exception, because it leaves no change for each edge.
 //
@@ -31,8 +31,8 @@
 // again. A whole job can also run between a decision and its write. The next read finds that, and the undo reports
 // the data. It never deletes an edge or a metric, so it can be interrupted at any time.
 //
-// A type that resolves conflicts by time remembers the mistake's deletes, which defeat an add with the original time.
-// Such an edge gets the time just after the jobs that cover it instead. It then wins against the mistake and loses
+// A type that resolves conflicts by time remembers the incident's deletes, which defeat an add with the original time.
+// Such an edge gets the time just after the jobs that cover it instead. It then wins against the incident and loses
 // against every later write, even a delete that found no edge.
 package undo
 
@@ -73,7 +73,7 @@ type Options struct {
 
 // Summary is the result of an undo or of its preview.
 type Summary struct {
-	Incident string `json:"mistake"`
+	Incident string `json:"incident"`
 	Start    string `json:"start"`
 	End      string `json:"end"`
 	// Jobs counts the selected deletions or clears by the API key that started them.
@@ -98,21 +98,21 @@ type Skipped struct {
 	Examples []string `json:"examples,omitempty"`
 }
 
-// An Undo undoes one mistake. It is not safe for concurrent use.
+// An Undo undoes one incident. It is not safe for concurrent use.
 type Undo struct {
 	opts     Options
 	live     *graph.Schema
 	incident *incident
 	history  *history
 
-	// hit holds the edges that the mistake has deleted, unless it is a drop.
-	hit []edgeKey
+	// deletedEdges holds the edges that the incident has deleted, unless it is a drop.
+	deletedEdges []edgeKey
 	// For a drop, these fields hold the data and the schema from just before it.
 	data *restore.Archive
 	old  *graph.Schema
 }
 
-// Prepare finds the mistake, and reads the history up to now and the lost data. It changes nothing in the cluster.
+// Prepare finds the incident, and reads the history up to now and the lost data. It changes nothing in the cluster.
 // If it finds a backup damaged, it starts again without that one.
 func Prepare(ctx context.Context, target *Target, opts Options) (*Undo, error) {
 	live, err := cli.FetchSchema(ctx, opts.Admin)
@@ -171,11 +171,11 @@ func (u *Undo) prepare(ctx context.Context, target *Target) (err error) {
 		return nil
 	}
 
-	if err := u.reportObstacles(ctx); err != nil {
+	if err := u.reportConflicts(ctx); err != nil {
 		return err
 	}
-	u.hit = u.history.hitEdges()
-	return u.history.readBackup(ctx, u.opts.Console, u.hit)
+	u.deletedEdges = u.history.edgesDeletedByIncident()
+	return u.history.readBackup(ctx, u.opts.Console, u.deletedEdges)
 }
 
 // readUntilJobsEnd reads the history until it has the end of each selected job.
@@ -203,13 +203,13 @@ func (u *Undo) readUntilJobsEnd(ctx context.Context) error {
 	return nil
 }
 
-// CheckUseful returns an error if s, the result of Apply, suggests that the wrong mistake was selected.
+// CheckUseful returns an error if s, the result of Apply, suggests that the wrong incident was selected.
 func (u *Undo) CheckUseful(s *Summary) error {
 	m := u.incident
 	switch {
 	case s.Edges+s.Counters+s.Rejected+s.Raced > 0:
 		return nil
-	case m.obstructed > 0 && m.obstructed == len(m.selected):
+	case m.conflicts > 0 && m.conflicts == len(m.selected):
 		return errors.New("nothing was recovered, because other jobs of the same vertices keep the data deleted; " +
 			"the selected jobs now count as undone, so undoing the others would recover the data")
 	case len(s.Skipped) == 0:
@@ -222,7 +222,7 @@ func (u *Undo) CheckUseful(s *Summary) error {
 // Preview returns what Apply would send to the cluster. Only the cluster knows which writes it rejects.
 func (u *Undo) Preview(ctx context.Context) (Summary, error) { return u.run(ctx, true) }
 
-// Apply undoes the mistake. After an error, it is safe to start again with Prepare.
+// Apply undoes the incident. After an error, it is safe to start again with Prepare.
 func (u *Undo) Apply(ctx context.Context) (Summary, error) { return u.run(ctx, false) }
 
 func (u *Undo) run(ctx context.Context, preview bool) (Summary, error) {

@@ -130,16 +130,16 @@ func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row stri
 	if label := resp.GetPreviousLabel(); label != "" {
 		header, row = header+"\tPREVIOUS", row+"\t"+formatLabels(label)
 	} else if len(w.labels) > 0 {
-		header = header + "\tPREVIOUS"
-		row = row + "\t-"
+		header += "\tPREVIOUS"
+		row += "\t-"
 	}
 	if w.count {
 		text := "unavailable"
 		if count != nil {
 			text = strconv.FormatUint(*count, 10)
 		}
-		header = header + "\tCOUNT"
-		row = row + "\t" + text
+		header += "\tCOUNT"
+		row += "\t" + text
 	}
 	if resp, ok := resp.(interface{ GetQuota() *lianav1.QuotaStatus }); ok {
 		header, row = cli.AppendQuotaColumns(header, row, resp.GetQuota())
@@ -180,7 +180,8 @@ declares "conflicts". If the type declares "labels: many", an existing edge gain
 			}
 
 			if upsert {
-				return w.print(env, resp, "CHANGED\tCREATED", cli.YesNo(resp.Changed)+"\t"+cli.YesNo(resp.Created), resp.Count)
+				row := cli.YesNo(resp.Changed) + "\t" + cli.YesNo(resp.Created)
+				return w.print(env, resp, "CHANGED\tCREATED", row, resp.Count)
 			}
 			return w.print(env, resp, "CHANGED", cli.YesNo(resp.Changed), resp.Count)
 		},

@@ -4,12 +4,12 @@
 // edge, and an import would bring back every deleted one. Revoking the API key of the migration does not prevent
 // that, because operators have keys of their own, and a cluster may have none.
 //
-// A fence consists of ordinary counters, whose values are the time at which it was raised. The server does not
-// interpret them, but it replicates them and backs them up like any other data. Each edge type and each metric of a
-// source has one counter for its name and one for its numeric ID. The fence therefore holds if the type is renamed,
-// and if it is dropped and recovered.
+// A [Marker] records the cutover. It consists of ordinary counters, whose values are the time at which it was set.
+// The server does not interpret them, but it replicates them and backs them up like any other data. Each edge type
+// and each metric of a source has one counter for its name and one for its numeric ID. The marker therefore holds
+// if the type is renamed, and if it is dropped and recovered.
 //
-// A command checks the fence after it has read the source, and before it writes. What it then writes was read while
+// A command checks the marker after it has read the source, and before it writes. What it then writes was read while
 // the application still wrote to the source.
 package cutover
 
@@ -24,10 +24,10 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// keyPrefix starts the key of every counter of a fence.
+// keyPrefix starts the key of every counter of a marker.
 const keyPrefix = "liana:migrated:"
 
-// Marker is the fence of one source.
+// A Marker records that the migration of one source has finished.
 type Marker struct {
 	client lianav1.CountersClient
 	source string
@@ -36,7 +36,7 @@ type Marker struct {
 	unknown string
 }
 
-// New returns the fence for the contents of a source. name is that of the source in its migration file.
+// New returns the marker for the contents of a source. name is that of the source in its migration file.
 func New(client lianav1.CountersClient, schema *graph.Schema, name string, contents datasource.Contents) *Marker {
 	m := &Marker{client: client, source: name}
 	for _, v := range contents.Variants {
@@ -79,7 +79,7 @@ func findVariant(schema *graph.Schema, v datasource.Variant) *graph.EdgeTypeDef 
 
 // Set makes Check fail from now on. It is safe to repeat.
 func (m *Marker) Set(ctx context.Context) error {
-	// Fencing another cluster by mistake would leave the right one open.
+	// Marking another cluster by mistake would leave the right one open.
 	if m.unknown != "" {
 		return fmt.Errorf("the schema has no %s; check --addr and the migration file", m.unknown)
 	}
@@ -93,7 +93,7 @@ func (m *Marker) Set(ctx context.Context) error {
 	return nil
 }
 
-// Clear undoes Raise. It is safe to repeat.
+// Clear undoes Set. It is safe to repeat.
 func (m *Marker) Clear(ctx context.Context) error {
 	for _, ref := range m.refs {
 		req := &lianav1.DeleteCounterRequest{Counter: ref, Cause: lianav1.Cause_IMPORT}
@@ -104,7 +104,7 @@ func (m *Marker) Clear(ctx context.Context) error {
 	return nil
 }
 
-// Check returns an error if the fence is raised, or if that cannot be determined.
+// Check returns an error if the marker is set, or if that cannot be determined.
 func (m *Marker) Check(ctx context.Context) error {
 	if len(m.refs) == 0 {
 		return nil

@@ -25,7 +25,7 @@ const (
 	sampleEdges = 20
 	// samplePageRows is small because --where may be slow.
 	samplePageRows = 100
-	// wrappedPercent is the share of wrapped IDs from which they are a doubt, and not merely invalid rows.
+	// wrappedPercent is the share of wrapped IDs from which they are an ambiguity, and not merely invalid rows.
 	wrappedPercent = 10
 	// concurrentReads limits the calls of StoredEdges.
 	concurrentReads = 16
@@ -106,7 +106,7 @@ func (s *sample) addEdge(r Row) {
 	}
 
 	isValid := err == nil
-	if IsWrappedID(err) { // The wrapper must not hide a doubt about the time.
+	if IsWrappedID(err) { // The wrapper must not hide an ambiguity about the time.
 		s.wrapped = append(s.wrapped, r.Mapping.vertices.wrappedIDs(r.Fields)...)
 		err = r.Mapping.applyColumns(m, r.Fields)
 	}
@@ -135,7 +135,7 @@ func (s *sample) addEdge(r Row) {
 	}
 }
 
-// ambiguities returns the doubts about the sampled part.
+// ambiguities returns the ambiguities about the sampled part.
 func (s sample) ambiguities(part sourcePart) (ambiguities []Ambiguity) {
 	if len(s.wrapped) > 0 && 100*len(s.wrapped) >= wrappedPercent*s.rows {
 		ambiguities = append(ambiguities, s.wrapperAmbiguity(part))
@@ -201,7 +201,7 @@ type Inspection struct {
 	edges []*lianav1.Mutation
 }
 
-// Prepare binds a source to the schema, and returns an error if there is any doubt about it.
+// Prepare binds a source to the schema, and returns an error if there is any ambiguity about it.
 func Prepare(
 	ctx context.Context, source Source, target Target, duplicates string, pageRows int,
 ) (out Inspection, err error) {
@@ -233,7 +233,7 @@ func Prepare(
 
 	if info.resolveDuplicates != nil {
 		more, err := info.resolveDuplicates(ctx, duplicates)
-		if err != nil && len(ambiguities) == 0 { // Otherwise the error may be a consequence of a doubt.
+		if err != nil && len(ambiguities) == 0 { // Otherwise the error may be a consequence of an ambiguity.
 			return out, err
 		}
 		ambiguities = append(ambiguities, more...)
@@ -345,8 +345,8 @@ func StoredEdges(
 	return stored, workers.Wait()
 }
 
-// ambiguityError returns a *DoubtError that shows how the first rows would be read. It returns nil if there are no
-// doubts.
+// ambiguityError returns an *AmbiguityError that shows how the first rows would be read. It returns nil if there are no
+// ambiguities.
 func ambiguityError(ctx context.Context, source Source, ambiguities ...Ambiguity) error {
 	if len(ambiguities) == 0 {
 		return nil

@@ -6,7 +6,7 @@
 // single edges. Packages importer and verify use them.
 //
 // A source is read correctly or refused. [Prepare] must be called before its rows are used. It fails if the source
-// is empty, or if it is doubtful how it should be read. A [DoubtError] lists the settings that settle each doubt.
+// is empty or ambiguous. An [AmbiguityError] lists the settings that resolve each ambiguity.
 // The checks for columns that select rows, for wrapped IDs and for IDs that differ in case judge values, not names.
 // They continue on every row that is read later, so they also find what a sample misses.
 package datasource

@@ -92,7 +92,7 @@ func openDataFile(
 }
 
 // withFirstRows adds the values of the first rows, including any header, to an error about the
-// columns. Unlike doubtError, it does not need to know the roles of the columns.
+// columns. Unlike ambiguityError, it does not need to know the roles of the columns.
 func (f *dataFile) withFirstRows(err error) error {
 	selection := datafile.Selection{Width: len(f.Names), Verbatim: true}
 	for i, name := range f.Names {

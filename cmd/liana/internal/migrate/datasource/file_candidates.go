@@ -12,13 +12,13 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 )
 
-// If the names of the columns do not settle their roles, the import proposes the likeliest columns. It never uses
+// If the names of the columns do not determine their roles, the import proposes the likeliest columns. It never uses
 // one of them until the user has chosen it.
 
 const (
 	// candidateRows is the number of rows by which candidates are judged.
 	candidateRows = 10_000
-	// maxProposals is the largest number of ways to assign the roles that a doubt offers.
+	// maxProposals is the largest number of ways to assign the roles that an ambiguity offers.
 	maxProposals = 16
 )
 
@@ -164,7 +164,7 @@ func (k recordKind) propose(file *datafile.File, candidates []*candidate, a, b *
 	return remedy(strings.Join(clauses, ", "), "columns", strings.Join(entries, ","))
 }
 
-// headerAmbiguity returns the doubt about a first row that has only words.
+// headerAmbiguity returns the ambiguity about a first row that has only words.
 func headerAmbiguity(file *datafile.File) Ambiguity {
 	isData := remedy("the first row is data", "header", "false")
 	candidates, _ := readCandidates(file, true) // The import reports an error.

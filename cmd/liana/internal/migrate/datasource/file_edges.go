@@ -126,7 +126,7 @@ func (s *edgeFile) hasLocalTimes() bool {
 	return a != b
 }
 
-// ambiguities implements Info.doubts.
+// ambiguities implements Info.ambiguities.
 func (s *edgeFile) ambiguities(ctx context.Context, edges []*lianav1.Mutation) ([]Ambiguity, error) {
 	var ambiguities []Ambiguity
 	if c := s.columns; c.inferred && s.mapping != nil && s.typeIndex >= 0 && len(edges) == 0 {

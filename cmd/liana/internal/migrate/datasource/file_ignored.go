@@ -14,7 +14,7 @@ import (
 // fileSampleRows is the number of rows at the start of a file whose ignored columns are sampled.
 const fileSampleRows = 1_000_000
 
-// columnAmbiguities returns the doubts about the header and the ignored columns, and starts to watch those
+// columnAmbiguities returns the ambiguities about the header and the ignored columns, and starts to watch those
 // columns. needsLabel is true if the edge type has labels, but the import provides none.
 func (f *dataFile) columnAmbiguities(ctx context.Context, needsLabel bool) (ambiguities []Ambiguity, err error) {
 	c := f.columns
@@ -96,7 +96,7 @@ func (f *dataFile) ignoredColumns() (columns []datafile.Column, summaries []*ign
 func isNested(name, parent string) bool { return strings.HasPrefix(name, parent+".") }
 
 // sampleIgnored adds the first rows to the summaries of the columns. It includes those that --where excludes, so
-// that a condition on one column does not change the doubts about the others. It returns the JSON keys that
+// that a condition on one column does not change the ambiguities about the others. It returns the JSON keys that
 // checkNewKey would reject in these rows.
 func (f *dataFile) sampleIgnored(
 	ctx context.Context, columns []datafile.Column, summaries []*ignoredColumn,
@@ -160,7 +160,7 @@ func (f *dataFile) checkNewKey(name string) error {
 		name, selectorRemedy)
 }
 
-// newKeyAmbiguity returns the doubt about JSON keys that the start of the file lacks.
+// newKeyAmbiguity returns the ambiguity about JSON keys that the start of the file lacks.
 func newKeyAmbiguity(keys []string) Ambiguity {
 	absent := Remedy{If: "only the lines without these keys count"}
 	for _, key := range keys {
@@ -172,8 +172,8 @@ func newKeyAmbiguity(keys []string) Ambiguity {
 	}
 }
 
-// missingRoles returns the doubts that an ignored column holds the time or the label. A doubt has no remedies if no
-// column could.
+// missingRoles returns the ambiguities that arise if an ignored column may hold the time or the label. An
+// ambiguity has no remedies if no column could.
 func (c *fileColumns) missingRoles(columns []datafile.Column, summaries []*ignoredColumn) (times, labels Ambiguity) {
 	ambiguityAbout := func(reason string, roleOf func(*ignoredColumn) string) Ambiguity {
 		ambiguity := Ambiguity{Reason: reason}

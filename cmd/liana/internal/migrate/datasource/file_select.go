@@ -231,7 +231,7 @@ func (c *rowChoice) dropped(number uint64) bool {
 // independentRows is the remedy for a source that is not a history.
 var independentRows = remedy("no row cancels another, as a share does not cancel a like", "duplicates", "first")
 
-// scan runs findDuplicates on the rows of f. It returns a doubt if --where matches nothing.
+// scan runs findDuplicates on the rows of f. It returns an ambiguity if --where matches nothing.
 func (f *dataFile) scan(
 	ctx context.Context, rows RowReader, newest bool, visit func(*occurrence, occurrence),
 ) (ambiguities []Ambiguity, err error) {
@@ -240,7 +240,8 @@ func (f *dataFile) scan(
 	case err != nil || !f.Seekable():
 		return nil, err
 	case len(f.where) > 0 && result.matching == 0:
-		return []Ambiguity{{Reason: fmt.Sprintf("%s matches none of the %s; values are compared exactly, including case",
+		return []Ambiguity{{Reason: fmt.Sprintf(
+			"%s matches none of the %s; values are compared exactly, including case",
 			quoteAll(f.where), cli.Plural(result.excluded, "row"))}}, nil
 	case newest && result.unreadable != 0:
 		return []Ambiguity{{

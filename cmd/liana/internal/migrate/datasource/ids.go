@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
-// ReadOptions settle the doubts that every kind of source can raise.
+// ReadOptions resolve the ambiguities that every kind of source can raise.
 type ReadOptions struct {
 	// IDWrappers lists the wrappers to remove from IDs. See WrapperNames.
 	IDWrappers []string `json:",omitempty"`
@@ -173,7 +173,7 @@ func (f idFormat) parseUnwrapped(text string, stringIDs bool) (string, error) {
 // wrapperSetting returns the setting that names a wrapper.
 func (f idFormat) wrapperSetting(name string) string { return f.syntax.setting("id-wrapper", name) }
 
-// wrapperAmbiguity returns the doubt about IDs that were rejected with a *wrappedIDError.
+// wrapperAmbiguity returns the ambiguity about IDs that were rejected with a *wrappedIDError.
 func wrapperAmbiguity(texts []string) Ambiguity {
 	ambiguity := Ambiguity{Reason: "the IDs have a wrapper of a serializer or an exporter"}
 	if r := chooseWrappers(texts); len(r.Settings) > 0 && len(r.Settings) <= maxWrappers {

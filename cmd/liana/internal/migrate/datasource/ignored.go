@@ -17,7 +17,7 @@ import (
 // Such columns have arbitrary names, so only their values are judged. This happens twice:
 //
 //  1. Before anything is written, a bounded sample of the source is added to each ignoredColumn. A
-//     column whose values look like those of a selector is a doubt.
+//     column whose values look like those of a selector is an ambiguity.
 //  2. A column that had only one value in the sample is watched: it is read with every later row, and
 //     the command stops at the first row that makes it look like a selector. This finds a rare value
 //     without another pass over the source, and a value that first appears during a comparison.
@@ -27,9 +27,9 @@ const (
 	maxStates = 32
 	// maxUniqueStates is the largest number of values that can be states although none of them repeats.
 	maxUniqueStates = 4
-	// shownValues is the number of values of a column that a doubt shows.
+	// shownValues is the number of values of a column that an ambiguity shows.
 	shownValues = 5
-	// maxConditions is the number of conditions that a doubt offers.
+	// maxConditions is the number of conditions that an ambiguity offers.
 	maxConditions = 7
 	// maxValueBytes is the length of the prefix by which values are compared.
 	maxValueBytes = 256
@@ -197,7 +197,7 @@ func (c *ignoredColumn) byFrequency() []*valueCount {
 	return values
 }
 
-// shown returns the values that a doubt shows, starting with the most frequent.
+// shown returns the values that an ambiguity shows, starting with the most frequent.
 func (c *ignoredColumn) shown() []*valueCount {
 	values := c.byFrequency()
 	if len(values) <= shownValues {
@@ -254,8 +254,8 @@ func (c *ignoredColumn) check(value []byte, remedy string) error {
 	return c.err
 }
 
-// selectorAmbiguities prints the names of the ignored columns, and returns one doubt about all that may select rows. hint,
-// if not empty, is the last line of its reason.
+// selectorAmbiguities prints the names of the ignored columns, and returns one ambiguity about all that may select
+// rows. hint, if not empty, is the last line of its reason.
 func selectorAmbiguities(columns []*ignoredColumn, hint string, logf func(string, ...any)) []Ambiguity {
 	var names []string
 	var selectors []*ignoredColumn

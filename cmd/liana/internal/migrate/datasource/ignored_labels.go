@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// offerLabels adapts the doubt of judgeIgnored to an edge type whose labels the mapping does not provide. asLabel
-// returns the setting that gives one of the columns the role label.
+// offerLabels adapts the ambiguity of selectorAmbiguities to an edge type whose labels the mapping does not
+// provide. asLabel returns the setting that gives one of the columns the role label.
 func (d *Ambiguity) offerLabels(columns []*ignoredColumn, s optionSyntax, asLabel func(column int) Setting) {
 	d.warnOfNoLabel(fmt.Sprintf("give a column the role label in %s, and translate any codes as in %s",
 		s.mention("columns"), s.setting("label", "LABEL=VALUE,LABEL=VALUE")))

@@ -49,7 +49,7 @@ func (s *redisSource) Lookup(ctx context.Context, v Variant, edges []EdgeLookup)
 	return &redisRows{opts: s.opts, reader: &items}, err
 }
 
-// listKeys returns the Redis keys of a vertex's edge list, one for each spelling of its ID. It returns none
+// listKeys returns the Redis keys of a vertex's edge list, one for each encoding of its ID. It returns none
 // unless a single pattern holds the whole list, and all members of its keys can be listed and are edges.
 func (s *redisSource) listKeys(v Variant, d lianav1.Direction, id string) (_ *keyMapping, names []string) {
 	var keys []*keyMapping

@@ -62,7 +62,7 @@ func (k *keyMapping) selects(item *rediskeys.Item) bool {
 	return len(k.conditions) == 0 || satisfies(k.value(item), k.conditions)
 }
 
-// ambiguities implements Info.doubts. It samples the values that score: none ignores, and starts to watch them.
+// ambiguities implements Info.ambiguities. It samples the values that score: none ignores, and starts to watch them.
 func (s *redisSource) ambiguities(ctx context.Context, _ []*lianav1.Mutation) (ambiguities []Ambiguity, err error) {
 	for i, key := range s.opts.keys {
 		if !key.hasValues() || s.opts.scoreMicros != 0 {
@@ -83,7 +83,8 @@ func (s *redisSource) ambiguities(ctx context.Context, _ []*lianav1.Mutation) (a
 		for _, ambiguity := range selectorAmbiguities([]*ignoredColumn{column}, "", logf) {
 			ambiguity.Reason = "in " + key.setting + ", " + ambiguity.Reason
 			if key.edges.needsLabel() {
-				ambiguity.warnOfNoLabel("give each value a source of its own, with where and a pattern that ends in :LABEL")
+				ambiguity.warnOfNoLabel(
+					"give each value a source of its own, with where and a pattern that ends in :LABEL")
 			}
 			ambiguities = append(ambiguities, ambiguity)
 		}

@@ -7,16 +7,16 @@ import (
 )
 
 // A Ambiguity is a reason to believe that a source would be misread. An import and a repair stop before they write
-// if there is any doubt.
+// if there is any ambiguity.
 type Ambiguity struct {
 	// Reason is a clause that can follow "because". It may have further lines, which are indented.
 	Reason string
-	// Remedies are the alternatives that settle the doubt, with the unlikely ones last. There are none if the user
+	// Remedies are the alternatives that resolve the ambiguity, with the unlikely ones last. There are none if the user
 	// must correct the source or its description.
 	Remedies []Remedy
 }
 
-// A Remedy is one way to settle a Doubt.
+// A Remedy is one way to resolve an Ambiguity.
 type Remedy struct {
 	// If is the condition under which the remedy is right, as a clause that can follow "if".
 	If       string
@@ -33,13 +33,13 @@ type Setting struct{ Name, Value string }
 type optionSyntax int
 
 const (
-	// asFlags is the spelling for a file, as in --id-wrapper json.
+	// asFlags is the syntax for a file, as in --id-wrapper json.
 	asFlags optionSyntax = iota
-	// asKeys is the spelling of a migration file, as in id_wrapper: json.
+	// asKeys is the syntax of a migration file, as in id_wrapper: json.
 	asKeys
 )
 
-// name spells the name of an option, such as id-wrapper.
+// name formats the name of an option, such as id-wrapper.
 func (s optionSyntax) name(option string) string {
 	if s == asKeys {
 		return strings.ReplaceAll(option, "-", "_")
@@ -55,7 +55,7 @@ func (s optionSyntax) mention(option string) string {
 	return s.name(option)
 }
 
-// setting spells an option with its value.
+// setting formats an option with its value.
 func (s optionSyntax) setting(option, value string) string {
 	if s == asKeys {
 		return s.name(option) + ": " + YAMLWord(value)
@@ -63,7 +63,7 @@ func (s optionSyntax) setting(option, value string) string {
 	return FormatFlags([]Setting{{option, value}})
 }
 
-// enable spells a Boolean option that is true.
+// enable formats a Boolean option that is true.
 func (s optionSyntax) enable(option string) string {
 	if s == asKeys {
 		return s.setting(option, "true")
@@ -89,7 +89,7 @@ func (r Remedy) unlikely() Remedy {
 	return r
 }
 
-// AmbiguityError reports that nothing was written because of doubts.
+// AmbiguityError reports that nothing was written because of ambiguities.
 type AmbiguityError struct {
 	Ambiguities []Ambiguity
 	// Rows shows the first rows of the source. It is empty, or starts with a line break.

@@ -58,12 +58,12 @@ type Info struct {
 	bind func(*graph.Schema)
 	// parts lists the selections whose first rows are checked before anything is written.
 	parts []sourcePart
-	// ambiguities, if non-nil, returns the doubts that are specific to the kind of source. It receives the
+	// ambiguities, if non-nil, returns the ambiguities that are specific to the kind of source. It receives the
 	// first valid edges.
 	ambiguities func(context.Context, []*lianav1.Mutation) ([]Ambiguity, error)
 	// duplicates lists the valid values of --duplicates.
 	duplicates []string
-	// resolveDuplicates, if non-nil, decides which rows the source returns, or returns doubts. It
+	// resolveDuplicates, if non-nil, decides which rows the source returns, or returns ambiguities. It
 	// receives the value of --duplicates, and must be called after bind.
 	resolveDuplicates func(context.Context, string) ([]Ambiguity, error)
 	// Filtered makes it an error if the source returns no rows.

@@ -153,9 +153,9 @@ func (o *TableOptions) Compile(now time.Time) error {
 type tableSource struct {
 	*sqltable.Set
 	opts *TableOptions
-	// watched summarizes the values in Row.Watched, for each table. It is nil until doubts has found none.
+	// watched summarizes the values in Row.Watched, for each table. It is nil until ambiguities has found none.
 	watched [][]*ignoredColumn
-	// cases is nil until doubts has found none, and if no ID needs the check.
+	// cases is nil until ambiguities has found none, and if no ID needs the check.
 	cases *caseCheck
 	logf  func(string, ...any)
 }
@@ -265,8 +265,9 @@ func (s *tableSource) keylessTable() *sqltable.Table {
 
 func hasZonelessColumn(t *sqltable.Table) bool { return len(t.Zoneless) > 0 }
 
-// zoneAmbiguities returns a doubt if neither a date column nor the options have a time zone. The server's zone is only a
-// guess, because a driver such as JDBC writes the application's local time. The values rarely reveal a wrong guess.
+// zoneAmbiguities returns an ambiguity if neither a date column nor the options have a time zone. The server's
+// zone is only a guess, because a driver such as JDBC writes the application's local time. The values rarely
+// reveal a wrong guess.
 func (s *tableSource) zoneAmbiguities(ctx context.Context) ([]Ambiguity, error) {
 	if s.opts.TimeZone != "" {
 		return nil, nil

@@ -22,7 +22,7 @@ type caseCheck struct {
 	upper, lower map[string]string
 }
 
-// exactIDsRemedy settles the doubt of a caseCheck.
+// exactIDsRemedy resolves the ambiguity of a caseCheck.
 var exactIDsRemedy = remedy("every row now spells its IDs exactly as the application does", "exact-ids", "true")
 
 // checkCase returns a description of the problem if an ID of a row may have another spelling elsewhere.

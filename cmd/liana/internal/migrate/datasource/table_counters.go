@@ -108,7 +108,7 @@ func (s *counterTable) Info() Info {
 	return info
 }
 
-// findRepeatedID implements Info.resolveDuplicates. It returns a doubt if several rows have the
+// findRepeatedID implements Info.resolveDuplicates. It returns an ambiguity if several rows have the
 // same vertex, because only one of their values could be imported.
 func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguities []Ambiguity, err error) {
 	column := s.opts.sqlColumns[0].Name
@@ -120,8 +120,9 @@ func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguitie
 		return nil, err
 	}
 	_, err = findDuplicates(ctx, rows, func(kept *occurrence, next occurrence) {
-		ambiguities = []Ambiguity{{Reason: fmt.Sprintf("rows %d and %d have the same %s; select one row for each vertex "+
-			"with the key where, or read a view that sums them", kept.number, next.number, column)}}
+		ambiguities = []Ambiguity{{Reason: fmt.Sprintf("rows %d and %d have the same %s; "+
+			"select one row for each vertex with the key where, or read a view that sums them",
+			kept.number, next.number, column)}}
 	})
 	return ambiguities, err
 }

@@ -33,7 +33,7 @@ const historyRemedy = "if a later row cancels an earlier one, select only the la
 const tableRemedy = "select the rows that count with the key where, or give the column a role in columns; " +
 	"only if a column does not matter, confirm that with ignore_columns: NAME; " + historyRemedy
 
-// ambiguities implements Info.doubts.
+// ambiguities implements Info.ambiguities.
 func (s *tableSource) ambiguities(ctx context.Context, _ []*lianav1.Mutation) ([]Ambiguity, error) {
 	ignored, err := s.ignoredAmbiguities(ctx)
 	if err != nil {
@@ -141,7 +141,7 @@ func (s *tableSource) sampleIgnored(
 // endRows returns the number of rows that a sample reads at each end of a table.
 func (s *tableSource) endRows() int { return max(tableSampleRows/2/len(s.Tables), minEndRows) }
 
-// findSuperseded implements Info.resolveDuplicates. It returns the historyDoubt of the sample, or else that of
+// findSuperseded implements Info.resolveDuplicates. It returns the historyAmbiguity of the sample, or else that of
 // all rows of some edges that have an excluded row in the sample.
 func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
 	if duplicates != "" || s.opts.Where == "" {
@@ -199,7 +199,7 @@ func (s *tableSource) excludedLookups(sample []sqltable.Row) (lookups []sqltable
 	return lookups
 }
 
-// historyAmbiguity returns a doubt if an edge has a selected row, but the condition excludes its last one.
+// historyAmbiguity returns an ambiguity if an edge has a selected row, but the condition excludes its last one.
 // The source may then be a history, in which that row takes back the earlier one. The rows of each edge must be
 // ordered by table and key.
 func (s *tableSource) historyAmbiguity(rows []sqltable.Row) string {

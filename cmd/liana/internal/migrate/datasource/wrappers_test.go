@@ -78,7 +78,7 @@ func TestWrapperAdviceRoundTrips(t *testing.T) {
 
 		id, err := format.unwrap(c.text)
 		if id != c.id || err != nil || !slices.Contains(format.encodings(id), c.text) {
-			t.Errorf("%q: got %q, %v and the spellings %q, want %q", c.text, id, err, format.encodings(id), c.id)
+			t.Errorf("%q: got %q, %v and the encodings %q, want %q", c.text, id, err, format.encodings(id), c.id)
 		}
 	}
 }

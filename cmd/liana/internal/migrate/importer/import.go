@@ -23,7 +23,7 @@ type Options struct {
 	load.BatchOptions
 	Wait         lianav1.Wait
 	Policy       string
-	Duplicates   string // if empty, it is "first", except that doubtful duplicates stop the import
+	Duplicates   string // if empty, it is "first", except that ambiguous duplicates stop the import
 	RejectsFile  string
 	NoResume     bool
 	ProgressFile string
@@ -203,7 +203,7 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 
 	err = load.Run(ctx, load.Options{
 		Client: r.target.Graph,
-		Source: fencedBatches{batches, r.target},
+		Source: guardedBatches{batches, r.target},
 		Counters: &load.CounterSync{
 			Client:     r.target.Counters,
 			ReadSource: r.readCounters,
@@ -241,13 +241,14 @@ func (r *importer) nameHiddenVertex(ctx context.Context, m *lianav1.Mutation) st
 	return cli.FormatVertex(src) + " or " + cli.FormatVertex(dst)
 }
 
-// fencedBatches checks the fence after each read, because the migration may finish while an import is still running.
-type fencedBatches struct {
+// guardedBatches checks the cutover marker after each read, because the migration may finish while an import is
+// still running.
+type guardedBatches struct {
 	source load.BatchSource
 	target datasource.Target
 }
 
-func (f fencedBatches) Next(ctx context.Context) (*load.Batch, error) {
+func (f guardedBatches) Next(ctx context.Context) (*load.Batch, error) {
 	b, err := f.source.Next(ctx)
 	if err != nil {
 		return nil, err
@@ -258,7 +259,7 @@ func (f fencedBatches) Next(ctx context.Context) (*load.Batch, error) {
 	return b, nil
 }
 
-// readCounters implements load.CounterSync.ReadSource. It checks the fence as fencedBatches does.
+// readCounters implements load.CounterSync.ReadSource. It checks the cutover marker as guardedBatches does.
 func (r *importer) readCounters(ctx context.Context, rows []*load.CounterRow) error {
 	if err := r.source.ReadCounters(ctx, rows); err != nil {
 		return err

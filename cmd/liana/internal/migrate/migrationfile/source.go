@@ -47,7 +47,7 @@ func (s *Source) Contents() datasource.Contents {
 	return s.Table.Contents()
 }
 
-// Explain returns err, unless it lists doubts about the source. It then rewrites their remedies as the keys that
+// Explain returns err, unless it lists ambiguities about the source. It then rewrites their remedies as the keys that
 // the entry of the source must have.
 func (s *Source) Explain(err error) error {
 	if refusal, ok := errors.AsType[*datasource.AmbiguityError](err); ok {

@@ -49,8 +49,8 @@ type comparison struct {
 	queue  *extsort.Sorter
 	losses uint64 // rows that would have a count reset to 0
 	totals []columnTotals
-	// judged is true once the scan has ended without a refusal. After that, only run uses the queue.
-	judged bool
+	// withinLimits is true once the scan has ended without a refusal. After that, only run uses the queue.
+	withinLimits bool
 }
 
 // columnTotals holds sums over the valid rows of a column. They are floating-point numbers, which cannot overflow.
@@ -78,7 +78,7 @@ func newComparison(s *session) *comparison {
 func (c *comparison) postpone(ids []string) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.judged || c.config.TrustLiana {
+	if c.withinLimits || c.config.TrustLiana {
 		return ids, nil
 	}
 
@@ -90,8 +90,8 @@ func (c *comparison) postpone(ids []string) ([]string, error) {
 	return nil, nil
 }
 
-// judge returns an error if the corrections would destroy much of a column.
-func (c *comparison) judge() error {
+// checkLimits returns an error if the corrections would destroy much of a column.
+func (c *comparison) checkLimits() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -117,7 +117,7 @@ func (c *comparison) judge() error {
 			"--columns instead; to overwrite them, add --trust-liana",
 			strings.Join(harms, ", and "), strings.Join(totals, "\n  "))
 	}
-	c.judged = true
+	c.withinLimits = true
 	return nil
 }
 
@@ -126,7 +126,7 @@ func (c *comparison) run(ctx context.Context, out chan<- []string) error {
 	if err := c.tables.Scan(ctx, c.comparePage); err != nil {
 		return err
 	}
-	if err := c.judge(); err != nil {
+	if err := c.checkLimits(); err != nil {
 		return err
 	}
 

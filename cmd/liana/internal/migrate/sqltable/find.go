@@ -105,7 +105,7 @@ func (t *Table) encodings(column int, value string) []string {
 	return []string{value}
 }
 
-// lookupArguments returns a query argument for each spelling of a value that a column can hold. It fails if the
+// lookupArguments returns a query argument for each encoding of a value that a column can hold. It fails if the
 // column's type cannot be compared exactly. A lookup on such a column could miss existing rows, and a repair would
 // then delete their edges.
 func (t *Table) lookupArguments(column int, value string) (args []any, _ error) {

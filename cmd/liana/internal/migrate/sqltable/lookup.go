@@ -105,7 +105,7 @@ func (s *Set) FindAll(ctx context.Context, lookups []Lookup) ([]Row, error) {
 }
 
 // Unmatched returns the lookups whose filter matches none of the rows. All filters must have the same columns.
-// A row that has another of Column.Spellings does not count as a match, which at worst repeats its lookup.
+// A row that has another of Column.Encodings does not count as a match, which at worst repeats its lookup.
 func Unmatched(lookups []Lookup, rows []Row) (unmatched []Lookup) {
 	if len(lookups) == 0 {
 		return nil

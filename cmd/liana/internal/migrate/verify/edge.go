@@ -89,7 +89,7 @@ func (v *verifier) differenceKind(source, stored edgeRecord) string {
 	near := func(a, b int64) bool { return max(a-b, b-a) <= v.opts.Tolerance.Microseconds() }
 	a, b := edgelist.ParseAttributes([]byte(source.props)), edgelist.ParseAttributes([]byte(stored.props))
 	switch {
-	case v.hasTime(&source) && !t.united && !near(source.time, stored.time):
+	case v.hasTime(&source) && !t.rowPerLabel && !near(source.time, stored.time):
 		return "time"
 	case t.properties && !bytes.Equal(a.Data, b.Data):
 		return "properties"
@@ -160,7 +160,7 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 			m.Time = stored.GetTime() // A later time would also defeat newer adds that are still on their way.
 		}
 		return m
-	case stored != nil && t.united && v.state(id).hasInvalidRow: // The update would remove the label of that row.
+	case stored != nil && t.rowPerLabel && v.state(id).hasInvalidRow: // The update would remove the label of that row.
 		return nil
 	}
 
@@ -180,7 +180,7 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 		m.UpdateMask = []lianav1.EdgeField{lianav1.EdgeField_ALL_FIELDS}
 	}
 
-	if !v.hasTime(source) || t.united {
+	if !v.hasTime(source) || t.rowPerLabel {
 		m.Time = stored.GetTime()
 	}
 	if !t.properties {

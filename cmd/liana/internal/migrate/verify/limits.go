@@ -26,7 +26,7 @@ func (p *RepairPlan) add(found []mismatch) {
 	p.Delete += ops[lianav1.MutationOp_DELETE]
 }
 
-// exampleEdges is the number of edges of each side that a doubt about a repair shows.
+// exampleEdges is the number of edges of each side that the refusal of a repair shows.
 const exampleEdges = 3
 
 // typeTally describes the edges of one comparedType.
@@ -71,8 +71,8 @@ func (t *typeTally) addMismatch(d mismatch) {
 	}
 }
 
-// reasonsToRefuseRepair returns the reasons to believe that the source is misread. It judges each type separately, because
-// the edges of a correct key pattern would otherwise hide a mistyped one.
+// reasonsToRefuseRepair returns the reasons to believe that the source is misread. It checks each type separately,
+// because the edges of a correct key pattern would otherwise hide a mistyped one.
 func (v *verifier) reasonsToRefuseRepair() (reasons []string) {
 	for i, t := range v.types {
 		var reason string
@@ -101,7 +101,7 @@ func (v *verifier) reasonsToRefuseRepair() (reasons []string) {
 	return reasons
 }
 
-// checkRepair judges a repair as a whole, after the recheck and before the first write.
+// checkRepair checks a repair as a whole, after the recheck and before the first write.
 func (v *verifier) checkRepair() error {
 	reasons := v.reasonsToRefuseRepair()
 	if !v.opts.Repair || v.opts.TrustSource || len(reasons) == 0 {

@@ -29,14 +29,14 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 		return nil, err
 	}
 
-	unsettled := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool {
-		return v.isSettled(id, source[id], stored[id])
+	inconclusive := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool {
+		return v.isConclusive(id, source[id], stored[id])
 	})
-	everywhere, err := v.lookupRows(ctx, unsettled, allTables)
+	everywhere, err := v.lookupRows(ctx, inconclusive, allTables)
 	if err != nil {
 		return nil, err
 	}
-	for _, id := range unsettled {
+	for _, id := range inconclusive {
 		delete(source, id)
 	}
 	maps.Copy(source, everywhere)
@@ -57,8 +57,8 @@ func (v *verifier) hasFixedTable(id edgeID) bool {
 	return v.shardedBy != "" && !v.types[id.typeIndex].def.Symmetric
 }
 
-// isSettled reports whether the rows from edgeState.tables are enough to compare an edge. See compareEdges.
-func (v *verifier) isSettled(id edgeID, rows []sourceEdge, stored *lianav1.Edge) bool {
+// isConclusive reports whether the rows from edgeState.tables are enough to compare an edge. See compareEdges.
+func (v *verifier) isConclusive(id edgeID, rows []sourceEdge, stored *lianav1.Edge) bool {
 	switch {
 	case len(v.state(id).tables) == 0 || v.hasFixedTable(id):
 		return true

@@ -81,8 +81,8 @@ type comparedType struct {
 	def      graph.EdgeTypeDef
 	// These fields say which attributes the source provides. The others are neither compared nor repaired.
 	properties, labels, expiry bool
-	// united is true if an edge has one row for each label.
-	united bool
+	// rowPerLabel is true if an edge has one row for each label.
+	rowPerLabel bool
 }
 
 func (t *comparedType) variant() datasource.Variant {

@@ -156,7 +156,7 @@ func (v *verifier) addTypes(mappings []*datasource.Mapping) {
 			t := &v.types[v.typeIndex(m.Type, variant.DstType)]
 			t.labels = t.labels || provides.Labels
 			if provides.LabelRows && t.def.Labels == graph.ManyLabels {
-				t.united = true
+				t.rowPerLabel = true
 			}
 		}
 	}

@@ -287,7 +287,7 @@ func TestNodeRestartsOnlyIfThatCostsNoQuorum(t *testing.T) {
 			shard.Replicas = append(shard.Replicas, r)
 		}
 
-		if err := checkSpare(cluster, "a"); (err == nil) != want {
+		if err := checkSafeToStop(cluster, "a"); (err == nil) != want {
 			t.Errorf("%s: got %v, want a restart: %t", replicas, err, want)
 		}
 	}

@@ -125,7 +125,7 @@ func (m *monitor) restartNode(ctx context.Context, host string) error {
 	// An interrupted installation must not leave a node down either.
 	cleanup := context.WithoutCancel(ctx)
 
-	if err := m.waitUntilSpare(ctx, host); err != nil {
+	if err := m.waitUntilSafeToStop(ctx, host); err != nil {
 		_, removeErr := m.runAsRoot(cleanup, host, "rm -rf "+stageDir, nil)
 		return errors.Join(err, removeErr)
 	}

@@ -74,20 +74,20 @@ func (m *monitor) mayBeServing(ctx context.Context, host string) bool {
 	return slices.ContainsFunc(m.settings.Hosts, func(other string) bool { return m.probe(ctx, other, "") == nil })
 }
 
-// waitUntilSpare waits until stopping the node of a host costs no quorum.
-func (m *monitor) waitUntilSpare(ctx context.Context, host string) error {
+// waitUntilSafeToStop waits until stopping the node of a host costs no quorum.
+func (m *monitor) waitUntilSafeToStop(ctx context.Context, host string) error {
 	return m.poll(ctx, "a quorum without "+host, func() error {
 		cluster, err := lianav1.NewClusterClient(m.conn).GetCluster(ctx, new(lianav1.GetClusterRequest))
 		if err != nil {
 			return err
 		}
-		return checkSpare(cluster, net.JoinHostPort(host, peerPort))
+		return checkSafeToStop(cluster, net.JoinHostPort(host, peerPort))
 	})
 }
 
-// checkSpare returns an error if a shard needs the node at peerAddr for its quorum. It counts the voters of the
+// checkSafeToStop returns an error if a shard needs the node at peerAddr for its quorum. It counts the voters of the
 // cluster, which may include a failed node that the deployment no longer lists.
-func checkSpare(cluster *lianav1.GetClusterResponse, peerAddr string) error {
+func checkSafeToStop(cluster *lianav1.GetClusterResponse, peerAddr string) error {
 	addrs := map[string]string{} // by node ID
 	for _, n := range cluster.GetNodes() {
 		addrs[n.GetId()] = n.GetPeerAddr()
