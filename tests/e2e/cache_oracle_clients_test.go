@@ -15,324 +15,394 @@ import (
 
 // subgraph is a set of vertices with one writer and several readers. Its vertex IDs start at base+1.
 type subgraph struct {
-	o            *cacheOracle
+	oracle       *cacheOracle
 	base         uint64
 	users, notes uint64
 	wide         bool // too many slots for one consistency token, so reads use none
 	history      *stateHistory
 }
 
-func (p *subgraph) user(r *rand.Rand) uint64 { return p.base + uint64(r.Int63n(int64(p.users))) + 1 }
-func (p *subgraph) note(r *rand.Rand) uint64 { return p.base + uint64(r.Int63n(int64(p.notes))) + 1 }
+func (g *subgraph) randomUser(rng *rand.Rand) uint64 {
+	return g.base + uint64(rng.Int63n(int64(g.users))) + 1
+}
+func (g *subgraph) randomNote(rng *rand.Rand) uint64 {
+	return g.base + uint64(rng.Int63n(int64(g.notes))) + 1
+}
 
-func likesOf(user uint64) objectKey    { return objectKey{"user", user, "like", pb.Direction_OUT} }
-func likersOf(note uint64) objectKey   { return objectKey{"note", note, "like", pb.Direction_IN} }
-func sharesOf(note uint64) objectKey   { return objectKey{vertexType: "note", id: note, name: "shares"} }
-func (s objectKey) list() *pb.ListKind { return &pb.ListKind{Type: s.name, Direction: s.dir} }
-
-// write changes a random edge or counter.
-func (p *subgraph) write(r *rand.Rand, s *clientSession) {
-	if !p.wide && r.Intn(4) == 0 {
-		p.share(r, s)
-		return
+func (g *subgraph) randomList(rng *rand.Rand) objectKey {
+	if rng.Intn(2) == 0 {
+		return likesOf(g.randomUser(rng))
 	}
-	user, note := p.user(r), p.note(r)
-	likes, likers := p.history.latest(likesOf(user)), p.history.latest(likersOf(note))
-	at := time.Now().UnixMicro() - r.Int63n(3)*r.Int63n(20) // Sometimes insert before the newest edge.
-	e := like(user, note)
-	e.Time = at
+	return likersOf(g.randomNote(rng))
+}
+
+func likesOf(user uint64) objectKey  { return objectKey{"user", user, "like", pb.Direction_OUT} }
+func likersOf(note uint64) objectKey { return objectKey{"note", note, "like", pb.Direction_IN} }
+func sharesOf(note uint64) objectKey { return objectKey{vertexType: "note", id: note, name: "shares"} }
+
+// subgraphWriter sends random writes and records them in the subgraph's history. It is the only writer of its
+// subgraph, so it knows the state that each write produces.
+type subgraphWriter struct {
+	*subgraph
+	rng     *rand.Rand
+	session clientSession
+}
+
+// A plannedWrite is a write with the states that it will produce.
+type plannedWrite struct {
+	states map[objectKey]objectState
+	note   *pb.Vertex
+	send   func(ctx context.Context, gateway *daemon) (writeResponse, error)
+}
+
+type writeResponse interface{ GetToken() string }
+
+func (g *subgraph) newWriter(rng *rand.Rand) *subgraphWriter {
+	return &subgraphWriter{subgraph: g, rng: rng, session: clientSession{t: g.oracle.t}}
+}
+
+// run sends random writes until the oracle stops.
+func (w *subgraphWriter) run() {
+	for w.oracle.running() {
+		if !w.wide && w.rng.Intn(4) == 0 {
+			w.commit(w.planCounterWrite())
+		} else {
+			w.commit(w.planEdgeWrite())
+		}
+		time.Sleep(time.Duration(w.rng.Intn(20)) * time.Millisecond) // Limit the write rate.
+	}
+}
+
+// planEdgeWrite returns a write that adds, updates or deletes a random like.
+func (w *subgraphWriter) planEdgeWrite() plannedWrite {
+	user, note := w.randomUser(w.rng), w.randomNote(w.rng)
+	likes, likers := w.history.latest(likesOf(user)), w.history.latest(likersOf(note))
+
+	edge := like(user, note)
+	edge.Time = time.Now().UnixMicro() - w.rng.Int63n(3)*w.rng.Int63n(20) // Sometimes insert before the newest edge.
 	wait := pb.Wait_BOTH
-	if !p.wide && r.Intn(3) == 0 {
+	if !w.wide && w.rng.Intn(3) == 0 {
 		wait = pb.Wait_FORWARD
 	}
-	var call func(context.Context, *daemon) (string, error)
-	switch had := likes.has(note); {
-	case !had:
-		call = func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e, Wait: wait})
-			return resp.GetToken(), err
+
+	// The first user never unlikes, so that the list is cached as a bitmap.
+	keepsLikes := user == w.base+1
+
+	write := plannedWrite{note: edge.Dst}
+	switch {
+	case !likes.has(note):
+		write.send = func(ctx context.Context, gateway *daemon) (writeResponse, error) {
+			return gateway.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: edge, Wait: wait})
 		}
-	case r.Intn(3) == 0 || user == p.base+1: // The first user never unlikes, so that the list is cached as a bitmap.
-		call = func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: e, Wait: wait})
-			return resp.GetToken(), err
+
+	case w.rng.Intn(3) == 0 || keepsLikes:
+		write.send = func(ctx context.Context, gateway *daemon) (writeResponse, error) {
+			return gateway.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: edge, Wait: wait})
 		}
+
 	default:
-		at = 0
-		call = func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.graph.DeleteEdge(ctx,
-				&pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Wait: wait})
-			return resp.GetToken(), err
+		edge.Time = 0 // withEdge then deletes the edge.
+		write.send = func(ctx context.Context, gateway *daemon) (writeResponse, error) {
+			req := &pb.DeleteEdgeRequest{Src: edge.Src, Type: edge.Type, Dst: edge.Dst, Wait: wait}
+			return gateway.graph.DeleteEdge(ctx, req)
 		}
 	}
-	written := map[objectKey]objectState{
-		likesOf(user): likes.withEdge(note, at), likersOf(note): likers.withEdge(user, at),
+
+	write.states = map[objectKey]objectState{
+		likesOf(user):  likes.withEdge(note, edge.Time),
+		likersOf(note): likers.withEdge(user, edge.Time),
 	}
-	p.commit(r, s, written, e.GetDst(), call)
+	return write
 }
 
-// withEdge returns the list with the edge to peer set to the given time, or deleted if the time is
-// 0.
-func (s objectState) withEdge(neighbor uint64, at int64) objectState {
-	s.edges = slices.DeleteFunc(s.edges, func(e cache.Edge) bool { return e.Neighbor == neighbor })
-	if at != 0 {
-		e := cache.Edge{Time: at, Neighbor: neighbor}
-		i, _ := slices.BinarySearchFunc(s.edges, e, cache.Edge.Compare)
-		s.edges = slices.Insert(s.edges, i, e)
-	}
-	return s
-}
+// planCounterWrite returns a write that increments or deletes the share counter of a random note.
+func (w *subgraphWriter) planCounterWrite() plannedWrite {
+	key := sharesOf(w.randomNote(w.rng))
+	state := w.history.latest(key)
+	counter := &pb.CounterRef{Vertex: key.vertexRef(), Metric: key.name}
 
-// share increments or deletes the share counter of a random note.
-func (p *subgraph) share(r *rand.Rand, s *clientSession) {
-	key := sharesOf(p.note(r))
-	st := p.history.latest(key)
-	ref := &pb.CounterRef{Vertex: key.vertexRef(), Metric: key.name}
-	if st.exists && r.Intn(6) == 0 {
-		st.exists, st.value = false, 0
-		p.commit(r, s, map[objectKey]objectState{key: st}, key.vertexRef(),
-			func(ctx context.Context, d *daemon) (string, error) {
-				resp, err := d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: ref})
-				return resp.GetToken(), err
-			})
-		return
+	write := plannedWrite{note: key.vertexRef()}
+	if state.exists && w.rng.Intn(6) == 0 {
+		state.exists, state.value = false, 0
+		write.send = func(ctx context.Context, gateway *daemon) (writeResponse, error) {
+			return gateway.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: counter})
+		}
+	} else {
+		increment := &pb.Increment{Counter: counter, Delta: 1 + w.rng.Int63n(5)}
+		requestID := fmt.Sprint(w.rng.Uint64())
+		state.exists = true
+		state.value += increment.Delta
+		write.send = func(ctx context.Context, gateway *daemon) (writeResponse, error) {
+			return gateway.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: increment, RequestId: requestID})
+		}
 	}
-	by := 1 + r.Int63n(5)
-	st.exists, st.value = true, st.value+by
-	id := fmt.Sprint(r.Uint64())
-	p.commit(r, s, map[objectKey]objectState{key: st}, key.vertexRef(),
-		func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.counters.IncrBy(ctx,
-				&pb.IncrByRequest{Increment: &pb.Increment{Counter: ref, Delta: by}, RequestId: id})
-			return resp.GetToken(), err
-		})
+
+	write.states = map[objectKey]objectState{key: state}
+	return write
 }
 
 // commit sends a write to a random gateway and records it in the history.
-func (p *subgraph) commit(
-	r *rand.Rand, s *clientSession, written map[objectKey]objectState, dst *pb.Vertex,
-	call func(context.Context, *daemon) (string, error),
-) {
-	p.history.startWrite(written)
-	d := p.o.randomGateway(r)
-	token, err := call(testCtx(p.o.t), d)
+func (w *subgraphWriter) commit(write plannedWrite) {
+	// A reader may see the write before it is acknowledged, so the history must have it first.
+	w.history.startWrite(write.states)
+
+	gateway := w.oracle.randomGateway(w.rng)
+	resp, err := write.send(testCtx(w.oracle.t), gateway)
 	if err != nil {
-		p.o.t.Errorf("a write failed: %v", err)
+		w.oracle.t.Errorf("a write failed: %v", err)
 		return
 	}
-	if !p.wide {
-		s.observe(d, token, dst) // This waits for a pending inverse edge.
-		token = s.token()
+
+	token := resp.GetToken()
+	if !w.wide {
+		w.session.observe(gateway, token, write.note) // This waits for a pending inverse edge.
+		token = w.session.token()
 	}
-	p.history.finishWrite(written, token)
+	w.history.finishWrite(write.states, token)
 }
 
-// run sends random writes until the cacheOracle stops.
-func (p *subgraph) run(r *rand.Rand) {
-	s := &clientSession{t: p.o.t}
-	for p.o.running() {
-		p.write(r, s)
-		time.Sleep(time.Duration(r.Intn(20)) * time.Millisecond) // Limit the write rate.
-	}
-}
-
-// subgraphReader sends random reads and checks the responses against the subgraph's write history.
+// subgraphReader sends random reads and checks the responses against the subgraph's history.
 type subgraphReader struct {
-	p           *subgraph
-	r           *rand.Rand
-	session     clientSession // tokens from the writer and from earlier reads
-	minVersions map[objectKey]int
+	*subgraph
+	rng         *rand.Rand
+	session     clientSession     // tokens from the writer and from earlier reads
+	minVersions map[objectKey]int // oldest version of each object that the session allows
 }
 
-func (p *subgraph) newReader(r *rand.Rand) *subgraphReader {
-	return &subgraphReader{p: p, r: r, session: clientSession{t: p.o.t}, minVersions: map[objectKey]int{}}
+func (g *subgraph) newReader(rng *rand.Rand) *subgraphReader {
+	return &subgraphReader{
+		subgraph:    g,
+		rng:         rng,
+		session:     clientSession{t: g.oracle.t},
+		minVersions: map[objectKey]int{},
+	}
 }
 
-// run sends and checks random reads until the cacheOracle stops.
-func (rd *subgraphReader) run() {
-	for rd.p.o.running() {
-		q := rd.randomRead()
-		d := rd.p.o.randomGateway(rd.r)
-		if token, minVersions := rd.p.history.token(); token != "" && !rd.p.wide && rd.r.Intn(3) == 0 {
-			q.token, q.minVersions = token, minVersions
-			if rd.r.Intn(4) == 0 { // Adopt the writer's token for later reads.
-				rd.session.observe(d, token, nil)
-				raiseVersions(rd.minVersions, minVersions)
-			}
-		} else if !rd.p.wide && rd.r.Intn(2) == 0 {
-			q.token, q.minVersions = rd.session.token(), maps.Clone(rd.minVersions)
-		}
-		q.start = time.Now()
-		token, err := q.send(d, &pb.Consistency{Token: q.token})
+// run sends and checks random reads until the oracle stops.
+func (r *subgraphReader) run() {
+	// Each of these sends a read, checks the response and returns its token.
+	kinds := []func(*checkedRead) (string, error){r.hasEdges, r.countLikers, r.countWindow, r.getShares, r.listPages}
+
+	for r.oracle.running() {
+		send := kinds[r.rng.Intn(len(kinds))]
+		read := r.newRead()
+		token, err := send(read)
 		if err != nil {
-			rd.p.o.t.Errorf("read through %s: %v", d.info["grpc"], err)
+			r.oracle.t.Errorf("read through %s: %v", read.gateway.info["grpc"], err)
 			return
 		}
-		rd.p.o.reads.Add(1)
-		if q.token != "" && !rd.p.wide { // Later reads with this token must not return older versions.
-			rd.session.observe(d, token, nil)
-			raiseVersions(rd.minVersions, q.minVersions)
-			raiseVersions(rd.minVersions, q.observed)
+		r.oracle.reads.Add(1)
+
+		// Later reads of the session must not return older versions than this one did.
+		if read.consistency.Token != "" {
+			r.session.observe(read.gateway, token, nil)
+			r.raiseMinVersions(read.minVersions)
+			r.raiseMinVersions(read.observed)
 		}
 	}
 }
 
-// raiseVersions sets minVersions[k] to the larger of minVersions[k] and by[k], for every key k.
-func raiseVersions(minVersions, by map[objectKey]int) {
-	for s, n := range by { // any order: max is commutative
-		minVersions[s] = max(minVersions[s], n)
+// newRead chooses the gateway of a read, and whether it has the writer's token, the session's token or none.
+func (r *subgraphReader) newRead() *checkedRead {
+	read := &checkedRead{
+		history:     r.history,
+		gateway:     r.oracle.randomGateway(r.rng),
+		consistency: &pb.Consistency{},
+		minVersions: map[objectKey]int{},
+		observed:    map[objectKey]int{},
+	}
+
+	writerToken, writerVersions := r.history.token()
+	switch {
+	case r.wide: // No token can cover the subgraph.
+
+	case writerToken != "" && r.rng.Intn(3) == 0:
+		read.consistency.Token = writerToken
+		read.minVersions = writerVersions
+		if r.rng.Intn(4) == 0 { // Adopt the writer's token for later reads.
+			r.session.observe(read.gateway, writerToken, nil)
+			r.raiseMinVersions(writerVersions)
+		}
+
+	case r.rng.Intn(2) == 0:
+		read.consistency.Token = r.session.token()
+		read.minVersions = maps.Clone(r.minVersions)
+	}
+
+	read.start = time.Now()
+	return read
+}
+
+// raiseMinVersions requires the session's later reads to return at least the given versions.
+func (r *subgraphReader) raiseMinVersions(versions map[objectKey]int) {
+	for key, version := range versions { // any order: max is commutative
+		r.minVersions[key] = max(r.minVersions[key], version)
 	}
 }
 
 // checkedRead is a read with the freshness that its response must have.
 type checkedRead struct {
-	p           *subgraph
-	token       string
+	history     *stateHistory
+	gateway     *daemon
+	consistency *pb.Consistency
 	minVersions map[objectKey]int // oldest version of each object that the token allows
-	start       time.Time
-	observed    map[objectKey]int // versions that the response matched
-	send        func(*daemon, *pb.Consistency) (token string, err error)
+	start       time.Time         // the staleness bound counts back from this time
+	observed    map[objectKey]int // oldest version of each object that the response matched
 }
 
-// check returns an error unless a response matches a version of s that is fresh enough.
-func (q *checkedRead) check(s objectKey, matches func(*objectState) bool, reply any) error {
-	at, err := q.p.history.findVersion(s, q.start, q.minVersions[s], matches)
+// check returns an error that includes got, unless a version of the object matches and is fresh enough.
+func (c *checkedRead) check(key objectKey, got any, matches func(*objectState) bool) error {
+	version, err := c.history.findVersion(key, c.start, c.minVersions[key], matches)
 	if err != nil {
-		return fmt.Errorf("response %v: %w", reply, err)
+		return fmt.Errorf("response %v: %w", got, err)
 	}
-	if was, ok := q.observed[s]; !ok || at < was {
-		q.observed[s] = at
+
+	if previous, ok := c.observed[key]; !ok || version < previous {
+		c.observed[key] = version
 	}
 	return nil
 }
 
-func (rd *subgraphReader) randomRead() *checkedRead {
-	q := &checkedRead{p: rd.p, observed: map[objectKey]int{}, minVersions: map[objectKey]int{}}
-	switch rd.r.Intn(5) {
-	case 0:
-		rd.hasEdges(q)
-	case 1:
-		rd.counts(q)
-	case 2:
-		rd.window(q)
-	case 3:
-		rd.shares(q)
-	default:
-		rd.pages(q)
+// hasEdges reads whether a user likes each of several notes.
+func (r *subgraphReader) hasEdges(read *checkedRead) (token string, _ error) {
+	key := likesOf(r.randomUser(r.rng))
+	var notes []uint64
+	for range 1 + r.rng.Intn(20) {
+		notes = append(notes, r.randomNote(r.rng))
 	}
-	return q
-}
 
-func (rd *subgraphReader) hasEdges(q *checkedRead) {
-	s, notes := likesOf(rd.p.user(rd.r)), []uint64{}
-	for range 1 + rd.r.Intn(20) {
-		notes = append(notes, rd.p.note(rd.r))
+	resp, err := read.gateway.graph.HasEdges(testCtx(r.oracle.t), &pb.HasEdgesRequest{
+		SrcIds:      pb.FormatIDs([]uint64{key.id}),
+		Type:        key.name,
+		DstIds:      pb.FormatIDs(notes),
+		Consistency: read.consistency,
+	})
+	if err != nil {
+		return "", err
 	}
-	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
-		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{
-			SrcIds: pb.FormatIDs([]uint64{s.id}), Type: s.name, DstIds: pb.FormatIDs(notes), Consistency: c,
-		})
-		for i := 0; err == nil && i < len(notes); i++ {
-			is := resp.GetExists()[i]
-			err = q.check(s,
-				func(st *objectState) bool { return st.has(notes[i]) == is }, fmt.Sprint(notes[i], " ", is))
+
+	for i, note := range notes {
+		exists := resp.GetExists()[i]
+		matches := func(state *objectState) bool { return state.has(note) == exists }
+		if err := read.check(key, exists, matches); err != nil {
+			return "", fmt.Errorf("note %d: %w", note, err)
 		}
-		return resp.GetToken(), err
 	}
+	return resp.GetToken(), nil
 }
 
-func (rd *subgraphReader) counts(q *checkedRead) {
+// countLikers reads the number of likes of several notes.
+func (r *subgraphReader) countLikers(read *checkedRead) (token string, _ error) {
 	var keys []objectKey
-	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{likersOf(0).list()}}
-	for range 1 + rd.r.Intn(10) {
-		s := likersOf(rd.p.note(rd.r))
-		keys, req.Vertices = append(keys, s), req.Vertices.Append(s.vertexRef())
+	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{likersOf(0).list()}, Consistency: read.consistency}
+	for range 1 + r.rng.Intn(10) {
+		key := likersOf(r.randomNote(r.rng))
+		keys = append(keys, key)
+		req.Vertices = req.Vertices.Append(key.vertexRef())
 	}
-	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
-		req.Consistency = c
-		resp, err := d.graph.CountEdgesBatch(testCtx(d.t), req)
-		for i := 0; err == nil && i < len(keys); i++ {
-			n := resp.GetCounts()[i]
-			err = q.check(keys[i], func(st *objectState) bool { return st.count(math.MinInt64, maxTime) == n }, n)
+
+	resp, err := read.gateway.graph.CountEdgesBatch(testCtx(r.oracle.t), req)
+	if err != nil {
+		return "", err
+	}
+
+	for i, key := range keys {
+		count := resp.GetCounts()[i]
+		matches := func(state *objectState) bool { return state.count(math.MinInt64, maxTime) == count }
+		if err := read.check(key, count, matches); err != nil {
+			return "", err
 		}
-		return resp.GetToken(), err
 	}
+	return resp.GetToken(), nil
 }
 
-// list returns a random edge list of the subgraph.
-func (rd *subgraphReader) list() objectKey {
-	if rd.r.Intn(2) == 0 {
-		return likesOf(rd.p.user(rd.r))
+// countWindow counts the recent edges of a list.
+func (r *subgraphReader) countWindow(read *checkedRead) (token string, _ error) {
+	key := r.randomList(r.rng)
+	since := time.Now().Add(-time.Duration(r.rng.Intn(20_000)) * time.Millisecond).UnixMicro()
+
+	resp, err := read.gateway.graph.CountEdges(testCtx(r.oracle.t), &pb.CountEdgesRequest{
+		Vertex:      key.vertexRef(),
+		Type:        key.name,
+		Direction:   key.dir,
+		Window:      &pb.Window{Since: &since},
+		Consistency: read.consistency,
+	})
+	if err != nil {
+		return "", err
 	}
-	return likersOf(rd.p.note(rd.r))
+
+	matches := func(state *objectState) bool { return state.count(since, maxTime) == resp.GetCount() }
+	return resp.GetToken(), read.check(key, resp.GetCount(), matches)
 }
 
-func (rd *subgraphReader) window(q *checkedRead) {
-	s, since := rd.list(), time.Now().Add(-time.Duration(rd.r.Intn(20_000))*time.Millisecond).UnixMicro()
-	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
-		resp, err := d.graph.CountEdges(testCtx(d.t), &pb.CountEdgesRequest{
-			Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, Window: &pb.Window{Since: &since}, Consistency: c,
-		})
-		if err == nil {
-			n := resp.GetCount()
-			err = q.check(s, func(st *objectState) bool { return st.count(since, maxTime) == n }, n)
-		}
-		return resp.GetToken(), err
+// getShares reads the share counter of a note.
+func (r *subgraphReader) getShares(read *checkedRead) (token string, _ error) {
+	key := sharesOf(r.randomNote(r.rng))
+	resp, err := read.gateway.counters.Get(testCtx(r.oracle.t), &pb.GetCounterRequest{
+		Counter:     &pb.CounterRef{Vertex: key.vertexRef()},
+		Metrics:     []string{key.name},
+		Consistency: read.consistency,
+	})
+	if err != nil {
+		return "", err
 	}
+
+	got := resp.GetCounters()[0]
+	matches := func(state *objectState) bool { return state.exists == got.GetExists() && state.value == got.GetValue() }
+	return resp.GetToken(), read.check(key, got, matches)
 }
 
-func (rd *subgraphReader) shares(q *checkedRead) {
-	s := sharesOf(rd.p.note(rd.r))
-	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
-		resp, err := d.counters.Get(testCtx(d.t), &pb.GetCounterRequest{
-			Counter: &pb.CounterRef{Vertex: s.vertexRef()}, Metrics: []string{s.name}, Consistency: c,
-		})
-		if err == nil {
-			n := resp.GetCounters()[0]
-			err = q.check(s, func(st *objectState) bool {
-				return st.exists == n.GetExists() && st.value == n.GetValue()
-			}, n)
-		}
-		return resp.GetToken(), err
+// listPages reads several pages of a list.
+func (r *subgraphReader) listPages(read *checkedRead) (token string, _ error) {
+	key := r.randomList(r.rng)
+	size := 1 + r.rng.Intn(20)
+	req := &pb.ListEdgesRequest{
+		Vertex:      key.vertexRef(),
+		Type:        key.name,
+		Direction:   key.dir,
+		PageSize:    int32(size),
+		Consistency: read.consistency,
 	}
+
+	var below *cache.Edge
+	for range 1 + r.rng.Intn(4) {
+		resp, err := read.gateway.graph.ListEdges(testCtx(r.oracle.t), req)
+		if err != nil {
+			return "", err
+		}
+		token = resp.GetToken()
+
+		got := toCacheEdges(resp.GetEdges(), key.dir)
+		more := resp.GetNextPageToken() != ""
+		matches := func(state *objectState) bool {
+			want, wantMore := state.page(below, size)
+			return slices.Equal(got, want) && more == wantMore
+		}
+		if err := read.check(key, got, matches); err != nil {
+			return "", fmt.Errorf("page of %d below %v, more %v: %w", size, below, more, err)
+		}
+		if !more {
+			break
+		}
+
+		// The next page must not be older than the first one.
+		req.PageToken = resp.GetNextPageToken()
+		below = &got[len(got)-1]
+		read.minVersions[key] = max(read.minVersions[key], read.observed[key])
+		read.start = time.Now()
+	}
+	return token, nil
 }
 
-// pages reads several pages of a list. Each must match a version that is not older than that of the
-// first page.
-func (rd *subgraphReader) pages(q *checkedRead) {
-	s, size, maxPages := rd.list(), 1+rd.r.Intn(20), 1+rd.r.Intn(4)
-	q.send = func(d *daemon, c *pb.Consistency) (token string, err error) {
-		req := &pb.ListEdgesRequest{
-			Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, PageSize: int32(size), Consistency: c,
+// toCacheEdges converts the edges of a list to the form that the history uses.
+func toCacheEdges(edges []*pb.Edge, dir pb.Direction) (converted []cache.Edge) {
+	for _, edge := range edges {
+		neighbor := edge.GetDst()
+		if dir == pb.Direction_IN {
+			neighbor = edge.GetSrc()
 		}
-		var below *cache.Edge
-		for range maxPages {
-			resp, err := d.graph.ListEdges(testCtx(d.t), req)
-			if err != nil {
-				return "", err
-			}
-			var got []cache.Edge
-			for _, e := range resp.GetEdges() {
-				peer := e.GetDst().GetId()
-				if s.dir == pb.Direction_IN {
-					peer = e.GetSrc().GetId()
-				}
-				got = append(got, cache.Edge{Time: e.GetTime(), Neighbor: pb.IntID(peer)})
-			}
-			req.PageToken, token = resp.GetNextPageToken(), resp.GetToken()
-			matches := func(st *objectState) bool {
-				edges, more := st.page(below, size)
-				return slices.Equal(edges, got) && more == (req.PageToken != "")
-			}
-			if err := q.check(s, matches, got); err != nil {
-				return "", fmt.Errorf("page of %d below %v, more %v: %w", size, below, req.PageToken != "", err)
-			}
-			if req.PageToken == "" {
-				return token, nil
-			}
-			below = &got[len(got)-1]
-			q.minVersions[s], q.start = max(q.minVersions[s], q.observed[s]), time.Now()
-		}
-		return token, nil
+		converted = append(converted, cache.Edge{Time: edge.GetTime(), Neighbor: pb.IntID(neighbor.GetId())})
 	}
+	return converted
 }

@@ -21,8 +21,10 @@ type objectKey struct {
 	dir        pb.Direction // unspecified for a counter
 }
 
-func (s objectKey) vertexRef() *pb.Vertex {
-	return &pb.Vertex{Type: s.vertexType, Id: pb.FormatID(s.id)}
+func (key objectKey) list() *pb.ListKind { return &pb.ListKind{Type: key.name, Direction: key.dir} }
+
+func (key objectKey) vertexRef() *pb.Vertex {
+	return &pb.Vertex{Type: key.vertexType, Id: pb.FormatID(key.id)}
 }
 
 // objectState is one version of an edge list or a counter.
@@ -32,6 +34,17 @@ type objectState struct {
 	exists bool
 
 	acked time.Time // when the write was acknowledged; zero while it is in flight
+}
+
+// withEdge returns the list with the edge to neighbor set to the given time, or deleted if the time is 0.
+func (s objectState) withEdge(neighbor uint64, at int64) objectState {
+	s.edges = slices.DeleteFunc(s.edges, func(e cache.Edge) bool { return e.Neighbor == neighbor })
+	if at != 0 {
+		e := cache.Edge{Time: at, Neighbor: neighbor}
+		i, _ := slices.BinarySearchFunc(s.edges, e, cache.Edge.Compare)
+		s.edges = slices.Insert(s.edges, i, e)
+	}
+	return s
 }
 
 func (s *objectState) has(neighbor uint64) bool {
@@ -77,18 +90,18 @@ func newStateHistory() *stateHistory {
 }
 
 // ensureInitial creates the empty version 0 of an object.
-func (c *stateHistory) ensureInitial(s objectKey) {
-	if len(c.states[s]) == 0 {
-		c.states[s] = []objectState{{acked: time.Unix(0, 0)}}
+func (c *stateHistory) ensureInitial(key objectKey) {
+	if len(c.states[key]) == 0 {
+		c.states[key] = []objectState{{acked: time.Unix(0, 0)}}
 	}
 }
 
 // latest returns a copy of the newest version. Only the writer may call it.
-func (c *stateHistory) latest(s objectKey) objectState {
+func (c *stateHistory) latest(key objectKey) objectState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ensureInitial(s)
-	st := c.states[s][len(c.states[s])-1]
+	c.ensureInitial(key)
+	st := c.states[key][len(c.states[key])-1]
 	st.edges, st.acked = slices.Clone(st.edges), time.Time{}
 	return st
 }
@@ -97,9 +110,9 @@ func (c *stateHistory) latest(s objectKey) objectState {
 func (c *stateHistory) startWrite(written map[objectKey]objectState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for s, st := range written {
-		c.ensureInitial(s)
-		c.states[s] = append(c.states[s], st)
+	for key, st := range written {
+		c.ensureInitial(key)
+		c.states[key] = append(c.states[key], st)
 	}
 }
 
@@ -107,9 +120,9 @@ func (c *stateHistory) startWrite(written map[objectKey]objectState) {
 func (c *stateHistory) finishWrite(written map[objectKey]objectState, token string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for s := range written {
-		c.states[s][len(c.states[s])-1].acked = time.Now()
-		c.minVersions[s] = len(c.states[s]) - 1
+	for key := range written {
+		c.states[key][len(c.states[key])-1].acked = time.Now()
+		c.minVersions[key] = len(c.states[key]) - 1
 	}
 	c.lastToken = token
 }
@@ -124,12 +137,12 @@ func (c *stateHistory) token() (string, map[objectKey]int) {
 // findVersion returns the oldest version that matches a response, is at least minVersion and was
 // still current within the staleness bound.
 func (c *stateHistory) findVersion(
-	s objectKey, sentAt time.Time, minVersion int, matches func(*objectState) bool,
+	key objectKey, sentAt time.Time, minVersion int, matches func(*objectState) bool,
 ) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ensureInitial(s)
-	states, start := c.states[s], sentAt.Add(-staleness)
+	c.ensureInitial(key)
+	states, start := c.states[key], sentAt.Add(-staleness)
 	oldest := sort.Search(len(states)-1, func(i int) bool { // Acknowledgment times are ascending.
 		return states[i+1].acked.IsZero() || !states[i+1].acked.Before(start)
 	})
@@ -143,10 +156,11 @@ func (c *stateHistory) findVersion(
 			return 0,
 				fmt.Errorf(
 					"%v: got version %d of %d; the token requires at least %d and the staleness bound at least %d",
-					s, i, len(states)-1, minVersion, oldest)
+					key, i, len(states)-1, minVersion, oldest)
 		}
 	}
-	return 0, fmt.Errorf("%v matches none of its %d versions; the latest is %v", s, len(states), states[len(states)-1])
+	return 0, fmt.Errorf("%v matches none of its %d versions; the latest is %v",
+		key, len(states), states[len(states)-1])
 }
 
 // maxTime is the end of an unbounded time range.

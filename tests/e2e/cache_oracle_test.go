@@ -43,33 +43,33 @@ func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	}
 
 	for i := range uint64(2) {
-		p := &subgraph{o: o, base: 10_000 * (i + 1), users: 4, notes: 26, history: newStateHistory()}
-		p.fill(1, 24) // enough edges for the list to be cached as a bitmap
-		o.subgraphs = append(o.subgraphs, p)
+		g := &subgraph{oracle: o, base: 10_000 * (i + 1), users: 4, notes: 26, history: newStateHistory()}
+		g.fill(1, 24) // enough edges for the list to be cached as a bitmap
+		o.subgraphs = append(o.subgraphs, g)
 	}
-	wide := &subgraph{o: o, base: 50_000, users: 1100, notes: 1, wide: true, history: newStateHistory()}
+	wide := &subgraph{oracle: o, base: 50_000, users: 1100, notes: 1, wide: true, history: newStateHistory()}
 	wide.fill(990, 1) // close to the capacity of a cached list
 	o.subgraphs = append(o.subgraphs, wide)
 	return o
 }
 
 // fill adds a like from each of the given number of users to each of the given number of notes.
-func (p *subgraph) fill(users, notes uint64) {
-	p.o.t.Helper()
+func (g *subgraph) fill(users, notes uint64) {
+	g.oracle.t.Helper()
 	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{Allow1970: true}
 	for i := range users * notes {
-		user, note, at := p.base+1+i/notes, p.base+1+i%notes, int64(i+1)
+		user, note, at := g.base+1+i/notes, g.base+1+i%notes, int64(i+1)
 		req.Mutations = append(req.Mutations, &pb.Mutation{
 			Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(user), DstId: pb.FormatID(note), Time: at,
 		})
 		written[likesOf(user)] = written[likesOf(user)].withEdge(note, at)
 		written[likersOf(note)] = written[likersOf(note)].withEdge(user, at)
 	}
-	p.history.startWrite(written)
-	if _, err := p.o.gateways[0].graph.MutateEdges(testCtx(p.o.t), req); err != nil {
-		p.o.t.Fatal(err)
+	g.history.startWrite(written)
+	if _, err := g.oracle.gateways[0].graph.MutateEdges(testCtx(g.oracle.t), req); err != nil {
+		g.oracle.t.Fatal(err)
 	}
-	p.history.finishWrite(written, "")
+	g.history.finishWrite(written, "")
 }
 
 func (o *cacheOracle) randomGateway(r *rand.Rand) *daemon { return o.gateways[r.Intn(len(o.gateways))] }
@@ -87,12 +87,12 @@ func (o *cacheOracle) running() bool {
 func (o *cacheOracle) run(duration time.Duration, faults ...[]redisNemesis) {
 	o.t.Helper()
 	rng := rand.New(rand.NewSource(seedOf(o.t, time.Now().UnixNano())))
-	for _, p := range o.subgraphs {
-		w := rand.New(rand.NewSource(rng.Int63()))
-		o.clients.Go(func() { p.run(w) })
+	for _, g := range o.subgraphs {
+		writer := g.newWriter(rand.New(rand.NewSource(rng.Int63())))
+		o.clients.Go(writer.run)
 		for range 2 {
-			rd := p.newReader(rand.New(rand.NewSource(rng.Int63())))
-			o.clients.Go(rd.run)
+			reader := g.newReader(rand.New(rand.NewSource(rng.Int63())))
+			o.clients.Go(reader.run)
 		}
 	}
 	o.waitForHits("at the beginning", 100)

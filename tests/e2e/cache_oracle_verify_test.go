@@ -36,17 +36,17 @@ func (o *cacheOracle) verifyQuiescent() {
 		o.t.Error("too few entries were cached for a meaningful comparison")
 	}
 
-	for _, p := range o.subgraphs {
-		for s := range p.history.states { // any order: every object is compared
-			if p.wide && s.dir != pb.Direction_IN {
+	for _, g := range o.subgraphs {
+		for key := range g.history.states { // any order: every object is compared
+			if g.wide && key.dir != pb.Direction_IN {
 				continue // Skip the thousand single-edge lists.
 			}
-			want := p.history.latest(s)
+			want := g.history.latest(key)
 			for _, d := range o.gateways {
 				for _, level := range []pb.ReadLevel{pb.ReadLevel_MINIMIZE_LATENCY, pb.ReadLevel_LINEARIZABLE} {
-					got := o.read(d, s, level)
+					got := o.read(d, key, level)
 					if !slices.Equal(got.edges, want.edges) || got.exists != want.exists || got.value != want.value {
-						o.t.Errorf("%v: got %v through %s (%v), want %v", s, got, d.info["grpc"], level, want)
+						o.t.Errorf("%v: got %v through %s (%v), want %v", key, got, d.info["grpc"], level, want)
 					}
 				}
 			}
@@ -102,26 +102,28 @@ func (o *cacheOracle) waitForFeeder() {
 }
 
 // read returns the current state of an object as a node reports it.
-func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objectState) {
+func (o *cacheOracle) read(d *daemon, key objectKey, level pb.ReadLevel) (st objectState) {
 	o.t.Helper()
 	c := &pb.Consistency{Level: level}
-	if s.dir == pb.Direction_DIRECTION_UNSPECIFIED {
+	if key.dir == pb.Direction_DIRECTION_UNSPECIFIED {
 		resp, err := d.counters.Get(testCtx(o.t), &pb.GetCounterRequest{
-			Counter: &pb.CounterRef{Vertex: s.vertexRef()}, Metrics: []string{s.name}, Consistency: c,
+			Counter: &pb.CounterRef{Vertex: key.vertexRef()}, Metrics: []string{key.name}, Consistency: c,
 		})
 		if err != nil {
 			o.t.Fatal(err)
 		}
 		return objectState{value: resp.GetCounters()[0].GetValue(), exists: resp.GetCounters()[0].GetExists()}
 	}
-	req := &pb.ListEdgesRequest{Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, PageSize: 10_000, Consistency: c}
+	req := &pb.ListEdgesRequest{
+		Vertex: key.vertexRef(), Type: key.name, Direction: key.dir, PageSize: 10_000, Consistency: c,
+	}
 	resp, err := d.graph.ListEdges(testCtx(o.t), req)
 	if err != nil || resp.GetNextPageToken() != "" {
-		o.t.Fatalf("%v: %v", s, err)
+		o.t.Fatalf("%v: %v", key, err)
 	}
 	for _, e := range slices.Backward(resp.GetEdges()) {
 		peer := e.GetDst().GetId()
-		if s.dir == pb.Direction_IN {
+		if key.dir == pb.Direction_IN {
 			peer = e.GetSrc().GetId()
 		}
 		st.edges = append(st.edges, cache.Edge{Time: e.GetTime(), Neighbor: pb.IntID(peer)})
