@@ -66,10 +66,10 @@ func (b *batcher) startLocked(n int) {
 		close(b.full)
 	}
 
-	// Under a steady load, consecutive lookups have similar sizes.
 	previous := b.last
 	l := &lookup{tier: b.tier, fetched: make(chan struct{})}
 	if previous != nil {
+		// Under a steady load, consecutive lookups have similar sizes.
 		l.reqs = make([]cache.Request, 0, len(previous.reqs)*5/4)
 	}
 

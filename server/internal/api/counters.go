@@ -136,9 +136,9 @@ func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Prepa
 	if err != nil {
 		return nil, err
 	}
+	e.Single = true
 
 	// Only the edits of one shard share a batch, so that a slow shard delays no others.
-	e.Single = true
 	w.key = batchKey{
 		schemaVersion: graph.SchemaVersionFrom(w.ctx),
 		shard:         s.owners().OfSlot(e.Counter.Slot()).Shard,

@@ -59,7 +59,7 @@ func (t *raftTransport) AppendEntries(
 		return t.sendHeartbeat(target, req, resp)
 	}
 	if req.PrevLogEntry == 0 && len(req.Entries) > 0 && !t.gate.allowsReplay(req.Term) {
-		return errNeedsCurrentSnapshot
+		return errMayHaveSplit
 	}
 
 	limitAppendSize(req)

@@ -149,7 +149,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	}
 
 	if !s.canSend() {
-		return nil, nil, errNeedsCurrentSnapshot
+		return nil, nil, errMayHaveSplit
 	}
 
 	out, err := s.state.OpenSnapshot()

@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 )
 
-var errNeedsCurrentSnapshot = errors.New("the shard may have been split, so a new replica must wait for a current snapshot")
+var errMayHaveSplit = errors.New("the shard may have been split, so a new replica must wait for a current snapshot")
 
 // replayGate ensures that a replica that joins a shard after a split starts from a post-split
 // snapshot instead of replaying the Raft log.
