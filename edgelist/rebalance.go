@@ -6,10 +6,9 @@ import "math"
 type pathStep struct {
 	num   uint32
 	page  *Page
-	sep   Key    // the page's separator key in its parent
-	count uint64 // the page's edge count in its parent, when the path was found
-	first bool   // the page is the first of its level
-	last  bool   // the page is the last of its level
+	sep   Key  // the page's separator key in its parent
+	first bool // the page is the first of its level
+	last  bool // the page is the last of its level
 }
 
 // splitBias selects where an overfull page is split. Most lists grow at one end, so always
@@ -60,7 +59,6 @@ func (w *Writer) descendBranches(o Order, k Key) error {
 		w.path = append(w.path, pathStep{
 			num:   r.child,
 			sep:   r.key(o),
-			count: r.count,
 			first: parent.first && c.baseIdx == 0 && c.deltaIdx == 0,
 			last:  parent.last && last,
 		})

@@ -275,8 +275,7 @@ type Stats struct {
 	TombstoneCount     uint64
 	OldestSnapshotSecs int64
 	OpenIterators      int64
-	DiskFreeBytes      uint64 // free space on the store's file system; 0 if unknown
-	BackgroundErrors   int64  // failed flushes and compactions since Open
+	BackgroundErrors   int64 // failed flushes and compactions since Open
 }
 
 // Merger applies merge operands to values. Its functions must be pure and safe for concurrent use,

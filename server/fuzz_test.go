@@ -28,7 +28,6 @@ func newDirectCaller(t testing.TB) *directCaller {
 	cfg.Insecure = true // The calls have no peer address, so they do not count as local.
 	c := newTestInterceptor(t, cfg, newCallMetrics(prometheus.NewRegistry()))
 	s := &Server{interceptor: c, log: c.log}
-	c.services = &s.services
 	s.Attach(Attachment{Cluster: fakeCluster{}, Backend: newFakeBackend()})
 	d := &directCaller{interceptor: c, descs: map[*grpc.ServiceDesc]any{}}
 	s.services.Register(d)

@@ -21,7 +21,6 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
-	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -37,7 +36,6 @@ type interceptor struct {
 	authenticator *auth.Authenticator
 	methods       methodTable
 	audit         *auditLog
-	services      *api.Services
 	// serving is set once the storage backend is available. Until then, API calls are rejected.
 	serving       atomic.Bool
 	backendSchema func() *graph.Schema // set before serving

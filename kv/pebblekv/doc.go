@@ -11,7 +11,7 @@
 //   - Pebble retries a failed flush or compaction. Commits block once the memtables are full.
 //   - A failed write to the write-ahead log (WAL) or MANIFEST, a failed synced commit or a failed
 //     directory sync is fatal; see [ErrFatal]. A full disk eventually causes this, so callers must
-//     reject writes while kv.Stats.DiskFreeBytes is low.
+//     reject writes while the free space is low.
 //
 // # Corruption and torn writes
 //

@@ -34,7 +34,6 @@ func (s *Store) Stats() kv.Stats {
 		TombstoneCount:    m.Keys.TombstoneCount,
 		OpenIterators:     s.iters.Load(),
 		BackgroundErrors:  s.events.backgroundErrors.Load(),
-		DiskFreeBytes:     s.diskFree(),
 	}
 	if !s.options.DisableWAL { // Without a WAL, Pebble reports the flushed bytes here.
 		st.WALBytesWritten = m.WAL.BytesWritten
@@ -48,12 +47,4 @@ func (s *Store) Stats() kv.Stats {
 	}
 
 	return st
-}
-
-func (s *Store) diskFree() uint64 {
-	usage, err := s.fs.GetDiskUsage(s.dir)
-	if err != nil {
-		return 0
-	}
-	return usage.AvailBytes
 }

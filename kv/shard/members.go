@@ -15,7 +15,7 @@ import (
 type Member struct {
 	Replica, Node string
 	Voter         bool
-	LastIndex     uint64 // set only by Progress; 0 if the replica did not respond
+	LastIndex     uint64 // set only by progressOf; 0 if the replica did not respond
 }
 
 const (
@@ -46,14 +46,9 @@ func (s *Shard) IsVoter() bool {
 	return slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Voter && m.Replica == s.replica })
 }
 
-// Progress is like Members, but also sets LastIndex for the replicas that respond before ctx ends.
-func (s *Shard) Progress(ctx context.Context) []Member {
-	return s.progressOf(ctx, func(Member) bool { return true })
-}
-
 func isVoter(m Member) bool { return m.Voter }
 
-// progressOf is like Progress, but returns only the matching members, and does not wait for any other.
+// progressOf returns the matching members, and sets LastIndex for those that respond before ctx ends.
 func (s *Shard) progressOf(ctx context.Context, match func(Member) bool) []Member {
 	members := slices.DeleteFunc(s.Members(), func(m Member) bool { return !match(m) })
 	var others []string

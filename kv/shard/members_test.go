@@ -127,7 +127,7 @@ func TestPromoteLearnerWithEmptyLog(t *testing.T) {
 		r := tc.nodes[1]
 		id := tc.addLearnerBySnapshot(r).replica
 		l := tc.leader()
-		for _, m := range l.Progress(ctx(t)) {
+		for _, m := range l.progressOf(ctx(t), func(Member) bool { return true }) {
 			if m.LastIndex != l.fsm.appliedIndex.Load() {
 				t.Errorf("%s has entries up to %d of %d", m.Replica, m.LastIndex, l.fsm.appliedIndex.Load())
 			}

@@ -67,7 +67,11 @@ func (r *localReplicas) prepare(id uint32) (replica string, err error) {
 		r.createdAt[replica] = time.Now()
 	}
 	r.mu.Unlock()
-	return replica, r.start(id, true)
+
+	if id == catalogShard {
+		return replica, r.catalog.start(true)
+	}
+	return replica, r.shards.StartReplica(id, true)
 }
 
 // ageSeconds returns the age of a replica, rounded up, or 0 if it is unknown.
@@ -79,13 +83,6 @@ func (r *localReplicas) ageSeconds(replica string) uint32 {
 		return 0
 	}
 	return uint32(time.Since(at)/time.Second) + 1
-}
-
-func (r *localReplicas) start(id uint32, join bool) error {
-	if id == catalogShard {
-		return r.catalog.start(join)
-	}
-	return r.shards.StartReplica(id, join)
 }
 
 // destroy deletes this node's replica of the given shard, but only if the replica's ID matches the

@@ -12,7 +12,6 @@ import (
 type slotCounts struct {
 	mu   sync.Mutex
 	size int // bytes
-	hits atomic.Uint64
 }
 
 const minSlotBytes = 512

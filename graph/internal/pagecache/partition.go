@@ -9,12 +9,12 @@ import (
 
 // partition holds the pages whose keys hash to it. All methods require mu to be held.
 type partition struct {
-	mu           sync.Mutex
-	hits, misses uint64
-	queue        queue
-	filledUp     bool   // whether the partition has ever reached its memory limit
-	leaves       uint64 // number of pages that admits has sampled from
-	encoder      edgelist.Encoder
+	mu       sync.Mutex
+	misses   uint64
+	queue    queue
+	filledUp bool   // whether the partition has ever reached its memory limit
+	leaves   uint64 // number of pages that admits has sampled from
+	encoder  edgelist.Encoder
 }
 
 // get returns the entry for k and marks it as recently used. If markRead is true, it also sets entry.wasRead.
