@@ -19,7 +19,7 @@ class ErrorHandlers {
             return ProblemDetail.forStatusAndDetail(HttpStatus.BAD_REQUEST, e.getMessage());
         } else if (e instanceof LianaException.QuotaExceeded quota) {
             return ProblemDetail.forStatusAndDetail(HttpStatus.TOO_MANY_REQUESTS, "Try again at " + quota.resetAt());
-        } else if (e.reason().equals("VERTEX_HIDDEN") || e.reason().equals("VERTEX_DELETING")) {
+        } else if (e instanceof LianaException.VertexInactive) {
             return ProblemDetail.forStatusAndDetail(HttpStatus.GONE, "The note or the user was removed.");
         }
         LoggerFactory.getLogger(getClass()).error("A call to Liana failed: {}", e.toString());

@@ -19,7 +19,7 @@ class LikeController {
     private static final ListKind REACTIONS = ListKind.in("reaction");
     private static final FeedQuery FEED = FeedQuery.builder()
             .count(LIKES).count(FAVORITES).topLabels(REACTIONS, 5).metric("views").metric("claps")
-            .viewerEdge("like").viewerEdge("favorite").viewerEdge("reaction").edgeDetails().build();
+            .viewerEdge("like").viewerEdge("favorite").viewerEdge("reaction").includeDetails().build();
 
     record Note(String id, long likes, long favorites, long views, long claps, Map<String, Long> reactions,
             boolean liked, boolean favorited, List<String> myReactions) {}

@@ -6,6 +6,7 @@ import io.github.lianadb.liana.v1.*;
 import io.grpc.MethodDescriptor;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
@@ -22,6 +23,8 @@ import java.util.function.Function;
  * leaves the outcome of a write unknown. Calls that run concurrently may be applied in any order.
  */
 public final class AsyncLiana {
+    static final Duration NO_LIMIT = ChronoUnit.FOREVER.getDuration();
+
     private final Scope scope;
     private final boolean blocking; // The caller will run Call.await instead of using the future.
 
@@ -30,37 +33,38 @@ public final class AsyncLiana {
         this.blocking = blocking;
     }
 
-    public CompletableFuture<WriteResult> addEdge(Edge edge, WriteOption... options) {
-        var request = WriteOption.apply(AddEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
+    public CompletableFuture<WriteResult> addEdge(Edge edge, WriteOption.ForAddEdge... options) {
+        var request = FieldOption.apply(AddEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
         return start(GraphGrpc.getAddEdgeMethod(), request, r -> new WriteResult(r.getChanged(), r.getCreated(),
                 optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), QuotaStatus.fromProto(r.getQuota())));
     }
 
-    public CompletableFuture<WriteResult> deleteEdge(Edge edge, WriteOption... options) {
+    public CompletableFuture<WriteResult> deleteEdge(Edge edge, WriteOption.ForDeleteEdge... options) {
         var request = DeleteEdgeRequest.newBuilder().setSrc(edge.src().toProto()).setType(edge.type())
                 .setDst(edge.dst().toProto()).addAllLabels(edge.labels());
-        return start(GraphGrpc.getDeleteEdgeMethod(), WriteOption.apply(request, options).build(), r -> new WriteResult(
+        return start(GraphGrpc.getDeleteEdgeMethod(), FieldOption.apply(request, options).build(), r -> new WriteResult(
                 r.getChanged(), false, optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), Optional.empty()));
     }
 
-    public CompletableFuture<WriteResult> updateEdge(Edge edge, WriteOption... options) {
-        var request = WriteOption.apply(UpdateEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
+    public CompletableFuture<WriteResult> updateEdge(Edge edge, WriteOption.ForUpdateEdge... options) {
+        var request = FieldOption.apply(UpdateEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
         return start(GraphGrpc.getUpdateEdgeMethod(), request, r -> new WriteResult(
                 r.getChanged(), false, optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), Optional.empty()));
     }
 
-    public CompletableFuture<ToggleResult> toggleEdge(Edge edge, WriteOption... options) {
-        var request = WriteOption.apply(ToggleEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
+    public CompletableFuture<ToggleResult> toggleEdge(Edge edge, WriteOption.ForToggleEdge... options) {
+        var request = FieldOption.apply(ToggleEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
         return start(GraphGrpc.getToggleEdgeMethod(), request, r -> new ToggleResult(r.getExists(),
                 optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), QuotaStatus.fromProto(r.getQuota())));
     }
 
-    public CompletableFuture<List<ItemResult>> mutateEdges(List<Mutation> mutations, WriteOption... options) {
+    public CompletableFuture<List<ItemResult>> mutateEdges(
+            List<Mutation> mutations, WriteOption.ForMutateEdges... options) {
         if (mutations.isEmpty()) {
             return nothing();
         }
         var request = MutateEdgesRequest.newBuilder().addAllMutations(Protos.map(mutations, m -> m.proto));
-        return start(GraphGrpc.getMutateEdgesMethod(), WriteOption.apply(request, options).build(),
+        return start(GraphGrpc.getMutateEdgesMethod(), FieldOption.apply(request, options).build(),
                 r -> Batch.requireSuccess(Batch.results(r)));
     }
 
@@ -93,20 +97,20 @@ public final class AsyncLiana {
         return start(GraphGrpc.getHasEdgesMethod(), request, r -> Protos.withDetails(keys, r));
     }
 
-    public CompletableFuture<List<List<Long>>> countEdgesBatch(List<Vertex> vertices, List<ListKind> lists) {
-        return countEdgesBatch(vertices, lists, null, null);
+    public CompletableFuture<List<List<Long>>> batchCountEdges(List<Vertex> vertices, List<ListKind> lists) {
+        return batchCountEdges(vertices, lists, null, null);
     }
 
-    public CompletableFuture<List<List<Long>>> countEdgesBatch(
+    public CompletableFuture<List<List<Long>>> batchCountEdges(
             List<Vertex> vertices, List<ListKind> lists, Instant since, Instant until) {
         if (vertices.isEmpty()) {
             return nothing();
         }
         int rows = vertices.size();
         int columns = lists.size();
-        var request = CountEdgesBatchRequest.newBuilder().setVertices(Protos.batch(vertices))
+        var request = BatchCountEdgesRequest.newBuilder().setVertices(Protos.batch(vertices))
                 .addAllLists(Protos.map(lists, ListKind::toProto)).setWindow(Protos.window(since, until)).build();
-        return start(GraphGrpc.getCountEdgesBatchMethod(), request,
+        return start(GraphGrpc.getBatchCountEdgesMethod(), request,
                 r -> Protos.list(rows, i -> Protos.list(columns, j -> r.getCounts(i * columns + j))));
     }
 
@@ -176,7 +180,11 @@ public final class AsyncLiana {
         }
         List<Vertex> rows = List.copyOf(vertices);
         var request = query.request.toBuilder().setVertices(Protos.batch(rows));
-        request = viewer == null ? request.clearViewerEdges().clearEdgeDetails() : request.setViewer(viewer.toProto());
+        if (viewer == null) {
+            request.clearViewerEdges().clearIncludeDetails();
+        } else {
+            request.setViewer(viewer.toProto());
+        }
         return start(GraphGrpc.getGetVerticesMethod(), request.build(),
                 r -> Protos.list(rows.size(), i -> new FeedItem(query, r, viewer, rows.get(i), i)));
     }
@@ -186,18 +194,19 @@ public final class AsyncLiana {
         return start(GraphGrpc.getGetRankingMethod(), request, Ranking::fromProto);
     }
 
-    public CompletableFuture<IncrResult> incrBy(Counter counter, long delta, WriteOption... options) {
+    public CompletableFuture<IncrResult> incrBy(Counter counter, long delta, WriteOption.ForIncrBy... options) {
         var request = IncrByRequest.newBuilder().setIncrement(Increment.of(counter, delta).proto);
-        return start(CountersGrpc.getIncrByMethod(), WriteOption.apply(request, options).build(),
+        return start(CountersGrpc.getIncrByMethod(), FieldOption.apply(request, options).build(),
                 r -> new IncrResult(r.getValue(), r.getChanged(), QuotaStatus.fromProto(r.getQuota())));
     }
 
-    public CompletableFuture<List<ItemResult>> incrByBatch(List<Increment> increments, WriteOption... options) {
+    public CompletableFuture<List<ItemResult>> batchIncrBy(
+            List<Increment> increments, WriteOption.ForBatchIncrBy... options) {
         if (increments.isEmpty()) {
             return nothing();
         }
-        var request = IncrByBatchRequest.newBuilder().addAllIncrements(Protos.map(increments, i -> i.proto));
-        return start(CountersGrpc.getIncrByBatchMethod(), WriteOption.apply(request, options).build(),
+        var request = BatchIncrByRequest.newBuilder().addAllIncrements(Protos.map(increments, i -> i.proto));
+        return start(CountersGrpc.getBatchIncrByMethod(), FieldOption.apply(request, options).build(),
                 r -> Batch.requireSuccess(Batch.results(r)));
     }
 
@@ -222,13 +231,13 @@ public final class AsyncLiana {
                 r -> Protos.map(r.getCountersList(), CounterValue::fromProto));
     }
 
-    public CompletableFuture<Void> setCounter(Counter counter, long value, WriteOption... options) {
+    public CompletableFuture<Void> setCounter(Counter counter, long value, WriteOption.ForSetCounter... options) {
         var request = SetCounterRequest.newBuilder().setCounter(counter.toProto()).setValue(value);
-        return start(CountersGrpc.getSetMethod(), WriteOption.apply(request, options).build(), r -> null);
+        return start(CountersGrpc.getSetMethod(), FieldOption.apply(request, options).build(), r -> null);
     }
 
-    public CompletableFuture<Boolean> deleteCounter(Counter counter, WriteOption... options) {
-        var request = WriteOption.apply(DeleteCounterRequest.newBuilder().setCounter(counter.toProto()), options);
+    public CompletableFuture<Boolean> deleteCounter(Counter counter, WriteOption.ForDeleteCounter... options) {
+        var request = FieldOption.apply(DeleteCounterRequest.newBuilder().setCounter(counter.toProto()), options);
         return start(CountersGrpc.getDeleteMethod(), request.build(), DeleteCounterResponse::getChanged);
     }
 
@@ -287,7 +296,7 @@ public final class AsyncLiana {
         Protos.reject(list.skip() != 0, "skip", "clearEdges");
         var request = ClearEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
                 .setDirection(kind.direction()).setSince(Protos.micros("since", list.since()))
-                .setBefore(Protos.micros("until", list.until())).build();
+                .setUntil(Protos.micros("until", list.until())).build();
         return start(GraphGrpc.getClearEdgesMethod(), request, VertexJob::fromProto);
     }
 
@@ -333,8 +342,16 @@ public final class AsyncLiana {
         return start(AdminGrpc.getGetStatusMethod(), request, r -> ClusterHealth.fromProto(r.getHealth()));
     }
 
+    public CompletableFuture<VertexJob> waitForJob(Vertex vertex) {
+        return waitForJob(vertex, NO_LIMIT);
+    }
+
     public CompletableFuture<VertexJob> waitForJob(Vertex vertex, Duration maxWait) {
         return waitForJob(vertex, "", maxWait);
+    }
+
+    public CompletableFuture<VertexJob> waitForJob(Vertex vertex, String edgeType) {
+        return waitForJob(vertex, edgeType, NO_LIMIT);
     }
 
     public CompletableFuture<VertexJob> waitForJob(Vertex vertex, String edgeType, Duration maxWait) {
@@ -343,6 +360,10 @@ public final class AsyncLiana {
         pollJob(calls.getVertexJob(vertex, edgeType), job -> calls.getVertexJob(vertex, edgeType),
                 System.nanoTime(), maxWait, done);
         return done;
+    }
+
+    public CompletableFuture<VertexJob> waitForJobs(List<Vertex> vertices) {
+        return waitForJobs(vertices, NO_LIMIT);
     }
 
     public CompletableFuture<VertexJob> waitForJobs(List<Vertex> vertices, Duration maxWait) {

@@ -26,7 +26,7 @@ final class Batch {
     /** Returns null if the request is not a batch. */
     static Batch of(Message request) {
         return request instanceof MutateEdgesRequest r ? new Batch(r, r.getMutationsCount())
-                : request instanceof IncrByBatchRequest r ? new Batch(r, r.getIncrementsCount()) : null;
+                : request instanceof BatchIncrByRequest r ? new Batch(r, r.getIncrementsCount()) : null;
     }
 
     void record(LianaException e, boolean sent) {
@@ -36,7 +36,7 @@ final class Batch {
     /** Adds a response, and reports whether it has one result per item. */
     boolean record(Message response) {
         List<ItemResult> results =
-                response instanceof MutateEdgesResponse r ? results(r) : results((IncrByBatchResponse) response);
+                response instanceof MutateEdgesResponse r ? results(r) : results((BatchIncrByResponse) response);
         if (results.size() != items.size()) {
             return false;
         }
@@ -53,7 +53,7 @@ final class Batch {
                     edges.putQuotas(i, old.getQuotasOrThrow(i));
                 }
             } else {
-                ((IncrByBatchResponse.Builder) next).setResults(i, ((IncrByBatchResponse) merged).getResults(i));
+                ((BatchIncrByResponse.Builder) next).setResults(i, ((BatchIncrByResponse) merged).getResults(i));
             }
         }
         if (merged instanceof MutateEdgesResponse old) {
@@ -87,7 +87,7 @@ final class Batch {
     /** Items with equal keys must be applied in order. A mutation need not name its source's type. */
     private Object orderKey(int i) {
         return request instanceof MutateEdgesRequest r ? r.getMutations(i).getSrcId()
-                : ((IncrByBatchRequest) request).getIncrements(i).getCounter();
+                : ((BatchIncrByRequest) request).getIncrements(i).getCounter();
     }
 
     /** Returns a response that summarizes all attempts, or null if each of them failed as a whole. */
@@ -97,7 +97,7 @@ final class Batch {
         }
 
         Message.Builder response = merged instanceof MutateEdgesResponse r ? r.toBuilder().clearErrors()
-                : merged.toBuilder();
+                : ((BatchIncrByResponse) merged).toBuilder().clearErrors();
         for (int i = 0; i < items.size(); i++) {
             Stage stage = items.get(i).stage;
             if (stage == Stage.APPLIED) {
@@ -107,21 +107,20 @@ final class Batch {
             LianaException e = items.get(i).error();
             String reason = !e.reason().isEmpty() ? e.reason() : e.code() == Code.CANCELLED ? "CANCELED"
                     : e.code() == Code.DEADLINE_EXCEEDED ? "DEADLINE_EXCEEDED" : "UNREACHABLE";
-            long limit = e.number("limit");
             var quota = io.github.lianadb.liana.v1.QuotaStatus.newBuilder().setRemaining(e.number("remaining"))
                     .setResetAt(e.number("reset_at")).build();
+            var error = ItemError.newBuilder().setIndex(i).setReason(reason).setMessage(e.text())
+                    .setRetryable(e.temporary()).setLimit(e.number("limit")).setResetAt(quota.getResetAt());
+
             if (response instanceof MutateEdgesResponse.Builder r) {
                 r.setOutcomes(i, stage == Stage.NOT_APPLIED ? Outcome.FAILED
                         : stage == Stage.MAYBE_APPLIED ? Outcome.OUTCOME_UNKNOWN : Outcome.INVERSE_PENDING);
-                r.addErrors(MutationError.newBuilder().setIndex(i).setReason(reason).setMessage(e.text())
-                        .setRetryable(e.temporary()).setLimit(limit).setResetAt(quota.getResetAt()));
+                r.addErrors(error);
                 if (quota.getResetAt() != 0) {
                     r.putQuotas(i, quota);
                 }
             } else {
-                ((IncrByBatchResponse.Builder) response).getResultsBuilder(i).setErrorReason(reason)
-                        .setErrorMessage(e.text()).setRetryable(e.temporary()).setLimit(limit)
-                        .setResetAt(quota.getResetAt()).setQuota(quota);
+                ((BatchIncrByResponse.Builder) response).addErrors(error).getResultsBuilder(i).setQuota(quota);
             }
         }
 
@@ -141,10 +140,9 @@ final class Batch {
     }
 
     static List<ItemResult> results(MutateEdgesResponse response) {
-        var errors = new HashMap<Integer, MutationError>();
-        response.getErrorsList().forEach(e -> errors.put(e.getIndex(), e));
+        Map<Integer, ItemError> errors = byIndex(response.getErrorsList());
         return Protos.list(response.getOutcomesCount(), i -> {
-            MutationError e = errors.getOrDefault(i, MutationError.getDefaultInstance());
+            ItemError e = errors.getOrDefault(i, ItemError.getDefaultInstance());
             String reason = switch (response.getOutcomes(i)) {
                 case CHANGED, UNCHANGED -> "";
                 case FAILED -> e.getReason().isEmpty() ? "UNREACHABLE" : e.getReason();
@@ -154,39 +152,45 @@ final class Batch {
             Optional<QuotaStatus> quota =
                     response.containsQuotas(i) ? QuotaStatus.fromProto(response.getQuotasOrThrow(i)) : Optional.empty();
             return new ItemResult(response.getOutcomes(i) == Outcome.CHANGED, 0,
-                    response.getPreviousLabelsOrDefault(i, ""), quota,
-                    error(reason, e.getMessage(), e.getRetryable(), e.getLimit(), e.getResetAt(), quota));
+                    response.getPreviousLabelsOrDefault(i, ""), quota, error(reason, e, quota));
         });
     }
 
-    static List<ItemResult> results(IncrByBatchResponse response) {
-        return Protos.map(response.getResultsList(), r -> {
-            Optional<QuotaStatus> quota = QuotaStatus.fromProto(r.getQuota());
-            return new ItemResult(r.getChanged(), r.getValue(), "", quota, error(
-                    r.getErrorReason(), r.getErrorMessage(), r.getRetryable(), r.getLimit(), r.getResetAt(), quota));
+    static List<ItemResult> results(BatchIncrByResponse response) {
+        Map<Integer, ItemError> errors = byIndex(response.getErrorsList());
+        return Protos.list(response.getResultsCount(), i -> {
+            IncrementResult result = response.getResults(i);
+            ItemError e = errors.getOrDefault(i, ItemError.getDefaultInstance());
+            Optional<QuotaStatus> quota = QuotaStatus.fromProto(result.getQuota());
+            return new ItemResult(result.getChanged(), result.getValue(), "", quota, error(e.getReason(), e, quota));
         });
     }
 
-    private static LianaException error(String reason, String text, boolean retryable, long limit, long resetAt,
-            Optional<QuotaStatus> quota) {
+    private static Map<Integer, ItemError> byIndex(List<ItemError> errors) {
+        var byIndex = new HashMap<Integer, ItemError>();
+        errors.forEach(e -> byIndex.put(e.getIndex(), e));
+        return byIndex;
+    }
+
+    private static LianaException error(String reason, ItemError e, Optional<QuotaStatus> quota) {
         if (reason.isEmpty()) {
             return null;
         }
         var metadata = new HashMap<String, String>();
-        if (retryable && !reason.equals(LianaException.OUTCOME_UNKNOWN)
+        if (e.getRetryable() && !reason.equals(LianaException.OUTCOME_UNKNOWN)
                 && !reason.equals(LianaException.INVERSE_PENDING)) {
             metadata.put("retryable", "true");
         }
-        if (limit != 0) {
-            metadata.put("limit", Long.toString(limit));
+        if (e.getLimit() != 0) {
+            metadata.put("limit", Long.toString(e.getLimit()));
         }
         quota.ifPresent(status -> {
             metadata.put("remaining", Long.toString(status.remaining()));
             metadata.put("reset_at", Long.toString(Protos.micros(status.resetAt())));
         });
-        if (resetAt != 0) {
-            metadata.put("reset_at", Long.toString(resetAt));
+        if (e.getResetAt() != 0) {
+            metadata.put("reset_at", Long.toString(e.getResetAt()));
         }
-        return LianaException.of(Code.UNKNOWN, reason, text, Map.copyOf(metadata));
+        return LianaException.of(Code.UNKNOWN, reason, e.getMessage(), Map.copyOf(metadata));
     }
 }

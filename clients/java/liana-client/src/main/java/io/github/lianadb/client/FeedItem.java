@@ -39,10 +39,10 @@ public final class FeedItem {
         return viewer != null && page.getViewerEdges(column).getExists(row);
     }
 
-    /** Returns the viewer's edge with its details. The query must have {@link FeedQuery.Builder#edgeDetails}. */
+    /** Returns the viewer's edge with its details. The query must have {@link FeedQuery.Builder#includeDetails}. */
     public Optional<Edge> viewerEdge(String edgeType) {
-        if (!query.request.getEdgeDetails()) {
-            throw new IllegalArgumentException("the FeedQuery has no edge details; add edgeDetails() to it");
+        if (!query.request.getIncludeDetails()) {
+            throw new IllegalArgumentException("the FeedQuery has no edge details; add includeDetails() to it");
         } else if (!viewerHas(edgeType)) {
             return Optional.empty();
         }

@@ -56,8 +56,8 @@ public final class FeedQuery {
         }
 
         /** Also returns the time, labels and properties of the viewer's edges, for {@link FeedItem#viewerEdge}. */
-        public Builder edgeDetails() {
-            request.setEdgeDetails(true);
+        public Builder includeDetails() {
+            request.setIncludeDetails(true);
             return this;
         }
 

@@ -1,6 +1,6 @@
 package io.github.lianadb.client;
 
-/** One write of {@link Liana#incrByBatch}. It accepts a quota, bounds and an expiry as options. */
+/** One write of {@link Liana#batchIncrBy}. */
 public final class Increment {
     final io.github.lianadb.liana.v1.Increment proto;
 
@@ -8,8 +8,8 @@ public final class Increment {
         this.proto = proto;
     }
 
-    public static Increment of(Counter counter, long delta, WriteOption... options) {
+    public static Increment of(Counter counter, long delta, WriteOption.ForIncrement... options) {
         var increment = io.github.lianadb.liana.v1.Increment.newBuilder().setCounter(counter.toProto()).setDelta(delta);
-        return new Increment(WriteOption.apply(increment, options).build());
+        return new Increment(FieldOption.apply(increment, options).build());
     }
 }

@@ -55,7 +55,7 @@ public class Liana {
      * Adds an edge. An existing edge is not changed unless you pass {@link WriteOption#upsert}. If the type has
      * {@code labels: many}, an existing edge gains the labels.
      */
-    public WriteResult addEdge(Edge edge, WriteOption... options) {
+    public WriteResult addEdge(Edge edge, WriteOption.ForAddEdge... options) {
         return await(calls.addEdge(edge, options));
     }
 
@@ -63,7 +63,7 @@ public class Liana {
      * Deletes an edge, which need not exist. If the edge has labels, it removes only those, and deletes the edge with
      * its last label. It ignores the other details of the edge.
      */
-    public WriteResult deleteEdge(Edge edge, WriteOption... options) {
+    public WriteResult deleteEdge(Edge edge, WriteOption.ForDeleteEdge... options) {
         return await(calls.deleteEdge(edge, options));
     }
 
@@ -72,12 +72,12 @@ public class Liana {
      * It throws {@link LianaException.NotFound} if the edge does not exist. A type with {@code conflicts.by_time}
      * rejects updates. Use {@link #addEdge} for it, which also adds an edge that was deleted earlier.
      */
-    public WriteResult updateEdge(Edge edge, WriteOption... options) {
+    public WriteResult updateEdge(Edge edge, WriteOption.ForUpdateEdge... options) {
         return await(calls.updateEdge(edge, options));
     }
 
     /** Atomically deletes an edge if it exists, and adds it otherwise. With a label, it toggles that label. */
-    public ToggleResult toggleEdge(Edge edge, WriteOption... options) {
+    public ToggleResult toggleEdge(Edge edge, WriteOption.ForToggleEdge... options) {
         return await(calls.toggleEdge(edge, options));
     }
 
@@ -85,7 +85,7 @@ public class Liana {
      * Applies up to 10,000 mutations and returns one result for each. Mutations with the same source are applied in
      * order. If some fail, it applies the others and throws {@link LianaException.BatchFailed}.
      */
-    public List<ItemResult> mutateEdges(List<Mutation> mutations, WriteOption... options) {
+    public List<ItemResult> mutateEdges(List<Mutation> mutations, WriteOption.ForMutateEdges... options) {
         return await(calls.mutateEdges(mutations, options));
     }
 
@@ -110,14 +110,14 @@ public class Liana {
     }
 
     /** Returns a row for each vertex, with a count for each list. A call returns up to 10,000 counts. */
-    public List<List<Long>> countEdgesBatch(List<Vertex> vertices, List<ListKind> lists) {
-        return await(calls.countEdgesBatch(vertices, lists));
+    public List<List<Long>> batchCountEdges(List<Vertex> vertices, List<ListKind> lists) {
+        return await(calls.batchCountEdges(vertices, lists));
     }
 
     /** Counts only the edges in a time range. See {@link EdgeList#between}. */
-    public List<List<Long>> countEdgesBatch(
+    public List<List<Long>> batchCountEdges(
             List<Vertex> vertices, List<ListKind> lists, Instant since, Instant until) {
-        return await(calls.countEdgesBatch(vertices, lists, since, until));
+        return await(calls.batchCountEdges(vertices, lists, since, until));
     }
 
     /** Returns the exact number of edges in a list. */
@@ -163,13 +163,13 @@ public class Liana {
     }
 
     /** Adds a delta to a counter. */
-    public IncrResult incrBy(Counter counter, long delta, WriteOption... options) {
+    public IncrResult incrBy(Counter counter, long delta, WriteOption.ForIncrBy... options) {
         return await(calls.incrBy(counter, delta, options));
     }
 
     /** Applies up to 10,000 increments. It fails like {@link #mutateEdges}. */
-    public List<ItemResult> incrByBatch(List<Increment> increments, WriteOption... options) {
-        return await(calls.incrByBatch(increments, options));
+    public List<ItemResult> batchIncrBy(List<Increment> increments, WriteOption.ForBatchIncrBy... options) {
+        return await(calls.batchIncrBy(increments, options));
     }
 
     /** Returns the value of a counter, or 0 if it does not exist. */
@@ -188,12 +188,12 @@ public class Liana {
     }
 
     /** Sets a counter. Without {@link WriteOption#expireAt}, the counter no longer expires. */
-    public void setCounter(Counter counter, long value, WriteOption... options) {
+    public void setCounter(Counter counter, long value, WriteOption.ForSetCounter... options) {
         await(calls.setCounter(counter, value, options));
     }
 
     /** Deletes a counter, and reports whether it existed. */
-    public boolean deleteCounter(Counter counter, WriteOption... options) {
+    public boolean deleteCounter(Counter counter, WriteOption.ForDeleteCounter... options) {
         return await(calls.deleteCounter(counter, options));
     }
 
@@ -284,21 +284,33 @@ public class Liana {
         return await(calls.clusterHealth());
     }
 
-    /**
-     * Waits until a vertex has no running job, and returns its state. If the job still runs after {@code maxWait}, it
-     * throws {@link LianaException.Unavailable}, and the job continues. The timeout applies to each poll.
-     */
+    /** Waits until a vertex has no running job, and returns its state. The timeout applies to each poll. */
+    public VertexJob waitForJob(Vertex vertex) {
+        return waitForJob(vertex, AsyncLiana.NO_LIMIT);
+    }
+
+    /** Throws {@link LianaException.Unavailable} if the job still runs after {@code maxWait}. The job continues. */
     public VertexJob waitForJob(Vertex vertex, Duration maxWait) {
         return waitForJob(vertex, "", maxWait);
     }
 
     /** Waits only for a job that clears a list of this type. See {@link #getVertexJob(Vertex, String)}. */
+    public VertexJob waitForJob(Vertex vertex, String edgeType) {
+        return waitForJob(vertex, edgeType, AsyncLiana.NO_LIMIT);
+    }
+
+    /** Limits the wait, as {@link #waitForJob(Vertex, Duration)} does. */
     public VertexJob waitForJob(Vertex vertex, String edgeType, Duration maxWait) {
         scope.cluster().checkMayBlock();
         return awaitJob(async().waitForJob(vertex, edgeType, maxWait));
     }
 
     /** Works like {@link #waitForJob} for up to 10,000 vertices. The result covers only those that finished last. */
+    public VertexJob waitForJobs(List<Vertex> vertices) {
+        return waitForJobs(vertices, AsyncLiana.NO_LIMIT);
+    }
+
+    /** Limits the wait, as {@link #waitForJob(Vertex, Duration)} does. */
     public VertexJob waitForJobs(List<Vertex> vertices, Duration maxWait) {
         scope.cluster().checkMayBlock();
         return awaitJob(async().waitForJobs(vertices, maxWait));

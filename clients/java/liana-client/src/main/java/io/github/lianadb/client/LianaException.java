@@ -15,7 +15,7 @@ import java.util.Map;
 /**
  * A call or a batch item failed, and retries did not help. A write that fails with anything other than
  * {@link OutcomeUnknown}, {@link InversePending}, {@link BatchFailed} or {@link VerticesRejected} has changed nothing.
- * For an error without a subclass, such as VERTEX_HIDDEN, match on {@link #reason}.
+ * For an error without a subclass, such as OVERFLOW, match on {@link #reason}.
  */
 public class LianaException extends RuntimeException {
     static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
@@ -95,6 +95,41 @@ public class LianaException extends RuntimeException {
     /** A condition of a write does not hold. */
     public static final class ConditionFailed extends LianaException {
         private ConditionFailed(Details details) {
+            super(details);
+        }
+    }
+
+    /** The edge list has reached a limit, such as max_out_degree. */
+    public static final class ListFull extends LianaException {
+        private ListFull(Details details) {
+            super(details);
+        }
+    }
+
+    /** The edge has no room for another label. */
+    public static final class LabelLimit extends LianaException {
+        private LabelLimit(Details details) {
+            super(details);
+        }
+    }
+
+    /** The time of the write is older than the conflicts.by_time period of its edge type. */
+    public static final class WriteTooOld extends LianaException {
+        private WriteTooOld(Details details) {
+            super(details);
+        }
+    }
+
+    /** A vertex is hidden or is being deleted. */
+    public static final class VertexInactive extends LianaException {
+        private VertexInactive(Details details) {
+            super(details);
+        }
+    }
+
+    /** A job cannot start, because the vertex has a different one. */
+    public static final class VertexBusy extends LianaException {
+        private VertexBusy(Details details) {
             super(details);
         }
     }
@@ -183,6 +218,11 @@ public class LianaException extends RuntimeException {
             case "EDGE_NOT_FOUND" -> new NotFound(d);
             case "QUOTA_EXCEEDED" -> new QuotaExceeded(d);
             case "CONDITION_FAILED" -> new ConditionFailed(d);
+            case "LIST_FULL", "DEGREE_LIMIT_EXCEEDED" -> new ListFull(d);
+            case "LABEL_LIMIT_EXCEEDED" -> new LabelLimit(d);
+            case "WRITE_TOO_OLD" -> new WriteTooOld(d);
+            case "VERTEX_HIDDEN", "VERTEX_DELETING" -> new VertexInactive(d);
+            case "VERTEX_BUSY" -> new VertexBusy(d);
             case "WRONG_CLUSTER" -> new WrongCluster(d);
             case "CHANGES_TRIMMED" -> new ChangesTrimmed(d);
             case "DEADLINE_EXCEEDED" -> new Unavailable(d);

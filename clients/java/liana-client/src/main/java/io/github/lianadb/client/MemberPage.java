@@ -18,8 +18,12 @@ public record MemberPage(List<Member> items, Side orderedBy, String nextPageToke
     }
 
     static MemberPage fromProto(CombineListsResponse r) {
-        return new MemberPage(Protos.map(r.getMembersList(), Member::fromProto),
-                Protos.constant(r.getOrderedBy(), Side.NONE), r.getNextPageToken());
+        Side orderedBy = switch (r.getOrderedBy()) {
+            case SET_SIDE_A -> Side.A;
+            case SET_SIDE_B -> Side.B;
+            default -> Side.NONE;
+        };
+        return new MemberPage(Protos.map(r.getMembersList(), Member::fromProto), orderedBy, r.getNextPageToken());
     }
 
     Page<Member> toPage() {

@@ -22,7 +22,7 @@ public final class WatchQuery {
 
     /** Starts at the oldest retained change. */
     public static WatchQuery fromOldest() {
-        return new WatchQuery(WatchRequest.newBuilder().setStart(WatchStart.OLDEST));
+        return new WatchQuery(WatchRequest.newBuilder().setStart(WatchStart.WATCH_START_OLDEST));
     }
 
     /** Starts after a {@link ChangeBatch#resumeToken} instead, unless the token is null or empty. */

@@ -10,6 +10,8 @@ import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 
 import io.github.lianadb.client.LianaException.Code;
+import io.github.lianadb.liana.v1.BatchIncrByRequest;
+import io.github.lianadb.liana.v1.BatchIncrByResponse;
 import io.github.lianadb.liana.v1.MutateEdgesRequest;
 import io.github.lianadb.liana.v1.MutateEdgesResponse;
 import io.github.lianadb.liana.v1.Outcome;
@@ -46,6 +48,25 @@ class BatchTest {
         batch.record(response(FAILED, CHANGED));
         assertNull(batch.retryCause());
         assertEquals(response(CHANGED, CHANGED), batch.response());
+    }
+
+    @Test
+    void keepsTheFirstSuccessOfEachIncrement() {
+        var request = BatchIncrByRequest.newBuilder();
+        request.addIncrementsBuilder();
+        request.addIncrementsBuilder();
+        Batch batch = Batch.of(request.build());
+
+        for (int failed : List.of(1, 0)) {
+            var response = BatchIncrByResponse.newBuilder();
+            response.addResultsBuilder().setValue(failed == 0 ? 0 : 5);
+            response.addResultsBuilder().setValue(failed == 1 ? 0 : 6);
+            response.addErrorsBuilder().setIndex(failed).setReason("NO_LEADER").setRetryable(true);
+            batch.record(response.build());
+        }
+
+        List<ItemResult> results = Batch.requireSuccess(Batch.results((BatchIncrByResponse) batch.response()));
+        assertEquals(List.of(5L, 6L), Protos.map(results, ItemResult::value));
     }
 
     @Test

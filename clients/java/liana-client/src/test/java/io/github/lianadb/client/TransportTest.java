@@ -300,9 +300,9 @@ class TransportTest {
         var intersect = IntersectQuery.of(Vertex.of("user", 1).out("follow"), likes, List.of());
         var feed = FeedQuery.builder().count(likes).build();
         List<List<?>> results = List.of(
-                client.mutateEdges(List.of()), client.incrByBatch(List.of()), client.hasEdges(List.of()),
+                client.mutateEdges(List.of()), client.batchIncrBy(List.of()), client.hasEdges(List.of()),
                 client.getEdges(List.of()), client.getCounters(List.of()), client.intersectMany(intersect),
-                client.countEdgesBatch(List.of(), List.of(likes)), client.getVertices(null, List.of(), feed),
+                client.batchCountEdges(List.of(), List.of(likes)), client.getVertices(null, List.of(), feed),
                 client.async().hasEdges(List.of()).join());
         results.forEach(result -> assertEquals(List.of(), result));
     }

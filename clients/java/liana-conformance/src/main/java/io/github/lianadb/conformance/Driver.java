@@ -33,8 +33,6 @@ import java.util.function.Function;
 
 /** Executes the requests of the suite in tests/conformance through the client's public API. */
 public final class Driver {
-    private static final Duration MAX_WAIT = Duration.ofSeconds(30);
-
     private final Gson gson =
             new GsonBuilder().setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES).create();
     private final PrintStream out = new PrintStream(System.out, true, UTF_8);
@@ -111,6 +109,13 @@ public final class Driver {
         return e instanceof LianaException.Invalid ? "invalid"
                 : e instanceof LianaException.NotFound ? "not_found"
                 : e instanceof LianaException.QuotaExceeded ? "quota_exceeded"
+                : e instanceof LianaException.ConditionFailed ? "condition_failed"
+                : e instanceof LianaException.ListFull ? "list_full"
+                : e instanceof LianaException.LabelLimit ? "label_limit"
+                : e instanceof LianaException.WriteTooOld ? "write_too_old"
+                : e instanceof LianaException.VertexInactive ? "vertex_inactive"
+                : e instanceof LianaException.VertexBusy ? "vertex_busy"
+                : e instanceof LianaException.ChangesTrimmed ? "changes_trimmed"
                 : e instanceof LianaException.Unauthorized ? "unauthorized"
                 : e instanceof LianaException.Unavailable ? "unavailable"
                 : e instanceof LianaException.OutcomeUnknown ? "outcome_unknown"
@@ -165,20 +170,26 @@ public final class Driver {
     private Map<String, ?> call(Request r) {
         return switch (r.op) {
             case "token" -> Map.of("token", session(r).token());
-            case "add", "delete" -> {
-                WriteResult result = r.op.equals("add")
-                        ? call(r, l -> l.addEdge(r.edge(), r.options()), l -> l.addEdge(r.edge(), r.options()))
-                        : call(r, l -> l.deleteEdge(r.edge(), r.options()), l -> l.deleteEdge(r.edge(), r.options()));
+            case "add" -> {
+                var options = r.options(WriteOption.ForAddEdge[]::new);
+                var result = call(r, l -> l.addEdge(r.edge(), options), l -> l.addEdge(r.edge(), options));
+                yield withQuota(withCount("changed", result.changed(), result.count()), result.quota());
+            }
+            case "delete" -> {
+                var options = r.options(WriteOption.ForDeleteEdge[]::new);
+                var result = call(r, l -> l.deleteEdge(r.edge(), options), l -> l.deleteEdge(r.edge(), options));
                 yield withQuota(withCount("changed", result.changed(), result.count()), result.quota());
             }
             case "update" -> {
                 Edge edge = r.edge();
-                var result = call(r, l -> l.updateEdge(edge, r.options()), l -> l.updateEdge(edge, r.options()));
+                var options = r.options(WriteOption.ForUpdateEdge[]::new);
+                var result = call(r, l -> l.updateEdge(edge, options), l -> l.updateEdge(edge, options));
                 yield Map.of("changed", result.changed());
             }
             case "toggle" -> {
                 Edge edge = r.edge();
-                var result = call(r, l -> l.toggleEdge(edge, r.options()), l -> l.toggleEdge(edge, r.options()));
+                var options = r.options(WriteOption.ForToggleEdge[]::new);
+                var result = call(r, l -> l.toggleEdge(edge, options), l -> l.toggleEdge(edge, options));
                 yield withQuota(withCount("exists", result.exists(), result.count()), result.quota());
             }
             case "has" -> Map.of("exists", call(r, l -> l.hasEdge(r.edge()), l -> l.hasEdge(r.edge())));
@@ -188,15 +199,17 @@ public final class Driver {
             case "feed" -> feed(r);
             case "mutate" -> {
                 List<Mutation> batch = map(r.mutations, Driver::mutation);
-                yield writeBatch(r, l -> l.mutateEdges(batch, r.options()), l -> l.mutateEdges(batch, r.options()));
+                var options = r.options(WriteOption.ForMutateEdges[]::new);
+                yield writeBatch(r, l -> l.mutateEdges(batch, options), l -> l.mutateEdges(batch, options));
             }
             case "incr_batch" -> {
                 List<Increment> batch = map(r.vertices, v -> Increment.of(Request.vertex(v).metric(r.metric), r.delta));
-                yield writeBatch(r, l -> l.incrByBatch(batch), l -> l.incrByBatch(batch));
+                yield writeBatch(r, l -> l.batchIncrBy(batch), l -> l.batchIncrBy(batch));
             }
             case "incr" -> {
                 Counter c = Request.vertex(r.vertex).metric(r.metric);
-                var result = call(r, l -> l.incrBy(c, r.delta, r.options()), l -> l.incrBy(c, r.delta, r.options()));
+                var options = r.options(WriteOption.ForIncrBy[]::new);
+                var result = call(r, l -> l.incrBy(c, r.delta, options), l -> l.incrBy(c, r.delta, options));
                 yield withQuota(Map.of("value", Long.toString(result.value())), result.quota());
             }
             case "get" -> {
@@ -207,9 +220,10 @@ public final class Driver {
             case "clear" -> {
                 EdgeList list = r.list().between(Instant.parse(r.since), Instant.parse(r.until));
                 call(r, l -> l.clearEdges(list), l -> l.clearEdges(list));
-                call(r, l -> l.waitForJob(list.vertex(), MAX_WAIT), l -> l.waitForJob(list.vertex(), MAX_WAIT));
+                call(r, l -> l.waitForJob(list.vertex()), l -> l.waitForJob(list.vertex()));
                 yield Map.of();
             }
+            case "wait" -> waitForJob(r);
             case "observed" -> Map.of("calls", observed.get(r.client).sum());
             case "methods" -> {
                 Class<?> api = async ? AsyncLiana.class : Liana.class;
@@ -274,7 +288,7 @@ public final class Driver {
         return switch (m.op) {
             case "add" -> Mutation.add(m.edge());
             case "delete" -> Mutation.delete(m.edge());
-            case "update" -> Mutation.update(m.edge(), m.options());
+            case "update" -> Mutation.update(m.edge(), m.options(WriteOption.ForUpdateMutation[]::new));
             default -> throw new UnsupportedOperationException("unknown mutation " + m.op);
         };
     }
@@ -299,8 +313,19 @@ public final class Driver {
 
     /** Waits for a job, and returns its rejected vertices. */
     private List<String> awaitJob(Request r, VertexJob job) {
-        call(r, l -> l.waitForJobs(job.unfinished(), MAX_WAIT), l -> l.waitForJobs(job.unfinished(), MAX_WAIT));
+        call(r, l -> l.waitForJobs(job.unfinished()), l -> l.waitForJobs(job.unfinished()));
         return map(job.rejected(), v -> v.vertex() + " " + v.reason());
+    }
+
+    private Map<String, ?> waitForJob(Request r) {
+        Vertex vertex = Request.vertex(r.vertex);
+        Duration maxWait = Duration.ofMillis(r.maxWaitMs);
+        if (maxWait.isZero()) {
+            call(r, l -> l.waitForJob(vertex), l -> l.waitForJob(vertex));
+        } else {
+            call(r, l -> l.waitForJob(vertex, maxWait), l -> l.waitForJob(vertex, maxWait));
+        }
+        return Map.of();
     }
 
     private List<Edge> list(Request r) {

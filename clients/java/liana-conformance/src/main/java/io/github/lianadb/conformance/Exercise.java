@@ -8,7 +8,6 @@ import java.time.Instant;
 import java.time.ZoneOffset;
 import java.util.List;
 import java.util.Map;
-import java.util.stream.Stream;
 
 /** Calls a typed method with every option. Both modes use the blocking calls, which wrap the asynchronous ones. */
 final class Exercise {
@@ -25,12 +24,11 @@ final class Exercise {
     private static final SetQuery SET = SetQuery.intersection(OPERAND, OPERAND).withMaxEdges(9);
     private static final List<Counter> COUNTERS =
             List.of(NOTE.metric("views"), Counter.of("key"), Counter.of(new byte[] {-1}));
-    private static final WriteOption ID = requestId("id");
-    private static final WriteOption QUOTA = quota(Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)));
-    private static final WriteOption CONDITION = unlessReverseExists("block");
-    private static final WriteOption MASK = updateMask(Edge.Field.TIME);
-    private static final WriteOption[] EDGE_OPTIONS = {ID, CONDITION, forwardOnly(), returnCount(), allow1970()};
-    private static final WriteOption[] INCREMENT_OPTIONS = {min(1), max(9), expireAt(LATER), QUOTA, receipt("r")};
+    private static final RequestId ID = requestId("id");
+    private static final WithQuota QUOTA = quota(Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)));
+    private static final WithCondition CONDITION = unlessReverseExists("block");
+    private static final ForUpdateMutation MASK = updateMask(Edge.Field.TIME);
+    private static final ForIncrement[] INCREMENT_OPTIONS = {min(1), max(9), expireAt(LATER), QUOTA, receipt("r")};
 
     private Exercise() {}
 
@@ -48,10 +46,13 @@ final class Exercise {
 
     private static Object call(Liana liana, String method) {
         return switch (method) {
-            case "addEdge" -> liana.addEdge(EDGE, plus(EDGE_OPTIONS, QUOTA, upsert(), allowOld()));
-            case "updateEdge" -> liana.updateEdge(EDGE, plus(EDGE_OPTIONS, MASK));
-            case "toggleEdge" -> liana.toggleEdge(EDGE, plus(EDGE_OPTIONS, QUOTA));
-            case "deleteEdge" -> liana.deleteEdge(EDGE, plus(EDGE_OPTIONS, deleteAt(TIME), allowOld()));
+            case "addEdge" -> liana.addEdge(
+                    EDGE, ID, CONDITION, forwardOnly(), returnCount(), allow1970(), QUOTA, upsert(), allowOld());
+            case "updateEdge" -> liana.updateEdge(EDGE, ID, CONDITION, forwardOnly(), returnCount(), allow1970(), MASK);
+            case "toggleEdge" -> liana.toggleEdge(
+                    EDGE, ID, CONDITION, forwardOnly(), returnCount(), allow1970(), QUOTA);
+            case "deleteEdge" -> liana.deleteEdge(
+                    EDGE, ID, CONDITION, forwardOnly(), returnCount(), allow1970(), deleteAt(TIME), allowOld());
             case "mutateEdges" -> {
                 var batch = List.of(Mutation.add(EDGE, QUOTA, CONDITION), Mutation.update(EDGE, MASK));
                 yield describe(liana.mutateEdges(batch, ID, forwardOnly(), allow1970(), allowOld(), asImport()));
@@ -62,7 +63,7 @@ final class Exercise {
             case "listEdges" -> liana.listEdges(LIST.withoutDetails(), 9, "page");
             case "edges" -> liana.edges(LIST.withSkip(3)).stream().findFirst();
             case "countEdges" -> liana.countEdges(LIST);
-            case "countEdgesBatch" -> liana.countEdgesBatch(List.of(NOTE), List.of(KIND), TIME, LATER);
+            case "batchCountEdges" -> liana.batchCountEdges(List.of(NOTE), List.of(KIND), TIME, LATER);
             case "topLabels" -> liana.topLabels(OPERAND, 3);
             case "getVertices" -> getVertices(liana);
             case "getRanking" -> liana.getRanking("top", 3);
@@ -84,8 +85,9 @@ final class Exercise {
             case "getVertexJob" -> liana.getVertexJob(USER, "like");
             case "getVertexJobs" -> liana.getVertexJobs(VERTICES);
             case "listJobs" -> liana.listJobs();
-            case "incrBy" -> COUNTERS.stream().map(c -> liana.incrBy(c, 2, plus(INCREMENT_OPTIONS, ID))).toList();
-            case "incrByBatch" -> describe(liana.incrByBatch(
+            case "incrBy" -> COUNTERS.stream()
+                    .map(c -> liana.incrBy(c, 2, min(1), max(9), expireAt(LATER), QUOTA, receipt("r"), ID)).toList();
+            case "batchIncrBy" -> describe(liana.batchIncrBy(
                     COUNTERS.stream().map(c -> Increment.of(c, 2, INCREMENT_OPTIONS)).toList(), ID, asImport()));
             case "getCounter" -> liana.getCounter(COUNTERS.get(0));
             case "getCounters" -> liana.getCounters(COUNTERS);
@@ -105,16 +107,12 @@ final class Exercise {
         };
     }
 
-    private static WriteOption[] plus(WriteOption[] options, WriteOption... more) {
-        return Stream.concat(Stream.of(options), Stream.of(more)).toArray(WriteOption[]::new);
-    }
-
     private static List<String> describe(List<ItemResult> results) {
         return results.stream().map(r -> r.succeeded() ? r.toString() : r + " " + r.error().metadata()).toList();
     }
 
     private static List<?> getVertices(Liana liana) {
-        FeedQuery query = FeedQuery.builder().count(KIND).metric("views").viewerEdge("like").edgeDetails()
+        FeedQuery query = FeedQuery.builder().count(KIND).metric("views").viewerEdge("like").includeDetails()
                 .topLabels(KIND, 3).newestNeighbors(KIND, 3).build();
         FeedItem item = liana.getVertices(USER, List.of(NOTE), query).get(0);
         return List.of(item.count(KIND), item.metric("views"), item.viewerEdge("like"), item.topLabels(KIND),

@@ -9,6 +9,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.function.IntFunction;
 
 /** One line of input. Gson fills in the fields, and those that are absent keep these defaults. */
 final class Request {
@@ -18,6 +19,7 @@ final class Request {
     String session = "";
     boolean linearizable;
     long timeoutMs;
+    long maxWaitMs;
     Long maxStalenessMs;
     List<String> addrs = List.of();
     String caFile = "";
@@ -65,7 +67,8 @@ final class Request {
         return in ? vertex(vertex).in(type) : vertex(vertex).out(type);
     }
 
-    WriteOption[] options() {
+    /** Returns the options in an array of the type that the write accepts. */
+    <T extends WriteOption> T[] options(IntFunction<T[]> newArray) {
         var options = new ArrayList<WriteOption>();
         if (returnCount) {
             options.add(WriteOption.returnCount());
@@ -79,6 +82,6 @@ final class Request {
         if (quota != null) {
             options.add(WriteOption.quota(Quota.of(quota.name, quota.limit, Duration.ofSeconds(quota.periodSeconds))));
         }
-        return options.toArray(WriteOption[]::new);
+        return options.toArray(newArray);
     }
 }

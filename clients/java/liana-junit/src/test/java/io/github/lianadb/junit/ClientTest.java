@@ -73,8 +73,6 @@ class ClientTest {
         Edge like = Edge.of(user(2), "like", note(2));
         assertThrows(LianaException.ConditionFailed.class,
                 () -> session.addEdge(like, WriteOption.ifExists("reaction")));
-        assertEquals("upsert", assertThrows(LianaException.Invalid.class,
-                () -> session.deleteEdge(like, WriteOption.upsert())).metadata().get("field"));
         assertTrue(session.toggleEdge(like, WriteOption.requestId("once"), WriteOption.forwardOnly()).exists());
         assertTrue(session.toggleEdge(like, WriteOption.requestId("once"), WriteOption.forwardOnly()).exists());
         assertThrows(LianaException.Invalid.class, () -> session.updateEdge(like, WriteOption.updateMask()));
@@ -86,12 +84,12 @@ class ClientTest {
     @Test
     void countersHaveBoundsAndQuotas() {
         Counter views = note(3).metric("views");
-        WriteOption five = quota(Quota.perDay("user:3", 5));
+        var five = quota(Quota.perDay("user:3", 5));
         IncrResult first = session.incrBy(views, 4, five, WriteOption.requestId("views"));
         assertEquals(new IncrResult(4, true, first.quota()), first);
         assertEquals(1, first.quota().orElseThrow().remaining());
         assertEquals(new IncrResult(4, false, Optional.empty()), session.incrBy(views, 2, WriteOption.max(5)));
-        List<ItemResult> results = assertThrows(LianaException.BatchFailed.class, () -> session.incrByBatch(
+        List<ItemResult> results = assertThrows(LianaException.BatchFailed.class, () -> session.batchIncrBy(
                 List.of(Increment.of(Counter.of("visits"), 7), Increment.of(views, 6, five)))).results();
         assertEquals(new ItemResult(true, 7, "", Optional.empty(), null), results.get(0));
         var error = assertInstanceOf(LianaException.QuotaExceeded.class, results.get(1).error());
@@ -107,7 +105,7 @@ class ClientTest {
         session.addEdge(Edge.of(user(40), "reaction", note(4)).withLabels("fire"));
         ListKind reactions = ListKind.in("reaction");
         FeedQuery query = FeedQuery.builder().count(reactions).count(reactions.withLabel("wow")).viewerEdge("reaction")
-                .edgeDetails().topLabels(reactions, 1).newestNeighbors(reactions, 1).build();
+                .includeDetails().topLabels(reactions, 1).newestNeighbors(reactions, 1).build();
         List<FeedItem> page = session.getVertices(user(4), List.of(note(44), note(4)), query);
         FeedItem item = page.get(1);
         assertEquals(List.of(2L, 1L), List.of(item.count(reactions), item.count(reactions.withLabel("wow"))));
@@ -173,7 +171,7 @@ class ClientTest {
         assertEquals("VERTEX_HIDDEN",
                 assertThrows(LianaException.class, () -> session.addEdge(Edge.of(user(11), "like", note(7)))).reason());
         session.unhideVertex(user(11));
-        session.waitForJob(user(11), wait);
+        session.waitForJob(user(11));
         for (EdgeList part : List.of(likes.withLabel("a"), likes.withNeighborType("note"), likes.withSkip(1),
                 likes.between(Instant.EPOCH, null), likes.between(null, Instant.EPOCH))) {
             assertThrows(LianaException.Invalid.class, () -> session.clearEdges(part));
@@ -194,7 +192,7 @@ class ClientTest {
         assertEquals(List.of(Optional.empty(), Optional.of(like)), session.getEdges(edges));
         List<Vertex> notes = List.of(note(120), note(12));
         assertEquals(List.of(List.of(0L, 0L), List.of(1L, 0L)),
-                session.countEdgesBatch(notes, List.of(ListKind.in("like"), ListKind.in("reaction"))));
+                session.batchCountEdges(notes, List.of(ListKind.in("like"), ListKind.in("reaction"))));
         var friends = session.intersectMany(IntersectQuery.of(user(120).out("follow"), ListKind.in("like"), notes));
         assertEquals(List.of(), friends.get(0).members());
         assertEquals(TIME, friends.get(1).members().get(0).bTime());
