@@ -33,7 +33,8 @@ for await (const like of session.edges({ vertex: user, type: "like" })) {
 }
 
 // Without untilCaughtUp, the loop waits for new changes. To resume after a restart, store each batch's resumeToken.
-for await (const batch of liana.watch({ vertex: user, edgeTypes: ["like"], start: "OLDEST", untilCaughtUp: true })) {
+const history = { vertex: user, edgeTypes: ["like"], start: "WATCH_START_OLDEST", untilCaughtUp: true };
+for await (const batch of liana.watch(history)) {
   for (const { kind, edge } of batch.changes) console.log(`change: ${kind} note ${edge?.dst?.id}`);
 }
 

@@ -28,6 +28,13 @@ KINDS: dict[type[Exception], str] = {
     liana.InvalidError: "invalid",
     liana.NotFoundError: "not_found",
     liana.QuotaExceededError: "quota_exceeded",
+    liana.ConditionFailedError: "condition_failed",
+    liana.ListFullError: "list_full",
+    liana.LabelLimitError: "label_limit",
+    liana.WriteTooOldError: "write_too_old",
+    liana.VertexInactiveError: "vertex_inactive",
+    liana.VertexBusyError: "vertex_busy",
+    liana.ChangesTrimmedError: "changes_trimmed",
     liana.UnauthorizedError: "unauthorized",
     liana.UnavailableError: "unavailable",
     liana.OutcomeUnknownError: "outcome_unknown",
@@ -200,7 +207,7 @@ class Driver:
                 return await self.mutate(c, r.get("mutations") or [], r.get("as_import", False))
             case "incr_batch":
                 increments = [liana.Increment(v, metric, int(r["delta"])) for v in r["vertices"]]
-                return await self.write_batch(lambda: c.incr_by_batch(increments))
+                return await self.write_batch(lambda: c.batch_incr_by(increments))
             case "incr":
                 result = await value(c.incr_by(vertex, metric, int(r.get("delta") or 0), quota=quota))
                 return with_quota({"value": str(result.value)}, result.quota)
@@ -210,8 +217,11 @@ class Driver:
                 return await self.run_job(c, r["method"], r.get("vertices", []))
             case "clear":
                 since, until = (datetime.strptime(r[key], "%Y-%m-%dT%H:%M:%S%z") for key in ("since", "until"))
-                await value(c.clear_edges(vertex, edge_type, incoming=incoming, since=since, before=until))
+                await value(c.clear_edges(vertex, edge_type, incoming=incoming, since=since, until=until))
                 await value(c.wait_for_job(vertex))
+                return {}
+            case "wait":
+                await value(c.wait_for_job(vertex, max_wait=r["max_wait_ms"] / 1000 if "max_wait_ms" in r else None))
                 return {}
             case "exercise":
                 return {"dump": await self.exercise(c, r["method"])}

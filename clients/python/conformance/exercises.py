@@ -28,7 +28,7 @@ PAGE: Options = {
 INCREMENT: Options = {"delta": 2, "min": 1, "max": 9, "expire_at": TIME, "quota": QUOTA, "receipt": "order"}
 COUNTERS: list[Options] = [{"vertex": NOTE, "metric": "views"}, {"key": "k"}, {"key": b"\xff"}]
 FEED: Options = {
-    "counts": [KIND], "metrics": ["views"], "viewer": USER, "viewer_edges": ["like"], "edge_details": True,
+    "counts": [KIND], "metrics": ["views"], "viewer": USER, "viewer_edges": ["like"], "include_details": True,
     "top_labels": {KIND: 2}, "newest_neighbors": {KIND: 2},
 }
 WATCH: Options = {
@@ -56,11 +56,11 @@ EXERCISES = {
     "mutate_edges": [call([MUTATION, UPDATE], allow_old=True, as_import=True, **BATCH)],
     "get_edge": [call(*EDGE)],
     "has_edge": [call(*EDGE)],
-    "has_edges": [call([("user", ids[0])], "like", [("note", ids[0])], details=True) for ids in ID_LISTS],
+    "has_edges": [call([("user", ids[0])], "like", [("note", ids[0])], include_details=True) for ids in ID_LISTS],
     "list_edges": [call(NOTE, "like", page_token="p", **PAGE)],
     "edges": [call(NOTE, "like", **PAGE)],
     "count_edges": [call(NOTE, "like", label="heart", **FILTER)],
-    "count_edges_batch": [call("note", ids, [KIND], window=WINDOW) for ids in ID_LISTS],
+    "batch_count_edges": [call("note", ids, [KIND], window=WINDOW) for ids in ID_LISTS],
     "top_labels": [call(NOTE, "like", 3, **FILTER)],
     "get_vertices": [call("note", ids, **FEED) for ids in ID_LISTS],
     "get_ranking": [call("top", 5)],
@@ -74,12 +74,12 @@ EXERCISES = {
     "delete_vertices": [call(VERTICES)],
     "hide_vertices": [call(VERTICES)],
     "unhide_vertices": [call(VERTICES)],
-    "clear_edges": [call(NOTE, "like", incoming=True, since=TIME, before=TIME)],
+    "clear_edges": [call(NOTE, "like", incoming=True, since=TIME, until=TIME)],
     "get_vertex_job": [call(USER, "like")],
     "get_vertex_jobs": [call(VERTICES)],
     "list_jobs": [call()],
     "incr_by": [call(request_id="r", **counter, **INCREMENT) for counter in COUNTERS],
-    "incr_by_batch": [call([liana.Increment(**counter, **INCREMENT) for counter in COUNTERS], **IMPORT)],
+    "batch_incr_by": [call([liana.Increment(**counter, **INCREMENT) for counter in COUNTERS], **IMPORT)],
     "get_counter": [call(**counter) for counter in COUNTERS],
     "get_counters": [call([liana.CounterRef(**counter) for counter in COUNTERS])],
     "get_metrics": [call(NOTE, ["views"])],

@@ -81,11 +81,11 @@ def test_invalid_arguments(field: str, action: Callable[[Any], object]) -> None:
 def test_an_empty_batch_returns_nothing(liana_client: liana.Client) -> None:
     likes = liana.ListKind("like", incoming=True)
     assert liana_client.mutate_edges([]) == []
-    assert liana_client.incr_by_batch([]) == []
+    assert liana_client.batch_incr_by([]) == []
     assert liana_client.get_counters([]) == []
     assert liana_client.has_edges(["user:1"], "like", []).exists == []
-    assert liana_client.has_edges([], "like", [], details=True).details == []
-    assert liana_client.count_edges_batch("note", [], [likes]) == {likes: []}
+    assert liana_client.has_edges([], "like", [], include_details=True).details == []
+    assert liana_client.batch_count_edges("note", [], [likes]) == {likes: []}
     assert liana_client.intersect_many(liana.EdgeList("user:1", "follow"), "note", [], "like", incoming=True) == []
     feed = liana_client.get_vertices("note", [], incoming=["like"], viewer="user:1", viewer_edges=["like"])
     assert (feed.incoming, feed.viewer_edges) == ({"like": []}, {"like": []})
@@ -118,7 +118,7 @@ def test_options(liana_client: liana.Client) -> None:
     assert [session.incr_by(key="k", request_id="once").value for _ in range(2)] == [1, 1]
     limited = liana.Increment(key="limited", delta=2, quota=liana.Quota("q", 1, timedelta(minutes=1)))
     with pytest.raises(liana.BatchError) as caught:
-        session.incr_by_batch([liana.Increment(key="k"), limited])
+        session.batch_incr_by([liana.Increment(key="k"), limited])
     batch = pickle.loads(pickle.dumps(caught.value.errors))
     assert (list(batch), type(batch[1]), batch[1].metadata["limit"]) == ([1], liana.QuotaExceededError, "1")
     assert caught.value.results[0].value == session.get_counter(key="k") == 2
@@ -164,12 +164,12 @@ def test_results_line_up_with_their_requests(liana_client: liana.Client) -> None
 
     edges = session.edges("post:2", "save", incoming=True, order=liana.Order.ID_ASCENDING, skip=1, page_size=1)
     assert list(edges) == [session.get_edge(("user", n), "save", "post:2") for n in (2, 3)]
-    assert session.has_edges(["user:1"], "react", ["post:1", ("post", 2)], details=True).details == details
-    assert session.count_edges_batch("post", [1, 2], [saves, reactions]) == {saves: [0, 3], reactions: [0, 1]}
+    assert session.has_edges(["user:1"], "react", ["post:1", ("post", 2)], include_details=True).details == details
+    assert session.batch_count_edges("post", [1, 2], [saves, reactions]) == {saves: [0, 3], reactions: [0, 1]}
     for viewer, expected in (("user:1", details), (None, [None, None])):
         feed = session.get_vertices(
             ["user", "post"], [1, 2], incoming=["react"], counts=[saves], viewer=viewer, viewer_edges=["react"],
-            edge_details=True, top_labels={reactions: 1}, newest_neighbors={reactions: 1},
+            include_details=True, top_labels={reactions: 1}, newest_neighbors={reactions: 1},
         )
         assert feed.edge_details == {"react": expected}
         assert feed.counts == {saves: [0, 3]}
@@ -239,7 +239,7 @@ def test_asyncio_multiplexing(liana_server: Server, monkeypatch: pytest.MonkeyPa
         # These calls exceed the limits of a frame, of the calls on a stream, and of a request.
         results = await asyncio.gather(*(client.incr_by(key=f"{n:200}", delta=n) for n in range(1, 531)))
         assert [result.value for result in results] == list(range(1, 531))
-        assert len(await client.incr_by_batch([liana.Increment(key="b" * 500)] * 130)) == 130
+        assert len(await client.batch_incr_by([liana.Increment(key="b" * 500)] * 130)) == 130
         # A call waits only briefly for slow calls.
         multiplexer = await until_multiplexed()
         slow = {-n: (multiplexer.loop.create_future(), float("inf")) for n in range(1, 9)}

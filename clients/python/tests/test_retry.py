@@ -37,7 +37,7 @@ def rejection(reason: str, **metadata: str) -> liana.LianaError:
 
 def outcomes(*values: pb.Outcome) -> pb.MutateEdgesResponse:
     failed = [i for i, value in enumerate(values) if value == pb.FAILED]
-    errors = [pb.MutationError(index=i, reason="NO_LEADER", retryable=True) for i in failed]
+    errors = [pb.ItemError(index=i, reason="NO_LEADER", retryable=True) for i in failed]
     return pb.MutateEdgesResponse(outcomes=values, errors=errors)
 
 

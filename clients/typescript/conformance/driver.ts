@@ -13,6 +13,7 @@ interface Request {
   session?: string;
   linearizable?: boolean;
   timeout_ms?: number;
+  max_wait_ms?: number;
   max_staleness_ms?: number;
   addrs: string[];
   ca_file?: string;
@@ -60,6 +61,13 @@ const errorKinds = Object.entries({
   invalid: liana.InvalidArgumentError,
   not_found: liana.NotFoundError,
   quota_exceeded: liana.QuotaExceededError,
+  condition_failed: liana.ConditionFailedError,
+  list_full: liana.ListFullError,
+  label_limit: liana.LabelLimitError,
+  write_too_old: liana.WriteTooOldError,
+  vertex_inactive: liana.VertexInactiveError,
+  vertex_busy: liana.VertexBusyError,
+  changes_trimmed: liana.ChangesTrimmedError,
   unauthorized: liana.UnauthorizedError,
   unavailable: liana.UnavailableError,
   outcome_unknown: liana.OutcomeUnknownError,
@@ -188,7 +196,7 @@ async function call(api: liana.Api, r: Request): Promise<object> {
     case "incr_batch": {
       const delta = BigInt(r.delta ?? 0);
       const batch = (r.vertices ?? []).map((v) => ({ counter: { vertex: parseVertex(v), metric: r.metric }, delta }));
-      return describeBatch(api.incrByBatch(batch, { timeoutMs }));
+      return describeBatch(api.batchIncrBy(batch, { timeoutMs }));
     }
     case "incr": {
       const result = await api.incrBy(counter, BigInt(r.delta ?? 0), { timeoutMs, quota });
@@ -209,13 +217,19 @@ async function call(api: liana.Api, r: Request): Promise<object> {
     }
     case "clear": {
       const { vertex, type, direction } = list;
-      await api.clearEdges({ vertex, type, direction, since: new Date(r.since), before: new Date(r.until), timeoutMs });
+      await api.clearEdges({ vertex, type, direction, since: new Date(r.since), until: new Date(r.until), timeoutMs });
       await api.waitForJob(vertex, { timeoutMs });
       return {};
     }
+    case "wait":
+      await api.waitForJob(list.vertex, { timeoutMs, maxWaitMs: r.max_wait_ms });
+      return {};
     case "watch": {
       let started = false;
-      const query = { edgeTypes: r.type ? [r.type] : [], start: r.from_oldest ? "OLDEST" : "NOW" } as const;
+      const query = {
+        edgeTypes: r.type ? [r.type] : [],
+        start: r.from_oldest ? "WATCH_START_OLDEST" : "WATCH_START_NOW",
+      } as const;
       for await (const { changes } of api.watch(query)) {
         if (!started) respond(r.id, { started: (started = true) });
         for (const { kind, cause, edge } of changes) {

@@ -51,7 +51,7 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
   listEdges: (api, read) => [api.listEdges({ ...listQuery, ...read })],
   edges: (api, read) => [first(api.edges({ ...listQuery, ...read }))],
   countEdges: (api, read) => [api.countEdges({ ...list, label: "label", ...read })],
-  countEdgesBatch: (api, read) => [api.countEdgesBatch([note], { lists: [labeled], window, ...read })],
+  batchCountEdges: (api, read) => [api.batchCountEdges([note], { lists: [labeled], window, ...read })],
   topLabels: (api, read) => [api.topLabels({ ...list, ...read }, 3)],
   getVertices: (api, read) => [
     api.getVertices([note], {
@@ -59,7 +59,7 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
       metrics: ["views"],
       viewer: user,
       viewerEdges: ["like"],
-      edgeDetails: true,
+      includeDetails: true,
       topLabels: top,
       newestNeighbors: top,
       ...read,
@@ -81,14 +81,14 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
   deleteVertices: (api) => [api.deleteVertices(vertices)],
   hideVertices: (api) => [api.hideVertices(vertices)],
   unhideVertices: (api) => [api.unhideVertices(vertices)],
-  clearEdges: (api) => [api.clearEdges({ vertex: note, type: "like", direction: "IN", since: time, before: expireAt })],
+  clearEdges: (api) => [api.clearEdges({ vertex: note, type: "like", direction: "IN", since: time, until: expireAt })],
   getVertexJob: (api) => [api.getVertexJob(user, { type: "like" })],
   waitForJob: (api) => [api.waitForJob(user, { type: "like" })],
   getVertexJobs: (api) => [api.getVertexJobs(vertices)],
   waitForJobs: (api) => [api.waitForJobs(vertices)],
   listJobs: (api) => [api.listJobs()],
   incrBy: (api) => counters.map((counter) => api.incrBy(counter, 2, { ...increment, requestId })),
-  incrByBatch: (api) => counters.map((counter) => api.incrByBatch([{ counter, delta: 2, ...increment }], imported)),
+  batchIncrBy: (api) => counters.map((counter) => api.batchIncrBy([{ counter, delta: 2, ...increment }], imported)),
   getCounter: (api, read) => counters.map((counter) => api.getCounter(counter, read)),
   getCounters: (api, read) => [api.getCounters(counters, read)],
   getMetrics: (api, read) => [api.getMetrics(note, { metrics: ["views"], ...read })],
@@ -97,7 +97,13 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
   watch(api) {
     const filter = { kinds: ["EDGE_ADDED"], edgeTypes: ["like"], vertexTypes: ["note"], vertex: note } as const;
     const watches = [
-      api.watch({ ...filter, start: "OLDEST", heartbeatMs: 1000, untilCaughtUp: true, completeAfter: time }),
+      api.watch({
+        ...filter,
+        start: "WATCH_START_OLDEST",
+        heartbeatMs: 1000,
+        untilCaughtUp: true,
+        completeAfter: time,
+      }),
       api.watch({ resumeToken: "resume" }),
     ];
     return watches.map((watch) => first(watch, ({ changes }) => changes.length > 0));

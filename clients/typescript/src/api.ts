@@ -1,6 +1,7 @@
+import { status } from "@grpc/grpc-js";
 import type { CallOptions } from "./call";
 import type { Batch, Connection, Method, ReadOptions } from "./connection";
-import { invalid, itemError, malformed, VerticesRejectedError } from "./errors";
+import { invalid, itemError, malformed, TimeoutError, VerticesRejectedError } from "./errors";
 import { ChangesDefinition, type WatchRequest } from "./gen/liana/v1/changes";
 import * as counters from "./gen/liana/v1/counters";
 import * as graph from "./gen/liana/v1/graph";
@@ -49,7 +50,7 @@ export type CounterKey =
 export type Mutation = EdgeInput & { readonly op: "ADD" | "DELETE" | "UPDATE" | "UPSERT" } & Input<
     Pick<graph.Mutation, "quota" | "conditions" | "updateMask">
   >;
-/** One item of `incrByBatch`. */
+/** One item of `batchIncrBy`. */
 export type Increment = { readonly counter: CounterKey; readonly delta: bigint | number } & Input<
   Omit<counters.Increment, "counter" | "delta">
 >;
@@ -65,7 +66,7 @@ export interface VertexData {
   metrics: bigint[];
   /** Whether the viewer has an edge of each type to the vertex. All are false if the query has no viewer. */
   viewerEdges: boolean[];
-  /** Parallel to `viewerEdges` if the query sets `edgeDetails`, and otherwise empty. A missing edge is undefined. */
+  /** Parallel to `viewerEdges` if the query sets `includeDetails`, and otherwise empty. A missing edge is undefined. */
   edgeDetails: (EdgeDetails | undefined)[];
   topLabels: LabelCounts[];
   newestNeighbors: Vertex[][];
@@ -80,6 +81,11 @@ export type Options<Request, Without extends string = never> = Input<Omit<Reques
 
 /** The options of the calls that read jobs. With `type`, they describe only jobs that clear lists of that edge type. */
 export type JobOptions = Options<jobs.GetVertexJobRequest, "vertex" | "vertices">;
+/** The options of the calls that wait for jobs. */
+export type WaitOptions = JobOptions & {
+  /** If the job still runs after this time, the wait fails with a TimeoutError. By default, it has no limit. */
+  readonly maxWaitMs?: number | undefined;
+};
 
 function methodsOf<Methods extends Record<string, { name: string }>>(service: { fullName: string; methods: Methods }) {
   const entries = Object.entries(service.methods).map(([key, method]) => {
@@ -113,15 +119,16 @@ const mutationBatch: Batch<graph.MutateEdgesRequest, graph.MutateEdgesResponse, 
   },
 };
 
-const incrementBatch: Batch<counters.IncrByBatchRequest, counters.IncrByBatchResponse, IncrementResult> = {
+const incrementBatch: Batch<counters.BatchIncrByRequest, counters.BatchIncrByResponse, IncrementResult> = {
   keys: ({ increments }) =>
     increments.map(({ counter: c }) => [c?.vertex?.type, c?.vertex?.id, c?.metric, c?.key].join()),
-  results: ({ results }) =>
-    results.map((r) =>
-      r.errorReason
-        ? itemError(r.errorReason, r.errorMessage, r, r.quota)
-        : withQuota({ value: r.value, changed: r.changed, quota: r.quota }),
-    ),
+  results({ results, errors }) {
+    const errorByIndex = new Map(errors.map((error) => [error.index, error]));
+    return results.map((result, i) => {
+      const error = errorByIndex.get(i);
+      return error ? itemError(error.reason, error.message, error, result.quota) : withQuota(result);
+    });
+  },
 };
 
 /** Returns element `i` of a response's array, which must have one element per item of the request. */
@@ -253,12 +260,12 @@ export class Api {
   }
 
   /** Returns one row per vertex, with one count for each of `query.lists`. */
-  async countEdgesBatch(
+  async batchCountEdges(
     vertices: readonly VertexInput[],
-    query: Query<graph.CountEdgesBatchRequest, "vertices">,
+    query: Query<graph.BatchCountEdgesRequest, "vertices">,
   ): Promise<bigint[][]> {
     if (vertices.length === 0) return [];
-    const { counts } = await this.#read(graphRpc.countEdgesBatch, { vertices: vertexBatch(vertices), ...query });
+    const { counts } = await this.#read(graphRpc.batchCountEdges, { vertices: vertexBatch(vertices), ...query });
     const width = counts.length / vertices.length;
     return vertices.map((_, i) => counts.slice(i * width, (i + 1) * width));
   }
@@ -300,7 +307,7 @@ export class Api {
       page.viewerEdges = (query.viewerEdges ?? []).map(() => none);
     }
 
-    const details = query.edgeDetails ? page.viewerEdges.map(detailsByRow) : [];
+    const details = query.includeDetails ? page.viewerEdges.map(detailsByRow) : [];
     return batch.ids.map((_, i) => ({
       counts: page.counts.map(({ values }) => at(values, i)),
       metrics: page.metrics.map(({ values }) => at(values, i)),
@@ -385,7 +392,7 @@ export class Api {
     return callForList(vertices, (batch) => this.#write(graphRpc.unhideVertex, { vertices: batch, ...options }));
   }
 
-  /** Starts a job that deletes the edges in one list, or only those between `since` (inclusive) and `before`. */
+  /** Starts a job that deletes the edges in one list, or only those between `since` (inclusive) and `until`. */
   clearEdges(list: List & Options<jobs.ClearEdgesRequest, keyof List>): Promise<VertexJob> {
     return this.#write(graphRpc.clearEdges, list).then(toJob);
   }
@@ -400,22 +407,32 @@ export class Api {
     return callForList(vertices, (batch) => this.#read(graphRpc.getVertexJob, { vertices: batch, ...options }));
   }
 
-  /** Polls until the vertex has no running job. The time limit applies to each poll, so use `signal` to give up. */
-  waitForJob(vertex: VertexInput, options?: JobOptions): Promise<VertexJob> {
-    return this.#pollJob(() => this.getVertexJob(vertex, options), options);
+  /** Polls until the vertex has no running job. `timeoutMs` applies to each poll. */
+  waitForJob(vertex: VertexInput, options?: WaitOptions): Promise<VertexJob> {
+    return this.#pollJob((pollOptions) => this.getVertexJob(vertex, pollOptions), options);
   }
 
   /** Works like `waitForJob` for up to 10,000 vertices. The result covers only those that finished last. */
-  waitForJobs(vertices: readonly VertexInput[], options?: JobOptions): Promise<VertexJob> {
-    return this.#pollJob((previous) => this.getVertexJobs(previous?.unfinished ?? vertices, options), options);
+  waitForJobs(vertices: readonly VertexInput[], options?: WaitOptions): Promise<VertexJob> {
+    return this.#pollJob((pollOptions, last) => this.getVertexJobs(last?.unfinished ?? vertices, pollOptions), options);
   }
 
-  async #pollJob(poll: (previous?: VertexJob) => Promise<VertexJob>, options?: CallOptions): Promise<VertexJob> {
+  async #pollJob(
+    poll: (options: JobOptions, last?: VertexJob) => Promise<VertexJob>,
+    { maxWaitMs = Infinity, ...options }: WaitOptions = {},
+  ): Promise<VertexJob> {
+    const deadline = performance.now() + maxWaitMs;
     let job: VertexJob | undefined;
     for (let delayMs = 10; ; delayMs = Math.min(2 * delayMs, 1000)) {
-      job = await poll(job);
+      job = await poll(options, job);
       if (!job.clearing && !["VERTEX_DELETING", "VERTEX_HIDING", "VERTEX_UNHIDING"].includes(job.state)) return job;
-      await this.#connection.sleep(delayMs, options?.signal);
+
+      const remainingMs = deadline - performance.now();
+      if (!(remainingMs > 0)) {
+        const message = `the job is still running after ${maxWaitMs} ms; wait for it again`;
+        throw new TimeoutError(message, status.DEADLINE_EXCEEDED);
+      }
+      await this.#connection.sleep(Math.min(delayMs, remainingMs), options.signal);
     }
   }
 
@@ -438,13 +455,13 @@ export class Api {
   }
 
   /** Applies up to 10,000 increments. The batch is not atomic: if some items fail, it throws a BatchError. */
-  async incrByBatch(
+  async batchIncrBy(
     increments: readonly Increment[],
-    options?: Options<counters.IncrByBatchRequest, "increments">,
+    options?: Options<counters.BatchIncrByRequest, "increments">,
   ): Promise<IncrementResult[]> {
     if (increments.length === 0) return [];
     const input = { increments, ...options };
-    return this.#connection.write(counterRpc.incrByBatch, input, this.#tracker, incrementBatch);
+    return this.#connection.write(counterRpc.batchIncrBy, input, this.#tracker, incrementBatch);
   }
 
   /** Returns the value of a counter, which is 0 if it does not exist. */
@@ -500,11 +517,7 @@ export class Api {
 /** Returns one element per lookup. The server sends details only for the edges that exist. */
 function detailsByRow({ exists, details }: graph.ViewerEdgeColumn): (EdgeDetails | undefined)[] {
   let next = 0;
-  return exists.map((found) => {
-    if (!found) return undefined;
-    const { time, properties, labels, expireAt } = at(details, next++);
-    return toEdgeDetails({ time, properties, labels, expireAt });
-  });
+  return exists.map((found) => (found ? toEdgeDetails(at(details, next++)) : undefined));
 }
 
 function labelsAt({ labels, offsets, labelIndexes, counts, other }: graph.LabelsColumn, row: number): LabelCounts {

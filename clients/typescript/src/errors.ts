@@ -48,11 +48,21 @@ export class QuotaExceededError extends LianaError {
 }
 /** A condition of the write does not hold. */
 export class ConditionFailedError extends LianaError {}
+/** The edge list has reached a limit, such as max_out_degree. */
+export class ListFullError extends LianaError {}
+/** The edge has no room for another label. */
+export class LabelLimitError extends LianaError {}
+/** The time of the write is older than the conflicts.by_time period of its edge type. */
+export class WriteTooOldError extends LianaError {}
+/** A vertex is hidden or is being deleted. */
+export class VertexInactiveError extends LianaError {}
+/** A job cannot start, because the vertex has a different one. */
+export class VertexBusyError extends LianaError {}
 /** The API key is missing, is invalid or does not permit the call. */
 export class UnauthorizedError extends LianaError {}
 /** The cluster was unreachable or overloaded until the retries ended, a shard is down, or too many calls waited. */
 export class UnavailableError extends LianaError {}
-/** The deadline passed while the call waited for a response. */
+/** The deadline passed while the call waited for a response or for a job. */
 export class TimeoutError extends LianaError {}
 /** The call's signal was aborted, or the client was closed. */
 export class AbortError extends LianaError {}
@@ -89,6 +99,13 @@ const classByReason = new Map<string, typeof LianaError>([
   ["EDGE_NOT_FOUND", NotFoundError],
   ["QUOTA_EXCEEDED", QuotaExceededError],
   ["CONDITION_FAILED", ConditionFailedError],
+  ["LIST_FULL", ListFullError],
+  ["DEGREE_LIMIT_EXCEEDED", ListFullError],
+  ["LABEL_LIMIT_EXCEEDED", LabelLimitError],
+  ["WRITE_TOO_OLD", WriteTooOldError],
+  ["VERTEX_HIDDEN", VertexInactiveError],
+  ["VERTEX_DELETING", VertexInactiveError],
+  ["VERTEX_BUSY", VertexBusyError],
   ["WRONG_CLUSTER", WrongClusterError],
   ["CHANGES_TRIMMED", ChangesTrimmedError],
 ]);

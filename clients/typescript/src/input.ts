@@ -7,7 +7,7 @@ import { toMicros } from "./time";
 export type Id = string | bigint | number;
 
 const idFields = ["id", "ids", "srcId", "srcIds", "dstId", "dstIds"] as const;
-const timeFields = ["time", "expireAt", "since", "until", "before", "completeAfter"] as const;
+const timeFields = ["time", "expireAt", "since", "until", "completeAfter"] as const;
 
 /**
  * The argument form of a generated message. Fields are optional, IDs have the type {@link Id}, 64-bit integers may be
@@ -90,7 +90,7 @@ const isTimeField: ReadonlySet<string> = new Set(timeFields);
 function convert(input: Values, message: Values | undefined, parent: string, skip?: ReadonlySet<string>) {
   if (Array.isArray(input)) {
     for (let i = 0; i < input.length; i++) {
-      const found = convertValue(input[i], message, i, parent);
+      const found = convertValue(input[i], message, i, parent, parent);
       if (found) return { ...found, path: `[${i}]${found.path}` };
     }
     return undefined;
@@ -99,7 +99,7 @@ function convert(input: Values, message: Values | undefined, parent: string, ski
     const value = input[field];
     if (value === undefined || skip?.has(field)) continue;
     if (message && !Object.hasOwn(message, field)) return { path: `.${field}`, problem: "there is no such field" };
-    const found = convertValue(value, message, field, field);
+    const found = convertValue(value, message, field, field, parent);
     if (found) return { ...found, path: `.${field}${found.path}` };
   }
   return undefined;
@@ -110,8 +110,9 @@ function convertValue(
   message: Values | undefined,
   key: string | number,
   field: string,
+  parent: string,
 ): Problem | undefined {
-  if (value instanceof Date) return convertDate(value, message, field);
+  if (value instanceof Date) return convertDate(value, message, field, parent);
   // The server would take an empty mask for the populated fields.
   if (field === "updateMask" && Array.isArray(value) && value.length === 0) {
     return { path: "", problem: "the mask must name a field; omit it to replace the populated fields" };
@@ -134,7 +135,7 @@ function convertValue(
   return undefined;
 }
 
-function convertDate(date: Date, message: Values | undefined, field: string): Problem | undefined {
+function convertDate(date: Date, message: Values | undefined, field: string, parent: string): Problem | undefined {
   if (Number.isNaN(date.getTime())) return { path: "", problem: "the Date is invalid" };
   if (!message) return undefined;
   if (!isTimeField.has(field) || typeof message[field] !== "bigint") {
@@ -142,7 +143,7 @@ function convertDate(date: Date, message: Values | undefined, field: string): Pr
   }
   const micros = toMicros(date);
   // Except in a window, the server would take 0 for an absent time. A clear would then delete the whole list.
-  if (micros === 0n && !("until" in message)) {
+  if (micros === 0n && parent !== "window") {
     return { path: "", problem: "the Date must not be the Unix epoch; omit the field to get its default" };
   }
   message[field] = micros;

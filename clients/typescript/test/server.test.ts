@@ -36,10 +36,10 @@ test("an empty batch returns nothing", async () => {
   const likes = { type: "like", direction: "IN" } as const;
   const results = await Promise.all([
     client.mutateEdges([]),
-    client.incrByBatch([]),
+    client.batchIncrBy([]),
     client.hasEdges([]),
     client.getCounters([]),
-    client.countEdgesBatch([], { lists: [likes] }),
+    client.batchCountEdges([], { lists: [likes] }),
     client.getVertices([], { counts: [likes] }),
     client.intersectMany([], { a: { vertex: user(1), type: "follow" }, ...likes }),
   ]);
@@ -61,7 +61,13 @@ test("edges keep their IDs, times, labels and properties", async () => {
   const labels = { top: [{ label: "wow", count: 1n }], other: 0n };
   assert.deepEqual(await session.topLabels({ vertex: note(1), ...reactions }, 3), labels);
   const top = [{ list: reactions, limit: 1 }];
-  const query = { viewer: edge.src, viewerEdges: ["react"], edgeDetails: true, topLabels: top, newestNeighbors: top };
+  const query = {
+    viewer: edge.src,
+    viewerEdges: ["react"],
+    includeDetails: true,
+    topLabels: top,
+    newestNeighbors: top,
+  };
   const [, row] = await session.getVertices([user(1), note(1)], query);
   assert.deepEqual(
     [row?.edgeDetails[0]?.labels, row?.topLabels, row?.newestNeighbors],
@@ -90,7 +96,7 @@ test("a Date from a result keeps its microseconds", async () => {
 });
 
 test("a feed page needs no viewer", async () => {
-  const [row] = await server.client.getVertices([note(1)], { viewerEdges: ["like"], edgeDetails: true });
+  const [row] = await server.client.getVertices([note(1)], { viewerEdges: ["like"], includeDetails: true });
   assert.deepEqual([row?.viewerEdges, row?.edgeDetails], [[false], [undefined]]);
 });
 
@@ -103,7 +109,7 @@ test("queries and jobs", async () => {
     { type: "like", direction: "IN" },
   ] as const;
   assert.deepEqual(await session.hasEdges([like(12, 10), like(12, 11)]), [true, false]);
-  assert.deepEqual(await session.countEdgesBatch([note(10), note(11)], { lists: [likes] }), [[2n], [1n]]);
+  assert.deepEqual(await session.batchCountEdges([note(10), note(11)], { lists: [likes] }), [[2n], [1n]]);
   const union = session.members({ op: "UNION", a: follows, b: { vertex: note(10), ...likes }, pageSize: 1 });
   assert.equal((await collect(union)).map(({ id }) => id).join(), "11,12");
   assert.equal((await session.intersectMany([note(10)], { a: follows, ...likes }))[0]?.members[0]?.id, "11");
@@ -132,7 +138,7 @@ test("counters have 64 bits, and a batch reports each item", async () => {
   assert.deepEqual(await session.getMetrics(note(20)), { views: max });
   const key = { binaryKey: Uint8Array.of(0xff) };
   const item = { counter: key, delta: 1, quota: { name: "q", limit: 1, periodSeconds: 366 * 86400 } };
-  await assert.rejects(session.incrByBatch([item, { ...item, delta: 2 }]), (error) => {
+  await assert.rejects(session.batchIncrBy([item, { ...item, delta: 2 }]), (error) => {
     assert.ok(error instanceof liana.BatchError && error.results[1] instanceof liana.QuotaExceededError);
     const { remaining, resetAt, metadata } = error.results[1];
     assert.deepEqual([remaining, metadata.limit], [0n, "1"]);
@@ -161,7 +167,7 @@ test("a busy client multiplexes small calls and sends large ones separately", as
   assert.equal(await session.getCounter({ key: "busy" }), BigInt(calls));
   assert.deepEqual(getEventListeners(signal, "abort"), []);
   const oversized = Array(10_000).fill({ counter: { key: "k".repeat(500) }, delta: 1 });
-  await assert.rejects(session.incrByBatch(oversized), liana.InvalidArgumentError);
+  await assert.rejects(session.batchIncrBy(oversized), liana.InvalidArgumentError);
 });
 
 test("multiplexing can be turned off", async (t) => {

@@ -8,9 +8,9 @@ import liana.pb as pb
 import liana.rpc as rpc
 from liana._client import AsyncClient, Client
 from liana._errors import (
-    BatchError, ChangesTrimmedError, ClosedError, ConditionFailedError, InvalidError, InversePendingError, LianaError,
-    ListFullError, NotFoundError, OutcomeUnknownError, QuotaExceededError, UnauthorizedError, UnavailableError,
-    VertexInactiveError, WrongClusterError,
+    BatchError, ChangesTrimmedError, ClosedError, ConditionFailedError, InvalidError, InversePendingError,
+    LabelLimitError, LianaError, ListFullError, NotFoundError, OutcomeUnknownError, QuotaExceededError,
+    UnauthorizedError, UnavailableError, VertexBusyError, VertexInactiveError, WriteTooOldError, WrongClusterError,
 )
 from liana._node import TLS
 from liana._observer import CallObserver
@@ -31,9 +31,10 @@ __all__ = [
     "ChangeKind", "ChangesTrimmedError", "Client", "ClosedError", "Condition", "ConditionFailedError", "Counter",
     "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeField", "EdgeList", "EdgeLookups", "EdgePage", "Feed",
     "IncrResult", "Increment", "Intersection", "InvalidError", "InversePendingError", "Jobs", "LabelCounts",
-    "LianaError", "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult", "NotFoundError", "Order",
-    "OutcomeUnknownError", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex", "Ranking", "ReachedVertex",
-    "RejectedVertex", "SetMember", "SetOp", "Step", "ToggleResult", "Traversal", "TraversalLimit", "Truncation",
-    "UnauthorizedError", "UnavailableError", "Vertex", "VertexInactiveError", "VertexJob", "VertexLike", "VertexState",
-    "VerticesRejectedError", "Window", "WriteResult", "WrongClusterError", "pb", "rpc",
+    "LabelLimitError", "LianaError", "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult",
+    "NotFoundError", "Order", "OutcomeUnknownError", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex",
+    "Ranking", "ReachedVertex", "RejectedVertex", "SetMember", "SetOp", "Step", "ToggleResult", "Traversal",
+    "TraversalLimit", "Truncation", "UnauthorizedError", "UnavailableError", "Vertex", "VertexBusyError",
+    "VertexInactiveError", "VertexJob", "VertexLike", "VertexState", "VerticesRejectedError", "Window", "WriteResult",
+    "WriteTooOldError", "WrongClusterError", "pb", "rpc",
 ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import math
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from time import monotonic
@@ -83,15 +84,23 @@ def _iteration(steps: Callable[Concatenate[Any, P], Items[T]]) -> _Iteration[P, 
     return cast("_Iteration[P, T]", method)
 
 
+def _seconds(duration: float | timedelta) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def _deadline_after(limit: float | timedelta | None) -> float:
+    return math.inf if limit is None else monotonic() + _seconds(limit)
+
+
 def _check_timeout(timeout: float | timedelta) -> float:
-    seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
+    seconds = _seconds(timeout)
     if not 0 < seconds <= MAX_TIMEOUT:
         raise invalid("timeout", f"got {seconds}, but it must be more than 0 and at most {MAX_TIMEOUT} seconds")
     return seconds
 
 
 def _staleness_ms(limit: float | timedelta) -> int:
-    seconds = limit.total_seconds() if isinstance(limit, timedelta) else limit
+    seconds = _seconds(limit)
     if seconds != 0 and not 1 <= seconds <= MAX_STALENESS:
         raise invalid("max_staleness", f"got {seconds}, but it must be 0, or 1 to {MAX_STALENESS} seconds")
     return round(seconds * 1000)
@@ -169,12 +178,12 @@ class _BaseClient:
         copy.CopyFrom(request)
         return (yield from self._call(method, copy))
 
-    def _call(self, method: rpc.Method[Request, Response], request: Request, deadline: float = 0) -> Steps[Response]:
+    def _call(self, method: rpc.Method[Request, Response], request: Request) -> Steps[Response]:
         """Makes a call with retries. It modifies the request."""
         if (self._linearizable or self._max_staleness_ms) and method.has_token and not method.write:
             self._apply_read_options(cast(Any, request).consistency)
         send = _retry.write if method.write else _retry.read
-        call = Call(deadline or monotonic() + self._timeout)
+        call = Call(monotonic() + self._timeout)
         if self._tracker and method.has_token:
             steps = self._call_in_session(self._tracker, send, method, request, call)
         else:
@@ -240,7 +249,8 @@ class _BaseClient:
         Args:
             time: The time of the edge. The default is the server's current time.
             expire_at: When the edge is deleted. The default follows from the `ttl` of its type.
-            quota: A quota of the source, which only a new edge consumes. The result tells what remains.
+            quota: A quota of the source, which the write consumes if it adds the edge or any label. The result tells
+                what remains.
             conditions: Up to 4 conditions. If one does not hold, the call raises ConditionFailedError.
             return_count: Also returns the count of the destination. It requires `wait_for_inverse`.
             request_id: Up to 64 bytes. A write with the same ID within 10 minutes is not applied again.
@@ -340,9 +350,9 @@ class _BaseClient:
 
     @_operation
     def has_edges(
-        self, srcs: Sequence[VertexLike], type: str, dsts: Sequence[VertexLike], *, details: bool = False
+        self, srcs: Sequence[VertexLike], type: str, dsts: Sequence[VertexLike], *, include_details: bool = False
     ) -> Steps[EdgeLookups]:
-        """Looks up the edges to up to 10,000 destinations of one type, or with `details`, up to 1,000.
+        """Looks up the edges to up to 10,000 destinations of one type, or with `include_details`, up to 1,000.
 
         `srcs` has either one source for all destinations, or one source per destination.
         """
@@ -350,11 +360,11 @@ class _BaseClient:
             return EdgeLookups([], [])
         sources, destinations = to_uniform_batch(srcs, "srcs"), to_uniform_batch(dsts, "dsts")
         request = pb.HasEdgesRequest(
-            type=type, include_details=details,
+            type=type, include_details=include_details,
             src_type=sources.types[0], src_ids=sources.ids, packed_src_ids=sources.packed_ids,
             dst_type=destinations.types[0], dst_ids=destinations.ids, packed_dst_ids=destinations.packed_ids,
         )
-        return lookups_of((yield from self._call(rpc.HasEdges, request)), details)
+        return lookups_of((yield from self._call(rpc.HasEdges, request)), include_details)
 
     @_operation
     def get_edge(self, src: VertexLike, type: str, dst: VertexLike) -> Steps[Edge]:
@@ -375,17 +385,17 @@ class _BaseClient:
         return (yield from self._call(rpc.CountEdges, request)).count
 
     @_operation
-    def count_edges_batch(
+    def batch_count_edges(
         self, type: str | Sequence[str], ids: Sequence[int | str], lists: Sequence[ListKind], *,
         window: Window | None = None,
     ) -> Steps[dict[ListKind, list[int]]]:
         """Returns one count per vertex for each list, up to 10,000 in total. `type` is as in `get_vertices`."""
         if len(ids) == 0:
             return {kind: [] for kind in lists}
-        request = pb.CountEdgesBatchRequest(
+        request = pb.BatchCountEdgesRequest(
             vertices=to_batch(type, ids), lists=[to_list_kind(kind) for kind in lists], window=to_window(window)
         )
-        counts = (yield from self._call(rpc.CountEdgesBatch, request)).counts[:]
+        counts = (yield from self._call(rpc.BatchCountEdges, request)).counts[:]
         return {kind: counts[i :: len(lists)] for i, kind in enumerate(lists)}
 
     @_operation
@@ -502,7 +512,7 @@ class _BaseClient:
     def get_vertices(
         self, type: str | Sequence[str], ids: Sequence[int | str], *, incoming: Sequence[str] = (),
         outgoing: Sequence[str] = (), metrics: Sequence[str] = (), viewer: VertexLike | None = None,
-        viewer_edges: Sequence[str] = (), edge_details: bool = False, counts: Sequence[ListKind] = (),
+        viewer_edges: Sequence[str] = (), include_details: bool = False, counts: Sequence[ListKind] = (),
         top_labels: Mapping[ListKind, int] | None = None, newest_neighbors: Mapping[ListKind, int] | None = None,
     ) -> Steps[Feed]:
         """Reads a feed page of up to 1,000 vertices.
@@ -512,7 +522,7 @@ class _BaseClient:
             incoming, outgoing: The edge types to count.
             viewer: The vertex that views the page, or None for an anonymous visitor, who has no edges.
             viewer_edges: The edge types to look up from the viewer to each vertex.
-            edge_details: Also returns the details of the viewer's edges.
+            include_details: Also returns the details of the viewer's edges.
             counts: Further lists to count, such as those with one label.
             top_labels: The number of most used labels to return for each list, 1 to 100.
             newest_neighbors: The number of newest neighbors to return for each list, 1 to 20.
@@ -529,8 +539,8 @@ class _BaseClient:
         if viewer is not None:
             target = request.viewer
             target.type, target.id = split_vertex(viewer, "viewer")
-            if edge_details:
-                request.edge_details = True
+            if include_details:
+                request.include_details = True
 
         for kind in counts:
             request.counts.append(to_list_kind(kind))
@@ -553,7 +563,7 @@ class _BaseClient:
         for i, name in enumerate(viewer_edges):
             column = absent_edges(len(ids)) if viewer is None else page.viewer_edges[i]
             feed.viewer_edges[name] = column.exists[:]
-            if edge_details:
+            if include_details:
                 feed.edge_details[name] = details_by_row(column)
 
         if counts:
@@ -595,16 +605,16 @@ class _BaseClient:
         return IncrResult(response.value, response.changed, quota_of(response.quota))
 
     @_operation
-    def incr_by_batch(
+    def batch_incr_by(
         self, increments: Iterable[Increment], *, request_id: str = "", as_import: bool = False
     ) -> Steps[list[IncrResult]]:
         """Applies up to 10,000 increments. It raises BatchError if some fail. See `mutate_edges` for `as_import`."""
-        request = pb.IncrByBatchRequest(
+        request = pb.BatchIncrByRequest(
             increments=[to_increment(item) for item in increments], request_id=request_id, cause=to_cause(as_import)
         )
         if not request.increments:
             return []
-        return (yield from self._call_batch(rpc.IncrByBatch, request, incr_results_of))
+        return (yield from self._call_batch(rpc.BatchIncrBy, request, incr_results_of))
 
     @_operation
     def get_counter(self, vertex: VertexLike | None = None, metric: str = "", *, key: str | bytes = "") -> Steps[int]:
@@ -691,14 +701,12 @@ class _BaseClient:
         """Works like `unhide_vertex` for a list. See `hide_vertices`."""
         return self._call_for_list(rpc.UnhideVertex, vertices)
 
-    def _call_for_list(
-        self, method: rpc.Method[Any, pb.VertexJob], vertices: Iterable[VertexLike], deadline: float = 0
-    ) -> Steps[VertexJob]:
+    def _call_for_list(self, method: rpc.Method[Any, pb.VertexJob], vertices: Iterable[VertexLike]) -> Steps[VertexJob]:
         listed = [Vertex(*split_vertex(vertex, "vertices")) for vertex in to_list(vertices, "vertices")]
         if not listed:
             return job_of(pb.VertexJob())
         request = method.request(vertices=to_batch([v.type for v in listed], [v.id for v in listed]))
-        job = job_of((yield from self._call(method, request, deadline)), listed)
+        job = job_of((yield from self._call(method, request)), listed)
         if not job.rejected:
             return job
 
@@ -712,15 +720,15 @@ class _BaseClient:
     @_operation
     def clear_edges(
         self, vertex: VertexLike, type: str, *, incoming: bool = False, since: datetime | None = None,
-        before: datetime | None = None,
+        until: datetime | None = None,
     ) -> Steps[VertexJob]:
         """Starts a job that deletes the edges of one list. See `wait_for_job`.
 
-        It deletes only the edges whose time is `since` or later, and earlier than `before` or else than the call.
+        It deletes only the edges whose time is `since` or later, and earlier than `until` or else than the call.
         """
         request = pb.ClearEdgesRequest(
             vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming),
-            since=to_micros(since, "since"), before=to_micros(before, "before"),
+            since=to_micros(since, "since"), until=to_micros(until, "until"),
         )
         return job_of((yield from self._call(rpc.ClearEdges, request)))
 
@@ -736,25 +744,30 @@ class _BaseClient:
         return self._call_for_list(rpc.GetVertexJob, vertices)
 
     @_operation
-    def wait_for_job(self, vertex: VertexLike, type: str = "") -> Steps[VertexJob]:
+    def wait_for_job(
+        self, vertex: VertexLike, type: str = "", *, max_wait: float | timedelta | None = None
+    ) -> Steps[VertexJob]:
         """Polls until the vertex has no running job, or with `type`, no job that clears that edge type.
 
-        It raises UnavailableError after the timeout, but the job continues.
+        The timeout applies to each poll. If the job still runs after `max_wait` seconds, it raises UnavailableError,
+        and the job continues. By default, the wait has no limit.
         """
         request = pb.GetVertexJobRequest(vertex=to_vertex(vertex, "vertex"), type=type)
-        deadline, delay = monotonic() + self._timeout, _retry.MIN_BACKOFF
+        deadline, delay = _deadline_after(max_wait), _retry.MIN_BACKOFF
         while True:
-            job = job_of((yield from self._call(rpc.GetVertexJob, request, deadline)))
+            job = job_of((yield from self._call(rpc.GetVertexJob, request)))
             if not job.running:
                 return job
             delay = yield from self._wait_for_next_poll(delay, deadline)
 
     @_operation
-    def wait_for_jobs(self, vertices: Iterable[VertexLike]) -> Steps[VertexJob]:
+    def wait_for_jobs(
+        self, vertices: Iterable[VertexLike], *, max_wait: float | timedelta | None = None
+    ) -> Steps[VertexJob]:
         """Works like `wait_for_job` for up to 10,000 vertices. The result covers only those that finished last."""
-        deadline, delay = monotonic() + self._timeout, _retry.MIN_BACKOFF
+        deadline, delay = _deadline_after(max_wait), _retry.MIN_BACKOFF
         while True:
-            job = yield from self._call_for_list(rpc.GetVertexJob, vertices, deadline)
+            job = yield from self._call_for_list(rpc.GetVertexJob, vertices)
             if not job.running:
                 return job
             vertices = job.unfinished
@@ -762,9 +775,10 @@ class _BaseClient:
 
     def _wait_for_next_poll(self, delay: float, deadline: float) -> Steps[float]:
         """Sleeps, and returns the next delay."""
-        if monotonic() + delay > deadline:
-            raise unavailable("the job is still running; wait again or raise the timeout", Code.DEADLINE_EXCEEDED)
-        yield self._transport.sleep(delay)
+        remaining = deadline - monotonic()
+        if remaining <= 0:
+            raise unavailable("the job is still running after max_wait; wait for it again", Code.DEADLINE_EXCEEDED)
+        yield self._transport.sleep(min(delay, remaining))
         return min(2 * delay, 1)
 
     @_operation
@@ -791,7 +805,7 @@ class _BaseClient:
             vertex=None if vertex is None else to_vertex(vertex, "vertex"),
         )
         if not resume_token:
-            request.start = pb.OLDEST if from_oldest else pb.NOW
+            request.start = pb.WATCH_START_OLDEST if from_oldest else pb.WATCH_START_NOW
             request.complete_after = to_micros(complete_after, "complete_after") or 0
         return self._watch(request)
 

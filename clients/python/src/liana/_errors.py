@@ -87,6 +87,18 @@ class VertexInactiveError(LianaError):
     """A vertex of the edge is hidden or is being deleted."""
 
 
+class LabelLimitError(LianaError):
+    """The edge has no room for another label."""
+
+
+class WriteTooOldError(LianaError):
+    """The time of the write is older than the conflicts.by_time period of its edge type."""
+
+
+class VertexBusyError(LianaError):
+    """A job cannot start, because the vertex has a different one."""
+
+
 class UnauthorizedError(LianaError):
     """The API key is missing, is invalid or does not permit the call."""
 
@@ -112,8 +124,8 @@ class BatchError(LianaError):
 
     Attributes:
         errors: The error of each failed item, by its index in the batch.
-        results: From `mutate_edges` and `incr_by_batch`, the result of each other item, by its index.
-        response: The MutateEdgesResponse or IncrByBatchResponse. It is valid only for the other items.
+        results: From `mutate_edges` and `batch_incr_by`, the result of each other item, by its index.
+        response: The MutateEdgesResponse or BatchIncrByResponse. It is valid only for the other items.
     """
 
     errors: dict[int, LianaError]
@@ -131,6 +143,9 @@ _BY_REASON: dict[str, type[LianaError]] = {
     "CONDITION_FAILED": ConditionFailedError,
     "VERTEX_HIDDEN": VertexInactiveError,
     "VERTEX_DELETING": VertexInactiveError,
+    "LABEL_LIMIT_EXCEEDED": LabelLimitError,
+    "WRITE_TOO_OLD": WriteTooOldError,
+    "VERTEX_BUSY": VertexBusyError,
     "WRONG_CLUSTER": WrongClusterError,
     "CHANGES_TRIMMED": ChangesTrimmedError,
 }
@@ -161,16 +176,14 @@ def unavailable(message: str, code: Code = Code.UNAVAILABLE, *, sent: bool = Tru
     return error
 
 
-def item_error(
-    reason: str, message: str, retryable: bool, limit: int, reset_at: int, quota: pb.QuotaStatus | None
-) -> LianaError:
+def item_error(reason: str, item: pb.ItemError, quota: pb.QuotaStatus | None) -> LianaError:
     """Returns the error of a batch item, with the same metadata keys as the error of a single write."""
-    metadata = {key: str(value) for key, value in (("limit", limit), ("reset_at", reset_at)) if value}
+    metadata = {key: str(value) for key, value in (("limit", item.limit), ("reset_at", item.reset_at)) if value}
     if quota is not None and quota.reset_at:
         metadata = {"remaining": str(quota.remaining), "reset_at": str(quota.reset_at), **metadata}
-    if retryable and reason not in ("OUTCOME_UNKNOWN", "INVERSE_PENDING"):
+    if item.retryable and reason not in ("OUTCOME_UNKNOWN", "INVERSE_PENDING"):
         metadata["retryable"] = "true"
-    return new_error(message, reason, Code.UNKNOWN, metadata)
+    return new_error(item.message, reason, Code.UNKNOWN, metadata)
 
 
 def from_status(encoded: bytes) -> LianaError:

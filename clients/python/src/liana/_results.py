@@ -381,7 +381,7 @@ def edge_of(edge: pb.Edge) -> Edge:
     )
 
 
-def details_of(edge: pb.Edge | pb.EdgeDetails) -> EdgeDetails:
+def details_of(edge: pb.EdgeDetails) -> EdgeDetails:
     return EdgeDetails(time_of(edge.time), dict(edge.properties), edge.labels[:], optional_time_of(edge.expire_at))
 
 
@@ -448,7 +448,7 @@ def mutation_results_of(response: pb.MutateEdgesResponse) -> list[MutationResult
     ]
 
 
-def incr_results_of(response: pb.IncrByBatchResponse) -> list[IncrResult]:
+def incr_results_of(response: pb.BatchIncrByResponse) -> list[IncrResult]:
     return [IncrResult(result.value, result.changed, quota_of(result.quota)) for result in response.results]
 
 
@@ -475,7 +475,7 @@ def member_of(member: pb.SetMember) -> SetMember:
 
 
 def member_page_of(response: pb.CombineListsResponse) -> MemberPage:
-    sides: dict[int, Literal["a", "b"]] = {pb.A: "a", pb.B: "b"}
+    sides: dict[int, Literal["a", "b"]] = {pb.SET_SIDE_A: "a", pb.SET_SIDE_B: "b"}
     members = [member_of(member) for member in response.members]
     return MemberPage(members, sides.get(response.ordered_by), response.next_page_token)
 

@@ -222,6 +222,8 @@ class _Batch:
         earlier, self._response = self._response, response
         response.token = self._request.token = response.token or self._request.token
         errors = self._errors(response)
+        del response.errors[:]  # The merged errors are reported in a BatchError.
+
         for i, state in enumerate(self._states):
             if state.progress is not _Progress.APPLIED:
                 state.record(errors.get(i))
@@ -235,20 +237,20 @@ class _Batch:
                 response.results[i].CopyFrom(earlier.results[i])
 
     def _errors(self, response: Any) -> dict[int, LianaError]:
+        details = {e.index: e for e in response.errors}
         if not self._edges:
             return {
-                i: item_error(r.error_reason, r.error_message, r.retryable, r.limit, r.reset_at, r.quota)
-                for i, r in enumerate(response.results)
-                if r.error_reason
+                i: item_error(details[i].reason, details[i], result.quota)
+                for i, result in enumerate(response.results)
+                if i in details
             }
-        details, errors = {e.index: e for e in response.errors}, {}
+
+        errors = {}
         for i, outcome in enumerate(response.outcomes):
             if outcome not in (pb.CHANGED, pb.UNCHANGED):
-                e = details.get(i, pb.MutationError())
+                e = details.get(i, pb.ItemError())
                 reasons = {pb.FAILED: e.reason or "UNREACHABLE", pb.INVERSE_PENDING: "INVERSE_PENDING"}
-                reason = reasons.get(outcome, "OUTCOME_UNKNOWN")
-                errors[i] = item_error(reason, e.message, e.retryable, e.limit, e.reset_at, response.quotas.get(i))
-        del response.errors[:]  # The merged errors are reported in a BatchError.
+                errors[i] = item_error(reasons.get(outcome, "OUTCOME_UNKNOWN"), e, response.quotas.get(i))
         return errors
 
     def retry_cause(self) -> LianaError | None:
@@ -321,7 +323,7 @@ def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, cal
     start, state = time.monotonic(), _WriteState()
     writer = request.writer if request.HasField("writer") else None
     initial_age = writer.age_millis if writer else 0
-    batch = _Batch(request) if method is rpc.MutateEdges or method is rpc.IncrByBatch else None
+    batch = _Batch(request) if method is rpc.MutateEdges or method is rpc.BatchIncrBy else None
     call.request = request
 
     while True:

@@ -156,7 +156,7 @@ class CounterRef:
 
 @dataclass(slots=True)
 class Increment:
-    """An item for `incr_by_batch`. See `incr_by` for the fields."""
+    """An item for `batch_incr_by`. See `incr_by` for the fields."""
 
     vertex: VertexLike | None = None
     metric: str = ""
