@@ -87,7 +87,7 @@ func testErrors(sc *scenario) {
 		}
 
 		a.call(mutate(a.mutation("add", 1, "pin", 1), a.mutation("add", 1, "pin", 2)))
-		a.wantError(a.edge("add", 1, "pin", 3), "other", "DEGREE_LIMIT_EXCEEDED")
+		a.wantError(a.edge("add", 1, "pin", 3), "list_full", "DEGREE_LIMIT_EXCEEDED")
 		a.want(a.incr(1), response{Value: "1"}) // The writer of a rejected call remains usable.
 	})
 }

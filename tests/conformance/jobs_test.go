@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/clients/go/client"
@@ -107,6 +108,42 @@ func testJobOfList(sc *scenario) {
 		defer node.mu.Unlock()
 		if want := []string{"acd", "cd", "d"}; !slices.Equal(node.polls, want) {
 			a.fatalf("the client polled the vertices %q, want %q", node.polls, want)
+		}
+	})
+}
+
+// A longJobNode reports a running job until finished is set.
+type longJobNode struct {
+	pb.UnimplementedGraphServer
+	finished atomic.Bool
+}
+
+func (n *longJobNode) GetVertexJob(_ context.Context, req *pb.GetVertexJobRequest) (*pb.VertexJob, error) {
+	return &pb.VertexJob{Vertex: req.Vertex, Clearing: !n.finished.Load()}, nil
+}
+
+// A wait ends with its job or at its own limit, and not at the timeout of a call.
+func testWaitForJob(sc *scenario) {
+	const (
+		maxWait = 100 * time.Millisecond
+		timeout = 2 * time.Second
+	)
+
+	sc.each(func(a actor) {
+		node := &longJobNode{}
+		a = a.connectTo(serveFakeNode(a, node))
+
+		start := time.Now()
+		err := a.failure(request{Op: "wait", Vertex: a.user(0), MaxWaitMillis: maxWait.Milliseconds()})
+		if waited := time.Since(start); waited < maxWait/2 { // A deadline may be rounded down.
+			a.fatalf("a wait of up to %v failed after %v: %v", maxWait, waited, err)
+		}
+
+		timer := time.AfterFunc(timeout+maxWait, func() { node.finished.Store(true) })
+		defer timer.Stop()
+		a.within(timeout).call(request{Op: "wait", Vertex: a.user(0)})
+		if !node.finished.Load() {
+			a.fatalf("the wait ended before the job")
 		}
 	})
 }

@@ -73,6 +73,8 @@ func TestClients(t *testing.T) {
 		s.run(t, "Fields", testFields)
 		s.run(t, "MaxStaleness", testMaxStaleness)
 		s.run(t, "JobOfList", testJobOfList)
+		s.run(t, "WaitForJob", testWaitForJob)
+		s.run(t, "TypedErrors", testTypedErrors)
 		s.run(t, "SlowElection", testSlowElection)
 		s.run(t, "ShardDownRetry", testShardDownRetry)
 		s.run(t, "NewCluster", testNewCluster)

@@ -97,6 +97,8 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 		return protocol.Response{Token: session.Token()}, nil
 	case "watch":
 		return resp, watch(named.open, c, req, func(resp protocol.Response) { d.respond(req, resp) })
+	case "wait":
+		return resp, waitForJob(named.open, c, req)
 	case "observed":
 		return protocol.Response{Calls: named.observed.Load()}, nil
 	case "methods":
@@ -106,6 +108,17 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 	ctx, cancel := context.WithTimeout(named.open, timeout(req))
 	defer cancel()
 	return call(ctx, c, req)
+}
+
+func waitForJob(ctx context.Context, c *client.Client, req protocol.Request) error {
+	if req.MaxWaitMillis != 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Duration(req.MaxWaitMillis)*time.Millisecond)
+		defer cancel()
+	}
+
+	_, err := c.WaitForJob(ctx, vertex(req.Vertex))
+	return err
 }
 
 func timeout(req protocol.Request) time.Duration {
@@ -190,10 +203,21 @@ func describe(err error) *protocol.Error {
 		err  error
 		kind string
 	}{
-		{client.ErrOutcomeUnknown, "outcome_unknown"}, {client.ErrInversePending, "inverse_pending"},
-		{client.ErrInvalid, "invalid"}, {client.ErrNotFound, "not_found"},
-		{client.ErrQuotaExceeded, "quota_exceeded"}, {client.ErrUnauthorized, "unauthorized"},
-		{client.ErrWrongCluster, "wrong_cluster"}, {client.ErrUnavailable, "unavailable"},
+		{client.ErrOutcomeUnknown, "outcome_unknown"},
+		{client.ErrInversePending, "inverse_pending"},
+		{client.ErrInvalid, "invalid"},
+		{client.ErrNotFound, "not_found"},
+		{client.ErrQuotaExceeded, "quota_exceeded"},
+		{client.ErrConditionFailed, "condition_failed"},
+		{client.ErrListFull, "list_full"},
+		{client.ErrLabelLimit, "label_limit"},
+		{client.ErrWriteTooOld, "write_too_old"},
+		{client.ErrVertexInactive, "vertex_inactive"},
+		{client.ErrVertexBusy, "vertex_busy"},
+		{client.ErrChangesTrimmed, "changes_trimmed"},
+		{client.ErrUnauthorized, "unauthorized"},
+		{client.ErrWrongCluster, "wrong_cluster"},
+		{client.ErrUnavailable, "unavailable"},
 	} {
 		if errors.Is(err, k.err) {
 			out.Kind = k.kind

@@ -15,6 +15,7 @@ type Request struct {
 	Session       string `json:"session,omitempty"`
 	Linearizable  bool   `json:"linearizable,omitempty"`
 	TimeoutMillis int64  `json:"timeout_ms,omitempty"`
+	MaxWaitMillis int64  `json:"max_wait_ms,omitempty"`
 	// MaxStalenessMillis is the client's default in a "connect" request. In other requests, even 0 overrides that.
 	MaxStalenessMillis *int64 `json:"max_staleness_ms,omitempty"`
 
