@@ -91,9 +91,7 @@ var owners = []owner{
 	{"github.com/tidwall/redcon", []string{"server/..."}, nil},
 	{
 		"github.com/prometheus/client_golang",
-		[]string{
-			"server/...", "cmd/liana/internal/migrate/promserver", "cmd/liana/internal/migrate/sqlsync",
-		},
+		[]string{"server/...", "cmd/liana/internal/migrate/sqlsync"},
 		[]string{"tests/e2e"},
 	},
 	{"github.com/prometheus/client_model", []string{"server/..."}, nil},

@@ -143,9 +143,7 @@ Stop "liana backup run" first, because its next report reverses this command.`,
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintln(w, "backups are retired until a backup service reports again")
-			})
+			return env.Out.Messagef(resp, "backups are retired until a backup service reports again\n")
 		},
 	}
 }

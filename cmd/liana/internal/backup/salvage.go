@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 )
 
-// unpackBackup is like unpackPoint, but tries every copy of the data before it fails. It replaces damaged segments
+// unpackBackup is like UnpackPoint, but tries every copy of the data before it fails. It replaces damaged segments
 // with those of other chains, and a damaged backup with an older one. The result is always the state at p.time.
 // A point without a chain stands for exactly that backup, so it has no other copy.
 func unpackBackup(

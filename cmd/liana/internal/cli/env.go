@@ -4,6 +4,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -41,6 +43,11 @@ func (env *Env) UseBulkMode() {
 	env.Conn.OnRetry = func(cause error) {
 		first.Do(func() { env.Logf("retrying: %s", status.Convert(cause).Message()) })
 	}
+}
+
+// FetchSchema returns the schema of the cluster.
+func (env *Env) FetchSchema(ctx context.Context) (*graph.Schema, error) {
+	return FetchSchema(ctx, env.Admin())
 }
 
 // Activity returns a client for the Activity service.

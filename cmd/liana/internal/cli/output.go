@@ -29,6 +29,11 @@ func (p Printer) Message(m proto.Message, table func(w io.Writer)) error {
 	return p.Value(ProtoJSON[proto.Message]{m}, table)
 }
 
+// Messagef is like Message, but formats the table as fmt.Printf does.
+func (p Printer) Messagef(m proto.Message, format string, args ...any) error {
+	return p.Message(m, func(w io.Writer) { fmt.Fprintf(w, format, args...) })
+}
+
 // ProtoJSON wraps a protobuf message so that encoding/json encodes it with this package's MarshalJSON.
 type ProtoJSON[M proto.Message] struct{ Msg M }
 
@@ -76,6 +81,11 @@ func MarshalJSON(m proto.Message) ([]byte, error) {
 // FormatVertex formats v for display as type:id, such as "user:42". It applies Escape to the ID.
 func FormatVertex(v *lianav1.Vertex) string {
 	return v.GetType() + ":" + Escape(v.GetId())
+}
+
+// FormatEdge formats the vertices and the type of e for display, such as "user:42 like note:7".
+func FormatEdge(e *lianav1.Edge) string {
+	return FormatVertex(e.GetSrc()) + " " + Escape(e.GetType()) + " " + FormatVertex(e.GetDst())
 }
 
 // Escape quotes text if the raw text could break a table's layout, send control codes to the terminal or be

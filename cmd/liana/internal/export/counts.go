@@ -3,9 +3,7 @@ package export
 import (
 	"bufio"
 	"context"
-	"encoding/csv"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"reflect"
@@ -42,27 +40,15 @@ func NewVertexWriter(format string, w io.Writer, columns []string) Writer[*liana
 	case "jsonl":
 		return newJSONVertexWriter(w, columns)
 	}
-	return newCSVVertexWriter(w, columns)
+	return newCSVWriter(w, append([]string{VertexIDColumn}, columns...), vertexRecord)
 }
 
-func newCSVVertexWriter(w io.Writer, columns []string) Writer[*lianav1.ExportedVertex] {
-	buffered := bufio.NewWriterSize(w, 1<<16)
-	table := csv.NewWriter(buffered)
-	_ = table.Write(append([]string{VertexIDColumn}, columns...)) // Flush reports any error.
-
-	return Writer[*lianav1.ExportedVertex]{
-		Write: func(v *lianav1.ExportedVertex) error {
-			record := []string{v.GetId()}
-			for _, value := range v.GetValues() {
-				record = append(record, strconv.FormatInt(value, 10))
-			}
-			return table.Write(record)
-		},
-		Flush: func() error {
-			table.Flush()
-			return errors.Join(table.Error(), buffered.Flush())
-		},
+func vertexRecord(v *lianav1.ExportedVertex) []string {
+	record := []string{v.GetId()}
+	for _, value := range v.GetValues() {
+		record = append(record, strconv.FormatInt(value, 10))
 	}
+	return record
 }
 
 func newJSONVertexWriter(w io.Writer, columns []string) Writer[*lianav1.ExportedVertex] {

@@ -243,15 +243,19 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 		}
 	}
 
-	buffered := bufio.NewWriterSize(w, 1<<16)
 	if format == "jsonl" {
+		buffered := bufio.NewWriterSize(w, 1<<16)
 		return Writer[Row]{Flush: buffered.Flush, Write: func(r Row) error { return WriteJSONLine(buffered, r) }}
 	}
+	return newCSVWriter(w, l.header, l.record)
+}
 
+func newCSVWriter[Row any](w io.Writer, header []string, record func(Row) []string) Writer[Row] {
+	buffered := bufio.NewWriterSize(w, 1<<16)
 	table := csv.NewWriter(buffered)
-	_ = table.Write(l.header) // Flush reports any error.
+	_ = table.Write(header) // Flush reports any error.
 	return Writer[Row]{
-		Write: func(r Row) error { return table.Write(l.record(r)) },
+		Write: func(r Row) error { return table.Write(record(r)) },
 		Flush: func() error {
 			table.Flush()
 			return errors.Join(table.Error(), buffered.Flush())

@@ -64,7 +64,7 @@ func parseFilter(cmd *cobra.Command, env *cli.Env) (f export.Filter, err error) 
 		return f, nil
 	}
 
-	schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
+	schema, err := env.FetchSchema(cmd.Context())
 	if err != nil {
 		return f, err
 	}
@@ -131,7 +131,7 @@ command needs the admin role, and exports all of its edges from a snapshot. The 
 				return err
 			}
 			write := func(w io.Writer) (uint64, error) {
-				schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
+				schema, err := env.FetchSchema(cmd.Context())
 				if err != nil {
 					return 0, err
 				}

@@ -26,7 +26,7 @@ func exportFinalValues(
 		return rows, err
 	}
 
-	after, err := cli.FetchSchema(ctx, env.Admin())
+	after, err := env.FetchSchema(ctx)
 	if err != nil {
 		return rows, err
 	}
@@ -40,7 +40,7 @@ func exportFinalValues(
 // awaitFinalValues returns the schema under which the values are final.
 func awaitFinalValues(ctx context.Context, env *cli.Env, values cli.Values) (*graph.Schema, error) {
 	for hasWaited := false; ; hasWaited = true {
-		schema, err := cli.FetchSchema(ctx, env.Admin())
+		schema, err := env.FetchSchema(ctx)
 		if err != nil {
 			return nil, err
 		}

@@ -41,7 +41,7 @@ has characters other than ASCII letters, digits and underscores.
 				return err
 			}
 			if len(req.Counts)+len(req.Metrics) == 0 {
-				schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
+				schema, err := env.FetchSchema(cmd.Context())
 				if err != nil {
 					return err
 				}

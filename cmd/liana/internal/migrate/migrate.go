@@ -222,7 +222,7 @@ func finishSources(ctx context.Context, env *cli.Env, sources []*migrationfile.S
 		}
 	}
 
-	schema, err := cli.FetchSchema(ctx, env.Admin())
+	schema, err := env.FetchSchema(ctx)
 	if err != nil {
 		return err
 	}

@@ -129,8 +129,8 @@ func (p *pass) recoverDeleted(ctx context.Context) error {
 		return err
 	}
 
-	p.total = uint64(len(p.deletedEdges))
-	for round := range slices.Chunk(p.deletedEdges, roundSize) {
+	p.total = uint64(len(p.deletedKeys))
+	for round := range slices.Chunk(p.deletedKeys, roundSize) {
 		edges, err := p.deletedEdges(ctx, round)
 		if err != nil {
 			return err

@@ -79,7 +79,3 @@ func namedEdge(src *lianav1.Vertex, edgeType string, dst *lianav1.Vertex, v *ver
 		ExpireAt:   attributes.ExpireAt,
 	}, nil
 }
-
-func formatEdge(e *lianav1.Edge) string {
-	return cli.FormatVertex(e.GetSrc()) + " " + cli.Escape(e.GetType()) + " " + cli.FormatVertex(e.GetDst())
-}

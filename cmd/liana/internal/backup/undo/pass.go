@@ -153,7 +153,7 @@ func (p *pass) admit(e *lostEdge) bool {
 		reason = reasonOtherJob
 	}
 	if reason != "" {
-		p.skip(reason, formatEdge(e.named))
+		p.skip(reason, cli.FormatEdge(e.named))
 		return false
 	}
 
@@ -163,7 +163,7 @@ func (p *pass) admit(e *lostEdge) bool {
 		return true
 	}
 	if i := def.IndexUnknownLabel(e.named.Labels, nil); i >= 0 { // The server would reject the whole batch.
-		p.reject(formatEdge(e.named), def.UnknownLabelError("labels", e.named.Labels[i]).Error())
+		p.reject(cli.FormatEdge(e.named), def.UnknownLabelError("labels", e.named.Labels[i]).Error())
 		return false
 	}
 
@@ -207,7 +207,7 @@ func (p *pass) dropRaced(added []*lostEdge) []*lostEdge {
 
 		for _, j := range p.history.jobsOf(lost.key) {
 			if j.end != forever && j.covers(&lost.version) && !p.history.jobs.isUndone(j) {
-				p.reportRace(formatEdge(lost.named), "liana edge delete")
+				p.reportRace(cli.FormatEdge(lost.named), "liana edge delete")
 				return true
 			}
 		}
@@ -245,10 +245,10 @@ func (p *pass) write(ctx context.Context, edges []*lostEdge) (added, outdated []
 			case failure.Reason == conditionFailed:
 				outdated = append(outdated, batch[failure.Index])
 			case failure.Reason == "VERTEX_HIDDEN":
-				p.reject(formatEdge(batch[failure.Index].named),
+				p.reject(cli.FormatEdge(batch[failure.Index].named),
 					"one of its vertices is hidden; to recover the edge, unhide that vertex and repeat the command")
 			case resp.Outcomes[failure.Index] != lianav1.Outcome_INVERSE_PENDING:
-				p.reject(formatEdge(batch[failure.Index].named), failure.Message)
+				p.reject(cli.FormatEdge(batch[failure.Index].named), failure.Message)
 			}
 		}
 
@@ -257,7 +257,7 @@ func (p *pass) write(ctx context.Context, edges []*lostEdge) (added, outdated []
 			case lianav1.Outcome_CHANGED, lianav1.Outcome_INVERSE_PENDING:
 				added = append(added, batch[j])
 			case lianav1.Outcome_UNCHANGED:
-				p.skip(reasonNewer, formatEdge(batch[j].named))
+				p.skip(reasonNewer, cli.FormatEdge(batch[j].named))
 			}
 		}
 	}

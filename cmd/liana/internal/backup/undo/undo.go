@@ -105,8 +105,8 @@ type Undo struct {
 	incident *incident
 	history  *history
 
-	// deletedEdges holds the edges that the incident has deleted, unless it is a drop.
-	deletedEdges []edgeKey
+	// deletedKeys holds the edges that the incident has deleted, unless it is a drop.
+	deletedKeys []edgeKey
 	// For a drop, these fields hold the data and the schema from just before it.
 	data *restore.Archive
 	old  *graph.Schema
@@ -174,8 +174,8 @@ func (u *Undo) prepare(ctx context.Context, target *Target) (err error) {
 	if err := u.reportConflicts(ctx); err != nil {
 		return err
 	}
-	u.deletedEdges = u.history.edgesDeletedByIncident()
-	return u.history.readBackup(ctx, u.opts.Console, u.deletedEdges)
+	u.deletedKeys = u.history.edgesDeletedByIncident()
+	return u.history.readBackup(ctx, u.opts.Console, u.deletedKeys)
 }
 
 // readUntilJobsEnd reads the history until it has the end of each selected job.

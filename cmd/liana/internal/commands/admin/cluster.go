@@ -30,6 +30,10 @@ func NewClusterCommand(env *cli.Env) *cobra.Command {
 		newResetClockCommand(env))
 }
 
+func getCluster(ctx context.Context, env *cli.Env) (*lianav1.GetClusterResponse, error) {
+	return env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
+}
+
 func newClusterJoinCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "join-command",
@@ -42,7 +46,7 @@ If "liana deploy" has set up the cluster, use "liana deploy update" instead.`,
 		Example: `  liana cluster join-command`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
+			resp, err := getCluster(cmd.Context(), env)
 			if err != nil {
 				return err
 			}
@@ -62,10 +66,8 @@ If "liana deploy" has set up the cluster, use "liana deploy update" instead.`,
 				region = " --region " + primary
 			}
 
-			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s%s --grpc-addr ADDRESS "+
-					"--http-addr ADDRESS --resp-addr ADDRESS --peer-addr ADDRESS\n", strings.Join(peers, ","), region)
-			})
+			return env.Out.Messagef(resp, "lianad start --data-dir NEW_DIRECTORY --join %s%s --grpc-addr ADDRESS "+
+				"--http-addr ADDRESS --resp-addr ADDRESS --peer-addr ADDRESS\n", strings.Join(peers, ","), region)
 		},
 	}
 }
@@ -83,7 +85,7 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 		Example: fmt.Sprintf("  liana cluster %s 1f0c3a52   # a prefix of the node ID, or the peer address", use),
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			before, err := env.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
+			before, err := getCluster(cmd.Context(), env)
 			if err != nil {
 				return err
 			}
@@ -157,7 +159,7 @@ func awaitRemoved(ctx context.Context, env *cli.Env, node string, before *lianav
 				n.State = "removed"
 			}
 		}
-		return env.Out.Message(before, func(w io.Writer) { fmt.Fprintln(w, message) })
+		return env.Out.Messagef(before, "%s\n", message)
 	}
 
 	return pollNode(ctx, env, node, "replicas rebuilt", message, func(resp *lianav1.GetClusterResponse) (bool, error) {
@@ -184,7 +186,7 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 
 	var total uint64
 	for {
-		resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
+		resp, err := getCluster(ctx, env)
 		if err != nil {
 			return err
 		}
@@ -192,7 +194,7 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 			return err
 		} else if done {
 			bar.Clear()
-			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, message) })
+			return env.Out.Messagef(resp, "%s\n", message)
 		}
 
 		remaining := uint64(replicasOn(resp, node))
@@ -257,9 +259,8 @@ func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 
-			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintln(w, "replication updated; follow the progress with: liana cluster wait-balanced")
-			})
+			return env.Out.Messagef(resp,
+				"replication updated; follow the progress with: liana cluster wait-balanced\n")
 		},
 	}
 }
@@ -298,7 +299,7 @@ rebalances automatically, so interrupting this command does not stop it.`,
 // warnIfNotHealthy keeps a finished rebalance from implying that all replicas work. The replicas of a node
 // that has just failed are not yet due to move.
 func warnIfNotHealthy(ctx context.Context, env *cli.Env) {
-	resp, _ := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest)) // An error leaves the state unknown.
+	resp, _ := getCluster(ctx, env) // An error leaves the state unknown.
 	if state := cmp.Or(resp.GetHealth().GetState(), "unknown"); state != "healthy" {
 		env.Logf("warning: the health of the cluster is %s; see `liana cluster status`", state)
 	}

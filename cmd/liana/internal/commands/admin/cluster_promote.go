@@ -68,7 +68,7 @@ func findLostNodes(ctx context.Context, env *cli.Env, prefixes []string) (ids []
 		return nil, nil
 	}
 
-	resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
+	resp, err := getCluster(ctx, env)
 	if err != nil {
 		return nil, err
 	}

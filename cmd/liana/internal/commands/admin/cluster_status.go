@@ -22,7 +22,7 @@ func newClusterStatusCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana cluster status`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
+			resp, err := getCluster(cmd.Context(), env)
 			if err != nil {
 				return err
 			}

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -42,9 +41,7 @@ The switch continues if you interrupt the command; run it again to keep waiting.
 				return err
 			}
 
-			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintf(w, "%s is the primary region, and has all voters\n", region)
-			})
+			return env.Out.Messagef(resp, "%s is the primary region, and has all voters\n", region)
 		},
 	}
 }
@@ -57,7 +54,7 @@ func awaitSwitch(ctx context.Context, env *cli.Env, region string) (*lianav1.Get
 	most := 0
 	progressed := time.Now()
 	for {
-		resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
+		resp, err := getCluster(ctx, env)
 		if err != nil {
 			return nil, err
 		}

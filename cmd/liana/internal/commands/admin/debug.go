@@ -93,7 +93,7 @@ const maxBundleCalls = 32
 // collect fails only if the key is rejected or nothing is available, because a bundle is needed most when
 // a part of the cluster is down.
 func (b *bundle) collect(ctx context.Context, env *cli.Env, cpuSeconds uint32) error {
-	cluster, clusterErr := env.Cluster().GetCluster(ctx, &lianav1.GetClusterRequest{})
+	cluster, clusterErr := getCluster(ctx, env)
 	b.addMessage("cluster.json", cluster, clusterErr)
 
 	var calls errgroup.Group

@@ -47,7 +47,7 @@ disks know only that file.`,
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "key %s revoked\n", id) })
+			return env.Out.Messagef(resp, "key %s revoked\n", id)
 		},
 	}
 
@@ -118,7 +118,7 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 			Created:   time.Now().UnixMicro(),
 		},
 	}
-	if err := env.Out.Message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
+	if err := env.Out.Messagef(out, "%s\n", secret); err != nil {
 		return fmt.Errorf("no key was created, because it could not be printed: %w", err)
 	}
 

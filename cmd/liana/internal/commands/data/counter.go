@@ -234,7 +234,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "VALUE\n%d\n", request.Value) })
+			return env.Out.Messagef(resp, "VALUE\n%d\n", request.Value)
 		},
 	}
 
@@ -266,9 +266,7 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 
-			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintf(w, "CHANGED\n%s\n", cli.YesNo(resp.GetChanged()))
-			})
+			return env.Out.Messagef(resp, "CHANGED\n%s\n", cli.YesNo(resp.GetChanged()))
 		},
 	}
 

@@ -57,7 +57,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 		if err != nil {
 			return err
 		}
-		return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, cli.YesNo(resp.GetExists())) })
+		return env.Out.Messagef(resp, "%s\n", cli.YesNo(resp.GetExists()))
 	}
 
 	many := &lianav1.HasEdgesResponse{Exists: make([]bool, len(m.dsts))}

@@ -2,8 +2,6 @@ package data
 
 import (
 	"errors"
-	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"time"
@@ -144,7 +142,7 @@ func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row stri
 	if resp, ok := resp.(interface{ GetQuota() *lianav1.QuotaStatus }); ok {
 		header, row = cli.AppendQuotaColumns(header, row, resp.GetQuota())
 	}
-	return env.Out.Message(resp, func(out io.Writer) { fmt.Fprintf(out, "%s\n%s\n", header, row) })
+	return env.Out.Messagef(resp, "%s\n%s\n", header, row)
 }
 
 func newEdgeAddCommand(env *cli.Env) *cobra.Command {

@@ -25,7 +25,7 @@ func newRankingListCommand(env *cli.Env) *cobra.Command {
 		Example: "  liana ranking list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
+			schema, err := env.FetchSchema(cmd.Context())
 			if err != nil {
 				return err
 			}

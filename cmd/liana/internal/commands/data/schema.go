@@ -27,9 +27,7 @@ func NewSchemaCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintln(w, strings.TrimSuffix(resp.GetYaml(), "\n"))
-			})
+			return env.Out.Messagef(resp, "%s\n", strings.TrimSuffix(resp.GetYaml(), "\n"))
 		},
 	}
 	return cmdutil.NewGroup("schema", "Show and change the schema", get, newSchemaPutCommand(env))

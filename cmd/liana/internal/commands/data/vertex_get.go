@@ -127,7 +127,7 @@ func (f *vertexGetFlags) selectAll(ctx context.Context, env *cli.Env, vertices [
 			"for example --count liked_by")
 	}
 
-	schema, err := cli.FetchSchema(ctx, env.Admin())
+	schema, err := env.FetchSchema(ctx)
 	if status.Code(err) == codes.PermissionDenied { // The API key is restricted to some edge types.
 		return cli.Annotate(err, selectValuesAdvice)
 	}

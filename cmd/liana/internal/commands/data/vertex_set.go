@@ -44,7 +44,7 @@ type setJob struct {
 
 func (c vertexChange) runForSet(ctx context.Context, env *cli.Env, vertices []*lianav1.Vertex, await bool) error {
 	env.UseBulkMode()
-	schema, err := cli.FetchSchema(ctx, env.Admin())
+	schema, err := env.FetchSchema(ctx)
 	if err != nil {
 		return err
 	}

@@ -251,7 +251,7 @@ func (f *watchFlags) save(words ...string) error {
 // printSnapshot prints all existing edges that match the filters.
 func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequest) error {
 	if v := request.Vertex; v != nil {
-		schema, err := cli.FetchSchema(ctx, env.Admin())
+		schema, err := env.FetchSchema(ctx)
 		if err != nil {
 			return err
 		}
@@ -289,7 +289,7 @@ func printChange(env *cli.Env, change *lianav1.Change) error {
 	}
 	var item, value string
 	if e := change.GetEdge(); e != nil {
-		item = fmt.Sprintf("%s %s %s", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()))
+		item = cli.FormatEdge(e)
 		value = formatEdgeChange(change)
 	} else {
 		item, value = cli.FormatCounter(change.GetCounter()), formatCounterChange(change)

@@ -225,6 +225,11 @@ func (r *Reader) restartNode(run string) {
 	if r.bookmark.RunID != "" {
 		r.client.logf("Redis at %s has restarted or been replaced; rescanning its keys", r.nodes[0].Options().Addr)
 	}
+	r.resetScan(run)
+}
+
+// resetScan moves the bookmark to the start of a node. run is its run_id, or empty if that is not yet known.
+func (r *Reader) resetScan(run string) {
 	r.bookmark.RunID = run
 	r.bookmark.Cursor = 0
 	r.bookmark.Key = ""
@@ -250,11 +255,7 @@ func (r *Reader) finishNode(ctx context.Context) error {
 	}
 
 	r.bookmark.Done = append(slices.Clone(r.bookmark.Done), r.bookmark.RunID)
-	r.bookmark.RunID = ""
-	r.bookmark.Cursor = 0
-	r.bookmark.Key = ""
-	r.bookmark.MemberCursor = 0
-	r.lastPage = false
+	r.resetScan("")
 	r.nodes = r.nodes[1:]
 	return nil
 }

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/promserver"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 	"github.com/lianadb/liana/kv/wait"
 )
@@ -36,7 +35,7 @@ func Run(ctx context.Context, env *cli.Env, config *Config) (Status, error) {
 	w := &worker{env: env, config: config, layout: l, mustCompare: config.Full}
 
 	if config.MetricsAddr != "" {
-		server, err := promserver.Start(config.MetricsAddr, &w.status)
+		server, err := serveMetrics(config.MetricsAddr, &w.status)
 		if err != nil {
 			return Status{}, err
 		}

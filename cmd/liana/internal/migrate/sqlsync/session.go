@@ -118,7 +118,7 @@ func isPositionLost(err error) bool {
 
 // bind returns the mapping for the current schema. It fails with cli.ErrUnfinished if the values are not final.
 func (s *session) bind(ctx context.Context) (*mapping, error) {
-	schema, err := cli.FetchSchema(ctx, s.env.Admin())
+	schema, err := s.env.FetchSchema(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -1,5 +1,4 @@
-// Package promserver serves the Prometheus metrics of a long-running command.
-package promserver
+package sqlsync
 
 import (
 	"fmt"
@@ -11,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Start serves /metrics on the address in --metrics-addr until the caller closes the server.
-func Start(addr string, metrics prometheus.Collector) (*http.Server, error) {
+// serveMetrics serves /metrics on the address in --metrics-addr until the caller closes the server.
+func serveMetrics(addr string, metrics prometheus.Collector) (*http.Server, error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("--metrics-addr: %w", err)
