@@ -12,7 +12,7 @@ curl -s -X PATCH 127.0.0.1:7401/v1/edges --json '{"edge": {"src": {"type": "user
 curl -s 127.0.0.1:7401/v1/edges:mutate --json '{"mutations": [{"op": "ADD", "type": "like", "src_id": "43", "dst_id": "7"}, {"op": "DELETE", "type": "like", "src_id": "44", "dst_id": "7"}]}'  # → "outcomes":["CHANGED","UNCHANGED"]
 curl -s 127.0.0.1:7401/v1/edges:has --json '{"type": "like", "src_ids": ["42"], "dst_ids": ["7", "8"]}'  # → "exists":[true,false]
 curl -s '127.0.0.1:7401/v1/vertices/note/7/edges/like:count?direction=IN&consistency.level=LINEARIZABLE'  # → "count":"2"
-curl -s 127.0.0.1:7401/v1/edges:count --json '{"vertices": {"types": ["note"], "ids": [7, 8]}, "lists": [{"type": "like", "direction": "IN"}]}'  # → "counts":["2","0"]
+curl -s 127.0.0.1:7401/v1/edges:batchCount --json '{"vertices": {"types": ["note"], "ids": [7, 8]}, "lists": [{"type": "like", "direction": "IN"}]}'  # → "counts":["2","0"]
 curl -s '127.0.0.1:7401/v1/vertices/note/7/edges/like?direction=IN&order=ID_ASCENDING&page_size=1'  # → "next_page_token"
 curl -s -X DELETE '127.0.0.1:7401/v1/vertices/user/43/edges/like/note/7?wait=FORWARD'  # → "changed":true
 
@@ -25,7 +25,7 @@ curl -s 127.0.0.1:7401/v1/edges:intersectMany --json '{"a": {"vertex": {"type": 
 curl -s 127.0.0.1:7401/v1/edges:traverse --json '{"start": {"type": "user", "id": 1}, "steps": [{"type": "follow"}, {"type": "like"}]}'  # → {"vertex":{"type":"note","id":"7"},"depth":2
 
 # Watch changes.
-curl -sN '127.0.0.1:7401/v1/changes:watch?start=OLDEST&heartbeat_ms=100' | grep -m 1 -o EDGE_ADDED  # → EDGE_ADDED
+curl -sN '127.0.0.1:7401/v1/changes:watch?start=WATCH_START_OLDEST&heartbeat_ms=100' | grep -m 1 -o EDGE_ADDED  # → EDGE_ADDED
 
 # Clear a list, and hide, unhide and delete a vertex.
 curl -s 127.0.0.1:7401/v1/vertices/user/1/edges/follow:clear --json '{}'  # → "id":"1"

@@ -47,9 +47,9 @@ const (
 type Clear struct {
 	Type EdgeType // any variant of the edge type; the job clears all of them
 	Dir  Direction
-	// Before selects the edges with an earlier time, in Unix microseconds. In a request, 0 selects the
+	// Until selects the edges with an earlier time, in Unix microseconds. In a request, 0 selects the
 	// edges that exist now.
-	Before int64
+	Until int64
 	// Since excludes the edges with an earlier time. It is 0 if there is no lower bound.
 	Since int64
 }
@@ -187,8 +187,8 @@ func (md *Metadata) validateClear(t VertexType, c Clear) error {
 	case !isEdgeType || c.Dir > In || len(def.Select(t, c.Dir, 0)) == 0:
 		return Invalidf("type", "an edge type of the vertex",
 			"the vertex has no list of type %d in direction %d", c.Type, c.Dir)
-	case c.Before != 0 && c.Before < StartOf1971:
-		return Invalidf("before", "microseconds since 1970, in 1971 or later, or 0 for now", wrongUnit, c.Before)
+	case c.Until != 0 && c.Until < StartOf1971:
+		return Invalidf("until", "microseconds since 1970, in 1971 or later, or 0 for now", wrongUnit, c.Until)
 	case c.Since != 0 && c.Since < StartOf1971:
 		return Invalidf("since", "microseconds since 1970, in 1971 or later, or 0 for no bound", wrongUnit, c.Since)
 	}
@@ -197,9 +197,9 @@ func (md *Metadata) validateClear(t VertexType, c Clear) error {
 		return err
 	}
 	now := md.NowMicros()
-	if end := cmp.Or(c.Before, now); c.Since >= end {
+	if end := cmp.Or(c.Until, now); c.Since >= end {
 		return Invalidf("since", "a time before the end of the period, which is now by default",
 			"the period from %d to %d is empty", c.Since, end)
 	}
-	return validateTime("before", c.Before, now)
+	return validateTime("until", c.Until, now)
 }

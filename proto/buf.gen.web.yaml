@@ -1,4 +1,4 @@
-# Generates the HTTP gateway and the OpenAPI document, which only the server uses.
+# Generates the HTTP routes and the OpenAPI document, which only the server uses.
 version: v2
 inputs:
   - directory: .
@@ -6,7 +6,7 @@ inputs:
 plugins:
   - local: ["go", "run", "github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.33.0"]
     out: ../server/internal/web/routes
-    opt: [standalone=true, module=github.com/lianadb/liana/proto/liana/v1]
+    opt: [standalone=true, module=github.com/lianadb/liana/proto/liana]
   - local: ["go", "run", "github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-openapiv2@v2.33.0"]
     out: ../server/internal/web
     strategy: all

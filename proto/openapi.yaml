@@ -9,6 +9,9 @@ openapiOptions:
           description: |-
             Stores likes, follows and counters. 64-bit integers are encoded as strings. Unknown fields are rejected.
 
+            Applications use Graph, Counters and Changes. Operators use Admin, Cluster and Cache. Activity serves
+            Liana's own tools, and stays compatible for only one minor release.
+
             **Requests from this page read and change the real data of this cluster.** The examples use the default
             schema. If the cluster has API keys, enter one under Authorize.
           license:

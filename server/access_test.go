@@ -91,14 +91,16 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 			}
 		}
 	}
-	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(f protoreflect.FileDescriptor) bool {
+	addFile := func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			for j := range f.Services().Get(i).Methods().Len() {
 				walk(f.Services().Get(i).Methods().Get(j).Input())
 			}
 		}
 		return true
-	})
+	}
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", addFile)
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.tools.v1", addFile)
 	for name, edge := range got {
 		want := name != "Vertex.type" && name != "WatchRequest.vertex_types" && name != "VertexBatch.types" &&
 			!strings.HasSuffix(name, ".vertex_type") &&

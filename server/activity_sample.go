@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/kv/wait"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/activity"
@@ -37,8 +38,8 @@ func (s *Server) recordActivity() {
 	}
 }
 
-func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
-	node := &pb.NodeActivity{
+func (s *Server) resourceUsage(a *Attachment) *toolsv1.NodeActivity {
+	node := &toolsv1.NodeActivity{
 		Node:        a.Node.NodeID,
 		Version:     a.Node.Version,
 		Started:     s.started.Unix(),

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/activity"
@@ -19,13 +20,13 @@ import (
 
 // mirrorPeer is a peer that reports the same activity as the local node.
 type mirrorPeer struct {
-	pb.ActivityClient
-	local pb.ActivityServer
+	toolsv1.ActivityClient
+	local toolsv1.ActivityServer
 }
 
 func (o mirrorPeer) GetActivity(
-	ctx context.Context, req *pb.GetActivityRequest, _ ...grpc.CallOption,
-) (*pb.GetActivityResponse, error) {
+	ctx context.Context, req *toolsv1.GetActivityRequest, _ ...grpc.CallOption,
+) (*toolsv1.GetActivityResponse, error) {
 	r, err := o.local.GetActivity(ctx, req)
 	if err == nil {
 		r.Nodes[0].Node = "b"
@@ -34,27 +35,28 @@ func (o mirrorPeer) GetActivity(
 }
 
 func (o mirrorPeer) ListHotVertices(
-	ctx context.Context, req *pb.ListHotVerticesRequest, _ ...grpc.CallOption,
-) (*pb.ListHotVerticesResponse, error) {
+	ctx context.Context, req *toolsv1.ListHotVerticesRequest, _ ...grpc.CallOption,
+) (*toolsv1.ListHotVerticesResponse, error) {
 	return o.local.ListHotVertices(ctx, req)
 }
 
 func (o mirrorPeer) ListFinishedJobs(
-	context.Context, *pb.ListFinishedJobsRequest, ...grpc.CallOption,
-) (*pb.ListFinishedJobsResponse, error) {
-	return &pb.ListFinishedJobsResponse{Jobs: []*pb.FinishedJob{{Id: "job of b", EndTime: time.Now().UnixMicro()}}}, nil
+	context.Context, *toolsv1.ListFinishedJobsRequest, ...grpc.CallOption,
+) (*toolsv1.ListFinishedJobsResponse, error) {
+	job := &toolsv1.FinishedJob{Id: "job of b", EndTime: time.Now().UnixMicro()}
+	return &toolsv1.ListFinishedJobsResponse{Jobs: []*toolsv1.FinishedJob{job}}, nil
 }
 
 func (o mirrorPeer) ListLongest(
-	ctx context.Context, req *pb.ListLongestRequest, _ ...grpc.CallOption,
-) (*pb.ListLongestResponse, error) {
+	ctx context.Context, req *toolsv1.ListLongestRequest, _ ...grpc.CallOption,
+) (*toolsv1.ListLongestResponse, error) {
 	return o.local.ListLongest(ctx, req)
 }
 
 func (o mirrorPeer) GetListShape(
-	context.Context, *pb.GetListShapeRequest, ...grpc.CallOption,
-) (*pb.GetListShapeResponse, error) {
-	return &pb.GetListShapeResponse{Count: 55}, nil
+	context.Context, *toolsv1.GetListShapeRequest, ...grpc.CallOption,
+) (*toolsv1.GetListShapeResponse, error) {
+	return &toolsv1.GetListShapeResponse{Count: 55}, nil
 }
 
 // unreachableConn fails every call.
@@ -73,7 +75,7 @@ func TestSampleCountsWritesOfBatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	view := &pb.Increment{Counter: &pb.CounterRef{Vertex: note(1), Metric: "views"}, Delta: 1}
-	_, err = r.counters.IncrByBatch(testCtx(t), &pb.IncrByBatchRequest{Increments: []*pb.Increment{view, view, view}})
+	_, err = r.counters.BatchIncrBy(testCtx(t), &pb.BatchIncrByRequest{Increments: []*pb.Increment{view, view, view}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,8 +88,8 @@ func TestSampleCountsWritesOfBatches(t *testing.T) {
 func TestActivityMergesAllNodes(t *testing.T) {
 	r := newTestEnv(t, nil)
 	a := *r.attached.Load()
-	a.ActivityPeers = func() map[string]pb.ActivityClient {
-		return map[string]pb.ActivityClient{"b": mirrorPeer{local: r.Activity()}}
+	a.ActivityPeers = func() map[string]toolsv1.ActivityClient {
+		return map[string]toolsv1.ActivityClient{"b": mirrorPeer{local: r.Activity()}}
 	}
 	r.Attach(a)
 	for range 3 {
@@ -97,16 +99,16 @@ func TestActivityMergesAllNodes(t *testing.T) {
 	}
 	now := time.Now()
 	r.recorder.Record(r.interceptor.sample(now.Add(activity.SampleInterval)))
-	r.recorder.RecordHotVertices(now, []*pb.HotVertex{{Key: "views", Reads: 7, Writes: 3}})
-	c := pb.NewActivityClient(r.conn)
+	r.recorder.RecordHotVertices(now, []*toolsv1.HotVertex{{Key: "views", Reads: 7, Writes: 3}})
+	c := toolsv1.NewActivityClient(r.conn)
 
-	resp, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
+	resp, err := c.GetActivity(testCtx(t), &toolsv1.GetActivityRequest{})
 	if err != nil || len(resp.GetNodes()) != 2 || resp.GetNodes()[0].GetNode() != "b" {
 		t.Fatalf("activity: %v, %v", resp, err)
 	}
 	node := resp.GetNodes()[1]
 	// The server's own periodic sample may have recorded the reads in an earlier point.
-	if !slices.ContainsFunc(node.GetPoints(), func(p *pb.ActivityPoint) bool {
+	if !slices.ContainsFunc(node.GetPoints(), func(p *toolsv1.ActivityPoint) bool {
 		return p.GetReads().GetRate() > 0 && p.GetReads().GetP99() > 0 && p.GetWrites().GetRate() == 0
 	}) {
 		t.Errorf("got the points %v, want one with reads and no writes", node.GetPoints())
@@ -115,20 +117,22 @@ func TestActivityMergesAllNodes(t *testing.T) {
 	if len(m) == 0 || m[0].GetMethod() != "liana.v1.Graph/HasEdge" || !node.GetReady() || node.GetMemoryBytes() == 0 {
 		t.Errorf("node: %v", node)
 	}
-	hot, err := c.ListHotVertices(testCtx(t), &pb.ListHotVerticesRequest{Minutes: 2})
+	hot, err := c.ListHotVertices(testCtx(t), &toolsv1.ListHotVerticesRequest{Minutes: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
-	isMerged := func(v *pb.HotVertex) bool { return v.GetKey() == "views" && v.GetReads() == 14 && v.GetWrites() == 3 }
+	isMerged := func(v *toolsv1.HotVertex) bool {
+		return v.GetKey() == "views" && v.GetReads() == 14 && v.GetWrites() == 3
+	}
 	if !slices.ContainsFunc(hot.GetHotVertices(), isMerged) {
 		t.Errorf("got %v, want 14 reads and 3 writes of views", hot)
 	}
-	longest, err := c.ListLongest(testCtx(t), &pb.ListLongestRequest{})
+	longest, err := c.ListLongest(testCtx(t), &toolsv1.ListLongestRequest{})
 	if err != nil || len(longest.GetLists()) != 1 || longest.GetLists()[0].GetDirection() != pb.Direction_IN {
 		t.Errorf("ListLongest = %v, %v; want one incoming list", longest, err)
 	}
 	for id, want := range map[uint64]uint64{7: 1234, 8: 55} { // Only the peer has the second list.
-		shape, err := c.GetListShape(testCtx(t), &pb.GetListShapeRequest{
+		shape, err := c.GetListShape(testCtx(t), &toolsv1.GetListShapeRequest{
 			Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(id)}, Type: "like", Direction: pb.Direction_IN,
 		})
 		if err != nil || shape.GetCount() != want {
@@ -140,18 +144,18 @@ func TestActivityMergesAllNodes(t *testing.T) {
 func TestActivityReportsUnreachableNodesAndInvalidRequests(t *testing.T) {
 	r := newTestEnv(t, nil)
 	a := *r.attached.Load()
-	a.ActivityPeers = func() map[string]pb.ActivityClient {
-		return map[string]pb.ActivityClient{"c": pb.NewActivityClient(unreachableConn{})}
+	a.ActivityPeers = func() map[string]toolsv1.ActivityClient {
+		return map[string]toolsv1.ActivityClient{"c": toolsv1.NewActivityClient(unreachableConn{})}
 	}
 	r.Attach(a)
-	c := pb.NewActivityClient(r.conn)
-	resp, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
+	c := toolsv1.NewActivityClient(r.conn)
+	resp, err := c.GetActivity(testCtx(t), &toolsv1.GetActivityRequest{})
 	if err != nil || len(resp.GetNodes()) != 1 || len(resp.GetUnreachableNodes()) != 1 {
 		t.Errorf("activity: %v, %v", resp, err)
 	}
-	_, long := c.GetActivity(testCtx(t), &pb.GetActivityRequest{Minutes: 61})
-	_, hot := c.ListHotVertices(testCtx(t), &pb.ListHotVerticesRequest{Minutes: 361})
-	_, many := c.ListLongest(testCtx(t), &pb.ListLongestRequest{Limit: 101})
+	_, long := c.GetActivity(testCtx(t), &toolsv1.GetActivityRequest{Minutes: 61})
+	_, hot := c.ListHotVertices(testCtx(t), &toolsv1.ListHotVerticesRequest{Minutes: 361})
+	_, many := c.ListLongest(testCtx(t), &toolsv1.ListLongestRequest{Limit: 101})
 	for _, err := range []error{long, hot, many} {
 		if status.Code(err) != codes.InvalidArgument {
 			t.Errorf("got %v, want InvalidArgument", err)
@@ -164,27 +168,27 @@ func TestHistoryOfFailedNodeIsKept(t *testing.T) {
 	r, other := newTestEnv(t, nil), newTestEnv(t, nil)
 	var down atomic.Bool
 	a := *r.attached.Load()
-	a.ActivityPeers = func() map[string]pb.ActivityClient {
+	a.ActivityPeers = func() map[string]toolsv1.ActivityClient {
 		if down.Load() {
-			return map[string]pb.ActivityClient{"b": pb.NewActivityClient(unreachableConn{})}
+			return map[string]toolsv1.ActivityClient{"b": toolsv1.NewActivityClient(unreachableConn{})}
 		}
-		return map[string]pb.ActivityClient{"b": mirrorPeer{local: other.Activity()}}
+		return map[string]toolsv1.ActivityClient{"b": mirrorPeer{local: other.Activity()}}
 	}
 	r.Attach(a)
 	ctx, now := testCtx(t), time.Now()
 	other.recorder.Record(other.interceptor.sample(now.Add(activity.SampleInterval)))
-	other.recorder.RecordHotVertices(now, []*pb.HotVertex{{Key: "only on b", Reads: 1000}})
+	other.recorder.RecordHotVertices(now, []*toolsv1.HotVertex{{Key: "only on b", Reads: 1000}})
 	other.services.RecordHotVertices(ctx, now)
 	r.services.CopyPeerActivity(ctx)
 	down.Store(true)
 
-	c := pb.NewActivityClient(r.conn)
-	resp, err := c.GetActivity(ctx, &pb.GetActivityRequest{})
+	c := toolsv1.NewActivityClient(r.conn)
+	resp, err := c.GetActivity(ctx, &toolsv1.GetActivityRequest{})
 	if err != nil || len(resp.GetNodes()) != 1 || len(resp.GetLastKnown()) != 1 ||
 		len(resp.GetLastKnown()[0].GetPoints()) == 0 {
 		t.Errorf("GetActivity = %v, %v; want the points of b as last known", resp, err)
 	}
-	hot, err := c.ListHotVertices(ctx, &pb.ListHotVerticesRequest{})
+	hot, err := c.ListHotVertices(ctx, &toolsv1.ListHotVerticesRequest{})
 	names := map[string]bool{}
 	for _, v := range hot.GetHotVertices() {
 		names[v.GetKey()+v.GetVertex().GetId()] = true
@@ -193,7 +197,7 @@ func TestHistoryOfFailedNodeIsKept(t *testing.T) {
 	if err != nil || !maps.Equal(names, want) {
 		t.Errorf("got hot vertices %v, %v; want %v", names, err, want)
 	}
-	jobs, err := c.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})
+	jobs, err := c.ListFinishedJobs(ctx, &toolsv1.ListFinishedJobsRequest{})
 	if err != nil || len(jobs.GetJobs()) != 1 || len(jobs.GetUnreachableNodes()) != 1 {
 		t.Errorf("ListFinishedJobs = %v, %v; want the job of the unreachable node", jobs, err)
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -144,7 +145,7 @@ func TestAuditLogCountsSuppressedDenials(t *testing.T) {
 
 // String IDs may be personal data, and the audit log is never erased.
 func TestAuditOmitsStringIDs(t *testing.T) {
-	got := summarizeRequest(nil, &pb.InternLoadIdsRequest{VertexType: "user", Ids: []string{"alice@example.com"}})
+	got := summarizeRequest(nil, &toolsv1.InternLoadIdsRequest{VertexType: "user", Ids: []string{"alice@example.com"}})
 	if want := `vertex_type="user" ids=(secret)`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

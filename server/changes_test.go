@@ -85,7 +85,7 @@ func TestWatchMessagesFitDefaultClientLimit(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), longCtx(t)
 	c := pb.NewChangesClient(r.conn)
 	addLargeLikes(t, r, 7, 6000)
-	stream, err := c.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST})
+	stream, err := c.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_WATCH_START_OLDEST})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,7 +231,7 @@ func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
 	}
 	b.known.Store(old)
 	c := pb.NewChangesClient(r.conn)
-	stream, err := c.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST})
+	stream, err := c.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_WATCH_START_OLDEST})
 	for err == nil {
 		var m *pb.WatchResponse
 		if m, err = stream.Recv(); len(m.GetChanges()) > 0 {

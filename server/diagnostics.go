@@ -14,14 +14,14 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/lianadb/liana/kv/wait"
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/auth"
 )
 
 // diagnostics returns this node's files for a debug bundle. A file that fails does not affect the others.
 // The command line and the environment are left out, because they can contain secrets.
-func (s *Server) diagnostics(ctx context.Context, a *Attachment, cpu time.Duration) []*pb.DiagnosticFile {
-	files := []*pb.DiagnosticFile{
+func (s *Server) diagnostics(ctx context.Context, a *Attachment, cpu time.Duration) []*toolsv1.DiagnosticFile {
+	files := []*toolsv1.DiagnosticFile{
 		diagnosticFile("config.yaml", func(w io.Writer) error { return writeConfig(w, a.Config) }),
 		diagnosticFile("replicas.json", func(w io.Writer) error {
 			return json.NewEncoder(w).Encode(a.Backend.Status())
@@ -37,13 +37,13 @@ func (s *Server) diagnostics(ctx context.Context, a *Attachment, cpu time.Durati
 	return files
 }
 
-func diagnosticFile(name string, write func(io.Writer) error) *pb.DiagnosticFile {
+func diagnosticFile(name string, write func(io.Writer) error) *toolsv1.DiagnosticFile {
 	var compressed bytes.Buffer
 	w := gzip.NewWriter(&compressed)
 	if err := errors.Join(write(w), w.Close()); err != nil {
-		return &pb.DiagnosticFile{Name: name, Error: err.Error()}
+		return &toolsv1.DiagnosticFile{Name: name, Error: err.Error()}
 	}
-	return &pb.DiagnosticFile{Name: name, GzipData: compressed.Bytes()}
+	return &toolsv1.DiagnosticFile{Name: name, GzipData: compressed.Bytes()}
 }
 
 // writeConfig also removes secrets that were put into a setting by mistake.

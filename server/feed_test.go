@@ -42,7 +42,8 @@ func TestGetVerticesFitsTheMessageLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	req := &pb.GetVerticesRequest{
-		Viewer: user(1), Vertices: pb.NewVertexBatch(slices.Repeat([]*pb.Vertex{note(1)}, 1000)...), EdgeDetails: true,
+		Viewer: user(1), Vertices: pb.NewVertexBatch(slices.Repeat([]*pb.Vertex{note(1)}, 1000)...),
+		IncludeDetails: true,
 	}
 	for _, want := range []codes.Code{codes.OK, codes.InvalidArgument} {
 		req.ViewerEdges = append(req.ViewerEdges, "like")

@@ -66,7 +66,7 @@ func FuzzRequests(f *testing.F) {
 			},
 		},
 		&pb.ListEdgesRequest{Vertex: user(1), Type: "like", PageSize: 3, PageToken: "x", Window: &pb.Window{}},
-		&pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(user(1)), Lists: []*pb.ListKind{{Type: "like"}}},
+		&pb.BatchCountEdgesRequest{Vertices: pb.NewVertexBatch(user(1)), Lists: []*pb.ListKind{{Type: "like"}}},
 		&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1, Max: new(int64)}},
 		&pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(1)}, Metrics: []string{"views"}},
 	} {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -16,7 +17,7 @@ import (
 type EmptyNode interface {
 	// InitialKeys returns the encoded API keys of a cluster that the node would create, or nil if it would have none.
 	InitialKeys() ([]byte, error)
-	// Init implements Admin.InitCluster.
+	// Init implements Cluster.InitCluster.
 	Init(ctx context.Context, forRestore bool) error
 }
 
@@ -27,7 +28,7 @@ func (s *Server) AwaitInit(n EmptyNode) (stop func()) {
 	return func() { s.interceptor.empty.Store(nil) }
 }
 
-// initCluster implements Admin.InitCluster.
+// initCluster implements Cluster.InitCluster.
 func (s *Server) initCluster(ctx context.Context, forRestore bool) error {
 	if n := s.interceptor.empty.Load(); n != nil {
 		return (*n).Init(ctx, forRestore)
@@ -62,7 +63,7 @@ func (c *interceptor) authenticatorFor(method string) (*auth.Authenticator, erro
 	}
 
 	n := c.empty.Load()
-	if n == nil || method != pb.Admin_InitCluster_FullMethodName {
+	if n == nil || method != pb.Cluster_InitCluster_FullMethodName {
 		return nil, c.notReady() // The API keys are not loaded yet.
 	}
 
@@ -92,14 +93,14 @@ func (c *interceptor) checkRestore(method string) error {
 		return nil
 	}
 
-	switch method {
-	case pb.Admin_InitCluster_FullMethodName, pb.Admin_GetStatus_FullMethodName:
+	if method == pb.Admin_GetStatus_FullMethodName {
 		return nil
 	}
 
 	service, _, _ := strings.Cut(method[1:], "/")
 	switch service {
-	case pb.Uploads_ServiceDesc.ServiceName, pb.Cluster_ServiceDesc.ServiceName, pb.Activity_ServiceDesc.ServiceName:
+	case toolsv1.Uploads_ServiceDesc.ServiceName, pb.Cluster_ServiceDesc.ServiceName,
+		toolsv1.Activity_ServiceDesc.ServiceName:
 		return nil
 	}
 	return backend.ErrRestoring

@@ -117,7 +117,7 @@ func TestJSONRoutes(t *testing.T) {
 			"", `"count":"1"`,
 		},
 		{
-			"POST", "/v1/edges:count",
+			"POST", "/v1/edges:batchCount",
 			`{"vertices": {"types": ["note"], "ids": [7]}, "lists": [{"type": "like", "direction": "IN"}]}`,
 			`"counts":["2"]`,
 		},

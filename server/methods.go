@@ -23,7 +23,7 @@ type methodPolicy struct {
 	audited bool
 }
 
-// loadMethodTable reads the policies of all liana.v1 methods. It fails if one is incomplete.
+// loadMethodTable reads the policies of all public methods. It fails if one is incomplete.
 func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 	roles := map[pb.MethodPolicy_Role]auth.Role{
 		pb.MethodPolicy_READ:   auth.Read,
@@ -34,7 +34,7 @@ func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 
 	table := methodTable{}
 	var errs []error
-	files.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
+	addFile := func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
 			service := file.Services().Get(i)
 			for j := range service.Methods().Len() {
@@ -52,7 +52,9 @@ func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 			}
 		}
 		return true
-	})
+	}
+	files.RangeFilesByPackage("liana.v1", addFile)
+	files.RangeFilesByPackage("liana.tools.v1", addFile)
 
 	return table, errors.Join(errs...)
 }

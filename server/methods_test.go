@@ -19,37 +19,42 @@ import (
 func TestMethodTable(t *testing.T) {
 	want := methodTable{}
 	audited := strings.Fields(`Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex Graph/ClearEdges
-		Admin/InitCluster Admin/PutSchema Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
+		Cluster/InitCluster Admin/PutSchema Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
 		Cluster/RemoveNode Cluster/SetReplication Cluster/SwitchRegion Cluster/PromoteRegion Cluster/ResetClock
 		Uploads/BeginRestore Uploads/CommitUpload Uploads/AbortUpload`)
+	toolServices := []string{"Activity", "Backup", "Uploads"}
 	type access struct {
 		role  auth.Role
 		class pb.MethodPolicy_RequestClass
 	}
 	for policy, methods := range map[access]string{
 		{auth.Read, pb.MethodPolicy_QUERY}: `Graph/GetEdge Graph/HasEdge Graph/HasEdges Graph/ListEdges
-			Graph/CountEdges Graph/CountEdgesBatch Graph/Traverse Graph/CombineLists
+			Graph/CountEdges Graph/BatchCountEdges Graph/Traverse Graph/CombineLists
 			Graph/IntersectMany Graph/GetVertices Graph/GetRanking Counters/Get Counters/BatchGet`,
 		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch Multiplexer/Multiplex
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
 			Activity/GetActivity Activity/ListHotVertices Activity/ListFinishedJobs Activity/ListLongest
 			Activity/GetListShape`,
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
-			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/IncrByBatch`,
+			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/BatchIncrBy`,
 		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex
 			Graph/ClearEdges`,
-		{auth.Backup, pb.MethodPolicy_OTHER}: `Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup
+		{auth.Backup, pb.MethodPolicy_OTHER}: `Backup/BeginBackup Backup/ReadBackup Backup/RenewBackupLease
 			Backup/RecordBackup Backup/ReadChangeLogs`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
-			Admin/ExportVertices Admin/ListHiddenVertices Admin/InitCluster
+			Admin/ExportVertices Admin/ListHiddenVertices Cluster/InitCluster
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance Cluster/PromoteRegion
 			Cluster/SplitShard Cluster/SetReplication Cluster/SwitchRegion Cluster/ResetClock Activity/GetDiagnostics
-			Changes/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
+			Backup/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
 			Uploads/StageUpload Uploads/CommitUpload Uploads/AbortUpload Uploads/GetUpload`,
 	} {
 		for method := range strings.FieldsSeq(methods) {
-			want["/liana.v1."+method] = methodPolicy{policy.role, policy.class, slices.Contains(audited, method)}
+			prefix := "/liana.v1."
+			if service, _, _ := strings.Cut(method, "/"); slices.Contains(toolServices, service) {
+				prefix = "/liana.tools.v1."
+			}
+			want[prefix+method] = methodPolicy{policy.role, policy.class, slices.Contains(audited, method)}
 		}
 	}
 	r := newTestEnv(t, nil)

@@ -111,7 +111,7 @@ func (m *callMetrics) observeBatch(resp any) {
 	switch resp := resp.(type) {
 	case *pb.MutateEdgesResponse:
 		writes = len(resp.GetOutcomes())
-	case *pb.IncrByBatchResponse:
+	case *pb.BatchIncrByResponse:
 		writes = len(resp.GetResults())
 	}
 	if writes > 1 {

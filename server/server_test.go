@@ -259,14 +259,14 @@ func TestReadsSeeBothDirections(t *testing.T) {
 	if err != nil || count.Count != 2 {
 		t.Fatalf("CountEdges = %v, %v; want 2", count, err)
 	}
-	counts, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
+	counts, err := r.graph.BatchCountEdges(ctx, &pb.BatchCountEdgesRequest{
 		Vertices: pb.NewVertexBatch(user(1), user(2)), Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
 	})
 	if err != nil || len(counts.Counts) != 4 || counts.Counts[0] != 2 || counts.Counts[2] != 1 ||
 		counts.Counts[3] != 0 {
-		t.Fatalf("CountEdgesBatch = %v, %v; want [2 0 1 0]", counts, err)
+		t.Fatalf("BatchCountEdges = %v, %v; want [2 0 1 0]", counts, err)
 	}
-	same, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
+	same, err := r.graph.BatchCountEdges(ctx, &pb.BatchCountEdgesRequest{
 		Vertices: &pb.VertexBatch{Types: []string{"user", "user"}, Ids: []string{"1", "2"}},
 		Lists:    []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
 	})
@@ -310,12 +310,12 @@ func TestCountersRoundTrip(t *testing.T) {
 	if info := wantError(t, err, codes.OutOfRange, "OVERFLOW", "increment.delta"); info.Metadata["limit"] == "" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
-	batch, err := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{
+	batch, err := r.counters.BatchIncrBy(ctx, &pb.BatchIncrByRequest{Increments: []*pb.Increment{
 		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, {Counter: views, Delta: math.MaxInt64},
 		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1},
 	}})
-	if err != nil || batch.Results[0].Value != 1 || batch.Results[1].ErrorReason != "OVERFLOW" ||
-		batch.Results[2].Value != 2 {
+	if err != nil || batch.Results[0].Value != 1 || batch.ErrorAt(1).GetReason() != "OVERFLOW" ||
+		len(batch.Errors) != 1 || batch.Results[2].Value != 2 {
 		t.Fatalf("batch: %v, %v", batch, err)
 	}
 	get, err := r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(1)}})

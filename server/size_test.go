@@ -117,12 +117,12 @@ func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
 		v := rpcerr.Classify(&graph.InvalidError{Field: "f", Limit: "", Msg: strings.Repeat("x", 4096)})
 		worst.Outcomes = append(worst.Outcomes, pb.Outcome_FAILED)
 		worst.Errors = append(worst.Errors,
-			&pb.MutationError{Index: uint32(i), Reason: "COMMAND_TOO_LARGE", Message: v.Message})
+			&pb.ItemError{Index: uint32(i), Reason: "COMMAND_TOO_LARGE", Message: v.Message})
 	}
 	if n := proto.Size(worst); n > clientLimit {
 		t.Errorf("the response to a completely failed batch has %d bytes, which exceeds the client limit", n)
 	}
-	if _, err := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: incs}); err != nil {
+	if _, err := r.counters.BatchIncrBy(ctx, &pb.BatchIncrByRequest{Increments: incs}); err != nil {
 		t.Errorf("increments: %v", err)
 	}
 }

@@ -57,7 +57,7 @@ func TestTimesInOtherUnitsAreRejected(t *testing.T) {
 				&pb.CountEdgesRequest{Vertex: user(1), Type: "like", Window: since()}))
 		}},
 		{"window.until", func() error {
-			return errorOnly(r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
+			return errorOnly(r.graph.BatchCountEdges(ctx, &pb.BatchCountEdgesRequest{
 				Vertices: pb.NewVertexBatch(users...), Lists: []*pb.ListKind{{Type: "like"}}, Window: until(),
 			}))
 		}},

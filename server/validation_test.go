@@ -53,14 +53,14 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		return err
 	}
 	counts := func(vs []*pb.Vertex, ls ...*pb.ListKind) error {
-		_, err := r.graph.CountEdgesBatch(ctx,
-			&pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(vs...), Lists: ls})
+		_, err := r.graph.BatchCountEdges(ctx,
+			&pb.BatchCountEdgesRequest{Vertices: pb.NewVertexBatch(vs...), Lists: ls})
 		return err
 	}
 	countsOf := func(types, ids string, packed ...uint64) error {
 		batch := &pb.VertexBatch{Types: strings.Fields(types), Ids: strings.Fields(ids), PackedIds: packed}
-		_, err := r.graph.CountEdgesBatch(ctx,
-			&pb.CountEdgesBatchRequest{Vertices: batch, Lists: []*pb.ListKind{{Type: "like"}}})
+		_, err := r.graph.BatchCountEdges(ctx,
+			&pb.BatchCountEdgesRequest{Vertices: batch, Lists: []*pb.ListKind{{Type: "like"}}})
 		return err
 	}
 	_, noEdge := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{})
@@ -90,7 +90,7 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}}, RequestId: strings.Repeat("i", 65),
 	})
 	_, batchRef := r.counters.BatchGet(ctx, &pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{{Key: "k"}, {}}})
-	_, badIncs := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{
+	_, badIncs := r.counters.BatchIncrBy(ctx, &pb.BatchIncrByRequest{
 		Increments: []*pb.Increment{
 			{Counter: &pb.CounterRef{Key: "k"}}, {Counter: &pb.CounterRef{Vertex: note(1), Metric: "x"}},
 		},
@@ -217,10 +217,10 @@ func TestEmptyBatchesReturnNothing(t *testing.T) {
 		session := &pb.Consistency{Token: token}
 		likes := []*pb.ListKind{{Type: "like"}}
 		check(r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Token: token}))
-		check(r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Token: token}))
+		check(r.counters.BatchIncrBy(ctx, &pb.BatchIncrByRequest{Token: token}))
 		check(r.counters.BatchGet(ctx, &pb.BatchGetCountersRequest{Consistency: session}))
 		check(r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []string{"1"}, Consistency: session}))
-		check(r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{Lists: likes, Consistency: session}))
+		check(r.graph.BatchCountEdges(ctx, &pb.BatchCountEdgesRequest{Lists: likes, Consistency: session}))
 		check(r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
 			A:           &pb.EdgeList{Vertex: user(1), Type: "like"},
 			Type:        "like",
@@ -321,8 +321,8 @@ func TestDerivedMetricWritesReportField(t *testing.T) {
 			derived := &pb.CounterRef{Vertex: user(1), Metric: "likes_received"}
 			inc := &pb.Increment{Counter: derived, Delta: 1}
 			_, incr := r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: inc})
-			_, batch := r.counters.IncrByBatch(ctx,
-				&pb.IncrByBatchRequest{Increments: []*pb.Increment{{Counter: &pb.CounterRef{Key: "k"}}, inc}})
+			_, batch := r.counters.BatchIncrBy(ctx,
+				&pb.BatchIncrByRequest{Increments: []*pb.Increment{{Counter: &pb.CounterRef{Key: "k"}}, inc}})
 			_, set := r.counters.Set(ctx, &pb.SetCounterRequest{Counter: derived, Value: 1})
 			_, del := r.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: derived})
 			for _, c := range []invalidRequest{

@@ -153,7 +153,7 @@ func userRange(first, n int) func(*rand.Rand) int {
 func BenchmarkReads(b *testing.B) {
 	s := redistest.Start(b)
 	w := newBenchEnv(b, dialerOf(b, s))
-	b.Run("CountEdgesBatch", func(b *testing.B) {
+	b.Run("BatchCountEdges", func(b *testing.B) {
 		w.compare(b, func(r *rand.Rand) []cachetest.Query {
 			qs := make([]cachetest.Query, benchBatch)
 			for i := range qs {

@@ -300,7 +300,7 @@ func (r *logReader) addErasures(end *codec.Record, commitTime int64) error {
 				continue
 			}
 			e.Since = c.Since
-			e.Until = min(e.Until, c.Before-1)
+			e.Until = min(e.Until, c.Until-1)
 		}
 		r.addErasure(e)
 	}

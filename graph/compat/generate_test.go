@@ -23,6 +23,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/shard"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -112,7 +113,7 @@ func generate(t *testing.T, dir string) {
 	g.start(t, 100)
 	g.tables.Lock() // The next commands must remain unapplied, and the unfinished work must remain stored.
 	defer g.tables.Unlock()
-	call(g.server, pb.NewUploadsClient(g.conn).AbortUpload, &pb.AbortUploadRequest{Upload: load})
+	call(g.server, toolsv1.NewUploadsClient(g.conn).AbortUpload, &toolsv1.AbortUploadRequest{Upload: load})
 	g.awaitJobs()
 	g.writeRound(3)
 	g.liana("check", "--cluster")
@@ -309,7 +310,7 @@ func (r round) writeIfUnchanged() {
 func (s *server) resumeToken() string {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	watch, err := pb.NewChangesClient(s.conn).Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_NOW})
+	watch, err := pb.NewChangesClient(s.conn).Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_WATCH_START_NOW})
 	must(s.t, err)
 	first, err := watch.Recv()
 	must(s.t, err)
@@ -319,7 +320,7 @@ func (s *server) resumeToken() string {
 func (r round) writeCounters() {
 	bounded, limited := r.increment("key:daily$", 1), r.increment("note:$01/shares", 5)
 	bounded.Min, bounded.Max, bounded.ExpireAt, limited.Quota = new(int64(0)), new(int64(1)), at(86400), dailyQuota(5)
-	call(r.server, r.counters.IncrByBatch, &pb.IncrByBatchRequest{Increments: []*pb.Increment{
+	call(r.server, r.counters.BatchIncrBy, &pb.BatchIncrByRequest{Increments: []*pb.Increment{
 		bounded, limited, r.increment("note:1/views", 1000), r.increment("note:$01/views", 100),
 		r.increment("user:$01/credits", 10), r.increment("user:$01/credits", 1), r.increment("tag:go/uses", 3),
 		r.increment("key:negative$", -42), r.increment("key:deleted$", 1),
@@ -370,7 +371,7 @@ func (r round) runJobs() {
 		call(r.server, r.graph.UnhideVertex, &pb.UnhideVertexRequest{Vertex: previous.vertex("user:$06")})
 	}
 	call(r.server, r.graph.ClearEdges,
-		&pb.ClearEdgesRequest{Vertex: r.vertex("user:$07"), Type: "follow", Before: at(-40)})
+		&pb.ClearEdgesRequest{Vertex: r.vertex("user:$07"), Type: "follow", Until: at(-40)})
 	call(r.server, r.graph.ClearEdges, &pb.ClearEdgesRequest{
 		Vertex: r.vertex("user:$60"),
 		Type:   "like",
@@ -418,15 +419,15 @@ func (g *generator) archive(write func()) {
 
 // leaveWorkUnfinished starts a backfill, a purge, a vertex job and a bulk load, and returns the ID of the
 // load. The node must have a job rate of one edge per second.
-func (g *generator) leaveWorkUnfinished() *pb.UploadId {
+func (g *generator) leaveWorkUnfinished() *toolsv1.UploadId {
 	// After a backfill, the rate limit stops all jobs for minutes.
 	g.derived = append(g.derived, "temporary")
 	g.putSchema(importedType)
 	g.awaitJobs()
 	g.derived[len(g.derived)-1] = "total3"
 	g.putSchema(importedType, "{name: reply, from: comment, to: comment}")
-	load := call(g.server, pb.NewUploadsClient(g.conn).BeginLoad,
-		&pb.BeginLoadRequest{Type: "reply", Format: graph.LoadFormat, Source: 1})
+	load := call(g.server, toolsv1.NewUploadsClient(g.conn).BeginLoad,
+		&toolsv1.BeginLoadRequest{Type: "reply", Format: graph.LoadFormat, Source: 1})
 
 	// These writes come last, so that the node stops before it trims their outbox rows.
 	r := round{g.server, 3}

@@ -201,7 +201,7 @@ func (c *Change) decodeTombstone(suffix, value []byte) error {
 	return err
 }
 
-// RowMentioning returns a change log row for Changes.DecodeChanges, which finds the string IDs of the vertices in
+// RowMentioning returns a change log row for Backup.DecodeChanges, which finds the string IDs of the vertices in
 // it. The change at position i+1 has vertices[i] as its counter's vertex, or as its edge's source if that has the
 // right type, or else as its destination. A vertex has no change if the schema lets it have no data.
 func RowMentioning(schema *graph.Schema, vertices []graph.Vertex) []byte {

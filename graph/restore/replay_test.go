@@ -106,14 +106,14 @@ func TestReplayRestartsInterruptedJobs(t *testing.T) {
 func TestReplayKeepsBoundOfRunningClear(t *testing.T) {
 	user := graphtest.EdgeDef(1).ForwardList(1).Vertex
 	clearing := func(job uint64, before int64) change {
-		m := codec.Mark{Job: job, StartTime: onTime, Clear: graph.Clear{Type: 1, Before: before}}
+		m := codec.Mark{Job: job, StartTime: onTime, Clear: graph.Clear{Type: 1, Until: before}}
 		return stateChange(onTime, codec.MarkKey(nil, user), m.Encode())
 	}
 
 	store := replay(t, clearing(1, 20), clearing(2, 30), clearing(3, 10))
 	row, err := store.Get(nil, codec.MarkKey(nil, user))
 	graphtest.Must(t, err)
-	if got, err := codec.DecodeMark(row); err != nil || got.Clear.Before != 30 {
+	if got, err := codec.DecodeMark(row); err != nil || got.Clear.Until != 30 {
 		t.Errorf("got the mark %+v and the error %v, want the bound 30", got, err)
 	}
 }

@@ -33,7 +33,7 @@ edges: [{name: follow, id: 1, from: user, to: user, conflicts: {by_time: 7d}}]
 			}
 			_, _, err := router.Mutate(t.Context(), add, graph.WaitBoth)
 			graphtest.Must(t, err)
-			list := graph.Clear{Type: 1, Dir: graph.In, Before: before}
+			list := graph.Clear{Type: 1, Dir: graph.In, Until: before}
 			_, err = storetest.VertexJob(t.Context(), router,
 				graph.JobRequest{Op: graph.VertexClear, Vertex: star, Clear: list})
 			graphtest.Must(t, err)

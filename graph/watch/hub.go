@@ -163,7 +163,7 @@ func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
 	}
 
 	if q.Start > StartOldest {
-		return nil, graph.Invalidf("start", "NOW, OLDEST", "unknown start mode %d", q.Start)
+		return nil, graph.Invalidf("start", "WATCH_START_NOW, WATCH_START_OLDEST", "unknown start mode %d", q.Start)
 	}
 
 	for start := time.Now(); ; {

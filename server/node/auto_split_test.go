@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -77,30 +78,30 @@ func TestLargeShardIsSplitAfterUploadsAndBackups(t *testing.T) {
 	cfg, ctx := splitConfig(t), testContext(t)
 	n := startSplitNode(t, cfg)
 	n.like(1000, randomID)
-	load := checked(pb.NewUploadsClient(n.conn).BeginLoad(ctx,
-		&pb.BeginLoadRequest{Type: "like", Format: graph.LoadFormat}))(t)
+	load := checked(toolsv1.NewUploadsClient(n.conn).BeginLoad(ctx,
+		&toolsv1.BeginLoadRequest{Type: "like", Format: graph.LoadFormat}))(t)
 	closeNode(t, n.Node) // This flushes the data, which then counts toward the shard's size.
 
 	cfg.Cluster.AutoSplit.ShardBytes, cfg.Cluster.AutoSplit.MaxShards = 1000, 2
 	n = startSplitNode(t, cfg)
 	n.await(1, "waiting for a bulk load")
-	uploads, backups := pb.NewUploadsClient(n.conn), pb.NewBackupClient(n.conn)
-	backup := checked(backups.BeginBackup(ctx, &pb.BeginBackupRequest{}))(t)
-	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: load.GetUpload()}))(t)
+	uploads, backups := toolsv1.NewUploadsClient(n.conn), toolsv1.NewBackupClient(n.conn)
+	backup := checked(backups.BeginBackup(ctx, &toolsv1.BeginBackupRequest{}))(t)
+	checked(uploads.AbortUpload(ctx, &toolsv1.AbortUploadRequest{Upload: load.GetUpload()}))(t)
 	n.await(1, "waiting for a backup")
-	checked(backups.KeepBackup(ctx, &pb.KeepBackupRequest{Backup: backup.GetBackup(), Done: true}))(t)
+	checked(backups.RenewBackupLease(ctx, &toolsv1.RenewBackupLeaseRequest{Backup: backup.GetBackup(), Done: true}))(t)
 	n.await(2, "began to split shard 1 off shard 0 at slot 2048 because its")
 }
 
 func TestManualSplitReportsBulkLoad(t *testing.T) {
 	n, ctx := startSplitNode(t, splitConfig(t)), testContext(t)
 	n.like(1, randomID)
-	uploads := pb.NewUploadsClient(n.conn)
-	load := checked(uploads.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "like", Format: graph.LoadFormat}))(t)
+	uploads := toolsv1.NewUploadsClient(n.conn)
+	load := checked(uploads.BeginLoad(ctx, &toolsv1.BeginLoadRequest{Type: "like", Format: graph.LoadFormat}))(t)
 	stream := checked(n.cluster.SplitShard(ctx, &pb.SplitShardRequest{}))(t)
 	for checked(stream.Recv())(t).GetWaitingFor() != "a bulk load" {
 	}
-	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: load.GetUpload()}))(t)
+	checked(uploads.AbortUpload(ctx, &toolsv1.AbortUploadRequest{Upload: load.GetUpload()}))(t)
 	for !checked(stream.Recv())(t).GetDone() {
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -55,7 +56,7 @@ func TestClearEdges(t *testing.T) {
 	add(userOf("b"), "like", note, time.Now().Add(time.Minute).UnixMicro())
 	add(userOf("cc"), "like", note, 0)
 
-	job, err := n.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: ann, Type: "like", Before: hourAgo})
+	job, err := n.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: ann, Type: "like", Until: hourAgo})
 	if !job.GetClearing() || job.GetTotal() != 2 {
 		t.Fatalf("got %v, %v; want a job that clears two edges", job, err)
 	}
@@ -65,14 +66,15 @@ func TestClearEdges(t *testing.T) {
 	add(userOf("dd"), "like", note, time.Now().Add(time.Second).UnixMicro())
 	await(job, err)
 	expect("after clearing the note", "0 1 0")
-	finished := checked(pb.NewActivityClient(n.conn).ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{}))(t).GetJobs()
+	finished := checked(toolsv1.NewActivityClient(n.conn).ListFinishedJobs(ctx,
+		&toolsv1.ListFinishedJobsRequest{}))(t).GetJobs()
 	if len(finished) != 2 || finished[0].Kind != "clear edges" || finished[0].Edges != 3 {
 		t.Errorf("got finished jobs %v, want two clears, of which the last deleted three edges", finished)
 	}
 
 	for want, req := range map[string]*pb.ClearEdgesRequest{
-		"before 1971":            {Vertex: ann, Type: "like", Before: hourAgo / 1000},
-		"5 minutes":              {Vertex: ann, Type: "like", Before: hourAgo * 1000},
+		"before 1971":            {Vertex: ann, Type: "like", Until: hourAgo / 1000},
+		"5 minutes":              {Vertex: ann, Type: "like", Until: hourAgo * 1000},
 		"the opposite direction": {Vertex: note, Type: "like"},
 	} {
 		if _, err := n.ClearEdges(ctx, req); !strings.Contains(fmt.Sprint(err), want) {

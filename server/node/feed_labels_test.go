@@ -145,7 +145,7 @@ func (m *feedModel) addListTops(want *pb.GetVerticesResponse, req *pb.GetVertice
 	}
 }
 
-// checkList compares CountEdges, CountEdgesBatch and ListEdges of a random list with the model.
+// checkList compares CountEdges, BatchCountEdges and ListEdges of a random list with the model.
 func (m *feedModel) checkList(t *testing.T, n feedNode) {
 	t.Helper()
 	kind, owner := m.listKind()
@@ -182,7 +182,7 @@ func (m *feedModel) checkList(t *testing.T, n feedNode) {
 	edges := m.list(owner, kind, req.Window)
 	checkCount(kind.Label, 0, &pb.CountEdgesResponse{Count: uint64(len(edges))})
 	untilSuccess(t, func() error {
-		got, err := n.CountEdgesBatch(t.Context(), &pb.CountEdgesBatchRequest{
+		got, err := n.BatchCountEdges(t.Context(), &pb.BatchCountEdgesRequest{
 			Vertices: pb.NewVertexBatch(req.Vertex), Lists: []*pb.ListKind{unfiltered, kind}, Window: req.Window,
 			Consistency: req.Consistency,
 		})

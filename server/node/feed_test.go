@@ -150,8 +150,8 @@ func (m *feedModel) request() *pb.GetVerticesRequest {
 			{Type: "friend"}, {Type: "friend", Direction: pb.Direction_IN},
 		},
 		Metrics: []string{"views", "shares"}, ViewerEdges: []string{"like", "friend", "favorite", "like"},
-		EdgeDetails: m.rng.IntN(2) == 0,
-		Consistency: &pb.Consistency{Level: pb.ReadLevel(m.rng.IntN(4)), Token: m.token},
+		IncludeDetails: m.rng.IntN(2) == 0,
+		Consistency:    &pb.Consistency{Level: pb.ReadLevel(m.rng.IntN(4)), Token: m.token},
 	}
 	m.addLabelReads(req)
 	if m.rng.IntN(4) == 0 {
@@ -193,7 +193,7 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 		for _, name := range names {
 			e, exists := m.edges[[3]string{req.Viewer.Type + ":" + req.Viewer.Id, edgeType, name}]
 			column.Exists = append(column.Exists, exists)
-			if req.EdgeDetails && exists {
+			if req.IncludeDetails && exists {
 				details := &pb.EdgeDetails{
 					Time: e.GetTime(), Properties: e.GetProperties(), Labels: e.GetLabels(), ExpireAt: e.GetExpireAt(),
 				}
@@ -418,7 +418,7 @@ func testGetVerticesInACluster(t *testing.T, c *simCluster, counter *tripCounter
 			{cached, pb.ReadLevel_MINIMIZE_LATENCY, false, fromCache},
 			{cached, pb.ReadLevel_AT_LEAST_AS_FRESH, true, fromCache},
 		} {
-			req.EdgeDetails, req.Consistency = test.details, &pb.Consistency{Level: test.level, Token: m.token}
+			req.IncludeDetails, req.Consistency = test.details, &pb.Consistency{Level: test.level, Token: m.token}
 			untilSuccess(t, func() error { // The first calls find the leaders and fill the cache.
 				counter.reset(m.token)
 				m.check(t, test.node, req)

@@ -25,7 +25,7 @@ type Host struct {
 	// and should exit the process. The engine panics if OnFatal is nil or if the call returns.
 	OnFatal func(error)
 	// OnEmpty is called during Start if the node has no data and finds no cluster to join. The node then waits for
-	// one, and accepts Admin.InitCluster at the given addresses.
+	// one, and accepts Cluster.InitCluster at the given addresses.
 	OnEmpty func(Info)
 
 	// The remaining fields override defaults in tests.

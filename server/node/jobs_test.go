@@ -7,19 +7,20 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func TestFinishedJobsAreListed(t *testing.T) {
 	n, ctx := startStringNode(t, stringIDConfig(t)), testContext(t)
 	// waitForJob waits until a job is listed as "kind: target".
-	waitForJob := func(want string) *pb.FinishedJob {
+	waitForJob := func(want string) *toolsv1.FinishedJob {
 		t.Helper()
 		t.Logf("waiting for %q", want)
 		for ; ; time.Sleep(10 * time.Millisecond) {
-			jobs := checked(pb.NewActivityClient(n.conn).ListFinishedJobs(ctx,
-				&pb.ListFinishedJobsRequest{}))(t).GetJobs()
-			if i := slices.IndexFunc(jobs, func(j *pb.FinishedJob) bool {
+			jobs := checked(toolsv1.NewActivityClient(n.conn).ListFinishedJobs(ctx,
+				&toolsv1.ListFinishedJobsRequest{}))(t).GetJobs()
+			if i := slices.IndexFunc(jobs, func(j *toolsv1.FinishedJob) bool {
 				return strings.HasPrefix(j.GetKind()+": "+j.GetVertex().GetId()+j.GetDescription(), want)
 			}); i >= 0 {
 				return jobs[i]

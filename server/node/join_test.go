@@ -21,7 +21,7 @@ func InitCluster(t testing.TB, info Info) {
 	}
 	defer conn.Close()
 
-	if _, err := pb.NewAdminClient(conn).InitCluster(t.Context(), &pb.InitClusterRequest{}); err != nil {
+	if _, err := pb.NewClusterClient(conn).InitCluster(t.Context(), &pb.InitClusterRequest{}); err != nil {
 		t.Error(err)
 	}
 }

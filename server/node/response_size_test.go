@@ -53,7 +53,7 @@ func TestResponsesFitWithLongestIDs(t *testing.T) {
 		exported += len(m.Edges)
 	}
 	for changes := checked(pb.NewChangesClient(conn).Watch(ctx,
-		&pb.WatchRequest{Start: pb.WatchStart_OLDEST}))(t); watched < total; {
+		&pb.WatchRequest{Start: pb.WatchStart_WATCH_START_OLDEST}))(t); watched < total; {
 		watched += len(checked(changes.Recv())(t).Changes)
 	}
 	side := &pb.EdgeList{Vertex: owner, Type: edgeType}
@@ -80,7 +80,7 @@ func TestResponsesFitWithLongestIDs(t *testing.T) {
 	loop := &pb.Edge{Src: owner, Type: edgeType, Dst: owner, Properties: props}
 	feed.Consistency = &pb.Consistency{Token: checked(g.AddEdge(ctx, &pb.AddEdgeRequest{Edge: loop}))(t).Token}
 	checked(g.GetVertices(ctx, feed))(t)
-	feed.EdgeDetails = true
+	feed.IncludeDetails = true
 	_, err := g.GetVertices(ctx, feed)
-	wantInvalid(t, err, "edge_details: the response is too large; request fewer vertices, labels or neighbors")
+	wantInvalid(t, err, "include_details: the response is too large; request fewer vertices, labels or neighbors")
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/sink/sinktest"
@@ -252,7 +253,8 @@ func (n stringNode) compare(t *testing.T, model likeModel) {
 			}
 		}
 	}
-	for _, l := range checked(pb.NewActivityClient(n.conn).ListLongest(ctx, &pb.ListLongestRequest{}))(t).GetLists() {
+	longest := checked(toolsv1.NewActivityClient(n.conn).ListLongest(ctx, &toolsv1.ListLongestRequest{}))(t)
+	for _, l := range longest.GetLists() {
 		if !slices.Contains(ids, l.Vertex.Id) {
 			t.Errorf("the longest lists include %v", l)
 		}

@@ -77,7 +77,7 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 		{"Graph.ToggleEdge", `"edge": {` + edge + `}`}, {"Graph.DeleteEdge", edge},
 		{"Graph.MutateEdges", mutations}, {"Graph.MutateEdges", strings.ReplaceAll(mutations, "ADD", "DELETE")},
 		{"Counters.IncrBy", `"increment": {"delta": 1, ` + counter + `}`},
-		{"Counters.IncrByBatch", `"increments": [{"delta": 1, ` + counter + `}]`},
+		{"Counters.BatchIncrBy", `"increments": [{"delta": 1, ` + counter + `}]`},
 		{"Counters.Set", counter}, {"Counters.Delete", counter},
 	} {
 		name, fields := w[0], w[1]
@@ -154,7 +154,7 @@ func testConcurrentSessionOnThreeNodes(t *testing.T, cluster *simtest.Cluster) {
 		group.Go(func() error {
 			_, likeErr := session.AddEdge(ctx, client.E(client.V("user", "0"), "like", notes[i]))
 			_, viewErr := session.IncrBy(ctx, client.Counter{Key: notes[i].ID}, 1)
-			counts, err := session.CountEdgesBatch(ctx, likes, notes[i:i+1])
+			counts, err := session.BatchCountEdges(ctx, likes, notes[i:i+1])
 			if err == nil && counts[0] != 1 {
 				err = fmt.Errorf("the session missed its like of note %d", i)
 			}
@@ -163,7 +163,7 @@ func testConcurrentSessionOnThreeNodes(t *testing.T, cluster *simtest.Cluster) {
 	}
 	must(group.Wait())
 	for compact := false; !compact; {
-		counts, err := session.CountEdgesBatch(ctx, likes, notes)
+		counts, err := session.BatchCountEdges(ctx, likes, notes)
 		if err != nil || slices.Contains(counts, 0) {
 			t.Fatalf("got counts %v, %v; want all 1", counts, err)
 		}

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -239,7 +240,7 @@ func (m *variantModel) checkSets() {
 			Op: pb.SetOp_INTERSECTION, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token,
 			Consistency: m.fresh,
 		})
-		if resp.GetOrderedBy() == pb.SetSide_B {
+		if resp.GetOrderedBy() == pb.SetSide_SET_SIDE_B {
 			want = filter(b, a, true)
 		}
 		return resp, err
@@ -314,12 +315,12 @@ func (m *variantModel) checkReads() {
 		}
 	}
 	// The largest batch expands to three times as many stored lists.
-	batch, err := m.CountEdgesBatch(m.t.Context(), &pb.CountEdgesBatchRequest{
+	batch, err := m.BatchCountEdges(m.t.Context(), &pb.BatchCountEdgesRequest{
 		Vertices: &pb.VertexBatch{Types: []string{"user"}, PackedIds: slices.Repeat([]uint64{2, 99}, 5000)},
 		Lists:    []*pb.ListKind{{Type: "like"}}, Consistency: m.fresh,
 	})
 	if !slices.Equal(batch.GetCounts(), slices.Repeat([]uint64{uint64(len(likes)), 0}, 5000)) {
-		m.t.Errorf("CountEdgesBatch returned wrong counts: %v", err)
+		m.t.Errorf("BatchCountEdges returned wrong counts: %v", err)
 	}
 }
 
@@ -345,8 +346,8 @@ func TestDestinationTypesMatchModel(t *testing.T) {
 	if pages := m.checkList(l, pb.Order_NEWEST_FIRST, 3, 10_000); pages != 2 {
 		t.Errorf("got %d pages, want 2 because the byte limit applies to all types together", pages)
 	}
-	shape, err := pb.NewActivityClient(m.conn).GetListShape(t.Context(),
-		&pb.GetListShapeRequest{Vertex: l.Vertex, Type: l.Type})
+	shape, err := toolsv1.NewActivityClient(m.conn).GetListShape(t.Context(),
+		&toolsv1.GetListShapeRequest{Vertex: l.Vertex, Type: l.Type})
 	if shape.GetCount() != 2200 {
 		t.Errorf("GetListShape = %v, %v; want 2200 edges", shape, err)
 	}
@@ -402,7 +403,7 @@ func TestDestinationTypeAddedWhilePagingAndWatching(t *testing.T) {
 	m.add(nil, variantEdge{1, "pin", "comment", 1, 5}, variantEdge{1, "pin", "comment", 2, 5},
 		variantEdge{1, "like", "note", 1, 5})
 	watch, err := pb.NewChangesClient(m.conn).Watch(ctx,
-		&pb.WatchRequest{Start: pb.WatchStart_OLDEST, EdgeTypes: []string{"pin"}})
+		&pb.WatchRequest{Start: pb.WatchStart_WATCH_START_OLDEST, EdgeTypes: []string{"pin"}})
 	m.must(err)
 	var watched, exported []string
 	awaitChanges := func(n int) {

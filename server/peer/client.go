@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/proto/callmux"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -27,7 +28,7 @@ type Client struct {
 	cache   peerv1.CacheClient
 	// Activity queries the remote node's current load. Unlike the methods of Client, it returns raw
 	// gRPC status errors.
-	Activity pb.ActivityClient
+	Activity toolsv1.ActivityClient
 	// Sink controls the remote node's sink. It also returns raw gRPC status errors.
 	Sink     pb.SinkClient
 	backup   peerv1.BackupClient
@@ -51,7 +52,7 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 		calls:    peerv1.NewCallsClient(direct),
 		cluster:  peerv1.NewClusterClient(direct),
 		cache:    peerv1.NewCacheClient(direct),
-		Activity: pb.NewActivityClient(direct),
+		Activity: toolsv1.NewActivityClient(direct),
 		Sink:     pb.NewSinkClient(direct),
 		// Consistency checks and backups are expensive to repeat, so their RPCs are not canceled when
 		// the node fails a liveness probe.

@@ -442,10 +442,10 @@ func TestCallsRoundTrip(t *testing.T) {
 			[]any{graph.ShardHead{Position: 9}, []graph.Position{5, 1 << 60}}},
 		{"VertexJobs", func() ([]any, error) {
 			results, err := c.VertexJobs(ctx, []graph.JobRequest{{
-				Op: graph.VertexClear, Vertex: vertex, Clear: graph.Clear{Type: 3, Dir: graph.In, Before: 1 << 50},
+				Op: graph.VertexClear, Vertex: vertex, Clear: graph.Clear{Type: 3, Dir: graph.In, Until: 1 << 50},
 			}})
 			return []any{results}, err
-		}, []any{graph.VertexClear, vertex, graph.Clear{Type: 3, Dir: graph.In, Before: 1 << 50}},
+		}, []any{graph.VertexClear, vertex, graph.Clear{Type: 3, Dir: graph.In, Until: 1 << 50}},
 			[]any{[]graph.JobResult{{Job: graph.VertexJob{
 				Vertex: vertex, State: graph.VertexHidden, Clearing: true, StartTime: 5, Total: 1 << 40, Done: 6,
 			}}}}},

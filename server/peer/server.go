@@ -23,6 +23,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/proto/callmux"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/proto/protocodec"
@@ -82,7 +83,7 @@ type Services struct {
 	Promotion peerv1.PromotionServer
 	Cache     CacheAdmin // nil if the node has no cache
 	// Activity, if non-nil, reports this node's current load.
-	Activity pb.ActivityServer
+	Activity toolsv1.ActivityServer
 	// Sink, if non-nil, controls the publishing of the shards that this node leads.
 	Sink pb.SinkServer
 	// Tracer, if non-nil, continues the traces of forwarded requests.
@@ -161,7 +162,7 @@ func (p *Server) Serve(s Services) {
 		peerv1.RegisterPromotionServer(p.grpc, s.Promotion)
 	}
 	if s.Activity != nil {
-		pb.RegisterActivityServer(p.grpc, s.Activity)
+		toolsv1.RegisterActivityServer(p.grpc, s.Activity)
 	}
 	if s.Sink != nil {
 		pb.RegisterSinkServer(p.grpc, s.Sink)

@@ -125,12 +125,12 @@ func selectVariant(resp proto.Message, variant int) {
 		}
 		resp.Outcomes[0] = pb.Outcome_FAILED
 		resp.Errors[0].Reason, resp.Errors[0].Retryable = "QUOTA_EXCEEDED", false
-	case *pb.IncrByBatchResponse:
-		result := resp.Results[0]
-		result.ErrorReason, result.Retryable = "", false
-		if variant > 0 {
-			result.ErrorReason = "QUOTA_EXCEEDED"
+	case *pb.BatchIncrByResponse:
+		if variant == 0 {
+			resp.Errors = nil
+			return
 		}
+		resp.Errors[0].Reason, resp.Errors[0].Retryable = "QUOTA_EXCEEDED", false
 	case *pb.ListEdgesResponse:
 		resp.Packed = nil
 	case *pb.GetCounterResponse:
@@ -168,18 +168,14 @@ func matchRequest(resp, req proto.Message) {
 	case *pb.MutateEdgesRequest:
 		resp := resp.(*pb.MutateEdgesResponse)
 		repeat(&resp.Outcomes, len(req.Mutations))
-		repeat(&resp.Errors, len(req.Mutations))
-		for i, e := range resp.Errors {
-			resp.Errors[i] = proto.CloneOf(e)
-			resp.Errors[i].Index = uint32(i)
-		}
+		repeatError(&resp.Errors, len(req.Mutations))
 	case *pb.HasEdgesRequest:
 		resp := resp.(*pb.HasEdgesResponse)
 		n := max(len(req.SrcIds), len(req.DstIds), len(req.PackedSrcIds), len(req.PackedDstIds))
 		repeat(&resp.Exists, n)
 		repeat(&resp.Details, n)
-	case *pb.CountEdgesBatchRequest:
-		repeat(&resp.(*pb.CountEdgesBatchResponse).Counts, batchSize(req.Vertices)*len(req.Lists))
+	case *pb.BatchCountEdgesRequest:
+		repeat(&resp.(*pb.BatchCountEdgesResponse).Counts, batchSize(req.Vertices)*len(req.Lists))
 	case *pb.GetVerticesRequest:
 		resp := resp.(*pb.GetVerticesResponse)
 		n := batchSize(req.Vertices)
@@ -196,8 +192,10 @@ func matchRequest(resp, req proto.Message) {
 		repeat(&resp.NewestNeighbors, len(req.NewestNeighbors))
 	case *pb.IntersectManyRequest:
 		repeat(&resp.(*pb.IntersectManyResponse).Results, batchSize(req.Vertices))
-	case *pb.IncrByBatchRequest:
-		repeat(&resp.(*pb.IncrByBatchResponse).Results, len(req.Increments))
+	case *pb.BatchIncrByRequest:
+		resp := resp.(*pb.BatchIncrByResponse)
+		repeat(&resp.Results, len(req.Increments))
+		repeatError(&resp.Errors, len(req.Increments))
 	case *pb.GetCounterRequest:
 		repeat(&resp.(*pb.GetCounterResponse).Counters, max(1, len(req.Metrics)))
 	case *pb.BatchGetCountersRequest:
@@ -218,3 +216,12 @@ func resizeLabels(c *pb.LabelsColumn, n int) {
 func repeat[T any](list *[]T, n int) { *list = slices.Repeat(*list, n) }
 
 func batchSize(b *pb.VertexBatch) int { return len(b.GetIds()) + len(b.GetPackedIds()) }
+
+// repeatError gives each of n items a copy of the first error, if there is one.
+func repeatError(errs *[]*pb.ItemError, n int) {
+	repeat(errs, n)
+	for i, e := range *errs {
+		(*errs)[i] = proto.CloneOf(e)
+		(*errs)[i].Index = uint32(i)
+	}
+}

@@ -172,7 +172,7 @@ func (r *largestRun) addAndRemoveByJobs() {
 	r.checkReaders("more adds")
 
 	r.untilSuccess("clear", func(ctx context.Context) error {
-		_, err := r.gateway.graph.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: r.user, Type: "like", Before: middle})
+		_, err := r.gateway.graph.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: r.user, Type: "like", Until: middle})
 		return err
 	})
 	maps.DeleteFunc(r.want.Edges, func(_ sinktest.EdgeKey, e sinktest.Edge) bool { return e.Time < middle })
@@ -259,16 +259,14 @@ func (r *largestRun) incrementCounters() {
 			})
 		}
 	}
-	req := &pb.IncrByBatchRequest{Increments: fullRequests(increments)[0], RequestId: "increments"}
+	req := &pb.BatchIncrByRequest{Increments: fullRequests(increments)[0], RequestId: "increments"}
 	for _, increment := range req.Increments {
 		r.want.Counters[increment.Counter.Key] = 1
 	}
-	r.untilSuccess("IncrByBatch", func(ctx context.Context) error {
-		resp, err := r.gateway.counters.IncrByBatch(ctx, req)
-		for _, result := range resp.GetResults() {
-			if result.ErrorReason != "" {
-				return errors.New(result.ErrorMessage)
-			}
+	r.untilSuccess("BatchIncrBy", func(ctx context.Context) error {
+		resp, err := r.gateway.counters.BatchIncrBy(ctx, req)
+		if failures := resp.GetErrors(); len(failures) > 0 {
+			return errors.New(failures[0].Message)
 		}
 		return err
 	})
@@ -327,7 +325,7 @@ func forEachMessage[T any](stream interface{ Recv() (*T, error) }, visit func(*T
 
 func (r *largestRun) checkWatch(ctx context.Context) error {
 	stream, err := r.gateway.changes.Watch(ctx,
-		&pb.WatchRequest{Start: pb.WatchStart_OLDEST, ResumeToken: r.resumeToken, UntilCaughtUp: true})
+		&pb.WatchRequest{Start: pb.WatchStart_WATCH_START_OLDEST, ResumeToken: r.resumeToken, UntilCaughtUp: true})
 	if err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ func (p *callProbe) startCalls(d *daemon) {
 	})
 	for _, level := range []pb.ReadLevel{pb.ReadLevel_MINIMIZE_LATENCY, pb.ReadLevel_LINEARIZABLE} {
 		p.startCall(d, level.String(), func(ctx context.Context) error {
-			_, err := d.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
+			_, err := d.graph.BatchCountEdges(ctx, &pb.BatchCountEdgesRequest{
 				Vertices:    &pb.VertexBatch{Types: []string{"user"}, Ids: users},
 				Lists:       []*pb.ListKind{{Type: "like", Direction: pb.Direction_OUT}},
 				Consistency: &pb.Consistency{Level: level},

@@ -294,14 +294,14 @@ func (r *subgraphReader) hasEdges(read *checkedRead) (token string, _ error) {
 // countLikers reads the number of likes of several notes.
 func (r *subgraphReader) countLikers(read *checkedRead) (token string, _ error) {
 	var keys []objectKey
-	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{likersOf(0).list()}, Consistency: read.consistency}
+	req := &pb.BatchCountEdgesRequest{Lists: []*pb.ListKind{likersOf(0).list()}, Consistency: read.consistency}
 	for range 1 + r.rng.Intn(10) {
 		key := likersOf(r.randomNote(r.rng))
 		keys = append(keys, key)
 		req.Vertices = req.Vertices.Append(key.vertexRef())
 	}
 
-	resp, err := read.gateway.graph.CountEdgesBatch(testCtx(r.oracle.t), req)
+	resp, err := read.gateway.graph.BatchCountEdges(testCtx(r.oracle.t), req)
 	if err != nil {
 		return "", err
 	}

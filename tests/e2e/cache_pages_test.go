@@ -21,12 +21,12 @@ func cacheMemoryConfig(t *testing.T, percent int) string {
 func writeExamplePage(t *testing.T, d *daemon) *pb.GetVerticesRequest {
 	t.Helper()
 	page := &pb.GetVerticesRequest{
-		Counts:      []*pb.ListKind{{Type: "liked_by"}, {Type: "favorite", Direction: pb.Direction_IN}},
-		TopLabels:   []*pb.ListTop{{List: &pb.ListKind{Type: "reaction", Direction: pb.Direction_IN}, Limit: 5}},
-		Metrics:     []string{"views", "claps"},
-		Viewer:      &pb.Vertex{Type: "user", Id: "1"},
-		ViewerEdges: []string{"like", "favorite", "reaction"},
-		EdgeDetails: true,
+		Counts:         []*pb.ListKind{{Type: "liked_by"}, {Type: "favorite", Direction: pb.Direction_IN}},
+		TopLabels:      []*pb.ListTop{{List: &pb.ListKind{Type: "reaction", Direction: pb.Direction_IN}, Limit: 5}},
+		Metrics:        []string{"views", "claps"},
+		Viewer:         &pb.Vertex{Type: "user", Id: "1"},
+		ViewerEdges:    []string{"like", "favorite", "reaction"},
+		IncludeDetails: true,
 	}
 
 	labels := []string{"fire", "heart", "laugh", "sad", "wow"}

@@ -111,7 +111,7 @@ func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
 		}
 	case 1:
 		return func(d *daemon, c *pb.Consistency) (string, error) {
-			resp, err := d.graph.CountEdgesBatch(testCtx(t), &pb.CountEdgesBatchRequest{
+			resp, err := d.graph.BatchCountEdges(testCtx(t), &pb.BatchCountEdgesRequest{
 				Vertices: pb.NewVertexBatch(note(n), note(s.base+(n-s.base)%workloadNotes+1)),
 				Lists: []*pb.ListKind{
 					{Type: "like", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN},
@@ -433,13 +433,13 @@ func TestThreeNodesShareACache(t *testing.T) {
 // halve every second, so a key stays hot only while it is being read.
 func (d *daemon) readUntil(what string, condition func() bool) {
 	d.t.Helper()
-	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
+	req := &pb.BatchCountEdgesRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
 	for id := range uint64(workloadNotes) {
 		req.Vertices = req.Vertices.Append(note(id + 1))
 	}
 	poll.Until(d.t, what, func() bool {
 		for range 8 {
-			if _, err := d.graph.CountEdgesBatch(testCtx(d.t), req); err != nil {
+			if _, err := d.graph.BatchCountEdges(testCtx(d.t), req); err != nil {
 				d.t.Fatal(err)
 			}
 		}

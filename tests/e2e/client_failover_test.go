@@ -84,7 +84,7 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 		return wantResult("delete counter", existed, true, err)
 	default:
 		u.views, u.batches = u.views+1, u.batches+1
-		r, err := u.session.IncrByBatch(ctx,
+		r, err := u.session.BatchIncrBy(ctx,
 			[]liana.Increment{{Counter: views, Delta: 1}, {Counter: liana.Counter{Key: "k" + u.user.ID}, Delta: 1}})
 		return wantResult("batch increment", fmt.Sprint(r), fmt.Sprintf("[{%d true <nil>} {%d true <nil>}]",
 			u.views, u.batches), err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/testenv"
@@ -140,7 +141,7 @@ func expectStoppedShard(t *testing.T, d *daemon) {
 
 	errs := map[string]error{}
 	_, errs["repair"] = d.runCheck(testCtx(t), &pb.CheckRequest{Repair: true})
-	_, errs["backup"] = pb.NewBackupClient(d.conn).BeginBackup(testCtx(t), &pb.BeginBackupRequest{})
+	_, errs["backup"] = toolsv1.NewBackupClient(d.conn).BeginBackup(testCtx(t), &toolsv1.BeginBackupRequest{})
 	_, errs["count"] = d.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: user(1), Type: "like"})
 	_, errs["list"] = d.graph.ListEdges(testCtx(t), &pb.ListEdgesRequest{Vertex: user(1), Type: "like"})
 	_, errs["lookup"] = d.graph.HasEdge(testCtx(t), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)})

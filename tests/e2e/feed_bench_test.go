@@ -59,7 +59,7 @@ func feedBenchPages() []*feedBenchPage {
 		{name: "count", query: client.VertexQuery{Counts: kinds{reactions}}},
 		{name: "metric", query: client.VertexQuery{Metrics: []string{"claps"}}},
 		{name: "edge from the viewer", query: client.VertexQuery{ViewerEdges: []string{"reaction"}}},
-		{name: "with its details", query: client.VertexQuery{ViewerEdges: []string{"reaction"}, EdgeDetails: true}},
+		{name: "with its details", query: client.VertexQuery{ViewerEdges: []string{"reaction"}, IncludeDetails: true}},
 		{name: "edge to the viewer", query: client.VertexQuery{ViewerEdges: []string{"mentioned_in"}}},
 		{name: "count of a label", query: client.VertexQuery{Counts: kinds{hearts}}},
 		{name: "counts of two labels", query: client.VertexQuery{Counts: kinds{hearts, fires}}},
@@ -68,10 +68,10 @@ func feedBenchPages() []*feedBenchPage {
 		{name: "newest 3", query: client.VertexQuery{NewestNeighbors: tops{likes.Top(3)}}},
 		{name: "newest 3 with a label", query: client.VertexQuery{NewestNeighbors: tops{hearts.Top(3)}}},
 		{name: "Spring example", query: client.VertexQuery{
-			Metrics:     []string{"claps"},
-			ViewerEdges: []string{"favorite", "reaction"},
-			EdgeDetails: true,
-			TopLabels:   tops{reactions.Top(5)},
+			Metrics:        []string{"claps"},
+			ViewerEdges:    []string{"favorite", "reaction"},
+			IncludeDetails: true,
+			TopLabels:      tops{reactions.Top(5)},
 		}},
 	}
 
@@ -167,7 +167,7 @@ func (f feedBench) load() {
 		if _, err := f.client.MutateEdges(f.b.Context(), mutations); err != nil {
 			f.b.Fatal(err)
 		}
-		if _, err := f.client.IncrByBatch(f.b.Context(), increments); err != nil {
+		if _, err := f.client.BatchIncrBy(f.b.Context(), increments); err != nil {
 			f.b.Fatal(err)
 		}
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/command"
 	"github.com/lianadb/liana/server/node"
@@ -134,7 +135,7 @@ type daemon struct {
 	cluster  pb.ClusterClient
 	cache    pb.CacheClient
 	changes  pb.ChangesClient
-	activity pb.ActivityClient
+	activity toolsv1.ActivityClient
 
 	clustered bool // other nodes hold replicas of this node's shards
 }
@@ -182,7 +183,7 @@ func (p *process) listening() *daemon {
 // initCluster creates an empty cluster at a node that waits for one.
 func (d *daemon) initCluster() {
 	d.t.Helper()
-	if _, err := d.admin.InitCluster(testCtx(d.t), &pb.InitClusterRequest{}); err != nil {
+	if _, err := d.cluster.InitCluster(testCtx(d.t), &pb.InitClusterRequest{}); err != nil {
 		d.t.Fatal(err)
 	}
 	d.info = d.startup.WaitJoined(d.t).Fields
@@ -203,7 +204,7 @@ func (p *process) connect(info map[string]string) *daemon {
 	d.graph, d.counters = pb.NewGraphClient(conn), pb.NewCountersClient(conn)
 	d.admin, d.cluster = pb.NewAdminClient(conn), pb.NewClusterClient(conn)
 	d.cache, d.changes = pb.NewCacheClient(conn), pb.NewChangesClient(conn)
-	d.activity = pb.NewActivityClient(conn)
+	d.activity = toolsv1.NewActivityClient(conn)
 	return d
 }
 

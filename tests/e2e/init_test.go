@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -63,7 +64,7 @@ func TestConcurrentInitsCreateOneCluster(t *testing.T) {
 				rng := forkRand(rng)
 				callers.Go(func() {
 					for ctx := testCtx(t); ctx.Err() == nil; sleepBetween(rng, 0, 3) {
-						_, err := tc.node(i).admin.InitCluster(ctx, &pb.InitClusterRequest{})
+						_, err := tc.node(i).cluster.InitCluster(ctx, &pb.InitClusterRequest{})
 						if err == nil {
 							created.Add(1)
 						}
@@ -98,7 +99,7 @@ func TestCrashWhileCreatingClusterForRestore(t *testing.T) {
 				})
 
 				// The response may be lost with the node.
-				_, _ = p.daemon().admin.InitCluster(testCtx(t), &pb.InitClusterRequest{ForRestore: true})
+				_, _ = p.daemon().cluster.InitCluster(testCtx(t), &pb.InitClusterRequest{ForRestore: true})
 				time.Sleep(5 * time.Second)
 				process.CutPower(0)
 				p.daemon().wait()
@@ -120,7 +121,7 @@ func TestStandbyIsFilledAfterRestore(t *testing.T) {
 		tc := startRegions(t, 1)
 		tc.loseAllData(2)
 		d := tc.node(0)
-		if _, err := d.admin.InitCluster(testCtx(t), &pb.InitClusterRequest{ForRestore: true}); err != nil {
+		if _, err := d.cluster.InitCluster(testCtx(t), &pb.InitClusterRequest{ForRestore: true}); err != nil {
 			t.Fatal(err)
 		}
 
@@ -130,12 +131,13 @@ func TestStandbyIsFilledAfterRestore(t *testing.T) {
 			t.Errorf("want an unhealthy cluster without copies in the standby: %v", cluster)
 		}
 
-		uploads := pb.NewUploadsClient(d.conn)
-		begun, err := uploads.BeginRestore(testCtx(t), &pb.BeginRestoreRequest{Schema: graph.DefaultSchema().Encode()})
+		uploads := toolsv1.NewUploadsClient(d.conn)
+		begun, err := uploads.BeginRestore(testCtx(t),
+			&toolsv1.BeginRestoreRequest{Schema: graph.DefaultSchema().Encode()})
 		if err != nil {
 			t.Fatal(err)
 		}
-		commit := &pb.CommitUploadRequest{Upload: begun.GetUpload()}
+		commit := &toolsv1.CommitUploadRequest{Upload: begun.GetUpload()}
 		if err := commitEmptyUpload(testCtx(t), uploads, begun.GetShards(), commit); err != nil {
 			t.Fatal(err)
 		}

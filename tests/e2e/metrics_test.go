@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/lianadb/liana/kv/kvtest/goldentest"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
@@ -47,7 +48,7 @@ func TestMetricsReference(t *testing.T) {
 		t.Errorf("the explorer does not show the edge: %s", page)
 	}
 	shape, err := d.activity.GetListShape(testCtx(t),
-		&pb.GetListShapeRequest{Vertex: note(7), Type: "like", Direction: pb.Direction_IN})
+		&toolsv1.GetListShapeRequest{Vertex: note(7), Type: "like", Direction: pb.Direction_IN})
 	if err != nil || shape.GetCount() != 1 || shape.GetPages() != 1 {
 		t.Errorf("shape: %v, %v", shape, err)
 	}

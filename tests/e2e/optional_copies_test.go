@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
@@ -93,10 +94,11 @@ func TestDeadReadReplicasBlockNoOperation(t *testing.T) {
 		_, err := d.cluster.ResetClock(testCtx(t), &pb.ResetClockRequest{CallerTime: time.Now().UnixMicro()})
 		check("reset the clock", err)
 
-		backups := pb.NewBackupClient(d.conn)
-		backup, err := backups.BeginBackup(testCtx(t), &pb.BeginBackupRequest{})
+		backups := toolsv1.NewBackupClient(d.conn)
+		backup, err := backups.BeginBackup(testCtx(t), &toolsv1.BeginBackupRequest{})
 		check("begin a backup", err)
-		_, err = backups.KeepBackup(testCtx(t), &pb.KeepBackupRequest{Backup: backup.GetBackup(), Done: true})
+		_, err = backups.RenewBackupLease(testCtx(t),
+			&toolsv1.RenewBackupLeaseRequest{Backup: backup.GetBackup(), Done: true})
 		check("end the backup", err)
 		archiveRound(t, d, nil)
 

@@ -440,7 +440,7 @@ func (j jsonAPI) stream(ctx context.Context, path string, take func(message []by
 
 // replay calls the take callback for all retained changes, oldest first, until the callback returns an error.
 func (g grpcAPI) replay(ctx context.Context, take func(*pb.WatchResponse) error) error {
-	stream, err := g.d.changes.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST, HeartbeatMs: 100})
+	stream, err := g.d.changes.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_WATCH_START_OLDEST, HeartbeatMs: 100})
 	for err == nil {
 		var m *pb.WatchResponse
 		if m, err = stream.Recv(); err == nil {
@@ -451,7 +451,7 @@ func (g grpcAPI) replay(ctx context.Context, take func(*pb.WatchResponse) error)
 }
 
 func (j jsonAPI) replay(ctx context.Context, take func(*pb.WatchResponse) error) error {
-	return j.stream(ctx, "/v1/changes:watch?start=OLDEST&heartbeat_ms=100", func(line []byte) error {
+	return j.stream(ctx, "/v1/changes:watch?start=WATCH_START_OLDEST&heartbeat_ms=100", func(line []byte) error {
 		m := &pb.WatchResponse{}
 		if err := protojson.Unmarshal(line, m); err != nil {
 			return err

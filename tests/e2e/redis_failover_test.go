@@ -30,11 +30,11 @@ func TestRedisClusterFailover(t *testing.T) {
 			step := func() {
 				steps++
 				d.addLike(steps, 1)
-				req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
+				req := &pb.BatchCountEdgesRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
 				for id := range uint64(20) {
 					req.Vertices = req.Vertices.Append(note(20*steps + id))
 				}
-				if _, err := retryRead(d, d.graph.CountEdgesBatch, req); err != nil {
+				if _, err := retryRead(d, d.graph.BatchCountEdges, req); err != nil {
 					t.Fatal(err)
 				}
 			}

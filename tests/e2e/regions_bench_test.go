@@ -148,7 +148,7 @@ func (r *regionBench) initCluster(addr string) {
 	}
 	defer conn.Close()
 
-	if _, err := pb.NewAdminClient(conn).InitCluster(r.b.Context(), &pb.InitClusterRequest{}); err != nil {
+	if _, err := pb.NewClusterClient(conn).InitCluster(r.b.Context(), &pb.InitClusterRequest{}); err != nil {
 		r.b.Fatal(err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/clustertest"
 )
@@ -75,12 +76,13 @@ func primaryOperations() []primaryOperation {
 			return err
 		}},
 		{"begin a backup", regionDelay, func(ctx context.Context, tc *testCluster) error {
-			_, err := pb.NewBackupClient(tc.node(0).conn).BeginBackup(ctx, &pb.BeginBackupRequest{})
+			_, err := toolsv1.NewBackupClient(tc.node(0).conn).BeginBackup(ctx, &toolsv1.BeginBackupRequest{})
 			return err
 		}},
 		{"archive", time.Second, func(ctx context.Context, tc *testCluster) error {
 			archiveRound(tc.t, tc.node(0), nil)
-			_, err := pb.NewBackupClient(tc.node(0).conn).RecordBackup(ctx, &pb.RecordBackupRequest{Retire: true})
+			_, err := toolsv1.NewBackupClient(tc.node(0).conn).RecordBackup(ctx,
+				&toolsv1.RecordBackupRequest{Retire: true})
 			return err
 		}},
 		{"export", 3 * time.Second, exportAllEdges},
@@ -151,19 +153,20 @@ func replacePrimaryNode(ctx context.Context, tc *testCluster) error {
 }
 
 func loadNothing(ctx context.Context, tc *testCluster) error {
-	uploads := pb.NewUploadsClient(tc.node(0).conn)
-	begun, err := uploads.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "favorite", Format: graph.LoadFormat})
+	uploads := toolsv1.NewUploadsClient(tc.node(0).conn)
+	begun, err := uploads.BeginLoad(ctx, &toolsv1.BeginLoadRequest{Type: "favorite", Format: graph.LoadFormat})
 	if err != nil {
 		return err
 	}
-	return commitEmptyUpload(ctx, uploads, begun.GetShards(), &pb.CommitUploadRequest{Upload: begun.GetUpload()})
+	return commitEmptyUpload(ctx, uploads, begun.GetShards(), &toolsv1.CommitUploadRequest{Upload: begun.GetUpload()})
 }
 
 func commitEmptyUpload(
-	ctx context.Context, uploads pb.UploadsClient, shards []*pb.UploadShard, commit *pb.CommitUploadRequest,
+	ctx context.Context, uploads toolsv1.UploadsClient, shards []*toolsv1.UploadShard,
+	commit *toolsv1.CommitUploadRequest,
 ) error {
 	for _, s := range shards {
-		part := &pb.StageUploadRequest{Upload: commit.GetUpload(), Shard: s.GetId(), Last: true}
+		part := &toolsv1.StageUploadRequest{Upload: commit.GetUpload(), Shard: s.GetId(), Last: true}
 		if _, err := uploads.StageUpload(ctx, part); err != nil {
 			return err
 		}
@@ -173,11 +176,11 @@ func commitEmptyUpload(
 	}
 
 	for {
-		resp, err := uploads.GetUpload(ctx, &pb.GetUploadRequest{Kind: commit.GetUpload().GetKind()})
+		resp, err := uploads.GetUpload(ctx, &toolsv1.GetUploadRequest{Kind: commit.GetUpload().GetKind()})
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(resp.GetShards(), (*pb.UploadShard).GetActive) {
+		if !slices.ContainsFunc(resp.GetShards(), (*toolsv1.UploadShard).GetActive) {
 			return nil
 		}
 		time.Sleep(100 * time.Millisecond)

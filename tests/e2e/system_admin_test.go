@@ -43,7 +43,8 @@ func systemAdminOps() []adminOp {
 	return []adminOp{
 		{
 			name: "backup", run: (*s).backup,
-			rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup Backup.ReadChangeLogs",
+			rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.RenewBackupLease " +
+				"Backup.RecordBackup Backup.ReadChangeLogs",
 		},
 		restoreOp(),
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/clustertest"
 )
@@ -172,9 +173,10 @@ func (b *bulkRound) loadType(s *systemRun, rng *rand.Rand, t modelEdgeType) erro
 }
 
 func checkNoLoad(ctx context.Context, d *daemon) error {
-	resp, err := pb.NewUploadsClient(d.conn).GetUpload(ctx, &pb.GetUploadRequest{Kind: pb.UploadKind_UPLOAD_BULK_LOAD})
+	resp, err := toolsv1.NewUploadsClient(d.conn).GetUpload(ctx,
+		&toolsv1.GetUploadRequest{Kind: toolsv1.UploadKind_UPLOAD_BULK_LOAD})
 	return cmp.Or(err,
-		checkOneOf("a load is active", slices.ContainsFunc(resp.GetShards(), (*pb.UploadShard).GetActive), false))
+		checkOneOf("a load is active", slices.ContainsFunc(resp.GetShards(), (*toolsv1.UploadShard).GetActive), false))
 }
 
 // resynchronize checks that a watcher learns of the gap in the change log, and starts a new watcher.

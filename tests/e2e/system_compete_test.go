@@ -281,10 +281,10 @@ func (c *systemClient) contestCounter(n counterName) (op contestOp, err error) {
 		}
 		send = func(ctx context.Context, d *daemon) (string, error) {
 			resp, err := c.sendIncrements(ctx, d,
-				&pb.IncrByBatchRequest{Increments: []*pb.Increment{in}, RequestId: id})
-			got := resp.Results[0]
-			op.text = fmt.Sprintf("{%v}: {%v}", in, got)
-			op.apply = func(c *systemClient) error { return c.applyIncrement(n, in, got) }
+				&pb.BatchIncrByRequest{Increments: []*pb.Increment{in}, RequestId: id})
+			got, failure := resp.Results[0], resp.ErrorAt(0)
+			op.text = fmt.Sprintf("{%v}: {%v} {%v}", in, got, failure)
+			op.apply = func(c *systemClient) error { return c.applyIncrement(n, in, got, failure) }
 			written = counterValue{exists: true, value: got.Value}
 			return resp.GetToken(), err
 		}

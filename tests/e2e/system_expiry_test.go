@@ -61,24 +61,26 @@ func clockProbe(n counterName) *pb.Increment {
 	return &pb.Increment{Counter: n.ref(), Delta: 2, Quota: &pb.Quota{Name: "probe", Limit: 1, PeriodSeconds: 1}}
 }
 
-// incrementAt applies increments of n, and returns their results and the second in which the shard applied them.
+// incrementAt applies increments of n, and returns the second in which the shard applied them. The last result
+// in the response is that of a clock probe.
 func (d *daemon) incrementAt(
 	ctx context.Context, n counterName, requestID string, ins ...*pb.Increment,
-) (now int64, _ []*pb.IncrementResult, _ error) {
-	resp, err := d.counters.IncrByBatch(ctx,
-		&pb.IncrByBatchRequest{Increments: append(ins, clockProbe(n)), RequestId: requestID})
+) (now int64, _ *pb.BatchIncrByResponse, _ error) {
+	resp, err := d.counters.BatchIncrBy(ctx,
+		&pb.BatchIncrByRequest{Increments: append(ins, clockProbe(n)), RequestId: requestID})
 	if err != nil {
 		return 0, nil, err
 	}
-	if probe := resp.Results[len(ins)]; probe.ErrorReason != "QUOTA_EXCEEDED" {
+	probe := resp.ErrorAt(len(ins))
+	if probe.GetReason() != "QUOTA_EXCEEDED" {
 		return 0, nil, fmt.Errorf("%w: the clock probe returned {%v}", errTransient, probe)
 	}
-	for _, r := range resp.Results {
-		if r.ErrorReason == "OUTCOME_UNKNOWN" {
-			return 0, nil, fmt.Errorf("%w: {%v}", errTransient, r)
+	for _, failure := range resp.Errors {
+		if failure.Reason == "OUTCOME_UNKNOWN" {
+			return 0, nil, fmt.Errorf("%w: {%v}", errTransient, failure)
 		}
 	}
-	return resp.Results[len(ins)].ResetAt - microsPerSecond, resp.Results[:len(ins)], nil
+	return probe.ResetAt - microsPerSecond, resp, nil
 }
 
 func (c *systemClient) useExpiringCounter() error {
@@ -112,14 +114,14 @@ func (c *systemClient) incrementExpiring(n counterName) error {
 		Quota: &pb.Quota{Name: state.quota, Limit: expiringLimit, PeriodSeconds: expiringPeriod},
 	}
 	id, count := c.newWriteID(), 1+c.rng.Intn(expiringLimit+1)
-	var results []*pb.IncrementResult
+	var resp *pb.BatchIncrByResponse
 	if err := c.call(func(ctx context.Context, d *daemon) (err error) {
-		now, results, err = d.incrementAt(ctx, n, id, slices.Repeat([]*pb.Increment{in}, count)...)
+		now, resp, err = d.incrementAt(ctx, n, id, slices.Repeat([]*pb.Increment{in}, count)...)
 		return err
 	}); err != nil {
 		return err
 	}
-	c.logf("  %v was %+v; read %+v at %d; {%v} at %d: %v", n, state, read, before, in, now, results)
+	c.logf("  %v was %+v; read %+v at %d; {%v} at %d: %v", n, state, read, before, in, now, resp)
 	err := checkOneOf(n, read, state.at(before).counterValue, state.at(now).counterValue)
 	if state.exists && !state.at(now).exists {
 		c.s.count("counter expired")
@@ -128,17 +130,18 @@ func (c *systemClient) incrementExpiring(n counterName) error {
 		c.s.count("quota reset")
 	}
 	state = state.at(now)
-	for _, got := range results {
+	for i, got := range resp.Results[:count] {
+		failure := resp.ErrorAt(i)
 		switch {
 		case in.ExpireAt <= now:
-			err = errors.Join(err, checkOneOf(n, got.ErrorReason, "INVALID_FIELD"))
+			err = errors.Join(err, checkOneOf(n, failure.GetReason(), "INVALID_FIELD"))
 		case state.used == expiringLimit:
-			err = errors.Join(err, checkOneOf(n, got.ErrorReason, "QUOTA_EXCEEDED"),
-				checkOneOf("reset_at", got.ResetAt, state.resetAt))
+			err = errors.Join(err, checkOneOf(n, failure.GetReason(), "QUOTA_EXCEEDED"),
+				checkOneOf("reset_at", failure.GetResetAt(), state.resetAt))
 		default:
 			state.used++
 			state.counterValue = counterValue{true, state.value + 1, cmp.Or(state.expireAt, in.ExpireAt)}
-			err = errors.Join(err, checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, state.value))
+			err = errors.Join(err, checkOneOf(n, failure.GetReason(), ""), checkOneOf(n, got.Value, state.value))
 		}
 	}
 	c.model.expiring[n] = state

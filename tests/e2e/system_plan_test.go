@@ -156,7 +156,7 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Cluster.ResetClock":    "has an effect only after most clocks were wrong; see clock_test.go",
 		"Cluster.PromoteRegion": "needs a lost quorum; see promotion_test.go",
 		"Cluster.SwitchRegion":  "needs a standby region; see regions_test.go",
-		"Changes.DecodeChanges": "serves only the recovery of deleted edges; see undo_test.go in cmd/liana",
+		"Backup.DecodeChanges":  "serves only the recovery of deleted edges; see undo_test.go in cmd/liana",
 		"Uploads.AbortUpload": "is called only if a fault happens to interrupt an upload; " +
 			"see import_bulk_test.go in cmd/liana",
 	}
@@ -177,15 +177,17 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		listed = append(listed, rpc)
 	}
 	public := map[string]bool{}
-	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
+	addFile := func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
 			methods := file.Services().Get(i).Methods()
 			for j := range methods.Len() {
-				public[strings.TrimPrefix(string(methods.Get(j).FullName()), "liana.v1.")] = true
+				public[strings.TrimPrefix(string(methods.Get(j).FullName()), string(file.Package())+".")] = true
 			}
 		}
 		return true
-	})
+	}
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", addFile)
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.tools.v1", addFile)
 	for rpc := range public {
 		if !slices.Contains(listed, rpc) {
 			t.Errorf("TestWholeSystem does not exercise %s: add it to systemWrites, systemReads, "+

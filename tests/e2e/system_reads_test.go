@@ -16,7 +16,7 @@ func systemReads() []clientOp {
 		{"Graph.HasEdge", 1, (*systemClient).hasEdge},
 		{"Graph.HasEdges", 2, (*systemClient).hasEdges},
 		{"Graph.CountEdges", 4, (*systemClient).countEdges},
-		{"Graph.CountEdgesBatch", 5, (*systemClient).countEdgesBatch},
+		{"Graph.BatchCountEdges", 5, (*systemClient).batchCountEdges},
 		{"Graph.GetVertices", 4, (*systemClient).getVertices},
 		{"Graph.ListEdges", 3, (*systemClient).listEdges},
 		{"Graph.CombineLists", 3, (*systemClient).combineLists},
@@ -123,7 +123,7 @@ func (c *systemClient) countEdges() error {
 	})
 }
 
-func (c *systemClient) countEdgesBatch() error {
+func (c *systemClient) batchCountEdges() error {
 	lists, w := shuffledCopy(c.rng, c.model.listsLike(c.drawLabeledList())), c.drawWindow()
 	return c.read(lists[0],
 		func(ctx context.Context, d *daemon, v modelView) error { return v.checkCounts(ctx, d, lists, w) })
@@ -131,14 +131,14 @@ func (c *systemClient) countEdgesBatch() error {
 
 // checkCounts fetches the lengths of lists of one edge type and direction, and compares them with the model.
 func (v modelView) checkCounts(ctx context.Context, d *daemon, lists []modelList, w *pb.Window) error {
-	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{lists[0].selector()}, Window: w, Consistency: v.consistency}
+	req := &pb.BatchCountEdgesRequest{Lists: []*pb.ListKind{lists[0].selector()}, Window: w, Consistency: v.consistency}
 	for _, l := range lists {
 		req.Vertices = req.Vertices.Append(l.vertex().ref())
 	}
 	if lists[0].id%2 == 0 && len(req.Vertices.Types) == 1 { // Exercise the form with one type per ID too.
 		req.Vertices.Types = slices.Repeat(req.Vertices.Types, len(lists))
 	}
-	resp, err := d.graph.CountEdgesBatch(ctx, req)
+	resp, err := d.graph.BatchCountEdges(ctx, req)
 	for i := 0; i < len(lists) && err == nil; i++ {
 		err = v.peers(lists[i], w).checkCount(lists[i], resp.GetCounts()[i])
 	}
@@ -371,7 +371,7 @@ func (c *systemClient) getVertices() error {
 	vertices = append(vertices, e.destination(), lists[0].vertex(), lists[1].vertex())
 	req := &pb.GetVerticesRequest{
 		Counts: []*pb.ListKind{lists[0].selector(), lists[1].selector()},
-		Viewer: e.source().ref(), ViewerEdges: []string{e.kind.name}, EdgeDetails: c.rng.Intn(2) == 0,
+		Viewer: e.source().ref(), ViewerEdges: []string{e.kind.name}, IncludeDetails: c.rng.Intn(2) == 0,
 	}
 	labeled := lists[0]
 	labeled.label = 0
@@ -397,7 +397,7 @@ func (c *systemClient) getVertices() error {
 			vertex := vertices[i]
 			own := e.lists()[0].edge(vertex)
 			err = v.checkExists(own, resp.ViewerEdges[0].Exists[i])
-			if req.EdgeDetails {
+			if req.IncludeDetails {
 				edge, allowed := resp.ViewerEdges[0].DetailsAt(i), v.edgeValues(own.lists()[0], own.destination(), nil)
 				err = errors.Join(err, checkOneOf(own, edgeValueOf(edge), allowed...))
 			}

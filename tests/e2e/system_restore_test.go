@@ -58,7 +58,7 @@ func (s *systemRun) backup(rng *rand.Rand) (err error) {
 func restoreOp() adminOp {
 	return adminOp{
 		name: "restore",
-		rpcs: "Admin.InitCluster " +
+		rpcs: "Cluster.InitCluster " +
 			"Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
 		before:        (*systemRun).replaceCluster,
 		run:           (*systemRun).restore,
@@ -99,7 +99,7 @@ func (s *systemRun) replaceCluster(rng *rand.Rand) error {
 	s.publishNodes()
 
 	err := s.retry(rng, func(ctx context.Context, d *daemon) error {
-		_, err := d.admin.InitCluster(ctx, &pb.InitClusterRequest{ForRestore: true})
+		_, err := d.cluster.InitCluster(ctx, &pb.InitClusterRequest{ForRestore: true})
 		return transientIf("CLUSTER_EXISTS", err) // The node is about to join the cluster of an earlier attempt.
 	})
 	if err != nil {

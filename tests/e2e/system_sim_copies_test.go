@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/node"
@@ -57,13 +58,11 @@ func (b *backlog) grow(s *systemRun, rng *rand.Rand, n int) (token string, err e
 	}
 
 	for ; n > 0; n -= len(batch) {
-		req := &pb.IncrByBatchRequest{Increments: batch, RequestId: fmt.Sprint("backlog", b.value)}
+		req := &pb.BatchIncrByRequest{Increments: batch, RequestId: fmt.Sprint("backlog", b.value)}
 		err := s.retry(rng, func(ctx context.Context, d *daemon) error {
-			resp, err := d.counters.IncrByBatch(ctx, req)
-			for _, result := range resp.GetResults() {
-				if result.GetErrorReason() != "" {
-					return fmt.Errorf("%w: %v", errTransient, result)
-				}
+			resp, err := d.counters.BatchIncrBy(ctx, req)
+			if failures := resp.GetErrors(); len(failures) > 0 {
+				return fmt.Errorf("%w: %v", errTransient, failures[0])
 			}
 			token = resp.GetToken()
 			return err
@@ -233,7 +232,7 @@ func (s *systemRun) awaitPublished(rng *rand.Rand, b *backlog) error {
 func laggingArchiveProcedure() procedure {
 	rounds := func(faults systemFault) []systemRound {
 		b := newBacklog(backlogCounters)
-		var positions []*pb.ChangeLogPosition
+		var positions []*toolsv1.ChangeLogPosition
 
 		before := func(s *systemRun, rng *rand.Rand) error {
 			round, err := s.readChangeLogs(rng, nil)
@@ -244,7 +243,7 @@ func laggingArchiveProcedure() procedure {
 			last := round[len(round)-1]
 			positions = last.GetPositions()
 			seconds := time.UnixMicro(last.GetTime()).Unix()
-			req := &pb.RecordBackupRequest{ArchiveStart: seconds, ArchiveTime: seconds}
+			req := &toolsv1.RecordBackupRequest{ArchiveStart: seconds, ArchiveTime: seconds}
 			if err := s.recordBackup(rng, req); err != nil {
 				return err
 			}
@@ -260,7 +259,7 @@ func laggingArchiveProcedure() procedure {
 			if err := s.checkArchived(rng, round, b); err != nil {
 				return err
 			}
-			return s.recordBackup(rng, &pb.RecordBackupRequest{Retire: true})
+			return s.recordBackup(rng, &toolsv1.RecordBackupRequest{Retire: true})
 		}
 		return []systemRound{{
 			admin: adminOp{name: "let the archive lag", before: before, after: after},
@@ -272,25 +271,25 @@ func laggingArchiveProcedure() procedure {
 
 // readChangeLogs reads one round of the archive, as the backup service does.
 func (s *systemRun) readChangeLogs(
-	rng *rand.Rand, after []*pb.ChangeLogPosition,
-) (round []*pb.ReadChangeLogsResponse, err error) {
-	req := &pb.ReadChangeLogsRequest{Positions: after}
+	rng *rand.Rand, after []*toolsv1.ChangeLogPosition,
+) (round []*toolsv1.ReadChangeLogsResponse, err error) {
+	req := &toolsv1.ReadChangeLogsRequest{Positions: after}
 	err = s.retry(rng, func(ctx context.Context, d *daemon) (err error) {
-		round, err = receiveAll(pb.NewBackupClient(d.conn).ReadChangeLogs(ctx, req))
+		round, err = receiveAll(toolsv1.NewBackupClient(d.conn).ReadChangeLogs(ctx, req))
 		return err
 	})
 	return round, err
 }
 
-func (s *systemRun) recordBackup(rng *rand.Rand, req *pb.RecordBackupRequest) error {
+func (s *systemRun) recordBackup(rng *rand.Rand, req *toolsv1.RecordBackupRequest) error {
 	return s.retry(rng, func(ctx context.Context, d *daemon) error {
-		_, err := pb.NewBackupClient(d.conn).RecordBackup(ctx, req)
+		_, err := toolsv1.NewBackupClient(d.conn).RecordBackup(ctx, req)
 		return err
 	})
 }
 
 // checkArchived requires that a round of the archive has no gap, and has each change of the backlog in order.
-func (s *systemRun) checkArchived(rng *rand.Rand, round []*pb.ReadChangeLogsResponse, b *backlog) error {
+func (s *systemRun) checkArchived(rng *rand.Rand, round []*toolsv1.ReadChangeLogsResponse, b *backlog) error {
 	var rows [][]byte
 	for _, resp := range round {
 		if resp.GetGap() {
@@ -304,7 +303,8 @@ func (s *systemRun) checkArchived(rng *rand.Rand, round []*pb.ReadChangeLogsResp
 	for part := range slices.Chunk(rows, 3) { // A request must stay below 256 KiB, and a row ends at 64 KiB.
 		var decoded []*pb.WatchResponse
 		err := s.retry(rng, func(ctx context.Context, d *daemon) (err error) {
-			decoded, err = receiveAll(d.changes.DecodeChanges(ctx, &pb.DecodeChangesRequest{Rows: part}))
+			decoded, err = receiveAll(toolsv1.NewBackupClient(d.conn).DecodeChanges(ctx,
+				&toolsv1.DecodeChangesRequest{Rows: part}))
 			return err
 		})
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/kvtest"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -29,7 +30,7 @@ func (s *systemRun) takeBackup(rng *rand.Rand) (b *memoryBackup, _ error) {
 	err := s.eventually(rng, func(ctx context.Context, d *daemon) error {
 		store := kvtest.NewMem(graph.Merger())
 		b = &memoryBackup{Archive: restore.New(store), store: store}
-		return b.download(ctx, pb.NewBackupClient(d.conn))
+		return b.download(ctx, toolsv1.NewBackupClient(d.conn))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("taking a backup: %w", err)
@@ -42,12 +43,14 @@ func (s *systemRun) takeBackup(rng *rand.Rand) (b *memoryBackup, _ error) {
 	return b, err
 }
 
-func (b *memoryBackup) download(ctx context.Context, client pb.BackupClient) error {
-	start, err := client.BeginBackup(ctx, &pb.BeginBackupRequest{})
+func (b *memoryBackup) download(ctx context.Context, client toolsv1.BackupClient) error {
+	start, err := client.BeginBackup(ctx, &toolsv1.BeginBackupRequest{})
 	if err != nil {
 		return err
 	}
-	defer func() { _, _ = client.KeepBackup(ctx, &pb.KeepBackupRequest{Backup: start.GetBackup(), Done: true}) }()
+	defer func() {
+		_, _ = client.RenewBackupLease(ctx, &toolsv1.RenewBackupLeaseRequest{Backup: start.GetBackup(), Done: true})
+	}()
 
 	for _, s := range start.GetShards() {
 		shard := restore.Shard{
@@ -57,7 +60,7 @@ func (b *memoryBackup) download(ctx context.Context, client pb.BackupClient) err
 			Position: graph.Position(s.GetPosition()),
 			Time:     s.GetTime(),
 		}
-		req := &pb.ReadBackupRequest{Backup: start.GetBackup(), Shard: s.GetId(), Node: s.GetNode()}
+		req := &toolsv1.ReadBackupRequest{Backup: start.GetBackup(), Shard: s.GetId(), Node: s.GetNode()}
 		err := b.Load(shard, func(add func(key, value []byte) error) error {
 			for {
 				block, err := client.ReadBackup(ctx, req)
@@ -118,8 +121,8 @@ func (b *memoryBackup) restore(ctx context.Context, d *daemon) error {
 	if err != nil {
 		return err
 	}
-	uploads := pb.NewUploadsClient(d.conn)
-	begun, err := uploads.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: schema, Position: uint64(position)})
+	uploads := toolsv1.NewUploadsClient(d.conn)
+	begun, err := uploads.BeginRestore(ctx, &toolsv1.BeginRestoreRequest{Schema: schema, Position: uint64(position)})
 	if err != nil {
 		return err
 	}
@@ -138,7 +141,7 @@ func (b *memoryBackup) restore(ctx context.Context, d *daemon) error {
 		}
 
 		for i, part := range parts {
-			_, err := uploads.StageUpload(ctx, &pb.StageUploadRequest{
+			_, err := uploads.StageUpload(ctx, &toolsv1.StageUploadRequest{
 				Upload: begun.GetUpload(), Shard: shard.GetId(), Part: uint64(i), Last: i == len(parts)-1,
 				Rows: part.Content,
 			})
@@ -149,7 +152,7 @@ func (b *memoryBackup) restore(ctx context.Context, d *daemon) error {
 		}
 	}
 
-	_, err = uploads.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: begun.GetUpload()})
+	_, err = uploads.CommitUpload(ctx, &toolsv1.CommitUploadRequest{Upload: begun.GetUpload()})
 	return err
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/health"
@@ -446,15 +447,15 @@ func (s *systemRun) checkTokenIsNotReached(rng *rand.Rand, token string) error {
 }
 
 // writePast increments counters outside the model until all shards have passed the given positions.
-func (s *systemRun) writePast(rng *rand.Rand, positions []*pb.ChangeLogPosition) error {
-	isBehind := func(p *pb.ChangeLogPosition) bool {
-		return slices.ContainsFunc(positions, func(lost *pb.ChangeLogPosition) bool {
+func (s *systemRun) writePast(rng *rand.Rand, positions []*toolsv1.ChangeLogPosition) error {
+	isBehind := func(p *toolsv1.ChangeLogPosition) bool {
+		return slices.ContainsFunc(positions, func(lost *toolsv1.ChangeLogPosition) bool {
 			overlaps := lost.GetFirstSlot() <= p.GetLastSlot() && p.GetFirstSlot() <= lost.GetLastSlot()
 			return overlaps && p.GetPosition() <= lost.GetPosition()
 		})
 	}
 
-	var reached []*pb.ChangeLogPosition
+	var reached []*toolsv1.ChangeLogPosition
 	for {
 		round, err := s.readChangeLogs(rng, reached)
 		if err != nil {
@@ -469,7 +470,7 @@ func (s *systemRun) writePast(rng *rand.Rand, positions []*pb.ChangeLogPosition)
 
 		req := fillerIncrements(reached[i])
 		err = s.retry(rng, func(ctx context.Context, d *daemon) error {
-			_, err := d.counters.IncrByBatch(ctx, req)
+			_, err := d.counters.BatchIncrBy(ctx, req)
 			return err
 		})
 		if err != nil {
@@ -479,8 +480,8 @@ func (s *systemRun) writePast(rng *rand.Rand, positions []*pb.ChangeLogPosition)
 }
 
 // fillerIncrements returns increments in the slots of p. Random keys could miss a shard that has few slots.
-func fillerIncrements(p *pb.ChangeLogPosition) *pb.IncrByBatchRequest {
-	req := &pb.IncrByBatchRequest{}
+func fillerIncrements(p *toolsv1.ChangeLogPosition) *pb.BatchIncrByRequest {
+	req := &pb.BatchIncrByRequest{}
 	for i := 0; len(req.Increments) < backlogCounters; i++ {
 		key := fmt.Sprint(expiringPrefix, "filler", i)
 		if slot := uint32((&graph.CounterRef{Key: key}).Slot()); p.GetFirstSlot() <= slot && slot <= p.GetLastSlot() {
@@ -557,7 +558,7 @@ func (s *systemRun) checkArchiveContinues(rng *rand.Rand) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(round, (*pb.ReadChangeLogsResponse).GetDiverged) {
+	if slices.ContainsFunc(round, (*toolsv1.ReadChangeLogsResponse).GetDiverged) {
 		return fmt.Errorf("%w: %v", errArchiveDiverged, s.archived)
 	}
 

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
 
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
@@ -134,9 +134,9 @@ type systemRun struct {
 	draining      *clusterNode
 	redisBridge   *redisBridge
 
-	archived      []*pb.ChangeLogPosition // the end of the last round of checkArchiveContinues
-	expectsAlarms bool                    // disks have been reverted, and the remedies are not finished
-	alarmsEnd     map[*process]int        // the length of each log when the last remedies were finished
+	archived      []*toolsv1.ChangeLogPosition // the end of the last round of checkArchiveContinues
+	expectsAlarms bool                         // disks have been reverted, and the remedies are not finished
+	alarmsEnd     map[*process]int             // the length of each log when the last remedies were finished
 }
 
 // newSystemRun returns a run that has no cluster yet.

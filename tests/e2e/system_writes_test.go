@@ -32,7 +32,7 @@ func systemWrites() []clientOp {
 		{"job for a list of vertices", 1, (*systemClient).changeVertices},
 		{"Graph.ClearEdges", 1, (*systemClient).clearEdges},
 		{"add an edge to a hidden vertex", 1, (*systemClient).addToHiddenVertex},
-		{"Counters.IncrBy Counters.IncrByBatch", 5, (*systemClient).increment},
+		{"Counters.IncrBy Counters.BatchIncrBy", 5, (*systemClient).increment},
 		{"Counters.Set", 1, (*systemClient).setCounter},
 		{"Counters.Delete", 1, (*systemClient).deleteCounter},
 		{"RESP write", 3, (*systemClient).writeRESP},
@@ -166,10 +166,10 @@ func (c *systemClient) clearEdges() error {
 		return nil
 	}
 	req := &pb.ClearEdgesRequest{
-		Vertex: v.ref(), Type: k.Type, Direction: k.Direction, Before: drawFrom(c.rng, 0, c.drawTime(), c.drawTime()),
+		Vertex: v.ref(), Type: k.Type, Direction: k.Direction, Until: drawFrom(c.rng, 0, c.drawTime(), c.drawTime()),
 	}
 	// The model does not remember cleared periods. TestClearsByTimeIgnoreOrder covers those.
-	if since := c.drawTime(); since < req.Before && !l.kind.byTime {
+	if since := c.drawTime(); since < req.Until && !l.kind.byTime {
 		req.Since = since
 	}
 	c.logf("  %v", req)
@@ -184,7 +184,7 @@ func (c *systemClient) clearEdges() error {
 		op = vertexHide
 	}
 	err := c.awaitVertexJob(op, v) // The state of the vertex must not change.
-	c.recent = c.model.clearEdges(l, req.Since, cmp.Or(req.Before, time.Now().UnixMicro()))
+	c.recent = c.model.clearEdges(l, req.Since, cmp.Or(req.Until, time.Now().UnixMicro()))
 	if len(c.recent) > 0 {
 		c.s.count("cleared edges")
 	}
@@ -230,7 +230,7 @@ func (c *systemClient) increment() error {
 	if len(names) == 0 {
 		return nil
 	}
-	req := &pb.IncrByBatchRequest{RequestId: c.newWriteID()}
+	req := &pb.BatchIncrByRequest{RequestId: c.newWriteID()}
 	var keys []any
 	for _, n := range names {
 		keys = append(keys, n)
@@ -245,7 +245,7 @@ func (c *systemClient) increment() error {
 		in.Receipt = map[int64]string{-7: "other", -1: "import", 2: "import"}[in.Delta]
 	}
 	c.logf("  %v", req)
-	var resp *pb.IncrByBatchResponse
+	var resp *pb.BatchIncrByResponse
 	_, err := c.write(keys, func(ctx context.Context, d *daemon) (_ string, err error) {
 		resp, err = c.sendIncrements(ctx, d, req)
 		return resp.GetToken(), err
@@ -254,53 +254,57 @@ func (c *systemClient) increment() error {
 		return err
 	}
 	for i, n := range names {
-		err = errors.Join(err, c.applyIncrement(n, req.Increments[i], resp.Results[i]))
+		err = errors.Join(err, c.applyIncrement(n, req.Increments[i], resp.Results[i], resp.ErrorAt(i)))
 	}
 	c.replays = append(c.replays, replay{req.RequestId, false, time.Now(), func(ctx context.Context, d *daemon) error {
 		again, err := c.sendIncrements(ctx, d, req)
-		return cmp.Or(err, checkOneOf(req, fmt.Sprint(again.GetResults()), fmt.Sprint(resp.Results)))
+		return cmp.Or(err, checkOneOf(req,
+			fmt.Sprint(again.GetResults(), again.GetErrors()), fmt.Sprint(resp.Results, resp.Errors)))
 	}})
 	return err
 }
 
 // sendIncrements uses IncrBy for a batch of one.
 func (c *systemClient) sendIncrements(
-	ctx context.Context, d *daemon, req *pb.IncrByBatchRequest,
-) (*pb.IncrByBatchResponse, error) {
+	ctx context.Context, d *daemon, req *pb.BatchIncrByRequest,
+) (*pb.BatchIncrByResponse, error) {
 	if len(req.Increments) == 1 {
 		resp, err := d.counters.IncrBy(ctx,
 			&pb.IncrByRequest{Increment: req.Increments[0], RequestId: req.RequestId, Token: c.token})
 		result := &pb.IncrementResult{Value: resp.GetValue(), Changed: resp.GetChanged(), Quota: resp.GetQuota()}
+		batch := &pb.BatchIncrByResponse{Results: []*pb.IncrementResult{result}, Token: resp.GetToken()}
 		if reason, _ := reasonOf(err); isRejection(reason) {
-			result.ErrorReason, err = reason, nil
+			batch.Errors, err = []*pb.ItemError{{Reason: reason}}, nil
 		}
-		return &pb.IncrByBatchResponse{Results: []*pb.IncrementResult{result}, Token: resp.GetToken()}, err
+		return batch, err
 	}
 	req.Token = c.token
-	resp, err := d.counters.IncrByBatch(ctx, req)
-	for _, r := range resp.GetResults() {
-		if r.ErrorReason != "" && !isRejection(r.ErrorReason) {
-			err = fmt.Errorf("%w: %v", errTransient, r)
+	resp, err := d.counters.BatchIncrBy(ctx, req)
+	for _, failure := range resp.GetErrors() {
+		if !isRejection(failure.Reason) {
+			err = fmt.Errorf("%w: %v", errTransient, failure)
 		}
-		r.ErrorMessage = "" // The wording may differ in a replay.
+		failure.Message = "" // The wording may differ in a replay.
 	}
 	return resp, err
 }
 
 // applyIncrement applies an increment to the model and compares its result with the response.
-func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.IncrementResult) error {
+func (c *systemClient) applyIncrement(
+	n counterName, in *pb.Increment, got *pb.IncrementResult, failure *pb.ItemError,
+) error {
 	receipt := receiptName{n, in.Receipt}
 	if c.model.receipts[receipt] {
 		c.s.count("repeated receipt")
 		delete(c.covered, n)
-		return checkOneOf(receipt, got.ErrorReason, "CONDITION_FAILED")
+		return checkOneOf(receipt, failure.GetReason(), "CONDITION_FAILED")
 	}
 	want, changed := c.model.incremented(n, in)
 	// If the increment exceeds both a bound and its quota, the server may report either.
-	if c.model.exceedsQuota(n, in.Quota, in.Delta) && (changed || got.ErrorReason != "") {
+	if c.model.exceedsQuota(n, in.Quota, in.Delta) && (changed || failure != nil) {
 		c.s.count("counter QUOTA_EXCEEDED")
 		delete(c.covered, n)
-		return checkOneOf(n, got.ErrorReason, "QUOTA_EXCEEDED")
+		return checkOneOf(n, failure.GetReason(), "QUOTA_EXCEEDED")
 	}
 	c.model.setCounter(n, want)
 	if changed {
@@ -309,7 +313,7 @@ func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.I
 			c.model.receipts[receipt] = true
 		}
 	}
-	return errors.Join(checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, want.value),
+	return errors.Join(checkOneOf(n, failure.GetReason(), ""), checkOneOf(n, got.Value, want.value),
 		checkOneOf(n, got.Changed, changed),
 		checkOneOf(in, got.Quota.GetRemaining(), c.model.remainingQuota(n, in.Quota)))
 }

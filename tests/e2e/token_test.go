@@ -23,7 +23,7 @@ func TestBatchReadsHonorTokensAcrossNodes(t *testing.T) {
 
 func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 	const notes = 60
-	read := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
+	read := &pb.BatchCountEdgesRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
 	for id := range uint64(notes) {
 		read.Vertices = read.Vertices.Append(note(id + 1))
 	}
@@ -43,10 +43,10 @@ func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 			read.Consistency = &pb.Consistency{Token: resp.GetToken()}
 			return err == nil && len(resp.GetErrors()) == 0
 		})
-		var resp *pb.CountEdgesBatchResponse
+		var resp *pb.BatchCountEdgesResponse
 		var err error
 		poll.Until(t, "an available replica", func() bool {
-			resp, err = tc.node((round+1)%3).graph.CountEdgesBatch(testCtx(t), read)
+			resp, err = tc.node((round+1)%3).graph.BatchCountEdges(testCtx(t), read)
 			return status.Code(err) != codes.Unavailable
 		})
 		if err != nil {

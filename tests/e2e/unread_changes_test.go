@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/kvtest/testscale"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
@@ -35,12 +36,15 @@ func (d *daemon) likeInBatches(first, end int) {
 }
 
 // archiveRound reads the changes after the previous round, which may be nil, as the backup service does.
-func archiveRound(t *testing.T, d *daemon, previous *pb.ReadChangeLogsResponse) (last *pb.ReadChangeLogsResponse) {
+func archiveRound(
+	t *testing.T, d *daemon, previous *toolsv1.ReadChangeLogsResponse,
+) (last *toolsv1.ReadChangeLogsResponse) {
 	t.Helper()
-	client := pb.NewBackupClient(d.conn)
-	stream, err := client.ReadChangeLogs(t.Context(), &pb.ReadChangeLogsRequest{Positions: previous.GetPositions()})
+	client := toolsv1.NewBackupClient(d.conn)
+	stream, err := client.ReadChangeLogs(t.Context(),
+		&toolsv1.ReadChangeLogsRequest{Positions: previous.GetPositions()})
 	for err == nil {
-		var resp *pb.ReadChangeLogsResponse
+		var resp *toolsv1.ReadChangeLogsResponse
 		if resp, err = stream.Recv(); err == nil {
 			last = resp
 		}
@@ -52,7 +56,7 @@ func archiveRound(t *testing.T, d *daemon, previous *pb.ReadChangeLogsResponse) 
 		t.Fatal(err)
 	}
 	seconds := time.UnixMicro(last.GetTime()).Unix()
-	_, err = client.RecordBackup(testCtx(t), &pb.RecordBackupRequest{ArchiveStart: seconds, ArchiveTime: seconds})
+	_, err = client.RecordBackup(testCtx(t), &toolsv1.RecordBackupRequest{ArchiveStart: seconds, ArchiveTime: seconds})
 	if err != nil {
 		t.Fatal(err)
 	}

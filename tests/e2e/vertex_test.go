@@ -61,14 +61,14 @@ func (d *daemon) job(note uint64) *pb.VertexJob {
 func (d *daemon) wantOneLikeEach(n int) {
 	d.t.Helper()
 	for from := 1; from <= n; from += 5000 {
-		req := &pb.CountEdgesBatchRequest{
+		req := &pb.BatchCountEdgesRequest{
 			Lists:       []*pb.ListKind{{Type: "like", Direction: pb.Direction_OUT}},
 			Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		}
 		for u := from; u < min(from+5000, n+1); u++ {
 			req.Vertices = req.Vertices.Append(&pb.Vertex{Type: "user", Id: pb.FormatID(uint64(u))})
 		}
-		resp, err := d.graph.CountEdgesBatch(testCtx(d.t), req)
+		resp, err := d.graph.BatchCountEdges(testCtx(d.t), req)
 		if err != nil {
 			d.t.Fatal(err)
 		}

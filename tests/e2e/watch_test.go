@@ -64,7 +64,8 @@ func (c *edgeCopy) watch(ctx context.Context, tc *testCluster) error {
 		}
 		c.mu.Lock()
 		req := &pb.WatchRequest{
-			ResumeToken: c.token, Start: pb.WatchStart_OLDEST, EdgeTypes: []string{"like"}, HeartbeatMs: 200,
+			ResumeToken: c.token, Start: pb.WatchStart_WATCH_START_OLDEST, EdgeTypes: []string{"like"},
+			HeartbeatMs: 200,
 		}
 		c.mu.Unlock()
 		// Each round gets more time, so that a busy machine also makes progress.

@@ -282,7 +282,8 @@ type method struct {
 	latency     *latencyAverage              // nil if the method is not hedged
 }
 
-// loadMethods returns the routing and retry policy of every liana.v1 method.
+// loadMethods returns the routing and retry policy of every method. It finds those of liana.tools.v1 only in
+// a program that imports that package, and no other program can call them.
 func loadMethods() map[string]method {
 	balanced := []protoreflect.Name{"Graph", "Counters", "Changes"}
 	adminReads := []protoreflect.Name{
@@ -292,10 +293,10 @@ func loadMethods() map[string]method {
 
 	// It is not enough that a write is idempotent, because its first attempt can arrive after later writes. These
 	// methods name a backup or an upload whose ID is never used again, or assign IDs that never change.
-	repeatable := []protoreflect.Name{"KeepBackup", "InternLoadIds", "StageUpload", "CommitUpload", "AbortUpload"}
+	repeatable := []protoreflect.Name{"RenewBackupLease", "InternLoadIds", "StageUpload", "CommitUpload", "AbortUpload"}
 
 	methods := map[string]method{}
-	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
+	addFile := func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
 			service := file.Services().Get(i)
 			for j := range service.Methods().Len() {
@@ -316,6 +317,8 @@ func loadMethods() map[string]method {
 			}
 		}
 		return true
-	})
+	}
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", addFile)
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.tools.v1", addFile)
 	return methods
 }

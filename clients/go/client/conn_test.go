@@ -144,7 +144,7 @@ func TestBatchRetries(t *testing.T) {
 					resp.Outcomes = append(resp.Outcomes, outcomes[letter])
 					if e := scripted(letter); e != nil {
 						resp.Errors = append(resp.Errors,
-							&pb.MutationError{Index: uint32(i), Reason: e.Reason, Retryable: letter == 'R'})
+							&pb.ItemError{Index: uint32(i), Reason: e.Reason, Retryable: letter == 'R'})
 					}
 				}
 				return s.SendMsg(resp)
@@ -187,7 +187,7 @@ func TestDetailsOfMutationsSurviveRetries(t *testing.T) {
 		if len(req.Mutations) > 1 {
 			resp.Outcomes[1], resp.PreviousLabels[1] = pb.Outcome_FAILED, ""
 			delete(resp.Quotas, 1)
-			resp.Errors = []*pb.MutationError{{Index: 1, Reason: "NO_LEADER", Retryable: true}}
+			resp.Errors = []*pb.ItemError{{Index: 1, Reason: "NO_LEADER", Retryable: true}}
 		}
 		return s.SendMsg(resp)
 	})
@@ -210,16 +210,19 @@ func TestDetailsOfMutationsSurviveRetries(t *testing.T) {
 }
 
 func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {
-	n := serve(t, func(req *pb.IncrByBatchRequest, s grpc.ServerStream) error {
-		results := []*pb.IncrementResult{{Value: req.Increments[0].Delta}}
+	n := serve(t, func(req *pb.BatchIncrByRequest, s grpc.ServerStream) error {
+		resp := &pb.BatchIncrByResponse{Results: []*pb.IncrementResult{{Value: req.Increments[0].Delta}}}
 		if len(req.Increments) == 3 {
-			results = append(results, &pb.IncrementResult{ErrorReason: "CONNECTION_LOST", Retryable: true},
-				&pb.IncrementResult{ErrorReason: "OVERLOADED", Retryable: true})
+			resp.Results = append(resp.Results, &pb.IncrementResult{}, &pb.IncrementResult{})
+			resp.Errors = []*pb.ItemError{
+				{Index: 1, Reason: "CONNECTION_LOST", Retryable: true},
+				{Index: 2, Reason: "OVERLOADED", Retryable: true},
+			}
 		}
-		return s.SendMsg(&pb.IncrByBatchResponse{Results: results})
+		return s.SendMsg(resp)
 	})
 	c := newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
-	results, err := c.IncrByBatch(t.Context(), []client.Increment{{Delta: 1}, {Delta: 2},
+	results, err := c.BatchIncrBy(t.Context(), []client.Increment{{Delta: 1}, {Delta: 2},
 		{Delta: 3, Counter: client.Counter{Key: "other"}}})
 	want(t, "3 [OK OUTCOME_UNKNOWN OK]", results[2].Value, convert(err.(*client.BatchError).Items, reasonOf))
 }

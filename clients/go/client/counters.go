@@ -90,9 +90,9 @@ func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts 
 	return IncrResult{resp.GetValue(), resp.GetChanged(), fromQuotaStatus(resp.GetQuota())}, err
 }
 
-// IncrByBatch applies up to 10,000 increments and returns one result for each. The batch is not
+// BatchIncrBy applies up to 10,000 increments and returns one result for each. The batch is not
 // atomic: if individual increments fail, the error is a [*BatchError].
-func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts ...WriteOption) ([]IncrResult, error) {
+func (c *Client) BatchIncrBy(ctx context.Context, increments []Increment, opts ...WriteOption) ([]IncrResult, error) {
 	o, err := applyOptions(opts, optionImport)
 	if err != nil {
 		return nil, err
@@ -101,12 +101,12 @@ func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts .
 		return nil, nil
 	}
 
-	req := &pb.IncrByBatchRequest{
+	req := &pb.BatchIncrByRequest{
 		Increments: convert(increments, Increment.proto),
 		RequestId:  o.requestID,
 		Cause:      o.cause,
 	}
-	resp, err := write(ctx, c, c.counters.IncrByBatch, req, &req.Token)
+	resp, err := write(ctx, c, c.counters.BatchIncrBy, req, &req.Token)
 	if err != nil {
 		return nil, err
 	}
@@ -114,14 +114,18 @@ func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts .
 	results := convert(resp.Results, func(r *pb.IncrementResult) IncrResult {
 		return IncrResult{r.Value, r.Changed, fromQuotaStatus(r.Quota)}
 	})
-	return results, batchError(convert(resp.Results, incrementError))
+	return results, batchError(incrementErrors(resp))
 }
 
-func incrementError(r *pb.IncrementResult) *Error {
-	if r.ErrorReason == "" {
-		return nil
+// incrementErrors returns one error per increment in resp. The error is nil if the increment succeeded.
+func incrementErrors(resp *pb.BatchIncrByResponse) []*Error {
+	errs := make([]*Error, len(resp.Results))
+	for i, r := range resp.Results {
+		if e := resp.ErrorAt(i); e != nil {
+			errs[i] = itemError(e.Reason, e.Message, e.Retryable).withLimit(e.Limit, r.Quota.GetRemaining(), e.ResetAt)
+		}
 	}
-	return itemError(r.ErrorReason, r.ErrorMessage, r.Retryable).withLimit(r.Limit, r.Quota.GetRemaining(), r.ResetAt)
+	return errs
 }
 
 // CounterValue is the state of a counter.

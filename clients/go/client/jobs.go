@@ -177,7 +177,7 @@ func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
 		Type:      list.Type,
 		Direction: direction(list.Incoming),
 		Since:     toMicros(list.Since),
-		Before:    toMicros(list.Until),
+		Until:     toMicros(list.Until),
 	})
 	return fromJob(job), err
 }

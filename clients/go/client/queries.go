@@ -59,8 +59,8 @@ type Side int32
 
 // These are the sides of a Combination.
 const (
-	SideA = Side(pb.SetSide_A)
-	SideB = Side(pb.SetSide_B)
+	SideA = Side(pb.SetSide_SET_SIDE_A)
+	SideB = Side(pb.SetSide_SET_SIDE_B)
 )
 
 // MemberPage is one page of a Combination.

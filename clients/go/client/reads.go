@@ -53,11 +53,11 @@ func (c *Client) GetEdges(ctx context.Context, edges []Edge) ([]*Edge, error) {
 			return nil, errMalformed
 		}
 
-		stored := fromEdge(details[0])
-		stored.Src = e.Src
-		stored.Type = e.Type
-		stored.Dst = e.Dst
-		found[i] = &stored
+		e.Time = fromMicros(details[0].Time)
+		e.Properties = details[0].Properties
+		e.Labels = details[0].Labels
+		e.ExpireAt = fromMicros(details[0].ExpireAt)
+		found[i] = &e
 		details = details[1:]
 	}
 	return found, nil
@@ -140,18 +140,18 @@ func (c *Client) TopLabels(ctx context.Context, list List, n int) (LabelCounts, 
 	return fromLabelCounts(resp.GetLabels()), err
 }
 
-// CountEdgesBatch is like CountEdges, but returns one count for each of up to 10,000 vertices, using that
+// BatchCountEdges is like CountEdges, but returns one count for each of up to 10,000 vertices, using that
 // vertex as list.Vertex.
-func (c *Client) CountEdgesBatch(ctx context.Context, list List, vertices []Vertex) ([]int64, error) {
+func (c *Client) BatchCountEdges(ctx context.Context, list List, vertices []Vertex) ([]int64, error) {
 	if len(vertices) == 0 {
 		return nil, nil
 	}
-	req := &pb.CountEdgesBatchRequest{
+	req := &pb.BatchCountEdgesRequest{
 		Vertices: vertexBatch(vertices),
 		Window:   window(list.Since, list.Until, list.Allow1970),
 		Lists:    []*pb.ListKind{ListKind{list.Type, list.Incoming, list.NeighborType, list.Label}.proto()},
 	}
-	resp, err := read(ctx, c, c.graph.CountEdgesBatch, req, &req.Consistency)
+	resp, err := read(ctx, c, c.graph.BatchCountEdges, req, &req.Consistency)
 	return convert(resp.GetCounts(), func(n uint64) int64 { return int64(n) }), err
 }
 
@@ -316,8 +316,8 @@ type VertexQuery struct {
 	// visitor, who has no edges.
 	Viewer      Vertex
 	ViewerEdges []string
-	// EdgeDetails also returns the time, properties, labels and expiry of the viewer's edges.
-	EdgeDetails bool
+	// IncludeDetails also returns the time, properties, labels and expiry of the viewer's edges.
+	IncludeDetails bool
 	// TopLabels selects up to 100 of the most used labels in each of its lists.
 	TopLabels []ListTop
 	// NewestNeighbors selects the vertices at the other end of up to 20 of the newest edges in each of its
@@ -354,13 +354,13 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		Metrics:         q.Metrics,
 		Viewer:          q.Viewer.proto(),
 		ViewerEdges:     q.ViewerEdges,
-		EdgeDetails:     q.EdgeDetails,
+		IncludeDetails:  q.IncludeDetails,
 		TopLabels:       convert(q.TopLabels, ListTop.proto),
 		NewestNeighbors: convert(q.NewestNeighbors, ListTop.proto),
 	}
 	if req.Viewer == nil {
 		req.ViewerEdges = nil
-		req.EdgeDetails = false
+		req.IncludeDetails = false
 	}
 
 	resp, err := read(ctx, c, c.graph.GetVertices, req, &req.Consistency)
@@ -402,7 +402,7 @@ func fromColumns(vertices []Vertex, q *VertexQuery, resp *pb.GetVerticesResponse
 		for j, column := range resp.ViewerEdges {
 			e := &d.ViewerEdges[j]
 			e.Exists = column.Exists[i]
-			if e.Exists && q.EdgeDetails {
+			if e.Exists && q.IncludeDetails {
 				details := column.DetailsAt(i)
 				e.Time = fromMicros(details.Time)
 				e.Properties = details.Properties

@@ -126,8 +126,8 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	switch req := w.req.(type) {
 	case *pb.MutateEdgesRequest:
 		return w.mutateEdges(ctx, shallowCopy(req), reply.(*pb.MutateEdgesResponse))
-	case *pb.IncrByBatchRequest:
-		return w.incrByBatch(ctx, shallowCopy(req), reply.(*pb.IncrByBatchResponse))
+	case *pb.BatchIncrByRequest:
+		return w.batchIncrBy(ctx, shallowCopy(req), reply.(*pb.BatchIncrByResponse))
 	}
 
 	var state writeState

@@ -126,15 +126,13 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 	}
 
 	reply.Outcomes = outcomes
-	reply.Errors = nil
+	reply.Errors = encodeFailures(states)
 	reply.Token = req.Token
 	reply.PreviousLabels = previousLabels
 	reply.Quotas = quotas
 
 	for i, s := range states {
 		switch s.progress {
-		case applied:
-			continue
 		case notApplied:
 			outcomes[i] = pb.Outcome_FAILED
 		case maybeApplied:
@@ -142,9 +140,19 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 		case inversePending:
 			outcomes[i] = pb.Outcome_INVERSE_PENDING
 		}
+	}
+	return nil
+}
+
+// encodeFailures returns the final errors of the items of a batch, in request order.
+func encodeFailures(states []writeState) (failures []*pb.ItemError) {
+	for i, s := range states {
+		if s.progress == applied {
+			continue
+		}
 
 		e := s.result()
-		reply.Errors = append(reply.Errors, &pb.MutationError{
+		failures = append(failures, &pb.ItemError{
 			Index:     uint32(i),
 			Reason:    e.itemReason(),
 			Message:   e.Message,
@@ -153,12 +161,12 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 			ResetAt:   e.intMetadata("reset_at"),
 		})
 	}
-	return nil
+	return failures
 }
 
 // mutationErrors returns one error per mutation in resp. The error is nil if the mutation succeeded.
 func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
-	details := map[int]*pb.MutationError{}
+	details := map[int]*pb.ItemError{}
 	for _, e := range resp.Errors {
 		details[int(e.Index)] = e
 	}
@@ -180,7 +188,7 @@ func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
 	return errs
 }
 
-func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest, reply *pb.IncrByBatchResponse) error {
+func (w *writeCall) batchIncrBy(ctx context.Context, req *pb.BatchIncrByRequest, reply *pb.BatchIncrByResponse) error {
 	all := req.Increments
 	states := make([]writeState, len(all))
 	results := make([]*pb.IncrementResult, len(all))
@@ -205,21 +213,15 @@ func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest,
 				results[i] = r
 			}
 		}
-		return convert(reply.Results, incrementError), true, nil
+		return incrementErrors(reply), true, nil
 	})
 	if err != nil {
 		return err
 	}
 
 	reply.Results = results
+	reply.Errors = encodeFailures(states)
 	reply.Token = req.Token
-	for i, s := range states {
-		if s.progress != applied {
-			e := s.result()
-			r := results[i]
-			r.ErrorReason, r.ErrorMessage, r.Retryable = e.itemReason(), e.Message, e.temporary()
-		}
-	}
 	return nil
 }
 

@@ -13,12 +13,13 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/lianadb/liana/clients/go/client"
+	_ "github.com/lianadb/liana/proto/liana/tools/v1" // registers its methods for allMethods
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // allMethods returns the methods of the API.
 func allMethods() (methods []protoreflect.MethodDescriptor) {
-	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
+	addFile := func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
 			service := file.Services().Get(i)
 			for j := range service.Methods().Len() {
@@ -26,7 +27,9 @@ func allMethods() (methods []protoreflect.MethodDescriptor) {
 			}
 		}
 		return true
-	})
+	}
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", addFile)
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.tools.v1", addFile)
 	return methods
 }
 
@@ -54,15 +57,15 @@ func TestEveryWriteHasAWriter(t *testing.T) {
 func TestOnlySafeCallsAreRetriedAfterAnUnknownOutcome(t *testing.T) {
 	// A method belongs here only if an attempt does no harm even when it arrives after any number of other calls.
 	safeWithoutWriter := map[protoreflect.Name]string{
-		"ListKeys":      "It only reads.",
-		"GetUpload":     "It only reads.",
-		"ReadBackup":    "It only reads.",
-		"DecodeChanges": "It only reads.",
-		"KeepBackup":    "It extends the lease of one backup.",
-		"InternLoadIds": "A string ID keeps its integer forever.",
-		"StageUpload":   "It names the upload and the part.",
-		"CommitUpload":  "It names the upload, which is decided only once.",
-		"AbortUpload":   "It names the upload, which is decided only once.",
+		"ListKeys":         "It only reads.",
+		"GetUpload":        "It only reads.",
+		"ReadBackup":       "It only reads.",
+		"DecodeChanges":    "It only reads.",
+		"RenewBackupLease": "It extends the lease of one backup.",
+		"InternLoadIds":    "A string ID keeps its integer forever.",
+		"StageUpload":      "It names the upload and the part.",
+		"CommitUpload":     "It names the upload, which is decided only once.",
+		"AbortUpload":      "It names the upload, which is decided only once.",
 	}
 
 	var mu sync.Mutex
@@ -86,7 +89,7 @@ func TestOnlySafeCallsAreRetriedAfterAnUnknownOutcome(t *testing.T) {
 		switch req := req.(type) { // An empty batch has nothing to retry.
 		case *pb.MutateEdgesRequest:
 			req.Mutations = []*pb.Mutation{{}}
-		case *pb.IncrByBatchRequest:
+		case *pb.BatchIncrByRequest:
 			req.Increments = []*pb.Increment{{}}
 		}
 		_ = conn.Invoke(t.Context(), "/"+string(m.Parent().FullName())+"/"+string(m.Name()), req, reply)

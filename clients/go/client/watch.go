@@ -133,7 +133,7 @@ func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch,
 		req.CompleteAfter = toMicros(q.CompleteAfter)
 	}
 	if q.FromOldest && q.ResumeToken == "" {
-		req.Start = pb.WatchStart_OLDEST
+		req.Start = pb.WatchStart_WATCH_START_OLDEST
 	}
 
 	return func(yield func(ChangeBatch, error) bool) {

@@ -134,7 +134,7 @@ func WithReceipt(name string) WriteOption {
 	return WriteOption{optionReceipt, func(o *writeOptions) { o.receipt = name }}
 }
 
-// AsImport makes MutateEdges, IncrByBatch, SetCounter or DeleteCounter report its changes with CauseImport. Use it
+// AsImport makes MutateEdges, BatchIncrBy, SetCounter or DeleteCounter report its changes with CauseImport. Use it
 // to load existing data without triggering notifications.
 func AsImport() WriteOption {
 	return WriteOption{optionImport, func(o *writeOptions) { o.cause = pb.Cause_IMPORT }}

@@ -120,7 +120,7 @@ func (m *Mark) Query(l graph.ListKey) (q edgelist.Query) {
 	if m.Clearing() {
 		q.Order = edgelist.ByTime
 		q.Since = m.Clear.Since
-		q.Until = m.Clear.Before
+		q.Until = m.Clear.Until
 	}
 	if c := m.Cursor; c.Type == l.Type && c.Dir == l.Dir && c.Next > 0 {
 		q.From = &edgelist.Key{Time: c.Time, ID: c.Next - 1}

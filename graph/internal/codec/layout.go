@@ -58,7 +58,7 @@ var layouts = indexLayouts(
 	layoutOf[UploadCommand]("Op UploadID Source Types Position Schema Part FeatureLevel Until"),
 	layoutOf[UploadState]("Upload Schema Load"),
 
-	layoutOf[graph.Clear]("Type Dir Before Since"),
+	layoutOf[graph.Clear]("Type Dir Until Since"),
 	layoutOf[graph.CounterRef]("Vertex Metric Key"),
 	layoutOf[graph.EdgeName]("Type Src Dst Hidden"),
 	layoutOf[graph.ListKey]("Vertex Type Dir"),

@@ -36,9 +36,9 @@ func TombstoneRef(l graph.ListKey, neighbor uint64) counter.Ref {
 // The most recently cleared period has the index 0.
 //
 //	the key of the list's tombstone | 2 × index, plus 1 for the end [1]
-func PeriodTombstoneRefs(l graph.ListKey, index int) (since, before counter.Ref) {
+func PeriodTombstoneRefs(l graph.ListKey, index int) (since, until counter.Ref) {
 	list := TombstoneRef(l, AllNeighbors)
 	since = counter.Ref{Slot: list.Slot, Row: append(slices.Clip(list.Row), byte(2*index))}
-	before = counter.Ref{Slot: list.Slot, Row: append(list.Row, byte(2*index+1))}
-	return since, before
+	until = counter.Ref{Slot: list.Slot, Row: append(list.Row, byte(2*index+1))}
+	return since, until
 }

@@ -20,9 +20,9 @@ import (
 // randomClear selects a list and a period in the ranges that graphtest.RandomMutation uses.
 func randomClear(rng *rand.Rand, types ...graph.EdgeType) (graph.Vertex, graph.Clear) {
 	def := graphtest.EdgeDef(types[rng.Intn(len(types))])
-	c := graph.Clear{Type: def.ID, Dir: graph.Direction(rng.Intn(2)), Before: 1 + rng.Int63n(55)}
+	c := graph.Clear{Type: def.ID, Dir: graph.Direction(rng.Intn(2)), Until: 1 + rng.Int63n(55)}
 	if rng.Intn(2) == 0 {
-		c.Since = rng.Int63n(c.Before)
+		c.Since = rng.Int63n(c.Until)
 	}
 	v := graph.Vertex{Type: def.From, ID: uint64(rng.Intn(6))}
 	if c.Dir == graph.In {
@@ -61,12 +61,12 @@ func (s *jobCluster) clearEdges(v graph.Vertex, c graph.Clear, commit bool) code
 	s.t.Helper()
 	res := s.startJob(graph.JobRequest{Op: graph.VertexClear, Vertex: v, Clear: c}, commit)
 	for k, e := range s.model {
-		tooNew := c.Before != 0 && e.Time >= c.Before
+		tooNew := c.Until != 0 && e.Time >= c.Until
 		if res.Rejected != nil || !inClearedList(k, v, c) || tooNew || e.Time < c.Since {
 			continue
 		}
 		delete(s.model, k)
-		if src, _ := k.Ends(); c.Before == 0 && e.Time > s.now() && src != v {
+		if src, _ := k.Ends(); c.Until == 0 && e.Time > s.now() && src != v {
 			s.uncertain[k] = true // The job finds a future edge only if its inverse has arrived.
 		}
 	}
@@ -118,7 +118,7 @@ func TestClearOfPeriodSparesEdgeThatLeftIt(t *testing.T) {
 	s.mutateEdge(likeAt(graph.OpAdd, x, n, 20), true)
 	s.drain()
 
-	s.clearEdges(graph.Vertex{Type: 2, ID: n}, graph.Clear{Type: 1, Dir: graph.In, Since: 10, Before: 30}, true)
+	s.clearEdges(graph.Vertex{Type: 2, ID: n}, graph.Clear{Type: 1, Dir: graph.In, Since: 10, Until: 30}, true)
 	s.finishScan(1)
 	s.write(likeAt(graph.OpUpdate, x, n, 5), true)
 	s.model.Apply(likeAt(graph.OpAdd, x, n, 5))
@@ -131,7 +131,7 @@ func TestClearedPeriodsDefeatOnlyTheirOwnAdds(t *testing.T) {
 		s := newByTimeCluster(t, 2)
 		v := graph.Vertex{Type: 1 + graph.VertexType(dir), ID: 30}
 		for i := range int64(9) {
-			s.clearEdges(v, graph.Clear{Type: 1, Dir: dir, Since: 3*i + 1, Before: 3*i + 3}, true)
+			s.clearEdges(v, graph.Clear{Type: 1, Dir: dir, Since: 3*i + 1, Until: 3*i + 3}, true)
 			s.finishJobs()
 		}
 
@@ -192,7 +192,7 @@ func TestClearAndOtherJobs(t *testing.T) {
 			t.Fatalf("%s: got %v, want %v", what, res.Rejected, want)
 		}
 	}
-	oldLikes := graph.Clear{Type: 1, Before: 2}
+	oldLikes := graph.Clear{Type: 1, Until: 2}
 	first := s.clearEdges(user, oldLikes, true).Job
 	if first.State != graph.VertexActive || first.Total != 1 {
 		t.Errorf("got job %+v, want one edge to clear and an active vertex", first)
@@ -203,7 +203,7 @@ func TestClearAndOtherJobs(t *testing.T) {
 	if again := s.clearEdges(user, oldLikes, true).Job; again != first {
 		t.Errorf("repeated clear: got job %+v, want %+v", again, first)
 	}
-	if job := s.clearEdges(user, graph.Clear{Type: 1, Before: 3}, true).Job; job.Total != 2 {
+	if job := s.clearEdges(user, graph.Clear{Type: 1, Until: 3}, true).Job; job.Total != 2 {
 		t.Errorf("clear with a later time: got job %+v, want two edges", job)
 	}
 	expect("clear of another list", s.clearEdges(user, graph.Clear{Type: 4}, true), graph.ErrVertexBusy)
@@ -214,7 +214,7 @@ func TestClearAndOtherJobs(t *testing.T) {
 	s.markVertex(graph.VertexHide, user, true)
 	expect("clear during a hide", s.clearEdges(user, oldLikes, true), graph.ErrVertexBusy)
 	s.finishJobs()
-	expect("clear of a hidden vertex", s.clearEdges(user, graph.Clear{Type: 1, Before: 4}, true), nil)
+	expect("clear of a hidden vertex", s.clearEdges(user, graph.Clear{Type: 1, Until: 4}, true), nil)
 	expect("unhide during a clear", s.markVertex(graph.VertexUnhide, user, true), graph.ErrVertexBusy)
 	s.finishAndVerify()
 	if state := s.machines[0].VertexState(user); state != graph.VertexHidden {
@@ -289,7 +289,7 @@ func (s *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 		}
 		for k, e := range s.model {
 			vertexDeleted := req.Op == graph.VertexDelete && k.Touches(v)
-			cleared := inClearedList(k, v, c) && c.Since <= e.Time && e.Time < c.Before
+			cleared := inClearedList(k, v, c) && c.Since <= e.Time && e.Time < c.Until
 			if e.Time <= deleted[k] || vertexDeleted || cleared {
 				delete(s.model, k)
 			}

@@ -15,14 +15,14 @@ import (
 const maxClearedPeriods = 8
 
 type clearedPeriod struct {
-	since, before int64
-	expireAt      int64
+	since, until int64
+	expireAt     int64
 }
 
 // clearedPeriods returns the periods that l remembers, most recent first.
 func (ew *edgeWriter) clearedPeriods(l graph.ListKey) (periods []clearedPeriod, _ error) {
 	for i := range maxClearedPeriods {
-		sinceRef, beforeRef := codec.PeriodTombstoneRefs(l, i)
+		sinceRef, untilRef := codec.PeriodTombstoneRefs(l, i)
 		since, err := ew.counters.state.Get(sinceRef, ew.meta.clock.Now)
 		if err != nil {
 			return nil, err
@@ -31,11 +31,11 @@ func (ew *edgeWriter) clearedPeriods(l graph.ListKey) (periods []clearedPeriod, 
 			break
 		}
 
-		before, err := ew.counters.state.Get(beforeRef, ew.meta.clock.Now)
+		until, err := ew.counters.state.Get(untilRef, ew.meta.clock.Now)
 		if err != nil {
 			return nil, err
 		}
-		periods = append(periods, clearedPeriod{since: since.Value, before: before.Value, expireAt: since.ExpireAt})
+		periods = append(periods, clearedPeriod{since: since.Value, until: until.Value, expireAt: since.ExpireAt})
 	}
 	return periods, nil
 }
@@ -43,7 +43,7 @@ func (ew *edgeWriter) clearedPeriods(l graph.ListKey) (periods []clearedPeriod, 
 func (ew *edgeWriter) isInClearedPeriod(l graph.ListKey, time int64) (bool, error) {
 	periods, err := ew.clearedPeriods(l)
 	return slices.ContainsFunc(periods, func(p clearedPeriod) bool {
-		return p.since <= time && time < p.before && !ew.isFromWrongClock(p.before)
+		return p.since <= time && time < p.until && !ew.isFromWrongClock(p.until)
 	}), err
 }
 
@@ -63,18 +63,18 @@ func (ew *edgeWriter) rememberPeriod(def *graph.EdgeTypeDef, l graph.ListKey, ad
 		added.expireAt = max(added.expireAt, periods[0].expireAt)
 
 		if periods[0].since == added.since { // A repeated clear displaces nothing.
-			added.before = max(added.before, periods[0].before)
+			added.until = max(added.until, periods[0].until)
 			periods = periods[1:]
 		}
 	}
 	periods = slices.Insert(periods, 0, added)
 
 	for i, p := range periods[:min(len(periods), maxClearedPeriods)] {
-		since, before := codec.PeriodTombstoneRefs(l, i)
+		since, until := codec.PeriodTombstoneRefs(l, i)
 		if err := ew.counters.putState(since, p.since, p.expireAt); err != nil {
 			return err
 		}
-		if err := ew.counters.putState(before, p.before, p.expireAt); err != nil {
+		if err := ew.counters.putState(until, p.until, p.expireAt); err != nil {
 			return err
 		}
 	}

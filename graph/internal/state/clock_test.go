@@ -62,7 +62,7 @@ func TestWriteWithoutTimeWinsAgainstFutureTime(t *testing.T) {
 func TestAddWithoutTimeWinsAgainstFutureClear(t *testing.T) {
 	s := newByTimeCluster(t, 2)
 	user, note := graphtest.CrossShardPair()
-	s.clearEdges(graph.Vertex{Type: 2, ID: note}, graph.Clear{Type: 1, Dir: graph.In, Before: 120e6}, true)
+	s.clearEdges(graph.Vertex{Type: 2, ID: note}, graph.Clear{Type: 1, Dir: graph.In, Until: 120e6}, true)
 	s.finishJobs()
 	s.write(likeAt(graph.OpAdd, user, note, 0), true)
 	s.model.Apply(likeAt(graph.OpAdd, user, note, s.now()))

@@ -144,7 +144,7 @@ func TestReplicasAgreeOnContradictoryRecords(t *testing.T) {
 			for _, r := range replicas {
 				r.receive(rec)
 				if step%100 == 99 {
-					clear := graph.Clear{Type: likes.Type, Dir: graph.In, Before: int64(2 + step/100)}
+					clear := graph.Clear{Type: likes.Type, Dir: graph.In, Until: int64(2 + step/100)}
 					mark := codec.MarkCommand{Vertex: likes.Vertex, Op: graph.VertexClear, Clear: clear}
 					graphtest.MustApply(t, r.Machine, 1, codec.EncodeMarks(mark))
 				}

@@ -132,7 +132,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 		{DerivedName: codec.DerivedName{Vertex: 3, Metric: 4}, UpTo: codec.VertexPrefix{}},
 	}.Encode())
 	line("cmd clear", codec.EncodeMarks(codec.MarkCommand{
-		Op: graph.VertexClear, Vertex: note, Clear: graph.Clear{Type: 1, Dir: graph.In, Since: 200, Before: 300},
+		Op: graph.VertexClear, Vertex: note, Clear: graph.Clear{Type: 1, Dir: graph.In, Since: 200, Until: 300},
 	}))
 	line("cmd mark", codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexHide, Vertex: note}))
 	line("cmd mark with a writer", codec.EncodeMarks(codec.MarkCommand{
@@ -347,7 +347,7 @@ func sampleMark() *codec.Mark {
 	return &codec.Mark{
 		State: graph.VertexHiding, Job: 77, StartTime: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80,
 		Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Next: 9, Time: 11}, Scanned: true,
-		Clear: graph.Clear{Type: 3, Dir: graph.In, Before: 12},
+		Clear: graph.Clear{Type: 3, Dir: graph.In, Until: 12},
 	}
 }
 

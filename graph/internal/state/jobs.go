@@ -118,7 +118,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	case !clearing || !def.HasVariant(old.Clear.Type),
 		cmd.Clear.Dir != old.Clear.Dir || cmd.Clear.Since != old.Clear.Since:
 		return codec.MarkResult{Job: old.Describe(v), Rejected: graph.ErrVertexBusy}, nil
-	case cmd.Clear.Before != 0 && cmd.Clear.Before <= old.Clear.Before:
+	case cmd.Clear.Until != 0 && cmd.Clear.Until <= old.Clear.Until:
 		jr.logRedundantRequest(cmd, old)
 		return codec.MarkResult{Job: old.Describe(v)}, nil
 	}
@@ -174,7 +174,7 @@ func (jr *jobRunner) logRedundantRequest(cmd codec.MarkCommand, running codec.Ma
 	request := running
 	request.Job = uint64(jr.log.reserve())
 	request.Caller = cmd.Caller
-	request.Clear.Before = cmd.Clear.Before
+	request.Clear.Until = cmd.Clear.Until
 	jr.log.appendState(codec.MarkKey(nil, cmd.Vertex), request.Encode())
 }
 
@@ -206,16 +206,16 @@ func (jr *jobRunner) setAndLog(v graph.Vertex, mark codec.Mark) {
 // continues the old one with a later bound.
 func (jr *jobRunner) startClear(v graph.Vertex, c graph.Clear, old, mark *codec.Mark) error {
 	mark.Clear = c
-	before := cmp.Or(c.Before, mark.StartTime+1)
-	mark.Clear.Before = max(before, old.Clear.Before)
+	until := cmp.Or(c.Until, mark.StartTime+1)
+	mark.Clear.Until = max(until, old.Clear.Until)
 	if old.Clearing() {
 		mark.StartTime = old.StartTime
 		mark.Done = old.Done
 	}
-	if err := jr.rememberJob(v, mark, before-1); err != nil {
+	if err := jr.rememberJob(v, mark, until-1); err != nil {
 		return err
 	}
-	if c.Before != 0 {
+	if c.Until != 0 {
 		return nil
 	}
 	// The clock of another shard, or of a client, may have been ahead of this shard's.
@@ -227,7 +227,7 @@ func (jr *jobRunner) startClear(v graph.Vertex, c graph.Clear, old, mark *codec.
 func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 	remaining := codec.MaxStepEdges
 	for _, l := range mark.ListsToScan(jr.meta.schema, v) {
-		since := max(mark.Clear.Since, mark.Clear.Before)
+		since := max(mark.Clear.Since, mark.Clear.Until)
 		q := edgelist.Query{Order: edgelist.ByTime, Descending: true, Since: since, Until: math.MaxInt64}
 		edges, err := jr.readEdges(l, q, remaining+1)
 		if err != nil {
@@ -239,7 +239,7 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 
 		for _, e := range edges {
 			if remaining == 0 {
-				mark.Clear.Before = e.Time + 1
+				mark.Clear.Until = e.Time + 1
 				break
 			}
 			if err := jr.processEdge(l, e.ID, deleteRequest(codec.DeleteAtTime, e.Time)); err != nil {
@@ -268,7 +268,7 @@ func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) e
 		} else {
 			// The period ends now at the latest, so that it cannot cover the writes that have no time.
 			end := min(time, jr.log.clock.last) + 1
-			err = jr.edges.rememberPeriod(def, l, clearedPeriod{since: mark.Clear.Since, before: end})
+			err = jr.edges.rememberPeriod(def, l, clearedPeriod{since: mark.Clear.Since, until: end})
 		}
 		if err != nil {
 			return err
@@ -309,7 +309,7 @@ func (jr *jobRunner) countList(key graph.ListKey, mark *codec.Mark) (uint64, err
 		return l.w.Count(), nil
 	}
 
-	n, err := l.w.CountWindow(mark.Clear.Since, mark.Clear.Before)
+	n, err := l.w.CountWindow(mark.Clear.Since, mark.Clear.Until)
 	if err != nil {
 		return inHead, l.wrap(err)
 	}
@@ -420,7 +420,7 @@ func jobRequest(mark *codec.Mark, edgeTime int64) codec.Record {
 		// The edge may get a time outside the period before the request arrives.
 		return deleteRequest(codec.DeleteAtTime, edgeTime)
 	case mark.Clearing():
-		return deleteRequest(codec.DeleteUpToTime, mark.Clear.Before-1)
+		return deleteRequest(codec.DeleteUpToTime, mark.Clear.Until-1)
 	case mark.State == graph.VertexDeleting:
 		return deleteRequest(codec.DeleteAnyTime, mark.StartTime)
 	case mark.State == graph.VertexHiding:

@@ -352,7 +352,7 @@ func (s *jobCluster) step(rng *rand.Rand, n int) {
 	case n == 25:
 		v, c := randomClear(rng, 1, 1, 4, graphtest.FriendType)
 		if rng.Intn(3) == 0 {
-			c.Before = 0
+			c.Until = 0
 		}
 		s.clearEdges(v, c, rng.Intn(2) == 0)
 	case n == 23 && rng.Intn(20) == 0:

@@ -148,7 +148,7 @@ func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
 
 	old := jr.marks.byVertex[v]
 	sameJob := old.Running() && mark.Running() && old.StartTime == mark.StartTime
-	if sameJob && mark.Clear.Before <= old.Clear.Before {
+	if sameJob && mark.Clear.Until <= old.Clear.Until {
 		return nil // The record adds no work. See logRedundantRequest.
 	}
 

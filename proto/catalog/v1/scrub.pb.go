@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Scrub is the state of the background check. The catalog stores it without decoding it, so a new
+// Scrub is the state of the cluster's scrub. The catalog stores it without decoding it, so a new
 // field needs no feature level. Times are in seconds since the Unix epoch.
 type Scrub struct {
 	state protoimpl.MessageState `protogen:"open.v1"`

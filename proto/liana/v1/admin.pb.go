@@ -22,88 +22,6 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type InitClusterRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The cluster serves nothing until Uploads has committed a restore. The call also succeeds on a cluster that is
-	// still in that state, so that a failed restore can be repeated.
-	ForRestore    bool `protobuf:"varint,1,opt,name=for_restore,json=forRestore,proto3" json:"for_restore,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *InitClusterRequest) Reset() {
-	*x = InitClusterRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *InitClusterRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*InitClusterRequest) ProtoMessage() {}
-
-func (x *InitClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use InitClusterRequest.ProtoReflect.Descriptor instead.
-func (*InitClusterRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *InitClusterRequest) GetForRestore() bool {
-	if x != nil {
-		return x.ForRestore
-	}
-	return false
-}
-
-type InitClusterResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *InitClusterResponse) Reset() {
-	*x = InitClusterResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *InitClusterResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*InitClusterResponse) ProtoMessage() {}
-
-func (x *InitClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use InitClusterResponse.ProtoReflect.Descriptor instead.
-func (*InitClusterResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{1}
-}
-
 type GetSchemaRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -112,7 +30,7 @@ type GetSchemaRequest struct {
 
 func (x *GetSchemaRequest) Reset() {
 	*x = GetSchemaRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	mi := &file_liana_v1_admin_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -124,7 +42,7 @@ func (x *GetSchemaRequest) String() string {
 func (*GetSchemaRequest) ProtoMessage() {}
 
 func (x *GetSchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	mi := &file_liana_v1_admin_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -137,7 +55,7 @@ func (x *GetSchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSchemaRequest.ProtoReflect.Descriptor instead.
 func (*GetSchemaRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
 type GetSchemaResponse struct {
@@ -153,7 +71,7 @@ type GetSchemaResponse struct {
 
 func (x *GetSchemaResponse) Reset() {
 	*x = GetSchemaResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	mi := &file_liana_v1_admin_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -165,7 +83,7 @@ func (x *GetSchemaResponse) String() string {
 func (*GetSchemaResponse) ProtoMessage() {}
 
 func (x *GetSchemaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	mi := &file_liana_v1_admin_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -178,7 +96,7 @@ func (x *GetSchemaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSchemaResponse.ProtoReflect.Descriptor instead.
 func (*GetSchemaResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *GetSchemaResponse) GetYaml() string {
@@ -218,7 +136,7 @@ type PutSchemaRequest struct {
 
 func (x *PutSchemaRequest) Reset() {
 	*x = PutSchemaRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	mi := &file_liana_v1_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -230,7 +148,7 @@ func (x *PutSchemaRequest) String() string {
 func (*PutSchemaRequest) ProtoMessage() {}
 
 func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	mi := &file_liana_v1_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -243,7 +161,7 @@ func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaRequest.ProtoReflect.Descriptor instead.
 func (*PutSchemaRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PutSchemaRequest) GetYaml() string {
@@ -295,7 +213,7 @@ type PutSchemaResponse struct {
 
 func (x *PutSchemaResponse) Reset() {
 	*x = PutSchemaResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +225,7 @@ func (x *PutSchemaResponse) String() string {
 func (*PutSchemaResponse) ProtoMessage() {}
 
 func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +238,7 @@ func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaResponse.ProtoReflect.Descriptor instead.
 func (*PutSchemaResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PutSchemaResponse) GetVersion() uint64 {
@@ -379,7 +297,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -391,7 +309,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -404,7 +322,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CheckRequest) GetCluster() bool {
@@ -449,7 +367,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -461,7 +379,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -474,7 +392,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CheckResponse) GetLists() uint64 {
@@ -568,7 +486,7 @@ type ExportEdgesRequest struct {
 
 func (x *ExportEdgesRequest) Reset() {
 	*x = ExportEdgesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +498,7 @@ func (x *ExportEdgesRequest) String() string {
 func (*ExportEdgesRequest) ProtoMessage() {}
 
 func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +511,7 @@ func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ExportEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExportEdgesRequest) GetType() string {
@@ -622,7 +540,7 @@ type ExportEdgesResponse struct {
 
 func (x *ExportEdgesResponse) Reset() {
 	*x = ExportEdgesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +552,7 @@ func (x *ExportEdgesResponse) String() string {
 func (*ExportEdgesResponse) ProtoMessage() {}
 
 func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +565,7 @@ func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ExportEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ExportEdgesResponse) GetEdges() []*Edge {
@@ -672,7 +590,7 @@ type ExportCountersRequest struct {
 
 func (x *ExportCountersRequest) Reset() {
 	*x = ExportCountersRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -684,7 +602,7 @@ func (x *ExportCountersRequest) String() string {
 func (*ExportCountersRequest) ProtoMessage() {}
 
 func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -697,7 +615,7 @@ func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersRequest.ProtoReflect.Descriptor instead.
 func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 type ExportCountersResponse struct {
@@ -711,7 +629,7 @@ type ExportCountersResponse struct {
 
 func (x *ExportCountersResponse) Reset() {
 	*x = ExportCountersResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +641,7 @@ func (x *ExportCountersResponse) String() string {
 func (*ExportCountersResponse) ProtoMessage() {}
 
 func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +654,7 @@ func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersResponse.ProtoReflect.Descriptor instead.
 func (*ExportCountersResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExportCountersResponse) GetCounters() []*ExportedCounter {
@@ -770,7 +688,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +700,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +713,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExportedCounter) GetVertex() *Vertex {
@@ -855,7 +773,7 @@ type ExportVerticesRequest struct {
 
 func (x *ExportVerticesRequest) Reset() {
 	*x = ExportVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -867,7 +785,7 @@ func (x *ExportVerticesRequest) String() string {
 func (*ExportVerticesRequest) ProtoMessage() {}
 
 func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -880,7 +798,7 @@ func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ExportVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportVerticesRequest) GetVertexType() string {
@@ -920,7 +838,7 @@ type ExportedCount struct {
 
 func (x *ExportedCount) Reset() {
 	*x = ExportedCount{}
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +850,7 @@ func (x *ExportedCount) String() string {
 func (*ExportedCount) ProtoMessage() {}
 
 func (x *ExportedCount) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +863,7 @@ func (x *ExportedCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCount.ProtoReflect.Descriptor instead.
 func (*ExportedCount) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportedCount) GetType() string {
@@ -988,7 +906,7 @@ type ExportVerticesResponse struct {
 
 func (x *ExportVerticesResponse) Reset() {
 	*x = ExportVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1000,7 +918,7 @@ func (x *ExportVerticesResponse) String() string {
 func (*ExportVerticesResponse) ProtoMessage() {}
 
 func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1013,7 +931,7 @@ func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ExportVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportVerticesResponse) GetVertices() []*ExportedVertex {
@@ -1043,7 +961,7 @@ type ExportedVertex struct {
 
 func (x *ExportedVertex) Reset() {
 	*x = ExportedVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1055,7 +973,7 @@ func (x *ExportedVertex) String() string {
 func (*ExportedVertex) ProtoMessage() {}
 
 func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1068,7 +986,7 @@ func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedVertex.ProtoReflect.Descriptor instead.
 func (*ExportedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExportedVertex) GetId() string {
@@ -1093,7 +1011,7 @@ type ListHiddenVerticesRequest struct {
 
 func (x *ListHiddenVerticesRequest) Reset() {
 	*x = ListHiddenVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1023,7 @@ func (x *ListHiddenVerticesRequest) String() string {
 func (*ListHiddenVerticesRequest) ProtoMessage() {}
 
 func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1036,7 @@ func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHiddenVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ListHiddenVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 type ListHiddenVerticesResponse struct {
@@ -1133,7 +1051,7 @@ type ListHiddenVerticesResponse struct {
 
 func (x *ListHiddenVerticesResponse) Reset() {
 	*x = ListHiddenVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1063,7 @@ func (x *ListHiddenVerticesResponse) String() string {
 func (*ListHiddenVerticesResponse) ProtoMessage() {}
 
 func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1076,7 @@ func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHiddenVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ListHiddenVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListHiddenVerticesResponse) GetVertices() []*HiddenVertex {
@@ -1189,7 +1107,7 @@ type HiddenVertex struct {
 
 func (x *HiddenVertex) Reset() {
 	*x = HiddenVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1119,7 @@ func (x *HiddenVertex) String() string {
 func (*HiddenVertex) ProtoMessage() {}
 
 func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1132,7 @@ func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HiddenVertex.ProtoReflect.Descriptor instead.
 func (*HiddenVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HiddenVertex) GetVertex() *Vertex {
@@ -1246,7 +1164,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1176,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1189,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 type GetStatusResponse struct {
@@ -1287,7 +1205,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1217,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1230,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -1375,7 +1293,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[22]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1305,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[22]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1318,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1487,7 +1405,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1417,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1430,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -1540,11 +1458,7 @@ var File_liana_v1_admin_proto protoreflect.FileDescriptor
 
 const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"5\n" +
-	"\x12InitClusterRequest\x12\x1f\n" +
-	"\vfor_restore\x18\x01 \x01(\bR\n" +
-	"forRestore\"\x15\n" +
-	"\x13InitClusterResponse\"\x12\n" +
+	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
 	"\x10GetSchemaRequest\"U\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
@@ -1648,10 +1562,8 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x01R\x04done2\xc4\a\n" +
-	"\x05Admin\x12V\n" +
-	"\vInitCluster\x12\x1c.liana.v1.InitClusterRequest\x1a\x1d.liana.v1.InitClusterResponse\"\n" +
-	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12`\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done2\xec\x06\n" +
+	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/schema\x12e\n" +
 	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\x1f\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
@@ -1678,70 +1590,66 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 	return file_liana_v1_admin_proto_rawDescData
 }
 
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_liana_v1_admin_proto_goTypes = []any{
-	(*InitClusterRequest)(nil),         // 0: liana.v1.InitClusterRequest
-	(*InitClusterResponse)(nil),        // 1: liana.v1.InitClusterResponse
-	(*GetSchemaRequest)(nil),           // 2: liana.v1.GetSchemaRequest
-	(*GetSchemaResponse)(nil),          // 3: liana.v1.GetSchemaResponse
-	(*PutSchemaRequest)(nil),           // 4: liana.v1.PutSchemaRequest
-	(*PutSchemaResponse)(nil),          // 5: liana.v1.PutSchemaResponse
-	(*CheckRequest)(nil),               // 6: liana.v1.CheckRequest
-	(*CheckResponse)(nil),              // 7: liana.v1.CheckResponse
-	(*ExportEdgesRequest)(nil),         // 8: liana.v1.ExportEdgesRequest
-	(*ExportEdgesResponse)(nil),        // 9: liana.v1.ExportEdgesResponse
-	(*ExportCountersRequest)(nil),      // 10: liana.v1.ExportCountersRequest
-	(*ExportCountersResponse)(nil),     // 11: liana.v1.ExportCountersResponse
-	(*ExportedCounter)(nil),            // 12: liana.v1.ExportedCounter
-	(*ExportVerticesRequest)(nil),      // 13: liana.v1.ExportVerticesRequest
-	(*ExportedCount)(nil),              // 14: liana.v1.ExportedCount
-	(*ExportVerticesResponse)(nil),     // 15: liana.v1.ExportVerticesResponse
-	(*ExportedVertex)(nil),             // 16: liana.v1.ExportedVertex
-	(*ListHiddenVerticesRequest)(nil),  // 17: liana.v1.ListHiddenVerticesRequest
-	(*ListHiddenVerticesResponse)(nil), // 18: liana.v1.ListHiddenVerticesResponse
-	(*HiddenVertex)(nil),               // 19: liana.v1.HiddenVertex
-	(*GetStatusRequest)(nil),           // 20: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),          // 21: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),                // 22: liana.v1.ShardStatus
-	(*Backfill)(nil),                   // 23: liana.v1.Backfill
-	(*Vertex)(nil),                     // 24: liana.v1.Vertex
-	(*Edge)(nil),                       // 25: liana.v1.Edge
-	(Direction)(0),                     // 26: liana.v1.Direction
-	(*Health)(nil),                     // 27: liana.v1.Health
+	(*GetSchemaRequest)(nil),           // 0: liana.v1.GetSchemaRequest
+	(*GetSchemaResponse)(nil),          // 1: liana.v1.GetSchemaResponse
+	(*PutSchemaRequest)(nil),           // 2: liana.v1.PutSchemaRequest
+	(*PutSchemaResponse)(nil),          // 3: liana.v1.PutSchemaResponse
+	(*CheckRequest)(nil),               // 4: liana.v1.CheckRequest
+	(*CheckResponse)(nil),              // 5: liana.v1.CheckResponse
+	(*ExportEdgesRequest)(nil),         // 6: liana.v1.ExportEdgesRequest
+	(*ExportEdgesResponse)(nil),        // 7: liana.v1.ExportEdgesResponse
+	(*ExportCountersRequest)(nil),      // 8: liana.v1.ExportCountersRequest
+	(*ExportCountersResponse)(nil),     // 9: liana.v1.ExportCountersResponse
+	(*ExportedCounter)(nil),            // 10: liana.v1.ExportedCounter
+	(*ExportVerticesRequest)(nil),      // 11: liana.v1.ExportVerticesRequest
+	(*ExportedCount)(nil),              // 12: liana.v1.ExportedCount
+	(*ExportVerticesResponse)(nil),     // 13: liana.v1.ExportVerticesResponse
+	(*ExportedVertex)(nil),             // 14: liana.v1.ExportedVertex
+	(*ListHiddenVerticesRequest)(nil),  // 15: liana.v1.ListHiddenVerticesRequest
+	(*ListHiddenVerticesResponse)(nil), // 16: liana.v1.ListHiddenVerticesResponse
+	(*HiddenVertex)(nil),               // 17: liana.v1.HiddenVertex
+	(*GetStatusRequest)(nil),           // 18: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),          // 19: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),                // 20: liana.v1.ShardStatus
+	(*Backfill)(nil),                   // 21: liana.v1.Backfill
+	(*Vertex)(nil),                     // 22: liana.v1.Vertex
+	(*Edge)(nil),                       // 23: liana.v1.Edge
+	(Direction)(0),                     // 24: liana.v1.Direction
+	(*Health)(nil),                     // 25: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
-	24, // 0: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	25, // 1: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	12, // 2: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	24, // 3: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	14, // 4: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
-	26, // 5: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
-	16, // 6: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
-	19, // 7: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
-	24, // 8: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
-	22, // 9: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	27, // 10: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	23, // 11: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	0,  // 12: liana.v1.Admin.InitCluster:input_type -> liana.v1.InitClusterRequest
-	2,  // 13: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	4,  // 14: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	6,  // 15: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	8,  // 16: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	10, // 17: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	13, // 18: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
-	17, // 19: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
-	20, // 20: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	1,  // 21: liana.v1.Admin.InitCluster:output_type -> liana.v1.InitClusterResponse
-	3,  // 22: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	5,  // 23: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	7,  // 24: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	9,  // 25: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	11, // 26: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	15, // 27: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
-	18, // 28: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
-	21, // 29: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	21, // [21:30] is the sub-list for method output_type
-	12, // [12:21] is the sub-list for method input_type
+	22, // 0: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	23, // 1: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	10, // 2: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	22, // 3: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	12, // 4: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
+	24, // 5: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
+	14, // 6: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
+	17, // 7: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
+	22, // 8: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
+	20, // 9: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	25, // 10: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	21, // 11: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	0,  // 12: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	2,  // 13: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	4,  // 14: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	6,  // 15: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	8,  // 16: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	11, // 17: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
+	15, // 18: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
+	18, // 19: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	1,  // 20: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	3,  // 21: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	5,  // 22: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	7,  // 23: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	9,  // 24: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	13, // 25: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
+	16, // 26: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
+	19, // 27: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	20, // [20:28] is the sub-list for method output_type
+	12, // [12:20] is the sub-list for method input_type
 	12, // [12:12] is the sub-list for extension type_name
 	12, // [12:12] is the sub-list for extension extendee
 	0,  // [0:12] is the sub-list for field type_name
@@ -1761,7 +1669,7 @@ func file_liana_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

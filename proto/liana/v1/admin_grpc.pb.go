@@ -19,7 +19,6 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Admin_InitCluster_FullMethodName        = "/liana.v1.Admin/InitCluster"
 	Admin_GetSchema_FullMethodName          = "/liana.v1.Admin/GetSchema"
 	Admin_PutSchema_FullMethodName          = "/liana.v1.Admin/PutSchema"
 	Admin_Check_FullMethodName              = "/liana.v1.Admin/Check"
@@ -34,15 +33,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Admin creates a cluster, manages its schema, and verifies and exports data. A node runs at most two
-// checks or exports at a time and rejects more with TOO_MANY_SCANS.
+// Admin manages the schema, and verifies and exports data. A node runs at most two checks or exports
+// at a time and rejects more with TOO_MANY_SCANS.
 type AdminClient interface {
-	// Creates a cluster from the settings of the responding node, which must be empty and have the storage role.
-	// The caller needs an admin key of that node's auth.initial_keys_file or auth.admin_key_file.
-	//
-	// The call fails with CLUSTER_EXISTS if the node or a peer in its cluster.join belongs to a cluster, and with
-	// NOT_READY if a peer does not respond. The cluster accepts writes once its shards have all their replicas.
-	InitCluster(ctx context.Context, in *InitClusterRequest, opts ...grpc.CallOption) (*InitClusterResponse, error)
 	// Returns the current schema.
 	GetSchema(ctx context.Context, in *GetSchemaRequest, opts ...grpc.CallOption) (*GetSchemaResponse, error)
 	// Applies a schema to the cluster.
@@ -79,16 +72,6 @@ type adminClient struct {
 
 func NewAdminClient(cc grpc.ClientConnInterface) AdminClient {
 	return &adminClient{cc}
-}
-
-func (c *adminClient) InitCluster(ctx context.Context, in *InitClusterRequest, opts ...grpc.CallOption) (*InitClusterResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(InitClusterResponse)
-	err := c.cc.Invoke(ctx, Admin_InitCluster_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
 }
 
 func (c *adminClient) GetSchema(ctx context.Context, in *GetSchemaRequest, opts ...grpc.CallOption) (*GetSchemaResponse, error) {
@@ -220,15 +203,9 @@ func (c *adminClient) GetStatus(ctx context.Context, in *GetStatusRequest, opts 
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
 //
-// Admin creates a cluster, manages its schema, and verifies and exports data. A node runs at most two
-// checks or exports at a time and rejects more with TOO_MANY_SCANS.
+// Admin manages the schema, and verifies and exports data. A node runs at most two checks or exports
+// at a time and rejects more with TOO_MANY_SCANS.
 type AdminServer interface {
-	// Creates a cluster from the settings of the responding node, which must be empty and have the storage role.
-	// The caller needs an admin key of that node's auth.initial_keys_file or auth.admin_key_file.
-	//
-	// The call fails with CLUSTER_EXISTS if the node or a peer in its cluster.join belongs to a cluster, and with
-	// NOT_READY if a peer does not respond. The cluster accepts writes once its shards have all their replicas.
-	InitCluster(context.Context, *InitClusterRequest) (*InitClusterResponse, error)
 	// Returns the current schema.
 	GetSchema(context.Context, *GetSchemaRequest) (*GetSchemaResponse, error)
 	// Applies a schema to the cluster.
@@ -267,9 +244,6 @@ type AdminServer interface {
 // pointer dereference when methods are called.
 type UnimplementedAdminServer struct{}
 
-func (UnimplementedAdminServer) InitCluster(context.Context, *InitClusterRequest) (*InitClusterResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method InitCluster not implemented")
-}
 func (UnimplementedAdminServer) GetSchema(context.Context, *GetSchemaRequest) (*GetSchemaResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetSchema not implemented")
 }
@@ -313,24 +287,6 @@ func RegisterAdminServer(s grpc.ServiceRegistrar, srv AdminServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&Admin_ServiceDesc, srv)
-}
-
-func _Admin_InitCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(InitClusterRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(AdminServer).InitCluster(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Admin_InitCluster_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AdminServer).InitCluster(ctx, req.(*InitClusterRequest))
-	}
-	return interceptor(ctx, in, info, handler)
 }
 
 func _Admin_GetSchema_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -449,10 +405,6 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "liana.v1.Admin",
 	HandlerType: (*AdminServer)(nil),
 	Methods: []grpc.MethodDesc{
-		{
-			MethodName: "InitCluster",
-			Handler:    _Admin_InitCluster_Handler,
-		},
 		{
 			MethodName: "GetSchema",
 			Handler:    _Admin_GetSchema_Handler,

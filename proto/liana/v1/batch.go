@@ -39,7 +39,7 @@ func (b *VertexBatch) At(i int) *Vertex {
 func (r *GetVerticesResponse) Answers(req *GetVerticesRequest) bool {
 	n := req.Vertices.Len()
 	badValues := func(c *ValueColumn) bool { return len(c.Values) != n }
-	badEdges := func(c *ViewerEdgeColumn) bool { return !c.hasRows(n, req.EdgeDetails) }
+	badEdges := func(c *ViewerEdgeColumn) bool { return !c.hasRows(n, req.IncludeDetails) }
 	badLabels := func(c *LabelsColumn) bool { return !c.hasRows(n) }
 	badNeighbors := func(c *NeighborsColumn) bool { return len(c.Values) != n }
 	return len(r.Counts) == len(req.Counts) && !slices.ContainsFunc(r.Counts, badValues) &&
@@ -92,4 +92,13 @@ func (c *LabelsColumn) At(i int) *LabelCounts {
 		counts.Top = append(counts.Top, &LabelCount{Label: c.Labels[c.LabelIndexes[j]], Count: c.Counts[j]})
 	}
 	return counts
+}
+
+// ErrorAt returns the error of increment i, or nil if it succeeded. r.Errors must be in request order.
+func (r *BatchIncrByResponse) ErrorAt(i int) *ItemError {
+	j, found := slices.BinarySearchFunc(r.Errors, i, func(e *ItemError, i int) int { return int(e.Index) - i })
+	if !found {
+		return nil
+	}
+	return r.Errors[j]
 }

@@ -81,25 +81,25 @@ func (ChangeKind) EnumDescriptor() ([]byte, []int) {
 type WatchStart int32
 
 const (
-	// Same as NOW.
+	// Same as WATCH_START_NOW.
 	WatchStart_WATCH_START_UNSPECIFIED WatchStart = 0
 	// Start after all writes that were acknowledged before the call.
-	WatchStart_NOW WatchStart = 1
+	WatchStart_WATCH_START_NOW WatchStart = 1
 	// Start at the oldest retained change.
-	WatchStart_OLDEST WatchStart = 2
+	WatchStart_WATCH_START_OLDEST WatchStart = 2
 )
 
 // Enum value maps for WatchStart.
 var (
 	WatchStart_name = map[int32]string{
 		0: "WATCH_START_UNSPECIFIED",
-		1: "NOW",
-		2: "OLDEST",
+		1: "WATCH_START_NOW",
+		2: "WATCH_START_OLDEST",
 	}
 	WatchStart_value = map[string]int32{
 		"WATCH_START_UNSPECIFIED": 0,
-		"NOW":                     1,
-		"OLDEST":                  2,
+		"WATCH_START_NOW":         1,
+		"WATCH_START_OLDEST":      2,
 	}
 )
 
@@ -150,7 +150,7 @@ type WatchRequest struct {
 	// Ends the stream with OK once it has returned every change that was acknowledged before the
 	// call, even if writes continue. The last messages can also contain later changes.
 	UntilCaughtUp bool `protobuf:"varint,8,opt,name=until_caught_up,json=untilCaughtUp,proto3" json:"until_caught_up,omitempty"`
-	// With `start: OLDEST`, fails with CHANGES_TRIMMED unless every change that was committed after this
+	// With WATCH_START_OLDEST, fails with CHANGES_TRIMMED unless every change that was committed after this
 	// time is still retained. The unit is microseconds since the Unix epoch, and 0 disables the check.
 	CompleteAfter int64 `protobuf:"varint,9,opt,name=complete_after,json=completeAfter,proto3" json:"complete_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -250,60 +250,6 @@ func (x *WatchRequest) GetCompleteAfter() int64 {
 	return 0
 }
 
-type DecodeChangesRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only the filters are used.
-	Filter *WatchRequest `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Change log rows in the internal storage format, 1 byte to 256 KiB in total.
-	Rows          [][]byte `protobuf:"bytes,2,rep,name=rows,proto3" json:"rows,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DecodeChangesRequest) Reset() {
-	*x = DecodeChangesRequest{}
-	mi := &file_liana_v1_changes_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DecodeChangesRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DecodeChangesRequest) ProtoMessage() {}
-
-func (x *DecodeChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_changes_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DecodeChangesRequest.ProtoReflect.Descriptor instead.
-func (*DecodeChangesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_changes_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *DecodeChangesRequest) GetFilter() *WatchRequest {
-	if x != nil {
-		return x.Filter
-	}
-	return nil
-}
-
-func (x *DecodeChangesRequest) GetRows() [][]byte {
-	if x != nil {
-		return x.Rows
-	}
-	return nil
-}
-
 type WatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty in the first message and in heartbeats.
@@ -322,7 +268,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_liana_v1_changes_proto_msgTypes[2]
+	mi := &file_liana_v1_changes_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -334,7 +280,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_changes_proto_msgTypes[2]
+	mi := &file_liana_v1_changes_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -347,7 +293,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_changes_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_changes_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *WatchResponse) GetChanges() []*Change {
@@ -409,7 +355,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_liana_v1_changes_proto_msgTypes[3]
+	mi := &file_liana_v1_changes_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +367,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_changes_proto_msgTypes[3]
+	mi := &file_liana_v1_changes_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +380,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_liana_v1_changes_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_changes_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Change) GetKind() ChangeKind {
@@ -550,10 +496,7 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\x06vertex\x18\x06 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12!\n" +
 	"\fheartbeat_ms\x18\a \x01(\x05R\vheartbeatMs\x12&\n" +
 	"\x0funtil_caught_up\x18\b \x01(\bR\runtilCaughtUp\x12%\n" +
-	"\x0ecomplete_after\x18\t \x01(\x03R\rcompleteAfter\"Z\n" +
-	"\x14DecodeChangesRequest\x12.\n" +
-	"\x06filter\x18\x01 \x01(\v2\x16.liana.v1.WatchRequestR\x06filter\x12\x12\n" +
-	"\x04rows\x18\x02 \x03(\fR\x04rows\"t\n" +
+	"\x0ecomplete_after\x18\t \x01(\x03R\rcompleteAfter\"t\n" +
 	"\rWatchResponse\x12*\n" +
 	"\achanges\x18\x01 \x03(\v2\x10.liana.v1.ChangeR\achanges\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12\x14\n" +
@@ -586,16 +529,14 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"EDGE_ADDED\x10\x01\x12\x10\n" +
 	"\fEDGE_DELETED\x10\x02\x12\x10\n" +
 	"\fEDGE_UPDATED\x10\x03\x12\x13\n" +
-	"\x0fCOUNTER_CHANGED\x10\x04*>\n" +
+	"\x0fCOUNTER_CHANGED\x10\x04*V\n" +
 	"\n" +
 	"WatchStart\x12\x1b\n" +
-	"\x17WATCH_START_UNSPECIFIED\x10\x00\x12\a\n" +
-	"\x03NOW\x10\x01\x12\n" +
-	"\n" +
-	"\x06OLDEST\x10\x022\xbe\x01\n" +
+	"\x17WATCH_START_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fWATCH_START_NOW\x10\x01\x12\x16\n" +
+	"\x12WATCH_START_OLDEST\x10\x022h\n" +
 	"\aChanges\x12]\n" +
-	"\x05Watch\x12\x16.liana.v1.WatchRequest\x1a\x17.liana.v1.WatchResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/changes:watch0\x01\x12T\n" +
-	"\rDecodeChanges\x12\x1e.liana.v1.DecodeChangesRequest\x1a\x17.liana.v1.WatchResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01B]\n" +
+	"\x05Watch\x12\x16.liana.v1.WatchRequest\x1a\x17.liana.v1.WatchResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/changes:watch0\x01B]\n" +
 	"\x1aio.github.lianadb.liana.v1B\fChangesProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -611,40 +552,36 @@ func file_liana_v1_changes_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_changes_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_liana_v1_changes_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_liana_v1_changes_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_liana_v1_changes_proto_goTypes = []any{
-	(ChangeKind)(0),              // 0: liana.v1.ChangeKind
-	(WatchStart)(0),              // 1: liana.v1.WatchStart
-	(*WatchRequest)(nil),         // 2: liana.v1.WatchRequest
-	(*DecodeChangesRequest)(nil), // 3: liana.v1.DecodeChangesRequest
-	(*WatchResponse)(nil),        // 4: liana.v1.WatchResponse
-	(*Change)(nil),               // 5: liana.v1.Change
-	nil,                          // 6: liana.v1.Change.OldPropertiesEntry
-	(*Vertex)(nil),               // 7: liana.v1.Vertex
-	(*Edge)(nil),                 // 8: liana.v1.Edge
-	(*CounterRef)(nil),           // 9: liana.v1.CounterRef
-	(Cause)(0),                   // 10: liana.v1.Cause
+	(ChangeKind)(0),       // 0: liana.v1.ChangeKind
+	(WatchStart)(0),       // 1: liana.v1.WatchStart
+	(*WatchRequest)(nil),  // 2: liana.v1.WatchRequest
+	(*WatchResponse)(nil), // 3: liana.v1.WatchResponse
+	(*Change)(nil),        // 4: liana.v1.Change
+	nil,                   // 5: liana.v1.Change.OldPropertiesEntry
+	(*Vertex)(nil),        // 6: liana.v1.Vertex
+	(*Edge)(nil),          // 7: liana.v1.Edge
+	(*CounterRef)(nil),    // 8: liana.v1.CounterRef
+	(Cause)(0),            // 9: liana.v1.Cause
 }
 var file_liana_v1_changes_proto_depIdxs = []int32{
 	1,  // 0: liana.v1.WatchRequest.start:type_name -> liana.v1.WatchStart
 	0,  // 1: liana.v1.WatchRequest.kinds:type_name -> liana.v1.ChangeKind
-	7,  // 2: liana.v1.WatchRequest.vertex:type_name -> liana.v1.Vertex
-	2,  // 3: liana.v1.DecodeChangesRequest.filter:type_name -> liana.v1.WatchRequest
-	5,  // 4: liana.v1.WatchResponse.changes:type_name -> liana.v1.Change
-	0,  // 5: liana.v1.Change.kind:type_name -> liana.v1.ChangeKind
-	8,  // 6: liana.v1.Change.edge:type_name -> liana.v1.Edge
-	9,  // 7: liana.v1.Change.counter:type_name -> liana.v1.CounterRef
-	6,  // 8: liana.v1.Change.old_properties:type_name -> liana.v1.Change.OldPropertiesEntry
-	10, // 9: liana.v1.Change.cause:type_name -> liana.v1.Cause
-	2,  // 10: liana.v1.Changes.Watch:input_type -> liana.v1.WatchRequest
-	3,  // 11: liana.v1.Changes.DecodeChanges:input_type -> liana.v1.DecodeChangesRequest
-	4,  // 12: liana.v1.Changes.Watch:output_type -> liana.v1.WatchResponse
-	4,  // 13: liana.v1.Changes.DecodeChanges:output_type -> liana.v1.WatchResponse
-	12, // [12:14] is the sub-list for method output_type
-	10, // [10:12] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	6,  // 2: liana.v1.WatchRequest.vertex:type_name -> liana.v1.Vertex
+	4,  // 3: liana.v1.WatchResponse.changes:type_name -> liana.v1.Change
+	0,  // 4: liana.v1.Change.kind:type_name -> liana.v1.ChangeKind
+	7,  // 5: liana.v1.Change.edge:type_name -> liana.v1.Edge
+	8,  // 6: liana.v1.Change.counter:type_name -> liana.v1.CounterRef
+	5,  // 7: liana.v1.Change.old_properties:type_name -> liana.v1.Change.OldPropertiesEntry
+	9,  // 8: liana.v1.Change.cause:type_name -> liana.v1.Cause
+	2,  // 9: liana.v1.Changes.Watch:input_type -> liana.v1.WatchRequest
+	3,  // 10: liana.v1.Changes.Watch:output_type -> liana.v1.WatchResponse
+	10, // [10:11] is the sub-list for method output_type
+	9,  // [9:10] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_changes_proto_init() }
@@ -661,7 +598,7 @@ func file_liana_v1_changes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_changes_proto_rawDesc), len(file_liana_v1_changes_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   5,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

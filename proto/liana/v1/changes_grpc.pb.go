@@ -19,8 +19,7 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Changes_Watch_FullMethodName         = "/liana.v1.Changes/Watch"
-	Changes_DecodeChanges_FullMethodName = "/liana.v1.Changes/DecodeChanges"
+	Changes_Watch_FullMethodName = "/liana.v1.Changes/Watch"
 )
 
 // ChangesClient is the client API for Changes service.
@@ -37,9 +36,6 @@ type ChangesClient interface {
 	// CHANGES_TRIMMED if the requested changes are no longer retained, and WRONG_CLUSTER if the resume
 	// token is from another cluster.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
-	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
-	// the cluster, because the rows hold numbers instead of type names and string IDs.
-	DecodeChanges(ctx context.Context, in *DecodeChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 }
 
 type changesClient struct {
@@ -69,25 +65,6 @@ func (c *changesClient) Watch(ctx context.Context, in *WatchRequest, opts ...grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Changes_WatchClient = grpc.ServerStreamingClient[WatchResponse]
 
-func (c *changesClient) DecodeChanges(ctx context.Context, in *DecodeChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Changes_ServiceDesc.Streams[1], Changes_DecodeChanges_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[DecodeChangesRequest, WatchResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Changes_DecodeChangesClient = grpc.ServerStreamingClient[WatchResponse]
-
 // ChangesServer is the server API for Changes service.
 // All implementations must embed UnimplementedChangesServer
 // for forward compatibility.
@@ -102,9 +79,6 @@ type ChangesServer interface {
 	// CHANGES_TRIMMED if the requested changes are no longer retained, and WRONG_CLUSTER if the resume
 	// token is from another cluster.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
-	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
-	// the cluster, because the rows hold numbers instead of type names and string IDs.
-	DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	mustEmbedUnimplementedChangesServer()
 }
 
@@ -117,9 +91,6 @@ type UnimplementedChangesServer struct{}
 
 func (UnimplementedChangesServer) Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
-}
-func (UnimplementedChangesServer) DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[WatchResponse]) error {
-	return status.Error(codes.Unimplemented, "method DecodeChanges not implemented")
 }
 func (UnimplementedChangesServer) mustEmbedUnimplementedChangesServer() {}
 func (UnimplementedChangesServer) testEmbeddedByValue()                 {}
@@ -153,17 +124,6 @@ func _Changes_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Changes_WatchServer = grpc.ServerStreamingServer[WatchResponse]
 
-func _Changes_DecodeChanges_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(DecodeChangesRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(ChangesServer).DecodeChanges(m, &grpc.GenericServerStream[DecodeChangesRequest, WatchResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Changes_DecodeChangesServer = grpc.ServerStreamingServer[WatchResponse]
-
 // Changes_ServiceDesc is the grpc.ServiceDesc for Changes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -175,11 +135,6 @@ var Changes_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Watch",
 			Handler:       _Changes_Watch_Handler,
-			ServerStreams: true,
-		},
-		{
-			StreamName:    "DecodeChanges",
-			Handler:       _Changes_DecodeChanges_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -74,7 +74,89 @@ func (x PromoteRegionResponse_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PromoteRegionResponse_State.Descriptor instead.
 func (PromoteRegionResponse_State) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{20, 0}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{22, 0}
+}
+
+type InitClusterRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cluster serves nothing until `liana restore` has completed. The call also succeeds on a
+	// cluster that is still in that state, so that a failed restore can be repeated.
+	ForRestore    bool `protobuf:"varint,1,opt,name=for_restore,json=forRestore,proto3" json:"for_restore,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InitClusterRequest) Reset() {
+	*x = InitClusterRequest{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InitClusterRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InitClusterRequest) ProtoMessage() {}
+
+func (x *InitClusterRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InitClusterRequest.ProtoReflect.Descriptor instead.
+func (*InitClusterRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *InitClusterRequest) GetForRestore() bool {
+	if x != nil {
+		return x.ForRestore
+	}
+	return false
+}
+
+type InitClusterResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InitClusterResponse) Reset() {
+	*x = InitClusterResponse{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InitClusterResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InitClusterResponse) ProtoMessage() {}
+
+func (x *InitClusterResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InitClusterResponse.ProtoReflect.Descriptor instead.
+func (*InitClusterResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{1}
 }
 
 type GetClusterRequest struct {
@@ -85,7 +167,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[0]
+	mi := &file_liana_v1_cluster_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -97,7 +179,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[0]
+	mi := &file_liana_v1_cluster_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -110,7 +192,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{0}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
 type GetClusterResponse struct {
@@ -139,7 +221,7 @@ type GetClusterResponse struct {
 
 func (x *GetClusterResponse) Reset() {
 	*x = GetClusterResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[1]
+	mi := &file_liana_v1_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -151,7 +233,7 @@ func (x *GetClusterResponse) String() string {
 func (*GetClusterResponse) ProtoMessage() {}
 
 func (x *GetClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[1]
+	mi := &file_liana_v1_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -164,7 +246,7 @@ func (x *GetClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterResponse.ProtoReflect.Descriptor instead.
 func (*GetClusterResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GetClusterResponse) GetClusterId() string {
@@ -276,7 +358,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[2]
+	mi := &file_liana_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -288,7 +370,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[2]
+	mi := &file_liana_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -301,7 +383,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -429,7 +511,7 @@ type ClusterShard struct {
 
 func (x *ClusterShard) Reset() {
 	*x = ClusterShard{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[3]
+	mi := &file_liana_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -441,7 +523,7 @@ func (x *ClusterShard) String() string {
 func (*ClusterShard) ProtoMessage() {}
 
 func (x *ClusterShard) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[3]
+	mi := &file_liana_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -454,7 +536,7 @@ func (x *ClusterShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterShard.ProtoReflect.Descriptor instead.
 func (*ClusterShard) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ClusterShard) GetId() uint32 {
@@ -552,7 +634,7 @@ type ClusterReplica struct {
 
 func (x *ClusterReplica) Reset() {
 	*x = ClusterReplica{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[4]
+	mi := &file_liana_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -564,7 +646,7 @@ func (x *ClusterReplica) String() string {
 func (*ClusterReplica) ProtoMessage() {}
 
 func (x *ClusterReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[4]
+	mi := &file_liana_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -577,7 +659,7 @@ func (x *ClusterReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterReplica.ProtoReflect.Descriptor instead.
 func (*ClusterReplica) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ClusterReplica) GetNode() string {
@@ -631,7 +713,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[5]
+	mi := &file_liana_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +725,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[5]
+	mi := &file_liana_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +738,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DrainNodeRequest) GetNode() string {
@@ -674,7 +756,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[6]
+	mi := &file_liana_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -686,7 +768,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[6]
+	mi := &file_liana_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -699,7 +781,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 type ActivateNodeRequest struct {
@@ -711,7 +793,7 @@ type ActivateNodeRequest struct {
 
 func (x *ActivateNodeRequest) Reset() {
 	*x = ActivateNodeRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[7]
+	mi := &file_liana_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +805,7 @@ func (x *ActivateNodeRequest) String() string {
 func (*ActivateNodeRequest) ProtoMessage() {}
 
 func (x *ActivateNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[7]
+	mi := &file_liana_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +818,7 @@ func (x *ActivateNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateNodeRequest.ProtoReflect.Descriptor instead.
 func (*ActivateNodeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ActivateNodeRequest) GetNode() string {
@@ -754,7 +836,7 @@ type ActivateNodeResponse struct {
 
 func (x *ActivateNodeResponse) Reset() {
 	*x = ActivateNodeResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[8]
+	mi := &file_liana_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +848,7 @@ func (x *ActivateNodeResponse) String() string {
 func (*ActivateNodeResponse) ProtoMessage() {}
 
 func (x *ActivateNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[8]
+	mi := &file_liana_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +861,7 @@ func (x *ActivateNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateNodeResponse.ProtoReflect.Descriptor instead.
 func (*ActivateNodeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 type RemoveNodeRequest struct {
@@ -791,7 +873,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[9]
+	mi := &file_liana_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +885,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[9]
+	mi := &file_liana_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +898,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemoveNodeRequest) GetNode() string {
@@ -834,7 +916,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[10]
+	mi := &file_liana_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -846,7 +928,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[10]
+	mi := &file_liana_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -859,7 +941,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 type RebalanceRequest struct {
@@ -872,7 +954,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[11]
+	mi := &file_liana_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +966,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[11]
+	mi := &file_liana_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +979,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RebalanceRequest) GetDryRun() bool {
@@ -920,7 +1002,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[12]
+	mi := &file_liana_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1014,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[12]
+	mi := &file_liana_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +1027,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RebalanceResponse) GetMovesDone() uint32 {
@@ -987,7 +1069,7 @@ type SplitShardRequest struct {
 
 func (x *SplitShardRequest) Reset() {
 	*x = SplitShardRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[13]
+	mi := &file_liana_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1081,7 @@ func (x *SplitShardRequest) String() string {
 func (*SplitShardRequest) ProtoMessage() {}
 
 func (x *SplitShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[13]
+	mi := &file_liana_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1094,7 @@ func (x *SplitShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShardRequest.ProtoReflect.Descriptor instead.
 func (*SplitShardRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SplitShardRequest) GetShard() uint32 {
@@ -1045,7 +1127,7 @@ type SplitShardResponse struct {
 
 func (x *SplitShardResponse) Reset() {
 	*x = SplitShardResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[14]
+	mi := &file_liana_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1057,7 +1139,7 @@ func (x *SplitShardResponse) String() string {
 func (*SplitShardResponse) ProtoMessage() {}
 
 func (x *SplitShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[14]
+	mi := &file_liana_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1070,7 +1152,7 @@ func (x *SplitShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShardResponse.ProtoReflect.Descriptor instead.
 func (*SplitShardResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SplitShardResponse) GetNewShard() uint32 {
@@ -1118,7 +1200,7 @@ type SetReplicationRequest struct {
 
 func (x *SetReplicationRequest) Reset() {
 	*x = SetReplicationRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[15]
+	mi := &file_liana_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1212,7 @@ func (x *SetReplicationRequest) String() string {
 func (*SetReplicationRequest) ProtoMessage() {}
 
 func (x *SetReplicationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[15]
+	mi := &file_liana_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1225,7 @@ func (x *SetReplicationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicationRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicationRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetReplicationRequest) GetReplicas() uint32 {
@@ -1161,7 +1243,7 @@ type SetReplicationResponse struct {
 
 func (x *SetReplicationResponse) Reset() {
 	*x = SetReplicationResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[16]
+	mi := &file_liana_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1173,7 +1255,7 @@ func (x *SetReplicationResponse) String() string {
 func (*SetReplicationResponse) ProtoMessage() {}
 
 func (x *SetReplicationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[16]
+	mi := &file_liana_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1186,7 +1268,7 @@ func (x *SetReplicationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicationResponse.ProtoReflect.Descriptor instead.
 func (*SetReplicationResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 type SwitchRegionRequest struct {
@@ -1198,7 +1280,7 @@ type SwitchRegionRequest struct {
 
 func (x *SwitchRegionRequest) Reset() {
 	*x = SwitchRegionRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[17]
+	mi := &file_liana_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1210,7 +1292,7 @@ func (x *SwitchRegionRequest) String() string {
 func (*SwitchRegionRequest) ProtoMessage() {}
 
 func (x *SwitchRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[17]
+	mi := &file_liana_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1223,7 +1305,7 @@ func (x *SwitchRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchRegionRequest.ProtoReflect.Descriptor instead.
 func (*SwitchRegionRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SwitchRegionRequest) GetRegion() string {
@@ -1241,7 +1323,7 @@ type SwitchRegionResponse struct {
 
 func (x *SwitchRegionResponse) Reset() {
 	*x = SwitchRegionResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[18]
+	mi := &file_liana_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1335,7 @@ func (x *SwitchRegionResponse) String() string {
 func (*SwitchRegionResponse) ProtoMessage() {}
 
 func (x *SwitchRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[18]
+	mi := &file_liana_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1348,7 @@ func (x *SwitchRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchRegionResponse.ProtoReflect.Descriptor instead.
 func (*SwitchRegionResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 type PromoteRegionRequest struct {
@@ -1283,7 +1365,7 @@ type PromoteRegionRequest struct {
 
 func (x *PromoteRegionRequest) Reset() {
 	*x = PromoteRegionRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[19]
+	mi := &file_liana_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1377,7 @@ func (x *PromoteRegionRequest) String() string {
 func (*PromoteRegionRequest) ProtoMessage() {}
 
 func (x *PromoteRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[19]
+	mi := &file_liana_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1390,7 @@ func (x *PromoteRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteRegionRequest.ProtoReflect.Descriptor instead.
 func (*PromoteRegionRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PromoteRegionRequest) GetApply() bool {
@@ -1354,7 +1436,7 @@ type PromoteRegionResponse struct {
 
 func (x *PromoteRegionResponse) Reset() {
 	*x = PromoteRegionResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[20]
+	mi := &file_liana_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1366,7 +1448,7 @@ func (x *PromoteRegionResponse) String() string {
 func (*PromoteRegionResponse) ProtoMessage() {}
 
 func (x *PromoteRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[20]
+	mi := &file_liana_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1379,7 +1461,7 @@ func (x *PromoteRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteRegionResponse.ProtoReflect.Descriptor instead.
 func (*PromoteRegionResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PromoteRegionResponse) GetState() PromoteRegionResponse_State {
@@ -1448,7 +1530,7 @@ type PromotedShard struct {
 
 func (x *PromotedShard) Reset() {
 	*x = PromotedShard{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[21]
+	mi := &file_liana_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1460,7 +1542,7 @@ func (x *PromotedShard) String() string {
 func (*PromotedShard) ProtoMessage() {}
 
 func (x *PromotedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[21]
+	mi := &file_liana_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1473,7 +1555,7 @@ func (x *PromotedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotedShard.ProtoReflect.Descriptor instead.
 func (*PromotedShard) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PromotedShard) GetId() uint32 {
@@ -1522,7 +1604,7 @@ type ResetClockRequest struct {
 
 func (x *ResetClockRequest) Reset() {
 	*x = ResetClockRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[22]
+	mi := &file_liana_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1534,7 +1616,7 @@ func (x *ResetClockRequest) String() string {
 func (*ResetClockRequest) ProtoMessage() {}
 
 func (x *ResetClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[22]
+	mi := &file_liana_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1547,7 +1629,7 @@ func (x *ResetClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetClockRequest.ProtoReflect.Descriptor instead.
 func (*ResetClockRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ResetClockRequest) GetCallerTime() int64 {
@@ -1569,7 +1651,7 @@ type ResetClockResponse struct {
 
 func (x *ResetClockResponse) Reset() {
 	*x = ResetClockResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[23]
+	mi := &file_liana_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1663,7 @@ func (x *ResetClockResponse) String() string {
 func (*ResetClockResponse) ProtoMessage() {}
 
 func (x *ResetClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[23]
+	mi := &file_liana_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1676,7 @@ func (x *ResetClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetClockResponse.ProtoReflect.Descriptor instead.
 func (*ResetClockResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ResetClockResponse) GetTime() int64 {
@@ -1615,7 +1697,11 @@ var File_liana_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\"\x13\n" +
+	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\"5\n" +
+	"\x12InitClusterRequest\x12\x1f\n" +
+	"\vfor_restore\x18\x01 \x01(\bR\n" +
+	"forRestore\"\x15\n" +
+	"\x13InitClusterResponse\"\x13\n" +
 	"\x11GetClusterRequest\"\xa1\x03\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
@@ -1737,8 +1823,10 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"callerTime\"O\n" +
 	"\x12ResetClockResponse\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12%\n" +
-	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\x83\a\n" +
-	"\aCluster\x12d\n" +
+	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\xdb\a\n" +
+	"\aCluster\x12V\n" +
+	"\vInitCluster\x12\x1c.liana.v1.InitClusterRequest\x1a\x1d.liana.v1.InitClusterResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12d\n" +
 	"\n" +
 	"GetCluster\x12\x1b.liana.v1.GetClusterRequest\x1a\x1c.liana.v1.GetClusterResponse\"\x1b\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12N\n" +
 	"\tDrainNode\x12\x1a.liana.v1.DrainNodeRequest\x1a\x1b.liana.v1.DrainNodeResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
@@ -1773,65 +1861,69 @@ func file_liana_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_liana_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_liana_v1_cluster_proto_goTypes = []any{
 	(PromoteRegionResponse_State)(0), // 0: liana.v1.PromoteRegionResponse.State
-	(*GetClusterRequest)(nil),        // 1: liana.v1.GetClusterRequest
-	(*GetClusterResponse)(nil),       // 2: liana.v1.GetClusterResponse
-	(*ClusterNode)(nil),              // 3: liana.v1.ClusterNode
-	(*ClusterShard)(nil),             // 4: liana.v1.ClusterShard
-	(*ClusterReplica)(nil),           // 5: liana.v1.ClusterReplica
-	(*DrainNodeRequest)(nil),         // 6: liana.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),        // 7: liana.v1.DrainNodeResponse
-	(*ActivateNodeRequest)(nil),      // 8: liana.v1.ActivateNodeRequest
-	(*ActivateNodeResponse)(nil),     // 9: liana.v1.ActivateNodeResponse
-	(*RemoveNodeRequest)(nil),        // 10: liana.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),       // 11: liana.v1.RemoveNodeResponse
-	(*RebalanceRequest)(nil),         // 12: liana.v1.RebalanceRequest
-	(*RebalanceResponse)(nil),        // 13: liana.v1.RebalanceResponse
-	(*SplitShardRequest)(nil),        // 14: liana.v1.SplitShardRequest
-	(*SplitShardResponse)(nil),       // 15: liana.v1.SplitShardResponse
-	(*SetReplicationRequest)(nil),    // 16: liana.v1.SetReplicationRequest
-	(*SetReplicationResponse)(nil),   // 17: liana.v1.SetReplicationResponse
-	(*SwitchRegionRequest)(nil),      // 18: liana.v1.SwitchRegionRequest
-	(*SwitchRegionResponse)(nil),     // 19: liana.v1.SwitchRegionResponse
-	(*PromoteRegionRequest)(nil),     // 20: liana.v1.PromoteRegionRequest
-	(*PromoteRegionResponse)(nil),    // 21: liana.v1.PromoteRegionResponse
-	(*PromotedShard)(nil),            // 22: liana.v1.PromotedShard
-	(*ResetClockRequest)(nil),        // 23: liana.v1.ResetClockRequest
-	(*ResetClockResponse)(nil),       // 24: liana.v1.ResetClockResponse
-	(*Health)(nil),                   // 25: liana.v1.Health
+	(*InitClusterRequest)(nil),       // 1: liana.v1.InitClusterRequest
+	(*InitClusterResponse)(nil),      // 2: liana.v1.InitClusterResponse
+	(*GetClusterRequest)(nil),        // 3: liana.v1.GetClusterRequest
+	(*GetClusterResponse)(nil),       // 4: liana.v1.GetClusterResponse
+	(*ClusterNode)(nil),              // 5: liana.v1.ClusterNode
+	(*ClusterShard)(nil),             // 6: liana.v1.ClusterShard
+	(*ClusterReplica)(nil),           // 7: liana.v1.ClusterReplica
+	(*DrainNodeRequest)(nil),         // 8: liana.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),        // 9: liana.v1.DrainNodeResponse
+	(*ActivateNodeRequest)(nil),      // 10: liana.v1.ActivateNodeRequest
+	(*ActivateNodeResponse)(nil),     // 11: liana.v1.ActivateNodeResponse
+	(*RemoveNodeRequest)(nil),        // 12: liana.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),       // 13: liana.v1.RemoveNodeResponse
+	(*RebalanceRequest)(nil),         // 14: liana.v1.RebalanceRequest
+	(*RebalanceResponse)(nil),        // 15: liana.v1.RebalanceResponse
+	(*SplitShardRequest)(nil),        // 16: liana.v1.SplitShardRequest
+	(*SplitShardResponse)(nil),       // 17: liana.v1.SplitShardResponse
+	(*SetReplicationRequest)(nil),    // 18: liana.v1.SetReplicationRequest
+	(*SetReplicationResponse)(nil),   // 19: liana.v1.SetReplicationResponse
+	(*SwitchRegionRequest)(nil),      // 20: liana.v1.SwitchRegionRequest
+	(*SwitchRegionResponse)(nil),     // 21: liana.v1.SwitchRegionResponse
+	(*PromoteRegionRequest)(nil),     // 22: liana.v1.PromoteRegionRequest
+	(*PromoteRegionResponse)(nil),    // 23: liana.v1.PromoteRegionResponse
+	(*PromotedShard)(nil),            // 24: liana.v1.PromotedShard
+	(*ResetClockRequest)(nil),        // 25: liana.v1.ResetClockRequest
+	(*ResetClockResponse)(nil),       // 26: liana.v1.ResetClockResponse
+	(*Health)(nil),                   // 27: liana.v1.Health
 }
 var file_liana_v1_cluster_proto_depIdxs = []int32{
-	3,  // 0: liana.v1.GetClusterResponse.nodes:type_name -> liana.v1.ClusterNode
-	4,  // 1: liana.v1.GetClusterResponse.shards:type_name -> liana.v1.ClusterShard
-	25, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
-	5,  // 3: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
-	5,  // 4: liana.v1.ClusterShard.read_replicas:type_name -> liana.v1.ClusterReplica
+	5,  // 0: liana.v1.GetClusterResponse.nodes:type_name -> liana.v1.ClusterNode
+	6,  // 1: liana.v1.GetClusterResponse.shards:type_name -> liana.v1.ClusterShard
+	27, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
+	7,  // 3: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
+	7,  // 4: liana.v1.ClusterShard.read_replicas:type_name -> liana.v1.ClusterReplica
 	0,  // 5: liana.v1.PromoteRegionResponse.state:type_name -> liana.v1.PromoteRegionResponse.State
-	22, // 6: liana.v1.PromoteRegionResponse.shards:type_name -> liana.v1.PromotedShard
-	1,  // 7: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
-	6,  // 8: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
-	8,  // 9: liana.v1.Cluster.ActivateNode:input_type -> liana.v1.ActivateNodeRequest
-	10, // 10: liana.v1.Cluster.RemoveNode:input_type -> liana.v1.RemoveNodeRequest
-	12, // 11: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
-	14, // 12: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
-	16, // 13: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
-	18, // 14: liana.v1.Cluster.SwitchRegion:input_type -> liana.v1.SwitchRegionRequest
-	20, // 15: liana.v1.Cluster.PromoteRegion:input_type -> liana.v1.PromoteRegionRequest
-	23, // 16: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
-	2,  // 17: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
-	7,  // 18: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
-	9,  // 19: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
-	11, // 20: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
-	13, // 21: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
-	15, // 22: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
-	17, // 23: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
-	19, // 24: liana.v1.Cluster.SwitchRegion:output_type -> liana.v1.SwitchRegionResponse
-	21, // 25: liana.v1.Cluster.PromoteRegion:output_type -> liana.v1.PromoteRegionResponse
-	24, // 26: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
-	17, // [17:27] is the sub-list for method output_type
-	7,  // [7:17] is the sub-list for method input_type
+	24, // 6: liana.v1.PromoteRegionResponse.shards:type_name -> liana.v1.PromotedShard
+	1,  // 7: liana.v1.Cluster.InitCluster:input_type -> liana.v1.InitClusterRequest
+	3,  // 8: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
+	8,  // 9: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
+	10, // 10: liana.v1.Cluster.ActivateNode:input_type -> liana.v1.ActivateNodeRequest
+	12, // 11: liana.v1.Cluster.RemoveNode:input_type -> liana.v1.RemoveNodeRequest
+	14, // 12: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
+	16, // 13: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
+	18, // 14: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
+	20, // 15: liana.v1.Cluster.SwitchRegion:input_type -> liana.v1.SwitchRegionRequest
+	22, // 16: liana.v1.Cluster.PromoteRegion:input_type -> liana.v1.PromoteRegionRequest
+	25, // 17: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
+	2,  // 18: liana.v1.Cluster.InitCluster:output_type -> liana.v1.InitClusterResponse
+	4,  // 19: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
+	9,  // 20: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
+	11, // 21: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
+	13, // 22: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
+	15, // 23: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
+	17, // 24: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
+	19, // 25: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
+	21, // 26: liana.v1.Cluster.SwitchRegion:output_type -> liana.v1.SwitchRegionResponse
+	23, // 27: liana.v1.Cluster.PromoteRegion:output_type -> liana.v1.PromoteRegionResponse
+	26, // 28: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
+	18, // [18:29] is the sub-list for method output_type
+	7,  // [7:18] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1844,14 +1936,14 @@ func file_liana_v1_cluster_proto_init() {
 	}
 	file_liana_v1_health_proto_init()
 	file_liana_v1_policy_proto_init()
-	file_liana_v1_cluster_proto_msgTypes[2].OneofWrappers = []any{}
+	file_liana_v1_cluster_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_cluster_proto_rawDesc), len(file_liana_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

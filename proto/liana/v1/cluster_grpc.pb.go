@@ -19,6 +19,7 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
+	Cluster_InitCluster_FullMethodName    = "/liana.v1.Cluster/InitCluster"
 	Cluster_GetCluster_FullMethodName     = "/liana.v1.Cluster/GetCluster"
 	Cluster_DrainNode_FullMethodName      = "/liana.v1.Cluster/DrainNode"
 	Cluster_ActivateNode_FullMethodName   = "/liana.v1.Cluster/ActivateNode"
@@ -35,9 +36,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Cluster manages nodes and the placement of shards. Any node accepts these calls. An operation
-// that is not possible fails with CLUSTER_OPERATION_REJECTED and a message that explains why.
+// Cluster creates a cluster, and manages its nodes and the placement of its shards. Any node accepts
+// these calls, unless a method says otherwise. An operation that is not possible fails with
+// CLUSTER_OPERATION_REJECTED and a message that explains why.
 type ClusterClient interface {
+	// Creates a cluster from the settings of the responding node, which must be empty and have the storage role.
+	// The caller needs an admin key of that node's auth.initial_keys_file or auth.admin_key_file.
+	//
+	// The call fails with CLUSTER_EXISTS if the node or a peer in its cluster.join belongs to a cluster, and with
+	// NOT_READY if a peer does not respond. The cluster accepts writes once its shards have all their replicas.
+	InitCluster(ctx context.Context, in *InitClusterRequest, opts ...grpc.CallOption) (*InitClusterResponse, error)
 	// Returns the nodes, shards and replicas of the cluster.
 	GetCluster(ctx context.Context, in *GetClusterRequest, opts ...grpc.CallOption) (*GetClusterResponse, error)
 	// Starts moving all replicas off a node. Use GetCluster to follow the progress.
@@ -47,8 +55,8 @@ type ClusterClient interface {
 	// Removes a node permanently. The node must be drained or down. If it is down, its replicas are
 	// first rebuilt on other nodes, which requires each of its shards to have a quorum without it.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
-	// Distributes replicas evenly across the nodes. It streams progress, and the last message has
-	// done set. If the call is interrupted, call it again to continue.
+	// Waits until the replicas are distributed evenly across the nodes. It starts nothing, because the
+	// cluster moves replicas by itself. It streams progress, and the last message has done set.
 	Rebalance(ctx context.Context, in *RebalanceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RebalanceResponse], error)
 	// Splits a shard in two without copying its data. It streams progress, and the last message has
 	// done set. The split continues if the call is interrupted.
@@ -74,6 +82,16 @@ type clusterClient struct {
 
 func NewClusterClient(cc grpc.ClientConnInterface) ClusterClient {
 	return &clusterClient{cc}
+}
+
+func (c *clusterClient) InitCluster(ctx context.Context, in *InitClusterRequest, opts ...grpc.CallOption) (*InitClusterResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(InitClusterResponse)
+	err := c.cc.Invoke(ctx, Cluster_InitCluster_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
 }
 
 func (c *clusterClient) GetCluster(ctx context.Context, in *GetClusterRequest, opts ...grpc.CallOption) (*GetClusterResponse, error) {
@@ -198,9 +216,16 @@ func (c *clusterClient) ResetClock(ctx context.Context, in *ResetClockRequest, o
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
 //
-// Cluster manages nodes and the placement of shards. Any node accepts these calls. An operation
-// that is not possible fails with CLUSTER_OPERATION_REJECTED and a message that explains why.
+// Cluster creates a cluster, and manages its nodes and the placement of its shards. Any node accepts
+// these calls, unless a method says otherwise. An operation that is not possible fails with
+// CLUSTER_OPERATION_REJECTED and a message that explains why.
 type ClusterServer interface {
+	// Creates a cluster from the settings of the responding node, which must be empty and have the storage role.
+	// The caller needs an admin key of that node's auth.initial_keys_file or auth.admin_key_file.
+	//
+	// The call fails with CLUSTER_EXISTS if the node or a peer in its cluster.join belongs to a cluster, and with
+	// NOT_READY if a peer does not respond. The cluster accepts writes once its shards have all their replicas.
+	InitCluster(context.Context, *InitClusterRequest) (*InitClusterResponse, error)
 	// Returns the nodes, shards and replicas of the cluster.
 	GetCluster(context.Context, *GetClusterRequest) (*GetClusterResponse, error)
 	// Starts moving all replicas off a node. Use GetCluster to follow the progress.
@@ -210,8 +235,8 @@ type ClusterServer interface {
 	// Removes a node permanently. The node must be drained or down. If it is down, its replicas are
 	// first rebuilt on other nodes, which requires each of its shards to have a quorum without it.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
-	// Distributes replicas evenly across the nodes. It streams progress, and the last message has
-	// done set. If the call is interrupted, call it again to continue.
+	// Waits until the replicas are distributed evenly across the nodes. It starts nothing, because the
+	// cluster moves replicas by itself. It streams progress, and the last message has done set.
 	Rebalance(*RebalanceRequest, grpc.ServerStreamingServer[RebalanceResponse]) error
 	// Splits a shard in two without copying its data. It streams progress, and the last message has
 	// done set. The split continues if the call is interrupted.
@@ -239,6 +264,9 @@ type ClusterServer interface {
 // pointer dereference when methods are called.
 type UnimplementedClusterServer struct{}
 
+func (UnimplementedClusterServer) InitCluster(context.Context, *InitClusterRequest) (*InitClusterResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method InitCluster not implemented")
+}
 func (UnimplementedClusterServer) GetCluster(context.Context, *GetClusterRequest) (*GetClusterResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetCluster not implemented")
 }
@@ -288,6 +316,24 @@ func RegisterClusterServer(s grpc.ServiceRegistrar, srv ClusterServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&Cluster_ServiceDesc, srv)
+}
+
+func _Cluster_InitCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InitClusterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).InitCluster(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_InitCluster_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).InitCluster(ctx, req.(*InitClusterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
 }
 
 func _Cluster_GetCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -463,6 +509,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "liana.v1.Cluster",
 	HandlerType: (*ClusterServer)(nil),
 	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "InitCluster",
+			Handler:    _Cluster_InitCluster_Handler,
+		},
 		{
 			MethodName: "GetCluster",
 			Handler:    _Cluster_GetCluster_Handler,

@@ -348,7 +348,7 @@ func (x *IncrByResponse) GetQuota() *QuotaStatus {
 	return nil
 }
 
-type IncrByBatchRequest struct {
+type BatchIncrByRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 10,000 increments.
 	Increments []*Increment `protobuf:"bytes,1,rep,name=increments,proto3" json:"increments,omitempty"`
@@ -364,20 +364,20 @@ type IncrByBatchRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *IncrByBatchRequest) Reset() {
-	*x = IncrByBatchRequest{}
+func (x *BatchIncrByRequest) Reset() {
+	*x = BatchIncrByRequest{}
 	mi := &file_liana_v1_counters_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *IncrByBatchRequest) String() string {
+func (x *BatchIncrByRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*IncrByBatchRequest) ProtoMessage() {}
+func (*BatchIncrByRequest) ProtoMessage() {}
 
-func (x *IncrByBatchRequest) ProtoReflect() protoreflect.Message {
+func (x *BatchIncrByRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_counters_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -389,72 +389,75 @@ func (x *IncrByBatchRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use IncrByBatchRequest.ProtoReflect.Descriptor instead.
-func (*IncrByBatchRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use BatchIncrByRequest.ProtoReflect.Descriptor instead.
+func (*BatchIncrByRequest) Descriptor() ([]byte, []int) {
 	return file_liana_v1_counters_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *IncrByBatchRequest) GetIncrements() []*Increment {
+func (x *BatchIncrByRequest) GetIncrements() []*Increment {
 	if x != nil {
 		return x.Increments
 	}
 	return nil
 }
 
-func (x *IncrByBatchRequest) GetRequestId() string {
+func (x *BatchIncrByRequest) GetRequestId() string {
 	if x != nil {
 		return x.RequestId
 	}
 	return ""
 }
 
-func (x *IncrByBatchRequest) GetToken() string {
+func (x *BatchIncrByRequest) GetToken() string {
 	if x != nil {
 		return x.Token
 	}
 	return ""
 }
 
-func (x *IncrByBatchRequest) GetWriter() *WriterCall {
+func (x *BatchIncrByRequest) GetWriter() *WriterCall {
 	if x != nil {
 		return x.Writer
 	}
 	return nil
 }
 
-func (x *IncrByBatchRequest) GetCause() Cause {
+func (x *BatchIncrByRequest) GetCause() Cause {
 	if x != nil {
 		return x.Cause
 	}
 	return Cause_CAUSE_UNSPECIFIED
 }
 
-type IncrByBatchResponse struct {
+type BatchIncrByResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per increment, in request order.
 	Results []*IncrementResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	// The increments that failed, in request order. They were not applied, unless the reason is
+	// OUTCOME_UNKNOWN.
+	Errors []*ItemError `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Set if later writes should be sent to the node that sent this response.
-	Hint          *WriteHint `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"`
+	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *IncrByBatchResponse) Reset() {
-	*x = IncrByBatchResponse{}
+func (x *BatchIncrByResponse) Reset() {
+	*x = BatchIncrByResponse{}
 	mi := &file_liana_v1_counters_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *IncrByBatchResponse) String() string {
+func (x *BatchIncrByResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*IncrByBatchResponse) ProtoMessage() {}
+func (*BatchIncrByResponse) ProtoMessage() {}
 
-func (x *IncrByBatchResponse) ProtoReflect() protoreflect.Message {
+func (x *BatchIncrByResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_counters_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -466,47 +469,46 @@ func (x *IncrByBatchResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use IncrByBatchResponse.ProtoReflect.Descriptor instead.
-func (*IncrByBatchResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use BatchIncrByResponse.ProtoReflect.Descriptor instead.
+func (*BatchIncrByResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_counters_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *IncrByBatchResponse) GetResults() []*IncrementResult {
+func (x *BatchIncrByResponse) GetResults() []*IncrementResult {
 	if x != nil {
 		return x.Results
 	}
 	return nil
 }
 
-func (x *IncrByBatchResponse) GetToken() string {
+func (x *BatchIncrByResponse) GetErrors() []*ItemError {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
+func (x *BatchIncrByResponse) GetToken() string {
 	if x != nil {
 		return x.Token
 	}
 	return ""
 }
 
-func (x *IncrByBatchResponse) GetHint() *WriteHint {
+func (x *BatchIncrByResponse) GetHint() *WriteHint {
 	if x != nil {
 		return x.Hint
 	}
 	return nil
 }
 
+// The result of one increment. See IncrByResponse. Ignore value and changed if the increment failed.
 type IncrementResult struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Value   int64                  `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
 	Changed bool                   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Set if the increment failed. It was not applied, unless the reason is OUTCOME_UNKNOWN.
-	ErrorReason  string `protobuf:"bytes,3,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`
-	ErrorMessage string `protobuf:"bytes,4,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
-	// True if the increment failed, but may succeed later.
-	Retryable bool `protobuf:"varint,5,opt,name=retryable,proto3" json:"retryable,omitempty"`
-	// For QUOTA_EXCEEDED, the limit.
-	Limit int64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
-	// For QUOTA_EXCEEDED, when the quota resets, in microseconds since the Unix epoch.
-	ResetAt int64 `protobuf:"varint,7,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
 	// Set if the increment has a quota, unless it failed for a reason other than QUOTA_EXCEEDED.
-	Quota         *QuotaStatus `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
+	Quota         *QuotaStatus `protobuf:"bytes,3,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -553,41 +555,6 @@ func (x *IncrementResult) GetChanged() bool {
 		return x.Changed
 	}
 	return false
-}
-
-func (x *IncrementResult) GetErrorReason() string {
-	if x != nil {
-		return x.ErrorReason
-	}
-	return ""
-}
-
-func (x *IncrementResult) GetErrorMessage() string {
-	if x != nil {
-		return x.ErrorMessage
-	}
-	return ""
-}
-
-func (x *IncrementResult) GetRetryable() bool {
-	if x != nil {
-		return x.Retryable
-	}
-	return false
-}
-
-func (x *IncrementResult) GetLimit() int64 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
-}
-
-func (x *IncrementResult) GetResetAt() int64 {
-	if x != nil {
-		return x.ResetAt
-	}
-	return 0
 }
 
 func (x *IncrementResult) GetQuota() *QuotaStatus {
@@ -1201,7 +1168,7 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12+\n" +
 	"\x05quota\x18\x05 \x01(\v2\x15.liana.v1.QuotaStatusR\x05quota\"\xd3\x01\n" +
-	"\x12IncrByBatchRequest\x123\n" +
+	"\x12BatchIncrByRequest\x123\n" +
 	"\n" +
 	"increments\x18\x01 \x03(\v2\x13.liana.v1.IncrementR\n" +
 	"increments\x12\x1d\n" +
@@ -1209,20 +1176,16 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12,\n" +
 	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12%\n" +
-	"\x05cause\x18\x05 \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\x89\x01\n" +
-	"\x13IncrByBatchResponse\x123\n" +
-	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\x12'\n" +
-	"\x04hint\x18\x03 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\x85\x02\n" +
+	"\x05cause\x18\x05 \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xb6\x01\n" +
+	"\x13BatchIncrByResponse\x123\n" +
+	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12+\n" +
+	"\x06errors\x18\x02 \x03(\v2\x13.liana.v1.ItemErrorR\x06errors\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"n\n" +
 	"\x0fIncrementResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
-	"\achanged\x18\x02 \x01(\bR\achanged\x12!\n" +
-	"\ferror_reason\x18\x03 \x01(\tR\verrorReason\x12#\n" +
-	"\rerror_message\x18\x04 \x01(\tR\ferrorMessage\x12\x1c\n" +
-	"\tretryable\x18\x05 \x01(\bR\tretryable\x12\x14\n" +
-	"\x05limit\x18\x06 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\a \x01(\x03R\aresetAt\x12+\n" +
-	"\x05quota\x18\b \x01(\v2\x15.liana.v1.QuotaStatusR\x05quota\"\x84\x01\n" +
+	"\achanged\x18\x02 \x01(\bR\achanged\x12+\n" +
+	"\x05quota\x18\x03 \x01(\v2\x15.liana.v1.QuotaStatusR\x05quota\"\x84\x01\n" +
 	"\aCounter\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x16\n" +
@@ -1264,7 +1227,7 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\tR\x05token2\xb3\a\n" +
 	"\bCounters\x12a\n" +
 	"\x06IncrBy\x12\x17.liana.v1.IncrByRequest\x1a\x18.liana.v1.IncrByResponse\"$\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/counters:incr\x12u\n" +
-	"\vIncrByBatch\x12\x1c.liana.v1.IncrByBatchRequest\x1a\x1d.liana.v1.IncrByBatchResponse\")\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/counters:batchIncr\x12\xb2\x01\n" +
+	"\vBatchIncrBy\x12\x1c.liana.v1.BatchIncrByRequest\x1a\x1d.liana.v1.BatchIncrByResponse\")\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/counters:batchIncr\x12\xb2\x01\n" +
 	"\x03Get\x12\x1b.liana.v1.GetCounterRequest\x1a\x1c.liana.v1.GetCounterResponse\"p\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02bZ\x1f\x12\x1d/v1/counters/{counter.key=**}\x12?/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters\x12{\n" +
 	"\bBatchGet\x12!.liana.v1.BatchGetCountersRequest\x1a\".liana.v1.BatchGetCountersResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/counters:batchGet\x12\xca\x01\n" +
 	"\x03Set\x12\x1b.liana.v1.SetCounterRequest\x1a\x1c.liana.v1.SetCounterResponse\"\x87\x01\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02y:\x01*Z\":\x01*\x1a\x1d/v1/counters/{counter.key=**}\x1aP/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}\x12\xcd\x01\n" +
@@ -1289,8 +1252,8 @@ var file_liana_v1_counters_proto_goTypes = []any{
 	(*Increment)(nil),                // 1: liana.v1.Increment
 	(*IncrByRequest)(nil),            // 2: liana.v1.IncrByRequest
 	(*IncrByResponse)(nil),           // 3: liana.v1.IncrByResponse
-	(*IncrByBatchRequest)(nil),       // 4: liana.v1.IncrByBatchRequest
-	(*IncrByBatchResponse)(nil),      // 5: liana.v1.IncrByBatchResponse
+	(*BatchIncrByRequest)(nil),       // 4: liana.v1.BatchIncrByRequest
+	(*BatchIncrByResponse)(nil),      // 5: liana.v1.BatchIncrByResponse
 	(*IncrementResult)(nil),          // 6: liana.v1.IncrementResult
 	(*Counter)(nil),                  // 7: liana.v1.Counter
 	(*GetCounterRequest)(nil),        // 8: liana.v1.GetCounterRequest
@@ -1307,7 +1270,8 @@ var file_liana_v1_counters_proto_goTypes = []any{
 	(*WriteHint)(nil),                // 19: liana.v1.WriteHint
 	(*QuotaStatus)(nil),              // 20: liana.v1.QuotaStatus
 	(Cause)(0),                       // 21: liana.v1.Cause
-	(*Consistency)(nil),              // 22: liana.v1.Consistency
+	(*ItemError)(nil),                // 22: liana.v1.ItemError
+	(*Consistency)(nil),              // 23: liana.v1.Consistency
 }
 var file_liana_v1_counters_proto_depIdxs = []int32{
 	16, // 0: liana.v1.CounterRef.vertex:type_name -> liana.v1.Vertex
@@ -1317,42 +1281,43 @@ var file_liana_v1_counters_proto_depIdxs = []int32{
 	18, // 4: liana.v1.IncrByRequest.writer:type_name -> liana.v1.WriterCall
 	19, // 5: liana.v1.IncrByResponse.hint:type_name -> liana.v1.WriteHint
 	20, // 6: liana.v1.IncrByResponse.quota:type_name -> liana.v1.QuotaStatus
-	1,  // 7: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
-	18, // 8: liana.v1.IncrByBatchRequest.writer:type_name -> liana.v1.WriterCall
-	21, // 9: liana.v1.IncrByBatchRequest.cause:type_name -> liana.v1.Cause
-	6,  // 10: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
-	19, // 11: liana.v1.IncrByBatchResponse.hint:type_name -> liana.v1.WriteHint
-	20, // 12: liana.v1.IncrementResult.quota:type_name -> liana.v1.QuotaStatus
-	0,  // 13: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
-	0,  // 14: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	22, // 15: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 16: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
-	0,  // 17: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
-	22, // 18: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 19: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
-	0,  // 20: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 21: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
-	21, // 22: liana.v1.SetCounterRequest.cause:type_name -> liana.v1.Cause
-	0,  // 23: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 24: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
-	21, // 25: liana.v1.DeleteCounterRequest.cause:type_name -> liana.v1.Cause
-	2,  // 26: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
-	4,  // 27: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
-	8,  // 28: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
-	10, // 29: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
-	12, // 30: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
-	14, // 31: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
-	3,  // 32: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
-	5,  // 33: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
-	9,  // 34: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
-	11, // 35: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
-	13, // 36: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
-	15, // 37: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
-	32, // [32:38] is the sub-list for method output_type
-	26, // [26:32] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	1,  // 7: liana.v1.BatchIncrByRequest.increments:type_name -> liana.v1.Increment
+	18, // 8: liana.v1.BatchIncrByRequest.writer:type_name -> liana.v1.WriterCall
+	21, // 9: liana.v1.BatchIncrByRequest.cause:type_name -> liana.v1.Cause
+	6,  // 10: liana.v1.BatchIncrByResponse.results:type_name -> liana.v1.IncrementResult
+	22, // 11: liana.v1.BatchIncrByResponse.errors:type_name -> liana.v1.ItemError
+	19, // 12: liana.v1.BatchIncrByResponse.hint:type_name -> liana.v1.WriteHint
+	20, // 13: liana.v1.IncrementResult.quota:type_name -> liana.v1.QuotaStatus
+	0,  // 14: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
+	0,  // 15: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	23, // 16: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 17: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
+	0,  // 18: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
+	23, // 19: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 20: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
+	0,  // 21: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 22: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
+	21, // 23: liana.v1.SetCounterRequest.cause:type_name -> liana.v1.Cause
+	0,  // 24: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 25: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
+	21, // 26: liana.v1.DeleteCounterRequest.cause:type_name -> liana.v1.Cause
+	2,  // 27: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
+	4,  // 28: liana.v1.Counters.BatchIncrBy:input_type -> liana.v1.BatchIncrByRequest
+	8,  // 29: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
+	10, // 30: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
+	12, // 31: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
+	14, // 32: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
+	3,  // 33: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
+	5,  // 34: liana.v1.Counters.BatchIncrBy:output_type -> liana.v1.BatchIncrByResponse
+	9,  // 35: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
+	11, // 36: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
+	13, // 37: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
+	15, // 38: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
+	33, // [33:39] is the sub-list for method output_type
+	27, // [27:33] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_counters_proto_init() }

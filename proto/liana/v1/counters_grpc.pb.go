@@ -20,7 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Counters_IncrBy_FullMethodName      = "/liana.v1.Counters/IncrBy"
-	Counters_IncrByBatch_FullMethodName = "/liana.v1.Counters/IncrByBatch"
+	Counters_BatchIncrBy_FullMethodName = "/liana.v1.Counters/BatchIncrBy"
 	Counters_Get_FullMethodName         = "/liana.v1.Counters/Get"
 	Counters_BatchGet_FullMethodName    = "/liana.v1.Counters/BatchGet"
 	Counters_Set_FullMethodName         = "/liana.v1.Counters/Set"
@@ -38,7 +38,7 @@ type CountersClient interface {
 	// Adds a delta to a counter. Fails with OVERFLOW if the sum does not fit in 64 bits.
 	IncrBy(ctx context.Context, in *IncrByRequest, opts ...grpc.CallOption) (*IncrByResponse, error)
 	// Applies a batch of increments, each of which succeeds or fails independently.
-	IncrByBatch(ctx context.Context, in *IncrByBatchRequest, opts ...grpc.CallOption) (*IncrByBatchResponse, error)
+	BatchIncrBy(ctx context.Context, in *BatchIncrByRequest, opts ...grpc.CallOption) (*BatchIncrByResponse, error)
 	// Returns the metrics of a vertex, or the counter with a key.
 	Get(ctx context.Context, in *GetCounterRequest, opts ...grpc.CallOption) (*GetCounterResponse, error)
 	// Returns many counters.
@@ -67,10 +67,10 @@ func (c *countersClient) IncrBy(ctx context.Context, in *IncrByRequest, opts ...
 	return out, nil
 }
 
-func (c *countersClient) IncrByBatch(ctx context.Context, in *IncrByBatchRequest, opts ...grpc.CallOption) (*IncrByBatchResponse, error) {
+func (c *countersClient) BatchIncrBy(ctx context.Context, in *BatchIncrByRequest, opts ...grpc.CallOption) (*BatchIncrByResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(IncrByBatchResponse)
-	err := c.cc.Invoke(ctx, Counters_IncrByBatch_FullMethodName, in, out, cOpts...)
+	out := new(BatchIncrByResponse)
+	err := c.cc.Invoke(ctx, Counters_BatchIncrBy_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ type CountersServer interface {
 	// Adds a delta to a counter. Fails with OVERFLOW if the sum does not fit in 64 bits.
 	IncrBy(context.Context, *IncrByRequest) (*IncrByResponse, error)
 	// Applies a batch of increments, each of which succeeds or fails independently.
-	IncrByBatch(context.Context, *IncrByBatchRequest) (*IncrByBatchResponse, error)
+	BatchIncrBy(context.Context, *BatchIncrByRequest) (*BatchIncrByResponse, error)
 	// Returns the metrics of a vertex, or the counter with a key.
 	Get(context.Context, *GetCounterRequest) (*GetCounterResponse, error)
 	// Returns many counters.
@@ -150,8 +150,8 @@ type UnimplementedCountersServer struct{}
 func (UnimplementedCountersServer) IncrBy(context.Context, *IncrByRequest) (*IncrByResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method IncrBy not implemented")
 }
-func (UnimplementedCountersServer) IncrByBatch(context.Context, *IncrByBatchRequest) (*IncrByBatchResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method IncrByBatch not implemented")
+func (UnimplementedCountersServer) BatchIncrBy(context.Context, *BatchIncrByRequest) (*BatchIncrByResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method BatchIncrBy not implemented")
 }
 func (UnimplementedCountersServer) Get(context.Context, *GetCounterRequest) (*GetCounterResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Get not implemented")
@@ -204,20 +204,20 @@ func _Counters_IncrBy_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Counters_IncrByBatch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(IncrByBatchRequest)
+func _Counters_BatchIncrBy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BatchIncrByRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(CountersServer).IncrByBatch(ctx, in)
+		return srv.(CountersServer).BatchIncrBy(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Counters_IncrByBatch_FullMethodName,
+		FullMethod: Counters_BatchIncrBy_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CountersServer).IncrByBatch(ctx, req.(*IncrByBatchRequest))
+		return srv.(CountersServer).BatchIncrBy(ctx, req.(*BatchIncrByRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -306,8 +306,8 @@ var Counters_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Counters_IncrBy_Handler,
 		},
 		{
-			MethodName: "IncrByBatch",
-			Handler:    _Counters_IncrByBatch_Handler,
+			MethodName: "BatchIncrBy",
+			Handler:    _Counters_BatchIncrBy_Handler,
 		},
 		{
 			MethodName: "Get",

@@ -1292,96 +1292,6 @@ func (x *Mutation) GetUpdateMask() []EdgeField {
 	return nil
 }
 
-type MutationError struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The zero-based index of the mutation in the batch.
-	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	// A stable error reason, such as VERTEX_HIDDEN.
-	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// A description of at most 256 bytes. Its wording may change.
-	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// True if the same mutation may succeed later.
-	Retryable bool `protobuf:"varint,4,opt,name=retryable,proto3" json:"retryable,omitempty"`
-	// For QUOTA_EXCEEDED and DEGREE_LIMIT_EXCEEDED, the limit.
-	Limit int64 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
-	// For QUOTA_EXCEEDED, when the quota resets, in microseconds since the Unix epoch.
-	ResetAt       int64 `protobuf:"varint,6,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MutationError) Reset() {
-	*x = MutationError{}
-	mi := &file_liana_v1_graph_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MutationError) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MutationError) ProtoMessage() {}
-
-func (x *MutationError) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MutationError.ProtoReflect.Descriptor instead.
-func (*MutationError) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *MutationError) GetIndex() uint32 {
-	if x != nil {
-		return x.Index
-	}
-	return 0
-}
-
-func (x *MutationError) GetReason() string {
-	if x != nil {
-		return x.Reason
-	}
-	return ""
-}
-
-func (x *MutationError) GetMessage() string {
-	if x != nil {
-		return x.Message
-	}
-	return ""
-}
-
-func (x *MutationError) GetRetryable() bool {
-	if x != nil {
-		return x.Retryable
-	}
-	return false
-}
-
-func (x *MutationError) GetLimit() int64 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
-}
-
-func (x *MutationError) GetResetAt() int64 {
-	if x != nil {
-		return x.ResetAt
-	}
-	return 0
-}
-
 type MutateEdgesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 10,000 mutations.
@@ -1410,7 +1320,7 @@ type MutateEdgesRequest struct {
 
 func (x *MutateEdgesRequest) Reset() {
 	*x = MutateEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[10]
+	mi := &file_liana_v1_graph_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1422,7 +1332,7 @@ func (x *MutateEdgesRequest) String() string {
 func (*MutateEdgesRequest) ProtoMessage() {}
 
 func (x *MutateEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[10]
+	mi := &file_liana_v1_graph_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1435,7 +1345,7 @@ func (x *MutateEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateEdgesRequest.ProtoReflect.Descriptor instead.
 func (*MutateEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MutateEdgesRequest) GetMutations() []*Mutation {
@@ -1506,7 +1416,7 @@ type MutateEdgesResponse struct {
 	// One outcome per mutation, in request order.
 	Outcomes []Outcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=liana.v1.Outcome" json:"outcomes,omitempty"`
 	// Details for the outcomes other than CHANGED and UNCHANGED.
-	Errors []*MutationError `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`
+	Errors []*ItemError `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Set if later writes should be sent to the node that sent this response.
@@ -1522,7 +1432,7 @@ type MutateEdgesResponse struct {
 
 func (x *MutateEdgesResponse) Reset() {
 	*x = MutateEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[11]
+	mi := &file_liana_v1_graph_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1534,7 +1444,7 @@ func (x *MutateEdgesResponse) String() string {
 func (*MutateEdgesResponse) ProtoMessage() {}
 
 func (x *MutateEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[11]
+	mi := &file_liana_v1_graph_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1547,7 +1457,7 @@ func (x *MutateEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateEdgesResponse.ProtoReflect.Descriptor instead.
 func (*MutateEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MutateEdgesResponse) GetOutcomes() []Outcome {
@@ -1557,7 +1467,7 @@ func (x *MutateEdgesResponse) GetOutcomes() []Outcome {
 	return nil
 }
 
-func (x *MutateEdgesResponse) GetErrors() []*MutationError {
+func (x *MutateEdgesResponse) GetErrors() []*ItemError {
 	if x != nil {
 		return x.Errors
 	}
@@ -1605,7 +1515,7 @@ type HasEdgeRequest struct {
 
 func (x *HasEdgeRequest) Reset() {
 	*x = HasEdgeRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[12]
+	mi := &file_liana_v1_graph_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1527,7 @@ func (x *HasEdgeRequest) String() string {
 func (*HasEdgeRequest) ProtoMessage() {}
 
 func (x *HasEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[12]
+	mi := &file_liana_v1_graph_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1540,7 @@ func (x *HasEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgeRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *HasEdgeRequest) GetSrc() *Vertex {
@@ -1672,7 +1582,7 @@ type HasEdgeResponse struct {
 
 func (x *HasEdgeResponse) Reset() {
 	*x = HasEdgeResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[13]
+	mi := &file_liana_v1_graph_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1594,7 @@ func (x *HasEdgeResponse) String() string {
 func (*HasEdgeResponse) ProtoMessage() {}
 
 func (x *HasEdgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[13]
+	mi := &file_liana_v1_graph_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1607,7 @@ func (x *HasEdgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgeResponse.ProtoReflect.Descriptor instead.
 func (*HasEdgeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HasEdgeResponse) GetExists() bool {
@@ -1741,7 +1651,7 @@ type HasEdgesRequest struct {
 
 func (x *HasEdgesRequest) Reset() {
 	*x = HasEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[14]
+	mi := &file_liana_v1_graph_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1753,7 +1663,7 @@ func (x *HasEdgesRequest) String() string {
 func (*HasEdgesRequest) ProtoMessage() {}
 
 func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[14]
+	mi := &file_liana_v1_graph_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1766,7 +1676,7 @@ func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HasEdgesRequest) GetType() string {
@@ -1838,16 +1748,15 @@ type HasEdgesResponse struct {
 	Exists []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// With include_details, one element for each true element of exists, in the same order. It has the
-	// time, properties, labels and expiry of the edge, but not its type or vertices.
-	Details       []*Edge `protobuf:"bytes,3,rep,name=details,proto3" json:"details,omitempty"`
+	// With include_details, one element for each true element of exists, in the same order.
+	Details       []*EdgeDetails `protobuf:"bytes,3,rep,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HasEdgesResponse) Reset() {
 	*x = HasEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[15]
+	mi := &file_liana_v1_graph_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1859,7 +1768,7 @@ func (x *HasEdgesResponse) String() string {
 func (*HasEdgesResponse) ProtoMessage() {}
 
 func (x *HasEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[15]
+	mi := &file_liana_v1_graph_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1872,7 +1781,7 @@ func (x *HasEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesResponse.ProtoReflect.Descriptor instead.
 func (*HasEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HasEdgesResponse) GetExists() []bool {
@@ -1889,7 +1798,7 @@ func (x *HasEdgesResponse) GetToken() string {
 	return ""
 }
 
-func (x *HasEdgesResponse) GetDetails() []*Edge {
+func (x *HasEdgesResponse) GetDetails() []*EdgeDetails {
 	if x != nil {
 		return x.Details
 	}
@@ -1909,7 +1818,7 @@ type GetEdgeRequest struct {
 
 func (x *GetEdgeRequest) Reset() {
 	*x = GetEdgeRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[16]
+	mi := &file_liana_v1_graph_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +1830,7 @@ func (x *GetEdgeRequest) String() string {
 func (*GetEdgeRequest) ProtoMessage() {}
 
 func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[16]
+	mi := &file_liana_v1_graph_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +1843,7 @@ func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEdgeRequest.ProtoReflect.Descriptor instead.
 func (*GetEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetEdgeRequest) GetSrc() *Vertex {
@@ -1976,7 +1885,7 @@ type GetEdgeResponse struct {
 
 func (x *GetEdgeResponse) Reset() {
 	*x = GetEdgeResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[17]
+	mi := &file_liana_v1_graph_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +1897,7 @@ func (x *GetEdgeResponse) String() string {
 func (*GetEdgeResponse) ProtoMessage() {}
 
 func (x *GetEdgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[17]
+	mi := &file_liana_v1_graph_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +1910,7 @@ func (x *GetEdgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEdgeResponse.ProtoReflect.Descriptor instead.
 func (*GetEdgeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetEdgeResponse) GetEdge() *Edge {
@@ -2038,7 +1947,7 @@ type CountEdgesRequest struct {
 
 func (x *CountEdgesRequest) Reset() {
 	*x = CountEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	mi := &file_liana_v1_graph_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +1959,7 @@ func (x *CountEdgesRequest) String() string {
 func (*CountEdgesRequest) ProtoMessage() {}
 
 func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	mi := &file_liana_v1_graph_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +1972,7 @@ func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesRequest.ProtoReflect.Descriptor instead.
 func (*CountEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CountEdgesRequest) GetVertex() *Vertex {
@@ -2135,7 +2044,7 @@ type CountEdgesResponse struct {
 
 func (x *CountEdgesResponse) Reset() {
 	*x = CountEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	mi := &file_liana_v1_graph_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2056,7 @@ func (x *CountEdgesResponse) String() string {
 func (*CountEdgesResponse) ProtoMessage() {}
 
 func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	mi := &file_liana_v1_graph_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2069,7 @@ func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesResponse.ProtoReflect.Descriptor instead.
 func (*CountEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CountEdgesResponse) GetCount() uint64 {
@@ -2200,7 +2109,7 @@ type ListKind struct {
 
 func (x *ListKind) Reset() {
 	*x = ListKind{}
-	mi := &file_liana_v1_graph_proto_msgTypes[20]
+	mi := &file_liana_v1_graph_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2121,7 @@ func (x *ListKind) String() string {
 func (*ListKind) ProtoMessage() {}
 
 func (x *ListKind) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[20]
+	mi := &file_liana_v1_graph_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2134,7 @@ func (x *ListKind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKind.ProtoReflect.Descriptor instead.
 func (*ListKind) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListKind) GetType() string {
@@ -2256,7 +2165,7 @@ func (x *ListKind) GetLabel() string {
 	return ""
 }
 
-type CountEdgesBatchRequest struct {
+type BatchCountEdgesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of vertices times the number of lists must be at most 10,000.
 	Vertices      *VertexBatch `protobuf:"bytes,1,opt,name=vertices,proto3" json:"vertices,omitempty"`
@@ -2267,21 +2176,21 @@ type CountEdgesBatchRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *CountEdgesBatchRequest) Reset() {
-	*x = CountEdgesBatchRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[21]
+func (x *BatchCountEdgesRequest) Reset() {
+	*x = BatchCountEdgesRequest{}
+	mi := &file_liana_v1_graph_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *CountEdgesBatchRequest) String() string {
+func (x *BatchCountEdgesRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*CountEdgesBatchRequest) ProtoMessage() {}
+func (*BatchCountEdgesRequest) ProtoMessage() {}
 
-func (x *CountEdgesBatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[21]
+func (x *BatchCountEdgesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2292,40 +2201,40 @@ func (x *CountEdgesBatchRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use CountEdgesBatchRequest.ProtoReflect.Descriptor instead.
-func (*CountEdgesBatchRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{21}
+// Deprecated: Use BatchCountEdgesRequest.ProtoReflect.Descriptor instead.
+func (*BatchCountEdgesRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{20}
 }
 
-func (x *CountEdgesBatchRequest) GetVertices() *VertexBatch {
+func (x *BatchCountEdgesRequest) GetVertices() *VertexBatch {
 	if x != nil {
 		return x.Vertices
 	}
 	return nil
 }
 
-func (x *CountEdgesBatchRequest) GetLists() []*ListKind {
+func (x *BatchCountEdgesRequest) GetLists() []*ListKind {
 	if x != nil {
 		return x.Lists
 	}
 	return nil
 }
 
-func (x *CountEdgesBatchRequest) GetWindow() *Window {
+func (x *BatchCountEdgesRequest) GetWindow() *Window {
 	if x != nil {
 		return x.Window
 	}
 	return nil
 }
 
-func (x *CountEdgesBatchRequest) GetConsistency() *Consistency {
+func (x *BatchCountEdgesRequest) GetConsistency() *Consistency {
 	if x != nil {
 		return x.Consistency
 	}
 	return nil
 }
 
-type CountEdgesBatchResponse struct {
+type BatchCountEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// counts[i * len(lists) + j] is the count for vertex i and lists[j].
 	Counts []uint64 `protobuf:"varint,1,rep,packed,name=counts,proto3" json:"counts,omitempty"`
@@ -2335,21 +2244,21 @@ type CountEdgesBatchResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *CountEdgesBatchResponse) Reset() {
-	*x = CountEdgesBatchResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[22]
+func (x *BatchCountEdgesResponse) Reset() {
+	*x = BatchCountEdgesResponse{}
+	mi := &file_liana_v1_graph_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *CountEdgesBatchResponse) String() string {
+func (x *BatchCountEdgesResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*CountEdgesBatchResponse) ProtoMessage() {}
+func (*BatchCountEdgesResponse) ProtoMessage() {}
 
-func (x *CountEdgesBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[22]
+func (x *BatchCountEdgesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2360,19 +2269,19 @@ func (x *CountEdgesBatchResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use CountEdgesBatchResponse.ProtoReflect.Descriptor instead.
-func (*CountEdgesBatchResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{22}
+// Deprecated: Use BatchCountEdgesResponse.ProtoReflect.Descriptor instead.
+func (*BatchCountEdgesResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{21}
 }
 
-func (x *CountEdgesBatchResponse) GetCounts() []uint64 {
+func (x *BatchCountEdgesResponse) GetCounts() []uint64 {
 	if x != nil {
 		return x.Counts
 	}
 	return nil
 }
 
-func (x *CountEdgesBatchResponse) GetToken() string {
+func (x *BatchCountEdgesResponse) GetToken() string {
 	if x != nil {
 		return x.Token
 	}
@@ -2411,7 +2320,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2423,7 +2332,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2436,7 +2345,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListEdgesRequest) GetVertex() *Vertex {
@@ -2545,7 +2454,7 @@ type ListEdgesResponse struct {
 
 func (x *ListEdgesResponse) Reset() {
 	*x = ListEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2466,7 @@ func (x *ListEdgesResponse) String() string {
 func (*ListEdgesResponse) ProtoMessage() {}
 
 func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2479,7 @@ func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ListEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListEdgesResponse) GetEdges() []*Edge {
@@ -2632,7 +2541,7 @@ type PackedEdges struct {
 
 func (x *PackedEdges) Reset() {
 	*x = PackedEdges{}
-	mi := &file_liana_v1_graph_proto_msgTypes[25]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2644,7 +2553,7 @@ func (x *PackedEdges) String() string {
 func (*PackedEdges) ProtoMessage() {}
 
 func (x *PackedEdges) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[25]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2657,7 +2566,7 @@ func (x *PackedEdges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedEdges.ProtoReflect.Descriptor instead.
 func (*PackedEdges) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PackedEdges) GetType() string {
@@ -2751,8 +2660,8 @@ type GetVerticesRequest struct {
 	ViewerEdges []string `protobuf:"bytes,5,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
 	// Also return the time, properties, labels and expiry of the viewer's edges. The call fails if they
 	// exceed 1 MiB, which cannot happen with up to 1,000 edges, or if the whole response exceeds 4 MiB.
-	EdgeDetails bool         `protobuf:"varint,6,opt,name=edge_details,json=edgeDetails,proto3" json:"edge_details,omitempty"`
-	Consistency *Consistency `protobuf:"bytes,7,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	IncludeDetails bool         `protobuf:"varint,6,opt,name=include_details,json=includeDetails,proto3" json:"include_details,omitempty"`
+	Consistency    *Consistency `protobuf:"bytes,7,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// The edge lists whose most used labels to return for each vertex. The limit is 1 to 100, and
 	// the list must not select a label.
 	TopLabels []*ListTop `protobuf:"bytes,8,rep,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
@@ -2764,7 +2673,7 @@ type GetVerticesRequest struct {
 
 func (x *GetVerticesRequest) Reset() {
 	*x = GetVerticesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2776,7 +2685,7 @@ func (x *GetVerticesRequest) String() string {
 func (*GetVerticesRequest) ProtoMessage() {}
 
 func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2789,7 +2698,7 @@ func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesRequest.ProtoReflect.Descriptor instead.
 func (*GetVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetVerticesRequest) GetVertices() *VertexBatch {
@@ -2827,9 +2736,9 @@ func (x *GetVerticesRequest) GetViewerEdges() []string {
 	return nil
 }
 
-func (x *GetVerticesRequest) GetEdgeDetails() bool {
+func (x *GetVerticesRequest) GetIncludeDetails() bool {
 	if x != nil {
-		return x.EdgeDetails
+		return x.IncludeDetails
 	}
 	return false
 }
@@ -2867,7 +2776,7 @@ type ListTop struct {
 
 func (x *ListTop) Reset() {
 	*x = ListTop{}
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2879,7 +2788,7 @@ func (x *ListTop) String() string {
 func (*ListTop) ProtoMessage() {}
 
 func (x *ListTop) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2892,7 +2801,7 @@ func (x *ListTop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTop.ProtoReflect.Descriptor instead.
 func (*ListTop) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListTop) GetList() *ListKind {
@@ -2927,7 +2836,7 @@ type GetVerticesResponse struct {
 
 func (x *GetVerticesResponse) Reset() {
 	*x = GetVerticesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2939,7 +2848,7 @@ func (x *GetVerticesResponse) String() string {
 func (*GetVerticesResponse) ProtoMessage() {}
 
 func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2952,7 +2861,7 @@ func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesResponse.ProtoReflect.Descriptor instead.
 func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetVerticesResponse) GetCounts() []*ValueColumn {
@@ -3008,7 +2917,7 @@ type ValueColumn struct {
 
 func (x *ValueColumn) Reset() {
 	*x = ValueColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +2929,7 @@ func (x *ValueColumn) String() string {
 func (*ValueColumn) ProtoMessage() {}
 
 func (x *ValueColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +2942,7 @@ func (x *ValueColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueColumn.ProtoReflect.Descriptor instead.
 func (*ValueColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ValueColumn) GetValues() []int64 {
@@ -3064,7 +2973,7 @@ type LabelsColumn struct {
 
 func (x *LabelsColumn) Reset() {
 	*x = LabelsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +2985,7 @@ func (x *LabelsColumn) String() string {
 func (*LabelsColumn) ProtoMessage() {}
 
 func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +2998,7 @@ func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelsColumn.ProtoReflect.Descriptor instead.
 func (*LabelsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LabelsColumn) GetLabels() []string {
@@ -3138,7 +3047,7 @@ type NeighborsColumn struct {
 
 func (x *NeighborsColumn) Reset() {
 	*x = NeighborsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3059,7 @@ func (x *NeighborsColumn) String() string {
 func (*NeighborsColumn) ProtoMessage() {}
 
 func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +3072,7 @@ func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeighborsColumn.ProtoReflect.Descriptor instead.
 func (*NeighborsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NeighborsColumn) GetValues() []*Neighbors {
@@ -3183,7 +3092,7 @@ type Neighbors struct {
 
 func (x *Neighbors) Reset() {
 	*x = Neighbors{}
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3195,7 +3104,7 @@ func (x *Neighbors) String() string {
 func (*Neighbors) ProtoMessage() {}
 
 func (x *Neighbors) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3208,7 +3117,7 @@ func (x *Neighbors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Neighbors.ProtoReflect.Descriptor instead.
 func (*Neighbors) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Neighbors) GetVertices() []*Vertex {
@@ -3224,7 +3133,7 @@ type ViewerEdgeColumn struct {
 	// One element per vertex.
 	Exists []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
 	// One element for each true element of exists, in the same order. It is empty unless the request
-	// sets edge_details.
+	// sets include_details.
 	Details       []*EdgeDetails `protobuf:"bytes,2,rep,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3232,7 +3141,7 @@ type ViewerEdgeColumn struct {
 
 func (x *ViewerEdgeColumn) Reset() {
 	*x = ViewerEdgeColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3153,7 @@ func (x *ViewerEdgeColumn) String() string {
 func (*ViewerEdgeColumn) ProtoMessage() {}
 
 func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3166,7 @@ func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewerEdgeColumn.ProtoReflect.Descriptor instead.
 func (*ViewerEdgeColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ViewerEdgeColumn) GetExists() []bool {
@@ -3289,7 +3198,7 @@ type EdgeDetails struct {
 
 func (x *EdgeDetails) Reset() {
 	*x = EdgeDetails{}
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3210,7 @@ func (x *EdgeDetails) String() string {
 func (*EdgeDetails) ProtoMessage() {}
 
 func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3223,7 @@ func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDetails.ProtoReflect.Descriptor instead.
 func (*EdgeDetails) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *EdgeDetails) GetTime() int64 {
@@ -3357,7 +3266,7 @@ type GetRankingRequest struct {
 
 func (x *GetRankingRequest) Reset() {
 	*x = GetRankingRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3369,7 +3278,7 @@ func (x *GetRankingRequest) String() string {
 func (*GetRankingRequest) ProtoMessage() {}
 
 func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3382,7 +3291,7 @@ func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingRequest.ProtoReflect.Descriptor instead.
 func (*GetRankingRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetRankingRequest) GetName() string {
@@ -3412,7 +3321,7 @@ type GetRankingResponse struct {
 
 func (x *GetRankingResponse) Reset() {
 	*x = GetRankingResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3333,7 @@ func (x *GetRankingResponse) String() string {
 func (*GetRankingResponse) ProtoMessage() {}
 
 func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3346,7 @@ func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingResponse.ProtoReflect.Descriptor instead.
 func (*GetRankingResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetRankingResponse) GetEntries() []*RankedVertex {
@@ -3465,7 +3374,7 @@ type RankedVertex struct {
 
 func (x *RankedVertex) Reset() {
 	*x = RankedVertex{}
-	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3386,7 @@ func (x *RankedVertex) String() string {
 func (*RankedVertex) ProtoMessage() {}
 
 func (x *RankedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3399,7 @@ func (x *RankedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankedVertex.ProtoReflect.Descriptor instead.
 func (*RankedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RankedVertex) GetVertex() *Vertex {
@@ -3626,14 +3535,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"updateMask\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x01\n" +
-	"\rMutationError\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\rR\x05index\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
-	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xd8\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x02\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -3644,10 +3546,10 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12\x1b\n" +
 	"\tallow_old\x18\a \x01(\bR\ballowOld\x12'\n" +
 	"\x0funchanged_since\x18\t \x01(\tR\x0eunchangedSince\x12%\n" +
-	"\x05cause\x18\v \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xe8\x03\n" +
+	"\x05cause\x18\v \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xe4\x03\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
-	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
-	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
+	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12+\n" +
+	"\x06errors\x18\x02 \x03(\v2\x13.liana.v1.ItemErrorR\x06errors\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12Z\n" +
 	"\x0fprevious_labels\x18\x05 \x03(\v21.liana.v1.MutateEdgesResponse.PreviousLabelsEntryR\x0epreviousLabels\x12A\n" +
@@ -3675,11 +3577,11 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0epacked_src_ids\x18\x06 \x03(\x06R\fpackedSrcIds\x12$\n" +
 	"\x0epacked_dst_ids\x18\a \x03(\x06R\fpackedDstIds\x12\x19\n" +
 	"\bsrc_type\x18\b \x01(\tR\asrcType\x12'\n" +
-	"\x0finclude_details\x18\t \x01(\bR\x0eincludeDetails\"j\n" +
+	"\x0finclude_details\x18\t \x01(\bR\x0eincludeDetails\"q\n" +
 	"\x10HasEdgesResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x03(\bR\x06exists\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\x12(\n" +
-	"\adetails\x18\x03 \x03(\v2\x0e.liana.v1.EdgeR\adetails\"\xa5\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12/\n" +
+	"\adetails\x18\x03 \x03(\v2\x15.liana.v1.EdgeDetailsR\adetails\"\xa5\x01\n" +
 	"\x0eGetEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -3707,12 +3609,12 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
 	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\x12\x14\n" +
 	"\x05label\x18\x04 \x01(\tR\x05label\"\xd8\x01\n" +
-	"\x16CountEdgesBatchRequest\x121\n" +
+	"\x16BatchCountEdgesRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12(\n" +
 	"\x05lists\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x05lists\x12(\n" +
 	"\x06window\x18\x03 \x01(\v2\x10.liana.v1.WindowR\x06window\x127\n" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"G\n" +
-	"\x17CountEdgesBatchResponse\x12\x16\n" +
+	"\x17BatchCountEdgesResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"\xde\x03\n" +
 	"\x10ListEdgesRequest\x12(\n" +
@@ -3748,14 +3650,14 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fproperty_counts\x18\b \x03(\rR\x0epropertyCounts\x12\x12\n" +
 	"\x04text\x18\t \x01(\fR\x04text\x12!\n" +
 	"\ftext_lengths\x18\n" +
-	" \x03(\rR\vtextLengths\"\xa6\x03\n" +
+	" \x03(\rR\vtextLengths\"\xac\x03\n" +
 	"\x12GetVerticesRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12*\n" +
 	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +
 	"\ametrics\x18\x03 \x03(\tR\ametrics\x12(\n" +
 	"\x06viewer\x18\x04 \x01(\v2\x10.liana.v1.VertexR\x06viewer\x12!\n" +
-	"\fviewer_edges\x18\x05 \x03(\tR\vviewerEdges\x12!\n" +
-	"\fedge_details\x18\x06 \x01(\bR\vedgeDetails\x127\n" +
+	"\fviewer_edges\x18\x05 \x03(\tR\vviewerEdges\x12'\n" +
+	"\x0finclude_details\x18\x06 \x01(\bR\x0eincludeDetails\x127\n" +
 	"\vconsistency\x18\a \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x120\n" +
 	"\n" +
 	"top_labels\x18\b \x03(\v2\x11.liana.v1.ListTopR\ttopLabels\x12<\n" +
@@ -3836,7 +3738,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\xb3\x16\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\xb8\x16\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\xb1\x01\n" +
 	"\n" +
@@ -3851,8 +3753,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\bHasEdges\x12\x19.liana.v1.HasEdgesRequest\x1a\x1a.liana.v1.HasEdgesResponse\" \u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x12:\x01*\"\r/v1/edges:has\x12\x89\x01\n" +
 	"\tListEdges\x12\x1a.liana.v1.ListEdgesRequest\x1a\x1b.liana.v1.ListEdgesResponse\"C\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x025\x123/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}\x12\x92\x01\n" +
 	"\n" +
-	"CountEdges\x12\x1b.liana.v1.CountEdgesRequest\x1a\x1c.liana.v1.CountEdgesResponse\"I\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:count\x12z\n" +
-	"\x0fCountEdgesBatch\x12 .liana.v1.CountEdgesBatchRequest\x1a!.liana.v1.CountEdgesBatchResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:count\x12t\n" +
+	"CountEdges\x12\x1b.liana.v1.CountEdgesRequest\x1a\x1c.liana.v1.CountEdgesResponse\"I\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:count\x12\x7f\n" +
+	"\x0fBatchCountEdges\x12 .liana.v1.BatchCountEdgesRequest\x1a!.liana.v1.BatchCountEdgesResponse\"'\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/edges:batchCount\x12t\n" +
 	"\vGetVertices\x12\x1c.liana.v1.GetVerticesRequest\x1a\x1d.liana.v1.GetVerticesResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/vertices:batchGet\x12l\n" +
 	"\n" +
 	"GetRanking\x12\x1b.liana.v1.GetRankingRequest\x1a\x1c.liana.v1.GetRankingResponse\"#\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/rankings/{name}\x12\x96\x01\n" +
@@ -3884,7 +3786,7 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(EdgeField)(0),                  // 1: liana.v1.EdgeField
@@ -3899,47 +3801,47 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*ToggleEdgeRequest)(nil),       // 10: liana.v1.ToggleEdgeRequest
 	(*ToggleEdgeResponse)(nil),      // 11: liana.v1.ToggleEdgeResponse
 	(*Mutation)(nil),                // 12: liana.v1.Mutation
-	(*MutationError)(nil),           // 13: liana.v1.MutationError
-	(*MutateEdgesRequest)(nil),      // 14: liana.v1.MutateEdgesRequest
-	(*MutateEdgesResponse)(nil),     // 15: liana.v1.MutateEdgesResponse
-	(*HasEdgeRequest)(nil),          // 16: liana.v1.HasEdgeRequest
-	(*HasEdgeResponse)(nil),         // 17: liana.v1.HasEdgeResponse
-	(*HasEdgesRequest)(nil),         // 18: liana.v1.HasEdgesRequest
-	(*HasEdgesResponse)(nil),        // 19: liana.v1.HasEdgesResponse
-	(*GetEdgeRequest)(nil),          // 20: liana.v1.GetEdgeRequest
-	(*GetEdgeResponse)(nil),         // 21: liana.v1.GetEdgeResponse
-	(*CountEdgesRequest)(nil),       // 22: liana.v1.CountEdgesRequest
-	(*CountEdgesResponse)(nil),      // 23: liana.v1.CountEdgesResponse
-	(*ListKind)(nil),                // 24: liana.v1.ListKind
-	(*CountEdgesBatchRequest)(nil),  // 25: liana.v1.CountEdgesBatchRequest
-	(*CountEdgesBatchResponse)(nil), // 26: liana.v1.CountEdgesBatchResponse
-	(*ListEdgesRequest)(nil),        // 27: liana.v1.ListEdgesRequest
-	(*ListEdgesResponse)(nil),       // 28: liana.v1.ListEdgesResponse
-	(*PackedEdges)(nil),             // 29: liana.v1.PackedEdges
-	(*GetVerticesRequest)(nil),      // 30: liana.v1.GetVerticesRequest
-	(*ListTop)(nil),                 // 31: liana.v1.ListTop
-	(*GetVerticesResponse)(nil),     // 32: liana.v1.GetVerticesResponse
-	(*ValueColumn)(nil),             // 33: liana.v1.ValueColumn
-	(*LabelsColumn)(nil),            // 34: liana.v1.LabelsColumn
-	(*NeighborsColumn)(nil),         // 35: liana.v1.NeighborsColumn
-	(*Neighbors)(nil),               // 36: liana.v1.Neighbors
-	(*ViewerEdgeColumn)(nil),        // 37: liana.v1.ViewerEdgeColumn
-	(*EdgeDetails)(nil),             // 38: liana.v1.EdgeDetails
-	(*GetRankingRequest)(nil),       // 39: liana.v1.GetRankingRequest
-	(*GetRankingResponse)(nil),      // 40: liana.v1.GetRankingResponse
-	(*RankedVertex)(nil),            // 41: liana.v1.RankedVertex
-	nil,                             // 42: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 43: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	nil,                             // 44: liana.v1.MutateEdgesResponse.QuotasEntry
-	nil,                             // 45: liana.v1.EdgeDetails.PropertiesEntry
-	(*Edge)(nil),                    // 46: liana.v1.Edge
-	(*Quota)(nil),                   // 47: liana.v1.Quota
-	(*WriterCall)(nil),              // 48: liana.v1.WriterCall
-	(*Condition)(nil),               // 49: liana.v1.Condition
-	(*WriteHint)(nil),               // 50: liana.v1.WriteHint
-	(*QuotaStatus)(nil),             // 51: liana.v1.QuotaStatus
-	(*Vertex)(nil),                  // 52: liana.v1.Vertex
-	(Cause)(0),                      // 53: liana.v1.Cause
+	(*MutateEdgesRequest)(nil),      // 13: liana.v1.MutateEdgesRequest
+	(*MutateEdgesResponse)(nil),     // 14: liana.v1.MutateEdgesResponse
+	(*HasEdgeRequest)(nil),          // 15: liana.v1.HasEdgeRequest
+	(*HasEdgeResponse)(nil),         // 16: liana.v1.HasEdgeResponse
+	(*HasEdgesRequest)(nil),         // 17: liana.v1.HasEdgesRequest
+	(*HasEdgesResponse)(nil),        // 18: liana.v1.HasEdgesResponse
+	(*GetEdgeRequest)(nil),          // 19: liana.v1.GetEdgeRequest
+	(*GetEdgeResponse)(nil),         // 20: liana.v1.GetEdgeResponse
+	(*CountEdgesRequest)(nil),       // 21: liana.v1.CountEdgesRequest
+	(*CountEdgesResponse)(nil),      // 22: liana.v1.CountEdgesResponse
+	(*ListKind)(nil),                // 23: liana.v1.ListKind
+	(*BatchCountEdgesRequest)(nil),  // 24: liana.v1.BatchCountEdgesRequest
+	(*BatchCountEdgesResponse)(nil), // 25: liana.v1.BatchCountEdgesResponse
+	(*ListEdgesRequest)(nil),        // 26: liana.v1.ListEdgesRequest
+	(*ListEdgesResponse)(nil),       // 27: liana.v1.ListEdgesResponse
+	(*PackedEdges)(nil),             // 28: liana.v1.PackedEdges
+	(*GetVerticesRequest)(nil),      // 29: liana.v1.GetVerticesRequest
+	(*ListTop)(nil),                 // 30: liana.v1.ListTop
+	(*GetVerticesResponse)(nil),     // 31: liana.v1.GetVerticesResponse
+	(*ValueColumn)(nil),             // 32: liana.v1.ValueColumn
+	(*LabelsColumn)(nil),            // 33: liana.v1.LabelsColumn
+	(*NeighborsColumn)(nil),         // 34: liana.v1.NeighborsColumn
+	(*Neighbors)(nil),               // 35: liana.v1.Neighbors
+	(*ViewerEdgeColumn)(nil),        // 36: liana.v1.ViewerEdgeColumn
+	(*EdgeDetails)(nil),             // 37: liana.v1.EdgeDetails
+	(*GetRankingRequest)(nil),       // 38: liana.v1.GetRankingRequest
+	(*GetRankingResponse)(nil),      // 39: liana.v1.GetRankingResponse
+	(*RankedVertex)(nil),            // 40: liana.v1.RankedVertex
+	nil,                             // 41: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 42: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	nil,                             // 43: liana.v1.MutateEdgesResponse.QuotasEntry
+	nil,                             // 44: liana.v1.EdgeDetails.PropertiesEntry
+	(*Edge)(nil),                    // 45: liana.v1.Edge
+	(*Quota)(nil),                   // 46: liana.v1.Quota
+	(*WriterCall)(nil),              // 47: liana.v1.WriterCall
+	(*Condition)(nil),               // 48: liana.v1.Condition
+	(*WriteHint)(nil),               // 49: liana.v1.WriteHint
+	(*QuotaStatus)(nil),             // 50: liana.v1.QuotaStatus
+	(*Vertex)(nil),                  // 51: liana.v1.Vertex
+	(Cause)(0),                      // 52: liana.v1.Cause
+	(*ItemError)(nil),               // 53: liana.v1.ItemError
 	(*Consistency)(nil),             // 54: liana.v1.Consistency
 	(Direction)(0),                  // 55: liana.v1.Direction
 	(*Window)(nil),                  // 56: liana.v1.Window
@@ -3962,104 +3864,104 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*IntersectManyResponse)(nil),   // 73: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	46,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	45,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	47,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	48,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	49,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
-	50,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	51,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
-	52,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	46,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	47,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	48,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
+	49,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	50,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	51,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	51,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
 	0,   // 9: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	48,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	49,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
-	50,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	46,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	47,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	48,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
+	49,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	45,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 14: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	48,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	49,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
+	47,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	48,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
 	1,   // 17: liana.v1.UpdateEdgeRequest.update_mask:type_name -> liana.v1.EdgeField
-	50,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	46,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	49,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	45,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 20: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	47,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	48,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	49,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
-	50,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	51,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	46,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	47,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	48,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
+	49,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	50,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
 	2,   // 26: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	42,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	47,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	49,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
+	41,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	46,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	48,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
 	1,   // 30: liana.v1.Mutation.update_mask:type_name -> liana.v1.EdgeField
 	12,  // 31: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
 	0,   // 32: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	48,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	53,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
+	47,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	52,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
 	3,   // 35: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	13,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
-	50,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	43,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	44,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
-	52,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	53,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.ItemError
+	49,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	42,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	43,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
+	51,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	51,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
 	54,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
 	54,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	46,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.Edge
-	52,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	37,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.EdgeDetails
+	51,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	51,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
 	54,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	46,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	52,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	45,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	51,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
 	55,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
 	56,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
 	54,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
 	57,  // 53: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
 	55,  // 54: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	58,  // 55: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
-	24,  // 56: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	56,  // 57: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	54,  // 58: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	52,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	58,  // 55: liana.v1.BatchCountEdgesRequest.vertices:type_name -> liana.v1.VertexBatch
+	23,  // 56: liana.v1.BatchCountEdgesRequest.lists:type_name -> liana.v1.ListKind
+	56,  // 57: liana.v1.BatchCountEdgesRequest.window:type_name -> liana.v1.Window
+	54,  // 58: liana.v1.BatchCountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	51,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
 	55,  // 60: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
 	59,  // 61: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
 	56,  // 62: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
 	54,  // 63: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	46,  // 64: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	29,  // 65: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	45,  // 64: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	28,  // 65: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
 	58,  // 66: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	24,  // 67: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	52,  // 68: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	23,  // 67: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	51,  // 68: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
 	54,  // 69: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	31,  // 70: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
-	31,  // 71: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
-	24,  // 72: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
-	33,  // 73: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	33,  // 74: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	37,  // 75: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	34,  // 76: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
-	35,  // 77: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	36,  // 78: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	52,  // 79: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	38,  // 80: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	45,  // 81: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	41,  // 82: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	52,  // 83: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	51,  // 84: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	30,  // 70: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	30,  // 71: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	23,  // 72: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	32,  // 73: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	32,  // 74: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	36,  // 75: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	33,  // 76: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	34,  // 77: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	35,  // 78: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	51,  // 79: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	37,  // 80: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	44,  // 81: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	40,  // 82: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	51,  // 83: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	50,  // 84: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
 	4,   // 85: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
 	6,   // 86: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
 	8,   // 87: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
 	10,  // 88: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	14,  // 89: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	20,  // 90: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	16,  // 91: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	18,  // 92: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	27,  // 93: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	22,  // 94: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	25,  // 95: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	30,  // 96: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	39,  // 97: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	13,  // 89: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	19,  // 90: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	15,  // 91: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	17,  // 92: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	26,  // 93: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	21,  // 94: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	24,  // 95: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
+	29,  // 96: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	38,  // 97: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
 	60,  // 98: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
 	61,  // 99: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
 	62,  // 100: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
@@ -4073,15 +3975,15 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	7,   // 108: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
 	9,   // 109: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
 	11,  // 110: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	15,  // 111: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	21,  // 112: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	17,  // 113: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	19,  // 114: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	28,  // 115: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	23,  // 116: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	26,  // 117: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	32,  // 118: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	40,  // 119: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	14,  // 111: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	20,  // 112: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	16,  // 113: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	18,  // 114: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	27,  // 115: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	22,  // 116: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	25,  // 117: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
+	31,  // 118: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	39,  // 119: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
 	69,  // 120: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
 	69,  // 121: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
 	69,  // 122: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
@@ -4112,14 +4014,14 @@ func file_liana_v1_graph_proto_init() {
 	file_liana_v1_graph_proto_msgTypes[3].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[5].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[7].OneofWrappers = []any{}
-	file_liana_v1_graph_proto_msgTypes[24].OneofWrappers = []any{}
+	file_liana_v1_graph_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   42,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

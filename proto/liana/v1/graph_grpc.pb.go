@@ -29,7 +29,7 @@ const (
 	Graph_HasEdges_FullMethodName        = "/liana.v1.Graph/HasEdges"
 	Graph_ListEdges_FullMethodName       = "/liana.v1.Graph/ListEdges"
 	Graph_CountEdges_FullMethodName      = "/liana.v1.Graph/CountEdges"
-	Graph_CountEdgesBatch_FullMethodName = "/liana.v1.Graph/CountEdgesBatch"
+	Graph_BatchCountEdges_FullMethodName = "/liana.v1.Graph/BatchCountEdges"
 	Graph_GetVertices_FullMethodName     = "/liana.v1.Graph/GetVertices"
 	Graph_GetRanking_FullMethodName      = "/liana.v1.Graph/GetRanking"
 	Graph_DeleteVertex_FullMethodName    = "/liana.v1.Graph/DeleteVertex"
@@ -83,7 +83,7 @@ type GraphClient interface {
 	// Returns the exact number of edges of a vertex, optionally within a time range.
 	CountEdges(ctx context.Context, in *CountEdgesRequest, opts ...grpc.CallOption) (*CountEdgesResponse, error)
 	// Counts the edges of many vertices, for one or more edge types and directions.
-	CountEdgesBatch(ctx context.Context, in *CountEdgesBatchRequest, opts ...grpc.CallOption) (*CountEdgesBatchResponse, error)
+	BatchCountEdges(ctx context.Context, in *BatchCountEdgesRequest, opts ...grpc.CallOption) (*BatchCountEdgesResponse, error)
 	// Returns the data for a feed page: the edge counts and metrics of each vertex, and the viewer's
 	// own edges to it.
 	GetVertices(ctx context.Context, in *GetVerticesRequest, opts ...grpc.CallOption) (*GetVerticesResponse, error)
@@ -235,10 +235,10 @@ func (c *graphClient) CountEdges(ctx context.Context, in *CountEdgesRequest, opt
 	return out, nil
 }
 
-func (c *graphClient) CountEdgesBatch(ctx context.Context, in *CountEdgesBatchRequest, opts ...grpc.CallOption) (*CountEdgesBatchResponse, error) {
+func (c *graphClient) BatchCountEdges(ctx context.Context, in *BatchCountEdgesRequest, opts ...grpc.CallOption) (*BatchCountEdgesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(CountEdgesBatchResponse)
-	err := c.cc.Invoke(ctx, Graph_CountEdgesBatch_FullMethodName, in, out, cOpts...)
+	out := new(BatchCountEdgesResponse)
+	err := c.cc.Invoke(ctx, Graph_BatchCountEdges_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -404,7 +404,7 @@ type GraphServer interface {
 	// Returns the exact number of edges of a vertex, optionally within a time range.
 	CountEdges(context.Context, *CountEdgesRequest) (*CountEdgesResponse, error)
 	// Counts the edges of many vertices, for one or more edge types and directions.
-	CountEdgesBatch(context.Context, *CountEdgesBatchRequest) (*CountEdgesBatchResponse, error)
+	BatchCountEdges(context.Context, *BatchCountEdgesRequest) (*BatchCountEdgesResponse, error)
 	// Returns the data for a feed page: the edge counts and metrics of each vertex, and the viewer's
 	// own edges to it.
 	GetVertices(context.Context, *GetVerticesRequest) (*GetVerticesResponse, error)
@@ -486,8 +486,8 @@ func (UnimplementedGraphServer) ListEdges(context.Context, *ListEdgesRequest) (*
 func (UnimplementedGraphServer) CountEdges(context.Context, *CountEdgesRequest) (*CountEdgesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CountEdges not implemented")
 }
-func (UnimplementedGraphServer) CountEdgesBatch(context.Context, *CountEdgesBatchRequest) (*CountEdgesBatchResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method CountEdgesBatch not implemented")
+func (UnimplementedGraphServer) BatchCountEdges(context.Context, *BatchCountEdgesRequest) (*BatchCountEdgesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method BatchCountEdges not implemented")
 }
 func (UnimplementedGraphServer) GetVertices(context.Context, *GetVerticesRequest) (*GetVerticesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetVertices not implemented")
@@ -723,20 +723,20 @@ func _Graph_CountEdges_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Graph_CountEdgesBatch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(CountEdgesBatchRequest)
+func _Graph_BatchCountEdges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BatchCountEdgesRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(GraphServer).CountEdgesBatch(ctx, in)
+		return srv.(GraphServer).BatchCountEdges(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Graph_CountEdgesBatch_FullMethodName,
+		FullMethod: Graph_BatchCountEdges_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(GraphServer).CountEdgesBatch(ctx, req.(*CountEdgesBatchRequest))
+		return srv.(GraphServer).BatchCountEdges(ctx, req.(*BatchCountEdgesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -980,8 +980,8 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Graph_CountEdges_Handler,
 		},
 		{
-			MethodName: "CountEdgesBatch",
-			Handler:    _Graph_CountEdgesBatch_Handler,
+			MethodName: "BatchCountEdges",
+			Handler:    _Graph_BatchCountEdges_Handler,
 		},
 		{
 			MethodName: "GetVertices",

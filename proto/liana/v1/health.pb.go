@@ -175,7 +175,7 @@ func (x *StandbyStatus) GetProblem() string {
 	return ""
 }
 
-// The state of the consistency checks of the whole cluster. The daily background check and
+// The state of the consistency checks of the whole cluster. The scrub and
 // `liana check --cluster` both count. Times are in seconds since the Unix epoch.
 type CheckStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -183,9 +183,9 @@ type CheckStatus struct {
 	SuccessTime int64 `protobuf:"varint,1,opt,name=success_time,json=successTime,proto3" json:"success_time,omitempty"`
 	// The seconds since success_time, or 0 if there has been no such check.
 	SuccessAgeSeconds int64 `protobuf:"varint,2,opt,name=success_age_seconds,json=successAgeSeconds,proto3" json:"success_age_seconds,omitempty"`
-	// When the unfinished background check began, or 0 if there is none.
+	// When the unfinished scrub began, or 0 if there is none.
 	RunningSince int64 `protobuf:"varint,3,opt,name=running_since,json=runningSince,proto3" json:"running_since,omitempty"`
-	// The faults that the last background check could not repair.
+	// The faults that the last scrub could not repair.
 	Faults uint64 `protobuf:"varint,4,opt,name=faults,proto3" json:"faults,omitempty"`
 	// The items that the last check could not compare, because they kept changing.
 	Skipped uint64 `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`

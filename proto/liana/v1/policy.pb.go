@@ -221,7 +221,8 @@ var file_liana_v1_policy_proto_extTypes = []protoimpl.ExtensionInfo{
 
 // Extension fields to descriptorpb.MethodOptions.
 var (
-	// Required on every method of this package. The server does not start if it is incomplete.
+	// Required on every method of liana.v1 and liana.tools.v1. The server does not start if it is
+	// incomplete.
 	//
 	// optional liana.v1.MethodPolicy policy = 57400;
 	E_Policy = &file_liana_v1_policy_proto_extTypes[0]

@@ -25,21 +25,21 @@ type SetSide int32
 
 const (
 	SetSide_SET_SIDE_UNSPECIFIED SetSide = 0
-	SetSide_A                    SetSide = 1
-	SetSide_B                    SetSide = 2
+	SetSide_SET_SIDE_A           SetSide = 1
+	SetSide_SET_SIDE_B           SetSide = 2
 )
 
 // Enum value maps for SetSide.
 var (
 	SetSide_name = map[int32]string{
 		0: "SET_SIDE_UNSPECIFIED",
-		1: "A",
-		2: "B",
+		1: "SET_SIDE_A",
+		2: "SET_SIDE_B",
 	}
 	SetSide_value = map[string]int32{
 		"SET_SIDE_UNSPECIFIED": 0,
-		"A":                    1,
-		"B":                    2,
+		"SET_SIDE_A":           1,
+		"SET_SIDE_B":           2,
 	}
 )
 
@@ -712,11 +712,13 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"X\n" +
 	"\x13IntersectManyResult\x12-\n" +
 	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more*1\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more*C\n" +
 	"\aSetSide\x12\x18\n" +
-	"\x14SET_SIDE_UNSPECIFIED\x10\x00\x12\x05\n" +
-	"\x01A\x10\x01\x12\x05\n" +
-	"\x01B\x10\x02*L\n" +
+	"\x14SET_SIDE_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"SET_SIDE_A\x10\x01\x12\x0e\n" +
+	"\n" +
+	"SET_SIDE_B\x10\x02*L\n" +
 	"\x05SetOp\x12\x16\n" +
 	"\x12SET_OP_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTERSECTION\x10\x01\x12\x0e\n" +

@@ -939,6 +939,97 @@ func (x *QuotaStatus) GetResetAt() int64 {
 	return 0
 }
 
+// The failure of one item of a batch write.
+type ItemError struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The zero-based index of the item in the batch.
+	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// A stable error reason, such as VERTEX_HIDDEN.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// A description of at most 256 bytes. Its wording may change.
+	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	// True if the same item may succeed later.
+	Retryable bool `protobuf:"varint,4,opt,name=retryable,proto3" json:"retryable,omitempty"`
+	// For QUOTA_EXCEEDED and DEGREE_LIMIT_EXCEEDED, the limit.
+	Limit int64 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	// For QUOTA_EXCEEDED, when the quota resets, in microseconds since the Unix epoch.
+	ResetAt       int64 `protobuf:"varint,6,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemError) Reset() {
+	*x = ItemError{}
+	mi := &file_liana_v1_types_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemError) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemError) ProtoMessage() {}
+
+func (x *ItemError) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ItemError.ProtoReflect.Descriptor instead.
+func (*ItemError) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ItemError) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ItemError) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ItemError) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *ItemError) GetRetryable() bool {
+	if x != nil {
+		return x.Retryable
+	}
+	return false
+}
+
+func (x *ItemError) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ItemError) GetResetAt() int64 {
+	if x != nil {
+		return x.ResetAt
+	}
+	return 0
+}
+
 // Names the slots that the responding node leads. Writes to these slots are cheapest on the connection
 // that carried the response, because other nodes must forward them. A client may ignore the hint.
 type WriteHint struct {
@@ -955,7 +1046,7 @@ type WriteHint struct {
 
 func (x *WriteHint) Reset() {
 	*x = WriteHint{}
-	mi := &file_liana_v1_types_proto_msgTypes[10]
+	mi := &file_liana_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -967,7 +1058,7 @@ func (x *WriteHint) String() string {
 func (*WriteHint) ProtoMessage() {}
 
 func (x *WriteHint) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[10]
+	mi := &file_liana_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -980,7 +1071,7 @@ func (x *WriteHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHint.ProtoReflect.Descriptor instead.
 func (*WriteHint) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WriteHint) GetFirstSlot() uint32 {
@@ -1023,7 +1114,7 @@ type WriterCall struct {
 
 func (x *WriterCall) Reset() {
 	*x = WriterCall{}
-	mi := &file_liana_v1_types_proto_msgTypes[11]
+	mi := &file_liana_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1126,7 @@ func (x *WriterCall) String() string {
 func (*WriterCall) ProtoMessage() {}
 
 func (x *WriterCall) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[11]
+	mi := &file_liana_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1139,7 @@ func (x *WriterCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriterCall.ProtoReflect.Descriptor instead.
 func (*WriterCall) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WriterCall) GetIdHigh() uint64 {
@@ -1133,7 +1224,14 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x12utc_offset_seconds\x18\x04 \x01(\x05R\x10utcOffsetSeconds\"F\n" +
 	"\vQuotaStatus\x12\x1c\n" +
 	"\tremaining\x18\x01 \x01(\x03R\tremaining\x12\x19\n" +
-	"\breset_at\x18\x02 \x01(\x03R\aresetAt\"[\n" +
+	"\breset_at\x18\x02 \x01(\x03R\aresetAt\"\xa2\x01\n" +
+	"\tItemError\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\rR\x05index\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
+	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
+	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"[\n" +
 	"\tWriteHint\x12\x1d\n" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
@@ -1190,7 +1288,7 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
 	(Cause)(0),          // 1: liana.v1.Cause
@@ -1206,14 +1304,15 @@ var file_liana_v1_types_proto_goTypes = []any{
 	(*Window)(nil),      // 11: liana.v1.Window
 	(*Quota)(nil),       // 12: liana.v1.Quota
 	(*QuotaStatus)(nil), // 13: liana.v1.QuotaStatus
-	(*WriteHint)(nil),   // 14: liana.v1.WriteHint
-	(*WriterCall)(nil),  // 15: liana.v1.WriterCall
-	nil,                 // 16: liana.v1.Edge.PropertiesEntry
+	(*ItemError)(nil),   // 14: liana.v1.ItemError
+	(*WriteHint)(nil),   // 15: liana.v1.WriteHint
+	(*WriterCall)(nil),  // 16: liana.v1.WriterCall
+	nil,                 // 17: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
 	4,  // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
 	4,  // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	16, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	17, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
 	9,  // 3: liana.v1.LabelCounts.top:type_name -> liana.v1.LabelCount
 	2,  // 4: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
 	5,  // [5:5] is the sub-list for method output_type
@@ -1235,7 +1334,7 @@ func file_liana_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -465,11 +465,11 @@ type ClearEdgesRequest struct {
 	// By default, the job deletes the edges whose time is not after the call, so edges that are added
 	// later with the current time remain. It also deletes the edges with a future time that are already
 	// in the list, unless the type has `conflicts.by_time`.
-	Before int64 `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
+	Until int64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
 	// Makes a retry safe. Without it, a delayed attempt can delete edges that were added after the call.
 	Writer *WriterCall `protobuf:"bytes,5,opt,name=writer,proto3" json:"writer,omitempty"`
 	// Deletes only the edges whose time is this one or later, in microseconds since the Unix epoch. It
-	// must be after 1970, and earlier than `before` or, without that field, than the call.
+	// must be after 1970, and earlier than `until` or, without that field, than the call.
 	Since         int64 `protobuf:"varint,6,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -526,9 +526,9 @@ func (x *ClearEdgesRequest) GetDirection() Direction {
 	return Direction_DIRECTION_UNSPECIFIED
 }
 
-func (x *ClearEdgesRequest) GetBefore() int64 {
+func (x *ClearEdgesRequest) GetUntil() int64 {
 	if x != nil {
-		return x.Before
+		return x.Until
 	}
 	return 0
 }
@@ -809,12 +809,12 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x13UnhideVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x122\n" +
 	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\x121\n" +
-	"\bvertices\x18\x03 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\"\xe6\x01\n" +
+	"\bvertices\x18\x03 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\"\xe4\x01\n" +
 	"\x11ClearEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
-	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x16\n" +
-	"\x06before\x18\x04 \x01(\x03R\x06before\x122\n" +
+	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x14\n" +
+	"\x05until\x18\x04 \x01(\x03R\x05until\x122\n" +
 	"\x06writer\x18\x05 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\x12\x14\n" +
 	"\x05since\x18\x06 \x01(\x03R\x05since\"\x86\x01\n" +
 	"\x13GetVertexJobRequest\x12(\n" +

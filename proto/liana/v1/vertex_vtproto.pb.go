@@ -431,8 +431,8 @@ func (m *ClearEdgesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x2a
 	}
-	if m.Before != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Before))
+	if m.Until != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Until))
 		i--
 		dAtA[i] = 0x20
 	}
@@ -831,8 +831,8 @@ func (m *ClearEdgesRequest) SizeVT() (n int) {
 	if m.Direction != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Direction))
 	}
-	if m.Before != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Before))
+	if m.Until != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Until))
 	}
 	if m.Writer != nil {
 		l = m.Writer.SizeVT()
@@ -2026,9 +2026,9 @@ func (m *ClearEdgesRequest) UnmarshalVT(dAtA []byte) error {
 			}
 		case 4:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Before", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Until", wireType)
 			}
-			m.Before = 0
+			m.Until = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -2038,7 +2038,7 @@ func (m *ClearEdgesRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Before |= int64(b&0x7F) << shift
+				m.Until |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -3455,7 +3455,7 @@ type JobRequest struct {
 	EdgeType  uint32 `protobuf:"varint,4,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
 	Direction uint32 `protobuf:"varint,5,opt,name=direction,proto3" json:"direction,omitempty"`
 	Since     int64  `protobuf:"varint,14,opt,name=since,proto3" json:"since,omitempty"`
-	Before    int64  `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
+	Until     int64  `protobuf:"varint,6,opt,name=until,proto3" json:"until,omitempty"`
 	// See graph.JobRequest.
 	Caller string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
 	// These fields are the graph.WriteID.
@@ -3541,9 +3541,9 @@ func (x *JobRequest) GetSince() int64 {
 	return 0
 }
 
-func (x *JobRequest) GetBefore() int64 {
+func (x *JobRequest) GetUntil() int64 {
 	if x != nil {
-		return x.Before
+		return x.Until
 	}
 	return 0
 }
@@ -5171,7 +5171,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1a\n" +
 	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"D\n" +
 	"\x11VertexJobsRequest\x12/\n" +
-	"\brequests\x18\x01 \x03(\v2\x13.peer.v1.JobRequestR\brequests\"\x8f\x03\n" +
+	"\brequests\x18\x01 \x03(\v2\x13.peer.v1.JobRequestR\brequests\"\x8d\x03\n" +
 	"\n" +
 	"JobRequest\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x1f\n" +
@@ -5180,8 +5180,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tvertex_id\x18\x03 \x01(\x04R\bvertexId\x12\x1b\n" +
 	"\tedge_type\x18\x04 \x01(\rR\bedgeType\x12\x1c\n" +
 	"\tdirection\x18\x05 \x01(\rR\tdirection\x12\x14\n" +
-	"\x05since\x18\x0e \x01(\x03R\x05since\x12\x16\n" +
-	"\x06before\x18\x06 \x01(\x03R\x06before\x12\x16\n" +
+	"\x05since\x18\x0e \x01(\x03R\x05since\x12\x14\n" +
+	"\x05until\x18\x06 \x01(\x03R\x05until\x12\x16\n" +
 	"\x06caller\x18\a \x01(\tR\x06caller\x12\x18\n" +
 	"\aordinal\x18\b \x01(\rR\aordinal\x12\x1d\n" +
 	"\n" +

@@ -3485,8 +3485,8 @@ func (m *JobRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x3a
 	}
-	if m.Before != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Before))
+	if m.Until != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Until))
 		i--
 		dAtA[i] = 0x30
 	}
@@ -6161,8 +6161,8 @@ func (m *JobRequest) SizeVT() (n int) {
 	if m.Direction != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Direction))
 	}
-	if m.Before != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Before))
+	if m.Until != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Until))
 	}
 	l = len(m.Caller)
 	if l > 0 {
@@ -14976,9 +14976,9 @@ func (m *JobRequest) UnmarshalVT(dAtA []byte) error {
 			}
 		case 6:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Before", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Until", wireType)
 			}
-			m.Before = 0
+			m.Until = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -14988,7 +14988,7 @@ func (m *JobRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Before |= int64(b&0x7F) << shift
+				m.Until |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const (
@@ -20,14 +20,14 @@ const (
 )
 
 // hotHistory holds the hot vertices of one node by minutes since the Unix epoch. The messages are immutable.
-type hotHistory map[int64][]*pb.HotVertex
+type hotHistory map[int64][]*toolsv1.HotVertex
 
 func (h hotHistory) expire(now time.Time) {
-	maps.DeleteFunc(h, func(minute int64, _ []*pb.HotVertex) bool { return minute <= now.Unix()/60-MaxMinutes })
+	maps.DeleteFunc(h, func(minute int64, _ []*toolsv1.HotVertex) bool { return minute <= now.Unix()/60-MaxMinutes })
 }
 
 // recent returns the hot vertices of the given number of minutes, ending with the current one.
-func (h hotHistory) recent(now time.Time, minutes int) (hot []*pb.HotVertex) {
+func (h hotHistory) recent(now time.Time, minutes int) (hot []*toolsv1.HotVertex) {
 	last := now.Unix() / 60
 	for minute := last - int64(minutes) + 1; minute <= last; minute++ {
 		hot = append(hot, h[minute]...)
@@ -37,8 +37,8 @@ func (h hotHistory) recent(now time.Time, minutes int) (hot []*pb.HotVertex) {
 
 // update stores a newer report from the same node. It keeps the larger of two counts, because a node
 // that has restarted no longer reports the time before the restart.
-func (h hotHistory) update(report []*pb.HotVertex) {
-	byMinute := map[int64][]*pb.HotVertex{}
+func (h hotHistory) update(report []*toolsv1.HotVertex) {
+	byMinute := map[int64][]*toolsv1.HotVertex{}
 	for _, v := range report {
 		byMinute[v.GetMinute()] = append(byMinute[v.GetMinute()], v)
 	}
@@ -49,14 +49,14 @@ func (h hotHistory) update(report []*pb.HotVertex) {
 
 // mergeHot returns the hottest vertices of a and b for each minute. It combines the counts of a
 // vertex that is in both with the given functions. It does not modify its arguments.
-func mergeHot(a, b []*pb.HotVertex, reads, writes func(x, y uint32) uint32) []*pb.HotVertex {
+func mergeHot(a, b []*toolsv1.HotVertex, reads, writes func(x, y uint32) uint32) []*toolsv1.HotVertex {
 	type identity struct {
 		minute              int64
 		slot                uint32
 		vertexType, id, key string
 	}
 
-	var all []*pb.HotVertex
+	var all []*toolsv1.HotVertex
 	index := map[identity]int{}
 	for _, v := range slices.Concat(a, b) {
 		id := identity{v.GetMinute(), v.GetSlot(), v.GetVertex().GetType(), v.GetVertex().GetId(), v.GetKey()}
@@ -70,12 +70,12 @@ func mergeHot(a, b []*pb.HotVertex, reads, writes func(x, y uint32) uint32) []*p
 		all[i] = sum
 	}
 
-	total := func(v *pb.HotVertex) uint64 { return uint64(v.GetReads()) + uint64(v.GetWrites()) }
-	slices.SortStableFunc(all, func(x, y *pb.HotVertex) int {
+	total := func(v *toolsv1.HotVertex) uint64 { return uint64(v.GetReads()) + uint64(v.GetWrites()) }
+	slices.SortStableFunc(all, func(x, y *toolsv1.HotVertex) int {
 		return cmp.Or(cmp.Compare(x.GetMinute(), y.GetMinute()), cmp.Compare(total(y), total(x)))
 	})
 
-	var out []*pb.HotVertex
+	var out []*toolsv1.HotVertex
 	for i, v := range all {
 		if i < HotPerMinute || all[i-HotPerMinute].GetMinute() != v.GetMinute() {
 			out = append(out, v)
@@ -92,7 +92,7 @@ func Saturate(n uint64) uint32 { return uint32(min(n, math.MaxUint32)) }
 
 // RecordHotVertices adds the accesses since the previous call to the current minute. It takes
 // ownership of the messages and sets their Minute fields.
-func (r *Recorder) RecordHotVertices(now time.Time, hot []*pb.HotVertex) {
+func (r *Recorder) RecordHotVertices(now time.Time, hot []*toolsv1.HotVertex) {
 	minute := now.Unix() / 60
 	for _, v := range hot {
 		v.Minute = minute
@@ -106,7 +106,7 @@ func (r *Recorder) RecordHotVertices(now time.Time, hot []*pb.HotVertex) {
 
 // HotVertices returns this node's hot vertices for the given number of minutes, ending with the
 // current minute. The caller must not modify the messages.
-func (r *Recorder) HotVertices(now time.Time, minutes int) []*pb.HotVertex {
+func (r *Recorder) HotVertices(now time.Time, minutes int) []*toolsv1.HotVertex {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.hot.recent(now, minutes)

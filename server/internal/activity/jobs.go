@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const (
@@ -24,23 +24,23 @@ const (
 // ready to use. It is safe for concurrent use.
 type FinishedJobs struct {
 	mu   sync.Mutex
-	byID map[string]*pb.FinishedJob // the values are immutable
+	byID map[string]*toolsv1.FinishedJob // the values are immutable
 }
 
 // Merge adds jobs to the set and takes ownership of them. It returns the whole set, newest first.
 // The caller must not modify the returned messages.
-func (f *FinishedJobs) Merge(now time.Time, jobs []*pb.FinishedJob) []*pb.FinishedJob {
+func (f *FinishedJobs) Merge(now time.Time, jobs []*toolsv1.FinishedJob) []*toolsv1.FinishedJob {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	if f.byID == nil {
-		f.byID = map[string]*pb.FinishedJob{}
+		f.byID = map[string]*toolsv1.FinishedJob{}
 	}
 	for _, job := range jobs {
 		f.byID[job.GetId()] = mergeJob(f.byID[job.GetId()], job)
 	}
 
-	var out []*pb.FinishedJob
+	var out []*toolsv1.FinishedJob
 	kept := map[string]int{}
 	for _, job := range slices.SortedFunc(maps.Values(f.byID), newestFirst) {
 		if kept[job.GetKind()] == maxJobsPerKind || job.GetEndTime() < now.Add(-maxJobAge).UnixMicro() {
@@ -53,12 +53,12 @@ func (f *FinishedJobs) Merge(now time.Time, jobs []*pb.FinishedJob) []*pb.Finish
 	return out
 }
 
-func newestFirst(a, b *pb.FinishedJob) int {
+func newestFirst(a, b *toolsv1.FinishedJob) int {
 	return cmp.Or(cmp.Compare(b.GetEndTime(), a.GetEndTime()), cmp.Compare(a.GetId(), b.GetId()))
 }
 
 // mergeJob combines two reports of one job, which may come from different shards. old may be nil.
-func mergeJob(old, report *pb.FinishedJob) *pb.FinishedJob {
+func mergeJob(old, report *toolsv1.FinishedJob) *toolsv1.FinishedJob {
 	if old == nil {
 		return report
 	}

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 // Peers holds copies of the other nodes' histories, so that a history is still available after its
@@ -20,7 +20,7 @@ type Peers struct {
 
 type peer struct {
 	updated time.Time
-	report  *pb.NodeActivity // immutable; nil until the first report
+	report  *toolsv1.NodeActivity // immutable; nil until the first report
 	hot     hotHistory
 }
 
@@ -48,11 +48,11 @@ func (p *Peers) Expire(now time.Time) {
 
 // UpdateActivity stores a node's report and takes ownership of it. It keeps the stored points that
 // the report does not cover.
-func (p *Peers) UpdateActivity(now time.Time, node string, report *pb.NodeActivity) {
+func (p *Peers) UpdateActivity(now time.Time, node string, report *toolsv1.NodeActivity) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := p.touch(now, node)
-	byTime := map[int64]*pb.ActivityPoint{}
+	byTime := map[int64]*toolsv1.ActivityPoint{}
 	for _, point := range slices.Concat(n.report.GetPoints(), report.GetPoints()) {
 		byTime[point.GetTime()] = point
 	}
@@ -65,24 +65,24 @@ func (p *Peers) UpdateActivity(now time.Time, node string, report *pb.NodeActivi
 }
 
 // Activity returns the last report of each node by node ID, with the points that are newer than since.
-func (p *Peers) Activity(since time.Time) map[string]*pb.NodeActivity {
+func (p *Peers) Activity(since time.Time) map[string]*toolsv1.NodeActivity {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	out := map[string]*pb.NodeActivity{}
+	out := map[string]*toolsv1.NodeActivity{}
 	for id, n := range p.nodes { // any order: fills a map
 		if n.report == nil {
 			continue
 		}
 		report := proto.CloneOf(n.report)
 		report.Points = slices.DeleteFunc(report.Points,
-			func(point *pb.ActivityPoint) bool { return point.GetTime() <= since.Unix() })
+			func(point *toolsv1.ActivityPoint) bool { return point.GetTime() <= since.Unix() })
 		out[id] = report
 	}
 	return out
 }
 
 // UpdateHotVertices stores a node's hot vertices and takes ownership of them.
-func (p *Peers) UpdateHotVertices(now time.Time, node string, hot []*pb.HotVertex) {
+func (p *Peers) UpdateHotVertices(now time.Time, node string, hot []*toolsv1.HotVertex) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.touch(now, node).hot.update(hot)
@@ -91,7 +91,7 @@ func (p *Peers) UpdateHotVertices(now time.Time, node string, hot []*pb.HotVerte
 // AddHotVertices adds the load of all other nodes to the result of Recorder.HotVertices for the same period.
 // Reads are summed because one node serves each read. Writes use the maximum because every replica applies
 // each write.
-func (p *Peers) AddHotVertices(now time.Time, minutes int, hot []*pb.HotVertex) []*pb.HotVertex {
+func (p *Peers) AddHotVertices(now time.Time, minutes int, hot []*toolsv1.HotVertex) []*toolsv1.HotVertex {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(p.nodes)) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -13,9 +14,9 @@ func TestPointsSurviveRestartOfPeer(t *testing.T) {
 	var peers Peers
 	now := time.Unix(1000, 0)
 	for _, times := range [][]int64{{10, 20, 30}, {20, 30, 40}, {}, {90}} {
-		report := new(pb.NodeActivity)
+		report := new(toolsv1.NodeActivity)
 		for _, at := range times {
-			report.Points = append(report.Points, &pb.ActivityPoint{Time: at})
+			report.Points = append(report.Points, &toolsv1.ActivityPoint{Time: at})
 		}
 		peers.UpdateActivity(now, "b", report)
 	}
@@ -37,17 +38,17 @@ func TestHotVerticesAreMerged(t *testing.T) {
 	local, remote := New(Sample{}), New(Sample{})
 	var peers Peers
 	for round := range 2 {
-		hot := []*pb.HotVertex{{Key: "hot", Reads: 100, Writes: 50}}
+		hot := []*toolsv1.HotVertex{{Key: "hot", Reads: 100, Writes: 50}}
 		for i := range HotPerMinute {
-			hot = append(hot, &pb.HotVertex{Key: fmt.Sprint(round, "/", i), Reads: 1})
+			hot = append(hot, &toolsv1.HotVertex{Key: fmt.Sprint(round, "/", i), Reads: 1})
 		}
 		local.RecordHotVertices(now, hot)
-		remote.RecordHotVertices(now, []*pb.HotVertex{{Key: "hot", Reads: 10, Writes: 49}})
+		remote.RecordHotVertices(now, []*toolsv1.HotVertex{{Key: "hot", Reads: 10, Writes: 49}})
 		peers.UpdateHotVertices(now, "b", remote.HotVertices(now, 2))
 	}
 
 	// The peer restarts, and reports lower counts.
-	peers.UpdateHotVertices(now, "b", []*pb.HotVertex{{Minute: now.Unix() / 60, Key: "hot", Reads: 1}})
+	peers.UpdateHotVertices(now, "b", []*toolsv1.HotVertex{{Minute: now.Unix() / 60, Key: "hot", Reads: 1}})
 
 	for range 2 { // Merging must not change the stored counts.
 		hot := peers.AddHotVertices(now, 2, local.HotVertices(now, 2))
@@ -66,14 +67,14 @@ func TestFinishedJobsAreMergedAndBounded(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	end := now.UnixMicro()
 	var set FinishedJobs
-	set.Merge(now, []*pb.FinishedJob{
+	set.Merge(now, []*toolsv1.FinishedJob{
 		{Id: "a", Kind: "rare", Shards: []uint32{2}, EndTime: end - 1, Vertex: &pb.Vertex{Type: "post"}},
 	})
-	reports := []*pb.FinishedJob{
+	reports := []*toolsv1.FinishedJob{
 		{Id: "a", Kind: "rare", Shards: []uint32{1, 2}, EndTime: end - 2, Vertex: &pb.Vertex{Type: "post", Id: "x"}},
 	}
 	for i := range int64(2 * maxJobsPerKind) {
-		reports = append(reports, &pb.FinishedJob{Id: fmt.Sprint(i), Kind: "frequent", EndTime: end + i})
+		reports = append(reports, &toolsv1.FinishedJob{Id: fmt.Sprint(i), Kind: "frequent", EndTime: end + i})
 	}
 	jobs := set.Merge(now, reports)
 	if len(jobs) != maxJobsPerKind+1 || jobs[0].GetId() != fmt.Sprint(2*maxJobsPerKind-1) {

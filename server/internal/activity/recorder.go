@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 // SampleInterval is the expected time between calls to Record.
@@ -51,7 +51,7 @@ type Sample struct {
 type Recorder struct {
 	mu      sync.Mutex
 	samples []Sample // the latest samplesPerMinute+1 samples at most
-	points  []*pb.ActivityPoint
+	points  []*toolsv1.ActivityPoint
 	hot     hotHistory
 }
 
@@ -82,7 +82,7 @@ func (r *Recorder) Record(s Sample) {
 	}
 
 	resp := s.RESP.sub(&last.RESP)
-	point := &pb.ActivityPoint{
+	point := &toolsv1.ActivityPoint{
 		Time:   s.At.Unix(),
 		Reads:  toProto(&reads, elapsed),
 		Writes: toProto(&writes, elapsed),
@@ -98,8 +98,8 @@ func (r *Recorder) Record(s Sample) {
 	r.samples = slices.Delete(r.samples, 0, max(0, len(r.samples)-samplesPerMinute-1))
 }
 
-func toProto(c *CallStats, elapsed time.Duration) *pb.CallActivity {
-	return &pb.CallActivity{
+func toProto(c *CallStats, elapsed time.Duration) *toolsv1.CallActivity {
+	return &toolsv1.CallActivity{
 		Rate:     perSecond(c.Count, elapsed),
 		Failures: perSecond(c.Failed, elapsed),
 		P50:      c.quantile(0.5),
@@ -108,7 +108,7 @@ func toProto(c *CallStats, elapsed time.Duration) *pb.CallActivity {
 }
 
 // Points returns up to n of the latest points, oldest first.
-func (r *Recorder) Points(n int) []*pb.ActivityPoint {
+func (r *Recorder) Points(n int) []*toolsv1.ActivityPoint {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.points[max(0, len(r.points)-n):])
@@ -128,14 +128,14 @@ func (r *Recorder) MedianReadLatency() time.Duration {
 }
 
 // Methods returns the stats of the methods that were called in the last minute.
-func (r *Recorder) Methods() []*pb.MethodActivity {
+func (r *Recorder) Methods() []*toolsv1.MethodActivity {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	first, last := &r.samples[0], &r.samples[len(r.samples)-1]
-	var out []*pb.MethodActivity
+	var out []*toolsv1.MethodActivity
 	for i := range last.Methods {
 		if delta := last.Methods[i].Calls.sub(&first.Methods[i].Calls); delta.Count > 0 {
-			out = append(out, &pb.MethodActivity{
+			out = append(out, &toolsv1.MethodActivity{
 				Method: last.Methods[i].Name,
 				Calls:  toProto(&delta, last.At.Sub(first.At)),
 			})

@@ -11,13 +11,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/kv"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// activityService implements liana.v1.Activity by merging the responses of all nodes.
+// activityService implements liana.tools.v1.Activity by merging the responses of all nodes.
 type activityService struct {
-	pb.UnimplementedActivityServer
+	toolsv1.UnimplementedActivityServer
 	local *localActivity
 }
 
@@ -26,26 +27,27 @@ type activityService struct {
 // because the request is probably invalid.
 func gather[Req, R any](
 	ctx context.Context, s *activityService, req Req, local func(*localActivity, context.Context, Req) (R, error),
-	remote func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), merge func(node string, r R),
+	remote func(toolsv1.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error),
+	merge func(node string, r R),
 ) (own R, unreachable []string, err error) {
 	if own, err = local(s.local, ctx, req); err != nil {
 		return own, nil, err
 	}
-	call := func(ctx context.Context, c pb.ActivityClient) (R, error) { return remote(c, ctx, req) }
+	call := func(ctx context.Context, c toolsv1.ActivityClient) (R, error) { return remote(c, ctx, req) }
 	return own, backend.FanOut(ctx, s.otherNodes(), call, merge), nil
 }
 
-func (s *activityService) otherNodes() map[string]pb.ActivityClient {
+func (s *activityService) otherNodes() map[string]toolsv1.ActivityClient {
 	return s.local.deps.Load().otherNodes()
 }
 
 func (s *activityService) GetActivity(
-	ctx context.Context, req *pb.GetActivityRequest,
-) (*pb.GetActivityResponse, error) {
+	ctx context.Context, req *toolsv1.GetActivityRequest,
+) (*toolsv1.GetActivityResponse, error) {
 	since := time.Now().Add(-time.Duration(cmp.Or(req.GetMinutes(), defaultMinutes)) * time.Minute)
 	responded := map[string]bool{}
-	out, unreachable, err := gather(ctx, s, req, (*localActivity).GetActivity, pb.ActivityClient.GetActivity,
-		func(node string, r *pb.GetActivityResponse) {
+	out, unreachable, err := gather(ctx, s, req, (*localActivity).GetActivity, toolsv1.ActivityClient.GetActivity,
+		func(node string, r *toolsv1.GetActivityResponse) {
 			responded[node] = true
 			for _, n := range r.GetNodes() {
 				s.local.peers.UpdateActivity(time.Now(), node, n)
@@ -65,16 +67,17 @@ func (s *activityService) GetActivity(
 		}
 	}
 
-	slices.SortFunc(out.Nodes, func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
+	slices.SortFunc(out.Nodes, func(a, b *toolsv1.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
 	return out, nil
 }
 
 func (s *activityService) ListHotVertices(
-	ctx context.Context, req *pb.ListHotVerticesRequest,
-) (*pb.ListHotVerticesResponse, error) {
+	ctx context.Context, req *toolsv1.ListHotVerticesRequest,
+) (*toolsv1.ListHotVerticesResponse, error) {
 	now := time.Now()
-	out, unreachable, err := gather(ctx, s, req, (*localActivity).ListHotVertices, pb.ActivityClient.ListHotVertices,
-		func(node string, r *pb.ListHotVerticesResponse) {
+	out, unreachable, err := gather(ctx, s, req,
+		(*localActivity).ListHotVertices, toolsv1.ActivityClient.ListHotVertices,
+		func(node string, r *toolsv1.ListHotVerticesResponse) {
 			s.local.peers.UpdateHotVertices(now, node, r.GetHotVertices())
 		})
 	if err != nil {
@@ -88,23 +91,24 @@ func (s *activityService) ListHotVertices(
 }
 
 func (s *activityService) ListFinishedJobs(
-	ctx context.Context, req *pb.ListFinishedJobsRequest,
-) (*pb.ListFinishedJobsResponse, error) {
-	var reported []*pb.FinishedJob
-	_, unreachable, err := gather(ctx, s, req, (*localActivity).ListFinishedJobs, pb.ActivityClient.ListFinishedJobs,
-		func(_ string, r *pb.ListFinishedJobsResponse) { reported = append(reported, r.GetJobs()...) })
+	ctx context.Context, req *toolsv1.ListFinishedJobsRequest,
+) (*toolsv1.ListFinishedJobsResponse, error) {
+	var reported []*toolsv1.FinishedJob
+	_, unreachable, err := gather(ctx, s, req,
+		(*localActivity).ListFinishedJobs, toolsv1.ActivityClient.ListFinishedJobs,
+		func(_ string, r *toolsv1.ListFinishedJobsResponse) { reported = append(reported, r.GetJobs()...) })
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ListFinishedJobsResponse{
+	return &toolsv1.ListFinishedJobsResponse{
 		Jobs:             s.local.mergeJobs(reported),
 		UnreachableNodes: unreachable,
 	}, nil
 }
 
 func (s *activityService) ListLongest(
-	ctx context.Context, req *pb.ListLongestRequest,
-) (*pb.ListLongestResponse, error) {
+	ctx context.Context, req *toolsv1.ListLongestRequest,
+) (*toolsv1.ListLongestResponse, error) {
 	type key struct {
 		vertexType   string
 		id           string
@@ -113,14 +117,14 @@ func (s *activityService) ListLongest(
 		direction    pb.Direction
 	}
 
-	var lists []*pb.LongList
-	own, unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest,
-		func(_ string, r *pb.ListLongestResponse) { lists = append(lists, r.GetLists()...) })
+	var lists []*toolsv1.LongList
+	own, unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, toolsv1.ActivityClient.ListLongest,
+		func(_ string, r *toolsv1.ListLongestResponse) { lists = append(lists, r.GetLists()...) })
 	if err != nil {
 		return nil, err
 	}
 
-	longest := map[key]*pb.LongList{} // Several replicas report the same list.
+	longest := map[key]*toolsv1.LongList{} // Several replicas report the same list.
 	for _, l := range append(lists, own.GetLists()...) {
 		k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetNeighborType(), l.GetDirection()}
 		if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
@@ -128,8 +132,8 @@ func (s *activityService) ListLongest(
 		}
 	}
 
-	out := &pb.ListLongestResponse{UnreachableNodes: unreachable}
-	out.Lists = slices.SortedFunc(maps.Values(longest), func(a, b *pb.LongList) int {
+	out := &toolsv1.ListLongestResponse{UnreachableNodes: unreachable}
+	out.Lists = slices.SortedFunc(maps.Values(longest), func(a, b *toolsv1.LongList) int {
 		return cmp.Or(cmp.Compare(b.GetCount(), a.GetCount()),
 			cmp.Compare(a.GetVertex().GetId(), b.GetVertex().GetId()),
 			cmp.Compare(a.GetType(), b.GetType()), cmp.Compare(a.GetDirection(), b.GetDirection()),
@@ -142,16 +146,16 @@ func (s *activityService) ListLongest(
 // GetListShape describes how an edge list is divided into storage pages. It queries the other nodes
 // if this node has no replica of the list's shard.
 func (s *activityService) GetListShape(
-	ctx context.Context, req *pb.GetListShapeRequest,
-) (*pb.GetListShapeResponse, error) {
+	ctx context.Context, req *toolsv1.GetListShapeRequest,
+) (*toolsv1.GetListShapeResponse, error) {
 	out, err := s.local.GetListShape(ctx, req)
 	if !errors.Is(err, kv.ErrNotLeader) {
 		return out, err
 	}
 	backend.FanOut(ctx, s.otherNodes(),
-		func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {
+		func(ctx context.Context, c toolsv1.ActivityClient) (*toolsv1.GetListShapeResponse, error) {
 			return c.GetListShape(ctx, req)
-		}, func(_ string, r *pb.GetListShapeResponse) { out = r })
+		}, func(_ string, r *toolsv1.GetListShapeResponse) { out = r })
 	if out != nil {
 		return out, nil
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/internal/activity"
 	"github.com/lianadb/liana/server/internal/backend"
 )
@@ -46,9 +46,9 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 	})
 	slices.SortFunc(loads, func(a, b graph.HotKeyLoad) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) })
 
-	var hot []*pb.HotVertex
+	var hot []*toolsv1.HotVertex
 	for _, l := range loads[:min(len(loads), activity.HotPerMinute)] {
-		v := &pb.HotVertex{
+		v := &toolsv1.HotVertex{
 			Key:    strings.ToValidUTF8(l.Key, "\uFFFD"),
 			Slot:   uint32(l.Slot),
 			Reads:  activity.Saturate(l.Reads),
@@ -66,17 +66,17 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 
 // ListFinishedJobs returns the jobs that finished on this node or that other nodes have reported.
 func (s *localActivity) ListFinishedJobs(
-	ctx context.Context, _ *pb.ListFinishedJobsRequest,
-) (*pb.ListFinishedJobsResponse, error) {
+	ctx context.Context, _ *toolsv1.ListFinishedJobsRequest,
+) (*toolsv1.ListFinishedJobsResponse, error) {
 	a, err := s.attached()
 	if err != nil {
 		return nil, err
 	}
 
-	var jobs []*pb.FinishedJob
+	var jobs []*toolsv1.FinishedJob
 	enc := a.ids.encoder(a.ids.codec(), 0)
 	for _, j := range a.local.TakeFinishedJobs() {
-		job := &pb.FinishedJob{
+		job := &toolsv1.FinishedJob{
 			Id:          fmt.Sprintf("%s/%d/%d/%d/%s", j.Kind, j.Vertex.Type, j.Vertex.ID, j.StartTime, j.Description),
 			Kind:        string(j.Kind),
 			Description: j.Description,
@@ -97,7 +97,7 @@ func (s *localActivity) ListFinishedJobs(
 
 	// The jobs are taken only once, so a client that disconnects must not interrupt the lookup.
 	enc.flushBestEffort(context.WithoutCancel(ctx))
-	return &pb.ListFinishedJobsResponse{Jobs: s.mergeJobs(jobs)}, nil
+	return &toolsv1.ListFinishedJobsResponse{Jobs: s.mergeJobs(jobs)}, nil
 }
 
 // CopyPeerActivity copies what the other nodes have recorded since the previous call.
@@ -117,7 +117,7 @@ func (s *Services) CopyPeerActivity(ctx context.Context) {
 
 	type request struct {
 		node    string
-		client  pb.ActivityClient
+		client  toolsv1.ActivityClient
 		minutes int
 	}
 	requests := map[string]request{}
@@ -134,14 +134,14 @@ func (s *Services) CopyPeerActivity(ctx context.Context) {
 	local.copied = copied
 }
 
-func (s *localActivity) copyFrom(ctx context.Context, node string, client pb.ActivityClient, minutes int) error {
-	report, reportErr := client.GetActivity(ctx, &pb.GetActivityRequest{Minutes: uint32(min(minutes, maxMinutes))})
+func (s *localActivity) copyFrom(ctx context.Context, node string, client toolsv1.ActivityClient, minutes int) error {
+	report, reportErr := client.GetActivity(ctx, &toolsv1.GetActivityRequest{Minutes: uint32(min(minutes, maxMinutes))})
 	for _, n := range report.GetNodes() {
 		s.peers.UpdateActivity(time.Now(), node, n)
 	}
-	jobs, jobsErr := client.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})
+	jobs, jobsErr := client.ListFinishedJobs(ctx, &toolsv1.ListFinishedJobsRequest{})
 	s.mergeJobs(jobs.GetJobs())
-	hot, hotErr := client.ListHotVertices(ctx, &pb.ListHotVerticesRequest{Minutes: uint32(minutes)})
+	hot, hotErr := client.ListHotVertices(ctx, &toolsv1.ListHotVerticesRequest{Minutes: uint32(minutes)})
 	if hotErr == nil {
 		s.peers.UpdateHotVertices(time.Now(), node, hot.GetHotVertices())
 	}

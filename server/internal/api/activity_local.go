@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/activity"
 	"github.com/lianadb/liana/server/internal/rpcerr"
@@ -34,9 +35,9 @@ const (
 	maxLongest        = 100
 )
 
-// localActivity implements liana.v1.Activity for this node only.
+// localActivity implements liana.tools.v1.Activity for this node only.
 type localActivity struct {
-	pb.UnimplementedActivityServer
+	toolsv1.UnimplementedActivityServer
 	// deps is atomic because requests from other nodes can arrive while Services.Attach is setting it.
 	deps atomic.Pointer[activityDeps]
 
@@ -52,12 +53,12 @@ type activityDeps struct {
 	local    activityInspector
 	recorder *activity.Recorder
 	node     Node
-	peers    func() map[string]pb.ActivityClient // may be nil
-	now      func() time.Time                    // returns the cluster time
+	peers    func() map[string]toolsv1.ActivityClient // may be nil
+	now      func() time.Time                         // returns the cluster time
 }
 
 // otherNodes returns clients for the other nodes by node ID. a may be nil.
-func (a *activityDeps) otherNodes() map[string]pb.ActivityClient {
+func (a *activityDeps) otherNodes() map[string]toolsv1.ActivityClient {
 	if a == nil || a.peers == nil {
 		return nil
 	}
@@ -72,11 +73,13 @@ func (s *localActivity) attached() (*activityDeps, error) {
 }
 
 // mergeJobs adds finished jobs to those that this node knows, and returns all of them. It requires Attach.
-func (s *localActivity) mergeJobs(jobs []*pb.FinishedJob) []*pb.FinishedJob {
+func (s *localActivity) mergeJobs(jobs []*toolsv1.FinishedJob) []*toolsv1.FinishedJob {
 	return s.jobs.Merge(s.deps.Load().now(), jobs)
 }
 
-func (s *localActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
+func (s *localActivity) GetActivity(
+	_ context.Context, req *toolsv1.GetActivityRequest,
+) (*toolsv1.GetActivityResponse, error) {
 	n, err := decodeLimit("minutes", req.GetMinutes(), defaultMinutes, maxMinutes)
 	if err != nil {
 		return nil, err
@@ -87,12 +90,12 @@ func (s *localActivity) GetActivity(_ context.Context, req *pb.GetActivityReques
 	}
 	node := a.node.Usage()
 	node.Points, node.Methods = a.recorder.Points(n*int(time.Minute/activity.SampleInterval)), a.recorder.Methods()
-	return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{node}}, nil
+	return &toolsv1.GetActivityResponse{Nodes: []*toolsv1.NodeActivity{node}}, nil
 }
 
 func (s *localActivity) ListHotVertices(
-	_ context.Context, req *pb.ListHotVerticesRequest,
-) (*pb.ListHotVerticesResponse, error) {
+	_ context.Context, req *toolsv1.ListHotVerticesRequest,
+) (*toolsv1.ListHotVerticesResponse, error) {
 	n, err := decodeLimit("minutes", req.GetMinutes(), defaultHotMinutes, activity.MaxMinutes)
 	if err != nil {
 		return nil, err
@@ -101,10 +104,12 @@ func (s *localActivity) ListHotVertices(
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ListHotVerticesResponse{HotVertices: a.recorder.HotVertices(time.Now(), n)}, nil
+	return &toolsv1.ListHotVerticesResponse{HotVertices: a.recorder.HotVertices(time.Now(), n)}, nil
 }
 
-func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
+func (s *localActivity) ListLongest(
+	ctx context.Context, req *toolsv1.ListLongestRequest,
+) (*toolsv1.ListLongestResponse, error) {
 	n, err := decodeLimit("limit", req.GetLimit(), defaultLongest, maxLongest)
 	if err != nil {
 		return nil, err
@@ -114,14 +119,14 @@ func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequ
 		return nil, err
 	}
 
-	out := &pb.ListLongestResponse{}
+	out := &toolsv1.ListLongestResponse{}
 	enc := a.ids.encoder(a.ids.codec(), n)
 	for _, l := range a.local.LongestLists(n) {
 		def, ok := enc.EdgeTypeByID(l.List.Type)
 		if !ok {
 			continue // This node has not received the new schema yet.
 		}
-		out.Lists = append(out.Lists, &pb.LongList{
+		out.Lists = append(out.Lists, &toolsv1.LongList{
 			Vertex:       enc.vertex(l.List.Vertex),
 			Type:         def.Name,
 			Direction:    encodeDirection(l.List.Dir),
@@ -140,8 +145,8 @@ func encodeDirection(d graph.Direction) pb.Direction {
 }
 
 func (s *localActivity) GetListShape(
-	ctx context.Context, req *pb.GetListShapeRequest,
-) (*pb.GetListShapeResponse, error) {
+	ctx context.Context, req *toolsv1.GetListShapeRequest,
+) (*toolsv1.GetListShapeResponse, error) {
 	a, err := s.attached()
 	if err != nil {
 		return nil, err
@@ -156,7 +161,7 @@ func (s *localActivity) GetListShape(
 		return nil, err
 	}
 
-	out := new(pb.GetListShapeResponse)
+	out := new(toolsv1.GetListShapeResponse)
 	for _, def := range l.variants {
 		shape, err := a.local.ListShape(ctx, graph.ListKey{Vertex: l.Vertex, Type: def.ID, Dir: l.Dir})
 		if err != nil {
@@ -170,7 +175,7 @@ func (s *localActivity) GetListShape(
 }
 
 // addShape adds the page layout statistics of one edge list to the response.
-func addShape(out *pb.GetListShapeResponse, shape edgelist.Shape) {
+func addShape(out *toolsv1.GetListShapeResponse, shape edgelist.Shape) {
 	if shape.Count == 0 {
 		return
 	}
@@ -181,7 +186,7 @@ func addShape(out *pb.GetListShapeResponse, shape edgelist.Shape) {
 		return
 	}
 	if out.Trees == nil {
-		out.Trees = []*pb.TreeShape{{Order: "id"}, {Order: "time"}}
+		out.Trees = []*toolsv1.TreeShape{{Order: "id"}, {Order: "time"}}
 	}
 	for i, sum := range out.Trees {
 		sum.Height = max(sum.Height, uint32(shape.Trees[i].Height))

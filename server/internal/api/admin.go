@@ -26,7 +26,7 @@ type replicaInspector interface {
 	Check(ctx context.Context, progress func(check.Progress)) (check.Report, error)
 }
 
-// adminService implements the methods of liana.v1.Admin that need a cluster.
+// adminService implements liana.v1.Admin.
 type adminService struct {
 	pb.UnimplementedAdminServer
 	schema  schemaFunc

@@ -43,3 +43,12 @@ func setAttributes(e *pb.Edge, props []byte) error {
 	e.ExpireAt = a.ExpireAt
 	return err
 }
+
+// encodeDetails returns the details of the edge that a lookup has found.
+func encodeDetails(r *graph.LookupResult) (*pb.EdgeDetails, error) {
+	a, err := graph.DecodeAttributes(r.Props)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.EdgeDetails{Time: r.Time, Properties: a.Properties, Labels: a.Labels, ExpireAt: a.ExpireAt}, nil
+}

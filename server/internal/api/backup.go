@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/timeline"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/backend"
 )
@@ -18,12 +19,13 @@ type changeLogReader interface {
 	ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error)
 }
 
-// backupService implements liana.v1.Backup.
+// backupService implements liana.tools.v1.Backup.
 type backupService struct {
-	pb.UnimplementedBackupServer
+	toolsv1.UnimplementedBackupServer
 	backup      backend.Backup
 	cluster     backend.Cluster
 	logs        changeLogReader
+	changes     *changeService
 	schema      schemaFunc
 	owners      func() graph.Owners
 	encodedKeys func() []byte
@@ -31,7 +33,9 @@ type backupService struct {
 	epoch       epoch.Epoch
 }
 
-func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {
+func (s *backupService) BeginBackup(
+	ctx context.Context, _ *toolsv1.BeginBackupRequest,
+) (*toolsv1.BeginBackupResponse, error) {
 	resp, err := s.backup.BeginBackup(ctx)
 	if err != nil {
 		return nil, err
@@ -42,22 +46,26 @@ func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupReques
 	return resp, nil
 }
 
-func (s *backupService) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
+func (s *backupService) ReadBackup(
+	ctx context.Context, req *toolsv1.ReadBackupRequest,
+) (*toolsv1.ReadBackupResponse, error) {
 	return s.backup.ReadBackup(ctx, req)
 }
 
-func (s *backupService) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) (*pb.KeepBackupResponse, error) {
-	return &pb.KeepBackupResponse{}, s.backup.KeepBackup(ctx, req)
+func (s *backupService) RenewBackupLease(
+	ctx context.Context, req *toolsv1.RenewBackupLeaseRequest,
+) (*toolsv1.RenewBackupLeaseResponse, error) {
+	return &toolsv1.RenewBackupLeaseResponse{}, s.backup.RenewBackupLease(ctx, req)
 }
 
 func (s *backupService) RecordBackup(
-	ctx context.Context, req *pb.RecordBackupRequest,
-) (*pb.RecordBackupResponse, error) {
+	ctx context.Context, req *toolsv1.RecordBackupRequest,
+) (*toolsv1.RecordBackupResponse, error) {
 	start := req.GetArchiveStart()
 	end := req.GetArchiveTime()
 	problem := req.GetProblem()
 	isReport := start != 0 || end != 0 || problem != ""
-	resp := &pb.RecordBackupResponse{Keys: s.encodedKeys(), ClusterId: s.clusterID}
+	resp := &toolsv1.RecordBackupResponse{Keys: s.encodedKeys(), ClusterId: s.clusterID}
 
 	switch {
 	case isReport && req.GetRetire():
@@ -71,7 +79,7 @@ func (s *backupService) RecordBackup(
 const maxChangeLogDelay = time.Minute
 
 func (s *backupService) ReadChangeLogs(
-	req *pb.ReadChangeLogsRequest, stream grpc.ServerStreamingServer[pb.ReadChangeLogsResponse],
+	req *toolsv1.ReadChangeLogsRequest, stream grpc.ServerStreamingServer[toolsv1.ReadChangeLogsResponse],
 ) error {
 	delay := time.Duration(req.GetDelayMs()) * time.Millisecond
 	if delay > maxChangeLogDelay {
@@ -92,8 +100,8 @@ func (s *backupService) ReadChangeLogs(
 		return err
 	}
 
-	respond := func(rows [][]byte) *pb.ReadChangeLogsResponse {
-		resp := &pb.ReadChangeLogsResponse{
+	respond := func(rows [][]byte) *toolsv1.ReadChangeLogsResponse {
+		resp := &toolsv1.ReadChangeLogsResponse{
 			ClusterId: s.clusterID,
 			Level:     s.cluster.FeatureLevel(),
 			Time:      round.Time,
@@ -104,7 +112,7 @@ func (s *backupService) ReadChangeLogs(
 		}
 		resp.RestoredFrom = s.schema().RestoredFrom
 		for _, c := range round.Cursors {
-			resp.Positions = append(resp.Positions, &pb.ChangeLogPosition{
+			resp.Positions = append(resp.Positions, &toolsv1.ChangeLogPosition{
 				FirstSlot: uint32(c.First),
 				LastSlot:  uint32(c.Last),
 				Position:  uint64(c.After),
@@ -127,4 +135,14 @@ func (s *backupService) ReadChangeLogs(
 	}
 
 	return round.Read(stream.Context(), func(rows [][]byte) error { return stream.Send(respond(rows)) })
+}
+
+func (s *backupService) DecodeChanges(
+	req *toolsv1.DecodeChangesRequest, stream grpc.ServerStreamingServer[pb.WatchResponse],
+) error {
+	rows := &graph.ChangeRows{Rows: req.GetRows()}
+	if size := rows.Size(); size == 0 || size > 2*graph.MaxChangeBytes {
+		return graph.Invalidf("rows", "1 byte to 256 KiB", "got %d bytes", size)
+	}
+	return s.changes.watch(req.GetFilter(), rows, stream)
 }

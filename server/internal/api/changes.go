@@ -50,16 +50,6 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	}
 }
 
-func (s *changeService) DecodeChanges(
-	req *pb.DecodeChangesRequest, stream grpc.ServerStreamingServer[pb.WatchResponse],
-) error {
-	rows := &graph.ChangeRows{Rows: req.GetRows()}
-	if size := rows.Size(); size == 0 || size > 2*graph.MaxChangeBytes {
-		return graph.Invalidf("rows", "1 byte to 256 KiB", "got %d bytes", size)
-	}
-	return s.watch(req.GetFilter(), rows, stream)
-}
-
 // watch serves a watch of the change logs, or of rows if that is not nil.
 func (s *changeService) watch(
 	req *pb.WatchRequest, rows *graph.ChangeRows, stream grpc.ServerStreamingServer[pb.WatchResponse],
@@ -164,11 +154,12 @@ func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 		return q, graph.Invalidf("heartbeat_ms", "100 to 60000, or 0 for the default of 5000", "%d is out of range", ms)
 	}
 	switch req.GetStart() {
-	case pb.WatchStart_WATCH_START_UNSPECIFIED, pb.WatchStart_NOW:
-	case pb.WatchStart_OLDEST:
+	case pb.WatchStart_WATCH_START_UNSPECIFIED, pb.WatchStart_WATCH_START_NOW:
+	case pb.WatchStart_WATCH_START_OLDEST:
 		q.Start = watch.StartOldest
 	default:
-		return q, graph.Invalidf("start", "NOW, OLDEST", "unknown enum value %d", req.GetStart())
+		return q, graph.Invalidf("start", "WATCH_START_NOW, WATCH_START_OLDEST",
+			"unknown enum value %d", req.GetStart())
 	}
 	var err error
 	q.Filter, err = sc.decodeChangeFilter(req)

@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// clusterService implements liana.v1.Cluster.
+// clusterService implements the methods of liana.v1.Cluster that need an existing cluster.
 type clusterService struct {
 	pb.UnimplementedClusterServer
 	cluster    backend.Cluster

@@ -205,7 +205,7 @@ func (w *preparedEdit) Finish() (any, error) {
 	}, nil
 }
 
-func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
+func (s *counterService) BatchIncrBy(ctx context.Context, req *pb.BatchIncrByRequest) (*pb.BatchIncrByResponse, error) {
 	if len(req.GetIncrements()) > graph.MaxBatch {
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
@@ -228,7 +228,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		return nil, err
 	}
 	if len(es) == 0 {
-		return &pb.IncrByBatchResponse{Token: session.extend(ctx, nil), Hint: s.hints.forAll()}, nil
+		return &pb.BatchIncrByResponse{Token: session.extend(ctx, nil), Hint: s.hints.forAll()}, nil
 	}
 
 	results, err := s.backend.EditCounters(ctx, es)
@@ -242,7 +242,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		return nil, graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
 	}
 
-	resp := &pb.IncrByBatchResponse{
+	resp := &pb.BatchIncrByResponse{
 		Results: make([]*pb.IncrementResult, len(results)),
 		Token:   session.extend(ctx, token),
 		Hint:    s.hints.forAll(),
@@ -250,12 +250,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	for i, r := range results {
 		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed, Quota: encodeQuotaStatus(r.Quota)}
 		if r.Err != nil {
-			v := rpcerr.Report(ctx, s.log, r.Err)
-			resp.Results[i].Limit = v.Limit
-			resp.Results[i].ResetAt = v.ResetAt
-			resp.Results[i].ErrorReason = v.Reason
-			resp.Results[i].ErrorMessage = v.Message
-			resp.Results[i].Retryable = v.Retryable()
+			resp.Errors = append(resp.Errors, reportItemError(ctx, s.log, i, r.Err))
 		}
 	}
 	return resp, nil

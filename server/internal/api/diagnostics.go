@@ -7,14 +7,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 // GetDiagnostics forwards the request to the node that it names, because a client often cannot reach the
 // storage nodes.
 func (s *activityService) GetDiagnostics(
-	ctx context.Context, req *pb.GetDiagnosticsRequest,
-) (*pb.GetDiagnosticsResponse, error) {
+	ctx context.Context, req *toolsv1.GetDiagnosticsRequest,
+) (*toolsv1.GetDiagnosticsResponse, error) {
 	a, err := s.local.attached()
 	if err != nil {
 		return nil, err
@@ -45,15 +45,15 @@ func (s *activityService) GetDiagnostics(
 }
 
 func (s *localActivity) GetDiagnostics(
-	ctx context.Context, req *pb.GetDiagnosticsRequest,
-) (*pb.GetDiagnosticsResponse, error) {
+	ctx context.Context, req *toolsv1.GetDiagnosticsRequest,
+) (*toolsv1.GetDiagnosticsResponse, error) {
 	a, err := s.attached()
 	if err != nil {
 		return nil, err
 	}
-	return &pb.GetDiagnosticsResponse{Files: a.node.Diagnostics(ctx, cpuProfileLength(req))}, nil
+	return &toolsv1.GetDiagnosticsResponse{Files: a.node.Diagnostics(ctx, cpuProfileLength(req))}, nil
 }
 
-func cpuProfileLength(req *pb.GetDiagnosticsRequest) time.Duration {
+func cpuProfileLength(req *toolsv1.GetDiagnosticsRequest) time.Duration {
 	return time.Duration(req.GetCpuSeconds()) * time.Second
 }

@@ -54,7 +54,7 @@ func feedRequestSamples(t testing.TB) [][]byte {
 		marshal(t, &pb.GetVerticesRequest{
 			Vertices:        &pb.VertexBatch{Types: []string{"note", "user"}, Ids: []string{"a", ""}},
 			Consistency:     &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
-			EdgeDetails:     true,
+			IncludeDetails:  true,
 			NewestNeighbors: []*pb.ListTop{{List: &pb.ListKind{Type: "like"}, Limit: 3}},
 		}),
 		// Two messages are merged.

@@ -6,13 +6,14 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// adminServer implements liana.v1.Admin. Its initService is separate, because it runs while Attach writes the other.
-type adminServer struct {
-	*adminService
+// clusterServer implements liana.v1.Cluster. Its initService is separate, because it runs while Attach
+// writes the clusterService.
+type clusterServer struct {
+	*clusterService
 	*initService
 }
 
-// initService implements Admin.InitCluster.
+// initService implements Cluster.InitCluster.
 type initService struct {
 	create func(ctx context.Context, forRestore bool) error
 }

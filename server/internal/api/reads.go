@@ -39,11 +39,11 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (_
 				continue
 			}
 
-			edge := &pb.Edge{Time: results[i].Time}
-			if err := setAttributes(edge, results[i].Props); err != nil {
+			details, err := encodeDetails(&results[i])
+			if err != nil {
 				return err
 			}
-			resp.Details = append(resp.Details, edge)
+			resp.Details = append(resp.Details, details)
 		}
 		return nil
 	})
@@ -166,10 +166,10 @@ func decodeList(sc schemaCodec, req listRequest) (edgeList, error) {
 	return sc.selectList(v, kind)
 }
 
-func (s *graphService) CountEdgesBatch(
-	ctx context.Context, req *pb.CountEdgesBatchRequest,
-) (_ *pb.CountEdgesBatchResponse, err error) {
-	resp := &pb.CountEdgesBatchResponse{}
+func (s *graphService) BatchCountEdges(
+	ctx context.Context, req *pb.BatchCountEdgesRequest,
+) (_ *pb.BatchCountEdgesResponse, err error) {
+	resp := &pb.BatchCountEdgesResponse{}
 	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
 		// Until the results arrive, each count holds the number of lookups whose results it sums.
 		resp.Counts = make([]uint64, 0, min(req.GetVertices().Len()*len(req.GetLists()), graph.MaxBatch))

@@ -51,9 +51,9 @@ func (s *graphService) CombineLists(
 		Token:         session.extend(ctx, page.Token),
 	}
 	if page.ByB {
-		resp.OrderedBy = pb.SetSide_B
+		resp.OrderedBy = pb.SetSide_SET_SIDE_B
 	} else if q.Op != query.Union {
-		resp.OrderedBy = pb.SetSide_A
+		resp.OrderedBy = pb.SetSide_SET_SIDE_A
 	}
 	return resp, enc.flush(ctx)
 }

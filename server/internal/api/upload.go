@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/backend"
 )
@@ -24,9 +24,9 @@ type Uploader interface {
 // exceed its target by one page, and the request has other fields.
 const partHeadroom = 32 << 10
 
-// uploadService implements liana.v1.Uploads.
+// uploadService implements liana.tools.v1.Uploads.
 type uploadService struct {
-	pb.UnimplementedUploadsServer
+	toolsv1.UnimplementedUploadsServer
 	schema          schemaFunc
 	schemas         schemaSyncer
 	ids             idCodec
@@ -38,8 +38,8 @@ type uploadService struct {
 }
 
 func (s *uploadService) BeginRestore(
-	ctx context.Context, req *pb.BeginRestoreRequest,
-) (*pb.BeginRestoreResponse, error) {
+	ctx context.Context, req *toolsv1.BeginRestoreRequest,
+) (*toolsv1.BeginRestoreResponse, error) {
 	keys, err := auth.ParseSet(req.GetKeys())
 	if err != nil {
 		return nil, graph.Invalidf("keys", "keys that RecordBackup has returned", "%v", err)
@@ -63,8 +63,8 @@ func (s *uploadService) BeginRestore(
 		return nil, err
 	}
 
-	return &pb.BeginRestoreResponse{
-		Upload:    &pb.UploadId{Kind: pb.UploadKind_UPLOAD_RESTORE, Id: shards[0].ID},
+	return &toolsv1.BeginRestoreResponse{
+		Upload:    &toolsv1.UploadId{Kind: toolsv1.UploadKind_UPLOAD_RESTORE, Id: shards[0].ID},
 		Shards:    s.encodeShards(shards),
 		PartBytes: s.partBytes(),
 	}, nil
@@ -95,7 +95,9 @@ func (s *uploadService) partBytes() uint32 {
 	return uint32(min(s.maxMessageBytes, graph.MaxUploadPartBytes) - partHeadroom)
 }
 
-func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest) (*pb.BeginLoadResponse, error) {
+func (s *uploadService) BeginLoad(
+	ctx context.Context, req *toolsv1.BeginLoadRequest,
+) (*toolsv1.BeginLoadResponse, error) {
 	if req.GetFormat() != graph.LoadFormat {
 		return nil, fmt.Errorf(
 			"%w: the client writes format %d, but the server requires format %d; use a client of the same version",
@@ -116,8 +118,8 @@ func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.BeginLoadResponse{
-		Upload:    &pb.UploadId{Kind: pb.UploadKind_UPLOAD_BULK_LOAD, Id: shards[0].ID},
+	return &toolsv1.BeginLoadResponse{
+		Upload:    &toolsv1.UploadId{Kind: toolsv1.UploadKind_UPLOAD_BULK_LOAD, Id: shards[0].ID},
 		Shards:    s.encodeShards(shards),
 		Schema:    sc.Encode(),
 		StartTime: shards[0].Time,
@@ -127,12 +129,12 @@ func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest)
 }
 
 func (s *uploadService) InternLoadIds(
-	ctx context.Context, req *pb.InternLoadIdsRequest,
-) (*pb.InternLoadIdsResponse, error) {
+	ctx context.Context, req *toolsv1.InternLoadIdsRequest,
+) (*toolsv1.InternLoadIdsResponse, error) {
 	if err := graph.ValidateBatchSize("ids", len(req.GetIds())); err != nil {
 		return nil, err
 	}
-	res := new(pb.InternLoadIdsResponse)
+	res := new(toolsv1.InternLoadIdsResponse)
 	_, err := s.ids.write(ctx, func(sc schemaCodec) error {
 		t, err := sc.decodeVertexType("vertex_type", req.GetVertexType())
 		if err == nil {
@@ -143,12 +145,14 @@ func (s *uploadService) InternLoadIds(
 	return res, err
 }
 
-func (s *uploadService) StageUpload(ctx context.Context, req *pb.StageUploadRequest) (*pb.StageUploadResponse, error) {
+func (s *uploadService) StageUpload(
+	ctx context.Context, req *toolsv1.StageUploadRequest,
+) (*toolsv1.StageUploadResponse, error) {
 	id, err := decodeUploadID(req.GetUpload())
 	if err != nil {
 		return nil, err
 	}
-	return &pb.StageUploadResponse{}, s.uploader.Stage(ctx, id, graph.UploadPart{
+	return &toolsv1.StageUploadResponse{}, s.uploader.Stage(ctx, id, graph.UploadPart{
 		Shard:  req.GetShard(),
 		Index:  req.GetPart(),
 		Last:   req.GetLast(),
@@ -158,43 +162,47 @@ func (s *uploadService) StageUpload(ctx context.Context, req *pb.StageUploadRequ
 }
 
 func (s *uploadService) CommitUpload(
-	ctx context.Context, req *pb.CommitUploadRequest,
-) (*pb.CommitUploadResponse, error) {
+	ctx context.Context, req *toolsv1.CommitUploadRequest,
+) (*toolsv1.CommitUploadResponse, error) {
 	id, err := decodeUploadID(req.GetUpload())
 	if err != nil {
 		return nil, err
 	}
-	return &pb.CommitUploadResponse{}, s.uploader.Commit(ctx, id, req.GetDigest())
+	return &toolsv1.CommitUploadResponse{}, s.uploader.Commit(ctx, id, req.GetDigest())
 }
 
-func (s *uploadService) AbortUpload(ctx context.Context, req *pb.AbortUploadRequest) (*pb.AbortUploadResponse, error) {
+func (s *uploadService) AbortUpload(
+	ctx context.Context, req *toolsv1.AbortUploadRequest,
+) (*toolsv1.AbortUploadResponse, error) {
 	id, err := decodeUploadID(req.GetUpload())
 	if err != nil {
 		return nil, err
 	}
-	return &pb.AbortUploadResponse{}, s.uploader.Abort(ctx, id)
+	return &toolsv1.AbortUploadResponse{}, s.uploader.Abort(ctx, id)
 }
 
-func (s *uploadService) GetUpload(ctx context.Context, req *pb.GetUploadRequest) (*pb.GetUploadResponse, error) {
+func (s *uploadService) GetUpload(
+	ctx context.Context, req *toolsv1.GetUploadRequest,
+) (*toolsv1.GetUploadResponse, error) {
 	kind, err := decodeUploadKind("kind", req.GetKind())
 	if err != nil {
 		return nil, err
 	}
 	shards, err := s.uploader.Status(ctx, kind)
-	return &pb.GetUploadResponse{Shards: s.encodeShards(shards)}, err
+	return &toolsv1.GetUploadResponse{Shards: s.encodeShards(shards)}, err
 }
 
-func decodeUploadKind(field string, kind pb.UploadKind) (graph.UploadKind, error) {
+func decodeUploadKind(field string, kind toolsv1.UploadKind) (graph.UploadKind, error) {
 	switch kind {
-	case pb.UploadKind_UPLOAD_RESTORE:
+	case toolsv1.UploadKind_UPLOAD_RESTORE:
 		return graph.UploadRestore, nil
-	case pb.UploadKind_UPLOAD_BULK_LOAD:
+	case toolsv1.UploadKind_UPLOAD_BULK_LOAD:
 		return graph.UploadLoad, nil
 	}
 	return 0, graph.Invalidf(field, "UPLOAD_RESTORE or UPLOAD_BULK_LOAD", "got %v", kind)
 }
 
-func decodeUploadID(id *pb.UploadId) (graph.UploadID, error) {
+func decodeUploadID(id *toolsv1.UploadId) (graph.UploadID, error) {
 	if id.GetId() == 0 {
 		return graph.UploadID{}, graph.Invalidf("upload.id", "an ID from BeginRestore or BeginLoad", "is missing")
 	}
@@ -202,10 +210,10 @@ func decodeUploadID(id *pb.UploadId) (graph.UploadID, error) {
 	return graph.UploadID{Kind: kind, ID: id.GetId()}, err
 }
 
-func (s *uploadService) encodeShards(shards []graph.UploadShard) []*pb.UploadShard {
-	out := make([]*pb.UploadShard, len(shards))
+func (s *uploadService) encodeShards(shards []graph.UploadShard) []*toolsv1.UploadShard {
+	out := make([]*toolsv1.UploadShard, len(shards))
 	for i, sh := range shards {
-		out[i] = &pb.UploadShard{
+		out[i] = &toolsv1.UploadShard{
 			Id:          sh.Shard,
 			FirstSlot:   uint32(sh.First),
 			LastSlot:    uint32(sh.Last),

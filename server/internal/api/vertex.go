@@ -76,7 +76,7 @@ func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest
 		if err == nil {
 			_, err = sc.selectList(v, k)
 		}
-		c := graph.Clear{Type: k.def.ID, Dir: k.dir, Since: req.GetSince(), Before: req.GetBefore()}
+		c := graph.Clear{Type: k.def.ID, Dir: k.dir, Since: req.GetSince(), Until: req.GetUntil()}
 		return []graph.JobRequest{{Op: graph.VertexClear, Vertex: v, Clear: c}}, err
 	})
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -54,7 +55,7 @@ func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
 
 type batchResult struct {
 	outcomes []pb.Outcome
-	errors   []*pb.MutationError
+	errors   []*pb.ItemError
 	token    *graph.Token
 	results  []graph.MutationResult
 }
@@ -139,23 +140,26 @@ func (s *graphService) mutateBatch(
 	a := batchResult{outcomes: make([]pb.Outcome, len(results)), token: token, results: results}
 	for i, r := range results {
 		a.outcomes[i] = encodeOutcome(r.Outcome)
-		if r.Err == nil {
-			continue
+		if r.Err != nil {
+			a.errors = append(a.errors, reportItemError(ctx, s.log, i, r.Err))
 		}
-
-		v := rpcerr.Report(ctx, s.log, r.Err)
-		a.errors = append(a.errors, &pb.MutationError{
-			Index:     uint32(i),
-			Reason:    v.Reason,
-			Message:   v.Message,
-			Retryable: v.Retryable(),
-			Limit:     v.Limit,
-			ResetAt:   v.ResetAt,
-		})
 	}
 
 	s.metrics.CountOutcomes(a.outcomes)
 	return a, nil
+}
+
+// reportItemError passes the error of a batch's item to rpcerr.Report, and encodes it for the response.
+func reportItemError(ctx context.Context, log *slog.Logger, index int, err error) *pb.ItemError {
+	v := rpcerr.Report(ctx, log, err)
+	return &pb.ItemError{
+		Index:     uint32(index),
+		Reason:    v.Reason,
+		Message:   v.Message,
+		Retryable: v.Retryable(),
+		Limit:     v.Limit,
+		ResetAt:   v.ResetAt,
+	}
 }
 
 // applyBatchOptions handles the options that tools set for a whole batch.

@@ -275,7 +275,7 @@ func checkAPIReference(b *browser) {
 	  (await waitFor(".modal-btn.authorize")).click();
 	  (await waitFor(".btn-done")).click();
 	  const responses = [];
-	  for (const id of ["#operations-Graph-Graph_ListEdges", "#operations-Graph-Graph_CountEdgesBatch"]) {
+	  for (const id of ["#operations-Graph-Graph_ListEdges", "#operations-Graph-Graph_BatchCountEdges"]) {
 	    (await waitFor(id + " .opblock-summary-control")).click();
 	    await waitFor(id + " :is(input[value]:not([value='']), textarea:not(:empty))");
 	    (await waitFor(id + " .execute")).click();

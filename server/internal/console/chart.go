@@ -4,7 +4,7 @@ import (
 	"hash/crc32"
 	"slices"
 
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 // chart is embedded in the page as JSON and drawn by console.js.
@@ -67,14 +67,14 @@ func chartTimes(nodes []nodeRow) (times []int64) {
 }
 
 // metric returns the value that a chart shows for a sample, and false if there is none.
-type metric func(*pb.ActivityPoint) (float64, bool)
+type metric func(*toolsv1.ActivityPoint) (float64, bool)
 
-func rateOf(calls func(*pb.ActivityPoint) *pb.CallActivity) metric {
-	return func(p *pb.ActivityPoint) (float64, bool) { return calls(p).GetRate(), true }
+func rateOf(calls func(*toolsv1.ActivityPoint) *toolsv1.CallActivity) metric {
+	return func(p *toolsv1.ActivityPoint) (float64, bool) { return calls(p).GetRate(), true }
 }
 
-func p99Of(calls func(*pb.ActivityPoint) *pb.CallActivity) metric {
-	return func(p *pb.ActivityPoint) (float64, bool) { return 1000 * calls(p).GetP99(), calls(p).GetP99() > 0 }
+func p99Of(calls func(*toolsv1.ActivityPoint) *toolsv1.CallActivity) metric {
+	return func(p *toolsv1.ActivityPoint) (float64, bool) { return 1000 * calls(p).GetP99(), calls(p).GetP99() > 0 }
 }
 
 // buildCharts returns charts with one line per node.
@@ -103,18 +103,18 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 		return c
 	}
 
-	reads := (*pb.ActivityPoint).GetReads
-	writes := (*pb.ActivityPoint).GetWrites
-	redis := (*pb.ActivityPoint).GetResp
+	reads := (*toolsv1.ActivityPoint).GetReads
+	writes := (*toolsv1.ActivityPoint).GetWrites
+	redis := (*toolsv1.ActivityPoint).GetResp
 	charts := []chart{
 		build("Writes per second", rateOf(writes)),
 		build("Reads per second", rateOf(reads)),
 		build("Write latency, p99 (ms)", p99Of(writes)),
 		build("Read latency, p99 (ms)", p99Of(reads)),
-		build("Failed requests per second", func(p *pb.ActivityPoint) (float64, bool) {
+		build("Failed requests per second", func(p *toolsv1.ActivityPoint) (float64, bool) {
 			return p.GetReads().GetFailures() + p.GetWrites().GetFailures(), true
 		}),
-		build("CPU (cores)", func(p *pb.ActivityPoint) (float64, bool) { return p.GetCpu(), true }),
+		build("CPU (cores)", func(p *toolsv1.ActivityPoint) (float64, bool) { return p.GetCpu(), true }),
 	}
 
 	if usesRESP(nodes) {
@@ -129,6 +129,6 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 func usesRESP(nodes []nodeRow) bool {
 	return slices.ContainsFunc(nodes, func(n nodeRow) bool {
 		return slices.ContainsFunc(n.History.GetPoints(),
-			func(p *pb.ActivityPoint) bool { return p.GetResp().GetRate() > 0 })
+			func(p *toolsv1.ActivityPoint) bool { return p.GetResp().GetRate() > 0 })
 	})
 }

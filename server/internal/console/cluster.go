@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 )
@@ -23,16 +24,16 @@ type clusterPage struct {
 	Nodes    []nodeRow
 	Names    nodeNames
 	Shards   []shardRow
-	Methods  []*pb.MethodActivity // merged across nodes, highest rate first
+	Methods  []*toolsv1.MethodActivity // merged across nodes, highest rate first
 }
 
 // nodeRow is a row of the node table.
 type nodeRow struct {
 	*pb.ClusterNode
 	Color    int
-	Activity *pb.NodeActivity  // nil if the node did not respond
-	Last     *pb.ActivityPoint // the latest point of Activity, if any
-	History  *pb.NodeActivity  // Activity, or else the node's last known report, if any
+	Activity *toolsv1.NodeActivity  // nil if the node did not respond
+	Last     *toolsv1.ActivityPoint // the latest point of Activity, if any
+	History  *toolsv1.NodeActivity  // Activity, or else the node's last known report, if any
 }
 
 // LastSeen says when a node that did not respond was last heard from.
@@ -65,7 +66,7 @@ const historyMinutes = 30
 
 func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error) {
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
-	waitActivity := start(ctx, c.activity.GetActivity, &pb.GetActivityRequest{Minutes: historyMinutes})
+	waitActivity := start(ctx, c.activity.GetActivity, &toolsv1.GetActivityRequest{Minutes: historyMinutes})
 	longest := c.loadFrontPageLists(ctx)
 	activity, activityErr := waitActivity()
 	cluster, err := waitCluster()
@@ -105,9 +106,9 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 }
 
 // nodeRows returns the members of the cluster, and the removed nodes that still appear in the charts.
-func nodeRows(cluster *pb.GetClusterResponse, activity *pb.GetActivityResponse) (rows []nodeRow) {
-	find := func(reports []*pb.NodeActivity, id string) *pb.NodeActivity {
-		if i := slices.IndexFunc(reports, func(r *pb.NodeActivity) bool { return r.GetNode() == id }); i >= 0 {
+func nodeRows(cluster *pb.GetClusterResponse, activity *toolsv1.GetActivityResponse) (rows []nodeRow) {
+	find := func(reports []*toolsv1.NodeActivity, id string) *toolsv1.NodeActivity {
+		if i := slices.IndexFunc(reports, func(r *toolsv1.NodeActivity) bool { return r.GetNode() == id }); i >= 0 {
 			return reports[i]
 		}
 		return nil
@@ -142,7 +143,7 @@ func nodesTile(nodes []nodeRow) tile {
 
 // loadTiles sums the latest samples of the nodes that responded. Latencies are those of the slowest node.
 func loadTiles(nodes []nodeRow) []tile {
-	var reads, writes, redis pb.CallActivity
+	var reads, writes, redis toolsv1.CallActivity
 	var used, minFree uint64
 	sampled := 0
 	for _, n := range nodes {
@@ -161,7 +162,7 @@ func loadTiles(nodes []nodeRow) []tile {
 		}
 	}
 
-	rate := func(label string, c *pb.CallActivity) tile {
+	rate := func(label string, c *toolsv1.CallActivity) tile {
 		if c.GetP99() == 0 {
 			return tile{Label: label, Value: formatRate(c.GetRate()), Note: "no requests"}
 		}
@@ -228,25 +229,25 @@ func describeReplica(s *pb.ClusterShard, r *pb.ClusterReplica, reachable bool) r
 }
 
 // addCalls adds one node's calls to sum. Latencies are those of the slowest node.
-func addCalls(sum, c *pb.CallActivity) {
+func addCalls(sum, c *toolsv1.CallActivity) {
 	sum.Rate, sum.Failures = sum.GetRate()+c.GetRate(), sum.GetFailures()+c.GetFailures()
 	sum.P50, sum.P99 = max(sum.GetP50(), c.GetP50()), max(sum.GetP99(), c.GetP99())
 }
 
 // mergeMethods sums the per-method rates of all nodes.
-func mergeMethods(nodes []*pb.NodeActivity) []*pb.MethodActivity {
-	var out []*pb.MethodActivity
+func mergeMethods(nodes []*toolsv1.NodeActivity) []*toolsv1.MethodActivity {
+	var out []*toolsv1.MethodActivity
 	for _, n := range nodes {
 		for _, m := range n.GetMethods() {
-			i := slices.IndexFunc(out, func(o *pb.MethodActivity) bool { return o.GetMethod() == m.GetMethod() })
+			i := slices.IndexFunc(out, func(o *toolsv1.MethodActivity) bool { return o.GetMethod() == m.GetMethod() })
 			if i < 0 {
 				i = len(out)
-				out = append(out, &pb.MethodActivity{Method: m.GetMethod(), Calls: &pb.CallActivity{}})
+				out = append(out, &toolsv1.MethodActivity{Method: m.GetMethod(), Calls: &toolsv1.CallActivity{}})
 			}
 			addCalls(out[i].GetCalls(), m.GetCalls())
 		}
 	}
-	slices.SortStableFunc(out, func(a, b *pb.MethodActivity) int {
+	slices.SortStableFunc(out, func(a, b *toolsv1.MethodActivity) int {
 		return cmp.Compare(b.GetCalls().GetRate(), a.GetCalls().GetRate())
 	})
 	return out

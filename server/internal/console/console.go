@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -24,7 +25,7 @@ var files embed.FS
 // Console renders the pages of the web console.
 type Console struct {
 	admin    pb.AdminClient
-	activity pb.ActivityClient
+	activity toolsv1.ActivityClient
 	cache    pb.CacheClient
 	cluster  pb.ClusterClient
 	counters pb.CountersClient
@@ -47,7 +48,7 @@ type page struct {
 func New(conn grpc.ClientConnInterface, hasCache func() bool, logError func(error)) *Console {
 	return &Console{
 		admin:    pb.NewAdminClient(conn),
-		activity: pb.NewActivityClient(conn),
+		activity: toolsv1.NewActivityClient(conn),
 		cache:    pb.NewCacheClient(conn),
 		cluster:  pb.NewClusterClient(conn),
 		counters: pb.NewCountersClient(conn),

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -92,9 +93,9 @@ func TestErrorsAndEmptyStates(t *testing.T) {
 		return nil, status.Error(codes.FailedPrecondition, "no cache: start with --redis")
 	}
 	justStarted := newFakeConn()
-	justStarted.handlers[pb.Activity_GetActivity_FullMethodName] = func(proto.Message) (proto.Message, error) {
-		return &pb.GetActivityResponse{
-			Nodes: []*pb.NodeActivity{{Node: nodeIDs[0]}}, UnreachableNodes: nodeIDs[1:],
+	justStarted.handlers[toolsv1.Activity_GetActivity_FullMethodName] = func(proto.Message) (proto.Message, error) {
+		return &toolsv1.GetActivityResponse{
+			Nodes: []*toolsv1.NodeActivity{{Node: nodeIDs[0]}}, UnreachableNodes: nodeIDs[1:],
 		}, nil
 	}
 	for _, c := range []struct {
@@ -132,8 +133,8 @@ func TestPagesDuringOutage(t *testing.T) {
 	unconfirmed.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
 	failing := newFakeConn()
 	for _, method := range []string{
-		pb.Activity_GetActivity_FullMethodName, pb.Cache_GetCacheStats_FullMethodName,
-		pb.Activity_ListLongest_FullMethodName,
+		toolsv1.Activity_GetActivity_FullMethodName, pb.Cache_GetCacheStats_FullMethodName,
+		toolsv1.Activity_ListLongest_FullMethodName,
 	} {
 		failing.respond(method, nil, status.Error(codes.Unavailable, "injected"))
 	}
@@ -203,7 +204,7 @@ func TestFrontPageOmitsWhatIsNotConfigured(t *testing.T) {
 		p.Resp = nil
 	}
 	f.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
-	f.respond(pb.Activity_GetActivity_FullMethodName, activity, nil)
+	f.respond(toolsv1.Activity_GetActivity_FullMethodName, activity, nil)
 
 	code, body, _ := get(t, f, "/console/")
 	if code != http.StatusOK || !strings.Contains(body, "104,857,600") || !strings.Contains(body, "outbox_stuck") {

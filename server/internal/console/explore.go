@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -63,7 +64,7 @@ type listDetail struct {
 	Name        string
 	Type        string
 	Direction   pb.Direction
-	Shape       *pb.GetListShapeResponse
+	Shape       *toolsv1.GetListShapeResponse
 	Edges       []edgeRow
 	Orders      []option
 	First, Next string // pagination links; empty if not applicable
@@ -118,7 +119,7 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 		return p, err
 	}
 	if p.Query == "" {
-		longest, err := c.activity.ListLongest(ctx, &pb.ListLongestRequest{})
+		longest, err := c.activity.ListLongest(ctx, &toolsv1.ListLongestRequest{})
 		if err != nil {
 			return p, err
 		}
@@ -225,13 +226,13 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 		return nil
 	}
 
-	req := &pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(p.Vertex)}
+	req := &pb.BatchCountEdgesRequest{Vertices: pb.NewVertexBatch(p.Vertex)}
 	for _, l := range p.Lists {
 		req.Lists = append(req.Lists, &pb.ListKind{Type: l.Type, Direction: l.Direction})
 	}
 
 	add := func() error {
-		got, err := c.graph.CountEdgesBatch(ctx, req)
+		got, err := c.graph.BatchCountEdges(ctx, req)
 		if err != nil {
 			return err
 		}
@@ -305,7 +306,7 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 
 	var err error
 	out.Shape, err = c.activity.GetListShape(ctx,
-		&pb.GetListShapeRequest{Vertex: v, Type: l.Type, Direction: l.Direction})
+		&toolsv1.GetListShapeRequest{Vertex: v, Type: l.Type, Direction: l.Direction})
 	if err != nil {
 		return nil, err
 	}

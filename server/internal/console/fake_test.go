@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 )
@@ -49,9 +50,9 @@ func newFakeConn() *fakeConn {
 	f := &fakeConn{handlers: map[string]func(proto.Message) (proto.Message, error){}}
 	schema := graph.DefaultSchema().YAML() + fakeSchemaTail
 	for method, m := range map[string]proto.Message{
-		pb.Admin_GetSchema_FullMethodName:      &pb.GetSchemaResponse{Yaml: schema},
-		pb.Cluster_GetCluster_FullMethodName:   fakeCluster(),
-		pb.Activity_GetActivity_FullMethodName: fakeActivity(),
+		pb.Admin_GetSchema_FullMethodName:           &pb.GetSchemaResponse{Yaml: schema},
+		pb.Cluster_GetCluster_FullMethodName:        fakeCluster(),
+		toolsv1.Activity_GetActivity_FullMethodName: fakeActivity(),
 		pb.Graph_ListJobs_FullMethodName: &pb.ListJobsResponse{
 			Vertices: []*pb.VertexJob{
 				{
@@ -61,8 +62,8 @@ func newFakeConn() *fakeConn {
 			},
 			Backfills: []*pb.Backfill{{VertexType: "user", Metric: "likes_received", Done: 0.37}},
 		},
-		pb.Activity_ListFinishedJobs_FullMethodName: fakeFinishedJobs(),
-		pb.Graph_GetVertexJob_FullMethodName:        &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE},
+		toolsv1.Activity_ListFinishedJobs_FullMethodName: fakeFinishedJobs(),
+		pb.Graph_GetVertexJob_FullMethodName:             &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE},
 		pb.Counters_Get_FullMethodName: &pb.GetCounterResponse{Counters: []*pb.Counter{
 			{Counter: &pb.CounterRef{Metric: "views"}, Value: 1_234_567, Exists: true},
 			{Counter: &pb.CounterRef{Metric: "shares"}, Value: 12},
@@ -75,16 +76,16 @@ func newFakeConn() *fakeConn {
 				Direction: pb.Direction_IN, Reads: 890,
 			},
 		}},
-		pb.Activity_ListLongest_FullMethodName: &pb.ListLongestResponse{Lists: []*pb.LongList{
+		toolsv1.Activity_ListLongest_FullMethodName: &toolsv1.ListLongestResponse{Lists: []*toolsv1.LongList{
 			{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, Count: 104_857_600},
 			{Vertex: &pb.Vertex{Type: "user", Id: "3"}, Type: "follow", Direction: pb.Direction_IN, Count: 2_345_678},
 		}},
-		pb.Activity_GetListShape_FullMethodName: &pb.GetListShapeResponse{
-			Count: 1234, Pages: 12, PropertyBytes: 4096, Trees: []*pb.TreeShape{
+		toolsv1.Activity_GetListShape_FullMethodName: &toolsv1.GetListShapeResponse{
+			Count: 1234, Pages: 12, PropertyBytes: 4096, Trees: []*toolsv1.TreeShape{
 				{Order: "id", Height: 1, Leaves: 5, Branches: 1}, {Order: "time", Height: 1, Leaves: 4, Branches: 1},
 			},
 		},
-		pb.Activity_ListHotVertices_FullMethodName: fakeHotVertices(),
+		toolsv1.Activity_ListHotVertices_FullMethodName: fakeHotVertices(),
 		pb.Graph_GetRanking_FullMethodName: &pb.GetRankingResponse{Since: 2e15, Entries: []*pb.RankedVertex{
 			{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Count: 9876},
 			{Vertex: &pb.Vertex{Type: "note", Id: xssPayload}, Count: 5},
@@ -95,9 +96,9 @@ func newFakeConn() *fakeConn {
 	} {
 		f.handlers[method] = func(proto.Message) (proto.Message, error) { return m, nil }
 	}
-	f.handlers[pb.Graph_CountEdgesBatch_FullMethodName] = func(req proto.Message) (proto.Message, error) {
-		out := &pb.CountEdgesBatchResponse{}
-		for i := range req.(*pb.CountEdgesBatchRequest).GetLists() {
+	f.handlers[pb.Graph_BatchCountEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) {
+		out := &pb.BatchCountEdgesResponse{}
+		for i := range req.(*pb.BatchCountEdgesRequest).GetLists() {
 			out.Counts = append(out.Counts, uint64(1234*(i+1)))
 		}
 		return out, nil
@@ -161,18 +162,18 @@ func fakeCluster() *pb.GetClusterResponse {
 	return c
 }
 
-func fakeActivity() *pb.GetActivityResponse {
-	out := &pb.GetActivityResponse{}
+func fakeActivity() *toolsv1.GetActivityResponse {
+	out := &toolsv1.GetActivityResponse{}
 	end := time.Now().Unix() / 10 * 10
 	for n, id := range nodeIDs {
-		node := &pb.NodeActivity{
+		node := &toolsv1.NodeActivity{
 			Node: id, Version: "v1.2.3", Started: end - 7200, Ready: true, DiskFreeBytes: 53e9,
 			DiskUsedBytes: uint64(12e9 + 1e9*n), MemoryBytes: 812e6,
-			Methods: []*pb.MethodActivity{
-				{Method: "liana.v1.Graph/HasEdges", Calls: &pb.CallActivity{Rate: 812, P50: 210e-6, P99: 1.9e-3}},
+			Methods: []*toolsv1.MethodActivity{
+				{Method: "liana.v1.Graph/HasEdges", Calls: &toolsv1.CallActivity{Rate: 812, P50: 210e-6, P99: 1.9e-3}},
 				{
 					Method: "liana.v1.Graph/MutateEdges",
-					Calls:  &pb.CallActivity{Rate: 120, Failures: 0.4, P50: 2.1e-3, P99: 14e-3},
+					Calls:  &toolsv1.CallActivity{Rate: 120, Failures: 0.4, P50: 2.1e-3, P99: 14e-3},
 				},
 			},
 		}
@@ -182,11 +183,11 @@ func fakeActivity() *pb.GetActivityResponse {
 		}
 		for i := range 90 {
 			wave := math.Sin(float64(i)/9+float64(n)) + 1.5
-			node.Points = append(node.Points, &pb.ActivityPoint{
+			node.Points = append(node.Points, &toolsv1.ActivityPoint{
 				Time: end - int64(89-i)*10, Cpu: 0.3 * wave,
-				Reads:  &pb.CallActivity{Rate: 900 * wave, P50: 200e-6, P99: 1.5e-3 * wave},
-				Writes: &pb.CallActivity{Rate: 210 * wave, P50: 2e-3, P99: 9e-3 * wave},
-				Resp:   &pb.CallActivity{Rate: 60 * wave, P50: 90e-6, P99: 500e-6},
+				Reads:  &toolsv1.CallActivity{Rate: 900 * wave, P50: 200e-6, P99: 1.5e-3 * wave},
+				Writes: &toolsv1.CallActivity{Rate: 210 * wave, P50: 2e-3, P99: 9e-3 * wave},
+				Resp:   &toolsv1.CallActivity{Rate: 60 * wave, P50: 90e-6, P99: 500e-6},
 			})
 		}
 		out.Nodes = append(out.Nodes, node)
@@ -216,24 +217,24 @@ func fakeCaches() *pb.GetCacheStatsResponse {
 	return out
 }
 
-func fakeHotVertices() *pb.ListHotVerticesResponse {
-	out := new(pb.ListHotVerticesResponse)
+func fakeHotVertices() *toolsv1.ListHotVerticesResponse {
+	out := new(toolsv1.ListHotVerticesResponse)
 	for age := int64(59); age >= 0; age-- {
 		minute := time.Now().Unix()/60 - age
 		out.HotVertices = append(out.HotVertices,
-			&pb.HotVertex{
+			&toolsv1.HotVertex{
 				Minute: minute, Vertex: &pb.Vertex{Type: "post", Id: "at://a/1"}, Slot: 1240, Reads: 89_000,
 				Writes: 3900,
 			},
-			&pb.HotVertex{Minute: minute, Key: xssPayload, Slot: 20, Reads: 48},
-			&pb.HotVertex{Minute: minute, Vertex: &pb.Vertex{Type: "post"}, Slot: 3000, Reads: 48})
+			&toolsv1.HotVertex{Minute: minute, Key: xssPayload, Slot: 20, Reads: 48},
+			&toolsv1.HotVertex{Minute: minute, Vertex: &pb.Vertex{Type: "post"}, Slot: 3000, Reads: 48})
 	}
 	return out
 }
 
-func fakeFinishedJobs() *pb.ListFinishedJobsResponse {
+func fakeFinishedJobs() *toolsv1.ListFinishedJobsResponse {
 	end := time.Now().UnixMicro()
-	return &pb.ListFinishedJobsResponse{Jobs: []*pb.FinishedJob{
+	return &toolsv1.ListFinishedJobsResponse{Jobs: []*toolsv1.FinishedJob{
 		{
 			Kind: "delete vertex", Vertex: &pb.Vertex{Type: "user", Id: "77"}, Shards: []uint32{2},
 			StartTime: end - 4_200_000, EndTime: end, Edges: 8765,
@@ -276,8 +277,8 @@ func newFakeConnWithNodesDown(n int) *fakeConn {
 	activity.LastKnown, activity.Nodes, activity.UnreachableNodes = activity.Nodes[:n], activity.Nodes[n:], down
 	hot.UnreachableNodes = down
 	f.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
-	f.respond(pb.Activity_GetActivity_FullMethodName, activity, nil)
-	f.respond(pb.Activity_ListHotVertices_FullMethodName, hot, nil)
+	f.respond(toolsv1.Activity_GetActivity_FullMethodName, activity, nil)
+	f.respond(toolsv1.Activity_ListHotVertices_FullMethodName, hot, nil)
 	if n > 1 {
 		f.respond(pb.Graph_ListJobs_FullMethodName, nil, status.Error(codes.Unavailable, "shard 0 has no leader"))
 	}

@@ -134,7 +134,10 @@ func formatDirection(d pb.Direction) string {
 	return "out"
 }
 
-func formatMethod(name string) string { return strings.TrimPrefix(name, "liana.v1.") }
+// formatMethod removes the package from a name such as "liana.v1.Graph/AddEdge".
+func formatMethod(name string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(name, "liana.v1."), "liana.tools.v1.")
+}
 
 func formatState(s pb.VertexState) string {
 	return strings.ToLower(strings.TrimPrefix(s.String(), "VERTEX_"))

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -45,7 +46,7 @@ func (c *Console) loadHot(ctx context.Context, r *http.Request) (any, error) {
 	p.Periods = hotPeriodOptions(minutes)
 
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
-	hot, err := c.activity.ListHotVertices(ctx, &pb.ListHotVerticesRequest{Minutes: uint32(minutes)})
+	hot, err := c.activity.ListHotVertices(ctx, &toolsv1.ListHotVerticesRequest{Minutes: uint32(minutes)})
 	cluster, clusterErr := waitCluster()
 	if err != nil {
 		return nil, err
@@ -57,7 +58,7 @@ func (c *Console) loadHot(ctx context.Context, r *http.Request) (any, error) {
 }
 
 // addHotVertices fills in Vertices. The list must be sorted by minute.
-func (p *hotPage) addHotVertices(all []*pb.HotVertex, cluster *pb.GetClusterResponse) {
+func (p *hotPage) addHotVertices(all []*toolsv1.HotVertex, cluster *pb.GetClusterResponse) {
 	type identity struct {
 		target target
 		slot   uint32

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -37,7 +38,7 @@ type runningJob struct {
 }
 
 type finishedJob struct {
-	*pb.FinishedJob
+	*toolsv1.FinishedJob
 	Target target
 }
 
@@ -75,7 +76,7 @@ func vertexTarget(v *pb.Vertex) target {
 func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 	waitRunning := start(ctx, c.graph.ListJobs, &pb.ListJobsRequest{})
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
-	finished, finishedErr := c.activity.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})
+	finished, finishedErr := c.activity.ListFinishedJobs(ctx, &toolsv1.ListFinishedJobsRequest{})
 	running, runningErr := waitRunning()
 	cluster, clusterErr := waitCluster()
 	if finishedErr != nil && runningErr != nil && clusterErr != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -16,7 +17,7 @@ type longestLists struct {
 }
 
 type longListRow struct {
-	*pb.LongList
+	*toolsv1.LongList
 	Name, Link string
 	Percent    float64 // of the length of the longest list
 }
@@ -33,7 +34,7 @@ func (c *Console) loadFrontPageLists(ctx context.Context) *longestLists {
 	ctx, cancel := context.WithTimeout(ctx, frontPageListsTimeout)
 	defer cancel()
 
-	waitLongest := start(ctx, c.activity.ListLongest, &pb.ListLongestRequest{Limit: frontPageLists})
+	waitLongest := start(ctx, c.activity.ListLongest, &toolsv1.ListLongestRequest{Limit: frontPageLists})
 	schema, _, _ := c.loadSchema(ctx) // Without it, the table does not use inverse names.
 	resp, err := waitLongest()
 	if err != nil {
@@ -43,7 +44,7 @@ func (c *Console) loadFrontPageLists(ctx context.Context) *longestLists {
 }
 
 // newLongestLists builds the table from a response. schema may be nil.
-func newLongestLists(resp *pb.ListLongestResponse, schema *graph.Schema) *longestLists {
+func newLongestLists(resp *toolsv1.ListLongestResponse, schema *graph.Schema) *longestLists {
 	out := &longestLists{Incomplete: len(resp.GetUnreachableNodes()) > 0}
 	for _, l := range resp.GetLists() {
 		out.Rows = append(out.Rows, longListRow{

@@ -14,9 +14,11 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/capacity"
-	routes "github.com/lianadb/liana/server/internal/web/routes"
+	toolroutes "github.com/lianadb/liana/server/internal/web/routes/tools/v1"
+	routes "github.com/lianadb/liana/server/internal/web/routes/v1"
 )
 
 // Config configures an Adapter.
@@ -67,7 +69,7 @@ func New(cfg Config) (*Adapter, error) {
 		routes.RegisterClusterHandlerClient(ctx, a.mux, pb.NewClusterClient(cfg.Conn)),
 		routes.RegisterCacheHandlerClient(ctx, a.mux, pb.NewCacheClient(cfg.Conn)),
 		routes.RegisterChangesHandlerClient(ctx, a.mux, pb.NewChangesClient(cfg.Conn)),
-		routes.RegisterActivityHandlerClient(ctx, a.mux, pb.NewActivityClient(cfg.Conn)),
+		toolroutes.RegisterActivityHandlerClient(ctx, a.mux, toolsv1.NewActivityClient(cfg.Conn)),
 	)
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	// generatedOpenAPI is generated from proto/liana/v1.
+	// generatedOpenAPI is generated from proto/liana.
 	//go:embed openapi.swagger.json
 	generatedOpenAPI []byte
 	// examplesJSON maps the ID of every operation to an example. The generator accepts examples only

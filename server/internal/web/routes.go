@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -25,7 +26,7 @@ func serviceFiles() []protoreflect.FileDescriptor {
 	return []protoreflect.FileDescriptor{
 		pb.File_liana_v1_graph_proto, pb.File_liana_v1_counters_proto, pb.File_liana_v1_admin_proto,
 		pb.File_liana_v1_cluster_proto, pb.File_liana_v1_cache_proto, pb.File_liana_v1_changes_proto,
-		pb.File_liana_v1_activity_proto,
+		toolsv1.File_liana_tools_v1_activity_proto,
 	}
 }
 

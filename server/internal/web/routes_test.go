@@ -23,11 +23,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // grpcOnly lists the RPCs that have no HTTP route, with the reason.
 var grpcOnly = map[protoreflect.FullName]string{
-	"liana.v1.Activity.GetDiagnostics": "returns compressed files; operators use the CLI",
+	"liana.tools.v1.Activity.GetDiagnostics": "returns compressed files; operators use the CLI",
 
 	"liana.v1.Admin.Check":            "reads all data; operators use the CLI",
-	"liana.v1.Admin.InitCluster":      "changes the cluster; operators use the CLI",
-	"liana.v1.Changes.DecodeChanges":  "takes rows in the storage format; operators use the CLI",
+	"liana.v1.Cluster.InitCluster":    "changes the cluster; operators use the CLI",
 	"liana.v1.Cluster.DrainNode":      "changes the cluster; operators use the CLI",
 	"liana.v1.Cluster.ActivateNode":   "changes the cluster; operators use the CLI",
 	"liana.v1.Cluster.RemoveNode":     "changes the cluster; operators use the CLI",

@@ -59,7 +59,7 @@ func (j *loggedJob) isRunning() bool { return j.endTime == math.MaxInt64 }
 
 // covers reports whether j already does the work of a record, which then repeats or joins it.
 func (j *loggedJob) covers(record *restore.Job) bool {
-	return j.isRunning() && j.start.StartTime == record.StartTime && j.start.Clear.Before >= record.Clear.Before
+	return j.isRunning() && j.start.StartTime == record.StartTime && j.start.Clear.Until >= record.Clear.Until
 }
 
 // lostEdgeChange is a lost change of a forward edge that a job may have made, or relied on.
@@ -250,7 +250,7 @@ func (j *loggedJob) describe(schema *graph.Schema, stringID string) JobEvent {
 			e.Direction = "IN"
 		}
 		e.Since = j.start.Clear.Since
-		e.Until = j.start.Clear.Before
+		e.Until = j.start.Clear.Until
 	case j.start.State == graph.VertexDeleting:
 		e.Operation = "DELETE"
 	case j.start.State == graph.VertexHiding:

@@ -21,7 +21,7 @@ func TestJobFinder(t *testing.T) {
 	clearUntil := func(until int64) restore.Change {
 		c := start(note, graph.VertexActive, 1)
 		c.Job.Clearing = true
-		c.Job.Clear = graph.Clear{Type: like.ID, Dir: graph.In, Before: until}
+		c.Job.Clear = graph.Clear{Type: like.ID, Dir: graph.In, Until: until}
 		return c
 	}
 	deleteEdge := func(cause graph.Cause) restore.Change {

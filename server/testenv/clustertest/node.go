@@ -99,7 +99,7 @@ func (n *Node) Init(t testing.TB) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 	defer cancel()
-	if _, err := pb.NewAdminClient(conn).InitCluster(ctx, &pb.InitClusterRequest{}); err != nil {
+	if _, err := pb.NewClusterClient(conn).InitCluster(ctx, &pb.InitClusterRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	n.WaitJoined(t)

@@ -95,7 +95,7 @@ func testLists(t *testing.T, s *client.Session) {
 		must(s.CountEdges(ctx, note.Out("liked_by"))))
 	want(t,
 		"[0 1]",
-		must(s.CountEdgesBatch(ctx, client.List{Type: "like", NeighborType: "comment"}, []client.Vertex{bob, eve})))
+		must(s.BatchCountEdges(ctx, client.List{Type: "like", NeighborType: "comment"}, []client.Vertex{bob, eve})))
 	want(t, "note:1 149 151", collect(s.Members(ctx, client.Intersect(a, b)))[0].Vertex,
 		len(collect(s.Members(ctx, client.Difference(a, b)))),
 		len(collect(s.Members(ctx, client.Union(a, b)))))
@@ -118,7 +118,7 @@ func testCounters(t *testing.T, s *client.Session) {
 	ctx, views, key := t.Context(), client.V("note", "1").Metric("views"), client.Counter{Key: "k"}
 	expiry := time.Now().Add(time.Hour).Truncate(time.Second)
 	want(t, "{2 true <nil>} <nil>", must(s.IncrBy(ctx, views, 2)), s.SetCounter(ctx, key, 7, expiry))
-	results, err := s.IncrByBatch(ctx, []client.Increment{
+	results, err := s.BatchIncrBy(ctx, []client.Increment{
 		{Counter: views, Delta: 1}, {Counter: key, Delta: 1, Max: new(int64(7))},
 		{Counter: key, Delta: 2, Quota: client.Quota{Name: "q", Limit: 1, Period: time.Hour}},
 	})

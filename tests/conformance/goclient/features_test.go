@@ -58,7 +58,7 @@ func testLabelReads(t *testing.T, s *client.Session) {
 	all := note.In("reaction")
 	fire := all.WithLabel("fire")
 	want(t, "2 [2] {[{fire 2}] 2}", must(s.CountEdges(ctx, fire)),
-		must(s.CountEdgesBatch(ctx, fire, []client.Vertex{note})),
+		must(s.BatchCountEdges(ctx, fire, []client.Vertex{note})),
 		must(s.TopLabels(ctx, all, 1)))
 	want(t, "[[fire] [fire heart]]", convert(collect(s.Edges(ctx, fire, client.NewestFirst)),
 		func(e client.Edge) []string { return e.Labels }))
@@ -67,7 +67,7 @@ func testLabelReads(t *testing.T, s *client.Session) {
 		NewestNeighbors: []client.ListTop{
 			client.In("reaction").Top(2), client.ListKind{Type: "reaction", Incoming: true, Label: "heart"}.Top(2),
 		},
-		Viewer: client.V("user", "0"), ViewerEdges: []string{"reaction"}, EdgeDetails: true,
+		Viewer: client.V("user", "0"), ViewerEdges: []string{"reaction"}, IncludeDetails: true,
 	}))
 	want(t, "[{[] 0}] [[] []]", page[0].TopLabels, page[0].NewestNeighbors)
 	want(t, "[{[{fire 2} {heart 1}] 1}] [[user:2 user:1] [user:0]] [fire heart] "+expiry.String(),
@@ -231,7 +231,7 @@ func testQuotaStatus(t *testing.T, s *client.Session) {
 	want(t, "1", must(s.IncrBy(ctx, key, 2, client.WithQuota(quota))).Quota.Remaining)
 	tooMuch, err := s.IncrBy(ctx, key, 2, client.WithQuota(quota))
 	wantError(t, err, client.ErrQuotaExceeded)
-	batch, err := s.IncrByBatch(ctx, []client.Increment{{Counter: key, Delta: 2, Quota: quota}})
+	batch, err := s.BatchIncrBy(ctx, []client.Increment{{Counter: key, Delta: 2, Quota: quota}})
 	want(t, "1 1 1", tooMuch.Quota.Remaining, batch[0].Quota.Remaining,
 		err.(*client.BatchError).Items[0].(*client.Error).Metadata["remaining"])
 }

@@ -31,7 +31,7 @@ edges: [{name: like, from: user, to: tag}]`)).Session("")
 		data := must(c.GetVertices(ctx, []client.Vertex{client.V("tag", "8"), like.Dst, client.V("tag", id)},
 			client.VertexQuery{
 				Counts: []client.ListKind{client.In("like")}, Metrics: []string{"views"},
-				Viewer: me, ViewerEdges: []string{"like"}, EdgeDetails: true,
+				Viewer: me, ViewerEdges: []string{"like"}, IncludeDetails: true,
 			}))
 		want(t, "{tag:8 [0] [0] [{false "+never+" map[] [] "+never+"}] [] []}", data[0])
 		want(t, "{tag:7 [1] [1] [{true 2001-09-09 01:46:40 +0000 UTC map[emoji:heart] [] "+never+"}] [] []}", data[1])
@@ -63,7 +63,7 @@ func BenchmarkSession(b *testing.B) {
 		for i := range views {
 			views[i] = client.Increment{Counter: noteIDs[id+i].Metric("views"), Delta: 1e9 / int64(id+i+1)}
 		}
-		must(c.IncrByBatch(ctx, views))
+		must(c.BatchIncrBy(ctx, views))
 	}
 	must(first.AddEdge(ctx, client.E(vertex("user", 0), "like", note())))
 	cookies, viewers := make([]atomic.Value, activeUsers), make([]client.Vertex, activeUsers)

@@ -216,7 +216,7 @@ func incrBatch(ctx context.Context, c *client.Client, req protocol.Request) (pro
 	for _, text := range req.Vertices {
 		increments = append(increments, client.Increment{Counter: vertex(text).Metric(req.Metric), Delta: delta})
 	}
-	results, err := c.IncrByBatch(ctx, increments)
+	results, err := c.BatchIncrBy(ctx, increments)
 	return batchResponse(results, err, func(r client.IncrResult) bool { return r.Changed })
 }
 

@@ -133,8 +133,8 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		x.add(first(x.c.Edges(ctx, labeled, client.OldestFirst)))
 	case "countEdges":
 		x.add(x.c.CountEdges(ctx, labeled))
-	case "countEdgesBatch":
-		x.add(x.c.CountEdgesBatch(ctx, labeled, []client.Vertex{x.vertex}))
+	case "batchCountEdges":
+		x.add(x.c.BatchCountEdges(ctx, labeled, []client.Vertex{x.vertex}))
 	case "topLabels":
 		x.add(x.c.TopLabels(ctx, x.list, 1))
 	case "getVertices":
@@ -144,7 +144,7 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 			Metrics:         []string{"views"},
 			Viewer:          x.vertex,
 			ViewerEdges:     []string{"follow"},
-			EdgeDetails:     true,
+			IncludeDetails:  true,
 			TopLabels:       []client.ListTop{kind.Top(1)},
 			NewestNeighbors: []client.ListTop{kind.Top(1)},
 		}))
@@ -230,7 +230,7 @@ func (x *exerciser) counters(ctx context.Context, method string, counter client.
 	case "incrBy":
 		x.add(x.c.IncrBy(ctx, counter, 1, id, client.WithMin(1), client.WithMax(2), client.ExpireAt(x.time),
 			client.WithQuota(x.quota), client.WithReceipt("receipt")))
-	case "incrByBatch":
+	case "batchIncrBy":
 		increment := client.Increment{
 			Counter:  counter,
 			Delta:    1,
@@ -240,7 +240,7 @@ func (x *exerciser) counters(ctx context.Context, method string, counter client.
 			Quota:    x.quota,
 			Receipt:  "receipt",
 		}
-		x.add(x.c.IncrByBatch(ctx, []client.Increment{increment}, id, client.AsImport()))
+		x.add(x.c.BatchIncrBy(ctx, []client.Increment{increment}, id, client.AsImport()))
 	case "getCounter":
 		x.add(x.c.GetCounter(ctx, counter))
 	case "getCounters":

@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wait"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 )
@@ -75,7 +76,7 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 
 // finishManualBackup reports a committed backup to the cluster, and tells the user if it will expire.
 func finishManualBackup(ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest) error {
-	resp, err := env.Backup().RecordBackup(ctx, &lianav1.RecordBackupRequest{})
+	resp, err := env.Backup().RecordBackup(ctx, &toolsv1.RecordBackupRequest{})
 	if err != nil {
 		env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated, "+
 			"and changes of API keys during the backup were not saved: %v", err)
@@ -147,7 +148,7 @@ func awaitRepair(ctx context.Context, env *cli.Env) {
 
 // backupWriter copies a cluster snapshot into a repository.
 type backupWriter struct {
-	client   lianav1.BackupClient
+	client   toolsv1.BackupClient
 	repo     *backup.Repository
 	throttle load.Throttle // limits the bytes transferred per second
 	bar      *cli.Progress
@@ -191,7 +192,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	now := time.Now()
 	m := &backup.Manifest{Name: backup.NameAt(now), StartTime: now.UTC()}
 
-	start, err := s.client.BeginBackup(ctx, &lianav1.BeginBackupRequest{})
+	start, err := s.client.BeginBackup(ctx, &toolsv1.BeginBackupRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +208,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		defer close(stopped)
 		for keepAliveCtx.Err() == nil {
 			// A failed keepalive is harmless if a later one succeeds.
-			_, _ = s.client.KeepBackup(keepAliveCtx, &lianav1.KeepBackupRequest{Backup: start.GetBackup()})
+			_, _ = s.client.RenewBackupLease(keepAliveCtx, &toolsv1.RenewBackupLeaseRequest{Backup: start.GetBackup()})
 			_ = wait.Sleep(keepAliveCtx, keepAliveInterval)
 		}
 	}()
@@ -215,8 +216,8 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	defer func() {
 		stop()
 		<-stopped
-		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx),
-			&lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
+		_, _ = s.client.RenewBackupLease(context.WithoutCancel(ctx),
+			&toolsv1.RenewBackupLeaseRequest{Backup: start.GetBackup(), Done: true})
 	}()
 
 	for _, sh := range start.GetShards() {
@@ -258,7 +259,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 // copyShard adds the blocks of a shard to w. The server omits the content of the blocks that the
 // previous backup has.
 func (s *backupWriter) copyShard(
-	ctx context.Context, w *backup.ShardWriter, backupID uint64, sh *lianav1.BackupShard,
+	ctx context.Context, w *backup.ShardWriter, backupID uint64, sh *toolsv1.BackupShard,
 ) error {
 	var previous backup.Shard
 	if i := slices.IndexFunc(s.previous, func(p backup.Shard) bool { return p.ID == sh.GetId() }); i >= 0 {
@@ -273,7 +274,7 @@ func (s *backupWriter) copyShard(
 			return err
 		}
 
-		req := &lianav1.ReadBackupRequest{Backup: backupID, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
+		req := &toolsv1.ReadBackupRequest{Backup: backupID, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
 		if b != nil {
 			req.KnownChecksum = b.Digest[:]
 		}
@@ -313,7 +314,7 @@ func (s *backupWriter) copyShard(
 	}
 }
 
-func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []byte) {
+func (s *backupWriter) updateProgress(sh *toolsv1.BackupShard, n int, lastKey []byte) {
 	s.bytesRead += n
 	done := s.slotsDone
 	// A data key starts with its two-byte hash slot. Metadata keys sort after all data keys.

@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/wait"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const restoreHelp = `Create a cluster from the latest moment that LOCATION can recover, and print that moment. It is the
@@ -124,7 +124,7 @@ func unusableTarget(err error) error {
 // newRestoreRequest returns a request with what the new cluster inherits from the old one besides its data.
 func newRestoreRequest(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, cluster string,
-) (*lianav1.BeginRestoreRequest, error) {
+) (*toolsv1.BeginRestoreRequest, error) {
 	keys, err := keysToRestore(ctx, env, repo, cluster)
 	if err != nil {
 		return nil, err
@@ -134,12 +134,12 @@ func newRestoreRequest(
 	if err != nil {
 		return nil, err
 	}
-	return &lianav1.BeginRestoreRequest{Keys: keys, ExpectBackups: len(chains[cluster]) > 0}, nil
+	return &toolsv1.BeginRestoreRequest{Keys: keys, ExpectBackups: len(chains[cluster]) > 0}, nil
 }
 
 // createRestoreTarget creates a cluster that awaits a restore.
 func createRestoreTarget(ctx context.Context, env *cli.Env) error {
-	err := initcluster.Run(ctx, env.Admin(),
+	err := initcluster.Run(ctx, &env.Conn,
 		initcluster.Options{Wait: env.Conn.Timeout, ForRestore: true, OnWait: env.LogWait})
 	if initcluster.IsExists(err) {
 		return fmt.Errorf("%w; a restore needs nodes that were started with empty data directories, "+
@@ -168,7 +168,7 @@ const (
 
 // upload sends a backup to the cluster, commits the restore and waits until the cluster serves the data.
 func (f *restoreFlags) upload(
-	ctx context.Context, env *cli.Env, a *UnpackedBackup, req *lianav1.BeginRestoreRequest,
+	ctx context.Context, env *cli.Env, a *UnpackedBackup, req *toolsv1.BeginRestoreRequest,
 ) error {
 	if err := a.RepairFaults(ctx, env); err != nil {
 		return unfinishedRestore(fmt.Errorf("backup %s cannot be restored: %w", a.manifest.Name, err))
@@ -189,7 +189,7 @@ func (f *restoreFlags) upload(
 		return unfinishedRestore(fmt.Errorf("uploading the backup failed: %w", err))
 	}
 
-	_, err = u.Client.CommitUpload(ctx, &lianav1.CommitUploadRequest{Upload: u.ID})
+	_, err = u.Client.CommitUpload(ctx, &toolsv1.CommitUploadRequest{Upload: u.ID})
 	if status.Code(err) == codes.FailedPrecondition {
 		return unfinishedRestore(err)
 	}
@@ -208,8 +208,8 @@ func (f *restoreFlags) upload(
 }
 
 func (f *restoreFlags) begin(
-	ctx context.Context, env *cli.Env, a *UnpackedBackup, req *lianav1.BeginRestoreRequest,
-) (*lianav1.BeginRestoreResponse, error) {
+	ctx context.Context, env *cli.Env, a *UnpackedBackup, req *toolsv1.BeginRestoreRequest,
+) (*toolsv1.BeginRestoreResponse, error) {
 	schema, position, err := a.Schema()
 	if err != nil {
 		return nil, err
@@ -228,7 +228,7 @@ func (f *restoreFlags) begin(
 
 // stageBackup sends the rows of a backup to the shards.
 func stageBackup(
-	ctx context.Context, env *cli.Env, u upload.Upload, a *UnpackedBackup, started *lianav1.BeginRestoreResponse,
+	ctx context.Context, env *cli.Env, u upload.Upload, a *UnpackedBackup, started *toolsv1.BeginRestoreResponse,
 ) error {
 	partBytes := min(stageBytes, int(started.GetPartBytes()))
 	bar := env.NewProgress("MiB")

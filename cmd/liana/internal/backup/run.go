@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/backup/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv/backup"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const (
@@ -139,7 +139,7 @@ Stop "liana backup run" first, because its next report reverses this command.`,
 		Example: `  liana backup retire`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Backup().RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{Retire: true})
+			resp, err := env.Backup().RecordBackup(cmd.Context(), &toolsv1.RecordBackupRequest{Retire: true})
 			if err != nil {
 				return err
 			}

@@ -118,7 +118,6 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		env.UseBulkMode()
 		f.Admin = env.Admin()
 		f.Backup = env.Backup()
-		f.Changes = env.Changes()
 		f.Counters = env.Counters()
 		f.Graph = env.Graph()
 		f.Console = env.Console

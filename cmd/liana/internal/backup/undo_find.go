@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/epoch"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -52,7 +53,7 @@ func fetchEpoch(ctx context.Context, env *cli.Env) (epoch.Epoch, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	stream, err := env.Backup().ReadChangeLogs(ctx, new(lianav1.ReadChangeLogsRequest))
+	stream, err := env.Backup().ReadChangeLogs(ctx, new(toolsv1.ReadChangeLogsRequest))
 	if err != nil {
 		return epoch.Epoch{}, err
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -51,7 +52,7 @@ func (env *Env) FetchSchema(ctx context.Context) (*graph.Schema, error) {
 }
 
 // Activity returns a client for the Activity service.
-func (env *Env) Activity() lianav1.ActivityClient { return lianav1.NewActivityClient(&env.Conn) }
+func (env *Env) Activity() toolsv1.ActivityClient { return toolsv1.NewActivityClient(&env.Conn) }
 
 // Admin returns a client for the Admin service.
 func (env *Env) Admin() lianav1.AdminClient { return lianav1.NewAdminClient(&env.Conn) }
@@ -60,10 +61,10 @@ func (env *Env) Admin() lianav1.AdminClient { return lianav1.NewAdminClient(&env
 func (env *Env) Auth() lianav1.AuthClient { return lianav1.NewAuthClient(&env.Conn) }
 
 // Backup returns a client for the Backup service.
-func (env *Env) Backup() lianav1.BackupClient { return lianav1.NewBackupClient(&env.Conn) }
+func (env *Env) Backup() toolsv1.BackupClient { return toolsv1.NewBackupClient(&env.Conn) }
 
 // Uploads returns a client for the Uploads service.
-func (env *Env) Uploads() lianav1.UploadsClient { return lianav1.NewUploadsClient(&env.Conn) }
+func (env *Env) Uploads() toolsv1.UploadsClient { return toolsv1.NewUploadsClient(&env.Conn) }
 
 // Cache returns a client for the Cache service.
 func (env *Env) Cache() lianav1.CacheClient { return lianav1.NewCacheClient(&env.Conn) }

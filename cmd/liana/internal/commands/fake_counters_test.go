@@ -44,10 +44,10 @@ func (f *fakeServer) IncrBy(_ context.Context, r *lianav1.IncrByRequest) (*liana
 	return &lianav1.IncrByResponse{Value: sum, Changed: true, Token: f.token()}, nil
 }
 
-func (f *fakeServer) IncrByBatch(
-	ctx context.Context, r *lianav1.IncrByBatchRequest,
-) (*lianav1.IncrByBatchResponse, error) {
-	resp := new(lianav1.IncrByBatchResponse)
+func (f *fakeServer) BatchIncrBy(
+	ctx context.Context, r *lianav1.BatchIncrByRequest,
+) (*lianav1.BatchIncrByResponse, error) {
+	resp := new(lianav1.BatchIncrByResponse)
 	for _, i := range r.GetIncrements() {
 		one, err := f.IncrBy(ctx, &lianav1.IncrByRequest{Increment: i})
 		if err != nil {

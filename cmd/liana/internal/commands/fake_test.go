@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -32,7 +33,7 @@ type fakeServer struct {
 	lianav1.UnimplementedClusterServer
 	lianav1.UnimplementedCacheServer
 	lianav1.UnimplementedSinkServer
-	lianav1.UnimplementedActivityServer
+	toolsv1.UnimplementedActivityServer
 
 	mu        sync.Mutex
 	edges     map[edgeKey]*lianav1.Edge
@@ -55,7 +56,7 @@ type fakeServer struct {
 	// onBatch is called before each batch is applied. An error fails the call.
 	onBatch func(n int) error
 	// onMutation is called for each mutation. If it returns a nonzero outcome, the mutation is not applied.
-	onMutation func(*lianav1.Mutation) (lianav1.Outcome, *lianav1.MutationError)
+	onMutation func(*lianav1.Mutation) (lianav1.Outcome, *lianav1.ItemError)
 	batches    int
 	// hookMu keeps the calls of onBatch from overlapping. A canceled call no longer holds it.
 	hookMu sync.Mutex
@@ -98,7 +99,7 @@ func (f *fakeServer) serve(t *testing.T) string {
 	lianav1.RegisterGraphServer(server, f)
 	lianav1.RegisterCountersServer(server, f)
 	lianav1.RegisterAdminServer(server, f)
-	lianav1.RegisterActivityServer(server, f)
+	toolsv1.RegisterActivityServer(server, f)
 	if f.changes == nil {
 		f.changes = idleChangesServer{}
 	}
@@ -254,7 +255,8 @@ func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*l
 		e := f.edges[edgeKey{r.GetType(), lianav1.IntID(src), lianav1.IntID(dst)}]
 		resp.Exists = append(resp.Exists, e != nil)
 		if e != nil && r.GetIncludeDetails() {
-			resp.Details = append(resp.Details, e)
+			resp.Details = append(resp.Details,
+				&lianav1.EdgeDetails{Time: e.Time, Properties: e.Properties, Labels: e.Labels, ExpireAt: e.ExpireAt})
 		}
 	}
 	return resp, nil
@@ -334,7 +336,7 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 }
 
 // mutate validates a whole batch and then applies it.
-func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*lianav1.MutationError, error) {
+func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*lianav1.ItemError, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.received += len(batch)
@@ -349,7 +351,7 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 		}
 	}
 	outcomes := make([]lianav1.Outcome, len(batch))
-	var failures []*lianav1.MutationError
+	var failures []*lianav1.ItemError
 	for i, m := range batch {
 		if f.onMutation != nil {
 			outcome, failure := f.onMutation(m)

@@ -142,10 +142,10 @@ type forgetfulCounters struct {
 	calls int
 }
 
-func (c *forgetfulCounters) IncrByBatch(
-	ctx context.Context, req *lianav1.IncrByBatchRequest, opts ...grpc.CallOption,
-) (*lianav1.IncrByBatchResponse, error) {
-	resp, err := c.CountersClient.IncrByBatch(ctx, req, opts...)
+func (c *forgetfulCounters) BatchIncrBy(
+	ctx context.Context, req *lianav1.BatchIncrByRequest, opts ...grpc.CallOption,
+) (*lianav1.BatchIncrByResponse, error) {
+	resp, err := c.CountersClient.BatchIncrBy(ctx, req, opts...)
 	c.calls++
 	if c.calls%3 == 0 {
 		return nil, status.Error(codes.Unavailable, "the response was lost")

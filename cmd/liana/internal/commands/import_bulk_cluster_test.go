@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -144,14 +145,14 @@ func (m *bulkModel) awaitFromRedis(t *testing.T, nodes []*lianadProcess) {
 
 // hookedLoadClient calls a function before it uploads the third part.
 type hookedLoadClient struct {
-	lianav1.UploadsClient
+	toolsv1.UploadsClient
 	parts int
 	hook  func()
 }
 
 func (c *hookedLoadClient) StageUpload(
-	ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption,
-) (*lianav1.StageUploadResponse, error) {
+	ctx context.Context, req *toolsv1.StageUploadRequest, _ ...grpc.CallOption,
+) (*toolsv1.StageUploadResponse, error) {
 	c.parts++
 	if c.parts == 3 {
 		c.hook()

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -223,13 +224,13 @@ func TestBadRowStopsBulkLoadOfAllTypes(t *testing.T) {
 
 // failingLoadClient fails after it has uploaded a number of parts.
 type failingLoadClient struct {
-	lianav1.UploadsClient
+	toolsv1.UploadsClient
 	parts int
 }
 
 func (c *failingLoadClient) StageUpload(
-	ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption,
-) (*lianav1.StageUploadResponse, error) {
+	ctx context.Context, req *toolsv1.StageUploadRequest, _ ...grpc.CallOption,
+) (*toolsv1.StageUploadResponse, error) {
 	c.parts--
 	if c.parts < 0 {
 		return nil, errors.New("injected failure")

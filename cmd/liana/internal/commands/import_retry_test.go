@@ -107,17 +107,17 @@ func TestImportDetectsStalledCall(t *testing.T) {
 func TestImportRetriesTemporaryRowFailures(t *testing.T) {
 	f, addr := startFake(t)
 	seen := map[uint64]int{}
-	f.onMutation = func(m *lianav1.Mutation) (lianav1.Outcome, *lianav1.MutationError) {
+	f.onMutation = func(m *lianav1.Mutation) (lianav1.Outcome, *lianav1.ItemError) {
 		seen[lianav1.IntID(m.SrcId)]++
 		switch {
 		case lianav1.IntID(m.SrcId)%50 == 0 && seen[lianav1.IntID(m.SrcId)] == 1:
-			return lianav1.Outcome_FAILED, &lianav1.MutationError{
+			return lianav1.Outcome_FAILED, &lianav1.ItemError{
 				Reason: "OVERLOADED", Message: "busy", Retryable: true,
 			}
 		case lianav1.IntID(m.SrcId)%50 == 1 && seen[lianav1.IntID(m.SrcId)] <= 2:
-			return lianav1.Outcome_OUTCOME_UNKNOWN, &lianav1.MutationError{Reason: "OUTCOME_UNKNOWN"}
+			return lianav1.Outcome_OUTCOME_UNKNOWN, &lianav1.ItemError{Reason: "OUTCOME_UNKNOWN"}
 		case m.SrcId == "99":
-			return lianav1.Outcome_FAILED, &lianav1.MutationError{Reason: "NO", Message: "never"}
+			return lianav1.Outcome_FAILED, &lianav1.ItemError{Reason: "NO", Message: "never"}
 		case m.SrcId == "98":
 			return lianav1.Outcome_INVERSE_PENDING, nil
 		}

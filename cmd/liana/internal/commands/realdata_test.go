@@ -165,14 +165,14 @@ func compareCounts(
 	ctx context.Context, g lianav1.GraphClient, vertexType string, d lianav1.Direction, ids []uint64, want lists,
 	until int64,
 ) error {
-	req := &lianav1.CountEdgesBatchRequest{Lists: []*lianav1.ListKind{{Type: "like", Direction: d}}}
+	req := &lianav1.BatchCountEdgesRequest{Lists: []*lianav1.ListKind{{Type: "like", Direction: d}}}
 	if until != math.MaxInt64 {
 		req.Window = &lianav1.Window{Until: &until}
 	}
 	for _, id := range ids {
 		req.Vertices = req.Vertices.Append(&lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)})
 	}
-	resp, err := g.CountEdgesBatch(ctx, req)
+	resp, err := g.BatchCountEdges(ctx, req)
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -91,7 +92,7 @@ func (s *lianadProcess) wantUnfinishedRestore() {
 	client := lianav1.NewGraphClient(conn)
 	_, readErr := client.CountEdges(ctx, &lianav1.CountEdgesRequest{Vertex: edge.Src, Type: "like"})
 	_, writeErr := client.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: edge})
-	_, backupErr := lianav1.NewBackupClient(conn).BeginBackup(ctx, new(lianav1.BeginBackupRequest))
+	_, backupErr := toolsv1.NewBackupClient(conn).BeginBackup(ctx, new(toolsv1.BeginBackupRequest))
 	_, keyErr := lianav1.NewAuthClient(conn).CreateKey(ctx, &lianav1.CreateKeyRequest{Name: "ops", Role: "admin"})
 	exportErr := cli.Receive(ctx, time.Minute, lianav1.NewAdminClient(conn).ExportEdges,
 		new(lianav1.ExportEdgesRequest), func(*lianav1.ExportEdgesResponse) error { return nil })
@@ -127,7 +128,7 @@ func (s *lianadProcess) stagedParts() (parts uint64) {
 	env := cli.Env{Conn: cli.Conn{Addr: s.Addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
 
-	req := &lianav1.GetUploadRequest{Kind: lianav1.UploadKind_UPLOAD_RESTORE}
+	req := &toolsv1.GetUploadRequest{Kind: toolsv1.UploadKind_UPLOAD_RESTORE}
 	resp, err := env.Uploads().GetUpload(s.t.Context(), req)
 	if err != nil {
 		s.t.Fatal(err)

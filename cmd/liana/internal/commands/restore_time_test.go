@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/sink/sinktest"
@@ -204,19 +205,19 @@ func (w *historyWriter) changeSchema(t *testing.T) {
 // commitTime returns a time that follows all earlier writes and precedes all later ones, on every shard.
 func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
 	t.Helper()
-	client := lianav1.NewBackupClient(conn)
+	client := toolsv1.NewBackupClient(conn)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	poll.Until(t, "the clocks have been read", func() bool {
-		snapshot, err := client.BeginBackup(ctx, &lianav1.BeginBackupRequest{})
+		snapshot, err := client.BeginBackup(ctx, &toolsv1.BeginBackupRequest{})
 		for _, s := range snapshot.GetShards() {
 			latest = max(latest, s.GetTime())
 		}
-		_, _ = client.KeepBackup(ctx, &lianav1.KeepBackupRequest{Backup: snapshot.GetBackup(), Done: true})
+		_, _ = client.RenewBackupLease(ctx, &toolsv1.RenewBackupLeaseRequest{Backup: snapshot.GetBackup(), Done: true})
 		return err == nil
 	})
 	poll.Until(t, "all clocks have passed the latest one", func() bool {
-		stream, err := client.ReadChangeLogs(ctx, &lianav1.ReadChangeLogsRequest{})
+		stream, err := client.ReadChangeLogs(ctx, &toolsv1.ReadChangeLogsRequest{})
 		if err != nil {
 			return false
 		}

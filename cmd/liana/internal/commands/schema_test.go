@@ -129,8 +129,8 @@ func (n endpoint) restore(args string) string {
 // createForRestore leaves an empty node as a restore does that fails before its upload.
 func (n endpoint) createForRestore() {
 	n.t.Helper()
-	admin := lianav1.NewAdminClient(dialNode(n.t, n.addr))
-	if _, err := admin.InitCluster(n.t.Context(), &lianav1.InitClusterRequest{ForRestore: true}); err != nil {
+	cluster := lianav1.NewClusterClient(dialNode(n.t, n.addr))
+	if _, err := cluster.InitCluster(n.t.Context(), &lianav1.InitClusterRequest{ForRestore: true}); err != nil {
 		n.t.Fatal(err)
 	}
 }
@@ -185,7 +185,7 @@ func (n *schemaNode) firstEdgeChange(edgeType string) *lianav1.Edge {
 	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
 	defer cancel()
 	stream, err := lianav1.NewChangesClient(conn).Watch(ctx,
-		&lianav1.WatchRequest{Start: lianav1.WatchStart_OLDEST, EdgeTypes: []string{edgeType}})
+		&lianav1.WatchRequest{Start: lianav1.WatchStart_WATCH_START_OLDEST, EdgeTypes: []string{edgeType}})
 	for err == nil {
 		var resp *lianav1.WatchResponse
 		if resp, err = stream.Recv(); len(resp.GetChanges()) > 0 {

@@ -408,7 +408,8 @@ func (a *movingApp) readEdge(e storyEdge) (storyRow, error) {
 	if len(resp.GetDetails()) == 0 {
 		return storyRow{}, err
 	}
-	return rowOf(resp.GetDetails()[0]), nil
+	details := resp.GetDetails()[0]
+	return rowOf(&lianav1.Edge{Time: details.Time, Labels: details.Labels}), nil
 }
 
 func rowOf(e *lianav1.Edge) storyRow {

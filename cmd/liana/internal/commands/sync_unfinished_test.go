@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -60,7 +60,7 @@ func testSyncWaitsForRecomputation(c *syncCluster, db, _ syncDatabase) {
 
 // beginLoad starts a bulk load of likes, and returns a function that aborts it.
 func (c *syncCluster) beginLoad() (abort func()) {
-	req := &lianav1.BeginLoadRequest{Type: "like", Source: 1, Format: graph.LoadFormat}
+	req := &toolsv1.BeginLoadRequest{Type: "like", Source: 1, Format: graph.LoadFormat}
 	if _, err := c.env.Uploads().BeginLoad(c.Context(), req); err != nil {
 		c.Fatal(err)
 	}

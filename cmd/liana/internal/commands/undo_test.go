@@ -24,6 +24,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 )
@@ -293,24 +294,24 @@ func (c racingClients) MutateEdges(
 	return c.GraphClient.MutateEdges(ctx, req, opts...)
 }
 
-func (c racingClients) IncrByBatch(
-	ctx context.Context, req *lianav1.IncrByBatchRequest, opts ...grpc.CallOption,
-) (*lianav1.IncrByBatchResponse, error) {
+func (c racingClients) BatchIncrBy(
+	ctx context.Context, req *lianav1.BatchIncrByRequest, opts ...grpc.CallOption,
+) (*lianav1.BatchIncrByResponse, error) {
 	if req.Increments[0].Counter.Vertex != nil {
 		c.before()
 	}
-	return c.CountersClient.IncrByBatch(ctx, req, opts...)
+	return c.CountersClient.BatchIncrBy(ctx, req, opts...)
 }
 
 // unsteadyLogs fails the second read of the change logs, as a change of leaders can.
 type unsteadyLogs struct {
-	lianav1.BackupClient
+	toolsv1.BackupClient
 	reads int
 }
 
 func (l *unsteadyLogs) ReadChangeLogs(
-	ctx context.Context, req *lianav1.ReadChangeLogsRequest, opts ...grpc.CallOption,
-) (grpc.ServerStreamingClient[lianav1.ReadChangeLogsResponse], error) {
+	ctx context.Context, req *toolsv1.ReadChangeLogsRequest, opts ...grpc.CallOption,
+) (grpc.ServerStreamingClient[toolsv1.ReadChangeLogsResponse], error) {
 	l.reads++
 	if l.reads == 2 {
 		return nil, status.Error(codes.Unavailable, "no leader")
@@ -339,7 +340,6 @@ func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race
 	flags := backupcmd.UndoFlags{Options: undo.Options{
 		Admin:    env.Admin(),
 		Backup:   &unsteadyLogs{BackupClient: env.Backup()},
-		Changes:  env.Changes(),
 		Counters: clients,
 		Graph:    clients,
 		Console:  env.Console,
@@ -476,17 +476,19 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	conn := s.dial()
 	// flood makes other changes, fewer than a change log holds.
 	flood := func() {
-		request := new(lianav1.IncrByBatchRequest)
+		request := new(lianav1.BatchIncrByRequest)
 		for id := range 3000 {
 			ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: "note", Id: fmt.Sprint(id)}, Metric: "views"}
 			request.Increments = append(request.Increments, &lianav1.Increment{Counter: ref, Delta: 1})
 		}
-		if _, err := lianav1.NewCountersClient(conn).IncrByBatch(t.Context(), request); err != nil {
+		if _, err := lianav1.NewCountersClient(conn).BatchIncrBy(t.Context(), request); err != nil {
 			t.Fatal(err)
 		}
 	}
 	trimmedAfter := func(at int64) bool {
-		req := &lianav1.WatchRequest{Start: lianav1.WatchStart_OLDEST, CompleteAfter: at, UntilCaughtUp: true}
+		req := &lianav1.WatchRequest{
+			Start: lianav1.WatchStart_WATCH_START_OLDEST, CompleteAfter: at, UntilCaughtUp: true,
+		}
 		err := cli.Receive(t.Context(), time.Minute, lianav1.NewChangesClient(conn).Watch, req,
 			func(*lianav1.WatchResponse) error { return nil })
 		return cli.ErrorInfo(err).GetReason() == "CHANGES_TRIMMED"

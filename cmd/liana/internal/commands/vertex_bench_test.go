@@ -117,7 +117,7 @@ func countLikesOfNotes(b *testing.B, client lianav1.GraphClient, n uint64) (like
 	}
 
 	for batch := range slices.Chunk(ids, 10_000) {
-		resp, err := client.CountEdgesBatch(b.Context(), &lianav1.CountEdgesBatchRequest{
+		resp, err := client.BatchCountEdges(b.Context(), &lianav1.BatchCountEdgesRequest{
 			Vertices:    &lianav1.VertexBatch{Types: []string{"note"}, PackedIds: batch},
 			Lists:       []*lianav1.ListKind{{Type: "like", Direction: lianav1.Direction_IN}},
 			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -27,16 +28,16 @@ type Options struct {
 	OnWait func(reason string)
 }
 
-// Run creates a cluster at the node to which admin is connected, and waits until it accepts writes.
-func Run(ctx context.Context, admin lianav1.AdminClient, o Options) error {
+// Run creates a cluster at the node at the other end of conn, and waits until it accepts writes.
+func Run(ctx context.Context, conn grpc.ClientConnInterface, o Options) error {
 	err := o.retryPolicy().Do(ctx, func() error {
-		_, err := admin.InitCluster(ctx, &lianav1.InitClusterRequest{ForRestore: o.ForRestore})
+		_, err := lianav1.NewClusterClient(conn).InitCluster(ctx, &lianav1.InitClusterRequest{ForRestore: o.ForRestore})
 		return err
 	})
 	if err != nil || o.ForRestore {
 		return err
 	}
-	return AwaitWritable(ctx, admin, o)
+	return AwaitWritable(ctx, lianav1.NewAdminClient(conn), o)
 }
 
 // AwaitWritable waits until a new cluster accepts writes.

@@ -188,27 +188,27 @@ func (c *CounterSync) increment(
 		return nil
 	}
 
-	request := &lianav1.IncrByBatchRequest{Increments: increments, Cause: lianav1.Cause_IMPORT}
-	resp, err := c.Client.IncrByBatch(ctx, request)
+	request := &lianav1.BatchIncrByRequest{Increments: increments, Cause: lianav1.Cause_IMPORT}
+	resp, err := c.Client.BatchIncrBy(ctx, request)
 	if err != nil {
 		return err
 	}
 
-	for _, result := range resp.GetResults() {
-		if result.GetErrorReason() == shardStopped {
-			return status.Error(codes.DataLoss, result.GetErrorMessage())
+	for _, failure := range resp.GetErrors() {
+		if failure.GetReason() == shardStopped {
+			return status.Error(codes.DataLoss, failure.GetMessage())
 		}
 	}
-	if i := slices.IndexFunc(resp.GetResults(), failedTemporarily); i >= 0 {
-		return status.Errorf(codes.Aborted, "writing counters: %s", resp.GetResults()[i].GetErrorMessage())
+	if i := slices.IndexFunc(resp.GetErrors(), failedTemporarily); i >= 0 {
+		return status.Errorf(codes.Aborted, "writing counters: %s", resp.GetErrors()[i].GetMessage())
 	}
 
 	for i, result := range resp.GetResults() {
-		switch {
-		case result.GetErrorReason() == "CONDITION_FAILED": // The counter already has the receipt.
+		switch failure := resp.ErrorAt(i); {
+		case failure.GetReason() == "CONDITION_FAILED": // The counter already has the receipt.
 			t.Existing++
-		case result.GetErrorReason() != "":
-			t.Rejected = append(t.Rejected, rows[i].rejected(result.GetErrorMessage()))
+		case failure != nil:
+			t.Rejected = append(t.Rejected, rows[i].rejected(failure.GetMessage()))
 		case !result.GetChanged():
 			t.Rejected = append(t.Rejected, rows[i].rejected(
 				cli.FormatCounter(rows[i].Ref)+" would be outside the metric's min and max in the schema"))
@@ -219,9 +219,9 @@ func (c *CounterSync) increment(
 	return nil
 }
 
-func failedTemporarily(r *lianav1.IncrementResult) bool {
-	switch r.GetErrorReason() {
-	case "", "OVERFLOW", "INVALID_FIELD", "DERIVED_METRIC", "VERTEX_DELETING", "CONDITION_FAILED":
+func failedTemporarily(failure *lianav1.ItemError) bool {
+	switch failure.GetReason() {
+	case "OVERFLOW", "INVALID_FIELD", "DERIVED_METRIC", "VERTEX_DELETING", "CONDITION_FAILED":
 		return false
 	}
 	return true

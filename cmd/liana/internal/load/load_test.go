@@ -30,7 +30,7 @@ func (busyServer) MutateEdges(
 	for i := range req.GetMutations() {
 		resp.Outcomes = append(resp.Outcomes, lianav1.Outcome_FAILED)
 		resp.Errors = append(resp.Errors,
-			&lianav1.MutationError{Index: uint32(i), Reason: "OVERLOADED", Message: "overloaded", Retryable: true})
+			&lianav1.ItemError{Index: uint32(i), Reason: "OVERLOADED", Message: "overloaded", Retryable: true})
 	}
 	return resp, nil
 }
@@ -89,10 +89,10 @@ func (m memoryCounters) BatchGet(
 	return resp, nil
 }
 
-func (m memoryCounters) IncrByBatch(
-	_ context.Context, req *lianav1.IncrByBatchRequest, _ ...grpc.CallOption,
-) (*lianav1.IncrByBatchResponse, error) {
-	resp := new(lianav1.IncrByBatchResponse)
+func (m memoryCounters) BatchIncrBy(
+	_ context.Context, req *lianav1.BatchIncrByRequest, _ ...grpc.CallOption,
+) (*lianav1.BatchIncrByResponse, error) {
+	resp := new(lianav1.BatchIncrByResponse)
 	for _, increment := range req.Increments {
 		m.values[increment.Counter.Key] += increment.Delta
 		resp.Results = append(resp.Results, &lianav1.IncrementResult{Changed: true})
@@ -275,7 +275,7 @@ func TestResentBatchSupersedesItsEarlierAttempts(t *testing.T) {
 func TestRowOfStoppedShardIsNeitherSkippedNorRetried(t *testing.T) {
 	tally := &batchTally{}
 	resend, err := tally.record([]int{0}, []lianav1.Outcome{lianav1.Outcome_FAILED},
-		[]*lianav1.MutationError{{Reason: "SHARD_STOPPED"}})
+		[]*lianav1.ItemError{{Reason: "SHARD_STOPPED"}})
 	if err == nil || isRetryable(err) || IsRejected(err) {
 		t.Errorf("got the error %v and the rows %v to resend, want an error that ends the load", err, resend)
 	}

@@ -60,13 +60,13 @@ func (t *batchTally) reject(i int, reason string) {
 
 // record counts the outcomes of the mutations at indexes, and returns the indexes to resend.
 func (t *batchTally) record(
-	indexes []int, outcomes []lianav1.Outcome, failures []*lianav1.MutationError,
+	indexes []int, outcomes []lianav1.Outcome, failures []*lianav1.ItemError,
 ) ([]int, error) {
 	if len(outcomes) != len(indexes) {
 		return nil, fmt.Errorf("the server returned %d outcomes for %d mutations", len(outcomes), len(indexes))
 	}
 
-	byIndex := make(map[int]*lianav1.MutationError, len(failures))
+	byIndex := make(map[int]*lianav1.ItemError, len(failures))
 	for _, failure := range failures {
 		byIndex[int(failure.GetIndex())] = failure
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/upload"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 // bulkLoadStatus is the output of "liana import status" and "liana import abort".
@@ -25,7 +25,7 @@ type bulkLoadStatus struct {
 }
 
 func getBulkLoad(ctx context.Context, env *cli.Env) (s bulkLoadStatus, err error) {
-	res, err := env.Uploads().GetUpload(ctx, &lianav1.GetUploadRequest{Kind: lianav1.UploadKind_UPLOAD_BULK_LOAD})
+	res, err := env.Uploads().GetUpload(ctx, &toolsv1.GetUploadRequest{Kind: toolsv1.UploadKind_UPLOAD_BULK_LOAD})
 	// The first shard decides whether the load commits. Visit it last, so that its status takes
 	// precedence.
 	for _, sh := range slices.Backward(res.GetShards()) {
@@ -88,7 +88,7 @@ accepts writes again. Online imports are not affected.`,
 					return err
 				}
 
-				id := &lianav1.UploadId{Kind: lianav1.UploadKind_UPLOAD_BULK_LOAD, Id: s.id}
+				id := &toolsv1.UploadId{Kind: toolsv1.UploadKind_UPLOAD_BULK_LOAD, Id: s.id}
 				if err := (upload.Upload{Client: env.Uploads(), ID: id}).Abort(cmd.Context()); err != nil {
 					return err
 				}

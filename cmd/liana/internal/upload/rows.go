@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -56,7 +57,7 @@ func (s *Session) rejectLabels(origin []byte) error {
 
 // converter replaces the names and IDs in mutations with the integers that storage uses.
 type converter struct {
-	client lianav1.UploadsClient
+	client toolsv1.UploadsClient
 	schema *graph.Schema
 	meta   *graph.Metadata
 	skew   time.Duration // the server's clock minus the local one
@@ -80,7 +81,7 @@ type endpoint struct {
 	targets []*uint64 // where to store the integer of each pending string ID
 }
 
-func newConverter(client lianav1.UploadsClient, edgeType string, res *lianav1.BeginLoadResponse) (*converter, error) {
+func newConverter(client toolsv1.UploadsClient, edgeType string, res *toolsv1.BeginLoadResponse) (*converter, error) {
 	schema, err := graph.DecodeSchema(res.GetSchema())
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
@@ -143,11 +144,11 @@ func (e *endpoint) add(id string, target *uint64) (err error) {
 	return err
 }
 
-func (e *endpoint) intern(ctx context.Context, client lianav1.UploadsClient) error {
+func (e *endpoint) intern(ctx context.Context, client toolsv1.UploadsClient) error {
 	if len(e.pending) == 0 {
 		return nil
 	}
-	res, err := client.InternLoadIds(ctx, &lianav1.InternLoadIdsRequest{VertexType: e.name, Ids: e.pending})
+	res, err := client.InternLoadIds(ctx, &toolsv1.InternLoadIdsRequest{VertexType: e.name, Ids: e.pending})
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/bulk"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const queuedParts = 2
@@ -17,7 +17,7 @@ const queuedParts = 2
 // Options configure a Session.
 type Options struct {
 	// Client must retry each call and apply a deadline to it.
-	Client lianav1.UploadsClient
+	Client toolsv1.UploadsClient
 	// Type is the name of the edge type.
 	Type string
 	// Source identifies the input. An unfinished load with the same Type and Source is resumed.
@@ -36,7 +36,7 @@ type Options struct {
 type Session struct {
 	opts     Options
 	upload   Upload
-	load     *lianav1.BeginLoadResponse
+	load     *toolsv1.BeginLoadResponse
 	rows     *converter
 	builder  *bulk.Builder
 	hasParts bool
@@ -62,12 +62,12 @@ func BeginLoad(ctx context.Context, opts Options) (s *Session, err error) {
 
 func (s *Session) begin(ctx context.Context) error {
 	load, err := s.opts.Client.BeginLoad(ctx,
-		&lianav1.BeginLoadRequest{Type: s.opts.Type, Source: s.opts.Source, Format: graph.LoadFormat})
+		&toolsv1.BeginLoadRequest{Type: s.opts.Type, Source: s.opts.Source, Format: graph.LoadFormat})
 	if err != nil {
 		return err
 	}
 	s.load, s.upload = load, Upload{s.opts.Client, load.GetUpload()}
-	s.hasParts = slices.ContainsFunc(load.GetShards(), func(sh *lianav1.UploadShard) bool { return sh.GetParts() > 0 })
+	s.hasParts = slices.ContainsFunc(load.GetShards(), func(sh *toolsv1.UploadShard) bool { return sh.GetParts() > 0 })
 	return nil
 }
 
@@ -89,7 +89,7 @@ func (s *Session) Restart(ctx context.Context) error {
 // that the shards do not have yet. It calls progress with the fraction of the work that is
 // complete. It returns the number of rows that created or changed an edge.
 func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edges uint64, err error) {
-	differs := func(sh *lianav1.UploadShard) bool { return sh.GetParts() > 0 && sh.GetDigest() != s.builder.Digest() }
+	differs := func(sh *toolsv1.UploadShard) bool { return sh.GetParts() > 0 && sh.GetDigest() != s.builder.Digest() }
 	if slices.ContainsFunc(s.load.GetShards(), differs) {
 		s.opts.Logf("the input has changed since the interrupted bulk load; uploading everything again")
 		if err := s.Restart(ctx); err != nil {
@@ -140,7 +140,7 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 
 // Commit commits the load. The cluster then completes it even if the client exits.
 func (s *Session) Commit(ctx context.Context) error {
-	req := &lianav1.CommitUploadRequest{Upload: s.upload.ID, Digest: s.builder.Digest()}
+	req := &toolsv1.CommitUploadRequest{Upload: s.upload.ID, Digest: s.builder.Digest()}
 	_, err := s.opts.Client.CommitUpload(ctx, req)
 	return err
 }
@@ -148,7 +148,7 @@ func (s *Session) Commit(ctx context.Context) error {
 // Wait waits until the committed edges are visible and have been added to the derived counters.
 func (s *Session) Wait(ctx context.Context) error {
 	var once sync.Once
-	return s.upload.WaitWhile(ctx, func(sh *lianav1.UploadShard) bool {
+	return s.upload.WaitWhile(ctx, func(sh *toolsv1.UploadShard) bool {
 		if sh.GetBackfilling() {
 			once.Do(func() { s.opts.Logf("waiting for the derived counters; `liana status` shows their progress") })
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const (
@@ -20,13 +20,13 @@ const (
 // An Upload is a restore or bulk load that has begun.
 type Upload struct {
 	// Client must retry each call and apply a deadline to it.
-	Client lianav1.UploadsClient
-	ID     *lianav1.UploadId
+	Client toolsv1.UploadsClient
+	ID     *toolsv1.UploadId
 }
 
 // Stage sends a shard its next part.
 func (u Upload) Stage(ctx context.Context, p graph.UploadPart) error {
-	_, err := u.Client.StageUpload(ctx, &lianav1.StageUploadRequest{
+	_, err := u.Client.StageUpload(ctx, &toolsv1.StageUploadRequest{
 		Upload: u.ID,
 		Shard:  p.Shard,
 		Part:   p.Index,
@@ -39,21 +39,21 @@ func (u Upload) Stage(ctx context.Context, p graph.UploadPart) error {
 
 // Abort aborts the upload and waits until it has ended.
 func (u Upload) Abort(ctx context.Context) error {
-	if _, err := u.Client.AbortUpload(ctx, &lianav1.AbortUploadRequest{Upload: u.ID}); err != nil {
+	if _, err := u.Client.AbortUpload(ctx, &toolsv1.AbortUploadRequest{Upload: u.ID}); err != nil {
 		return err
 	}
 	return u.WaitWhile(ctx, u.ActiveIn)
 }
 
 // ActiveIn reports whether the upload has yet to end in a shard.
-func (u Upload) ActiveIn(sh *lianav1.UploadShard) bool {
+func (u Upload) ActiveIn(sh *toolsv1.UploadShard) bool {
 	return sh.GetUpload() == u.ID.GetId() && sh.GetActive()
 }
 
 // WaitWhile polls the status until busy returns false for every shard.
-func (u Upload) WaitWhile(ctx context.Context, busy func(*lianav1.UploadShard) bool) error {
+func (u Upload) WaitWhile(ctx context.Context, busy func(*toolsv1.UploadShard) bool) error {
 	for delay := minPollInterval; ; delay = min(delay*5/4, maxPollInterval) {
-		res, err := u.Client.GetUpload(ctx, &lianav1.GetUploadRequest{Kind: u.ID.GetKind()})
+		res, err := u.Client.GetUpload(ctx, &toolsv1.GetUploadRequest{Kind: u.ID.GetKind()})
 		if err != nil {
 			return err
 		}

@@ -62,7 +62,7 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 	}
 
 	for batch := range slices.Chunk(views, 1000) {
-		if _, err := s.conns[0].IncrByBatch(ctx, batch); err != nil {
+		if _, err := s.conns[0].BatchIncrBy(ctx, batch); err != nil {
 			return err
 		}
 	}

@@ -136,10 +136,10 @@ func (f *fakeGraph) CountEdges(_ context.Context, r *lianav1.CountEdgesRequest) 
 	return out, nil
 }
 
-func (f *fakeGraph) CountEdgesBatch(
-	_ context.Context, r *lianav1.CountEdgesBatchRequest) (*lianav1.CountEdgesBatchResponse, error,
+func (f *fakeGraph) BatchCountEdges(
+	_ context.Context, r *lianav1.BatchCountEdgesRequest) (*lianav1.BatchCountEdgesResponse, error,
 ) {
-	out := &lianav1.CountEdgesBatchResponse{}
+	out := &lianav1.BatchCountEdgesResponse{}
 	for _, id := range r.GetVertices().GetPackedIds() {
 		out.Counts = append(out.Counts,
 			uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertices().GetTypes()[0], Id: lianav1.FormatID(id)},

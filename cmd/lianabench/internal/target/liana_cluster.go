@@ -38,7 +38,7 @@ const replicas = 3
 // waits until the replicas and leaders have settled.
 func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptions) (*Cluster, error) {
 	return startCluster(ctx, name, dir, nodes, o, func(c *Cluster) error {
-		_, err := lianav1.NewAdminClient(c.conns[0].Conn()).InitCluster(ctx, &lianav1.InitClusterRequest{})
+		_, err := lianav1.NewClusterClient(c.conns[0].Conn()).InitCluster(ctx, &lianav1.InitClusterRequest{})
 		return err
 	})
 }

@@ -55,7 +55,7 @@ func (s *lianaServer) loadExample(ctx context.Context, m *workload.Mix) error {
 	}
 
 	for batch := range slices.Chunk(increments, 1000) {
-		if _, err := s.conns[0].IncrByBatch(ctx, batch); err != nil {
+		if _, err := s.conns[0].BatchIncrBy(ctx, batch); err != nil {
 			return err
 		}
 	}
@@ -77,11 +77,11 @@ func newLianaExample(s *lianaSession) ExampleSession {
 	}
 
 	query := client.VertexQuery{
-		Counts:      []client.ListKind{client.In(likeType), client.In(favoriteType)},
-		TopLabels:   []client.ListTop{client.In(reactionType).Top(len(labels))},
-		Metrics:     []string{viewsMetric, clapsMetric},
-		ViewerEdges: []string{likeType, favoriteType, reactionType},
-		EdgeDetails: true,
+		Counts:         []client.ListKind{client.In(likeType), client.In(favoriteType)},
+		TopLabels:      []client.ListTop{client.In(reactionType).Top(len(labels))},
+		Metrics:        []string{viewsMetric, clapsMetric},
+		ViewerEdges:    []string{likeType, favoriteType, reactionType},
+		IncludeDetails: true,
 	}
 	return &lianaExample{lianaSession: s, query: query, labels: labels}
 }

@@ -72,7 +72,7 @@ func (r StoreReader) Notes(ctx context.Context, ids []uint64) ([]workload.Note, 
 
 // LikesGiven returns the number of likes of each user.
 func (r StoreReader) LikesGiven(ctx context.Context, users []uint64) ([]int64, error) {
-	return r.Client.Linearizable().CountEdgesBatch(ctx, client.List{Type: likeType}, vertices(userType, users))
+	return r.Client.Linearizable().BatchCountEdges(ctx, client.List{Type: likeType}, vertices(userType, users))
 }
 
 func vertex(vertexType string, id uint64) client.Vertex {

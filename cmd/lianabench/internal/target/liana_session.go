@@ -80,7 +80,7 @@ func (s *lianaSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 
 // countChanged returns the number of new edges in a batch. It returns an error if any mutation has
 // an outcome other than CHANGED or UNCHANGED.
-func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, want int) (int, error) {
+func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.ItemError, want int) (int, error) {
 	if len(outcomes) != want {
 		return 0, fmt.Errorf("liana: the server returned %d outcomes for %d mutations", len(outcomes), want)
 	}
@@ -125,7 +125,7 @@ func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, 
 
 func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	texts, packed := s.ids.batch(ids)
-	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
+	r, err := s.graph.BatchCountEdges(ctx, &lianav1.BatchCountEdgesRequest{
 		Vertices: &lianav1.VertexBatch{
 			Types:     []string{s.vertexOf(List{In: in}).GetType()},
 			Ids:       texts,

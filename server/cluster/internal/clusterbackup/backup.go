@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/wait"
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/peer"
@@ -68,7 +68,7 @@ const (
 var errNoLeader = errors.New("no leader")
 
 // BeginBackup takes a consistent snapshot of all shards.
-func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
+func (c *Coordinator) BeginBackup(ctx context.Context) (*toolsv1.BeginBackupResponse, error) {
 	return c.snapshot(ctx, func(id uint32, f snapshot.Info) error {
 		if f.Backfilling {
 			return fmt.Errorf("%w: shard %d is backfilling a new derived counter (see liana status for progress)",
@@ -83,7 +83,7 @@ func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse,
 // callback can reject a shard's snapshot by returning an error.
 func (c *Coordinator) snapshot(
 	ctx context.Context, validate func(id uint32, f snapshot.Info) error,
-) (*pb.BeginBackupResponse, error) {
+) (*toolsv1.BeginBackupResponse, error) {
 	start := time.Now()
 	for attempt := 1; ; attempt++ {
 		// Each attempt has its own ID, so a delayed request cannot replace a newer snapshot.
@@ -126,9 +126,9 @@ func (c *Coordinator) snapshot(
 
 func (c *Coordinator) trySnapshot(
 	ctx context.Context, backupID uint64, validate func(id uint32, f snapshot.Info) error,
-) (*pb.BeginBackupResponse, error) {
+) (*toolsv1.BeginBackupResponse, error) {
 	mp := c.cluster.Map()
-	res := &pb.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
+	res := &toolsv1.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
 
 	leaderOf, err := c.cluster.Leaders(ctx, mp)
 	if err != nil {
@@ -143,7 +143,7 @@ func (c *Coordinator) trySnapshot(
 		}
 		leaders[node] = true
 		res.Shards = append(res.Shards,
-			&pb.BackupShard{Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Node: node})
+			&toolsv1.BackupShard{Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Node: node})
 	}
 
 	// Every leader must pause writes before the first snapshot is taken.
@@ -231,14 +231,16 @@ func (c *Coordinator) retain(ctx context.Context, backupID uint64, keep bool) {
 	_ = c.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepSnapshots(ctx, backupID, keep) })
 }
 
-// KeepBackup renews the snapshots of a backup, or releases them if the backup is done.
-func (c *Coordinator) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error {
+// RenewBackupLease renews the snapshots of a backup, or releases them if the backup is done.
+func (c *Coordinator) RenewBackupLease(ctx context.Context, req *toolsv1.RenewBackupLeaseRequest) error {
 	c.retain(ctx, req.GetBackup(), !req.GetDone())
 	return nil
 }
 
 // ReadBackup reads one block from the node that holds the shard's snapshot.
-func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
+func (c *Coordinator) ReadBackup(
+	ctx context.Context, req *toolsv1.ReadBackupRequest,
+) (*toolsv1.ReadBackupResponse, error) {
 	source, err := c.cluster.BackupSource(req.GetNode())
 	if err != nil {
 		return nil, err
@@ -252,7 +254,7 @@ func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest)
 		return nil, err
 	}
 
-	return &pb.ReadBackupResponse{
+	return &toolsv1.ReadBackupResponse{
 		Rows:     uint32(b.Rows),
 		Bytes:    uint32(b.Bytes),
 		Last:     b.Last,

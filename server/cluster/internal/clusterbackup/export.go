@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv/wait"
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const (
@@ -58,12 +58,12 @@ func (c *Coordinator) Export(
 // exportVertex reads the lists of q.Owner, and the hidden incoming edges from the shards of their sources. Its
 // progress is 0 until the last page.
 func (c *Coordinator) exportVertex(
-	ctx context.Context, state *pb.BeginBackupResponse, q snapshot.ExportQuery,
+	ctx context.Context, state *toolsv1.BeginBackupResponse, q snapshot.ExportQuery,
 	emit func(snapshot.ExportPage, float64) error,
 ) error {
-	shardOf := func(v graph.Vertex) *pb.BackupShard {
+	shardOf := func(v graph.Vertex) *toolsv1.BackupShard {
 		slot := uint32(graph.SlotOf(v))
-		i := slices.IndexFunc(state.GetShards(), func(s *pb.BackupShard) bool {
+		i := slices.IndexFunc(state.GetShards(), func(s *toolsv1.BackupShard) bool {
 			return s.GetFirstSlot() <= slot && slot <= s.GetLastSlot()
 		})
 		return state.GetShards()[i]
@@ -71,7 +71,7 @@ func (c *Coordinator) exportVertex(
 	emitPart := func(page snapshot.ExportPage, _ float64) error { return emit(page, 0) }
 
 	err := c.exportShard(ctx, state.GetBackup(), shardOf(q.Owner), q, func(page snapshot.ExportPage, _ float64) error {
-		byShard := map[*pb.BackupShard][]snapshot.Stub{}
+		byShard := map[*toolsv1.BackupShard][]snapshot.Stub{}
 		for _, stub := range page.Stubs {
 			s := shardOf(stub.Src)
 			byShard[s] = append(byShard[s], stub)
@@ -94,7 +94,7 @@ func (c *Coordinator) exportVertex(
 }
 
 func (c *Coordinator) exportShard(
-	ctx context.Context, backupID uint64, s *pb.BackupShard, q snapshot.ExportQuery,
+	ctx context.Context, backupID uint64, s *toolsv1.BackupShard, q snapshot.ExportQuery,
 	emit func(snapshot.ExportPage, float64) error,
 ) error {
 	source, err := c.cluster.BackupSource(s.GetNode())

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	pb "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/catalog"
 )
 
@@ -18,7 +18,7 @@ type Restorer interface {
 }
 
 // BeginRestore implements backend.Backup.
-func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) ([]graph.UploadShard, error) {
+func (c *Coordinator) BeginRestore(ctx context.Context, req *toolsv1.BeginRestoreRequest) ([]graph.UploadShard, error) {
 	if err := c.admin.Bootstrapped(); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 // These services and operations are listed first, so that the page opens with adding a like.
+// The services for applications precede those for operators, which precede those for Liana's tools.
 const first = [
-  "Graph", "Counters",
+  "Graph", "Counters", "Changes", "Admin", "Cluster", "Cache",
   "Graph_AddEdge", "Graph_DeleteEdge", "Graph_HasEdge", "Graph_CountEdges", "Graph_ListEdges", "Graph_GetVertices",
 ];
 const rank = (name) => (first.includes(name) ? first.indexOf(name) : first.length);

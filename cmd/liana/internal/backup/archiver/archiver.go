@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/timeline"
 	"github.com/lianadb/liana/kv/wait"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const (
@@ -28,7 +28,7 @@ var errOtherCluster = errors.New("the cluster ID or the epoch has changed")
 // An archiver copies the change logs of a cluster to the change archive. It reads one round of changes at a time
 // (see changelog.Round) and stores it as one or more segments.
 type archiver struct {
-	Client lianav1.BackupClient
+	Client toolsv1.BackupClient
 	Repo   *backup.Repository
 	cli.Console
 
@@ -93,9 +93,9 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 		}
 	}
 
-	req := &lianav1.ReadChangeLogsRequest{DelayMs: uint32(delay.Milliseconds())}
+	req := &toolsv1.ReadChangeLogsRequest{DelayMs: uint32(delay.Milliseconds())}
 	for _, p := range a.last.End {
-		req.Positions = append(req.Positions, &lianav1.ChangeLogPosition{
+		req.Positions = append(req.Positions, &toolsv1.ChangeLogPosition{
 			FirstSlot: uint32(p.FirstSlot),
 			LastSlot:  uint32(p.LastSlot),
 			Position:  p.Position,
@@ -106,7 +106,7 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 	var s backup.Segment
 	size := 0
 	err := cli.Receive(ctx, delay+stallTimeout, a.Client.ReadChangeLogs, req,
-		func(resp *lianav1.ReadChangeLogsResponse) error {
+		func(resp *toolsv1.ReadChangeLogsResponse) error {
 			e, err := epoch.Parse(resp.Epoch)
 			if err != nil {
 				return err
@@ -153,7 +153,7 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 }
 
 // checkHistory returns backup.ErrDiverged if the first response of a round shows that the cluster has lost changes.
-func (a *archiver) checkHistory(resp *lianav1.ReadChangeLogsResponse, current []backup.LogPosition) error {
+func (a *archiver) checkHistory(resp *toolsv1.ReadChangeLogsResponse, current []backup.LogPosition) error {
 	if resp.Diverged && a.last.Epoch == a.epoch {
 		return backup.ErrDiverged
 	}
@@ -166,7 +166,7 @@ func (a *archiver) checkHistory(resp *lianav1.ReadChangeLogsResponse, current []
 }
 
 // logPositions returns the positions of a response. previous holds those of the round's previous response.
-func logPositions(resp *lianav1.ReadChangeLogsResponse, previous []backup.LogPosition) []backup.LogPosition {
+func logPositions(resp *toolsv1.ReadChangeLogsResponse, previous []backup.LogPosition) []backup.LogPosition {
 	out := make([]backup.LogPosition, len(resp.Positions))
 	copy(out, previous) // Only the first response has the histories.
 

@@ -32,7 +32,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv/backup"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/catalog"
 )
@@ -55,7 +55,7 @@ type Policy struct {
 type Config struct {
 	Policy
 	cli.Console
-	Client lianav1.BackupClient
+	Client toolsv1.BackupClient
 	// Repo is the location in mode backup.Append. Lock opens it for writing.
 	Repo *backup.Repository
 	Lock func() (*backup.Repository, error)
@@ -259,7 +259,7 @@ func (s *Service) report(ctx context.Context, problem string) error {
 	// Both times are rounded into the range.
 	end := s.survey.end / 1e6
 	start := min(end, (s.survey.start+1e6-1)/1e6)
-	req := &lianav1.RecordBackupRequest{ArchiveStart: start, ArchiveTime: end, Problem: problem}
+	req := &toolsv1.RecordBackupRequest{ArchiveStart: start, ArchiveTime: end, Problem: problem}
 	resp, err := s.cfg.Client.RecordBackup(ctx, req)
 	if err != nil {
 		return fmt.Errorf("reporting to the cluster failed: %w", err)

@@ -21,7 +21,7 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 // verifyDuration is longer than a healthy cluster may lag.
@@ -29,7 +29,7 @@ const verifyDuration = 3 * time.Minute
 
 // world is a location in memory and a cluster with one shard, which has a new change in every round.
 type world struct {
-	lianav1.BackupClient
+	toolsv1.BackupClient
 	t    *testing.T
 	repo *backup.Repository
 	lock func() (*backup.Repository, error)
@@ -45,7 +45,7 @@ type world struct {
 	position  uint64
 	diverged  bool
 	floor     uint64
-	report    *lianav1.RecordBackupRequest
+	report    *toolsv1.RecordBackupRequest
 }
 
 func (w *world) locked(f func()) {
@@ -88,10 +88,10 @@ func (w *world) Close() error { return nil }
 
 type roundStream struct {
 	grpc.ClientStream
-	responses []*lianav1.ReadChangeLogsResponse
+	responses []*toolsv1.ReadChangeLogsResponse
 }
 
-func (s *roundStream) Recv() (*lianav1.ReadChangeLogsResponse, error) {
+func (s *roundStream) Recv() (*toolsv1.ReadChangeLogsResponse, error) {
 	if len(s.responses) == 0 {
 		return nil, io.EOF
 	}
@@ -101,8 +101,8 @@ func (s *roundStream) Recv() (*lianav1.ReadChangeLogsResponse, error) {
 }
 
 func (w *world) ReadChangeLogs(
-	ctx context.Context, req *lianav1.ReadChangeLogsRequest, _ ...grpc.CallOption,
-) (grpc.ServerStreamingClient[lianav1.ReadChangeLogsResponse], error) {
+	ctx context.Context, req *toolsv1.ReadChangeLogsRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[toolsv1.ReadChangeLogsResponse], error) {
 	if err := wait.Sleep(ctx, time.Duration(req.DelayMs+1)*time.Millisecond); err != nil {
 		return nil, err
 	}
@@ -116,9 +116,9 @@ func (w *world) ReadChangeLogs(
 	}
 	stream := &roundStream{}
 	for _, position := range []uint64{start, w.position} {
-		stream.responses = append(stream.responses, &lianav1.ReadChangeLogsResponse{
+		stream.responses = append(stream.responses, &toolsv1.ReadChangeLogsResponse{
 			ClusterId: w.cluster, Epoch: w.epoch.String(), Time: time.Now().UnixMicro(), Gap: gap,
-			Positions: []*lianav1.ChangeLogPosition{{Position: position}}, Diverged: w.diverged,
+			Positions: []*toolsv1.ChangeLogPosition{{Position: position}}, Diverged: w.diverged,
 			RestoredFrom: w.origin.RestoredFrom,
 		})
 	}
@@ -126,8 +126,8 @@ func (w *world) ReadChangeLogs(
 }
 
 func (w *world) RecordBackup(
-	_ context.Context, req *lianav1.RecordBackupRequest, _ ...grpc.CallOption,
-) (*lianav1.RecordBackupResponse, error) {
+	_ context.Context, req *toolsv1.RecordBackupRequest, _ ...grpc.CallOption,
+) (*toolsv1.RecordBackupResponse, error) {
 	if req.ArchiveTime != 0 || req.Problem != "" {
 		w.locked(func() { w.report = req })
 	}
@@ -215,14 +215,14 @@ func inWorld(t *testing.T, f func(*world)) {
 }
 
 // poll lets some time pass and returns the last report.
-func (w *world) poll() (r *lianav1.RecordBackupRequest, healthy bool) {
+func (w *world) poll() (r *toolsv1.RecordBackupRequest, healthy bool) {
 	time.Sleep(10 * time.Second)
 	synctest.Wait()
 	w.locked(func() { r = w.report })
 	return r, r.GetProblem() == "" && time.Now().Unix()-r.GetArchiveTime() <= 60
 }
 
-func (w *world) awaitProblem(limit time.Duration, text string) *lianav1.RecordBackupRequest {
+func (w *world) awaitProblem(limit time.Duration, text string) *toolsv1.RecordBackupRequest {
 	w.t.Helper()
 	for start := time.Now(); time.Since(start) < limit; {
 		if r, _ := w.poll(); strings.Contains(r.GetProblem(), text) {
@@ -244,7 +244,7 @@ func (w *world) awaitHealthy(limit time.Duration) {
 	w.t.Fatalf("the cluster was not healthy within %v", limit)
 }
 
-func (w *world) staysHealthy(d time.Duration) (r *lianav1.RecordBackupRequest) {
+func (w *world) staysHealthy(d time.Duration) (r *toolsv1.RecordBackupRequest) {
 	w.t.Helper()
 	for start := time.Now(); time.Since(start) < d; {
 		var healthy bool
@@ -258,7 +258,7 @@ func (w *world) staysHealthy(d time.Duration) (r *lianav1.RecordBackupRequest) {
 }
 
 // checkRange reads the reported range as a restore would.
-func (w *world) checkRange(r *lianav1.RecordBackupRequest) {
+func (w *world) checkRange(r *toolsv1.RecordBackupRequest) {
 	w.t.Helper()
 	ctx := w.t.Context()
 	chains, err := w.repo.Chains(ctx)

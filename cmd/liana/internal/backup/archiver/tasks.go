@@ -13,7 +13,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 // The names of the tasks appear in reports.
@@ -195,7 +195,7 @@ func (c *Config) createBackup(ctx context.Context, repo *backup.Repository, full
 	}
 	c.Logf("backup %s is complete and verified", m.Name)
 
-	if _, err := c.Client.RecordBackup(ctx, &lianav1.RecordBackupRequest{}); err != nil {
+	if _, err := c.Client.RecordBackup(ctx, &toolsv1.RecordBackupRequest{}); err != nil {
 		c.Logf("warning: the cluster's last backup time was not updated: %v", err)
 	}
 	return nil

@@ -292,7 +292,7 @@ func (h *history) endOfClearedPeriods(key edgeKey) (end int64) {
 
 		// A list remembers no part of a period that lies after the call.
 		afterCall := max(j.StartTime, min(j.end, h.log.time)) + 1
-		end = max(end, min(j.Clear.Before, afterCall))
+		end = max(end, min(j.Clear.Until, afterCall))
 	}
 	return end
 }
@@ -302,12 +302,12 @@ func (j *job) covers(v *version) bool {
 	if j.end < v.written || v.time < j.Clear.Since {
 		return false
 	}
-	if !j.Clearing || v.time < j.Clear.Before {
+	if !j.Clearing || v.time < j.Clear.Until {
 		return true
 	}
 
 	// A clear up to now also deletes the existing edges whose time is in the future.
-	return j.Clear.Before > j.StartTime && v.written <= j.start && v.time > j.start
+	return j.Clear.Until > j.StartTime && v.written <= j.start && v.time > j.start
 }
 
 // coveringJobs returns the jobs that have deleted the last version of an edge, or would have if it had still existed.

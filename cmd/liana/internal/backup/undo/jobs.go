@@ -34,7 +34,7 @@ type job struct {
 // tombstoneTime returns the time of the job's deletes for a type that resolves conflicts by time.
 func (j *job) tombstoneTime() int64 {
 	if j.Clearing {
-		return j.Clear.Before - 1
+		return j.Clear.Until - 1
 	}
 	return j.StartTime
 }
@@ -184,7 +184,7 @@ func (s *jobSet) earliestRelated(t int64) int64 {
 // recordUndone adds the names of incidents to the ledger.
 func recordUndone(ctx context.Context, counters lianav1.CountersClient, names []string) error {
 	ref := &lianav1.CounterRef{Key: ledgerKey}
-	req := &lianav1.IncrByBatchRequest{Cause: lianav1.Cause_UNDO}
+	req := &lianav1.BatchIncrByRequest{Cause: lianav1.Cause_UNDO}
 
 	// The counter expires in case the command is killed before the delete. The receipts must not expire with it.
 	expireAt := time.Now().Add(time.Hour).UnixMicro()
@@ -193,13 +193,13 @@ func recordUndone(ctx context.Context, counters lianav1.CountersClient, names []
 		req.Increments = append(req.Increments, &lianav1.Increment{Counter: ref, Delta: 1, Receipt: name})
 	}
 
-	resp, err := counters.IncrByBatch(ctx, req)
+	resp, err := counters.BatchIncrBy(ctx, req)
 	if err != nil {
 		return err
 	}
-	for _, result := range resp.Results {
-		if result.ErrorReason != "" && result.ErrorReason != conditionFailed {
-			return fmt.Errorf("cannot record the undo in the counter %s: %s", ledgerKey, result.ErrorMessage)
+	for _, failure := range resp.Errors {
+		if failure.Reason != conditionFailed {
+			return fmt.Errorf("cannot record the undo in the counter %s: %s", ledgerKey, failure.Message)
 		}
 	}
 

@@ -19,7 +19,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/timeline"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const (
@@ -106,7 +106,7 @@ type logReader struct {
 	opts *Options
 	base *base
 
-	positions []*lianav1.ChangeLogPosition // where the cluster continues
+	positions []*toolsv1.ChangeLogPosition // where the cluster continues
 	time      int64                        // the changes up to this commit time have been read
 	started   bool
 	// delivered holds the position of the last change in each slot, because segments can repeat changes.
@@ -122,7 +122,7 @@ func newLogReader(opts *Options, b *base) *logReader {
 }
 
 func (r *logReader) addPosition(p backup.LogPosition) {
-	r.positions = append(r.positions, &lianav1.ChangeLogPosition{
+	r.positions = append(r.positions, &toolsv1.ChangeLogPosition{
 		FirstSlot: uint32(p.FirstSlot),
 		LastSlot:  uint32(p.LastSlot),
 		Position:  p.Position,
@@ -264,9 +264,9 @@ func (r *logReader) readSegments(ctx context.Context, chain backup.Chain, visit 
 // readCluster reads one round of the cluster's change logs. See changelog.Round.
 func (r *logReader) readCluster(ctx context.Context, visit func(rows [][]byte) error) error {
 	end := r.time
-	req := &lianav1.ReadChangeLogsRequest{Positions: r.positions}
+	req := &toolsv1.ReadChangeLogsRequest{Positions: r.positions}
 	err := cli.Receive(ctx, stallTimeout, r.opts.Backup.ReadChangeLogs, req,
-		func(resp *lianav1.ReadChangeLogsResponse) error {
+		func(resp *toolsv1.ReadChangeLogsResponse) error {
 			isSameEpoch := resp.ClusterId == r.base.ClusterID && resp.Epoch == r.base.Epoch.String()
 			if resp.Diverged && isSameEpoch {
 				return backup.ErrDiverged

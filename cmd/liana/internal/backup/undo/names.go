@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/restore"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -36,8 +37,8 @@ func (u *Undo) nameVertices(ctx context.Context, vertices []graph.Vertex) (map[g
 			continue
 		}
 
-		req := &lianav1.DecodeChangesRequest{Rows: [][]byte{row}}
-		err := cli.Receive(ctx, stallTimeout, u.opts.Changes.DecodeChanges, req, func(r *lianav1.WatchResponse) error {
+		req := &toolsv1.DecodeChangesRequest{Rows: [][]byte{row}}
+		err := cli.Receive(ctx, stallTimeout, u.opts.Backup.DecodeChanges, req, func(r *lianav1.WatchResponse) error {
 			for _, c := range r.Changes {
 				if c.Position == 0 || c.Position > uint64(len(batch)) {
 					return fmt.Errorf("the cluster returned the unknown position %d", c.Position)

@@ -297,11 +297,11 @@ func (p *pass) recoverCounters(ctx context.Context, values []*lostValue) error {
 		return ctx.Err()
 	}
 
-	req := &lianav1.IncrByBatchRequest{Cause: lianav1.Cause_UNDO}
+	req := &lianav1.BatchIncrByRequest{Cause: lianav1.Cause_UNDO}
 	for _, v := range values {
 		req.Increments = append(req.Increments, v.increment)
 	}
-	resp, err := p.opts.Counters.IncrByBatch(ctx, req)
+	resp, err := p.opts.Counters.BatchIncrBy(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -311,11 +311,11 @@ func (p *pass) recoverCounters(ctx context.Context, values []*lostValue) error {
 
 	for i, result := range resp.Results {
 		name := cli.FormatCounter(values[i].increment.Counter)
-		switch {
-		case result.ErrorReason == conditionFailed: // The counter has the receipt.
+		switch failure := resp.ErrorAt(i); {
+		case failure.GetReason() == conditionFailed: // The counter has the receipt.
 			p.skip(reasonRecovered, name)
-		case result.ErrorReason != "":
-			p.reject(name, result.ErrorMessage)
+		case failure != nil:
+			p.reject(name, failure.Message)
 		case !result.Changed:
 			p.reject(name, "the sum would be outside the metric's min and max in the schema")
 		case p.history.outlivedDeletion(values[i]):

@@ -48,14 +48,14 @@ import (
 	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/wait"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // Options configure an undo.
 type Options struct {
 	Admin    lianav1.AdminClient
-	Backup   lianav1.BackupClient
-	Changes  lianav1.ChangesClient
+	Backup   toolsv1.BackupClient
 	Counters lianav1.CountersClient
 	Graph    lianav1.GraphClient
 	Console  cli.Console

@@ -29,7 +29,7 @@ The command waits up to --timeout for nodes that are still starting, and then fo
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			env.UseBulkMode()
-			err := initcluster.Run(cmd.Context(), env.Admin(),
+			err := initcluster.Run(cmd.Context(), &env.Conn,
 				initcluster.Options{Wait: env.Conn.Timeout, OnWait: env.LogWait})
 			if err != nil && !(ifNotExists && initcluster.IsExists(err)) {
 				return err

@@ -24,6 +24,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -101,7 +102,7 @@ func (b *bundle) collect(ctx context.Context, env *cli.Env, cpuSeconds uint32) e
 	calls.Go(func() error {
 		schema, err := env.Admin().GetSchema(ctx, &lianav1.GetSchemaRequest{})
 		b.add("schema.yaml", []byte(schema.GetYaml()), err)
-		activity, err := env.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 60}, largeResponse)
+		activity, err := env.Activity().GetActivity(ctx, &toolsv1.GetActivityRequest{Minutes: 60}, largeResponse)
 		b.addMessage("activity.json", activity, err)
 		return nil
 	})
@@ -128,7 +129,7 @@ var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
 
 // addNode adds the files of a node under dir. It returns an error only if the key lacks permission.
 func (b *bundle) addNode(ctx context.Context, env *cli.Env, dir, node string, cpuSeconds uint32) error {
-	req := &lianav1.GetDiagnosticsRequest{Node: node, CpuSeconds: cpuSeconds}
+	req := &toolsv1.GetDiagnosticsRequest{Node: node, CpuSeconds: cpuSeconds}
 	resp, err := env.Activity().GetDiagnostics(ctx, req, largeResponse)
 	if status.Code(err) == codes.PermissionDenied {
 		return err
@@ -143,7 +144,7 @@ func (b *bundle) addNode(ctx context.Context, env *cli.Env, dir, node string, cp
 	return nil
 }
 
-func readDiagnosticFile(f *lianav1.DiagnosticFile) ([]byte, error) {
+func readDiagnosticFile(f *toolsv1.DiagnosticFile) ([]byte, error) {
 	if f.GetError() != "" {
 		return nil, errors.New(f.GetError())
 	}

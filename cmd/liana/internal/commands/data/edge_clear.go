@@ -40,7 +40,7 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 				}
 			}
 			if cmd.Flags().Changed("until") && until != "now" { // An empty value must not clear the whole list.
-				if req.Before, err = cli.ParseExactTime("--until", until, time.Now()); err != nil {
+				if req.Until, err = cli.ParseExactTime("--until", until, time.Now()); err != nil {
 					return err
 				}
 			}
@@ -79,12 +79,12 @@ func describeClear(req *lianav1.ClearEdgesRequest) string {
 	edges := fmt.Sprintf("%s %s edges of %s", dir, req.Type, cli.FormatVertex(req.Vertex))
 
 	switch {
-	case req.Since != 0 && req.Before != 0:
-		return "the " + edges + " from " + cli.FormatTime(req.Since) + " until " + cli.FormatTime(req.Before)
+	case req.Since != 0 && req.Until != 0:
+		return "the " + edges + " from " + cli.FormatTime(req.Since) + " until " + cli.FormatTime(req.Until)
 	case req.Since != 0:
 		return "the " + edges + " since " + cli.FormatTime(req.Since)
-	case req.Before != 0:
-		return "the " + edges + " from before " + cli.FormatTime(req.Before)
+	case req.Until != 0:
+		return "the " + edges + " from before " + cli.FormatTime(req.Until)
 	}
 	return "all " + edges
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/kv/wait"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -32,7 +33,7 @@ func NewJobsCommand(env *cli.Env) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if finished {
 				return cmdutil.PrintCall(cmd.Context(), env, env.Activity().ListFinishedJobs,
-					new(lianav1.ListFinishedJobsRequest), printFinishedJobs)
+					new(toolsv1.ListFinishedJobsRequest), printFinishedJobs)
 			}
 			return cmdutil.PrintCall(cmd.Context(), env, env.Graph().ListJobs, new(lianav1.ListJobsRequest), printJobs)
 		},
@@ -60,7 +61,7 @@ func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {
 }
 
 // printFinishedJobs prints the last time before each vertex job, which is the time to restore to.
-func printFinishedJobs(w io.Writer, resp *lianav1.ListFinishedJobsResponse) {
+func printFinishedJobs(w io.Writer, resp *toolsv1.ListFinishedJobsResponse) {
 	fmt.Fprintln(w, "STARTED AFTER\tFINISHED\tJOB\tVERTEX\tEDGES"+callerHeader(resp.GetJobs()...))
 	for _, j := range resp.GetJobs() {
 		if j.GetVertex() != nil {

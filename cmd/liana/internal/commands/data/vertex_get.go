@@ -183,11 +183,11 @@ func logInactiveVertices(ctx context.Context, env *cli.Env, vertices []*lianav1.
 
 func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVerticesRequest, err error) {
 	req = &lianav1.GetVerticesRequest{
-		Vertices:    lianav1.NewVertexBatch(vertices...),
-		Metrics:     f.metrics,
-		ViewerEdges: f.has,
-		EdgeDetails: f.details,
-		Consistency: f.consistency,
+		Vertices:       lianav1.NewVertexBatch(vertices...),
+		Metrics:        f.metrics,
+		ViewerEdges:    f.has,
+		IncludeDetails: f.details,
+		Consistency:    f.consistency,
 	}
 
 	if req.Counts, err = cli.ParseListKinds("--count", f.counts); err != nil {

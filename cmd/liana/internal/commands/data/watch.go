@@ -107,7 +107,7 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	switch f.start {
 	case "now":
 	case "oldest":
-		r.Start = lianav1.WatchStart_OLDEST
+		r.Start = lianav1.WatchStart_WATCH_START_OLDEST
 	case "snapshot":
 		f.snapshot = true
 	default:

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -14,7 +15,7 @@ type Target struct {
 	Graph    lianav1.GraphClient
 	Counters lianav1.CountersClient
 	Admin    lianav1.AdminClient
-	Uploads  lianav1.UploadsClient
+	Uploads  toolsv1.UploadsClient
 	Changes  lianav1.ChangesClient
 	Sink     lianav1.SinkClient
 	// Addr is the server address. It appears in commands that are suggested to the user.

@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/upload"
 	"github.com/lianadb/liana/graph"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
 const (
@@ -55,7 +55,7 @@ func (r *importer) wantsBulk(ctx context.Context, opts Options) (bool, error) {
 // checkNoLoad returns an error if it finds an unfinished bulk load that would block the import's ordinary writes.
 func (r *importer) checkNoLoad(ctx context.Context) error {
 	// The call needs the admin role. Without it, the writes report the load.
-	res, _ := r.target.Uploads.GetUpload(ctx, &lianav1.GetUploadRequest{Kind: lianav1.UploadKind_UPLOAD_BULK_LOAD})
+	res, _ := r.target.Uploads.GetUpload(ctx, &toolsv1.GetUploadRequest{Kind: toolsv1.UploadKind_UPLOAD_BULK_LOAD})
 	for _, shard := range res.GetShards() {
 		if shard.GetActive() && (r.source.ByType || shard.GetType() == r.source.Mappings[0].Type) {
 			return fmt.Errorf("a bulk load of edge type %q is unfinished; resume it with --mode bulk, "+

@@ -41,7 +41,7 @@ func checkUnused(ctx context.Context, t datasource.Target) error {
 
 // checkNoChanges returns errInUse if the change log of any shard has a change.
 func checkNoChanges(ctx context.Context, t datasource.Target) error {
-	req := &lianav1.WatchRequest{Start: lianav1.WatchStart_OLDEST, UntilCaughtUp: true}
+	req := &lianav1.WatchRequest{Start: lianav1.WatchStart_WATCH_START_OLDEST, UntilCaughtUp: true}
 	timeout := cmp.Or(t.StallTimeout, time.Minute)
 	return cli.Receive(ctx, timeout, t.Changes.Watch, req, func(resp *lianav1.WatchResponse) error {
 		if len(resp.GetChanges()) > 0 {

@@ -154,14 +154,21 @@ func (v *verifier) getEdgesOfType(
 			continue
 		}
 
-		e := details[0]
-		id := ids[i]
-		e.Src = &lianav1.Vertex{Type: m.from, Id: id.src}
-		e.Dst = &lianav1.Vertex{Type: m.to, Id: id.dst}
+		d := details[0]
 		details = details[1:]
-		e.Type = m.name
-		if !datasource.HasExpired(&m.def, 0, e.ExpireAt) {
-			stored[id] = e
+		if datasource.HasExpired(&m.def, 0, d.ExpireAt) {
+			continue
+		}
+
+		id := ids[i]
+		stored[id] = &lianav1.Edge{
+			Src:        &lianav1.Vertex{Type: m.from, Id: id.src},
+			Type:       m.name,
+			Dst:        &lianav1.Vertex{Type: m.to, Id: id.dst},
+			Time:       d.Time,
+			Properties: d.Properties,
+			Labels:     d.Labels,
+			ExpireAt:   d.ExpireAt,
 		}
 	}
 	return err

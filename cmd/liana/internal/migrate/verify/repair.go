@@ -100,7 +100,7 @@ func (v *verifier) repairEdges(ctx context.Context, ids []edgeID) ([]edgeID, err
 // changePosition returns a resume token for the present end of the change logs.
 func (v *verifier) changePosition(ctx context.Context) (position string, _ error) {
 	errReceived := errors.New("the position has been received")
-	req := &lianav1.WatchRequest{Start: lianav1.WatchStart_NOW}
+	req := &lianav1.WatchRequest{Start: lianav1.WatchStart_WATCH_START_NOW}
 
 	// A stream has no retries of its own, and a repair must outlast the election of a leader.
 	policy := cli.RetryPolicy{

@@ -2,11 +2,12 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: liana/v1/backup.proto
+// source: liana/tools/v1/backup.proto
 
-package lianav1
+package toolsv1
 
 import (
+	v1 "github.com/lianadb/liana/proto/liana/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -29,7 +30,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[0]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -41,7 +42,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[0]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -54,7 +55,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{0}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{0}
 }
 
 type BeginBackupResponse struct {
@@ -79,7 +80,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[1]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -91,7 +92,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[1]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -104,7 +105,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{1}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *BeginBackupResponse) GetBackup() uint64 {
@@ -182,7 +183,7 @@ type BackupShard struct {
 
 func (x *BackupShard) Reset() {
 	*x = BackupShard{}
-	mi := &file_liana_v1_backup_proto_msgTypes[2]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -194,7 +195,7 @@ func (x *BackupShard) String() string {
 func (*BackupShard) ProtoMessage() {}
 
 func (x *BackupShard) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[2]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -207,7 +208,7 @@ func (x *BackupShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupShard.ProtoReflect.Descriptor instead.
 func (*BackupShard) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{2}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *BackupShard) GetId() uint32 {
@@ -274,7 +275,7 @@ type ReadBackupRequest struct {
 
 func (x *ReadBackupRequest) Reset() {
 	*x = ReadBackupRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[3]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -286,7 +287,7 @@ func (x *ReadBackupRequest) String() string {
 func (*ReadBackupRequest) ProtoMessage() {}
 
 func (x *ReadBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[3]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -299,7 +300,7 @@ func (x *ReadBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupRequest.ProtoReflect.Descriptor instead.
 func (*ReadBackupRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{3}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReadBackupRequest) GetBackup() uint64 {
@@ -355,7 +356,7 @@ type ReadBackupResponse struct {
 
 func (x *ReadBackupResponse) Reset() {
 	*x = ReadBackupResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[4]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -367,7 +368,7 @@ func (x *ReadBackupResponse) String() string {
 func (*ReadBackupResponse) ProtoMessage() {}
 
 func (x *ReadBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[4]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -380,7 +381,7 @@ func (x *ReadBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupResponse.ProtoReflect.Descriptor instead.
 func (*ReadBackupResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{4}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReadBackupResponse) GetRows() uint32 {
@@ -418,7 +419,7 @@ func (x *ReadBackupResponse) GetContent() []byte {
 	return nil
 }
 
-type KeepBackupRequest struct {
+type RenewBackupLeaseRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Backup uint64                 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Release the snapshot.
@@ -427,21 +428,21 @@ type KeepBackupRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *KeepBackupRequest) Reset() {
-	*x = KeepBackupRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[5]
+func (x *RenewBackupLeaseRequest) Reset() {
+	*x = RenewBackupLeaseRequest{}
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *KeepBackupRequest) String() string {
+func (x *RenewBackupLeaseRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*KeepBackupRequest) ProtoMessage() {}
+func (*RenewBackupLeaseRequest) ProtoMessage() {}
 
-func (x *KeepBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[5]
+func (x *RenewBackupLeaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -452,46 +453,46 @@ func (x *KeepBackupRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use KeepBackupRequest.ProtoReflect.Descriptor instead.
-func (*KeepBackupRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{5}
+// Deprecated: Use RenewBackupLeaseRequest.ProtoReflect.Descriptor instead.
+func (*RenewBackupLeaseRequest) Descriptor() ([]byte, []int) {
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *KeepBackupRequest) GetBackup() uint64 {
+func (x *RenewBackupLeaseRequest) GetBackup() uint64 {
 	if x != nil {
 		return x.Backup
 	}
 	return 0
 }
 
-func (x *KeepBackupRequest) GetDone() bool {
+func (x *RenewBackupLeaseRequest) GetDone() bool {
 	if x != nil {
 		return x.Done
 	}
 	return false
 }
 
-type KeepBackupResponse struct {
+type RenewBackupLeaseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *KeepBackupResponse) Reset() {
-	*x = KeepBackupResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[6]
+func (x *RenewBackupLeaseResponse) Reset() {
+	*x = RenewBackupLeaseResponse{}
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *KeepBackupResponse) String() string {
+func (x *RenewBackupLeaseResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*KeepBackupResponse) ProtoMessage() {}
+func (*RenewBackupLeaseResponse) ProtoMessage() {}
 
-func (x *KeepBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[6]
+func (x *RenewBackupLeaseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,9 +503,9 @@ func (x *KeepBackupResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use KeepBackupResponse.ProtoReflect.Descriptor instead.
-func (*KeepBackupResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{6}
+// Deprecated: Use RenewBackupLeaseResponse.ProtoReflect.Descriptor instead.
+func (*RenewBackupLeaseResponse) Descriptor() ([]byte, []int) {
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{6}
 }
 
 // An empty request reports a completed backup. Any other request replaces the last report of the
@@ -525,7 +526,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[7]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -537,7 +538,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[7]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -550,7 +551,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{7}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RecordBackupRequest) GetArchiveTime() int64 {
@@ -594,7 +595,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[8]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -606,7 +607,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[8]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -619,7 +620,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{8}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RecordBackupResponse) GetKeys() []byte {
@@ -650,7 +651,7 @@ type ChangeLogPosition struct {
 
 func (x *ChangeLogPosition) Reset() {
 	*x = ChangeLogPosition{}
-	mi := &file_liana_v1_backup_proto_msgTypes[9]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -662,7 +663,7 @@ func (x *ChangeLogPosition) String() string {
 func (*ChangeLogPosition) ProtoMessage() {}
 
 func (x *ChangeLogPosition) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[9]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -675,7 +676,7 @@ func (x *ChangeLogPosition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLogPosition.ProtoReflect.Descriptor instead.
 func (*ChangeLogPosition) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{9}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ChangeLogPosition) GetFirstSlot() uint32 {
@@ -719,7 +720,7 @@ type ReadChangeLogsRequest struct {
 
 func (x *ReadChangeLogsRequest) Reset() {
 	*x = ReadChangeLogsRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[10]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -731,7 +732,7 @@ func (x *ReadChangeLogsRequest) String() string {
 func (*ReadChangeLogsRequest) ProtoMessage() {}
 
 func (x *ReadChangeLogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[10]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -744,7 +745,7 @@ func (x *ReadChangeLogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadChangeLogsRequest.ProtoReflect.Descriptor instead.
 func (*ReadChangeLogsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{10}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReadChangeLogsRequest) GetPositions() []*ChangeLogPosition {
@@ -790,7 +791,7 @@ type ReadChangeLogsResponse struct {
 
 func (x *ReadChangeLogsResponse) Reset() {
 	*x = ReadChangeLogsResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[11]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +803,7 @@ func (x *ReadChangeLogsResponse) String() string {
 func (*ReadChangeLogsResponse) ProtoMessage() {}
 
 func (x *ReadChangeLogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[11]
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +816,7 @@ func (x *ReadChangeLogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadChangeLogsResponse.ProtoReflect.Descriptor instead.
 func (*ReadChangeLogsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{11}
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReadChangeLogsResponse) GetClusterId() string {
@@ -888,18 +889,72 @@ func (x *ReadChangeLogsResponse) GetRestoredFrom() string {
 	return ""
 }
 
-var File_liana_v1_backup_proto protoreflect.FileDescriptor
+type DecodeChangesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only the filters are used.
+	Filter *v1.WatchRequest `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
+	// Change log rows in the internal storage format, 1 byte to 256 KiB in total.
+	Rows          [][]byte `protobuf:"bytes,2,rep,name=rows,proto3" json:"rows,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
 
-const file_liana_v1_backup_proto_rawDesc = "" +
+func (x *DecodeChangesRequest) Reset() {
+	*x = DecodeChangesRequest{}
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DecodeChangesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DecodeChangesRequest) ProtoMessage() {}
+
+func (x *DecodeChangesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_tools_v1_backup_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DecodeChangesRequest.ProtoReflect.Descriptor instead.
+func (*DecodeChangesRequest) Descriptor() ([]byte, []int) {
+	return file_liana_tools_v1_backup_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DecodeChangesRequest) GetFilter() *v1.WatchRequest {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+func (x *DecodeChangesRequest) GetRows() [][]byte {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+var File_liana_tools_v1_backup_proto protoreflect.FileDescriptor
+
+const file_liana_tools_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/backup.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"\x14\n" +
-	"\x12BeginBackupRequest\"\x81\x02\n" +
+	"\x1bliana/tools/v1/backup.proto\x12\x0eliana.tools.v1\x1a\x16liana/v1/changes.proto\x1a\x15liana/v1/policy.proto\"\x14\n" +
+	"\x12BeginBackupRequest\"\x87\x02\n" +
 	"\x13BeginBackupResponse\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\x12-\n" +
-	"\x06shards\x18\x04 \x03(\v2\x15.liana.v1.BackupShardR\x06shards\x12\x14\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\x123\n" +
+	"\x06shards\x18\x04 \x03(\v2\x1b.liana.tools.v1.BackupShardR\x06shards\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\tR\x05epoch\x12#\n" +
 	"\rrestored_from\x18\x06 \x01(\tR\frestoredFrom\x12\x1f\n" +
 	"\vrestored_at\x18\a \x01(\x03R\n" +
@@ -925,11 +980,11 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\fR\x04last\x12\x1a\n" +
 	"\bchecksum\x18\x04 \x01(\fR\bchecksum\x12\x18\n" +
-	"\acontent\x18\x05 \x01(\fR\acontent\"?\n" +
-	"\x11KeepBackupRequest\x12\x16\n" +
+	"\acontent\x18\x05 \x01(\fR\acontent\"E\n" +
+	"\x17RenewBackupLeaseRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\bR\x04done\"\x14\n" +
-	"\x12KeepBackupResponse\"\x8f\x01\n" +
+	"\x04done\x18\x02 \x01(\bR\x04done\"\x1a\n" +
+	"\x18RenewBackupLeaseResponse\"\x8f\x01\n" +
 	"\x13RecordBackupRequest\x12!\n" +
 	"\farchive_time\x18\x01 \x01(\x03R\varchiveTime\x12#\n" +
 	"\rarchive_start\x18\x02 \x01(\x03R\farchiveStart\x12\x18\n" +
@@ -944,102 +999,109 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
 	"\tlast_slot\x18\x02 \x01(\rR\blastSlot\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\x04R\bposition\x12\x1a\n" +
-	"\btimeline\x18\x05 \x01(\aR\btimeline\"m\n" +
-	"\x15ReadChangeLogsRequest\x129\n" +
-	"\tpositions\x18\x01 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x19\n" +
-	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xb7\x02\n" +
+	"\btimeline\x18\x05 \x01(\aR\btimeline\"s\n" +
+	"\x15ReadChangeLogsRequest\x12?\n" +
+	"\tpositions\x18\x01 \x03(\v2!.liana.tools.v1.ChangeLogPositionR\tpositions\x12\x19\n" +
+	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xbd\x02\n" +
 	"\x16ReadChangeLogsResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\x12\x12\n" +
 	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x10\n" +
 	"\x03gap\x18\x04 \x01(\bR\x03gap\x12\x12\n" +
-	"\x04rows\x18\x05 \x03(\fR\x04rows\x129\n" +
-	"\tpositions\x18\x06 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x14\n" +
+	"\x04rows\x18\x05 \x03(\fR\x04rows\x12?\n" +
+	"\tpositions\x18\x06 \x03(\v2!.liana.tools.v1.ChangeLogPositionR\tpositions\x12\x14\n" +
 	"\x05epoch\x18\a \x01(\tR\x05epoch\x12\x1a\n" +
 	"\bdiverged\x18\b \x01(\bR\bdiverged\x12\x1c\n" +
 	"\thistories\x18\t \x03(\fR\thistories\x12#\n" +
 	"\rrestored_from\x18\n" +
-	" \x01(\tR\frestoredFrom2\xbe\x03\n" +
-	"\x06Backup\x12T\n" +
-	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12Q\n" +
+	" \x01(\tR\frestoredFrom\"Z\n" +
+	"\x14DecodeChangesRequest\x12.\n" +
+	"\x06filter\x18\x01 \x01(\v2\x16.liana.v1.WatchRequestR\x06filter\x12\x12\n" +
+	"\x04rows\x18\x02 \x03(\fR\x04rows2\xe8\x04\n" +
+	"\x06Backup\x12`\n" +
+	"\vBeginBackup\x12\".liana.tools.v1.BeginBackupRequest\x1a#.liana.tools.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12]\n" +
 	"\n" +
-	"ReadBackup\x12\x1b.liana.v1.ReadBackupRequest\x1a\x1c.liana.v1.ReadBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12Q\n" +
-	"\n" +
-	"KeepBackup\x12\x1b.liana.v1.KeepBackupRequest\x1a\x1c.liana.v1.KeepBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12W\n" +
-	"\fRecordBackup\x12\x1d.liana.v1.RecordBackupRequest\x1a\x1e.liana.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12_\n" +
-	"\x0eReadChangeLogs\x12\x1f.liana.v1.ReadChangeLogsRequest\x1a .liana.v1.ReadChangeLogsResponse\"\b\u0083\x1c\x04\b\x04\x10\x050\x01B\\\n" +
-	"\x1aio.github.lianadb.liana.v1B\vBackupProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"ReadBackup\x12!.liana.tools.v1.ReadBackupRequest\x1a\".liana.tools.v1.ReadBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12o\n" +
+	"\x10RenewBackupLease\x12'.liana.tools.v1.RenewBackupLeaseRequest\x1a(.liana.tools.v1.RenewBackupLeaseResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12c\n" +
+	"\fRecordBackup\x12#.liana.tools.v1.RecordBackupRequest\x1a$.liana.tools.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12k\n" +
+	"\x0eReadChangeLogs\x12%.liana.tools.v1.ReadChangeLogsRequest\x1a&.liana.tools.v1.ReadChangeLogsResponse\"\b\u0083\x1c\x04\b\x04\x10\x050\x01\x12Z\n" +
+	"\rDecodeChanges\x12$.liana.tools.v1.DecodeChangesRequest\x1a\x17.liana.v1.WatchResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01B7Z5github.com/lianadb/liana/proto/liana/tools/v1;toolsv1b\x06proto3"
 
 var (
-	file_liana_v1_backup_proto_rawDescOnce sync.Once
-	file_liana_v1_backup_proto_rawDescData []byte
+	file_liana_tools_v1_backup_proto_rawDescOnce sync.Once
+	file_liana_tools_v1_backup_proto_rawDescData []byte
 )
 
-func file_liana_v1_backup_proto_rawDescGZIP() []byte {
-	file_liana_v1_backup_proto_rawDescOnce.Do(func() {
-		file_liana_v1_backup_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_liana_v1_backup_proto_rawDesc), len(file_liana_v1_backup_proto_rawDesc)))
+func file_liana_tools_v1_backup_proto_rawDescGZIP() []byte {
+	file_liana_tools_v1_backup_proto_rawDescOnce.Do(func() {
+		file_liana_tools_v1_backup_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_liana_tools_v1_backup_proto_rawDesc), len(file_liana_tools_v1_backup_proto_rawDesc)))
 	})
-	return file_liana_v1_backup_proto_rawDescData
+	return file_liana_tools_v1_backup_proto_rawDescData
 }
 
-var file_liana_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
-var file_liana_v1_backup_proto_goTypes = []any{
-	(*BeginBackupRequest)(nil),     // 0: liana.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),    // 1: liana.v1.BeginBackupResponse
-	(*BackupShard)(nil),            // 2: liana.v1.BackupShard
-	(*ReadBackupRequest)(nil),      // 3: liana.v1.ReadBackupRequest
-	(*ReadBackupResponse)(nil),     // 4: liana.v1.ReadBackupResponse
-	(*KeepBackupRequest)(nil),      // 5: liana.v1.KeepBackupRequest
-	(*KeepBackupResponse)(nil),     // 6: liana.v1.KeepBackupResponse
-	(*RecordBackupRequest)(nil),    // 7: liana.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),   // 8: liana.v1.RecordBackupResponse
-	(*ChangeLogPosition)(nil),      // 9: liana.v1.ChangeLogPosition
-	(*ReadChangeLogsRequest)(nil),  // 10: liana.v1.ReadChangeLogsRequest
-	(*ReadChangeLogsResponse)(nil), // 11: liana.v1.ReadChangeLogsResponse
+var file_liana_tools_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_liana_tools_v1_backup_proto_goTypes = []any{
+	(*BeginBackupRequest)(nil),       // 0: liana.tools.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),      // 1: liana.tools.v1.BeginBackupResponse
+	(*BackupShard)(nil),              // 2: liana.tools.v1.BackupShard
+	(*ReadBackupRequest)(nil),        // 3: liana.tools.v1.ReadBackupRequest
+	(*ReadBackupResponse)(nil),       // 4: liana.tools.v1.ReadBackupResponse
+	(*RenewBackupLeaseRequest)(nil),  // 5: liana.tools.v1.RenewBackupLeaseRequest
+	(*RenewBackupLeaseResponse)(nil), // 6: liana.tools.v1.RenewBackupLeaseResponse
+	(*RecordBackupRequest)(nil),      // 7: liana.tools.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),     // 8: liana.tools.v1.RecordBackupResponse
+	(*ChangeLogPosition)(nil),        // 9: liana.tools.v1.ChangeLogPosition
+	(*ReadChangeLogsRequest)(nil),    // 10: liana.tools.v1.ReadChangeLogsRequest
+	(*ReadChangeLogsResponse)(nil),   // 11: liana.tools.v1.ReadChangeLogsResponse
+	(*DecodeChangesRequest)(nil),     // 12: liana.tools.v1.DecodeChangesRequest
+	(*v1.WatchRequest)(nil),          // 13: liana.v1.WatchRequest
+	(*v1.WatchResponse)(nil),         // 14: liana.v1.WatchResponse
 }
-var file_liana_v1_backup_proto_depIdxs = []int32{
-	2,  // 0: liana.v1.BeginBackupResponse.shards:type_name -> liana.v1.BackupShard
-	9,  // 1: liana.v1.ReadChangeLogsRequest.positions:type_name -> liana.v1.ChangeLogPosition
-	9,  // 2: liana.v1.ReadChangeLogsResponse.positions:type_name -> liana.v1.ChangeLogPosition
-	0,  // 3: liana.v1.Backup.BeginBackup:input_type -> liana.v1.BeginBackupRequest
-	3,  // 4: liana.v1.Backup.ReadBackup:input_type -> liana.v1.ReadBackupRequest
-	5,  // 5: liana.v1.Backup.KeepBackup:input_type -> liana.v1.KeepBackupRequest
-	7,  // 6: liana.v1.Backup.RecordBackup:input_type -> liana.v1.RecordBackupRequest
-	10, // 7: liana.v1.Backup.ReadChangeLogs:input_type -> liana.v1.ReadChangeLogsRequest
-	1,  // 8: liana.v1.Backup.BeginBackup:output_type -> liana.v1.BeginBackupResponse
-	4,  // 9: liana.v1.Backup.ReadBackup:output_type -> liana.v1.ReadBackupResponse
-	6,  // 10: liana.v1.Backup.KeepBackup:output_type -> liana.v1.KeepBackupResponse
-	8,  // 11: liana.v1.Backup.RecordBackup:output_type -> liana.v1.RecordBackupResponse
-	11, // 12: liana.v1.Backup.ReadChangeLogs:output_type -> liana.v1.ReadChangeLogsResponse
-	8,  // [8:13] is the sub-list for method output_type
-	3,  // [3:8] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+var file_liana_tools_v1_backup_proto_depIdxs = []int32{
+	2,  // 0: liana.tools.v1.BeginBackupResponse.shards:type_name -> liana.tools.v1.BackupShard
+	9,  // 1: liana.tools.v1.ReadChangeLogsRequest.positions:type_name -> liana.tools.v1.ChangeLogPosition
+	9,  // 2: liana.tools.v1.ReadChangeLogsResponse.positions:type_name -> liana.tools.v1.ChangeLogPosition
+	13, // 3: liana.tools.v1.DecodeChangesRequest.filter:type_name -> liana.v1.WatchRequest
+	0,  // 4: liana.tools.v1.Backup.BeginBackup:input_type -> liana.tools.v1.BeginBackupRequest
+	3,  // 5: liana.tools.v1.Backup.ReadBackup:input_type -> liana.tools.v1.ReadBackupRequest
+	5,  // 6: liana.tools.v1.Backup.RenewBackupLease:input_type -> liana.tools.v1.RenewBackupLeaseRequest
+	7,  // 7: liana.tools.v1.Backup.RecordBackup:input_type -> liana.tools.v1.RecordBackupRequest
+	10, // 8: liana.tools.v1.Backup.ReadChangeLogs:input_type -> liana.tools.v1.ReadChangeLogsRequest
+	12, // 9: liana.tools.v1.Backup.DecodeChanges:input_type -> liana.tools.v1.DecodeChangesRequest
+	1,  // 10: liana.tools.v1.Backup.BeginBackup:output_type -> liana.tools.v1.BeginBackupResponse
+	4,  // 11: liana.tools.v1.Backup.ReadBackup:output_type -> liana.tools.v1.ReadBackupResponse
+	6,  // 12: liana.tools.v1.Backup.RenewBackupLease:output_type -> liana.tools.v1.RenewBackupLeaseResponse
+	8,  // 13: liana.tools.v1.Backup.RecordBackup:output_type -> liana.tools.v1.RecordBackupResponse
+	11, // 14: liana.tools.v1.Backup.ReadChangeLogs:output_type -> liana.tools.v1.ReadChangeLogsResponse
+	14, // 15: liana.tools.v1.Backup.DecodeChanges:output_type -> liana.v1.WatchResponse
+	10, // [10:16] is the sub-list for method output_type
+	4,  // [4:10] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
-func init() { file_liana_v1_backup_proto_init() }
-func file_liana_v1_backup_proto_init() {
-	if File_liana_v1_backup_proto != nil {
+func init() { file_liana_tools_v1_backup_proto_init() }
+func file_liana_tools_v1_backup_proto_init() {
+	if File_liana_tools_v1_backup_proto != nil {
 		return
 	}
-	file_liana_v1_policy_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_backup_proto_rawDesc), len(file_liana_v1_backup_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_tools_v1_backup_proto_rawDesc), len(file_liana_tools_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_liana_v1_backup_proto_goTypes,
-		DependencyIndexes: file_liana_v1_backup_proto_depIdxs,
-		MessageInfos:      file_liana_v1_backup_proto_msgTypes,
+		GoTypes:           file_liana_tools_v1_backup_proto_goTypes,
+		DependencyIndexes: file_liana_tools_v1_backup_proto_depIdxs,
+		MessageInfos:      file_liana_tools_v1_backup_proto_msgTypes,
 	}.Build()
-	File_liana_v1_backup_proto = out.File
-	file_liana_v1_backup_proto_goTypes = nil
-	file_liana_v1_backup_proto_depIdxs = nil
+	File_liana_tools_v1_backup_proto = out.File
+	file_liana_tools_v1_backup_proto_goTypes = nil
+	file_liana_tools_v1_backup_proto_depIdxs = nil
 }

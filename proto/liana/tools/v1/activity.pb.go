@@ -2,11 +2,12 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: liana/v1/activity.proto
+// source: liana/tools/v1/activity.proto
 
-package lianav1
+package toolsv1
 
 import (
+	v1 "github.com/lianadb/liana/proto/liana/v1"
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -32,7 +33,7 @@ type GetActivityRequest struct {
 
 func (x *GetActivityRequest) Reset() {
 	*x = GetActivityRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[0]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -44,7 +45,7 @@ func (x *GetActivityRequest) String() string {
 func (*GetActivityRequest) ProtoMessage() {}
 
 func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[0]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -57,7 +58,7 @@ func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetActivityRequest.ProtoReflect.Descriptor instead.
 func (*GetActivityRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{0}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *GetActivityRequest) GetMinutes() uint32 {
@@ -82,7 +83,7 @@ type GetActivityResponse struct {
 
 func (x *GetActivityResponse) Reset() {
 	*x = GetActivityResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[1]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -94,7 +95,7 @@ func (x *GetActivityResponse) String() string {
 func (*GetActivityResponse) ProtoMessage() {}
 
 func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[1]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -107,7 +108,7 @@ func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetActivityResponse.ProtoReflect.Descriptor instead.
 func (*GetActivityResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{1}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *GetActivityResponse) GetNodes() []*NodeActivity {
@@ -159,7 +160,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_liana_v1_activity_proto_msgTypes[2]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -171,7 +172,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[2]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -184,7 +185,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{2}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *NodeActivity) GetNode() string {
@@ -288,7 +289,7 @@ type ActivityPoint struct {
 
 func (x *ActivityPoint) Reset() {
 	*x = ActivityPoint{}
-	mi := &file_liana_v1_activity_proto_msgTypes[3]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +301,7 @@ func (x *ActivityPoint) String() string {
 func (*ActivityPoint) ProtoMessage() {}
 
 func (x *ActivityPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[3]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +314,7 @@ func (x *ActivityPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityPoint.ProtoReflect.Descriptor instead.
 func (*ActivityPoint) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{3}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ActivityPoint) GetTime() int64 {
@@ -367,7 +368,7 @@ type CallActivity struct {
 
 func (x *CallActivity) Reset() {
 	*x = CallActivity{}
-	mi := &file_liana_v1_activity_proto_msgTypes[4]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -379,7 +380,7 @@ func (x *CallActivity) String() string {
 func (*CallActivity) ProtoMessage() {}
 
 func (x *CallActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[4]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -392,7 +393,7 @@ func (x *CallActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallActivity.ProtoReflect.Descriptor instead.
 func (*CallActivity) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{4}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CallActivity) GetRate() float64 {
@@ -434,7 +435,7 @@ type MethodActivity struct {
 
 func (x *MethodActivity) Reset() {
 	*x = MethodActivity{}
-	mi := &file_liana_v1_activity_proto_msgTypes[5]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -446,7 +447,7 @@ func (x *MethodActivity) String() string {
 func (*MethodActivity) ProtoMessage() {}
 
 func (x *MethodActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[5]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -459,7 +460,7 @@ func (x *MethodActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MethodActivity.ProtoReflect.Descriptor instead.
 func (*MethodActivity) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MethodActivity) GetMethod() string {
@@ -486,7 +487,7 @@ type ListHotVerticesRequest struct {
 
 func (x *ListHotVerticesRequest) Reset() {
 	*x = ListHotVerticesRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[6]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -498,7 +499,7 @@ func (x *ListHotVerticesRequest) String() string {
 func (*ListHotVerticesRequest) ProtoMessage() {}
 
 func (x *ListHotVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[6]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -511,7 +512,7 @@ func (x *ListHotVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHotVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ListHotVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListHotVerticesRequest) GetMinutes() uint32 {
@@ -534,7 +535,7 @@ type ListHotVerticesResponse struct {
 
 func (x *ListHotVerticesResponse) Reset() {
 	*x = ListHotVerticesResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[7]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +547,7 @@ func (x *ListHotVerticesResponse) String() string {
 func (*ListHotVerticesResponse) ProtoMessage() {}
 
 func (x *ListHotVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[7]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +560,7 @@ func (x *ListHotVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHotVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ListHotVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListHotVerticesResponse) GetHotVertices() []*HotVertex {
@@ -582,7 +583,7 @@ type HotVertex struct {
 	// In minutes since the Unix epoch.
 	Minute int64 `protobuf:"varint,1,opt,name=minute,proto3" json:"minute,omitempty"`
 	// Unset for a counter key. The ID is empty if it is a string ID that could not be looked up.
-	Vertex *Vertex `protobuf:"bytes,2,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	Vertex *v1.Vertex `protobuf:"bytes,2,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// The key of a counter that does not belong to a vertex.
 	Key  string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	Slot uint32 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`
@@ -596,7 +597,7 @@ type HotVertex struct {
 
 func (x *HotVertex) Reset() {
 	*x = HotVertex{}
-	mi := &file_liana_v1_activity_proto_msgTypes[8]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +609,7 @@ func (x *HotVertex) String() string {
 func (*HotVertex) ProtoMessage() {}
 
 func (x *HotVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[8]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -621,7 +622,7 @@ func (x *HotVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotVertex.ProtoReflect.Descriptor instead.
 func (*HotVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HotVertex) GetMinute() int64 {
@@ -631,7 +632,7 @@ func (x *HotVertex) GetMinute() int64 {
 	return 0
 }
 
-func (x *HotVertex) GetVertex() *Vertex {
+func (x *HotVertex) GetVertex() *v1.Vertex {
 	if x != nil {
 		return x.Vertex
 	}
@@ -674,7 +675,7 @@ type ListFinishedJobsRequest struct {
 
 func (x *ListFinishedJobsRequest) Reset() {
 	*x = ListFinishedJobsRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -686,7 +687,7 @@ func (x *ListFinishedJobsRequest) String() string {
 func (*ListFinishedJobsRequest) ProtoMessage() {}
 
 func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -699,7 +700,7 @@ func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 type ListFinishedJobsResponse struct {
@@ -714,7 +715,7 @@ type ListFinishedJobsResponse struct {
 
 func (x *ListFinishedJobsResponse) Reset() {
 	*x = ListFinishedJobsResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -726,7 +727,7 @@ func (x *ListFinishedJobsResponse) String() string {
 func (*ListFinishedJobsResponse) ProtoMessage() {}
 
 func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -739,7 +740,7 @@ func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListFinishedJobsResponse) GetJobs() []*FinishedJob {
@@ -764,7 +765,7 @@ type FinishedJob struct {
 	// "delete dropped data", "move replica" and "split shard".
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Set for a vertex job. The ID is empty if it is a string ID that could not be looked up.
-	Vertex *Vertex `protobuf:"bytes,3,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	Vertex *v1.Vertex `protobuf:"bytes,3,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// What any other kind of job worked on. The wording may change.
 	Description string `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
 	// The shards on which the job has finished. A backfill or a deletion of dropped data runs on every
@@ -784,7 +785,7 @@ type FinishedJob struct {
 
 func (x *FinishedJob) Reset() {
 	*x = FinishedJob{}
-	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +797,7 @@ func (x *FinishedJob) String() string {
 func (*FinishedJob) ProtoMessage() {}
 
 func (x *FinishedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +810,7 @@ func (x *FinishedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedJob.ProtoReflect.Descriptor instead.
 func (*FinishedJob) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FinishedJob) GetId() string {
@@ -826,7 +827,7 @@ func (x *FinishedJob) GetKind() string {
 	return ""
 }
 
-func (x *FinishedJob) GetVertex() *Vertex {
+func (x *FinishedJob) GetVertex() *v1.Vertex {
 	if x != nil {
 		return x.Vertex
 	}
@@ -885,7 +886,7 @@ type ListLongestRequest struct {
 
 func (x *ListLongestRequest) Reset() {
 	*x = ListLongestRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[12]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -897,7 +898,7 @@ func (x *ListLongestRequest) String() string {
 func (*ListLongestRequest) ProtoMessage() {}
 
 func (x *ListLongestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[12]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -910,7 +911,7 @@ func (x *ListLongestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLongestRequest.ProtoReflect.Descriptor instead.
 func (*ListLongestRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListLongestRequest) GetLimit() uint32 {
@@ -932,7 +933,7 @@ type ListLongestResponse struct {
 
 func (x *ListLongestResponse) Reset() {
 	*x = ListLongestResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[13]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -944,7 +945,7 @@ func (x *ListLongestResponse) String() string {
 func (*ListLongestResponse) ProtoMessage() {}
 
 func (x *ListLongestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[13]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -957,7 +958,7 @@ func (x *ListLongestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLongestResponse.ProtoReflect.Descriptor instead.
 func (*ListLongestResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{13}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListLongestResponse) GetLists() []*LongList {
@@ -976,11 +977,11 @@ func (x *ListLongestResponse) GetUnreachableNodes() []string {
 
 type LongList struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	Vertex *v1.Vertex             `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// The name of an edge type in the schema.
-	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	Count     uint64    `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	Type      string       `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction v1.Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Count     uint64       `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	// The destination type of an outgoing list, if the edge type has several. Each is stored separately.
 	NeighborType  string `protobuf:"bytes,5,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -989,7 +990,7 @@ type LongList struct {
 
 func (x *LongList) Reset() {
 	*x = LongList{}
-	mi := &file_liana_v1_activity_proto_msgTypes[14]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +1002,7 @@ func (x *LongList) String() string {
 func (*LongList) ProtoMessage() {}
 
 func (x *LongList) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[14]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,10 +1015,10 @@ func (x *LongList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LongList.ProtoReflect.Descriptor instead.
 func (*LongList) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{14}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
-func (x *LongList) GetVertex() *Vertex {
+func (x *LongList) GetVertex() *v1.Vertex {
 	if x != nil {
 		return x.Vertex
 	}
@@ -1031,11 +1032,11 @@ func (x *LongList) GetType() string {
 	return ""
 }
 
-func (x *LongList) GetDirection() Direction {
+func (x *LongList) GetDirection() v1.Direction {
 	if x != nil {
 		return x.Direction
 	}
-	return Direction_DIRECTION_UNSPECIFIED
+	return v1.Direction(0)
 }
 
 func (x *LongList) GetCount() uint64 {
@@ -1054,10 +1055,10 @@ func (x *LongList) GetNeighborType() string {
 
 type GetListShapeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	Vertex *v1.Vertex             `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// The name of an edge type in the schema.
-	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Type      string       `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction v1.Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	// Selects only the edges whose other vertex has this type. The edges of each type are stored
 	// separately. By default, the response describes all of them together.
 	NeighborType  string `protobuf:"bytes,4,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
@@ -1067,7 +1068,7 @@ type GetListShapeRequest struct {
 
 func (x *GetListShapeRequest) Reset() {
 	*x = GetListShapeRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[15]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1080,7 @@ func (x *GetListShapeRequest) String() string {
 func (*GetListShapeRequest) ProtoMessage() {}
 
 func (x *GetListShapeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[15]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,10 +1093,10 @@ func (x *GetListShapeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetListShapeRequest.ProtoReflect.Descriptor instead.
 func (*GetListShapeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{15}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{15}
 }
 
-func (x *GetListShapeRequest) GetVertex() *Vertex {
+func (x *GetListShapeRequest) GetVertex() *v1.Vertex {
 	if x != nil {
 		return x.Vertex
 	}
@@ -1109,11 +1110,11 @@ func (x *GetListShapeRequest) GetType() string {
 	return ""
 }
 
-func (x *GetListShapeRequest) GetDirection() Direction {
+func (x *GetListShapeRequest) GetDirection() v1.Direction {
 	if x != nil {
 		return x.Direction
 	}
-	return Direction_DIRECTION_UNSPECIFIED
+	return v1.Direction(0)
 }
 
 func (x *GetListShapeRequest) GetNeighborType() string {
@@ -1138,7 +1139,7 @@ type GetListShapeResponse struct {
 
 func (x *GetListShapeResponse) Reset() {
 	*x = GetListShapeResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[16]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +1151,7 @@ func (x *GetListShapeResponse) String() string {
 func (*GetListShapeResponse) ProtoMessage() {}
 
 func (x *GetListShapeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[16]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +1164,7 @@ func (x *GetListShapeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetListShapeResponse.ProtoReflect.Descriptor instead.
 func (*GetListShapeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{16}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetListShapeResponse) GetCount() uint64 {
@@ -1208,7 +1209,7 @@ type TreeShape struct {
 
 func (x *TreeShape) Reset() {
 	*x = TreeShape{}
-	mi := &file_liana_v1_activity_proto_msgTypes[17]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1221,7 @@ func (x *TreeShape) String() string {
 func (*TreeShape) ProtoMessage() {}
 
 func (x *TreeShape) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[17]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1234,7 @@ func (x *TreeShape) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeShape.ProtoReflect.Descriptor instead.
 func (*TreeShape) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{17}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeShape) GetOrder() string {
@@ -1276,7 +1277,7 @@ type GetDiagnosticsRequest struct {
 
 func (x *GetDiagnosticsRequest) Reset() {
 	*x = GetDiagnosticsRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[18]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1289,7 @@ func (x *GetDiagnosticsRequest) String() string {
 func (*GetDiagnosticsRequest) ProtoMessage() {}
 
 func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[18]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1302,7 @@ func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*GetDiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{18}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetDiagnosticsRequest) GetNode() string {
@@ -1327,7 +1328,7 @@ type GetDiagnosticsResponse struct {
 
 func (x *GetDiagnosticsResponse) Reset() {
 	*x = GetDiagnosticsResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[19]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1340,7 @@ func (x *GetDiagnosticsResponse) String() string {
 func (*GetDiagnosticsResponse) ProtoMessage() {}
 
 func (x *GetDiagnosticsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[19]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1353,7 @@ func (x *GetDiagnosticsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiagnosticsResponse.ProtoReflect.Descriptor instead.
 func (*GetDiagnosticsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{19}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetDiagnosticsResponse) GetFiles() []*DiagnosticFile {
@@ -1376,7 +1377,7 @@ type DiagnosticFile struct {
 
 func (x *DiagnosticFile) Reset() {
 	*x = DiagnosticFile{}
-	mi := &file_liana_v1_activity_proto_msgTypes[20]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1388,7 +1389,7 @@ func (x *DiagnosticFile) String() string {
 func (*DiagnosticFile) ProtoMessage() {}
 
 func (x *DiagnosticFile) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[20]
+	mi := &file_liana_tools_v1_activity_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1401,7 +1402,7 @@ func (x *DiagnosticFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticFile.ProtoReflect.Descriptor instead.
 func (*DiagnosticFile) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{20}
+	return file_liana_tools_v1_activity_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DiagnosticFile) GetName() string {
@@ -1425,18 +1426,18 @@ func (x *DiagnosticFile) GetError() string {
 	return ""
 }
 
-var File_liana_v1_activity_proto protoreflect.FileDescriptor
+var File_liana_tools_v1_activity_proto protoreflect.FileDescriptor
 
-const file_liana_v1_activity_proto_rawDesc = "" +
+const file_liana_tools_v1_activity_proto_rawDesc = "" +
 	"\n" +
-	"\x17liana/v1/activity.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\".\n" +
+	"\x1dliana/tools/v1/activity.proto\x12\x0eliana.tools.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\".\n" +
 	"\x12GetActivityRequest\x12\x18\n" +
-	"\aminutes\x18\x01 \x01(\rR\aminutes\"\xa7\x01\n" +
-	"\x13GetActivityResponse\x12,\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x16.liana.v1.NodeActivityR\x05nodes\x12+\n" +
-	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\x125\n" +
+	"\aminutes\x18\x01 \x01(\rR\aminutes\"\xb3\x01\n" +
+	"\x13GetActivityResponse\x122\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x1c.liana.tools.v1.NodeActivityR\x05nodes\x12+\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\x12;\n" +
 	"\n" +
-	"last_known\x18\x03 \x03(\v2\x16.liana.v1.NodeActivityR\tlastKnown\"\x8c\x04\n" +
+	"last_known\x18\x03 \x03(\v2\x1c.liana.tools.v1.NodeActivityR\tlastKnown\"\x9e\x04\n" +
 	"\fNodeActivity\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x18\n" +
@@ -1444,34 +1445,34 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05ready\x18\x04 \x01(\bR\x05ready\x12&\n" +
 	"\x0fdisk_free_bytes\x18\x05 \x01(\x04R\rdiskFreeBytes\x12&\n" +
 	"\x0fdisk_used_bytes\x18\x06 \x01(\x04R\rdiskUsedBytes\x12!\n" +
-	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12/\n" +
-	"\x06points\x18\b \x03(\v2\x17.liana.v1.ActivityPointR\x06points\x122\n" +
-	"\amethods\x18\t \x03(\v2\x18.liana.v1.MethodActivityR\amethods\x12\x12\n" +
+	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x125\n" +
+	"\x06points\x18\b \x03(\v2\x1d.liana.tools.v1.ActivityPointR\x06points\x128\n" +
+	"\amethods\x18\t \x03(\v2\x1e.liana.tools.v1.MethodActivityR\amethods\x12\x12\n" +
 	"\x04time\x18\n" +
 	" \x01(\x03R\x04time\x12\x19\n" +
-	"\bhas_sink\x18\v \x01(\bR\ahasSink\x12T\n" +
-	"\x10sink_lag_seconds\x18\f \x03(\v2*.liana.v1.NodeActivity.SinkLagSecondsEntryR\x0esinkLagSeconds\x1aA\n" +
+	"\bhas_sink\x18\v \x01(\bR\ahasSink\x12Z\n" +
+	"\x10sink_lag_seconds\x18\f \x03(\v20.liana.tools.v1.NodeActivity.SinkLagSecondsEntryR\x0esinkLagSeconds\x1aA\n" +
 	"\x13SinkLagSecondsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xbf\x01\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xd1\x01\n" +
 	"\rActivityPoint\x12\x12\n" +
-	"\x04time\x18\x01 \x01(\x03R\x04time\x12,\n" +
-	"\x05reads\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05reads\x12.\n" +
-	"\x06writes\x18\x03 \x01(\v2\x16.liana.v1.CallActivityR\x06writes\x12*\n" +
-	"\x04resp\x18\x04 \x01(\v2\x16.liana.v1.CallActivityR\x04resp\x12\x10\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x122\n" +
+	"\x05reads\x18\x02 \x01(\v2\x1c.liana.tools.v1.CallActivityR\x05reads\x124\n" +
+	"\x06writes\x18\x03 \x01(\v2\x1c.liana.tools.v1.CallActivityR\x06writes\x120\n" +
+	"\x04resp\x18\x04 \x01(\v2\x1c.liana.tools.v1.CallActivityR\x04resp\x12\x10\n" +
 	"\x03cpu\x18\x05 \x01(\x01R\x03cpu\"b\n" +
 	"\fCallActivity\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x01R\x04rate\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\x01R\bfailures\x12\x10\n" +
 	"\x03p50\x18\x03 \x01(\x01R\x03p50\x12\x10\n" +
-	"\x03p99\x18\x04 \x01(\x01R\x03p99\"V\n" +
+	"\x03p99\x18\x04 \x01(\x01R\x03p99\"\\\n" +
 	"\x0eMethodActivity\x12\x16\n" +
-	"\x06method\x18\x01 \x01(\tR\x06method\x12,\n" +
-	"\x05calls\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05calls\"2\n" +
+	"\x06method\x18\x01 \x01(\tR\x06method\x122\n" +
+	"\x05calls\x18\x02 \x01(\v2\x1c.liana.tools.v1.CallActivityR\x05calls\"2\n" +
 	"\x16ListHotVerticesRequest\x12\x18\n" +
-	"\aminutes\x18\x01 \x01(\rR\aminutes\"~\n" +
-	"\x17ListHotVerticesResponse\x126\n" +
-	"\fhot_vertices\x18\x01 \x03(\v2\x13.liana.v1.HotVertexR\vhotVertices\x12+\n" +
+	"\aminutes\x18\x01 \x01(\rR\aminutes\"\x84\x01\n" +
+	"\x17ListHotVerticesResponse\x12<\n" +
+	"\fhot_vertices\x18\x01 \x03(\v2\x19.liana.tools.v1.HotVertexR\vhotVertices\x12+\n" +
 	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xa1\x01\n" +
 	"\tHotVertex\x12\x16\n" +
 	"\x06minute\x18\x01 \x01(\x03R\x06minute\x12(\n" +
@@ -1480,9 +1481,9 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x04slot\x18\x04 \x01(\rR\x04slot\x12\x14\n" +
 	"\x05reads\x18\x05 \x01(\rR\x05reads\x12\x16\n" +
 	"\x06writes\x18\x06 \x01(\rR\x06writes\"\x19\n" +
-	"\x17ListFinishedJobsRequest\"r\n" +
-	"\x18ListFinishedJobsResponse\x12)\n" +
-	"\x04jobs\x18\x01 \x03(\v2\x15.liana.v1.FinishedJobR\x04jobs\x12+\n" +
+	"\x17ListFinishedJobsRequest\"x\n" +
+	"\x18ListFinishedJobsResponse\x12/\n" +
+	"\x04jobs\x18\x01 \x03(\v2\x1b.liana.tools.v1.FinishedJobR\x04jobs\x12+\n" +
 	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xfd\x01\n" +
 	"\vFinishedJob\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -1496,9 +1497,9 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05edges\x18\b \x01(\x04R\x05edges\x12\x16\n" +
 	"\x06caller\x18\t \x01(\tR\x06caller\"*\n" +
 	"\x12ListLongestRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\rR\x05limit\"l\n" +
-	"\x13ListLongestResponse\x12(\n" +
-	"\x05lists\x18\x01 \x03(\v2\x12.liana.v1.LongListR\x05lists\x12+\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\"r\n" +
+	"\x13ListLongestResponse\x12.\n" +
+	"\x05lists\x18\x01 \x03(\v2\x18.liana.tools.v1.LongListR\x05lists\x12+\n" +
 	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xb6\x01\n" +
 	"\bLongList\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
@@ -1510,12 +1511,12 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
-	"\rneighbor_type\x18\x04 \x01(\tR\fneighborType\"\x94\x01\n" +
+	"\rneighbor_type\x18\x04 \x01(\tR\fneighborType\"\x9a\x01\n" +
 	"\x14GetListShapeResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12%\n" +
 	"\x0eproperty_bytes\x18\x02 \x01(\x04R\rpropertyBytes\x12\x14\n" +
-	"\x05pages\x18\x03 \x01(\x04R\x05pages\x12)\n" +
-	"\x05trees\x18\x04 \x03(\v2\x13.liana.v1.TreeShapeR\x05trees\"m\n" +
+	"\x05pages\x18\x03 \x01(\x04R\x05pages\x12/\n" +
+	"\x05trees\x18\x04 \x03(\v2\x19.liana.tools.v1.TreeShapeR\x05trees\"m\n" +
 	"\tTreeShape\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\tR\x05order\x12\x16\n" +
 	"\x06height\x18\x02 \x01(\rR\x06height\x12\x16\n" +
@@ -1524,94 +1525,93 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x15GetDiagnosticsRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1f\n" +
 	"\vcpu_seconds\x18\x02 \x01(\rR\n" +
-	"cpuSeconds\"H\n" +
-	"\x16GetDiagnosticsResponse\x12.\n" +
-	"\x05files\x18\x01 \x03(\v2\x18.liana.v1.DiagnosticFileR\x05files\"W\n" +
+	"cpuSeconds\"N\n" +
+	"\x16GetDiagnosticsResponse\x124\n" +
+	"\x05files\x18\x01 \x03(\v2\x1e.liana.tools.v1.DiagnosticFileR\x05files\"W\n" +
 	"\x0eDiagnosticFile\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tgzip_data\x18\x02 \x01(\fR\bgzipData\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error2\xd8\x05\n" +
-	"\bActivity\x12h\n" +
-	"\vGetActivity\x12\x1c.liana.v1.GetActivityRequest\x1a\x1d.liana.v1.GetActivityResponse\"\x1c\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/activity\x12x\n" +
-	"\x0fListHotVertices\x12 .liana.v1.ListHotVerticesRequest\x1a!.liana.v1.ListHotVerticesResponse\" \u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/activity/hot\x12|\n" +
-	"\x10ListFinishedJobs\x12!.liana.v1.ListFinishedJobsRequest\x1a\".liana.v1.ListFinishedJobsResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/jobs\x12p\n" +
-	"\vListLongest\x12\x1c.liana.v1.ListLongestRequest\x1a\x1d.liana.v1.ListLongestResponse\"$\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/activity/longest\x12\x98\x01\n" +
-	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shape\x12]\n" +
-	"\x0eGetDiagnostics\x12\x1f.liana.v1.GetDiagnosticsRequest\x1a .liana.v1.GetDiagnosticsResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B^\n" +
-	"\x1aio.github.lianadb.liana.v1B\rActivityProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x05error\x18\x03 \x01(\tR\x05error2\xa2\x06\n" +
+	"\bActivity\x12t\n" +
+	"\vGetActivity\x12\".liana.tools.v1.GetActivityRequest\x1a#.liana.tools.v1.GetActivityResponse\"\x1c\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/activity\x12\x84\x01\n" +
+	"\x0fListHotVertices\x12&.liana.tools.v1.ListHotVerticesRequest\x1a'.liana.tools.v1.ListHotVerticesResponse\" \u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/activity/hot\x12\x88\x01\n" +
+	"\x10ListFinishedJobs\x12'.liana.tools.v1.ListFinishedJobsRequest\x1a(.liana.tools.v1.ListFinishedJobsResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/jobs\x12|\n" +
+	"\vListLongest\x12\".liana.tools.v1.ListLongestRequest\x1a#.liana.tools.v1.ListLongestResponse\"$\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/activity/longest\x12\xa4\x01\n" +
+	"\fGetListShape\x12#.liana.tools.v1.GetListShapeRequest\x1a$.liana.tools.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shape\x12i\n" +
+	"\x0eGetDiagnostics\x12%.liana.tools.v1.GetDiagnosticsRequest\x1a&.liana.tools.v1.GetDiagnosticsResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B7Z5github.com/lianadb/liana/proto/liana/tools/v1;toolsv1b\x06proto3"
 
 var (
-	file_liana_v1_activity_proto_rawDescOnce sync.Once
-	file_liana_v1_activity_proto_rawDescData []byte
+	file_liana_tools_v1_activity_proto_rawDescOnce sync.Once
+	file_liana_tools_v1_activity_proto_rawDescData []byte
 )
 
-func file_liana_v1_activity_proto_rawDescGZIP() []byte {
-	file_liana_v1_activity_proto_rawDescOnce.Do(func() {
-		file_liana_v1_activity_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_liana_v1_activity_proto_rawDesc), len(file_liana_v1_activity_proto_rawDesc)))
+func file_liana_tools_v1_activity_proto_rawDescGZIP() []byte {
+	file_liana_tools_v1_activity_proto_rawDescOnce.Do(func() {
+		file_liana_tools_v1_activity_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_liana_tools_v1_activity_proto_rawDesc), len(file_liana_tools_v1_activity_proto_rawDesc)))
 	})
-	return file_liana_v1_activity_proto_rawDescData
+	return file_liana_tools_v1_activity_proto_rawDescData
 }
 
-var file_liana_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
-var file_liana_v1_activity_proto_goTypes = []any{
-	(*GetActivityRequest)(nil),       // 0: liana.v1.GetActivityRequest
-	(*GetActivityResponse)(nil),      // 1: liana.v1.GetActivityResponse
-	(*NodeActivity)(nil),             // 2: liana.v1.NodeActivity
-	(*ActivityPoint)(nil),            // 3: liana.v1.ActivityPoint
-	(*CallActivity)(nil),             // 4: liana.v1.CallActivity
-	(*MethodActivity)(nil),           // 5: liana.v1.MethodActivity
-	(*ListHotVerticesRequest)(nil),   // 6: liana.v1.ListHotVerticesRequest
-	(*ListHotVerticesResponse)(nil),  // 7: liana.v1.ListHotVerticesResponse
-	(*HotVertex)(nil),                // 8: liana.v1.HotVertex
-	(*ListFinishedJobsRequest)(nil),  // 9: liana.v1.ListFinishedJobsRequest
-	(*ListFinishedJobsResponse)(nil), // 10: liana.v1.ListFinishedJobsResponse
-	(*FinishedJob)(nil),              // 11: liana.v1.FinishedJob
-	(*ListLongestRequest)(nil),       // 12: liana.v1.ListLongestRequest
-	(*ListLongestResponse)(nil),      // 13: liana.v1.ListLongestResponse
-	(*LongList)(nil),                 // 14: liana.v1.LongList
-	(*GetListShapeRequest)(nil),      // 15: liana.v1.GetListShapeRequest
-	(*GetListShapeResponse)(nil),     // 16: liana.v1.GetListShapeResponse
-	(*TreeShape)(nil),                // 17: liana.v1.TreeShape
-	(*GetDiagnosticsRequest)(nil),    // 18: liana.v1.GetDiagnosticsRequest
-	(*GetDiagnosticsResponse)(nil),   // 19: liana.v1.GetDiagnosticsResponse
-	(*DiagnosticFile)(nil),           // 20: liana.v1.DiagnosticFile
-	nil,                              // 21: liana.v1.NodeActivity.SinkLagSecondsEntry
-	(*Vertex)(nil),                   // 22: liana.v1.Vertex
-	(Direction)(0),                   // 23: liana.v1.Direction
+var file_liana_tools_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_liana_tools_v1_activity_proto_goTypes = []any{
+	(*GetActivityRequest)(nil),       // 0: liana.tools.v1.GetActivityRequest
+	(*GetActivityResponse)(nil),      // 1: liana.tools.v1.GetActivityResponse
+	(*NodeActivity)(nil),             // 2: liana.tools.v1.NodeActivity
+	(*ActivityPoint)(nil),            // 3: liana.tools.v1.ActivityPoint
+	(*CallActivity)(nil),             // 4: liana.tools.v1.CallActivity
+	(*MethodActivity)(nil),           // 5: liana.tools.v1.MethodActivity
+	(*ListHotVerticesRequest)(nil),   // 6: liana.tools.v1.ListHotVerticesRequest
+	(*ListHotVerticesResponse)(nil),  // 7: liana.tools.v1.ListHotVerticesResponse
+	(*HotVertex)(nil),                // 8: liana.tools.v1.HotVertex
+	(*ListFinishedJobsRequest)(nil),  // 9: liana.tools.v1.ListFinishedJobsRequest
+	(*ListFinishedJobsResponse)(nil), // 10: liana.tools.v1.ListFinishedJobsResponse
+	(*FinishedJob)(nil),              // 11: liana.tools.v1.FinishedJob
+	(*ListLongestRequest)(nil),       // 12: liana.tools.v1.ListLongestRequest
+	(*ListLongestResponse)(nil),      // 13: liana.tools.v1.ListLongestResponse
+	(*LongList)(nil),                 // 14: liana.tools.v1.LongList
+	(*GetListShapeRequest)(nil),      // 15: liana.tools.v1.GetListShapeRequest
+	(*GetListShapeResponse)(nil),     // 16: liana.tools.v1.GetListShapeResponse
+	(*TreeShape)(nil),                // 17: liana.tools.v1.TreeShape
+	(*GetDiagnosticsRequest)(nil),    // 18: liana.tools.v1.GetDiagnosticsRequest
+	(*GetDiagnosticsResponse)(nil),   // 19: liana.tools.v1.GetDiagnosticsResponse
+	(*DiagnosticFile)(nil),           // 20: liana.tools.v1.DiagnosticFile
+	nil,                              // 21: liana.tools.v1.NodeActivity.SinkLagSecondsEntry
+	(*v1.Vertex)(nil),                // 22: liana.v1.Vertex
+	(v1.Direction)(0),                // 23: liana.v1.Direction
 }
-var file_liana_v1_activity_proto_depIdxs = []int32{
-	2,  // 0: liana.v1.GetActivityResponse.nodes:type_name -> liana.v1.NodeActivity
-	2,  // 1: liana.v1.GetActivityResponse.last_known:type_name -> liana.v1.NodeActivity
-	3,  // 2: liana.v1.NodeActivity.points:type_name -> liana.v1.ActivityPoint
-	5,  // 3: liana.v1.NodeActivity.methods:type_name -> liana.v1.MethodActivity
-	21, // 4: liana.v1.NodeActivity.sink_lag_seconds:type_name -> liana.v1.NodeActivity.SinkLagSecondsEntry
-	4,  // 5: liana.v1.ActivityPoint.reads:type_name -> liana.v1.CallActivity
-	4,  // 6: liana.v1.ActivityPoint.writes:type_name -> liana.v1.CallActivity
-	4,  // 7: liana.v1.ActivityPoint.resp:type_name -> liana.v1.CallActivity
-	4,  // 8: liana.v1.MethodActivity.calls:type_name -> liana.v1.CallActivity
-	8,  // 9: liana.v1.ListHotVerticesResponse.hot_vertices:type_name -> liana.v1.HotVertex
-	22, // 10: liana.v1.HotVertex.vertex:type_name -> liana.v1.Vertex
-	11, // 11: liana.v1.ListFinishedJobsResponse.jobs:type_name -> liana.v1.FinishedJob
-	22, // 12: liana.v1.FinishedJob.vertex:type_name -> liana.v1.Vertex
-	14, // 13: liana.v1.ListLongestResponse.lists:type_name -> liana.v1.LongList
-	22, // 14: liana.v1.LongList.vertex:type_name -> liana.v1.Vertex
-	23, // 15: liana.v1.LongList.direction:type_name -> liana.v1.Direction
-	22, // 16: liana.v1.GetListShapeRequest.vertex:type_name -> liana.v1.Vertex
-	23, // 17: liana.v1.GetListShapeRequest.direction:type_name -> liana.v1.Direction
-	17, // 18: liana.v1.GetListShapeResponse.trees:type_name -> liana.v1.TreeShape
-	20, // 19: liana.v1.GetDiagnosticsResponse.files:type_name -> liana.v1.DiagnosticFile
-	0,  // 20: liana.v1.Activity.GetActivity:input_type -> liana.v1.GetActivityRequest
-	6,  // 21: liana.v1.Activity.ListHotVertices:input_type -> liana.v1.ListHotVerticesRequest
-	9,  // 22: liana.v1.Activity.ListFinishedJobs:input_type -> liana.v1.ListFinishedJobsRequest
-	12, // 23: liana.v1.Activity.ListLongest:input_type -> liana.v1.ListLongestRequest
-	15, // 24: liana.v1.Activity.GetListShape:input_type -> liana.v1.GetListShapeRequest
-	18, // 25: liana.v1.Activity.GetDiagnostics:input_type -> liana.v1.GetDiagnosticsRequest
-	1,  // 26: liana.v1.Activity.GetActivity:output_type -> liana.v1.GetActivityResponse
-	7,  // 27: liana.v1.Activity.ListHotVertices:output_type -> liana.v1.ListHotVerticesResponse
-	10, // 28: liana.v1.Activity.ListFinishedJobs:output_type -> liana.v1.ListFinishedJobsResponse
-	13, // 29: liana.v1.Activity.ListLongest:output_type -> liana.v1.ListLongestResponse
-	16, // 30: liana.v1.Activity.GetListShape:output_type -> liana.v1.GetListShapeResponse
-	19, // 31: liana.v1.Activity.GetDiagnostics:output_type -> liana.v1.GetDiagnosticsResponse
+var file_liana_tools_v1_activity_proto_depIdxs = []int32{
+	2,  // 0: liana.tools.v1.GetActivityResponse.nodes:type_name -> liana.tools.v1.NodeActivity
+	2,  // 1: liana.tools.v1.GetActivityResponse.last_known:type_name -> liana.tools.v1.NodeActivity
+	3,  // 2: liana.tools.v1.NodeActivity.points:type_name -> liana.tools.v1.ActivityPoint
+	5,  // 3: liana.tools.v1.NodeActivity.methods:type_name -> liana.tools.v1.MethodActivity
+	21, // 4: liana.tools.v1.NodeActivity.sink_lag_seconds:type_name -> liana.tools.v1.NodeActivity.SinkLagSecondsEntry
+	4,  // 5: liana.tools.v1.ActivityPoint.reads:type_name -> liana.tools.v1.CallActivity
+	4,  // 6: liana.tools.v1.ActivityPoint.writes:type_name -> liana.tools.v1.CallActivity
+	4,  // 7: liana.tools.v1.ActivityPoint.resp:type_name -> liana.tools.v1.CallActivity
+	4,  // 8: liana.tools.v1.MethodActivity.calls:type_name -> liana.tools.v1.CallActivity
+	8,  // 9: liana.tools.v1.ListHotVerticesResponse.hot_vertices:type_name -> liana.tools.v1.HotVertex
+	22, // 10: liana.tools.v1.HotVertex.vertex:type_name -> liana.v1.Vertex
+	11, // 11: liana.tools.v1.ListFinishedJobsResponse.jobs:type_name -> liana.tools.v1.FinishedJob
+	22, // 12: liana.tools.v1.FinishedJob.vertex:type_name -> liana.v1.Vertex
+	14, // 13: liana.tools.v1.ListLongestResponse.lists:type_name -> liana.tools.v1.LongList
+	22, // 14: liana.tools.v1.LongList.vertex:type_name -> liana.v1.Vertex
+	23, // 15: liana.tools.v1.LongList.direction:type_name -> liana.v1.Direction
+	22, // 16: liana.tools.v1.GetListShapeRequest.vertex:type_name -> liana.v1.Vertex
+	23, // 17: liana.tools.v1.GetListShapeRequest.direction:type_name -> liana.v1.Direction
+	17, // 18: liana.tools.v1.GetListShapeResponse.trees:type_name -> liana.tools.v1.TreeShape
+	20, // 19: liana.tools.v1.GetDiagnosticsResponse.files:type_name -> liana.tools.v1.DiagnosticFile
+	0,  // 20: liana.tools.v1.Activity.GetActivity:input_type -> liana.tools.v1.GetActivityRequest
+	6,  // 21: liana.tools.v1.Activity.ListHotVertices:input_type -> liana.tools.v1.ListHotVerticesRequest
+	9,  // 22: liana.tools.v1.Activity.ListFinishedJobs:input_type -> liana.tools.v1.ListFinishedJobsRequest
+	12, // 23: liana.tools.v1.Activity.ListLongest:input_type -> liana.tools.v1.ListLongestRequest
+	15, // 24: liana.tools.v1.Activity.GetListShape:input_type -> liana.tools.v1.GetListShapeRequest
+	18, // 25: liana.tools.v1.Activity.GetDiagnostics:input_type -> liana.tools.v1.GetDiagnosticsRequest
+	1,  // 26: liana.tools.v1.Activity.GetActivity:output_type -> liana.tools.v1.GetActivityResponse
+	7,  // 27: liana.tools.v1.Activity.ListHotVertices:output_type -> liana.tools.v1.ListHotVerticesResponse
+	10, // 28: liana.tools.v1.Activity.ListFinishedJobs:output_type -> liana.tools.v1.ListFinishedJobsResponse
+	13, // 29: liana.tools.v1.Activity.ListLongest:output_type -> liana.tools.v1.ListLongestResponse
+	16, // 30: liana.tools.v1.Activity.GetListShape:output_type -> liana.tools.v1.GetListShapeResponse
+	19, // 31: liana.tools.v1.Activity.GetDiagnostics:output_type -> liana.tools.v1.GetDiagnosticsResponse
 	26, // [26:32] is the sub-list for method output_type
 	20, // [20:26] is the sub-list for method input_type
 	20, // [20:20] is the sub-list for extension type_name
@@ -1619,28 +1619,26 @@ var file_liana_v1_activity_proto_depIdxs = []int32{
 	0,  // [0:20] is the sub-list for field type_name
 }
 
-func init() { file_liana_v1_activity_proto_init() }
-func file_liana_v1_activity_proto_init() {
-	if File_liana_v1_activity_proto != nil {
+func init() { file_liana_tools_v1_activity_proto_init() }
+func file_liana_tools_v1_activity_proto_init() {
+	if File_liana_tools_v1_activity_proto != nil {
 		return
 	}
-	file_liana_v1_policy_proto_init()
-	file_liana_v1_types_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_activity_proto_rawDesc), len(file_liana_v1_activity_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_tools_v1_activity_proto_rawDesc), len(file_liana_tools_v1_activity_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_liana_v1_activity_proto_goTypes,
-		DependencyIndexes: file_liana_v1_activity_proto_depIdxs,
-		MessageInfos:      file_liana_v1_activity_proto_msgTypes,
+		GoTypes:           file_liana_tools_v1_activity_proto_goTypes,
+		DependencyIndexes: file_liana_tools_v1_activity_proto_depIdxs,
+		MessageInfos:      file_liana_tools_v1_activity_proto_msgTypes,
 	}.Build()
-	File_liana_v1_activity_proto = out.File
-	file_liana_v1_activity_proto_goTypes = nil
-	file_liana_v1_activity_proto_depIdxs = nil
+	File_liana_tools_v1_activity_proto = out.File
+	file_liana_tools_v1_activity_proto_goTypes = nil
+	file_liana_tools_v1_activity_proto_depIdxs = nil
 }

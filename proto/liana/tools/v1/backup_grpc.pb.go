@@ -2,12 +2,13 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             (unknown)
-// source: liana/v1/backup.proto
+// source: liana/tools/v1/backup.proto
 
-package lianav1
+package toolsv1
 
 import (
 	context "context"
+	v1 "github.com/lianadb/liana/proto/liana/v1"
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -19,27 +20,28 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Backup_BeginBackup_FullMethodName    = "/liana.v1.Backup/BeginBackup"
-	Backup_ReadBackup_FullMethodName     = "/liana.v1.Backup/ReadBackup"
-	Backup_KeepBackup_FullMethodName     = "/liana.v1.Backup/KeepBackup"
-	Backup_RecordBackup_FullMethodName   = "/liana.v1.Backup/RecordBackup"
-	Backup_ReadChangeLogs_FullMethodName = "/liana.v1.Backup/ReadChangeLogs"
+	Backup_BeginBackup_FullMethodName      = "/liana.tools.v1.Backup/BeginBackup"
+	Backup_ReadBackup_FullMethodName       = "/liana.tools.v1.Backup/ReadBackup"
+	Backup_RenewBackupLease_FullMethodName = "/liana.tools.v1.Backup/RenewBackupLease"
+	Backup_RecordBackup_FullMethodName     = "/liana.tools.v1.Backup/RecordBackup"
+	Backup_ReadChangeLogs_FullMethodName   = "/liana.tools.v1.Backup/ReadChangeLogs"
+	Backup_DecodeChanges_FullMethodName    = "/liana.tools.v1.Backup/DecodeChanges"
 )
 
 // BackupClient is the client API for Backup service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Backup is the low-level protocol behind `liana backup`. It transfers rows in the internal
-// storage format. Any node accepts these calls.
+// Backup is the low-level protocol behind `liana backup` and `liana undo`. It transfers rows in the
+// internal storage format. Any node accepts these calls.
 type BackupClient interface {
 	// Takes a consistent snapshot of all shards that includes every acknowledged write. The snapshot
 	// expires one minute after its last use. Later reads fail with BACKUP_SNAPSHOT_EXPIRED.
 	BeginBackup(ctx context.Context, in *BeginBackupRequest, opts ...grpc.CallOption) (*BeginBackupResponse, error)
 	// Reads the next block of a shard's rows from the snapshot.
 	ReadBackup(ctx context.Context, in *ReadBackupRequest, opts ...grpc.CallOption) (*ReadBackupResponse, error)
-	// Keeps the snapshot for another minute, or releases it.
-	KeepBackup(ctx context.Context, in *KeepBackupRequest, opts ...grpc.CallOption) (*KeepBackupResponse, error)
+	// Renews the lease of the snapshot for another minute, or releases the snapshot.
+	RenewBackupLease(ctx context.Context, in *RenewBackupLeaseRequest, opts ...grpc.CallOption) (*RenewBackupLeaseResponse, error)
 	// Reports that a backup is now stored completely. The cluster saves the current time and exports
 	// it as the metric liana_backup_last_success_timestamp_seconds. The backup service also reports
 	// its progress with this call.
@@ -48,6 +50,9 @@ type BackupClient interface {
 	// error, it has returned every change after the requested positions with a commit time up to
 	// `time`.
 	ReadChangeLogs(ctx context.Context, in *ReadChangeLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadChangeLogsResponse], error)
+	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
+	// the cluster, because the rows hold numbers instead of type names and string IDs.
+	DecodeChanges(ctx context.Context, in *DecodeChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.WatchResponse], error)
 }
 
 type backupClient struct {
@@ -78,10 +83,10 @@ func (c *backupClient) ReadBackup(ctx context.Context, in *ReadBackupRequest, op
 	return out, nil
 }
 
-func (c *backupClient) KeepBackup(ctx context.Context, in *KeepBackupRequest, opts ...grpc.CallOption) (*KeepBackupResponse, error) {
+func (c *backupClient) RenewBackupLease(ctx context.Context, in *RenewBackupLeaseRequest, opts ...grpc.CallOption) (*RenewBackupLeaseResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(KeepBackupResponse)
-	err := c.cc.Invoke(ctx, Backup_KeepBackup_FullMethodName, in, out, cOpts...)
+	out := new(RenewBackupLeaseResponse)
+	err := c.cc.Invoke(ctx, Backup_RenewBackupLease_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -117,20 +122,39 @@ func (c *backupClient) ReadChangeLogs(ctx context.Context, in *ReadChangeLogsReq
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Backup_ReadChangeLogsClient = grpc.ServerStreamingClient[ReadChangeLogsResponse]
 
+func (c *backupClient) DecodeChanges(ctx context.Context, in *DecodeChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.WatchResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Backup_ServiceDesc.Streams[1], Backup_DecodeChanges_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DecodeChangesRequest, v1.WatchResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Backup_DecodeChangesClient = grpc.ServerStreamingClient[v1.WatchResponse]
+
 // BackupServer is the server API for Backup service.
 // All implementations must embed UnimplementedBackupServer
 // for forward compatibility.
 //
-// Backup is the low-level protocol behind `liana backup`. It transfers rows in the internal
-// storage format. Any node accepts these calls.
+// Backup is the low-level protocol behind `liana backup` and `liana undo`. It transfers rows in the
+// internal storage format. Any node accepts these calls.
 type BackupServer interface {
 	// Takes a consistent snapshot of all shards that includes every acknowledged write. The snapshot
 	// expires one minute after its last use. Later reads fail with BACKUP_SNAPSHOT_EXPIRED.
 	BeginBackup(context.Context, *BeginBackupRequest) (*BeginBackupResponse, error)
 	// Reads the next block of a shard's rows from the snapshot.
 	ReadBackup(context.Context, *ReadBackupRequest) (*ReadBackupResponse, error)
-	// Keeps the snapshot for another minute, or releases it.
-	KeepBackup(context.Context, *KeepBackupRequest) (*KeepBackupResponse, error)
+	// Renews the lease of the snapshot for another minute, or releases the snapshot.
+	RenewBackupLease(context.Context, *RenewBackupLeaseRequest) (*RenewBackupLeaseResponse, error)
 	// Reports that a backup is now stored completely. The cluster saves the current time and exports
 	// it as the metric liana_backup_last_success_timestamp_seconds. The backup service also reports
 	// its progress with this call.
@@ -139,6 +163,9 @@ type BackupServer interface {
 	// error, it has returned every change after the requested positions with a commit time up to
 	// `time`.
 	ReadChangeLogs(*ReadChangeLogsRequest, grpc.ServerStreamingServer[ReadChangeLogsResponse]) error
+	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
+	// the cluster, because the rows hold numbers instead of type names and string IDs.
+	DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[v1.WatchResponse]) error
 	mustEmbedUnimplementedBackupServer()
 }
 
@@ -155,14 +182,17 @@ func (UnimplementedBackupServer) BeginBackup(context.Context, *BeginBackupReques
 func (UnimplementedBackupServer) ReadBackup(context.Context, *ReadBackupRequest) (*ReadBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadBackup not implemented")
 }
-func (UnimplementedBackupServer) KeepBackup(context.Context, *KeepBackupRequest) (*KeepBackupResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method KeepBackup not implemented")
+func (UnimplementedBackupServer) RenewBackupLease(context.Context, *RenewBackupLeaseRequest) (*RenewBackupLeaseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RenewBackupLease not implemented")
 }
 func (UnimplementedBackupServer) RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordBackup not implemented")
 }
 func (UnimplementedBackupServer) ReadChangeLogs(*ReadChangeLogsRequest, grpc.ServerStreamingServer[ReadChangeLogsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ReadChangeLogs not implemented")
+}
+func (UnimplementedBackupServer) DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[v1.WatchResponse]) error {
+	return status.Error(codes.Unimplemented, "method DecodeChanges not implemented")
 }
 func (UnimplementedBackupServer) mustEmbedUnimplementedBackupServer() {}
 func (UnimplementedBackupServer) testEmbeddedByValue()                {}
@@ -221,20 +251,20 @@ func _Backup_ReadBackup_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Backup_KeepBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(KeepBackupRequest)
+func _Backup_RenewBackupLease_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenewBackupLeaseRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(BackupServer).KeepBackup(ctx, in)
+		return srv.(BackupServer).RenewBackupLease(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Backup_KeepBackup_FullMethodName,
+		FullMethod: Backup_RenewBackupLease_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).KeepBackup(ctx, req.(*KeepBackupRequest))
+		return srv.(BackupServer).RenewBackupLease(ctx, req.(*RenewBackupLeaseRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -268,11 +298,22 @@ func _Backup_ReadChangeLogs_Handler(srv interface{}, stream grpc.ServerStream) e
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Backup_ReadChangeLogsServer = grpc.ServerStreamingServer[ReadChangeLogsResponse]
 
+func _Backup_DecodeChanges_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DecodeChangesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(BackupServer).DecodeChanges(m, &grpc.GenericServerStream[DecodeChangesRequest, v1.WatchResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Backup_DecodeChangesServer = grpc.ServerStreamingServer[v1.WatchResponse]
+
 // Backup_ServiceDesc is the grpc.ServiceDesc for Backup service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var Backup_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "liana.v1.Backup",
+	ServiceName: "liana.tools.v1.Backup",
 	HandlerType: (*BackupServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -284,8 +325,8 @@ var Backup_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Backup_ReadBackup_Handler,
 		},
 		{
-			MethodName: "KeepBackup",
-			Handler:    _Backup_KeepBackup_Handler,
+			MethodName: "RenewBackupLease",
+			Handler:    _Backup_RenewBackupLease_Handler,
 		},
 		{
 			MethodName: "RecordBackup",
@@ -298,6 +339,11 @@ var Backup_ServiceDesc = grpc.ServiceDesc{
 			Handler:       _Backup_ReadChangeLogs_Handler,
 			ServerStreams: true,
 		},
+		{
+			StreamName:    "DecodeChanges",
+			Handler:       _Backup_DecodeChanges_Handler,
+			ServerStreams: true,
+		},
 	},
-	Metadata: "liana/v1/backup.proto",
+	Metadata: "liana/tools/v1/backup.proto",
 }

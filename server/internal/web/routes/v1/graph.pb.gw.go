@@ -719,9 +719,9 @@ func local_request_Graph_CountEdges_0(ctx context.Context, marshaler runtime.Mar
 	return msg, metadata, err
 }
 
-func request_Graph_CountEdgesBatch_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.GraphClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func request_Graph_BatchCountEdges_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.GraphClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
-		protoReq extLianav1.CountEdgesBatchRequest
+		protoReq extLianav1.BatchCountEdgesRequest
 		metadata runtime.ServerMetadata
 	)
 	if err := marshaler.NewDecoder(req.Body).Decode(&protoReq); err != nil && !errors.Is(err, io.EOF) {
@@ -730,19 +730,19 @@ func request_Graph_CountEdgesBatch_0(ctx context.Context, marshaler runtime.Mars
 	if req.Body != nil {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
-	msg, err := client.CountEdgesBatch(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
+	msg, err := client.BatchCountEdges(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
 	return msg, metadata, err
 }
 
-func local_request_Graph_CountEdgesBatch_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.GraphServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func local_request_Graph_BatchCountEdges_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.GraphServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
-		protoReq extLianav1.CountEdgesBatchRequest
+		protoReq extLianav1.BatchCountEdgesRequest
 		metadata runtime.ServerMetadata
 	)
 	if err := marshaler.NewDecoder(req.Body).Decode(&protoReq); err != nil && !errors.Is(err, io.EOF) {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
-	msg, err := server.CountEdgesBatch(ctx, &protoReq)
+	msg, err := server.BatchCountEdges(ctx, &protoReq)
 	return msg, metadata, err
 }
 
@@ -1595,25 +1595,25 @@ func RegisterGraphHandlerServer(ctx context.Context, mux *runtime.ServeMux, serv
 		}
 		forward_Graph_CountEdges_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodPost, pattern_Graph_CountEdgesBatch_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodPost, pattern_Graph_BatchCountEdges_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		var stream runtime.ServerTransportStream
 		ctx = grpc.NewContextWithServerTransportStream(ctx, &stream)
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Graph/CountEdgesBatch", runtime.WithHTTPPathPattern("/v1/edges:count"))
+		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Graph/BatchCountEdges", runtime.WithHTTPPathPattern("/v1/edges:batchCount"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := local_request_Graph_CountEdgesBatch_0(annotatedContext, inboundMarshaler, server, req, pathParams)
+		resp, md, err := local_request_Graph_BatchCountEdges_0(annotatedContext, inboundMarshaler, server, req, pathParams)
 		md.HeaderMD, md.TrailerMD = metadata.Join(md.HeaderMD, stream.Header()), metadata.Join(md.TrailerMD, stream.Trailer())
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Graph_CountEdgesBatch_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Graph_BatchCountEdges_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodPost, pattern_Graph_GetVertices_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -2129,22 +2129,22 @@ func RegisterGraphHandlerClient(ctx context.Context, mux *runtime.ServeMux, clie
 		}
 		forward_Graph_CountEdges_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodPost, pattern_Graph_CountEdgesBatch_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodPost, pattern_Graph_BatchCountEdges_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Graph/CountEdgesBatch", runtime.WithHTTPPathPattern("/v1/edges:count"))
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Graph/BatchCountEdges", runtime.WithHTTPPathPattern("/v1/edges:batchCount"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := request_Graph_CountEdgesBatch_0(annotatedContext, inboundMarshaler, client, req, pathParams)
+		resp, md, err := request_Graph_BatchCountEdges_0(annotatedContext, inboundMarshaler, client, req, pathParams)
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Graph_CountEdgesBatch_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Graph_BatchCountEdges_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodPost, pattern_Graph_GetVertices_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -2416,7 +2416,7 @@ var (
 	pattern_Graph_HasEdges_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "edges"}, "has"))
 	pattern_Graph_ListEdges_0       = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3, 2, 4, 1, 0, 4, 1, 5, 5}, []string{"v1", "vertices", "vertex.type", "vertex.id", "edges", "type"}, ""))
 	pattern_Graph_CountEdges_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3, 2, 4, 1, 0, 4, 1, 5, 5}, []string{"v1", "vertices", "vertex.type", "vertex.id", "edges", "type"}, "count"))
-	pattern_Graph_CountEdgesBatch_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "edges"}, "count"))
+	pattern_Graph_BatchCountEdges_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "edges"}, "batchCount"))
 	pattern_Graph_GetVertices_0     = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "vertices"}, "batchGet"))
 	pattern_Graph_GetRanking_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2}, []string{"v1", "rankings", "name"}, ""))
 	pattern_Graph_DeleteVertex_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "vertices", "vertex.type", "vertex.id"}, ""))
@@ -2446,7 +2446,7 @@ var (
 	forward_Graph_HasEdges_0        = runtime.ForwardResponseMessage
 	forward_Graph_ListEdges_0       = runtime.ForwardResponseMessage
 	forward_Graph_CountEdges_0      = runtime.ForwardResponseMessage
-	forward_Graph_CountEdgesBatch_0 = runtime.ForwardResponseMessage
+	forward_Graph_BatchCountEdges_0 = runtime.ForwardResponseMessage
 	forward_Graph_GetVertices_0     = runtime.ForwardResponseMessage
 	forward_Graph_GetRanking_0      = runtime.ForwardResponseMessage
 	forward_Graph_DeleteVertex_0    = runtime.ForwardResponseMessage

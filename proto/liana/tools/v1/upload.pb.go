@@ -2,11 +2,12 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: liana/v1/upload.proto
+// source: liana/tools/v1/upload.proto
 
-package lianav1
+package toolsv1
 
 import (
+	_ "github.com/lianadb/liana/proto/liana/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -54,11 +55,11 @@ func (x UploadKind) String() string {
 }
 
 func (UploadKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_liana_v1_upload_proto_enumTypes[0].Descriptor()
+	return file_liana_tools_v1_upload_proto_enumTypes[0].Descriptor()
 }
 
 func (UploadKind) Type() protoreflect.EnumType {
-	return &file_liana_v1_upload_proto_enumTypes[0]
+	return &file_liana_tools_v1_upload_proto_enumTypes[0]
 }
 
 func (x UploadKind) Number() protoreflect.EnumNumber {
@@ -67,13 +68,13 @@ func (x UploadKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UploadKind.Descriptor instead.
 func (UploadKind) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{0}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{0}
 }
 
 // UploadId identifies an upload in the calls after the first.
 type UploadId struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Kind  UploadKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=liana.v1.UploadKind" json:"kind,omitempty"`
+	Kind  UploadKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=liana.tools.v1.UploadKind" json:"kind,omitempty"`
 	// A positive number that increases with each upload of the kind.
 	Id            uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -82,7 +83,7 @@ type UploadId struct {
 
 func (x *UploadId) Reset() {
 	*x = UploadId{}
-	mi := &file_liana_v1_upload_proto_msgTypes[0]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -94,7 +95,7 @@ func (x *UploadId) String() string {
 func (*UploadId) ProtoMessage() {}
 
 func (x *UploadId) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[0]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -107,7 +108,7 @@ func (x *UploadId) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadId.ProtoReflect.Descriptor instead.
 func (*UploadId) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{0}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *UploadId) GetKind() UploadKind {
@@ -146,7 +147,7 @@ type BeginRestoreRequest struct {
 
 func (x *BeginRestoreRequest) Reset() {
 	*x = BeginRestoreRequest{}
-	mi := &file_liana_v1_upload_proto_msgTypes[1]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -158,7 +159,7 @@ func (x *BeginRestoreRequest) String() string {
 func (*BeginRestoreRequest) ProtoMessage() {}
 
 func (x *BeginRestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[1]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -171,7 +172,7 @@ func (x *BeginRestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginRestoreRequest.ProtoReflect.Descriptor instead.
 func (*BeginRestoreRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{1}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *BeginRestoreRequest) GetSchema() []byte {
@@ -229,7 +230,7 @@ type BeginRestoreResponse struct {
 
 func (x *BeginRestoreResponse) Reset() {
 	*x = BeginRestoreResponse{}
-	mi := &file_liana_v1_upload_proto_msgTypes[2]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -241,7 +242,7 @@ func (x *BeginRestoreResponse) String() string {
 func (*BeginRestoreResponse) ProtoMessage() {}
 
 func (x *BeginRestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[2]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -254,7 +255,7 @@ func (x *BeginRestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginRestoreResponse.ProtoReflect.Descriptor instead.
 func (*BeginRestoreResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{2}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *BeginRestoreResponse) GetUpload() *UploadId {
@@ -292,7 +293,7 @@ type BeginLoadRequest struct {
 
 func (x *BeginLoadRequest) Reset() {
 	*x = BeginLoadRequest{}
-	mi := &file_liana_v1_upload_proto_msgTypes[3]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -304,7 +305,7 @@ func (x *BeginLoadRequest) String() string {
 func (*BeginLoadRequest) ProtoMessage() {}
 
 func (x *BeginLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[3]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -317,7 +318,7 @@ func (x *BeginLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginLoadRequest.ProtoReflect.Descriptor instead.
 func (*BeginLoadRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{3}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *BeginLoadRequest) GetType() string {
@@ -360,7 +361,7 @@ type BeginLoadResponse struct {
 
 func (x *BeginLoadResponse) Reset() {
 	*x = BeginLoadResponse{}
-	mi := &file_liana_v1_upload_proto_msgTypes[4]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -372,7 +373,7 @@ func (x *BeginLoadResponse) String() string {
 func (*BeginLoadResponse) ProtoMessage() {}
 
 func (x *BeginLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[4]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -385,7 +386,7 @@ func (x *BeginLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginLoadResponse.ProtoReflect.Descriptor instead.
 func (*BeginLoadResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{4}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *BeginLoadResponse) GetUpload() *UploadId {
@@ -454,7 +455,7 @@ type UploadShard struct {
 
 func (x *UploadShard) Reset() {
 	*x = UploadShard{}
-	mi := &file_liana_v1_upload_proto_msgTypes[5]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +467,7 @@ func (x *UploadShard) String() string {
 func (*UploadShard) ProtoMessage() {}
 
 func (x *UploadShard) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[5]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +480,7 @@ func (x *UploadShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadShard.ProtoReflect.Descriptor instead.
 func (*UploadShard) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{5}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *UploadShard) GetId() uint32 {
@@ -563,7 +564,7 @@ type InternLoadIdsRequest struct {
 
 func (x *InternLoadIdsRequest) Reset() {
 	*x = InternLoadIdsRequest{}
-	mi := &file_liana_v1_upload_proto_msgTypes[6]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -575,7 +576,7 @@ func (x *InternLoadIdsRequest) String() string {
 func (*InternLoadIdsRequest) ProtoMessage() {}
 
 func (x *InternLoadIdsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[6]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -588,7 +589,7 @@ func (x *InternLoadIdsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InternLoadIdsRequest.ProtoReflect.Descriptor instead.
 func (*InternLoadIdsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{6}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *InternLoadIdsRequest) GetVertexType() string {
@@ -615,7 +616,7 @@ type InternLoadIdsResponse struct {
 
 func (x *InternLoadIdsResponse) Reset() {
 	*x = InternLoadIdsResponse{}
-	mi := &file_liana_v1_upload_proto_msgTypes[7]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -627,7 +628,7 @@ func (x *InternLoadIdsResponse) String() string {
 func (*InternLoadIdsResponse) ProtoMessage() {}
 
 func (x *InternLoadIdsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[7]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -640,7 +641,7 @@ func (x *InternLoadIdsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InternLoadIdsResponse.ProtoReflect.Descriptor instead.
 func (*InternLoadIdsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{7}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *InternLoadIdsResponse) GetIntegers() []uint64 {
@@ -668,7 +669,7 @@ type StageUploadRequest struct {
 
 func (x *StageUploadRequest) Reset() {
 	*x = StageUploadRequest{}
-	mi := &file_liana_v1_upload_proto_msgTypes[8]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -680,7 +681,7 @@ func (x *StageUploadRequest) String() string {
 func (*StageUploadRequest) ProtoMessage() {}
 
 func (x *StageUploadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[8]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -693,7 +694,7 @@ func (x *StageUploadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageUploadRequest.ProtoReflect.Descriptor instead.
 func (*StageUploadRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{8}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StageUploadRequest) GetUpload() *UploadId {
@@ -746,7 +747,7 @@ type StageUploadResponse struct {
 
 func (x *StageUploadResponse) Reset() {
 	*x = StageUploadResponse{}
-	mi := &file_liana_v1_upload_proto_msgTypes[9]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -758,7 +759,7 @@ func (x *StageUploadResponse) String() string {
 func (*StageUploadResponse) ProtoMessage() {}
 
 func (x *StageUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[9]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -771,7 +772,7 @@ func (x *StageUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageUploadResponse.ProtoReflect.Descriptor instead.
 func (*StageUploadResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{9}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{9}
 }
 
 type CommitUploadRequest struct {
@@ -785,7 +786,7 @@ type CommitUploadRequest struct {
 
 func (x *CommitUploadRequest) Reset() {
 	*x = CommitUploadRequest{}
-	mi := &file_liana_v1_upload_proto_msgTypes[10]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -797,7 +798,7 @@ func (x *CommitUploadRequest) String() string {
 func (*CommitUploadRequest) ProtoMessage() {}
 
 func (x *CommitUploadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[10]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -810,7 +811,7 @@ func (x *CommitUploadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitUploadRequest.ProtoReflect.Descriptor instead.
 func (*CommitUploadRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{10}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CommitUploadRequest) GetUpload() *UploadId {
@@ -835,7 +836,7 @@ type CommitUploadResponse struct {
 
 func (x *CommitUploadResponse) Reset() {
 	*x = CommitUploadResponse{}
-	mi := &file_liana_v1_upload_proto_msgTypes[11]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +848,7 @@ func (x *CommitUploadResponse) String() string {
 func (*CommitUploadResponse) ProtoMessage() {}
 
 func (x *CommitUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[11]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +861,7 @@ func (x *CommitUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitUploadResponse.ProtoReflect.Descriptor instead.
 func (*CommitUploadResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{11}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{11}
 }
 
 type AbortUploadRequest struct {
@@ -872,7 +873,7 @@ type AbortUploadRequest struct {
 
 func (x *AbortUploadRequest) Reset() {
 	*x = AbortUploadRequest{}
-	mi := &file_liana_v1_upload_proto_msgTypes[12]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +885,7 @@ func (x *AbortUploadRequest) String() string {
 func (*AbortUploadRequest) ProtoMessage() {}
 
 func (x *AbortUploadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[12]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +898,7 @@ func (x *AbortUploadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortUploadRequest.ProtoReflect.Descriptor instead.
 func (*AbortUploadRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{12}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AbortUploadRequest) GetUpload() *UploadId {
@@ -915,7 +916,7 @@ type AbortUploadResponse struct {
 
 func (x *AbortUploadResponse) Reset() {
 	*x = AbortUploadResponse{}
-	mi := &file_liana_v1_upload_proto_msgTypes[13]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +928,7 @@ func (x *AbortUploadResponse) String() string {
 func (*AbortUploadResponse) ProtoMessage() {}
 
 func (x *AbortUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[13]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,19 +941,19 @@ func (x *AbortUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortUploadResponse.ProtoReflect.Descriptor instead.
 func (*AbortUploadResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{13}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{13}
 }
 
 type GetUploadRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          UploadKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=liana.v1.UploadKind" json:"kind,omitempty"`
+	Kind          UploadKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=liana.tools.v1.UploadKind" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetUploadRequest) Reset() {
 	*x = GetUploadRequest{}
-	mi := &file_liana_v1_upload_proto_msgTypes[14]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +965,7 @@ func (x *GetUploadRequest) String() string {
 func (*GetUploadRequest) ProtoMessage() {}
 
 func (x *GetUploadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[14]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +978,7 @@ func (x *GetUploadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUploadRequest.ProtoReflect.Descriptor instead.
 func (*GetUploadRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{14}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetUploadRequest) GetKind() UploadKind {
@@ -997,7 +998,7 @@ type GetUploadResponse struct {
 
 func (x *GetUploadResponse) Reset() {
 	*x = GetUploadResponse{}
-	mi := &file_liana_v1_upload_proto_msgTypes[15]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1010,7 @@ func (x *GetUploadResponse) String() string {
 func (*GetUploadResponse) ProtoMessage() {}
 
 func (x *GetUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_upload_proto_msgTypes[15]
+	mi := &file_liana_tools_v1_upload_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1023,7 @@ func (x *GetUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUploadResponse.ProtoReflect.Descriptor instead.
 func (*GetUploadResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_upload_proto_rawDescGZIP(), []int{15}
+	return file_liana_tools_v1_upload_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetUploadResponse) GetShards() []*UploadShard {
@@ -1032,13 +1033,13 @@ func (x *GetUploadResponse) GetShards() []*UploadShard {
 	return nil
 }
 
-var File_liana_v1_upload_proto protoreflect.FileDescriptor
+var File_liana_tools_v1_upload_proto protoreflect.FileDescriptor
 
-const file_liana_v1_upload_proto_rawDesc = "" +
+const file_liana_tools_v1_upload_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/upload.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"D\n" +
-	"\bUploadId\x12(\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.UploadKindR\x04kind\x12\x0e\n" +
+	"\x1bliana/tools/v1/upload.proto\x12\x0eliana.tools.v1\x1a\x15liana/v1/policy.proto\"J\n" +
+	"\bUploadId\x12.\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1a.liana.tools.v1.UploadKindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\"\xb9\x01\n" +
 	"\x13BeginRestoreRequest\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\fR\x06schema\x12\x1a\n" +
@@ -1047,19 +1048,19 @@ const file_liana_v1_upload_proto_rawDesc = "" +
 	"\n" +
 	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\x12\x12\n" +
 	"\x04keys\x18\x05 \x01(\fR\x04keys\x12%\n" +
-	"\x0eexpect_backups\x18\x06 \x01(\bR\rexpectBackups\"\x90\x01\n" +
-	"\x14BeginRestoreResponse\x12*\n" +
-	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12-\n" +
-	"\x06shards\x18\x02 \x03(\v2\x15.liana.v1.UploadShardR\x06shards\x12\x1d\n" +
+	"\x0eexpect_backups\x18\x06 \x01(\bR\rexpectBackups\"\x9c\x01\n" +
+	"\x14BeginRestoreResponse\x120\n" +
+	"\x06upload\x18\x01 \x01(\v2\x18.liana.tools.v1.UploadIdR\x06upload\x123\n" +
+	"\x06shards\x18\x02 \x03(\v2\x1b.liana.tools.v1.UploadShardR\x06shards\x12\x1d\n" +
 	"\n" +
 	"part_bytes\x18\x03 \x01(\rR\tpartBytes\"V\n" +
 	"\x10BeginLoadRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\x06R\x06source\x12\x16\n" +
-	"\x06format\x18\x03 \x01(\rR\x06format\"\xd6\x01\n" +
-	"\x11BeginLoadResponse\x12*\n" +
-	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12-\n" +
-	"\x06shards\x18\x02 \x03(\v2\x15.liana.v1.UploadShardR\x06shards\x12\x16\n" +
+	"\x06format\x18\x03 \x01(\rR\x06format\"\xe2\x01\n" +
+	"\x11BeginLoadResponse\x120\n" +
+	"\x06upload\x18\x01 \x01(\v2\x18.liana.tools.v1.UploadIdR\x06upload\x123\n" +
+	"\x06shards\x18\x02 \x03(\v2\x1b.liana.tools.v1.UploadShardR\x06shards\x12\x16\n" +
 	"\x06schema\x18\x03 \x01(\fR\x06schema\x12\x1d\n" +
 	"\n" +
 	"start_time\x18\x04 \x01(\x03R\tstartTime\x12\x10\n" +
@@ -1084,102 +1085,101 @@ const file_liana_v1_upload_proto_rawDesc = "" +
 	"vertexType\x12\x16\n" +
 	"\x03ids\x18\x02 \x03(\tB\x04ȃ\x1c\x01R\x03ids\"3\n" +
 	"\x15InternLoadIdsResponse\x12\x1a\n" +
-	"\bintegers\x18\x01 \x03(\x06R\bintegers\"\xaa\x01\n" +
-	"\x12StageUploadRequest\x12*\n" +
-	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12\x14\n" +
+	"\bintegers\x18\x01 \x03(\x06R\bintegers\"\xb0\x01\n" +
+	"\x12StageUploadRequest\x120\n" +
+	"\x06upload\x18\x01 \x01(\v2\x18.liana.tools.v1.UploadIdR\x06upload\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04part\x18\x03 \x01(\x04R\x04part\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12\x16\n" +
 	"\x06digest\x18\x05 \x01(\x06R\x06digest\x12\x12\n" +
 	"\x04rows\x18\x06 \x01(\fR\x04rows\"\x15\n" +
-	"\x13StageUploadResponse\"Y\n" +
-	"\x13CommitUploadRequest\x12*\n" +
-	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12\x16\n" +
+	"\x13StageUploadResponse\"_\n" +
+	"\x13CommitUploadRequest\x120\n" +
+	"\x06upload\x18\x01 \x01(\v2\x18.liana.tools.v1.UploadIdR\x06upload\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\x06R\x06digest\"\x16\n" +
-	"\x14CommitUploadResponse\"@\n" +
-	"\x12AbortUploadRequest\x12*\n" +
-	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\"\x15\n" +
-	"\x13AbortUploadResponse\"<\n" +
-	"\x10GetUploadRequest\x12(\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.UploadKindR\x04kind\"B\n" +
-	"\x11GetUploadResponse\x12-\n" +
-	"\x06shards\x18\x01 \x03(\v2\x15.liana.v1.UploadShardR\x06shards*S\n" +
+	"\x14CommitUploadResponse\"F\n" +
+	"\x12AbortUploadRequest\x120\n" +
+	"\x06upload\x18\x01 \x01(\v2\x18.liana.tools.v1.UploadIdR\x06upload\"\x15\n" +
+	"\x13AbortUploadResponse\"B\n" +
+	"\x10GetUploadRequest\x12.\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1a.liana.tools.v1.UploadKindR\x04kind\"H\n" +
+	"\x11GetUploadResponse\x123\n" +
+	"\x06shards\x18\x01 \x03(\v2\x1b.liana.tools.v1.UploadShardR\x06shards*S\n" +
 	"\n" +
 	"UploadKind\x12\x1b\n" +
 	"\x17UPLOAD_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eUPLOAD_RESTORE\x10\x01\x12\x14\n" +
-	"\x10UPLOAD_BULK_LOAD\x10\x022\xe9\x04\n" +
-	"\aUploads\x12Y\n" +
-	"\fBeginRestore\x12\x1d.liana.v1.BeginRestoreRequest\x1a\x1e.liana.v1.BeginRestoreResponse\"\n" +
-	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12N\n" +
-	"\tBeginLoad\x12\x1a.liana.v1.BeginLoadRequest\x1a\x1b.liana.v1.BeginLoadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Z\n" +
-	"\rInternLoadIds\x12\x1e.liana.v1.InternLoadIdsRequest\x1a\x1f.liana.v1.InternLoadIdsResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12T\n" +
-	"\vStageUpload\x12\x1c.liana.v1.StageUploadRequest\x1a\x1d.liana.v1.StageUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Y\n" +
-	"\fCommitUpload\x12\x1d.liana.v1.CommitUploadRequest\x1a\x1e.liana.v1.CommitUploadResponse\"\n" +
-	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12V\n" +
-	"\vAbortUpload\x12\x1c.liana.v1.AbortUploadRequest\x1a\x1d.liana.v1.AbortUploadResponse\"\n" +
-	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12N\n" +
-	"\tGetUpload\x12\x1a.liana.v1.GetUploadRequest\x1a\x1b.liana.v1.GetUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B\\\n" +
-	"\x1aio.github.lianadb.liana.v1B\vUploadProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x10UPLOAD_BULK_LOAD\x10\x022\xbd\x05\n" +
+	"\aUploads\x12e\n" +
+	"\fBeginRestore\x12#.liana.tools.v1.BeginRestoreRequest\x1a$.liana.tools.v1.BeginRestoreResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12Z\n" +
+	"\tBeginLoad\x12 .liana.tools.v1.BeginLoadRequest\x1a!.liana.tools.v1.BeginLoadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12f\n" +
+	"\rInternLoadIds\x12$.liana.tools.v1.InternLoadIdsRequest\x1a%.liana.tools.v1.InternLoadIdsResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12`\n" +
+	"\vStageUpload\x12\".liana.tools.v1.StageUploadRequest\x1a#.liana.tools.v1.StageUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12e\n" +
+	"\fCommitUpload\x12#.liana.tools.v1.CommitUploadRequest\x1a$.liana.tools.v1.CommitUploadResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12b\n" +
+	"\vAbortUpload\x12\".liana.tools.v1.AbortUploadRequest\x1a#.liana.tools.v1.AbortUploadResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12Z\n" +
+	"\tGetUpload\x12 .liana.tools.v1.GetUploadRequest\x1a!.liana.tools.v1.GetUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B7Z5github.com/lianadb/liana/proto/liana/tools/v1;toolsv1b\x06proto3"
 
 var (
-	file_liana_v1_upload_proto_rawDescOnce sync.Once
-	file_liana_v1_upload_proto_rawDescData []byte
+	file_liana_tools_v1_upload_proto_rawDescOnce sync.Once
+	file_liana_tools_v1_upload_proto_rawDescData []byte
 )
 
-func file_liana_v1_upload_proto_rawDescGZIP() []byte {
-	file_liana_v1_upload_proto_rawDescOnce.Do(func() {
-		file_liana_v1_upload_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_liana_v1_upload_proto_rawDesc), len(file_liana_v1_upload_proto_rawDesc)))
+func file_liana_tools_v1_upload_proto_rawDescGZIP() []byte {
+	file_liana_tools_v1_upload_proto_rawDescOnce.Do(func() {
+		file_liana_tools_v1_upload_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_liana_tools_v1_upload_proto_rawDesc), len(file_liana_tools_v1_upload_proto_rawDesc)))
 	})
-	return file_liana_v1_upload_proto_rawDescData
+	return file_liana_tools_v1_upload_proto_rawDescData
 }
 
-var file_liana_v1_upload_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_upload_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
-var file_liana_v1_upload_proto_goTypes = []any{
-	(UploadKind)(0),               // 0: liana.v1.UploadKind
-	(*UploadId)(nil),              // 1: liana.v1.UploadId
-	(*BeginRestoreRequest)(nil),   // 2: liana.v1.BeginRestoreRequest
-	(*BeginRestoreResponse)(nil),  // 3: liana.v1.BeginRestoreResponse
-	(*BeginLoadRequest)(nil),      // 4: liana.v1.BeginLoadRequest
-	(*BeginLoadResponse)(nil),     // 5: liana.v1.BeginLoadResponse
-	(*UploadShard)(nil),           // 6: liana.v1.UploadShard
-	(*InternLoadIdsRequest)(nil),  // 7: liana.v1.InternLoadIdsRequest
-	(*InternLoadIdsResponse)(nil), // 8: liana.v1.InternLoadIdsResponse
-	(*StageUploadRequest)(nil),    // 9: liana.v1.StageUploadRequest
-	(*StageUploadResponse)(nil),   // 10: liana.v1.StageUploadResponse
-	(*CommitUploadRequest)(nil),   // 11: liana.v1.CommitUploadRequest
-	(*CommitUploadResponse)(nil),  // 12: liana.v1.CommitUploadResponse
-	(*AbortUploadRequest)(nil),    // 13: liana.v1.AbortUploadRequest
-	(*AbortUploadResponse)(nil),   // 14: liana.v1.AbortUploadResponse
-	(*GetUploadRequest)(nil),      // 15: liana.v1.GetUploadRequest
-	(*GetUploadResponse)(nil),     // 16: liana.v1.GetUploadResponse
+var file_liana_tools_v1_upload_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_liana_tools_v1_upload_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_liana_tools_v1_upload_proto_goTypes = []any{
+	(UploadKind)(0),               // 0: liana.tools.v1.UploadKind
+	(*UploadId)(nil),              // 1: liana.tools.v1.UploadId
+	(*BeginRestoreRequest)(nil),   // 2: liana.tools.v1.BeginRestoreRequest
+	(*BeginRestoreResponse)(nil),  // 3: liana.tools.v1.BeginRestoreResponse
+	(*BeginLoadRequest)(nil),      // 4: liana.tools.v1.BeginLoadRequest
+	(*BeginLoadResponse)(nil),     // 5: liana.tools.v1.BeginLoadResponse
+	(*UploadShard)(nil),           // 6: liana.tools.v1.UploadShard
+	(*InternLoadIdsRequest)(nil),  // 7: liana.tools.v1.InternLoadIdsRequest
+	(*InternLoadIdsResponse)(nil), // 8: liana.tools.v1.InternLoadIdsResponse
+	(*StageUploadRequest)(nil),    // 9: liana.tools.v1.StageUploadRequest
+	(*StageUploadResponse)(nil),   // 10: liana.tools.v1.StageUploadResponse
+	(*CommitUploadRequest)(nil),   // 11: liana.tools.v1.CommitUploadRequest
+	(*CommitUploadResponse)(nil),  // 12: liana.tools.v1.CommitUploadResponse
+	(*AbortUploadRequest)(nil),    // 13: liana.tools.v1.AbortUploadRequest
+	(*AbortUploadResponse)(nil),   // 14: liana.tools.v1.AbortUploadResponse
+	(*GetUploadRequest)(nil),      // 15: liana.tools.v1.GetUploadRequest
+	(*GetUploadResponse)(nil),     // 16: liana.tools.v1.GetUploadResponse
 }
-var file_liana_v1_upload_proto_depIdxs = []int32{
-	0,  // 0: liana.v1.UploadId.kind:type_name -> liana.v1.UploadKind
-	1,  // 1: liana.v1.BeginRestoreResponse.upload:type_name -> liana.v1.UploadId
-	6,  // 2: liana.v1.BeginRestoreResponse.shards:type_name -> liana.v1.UploadShard
-	1,  // 3: liana.v1.BeginLoadResponse.upload:type_name -> liana.v1.UploadId
-	6,  // 4: liana.v1.BeginLoadResponse.shards:type_name -> liana.v1.UploadShard
-	1,  // 5: liana.v1.StageUploadRequest.upload:type_name -> liana.v1.UploadId
-	1,  // 6: liana.v1.CommitUploadRequest.upload:type_name -> liana.v1.UploadId
-	1,  // 7: liana.v1.AbortUploadRequest.upload:type_name -> liana.v1.UploadId
-	0,  // 8: liana.v1.GetUploadRequest.kind:type_name -> liana.v1.UploadKind
-	6,  // 9: liana.v1.GetUploadResponse.shards:type_name -> liana.v1.UploadShard
-	2,  // 10: liana.v1.Uploads.BeginRestore:input_type -> liana.v1.BeginRestoreRequest
-	4,  // 11: liana.v1.Uploads.BeginLoad:input_type -> liana.v1.BeginLoadRequest
-	7,  // 12: liana.v1.Uploads.InternLoadIds:input_type -> liana.v1.InternLoadIdsRequest
-	9,  // 13: liana.v1.Uploads.StageUpload:input_type -> liana.v1.StageUploadRequest
-	11, // 14: liana.v1.Uploads.CommitUpload:input_type -> liana.v1.CommitUploadRequest
-	13, // 15: liana.v1.Uploads.AbortUpload:input_type -> liana.v1.AbortUploadRequest
-	15, // 16: liana.v1.Uploads.GetUpload:input_type -> liana.v1.GetUploadRequest
-	3,  // 17: liana.v1.Uploads.BeginRestore:output_type -> liana.v1.BeginRestoreResponse
-	5,  // 18: liana.v1.Uploads.BeginLoad:output_type -> liana.v1.BeginLoadResponse
-	8,  // 19: liana.v1.Uploads.InternLoadIds:output_type -> liana.v1.InternLoadIdsResponse
-	10, // 20: liana.v1.Uploads.StageUpload:output_type -> liana.v1.StageUploadResponse
-	12, // 21: liana.v1.Uploads.CommitUpload:output_type -> liana.v1.CommitUploadResponse
-	14, // 22: liana.v1.Uploads.AbortUpload:output_type -> liana.v1.AbortUploadResponse
-	16, // 23: liana.v1.Uploads.GetUpload:output_type -> liana.v1.GetUploadResponse
+var file_liana_tools_v1_upload_proto_depIdxs = []int32{
+	0,  // 0: liana.tools.v1.UploadId.kind:type_name -> liana.tools.v1.UploadKind
+	1,  // 1: liana.tools.v1.BeginRestoreResponse.upload:type_name -> liana.tools.v1.UploadId
+	6,  // 2: liana.tools.v1.BeginRestoreResponse.shards:type_name -> liana.tools.v1.UploadShard
+	1,  // 3: liana.tools.v1.BeginLoadResponse.upload:type_name -> liana.tools.v1.UploadId
+	6,  // 4: liana.tools.v1.BeginLoadResponse.shards:type_name -> liana.tools.v1.UploadShard
+	1,  // 5: liana.tools.v1.StageUploadRequest.upload:type_name -> liana.tools.v1.UploadId
+	1,  // 6: liana.tools.v1.CommitUploadRequest.upload:type_name -> liana.tools.v1.UploadId
+	1,  // 7: liana.tools.v1.AbortUploadRequest.upload:type_name -> liana.tools.v1.UploadId
+	0,  // 8: liana.tools.v1.GetUploadRequest.kind:type_name -> liana.tools.v1.UploadKind
+	6,  // 9: liana.tools.v1.GetUploadResponse.shards:type_name -> liana.tools.v1.UploadShard
+	2,  // 10: liana.tools.v1.Uploads.BeginRestore:input_type -> liana.tools.v1.BeginRestoreRequest
+	4,  // 11: liana.tools.v1.Uploads.BeginLoad:input_type -> liana.tools.v1.BeginLoadRequest
+	7,  // 12: liana.tools.v1.Uploads.InternLoadIds:input_type -> liana.tools.v1.InternLoadIdsRequest
+	9,  // 13: liana.tools.v1.Uploads.StageUpload:input_type -> liana.tools.v1.StageUploadRequest
+	11, // 14: liana.tools.v1.Uploads.CommitUpload:input_type -> liana.tools.v1.CommitUploadRequest
+	13, // 15: liana.tools.v1.Uploads.AbortUpload:input_type -> liana.tools.v1.AbortUploadRequest
+	15, // 16: liana.tools.v1.Uploads.GetUpload:input_type -> liana.tools.v1.GetUploadRequest
+	3,  // 17: liana.tools.v1.Uploads.BeginRestore:output_type -> liana.tools.v1.BeginRestoreResponse
+	5,  // 18: liana.tools.v1.Uploads.BeginLoad:output_type -> liana.tools.v1.BeginLoadResponse
+	8,  // 19: liana.tools.v1.Uploads.InternLoadIds:output_type -> liana.tools.v1.InternLoadIdsResponse
+	10, // 20: liana.tools.v1.Uploads.StageUpload:output_type -> liana.tools.v1.StageUploadResponse
+	12, // 21: liana.tools.v1.Uploads.CommitUpload:output_type -> liana.tools.v1.CommitUploadResponse
+	14, // 22: liana.tools.v1.Uploads.AbortUpload:output_type -> liana.tools.v1.AbortUploadResponse
+	16, // 23: liana.tools.v1.Uploads.GetUpload:output_type -> liana.tools.v1.GetUploadResponse
 	17, // [17:24] is the sub-list for method output_type
 	10, // [10:17] is the sub-list for method input_type
 	10, // [10:10] is the sub-list for extension type_name
@@ -1187,28 +1187,27 @@ var file_liana_v1_upload_proto_depIdxs = []int32{
 	0,  // [0:10] is the sub-list for field type_name
 }
 
-func init() { file_liana_v1_upload_proto_init() }
-func file_liana_v1_upload_proto_init() {
-	if File_liana_v1_upload_proto != nil {
+func init() { file_liana_tools_v1_upload_proto_init() }
+func file_liana_tools_v1_upload_proto_init() {
+	if File_liana_tools_v1_upload_proto != nil {
 		return
 	}
-	file_liana_v1_policy_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_upload_proto_rawDesc), len(file_liana_v1_upload_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_tools_v1_upload_proto_rawDesc), len(file_liana_tools_v1_upload_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_liana_v1_upload_proto_goTypes,
-		DependencyIndexes: file_liana_v1_upload_proto_depIdxs,
-		EnumInfos:         file_liana_v1_upload_proto_enumTypes,
-		MessageInfos:      file_liana_v1_upload_proto_msgTypes,
+		GoTypes:           file_liana_tools_v1_upload_proto_goTypes,
+		DependencyIndexes: file_liana_tools_v1_upload_proto_depIdxs,
+		EnumInfos:         file_liana_tools_v1_upload_proto_enumTypes,
+		MessageInfos:      file_liana_tools_v1_upload_proto_msgTypes,
 	}.Build()
-	File_liana_v1_upload_proto = out.File
-	file_liana_v1_upload_proto_goTypes = nil
-	file_liana_v1_upload_proto_depIdxs = nil
+	File_liana_tools_v1_upload_proto = out.File
+	file_liana_tools_v1_upload_proto_goTypes = nil
+	file_liana_tools_v1_upload_proto_depIdxs = nil
 }

@@ -2,9 +2,9 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             (unknown)
-// source: liana/v1/upload.proto
+// source: liana/tools/v1/upload.proto
 
-package lianav1
+package toolsv1
 
 import (
 	context "context"
@@ -19,13 +19,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Uploads_BeginRestore_FullMethodName  = "/liana.v1.Uploads/BeginRestore"
-	Uploads_BeginLoad_FullMethodName     = "/liana.v1.Uploads/BeginLoad"
-	Uploads_InternLoadIds_FullMethodName = "/liana.v1.Uploads/InternLoadIds"
-	Uploads_StageUpload_FullMethodName   = "/liana.v1.Uploads/StageUpload"
-	Uploads_CommitUpload_FullMethodName  = "/liana.v1.Uploads/CommitUpload"
-	Uploads_AbortUpload_FullMethodName   = "/liana.v1.Uploads/AbortUpload"
-	Uploads_GetUpload_FullMethodName     = "/liana.v1.Uploads/GetUpload"
+	Uploads_BeginRestore_FullMethodName  = "/liana.tools.v1.Uploads/BeginRestore"
+	Uploads_BeginLoad_FullMethodName     = "/liana.tools.v1.Uploads/BeginLoad"
+	Uploads_InternLoadIds_FullMethodName = "/liana.tools.v1.Uploads/InternLoadIds"
+	Uploads_StageUpload_FullMethodName   = "/liana.tools.v1.Uploads/StageUpload"
+	Uploads_CommitUpload_FullMethodName  = "/liana.tools.v1.Uploads/CommitUpload"
+	Uploads_AbortUpload_FullMethodName   = "/liana.tools.v1.Uploads/AbortUpload"
+	Uploads_GetUpload_FullMethodName     = "/liana.tools.v1.Uploads/GetUpload"
 )
 
 // UploadsClient is the client API for Uploads service.
@@ -38,7 +38,7 @@ const (
 // cannot affect a later upload. A call that cannot succeed fails with RESTORE_REJECTED or
 // BULK_LOAD_REJECTED.
 type UploadsClient interface {
-	// Starts a restore into a cluster that Admin.InitCluster has created for one. The rows of an earlier
+	// Starts a restore into a cluster that Cluster.InitCluster has created for one. The rows of an earlier
 	// restore that was not committed are discarded.
 	BeginRestore(ctx context.Context, in *BeginRestoreRequest, opts ...grpc.CallOption) (*BeginRestoreResponse, error)
 	// Starts or resumes a bulk load, which fills an empty edge type. Until the load ends, the edge type
@@ -145,7 +145,7 @@ func (c *uploadsClient) GetUpload(ctx context.Context, in *GetUploadRequest, opt
 // cannot affect a later upload. A call that cannot succeed fails with RESTORE_REJECTED or
 // BULK_LOAD_REJECTED.
 type UploadsServer interface {
-	// Starts a restore into a cluster that Admin.InitCluster has created for one. The rows of an earlier
+	// Starts a restore into a cluster that Cluster.InitCluster has created for one. The rows of an earlier
 	// restore that was not committed are discarded.
 	BeginRestore(context.Context, *BeginRestoreRequest) (*BeginRestoreResponse, error)
 	// Starts or resumes a bulk load, which fills an empty edge type. Until the load ends, the edge type
@@ -344,7 +344,7 @@ func _Uploads_GetUpload_Handler(srv interface{}, ctx context.Context, dec func(i
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var Uploads_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "liana.v1.Uploads",
+	ServiceName: "liana.tools.v1.Uploads",
 	HandlerType: (*UploadsServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -377,5 +377,5 @@ var Uploads_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
-	Metadata: "liana/v1/upload.proto",
+	Metadata: "liana/tools/v1/upload.proto",
 }

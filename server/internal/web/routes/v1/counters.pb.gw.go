@@ -63,9 +63,9 @@ func local_request_Counters_IncrBy_0(ctx context.Context, marshaler runtime.Mars
 	return msg, metadata, err
 }
 
-func request_Counters_IncrByBatch_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.CountersClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func request_Counters_BatchIncrBy_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.CountersClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
-		protoReq extLianav1.IncrByBatchRequest
+		protoReq extLianav1.BatchIncrByRequest
 		metadata runtime.ServerMetadata
 	)
 	if err := marshaler.NewDecoder(req.Body).Decode(&protoReq); err != nil && !errors.Is(err, io.EOF) {
@@ -74,19 +74,19 @@ func request_Counters_IncrByBatch_0(ctx context.Context, marshaler runtime.Marsh
 	if req.Body != nil {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
-	msg, err := client.IncrByBatch(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
+	msg, err := client.BatchIncrBy(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
 	return msg, metadata, err
 }
 
-func local_request_Counters_IncrByBatch_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.CountersServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func local_request_Counters_BatchIncrBy_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.CountersServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
-		protoReq extLianav1.IncrByBatchRequest
+		protoReq extLianav1.BatchIncrByRequest
 		metadata runtime.ServerMetadata
 	)
 	if err := marshaler.NewDecoder(req.Body).Decode(&protoReq); err != nil && !errors.Is(err, io.EOF) {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
-	msg, err := server.IncrByBatch(ctx, &protoReq)
+	msg, err := server.BatchIncrBy(ctx, &protoReq)
 	return msg, metadata, err
 }
 
@@ -525,25 +525,25 @@ func RegisterCountersHandlerServer(ctx context.Context, mux *runtime.ServeMux, s
 		}
 		forward_Counters_IncrBy_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodPost, pattern_Counters_IncrByBatch_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodPost, pattern_Counters_BatchIncrBy_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		var stream runtime.ServerTransportStream
 		ctx = grpc.NewContextWithServerTransportStream(ctx, &stream)
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Counters/IncrByBatch", runtime.WithHTTPPathPattern("/v1/counters:batchIncr"))
+		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Counters/BatchIncrBy", runtime.WithHTTPPathPattern("/v1/counters:batchIncr"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := local_request_Counters_IncrByBatch_0(annotatedContext, inboundMarshaler, server, req, pathParams)
+		resp, md, err := local_request_Counters_BatchIncrBy_0(annotatedContext, inboundMarshaler, server, req, pathParams)
 		md.HeaderMD, md.TrailerMD = metadata.Join(md.HeaderMD, stream.Header()), metadata.Join(md.TrailerMD, stream.Trailer())
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Counters_IncrByBatch_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Counters_BatchIncrBy_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodGet, pattern_Counters_Get_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -742,22 +742,22 @@ func RegisterCountersHandlerClient(ctx context.Context, mux *runtime.ServeMux, c
 		}
 		forward_Counters_IncrBy_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodPost, pattern_Counters_IncrByBatch_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodPost, pattern_Counters_BatchIncrBy_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Counters/IncrByBatch", runtime.WithHTTPPathPattern("/v1/counters:batchIncr"))
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Counters/BatchIncrBy", runtime.WithHTTPPathPattern("/v1/counters:batchIncr"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := request_Counters_IncrByBatch_0(annotatedContext, inboundMarshaler, client, req, pathParams)
+		resp, md, err := request_Counters_BatchIncrBy_0(annotatedContext, inboundMarshaler, client, req, pathParams)
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Counters_IncrByBatch_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Counters_BatchIncrBy_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodGet, pattern_Counters_Get_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -883,7 +883,7 @@ func RegisterCountersHandlerClient(ctx context.Context, mux *runtime.ServeMux, c
 
 var (
 	pattern_Counters_IncrBy_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "counters"}, "incr"))
-	pattern_Counters_IncrByBatch_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "counters"}, "batchIncr"))
+	pattern_Counters_BatchIncrBy_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "counters"}, "batchIncr"))
 	pattern_Counters_Get_0         = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3, 2, 4}, []string{"v1", "vertices", "counter.vertex.type", "counter.vertex.id", "counters"}, ""))
 	pattern_Counters_Get_1         = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 3, 0, 4, 1, 5, 2}, []string{"v1", "counters", "counter.key"}, ""))
 	pattern_Counters_BatchGet_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "counters"}, "batchGet"))
@@ -895,7 +895,7 @@ var (
 
 var (
 	forward_Counters_IncrBy_0      = runtime.ForwardResponseMessage
-	forward_Counters_IncrByBatch_0 = runtime.ForwardResponseMessage
+	forward_Counters_BatchIncrBy_0 = runtime.ForwardResponseMessage
 	forward_Counters_Get_0         = runtime.ForwardResponseMessage
 	forward_Counters_Get_1         = runtime.ForwardResponseMessage
 	forward_Counters_BatchGet_0    = runtime.ForwardResponseMessage

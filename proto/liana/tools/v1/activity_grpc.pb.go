@@ -2,9 +2,9 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             (unknown)
-// source: liana/v1/activity.proto
+// source: liana/tools/v1/activity.proto
 
-package lianav1
+package toolsv1
 
 import (
 	context "context"
@@ -19,12 +19,12 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Activity_GetActivity_FullMethodName      = "/liana.v1.Activity/GetActivity"
-	Activity_ListHotVertices_FullMethodName  = "/liana.v1.Activity/ListHotVertices"
-	Activity_ListFinishedJobs_FullMethodName = "/liana.v1.Activity/ListFinishedJobs"
-	Activity_ListLongest_FullMethodName      = "/liana.v1.Activity/ListLongest"
-	Activity_GetListShape_FullMethodName     = "/liana.v1.Activity/GetListShape"
-	Activity_GetDiagnostics_FullMethodName   = "/liana.v1.Activity/GetDiagnostics"
+	Activity_GetActivity_FullMethodName      = "/liana.tools.v1.Activity/GetActivity"
+	Activity_ListHotVertices_FullMethodName  = "/liana.tools.v1.Activity/ListHotVertices"
+	Activity_ListFinishedJobs_FullMethodName = "/liana.tools.v1.Activity/ListFinishedJobs"
+	Activity_ListLongest_FullMethodName      = "/liana.tools.v1.Activity/ListLongest"
+	Activity_GetListShape_FullMethodName     = "/liana.tools.v1.Activity/GetListShape"
+	Activity_GetDiagnostics_FullMethodName   = "/liana.tools.v1.Activity/GetDiagnostics"
 )
 
 // ActivityClient is the client API for Activity service.
@@ -296,7 +296,7 @@ func _Activity_GetDiagnostics_Handler(srv interface{}, ctx context.Context, dec 
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var Activity_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "liana.v1.Activity",
+	ServiceName: "liana.tools.v1.Activity",
 	HandlerType: (*ActivityServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -325,5 +325,5 @@ var Activity_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
-	Metadata: "liana/v1/activity.proto",
+	Metadata: "liana/tools/v1/activity.proto",
 }
