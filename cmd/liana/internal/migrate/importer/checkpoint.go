@@ -95,7 +95,7 @@ func (f *progressFile) save(c *checkpoint) error {
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", f.name, err)
 	}
-	return cli.ReplaceFile(f.name, append(text, '\n'), 0o644)
+	return cli.ReplaceFile(f.name, append(text, '\n'), 0o600)
 }
 
 func (f *progressFile) due() bool { return time.Since(f.lastSaved) >= saveInterval }
