@@ -201,19 +201,20 @@ func writeIdentity(path string, id Identity) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(path, identityFile, b)
+	return ReplaceFile(filepath.Join(path, identityFile), b)
 }
 
-// replaceFile creates or replaces a file in the directory path atomically and durably.
-func replaceFile(path, name string, b []byte) error {
-	temp := filepath.Join(path, name+tempSuffix)
+// ReplaceFile creates or replaces a file atomically and durably. Only its owner can read the file. A crash can leave
+// a file with the suffix ".new" beside it, which the next call overwrites.
+func ReplaceFile(path string, b []byte) error {
+	temp := path + tempSuffix
 	if err := writeSynced(temp, b); err != nil {
 		return err
 	}
-	if err := os.Rename(temp, filepath.Join(path, name)); err != nil {
+	if err := os.Rename(temp, path); err != nil {
 		return err
 	}
-	return syncDir(path)
+	return syncDir(filepath.Dir(path))
 }
 
 // join registers a new node with an existing cluster and returns the identity to store in its data

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/lianadb/liana/kv/epoch"
 )
@@ -61,7 +62,7 @@ func (d *Dir) SaveEpochState(s EpochState) error {
 
 // SavePromotion replaces the record of the node's last promotion atomically and durably.
 func (d *Dir) SavePromotion(encoded []byte) error {
-	if err := replaceFile(d.path, promotionFile, encoded); err != nil {
+	if err := ReplaceFile(filepath.Join(d.path, promotionFile), encoded); err != nil {
 		return fmt.Errorf("save the promotion: %w", err)
 	}
 	return nil

@@ -8,10 +8,10 @@ import (
 	"hash/crc32"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
+	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -19,7 +19,6 @@ const (
 	fileMagic      = "LIANAMAP"
 	fileVersion    = 1
 	fileHeaderSize = len(fileMagic) + 1 + 4
-	tempSuffix     = ".new"
 	maxFileSize    = 64 << 20
 )
 
@@ -101,31 +100,11 @@ func (f *File) saveIfOlderThan(version uint64, m *Map) error {
 	b := append(make([]byte, 0, fileHeaderSize+len(body)), fileMagic...)
 	b = append(b, fileVersion)
 	b = binary.BigEndian.AppendUint32(b, checksum(body))
-	if err := writeAtomically(f.path, append(b, body...)); err != nil {
+	if err := datadir.ReplaceFile(f.path, append(b, body...)); err != nil {
 		return fmt.Errorf("catalog: map file: %w", err)
 	}
 	f.version = m.Version
 	return nil
-}
-
-// writeAtomically syncs b to a temporary file, renames it to path and syncs the directory.
-func writeAtomically(path string, b []byte) error {
-	tmp, err := os.OpenFile(path+tempSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = tmp.Write(b)
-	if err := errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(path+tempSuffix, path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // SaveUpdates saves each new cluster map, at most once per interval, and a final time when ctx

@@ -69,7 +69,7 @@ func TestFileSaveAndLoad(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Error("the map file does not have mode 0600:", err)
 	}
-	if err := os.WriteFile(path+tempSuffix, []byte("partial"), 0o600); err != nil { // left by an interrupted save
+	if err := os.WriteFile(path+".new", []byte("partial"), 0o600); err != nil { // left by an interrupted save
 		t.Fatal(err)
 	}
 	if err := f.Save(sample()); err != nil {

@@ -93,11 +93,9 @@ func (c *call) backoff(err *Error) time.Duration {
 
 // sleep pauses for d or until ctx ends, and returns ctx.Err().
 func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
 	case <-ctx.Done():
-	case <-timer.C:
+	case <-time.After(d):
 	}
 	return ctx.Err()
 }

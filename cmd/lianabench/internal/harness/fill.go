@@ -2,11 +2,11 @@ package harness
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
@@ -22,26 +22,18 @@ const (
 // Fill writes likes to s. It returns the number of new edges and the elapsed time. total is used only
 // to display progress.
 func (h *Harness) Fill(ctx context.Context, s *System, total int, likes workload.Source) (int, time.Duration, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	var live, created atomic.Int64
 	defer h.Progress.Track("filling "+s.Name(), &live, int64(total))()
 
 	batches := make(chan []workload.Edge, fillWorkers)
-	errs := make([]error, fillWorkers)
 	start := time.Now()
-	var wg sync.WaitGroup
-	for i := range fillWorkers {
-		wg.Go(func() {
-			if errs[i] = writeBatches(ctx, s, batches, &live, &created); errs[i] != nil {
-				cancel()
-			}
-		})
+	workers, ctx := errgroup.WithContext(ctx)
+	for range fillWorkers {
+		workers.Go(func() error { return writeBatches(ctx, s, batches, &live, &created) })
 	}
 
 	sendErr := sendBatches(ctx, batches, likes)
-	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
+	if err := workers.Wait(); err != nil {
 		return 0, 0, fmt.Errorf("load edges into %s: %w", s.Name(), err)
 	}
 	return int(created.Load()), time.Since(start), sendErr
