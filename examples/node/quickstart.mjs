@@ -33,8 +33,8 @@ for await (const like of session.edges({ vertex: user, type: "like" })) {
 }
 
 // Without untilCaughtUp, the loop waits for new changes. To resume after a restart, store each batch's resumeToken.
-const history = { vertex: user, edgeTypes: ["like"], start: "WATCH_START_OLDEST", untilCaughtUp: true };
-for await (const batch of liana.watch(history)) {
+const myLikes = { vertex: user, edgeTypes: ["like"] };
+for await (const batch of liana.watch({ ...myLikes, start: "WATCH_START_OLDEST", untilCaughtUp: true })) {
   for (const { kind, edge } of batch.changes) console.log(`change: ${kind} note ${edge?.dst?.id}`);
 }
 
