@@ -60,7 +60,8 @@ func (r *release) linkedModules(p platform) ([]cyclonedx.Component, error) {
 			switch {
 			case module.Replace == nil:
 				versions[module.Path] = module.Version
-			case module.Path == protoModule, module.Path == clientModule: // The replacement is a directory of this commit.
+			case module.Path == protoModule, module.Path == clientModule:
+				// The replacement is a directory of this commit.
 				versions[module.Path] = r.version.tag()
 			default:
 				versions[module.Replace.Path] = module.Replace.Version

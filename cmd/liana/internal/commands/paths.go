@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/lianadb/liana/cmd/liana/internal/backup/s3storage"
+	"github.com/lianadb/liana/cmd/liana/internal/s3storage"
 	"github.com/lianadb/liana/kv/datadir"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/lianadb/liana/cmd/liana/internal/backup/s3storage"
+	"github.com/lianadb/liana/cmd/liana/internal/s3storage"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/server/testenv"

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lianadb/liana/cmd/liana/internal/backup/s3storage"
+	"github.com/lianadb/liana/cmd/liana/internal/s3storage"
 	"github.com/lianadb/liana/server/auth"
 )
 
