@@ -22,6 +22,12 @@ func keysToRestore(ctx context.Context, env *cli.Env, repo *backup.Repository, c
 		return nil, err
 	}
 
+	// The first key also locks out a backup service that has none, so the location may never have learned of it.
+	if !required {
+		env.Logf("the backups have no API keys, so the new cluster accepts any caller unless its settings have a " +
+			"key; if you had created keys, create them again with `liana key create`")
+	}
+
 	// A cluster without keys would be open, so it gets one whose secret nobody has.
 	if required && len(keys.Keys) == 0 {
 		key, _ := auth.GenerateKey(auth.Key{Name: "placeholder", Role: auth.Admin, Created: time.Now().Unix()})

@@ -37,7 +37,7 @@ func newBackupRunCommand(env *cli.Env) *cobra.Command {
 The service archives all changes to LOCATION. It creates and verifies a backup on a schedule, after
 many changes, and whenever the archive has a gap or a file is lost. It deletes the backups and changes
 that --retain no longer needs. It continues where it stopped, and retries if the cluster or LOCATION
-is unavailable. List several nodes in --addr.
+is unavailable. List several nodes in --addr. The API key needs the backup role.
 
 The service refuses a LOCATION that has only backups of unrelated clusters.
 

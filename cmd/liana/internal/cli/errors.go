@@ -156,7 +156,7 @@ func reasonHint(info *errdetails.ErrorInfo) string {
 	switch reason := info.Reason; {
 	case reason == "API_KEY_MISSING" || reason == "API_KEY_INVALID":
 		return "provide an API key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; " +
-			"an admin can create one with: liana key create NAME --role read\n" +
+			"an admin can create one with: liana key create NAME --role ROLE\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
 	case reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
 		return "to continue the watch, use the same --progress-file, or --resume-token " + info.Metadata["resume_token"]

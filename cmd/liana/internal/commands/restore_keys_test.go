@@ -102,3 +102,14 @@ func TestRestoreWithDamagedKeysStaysClosed(t *testing.T) {
 	n.restore(location + " --key-file " + secretFile)
 	n.want("key list --key-file "+secretFile, "placeholder")
 }
+
+// A backup service without a key is locked out by the first one, so it cannot store that key.
+func TestRestoreWithoutKeysSaysThatClusterIsOpen(t *testing.T) {
+	t.Parallel()
+	old, location := startSchemaNode(t, func(*node.Config) {}).endpoint, t.TempDir()
+	archiveOnce(t, old.addr, location)
+	addKey(t, old, "ops --role admin")
+
+	n := startEmptyNode(t, func(*node.Config) {})
+	liana("restore", location, "--addr", n.addr).expect(t, 0, "accepts any caller")
+}
