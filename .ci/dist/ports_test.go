@@ -46,7 +46,7 @@ func checkPublishedPorts(t *testing.T, repo, dist string) {
 	requireText(t, "edge list", requireSuccess(t, listLikes()), "user:42")
 	requireText(t, "the schema", requireSuccess(t, getSchema()), "like")
 
-	createKey := findCommand(t, guide, `docker exec liana liana (auth .*) > admin\.key`)
+	createKey := findCommand(t, guide, `docker exec liana liana (key .*) > admin\.key`)
 	key := requireSuccess(t, inside(append([]string{"/bin/liana"}, createKey...)...))
 	for _, cmd := range []*exec.Cmd{listLikes(), getSchema()} {
 		if cmd.Run() == nil {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -152,8 +153,9 @@ func httpGetOK(url string) error {
 
 // hasServed reports whether a call of the method has succeeded on the node.
 func hasServed(d *daemon, method string) bool {
+	label := regexp.MustCompile(`\b` + method + `"`) // IncrBy must not match BatchIncrBy.
 	for line := range strings.Lines(d.get("/metrics")) {
-		if strings.HasPrefix(line, `liana_grpc_calls_total{code="OK"`) && strings.Contains(line, method+`"`) {
+		if strings.HasPrefix(line, `liana_grpc_calls_total{code="OK"`) && label.MatchString(line) {
 			return !strings.HasSuffix(line, " 0\n")
 		}
 	}
