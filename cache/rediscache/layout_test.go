@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/testenv/redistest"
@@ -58,19 +59,19 @@ func goldenEntries() []struct {
 func TestKeyRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
 		key := layout.EntryKey(1<<47+35, &g.key)
-		if at, k, ok := layout.ParseEntryKey(key); !ok || at != 1<<47+35 || k != g.key {
+		if at, k, ok := layouttest.ParseEntryKey(key); !ok || at != 1<<47+35 || k != g.key {
 			t.Errorf("key %v parsed as %v, nonce %d", g.key, k, at)
 		}
-		if _, _, ok := layout.ParseHeaderKey(key); ok {
+		if _, _, ok := layouttest.ParseHeaderKey(key); ok {
 			t.Errorf("entry key %s parsed as a header key", key)
 		}
-		if _, k, ok := layout.ParseEntryKey(layout.EntryKey(35, &g.key) + ":x"); ok {
+		if _, k, ok := layouttest.ParseEntryKey(layout.EntryKey(35, &g.key) + ":x"); ok {
 			t.Errorf("foreign key parsed as entry key %v", k)
 		}
 	}
 	for _, slot := range []graph.Slot{0, 77, graph.NumSlots - 1} {
 		key := layout.HeaderKey(1<<64-1, slot)
-		if namespace, s, ok := layout.ParseHeaderKey(key); !ok || namespace != 1<<64-1 || s != slot {
+		if namespace, s, ok := layouttest.ParseHeaderKey(key); !ok || namespace != 1<<64-1 || s != slot {
 			t.Errorf("header key of slot %d parsed as slot %d, namespace %d", slot, s, namespace)
 		}
 	}
@@ -80,7 +81,7 @@ func TestKeyRoundTrip(t *testing.T) {
 		"l1{005}00000001c1.1", "l3{05}00000001c1.1", "l3{00g}00000001c1.1", "l3{005}0000000?c1.1",
 		"l3{005}00000001l1.1", "l3{005}00000001l1.1<1.1", "l3{005}00000001b1.1<1", "l3{005}00000001c1.g_________-",
 	} {
-		if _, k, ok := layout.ParseEntryKey(key); ok {
+		if _, k, ok := layouttest.ParseEntryKey(key); ok {
 			t.Errorf("invalid key %q parsed as %v", key, k)
 		}
 	}

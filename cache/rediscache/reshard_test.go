@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -87,7 +88,7 @@ func (m *migration) finish() {
 }
 
 func isHeaderKey(key string) bool {
-	_, _, ok := layout.ParseHeaderKey(key)
+	_, _, ok := layouttest.ParseHeaderKey(key)
 	return ok
 }
 

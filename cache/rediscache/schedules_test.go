@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -210,7 +211,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 			for k := range maps.Clone(w.redis.keys) {
-				if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindBitmap {
+				if _, key, ok := layouttest.ParseEntryKey(k); ok && key.Kind == cache.KindBitmap {
 					delete(w.redis.keys, k)
 				}
 			}
@@ -469,7 +470,7 @@ func TestInvalidateSlot(t *testing.T) {
 		w.checkAllReads(l)
 		before := w.redis.keys[layout.HeaderKey(0, 1)]
 		for k := range maps.Clone(w.redis.keys) { // Overwrite the counts entries with wrong values.
-			if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindCounts {
+			if _, key, ok := layouttest.ParseEntryKey(k); ok && key.Kind == cache.KindCounts {
 				w.redis.keys[k] = layout.EncodeEntry(&cache.Entry{
 					At: 1, Data: cache.NewCounts(make([]cache.Field, 12), nil),
 				})

@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 )
@@ -207,7 +208,7 @@ type simConn struct {
 func (c *simConn) serverFor(string) string { return "" }
 
 func nodeOf(key string, n int) int {
-	return int(layout.SlotOfKey(key)) % n
+	return int(layouttest.SlotOfKey(key)) % n
 }
 
 func (c *simConn) allowsCrossSlot() bool { return false }

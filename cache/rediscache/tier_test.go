@@ -11,7 +11,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
-	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
@@ -230,7 +230,7 @@ func (c *listCounter) do(ctx context.Context, calls []call) []reply {
 	n := 0
 	for _, call := range calls {
 		for _, key := range call.keys {
-			_, k, ok := layout.ParseEntryKey(key)
+			_, k, ok := layouttest.ParseEntryKey(key)
 			if ok && k.Kind == cache.KindNewestEdges && call.script == scriptNone {
 				n++
 			}

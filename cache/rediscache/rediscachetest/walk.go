@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -74,7 +75,7 @@ func (w *walker) visitAt(ctx context.Context, addr, key string, visit func(conte
 }
 
 func (w *walker) visitHeader(ctx context.Context, key string) error {
-	ns, slot, ok := layout.ParseHeaderKey(key)
+	ns, slot, ok := layouttest.ParseHeaderKey(key)
 	if !ok {
 		return nil
 	}
@@ -90,7 +91,7 @@ func (w *walker) visitHeader(ctx context.Context, key string) error {
 }
 
 func (w *walker) visitEntry(ctx context.Context, key string) error {
-	g, k, ok := layout.ParseEntryKey(key)
+	g, k, ok := layouttest.ParseEntryKey(key)
 	ns, current := w.namespaces[slotNonce{k.Slot, g}]
 	if !ok || !current {
 		return nil

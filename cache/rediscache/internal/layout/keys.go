@@ -2,7 +2,6 @@ package layout
 
 import (
 	"math/bits"
-	"strings"
 	"unsafe"
 
 	"github.com/lianadb/liana/cache"
@@ -40,20 +39,10 @@ func appendNumber(b []byte, n uint64) []byte {
 	return b
 }
 
-// parseNumber is the inverse of appendNumber. It returns an arbitrary value for invalid input.
-func parseNumber(s string) (n uint64) {
-	for i := range len(s) {
-		n = n<<digitBits | uint64(strings.IndexByte(digits, s[i]))
-	}
-	return n
-}
-
 // appendTag appends the version and the hash tag, which is the slot in three hexadecimal digits.
 func appendTag(b []byte, s graph.Slot) []byte {
 	return append(b, KeyVersion[0], KeyVersion[1], '{', digits[s>>8&15], digits[s>>4&15], digits[s&15], '}')
 }
-
-const tagSize = len(KeyVersion) + len("{123}")
 
 // A Namespace is the part of a header key that stands for a cluster and its epoch. Two clusters, and the two sides
 // of a recovery, use the same positions, so they must not share headers. They then share no entries either, because
@@ -157,57 +146,4 @@ func (b *StringsBuilder) add(text []byte) {
 	s := text[len(b.text):]
 	b.strings = append(b.strings, unsafe.String(unsafe.SliceData(s), len(s))) // These bytes are never modified.
 	b.text = text
-}
-
-// ParseHeaderKey is the inverse of HeaderKey. It returns false for any other key.
-func ParseHeaderKey(text string) (ns Namespace, s graph.Slot, ok bool) {
-	if len(text) <= tagSize {
-		return 0, 0, false
-	}
-	s, ns = SlotOfKey(text), Namespace(parseNumber(text[tagSize+1:]))
-	return ns, s, HeaderKey(ns, s) == text
-}
-
-// SlotOfKey returns the slot of a key that this package built.
-func SlotOfKey(text string) graph.Slot {
-	tag := text[len(KeyVersion)+1 : tagSize-1]
-	n := 0
-	for i := range len(tag) {
-		n = n<<4 | strings.IndexByte(digits, tag[i])
-	}
-	return graph.Slot(n)
-}
-
-// ParseEntryKey is the inverse of EntryKey. It returns false for any other key.
-func ParseEntryKey(text string) (g Nonce, k cache.Key, ok bool) {
-	const prefixSize = tagSize + nonceDigits
-	if len(text) <= prefixSize {
-		return 0, k, false
-	}
-
-	k.Slot, g = SlotOfKey(text), Nonce(parseNumber(text[tagSize:prefixSize]))
-	switch text[prefixSize] {
-	case LetterCounts:
-		k.Kind = cache.KindCounts
-	case LetterNewestEdges:
-		k.Kind = cache.KindNewestEdges
-	case LetterBitmap:
-		k.Kind = cache.KindBitmap
-	}
-
-	vertex := text[prefixSize+1:]
-	list := ""
-	if i := strings.IndexAny(vertex, "<>"); i >= 0 {
-		if vertex[i] == '<' {
-			k.Dir = graph.In
-		}
-		vertex, list = vertex[:i], vertex[i+1:]
-	}
-
-	kind, id, _ := strings.Cut(vertex, ".")
-	edge, bitmap, _ := strings.Cut(list, ".")
-	k.Vertex = graph.Vertex{Type: graph.VertexType(parseNumber(kind)), ID: parseNumber(id)}
-	k.Type, k.Block = graph.EdgeType(parseNumber(edge)), parseNumber(bitmap)
-
-	return g, k, k.Kind != 0 && EntryKey(g, &k) == text
 }
