@@ -161,6 +161,15 @@ func (e *InvalidError) WithField(field string) *InvalidError {
 	return &renamed
 }
 
+// PrefixField prepends path and a dot to the field of an *InvalidError. It returns any other error unchanged.
+func PrefixField(path string, err error) error {
+	invalid, ok := errors.AsType[*InvalidError](err)
+	if !ok {
+		return err
+	}
+	return invalid.WithField(path + "." + invalid.Field)
+}
+
 // Invalidf returns an *InvalidError with a formatted message.
 func Invalidf(field, limit, format string, args ...any) error {
 	return &InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}

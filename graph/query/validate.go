@@ -92,10 +92,10 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 	}
 
 	if a, err = normalizeSide(s, &q.A); err != nil {
-		return a, b, prefixField("a", err)
+		return a, b, graph.PrefixField("a", err)
 	}
 	if b, err = normalizeSide(s, &q.B); err != nil {
-		return a, b, prefixField("b", err)
+		return a, b, graph.PrefixField("b", err)
 	}
 
 	shared, err := requireSharedTypes(s, a, b)
@@ -149,13 +149,13 @@ func normalizeManyQuery(s *graph.Schema, q *ManyQuery) (a operand, lists []opera
 	}
 
 	if a, err = normalizeSide(s, &q.A); err != nil {
-		return a, nil, prefixField("a", err)
+		return a, nil, graph.PrefixField("a", err)
 	}
 
 	lists = make([]operand, len(q.Lists))
 	for i, l := range q.Lists {
 		if lists[i], err = normalizeSide(s, &SetSide{List: l, Window: q.Window}); err != nil {
-			return a, nil, prefixField("b", err)
+			return a, nil, graph.PrefixField("b", err)
 		}
 		if lists[i].types, err = requireSharedTypes(s, a, lists[i]); err != nil {
 			return a, nil, err
@@ -180,13 +180,4 @@ func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
 		*n = defaultValue
 	}
 	return nil
-}
-
-// prefixField prepends path to the field name of an InvalidError.
-func prefixField(path string, err error) error {
-	var invalid *graph.InvalidError
-	if !errors.As(err, &invalid) {
-		return err
-	}
-	return invalid.WithField(path + "." + invalid.Field)
 }

@@ -104,7 +104,7 @@ func decodeConsistency(issuer graph.Issuer, c *pb.Consistency) (graph.ReadOption
 	token, err := issuer.Parse(c.GetToken())
 	opts := graph.ReadOptions{Token: token}
 	if err != nil {
-		return opts, prefixField("consistency", err)
+		return opts, graph.PrefixField("consistency", err)
 	}
 
 	switch c.GetLevel() {

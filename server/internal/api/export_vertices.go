@@ -92,7 +92,7 @@ func (sc schemaCodec) decodeVertexTable(req *pb.ExportVerticesRequest) (*vertexT
 func (t *vertexTable) addCountColumn(sc schemaCodec, column int, count *pb.ExportedCount) error {
 	k, err := sc.decodeListKind(count)
 	if err != nil {
-		return prefixField(elementPath("counts", column), err)
+		return graph.PrefixField(elementPath("counts", column), err)
 	}
 	variants, err := sc.SelectVariants(k.def, t.vertexType, k.dir, k.neighbor)
 	if err != nil {

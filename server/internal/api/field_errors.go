@@ -45,15 +45,6 @@ func (p fieldMap) rename(err error) error {
 	return err
 }
 
-// prefixField prepends path to the field of a validation error.
-func prefixField(path string, err error) error {
-	invalidErr, ok := errors.AsType[*graph.InvalidError](err)
-	if !ok {
-		return err
-	}
-	return invalidErr.WithField(path + "." + invalidErr.Field)
-}
-
 // batchSizeError reports an oversized batch. An empty one is valid, and has no results.
 func batchSizeError(field string, n int) error {
 	return graph.Invalidf(field, fmt.Sprintf("at most %d", graph.MaxBatch), "the list has %d elements", n)

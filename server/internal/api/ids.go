@@ -183,7 +183,7 @@ func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (u
 func (sc schemaCodec) decodeVertexID(field string, t graph.VertexType, v *pb.Vertex) (uint64, error) {
 	id, err := sc.decodeID("id", t, v.GetId())
 	if err != nil {
-		return 0, prefixField(field, err)
+		return 0, graph.PrefixField(field, err)
 	}
 	return id, nil
 }
@@ -231,7 +231,7 @@ func (sc schemaCodec) decodeVertices(buf []graph.Vertex, b *pb.VertexBatch) (ver
 		for i, id := range ids {
 			vertices[i] = graph.Vertex{Type: t, ID: id}
 		}
-		return vertices, prefixField("vertices", err)
+		return vertices, graph.PrefixField("vertices", err)
 	case len(b.GetPackedIds()) > 0:
 		return nil, graph.Invalidf("vertices.types", "one type for all packed_ids; use ids for several types",
 			"the list has %d types", len(types))

@@ -231,7 +231,7 @@ func decodeKinds(sc schemaCodec, vertices int, kinds []*pb.ListKind) ([]listKind
 	for j, k := range kinds {
 		var err error
 		if decoded[j], err = sc.decodeListKind(k); err != nil {
-			return nil, prefixField(elementPath("lists", j), err)
+			return nil, graph.PrefixField(elementPath("lists", j), err)
 		}
 	}
 	return decoded, nil

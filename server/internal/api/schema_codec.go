@@ -43,7 +43,7 @@ func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, er
 func (sc schemaCodec) decodeVertex(field string, v *pb.Vertex) (graph.Vertex, error) {
 	t, err := sc.decodeVertexType("type", v.GetType())
 	if err != nil {
-		return graph.Vertex{}, prefixField(field, err)
+		return graph.Vertex{}, graph.PrefixField(field, err)
 	}
 	id, err := sc.decodeVertexID(field, t, v)
 	return graph.Vertex{Type: t, ID: id}, err

@@ -74,11 +74,11 @@ func decodeSetOp(op pb.SetOp) (query.SetOp, error) {
 func (sc schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide, error) {
 	list, err := decodeList(sc, l)
 	if err != nil {
-		return query.SetSide{}, prefixField(field, err)
+		return query.SetSide{}, graph.PrefixField(field, err)
 	}
 	window, err := decodeWindow(l.GetWindow())
 	if err != nil {
-		return query.SetSide{}, prefixField(field, err)
+		return query.SetSide{}, graph.PrefixField(field, err)
 	}
 	return query.SetSide{List: list.ListKey, NeighborType: list.neighbor, Window: window}, nil
 }

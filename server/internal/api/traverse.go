@@ -56,15 +56,15 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 	for i, st := range req.GetSteps() {
 		kind, err := sc.decodeListKind(st)
 		if err != nil {
-			return q, prefixField(elementPath("steps", i), err)
+			return q, graph.PrefixField(elementPath("steps", i), err)
 		}
 
 		step := query.Step{Type: kind.def.ID, Dir: kind.dir, NeighborType: kind.neighbor, Limit: int(st.GetLimit())}
 		if step.Window, err = decodeWindow(st.GetWindow()); err != nil {
-			return q, prefixField(elementPath("steps", i), err)
+			return q, graph.PrefixField(elementPath("steps", i), err)
 		}
 		if step.Order, err = decodeOrder(st.GetOrder()); err != nil {
-			return q, prefixField(elementPath("steps", i), err)
+			return q, graph.PrefixField(elementPath("steps", i), err)
 		}
 		q.Steps = append(q.Steps, step)
 	}

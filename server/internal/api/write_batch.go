@@ -47,7 +47,7 @@ func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
 			continue // The time is ignored.
 		}
 		if err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970); err != nil {
-			return prefixField(elementPath("mutations", i), err)
+			return graph.PrefixField(elementPath("mutations", i), err)
 		}
 	}
 	return nil
@@ -187,7 +187,7 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID, all
 		ms[i] = graph.Mutation{Time: m.GetTime(), Quota: decodeQuota(m.GetQuota()), ID: id, AllowOld: allowOld}
 		ms[i].ID.Ordinal = uint32(i)
 		if err := sc.decodeMutation(&ms[i], m); err != nil {
-			return nil, prefixField(elementPath("mutations", i), err)
+			return nil, graph.PrefixField(elementPath("mutations", i), err)
 		}
 	}
 	return ms, nil

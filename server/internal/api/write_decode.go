@@ -141,7 +141,7 @@ func (r *unresolvedMutation) decodeNames(sc schemaCodec) (*graph.EdgeTypeDef, gr
 	def, src, dst, err := sc.decodeEndpoints(r.edgeType, r.src, r.dst)
 	if err != nil {
 		if m.Op != graph.OpDelete { // Only a delete has its endpoints at the top level of the request.
-			err = prefixField("edge", err)
+			err = graph.PrefixField("edge", err)
 		}
 		return nil, graph.Mutation{}, err
 	}
