@@ -373,7 +373,7 @@ func (m *incident) conflictingJob(j *job) *job {
 	return nil
 }
 
-// reportConflicts warns of the selected jobs that have a conflicting job.
+// reportConflicts warns if the data of a selected job will stay deleted, because another job has deleted it too.
 func (u *Undo) reportConflicts(ctx context.Context) error {
 	var conflicts []*job
 	for _, j := range u.incident.selected {

@@ -271,7 +271,8 @@ func newClusterWaitBalancedCommand(env *cli.Env) *cobra.Command {
 		Use:   "wait-balanced",
 		Short: "Wait until replicas are spread evenly over the nodes",
 		Long: `Wait until replicas are spread evenly over the nodes, and show the moves. The cluster
-rebalances automatically, so interrupting this command does not stop it.`,
+rebalances automatically, so interrupting this command does not stop it. The command waits only
+for voting replicas. To see the read replicas, use "liana cluster status".`,
 		Example: `  liana cluster wait-balanced
   liana cluster wait-balanced --dry-run`,
 		Args: cobra.NoArgs,

@@ -32,7 +32,8 @@ type Marker struct {
 	client lianav1.CountersClient
 	source string
 	refs   []*lianav1.CounterRef
-	// unknown describes an edge type or a metric of the source that the schema lacks, if there is one.
+	// unknown names an edge type or a metric that the migration file uses and the schema lacks. It is empty if the
+	// schema has them all.
 	unknown string
 }
 

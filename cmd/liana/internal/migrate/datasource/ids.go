@@ -102,7 +102,7 @@ func (f idFormat) unwrap(text string) (string, error) {
 	return "", &wrappedIDError{err, text}
 }
 
-// encodings returns every text that the source may have for an ID.
+// encodings returns the forms in which the source may store id: bare, and in each of its wrappers.
 func (f idFormat) encodings(id string) []string {
 	texts := []string{id}
 	for _, w := range f.wrappers {

@@ -39,7 +39,7 @@ const (
 	asKeys
 )
 
-// name formats the name of an option, such as id-wrapper.
+// name spells an option as the user writes it: --id-wrapper as a flag, or id_wrapper as a key in a file.
 func (s optionSyntax) name(option string) string {
 	if s == asKeys {
 		return strings.ReplaceAll(option, "-", "_")

@@ -97,7 +97,7 @@ func equalsAny(operand string, values []string) string {
 	return operand + " IN (" + strings.Join(values, ", ") + ")"
 }
 
-// encodings returns the texts that a column may have for the value in a Filter.
+// encodings returns the forms in which a column may store a Filter's value.
 func (t *Table) encodings(column int, value string) []string {
 	if encodings := t.columns[column].Encodings; encodings != nil {
 		return encodings(value)
