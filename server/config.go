@@ -182,7 +182,8 @@ type HTTPConfig struct {
 	// value `*` allows all origins.
 	CORSOrigins string `yaml:"cors_origins"`
 	// Hosts lists the names that are accepted in the Host header, in addition to `localhost`, IP addresses and the
-	// host of `http_addr`. Health checks and metrics accept any name.
+	// host of `http_addr`. Except on loopback, names without a dot and names in `.internal` are accepted too. With TLS,
+	// and for health checks and metrics, any name is accepted.
 	Hosts string `yaml:"hosts"`
 }
 

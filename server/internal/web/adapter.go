@@ -31,7 +31,7 @@ type Config struct {
 	MaxBodyBytes int
 	// IOTimeout limits the time to read a request body, and the time for each write of a response.
 	IOTimeout time.Duration
-	// Hosts lists the accepted Host names, in addition to localhost and all IP addresses.
+	// Hosts lists the accepted Host names, in addition to those that allowsHost knows to be safe.
 	Hosts []string
 	// Origins lists the allowed CORS origins, such as https://app.example.com. "*" allows all.
 	Origins []string

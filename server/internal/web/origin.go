@@ -15,7 +15,7 @@ import (
 // attacker points their own domain at this server so that a browser treats it as the same origin.
 func (a *Adapter) CheckHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !a.allowsHost(hostname(r.Host)) {
+		if !a.allowsHost(r) {
 			writeError(w, rpcerr.ErrHost)
 			return
 		}
@@ -23,13 +23,39 @@ func (a *Adapter) CheckHost(next http.Handler) http.Handler {
 	})
 }
 
-// allowsHost reports whether host may refer to this server. All IP addresses are allowed because a
-// DNS rebinding attack requires a domain name.
-func (a *Adapter) allowsHost(host string) bool {
+// allowsHost reports whether the Host header of r is a name that an attacker cannot have pointed at this server.
+func (a *Adapter) allowsHost(r *http.Request) bool {
+	// A browser sends no request unless the certificate has the name.
+	if r.TLS != nil {
+		return true
+	}
+
+	// The attack requires a domain name.
+	host := strings.TrimSuffix(strings.ToLower(hostname(r.Host)), ".")
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" {
 		return true
 	}
-	return slices.ContainsFunc(a.cfg.Hosts, func(h string) bool { return strings.EqualFold(h, host) })
+
+	// Deployments give their nodes private names. A machine on the local network can claim such a name too, for
+	// example with LLMNR, so it must not lead to a server that is reachable only through loopback.
+	if isPrivateName(host) && !arrivedOnLoopback(r) {
+		return true
+	}
+
+	return slices.ContainsFunc(a.cfg.Hosts, func(h string) bool {
+		return strings.EqualFold(strings.TrimSuffix(h, "."), host)
+	})
+}
+
+// isPrivateName reports whether host is a name that nobody can register, such as node1 or host.docker.internal.
+func isPrivateName(host string) bool {
+	return !strings.Contains(host, ".") || strings.HasSuffix(host, ".internal")
+}
+
+// arrivedOnLoopback reports whether the server's end of the connection has a loopback address, or an unknown one.
+func arrivedOnLoopback(r *http.Request) bool {
+	addr, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	return !ok || addr.IP.IsLoopback()
 }
 
 // hostname strips the port and IPv6 brackets from a Host header.
