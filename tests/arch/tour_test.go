@@ -23,6 +23,7 @@ var tours = []struct {
 	inRoot      bool
 	minCommands int
 }{
+	{"README.md", false, 3},
 	{"docs/quickstart.md", false, 10},
 	{"docs/api.md", false, 20},
 	{"examples/http.sh", false, 60},
