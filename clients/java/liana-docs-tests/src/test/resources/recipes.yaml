@@ -1,4 +1,9 @@
-vertices: [{name: user}, {name: note}, {name: visitor}]
+vertices: [{name: user}, {name: note}, {name: visitor}, {name: topic}]
 edges:
   - {name: seen, from: visitor, to: note, ttl: 30d}
   - {name: vote, from: user, to: note, labels: one, allowed_labels: [up, down]}
+  - {name: like, from: user, to: note}
+  - {name: block, from: user, to: user}
+  - {name: placeholder, from: user, to: user}
+  - {name: top, from: topic, to: note}
+  - {name: hot, from: topic, to: note}
