@@ -21,7 +21,9 @@ extra:
     - kv/shard/DESIGN.md
     - clients/README.md
     - clients/*/README.md
+    - cmd/lianabench/README.md
     - tests/README.md
+    - tests/e2e/README.md
   # Links to other files lead here. With the standard repo_url, each page would call GitHub's API.
   source_url: https://github.com/lianadb/liana/blob/main/
 
@@ -80,6 +82,7 @@ nav:
       - docs/import.md
       - Clients:
           - Java: clients/java/README.md
+          - Go: clients/go/README.md
           - Python: clients/python/README.md
           - TypeScript: clients/typescript/README.md
   - Operate:
@@ -103,6 +106,8 @@ nav:
       - docs/architecture.md
       - docs/development.md
       - tests/README.md
+      - tests/e2e/README.md
+      - cmd/lianabench/README.md
       - Shards and Raft: kv/shard/DESIGN.md
       - cache/DESIGN.md
       - Client conventions: clients/README.md

@@ -38,7 +38,7 @@ func readFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-const guide = "../../docs/clients.md"
+const guide = "../../clients/go/README.md"
 
 // TestDocumentedRequests sends the requests in the guide and expects the documented responses.
 func TestDocumentedRequests(t *testing.T) {

@@ -1,4 +1,4 @@
-// Likes is the example of a like service in docs/clients.md. Start Liana with "make run", then:
+// Likes is the example of a like service in clients/go/README.md. Start Liana with "make run", then:
 //
 //	go run ./examples/likes
 package main

@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// The application follows docs/clients.md. It runs the client with the oldest supported gRPC and protobuf.
+// The application follows clients/go/README.md. It runs the client with the oldest supported gRPC and protobuf.
 func TestApplicationKeepsItsVersions(t *testing.T) {
 	testenv.Integration(t)
 	dir := t.TempDir()
