@@ -65,6 +65,16 @@ long-dist:
 long-fuzz:
 	$(PLAIN) .ci/fuzz $(FUZZTIME)
 
+# The parts named containers* need cgroup v1, and fail without it. The hosted runners have cgroup v2, so the nightly
+# workflow leaves them out. The test host has no route out, so the build downloads the modules beforehand.
+CONTAINER_TEST = LIANA_CONTAINERS=1 $(FULL_TEST) $(CONTAINER_PKG)
+
+.PHONY: container-deps
+container-deps: build
+	@.ci/deps --long
+long-containers: container-deps
+	$(CONTAINER_TEST) -skip '^TestKubernetes'
+
 # For the parts named race-*, .ci/long sets LIANA_RACE_ALL. They run all tests at their ordinary sizes.
 STORAGE_PKGS = $(filter ./edgelist% ./kv% ./graph%,$(UNIT_PKGS))
 

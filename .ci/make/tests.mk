@@ -10,7 +10,8 @@ E2E_PKG        := ./tests/e2e
 CLI_PKG        := ./cmd/liana/internal/commands
 CLIENT_PKGS    := ./tests/conformance ./tests/conformance/spring
 BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKG) $(SMOKE_PKG) $(CLIENT_PKGS)
-UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS),$(ALL_PKGS))
+CONTAINER_PKG  := ./tests/containers
+UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS) $(CONTAINER_PKG),$(ALL_PKGS))
 
 # test-race covers the concurrent core. test-long runs all other packages with the race detector.
 RACE_PKGS := ./graph/store ./server ./server/node ./kv/shard/... ./kv/pebblekv ./kv/writebehind ./graph/router \

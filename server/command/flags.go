@@ -3,6 +3,7 @@ package command
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -29,7 +30,7 @@ func newConfigCommand() *cobra.Command {
 // withConfig adds the configuration flags to cmd. When cmd runs, it loads and validates the
 // configuration and passes it to action.
 func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Command {
-	defaults := node.DefaultConfig()
+	defaults := defaultConfig()
 	bindFlags(cmd.Flags(), &defaults)
 	path := cmd.Flags().String("config", "",
 		"YAML configuration file (see docs/reference/settings.md); flags override it")
@@ -41,6 +42,20 @@ func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Comma
 		return action(cfg)
 	}
 	return cmd
+}
+
+// defaultConfig returns the default configuration, with the client listeners on $LIANA_LISTEN_HOST if that is set.
+// The image sets it, because nothing outside a container can reach the container's loopback address. The peer
+// address does not change, because it is also the address that other nodes dial.
+func defaultConfig() node.Config {
+	cfg := node.DefaultConfig()
+	if host := os.Getenv("LIANA_LISTEN_HOST"); host != "" {
+		for _, addr := range []*string{&cfg.GRPCAddr, &cfg.HTTPAddr, &cfg.RESPAddr} {
+			_, port, _ := net.SplitHostPort(*addr) // The defaults are valid.
+			*addr = net.JoinHostPort(host, port)
+		}
+	}
+	return cfg
 }
 
 // bindFlags defines flags that set the fields of c. The current values become the defaults.
@@ -87,7 +102,7 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 // loadConfig builds the configuration from three sources, in increasing order of precedence: the
 // defaults, the file at path (if any) and the flags that were set.
 func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error) {
-	cfg = node.DefaultConfig()
+	cfg = defaultConfig()
 	var fileOnly node.Config // the file's settings without the defaults
 	if path != "" {
 		if err := datadir.CheckLocalPath("--config", path); err != nil {

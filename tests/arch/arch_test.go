@@ -175,7 +175,7 @@ var unreachable = []struct {
 var topLevel = []string{
 	"cmd", "graph", "edgelist", "kv", "cache", "server", "proto", // the server and its tools
 	"clients", "deploy", "docs", "examples", "tests",
-	"LICENSE", "README.md", "README.zh-CN.md", "Makefile", "go.mod", "go.sum",
+	"LICENSE", "README.md", "README.zh-CN.md", "Makefile", "Dockerfile", "compose.yaml", "go.mod", "go.sum",
 }
 
 // listedPackage is a package in the output of `go list -json`.
