@@ -17,7 +17,7 @@ import (
 )
 
 // TestRegionSimulation takes simulated clusters with two regions through faults, switches and promotions.
-// docs/development.md describes it.
+// README.md describes it.
 func TestRegionSimulation(t *testing.T) {
 	totals := map[string]int{}
 	simulateSeeds(t, func(t *testing.T, seed int64) (faults int, passed bool) {

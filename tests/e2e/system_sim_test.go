@@ -17,7 +17,7 @@ import (
 )
 
 // TestSimulation runs the model of TestWholeSystem on simulated clusters, where a fault costs only a
-// fraction of a second. docs/development.md explains how to run and extend it.
+// fraction of a second. README.md explains how to run and extend it.
 func TestSimulation(t *testing.T) { simulateSeeds(t, simulateSeed) }
 
 // simulateSeeds runs one seed, or consecutive ones until LIANA_FAULTS faults have passed.

@@ -24,7 +24,7 @@ import (
 
 // TestWholeSystem runs random combinations of client operations, admin operations and faults
 // against real processes, and compares every response and every replica with a model.
-// docs/development.md explains how to run and extend it.
+// README.md explains how to run and extend it.
 func TestWholeSystem(t *testing.T) {
 	testenv.Integration(t)
 	cli := testenv.Binary(t, "liana")
