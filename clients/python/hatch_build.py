@@ -1,4 +1,4 @@
-"""Generates the package liana.v1 from the .proto files of the repository.
+"""Generates the package lianadb.v1 from the .proto files of the repository.
 
 The modules that protoc writes refuse to load with a protobuf or grpcio that is older than protoc, and an old
 grpcio-tools has no wheels for a new Python. So protoc writes only descriptors and type hints, and this hook wraps
@@ -49,7 +49,8 @@ STUB_METHOD = """\
 
 
 def module_of(path: str) -> str:
-    return path.removesuffix(".proto").replace("/", ".") + "_pb2"
+    """Returns the module of a .proto file. An unrelated project on PyPI owns the import name "liana"."""
+    return path.removesuffix(".proto").replace("liana/", "lianadb/").replace("/", ".") + "_pb2"
 
 
 def remove_http_annotations(file: FileDescriptorProto, hints: Path) -> None:
@@ -85,7 +86,7 @@ class GenerateStubs(BuildHookInterface):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         root = Path(self.root)
         source, include = root / "src", root.parent.parent / "proto"
-        output = source / "liana" / "v1"
+        output = source / "lianadb" / "v1"
         if (root / "PKG-INFO").exists():
             return  # A source distribution already contains the generated code.
 
@@ -96,9 +97,13 @@ class GenerateStubs(BuildHookInterface):
         shutil.rmtree(output, ignore_errors=True)
         with tempfile.TemporaryDirectory() as directory:
             encoded = Path(directory) / "descriptors"
-            options = [f"-I{include}", f"--pyi_out={source}", f"--descriptor_set_out={encoded}"]
+            options = [f"-I{include}", f"--pyi_out={directory}", f"--descriptor_set_out={encoded}"]
             subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *options, *files], check=True)
             descriptors = FileDescriptorSet.FromString(encoded.read_bytes())
+
+            output.mkdir()
+            for hints in Path(directory).glob("liana/v1/*.pyi"):
+                (output / hints.name).write_text(hints.read_text().replace("from liana.v1 ", "from lianadb.v1 "))
 
         for file in descriptors.file:
             name = Path(file.name).stem

@@ -5,9 +5,9 @@
 
 import sys
 
-import liana
+import lianadb
 
-with liana.Client(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7400") as client:
+with lianadb.Client(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7400") as client:
     # A session lets a user see their own writes, on any node.
     session = client.session()
     for note in (21, 22, 23):
@@ -29,5 +29,5 @@ with liana.Client(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7400") as cli
 
     try:
         session.add_edge("user:301", "likes", "note:21")
-    except liana.InvalidError as error:
+    except lianadb.InvalidError as error:
         print("rejected:", error.reason, error.metadata["field"])

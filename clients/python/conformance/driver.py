@@ -18,28 +18,28 @@ from typing import Any, TypeVar
 
 from exercises import EXERCISES
 
-import liana
+import lianadb
 
 T = TypeVar("T")
 Json = dict[str, Any]
-AnyClient = liana.Client | liana.AsyncClient
+AnyClient = lianadb.Client | lianadb.AsyncClient
 
 KINDS: dict[type[Exception], str] = {
-    liana.InvalidError: "invalid",
-    liana.NotFoundError: "not_found",
-    liana.QuotaExceededError: "quota_exceeded",
-    liana.ConditionFailedError: "condition_failed",
-    liana.ListFullError: "list_full",
-    liana.LabelLimitError: "label_limit",
-    liana.WriteTooOldError: "write_too_old",
-    liana.VertexInactiveError: "vertex_inactive",
-    liana.VertexBusyError: "vertex_busy",
-    liana.ChangesTrimmedError: "changes_trimmed",
-    liana.UnauthorizedError: "unauthorized",
-    liana.UnavailableError: "unavailable",
-    liana.OutcomeUnknownError: "outcome_unknown",
-    liana.InversePendingError: "inverse_pending",
-    liana.WrongClusterError: "wrong_cluster",
+    lianadb.InvalidError: "invalid",
+    lianadb.NotFoundError: "not_found",
+    lianadb.QuotaExceededError: "quota_exceeded",
+    lianadb.ConditionFailedError: "condition_failed",
+    lianadb.ListFullError: "list_full",
+    lianadb.LabelLimitError: "label_limit",
+    lianadb.WriteTooOldError: "write_too_old",
+    lianadb.VertexInactiveError: "vertex_inactive",
+    lianadb.VertexBusyError: "vertex_busy",
+    lianadb.ChangesTrimmedError: "changes_trimmed",
+    lianadb.UnauthorizedError: "unauthorized",
+    lianadb.UnavailableError: "unavailable",
+    lianadb.OutcomeUnknownError: "outcome_unknown",
+    lianadb.InversePendingError: "inverse_pending",
+    lianadb.WrongClusterError: "wrong_cluster",
 }
 
 
@@ -66,25 +66,25 @@ def with_count(response: Json, count: int | None) -> Json:
     return response if count is None else {**response, "count": str(count)}
 
 
-def with_quota(response: Json, quota: liana.QuotaStatus | liana.QuotaExceededError | None) -> Json:
+def with_quota(response: Json, quota: lianadb.QuotaStatus | lianadb.QuotaExceededError | None) -> Json:
     if quota is None:
         return response
     return {**response, "quota": {"remaining": quota.remaining, "reset_at": quota.reset_at.isoformat()}}
 
 
-def quota_of(fields: Json) -> liana.Quota:
-    return liana.Quota(fields["name"], fields["limit"], timedelta(seconds=fields["period_seconds"]))
+def quota_of(fields: Json) -> lianadb.Quota:
+    return lianadb.Quota(fields["name"], fields["limit"], timedelta(seconds=fields["period_seconds"]))
 
 
 def update_of(r: Json) -> Json:
-    mask = [liana.EdgeField[name] for name in r.get("update_mask", [])]
+    mask = [lianadb.EdgeField[name] for name in r.get("update_mask", [])]
     return {"properties": r.get("properties"), "update_mask": mask or None}
 
 
-def dump_error(error: liana.LianaError) -> str:
-    if isinstance(error, liana.BatchError):
+def dump_error(error: lianadb.LianaError) -> str:
+    if isinstance(error, lianadb.BatchError):
         return repr((error.results, {i: dump_error(item) for i, item in error.errors.items()}))
-    if isinstance(error, liana.VerticesRejectedError):
+    if isinstance(error, lianadb.VerticesRejectedError):
         return repr(error.job)
     return repr((error, error.metadata))
 
@@ -94,7 +94,7 @@ async def first_result(result: Any) -> object:
     if not isinstance(result, (Iterator, AsyncIterator)):
         return await value(result)
     async for item in each(result):
-        if not isinstance(item, liana.ChangeBatch) or item.changes:
+        if not isinstance(item, lianadb.ChangeBatch) or item.changes:
             return item
     return None
 
@@ -127,10 +127,10 @@ class Driver:
     async def handle(self, request: Json) -> None:
         try:
             response = await self.execute(request)
-        except liana.LianaError as e:
+        except lianadb.LianaError as e:
             kind = next((name for cls, name in KINDS.items() if isinstance(e, cls)), "other")
             error = {"kind": kind, "reason": e.reason, "message": e.message, "metadata": e.metadata}
-            response = {"error": with_quota(error, e if isinstance(e, liana.QuotaExceededError) else None)}
+            response = {"error": with_quota(error, e if isinstance(e, lianadb.QuotaExceededError) else None)}
         except Exception as e:
             response = {"error": {"kind": "other", "message": repr(e)}}
         self.reply(request, response)
@@ -139,8 +139,8 @@ class Driver:
         name, session = r.get("client", ""), r.get("session", "")
         match r["op"]:
             case "connect":
-                tls = liana.TLS(ca=Path(r["ca_file"]).read_bytes()) if r.get("ca_file") else None  # noqa: ASYNC240
-                cls = liana.Client if self.blocking else liana.AsyncClient
+                tls = lianadb.TLS(ca=Path(r["ca_file"]).read_bytes()) if r.get("ca_file") else None  # noqa: ASYNC240
+                cls = lianadb.Client if self.blocking else lianadb.AsyncClient
                 options: Json = {"tls": tls, "api_key": r.get("api_key")}
                 options["max_staleness"] = timedelta(milliseconds=r.get("max_staleness_ms", 0))
                 if r.get("max_waiting_calls"):
@@ -206,7 +206,7 @@ class Driver:
             case "mutate":
                 return await self.mutate(c, r.get("mutations") or [], r.get("as_import", False))
             case "incr_batch":
-                increments = [liana.Increment(v, metric, int(r["delta"])) for v in r["vertices"]]
+                increments = [lianadb.Increment(v, metric, int(r["delta"])) for v in r["vertices"]]
                 return await self.write_batch(lambda: c.batch_incr_by(increments))
             case "incr":
                 result = await value(c.incr_by(vertex, metric, int(r.get("delta") or 0), quota=quota))
@@ -234,20 +234,20 @@ class Driver:
         failed = False
         try:
             job = await value(getattr(c, method + "_vertices")(vertices))
-        except liana.VerticesRejectedError as e:
+        except lianadb.VerticesRejectedError as e:
             job, failed = e.job, True
         await value(c.wait_for_jobs(job.unfinished))
         return {"results": [f"{item.vertex} {item.reason}" for item in job.rejected], "failed": failed}
 
     async def mutate(self, c: Any, items: list[Json], as_import: bool) -> Json:
-        mutations = [liana.Mutation(m["op"], m["src"], m["type"], m["dst"], **update_of(m)) for m in items]
+        mutations = [lianadb.Mutation(m["op"], m["src"], m["type"], m["dst"], **update_of(m)) for m in items]
         return await self.write_batch(lambda: c.mutate_edges(mutations, as_import=as_import))
 
     async def write_batch(self, write: Callable[[], Any]) -> Json:
         outcomes, failed = {}, False
         try:
             results = dict(enumerate(await value(write())))
-        except liana.BatchError as e:
+        except lianadb.BatchError as e:
             results, failed = e.results, True
             outcomes = {i: error.reason for i, error in e.errors.items()}
         for i, result in results.items():
@@ -260,7 +260,7 @@ class Driver:
         for call in EXERCISES[name]:
             try:
                 dumps.append(repr(await first_result(call(getattr(c, name)))))
-            except liana.LianaError as e:
+            except lianadb.LianaError as e:
                 dumps.append(dump_error(e))
         return "\n".join(dumps)
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-import liana
+import lianadb
 
 Options = dict[str, Any]
 
@@ -13,17 +13,17 @@ USER, NOTE = "user:1", "note:2"
 VERTICES = [USER, NOTE, "user:3"]
 EDGE = (USER, "like", NOTE)
 ID_LISTS: list[list[int | str]] = [[1], ["a"]]
-QUOTA = liana.Quota("daily", 5, timedelta(days=1), timedelta(hours=8))
-CONDITIONS = [liana.Condition("block", reverse=True, absent=True)]
-WINDOW = liana.Window(TIME, TIME + timedelta(days=1), allow_1970=True)
-KIND = liana.ListKind("like", incoming=True, neighbor_type="user", label="heart")
+QUOTA = lianadb.Quota("daily", 5, timedelta(days=1), timedelta(hours=8))
+CONDITIONS = [lianadb.Condition("block", reverse=True, absent=True)]
+WINDOW = lianadb.Window(TIME, TIME + timedelta(days=1), allow_1970=True)
+KIND = lianadb.ListKind("like", incoming=True, neighbor_type="user", label="heart")
 
 DETAILS: Options = {"properties": {"via": "web"}, "time": TIME, "expire_at": TIME}
 BATCH: Options = {"request_id": "r", "wait_for_inverse": False, "allow_1970": True}
 WRITE: Options = {**BATCH, "conditions": CONDITIONS, "return_count": True}
 FILTER: Options = {"incoming": True, "neighbor_type": "user", "window": WINDOW}
 PAGE: Options = {
-    **FILTER, "label": "heart", "order": liana.Order.OLDEST_FIRST, "page_size": 5, "skip": 2, "omit_details": True,
+    **FILTER, "label": "heart", "order": lianadb.Order.OLDEST_FIRST, "page_size": 5, "skip": 2, "omit_details": True,
 }
 INCREMENT: Options = {"delta": 2, "min": 1, "max": 9, "expire_at": TIME, "quota": QUOTA, "receipt": "order"}
 COUNTERS: list[Options] = [{"vertex": NOTE, "metric": "views"}, {"key": "k"}, {"key": b"\xff"}]
@@ -32,15 +32,15 @@ FEED: Options = {
     "top_labels": {KIND: 2}, "newest_neighbors": {KIND: 2},
 }
 WATCH: Options = {
-    "until_caught_up": True, "kinds": [liana.ChangeKind.EDGE_ADDED], "edge_types": ["like"], "vertex_types": ["note"],
+    "until_caught_up": True, "kinds": [lianadb.ChangeKind.EDGE_ADDED], "edge_types": ["like"], "vertex_types": ["note"],
     "vertex": NOTE, "heartbeat": timedelta(seconds=1),
 }
 
-LIST = liana.EdgeList(NOTE, "like", **FILTER)
-STEP = liana.Step("like", order=liana.Order.OLDEST_FIRST, limit=5, **FILTER)
-MUTATION = liana.Mutation("add", *EDGE, labels=["heart"], quota=QUOTA, conditions=CONDITIONS, **DETAILS)
-MASK = [liana.EdgeField.TIME]
-UPDATE = liana.Mutation("update", *EDGE, update_mask=MASK)
+LIST = lianadb.EdgeList(NOTE, "like", **FILTER)
+STEP = lianadb.Step("like", order=lianadb.Order.OLDEST_FIRST, limit=5, **FILTER)
+MUTATION = lianadb.Mutation("add", *EDGE, labels=["heart"], quota=QUOTA, conditions=CONDITIONS, **DETAILS)
+MASK = [lianadb.EdgeField.TIME]
+UPDATE = lianadb.Mutation("update", *EDGE, update_mask=MASK)
 IMPORT: Options = {"request_id": "r", "as_import": True}
 
 
@@ -65,8 +65,8 @@ EXERCISES = {
     "get_vertices": [call("note", ids, **FEED) for ids in ID_LISTS],
     "get_ranking": [call("top", 5)],
     "traverse": [call(USER, [STEP], depth=2, limit=5, max_edges=9)],
-    "combine_lists": [call(liana.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9, page_token="p")],
-    "members": [call(liana.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9)],
+    "combine_lists": [call(lianadb.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9, page_token="p")],
+    "members": [call(lianadb.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9)],
     "intersect_many": [call(LIST, "note", ids, "like", incoming=True, window=WINDOW, max_edges=9) for ids in ID_LISTS],
     "delete_vertex": [call(USER)],
     "hide_vertex": [call(USER)],
@@ -79,9 +79,9 @@ EXERCISES = {
     "get_vertex_jobs": [call(VERTICES)],
     "list_jobs": [call()],
     "incr_by": [call(request_id="r", **counter, **INCREMENT) for counter in COUNTERS],
-    "batch_incr_by": [call([liana.Increment(**counter, **INCREMENT) for counter in COUNTERS], **IMPORT)],
+    "batch_incr_by": [call([lianadb.Increment(**counter, **INCREMENT) for counter in COUNTERS], **IMPORT)],
     "get_counter": [call(**counter) for counter in COUNTERS],
-    "get_counters": [call([liana.CounterRef(**counter) for counter in COUNTERS])],
+    "get_counters": [call([lianadb.CounterRef(**counter) for counter in COUNTERS])],
     "get_metrics": [call(NOTE, ["views"])],
     "set_counter": [call(value=3, expire_at=TIME, **IMPORT, **counter) for counter in COUNTERS],
     "delete_counter": [call(**IMPORT, **counter) for counter in COUNTERS],

@@ -12,13 +12,13 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-import liana
+import lianadb
 
 WORKERS, CALLS = 4, 20
 
 faulthandler.register(signal.SIGALRM, chain=True)
 signal.alarm(100)
-client, async_client = liana.Client(sys.argv[1]), liana.AsyncClient(sys.argv[1])
+client, async_client = lianadb.Client(sys.argv[1]), lianadb.AsyncClient(sys.argv[1])
 stop, watching = threading.Event(), threading.Event()
 
 

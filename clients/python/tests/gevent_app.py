@@ -15,18 +15,18 @@ import sys
 
 import gevent
 
-import liana
+import lianadb
 
 CALLS = 40
 
 paused_addr, paused_pid, healthy_addr = sys.argv[1], int(sys.argv[2]), sys.argv[3]
-clients = [liana.Client(paused_addr) for _ in range(12)]
-both = liana.Client([paused_addr, healthy_addr])
+clients = [lianadb.Client(paused_addr) for _ in range(12)]
+both = lianadb.Client([paused_addr, healthy_addr])
 for client in clients:
     client.get_counter(key="k")
 while both.incr_by(key="marker") and not clients[0].linearizable().get_counter(key="marker"):
     both.close()  # Try again until the writes of this client go to the server that will be paused.
-    both = liana.Client([paused_addr, healthy_addr])
+    both = lianadb.Client([paused_addr, healthy_addr])
 watch = clients[0].watch(edge_types=["like"])
 next(watch)
 

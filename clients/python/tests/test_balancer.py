@@ -2,10 +2,10 @@ import itertools
 
 import pytest
 
-import liana
-from liana import pb
-from liana._balancer import Balancer, HedgePolicy, Member
-from liana.testing import Server
+import lianadb
+from lianadb import pb
+from lianadb._balancer import Balancer, HedgePolicy, Member
+from lianadb.testing import Server
 
 
 @pytest.fixture
@@ -53,7 +53,7 @@ def test_the_hedge_delay_follows_the_latency_and_reads_earn_hedges() -> None:
 
 
 def test_a_write_finds_the_leader(liana_server: Server) -> None:
-    with liana.Client(liana_server.addr) as client:
+    with lianadb.Client(liana_server.addr) as client:
         pool = client._transport.pool
         unlike = pb.DeleteEdgeRequest(src=pb.Vertex(id="1"), type="like")
         client.add_edge("user:1", "like", "note:1")  # Its hint covers only one of the two shards.

@@ -6,8 +6,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 
-import liana
-from liana._call import STALL_TICKS, Call, CallLimit
+import lianadb
+from lianadb._call import STALL_TICKS, Call, CallLimit
 
 
 def full_limit(holds_threads: bool = False) -> tuple[CallLimit, list[Call]]:
@@ -35,7 +35,7 @@ def test_the_limit_applies_only_while_the_client_is_stalled() -> None:
     limit.enter(Call(math.inf))
 
     advance(limit, 1)
-    with pytest.raises(liana.UnavailableError, match="max_waiting_calls"):
+    with pytest.raises(lianadb.UnavailableError, match="max_waiting_calls"):
         limit.enter(Call(math.inf))
 
     limit.answered()
@@ -50,13 +50,13 @@ def test_threads_above_the_limit_take_turns_until_the_client_stalls() -> None:
         first.result()
 
         advance(limit, STALL_TICKS)
-        with pytest.raises(liana.UnavailableError, match="TOO_MANY_WAITING_CALLS"):
+        with pytest.raises(lianadb.UnavailableError, match="TOO_MANY_WAITING_CALLS"):
             second.result()
 
 
 def test_a_queued_call_ends_at_its_deadline() -> None:
     limit, _ = full_limit(holds_threads=True)
-    with pytest.raises(liana.UnavailableError, match="TOO_MANY_WAITING_CALLS"):
+    with pytest.raises(lianadb.UnavailableError, match="TOO_MANY_WAITING_CALLS"):
         limit.enter(Call(time.monotonic() + 0.01))
 
 

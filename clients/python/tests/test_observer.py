@@ -10,14 +10,14 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-import liana
-from liana._node import Metadata, Node
-from liana.testing import Server
+import lianadb
+from lianadb._node import Metadata, Node
+from lianadb.testing import Server
 
 
 def test_opentelemetry_example(liana_server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     readme = (Path(__file__).parent.parent / "README.md").read_text()
-    example: dict[str, Any] = {"liana": liana}
+    example: dict[str, Any] = {"lianadb": lianadb}
     exec(re.findall(r"```python\n(import contextlib.*?)```", readme, re.DOTALL)[0], example)
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -29,12 +29,12 @@ def test_opentelemetry_example(liana_server: Server, monkeypatch: pytest.MonkeyP
         return ()
 
     async def read_missing_edge() -> None:
-        async with liana.AsyncClient(liana_server.addr, observer=example["observe"], multiplex=False) as client:
-            with pytest.raises(liana.NotFoundError):
+        async with lianadb.AsyncClient(liana_server.addr, observer=example["observe"], multiplex=False) as client:
+            with pytest.raises(lianadb.NotFoundError):
                 await client.get_edge("user:1", "like", "note:2")
 
     monkeypatch.setattr(Node, "metadata_with", record)
-    client = liana.Client(liana_server.addr, observer=example["observe"])
+    client = lianadb.Client(liana_server.addr, observer=example["observe"])
     with client, tracer.start_as_current_span("handler") as handler:
         watch = client.watch()
         next(watch)
@@ -55,14 +55,14 @@ def test_observer_cannot_change_a_result(liana_server: Server, caplog: pytest.Lo
     def faulty(method: str) -> Iterator[str]:
         if method.endswith("/Get"):
             raise RuntimeError("at the start")
-        with contextlib.suppress(liana.LianaError):
+        with contextlib.suppress(lianadb.LianaError):
             yield "not\nvalid"
             raise RuntimeError("at the end")
 
-    with liana.Client(liana_server.addr, observer=faulty) as client:
+    with lianadb.Client(liana_server.addr, observer=faulty) as client:
         assert client.get_counter(key="k") == 0
         assert client.incr_by(key="k").value == 1
-        with pytest.raises(liana.NotFoundError):
+        with pytest.raises(lianadb.NotFoundError):
             client.get_edge("user:1", "like", "note:1")
     for text in ("at the start", "at the end", "printable ASCII"):
         assert text in caplog.text
@@ -80,7 +80,7 @@ def test_observer_sees_a_cancellation() -> None:
             raise
 
     async def cancel() -> None:
-        async with liana.AsyncClient("127.0.0.1:1", observer=observe) as client:
+        async with lianadb.AsyncClient("127.0.0.1:1", observer=observe) as client:
             with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(client.incr_by(key="k"), 0.01)
             assert not client._transport.pool.limit.pending

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-import liana
-from liana.testing import Server
+import lianadb
+from lianadb.testing import Server
 
 THREADS = 32
 
@@ -21,7 +21,7 @@ THREADS = 32
 class Site(HTTPServer):
     request_queue_size = 1024
 
-    def __init__(self, client: liana.Client) -> None:
+    def __init__(self, client: lianadb.Client) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.client = client
         self.pool = ThreadPoolExecutor(THREADS)
@@ -44,8 +44,8 @@ class Handler(BaseHTTPRequestHandler):
         try:
             if self.path != "/about":
                 self.server.client.add_edge(("user", self.path[1:]), "like", "note:1")
-        except liana.LianaError as error:
-            status = {liana.UnavailableError: 503, liana.OutcomeUnknownError: 504}.get(type(error), 500)
+        except lianadb.LianaError as error:
+            status = {lianadb.UnavailableError: 503, lianadb.OutcomeUnknownError: 504}.get(type(error), 500)
             self.server.errors.add(str(error))
         self.send_response_only(status)
         self.end_headers()
@@ -57,7 +57,7 @@ def status_of(connection: socket.socket) -> int:
 
 
 @pytest.fixture
-def site(liana_client: liana.Client) -> Iterator[Site]:
+def site(liana_client: lianadb.Client) -> Iterator[Site]:
     with Site(liana_client) as server:
         threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
         yield server

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from liana.testing import Server
+from lianadb.testing import Server
 
 ROOT = Path(__file__).parent.parent
 
@@ -55,14 +55,14 @@ def test_forked_workers_take_new_writer_ids(
 def test_fork_without_grpc_support_is_an_error(liana_server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "0")
     program = """
-import os, signal, sys, liana
-client = liana.Client(sys.argv[1])
+import os, signal, sys, lianadb
+client = lianadb.Client(sys.argv[1])
 client.incr_by(key="k")
 if os.fork() == 0:
     signal.alarm(30)
     try:
         client.incr_by(key="k")
-    except liana.LianaError as error:
+    except lianadb.LianaError as error:
         print(error, flush=True)
     os._exit(0)
 os.wait()
@@ -72,11 +72,11 @@ os.wait()
 
 def test_open_streams_do_not_prevent_exit(liana_server: Server) -> None:
     program = """
-import asyncio, sys, liana
-blocking = liana.Client(sys.argv[1]).watch()
+import asyncio, sys, lianadb
+blocking = lianadb.Client(sys.argv[1]).watch()
 next(blocking)
 async def main():
-    client = liana.AsyncClient(sys.argv[1])
+    client = lianadb.AsyncClient(sys.argv[1])
     watch = client.watch()
     await anext(watch)
     waiting = asyncio.ensure_future(anext(watch))
@@ -96,10 +96,10 @@ def test_gevent_without_grpc_support_is_an_error() -> None:
     program = """
 from gevent import monkey
 monkey.patch_all()
-import liana
+import lianadb
 try:
-    liana.Client("127.0.0.1:1").incr_by(key="k")
-except liana.LianaError as error:
+    lianadb.Client("127.0.0.1:1").incr_by(key="k")
+except lianadb.LianaError as error:
     print(error)
 """
     assert "init_gevent()" in run("-c", program)
@@ -107,14 +107,14 @@ except liana.LianaError as error:
 
 def test_googleapis_is_neither_needed_nor_in_conflict() -> None:
     program = """
-import sys, liana, liana.v1.admin_pb2_grpc
+import sys, lianadb, lianadb.v1.admin_pb2_grpc
 assert not {"google.api.annotations_pb2", "google.rpc.status_pb2"} & set(sys.modules)
 from google.api import annotations_pb2
 from google.rpc import error_details_pb2 as details, status_pb2
 status = status_pb2.Status(code=8, message="busy")
 status.details.add().Pack(details.ErrorInfo(reason="OVERLOADED", domain="liana.dev", metadata={"a": "b"}))
 status.details.add().Pack(details.RetryInfo(retry_delay={"seconds": 1, "nanos": 5000}))
-error = liana._errors.from_status(status.SerializeToString())
+error = lianadb._errors.from_status(status.SerializeToString())
 print(error, error.code.name, error.metadata, error.retry_after)
 """
     assert run("-c", program) == "busy (OVERLOADED) RESOURCE_EXHAUSTED {'a': 'b'} 0:00:01.000005\n"
@@ -122,10 +122,10 @@ print(error, error.code.name, error.metadata, error.retry_after)
 
 def test_modules_have_no_import_cycle() -> None:
     imports = {}
-    for path in (ROOT / "src/liana").glob("*.py"):
-        module = f"liana.{path.stem}".removesuffix(".__init__")
+    for path in (ROOT / "src/lianadb").glob("*.py"):
+        module = f"lianadb.{path.stem}".removesuffix(".__init__")
         # Indented imports count too, such as those under TYPE_CHECKING.
         names = re.findall(r"^\s*(?:from|import) ([\w.]+)", path.read_text(), re.MULTILINE)
-        imports[module] = [importlib.util.resolve_name(name, "liana") for name in names]
-    assert "liana._client" in imports["liana"]
+        imports[module] = [importlib.util.resolve_name(name, "lianadb") for name in names]
+    assert "lianadb._client" in imports["lianadb"]
     graphlib.TopologicalSorter(imports).prepare()

@@ -7,19 +7,19 @@ import grpc
 import pytest
 from google.protobuf.message import Message
 
-import liana
-from liana import pb, rpc
-from liana._call import Call
-from liana._errors import Code, invalid, new_error, unavailable
-from liana._session import MAX_TOKEN_BYTES, Tracker
-from liana._transport import Transport
+import lianadb
+from lianadb import pb, rpc
+from lianadb._call import Call
+from lianadb._errors import Code, invalid, new_error, unavailable
+from lianadb._session import MAX_TOKEN_BYTES, Tracker
+from lianadb._transport import Transport
 
 
 class Script(Transport):
     """Returns the given results in order, and records the requests."""
 
-    def __init__(self, *results: Message | liana.LianaError | None) -> None:
-        self.client = liana.Client("127.0.0.1:1")
+    def __init__(self, *results: Message | lianadb.LianaError | None) -> None:
+        self.client = lianadb.Client("127.0.0.1:1")
         super().__init__(self.client._transport.pool)
         self.client._transport = self
         self.results = list(results)
@@ -31,7 +31,7 @@ class Script(Transport):
         return result.SerializeToString() if isinstance(result, Message) else result
 
 
-def rejection(reason: str, **metadata: str) -> liana.LianaError:
+def rejection(reason: str, **metadata: str) -> lianadb.LianaError:
     return new_error("rejected", reason, Code.FAILED_PRECONDITION, metadata)
 
 
@@ -41,8 +41,8 @@ def outcomes(*values: pb.Outcome) -> pb.MutateEdgesResponse:
     return pb.MutateEdgesResponse(outcomes=values, errors=errors)
 
 
-def likes(*users: int) -> list[liana.Mutation]:
-    return [liana.Mutation("add", ("user", user), "like", "note:1") for user in users]
+def likes(*users: int) -> list[lianadb.Mutation]:
+    return [lianadb.Mutation("add", ("user", user), "like", "note:1") for user in users]
 
 
 def test_retry_keeps_the_sequence_and_reports_its_age() -> None:
@@ -57,14 +57,14 @@ def test_retry_keeps_the_sequence_and_reports_its_age() -> None:
 @pytest.mark.parametrize(
     ("first", "second", "expected"),
     [
-        (unavailable("lost"), rejection("VERTEX_HIDDEN"), liana.OutcomeUnknownError),
-        (unavailable("lost"), rejection("QUOTA_EXCEEDED"), liana.QuotaExceededError),
-        (unavailable("refused", sent=False), rejection("VERTEX_HIDDEN"), liana.VertexInactiveError),
-        (rejection("INVERSE_PENDING"), rejection("VERTEX_HIDDEN"), liana.InversePendingError),
-        (unavailable("lost"), invalid("token", "damaged"), liana.OutcomeUnknownError),
+        (unavailable("lost"), rejection("VERTEX_HIDDEN"), lianadb.OutcomeUnknownError),
+        (unavailable("lost"), rejection("QUOTA_EXCEEDED"), lianadb.QuotaExceededError),
+        (unavailable("refused", sent=False), rejection("VERTEX_HIDDEN"), lianadb.VertexInactiveError),
+        (rejection("INVERSE_PENDING"), rejection("VERTEX_HIDDEN"), lianadb.InversePendingError),
+        (unavailable("lost"), invalid("token", "damaged"), lianadb.OutcomeUnknownError),
     ],
 )
-def test_error_covers_all_attempts(first: liana.LianaError, second: liana.LianaError, expected: Any) -> None:
+def test_error_covers_all_attempts(first: lianadb.LianaError, second: lianadb.LianaError, expected: Any) -> None:
     with pytest.raises(expected):
         Script(first, second).client.session("cookie").add_edge("user:1", "like", "note:1")
 
@@ -87,7 +87,7 @@ def test_interrupted_response_is_retried(code: Code) -> None:
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
     try:
-        with liana.Client(f"127.0.0.1:{port}") as client:
+        with lianadb.Client(f"127.0.0.1:{port}") as client:
             client.incr_by(key="k")
             assert len(list(client.watch(until_caught_up=True))) == 1
     finally:
@@ -105,7 +105,7 @@ def test_batch_keeps_the_quota_of_each_item() -> None:
     for i in (0, 1):
         first.quotas[i].CopyFrom(pb.QuotaStatus(remaining=2, reset_at=7))
     last = outcomes(pb.FAILED, pb.FAILED, pb.CHANGED)
-    with pytest.raises(liana.BatchError) as caught:
+    with pytest.raises(lianadb.BatchError) as caught:
         Script(first, last, rejection("FORBIDDEN")).client.mutate_edges(likes(1, 2, 3))
     results, errors = caught.value.results, caught.value.errors
     assert (results[0].quota.remaining, results[2].quota) == (2, None)
@@ -113,21 +113,21 @@ def test_batch_keeps_the_quota_of_each_item() -> None:
 
 
 def test_empty_update_mask_is_not_sent() -> None:
-    with pytest.raises(liana.InvalidError, match="update_mask"):
+    with pytest.raises(lianadb.InvalidError, match="update_mask"):
         Script().client.update_edge("user:1", "like", "note:1", update_mask=[])
 
 
 def test_batch_is_not_reordered() -> None:
-    with pytest.raises(liana.BatchError) as caught:
+    with pytest.raises(lianadb.BatchError) as caught:
         Script(outcomes(pb.FAILED, pb.CHANGED)).client.mutate_edges(likes(1, 1))
-    assert {i: type(error) for i, error in caught.value.errors.items()} == {0: liana.UnavailableError}
+    assert {i: type(error) for i, error in caught.value.errors.items()} == {0: lianadb.UnavailableError}
 
 
 def test_session_replaces_a_damaged_token() -> None:
     pending = rejection("INVERSE_PENDING", token="pending")
     script = Script(invalid("token", "damaged"), pending, rejection("VERTEX_HIDDEN"))
     session = script.client.session("cookie")
-    with pytest.raises(liana.InversePendingError):
+    with pytest.raises(lianadb.InversePendingError):
         session.add_edge("user:1", "like", "note:1")
     assert [(r.token, r.writer.sequence) for r in script.requests] == [("cookie", 1), (".", 2), (".", 2)]
     assert session.token == "pending"

@@ -8,8 +8,8 @@ from typing import Any
 import grpc
 from google.protobuf.message import DecodeError
 
-import liana.pb as pb
-from liana._status import ErrorInfo, RetryInfo, Status
+import lianadb.pb as pb
+from lianadb._status import ErrorInfo, RetryInfo, Status
 
 Code = grpc.StatusCode
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)

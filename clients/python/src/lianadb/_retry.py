@@ -1,4 +1,4 @@
-"""The retry rules, which follow those of the Go client. See liana._transport for how these generators wait."""
+"""The retry rules, which follow those of the Go client. See lianadb._transport for how these generators wait."""
 
 import enum
 import random
@@ -9,14 +9,14 @@ from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import DecodeError
 
-import liana.pb as pb
-import liana.rpc as rpc
-from liana._call import Call
-from liana._errors import (
+import lianadb.pb as pb
+import lianadb.rpc as rpc
+from lianadb._call import Call
+from lianadb._errors import (
     BatchError, Code, LianaError, OutcomeUnknownError, ambiguous, conclusive, item_error, temporary, unavailable,
 )
-from liana._results import change_batch_of
-from liana._transport import Steps, Transport
+from lianadb._results import change_batch_of
+from lianadb._transport import Steps, Transport
 
 T = TypeVar("T")
 

@@ -29,13 +29,13 @@ from collections.abc import Sequence
 
 import grpc
 
-import liana._gevent as _gevent
-import liana.pb as pb
-from liana._balancer import Balancer, HedgePolicy
-from liana._call import CallLimit
-from liana._errors import ClosedError, Code, LianaError, invalid, unavailable
-from liana._node import CLOSE_AFTER_TICKS, PROBE_AFTER_TICKS, TICK, TLS, Address, Node, Stream, Witness
-from liana._routes import RouteTable
+import lianadb._gevent as _gevent
+import lianadb.pb as pb
+from lianadb._balancer import Balancer, HedgePolicy
+from lianadb._call import CallLimit
+from lianadb._errors import ClosedError, Code, LianaError, invalid, unavailable
+from lianadb._node import CLOSE_AFTER_TICKS, PROBE_AFTER_TICKS, TICK, TLS, Address, Node, Stream, Witness
+from lianadb._routes import RouteTable
 
 # If no node responds, the local network may be down. A node's count of silent ticks then stops here, so that all
 # nodes have time to respond when the network recovers.

@@ -1,4 +1,4 @@
-"""A channel to one address, with its health probes and streams. See liana._pool for how they detect failures."""
+"""A channel to one address, with its health probes and streams. See lianadb._pool for how they detect failures."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any, NamedTuple, Protocol
 
 import grpc
 
-import liana._gevent as _gevent
-from liana._balancer import Member
-from liana._errors import Code, LianaError, from_call, unavailable
+import lianadb._gevent as _gevent
+from lianadb._balancer import Member
+from lianadb._errors import Code, LianaError, from_call, unavailable
 
 TICK = 0.125
 PROBE_AFTER_TICKS = 3
@@ -55,7 +55,7 @@ class Address(NamedTuple):
 
 
 class CallStream(Protocol):
-    """The interface of liana._mux.Multiplexer."""
+    """The interface of lianadb._mux.Multiplexer."""
 
     loop: asyncio.AbstractEventLoop
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from liana import Client
-from liana.testing import Server
+from lianadb import Client
+from lianadb.testing import Server
 
 
 @pytest.fixture

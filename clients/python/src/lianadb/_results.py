@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Literal
 
-import liana.pb as pb
-from liana._errors import EPOCH, LianaError
-from liana._types import ListKind, Vertex
+import lianadb.pb as pb
+from lianadb._errors import EPOCH, LianaError
+from lianadb._types import ListKind, Vertex
 
 
 class _OpenEnum(enum.Enum):

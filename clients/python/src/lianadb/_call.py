@@ -5,8 +5,8 @@ import contextlib
 import queue
 import time
 
-from liana._errors import Code, UnavailableError
-from liana._node import PROBE_AFTER_TICKS, TICK, Node
+from lianadb._errors import Code, UnavailableError
+from lianadb._node import PROBE_AFTER_TICKS, TICK, Node
 
 STALL_TICKS = 8
 

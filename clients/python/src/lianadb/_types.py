@@ -8,8 +8,8 @@ from dataclasses import KW_ONLY, dataclass
 from datetime import datetime, timedelta
 from typing import Any, Literal, NamedTuple
 
-import liana.pb as pb
-from liana._errors import EPOCH, invalid
+import lianadb.pb as pb
+from lianadb._errors import EPOCH, invalid
 
 # A vertex is "type:id", a pair of a type and an ID such as a Vertex, or a message.
 VertexLike = str | tuple[str, int | str] | pb.Vertex
@@ -286,7 +286,7 @@ def to_update_mask(fields: Sequence[EdgeField] | None) -> list[str] | None:
         return None
     # The server would take an empty mask for the populated fields.
     if not fields or not all(isinstance(field, EdgeField) for field in fields):
-        raise invalid("update_mask", "must list at least one liana.EdgeField; pass None for the populated fields")
+        raise invalid("update_mask", "must list at least one lianadb.EdgeField; pass None for the populated fields")
     return [field.name for field in fields]
 
 

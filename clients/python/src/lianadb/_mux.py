@@ -13,9 +13,9 @@ from typing import Any
 import grpc
 from google.protobuf.message import DecodeError
 
-from liana._errors import Code, from_call, from_status, unavailable
-from liana._node import Node, Result
-from liana.v1.multiplexer_pb2 import CallFrame
+from lianadb._errors import Code, from_call, from_status, unavailable
+from lianadb._node import Node, Result
+from lianadb.v1.multiplexer_pb2 import CallFrame
 
 MAX_REQUEST_BYTES = 32 << 10
 FULL_FRAME_BYTES = 24 << 10  # One more request keeps a frame below the server's limit of 60 KiB.

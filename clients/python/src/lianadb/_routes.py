@@ -2,7 +2,7 @@
 
 from typing import Any, Generic, TypeVar
 
-import liana.pb as pb
+import lianadb.pb as pb
 
 N = TypeVar("N")
 

@@ -15,12 +15,12 @@ from typing import Any, TypeVar
 
 import grpc
 
-from liana._call import Call
-from liana._errors import Code, LianaError, from_call, unavailable
-from liana._mux import Multiplexer, post, resolve
-from liana._node import Node, Result, Stream
-from liana._pool import Pool
-from liana.rpc import Method
+from lianadb._call import Call
+from lianadb._errors import Code, LianaError, from_call, unavailable
+from lianadb._mux import Multiplexer, post, resolve
+from lianadb._node import Node, Result, Stream
+from lianadb._pool import Pool
+from lianadb.rpc import Method
 
 T = TypeVar("T")
 Steps = Generator[Any, Any, T]

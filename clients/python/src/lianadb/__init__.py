@@ -1,27 +1,27 @@
 """A client for Liana, with load balancing, failover, safe retries and sessions.
 
-    with liana.Client("127.0.0.1:7400") as client:
+    with lianadb.Client("127.0.0.1:7400") as client:
         client.add_edge("user:42", "like", "note:7")
 """
 
-import liana.pb as pb
-import liana.rpc as rpc
-from liana._client import AsyncClient, Client
-from liana._errors import (
+import lianadb.pb as pb
+import lianadb.rpc as rpc
+from lianadb._client import AsyncClient, Client
+from lianadb._errors import (
     BatchError, ChangesTrimmedError, ClosedError, ConditionFailedError, InvalidError, InversePendingError,
     LabelLimitError, LianaError, ListFullError, NotFoundError, OutcomeUnknownError, QuotaExceededError,
     UnauthorizedError, UnavailableError, VertexBusyError, VertexInactiveError, WriteTooOldError, WrongClusterError,
 )
-from liana._node import TLS
-from liana._observer import CallObserver
-from liana._results import (
+from lianadb._node import TLS
+from lianadb._observer import CallObserver
+from lianadb._results import (
     Backfill, Cause, Change, ChangeBatch, ChangeKind, Counter, DropJob, Edge, EdgeDetails, EdgeLookups, EdgePage, Feed,
     IncrResult, Intersection, Jobs, LabelCounts, MemberPage, MutationResult, QuotaStatus, RankedVertex, Ranking,
     ReachedVertex, RejectedVertex, SetMember, ToggleResult, Traversal, TraversalLimit, Truncation, VertexJob,
     VertexState, VerticesRejectedError, WriteResult,
 )
-from liana._session import COOKIE_NAME
-from liana._types import (
+from lianadb._session import COOKIE_NAME
+from lianadb._types import (
     Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, Vertex,
     VertexLike, Window,
 )

@@ -1,4 +1,4 @@
-"""The blocking and asyncio clients. Each method is written once, as a generator; see liana._transport."""
+"""The blocking and asyncio clients. Each method is written once, as a generator; see lianadb._transport."""
 
 from __future__ import annotations
 
@@ -10,31 +10,31 @@ from datetime import datetime, timedelta
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
-import liana._retry as _retry
-import liana.pb as pb
-import liana.rpc as rpc
-from liana._call import Call
-from liana._errors import BatchError, Code, InvalidError, LianaError, WrongClusterError, invalid, unavailable
-from liana._node import TLS
-from liana._observer import CallObserver, observe
-from liana._pool import Pool
-from liana._results import (
+import lianadb._retry as _retry
+import lianadb.pb as pb
+import lianadb.rpc as rpc
+from lianadb._call import Call
+from lianadb._errors import BatchError, Code, InvalidError, LianaError, WrongClusterError, invalid, unavailable
+from lianadb._node import TLS
+from lianadb._observer import CallObserver, observe
+from lianadb._pool import Pool
+from lianadb._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
     MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Traversal, VertexJob, VerticesRejectedError,
     WriteResult, absent_edges, count_of, counter_of, details_by_row, edge_of, edge_page_of, incr_results_of, job_of,
     jobs_of, label_counts_of, lookups_of, member_of, member_page_of, mutation_results_of, neighbors_of, quota_of,
     ranking_of, top_labels_of, traversal_of, vertex_of,
 )
-from liana._retry import Emit
-from liana._session import Tracker
-from liana._transport import AsyncTransport, Steps, Transport
-from liana._types import (
+from lianadb._retry import Emit
+from lianadb._session import Tracker
+from lianadb._transport import AsyncTransport, Steps, Transport
+from lianadb._types import (
     Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, Vertex,
     VertexLike, Window, set_ids, split_vertex, to_batch, to_cause, to_conditions, to_counter, to_direction, to_edge,
     to_edge_list, to_increment, to_list, to_list_kind, to_list_tops, to_micros, to_mutation, to_quota, to_step,
     to_uniform_batch, to_units, to_update_mask, to_vertex, to_wait, to_window,
 )
-from liana.rpc import Request, Response
+from lianadb.rpc import Request, Response
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -844,7 +844,7 @@ class Client(_BaseClient):
         super().__init__(Transport(pool), timeout, max_staleness, observer)
 
     def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
-        """Calls any method in `liana.rpc`, with retries and the session. It does not modify the request."""
+        """Calls any method in `lianadb.rpc`, with retries and the session. It does not modify the request."""
         return self._run(self._call_copy(method, request))
 
     def close(self) -> None:
@@ -895,7 +895,7 @@ class AsyncClient(_BaseClient):
         super().__init__(AsyncTransport(pool, multiplex), timeout, max_staleness, observer)
 
     async def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
-        """Calls any method in `liana.rpc`, with retries and the session. It does not modify the request."""
+        """Calls any method in `lianadb.rpc`, with retries and the session. It does not modify the request."""
         return await self._run(self._call_copy(method, request))
 
     async def close(self) -> None:

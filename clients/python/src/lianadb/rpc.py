@@ -4,7 +4,7 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
-import liana.pb as pb
+import lianadb.pb as pb
 
 Request = TypeVar("Request", bound=Message)
 Response = TypeVar("Response", bound=Message)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager
 from typing import Any, TypeVar
 
-from liana._call import Call
+from lianadb._call import Call
 
 T = TypeVar("T")
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 CallObserver = Callable[[str], AbstractContextManager[str | None]]
 
 _TRACEPARENT = re.compile(r"[!-~]{1,128}")
-_log = logging.getLogger("liana")
+_log = logging.getLogger("lianadb")
 
 
 def observe(observer: CallObserver, path: str, call: Call, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
