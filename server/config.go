@@ -21,7 +21,8 @@ import (
 // docs/reference/settings.md.
 type Config struct {
 	// GRPCAddr is the listen address of the gRPC API, as `host:port`. In any listen address, port 0 picks a free
-	// port.
+	// port. The environment variable `LIANA_LISTEN_HOST` replaces the default host of this address, `http_addr` and
+	// `resp_addr`. The container image sets it to `0.0.0.0`.
 	GRPCAddr string `yaml:"grpc_addr"`
 	// HTTPAddr is the listen address of the JSON API, the console, health checks, metrics and profiles.
 	HTTPAddr string `yaml:"http_addr"`
@@ -265,7 +266,7 @@ func (c Config) validateAddrs() error {
 			errs = append(errs,
 				fmt.Errorf("%s: %s can be reached from other machines; "+
 					"configure a TLS certificate (see docs/security.md),"+
-					" listen on 127.0.0.1, or use --insecure on a trusted network", a.field, a.addr))
+					` or add --insecure on a trusted network, as in "start --insecure"`, a.field, a.addr))
 		case port != 0 && taken[a.addr] != "":
 			errs = append(errs, fmt.Errorf("%s: %s is already used by %s", a.field, a.addr, taken[a.addr]))
 		}

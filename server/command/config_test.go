@@ -23,7 +23,7 @@ func TestFlagsOverrideFileAndDefaults(t *testing.T) {
 	file := testenv.WriteFile(t, "liana.yaml",
 		"shards: 8\nlog_level: debug\nlimits:\n  max_calls: 7\nstorage:\n  change_log_age: 3h\n")
 	var got node.Config
-	cmd := withConfig(&cobra.Command{}, func(cfg node.Config) error {
+	cmd := withConfig(&cobra.Command{}, node.DefaultConfig(), func(cfg node.Config) error {
 		got = cfg
 		return nil
 	})

@@ -21,7 +21,7 @@ func newConfigCommand() *cobra.Command {
 		Example: "  lianad config > liana.yaml\n  lianad config --config liana.yaml --shards 8",
 		Args:    noArguments,
 	}
-	return withConfig(cmd, func(cfg node.Config) error {
+	return withConfig(cmd, startDefaults(), func(cfg node.Config) error {
 		enc := yaml.NewEncoder(cmd.OutOrStdout())
 		return errors.Join(enc.Encode(cfg), enc.Close())
 	})
@@ -29,13 +29,13 @@ func newConfigCommand() *cobra.Command {
 
 // withConfig adds the configuration flags to cmd. When cmd runs, it loads and validates the
 // configuration and passes it to action.
-func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Command {
-	defaults := defaultConfig()
-	bindFlags(cmd.Flags(), &defaults)
+func withConfig(cmd *cobra.Command, defaults node.Config, action func(node.Config) error) *cobra.Command {
+	parsed := defaults
+	bindFlags(cmd.Flags(), &parsed)
 	path := cmd.Flags().String("config", "",
 		"YAML configuration file (see docs/reference/settings.md); flags override it")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		cfg, err := loadConfig(*path, cmd.Flags())
+		cfg, err := loadConfig(defaults, *path, cmd.Flags())
 		if err != nil {
 			return node.ConfigError{Err: err}
 		}
@@ -44,12 +44,14 @@ func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Comma
 	return cmd
 }
 
-// defaultConfig returns the default configuration, with the client listeners on $LIANA_LISTEN_HOST if that is set.
+const listenHostEnv = "LIANA_LISTEN_HOST"
+
+// startDefaults returns the default configuration, with the client listeners on $LIANA_LISTEN_HOST if that is set.
 // The image sets it, because nothing outside a container can reach the container's loopback address. The peer
 // address does not change, because it is also the address that other nodes dial.
-func defaultConfig() node.Config {
+func startDefaults() node.Config {
 	cfg := node.DefaultConfig()
-	if host := os.Getenv("LIANA_LISTEN_HOST"); host != "" {
+	if host := os.Getenv(listenHostEnv); host != "" {
 		for _, addr := range []*string{&cfg.GRPCAddr, &cfg.HTTPAddr, &cfg.RESPAddr} {
 			_, port, _ := net.SplitHostPort(*addr) // The defaults are valid.
 			*addr = net.JoinHostPort(host, port)
@@ -101,8 +103,8 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 
 // loadConfig builds the configuration from three sources, in increasing order of precedence: the
 // defaults, the file at path (if any) and the flags that were set.
-func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error) {
-	cfg = defaultConfig()
+func loadConfig(defaults node.Config, path string, parsed *pflag.FlagSet) (cfg node.Config, err error) {
+	cfg = defaults
 	var fileOnly node.Config // the file's settings without the defaults
 	if path != "" {
 		if err := datadir.CheckLocalPath("--config", path); err != nil {

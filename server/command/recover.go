@@ -27,7 +27,8 @@ lost node returns afterward, run "changes". If the only replica of a shard has a
 
 // withDataDir makes cmd lock the configured data directory and call action on it.
 func withDataDir(host node.Host, cmd *cobra.Command, action func(*recovery.Dir) error) *cobra.Command {
-	return withConfig(cmd, func(cfg node.Config) error {
+	// These commands do not listen, so the image's listen host must not make them ask for --insecure.
+	return withConfig(cmd, node.DefaultConfig(), func(cfg node.Config) error {
 		cfg.LogLevel = "warn"
 		cfg.Host = processHost(host, node.NewLogger(cfg, cmd.ErrOrStderr()))
 		dir, err := recovery.Open(cfg, cmd.OutOrStdout())

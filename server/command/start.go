@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -21,6 +22,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/grpclog"
 
+	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -54,7 +56,7 @@ Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
   lianad start --config tls.yaml --peer-addr web1:7403 --roles gateway --join db1:7403,db2:7403,db3:7403`,
 		Args: noArguments,
 	}
-	return withConfig(cmd, func(cfg node.Config) error {
+	return withConfig(cmd, startDefaults(), func(cfg node.Config) error {
 		signals := make(chan os.Signal, 2)
 		signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 		defer signal.Stop(signals)
@@ -66,6 +68,12 @@ Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
 		budget := cfg.MemoryBudget()
 		log.Info("memory budget", "memory", budget.Total)
 		defer budget.TuneGC()()
+
+		// A file that "lianad config" wrote outside a container has loopback addresses.
+		if server.IsLoopback(cfg.GRPCAddr) && !server.IsLoopback(startDefaults().GRPCAddr) {
+			log.Warn("clients outside this container cannot connect; "+
+				"remove grpc_addr, http_addr and resp_addr from the flags and the file", "grpc_addr", cfg.GRPCAddr)
+		}
 
 		return supervise(cfg.StopTimeout, signals, log, func(ctx context.Context, stopping func()) error {
 			return runNode(ctx, stopping, cfg, cmd.OutOrStdout())
@@ -182,6 +190,7 @@ func printHints(w io.Writer, info node.Info, useTLS bool) {
 		return
 	}
 
+	info.GRPCAddr, info.HTTPAddr = dialAddr(info.GRPCAddr), dialAddr(info.HTTPAddr)
 	if useTLS {
 		fmt.Fprintf(w, "\n  Console: https://%s/console/\n", info.HTTPAddr)
 		return
@@ -197,6 +206,14 @@ func printHints(w io.Writer, info node.Info, useTLS bool) {
            %[1]s edge list note:7 liked_by%[2]s`, cli, addrFlag)
 	}
 	fmt.Fprintf(w, "\n  Console: http://%s/console/\n", info.HTTPAddr)
+}
+
+// dialAddr replaces the wildcard in a listen address with the loopback address, which a browser can open.
+func dialAddr(addr string) string {
+	if host, port, _ := net.SplitHostPort(addr); net.ParseIP(host).IsUnspecified() {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return addr
 }
 
 // findCLI returns the name by which the user can run the liana command, or "" if there is none. "make run" starts
