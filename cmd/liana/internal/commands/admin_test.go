@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
 )
 
 func TestSchemaAndStatus(t *testing.T) {
@@ -27,6 +28,18 @@ func TestSchemaAndStatus(t *testing.T) {
 		}
 	}
 	runJSON(t, new(lianav1.GetStatusResponse), "status", "--addr", addr)
+}
+
+func TestStatusReady(t *testing.T) {
+	addr := startEmptyNode(t, func(*node.Config) {}).addr
+	probe := func() int { return liana("status", "--ready", "--addr", addr).code }
+	if code := probe(); code != 1 {
+		t.Errorf("got the exit code %d for a node without a cluster, want 1", code)
+	}
+
+	mustRun(t, "cluster", "init", "--addr", addr)
+	mustRun(t, "key", "create", "ops", "--role", "admin", "--addr", addr)
+	poll.Until(t, "the probe succeeds without a key", func() bool { return probe() == 0 })
 }
 
 func TestCheckExitCodes(t *testing.T) {

@@ -1,10 +1,13 @@
 package admin
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -12,13 +15,18 @@ import (
 
 // NewStatusCommand returns the command "liana status".
 func NewStatusCommand(env *cli.Env) *cobra.Command {
-	return &cobra.Command{
+	var readyOnly bool
+	cmd := &cobra.Command{
 		Use:     "status",
 		Short:   "Show the health of the cluster and the shards of one node",
 		Long:    healthHelp,
 		Example: "  liana status\n  liana status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if readyOnly {
+				return checkReady(cmd.Context(), env)
+			}
+
 			resp, err := env.Admin().GetStatus(cmd.Context(), new(lianav1.GetStatusRequest))
 			if err != nil {
 				return err
@@ -29,6 +37,22 @@ func NewStatusCommand(env *cli.Env) *cobra.Command {
 			return healthExit(resp.GetHealth())
 		},
 	}
+	cmd.Flags().BoolVar(&readyOnly, "ready", false,
+		"print no report, and exit with code 0 if the node is ready for requests; this needs no API key")
+	return cmd
+}
+
+// checkReady is the health check of a container, whose image has no other program that could ask the node. The
+// full report does not suit that purpose, because it needs a key and fails for a degraded cluster.
+func checkReady(ctx context.Context, env *cli.Env) error {
+	resp, err := healthpb.NewHealthClient(&env.Conn).Check(ctx, new(healthpb.HealthCheckRequest))
+	if err != nil {
+		return err
+	}
+	if resp.GetStatus() != healthpb.HealthCheckResponse_SERVING {
+		return errors.New(`the node is not ready; "liana status" gives the reason`)
+	}
+	return nil
 }
 
 func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
