@@ -1,4 +1,4 @@
-// Command manifests validates the Helm chart and the Compose file in deploy with the parsers of
+// Command manifests validates the Helm chart in deploy and the Compose file with the parsers of
 // those projects. It is a separate module, so that Liana does not depend on them.
 package main
 
@@ -26,7 +26,7 @@ func main() {
 	dir := os.Args[1]
 	err := errors.Join(
 		chart(filepath.Join(dir, "helm")),
-		checked(filepath.Join(dir, "compose.yaml"), compose),
+		checked(filepath.Join(dir, "..", "compose.yaml"), compose),
 	)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -59,9 +59,7 @@ func chart(dir string) error {
 				return err
 			}
 
-			// A release cannot have these objects, and the linter rejects the generated name of the restore.
-			const manual = "restore.enabled=true,backup.location=s3://backups,recover.pod=liana-storage-0"
-			objects, err := helm("template", "liana", dir, "--values", file, "--set", manual)
+			objects, err := helm("template", "liana", dir, "--values", file, "--set", "recover.pod=liana-storage-0")
 			if err != nil {
 				return err
 			}

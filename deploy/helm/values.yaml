@@ -1,18 +1,14 @@
-# This chart is experimental, because it has not run on real Kubernetes nodes. See
+# This chart is experimental, because it has run on only one Kubernetes node. See
 # deploy/README.md for usage. The chart creates no Secrets. It refers to existing ones in the
 # release's namespace.
 
 image:
-  # Required. Build the image with `make image` and push it to your registry. In the packaged chart
+  # Required. Build the image with `docker build` and push it to your registry. In the packaged chart
   # of a release, the tag defaults to the version of that release.
   repository: ""
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: [] # names of Secrets
-
-# Whether the first `helm install` creates an empty cluster. Set it to false to restore a backup
-# instead. Upgrades, rollbacks and `helm template` never create a cluster.
-init: true
 
 # These two settings apply only when the cluster is created. Later, use `liana cluster replication`
 # and `liana cluster split`. The cluster also splits shards automatically.
@@ -31,7 +27,7 @@ requireZones: false
 # The region of all pods of this release. See "Regions" in deploy/README.md.
 region: ""
 # The peer addresses (host:port) of the storage pods in other regions. If there are any, this release
-# joins their cluster, and never creates one.
+# joins their cluster.
 join: []
 
 # The three Secrets below are required unless insecure is true. Without them, traffic is not
@@ -40,8 +36,7 @@ insecure: false
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt for the client ports. The certificate must be valid for
-  # <Service>.<namespace>.svc, <Service>-gateway.<namespace>.svc,
-  # <Service>-storage-0.<Service>-storage.<namespace>.svc and localhost.
+  # localhost, <Service>.<namespace>.svc, and any other name that clients use.
   clientSecret: ""
   # A Secret with tls.crt, tls.key and ca.crt for mutual TLS between nodes. The certificate must be
   # valid for liana-node, as both a server and a client.
@@ -109,7 +104,10 @@ gateway:
   memory: 1Gi
   memoryPercent: 80
   cpu: {request: "1", limit: ""}
-  config: {}
+  config:
+    # The Service chooses a gateway for each connection. This age limits how long a new gateway stays
+    # idle, and how long a client stays with one that cannot reach the storage pods.
+    limits: {max_connection_age: 20s}
   env: []
   envFrom: []
   secretMounts: []
@@ -122,8 +120,7 @@ gateway:
   priorityClassName: ""
   serviceAccountName: ""
 
-# The Service that clients use. It selects the gateways, as does the headless Service with the
-# suffix -gateway.
+# The Service that clients use. It selects the gateways.
 service:
   type: ClusterIP
   annotations: {}
@@ -140,6 +137,10 @@ networkPolicy:
   clients: []
 
 # The backup service. It archives all changes, and creates, verifies and prunes backups.
+#
+# For restore and undo, the storage pods also get endpoint, region and credentialsSecret, and
+# serviceAccountName unless they have their own. If the bucket needs env or secretMounts, set those
+# under storage too.
 backup:
   enabled: false
   location: "" # s3://BUCKET/PREFIX
@@ -155,7 +156,7 @@ backup:
   credentialsSecret: ""
   serviceAccountName: ""
   # The source of a volume with room for an uncompressed backup, such as {ephemeral: ...}. Each backup
-  # is verified there, and a restore is prepared there. The default is an emptyDir.
+  # is verified there. The default is an emptyDir.
   scratchVolume: {}
   env: []
   secretMounts: []
@@ -165,16 +166,8 @@ backup:
   nodeSelector: {}
   tolerations: []
 
-# The next two sections render objects that are not part of the release, so only `helm template`
-# accepts them. See "Restore" and "Recover" in deploy/README.md.
-
-# A Job that creates the cluster from backup.location, with the pod settings of the backup service.
-restore:
-  enabled: false
-  backup: "" # the name of a backup; empty selects the latest recoverable moment
-  toTime: "" # the value of liana restore --to-time
-
-# A pod in which to run `lianad recover`.
+# A pod in which to run `lianad recover`. It is not part of the release, so only `helm template`
+# accepts this value. See "Recover" in deploy/README.md.
 recover:
   pod: "" # the name of the storage pod whose volume it mounts
 

@@ -19,6 +19,14 @@ func TestDefaultChangeLogIsLimitedBySize(t *testing.T) {
 	}
 }
 
+func TestRequiredZoneMustBeSet(t *testing.T) {
+	c := DefaultConfig()
+	c.Cluster.RequireZone = true
+	if err := c.Validate(); err == nil || !strings.Contains(err.Error(), "cluster.require_zone is set") {
+		t.Errorf("got %v, want an error that names cluster.require_zone", err)
+	}
+}
+
 func TestEmptyFileKeepsDefaults(t *testing.T) {
 	c := DefaultConfig()
 	if err := c.DecodeYAML([]byte("# nothing\n")); err != nil || !reflect.DeepEqual(c, DefaultConfig()) {

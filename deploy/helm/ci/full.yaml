@@ -1,4 +1,4 @@
-# This file enables every feature. TestHelmChartRunsACluster starts processes with it.
+# This file enables every feature.
 image: {repository: liana, tag: test, pullSecrets: [registry]}
 shards: 2
 tls: {clientSecret: client-tls, peerSecret: peer-tls}

@@ -14,30 +14,12 @@
 {{- end }}
 
 {{/*
-liana.firstPodHost is the host name at which a Job creates the cluster. Unlike liana.host, it resolves while no
-pod is ready. The certificate in tls.clientSecret must contain it too.
+liana.dnsNames takes a list of the root context and the name of a Service or a pod within the namespace.
+It returns the comma-separated names that resolve to it.
 */}}
-{{- define "liana.firstPodHost" -}}
-{{ include "liana.name" . }}-storage-0.{{ include "liana.name" . }}-storage.{{ .Release.Namespace }}.svc
-{{- end }}
-
-{{/*
-liana.createsCluster is not empty if this is the first installation of a release that has no cluster to join.
-
-.Release.IsInstall is not enough, because it is also true whenever a tool renders the chart with helm template.
-Only a real installation gets a result from lookup, even if the list has no items. The claims of an
-uninstalled release show that it has had a cluster.
-*/}}
-{{- define "liana.createsCluster" -}}
-{{- if and .Values.init .Release.IsInstall (not .Values.join) -}}
-  {{- with lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" -}}
-    {{- $isFirst := true -}}
-    {{- range .items -}}
-      {{- $isFirst = and $isFirst (not (hasPrefix (printf "data-%s-storage-" (include "liana.name" $)) .metadata.name)) -}}
-    {{- end -}}
-    {{- ternary "true" "" $isFirst -}}
-  {{- end -}}
-{{- end -}}
+{{- define "liana.dnsNames" -}}
+{{- $qualified := printf "%s.%s" (last .) (first .).Release.Namespace -}}
+{{ last . }},{{ $qualified }},{{ $qualified }}.svc,{{ $qualified }}.svc.{{ (first .).Values.clusterDomain }}
 {{- end }}
 
 {{- define "liana.labels" -}}
@@ -108,11 +90,21 @@ securityContext: {{ toJson .Values.securityContext }}
     items: [{key: {{ index . 2 | quote }}, path: {{ index . 3 }}}]
 {{- end }}
 
+{{/* liana.bucketEnv is the YAML list of the variables with which the liana command finds the backups. */}}
+{{- define "liana.bucketEnv" -}}
+{{- with .Values.backup.endpoint }}
+- {name: AWS_ENDPOINT_URL_S3, value: {{ quote . }}}
+{{- end }}
+{{- with .Values.backup.region }}
+- {name: AWS_REGION, value: {{ quote . }}}
+{{- end }}
+{{- end }}
+
 {{/* liana.validate checks the rules that involve several values. */}}
 {{- define "liana.validate" -}}
 {{- $v := .Values -}}
 {{- if not (and $v.image.repository $v.image.tag) -}}
-  {{- fail "image.repository and image.tag are required; build the image with make image" -}}
+  {{- fail "image.repository and image.tag are required; build the image with docker build, and push it to your registry" -}}
 {{- end -}}
 {{- if not (or $v.insecure (and $v.tls.clientSecret $v.tls.peerSecret $v.auth.adminKeySecret.name)) -}}
   {{- fail "tls.clientSecret, tls.peerSecret and auth.adminKeySecret.name are required; on a trusted network, set insecure=true instead" -}}
@@ -138,12 +130,12 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- if and (not $v.redis.addrs) (or $v.redis.tls $v.redis.passwordSecret.name) -}}
   {{- fail "redis.addrs is required if other redis values are set" -}}
 {{- end -}}
-{{- if and (or $v.backup.enabled $v.restore.enabled) (not $v.backup.location) -}}
-  {{- fail "backup.location is required if backup.enabled or restore.enabled is true; use s3://BUCKET/PREFIX" -}}
+{{- if and $v.backup.enabled (not $v.backup.location) -}}
+  {{- fail "backup.location is required if backup.enabled is true; use s3://BUCKET/PREFIX" -}}
 {{- end -}}
-{{- /* A later upgrade or rollback would repeat a restore that is part of the release. */ -}}
-{{- if and (or $v.restore.enabled $v.recover.pod) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
-  {{- fail `restore.enabled and recover.pod are only for helm template; see "Restore" and "Recover" in deploy/README.md` -}}
+{{- /* As a part of the release, the pod would outlast the recovery and keep its claim from being deleted. */ -}}
+{{- if and $v.recover.pod (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
+  {{- fail `recover.pod is only for helm template; see "Recover" in deploy/README.md` -}}
 {{- end -}}
 {{- if and $v.backup.enabled $v.auth.adminKeySecret.name (not $v.backup.keySecret.name) -}}
   {{- fail "backup.keySecret.name is required, because the backup service needs an API key with the backup role" -}}

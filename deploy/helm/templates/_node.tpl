@@ -1,6 +1,6 @@
 {{/* The templates in this file take a list of the root context and a role: storage or gateway. */}}
 
-{{/* liana.config is the configuration file of a role, without cluster.join. */}}
+{{/* liana.config is the configuration file of a role, without the settings that list the storage pods. */}}
 {{- define "liana.config" -}}
 {{- $root := first . -}}
 {{- $role := last . -}}
@@ -11,7 +11,7 @@
   "data_dir" "storage.volume" "memory" "storage.memory or gateway.memory" "shards" "shards" "schema" "schema"
   "insecure" "insecure" "tls" "tls.clientSecret" "auth.admin_key_file" "auth.adminKeySecret"
   "grpc_addr" "" "http_addr" "" "resp_addr" "" "peer_addr" "" "cluster.join" "join" "cluster.roles" ""
-  "cluster.await_init" "init" "cluster.region" "region" "cluster.zone" "" "cluster.require_zone" "requireZones"
+  "cluster.await_init" "" "cluster.region" "region" "cluster.zone" "" "cluster.require_zone" "requireZones"
   "cluster.replication" "replication" "cluster.tls" "tls.peerSecret" "redis.addrs" "redis.addrs" -}}
 {{- range $key, $replacement := $managed -}}
   {{- $path := splitList "." $key -}}
@@ -20,10 +20,7 @@
   {{- end -}}
 {{- end -}}
 
-{{- $name := include "liana.name" $root -}}
-{{- $host := include "liana.host" $root -}}
-{{- $hosts := list $name (trimSuffix ".svc" $host) $host (printf "%s.%s" $host $v.clusterDomain) (dig "http" "hosts" "" $config) -}}
-{{- $own := dict "insecure" $v.insecure "http" (dict "hosts" (compact $hosts | join ",")) -}}
+{{- $own := dict "insecure" $v.insecure -}}
 {{- if $v.tls.clientSecret -}}
   {{- $_ := set $own "tls" (dict "cert" "/etc/liana/client-tls/tls.crt" "key" "/etc/liana/client-tls/tls.key") -}}
 {{- end -}}
@@ -104,8 +101,8 @@
 {{- end }}
 
 {{/*
-liana.checksum changes if the pods of a role must restart. It omits cluster.join, so that scaling restarts
-nothing, and the schema, which only creates a cluster.
+liana.checksum changes if the pods of a role must restart. It omits the lists of pods, so that scaling
+restarts nothing, and the schema, which only creates a cluster.
 */}}
 {{- define "liana.checksum" -}}
 {{- $node := get (first .).Values (last .) -}}
@@ -129,8 +126,27 @@ metadata:
 {{- $isStorage := eq $role "storage" -}}
 {{- $secrets := concat $v.secretMounts $node.secretMounts | uniq -}}
 {{- $scheme := empty $v.tls.clientSecret | ternary "HTTP" "HTTPS" -}}
+{{- $settings := omit $node "topologySpreadConstraints" -}}
+{{- $env := concat $v.env $node.env -}}
+{{- $envFrom := concat $v.envFrom $node.envFrom -}}
+
+{{- /* Operators run their commands in a storage pod, so it needs temporary files and access to the backups. */ -}}
+{{- if $isStorage -}}
+  {{- $env = concat (list (dict "name" "TMPDIR" "value" "/data")) (include "liana.bucketEnv" $root | fromYamlArray) $env -}}
+  {{- $_ := set $settings "serviceAccountName" ($node.serviceAccountName | default $v.backup.serviceAccountName) -}}
+  {{- /* The Secret is optional, because a node must be able to start without it. */ -}}
+  {{- with $v.backup.credentialsSecret -}}
+    {{- $envFrom = concat (list (dict "secretRef" (dict "name" . "optional" true))) $envFrom -}}
+  {{- end -}}
+{{- end -}}
+
+{{- /* Server-side apply rejects a repeated variable, so only the last one of each name is kept. */ -}}
+{{- $lastIndex := dict -}}
+{{- range $i, $variable := $env -}}
+  {{- $_ := set $lastIndex $variable.name $i -}}
+{{- end -}}
 spec:
-  {{- include "liana.podSettings" (list $root (omit $node "topologySpreadConstraints")) | nindent 2 }}
+  {{- include "liana.podSettings" (list $root $settings) | nindent 2 }}
   topologySpreadConstraints: {{ include "liana.spread" . }}
   terminationGracePeriodSeconds: 60
   affinity: {{ include "liana.affinity" . }}
@@ -174,10 +190,12 @@ spec:
         {{- if $v.auth.adminKeySecret.name }}
         - {name: LIANA_KEY_FILE, value: /etc/liana/admin-key/key}
         {{- end }}
-        {{- range concat $v.env $node.env }}
-        - {{ toJson . }}
+        {{- range $i, $variable := $env }}
+        {{- if eq $i (get $lastIndex $variable.name) }}
+        - {{ toJson $variable }}
         {{- end }}
-      {{- with concat $v.envFrom $node.envFrom }}
+        {{- end }}
+      {{- with $envFrom }}
       envFrom: {{ toJson . }}
       {{- end }}
       ports:
@@ -196,8 +214,15 @@ spec:
       {{- /* Rollouts and evictions wait for a storage pod's readiness, so it must include the rebuild of an empty volume. */}}
       readinessProbe:
         httpGet: {path: {{ $isStorage | ternary "/readyz?caught_up" "/readyz" | quote }}, port: http, scheme: {{ $scheme }}}
+        {{- if $isStorage }}
         periodSeconds: 2
         timeoutSeconds: 2
+        {{- else }}
+        {{- /* A client leaves a hung gateway by itself, but the Service may send it back there until this probe has failed. */}}
+        periodSeconds: 1
+        timeoutSeconds: 1
+        failureThreshold: 2
+        {{- end }}
       {{- if not $isStorage }}
       {{- /* Keep serving until the Service has stopped sending new connections. */}}
       lifecycle:

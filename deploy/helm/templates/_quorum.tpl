@@ -42,17 +42,18 @@ with the last pod regardless. It allows a change that restarts only that pod, su
     {{- range dig "status" "conditions" list $pod -}}
       {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) -}}
     {{- end -}}
-    {{- if or (not $isReady) (dig "metadata" "deletionTimestamp" "" $pod) -}}
+    {{- $isDeleted := dig "metadata" "deletionTimestamp" "" $pod -}}
+    {{- if or (not $isReady) $isDeleted -}}
       {{- $down = append $down $podName -}}
     {{- end -}}
-    {{- if and $pod (ne (dig "metadata" "annotations" "checksum/pod" "" $pod) $checksum) -}}
+    {{- if and $pod (not $isDeleted) (ne (dig "metadata" "annotations" "checksum/pod" "" $pod) $checksum) -}}
       {{- $outdated = append $outdated $podName -}}
     {{- end -}}
   {{- end -}}
 
   {{- range $podName := $outdated -}}
     {{- with without $down $podName -}}
-      {{- fail (printf `this change would restart %s while other storage pods are not ready: %s. Wait until they are. If the change is their remedy, add --set storage.updateStrategy=OnDelete, which restarts no pod, and delete the pods that need it. See "Change pods that are down" in deploy/README.md.` $podName (join ", " .)) -}}
+      {{- fail (printf `this change would restart %s while other storage pods are not ready: %s. Wait until they are. If the change is their remedy, add --set storage.updateStrategy=OnDelete, which restarts no pod, and delete the pods that need it. See "Change pods that are down" in deploy/README.md. To correct a failed installation, run helm uninstall, which keeps the volumes, and install again.` $podName (join ", " .)) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

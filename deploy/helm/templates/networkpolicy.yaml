@@ -1,7 +1,7 @@
 {{- if .Values.networkPolicy.enabled -}}
 {{- $pods := dict -}}
 {{- range $name, $components := dict "nodes" (list "storage" "gateway") "peers" (list "storage" "gateway" "recover")
-  "clients" (list "backup" "init" "restore") -}}
+  "clients" (list "backup") -}}
   {{- $in := dict "key" "app.kubernetes.io/component" "operator" "In" "values" $components -}}
   {{- $_ := set $pods $name (dict "matchLabels" (include "liana.labels" $ | fromYaml) "matchExpressions" (list $in)) -}}
 {{- end -}}

@@ -24,6 +24,8 @@ spec:
       # image has no sleep command, so a gateway without a cluster keeps the container running.
       command: [/bin/lianad]
       args: [start, --roles=gateway, "--join=127.0.0.1:1", --log-level=error]
+      env:
+        - {name: LIANA_LISTEN_HOST, value: 127.0.0.1}
       resources:
         # The storage pod has already reserved this memory on the node.
         requests: {cpu: 1m, memory: 1Mi}

@@ -6,8 +6,7 @@ kind: Service
 metadata:
   {{- include "liana.metadata" (list . "-storage") | nindent 2 }}
 spec:
-  # This Service gives each pod a DNS name. The pods must find each other, and the Jobs that create
-  # the cluster must find the first pod, before any pod is ready.
+  # This Service gives each pod a DNS name. The pods must find each other before any pod is ready.
   clusterIP: None
   publishNotReadyAddresses: true
   selector:

@@ -293,7 +293,7 @@ the command. Never give it to a client, because it is equivalent to an admin key
 
 DIR holds the certificate authority. If DIR does not exist, the command creates it with a new one.`,
 		Example: `  liana deploy issue prod web1 10.0.1.1
-  liana deploy issue tls liana.liana.svc liana-gateway.liana.svc localhost`,
+  liana deploy issue tls liana.liana.svc localhost`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			created, err := deploy.EnsureAuthority(args[0], args[1:]...)
