@@ -101,11 +101,15 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 		`liana_grpc_call_seconds_count{method="liana.v1.Graph/HasEdge"} 1`,
 		`liana_shard_leader{shard="1"} 1`, `liana_shard_failed{shard="2"} 1`, `liana_shard_applied_index{shard="1"} 7`,
 		`liana_store_disk_bytes{store="state"} 77`, `liana_build_info{version="v"} 1`, `go_goroutines`,
-		`process_resident_memory_bytes`,
+		`process_cpu_seconds_total`,
 	} {
 		if !strings.Contains(body, want) {
 			t.Errorf("/metrics does not contain %s", want)
 		}
+	}
+	// On macOS, the Prometheus library needs cgo for this metric.
+	if runtime.GOOS == "linux" && !strings.Contains(body, "process_resident_memory_bytes") {
+		t.Error("/metrics does not contain process_resident_memory_bytes")
 	}
 	// These are the checks of "promtool check metrics".
 	if problems, err := promlint.New(strings.NewReader(body)).Lint(); err != nil || len(problems) > 0 {

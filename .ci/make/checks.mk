@@ -12,6 +12,17 @@ fmt-check: ## List the Go files that gofmt would change
 vet: ## Run go vet
 	$(PLAIN) go vet ./... $(PROTO)/... $(GO_CLIENT)/...
 
+# The other checks compile for this machine. The benchmark tool needs Linux, because it measures through /proc.
+OTHER_PLATFORMS = $(filter-out $(shell go env GOHOSTOS)-$(shell go env GOHOSTARCH),$(PLATFORMS))
+MODULES         = $(dir $(shell git ls-files '*go.mod'))
+TYPECHECK       = $(RARE_GC) $(PLAIN) go run ./.ci/typecheck
+
+.PHONY: type-check
+type-check: ## Type-check every module and its tests for the other supported systems
+	$(TYPECHECK) -platforms '$(filter linux-%,$(OTHER_PLATFORMS))' $(MODULES)
+	$(TYPECHECK) -platforms '$(filter darwin-%,$(OTHER_PLATFORMS))' $(filter-out $(LIANABENCH)/,$(MODULES))
+	$(TYPECHECK) -platforms windows-amd64 proto clients/go
+
 .PHONY: staticcheck
 staticcheck: ## Run staticcheck at its pinned version
 	$(PLAIN) go run $(STATICCHECK) ./... $(PROTO)/... $(GO_CLIENT)/...

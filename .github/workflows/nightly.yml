@@ -21,7 +21,8 @@ jobs:
       - id: list
         shell: bash
         run: |
-          parts=$(make -s list-long | jq -Rnc '[inputs]')
+          echo '::notice::The parts named containers* did not run. They need cgroup v1, which hosted runners lack.'
+          parts=$(make -s list-long | grep -v '^containers' | jq -Rnc '[inputs]')
           echo "parts=$parts" >>"$GITHUB_OUTPUT"
 
   part:
@@ -67,7 +68,7 @@ jobs:
 
   macos:
     runs-on: macos-15
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
@@ -77,6 +78,8 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache: false
+      - run: make build
+      - run: make test
       - run: make dist ARTIFACTS=archives PLATFORMS=darwin-arm64
       - run: tar -x -f dist/liana-*-darwin-arm64.tar.gz -C "$RUNNER_TEMP"
       - run: .ci/smoke-test "$RUNNER_TEMP"/liana-*-darwin-arm64

@@ -5,9 +5,10 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
@@ -118,7 +119,7 @@ type slowBatch struct{ kv.Batch }
 
 func (b slowBatch) Commit(d kv.Durability) error {
 	if d == kv.Sync { // time.Sleep would round up to a millisecond.
-		if err := syscall.Nanosleep(&syscall.Timespec{Nsec: 450_000}, nil); err != nil && err != syscall.EINTR {
+		if _, err := unix.Select(0, nil, nil, nil, &unix.Timeval{Usec: 450}); err != nil && err != unix.EINTR {
 			return err
 		}
 	}

@@ -323,7 +323,7 @@ func TestAPIKeyRequiresTLSOrLoopback(t *testing.T) {
 	defer https.Close()
 	n := serve(t, handle, grpc.Creds(credentials.NewServerTLSFromCert(&https.TLS.Certificates[0])))
 	// Each node is verified against its own name, not against that of the first address.
-	cfg = client.Config{Addrs: []string{"127.0.0.2:1", n.addr}, APIKey: "secret", FailFast: true}
+	cfg = client.Config{Addrs: []string{"localhost:1", n.addr}, APIKey: "secret", FailFast: true}
 	cfg.TLS = https.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
 	must(newClient(t, cfg).HasEdge(t.Context(), client.Edge{}))
 	cfg.TLS.RootCAs = nil
