@@ -101,14 +101,11 @@ func TestRelease(t *testing.T) {
 	t.Run("archive", func(t *testing.T) { checkArchive(t, dist) })
 	t.Run("chart", func(t *testing.T) { checkChart(t, dist) })
 	t.Run("client versions", func(t *testing.T) { checkClientVersions(t, dist) })
-	t.Run("image", func(t *testing.T) { checkImage(t, dist) })
-	t.Run("published ports", func(t *testing.T) { checkPublishedPorts(t, repo, dist) })
 	t.Run("SBOMs", func(t *testing.T) { checkSBOMs(t, repo, dist) })
-	t.Run("module", func(t *testing.T) { checkModule(t, repo) })
+	t.Run("modules", func(t *testing.T) { checkModules(t, dist) })
 	if !isLong() {
 		return
 	}
-	t.Run("clients", func(t *testing.T) { checkClientsRun(t, repo, dist) })
 	t.Run("reproducible", func(t *testing.T) {
 		other := filepath.Join(t.TempDir(), "another", "clone")
 		mustRun(t, repo, nil, "git", "clone", "-q", repo, other)
@@ -123,17 +120,17 @@ func TestRelease(t *testing.T) {
 func checkChecksums(t *testing.T, dist string, platforms []string) {
 	names := []string{
 		"liana-" + testVersion + ".tgz", "lianadb-client-" + testVersion + ".tgz",
-		"liana_client-" + pythonVersion + ".tar.gz", "liana_client-" + pythonVersion + "-py3-none-any.whl",
+		"lianadb-" + pythonVersion + ".tar.gz", "lianadb-" + pythonVersion + "-py3-none-any.whl",
 		"liana-parent-" + testVersion + ".pom", "liana-client-" + testVersion + ".cdx.json",
+		"liana-" + testVersion + "-modules.tar",
 	}
 	for _, module := range javaModules {
-		names = append(names, module+"-"+testVersion+".jar", module+"-"+testVersion+".pom")
+		for _, suffix := range []string{".pom", ".jar", "-sources.jar", "-javadoc.jar"} {
+			names = append(names, module+"-"+testVersion+suffix)
+		}
 	}
 	for _, p := range platforms {
 		names = append(names, "liana-"+testVersion+"-"+p+".tar.gz", "liana-"+testVersion+"-"+p+".cdx.json")
-		if strings.HasPrefix(p, "linux-") {
-			names = append(names, "liana-"+testVersion+"-"+p+".oci.tar")
-		}
 	}
 	slices.Sort(names)
 	var want string
@@ -176,9 +173,9 @@ func checkChart(t *testing.T, dist string) {
 	requireText(t, "Chart.yaml", mustRun(t, dist, nil, "helm", "show", "chart", chart),
 		"\nversion: "+testVersion, "appVersion: "+testVersion)
 	objects := mustRun(t, dist, nil, "helm", "template", "liana", chart, "--kube-version", "1.30.0",
-		"--set", "image.repository=example.com/liana,insecure=true")
+		"--set", "insecure=true")
 	requireText(t, "the rendered chart", objects,
-		`image: "example.com/liana:`+testVersion+`"`, fmt.Sprintf(`"runAsUser":%d`, userID))
+		`image: "`+imageRepository+":"+testVersion+`"`, `"runAsUser":65532`)
 }
 
 func TestVersions(t *testing.T) {
@@ -225,7 +222,7 @@ func TestFailedBuildLeavesNoArtifacts(t *testing.T) {
 		{"", "1.0", host, "chart", `version "1.0" is invalid`},
 		{"", "", "linux", "chart", "GOOS-GOARCH"},
 		{"", "", host, "chart ruby", "choose from"},
-		{"", "", "darwin-arm64", "images", "need a Linux platform"},
+		{"", "", "darwin-arm64", "image", "needs a Linux platform"},
 		{"", "", host, "chart python", "pyproject.toml"},
 	} {
 		repo, out := chartRepo(t), filepath.Join(t.TempDir(), "dist")

@@ -91,7 +91,8 @@ func (r *release) steps(artifacts []string) (map[string]func() error, error) {
 	programs := sync.OnceValue(r.compile)
 	all := map[string]func() error{
 		"archives": func() error { return afterSuccess(programs, r.writeArchives) },
-		"images":   func() error { return afterSuccess(programs, r.writeImages) },
+		"image":    func() error { return afterSuccess(programs, r.buildImage) },
+		"modules":  r.packageModules,
 		"chart":    r.packageChart,
 		"java":     r.packageJava,
 		"python":   r.packagePython,
@@ -106,8 +107,8 @@ func (r *release) steps(artifacts []string) (map[string]func() error, error) {
 	if len(steps) == 0 || slices.ContainsFunc(artifacts, func(name string) bool { return all[name] == nil }) {
 		return nil, fmt.Errorf("ARTIFACTS is %q; choose from %v", artifacts, slices.Sorted(maps.Keys(all)))
 	}
-	if steps["images"] != nil && !slices.ContainsFunc(r.platforms, platform.hasImage) {
-		return nil, errors.New("images need a Linux platform; add one to PLATFORMS or remove images from ARTIFACTS")
+	if steps["image"] != nil && !slices.ContainsFunc(r.platforms, platform.hasImage) {
+		return nil, errors.New("the image needs a Linux platform; add one to PLATFORMS or remove image from ARTIFACTS")
 	}
 
 	return steps, nil
@@ -158,12 +159,15 @@ func (r *release) checkOut(repo string) error {
 	}
 
 	r.time, r.src = time.Unix(seconds, 0).UTC(), filepath.Join(r.work, "src")
-	archive := filepath.Join(r.work, "src.tar")
+	archive := r.sourceArchive()
 	return r.runAll(repo, nil,
 		[]string{"git", "-c", "core.autocrlf=false", "-c", "tar.umask=022", "archive", "--prefix=src/", "-o", archive,
 			r.commit},
 		[]string{"tar", "-xf", archive, "-C", r.work})
 }
+
+// sourceArchive has the unchanged files of the commit.
+func (r *release) sourceArchive() string { return filepath.Join(r.work, "src.tar") }
 
 // writeChecksums writes SHA256SUMS in the format of sha256sum.
 func (r *release) writeChecksums() error {
@@ -203,7 +207,7 @@ func output(dir string, env []string, command ...string) (string, error) {
 	cmd.Env = append(cmd.Environ(), env...)
 	out, err := cmd.Output()
 	if errors.Is(err, exec.ErrNotFound) {
-		return "", fmt.Errorf("%s is not installed; run .ci/deps", command[0])
+		return "", fmt.Errorf("%s is not installed; run .ci/deps --long", command[0])
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s%s", strings.Join(command, " "), err, out, &stderr)

@@ -19,15 +19,17 @@ const hatchling = "hatchling==1.33.0"
 // makeBOM is the Maven goal that writes target/bom.json.
 const makeBOM = "org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom"
 
-// packageChart writes the Helm chart. Its default image tag is the version of the release.
+// packageChart writes the Helm chart. Its default image is that of the release.
 func (r *release) packageChart() error {
 	dir := filepath.Join(r.src, chartDir)
 	unpacked := filepath.Join(r.work, "chart")
 	v := string(r.version)
 	name := fmt.Sprintf("liana-%s.tgz", r.version)
 
+	values := filepath.Join(dir, "values.yaml")
 	err := errors.Join(
-		replaceOnce(filepath.Join(dir, "values.yaml"), `(?m)^  tag: ""`, fmt.Sprintf("  tag: %q", v)),
+		replaceOnce(values, `(?m)^  repository: ""`, "  repository: "+imageRepository),
+		replaceOnce(values, `(?m)^  tag: ""`, fmt.Sprintf("  tag: %q", v)),
 		os.RemoveAll(filepath.Join(dir, "ci")), r.copyLicense(dir), os.Mkdir(unpacked, 0o755))
 	if err != nil {
 		return err
@@ -48,7 +50,7 @@ func (r *release) packageChart() error {
 	return r.writeTar(filepath.Join(r.out, name), entries)
 }
 
-// packageJava writes the jar and the POM of each module that applications use, and their parent POM.
+// packageJava writes the jars and the POM of each module that applications use, and their parent POM.
 // It also writes an SBOM for the client, whose POM does not list the libraries inside its jar.
 func (r *release) packageJava() error {
 	dir := filepath.Join(r.src, "clients/java")
@@ -71,7 +73,8 @@ func (r *release) packageJava() error {
 
 	err = r.runAll(dir, []string{"MAVEN_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC " + os.Getenv("MAVEN_OPTS")},
 		[]string{
-			"mvn", "-q", "-B", makeBOM, "package", "-pl", strings.Join(modules, ","), "-Dmaven.test.skip",
+			"mvn", "-q", "-B", makeBOM, "package", "source:jar-no-fork", "javadoc:jar",
+			"-pl", strings.Join(modules, ","), "-Dmaven.test.skip",
 			"-DoutputFormat=json", "-Dcyclonedx.skipNotDeployed=false",
 			"-Dproject.build.outputTimestamp=" + r.time.Format(time.RFC3339),
 		})
@@ -89,9 +92,10 @@ func (r *release) packageJava() error {
 			err = errors.Join(err, copyFile(bom, filepath.Join(r.out, name+".cdx.json")))
 		}
 
-		err = errors.Join(err,
-			copyFile(filepath.Join(dir, module, pom), filepath.Join(r.out, name+".pom")),
-			copyFile(filepath.Join(dir, module, "target", name+".jar"), filepath.Join(r.out, name+".jar")))
+		err = errors.Join(err, copyFile(filepath.Join(dir, module, pom), filepath.Join(r.out, name+".pom")))
+		for _, jar := range []string{name + ".jar", name + "-sources.jar", name + "-javadoc.jar"} {
+			err = errors.Join(err, copyFile(filepath.Join(dir, module, "target", jar), filepath.Join(r.out, jar)))
+		}
 	}
 
 	return err

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -58,6 +56,11 @@ var programPackages = []string{"./cmd/lianad", "./cmd/liana"}
 
 // compile fills binDir and licenseDir for each platform, and writes its SBOM. The programs are static and stripped.
 func (r *release) compile() error {
+	printNotices := filepath.Join(r.work, "notices")
+	if _, err := output(r.src, nil, "go", "build", "-o", printNotices, ".ci/notices/main.go"); err != nil {
+		return err
+	}
+
 	for _, p := range r.platforms {
 		fmt.Println("dist: compiling for", p)
 		build := []string{"go", "build", "-ldflags=-s -w -X main.version=" + r.version.tag(), "-o", r.binDir(p) + "/"}
@@ -68,14 +71,15 @@ func (r *release) compile() error {
 			return err
 		}
 
-		notices, err := r.thirdPartyNotices(p)
+		notices, err := output(r.src, p.env(), append([]string{printNotices}, programPackages...)...)
 		if err != nil {
 			return err
 		}
 		if err := r.copyLicense(r.licenseDir(p)); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(r.licenseDir(p), "THIRD_PARTY_NOTICES"), notices, 0o644); err != nil {
+		file := filepath.Join(r.licenseDir(p), "THIRD_PARTY_NOTICES")
+		if err := os.WriteFile(file, []byte(notices+"\n"), 0o644); err != nil {
 			return err
 		}
 	}
@@ -85,50 +89,6 @@ func (r *release) compile() error {
 
 func (r *release) copyLicense(dir string) error {
 	return copyFile(filepath.Join(r.src, "LICENSE"), filepath.Join(dir, "LICENSE"))
-}
-
-const noticesHeader = `The programs contain the following software. The source code of each Go module is available with
-"go mod download MODULE@VERSION". The Go standard library has the same license as golang.org/x/sys.
-`
-
-var licenseFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)([.-](md|txt|rst|mit|apache.*))?$`)
-
-// thirdPartyNotices returns the licenses of the code that is linked into the programs. Most of those
-// licenses require that a binary distribution includes them.
-func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
-	const own = `or .Main (eq .Path "` + protoModule + `" "` + clientModule + `")`
-	const format = "{{with .Module}}{{if not (" + own + ")}}{{.Path}}@{{.Version}}\t{{.Dir}}{{end}}{{end}}"
-	list, err := output(r.src, p.env(), append([]string{"go", "list", "-deps", "-f", format}, programPackages...)...)
-	if err != nil {
-		return nil, err
-	}
-
-	modules := append(strings.Split(list, "\n"), "uPlot\t"+filepath.Join(r.src, uPlotDir))
-	slices.Sort(modules)
-
-	notices := []byte(noticesHeader)
-	for _, line := range slices.Compact(modules) {
-		module, dir, _ := strings.Cut(line, "\t")
-		files, err := os.ReadDir(dir)
-		if err != nil {
-			return nil, err
-		}
-
-		files = slices.DeleteFunc(files, func(f os.DirEntry) bool { return !licenseFile.MatchString(f.Name()) })
-		if len(files) == 0 {
-			return nil, fmt.Errorf("%s has no file that matches %s; check its license", module, licenseFile)
-		}
-
-		for _, f := range files {
-			text, err := os.ReadFile(filepath.Join(dir, f.Name()))
-			if err != nil {
-				return nil, err
-			}
-			notices = fmt.Appendf(notices, "\n======== %s: %s\n\n%s", module, f.Name(), text)
-		}
-	}
-
-	return notices, nil
 }
 
 // writeArchives writes an archive with the programs for each platform.

@@ -13,10 +13,9 @@ import (
 
 // entry is a file in a tar archive, or a directory if its name ends with a slash.
 type entry struct {
-	name  string
-	mode  int64
-	owner int // the user and group ID
-	data  []byte
+	name string
+	mode int64
+	data []byte
 }
 
 // readTree returns the contents of dir in lexical order, with prefix before each name. The entries
@@ -73,8 +72,6 @@ func (r *release) writeTar(file string, entries []entry) (err error) {
 		header := &tar.Header{
 			Name:    e.name,
 			Mode:    e.mode,
-			Uid:     e.owner,
-			Gid:     e.owner,
 			Size:    int64(len(e.data)),
 			ModTime: r.time,
 		}

@@ -62,6 +62,9 @@ long-benchmarks:
 long-clients: test-clients
 long-dist:
 	@LIANA_LONG=1 $(MAKE) test-dist
+long-release:
+	@.ci/deps --long
+	export LIANA_LONG=1; $(DIST_TEST) -run '^TestRehearsal'
 long-fuzz:
 	$(PLAIN) .ci/fuzz $(FUZZTIME)
 
@@ -72,8 +75,18 @@ CONTAINER_TEST = LIANA_CONTAINERS=1 $(FULL_TEST) $(CONTAINER_PKG)
 .PHONY: container-deps
 container-deps: build
 	@.ci/deps --long
+# Maven downloads its test runner only when it runs a test.
 long-containers: container-deps
-	$(CONTAINER_TEST) -skip '^TestKubernetes'
+	mvn -q -B -f clients/java install -DskipTests
+	mvn -q -B -f examples/spring test -Dtest=LikeControllerTest
+	$(CONTAINER_TEST) -skip '^Test(Kubernetes|Build)'
+long-containers-build: container-deps
+	$(CONTAINER_TEST) -run '^TestBuild'
+long-containers-kubernetes-changes: container-deps
+	mvn -q -B -f clients/java -pl liana-client -Dmaven.test.skip package
+	$(CONTAINER_TEST) -run '^TestKubernetes' -skip '^TestKubernetesRecovers'
+long-containers-kubernetes-recovery: container-deps
+	$(CONTAINER_TEST) -run '^TestKubernetesRecovers'
 
 # For the parts named race-*, .ci/long sets LIANA_RACE_ALL. They run all tests at their ordinary sizes.
 STORAGE_PKGS = $(filter ./edgelist% ./kv% ./graph%,$(UNIT_PKGS))

@@ -22,7 +22,7 @@ RACE_PKGS := ./graph/store ./server ./server/node ./kv/shard/... ./kv/pebblekv .
 test-units: ## Run all unit tests at their ordinary sizes, with real servers and a browser (TEST_FLAGS)
 	@.ci/deps
 	@packages=$(call tested,$(filter-out ./cmd/%,$(UNIT_PKGS))); $(FULL_TEST) $(SAVE_TESTS) -p 2 -parallel 4 $$packages
-	@$(FULL_TEST) -p 2 -parallel 4 $(filter ./cmd/%,$(UNIT_PKGS))
+	@$(FULL_TEST) -p 2 -parallel 4 $(filter ./cmd/%,$(UNIT_PKGS)) ./.ci/typecheck
 
 .PHONY: test-race
 test-race: ## Run the tests of the concurrent core with the race detector (TEST_FLAGS)
@@ -71,10 +71,12 @@ test-clients: build ## Check the Go client and others, and run their conformance
 	export LIANA_CLIENTS=1 LIANA_DRIVERS=$${LIANA_DRIVERS:-$$(echo $(DRIVERS) | tr ' ' ,)}; \
 	$(FULL_TEST) -p 1 ./tests/conformance $(if $(filter spring,$(CLIENTS)),./tests/conformance/spring)
 
+DIST_TEST = cd .ci/dist && PLATFORMS='$(PLATFORMS)' $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 2h $(TEST_FLAGS) .
+
 .PHONY: test-dist
 test-dist: ## Build the artifacts of a release for this machine, and test them (TEST_FLAGS)
 	@.ci/deps
-	cd .ci/dist && PLATFORMS='$(PLATFORMS)' $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h $(TEST_FLAGS) .
+	$(DIST_TEST) -skip '^TestRehearsal'
 
 .PHONY: tour
 tour: build ## Run the commands in the guides

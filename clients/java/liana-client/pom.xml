@@ -11,6 +11,7 @@
 
   <artifactId>liana-client</artifactId>
   <name>Liana client</name>
+  <description>Blocking and asynchronous clients for Liana, a storage service for likes and follows</description>
 
   <!-- The jar contains these libraries, and the installed POM omits them. They are optional so that the other
        modules of this build do not inherit them either. -->

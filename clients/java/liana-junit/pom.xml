@@ -11,6 +11,7 @@
 
   <artifactId>liana-junit</artifactId>
   <name>Liana JUnit extension</name>
+  <description>Runs a Liana server for the tests of an application</description>
 
   <dependencies>
     <dependency>

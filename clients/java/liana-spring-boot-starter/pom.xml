@@ -11,6 +11,7 @@
 
   <artifactId>liana-spring-boot-starter</artifactId>
   <name>Liana Spring Boot starter</name>
+  <description>Configures the Liana client in a Spring Boot application</description>
 
   <dependencyManagement>
     <dependencies>
