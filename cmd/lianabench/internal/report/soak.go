@@ -13,6 +13,7 @@ type Soak struct {
 	SetupSeconds float64  `json:"setup_seconds"`
 	// Survivor names the node that is never killed.
 	Survivor string       `json:"survivor"`
+	Gateways []string     `json:"gateways"` // also never killed
 	Samples  []SoakSample `json:"samples"`
 	Kills    []Kill       `json:"kills"`
 	Trends   []Trend      `json:"trends"`

@@ -39,11 +39,11 @@ func newSoakCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "soak",
 		Short: "Run a whole deployment for an hour while leaders are killed, and verify it",
-		Long: `Start three nodes with a Redis cache, a Kafka sink, a standby region and the
-backup service. Run the app workload at a fixed rate, keep hiding and unhiding
-users, and regularly kill and restart the leader. Finally, destroy the primary
-region during a burst of writes, promote the standby, wait for its repair, and
-restore the backup into a new cluster.
+		Long: `Start three nodes with two gateways, a Redis cache, a Kafka sink, a standby
+region and the backup service. Run the app workload at a fixed rate, keep hiding
+and unhiding users, and regularly kill and restart the leader. Finally, destroy
+the primary region during a burst of writes, promote the standby, wait for its
+repair, and restore the backup into a new cluster.
 
 The command fails if resources or latency keep growing, if a kill misses the
 leader, if a restart causes a snapshot, if the archive has a gap, or if the

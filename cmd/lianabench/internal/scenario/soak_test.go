@@ -23,8 +23,8 @@ func TestSoakSurvivesKills(t *testing.T) {
 		t.Fatalf("got %+v, want 6 samples, 3 kills and 14 checks", s)
 	}
 	first := s.Samples[0]
-	if len(first.Processes) != 7 || first.Process(s.Survivor).Goroutines == 0 {
-		t.Errorf("got the processes %+v, want 7, and the goroutines of %s", first.Processes, s.Survivor)
+	if len(first.Processes) != 9 || first.Process(s.Survivor).Goroutines == 0 {
+		t.Errorf("got the processes %+v, want 9, and the goroutines of %s", first.Processes, s.Survivor)
 	}
 	if first.SinkLag == nil || first.ArchiveLag == nil || first.CacheHitRate == nil {
 		t.Errorf("the sample %+v lacks a lag or the hit rate", first)

@@ -116,7 +116,7 @@ func (r *run) checkHealth(ctx context.Context) (string, error) {
 			continue
 		}
 		errs = append(errs, target.Poll(ctx, time.Second, time.Minute, func(ctx context.Context) error {
-			return nodeMetrics(ctx, c.Node, &report.ProcessSample{}, &counters{})
+			return nodeMetrics(ctx, c, &report.ProcessSample{}, &counters{})
 		}))
 	}
 	if faults := r.monitor.total().faults; faults > 0 {

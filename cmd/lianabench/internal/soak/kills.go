@@ -170,7 +170,7 @@ func (k *killer) awaitSuccessors(ctx context.Context, victim int, old map[uint32
 // A restart resets a node's metric, so this must also be called before each kill.
 func (k *killer) countSnapshots(ctx context.Context) (int, error) {
 	for _, c := range k.deployment.Components() {
-		if c.Node == nil {
+		if c.Node == nil || c.IsGateway {
 			continue
 		}
 

@@ -184,7 +184,7 @@ func (m *monitor) sampleProcesses(ctx context.Context, elapsed time.Duration) (s
 			}
 		}
 		if c.Node != nil {
-			if err := nodeMetrics(ctx, c.Node, &p, &totals); err != nil {
+			if err := nodeMetrics(ctx, c, &p, &totals); err != nil {
 				m.logf("cannot read the metrics of %s: %v", c.Name, err)
 			}
 		}
@@ -197,21 +197,29 @@ func (m *monitor) sampleProcesses(ctx context.Context, elapsed time.Duration) (s
 
 // nodeMetrics fills in the values that only a node reports. Its faults are those that it has handled by
 // itself, which the final checks would therefore miss.
-func nodeMetrics(ctx context.Context, node target.Server, p *report.ProcessSample, c *counters) error {
-	metrics, err := target.ReadMetrics(ctx, node)
+func nodeMetrics(ctx context.Context, node target.Component, p *report.ProcessSample, c *counters) error {
+	metrics, err := target.ReadMetrics(ctx, node.Node)
 	if err != nil {
 		return err
 	}
-	v, err := metrics.Sums([]string{"go_memstats_heap_alloc_bytes ", "go_goroutines ", "liana_scrub_repaired_total"})
+	v, err := metrics.Sums([]string{"go_memstats_heap_alloc_bytes ", "go_goroutines "})
 	if err != nil {
 		return err
 	}
 	p.Heap = uint64(v[0])
 	p.Goroutines = int(v[1])
-	c.repaired = v[2]
 
-	names := []string{"liana_grpc_panics_total", "liana_shard_inverse_mismatches_total"}
-	if node.Name() != target.Standby { // The standby has no cache.
+	names := []string{"liana_grpc_panics_total"}
+	if !node.IsGateway {
+		v, err := metrics.Sums([]string{"liana_scrub_repaired_total"})
+		if err != nil {
+			return err
+		}
+		c.repaired = v[0]
+		names = append(names, "liana_shard_inverse_mismatches_total")
+	}
+
+	if node.Name != target.Standby { // The standby has no cache.
 		v, err := metrics.Sums([]string{`liana_cache_hits_total{tier="reader"}`, "liana_cache_storage_reads_total"})
 		if err != nil {
 			return err

@@ -2,10 +2,12 @@
 // and hides users.
 //
 // A restart resets a node's memory and would hide a leak. One node, the survivor, is therefore never
-// killed, and its resources must level off. A ledger records the result of every write and job. After the
-// load, the store and the Kafka topic must agree with it. The primary region is then destroyed during a burst of
-// writes. The promoted standby and a restored backup must also agree with the ledger, except that each may lack
-// the writes after a known time. docs/benchmarks.md describes the method.
+// killed, and its resources must level off. So must those of the gateways, through which the load arrives.
+//
+// A ledger records the result of every write and job. After the load, the store and the Kafka topic must agree
+// with it. The primary region is then destroyed during a burst of writes. The promoted standby and a restored backup
+// must also agree with the ledger, except that each may lack the writes after a known time.
+// docs/benchmarks.md describes the method.
 //
 // A run is expensive to repeat. Once the load has started, a failure does not stop it or skip any check.
 package soak
@@ -34,7 +36,7 @@ const (
 	// callers is large enough that reads continue while writes wait for an election.
 	callers     = 256
 	callTimeout = 10 * time.Second
-	// maxFillCalls limits the reads that fill the survivor's caches before the load.
+	// maxFillCalls limits the reads that fill a node's caches before the load.
 	maxFillCalls = 100_000
 	// settleTimeout limits the wait for a node, the sink or the archive to catch up.
 	settleTimeout = 5 * time.Minute
@@ -99,7 +101,7 @@ func Run(ctx context.Context, h *harness.Harness, p Plan, data harness.Dataset) 
 }
 
 func (r *run) execute(ctx context.Context, data target.Data) (err error) {
-	r.h.Progress.Logf("starting Kafka, Redis, %d nodes and a standby region", nodes)
+	r.h.Progress.Logf("starting Kafka, Redis, %d nodes, gateways and a standby region", nodes)
 	r.deployment, err = target.StartDeployment(ctx, r.h.Dir, r.h.Config.Liana, r.scrubInterval())
 	if err != nil {
 		return err
@@ -145,8 +147,18 @@ func (r *run) setUp(ctx context.Context, data target.Data) error {
 	if err := r.killer.prepare(ctx); err != nil {
 		return err
 	}
-	if err := r.fillCaches(ctx); err != nil {
-		return fmt.Errorf("fill the caches: %w", err)
+
+	longLived := []target.Server{target.StorageNodes(d.Cluster)[survivor]}
+	for _, c := range d.Components() {
+		if c.IsGateway {
+			longLived = append(longLived, c.Node)
+			r.report.Gateways = append(r.report.Gateways, c.Name)
+		}
+	}
+	for _, node := range longLived {
+		if err := r.fillCaches(ctx, node); err != nil {
+			return fmt.Errorf("fill the caches of %s: %w", node.Name(), err)
+		}
 	}
 
 	r.report.Survivor = d.Components()[survivor].Name
@@ -155,13 +167,13 @@ func (r *run) setUp(ctx context.Context, data target.Data) error {
 	return nil
 }
 
-// fillCaches reads users and notes from the survivor. At a low rate, its caches would otherwise fill for the
+// fillCaches reads users and notes from a node. At a low rate, its caches would otherwise fill for the
 // whole run, which looks like a leak.
-func (r *run) fillCaches(ctx context.Context) error {
+func (r *run) fillCaches(ctx context.Context, node target.Server) error {
 	sweep, calls := r.mix.Sweep()
 	calls = min(calls, maxFillCalls)
-	r.h.Progress.Logf("filling the caches with %d calls", calls)
-	pool, err := harness.NewPool(ctx, target.StorageNodes(r.deployment.Cluster)[survivor], sweep, callers, 1, 0)
+	r.h.Progress.Logf("filling the caches of %s with %d calls", node.Name(), calls)
+	pool, err := harness.NewPool(ctx, node, sweep, callers, 1, 0)
 	if err != nil {
 		return err
 	}

@@ -48,18 +48,19 @@ func TestRulesTellGrowthFromNoise(t *testing.T) {
 	}
 }
 
-func TestTrendsFollowTheSurvivor(t *testing.T) {
-	s := &report.Soak{Survivor: "node-2"}
+func TestTrendsFollowTheSurvivorAndTheGateways(t *testing.T) {
+	s := &report.Soak{Survivor: "node-2", Gateways: []string{"gateway"}}
 	for minute := range 60 {
 		s.Samples = append(s.Samples, report.SoakSample{P99: 5000, Processes: []report.ProcessSample{
 			{Name: "node-1", Resident: 1 << 30, OpenFiles: 50, Goroutines: 100 + minute%10},
 			{Name: "node-2", Resident: 1 << 30, OpenFiles: 50 + minute, OpenTables: minute, Goroutines: 100 + minute},
 			{Name: "backup", Resident: 1 << 20, OpenFiles: 10},
+			{Name: "gateway", Resident: 1 << 30, OpenFiles: 10 + minute, Goroutines: 100},
 		}})
 	}
 	s.Trends = judgeTrends(s, time.Hour)
 	_, err := (&run{report: s}).checkTrends(t.Context())
-	if want := "node-2 goroutines: growing"; err == nil || err.Error() != want {
+	if want := "node-2 goroutines: growing\ngateway open files: growing"; err == nil || err.Error() != want {
 		t.Errorf("got the error %v, want %q", err, want)
 	}
 }

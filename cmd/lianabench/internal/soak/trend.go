@@ -86,11 +86,11 @@ func judgeSpeed(s *report.Soak, duration time.Duration) report.Trend {
 	return latency
 }
 
-// judgeTrends judges the speed, and the resources of the survivor and of the backup service.
+// judgeTrends judges the speed, and the resources of the survivor, the backup service and the gateways.
 func judgeTrends(s *report.Soak, duration time.Duration) []report.Trend {
 	trends := []report.Trend{judgeSpeed(s, duration)}
 
-	for _, name := range []string{s.Survivor, target.BackupService} {
+	for _, name := range append([]string{s.Survivor, target.BackupService}, s.Gateways...) {
 		var memory, files, goroutines []float64
 		for _, sample := range s.Samples {
 			p := sample.Process(name)
@@ -102,7 +102,7 @@ func judgeTrends(s *report.Soak, duration time.Duration) []report.Trend {
 		trends = append(trends,
 			memoryRule.judge(name+" memory (MiB)", memory, duration),
 			countRule.judge(name+" open files", files, duration))
-		if name == s.Survivor {
+		if name != target.BackupService {
 			trends = append(trends, countRule.judge(name+" goroutines", goroutines, duration))
 		}
 	}

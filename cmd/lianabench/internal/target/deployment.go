@@ -21,8 +21,11 @@ import (
 // BackupService is the name of the Component that runs "liana backup run".
 const BackupService = "backup"
 
-// Deployment is a cluster of three nodes with a Redis cache, a Kafka sink, a standby region and the backup
-// service. Components and Client may be used while another goroutine kills and revives nodes.
+// deploymentGateways is the number of gateways of a Deployment.
+const deploymentGateways = 2
+
+// Deployment is a cluster of three nodes with gateways, a Redis cache, a Kafka sink, a standby region and the
+// backup service. Components and Client may be used while another goroutine kills and revives nodes.
 type Deployment struct {
 	*Cluster
 	kafka    *kafkatest.Broker
@@ -40,6 +43,8 @@ type Component struct {
 	PID  int
 	Dir  string // empty if the process stores nothing
 	Node Server // for ReadMetrics and Profile; nil unless the process is a Liana node
+
+	IsGateway bool
 }
 
 // StartDeployment starts everything except the backup service. o.LogDir must exist.
@@ -84,6 +89,15 @@ func StartDeployment(
 		return nil, fmt.Errorf("limit the memory of Redis: %w", err)
 	}
 
+	for range deploymentGateways {
+		if err := d.AddGateway(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := d.connect(); err != nil {
+		return nil, err
+	}
+
 	if err := d.startStandby(ctx, config); err != nil {
 		return nil, fmt.Errorf("start the standby region: %w", err)
 	}
@@ -92,6 +106,9 @@ func StartDeployment(
 		// A restart writes the fields of n, so concurrent readers get a copy.
 		node := &lianaServer{name: n.name, http: n.http}
 		d.components = append(d.components, Component{Name: n.name, PID: n.proc.pid(), Dir: n.dataDir(), Node: node})
+	}
+	for _, n := range d.gateways {
+		d.components = append(d.components, Component{Name: n.name, PID: n.proc.pid(), Node: n, IsGateway: true})
 	}
 	d.components = append(d.components,
 		Component{Name: "redis", PID: d.redis.proc.pid()},
@@ -106,7 +123,7 @@ func (d *Deployment) Components() []Component {
 	return slices.Clone(d.components)
 }
 
-// Client returns the client of the primary region. It knows all of its nodes.
+// Client returns the client of the primary region. It knows only the gateways.
 func (d *Deployment) Client() *client.Client { return d.conns[0] }
 
 // BackupDir returns the location to which the backup service writes.
@@ -152,7 +169,7 @@ func (d *Deployment) CheckRunning() error {
 	if d.backup != nil {
 		errs = append(errs, d.backup.checkRunning("the backup service"))
 	}
-	for _, n := range d.nodes {
+	for _, n := range slices.Concat(d.nodes, d.gateways) {
 		errs = append(errs, n.proc.checkRunning(n.name))
 	}
 	return errors.Join(errs...)
