@@ -4,9 +4,15 @@
 . "$(dirname "$0")/lib.sh"
 
 mkdir -p "$DOCKER_CONFIG/cli-plugins"
-for plugin in docker-buildx docker-compose; do
-  ln -s "$(command -v $plugin)" "$DOCKER_CONFIG/cli-plugins"
-done
+ln -s "$(command -v docker-compose)" "$DOCKER_CONFIG/cli-plugins"
+
+# The Buildx of conda-forge reports no version, and Compose refuses one that is older than 0.17.
+cat >"$DOCKER_CONFIG/cli-plugins/docker-buildx" <<'EOF'
+#!/bin/sh
+[ "$1" = docker-cli-plugin-metadata ] || exec docker-buildx "$@"
+docker-buildx "$1" | sed 's/v0.0.0+unknown/v0.17.0/'
+EOF
+chmod +x "$DOCKER_CONFIG/cli-plugins/docker-buildx"
 
 # The machine's own settings could name a data directory outside the test host.
 rm -rf /etc/docker
