@@ -22,7 +22,7 @@ import java.util.function.Function;
  * complete on the callback executor, so a callback may make blocking calls. Canceling a future stops its call, which
  * leaves the outcome of a write unknown. Calls that run concurrently may be applied in any order.
  */
-public final class AsyncLiana {
+public class AsyncLiana {
     static final Duration NO_LIMIT = ChronoUnit.FOREVER.getDuration();
 
     private final Scope scope;

@@ -55,9 +55,9 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     private LianaException error;
 
     Call(Scope scope, Rpc rpc, Message request, Function<R, T> convert, boolean blocking) {
-        this.scope = scope;
+        this.scope = scope.withCurrentSession();
         this.cluster = scope.cluster();
-        this.tokens = scope.tokens().get();
+        this.tokens = this.scope.tokens();
         this.rpc = rpc;
         this.original = request;
         this.convert = convert;

@@ -21,6 +21,11 @@ public final class FeedItem {
         this.row = row;
     }
 
+    /** Builds an item for a unit test. It has the values that the query selects, which are zero or empty at first. */
+    public static Builder builder(FeedQuery query, Vertex vertex) {
+        return new Builder(query, vertex);
+    }
+
     public Vertex vertex() {
         return vertex;
     }
@@ -69,5 +74,72 @@ public final class FeedItem {
             throw new IllegalArgumentException("the FeedQuery lacks " + method + "(" + key + "); it has " + columns);
         }
         return column;
+    }
+
+    /** Each method sets what the item's method of the same name returns. The query must select that value. */
+    public static final class Builder {
+        private final FeedQuery query;
+        private final Vertex vertex;
+        private final GetVerticesResponse.Builder page = GetVerticesResponse.newBuilder(); // It has one row.
+        private Vertex viewer;
+
+        private Builder(FeedQuery query, Vertex vertex) {
+            this.query = query;
+            this.vertex = vertex;
+
+            query.counts.forEach(list -> page.addCountsBuilder().addValues(0));
+            query.request.getMetricsList().forEach(name -> page.addMetricsBuilder().addValues(0));
+            query.request.getViewerEdgesList().forEach(type -> page.addViewerEdgesBuilder().addExists(false));
+            query.topLabels.forEach(list -> page.addTopLabelsBuilder().addOffsets(0).addOffsets(0).addOther(0));
+            query.newestNeighbors.forEach(list -> page.addNewestNeighborsBuilder().addValuesBuilder());
+        }
+
+        public Builder count(ListKind list, long count) {
+            page.getCountsBuilder(column("count", query.counts, list)).setValues(0, count);
+            return this;
+        }
+
+        public Builder metric(String name, long value) {
+            page.getMetricsBuilder(column("metric", query.request.getMetricsList(), name)).setValues(0, value);
+            return this;
+        }
+
+        /** Adds an edge from the viewer to the item's vertex, which also makes {@link FeedItem#viewerHas} true. */
+        public Builder viewerEdge(Edge edge) {
+            if (!edge.dst().equals(vertex)) {
+                throw new IllegalArgumentException("edge.dst: must be the item " + vertex + ", but is " + edge.dst());
+            }
+            if (viewer != null && !edge.src().equals(viewer)) {
+                throw new IllegalArgumentException("edge.src: must be the viewer " + viewer + ", but is " + edge.src());
+            }
+
+            int column = column("viewerEdge", query.request.getViewerEdgesList(), edge.type());
+            page.getViewerEdgesBuilder(column).clear().addExists(true).addDetailsBuilder()
+                    .setTime(Protos.micros("time", edge.time()))
+                    .addAllLabels(edge.labels())
+                    .putAllProperties(edge.properties())
+                    .setExpireAt(Protos.micros("expire_at", edge.expireAt()));
+            viewer = edge.src();
+            return this;
+        }
+
+        public Builder topLabels(ListKind list, LabelCounts counts) {
+            var labels = page.getTopLabelsBuilder(column("topLabels", query.topLabels, list)).clear();
+            labels.addOffsets(0).addOffsets(counts.top().size()).addOther(counts.other());
+            counts.top().forEach((label, count) ->
+                    labels.addLabelIndexes(labels.getLabelsCount()).addLabels(label).addCounts(count));
+            return this;
+        }
+
+        public Builder newestNeighbors(ListKind list, List<Vertex> neighbors) {
+            int column = column("newestNeighbors", query.newestNeighbors, list);
+            page.getNewestNeighborsBuilder(column).getValuesBuilder(0).clear()
+                    .addAllVertices(Protos.map(neighbors, Vertex::toProto));
+            return this;
+        }
+
+        public FeedItem build() {
+            return new FeedItem(query, page.build(), viewer, vertex, 0);
+        }
     }
 }

@@ -99,7 +99,10 @@ public class Liana {
         return await(calls.getEdge(edge));
     }
 
-    /** Reports whether each of up to 10,000 edges exists. They must have the same edge type and vertex types. */
+    /**
+     * Reports whether each of up to 10,000 edges exists, in the same order. They must have the same edge type and
+     * vertex types. For a viewer's edges to the items of a page, {@link #getVertices} is easier to use.
+     */
     public List<Boolean> hasEdges(List<Edge> edges) {
         return await(calls.hasEdges(edges));
     }

@@ -54,20 +54,17 @@ public class LianaClient extends Liana implements AutoCloseable {
      * calls do not overlap. It may be null, and must not throw or wait for another write of the session.
      */
     public Session session(String token, Consumer<String> onWrite) {
-        var tokens = new Tokens(token, onWrite);
-        return new Session(scope.withTokens(() -> tokens));
+        return new Session(scope.withTokens(new Tokens(token, onWrite)));
     }
 
     /**
      * Returns a view that asks for the session of each call on the calling thread, for example from the current HTTP
-     * request. If the supplier returns null, the call has no session.
+     * request. If the supplier returns null or a {@link Session#linearizable} session, a read is linearizable. A caller
+     * without a session therefore sees its own writes too.
      */
     public Liana withSessions(Supplier<Session> sessions) {
         Objects.requireNonNull(sessions, "sessions");
-        return new Liana(scope.withTokens(() -> {
-            Session session = sessions.get();
-            return session == null ? null : session.tokens;
-        }));
+        return new Liana(scope.withSessions(sessions));
     }
 
     /** Checks all nodes now. It waits for at most {@code timeout}, and reports slower nodes as unreachable. */
@@ -193,7 +190,7 @@ public class LianaClient extends Liana implements AutoCloseable {
 
         /** Returns a client that connects in the background, so the cluster need not be up yet. */
         public LianaClient build() {
-            return new LianaClient(new Scope(new Cluster(this), timeoutNanos, false, maxStalenessMillis, () -> null));
+            return new LianaClient(new Scope(new Cluster(this), timeoutNanos, false, maxStalenessMillis, null, null));
         }
     }
 }

@@ -16,6 +16,8 @@ import java.util.Map;
  * A call or a batch item failed, and retries did not help. A write that fails with anything other than
  * {@link OutcomeUnknown}, {@link InversePending}, {@link BatchFailed} or {@link VerticesRejected} has changed nothing.
  * For an error without a subclass, such as OVERFLOW, match on {@link #reason}.
+ *
+ * <p>A unit test can create an error with {@link #of(Code, String)} or {@link #of(Code, String, String, Map)}.
  */
 public class LianaException extends RuntimeException {
     static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
@@ -170,7 +172,7 @@ public class LianaException extends RuntimeException {
     public static final class BatchFailed extends LianaException {
         private final transient List<ItemResult> results;
 
-        BatchFailed(String text, List<ItemResult> results) {
+        public BatchFailed(String text, List<ItemResult> results) {
             super(new Details(Code.UNKNOWN, "BATCH_FAILED", text, Map.of(), Duration.ZERO));
             this.results = results;
         }
@@ -185,7 +187,7 @@ public class LianaException extends RuntimeException {
     public static final class VerticesRejected extends LianaException {
         private final transient VertexJob job;
 
-        VerticesRejected(String text, VertexJob job) {
+        public VerticesRejected(String text, VertexJob job) {
             super(new Details(Code.UNKNOWN, "VERTICES_REJECTED", text, Map.of(), Duration.ZERO));
             this.job = job;
         }
@@ -235,11 +237,17 @@ public class LianaException extends RuntimeException {
         };
     }
 
-    static LianaException of(Code code, String reason, String text, Map<String, String> metadata) {
-        return of(new Details(code, reason, text, metadata, Duration.ZERO));
+    /**
+     * Returns the subclass that the client throws for an error of docs/reference/errors.md. For example, the reason
+     * QUOTA_EXCEEDED gives a {@link QuotaExceeded}, whose metadata has "remaining", and "reset_at" in microseconds
+     * since the Unix epoch. {@link BatchFailed} and {@link VerticesRejected} have constructors instead.
+     */
+    public static LianaException of(Code code, String reason, String text, Map<String, String> metadata) {
+        return of(new Details(code, reason, text, Map.copyOf(metadata), Duration.ZERO));
     }
 
-    static LianaException of(Code code, String text) {
+    /** Returns an error without a reason. The code UNAVAILABLE gives the {@link Unavailable} of an outage. */
+    public static LianaException of(Code code, String text) {
         return of(code, "", text, Map.of());
     }
 

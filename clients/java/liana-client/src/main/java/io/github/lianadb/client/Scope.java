@@ -3,29 +3,48 @@ package io.github.lianadb.client;
 import java.time.Duration;
 import java.util.function.Supplier;
 
-/** The settings that a view of a client applies to its calls. Without a session, the supplier returns null. */
-record Scope(Cluster cluster, long timeoutNanos, boolean linearizable, int maxStalenessMillis,
-        Supplier<Tokens> tokens) {
+/**
+ * The settings that a view of a client applies to its calls.
+ *
+ * @param tokens those of the view's session, or null
+ * @param sessions null, unless the view looks up a session for each call; see {@link #withCurrentSession}
+ */
+record Scope(Cluster cluster, long timeoutNanos, boolean linearizable, int maxStalenessMillis, Tokens tokens,
+        Supplier<Session> sessions) {
     Scope withTimeout(Duration timeout) {
-        return new Scope(cluster, nanos(timeout), linearizable, maxStalenessMillis, tokens);
+        return new Scope(cluster, nanos(timeout), linearizable, maxStalenessMillis, tokens, sessions);
     }
 
     Scope withLinearizable() {
-        return new Scope(cluster, timeoutNanos, true, maxStalenessMillis, tokens);
+        return new Scope(cluster, timeoutNanos, true, maxStalenessMillis, tokens, sessions);
     }
 
     Scope withMaxStaleness(Duration limit) {
-        return new Scope(cluster, timeoutNanos, linearizable, stalenessMillis(limit), tokens);
+        return new Scope(cluster, timeoutNanos, linearizable, stalenessMillis(limit), tokens, sessions);
     }
 
-    Scope withTokens(Supplier<Tokens> tokens) {
-        return new Scope(cluster, timeoutNanos, linearizable, maxStalenessMillis, tokens);
+    Scope withTokens(Tokens tokens) {
+        return new Scope(cluster, timeoutNanos, linearizable, maxStalenessMillis, tokens, null);
     }
 
-    /** Keeps the calling thread's session for later calls on other threads. */
+    Scope withSessions(Supplier<Session> sessions) {
+        return new Scope(cluster, timeoutNanos, linearizable, maxStalenessMillis, null, sessions);
+    }
+
+    /** Looks up the calling thread's session, and returns settings that are the same on every thread. */
     Scope withCurrentSession() {
-        Tokens current = tokens.get();
-        return withTokens(() -> current);
+        if (sessions == null) {
+            return this;
+        }
+
+        Session session = sessions.get();
+        if (session == null) {
+            // No token covers the caller's earlier writes, so only a linearizable read is certain to see them.
+            return withTokens(null).withLinearizable();
+        }
+
+        Scope current = withTokens(session.scope.tokens);
+        return session.scope.linearizable ? current.withLinearizable() : current;
     }
 
     /** Converts a timeout. The limit is the age after which the server no longer applies a retry of a write. */

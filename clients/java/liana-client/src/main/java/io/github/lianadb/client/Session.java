@@ -8,15 +8,18 @@ public class Session extends Liana {
     /** The name of the cookie in which all Liana clients keep the token. */
     public static final String COOKIE_NAME = "liana_session";
 
-    final Tokens tokens;
-
     Session(Scope scope) {
         super(scope);
-        tokens = scope.tokens().get();
+    }
+
+    /** Returns a view of this session whose reads also include the writes that its token does not cover. */
+    @Override
+    public Session linearizable() {
+        return new Session(scope.withLinearizable());
     }
 
     /** Returns the state of the session for {@link LianaClient#session(String)}. It is safe in a cookie. */
     public String token() {
-        return tokens.current().text();
+        return scope.tokens().current().text();
     }
 }

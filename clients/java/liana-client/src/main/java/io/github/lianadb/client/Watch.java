@@ -15,7 +15,7 @@ import java.util.concurrent.CompletionException;
  * {@link WatchQuery#untilCaughtUp} has caught up. It throws {@link LianaException} if resuming is impossible, if the
  * client is closed or if the thread is interrupted.
  */
-public final class Watch implements Iterable<ChangeBatch>, AutoCloseable {
+public class Watch implements Iterable<ChangeBatch>, AutoCloseable {
     private final Watcher watcher;
     private CompletableFuture<WatchResponse> next;
     private volatile boolean closed;

@@ -14,8 +14,11 @@ import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.Environment;
 
 /**
- * Provides a {@link LianaClient}, and a {@link Liana} that uses the session of the current request. With Spring Boot
- * Actuator, it adds the health indicator "liana" and observes all calls.
+ * Provides a {@link LianaClient}, and a {@link Liana} that sees its caller's writes. That bean uses the session of the
+ * current servlet request, and reads linearizably if there is none. With Spring Boot Actuator, this class also adds the
+ * health indicator "liana" and observes all calls.
+ *
+ * <p>A test slice, such as {@code @WebMvcTest}, needs {@code @ImportAutoConfiguration(LianaAutoConfiguration.class)}.
  *
  * <p>The same jar runs on Spring Boot 2.7, 3 and 4. Each API that differs among them is confined to a class that is
  * loaded only if the application has that API.

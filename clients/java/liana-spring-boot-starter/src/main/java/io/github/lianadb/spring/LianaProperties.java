@@ -19,6 +19,9 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param maxWaitingCalls The number of calls that may wait while the cluster is down. Further calls fail. The default
  *     is two thirds of server.tomcat.threads.max if that is set, and otherwise that of the client.
  * @param sessionHeader The HTTP header that carries the token of a session instead of the cookie.
+ * @param authHeader The HTTP header that only the requests of signed-in users have, such as Authorization. Their reads
+ *     are linearizable, so these users see their own writes without a cookie. Such reads bypass the cache, and ignore
+ *     max-staleness. The starter does not check the header's value.
  * @param healthTimeout The time after which the health indicator gives up and reports DOWN.
  */
 @ConfigurationProperties(prefix = "liana", ignoreUnknownFields = false)
@@ -31,6 +34,7 @@ public record LianaProperties(
         @DefaultValue("true") boolean multiplexing,
         Integer maxWaitingCalls,
         @DefaultValue("") String sessionHeader,
+        @DefaultValue("") String authHeader,
         @DefaultValue("5s") Duration healthTimeout,
         @DefaultValue Tls tls,
         @DefaultValue Cookie cookie) {
@@ -38,6 +42,11 @@ public record LianaProperties(
     public LianaProperties {
         if (!sessionHeader.matches("[A-Za-z0-9-]*")) {
             throw new IllegalArgumentException("liana.session-header may have only letters, digits and hyphens");
+        }
+        // An existing front end has chosen this name, which may be one like access_token.
+        if (!authHeader.matches("[A-Za-z0-9_-]*")) {
+            throw new IllegalArgumentException("liana.auth-header may have only letters, digits, hyphens and"
+                    + " underscores; set it to the name of one header, such as Authorization");
         }
     }
 

@@ -4,6 +4,7 @@ import io.github.lianadb.client.LianaClient;
 import io.github.lianadb.client.Session;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.http.ResponseCookie;
+import org.springframework.util.StringUtils;
 
 /**
  * Resumes a session from the cookie or header of a request, and saves it in the response if the request has written to
@@ -42,10 +43,18 @@ final class RequestSession {
         String token = properties.sessionHeader().isEmpty()
                 ? exchange.requestCookie(properties.cookie().name())
                 : exchange.requestHeader(properties.sessionHeader());
-        session = client.session(token, newToken -> {
+        Session resumed = client.session(token, newToken -> {
             written = true;
             unsaved = true;
         });
+
+        // The user may have written through any instance of the application, and no token tells what or when.
+        session = hasAuthHeader() ? resumed.linearizable() : resumed;
+    }
+
+    private boolean hasAuthHeader() {
+        String name = properties.authHeader();
+        return !name.isEmpty() && StringUtils.hasText(exchange.requestHeader(name));
     }
 
     void save() {

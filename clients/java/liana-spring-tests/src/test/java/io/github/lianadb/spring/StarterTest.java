@@ -192,6 +192,7 @@ class StarterTest {
         "liana.tls.ca=ca.pem, liana.tls.enabled",
         "liana.api-key=two words, apiKey",
         "liana.session-header=two words, liana.session-header",
+        "liana.auth-header=Authorization: Bearer, liana.auth-header",
         "liana.max-waiting-calls=-1, maxWaitingCalls",
         "liana.max-staleness=2d, maxStaleness",
         "liana.timeout=0s, timeout"})
