@@ -13,12 +13,17 @@ import org.junit.jupiter.api.extension.ParameterResolver;
  * Runs a {@link LianaServer} for JUnit 5 tests, and passes it or its client to parameters of the type LianaServer or
  * LianaClient. With {@code @ExtendWith} on a class or {@code @RegisterExtension} on a static field, the tests of the
  * class share one server. With an instance field, each test gets its own.
+ *
+ * <p>Once you have called {@link #address}, {@link #client} or {@link #server} on a static field, its server runs until
+ * the JVM has exited, because Spring may cache a context that uses it. Declare the field in a base class, so that all
+ * test classes share that server, and call {@link LianaServer#reset} for empty data.
  */
 public final class LianaExtension
         implements BeforeAllCallback, AfterAllCallback, BeforeEachCallback, AfterEachCallback, ParameterResolver {
     private final LianaServer.Builder builder;
     private LianaServer server;
     private String owner; // It identifies the class or test at whose end the server stops.
+    private boolean exposed; // Something that outlives the test class may be using the server.
 
     /** Uses the default schema. */
     public LianaExtension() {
@@ -31,6 +36,11 @@ public final class LianaExtension
 
     /** Returns the server. It starts the server if necessary, so it also works before JUnit's callbacks have run. */
     public synchronized LianaServer server() {
+        exposed = true;
+        return start();
+    }
+
+    private synchronized LianaServer start() {
         if (server == null) {
             server = builder.start();
         }
@@ -48,12 +58,18 @@ public final class LianaExtension
 
     @Override
     public synchronized void beforeAll(ExtensionContext context) {
-        server();
+        start();
         owner = owner == null ? context.getUniqueId() : owner;
     }
 
     @Override
     public synchronized void afterAll(ExtensionContext context) {
+        if (!exposed) {
+            stopIfOwner(context);
+        }
+    }
+
+    private synchronized void stopIfOwner(ExtensionContext context) {
         if (context.getUniqueId().equals(owner)) {
             server.close();
             server = null;
@@ -68,7 +84,7 @@ public final class LianaExtension
 
     @Override
     public void afterEach(ExtensionContext context) {
-        afterAll(context);
+        stopIfOwner(context);
     }
 
     @Override
@@ -79,6 +95,6 @@ public final class LianaExtension
 
     @Override
     public Object resolveParameter(ParameterContext parameter, ExtensionContext context) {
-        return parameter.getParameter().getType() == LianaServer.class ? server() : client();
+        return parameter.getParameter().getType() == LianaServer.class ? start() : start().client();
     }
 }
