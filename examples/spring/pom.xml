@@ -17,6 +17,8 @@
 
   <properties>
     <java.version>17</java.version>
+    <!-- The version that Spring Boot selects cannot connect to Docker 29. -->
+    <testcontainers.version>1.21.4</testcontainers.version>
   </properties>
 
   <dependencies>
@@ -53,6 +55,24 @@
       <groupId>com.h2database</groupId>
       <artifactId>h2</artifactId>
       <scope>runtime</scope>
+    </dependency>
+
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-test</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <!-- Your tests need one of these two. The first runs the program lianad, and the second runs its image. -->
+    <dependency>
+      <groupId>io.github.lianadb</groupId>
+      <artifactId>liana-junit</artifactId>
+      <version>0.1.0-SNAPSHOT</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.testcontainers</groupId>
+      <artifactId>testcontainers</artifactId>
+      <scope>test</scope>
     </dependency>
   </dependencies>
 

@@ -36,7 +36,7 @@ func classPath(t *testing.T, before, after string) string {
 	pom = strings.Replace(pom, "</dependencies>", after+"</dependencies>", 1)
 
 	cmd := exec.CommandContext(t.Context(), testenv.Program(t, "mvn"), "-q", "-B", "-Dmdep.outputFile=classpath",
-		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
+		"-DincludeScope=runtime", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
 	cmd.Dir = filepath.Dir(testenv.WriteFile(t, "pom.xml", pom))
 	cmd.Env = append(os.Environ(), "MAVEN_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC "+os.Getenv("MAVEN_OPTS"))
 	if output, err := cmd.CombinedOutput(); err != nil {

@@ -1,8 +1,9 @@
 package com.example.likes;
 
 import io.github.lianadb.client.LianaException;
+import java.util.Map;
 import org.slf4j.LoggerFactory;
-import org.springframework.http.*;
+import org.springframework.http.ResponseEntity;
 import org.springframework.web.bind.annotation.*;
 
 @RestControllerAdvice
@@ -14,18 +15,18 @@ class ErrorHandlers {
     }
 
     @ExceptionHandler
-    ProblemDetail failed(LianaException e) {
+    ResponseEntity<?> failed(LianaException e) {
         if (e instanceof LianaException.Invalid) {
-            return ProblemDetail.forStatusAndDetail(HttpStatus.BAD_REQUEST, e.getMessage());
+            return ResponseEntity.status(400).body(Map.of("detail", e.getMessage()));
         } else if (e instanceof LianaException.QuotaExceeded quota) {
-            return ProblemDetail.forStatusAndDetail(HttpStatus.TOO_MANY_REQUESTS, "Try again at " + quota.resetAt());
+            return ResponseEntity.status(429).body(Map.of("detail", "Try again at " + quota.resetAt()));
         } else if (e instanceof LianaException.VertexInactive) {
-            return ProblemDetail.forStatusAndDetail(HttpStatus.GONE, "The note or the user was removed.");
+            return ResponseEntity.status(410).body(Map.of("detail", "The note or the user was removed."));
         }
         LoggerFactory.getLogger(getClass()).error("A call to Liana failed: {}", e.toString());
         if (e instanceof LianaException.OutcomeUnknown) {
-            return ProblemDetail.forStatusAndDetail(HttpStatus.GATEWAY_TIMEOUT, "The change may have been saved.");
+            return ResponseEntity.status(504).body(Map.of("detail", "The change may have been saved."));
         }
-        return ProblemDetail.forStatus(e instanceof LianaException.Unavailable ? 503 : 500);
+        return ResponseEntity.status(e instanceof LianaException.Unavailable ? 503 : 500).build();
     }
 }

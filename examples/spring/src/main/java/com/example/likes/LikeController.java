@@ -1,7 +1,6 @@
 package com.example.likes;
 
-import static io.github.lianadb.client.WriteOption.quota;
-import static io.github.lianadb.client.WriteOption.returnCount;
+import static io.github.lianadb.client.WriteOption.*;
 
 import io.github.lianadb.client.*;
 import java.time.Duration;
@@ -17,7 +16,7 @@ class LikeController {
     private static final ListKind LIKES = ListKind.in("like");
     private static final ListKind FAVORITES = ListKind.in("favorite");
     private static final ListKind REACTIONS = ListKind.in("reaction");
-    private static final FeedQuery FEED = FeedQuery.builder()
+    static final FeedQuery FEED = FeedQuery.builder()
             .count(LIKES).count(FAVORITES).topLabels(REACTIONS, 5).metric("views").metric("claps")
             .viewerEdge("like").viewerEdge("favorite").viewerEdge("reaction").includeDetails().build();
 
@@ -74,10 +73,11 @@ class LikeController {
     }
 
     @GetMapping("/feed")
-    List<?> feed(@RequestHeader(USER) long me, @RequestParam long[] notes) {
+    List<?> feed(@RequestHeader(USER) Optional<Long> me, @RequestParam long[] notes) {
+        var viewer = me.map(LikeController::user).orElse(null);
         var vertices = Arrays.stream(notes).mapToObj(LikeController::note).toList();
         try {
-            return liana.withTimeout(feedTimeout).getVertices(user(me), vertices, FEED).stream().map(n -> new Note(
+            return liana.withTimeout(feedTimeout).getVertices(viewer, vertices, FEED).stream().map(n -> new Note(
                     n.vertex().id(), n.count(LIKES), n.count(FAVORITES), n.metric("views"), n.metric("claps"),
                     n.topLabels(REACTIONS).top(), n.viewerHas("like"), n.viewerHas("favorite"),
                     n.viewerEdge("reaction").map(Edge::labels).orElse(List.of()))).toList();

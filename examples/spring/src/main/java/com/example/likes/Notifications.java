@@ -25,7 +25,7 @@ class Notifications {
     private final JdbcClient db;
 
     Notifications(Liana liana, JdbcClient db) {
-        this.liana = liana.linearizable(); // A default read could miss a note that was just published.
+        this.liana = liana; // In a listener, its reads are linearizable, so they find a note that was just published.
         this.db = db;
     }
 
