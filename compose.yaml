@@ -28,8 +28,8 @@ services:
     depends_on:
       storage: {condition: service_healthy}
 
-  # If its volume is empty, this node creates a new cluster. To restore a backup instead, add
-  # --await-init to its command, and run:
+  # If its volume is empty, this node creates a new cluster. A running gateway is then unhealthy
+  # until it has restarted itself. To restore a backup instead, add --await-init below, and run:
   #
   #   docker compose up -d storage
   #   docker compose run --rm --no-deps --entrypoint liana gateway restore backups --addr storage:7400
