@@ -60,7 +60,7 @@ func TestMultiplexedCallsAreAuthorizedAndMeasured(t *testing.T) {
 }
 
 func TestMultiplexedStreamEndsWithItsConnection(t *testing.T) {
-	for age, want := range map[time.Duration]time.Duration{0: 118, 100: 18, 108: 10, 130: 10} {
+	for age, want := range map[time.Duration]time.Duration{0: 111, 100: 11, 108: 3, 130: 3} {
 		if got := maxStreamAge(age*time.Second, 2*time.Minute); got != want*time.Second {
 			t.Errorf("connection age of %d s: got %v, want %d s", age, got, want)
 		}
