@@ -164,8 +164,8 @@ func hangGateway(k kube) {
 func isolateGateway(k kube) {
 	inPod := "nsenter --net --target " + k.run(gatewayProcess)
 
-	// The gateway has lost its clients in the previous step.
-	k.retry(inPod + " ss -Ht state established sport 7400 | grep -c .")
+	// The gateway has lost its clients in the previous step, so wait until some have returned.
+	k.retry("test $(" + inPod + " ss -Ht state established sport 7400 | wc -l) -ge 6")
 	k.run(inPod + " iptables -A OUTPUT -p tcp --dport 7403 -j DROP")
 	k.awaitWrites()
 	k.run(inPod + " iptables -F")
@@ -326,6 +326,16 @@ func loseAllVolumes(k kube) {
   curl -sS --insecure https://liana-storage-$i.liana-storage.liana.svc.cluster.local:7401/readyz
   echo
 done | grep -c 'liana restore'`, "3")
+
+	// The pod is deleted during a restore. The stopped process keeps that restore from finishing first.
+	k.run(`pid=$(pgrep --full '^/bin/lianad .*--peer-addr=liana-storage-2')
+kill -STOP "$pid"
+cli restore s3://backups/liana --timeout 5m &>restore.log &
+timeout 5m sh -c 'until pgrep --full "^liana restore"; do sleep 1; done'
+k delete pod liana-storage-0
+kill -CONT "$pid"
+! wait $!`)
+	k.retry("cli version")
 
 	k.follow(restoreBlock)
 	k.wantImportedLikes()
