@@ -26,7 +26,8 @@ func (r *release) buildImage() error {
 	env := []string{"CONTAINERS_REGISTRIES_CONF=" + registries, "BUILDAH_ISOLATION=chroot"}
 	store := filepath.Join(r.work, "images")
 	buildah := func(args ...string) []string {
-		return append([]string{"buildah", "--storage-driver=vfs", "--root", store, "--runroot", store + ".run"}, args...)
+		command := []string{"buildah", "--storage-driver=vfs", "--root", store, "--runroot", store + ".run"}
+		return append(command, args...)
 	}
 
 	timestamp := fmt.Sprintf("--timestamp=%d", r.time.Unix())
