@@ -88,6 +88,8 @@ Suffixes of a target:
   +baseline  it runs the build of Liana in --baseline
   +unhidden  it has no hidden users
   +tls       Liana uses TLS for clients and between nodes, and an API key
+  +linearizable
+             the users of app and example keep no token, and read linearizably
 
 By default, each caller starts a call when its previous call returns (closed
 loop). With --rate, calls are scheduled at a fixed rate, and latency is measured

@@ -19,12 +19,17 @@ type cookieJar struct {
 
 // resume returns the session and the vertex of a user.
 func (s *lianaSession) resume(user uint64) (*client.Session, client.Vertex) {
+	me := client.V(userType, s.ids.format(user))
+	if s.linearizable {
+		return s.client.Linearizable().Session(""), me
+	}
+
 	token, ok := s.cookies.tokens.Load(user)
 	if !ok {
 		token = s.cookies.old.Load()
 	}
 	text, _ := token.(string)
-	return s.client.Session(text), client.V(userType, s.ids.format(user))
+	return s.client.Session(text), me
 }
 
 func (s *lianaSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {

@@ -28,6 +28,8 @@ type lianaSession struct {
 	ids       idFormat
 	mutations []*lianav1.Mutation // reused
 	source    []uint64            // reused for the source ID of HasEdges
+
+	linearizable bool // see LianaOptions
 }
 
 func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lianaSession {
@@ -37,6 +39,8 @@ func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lian
 		graph:   lianav1.NewGraphClient(c.Conn()),
 		ids:     idFormat{o.UUIDs},
 		source:  make([]uint64, 1),
+
+		linearizable: o.Linearizable,
 	}
 }
 

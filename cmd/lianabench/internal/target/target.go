@@ -122,6 +122,10 @@ func Names() []string {
 // Supports reports whether the named system implements the calls that are specific to a workload.
 func Supports(name, mix string) bool {
 	kind, _, _ := strings.Cut(name, "+")
+	if HasOption(name, "linearizable") && mix != "app" && mix != "example" {
+		return false // Only these workloads read in the sessions of users.
+	}
+
 	switch mix {
 	case "counters":
 		return slices.Contains([]string{"liana", "redis-fsync", "redis"}, kind) && !HasOption(name, "tls")
@@ -159,12 +163,13 @@ func StoreKind(name string) string {
 }
 
 // Start starts the named system with its data in dir, which must exist. It ignores all options in
-// the name except "+baseline" and "+tls", and "+prepared" for a system that only prepares a store.
+// the name except "+baseline", "+linearizable" and "+tls", and "+prepared" for a system that only prepares a store.
 func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs = kind == "liana-uuid"
 	o.Liana.Unary = kind == "liana-unary"
 	o.Liana.Cached = kind == "liana-cached"
+	o.Liana.Linearizable = HasOption(name, "linearizable")
 	o.Liana.Mix = o.Mix
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
