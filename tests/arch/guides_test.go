@@ -28,7 +28,7 @@ func readGuide(t *testing.T, file string) string {
 // A newcomer must be able to finish the guides. The generated references in docs/reference do not count.
 func TestGuidesStayShort(t *testing.T) {
 	for limit, patterns := range map[int][]string{
-		50_000: {"README*.md", "docs/*.md", "deploy/*.md"},
+		42_000: {"README*.md", "docs/*.md", "deploy/*.md"},
 		10_000: {"README.md", "docs/quickstart.md", "docs/spring.md", "docs/migration.md", "docs/production.md",
 			"docs/troubleshooting.md"},
 	} {
