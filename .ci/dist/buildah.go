@@ -9,9 +9,6 @@ import (
 	"time"
 )
 
-// imageRepository is where .ci/release pushes the image.
-const imageRepository = "ghcr.io/lianadb/liana"
-
 // buildImage builds the Dockerfile for each Linux platform, and writes one OCI archive with all of the
 // images. They contain the same programs as the archives. It uses Buildah, which needs no daemon and can fix
 // the times of files. The variable GO_IMAGE replaces the base image that supplies the root certificates.

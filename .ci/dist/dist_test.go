@@ -24,7 +24,7 @@ const (
 
 // cleanEnv isolates commands from the user's Git settings and from the make that runs the tests.
 var cleanEnv = []string{
-	"GIT_CONFIG_GLOBAL=/dev/null", "GIT_CONFIG_NOSYSTEM=1", "MAKEFLAGS=",
+	"GIT_CONFIG_GLOBAL=/dev/null", "GIT_CONFIG_NOSYSTEM=1", "MAKEFLAGS=", "OCI_REGISTRY=registry.example.com",
 	"GIT_AUTHOR_NAME=test", "GIT_AUTHOR_EMAIL=test@example.com",
 	"GIT_COMMITTER_NAME=test", "GIT_COMMITTER_EMAIL=test@example.com", "GIT_COMMITTER_DATE=2026-01-02T03:04:05Z",
 }
@@ -175,7 +175,7 @@ func checkChart(t *testing.T, dist string) {
 	objects := mustRun(t, dist, nil, "helm", "template", "liana", chart, "--kube-version", "1.30.0",
 		"--set", "insecure=true")
 	requireText(t, "the rendered chart", objects,
-		`image: "`+imageRepository+":"+testVersion+`"`, `"runAsUser":65532`)
+		`image: "registry.example.com/lianadb/liana:`+testVersion+`"`, `"runAsUser":65532`)
 }
 
 func TestVersions(t *testing.T) {

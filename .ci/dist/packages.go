@@ -19,16 +19,22 @@ const hatchling = "hatchling==1.33.0"
 // makeBOM is the Maven goal that writes target/bom.json.
 const makeBOM = "org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom"
 
-// packageChart writes the Helm chart. Its default image is that of the release.
+// packageChart writes the Helm chart. Its default image is the one that .ci/release pushes to $OCI_REGISTRY.
+// Without that variable, the user of the chart must name a repository.
 func (r *release) packageChart() error {
 	dir := filepath.Join(r.src, chartDir)
 	unpacked := filepath.Join(r.work, "chart")
 	v := string(r.version)
 	name := fmt.Sprintf("liana-%s.tgz", r.version)
 
+	repository := ""
+	if registry := os.Getenv("OCI_REGISTRY"); registry != "" {
+		repository = registry + "/lianadb/liana"
+	}
+
 	values := filepath.Join(dir, "values.yaml")
 	err := errors.Join(
-		replaceOnce(values, `(?m)^  repository: ""`, "  repository: "+imageRepository),
+		replaceOnce(values, `(?m)^  repository: ""`, fmt.Sprintf("  repository: %q", repository)),
 		replaceOnce(values, `(?m)^  tag: ""`, fmt.Sprintf("  tag: %q", v)),
 		os.RemoveAll(filepath.Join(dir, "ci")), r.copyLicense(dir), os.Mkdir(unpacked, 0o755))
 	if err != nil {

@@ -171,6 +171,7 @@ func (r *rehearsal) tags(t *testing.T) string {
 
 func (r *rehearsal) checkEarlyFailures(t *testing.T) {
 	r.requireRefusal(t, "NPM_TOKEN is not set", "NPM_TOKEN=")
+	r.requireRefusal(t, "UV_PUBLISH_URL is not set", "UV_PUBLISH_URL=")
 	for name := range strings.FieldsSeq("GH_TOKEN GPG_KEY GPG_PASSPHRASE MAVEN_CENTRAL_TOKEN PYPI_TOKEN NPM_TOKEN") {
 		r.requireRefusal(t, name, name+"=wrong")
 	}

@@ -56,7 +56,7 @@ func (r *rehearsal) useChartAndImage(t *testing.T) {
 
 	objects := mustRun(t, "", nil, "helm", "template", "liana", "oci://"+r.ociHost+"/lianadb/charts/liana",
 		"--version", string(r.version), "--kube-version=1.30.0", "--set=insecure=true")
-	match := regexp.MustCompile(`image: "ghcr\.io(/.*)"`).FindStringSubmatch(objects)
+	match := regexp.MustCompile(`image: "[^/"]+(/.*)"`).FindStringSubmatch(objects)
 	if match == nil {
 		t.Fatalf("the chart does not use the published image:\n%s", objects)
 	}

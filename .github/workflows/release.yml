@@ -17,6 +17,10 @@ concurrency: publication
 
 env:
   TAG: ${{ inputs.version }}
+  OCI_REGISTRY: ${{ vars.OCI_REGISTRY }}
+  MAVEN_CENTRAL_URL: ${{ vars.MAVEN_CENTRAL_URL }}
+  UV_PUBLISH_URL: ${{ vars.UV_PUBLISH_URL }}
+  UV_PUBLISH_CHECK_URL: ${{ vars.UV_PUBLISH_CHECK_URL }}
   UV_PACKAGE: uv==0.12.21 # The runner has the other tools that upload.
 
 jobs:
