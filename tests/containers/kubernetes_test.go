@@ -166,7 +166,12 @@ func isolateGateway(k kube) {
 
 	// The gateway has lost its clients in the previous step, so wait until some have returned.
 	k.retry("test $(" + inPod + " ss -Ht state established sport 7400 | wc -l) -ge 6")
-	k.run(inPod + " iptables -A OUTPUT -p tcp --dport 7403 -j DROP")
+
+	// Nodes use each other's connections if only one direction is blocked.
+	for _, chain := range []string{"INPUT", "OUTPUT"} {
+		k.run(inPod + " iptables -A " + chain + " -p tcp --dport 7403 -j DROP")
+	}
+	k.await("k get deployment liana-gateway -o jsonpath='{.status.readyReplicas}'", "1")
 	k.awaitWrites()
 	k.run(inPod + " iptables -F")
 }
