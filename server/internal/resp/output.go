@@ -78,6 +78,8 @@ type outputBuffer struct {
 	// If isTLS is set, the background goroutine performs all writes. Trying a write with the short
 	// directWriteTimeout first is not possible, because a TLS connection is unusable after a timeout.
 	isTLS bool
+	// unsent counts the bytes of pending, and those that the background goroutine has taken but not yet written.
+	unsent atomic.Int64
 
 	mu      sync.Mutex
 	changed *sync.Cond
@@ -124,6 +126,7 @@ func (o *outputBuffer) write(b []byte) error {
 	}
 
 	o.budget.force(len(b)) // may exceed the budget if nothing else is pending
+	o.unsent.Add(int64(len(b)))
 	o.pending = append(o.pending, b...)
 	if !o.writing {
 		o.writing = true
@@ -133,7 +136,7 @@ func (o *outputBuffer) write(b []byte) error {
 }
 
 func (o *outputBuffer) hasRoom(n int) bool {
-	return len(o.pending)+n <= o.max && o.budget.hasRoom(n)
+	return int(o.unsent.Load())+n <= o.max && o.budget.hasRoom(n)
 }
 
 func (o *outputBuffer) send(b []byte, timeout time.Duration) (int, error) {
@@ -168,6 +171,7 @@ func (o *outputBuffer) sendAll(b []byte) error {
 	for len(b) > 0 {
 		n, err := o.send(b[:min(len(b), writeChunkBytes)], o.timeout)
 		o.budget.release(n)
+		o.unsent.Add(-int64(n))
 		b = b[n:]
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return errSlowReader
