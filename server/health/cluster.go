@@ -52,18 +52,25 @@ type Group struct {
 
 // hasQuorum reports whether g has a leader and a live majority. Both checks are needed, because a
 // leader that has lost its majority does not step down immediately.
-func (g Group) hasQuorum() bool { return g.HasLeader && 2*g.Available > g.Voters }
+func (g Group) hasQuorum() bool { return g.HasLeader && g.hasMajority() }
+
+func (g Group) hasMajority() bool { return 2*g.Available > g.Voters }
 
 // reachesMajority reports whether most voters of a data shard responded, so that they can elect a leader.
 // c may be nil.
 func (c *Cluster) reachesMajority(shard uint32) bool {
 	return c != nil && slices.ContainsFunc(c.Groups, func(g Group) bool {
-		return g.Shard != nil && *g.Shard == shard && 2*g.Available > g.Voters
+		return g.Shard != nil && *g.Shard == shard && g.hasMajority()
 	})
 }
 
-// Unavailable reports whether all data shards are known to lack a quorum. c may be nil.
-func (c *Cluster) Unavailable() bool {
+// reachesNoMajority reports whether all data shards are known to lack the voters for an election. c may be nil.
+func (c *Cluster) reachesNoMajority() bool {
+	return c != nil && !slices.ContainsFunc(c.Groups, func(g Group) bool { return g.Shard != nil && g.hasMajority() })
+}
+
+// unavailable reports whether all data shards are known to lack a quorum. c may be nil.
+func (c *Cluster) unavailable() bool {
 	return c != nil && !slices.ContainsFunc(c.Groups, func(g Group) bool { return g.Shard != nil && g.hasQuorum() })
 }
 

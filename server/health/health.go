@@ -85,18 +85,18 @@ func Evaluate(self Node, cluster *Cluster) Report {
 		r.IsStandbyNode = cluster.StandbyNodes[self.ID]
 	}
 
-	servesAlone := cluster.Unavailable() && cluster.HasStandbyCopies
+	servesAlone := cluster.unavailable() && cluster.HasStandbyCopies
 	blocks := func(p Problem) bool {
 		if p.lacksTime {
 			return !servesAlone
 		}
 		return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard))
 	}
-	// The problems of a voter decide on readiness. A non-voter reports none, and stays ready during a failover.
-	keepsReady := func(r graph.ReplicaHealth) bool { return !r.NonVoter || cluster.reachesMajority(r.Shard) }
+	// The problems of a voter decide on readiness. Gateways and non-voters report none, so the poll decides for them.
+	hasVoter := slices.ContainsFunc(self.Replicas, func(r graph.ReplicaHealth) bool { return !r.NonVoter })
 	if i := slices.IndexFunc(r.Problems, blocks); i >= 0 {
 		r.NotReady = errors.New(r.Problems[i].Message)
-	} else if cluster.Unavailable() && !servesAlone && !slices.ContainsFunc(self.Replicas, keepsReady) {
+	} else if !hasVoter && !servesAlone && cluster.reachesNoMajority() {
 		r.NotReady = errors.New("no shard has a quorum that this node can reach")
 	}
 

@@ -62,8 +62,13 @@ func TestEvaluate(t *testing.T) {
 			n.Replicas = nil
 			c.Groups[0].HasLeader = false
 		}, Unhealthy, true, "[no_quorum]"},
+		{"gateway during the failover of all shards", func(n *Node, c *Cluster) {
+			n.Replicas, c.Groups[0].HasLeader, c.Groups[1].HasLeader = nil, false, false
+			c.Groups[0].Available, c.Groups[1].Available = 2, 2
+		}, Unhealthy, true, "[no_quorum no_quorum]"},
 		{"gateway in total outage", func(n *Node, c *Cluster) {
 			n.Replicas, c.Groups[0].HasLeader, c.Groups[1].HasLeader = nil, false, false
+			c.Groups[0].Available, c.Groups[1].Available = 1, 1
 		}, Unhealthy, false, "[no_quorum no_quorum]"},
 		{"starting", func(n *Node, _ *Cluster) { n.NotServing = cause }, Degraded, false, "[not_serving]"},
 		{"bootstrapping", func(n *Node, _ *Cluster) { n.Bootstrapping = cause }, Unhealthy, false, "[bootstrapping]"},
