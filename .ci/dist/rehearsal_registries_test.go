@@ -94,7 +94,7 @@ func startRegistries(t *testing.T, work string) *registries {
 		"OCI_REGISTRY=" + r.ociHost, "GITHUB_ACTOR=owner",
 		"MAVEN_CENTRAL_URL=" + central, "MAVEN_CENTRAL_TOKEN=owner:" + password,
 		"GPG_KEY=" + key, "GPG_PASSPHRASE=" + password,
-		"NPM_CONFIG_REGISTRY=" + r.npmURL, "NPM_TOKEN=" + npmToken,
+		"NPM_REGISTRY_URL=" + r.npmURL, "NPM_TOKEN=" + npmToken,
 		"UV_PUBLISH_URL=" + r.pypiURL, "PYPI_TOKEN=" + password,
 		"UV_PUBLISH_CHECK_URL=" + r.pypiURL + "/simple/",
 	}

@@ -203,6 +203,12 @@ func (r *rehearsal) checkInterruptions(t *testing.T) {
 		interrupt(write)
 	}
 
+	shell(t, r.checkout, `gh release edit "$TAG" --draft=false`)
+	if out, err := r.publish(t, ""); err == nil || !strings.Contains(out, "cannot confirm the files") {
+		t.Fatalf("got %v, want a failure for a public release that lacks files:\n%s", err, out)
+	}
+	shell(t, r.checkout, `gh release edit "$TAG" --draft`)
+
 	// The second run finds a complete release.
 	for range 2 {
 		if out, err := r.publish(t, ""); err != nil {

@@ -21,6 +21,7 @@ env:
   MAVEN_CENTRAL_URL: ${{ vars.MAVEN_CENTRAL_URL }}
   UV_PUBLISH_URL: ${{ vars.UV_PUBLISH_URL }}
   UV_PUBLISH_CHECK_URL: ${{ vars.UV_PUBLISH_CHECK_URL }}
+  NPM_REGISTRY_URL: ${{ vars.NPM_REGISTRY_URL }}
   UV_PACKAGE: uv==0.12.21 # The runner has the other tools that upload.
 
 jobs:
