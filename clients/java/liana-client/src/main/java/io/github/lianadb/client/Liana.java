@@ -24,9 +24,13 @@ public class Liana {
         calls = new AsyncLiana(scope, true);
     }
 
-    /** Returns the same calls with futures as results. They share the session, timeout and consistency. */
+    /**
+     * Returns the same calls with futures as results. They share the session, timeout and consistency. If the session
+     * {@linkplain LianaClient#withSessions depends on the thread}, call this once for a chain of futures. The writes of
+     * its later stages then belong to this thread's session too.
+     */
     public AsyncLiana async() {
-        return new AsyncLiana(scope, false);
+        return new AsyncLiana(scope.withFallbackSession(), false);
     }
 
     /**

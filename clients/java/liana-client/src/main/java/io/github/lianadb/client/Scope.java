@@ -1,6 +1,7 @@
 package io.github.lianadb.client;
 
 import java.time.Duration;
+import java.util.Objects;
 import java.util.function.Supplier;
 
 /**
@@ -29,6 +30,18 @@ record Scope(Cluster cluster, long timeoutNanos, boolean linearizable, int maxSt
 
     Scope withSessions(Supplier<Session> sessions) {
         return new Scope(cluster, timeoutNanos, linearizable, maxStalenessMillis, null, sessions);
+    }
+
+    /**
+     * Returns settings that use the calling thread's session on threads that have none. Reads on such a thread stay
+     * linearizable, because it may also have written through another view.
+     */
+    Scope withFallbackSession() {
+        Session origin = sessions == null ? null : sessions.get();
+        if (origin == null) {
+            return this;
+        }
+        return withSessions(() -> Objects.requireNonNullElseGet(sessions.get(), origin::linearizable));
     }
 
     /** Looks up the calling thread's session, and returns settings that are the same on every thread. */

@@ -107,7 +107,8 @@ public sealed interface WriteOption {
 
     /**
      * Returns before the destination's incoming edges and their count reflect the write. The server therefore rejects
-     * it together with {@link #returnCount}.
+     * it together with {@link #returnCount}. Only the reads of the same session wait for the destination. Other reads
+     * can miss the write there, even if they are linearizable.
      */
     static ForEdgeCalls forwardOnly() {
         return new FieldOption("wait", Wait.FORWARD.getValueDescriptor());

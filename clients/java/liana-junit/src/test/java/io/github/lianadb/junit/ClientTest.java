@@ -221,6 +221,24 @@ class ClientTest {
     }
 
     @Test
+    void aChainedWriteBelongsToTheSessionThatStartedTheChain(LianaClient client) {
+        var current = new ThreadLocal<Session>();
+        var writers = new ArrayList<String>();
+        current.set(client.session(null, token -> writers.add("first request")));
+        AsyncLiana view = client.withSessions(current::get).async();
+
+        Counter counter = Counter.of("chain");
+        view.getCounter(counter)
+                .thenComposeAsync(value -> view.incrBy(counter, 1), task -> new Thread(task).start())
+                .join();
+
+        // An application may keep the view, so a later request must get its own writes.
+        current.set(client.session(null, token -> writers.add("second request")));
+        view.incrBy(counter, 1).join();
+        assertEquals(List.of("first request", "second request"), writers);
+    }
+
+    @Test
     void theListenerRunsOnTheCallingThreadAfterWrites(LianaClient client) {
         var seen = new ArrayList<Object>();
         Session user = client.session(null, token -> seen.addAll(List.of(token, Thread.currentThread())));
