@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 func TestSchemaAndStatus(t *testing.T) {
@@ -31,7 +32,8 @@ func TestSchemaAndStatus(t *testing.T) {
 }
 
 func TestStatusReady(t *testing.T) {
-	addr := startEmptyNode(t, func(*node.Config) {}).addr
+	peerAddr := freeport.Addr()
+	addr := startEmptyNode(t, func(cfg *node.Config) { cfg.PeerAddr = peerAddr }).addr
 	probe := func() int { return liana("status", "--ready", "--addr", addr).code }
 	if code := probe(); code != 1 {
 		t.Errorf("got the exit code %d for a node without a cluster, want 1", code)
@@ -40,6 +42,10 @@ func TestStatusReady(t *testing.T) {
 	mustRun(t, "cluster", "init", "--addr", addr)
 	mustRun(t, "key", "create", "ops", "--role", "admin", "--addr", addr)
 	poll.Until(t, "the probe succeeds without a key", func() bool { return probe() == 0 })
+
+	if liana("status", "--ready", "--addr", peerAddr).code == 0 {
+		t.Error("the probe succeeded on the peer port, which does not report readiness")
+	}
 }
 
 func TestCheckExitCodes(t *testing.T) {

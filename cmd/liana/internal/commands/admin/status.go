@@ -45,7 +45,9 @@ func NewStatusCommand(env *cli.Env) *cobra.Command {
 // checkReady is the health check of a container, whose image has no other program that could ask the node. The
 // full report does not suit that purpose, because it needs a key and fails for a degraded cluster.
 func checkReady(ctx context.Context, env *cli.Env) error {
-	resp, err := healthpb.NewHealthClient(&env.Conn).Check(ctx, new(healthpb.HealthCheckRequest))
+	// Without the name of a service, the peer port would report success too, even if the node is not ready.
+	req := &healthpb.HealthCheckRequest{Service: lianav1.Graph_ServiceDesc.ServiceName}
+	resp, err := healthpb.NewHealthClient(&env.Conn).Check(ctx, req)
 	if err != nil {
 		return err
 	}
