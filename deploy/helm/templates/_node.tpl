@@ -214,15 +214,10 @@ spec:
       {{- /* Rollouts and evictions wait for a storage pod's readiness, so it must include the rebuild of an empty volume. */}}
       readinessProbe:
         httpGet: {path: {{ $isStorage | ternary "/readyz?caught_up" "/readyz" | quote }}, port: http, scheme: {{ $scheme }}}
-        {{- if $isStorage }}
-        periodSeconds: 2
-        timeoutSeconds: 2
-        {{- else }}
         {{- /* A client leaves a hung gateway by itself, but the Service may send it back there until this probe has failed. */}}
-        periodSeconds: 1
-        timeoutSeconds: 1
-        failureThreshold: 2
-        {{- end }}
+        periodSeconds: {{ $isStorage | ternary 2 1 }}
+        {{- /* With a shorter timeout or fewer than the default three failures, a brief stall could remove all gateways. */}}
+        timeoutSeconds: 2
       {{- if not $isStorage }}
       {{- /* Keep serving until the Service has stopped sending new connections. */}}
       lifecycle:
