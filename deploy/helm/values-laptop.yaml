@@ -1,4 +1,4 @@
-# These values fit one small Kubernetes node. The pods request half a CPU and less than 3 GiB of memory.
+# These values fit one small Kubernetes node. Without backups, the pods request half a CPU and less than 3 GiB.
 # Do not use them in production, because all replicas can be on the same disk.
 requireSeparateNodes: false
 storage:

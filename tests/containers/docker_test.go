@@ -81,7 +81,12 @@ func TestDockerGuide(t *testing.T) {
 	s.run("docker exec liana liana backup verify backups")
 	s.run("docker cp liana:/data/backups .; liana backup verify backups")
 
-	s.run(guideBlock(t, "docker exec liana liana key create"))
+	createKey := guideBlock(t, "docker exec liana liana key create")
+	s.run(createKey)
+
+	// Repeating the commands must not overwrite the only admin key.
+	s.wantFailure(createKey, "API key")
+	s.run("test -s admin.key")
 	s.wantFailure(countLikes, "API key")
 }
 

@@ -46,6 +46,7 @@ func TestKubernetesRecoversFromFailures(t *testing.T) {
 	k.step("import", importAndExport)
 	k.step("undo", undoDelete)
 	k.step("restore", loseAllVolumes)
+	k.step("restore in a new namespace", loseNamespace)
 	k.step("reinstall", reinstall)
 	k.step("change pods that are down", changePodsThatAreDown)
 	k.step("recover", loseQuorum)
@@ -55,11 +56,14 @@ func (k kube) deleteRelease() {
 	k.run("kubectl delete pod likers --ignore-not-found; kubectl delete namespace liana --ignore-not-found")
 }
 
-// prepareRelease creates the Secrets and values. The namespace enforces the strictest Pod Security Standard.
+// restrictPods makes the namespace enforce the strictest Pod Security Standard.
+const restrictPods = "kubectl label namespace liana pod-security.kubernetes.io/enforce=restricted"
+
+// prepareRelease creates the Secrets and values.
 func prepareRelease(k kube) {
 	k.follow("kubectl create namespace")
 	k.follow("values-laptop.yaml")
-	k.run("kubectl label namespace liana pod-security.kubernetes.io/enforce=restricted")
+	k.run(restrictPods)
 }
 
 // failInstallations makes one mistake after another, and leaves the last attempt in place.
@@ -263,8 +267,7 @@ mkdir -p /var/lib/minio/backups
 export MINIO_ROOT_USER=test-user MINIO_ROOT_PASSWORD=test-password MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=on
 daemon minio server --address 10.200.0.1:9000 /var/lib/minio
 await curl -f http://10.200.0.1:9000/minio/health/cluster
-k create secret generic liana-s3 --from-literal=AWS_ACCESS_KEY_ID=test-user \
-  --from-literal=AWS_SECRET_ACCESS_KEY=test-password`)
+printf '%s\n' AWS_ACCESS_KEY_ID=test-user AWS_SECRET_ACCESS_KEY=test-password >aws.env`)
 
 	k.follow("cli key create backups")
 	k.appendFile("values.yaml", guideBlock(k.t, "location: s3://")+"  endpoint: http://10.200.0.1:9000\n")
@@ -349,6 +352,20 @@ kill -CONT "$pid"
 	k.awaitHealthy()
 	k.run("liana --addr liana.liana.svc.cluster.local:7400 --ca tls/ca.pem --key-file likes.key " +
 		"edge add user:1 like note:300")
+}
+
+// loseNamespace also loses the Secrets. Only the bucket and the operator's files remain.
+func loseNamespace(k kube) {
+	k.deleteRelease()
+
+	k.follow("kubectl create namespace")
+	k.run(restrictPods)
+	k.follow("cli key create backups")
+
+	k.follow(startBlock)
+	k.follow(restoreBlock)
+	k.wantImportedLikes()
+	k.awaitHealthy()
 }
 
 func reinstall(k kube) {

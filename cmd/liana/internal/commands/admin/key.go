@@ -66,7 +66,7 @@ The first key must have the admin role. Once it exists, every request requires a
 
 The key is printed before the cluster activates it, so a lost response cannot lock you
 out. If the command fails after printing, keep the output and follow its instructions.`,
-		Example: `  liana key create ops --role admin > admin.key
+		Example: `  liana key create ops --role admin > new.key && mv new.key admin.key
   liana key create feed --role read
   liana key create backups --role backup > backup.key
   liana key create importer --role write --edge-type like --requests-per-second 500`,
