@@ -432,15 +432,18 @@ func TestFloorAcrossSplit(t *testing.T) {
 		&token, session.Token(),
 		session.TokenFor(nil, []graph.Lookup{graph.CounterLookup(refs[0]), graph.CounterLookup(refs[1])}),
 	} {
-		before := node.Store.Replicas.Status()
-		_, _, err := storetest.GetCounters(t.Context(), node.Store,
-			graph.ReadOptions{Token: text}, refs[:])
-		graphtest.Must(t, err)
-		for i, after := range node.Store.Replicas.Status() {
-			if confirmed := after.Raft.ReadIndexRounds > before[i].Raft.ReadIndexRounds; confirmed != (i == 1) {
-				t.Errorf("shard %d confirmed leadership: %t, want %t", i, confirmed, i == 1)
+		// A shard also confirms leadership after the process has stalled, so the read may need to be repeated.
+		poll.Until(t, "shard 0 serves the read without confirming leadership", func() bool {
+			before := node.Store.Replicas.Status()
+			_, _, err := storetest.GetCounters(t.Context(), node.Store, graph.ReadOptions{Token: text}, refs[:])
+			graphtest.Must(t, err)
+
+			after := node.Store.Replicas.Status()
+			if after[1].Raft.ReadIndexRounds == before[1].Raft.ReadIndexRounds {
+				t.Fatal("shard 1 served the read without confirming leadership")
 			}
-		}
+			return after[0].Raft.ReadIndexRounds == before[0].Raft.ReadIndexRounds
+		})
 	}
 }
 
