@@ -69,7 +69,7 @@ func prepareRelease(k kube) {
 // failInstallations makes one mistake after another, and leaves the last attempt in place.
 func failInstallations(k kube) {
 	// The guide's command would wait in vain for five minutes.
-	start := strings.Replace(guideBlock(k.t, startBlock), "--timeout=5m", "--timeout=1s || true", 1)
+	start := strings.Replace(guideBlock(k.t, startBlock), "Running --timeout=5m", "Running --timeout=1s || true", 1)
 	k.run("cp values.yaml correct.yaml")
 
 	for i, mistake := range []struct{ edit, symptom string }{
@@ -369,7 +369,7 @@ func loseNamespace(k kube) {
 }
 
 func reinstall(k kube) {
-	k.run("helm uninstall liana -n liana --cascade foreground --wait")
+	k.run("helm uninstall liana -n liana; k wait pod -l app.kubernetes.io/instance=liana --for=delete --timeout=5m")
 	k.follow(startBlock)
 	k.follow(createBlock)
 	k.wantImportedLikes()
