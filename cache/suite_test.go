@@ -70,7 +70,6 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 }
 
 func TestMemoryHitRarelyAllocates(t *testing.T) {
-	testscale.SkipRace(t, "the race detector makes pools drop buffers")
 	m, poller := cachetest.NewModel(64), cache.NewPoller(time.Hour)
 	r := cachetest.NewReader(m, newMemoryTier(t, m), poller)
 	likes, likers := cachetest.Like(1), graph.ListKey{Vertex: graph.Vertex{Type: 2}, Type: 1, Dir: graph.In}
@@ -102,7 +101,8 @@ func TestMemoryHitRarelyAllocates(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if n := testing.AllocsPerRun(100, read); n > 3 {
+	// The race detector makes pools drop buffers, so the limit holds only without it.
+	if n := testing.AllocsPerRun(100, read); n > 3 && !testscale.Race {
 		t.Errorf("a page made %v allocations, want at most 3", n)
 	}
 }
