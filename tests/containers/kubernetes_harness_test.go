@@ -18,6 +18,14 @@ k() { kubectl -n liana "$@"; }
 # field KIND COMPONENT PATH prints a field of each object of a component.
 field() { k get "$1" -l "app.kubernetes.io/component=$2" -o jsonpath="{.items[*]$3}{'\n'}"; }
 upgrade() { helm upgrade liana deploy/helm -n liana -f values.yaml "$@"; }
+# delete_pods ARGS... deletes several pods of the StatefulSet. kubectl can mistake the replacement of such a pod for
+# the original, and then waits forever, so this function waits for the UIDs to disappear.
+delete_pods() {
+  local uids
+  uids=$(k get pod "$@" -o jsonpath='{.items[*].metadata.uid}')
+  k delete pod "$@" --wait=false
+  while [[ $(k get pods -o jsonpath='{.items[*].metadata.uid}') =~ ${uids// /|} ]]; do sleep 0.2; done
+}
 `
 
 func newKube(t *testing.T) kube {

@@ -325,7 +325,7 @@ func undoDelete(k kube) {
 func loseAllVolumes(k kube) {
 	k.run("cli backup create s3://backups/liana")
 	k.wantFailure(guideBlock(k.t, restoreBlock), "CLUSTER_EXISTS")
-	k.run("k delete pvc --all --wait=false; k delete pod -l app.kubernetes.io/component=storage")
+	k.run("k delete pvc --all --wait=false; delete_pods -l app.kubernetes.io/component=storage")
 
 	// No Helm operation creates a cluster.
 	k.run("upgrade; helm rollback liana -n liana")
@@ -378,7 +378,7 @@ func reinstall(k kube) {
 
 func changePodsThatAreDown(k kube) {
 	k.run(`upgrade --set storage.updateStrategy=OnDelete,storage.config.log_level=loud
-k delete pod liana-storage-0 liana-storage-1`)
+delete_pods liana-storage-0 liana-storage-1`)
 	k.await("k get pod liana-storage-0 liana-storage-1 | grep -cE 'Error|CrashLoopBackOff'", "2")
 	k.wantFailure("upgrade", "Change pods that are down")
 
@@ -395,7 +395,7 @@ func loseQuorum(k kube) {
 	k.run("kubectl cordon testhost; k delete pod liana-storage-0")
 	k.retry("k exec liana-storage-1 -- liana edge add user:4242 like note:1")
 	k.run(`k delete pvc data-liana-storage-2 --wait=false
-k delete pod liana-storage-1 liana-storage-2
+delete_pods liana-storage-1 liana-storage-2
 k create -f - <<EOF
 apiVersion: v1
 kind: Binding
