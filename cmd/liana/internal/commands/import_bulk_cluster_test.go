@@ -131,7 +131,14 @@ func (m *bulkModel) await(t *testing.T, nodes []*lianadProcess) {
 // awaitFromRedis repeats await until Redis has served a read on every node.
 func (m *bulkModel) awaitFromRedis(t *testing.T, nodes []*lianadProcess) {
 	t.Helper()
+	rounds := 0
 	poll.Until(t, "every node has read from Redis", func() bool {
+		// A node that has loaded all entries itself keeps them in its memory. It reads from Redis only after a change.
+		// The model does not count the notes of a user.
+		if rounds++; rounds > 1 {
+			nodes[0].retry(fmt.Sprint("edge add user:7 wrote note:", 1_000_000+rounds))
+		}
+
 		m.await(t, nodes)
 		res, _ := lianav1.NewCacheClient(nodes[0].dial()).GetCacheStats(t.Context(), new(lianav1.GetCacheStatsRequest))
 		return len(res.GetNodes()) == len(nodes) &&
