@@ -21,8 +21,11 @@ const (
 	Standby = "standby"
 	// standbySessionPeriod makes every eighth session use the standby region.
 	standbySessionPeriod = 8
-	// standbyPause is how far FailPrimary lets the standby fall behind. It is too short to cause a timeout.
-	standbyPause = 500 * time.Millisecond
+	// lostEntries is how far FailPrimary lets the standby fall behind. It is much more than the entries that a leader
+	// sends without an acknowledgment, because those wait in the socket of the standby and are not lost.
+	lostEntries = 100
+	// failStepTimeout limits each wait of FailPrimary.
+	failStepTimeout = 10 * time.Second
 )
 
 // startStandby adds the standby region. It has no cache, so it answers reads from its own replicas.
@@ -47,21 +50,59 @@ func (d *Deployment) Session(context.Context) (Session, error) {
 // FailPrimary destroys the primary region so that one shard loses more of its writes than the others. Edges
 // between shards then survive in only one direction. Node 0 must lead all shards, and writes must be in progress.
 func (d *Deployment) FailPrimary(ctx context.Context) error {
+	const lostShard = 0
+	leader := d.nodes[0]
+
 	// The standby falls behind on all shards.
 	errs := []error{d.standby.proc.signal(syscall.SIGSTOP)}
-	time.Sleep(standbyPause)
+	paused, err := leader.lastIndexes(ctx)
+	errs = append(errs, err, leader.awaitIndexes(ctx, map[uint32]uint64{lostShard: paused[lostShard] + lostEntries}))
 
-	// Shard 0 moves to a node that dies at once. Without a quorum, it gets no other leader.
-	errs = append(errs, d.nodes[0].transferLeadership(ctx, 0, ""))
+	kept, err := leader.lastIndexes(ctx)
+	delete(kept, lostShard)
+	errs = append(errs, err)
+
+	// One shard moves to a node that dies at once. Without a quorum, it gets no other leader.
+	errs = append(errs, leader.transferLeadership(ctx, lostShard, ""))
 	for _, n := range d.nodes[1:] {
 		errs = append(errs, n.proc.signal(syscall.SIGKILL))
 	}
 
 	// Node 0 leads the other shards until its lease ends, so the standby catches up on those.
-	errs = append(errs, d.standby.proc.signal(syscall.SIGCONT))
-	time.Sleep(standbyPause)
+	errs = append(errs, d.standby.proc.signal(syscall.SIGCONT), d.standby.awaitIndexes(ctx, kept))
 
 	return errors.Join(append(errs, d.DestroyPrimary())...)
+}
+
+// lastIndexes returns the index of the last log entry of each replica of a node, by shard ID.
+func (s *lianaServer) lastIndexes(ctx context.Context) (map[uint32]uint64, error) {
+	replicas, err := s.listReplicas(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	indexes := map[uint32]uint64{}
+	for _, r := range replicas {
+		indexes[r.GetShard()] = r.GetLastIndex()
+	}
+	return indexes, nil
+}
+
+// awaitIndexes waits until the logs of a node have reached the given indexes, which are by shard ID.
+func (s *lianaServer) awaitIndexes(ctx context.Context, want map[uint32]uint64) error {
+	return Poll(ctx, 20*time.Millisecond, failStepTimeout, func(ctx context.Context) error {
+		got, err := s.lastIndexes(ctx)
+		if err != nil {
+			return err
+		}
+
+		for shard, index := range want {
+			if got[shard] < index {
+				return fmt.Errorf("the log of shard %d on %s ends at %d, before %d", shard, s.name, got[shard], index)
+			}
+		}
+		return nil
+	})
 }
 
 // Promote promotes the standby region. It returns the earliest time that the command shows as COMPLETE UNTIL for

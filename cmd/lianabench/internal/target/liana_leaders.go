@@ -61,21 +61,31 @@ func (c *Cluster) GatherLeaders(ctx context.Context, node int) (map[uint32]uint6
 
 // LeaderTerms asks a node which Raft groups it leads, and returns their terms by shard ID.
 func (c *Cluster) LeaderTerms(ctx context.Context, node int) (map[uint32]uint64, error) {
+	replicas, err := c.nodes[node].listReplicas(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	terms := map[uint32]uint64{}
+	for _, r := range replicas {
+		if r.GetLeader() {
+			terms[r.GetShard()] = r.GetTerm()
+		}
+	}
+	return terms, nil
+}
+
+// listReplicas asks the node itself, so it needs no quorum.
+func (s *lianaServer) listReplicas(ctx context.Context) ([]*peerv1.Replica, error) {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	conn, err := peer.DialClient(c.nodes[node].peer, nil, nil)
+	conn, err := peer.DialClient(s.peer, nil, nil)
 	if err != nil {
 		return nil, err
 	}
 
 	status, err := conn.GetReplicas(ctx)
-	terms := map[uint32]uint64{}
-	for _, r := range status.GetReplicas() {
-		if r.GetLeader() {
-			terms[r.GetShard()] = r.GetTerm()
-		}
-	}
-	return terms, errors.Join(err, conn.Close())
+	return status.GetReplicas(), errors.Join(err, conn.Close())
 }
 
 // transferLeadership chooses any other voter if replica is empty.
