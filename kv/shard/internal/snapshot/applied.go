@@ -58,6 +58,12 @@ func DecodeApplied(b []byte) (Applied, error) {
 			len(b))
 	}
 	p.Configuration = d.Rest
+
+	// The decoder accepts varints with padding. Encode writes none, so a record that has them is damaged.
+	if len(p.Encode()) != len(b) {
+		return Applied{}, kv.Corruptionf("applied index record of %d bytes has a padded varint", len(b))
+	}
+
 	_, err := raftlog.DecodeConfiguration(p.Configuration)
 	return p, err
 }
