@@ -134,7 +134,7 @@ func (m *bulkModel) awaitFromRedis(t *testing.T, nodes []*lianadProcess) {
 	rounds := 0
 	poll.Until(t, "every node has read from Redis", func() bool {
 		// A node that has loaded all entries itself keeps them in its memory. It reads from Redis only after a change.
-		// The model does not count the notes of a user.
+		// The change adds a "wrote" edge, which the model ignores.
 		if rounds++; rounds > 1 {
 			nodes[0].retry(fmt.Sprint("edge add user:7 wrote note:", 1_000_000+rounds))
 		}

@@ -21,8 +21,8 @@ const (
 	Standby = "standby"
 	// standbySessionPeriod makes every eighth session use the standby region.
 	standbySessionPeriod = 8
-	// lostEntries is how far FailPrimary lets the standby fall behind. It is much more than the entries that a leader
-	// sends without an acknowledgment, because those wait in the socket of the standby and are not lost.
+	// lostEntries is the number of log entries by which FailPrimary lets the standby fall behind. The first few still
+	// reach the socket of the standby, and survive. The number is large so that most of the entries are lost.
 	lostEntries = 100
 	// failStepTimeout limits each wait of FailPrimary.
 	failStepTimeout = 10 * time.Second
