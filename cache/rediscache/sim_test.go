@@ -107,6 +107,16 @@ type gateway struct {
 	conn    *simConn
 }
 
+// resetLimits keeps earlier loads and failures from making the gateway bypass Redis. An earlier lookup may be waiting
+// for its timer. That lookup takes the lock of the batcher before it uses the new values.
+func (g *gateway) resetLimits() {
+	g.tier.batcher.mu.Lock()
+	defer g.tier.batcher.mu.Unlock()
+
+	g.tier.rebuilds = cache.NewRebuildLimiter()
+	g.tier.breakers = newReaderBreakers()
+}
+
 type simFeeder struct {
 	f    *Feeder
 	conn *simConn
@@ -610,8 +620,7 @@ func (s *sim) query() cachetest.Query {
 // read starts verified reads through a random gateway.
 func (s *sim) read(ctx context.Context) {
 	g := s.gateways[s.r.IntN(len(s.gateways))]
-	g.tier.rebuilds = cache.NewRebuildLimiter()
-	g.tier.breakers = newReaderBreakers()
+	g.resetLimits()
 	s.startRead(ctx, g, s.query())
 
 	// These pages share a lookup if the first read is waiting for Redis.
