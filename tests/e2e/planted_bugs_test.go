@@ -29,6 +29,8 @@ type plantedBug struct {
 	procedure string
 	// needsRegions is true if TestRegionSimulation must catch the bug instead.
 	needsRegions bool
+	// firstSeed is the seed with which the search starts. The default is 1.
+	firstSeed int
 }
 
 func plantedBugs() []plantedBug {
@@ -179,15 +181,22 @@ func buildWithBugs(t *testing.T) (binary string) {
 }
 
 // TestPlantedBugsAreCaught measures whether TestSimulation is worth trusting. The model or one of its checks must
-// report each bug in time. A crash of the test binary or a failure of the harness does not count.
+// report each bug within maxFaults. A crash of the test binary or a failure of the harness does not count.
 func TestPlantedBugsAreCaught(t *testing.T) {
 	if os.Getenv("LIANA_PLANT_BUGS") == "" {
 		t.Skip("run make test-planted-bugs")
 	}
-	const limit = 5 * time.Minute
+
+	const (
+		// maxFaults limits the search by its work, so that the result does not depend on the speed of the machine.
+		maxFaults = 500
+		// hangTimeout ends a simulation that makes no progress.
+		hangTimeout = 30 * time.Minute
+	)
+
 	binary := buildWithBugs(t)
 	run := func(test string, env ...string) ([]byte, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, binary, "-test.run=^"+test+"$", "-test.v", "-test.failfast")
 		cmd.Env = append(append(os.Environ(), "TMPDIR="+t.TempDir()), env...)
@@ -207,10 +216,10 @@ func TestPlantedBugsAreCaught(t *testing.T) {
 
 			start := time.Now()
 			out, err := run(test, plantedBugEnv+"="+bug.name, procedureEnv+"="+bug.procedure,
-				"LIANA_SEED=1", "LIANA_FAULTS=1000000")
+				fmt.Sprint("LIANA_SEED=", max(bug.firstSeed, 1)), fmt.Sprint("LIANA_FAULTS=", maxFaults))
 			violation := regexp.MustCompile(violationPrefix + ".*").Find(out)
 			if violation == nil {
-				t.Fatalf("no violation within %v: %v\n%s", limit, err, out)
+				t.Fatalf("no violation within %d faults: %v\n%s", maxFaults, err, out)
 			}
 			t.Logf("caught after %v: %.500s", time.Since(start).Round(time.Second), violation)
 		})

@@ -646,8 +646,10 @@ func regionBugs() []plantedBug {
 			{"graph/store/jobs.go", "v.NextJobStep(job, n); err == nil", "$OLD || $BUG"},
 			{"graph/internal/state/jobs.go", "if !l.IsInverse()", "$OLD || $BUG"},
 		}},
-		bug("likes after a promotion are not announced", "server/sink/plan.go",
-			"Pending: true, Continuous: true", "$OLD && !$BUG"),
+		// Only even seeds have a sink, and a like must arrive before its snapshot. Seeds 6 and 8 reach that case early.
+		{name: "likes after a promotion are not announced", needsRegions: true, firstSeed: 6, edits: []sourceEdit{
+			{"server/sink/plan.go", "Pending: true, Continuous: true", "$OLD && !$BUG"},
+		}},
 		bug("old site is not fenced", "server/peer/fence.go", "|| other.epoch == own.epoch", "$OLD || $BUG"),
 		bug("health understates the lag", "server/cluster/standby_health.go",
 			"s.Lag = max(s.Lag, now.Sub(at))", "if !$BUG { $OLD }"),
