@@ -20,6 +20,9 @@ type respClient struct {
 	in  *bufio.Reader
 }
 
+// respTimeout limits each command, so that a long test can keep its connection.
+const respTimeout = 2 * time.Minute
+
 func dialRESP(t *testing.T, addr string) *respClient {
 	t.Helper()
 	c, err := openRESP(addr)
@@ -38,7 +41,7 @@ func openRESP(addr string) (*respClient, error) {
 		return nil, err
 	}
 	c := &respClient{net: n, in: bufio.NewReader(n), key: defaultKey()}
-	return c, n.SetDeadline(time.Now().Add(2 * time.Minute))
+	return c, n.SetDeadline(time.Now().Add(respTimeout))
 }
 
 // respReply is a parsed reply. kind is the RESP type byte, or '_' for null.
@@ -68,6 +71,11 @@ func (c *respClient) do(args ...string) (respReply, error) {
 			return reply, err
 		}
 	}
+
+	if err := c.net.SetDeadline(time.Now().Add(respTimeout)); err != nil {
+		return respReply{}, err
+	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "*%d\r\n", len(args))
 	for _, a := range args {
