@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -75,21 +76,25 @@ func (c *redisCluster) cli(args ...string) {
 }
 
 func clusterCLI(args ...string) ([]byte, error) {
-	return exec.Command("redis-cli",
-		append(append([]string{"--cluster"}, args...), "--cluster-yes")...).CombinedOutput()
+	cmd := exec.Command("redis-cli", append(append([]string{"--cluster"}, args...), "--cluster-yes")...)
+
+	// Despite --cluster-yes, "fix" asks before it assigns a slot that no master claims.
+	cmd.Stdin = strings.NewReader("yes\n")
+	return cmd.CombinedOutput()
 }
 
-// waitForSlotAgreement waits until all servers agree on slot ownership. It repairs migrations that
-// a failover interrupted.
+// waitForSlotAgreement waits until all servers agree on slot ownership. It repairs the slots that
+// a failover left in migration or without an owner.
 func (c *redisCluster) waitForSlotAgreement() {
 	c.t.Helper()
 	c.waitForMembership()
-	poll.Until(c.t, "the servers agree about all slots", func() bool {
-		_, err := clusterCLI("check", c.servers[0].Addr)
-		if err != nil {
-			_, _ = clusterCLI("fix", c.servers[0].Addr) // The next check verifies the result.
+	poll.UntilSuccess(c.t, "the servers agree about all slots", func() error {
+		if _, err := clusterCLI("check", c.servers[0].Addr); err == nil {
+			return nil
 		}
-		return err == nil
+
+		out, _ := clusterCLI("fix", c.servers[0].Addr) // The next check verifies the result.
+		return fmt.Errorf("redis-cli --cluster fix printed:\n%s", out)
 	})
 }
 
