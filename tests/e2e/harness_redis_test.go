@@ -36,7 +36,12 @@ func startRedisNode(t *testing.T) *redistest.Server {
 	t.Helper()
 	return redistest.StartWith(t, redistest.Options{
 		Cluster: true,
-		Args:    []string{"--cluster-node-timeout", "1500", "--cluster-require-full-coverage", "no"},
+		Args: []string{
+			"--cluster-node-timeout", "1500", "--cluster-require-full-coverage", "no",
+			// By default, a replica keeps its first copy in a file, and loads that after a restart. redis-cli cannot
+			// repair a cluster in which such old keys belong to slots that have moved.
+			"--repl-diskless-load", "swapdb",
+		},
 	})
 }
 
