@@ -112,7 +112,8 @@ type ChangesRequest struct {
 	Shard uint32
 	After Position      // exclusive start position, or ChangesNow
 	Wait  time.Duration // how long to wait if there is no change yet
-	// Tick, which requires ChangesNow, first advances the shard's clock with an empty Raft log entry.
+	// Tick, which requires ChangesNow, first advances the shard's clock with an empty Raft log entry. The
+	// response then covers every committed change. Without it, a follower may already have served later changes.
 	Tick bool
 }
 

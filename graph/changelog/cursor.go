@@ -49,7 +49,7 @@ func (c *Cursor) Seek(after graph.Position, h timeline.History) {
 }
 
 // Diverges reports whether b proves that its shard lacks changes that the cursor has passed. A batch for
-// graph.ChangesNow must have been read after those changes.
+// graph.ChangesNow must have been read after those changes, and with Tick if they may come from a follower.
 func (c *Cursor) Diverges(b *Batch) bool {
 	if b.Through < c.After {
 		return b.Through < b.After // Otherwise, the log may continue after the batch.

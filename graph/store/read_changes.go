@@ -59,6 +59,9 @@ func (r *Reader) changeRows(
 		if err = rep.ReadIndex(ctx); err == nil && req.Tick {
 			err = rep.Tick(ctx)
 		}
+		if errors.Is(err, kv.ErrOutcomeUnknown) && ctx.Err() == nil { // It is safe to repeat a tick.
+			err = fmt.Errorf("shard %d has not confirmed a tick: %w", req.Shard, kv.ErrNotLeader)
+		}
 		if err != nil {
 			return graph.ChangeRows{}, r.replicas.WithLeaderHint(req.Shard, err)
 		}
@@ -95,8 +98,10 @@ func (r *Reader) changeRows(
 		out.History = v.History
 		return out, nil
 	case req.After > v.Position && r.replicas.IsLeader(req.Shard):
-		// Only a linearizable read tells a shard that has lost changes from a deposed leader.
-		out, err = r.changeRows(ctx, graph.ChangesRequest{Shard: req.Shard, After: graph.ChangesNow}, floor)
+		// The shard may have lost changes. A tick rules out that this leader is deposed, or that it has yet to apply
+		// what the reader has seen on a follower.
+		now := graph.ChangesRequest{Shard: req.Shard, After: graph.ChangesNow, Tick: true}
+		out, err = r.changeRows(ctx, now, floor)
 		out.Through = min(out.Through, req.After)
 		return out, err
 	case req.After > v.Position:

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -382,4 +383,42 @@ func TestIdleChangeLogIsTrimmed(t *testing.T) {
 	if at := v.Retention.NextTrimTime(v.Position); at != counter.Never {
 		t.Errorf("next trim time of an empty log = %d, want never", at)
 	}
+}
+
+// A follower can serve a change that its leader has committed but not applied yet. The leader must not tell the
+// reader of that change that the shard has lost it.
+func TestReaderAheadOfLeaderDoesNotDiverge(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	like := node.EdgeType("like")
+	node.Add(like, 1, 1, 1)
+	head, err := node.Store.ReadChanges(t.Context(), graph.ChangesRequest{After: graph.ChangesNow})
+	graphtest.Must(t, err)
+	rep, err := node.Store.Replicas.Lookup(0)
+	graphtest.Must(t, err)
+
+	var calls sync.WaitGroup
+	var batch *changelog.Batch
+	var readErr error
+	cursor := changelog.Cursor{After: head.Through + 1}
+
+	// The replica applies nothing during this callback.
+	err = rep.Group().Flush(func() {
+		committed := rep.Group().Status().Commit
+		calls.Go(func() { node.Add(like, 2, 1, 1) })
+		poll.Until(t, "the like to commit", func() bool { return rep.Group().Status().Commit > committed })
+
+		returned := make(chan struct{})
+		calls.Go(func() {
+			defer close(returned)
+			batch, readErr = node.Store.ReadChanges(t.Context(), graph.ChangesRequest{After: cursor.After})
+		})
+		select {
+		case <-returned:
+		case <-time.After(100 * time.Millisecond): // The read is waiting for the like.
+		}
+	})
+	calls.Wait()
+
+	graphtest.Must(t, errors.Join(err, readErr))
+	graphtest.Must(t, cursor.Check(batch))
 }

@@ -104,9 +104,10 @@ func (h *Hub) head(ctx context.Context, shard uint32) (*changeBatch, error) {
 // verify returns a *graph.DivergedError unless the shards have all changes that a cursor has passed. A feed cannot
 // show that for a cursor that is ahead of it. verify waits for a shard that is unavailable.
 func (h *Hub) verify(ctx context.Context, at changelog.Cursor) error {
+	tick := false
 	for at.First <= at.Last {
 		shard := h.meta.Owners().OfSlot(at.First).Shard
-		head, err := h.head(ctx, shard)
+		head, err := h.readBatch(ctx, graph.ChangesRequest{Shard: shard, After: graph.ChangesNow, Tick: tick})
 		if err != nil && !graph.CanRetryRead(err) {
 			return err
 		}
@@ -114,6 +115,12 @@ func (h *Hub) verify(ctx context.Context, at changelog.Cursor) error {
 			if err := wait.Sleep(ctx, retryDelay); err != nil {
 				return err
 			}
+			continue
+		}
+
+		// The cursor may come from a follower that has applied a change before its leader.
+		if head.Through < at.After && !tick {
+			tick = true
 			continue
 		}
 

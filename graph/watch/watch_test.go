@@ -560,3 +560,32 @@ func TestWatchStopsWhenItsShardLosesChanges(t *testing.T) {
 		}
 	}
 }
+
+// A follower can serve a change that its leader has committed but not applied yet.
+func TestWatchResumesAheadOfItsLeader(t *testing.T) {
+	n := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	n.Add(n.EdgeType("like"), 1, 1, 1)
+	lagging, err := n.Store.ChangeRows(ctx, graph.ChangesRequest{After: graph.ChangesNow})
+	graphtest.Must(t, err)
+
+	n.Add(n.EdgeType("like"), 2, 1, 1)
+	seen := newReplay(t)
+	query := watch.Query{Start: watch.StartOldest, UntilCaughtUp: true}
+	h := watch.NewHub(ctx, n.Store.Meta(), n.Store.ChangeRows, n.Router().Dictionary())
+	graphtest.Must(t, h.Watch(ctx, query, seen.applyBatch))
+
+	source := func(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+		if req.After == graph.ChangesNow && !req.Tick {
+			return lagging, nil
+		}
+		return n.Store.ChangeRows(ctx, req)
+	}
+	h = watch.NewHub(ctx, n.Store.Meta(), source, n.Router().Dictionary())
+	err = h.Watch(ctx, watch.Query{Token: seen.token, UntilCaughtUp: true}, seen.applyBatch)
+	if err != nil || seen.changes != 2 {
+		t.Errorf("got %d changes and %v, want 2 and no error", seen.changes, err)
+	}
+}

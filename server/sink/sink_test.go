@@ -278,3 +278,41 @@ func TestCheckpointOfFormerLeaderDoesNotStopShard(t *testing.T) {
 	m.write(5)
 	b.replay(t, m.matches)
 }
+
+// laggingSource reports an old end of the change log, unless a tick makes it apply the later changes.
+type laggingSource struct {
+	sink.Source
+	head graph.ChangeRows
+}
+
+func (l laggingSource) KeptChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	if req.After == graph.ChangesNow && !req.Tick {
+		return l.head, nil
+	}
+	return l.Source.KeptChangeRows(ctx, req)
+}
+
+// A former leader can apply and publish a change before the new leader has applied it.
+func TestCheckpointAheadOfLeaderDoesNotStopShard(t *testing.T) {
+	t.Parallel()
+	m, b := newModel(t, 1, 1), redisBackend(startRedis(t))
+	former, stop := run(t, m.Store, sink.Config{Destination: b})
+	waitForStates(t, former, publishing)
+	head, err := m.Store.KeptChangeRows(t.Context(), graph.ChangesRequest{After: graph.ChangesNow})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	m.write(5)
+	b.replay(t, m.matches)
+	stop()
+
+	s, _ := run(t, m.Store, sink.Config{Destination: b, Source: laggingSource{sourceOf(m.Store), head}})
+	poll.Until(t, "the new leader has read the checkpoint", func() bool {
+		h := s.Health()
+		return len(h) == 1 && (h[0].State == publishing || h[0].State.NeedsResume())
+	})
+	if h := s.Health()[0]; h.State.NeedsResume() {
+		t.Fatalf("the shard has stopped: %v", h.Err)
+	}
+}
