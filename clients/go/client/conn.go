@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
@@ -151,9 +150,9 @@ func (c *call) send(ctx context.Context, try func(*channel) (sent bool)) (sent b
 	if c.balanced {
 		sent = try(c.conn.ready)
 		// If no node is ready, fall back to any reachable node. That node may still serve some shards,
-		// or can at least return a more specific error. gRPC fails the waiting calls before it changes
-		// the channel's state, so the state may still be Connecting instead of TransientFailure.
-		if !sent && ctx.Err() == nil && c.conn.ready.GetState() != connectivity.Ready {
+		// or can at least return a more specific error. The fallback ignores the channel's state,
+		// because a node may have become ready since gRPC failed the call.
+		if !sent && ctx.Err() == nil {
 			sent = try(c.conn.all)
 		}
 	} else {

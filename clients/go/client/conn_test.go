@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -261,6 +262,41 @@ func TestUnreadyNodesAreALastResort(t *testing.T) {
 	for range 10 {
 		want(t, "true false", must(mixed.HasEdge(t.Context(), client.Edge{})),
 			must(unready.HasEdge(t.Context(), client.Edge{})))
+	}
+}
+
+// A node becomes ready just after gRPC has failed a call for lack of a ready node. This happens to the first command
+// after a restore.
+func TestNodeBecomesReadyDuringCall(t *testing.T) {
+	n := serve(t, func(_ *pb.HasEdgeRequest, s grpc.ServerStream) error {
+		return s.SendMsg(&pb.HasEdgeResponse{Exists: true})
+	})
+	n.health.Shutdown()
+
+	resumeAfterFailure := func(
+		ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker,
+		opts ...grpc.CallOption,
+	) error {
+		err := invoke(ctx, method, req, reply, cc, opts...)
+		if err == nil || method != pb.Graph_HasEdge_FullMethodName {
+			return err
+		}
+
+		n.health.Resume()
+		state := cc.GetState()
+		for state != connectivity.Ready && cc.WaitForStateChange(ctx, state) {
+			state = cc.GetState()
+		}
+		return err
+	}
+	c := newClient(t, client.Config{
+		Addrs:       []string{n.addr},
+		FailFast:    true,
+		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(resumeAfterFailure)},
+	})
+
+	if exists, err := c.HasEdge(t.Context(), client.Edge{}); err != nil || !exists {
+		t.Errorf("HasEdge returned %t, %v; want true, nil", exists, err)
 	}
 }
 
