@@ -108,8 +108,9 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 	t.Parallel()
 	const reserve, batches = 256 << 20, 75
 	dir := filepath.Join(t.TempDir(), "data")
+	// The stop below flushes all edges. With the race detector on a busy machine, that can exceed the default timeout.
 	cfg := testenv.WriteFile(t, "liana.yaml",
-		fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
+		fmt.Sprintf("stop_timeout: 1m\ndisk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
 	start := func() *daemon {
 		return launchWith(t, []string{simulateDiskEnv + "=1"},
 			testenv.StartArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
