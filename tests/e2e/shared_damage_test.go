@@ -106,21 +106,27 @@ func TestRepeatedLikeOfAnOrphanedInverseEdge(t *testing.T) {
 	for name, laterLikes := range map[string]uint64{"merged by a drain": 900, "merged by the repair": 0} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
+				// A packed list would replace the edge instead of storing it twice. A replica splits a list only at
+				// a random sample of the adds, so the list must grow well beyond one page.
 				tc := startThreeNodes(t)
 				tc.node(0).addLike(1, 1)
 				tc.node(0).addLikes(1, 2, 900)
+				tc.node(0).addLikes(1, 1000, 900)
 				tc.verifyConsistent()
 				tc.overwriteListEverywhere(graph.Vertex{Type: 1, ID: 1}, graph.Out, nil)
 				tc.waitForStable()
 
 				tc.node(0).addLike(1, 1)
 				if laterLikes > 0 {
-					tc.node(0).addLikes(1, 1000, laterLikes)
+					tc.node(0).addLikes(1, 2000, laterLikes)
 					tc.waitForCondition(health.EdgeMismatch)
 				} else {
+					// A replica that samples this add may merge the duplicate at once, so the followers must have
+					// the like too.
+					tc.waitForCatchUp()
 					expectFindings(t, tc.runFullCheck(), "is stored twice")
 				}
-				tc.repairUntilHealthy(1, 901+laterLikes)
+				tc.repairUntilHealthy(1, 1801+laterLikes)
 			})
 		})
 	}
