@@ -190,7 +190,7 @@ func TestPlantedBugsAreCaught(t *testing.T) {
 	const (
 		// maxFaults limits the search by its work, so that the result does not depend on the speed of the machine.
 		maxFaults = 500
-		// hangTimeout ends a simulation that makes no progress.
+		// hangTimeout limits the whole search for one bug, in case a simulation makes no progress.
 		hangTimeout = 30 * time.Minute
 	)
 
