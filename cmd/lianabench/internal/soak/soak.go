@@ -63,7 +63,16 @@ func (p Plan) killsAfter(sample int) bool {
 func (p Plan) samples() int { return int(p.Duration / p.Interval) }
 
 // scrubInterval returns a pause between scrubs that lets at least one of them begin early in the load.
-func (p Plan) scrubInterval() time.Duration { return max(p.Duration/4, time.Second) }
+func (p Plan) scrubInterval() time.Duration {
+	if p.Duration < minTrendDuration {
+		return max(p.Duration/4, time.Second)
+	}
+
+	// A scrub raises the latency, and can take a quarter of an hour on a slow machine. If a second one filled the
+	// last third of the run, the trend would report it as a lasting slowdown. A long pause does not delay the first
+	// scrub, which begins ten minutes after the nodes start.
+	return max(p.Duration/4, time.Hour)
+}
 
 func (p Plan) plannedKills() (n int) {
 	for sample := range p.samples() {

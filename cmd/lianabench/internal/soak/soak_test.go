@@ -81,6 +81,22 @@ func TestKillsFallInTheMiddleOfEachPeriod(t *testing.T) {
 	}
 }
 
+func TestScrubsLeaveTheLastThirdQuiet(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		duration, want time.Duration
+	}{
+		{"a run without trends needs an early scrub", 2 * time.Minute, 30 * time.Second},
+		{"the shortest run with trends has one scrub", minTrendDuration, time.Hour},
+		{"the default run has one scrub", time.Hour, time.Hour},
+		{"a long run repeats the scrub", 8 * time.Hour, 2 * time.Hour},
+	} {
+		if got := (Plan{Duration: c.duration}).scrubInterval(); got != c.want {
+			t.Errorf("%s: got the interval %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
 func TestEveryPlannedKillMustHitALeader(t *testing.T) {
 	hit := report.Kill{Leader: true, Recovery: 1}
 	for _, c := range []struct {
