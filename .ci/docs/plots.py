@@ -212,6 +212,16 @@ PLOTS = {
 }
 
 
+def number_clip_paths(svg):
+    """Replaces the IDs of the clip paths in an SVG file with consecutive numbers.
+
+    Matplotlib derives those IDs from unrounded coordinates, whose last bits can differ between runs.
+    """
+    for number, name in enumerate(re.findall(rb'<clipPath id="(\w+)"', svg), start=1):
+        svg = svg.replace(name, b"clip%d" % number)
+    return svg
+
+
 def render(path):
     """Returns the plot of a report as SVG."""
     if path.stem not in PLOTS:
@@ -222,7 +232,7 @@ def render(path):
         sys.exit(f"{path} contains the local path {absolute_path[1]}; give lianabench only relative paths")
     svg = io.BytesIO()
     PLOTS[path.stem](json.loads(text)).savefig(svg, format="svg", metadata={"Date": None})
-    return svg.getvalue()
+    return number_clip_paths(svg.getvalue())
 
 
 def main():
