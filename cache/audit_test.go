@@ -4,11 +4,11 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // auditStorage is a fake storage whose entry and position are set by the test.
@@ -121,7 +121,7 @@ func TestAuditorSkipsChangedSlots(t *testing.T) {
 func runAudit(
 	t *testing.T, cached Entry, at graph.Position, s *auditStorage, last uint64,
 ) (equal, wrong, skipped uint64) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s.last.Store(last)
 		cached.At = at
 		poller := NewPoller(time.Second)
@@ -158,7 +158,7 @@ func runAudit(
 }
 
 func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		right := Entry{At: 5, Kind: KindCounts, Data: NewCounts([]Field{1}, nil)}
 		storage := &auditStorage{entry: right}
 		storage.last.Store(5)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // blockingSource returns entries at a preset position, optionally after blocking.
@@ -58,7 +59,7 @@ func requestAt(number graph.Position) []Request {
 
 // A reader that requires position 11 must not use a load in progress that started at position 10.
 func TestSingleFlightRejectsStaleResult(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		slow := make(chan struct{})
 		g := &blockingSource{}
 		g.set(10, slow)
@@ -79,7 +80,7 @@ func TestSingleFlightRejectsStaleResult(t *testing.T) {
 }
 
 func TestSingleFlightSharesLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		slow := make(chan struct{})
 		g := &blockingSource{}
 		g.set(10, slow)
@@ -103,7 +104,7 @@ func TestSingleFlightSharesLoad(t *testing.T) {
 
 // One caller's failure or cancellation must not fail the callers that share its load.
 func TestSingleFlightRetriesFailedSharedLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		slow := make(chan struct{})
 		g := &blockingSource{err: errors.New("cancelled")}
 		g.set(10, slow)
@@ -126,7 +127,7 @@ func TestSingleFlightRetriesFailedSharedLoad(t *testing.T) {
 }
 
 func TestMemoryTierChecksPosition(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		g := &blockingSource{}
 		g.set(10, nil)
 		h := NewMemoryTier(g, NewTopK(8), 1<<20)
@@ -162,7 +163,7 @@ func requiredPosition(p *Poller, slot graph.Slot) (graph.Position, bool) {
 }
 
 func TestPollerUsesOldestPollWithinBound(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		p := NewPoller(time.Second)
 		if _, ok := requiredPosition(p, 5); ok {
 			t.Error("cache is usable before the first poll")
@@ -213,7 +214,7 @@ func TestMemoryTierReplacesStaleEntries(t *testing.T) {
 }
 
 func TestPollerHandlesReorderedResponses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		p := NewPoller(time.Second)
 		early := time.Now()
 		time.Sleep(600 * time.Millisecond)
@@ -243,7 +244,7 @@ func (l *countingLeaders) Poll(_ context.Context, slots []graph.Slot, emit PollF
 }
 
 func TestPollsRunWhileSlotsAreRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		p, l := NewPoller(time.Second), &countingLeaders{}
 		ctx, stop := context.WithCancel(t.Context())
 		go p.Run(ctx, l, func(err error) { t.Error(err) })
@@ -281,7 +282,7 @@ func (t *TopK) isHot(k Key) bool {
 }
 
 func TestTopKFindsHotKeys(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		top, r := NewTopK(100), rand.New(rand.NewPCG(1, 1))
 		for i := range 40_000 {
 			k := CountsKey(1, graph.Vertex{Type: 1, ID: r.Uint64N(100_000) + 100})
@@ -310,7 +311,7 @@ func TestTopKFindsHotKeys(t *testing.T) {
 }
 
 func TestRebuildsAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		r, k, start := NewRebuildLimiter(), CountsKey(1, graph.Vertex{Type: 1, ID: 1}), time.Now()
 		var at []time.Duration
 		for time.Since(start) < 5*time.Minute {
@@ -364,7 +365,7 @@ func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit Poll
 // An unresponsive leader must not trigger extra polls. They would push older polls out of the
 // history, forcing entries of healthy slots to be fresher than the staleness bound requires.
 func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		p, l := NewPoller(time.Second), &partialLeaders{}
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // followedLogs counts the requests of a LogFollower.
@@ -76,7 +76,7 @@ func TestWriteMakesOnlyItsVertexStale(t *testing.T) {
 		}, vertices / slots, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				m := cachetest.NewModel(slots)
 				logs := &followedLogs{Model: m, shards: m.Shards()}
 				pollAndRead := followingGateway(t, logs, vertices)
@@ -127,7 +127,7 @@ func followingGateway(t *testing.T, logs *followedLogs, vertices uint64) func() 
 }
 
 func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m := cachetest.NewModel(graph.NumSlots)
 		logs := &followedLogs{Model: m, shards: m.Shards()}
 		poller := cache.NewPoller(time.Second)

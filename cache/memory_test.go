@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // loadOne returns the entry for a request of requestAt.
@@ -41,7 +42,7 @@ func TestMemoryTierKeepsNewestEntry(t *testing.T) {
 }
 
 func TestInvalidateSlotHidesLoadInProgress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		source := &blockingSource{at: 10, release: make(chan struct{})}
 		m := NewMemoryTier(source, NewTopK(8), 1<<20)
 		go loadOne(t, m, 10)

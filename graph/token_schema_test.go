@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // lateSchema gets the next version of the schema once a certain time has come.
@@ -24,7 +25,7 @@ func (s *lateSchema) SyncSchema(context.Context) error {
 }
 
 func TestTokenWaitsBrieflyForItsSchema(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		for delay, want := range map[time.Duration]error{0: nil, time.Second / 2: nil, 2 * time.Second: ErrNotFresh} {
 			node := &lateSchema{arrival: time.Now().Add(delay)}
 			if err := RequireTokenSchema(t.Context(), node, &Token{SchemaVersion: 1}); !errors.Is(err, want) {

@@ -7,13 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
@@ -118,7 +118,7 @@ func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 }
 
 func TestAuditLogCountsSuppressedDenials(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var out strings.Builder
 		audit := newAuditLog(slog.New(slog.NewTextHandler(&out, nil)), nil)
 		caller, err := auth.NewAuthenticator(true).Authenticate("", func() bool { return true })

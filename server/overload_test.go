@@ -15,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
+	"github.com/lianadb/liana/proto/clocktest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/capacity"
@@ -52,7 +53,7 @@ func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
 
 func TestFrequentRejectionsAreDelayedWithoutHoldingCapacity(t *testing.T) {
 	metrics := newCallMetrics(newRegistry())
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := newTestInterceptor(t, Defaults(), metrics)
 		c.serving.Store(true)
 		ctx := context.WithValue(t.Context(), callerKey{}, (*auth.Caller)(nil))

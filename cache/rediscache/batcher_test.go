@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // batcherEnv is a tier whose slots are each in a shard of their own. It is also the tier's connection and storage.
@@ -39,7 +40,7 @@ const (
 
 // testBatcher runs test with simulated time. Redis has the counts of vertices 0 to 2, at position 1.
 func testBatcher(t *testing.T, test func(w *batcherEnv)) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		w := &batcherEnv{oneServer: oneServer{newModelRedis()}, t: t, m: cachetest.NewModel(batcherSlots)}
 		w.m.Apply(cachetest.Add(cachetest.Like(0), 1, 1))
 		feeder := newFeeder(FeederConfig{Rand: func() uint64 { return 0 }}, w.modelRedis, w.m)

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/sony/gobreaker/v2"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // stubConn treats each key as a server name and replies with the error that respond returns.
@@ -31,7 +32,7 @@ func (b *breakers) try(server string, respond func() error) bool {
 func newReaderBreakers() *breakers { return newBreakers(readerCooldown, func(error) {}) }
 
 func TestBreakerOpensAndProbes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		b := newReaderBreakers()
 		for i := range breakerFailures {
 			if !b.try("a", fail) {
@@ -67,7 +68,7 @@ func TestBreakerOpensAndProbes(t *testing.T) {
 
 // After a failover the failed server owns no keys, so no probe ever closes its breaker.
 func TestUnusedBreakerExpires(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		b := newReaderBreakers()
 		for range breakerFailures {
 			b.try("old", fail)

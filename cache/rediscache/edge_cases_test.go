@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -19,6 +18,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -364,7 +364,7 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 		maxCalls int64 // calls per second
 	}{"read only": {false, 2}, "with writes": {true, 2}} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				m, r := cachetest.NewModel(16), &countedConn{modelRedis: newModelRedis()}
 				tier := newTier(TierConfig{}, r, cache.NewSingleFlight(m))
 				defer tier.Close()

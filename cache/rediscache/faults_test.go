@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -17,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -263,7 +263,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 }
 
 func TestCanceledProbeDoesNotBlockRecovery(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &hangingConn{modelRedis: newModelRedis()}
 		tier, f := newTier(TierConfig{}, c, m), newFeeder(FeederConfig{}, c.modelRedis, m)
 		must(t, f.Sync(t.Context()))
@@ -339,7 +339,7 @@ func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
 		"short deadline": {2 * time.Millisecond, 3 * time.Millisecond},
 	} {
 		t.Run(desc, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				m, r := cachetest.NewModel(4), newModelRedis()
 				must(t, newFeeder(FeederConfig{}, r, m).Sync(t.Context()))
 				tier := newTier(TierConfig{}, &slowConn{r, c.latency}, m)

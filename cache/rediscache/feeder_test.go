@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/cache"
@@ -14,11 +13,12 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // Lag grows while a server is down and returns to zero when it recovers.
 func TestFeederReportsLag(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m := cachetest.NewModel(4)
 		c := &partialOutageConn{modelRedis: newModelRedis()}
 		f := newFeeder(FeederConfig{}, c, m)
@@ -65,7 +65,7 @@ func TestFeederReportsLag(t *testing.T) {
 
 // Once its breaker is open, a hanging server costs the feeder one timeout per cooldown.
 func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m := cachetest.NewModel(4)
 		c := &hangingConn{modelRedis: newModelRedis()}
 		f := newFeeder(FeederConfig{Timeout: 300 * time.Millisecond}, c, m)
@@ -124,7 +124,7 @@ func (c *hangingConn) do(ctx context.Context, calls []call) []reply {
 // A change that affects no entry still raises the position that readers require, so the feeder must
 // advance the slot within about a second.
 func TestUncachedChangeAdvancesSlot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), newModelRedis()
 		tier, f := newTier(testTierConfig(), c, m), newFeeder(FeederConfig{}, c, m)
 		load := func() (hit bool) {

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/cache"
@@ -14,6 +13,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // scenario drives one gateway, one feeder and models of Redis and storage step by step.
@@ -370,7 +370,7 @@ func TestCounterexamples(t *testing.T) {
 		}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				w := newScenario(t, simFaults{})
 				c.run(w)
 				if w.violation != nil {
@@ -462,7 +462,7 @@ func (c *partialOutageConn) do(ctx context.Context, calls []call) []reply {
 }
 
 func TestInvalidateSlot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		w, l := newScenario(t, simFaults{}), cachetest.Like(1)
 		must(t, w.tier.InvalidateSlot(t.Context(), 3))
 		w.m.Apply(cachetest.Add(l, 1, 1))

@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // The simulator runs the real reader, tiers and feeder against models of Redis and storage. A seed
@@ -814,7 +815,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position
 
 // simulate runs one seed with simulated time.
 func simulate(t *testing.T, seed uint64, f simFaults, steps int) (s *sim, violation error) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s = newSim(t, seed, f)
 		violation = s.run(steps)
 	})

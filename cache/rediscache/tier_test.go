@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -13,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layouttest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -154,7 +154,7 @@ func (c cappedSource) Load(ctx context.Context, reqs []cache.Request, got []cach
 
 // Entries beyond the per-call limit must be loaded by the next call, without a backoff.
 func TestExcessLoadsAreNotPostponed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), newModelRedis()
 		m.MinBitmapEdges = 0
 		must(t, newFeeder(FeederConfig{}, c, m).Sync(t.Context()))
@@ -184,7 +184,7 @@ func TestExcessLoadsAreNotPostponed(t *testing.T) {
 // Without cache.MaxLists, a very large reply would time out and open the circuit breaker for all
 // callers.
 func TestListsPerCallAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m, r := cachetest.NewModel(4), newModelRedis()
 		must(t, newFeeder(FeederConfig{}, r, m).Sync(t.Context()))
 		c := &listCounter{modelRedis: r}
@@ -257,7 +257,7 @@ func (c *interleavingConn) do(ctx context.Context, calls []call) []reply {
 
 // Concurrent misses are common after a cold start and must not be mistaken for evictions by a full Redis.
 func TestConcurrentMissesAreNotEvictions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &interleavingConn{modelRedis: newModelRedis()}
 		must(t, newFeeder(FeederConfig{}, c, m).Sync(t.Context()))
 		tier := newTier(testTierConfig(), c, m)

@@ -6,8 +6,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // server executes writes in order at a fixed rate, even if their callers have given up.
@@ -91,7 +92,7 @@ func TestGoodputUnderLoad(t *testing.T) {
 		{"largest batches", simulation{28_000, 8, 10_000, 30 * time.Second}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				if share, rejections := c.run(); share < 0.95 || rejections > c.maxRejections {
 					t.Errorf("goodput is %.2f of capacity with %.1f rejections per second, want 0.95 and at most %v",
 						share, rejections, c.maxRejections)
@@ -105,7 +106,7 @@ func TestGoodputUnderLoad(t *testing.T) {
 // and each has its own limiter. Together, the limiters must keep the wait below that second.
 func TestLimitersKeepASharedQueueShort(t *testing.T) {
 	const rate, batch, writersPerNode = 35_000, 500, 100
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		shard := server{rate: rate}
 		end := time.Now().Add(30 * time.Second)
@@ -136,7 +137,7 @@ func TestLimitersKeepASharedQueueShort(t *testing.T) {
 }
 
 func TestLimiterRejectsBeforeTheDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		l := NewLimiter(100)
 		running, _ := l.Acquire(t.Context(), maxLimit)
 		wantRejection := func(after time.Duration) {
@@ -167,7 +168,7 @@ func TestLimiterRejectsBeforeTheDeadline(t *testing.T) {
 }
 
 func TestLimitGrowsWhileRequestsAreFast(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		l := NewLimiter(16 << 10)
 		var wg sync.WaitGroup
 		for range 16 {
@@ -187,7 +188,7 @@ func TestLimitGrowsWhileRequestsAreFast(t *testing.T) {
 }
 
 func TestPacerDoesNotDelayOccasionalRejections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var p Pacer
 		start := time.Now()
 		for range 50 {
@@ -200,7 +201,7 @@ func TestPacerDoesNotDelayOccasionalRejections(t *testing.T) {
 }
 
 func TestSlotOfAStalledHolderIsTakenBack(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		const slotLease = time.Second
 		s, start := NewSlots(1), time.Now()
 		stalled, _ := s.Acquire(t.Context(), slotLease)
@@ -230,7 +231,7 @@ func TestOneCallerCannotStarveAnother(t *testing.T) {
 		{"a queue that keeps running empty", 16 << 10, 2, 4000, 100},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				limiter, srv := NewLimiter(c.burst), server{rate: 10_000}
 				write := func(caller string, items int, timeout time.Duration) error {
 					ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), CallerKey{}, caller), timeout)

@@ -4,10 +4,10 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // scriptedSource returns each shard's observations in order and then repeats the last one.
@@ -82,7 +82,7 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 			edge.Src, edge.Dst = graphtest.CrossShardPair()
 			at, err := locate(comparison.Schema, edge)
 			graphtest.Must(t, err)
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				graphtest.Must(t, comparison.confirmEdges(t.Context(), []suspect{{name: edge, at: at}}))
 			})
 			if comparison.Report.Faults != c.faults || comparison.Report.Skipped != c.skipped ||

@@ -3,12 +3,12 @@ package check
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // startOutbox starts the outbox of shard 0 with the given streams.
@@ -23,7 +23,7 @@ func startOutbox(t *testing.T, host fakeHost, p graphtest.Transport, streams ...
 
 func TestCheckReportsStuckOutbox(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			m := graphtest.NewMachine(t, 0, 2)
 			defer m.Close()
 			host, start := hostOf(m), time.Now()

@@ -2,15 +2,15 @@ package replica
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestDeliveryWaitsOnlyForAMissingPredecessor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var a arrivals
 		views := new(view.Publisher)
 		views.SetReceived(1, 10)

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // routerWithoutLeaders returns a router for two shards, whose voters are 0a, 0b, 0c and 1a, 1b, 1c. All of its
@@ -53,7 +53,7 @@ func TestCallsDoNotWaitForAShardThatIsDown(t *testing.T) {
 	}
 
 	for _, tc := range cases {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			r := routerWithoutLeaders(tc.down, map[string]bool{})
 			user, note := vertexInShard(r, 1, 0), vertexInShard(r, 2, 0)
 			otherUser := vertexInShard(r, 1, 1)

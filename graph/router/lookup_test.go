@@ -9,13 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 const (
@@ -112,7 +112,7 @@ func withDividedCluster(t *testing.T, test func(*testing.T, *dividedCluster)) {
 		t.Fatal(err)
 	}
 
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := new(dividedCluster)
 		g := gateway{meta: graph.NewMetadata(graph.InitialOwners(dividedShards), nil, time.Now)}
 		g.meta.ObserveSchema(schema)

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/proto/callmux"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 const invalidNote = 1 << 40
@@ -119,7 +120,7 @@ func (s fakeStore) LeaderOf(uint32) string {
 }
 
 func withFakeShard(t *testing.T, test func(*testing.T, *fakeShard)) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := &fakeShard{t: t, nodes: map[string]*fakeReplica{}, zones: map[string]string{}}
 		for _, id := range []string{"self", "leader", "a", "b", "copy"} {
 			s.nodes[id] = new(fakeReplica)

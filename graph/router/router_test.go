@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // If the same node were always tried first, one stalled node would delay every request.
@@ -25,7 +25,7 @@ func TestRandomReplicaIsTriedIfLeaderIsUnknown(t *testing.T) {
 }
 
 func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		g := gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}
 		g.meta.ObserveSchema(graph.DefaultSchema())
 		r := router.New(router.Config{
@@ -125,7 +125,7 @@ func (s *markedShard) VertexStates(
 }
 
 func TestHiddenVerticesCostOnlyTheWritesThatNameThem(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		g := gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}
 		g.meta.ObserveSchema(graph.DefaultSchema())
 		leader := &markedShard{hidden: map[graph.Vertex]bool{}}
@@ -174,7 +174,7 @@ func TestHiddenVerticesCostOnlyTheWritesThatNameThem(t *testing.T) {
 
 // Writers skip the check of a shard that does not respond, but not because one writer was in a hurry.
 func TestShortDeadlineDoesNotDisableVertexStateChecks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		g := gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}
 		g.meta.ObserveSchema(graph.DefaultSchema())
 		r := router.New(router.Config{

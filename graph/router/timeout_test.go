@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestReadAttemptTimesOutWhenItWaits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		start := time.Now()
 		err := runAttempt(t.Context(), kindLocalRead, func(ctx context.Context) error {
 			child, cancel := context.WithTimeout(ctx, time.Hour)

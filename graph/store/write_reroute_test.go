@@ -9,12 +9,13 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // Both destination shards of a batch split before they receive its inverse edges. Their streams are
 // acknowledged, but the edges have moved to the streams of the new shards.
 func TestWriteFollowsEveryReroutedStream(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := OpenWithoutRaft(t, 3, graphtest.Transport(func(to uint32, _ []byte) codec.DeliverResult {
 			if to < 3 {
 				return codec.DeliverResult{Cursor: 9}

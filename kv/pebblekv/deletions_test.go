@@ -4,15 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestOnlyLargeRangeDeletionsFlush(t *testing.T) {
 	for _, profile := range []Profile{State, Log} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			s, err := Open("store", Options{Profile: profile, FS: MemFS()})
 			if err != nil {
 				t.Fatal(err)

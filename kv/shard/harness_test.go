@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -23,8 +22,8 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
-	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}
@@ -288,14 +287,10 @@ func ctx(t testing.TB) context.Context {
 // so durations do not depend on the speed of the machine. The test must not transfer leadership to a
 // replica with a slow log, because Raft busy-waits for that replica and the clock would stop.
 func withFakeClock(t *testing.T, test func(*testing.T)) {
-	if testscale.Race { // The detector can crash if two threads run timers at once (https://go.dev/issue/78156).
-		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	}
-
 	pebbletest.EmptyPools()
 	defer pebbletest.EmptyPools()
 
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // Let the remaining timeouts expire.
 		test(t)
 	})

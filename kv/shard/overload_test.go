@@ -5,10 +5,10 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // pastDeadline is a context whose deadline has passed but whose timer has not fired yet, as
@@ -30,7 +30,7 @@ func TestExpiredCommandIsNotProposed(t *testing.T) {
 }
 
 func TestQueueRejectsClientsWhenLongAndSlow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		q := newQueue(1, 100, 64<<20)
 		q.open()
 		push := func(when string, size int, class Class, want error) {

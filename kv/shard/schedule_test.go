@@ -2,8 +2,9 @@ package shard
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // runEntry queues commands, and acts as the worker whose entry commits them after latency. It returns how
@@ -41,7 +42,7 @@ func TestEntryWaitsOnlyIfItCanBecomeFuller(t *testing.T) {
 		{"lone caller", true, slow, 1, 1, false},
 		{"full entry", true, slow, 10 * fullCommands, fullCommands, false},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			q := newQueue(1, 1<<20, 1<<20)
 			q.open()
 			runEntry(t, q, test.hasFollowers, test.callers, fast)

@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/writebehind"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func must(t *testing.T, err error) {
@@ -256,7 +257,7 @@ func TestWhatWaitsForPendingBatch(t *testing.T) {
 
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				store, engine := newHeldStore()
 				startSet(t, store, "key", "v")
 

@@ -3,6 +3,8 @@ package callmux
 import (
 	"testing"
 	"testing/synctest"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // startSender returns a stream without a connection, and a channel that is closed when it would send a frame.
@@ -28,7 +30,7 @@ func isClosed(c <-chan struct{}) bool {
 
 // The woken callers may have used another stream, so the last of them must release the frames of all streams.
 func TestFrameWaitsForWokenCallers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		callers := new(Callers)
 		callers.active.Store(100)
 		callers.woken.Store(2)
@@ -48,7 +50,7 @@ func TestFrameWaitsForWokenCallers(t *testing.T) {
 }
 
 func TestFrameWithHalfOfAllCallsDoesNotWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		callers := new(Callers)
 		callers.active.Store(6)
 		callers.woken.Store(3)

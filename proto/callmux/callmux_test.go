@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/proto/clocktest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -56,7 +57,7 @@ func echo(ctx context.Context, text string) (string, error) {
 func run(t *testing.T, test func(*testing.T, *env)) { runWith(t, ServerConfig{}, test) }
 
 func runWith(t *testing.T, cfg ServerConfig, test func(*testing.T, *env)) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		e := &env{handle: echo, stopping: make(chan struct{})}
 		cfg.Stopping = e.stopping
 		e.grpc = grpc.NewServer(grpc.MaxRecvMsgSize(64<<10), grpc.WaitForHandlers(true),

@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func wantContextError(t *testing.T, what string, got, want error) {
@@ -16,7 +17,7 @@ func wantContextError(t *testing.T, what string, got, want error) {
 }
 
 func TestLazyContextExpires(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		polled := &Context{Parent: t.Context(), Until: time.Now().Add(time.Second)}
 		child, cancel := context.WithCancel(&Context{Parent: t.Context(), Until: polled.Until})
 		defer cancel()
@@ -28,7 +29,7 @@ func TestLazyContextExpires(t *testing.T) {
 }
 
 func TestLazyTimeoutStartsAtTheFirstWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		ctx := &Context{Parent: t.Context(), Timeout: time.Second}
 		time.Sleep(time.Minute)
 		wantContextError(t, "before waiting", ctx.Err(), nil)

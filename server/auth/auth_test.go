@@ -11,7 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func local() bool  { return true }
@@ -241,7 +242,7 @@ func TestRevocationAffectsExistingCallers(t *testing.T) {
 }
 
 // The fake clock keeps the rate limiter from refilling during the test.
-func TestKeyRestrictions(t *testing.T) { synctest.Test(t, testKeyRestrictions) }
+func TestKeyRestrictions(t *testing.T) { clocktest.Run(t, testKeyRestrictions) }
 
 func testKeyRestrictions(t *testing.T) {
 	k, secret := GenerateKey(Key{Name: "importer", Role: Write, Grants: []Grant{{1, "like"}}, Rate: 5})

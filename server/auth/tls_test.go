@@ -10,8 +10,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // validity is the period in which a test certificate is valid, in hours from the start of the test.
@@ -62,7 +63,7 @@ func TestReloadKeepsValidCertificates(t *testing.T) {
 		"start when expired":   {expired, list{next}, list{next}, 20, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				dir, start := t.TempDir(), time.Now()
 				files := TLSFiles{filepath.Join(dir, "cert"), filepath.Join(dir, "key"), filepath.Join(dir, "ca")}
 				writeTLSFiles(t, files, start, list{c.first}, list{old})

@@ -3,11 +3,12 @@ package auth
 import (
 	"maps"
 	"testing"
-	"testing/synctest"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestUsageCountsRequestsWithoutAllocating(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		key, secret := GenerateKey(Key{Name: "feed", Role: Read, Rate: 100})
 		encoded, err := Encode([]Key{key})
 		if err != nil {

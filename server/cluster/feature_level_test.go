@@ -9,11 +9,12 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/catalog"
 )
 
 func TestFeatureLevelPassesBetweenMapAndShards(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		maps := catalog.NewMapCache(&catalog.Map{Version: 1, Level: 2})
 		shards := graph.NewMetadata(nil, nil, time.Now)
 		proposed := make(chan uint32, 10)

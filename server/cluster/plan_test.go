@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -15,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/proto/clocktest"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/catalog"
 )
@@ -333,7 +333,7 @@ func (s *mapStream) Send(*peerv1.WatchMapResponse) error {
 
 // Two nodes that are partitioned from the catalog must not watch each other forever.
 func TestWatchMapEndsWithoutLeaderContact(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := &service{catalog: &catalogClient{maps: catalog.NewMapCache(testMap(t, 3)), replica: &catalogReplica{}}}
 		stream := &mapStream{ctx: t.Context()}
 		if err := s.WatchMap(&peerv1.WatchMapRequest{}, stream); err == nil || stream.sent != 1 {
@@ -347,7 +347,7 @@ type defaultSchemaShards struct{ Shards }
 func (defaultSchemaShards) Schema() *graph.Schema { return graph.DefaultSchema() }
 
 func TestEditSchemaWaitsForInitialMap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m, schema := &schemaManager{
 			shards: defaultSchemaShards{}, catalog: &catalogClient{maps: catalog.NewMapCache(nil)},
 		}, graph.DefaultSchema()

@@ -7,14 +7,15 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // Two shards repeatedly fail to add a replica. A third shard's task must still run, and the failing
 // shards must be reported as blocked.
 func TestFailingTasksDoNotStarveOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		w := newTaskRunner(2, slog.New(slog.DiscardHandler))
 		var tries [3]atomic.Int64
 		var done atomic.Bool

@@ -7,8 +7,9 @@ import (
 	"os"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestSuperviseBoundsTheShutdown(t *testing.T) {
@@ -29,7 +30,7 @@ func TestSuperviseBoundsTheShutdown(t *testing.T) {
 		{"duplicate signal", []time.Duration{0, duplicateSignalPeriod / 2}, time.Second, nil, nil, time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				start, signals := time.Now(), make(chan os.Signal, 2)
 				for _, delay := range c.signalsAt {
 					time.AfterFunc(delay, func() { signals <- syscall.SIGTERM })

@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // stackError prints a stack trace when formatted, like a Pebble error.
@@ -28,7 +29,7 @@ func TestLoggerOmitsStackTraces(t *testing.T) {
 }
 
 func TestLoggerLimitsEachMessageSeparately(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var out bytes.Buffer
 		log := NewLogger(DefaultConfig(), &out)
 		for i := range 1000 {

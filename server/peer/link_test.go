@@ -12,13 +12,13 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 var poll = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: time.Minute}
@@ -35,7 +35,7 @@ type testMesh struct {
 
 // withMesh runs test on the fake clock. Each element of blocked is a key of testMesh.blocked.
 func withMesh(t *testing.T, nodes, blocked []string, test func(*testing.T, *testMesh)) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		test(t, newTestMesh(t, nodes, blocked, rejectDial))
 	})
 }
@@ -173,7 +173,7 @@ func TestBlockedDirectionUsesReverseConnections(t *testing.T) {
 
 // Calls fail as soon as a node misses its liveness probes, so the path must not wait for pingTimeout to change.
 func TestSilentPathIsReplacedWhenProbesFail(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m := newTestMesh(t, []string{"a", "b"}, []string{"ab"}, ignoreDial)
 		time.Sleep(probeIntervals*probeInterval + recoveryInterval)
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // testPair is the nodes a and b on an in-memory network, for tests on the fake clock.
@@ -133,7 +134,7 @@ func (p *testPair) check(when string, path Path, raftOpen int64) {
 
 // On a node that is short of CPU, some handshakes time out while others succeed.
 func TestPathIsKeptWhileDialsSucceed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		p := newTestPair(t)
 		p.dialDelay.Store(int64(2 * pingTimeout))
 
@@ -145,7 +146,7 @@ func TestPathIsKeptWhileDialsSucceed(t *testing.T) {
 }
 
 func TestSlowDialStartsNoSearchIfAnotherSucceeds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		p := newTestPair(t)
 		before := p.dialsByB.Load()
 
@@ -159,7 +160,7 @@ func TestSlowDialStartsNoSearchIfAnotherSucceeds(t *testing.T) {
 }
 
 func TestPathChangeKeepsRaftConnectionsWhileTheyWork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		p := newTestPair(t)
 		p.dialRaft(0)
 
@@ -185,7 +186,7 @@ func TestPathChangeKeepsRaftConnectionsWhileTheyWork(t *testing.T) {
 
 // A path that passes its test must also carry calls, however slowly it connects.
 func TestSlowPathCarriesCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		listener := bufconn.Listen(1 << 16)
 		p := &testPair{t: t}
 		p.startNode("b", listener, func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed })

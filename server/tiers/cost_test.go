@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/cache"
@@ -13,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // noReplicas is the store of a gateway.
@@ -49,7 +49,7 @@ func (s *countingSource) Load(ctx context.Context, reqs []cache.Request, got []c
 
 func TestMessagesOfHitDoNotGrowWithShards(t *testing.T) {
 	for _, shards := range []int{1, 8} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			storage, requests := newGateway(t, shards)
 			tier := &countingSource{Source: cache.NewMemoryTier(storage, cache.NewTopK(100), 1<<20)}
 			poller := cache.NewPoller(time.Second)

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -204,6 +205,16 @@ func TestRulesNameExistingFunctions(t *testing.T) {
 			t.Errorf("panics: %s does not exist", name)
 		}
 	}
+}
+
+// This rule is not an entry in bans, because that list is not applied to test files.
+func TestFakeClocksUseClocktest(t *testing.T) {
+	directCall := regexp.MustCompile(`\bsynctest\.Test\(`)
+	sourceFiles(t, func(file string, content []byte) {
+		if !within(file, "proto/clocktest") && directCall.Match(content) {
+			t.Errorf("%s calls synctest.Test, which can crash the race detector: use clocktest.Run", file)
+		}
+	})
 }
 
 func TestSourceRules(t *testing.T) {

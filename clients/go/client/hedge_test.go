@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/lianadb/liana/proto/callmux"
+	"github.com/lianadb/liana/proto/clocktest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -44,7 +44,7 @@ const testReads = 2000
 // 150 ms, and the extra requests.
 func readFromSixNodes(t *testing.T, cfg Config, delay delayFunc) (slowReads, hedges int64) {
 	var slow, requests atomic.Int64
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute) // gRPC closes connections in the background.
 		listeners := map[string]*bufconn.Listener{}
 		for i := range 6 {

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/lianadb/liana/proto/callmux"
+	"github.com/lianadb/liana/proto/clocktest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -73,7 +73,7 @@ func (c faultyConn) Read(b []byte) (int, error) {
 }
 
 func withFaultyNode(t *testing.T, cfg Config, test func(*testing.T, *faultyNode, *Client)) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute) // gRPC closes connections in the background.
 		n := &faultyNode{}
 		srv, mux := grpc.NewServer(grpc.UnaryInterceptor(n.loseProbes)), callmux.NewServer(callmux.ServerConfig{})

@@ -4,7 +4,6 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
@@ -14,6 +13,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // shard adds edges to the lists of one slot as a state machine does, and keeps a model of them.
@@ -148,7 +148,7 @@ func TestFilterGrowsWithinItsShare(t *testing.T) {
 		bitsPerEdge int
 		maxRate     float64
 	}{{100, 0.04}, {4, 0.25}, {2, 0.5}} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			s := newShard(t, edges*c.bitsPerEdge/8*5/2)
 			for range 95 { // Scans overlap with these writes.
 				s.addRandom(300)
@@ -175,7 +175,7 @@ func TestFilterGrowsWithinItsShare(t *testing.T) {
 
 // Both the edges that are added during a scan and those that are stored before it must reach the filter.
 func TestEdgesAddedDuringRebuild(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := newShard(t, 1<<20)
 		s.settle()
 		s.addRandom(3000) // This overfills the filter.
@@ -192,7 +192,7 @@ func TestEdgesAddedDuringRebuild(t *testing.T) {
 }
 
 func TestTreesAndCorruptListsAreAlwaysRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := newShard(t, 1<<20)
 		tree, other := s.lists[0], s.lists[1]
 		s.settle()

@@ -2,13 +2,14 @@ package edgefilter
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestScansPauseUnlessAddsWaitForThem(t *testing.T) {
 	for reads, want := range map[int]time.Duration{scanAfterReads: 2 * time.Second, urgentAfterReads: time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			s, start := &slot{reads: reads}, time.Now()
 			new(Pool).throttle(s.isUrgent(), func() { time.Sleep(time.Second) })
 			if got := time.Since(start); got != want {

@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // A cluster connects real state machines through one Sender. The test decides when each command is
@@ -177,7 +178,7 @@ func (c *cluster) verify() {
 }
 
 func TestCommandsAndRowsDoNotGrowWithPairsOfShards(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var all []uint32
 		for id := range uint32(codec.StreamsPerRow + 2) {
 			all = append(all, id)
@@ -209,7 +210,7 @@ func TestCommandsAndRowsDoNotGrowWithPairsOfShards(t *testing.T) {
 
 // A shard that does not respond delays neither the delivery nor the deletion of other shards' rows.
 func TestStalledShardDoesNotBlockOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		const rounds = 5
 		const rows = 6 * rounds // The records of a round for the stalled shard span six rows.
@@ -230,7 +231,7 @@ func TestStalledShardDoesNotBlockOthers(t *testing.T) {
 // Commands are delayed, reordered and lost at every stage, and the sending shards change leaders.
 func TestRecordsArriveOnceDespiteFailures(t *testing.T) {
 	for seed := range uint64(10) {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			c, r := newCluster(t, 4), rand.New(rand.NewPCG(seed, 0))
 			for range 200 {
 				c.toggle(r.Uint32N(4), 1+r.IntN(3), r.Uint32N(4), r.Uint32N(4))

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // newTestStream returns a stream to shard 1 whose Sender is not running, so nothing is delivered.
@@ -61,7 +61,7 @@ func TestBacklogGroupsRows(t *testing.T) {
 }
 
 func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		o, s := newTestStream()
 		expect := func(when string, stuck, noLeader bool) {
 			t.Helper()
@@ -122,7 +122,7 @@ func TestSplitReroutesWaiters(t *testing.T) {
 }
 
 func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		_, s := newTestStream()
 		done := make(chan error, 1)
 		go func() { done <- s.WaitAcked(t.Context(), 1, 0) }()

@@ -3,12 +3,12 @@ package outbox_test
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // sendToggle toggles a like from shard 0 to shard 1, and builds its delivery as for another node.
@@ -43,7 +43,7 @@ func (c *cluster) isAcked(k *call) bool {
 }
 
 func TestLateRejectionIsNotTakenForLostRecords(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		first, second := c.sendToggle(), c.sendToggle()
 		c.receive(second, 0)
@@ -59,7 +59,7 @@ func TestLateRejectionIsNotTakenForLostRecords(t *testing.T) {
 }
 
 func TestResultsAreHandledInOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		first, second := c.sendToggle(), c.sendToggle()
 		c.receive(first, 0)
@@ -76,7 +76,7 @@ func TestResultsAreHandledInOrder(t *testing.T) {
 }
 
 func TestRetriesAreNotPipelined(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.sendToggle().command.Done(nil, graph.ErrUnreachable)
 		time.Sleep(100 * time.Millisecond)
@@ -92,7 +92,7 @@ func TestRetriesAreNotPipelined(t *testing.T) {
 }
 
 func TestCountsAreRequestedOnlyForOpenRequests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		deliver := func(wantRequests int) graph.Position {
 			t.Helper()

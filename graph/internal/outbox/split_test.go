@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // splitAtVertex moves the slot of v, and all later slots, from a shard to a new one. It returns the
@@ -46,7 +46,7 @@ func (c *cluster) pollAck(from, to uint32, pos graph.Position) error {
 // A new leader redirects the record and advances the old receiver past it. The deposed leader must
 // not treat that receiver's cursor as an acknowledgment.
 func TestDeposedLeaderDoesNotAcknowledgeMovedRecord(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c, pos := newSplitCluster(t)
 		fromNewLeader := codec.Delivery{From: 0, UpTo: pos}
 		graphtest.MustApply(t, c.machines[1], 1, fromNewLeader.Encode())
@@ -65,7 +65,7 @@ func TestDeposedLeaderDoesNotAcknowledgeMovedRecord(t *testing.T) {
 
 // The node loses and regains leadership after it applies a write, but before the write starts to wait.
 func TestReelectedLeaderDoesNotAcknowledgeMovedRecord(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c, pos := newSplitCluster(t)
 		c.machines[0].SetLeader(false)
 		graphtest.MustApply(t, c.machines[0], 1, codec.EncodeSetOwners(c.machines[1].Views().Routes().Owners))
@@ -80,7 +80,7 @@ func TestReelectedLeaderDoesNotAcknowledgeMovedRecord(t *testing.T) {
 // Both shards split. A retry of the write goes to the sender's child, whose stream has no records
 // and only waits for the parent's stream.
 func TestChildOfSenderDoesNotAcknowledgeMovedRecord(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c, pos := newSplitCluster(t)
 		child := c.splitAtVertex(0, graph.Vertex{Type: 1, ID: c.vertex(1, 0)})
 		c.run(2)

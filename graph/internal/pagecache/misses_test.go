@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func saturatedMisses() *Misses {
@@ -16,7 +18,7 @@ func saturatedMisses() *Misses {
 }
 
 func TestRequestsWaitUntilAMissEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m := saturatedMisses()
 		started := make(chan error, 3)
 		for range cap(started) {
@@ -41,7 +43,7 @@ func TestRequestsWaitUntilAMissEnds(t *testing.T) {
 }
 
 func TestCanceledRequestLeavesTheQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m := saturatedMisses()
 		ctx, cancel := context.WithCancel(t.Context())
 		results := make(chan error)

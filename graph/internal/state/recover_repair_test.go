@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
@@ -20,6 +19,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // trimAll deletes all acknowledged outbox records, so that a receiver that loses them cannot get them again.
@@ -376,7 +376,6 @@ func (c *lossyCluster) verifyHistory() {
 // Each shard loses a different end of its log during writes and jobs. The repair runs beside more of those, and meets
 // interruptions and either splits or a second promotion. Only the last two may make it check all data.
 func TestRepairAfterRandomLosses(t *testing.T) {
-	t.Parallel()
 	seeds := testscale.LowerForShort[int64](150, 10)
 	if testscale.Long() {
 		seeds = 3000
@@ -384,7 +383,7 @@ func TestRepairAfterRandomLosses(t *testing.T) {
 
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { repairRandomLosses(t, seed) })
+			clocktest.Run(t, func(t *testing.T) { repairRandomLosses(t, seed) })
 		})
 	}
 }

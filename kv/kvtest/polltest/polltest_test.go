@@ -3,8 +3,9 @@ package polltest
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // failureRecorder records a failure instead of ending the test.
@@ -27,7 +28,7 @@ func TestUntilFailsOnlyAfterTheTimeout(t *testing.T) {
 		{time.Minute, time.Minute, ""},
 		{time.Hour, 61 * time.Second, `timed out after 1m0s waiting for "a leader": the condition is false`},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			r := &failureRecorder{TB: t}
 			start := time.Now()
 			poll.Until(r, "a leader", func() bool { return time.Since(start) >= c.trueAfter })

@@ -4,8 +4,9 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // fill acquires single units until one is rejected. It returns their number and the error.
@@ -49,7 +50,7 @@ func TestRequestOfTheWholeLimitFitsAlone(t *testing.T) {
 }
 
 func TestExhaustedLimitNamesItsHolders(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		l := NewLimit("open_streams", "max_streams", 256)
 		l.Share(Group("small"), Read).Force(2)
 		greedy := l.Share(Group("greedy"), Read)

@@ -4,6 +4,8 @@ import (
 	"net"
 	"testing"
 	"testing/synctest"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 type remoteConn struct {
@@ -59,7 +61,7 @@ func TestLargestReservationIsEvicted(t *testing.T) {
 }
 
 func TestBlockedWriteKeepsReservations(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		l := NewListener(nil, ForClients(1))
 		server, client := net.Pipe()
 		c := l.admit(server)

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 const storeBytes = 1 << 30
@@ -74,7 +74,7 @@ func TestPolicy(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				n := &fakeNode{}
 				r := &Reclaimer{cfg: Config{
 					State: &n.state, RaftLog: &n.log, Replicas: n, Logger: slog.New(slog.DiscardHandler),

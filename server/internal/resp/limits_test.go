@@ -15,12 +15,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/kv/kvtest/polltest"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/capacity"
 )
@@ -198,7 +198,7 @@ func (loopbackConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127
 func TestIdleConnections(t *testing.T) {
 	r := newTestServer(t, func(c *Config) { c.IdleTimeout = time.Minute })
 	r.ctx.Done() // creates the Done channel outside the synctest bubble
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		open := func() *client {
 			clientSide, served := net.Pipe()
 			t.Cleanup(func() { _ = clientSide.Close() })

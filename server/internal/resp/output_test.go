@@ -8,11 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 func TestOutputLimitIncludesTheWriteInProgress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		conn, _ := net.Pipe() // The client never reads.
 		cfg := Config{MaxOutputBytes: 1000, WriteTimeout: time.Second}
 		limit := capacity.NewLimit("buffers", "buffers", 1<<30)

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // runWithFrozenClock runs a test on an in-memory connection. Time does not pass between commands,
@@ -22,7 +22,7 @@ import (
 func runWithFrozenClock(t *testing.T, test func(*testing.T, *testServer, *client)) {
 	r := newTestServer(t, nil)
 	r.ctx.Done() // creates the Done channel outside the synctest bubble
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		clientSide, serverSide := net.Pipe()
 		defer clientSide.Close()
 		c := r.newConn(loopbackConn{serverSide})

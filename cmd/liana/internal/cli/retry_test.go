@@ -4,12 +4,13 @@ import (
 	"errors"
 	"io"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestRetryPolicyStopsAtPermanentError(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var attempts, notices int
 		policy := RetryPolicy{
 			Retryable: func(err error) bool { return err != io.EOF }, OnFirstRetry: func(error) { notices++ },

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/clients/go/client"
+	"github.com/lianadb/liana/proto/clocktest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -159,7 +159,7 @@ func TestOnlyIndependentBatchOvertakesRetry(t *testing.T) {
 		"sequential type": {&lianav1.Mutation{SrcId: "1", DstId: "8", Type: "limited"}, []int64{1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				var mu sync.Mutex
 				var failed bool
 				var applied, reported []int64
@@ -196,7 +196,7 @@ func TestOnlyIndependentBatchOvertakesRetry(t *testing.T) {
 
 // A resumed import starts after the last reported batch, so no batch after a failed one may be reported.
 func TestBatchesAfterFailureAreNotReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		apply := func(m *lianav1.Mutation) error {
 			if m.SrcId != "2" {
 				return nil

@@ -2,12 +2,13 @@ package load
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestThrottleAcceptsMoreThanItsBurst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		for perSecond, want := range map[int]time.Duration{0: 0, 5: 510 * time.Second, 1000: 2550 * time.Millisecond} {
 			start := time.Now()
 			err := NewThrottle(perSecond).Wait(t.Context(), 2550)

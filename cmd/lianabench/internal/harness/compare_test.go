@@ -10,12 +10,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -66,7 +66,7 @@ func (s countingSession) AddEdges(_ context.Context, edges []workload.Edge) (int
 
 func TestRoundsStartWithEqualLikesAndTheBestPool(t *testing.T) {
 	for _, count := range []int64{0, 1000} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			mix, err := workload.NewMix("write", 1, 1000, 1000, workload.IDs{})
 			if err != nil {
 				t.Fatal(err)
@@ -115,7 +115,7 @@ func TestOneStallDoesNotSelectASlowPool(t *testing.T) {
 	}
 
 	for trial := range trials {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			s := &stallingServer{trialsBeforeStall: trial}
 			e := &Entry{System: &System{Server: s}, Mix: mix, Callers: 8}
 			c := &Comparison{Rounds: 1, Load: measure.Load{Duration: time.Second}, Entries: []*Entry{e}}
@@ -166,7 +166,7 @@ func TestVerifyDetectsUnknownWrites(t *testing.T) {
 
 func TestRunWaitsAfterLargeDeletions(t *testing.T) {
 	for size, want := range map[int]time.Duration{1: 0, largeDeletion: deletionPause} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			h := &Harness{Dir: t.TempDir()}
 			if err := os.WriteFile(filepath.Join(h.Dir, "table"), make([]byte, size), 0o600); err != nil {
 				t.Fatal(err)

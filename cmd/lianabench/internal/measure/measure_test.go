@@ -8,10 +8,11 @@ import (
 	"os/exec"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -41,7 +42,7 @@ func (w *fakeWorker) Run(ctx context.Context) (Outcome, error) {
 func constant(d time.Duration) func(int) time.Duration { return func(int) time.Duration { return d } }
 
 func TestClosedLoopMeasuresAfterWarmup(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		w := &fakeWorker{delay: constant(2 * time.Millisecond)}
 		var live atomic.Int64
 		r, err := Run(t.Context(), Load{
@@ -68,7 +69,7 @@ func TestClosedLoopMeasuresAfterWarmup(t *testing.T) {
 }
 
 func TestCountEndsTheLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		workers := []Worker{
 			&fakeWorker{delay: constant(time.Millisecond)}, &fakeWorker{delay: constant(time.Millisecond)},
 		}
@@ -82,7 +83,7 @@ func TestCountEndsTheLoad(t *testing.T) {
 // A 300 ms stall delays all operations that are due during it. A closed loop would record only one
 // slow call per worker.
 func TestOpenLoopIncludesQueueingDelay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		start := time.Now()
 		stall := func(int) time.Duration {
 			if at := time.Since(start); at > 100*time.Millisecond && at < 400*time.Millisecond {
@@ -113,7 +114,7 @@ func TestOpenLoopIncludesQueueingDelay(t *testing.T) {
 
 func TestPoissonArrivalsKeepTheRateAndQueueUp(t *testing.T) {
 	for _, poisson := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			load := Load{
 				Duration: 10 * time.Second,
 				Rate:     1000,
@@ -138,7 +139,7 @@ func TestPoissonArrivalsKeepTheRateAndQueueUp(t *testing.T) {
 }
 
 func TestOpenLoopReportsMissedCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		w := &fakeWorker{delay: constant(20 * time.Millisecond)}
 		r, err := Run(t.Context(), Load{Duration: 200 * time.Millisecond, Rate: 1000}, []Worker{w})
 		if err != nil {
@@ -154,7 +155,7 @@ func TestOpenLoopReportsMissedCalls(t *testing.T) {
 }
 
 func TestErrorsAreCountedAndEndTheLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		boom := errors.New("boom")
 		some := &fakeWorker{delay: constant(time.Millisecond), err: func(n int) error {
 			if n == 5 {
@@ -176,7 +177,7 @@ func TestErrorsAreCountedAndEndTheLoad(t *testing.T) {
 }
 
 func TestCanceledLoadReturnsContextError(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 		defer cancel()
 		_, err := Run(ctx, Load{Duration: time.Minute}, []Worker{&fakeWorker{delay: constant(time.Millisecond)}})

@@ -3,12 +3,13 @@ package diskmon
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 func TestStalledCallTimesOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m := New(20 * time.Millisecond)
 		timers, timedOut := m.NewTimers(7), make(chan error)
 		err := timers.Stable.Do(func() error {
@@ -28,7 +29,7 @@ func TestStalledCallTimesOut(t *testing.T) {
 }
 
 func TestProcessPauseIsNotADiskStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		m := New(time.Minute)
 		timers := m.NewTimers(7)
 		time.Sleep(time.Hour) // Nothing reads the clock, as in a suspended process.

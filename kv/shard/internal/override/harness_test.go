@@ -8,7 +8,6 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -21,6 +20,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // The replica under test is a. Its peers are scripted: b and c are voters, and d is a learner.
@@ -45,7 +45,7 @@ func compare[T comparable](t *testing.T, what string, unmodified, overridden T, 
 
 // run runs test on a fake clock, using Raft with this package's overrides.
 func run(t *testing.T, test func(*fixture)) {
-	synctest.Test(t, func(t *testing.T) { test(newFixture(t)) })
+	clocktest.Run(t, func(t *testing.T) { test(newFixture(t)) })
 }
 
 type fixture struct {

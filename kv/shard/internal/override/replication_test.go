@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 type countingPipeline struct {
@@ -40,7 +42,7 @@ func blocks(call func()) (blocked bool, done chan struct{}) {
 }
 
 func TestPipelineParksOnlyWhenIdle(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		for name, c := range map[string]struct {
 			prev, entries, commit, last, peerTerm uint64
 			behind, parks, sends                  bool
@@ -69,7 +71,7 @@ func TestPipelineParksOnlyWhenIdle(t *testing.T) {
 }
 
 func TestDisconnectUnparks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		stop := make(chan struct{})
 		q := &quiescer{stop: stop}
 		parked, done := blocks(func() { q.parkIf(func() bool { return true }) })
@@ -82,7 +84,7 @@ func TestDisconnectUnparks(t *testing.T) {
 
 // An idle leader that sees a later term must resume appends, because only their responses depose it.
 func TestLaterTermUnparks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		p, inner := newTestPipeline(9)
 		parked, done := blocks(func() {
 			_, _ = p.AppendEntries(appendArgs{term: 2, prevIndex: 9, commit: 9}.request(idA), nil)

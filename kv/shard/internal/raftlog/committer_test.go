@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // gatedStore blocks each commit until it receives its result from gate.
@@ -37,7 +38,7 @@ func (b gatedBatch) Commit(d kv.Durability) error {
 
 // Writes that arrive during a sync share the next sync and its result.
 func TestGroupsShareASync(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := &gatedStore{Store: kvtest.NewMem(nil), started: make(chan int), gate: make(chan error)}
 		c := NewCommitter(s)
 		var wg sync.WaitGroup
@@ -79,7 +80,7 @@ func writeOf(key []byte) *appendRequest {
 }
 
 func TestBatchWaitsForReservations(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := &gatedStore{Store: kvtest.NewMem(nil), started: make(chan int), gate: make(chan error)}
 		c, early, late := NewCommitter(s), writeOf([]byte("a")), writeOf([]byte("b"))
 		var wg sync.WaitGroup
@@ -121,7 +122,7 @@ func TestBatchWaitsForReservations(t *testing.T) {
 }
 
 func TestStalledSyncDoesNotBlockOtherWriters(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := &gatedStore{Store: kvtest.NewMem(nil), started: make(chan int), gate: make(chan error)}
 		c := NewCommitter(s)
 		var wg sync.WaitGroup

@@ -9,8 +9,9 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // acceptingReplica accepts connections for snapshots and waits until they are closed.
@@ -91,7 +92,7 @@ func (r *dialRig) connectAll(t *testing.T, replicas int) time.Duration {
 }
 
 func TestHandshakesThatShareOneCPUAreNotWasted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		const replicas, slices, slice = 96, 5, 10 * time.Millisecond
 		cpu := make(chan struct{}, 1)
 		r := newDialRig(t, func(ctx context.Context) error {
@@ -139,7 +140,7 @@ func TestDialsDuringAnOutageAreSharedAndResumePromptly(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
 				end := time.Now().Add(outage)
 				var failed atomic.Int64
 				r := newDialRig(t, func(ctx context.Context) error {
@@ -162,7 +163,7 @@ func TestDialsDuringAnOutageAreSharedAndResumePromptly(t *testing.T) {
 }
 
 func TestDialDoesNotReportAnEarlierFailure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var up atomic.Bool
 		r := newDialRig(t, func(context.Context) error {
 			if !up.Load() {
@@ -182,7 +183,7 @@ func TestDialDoesNotReportAnEarlierFailure(t *testing.T) {
 }
 
 func TestFailoverToADistantNodeDialsConcurrently(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		const roundTrips = 100 * time.Millisecond
 		r := newDialRig(t, func(context.Context) error { time.Sleep(roundTrips); return nil })
 
@@ -193,7 +194,7 @@ func TestFailoverToADistantNodeDialsConcurrently(t *testing.T) {
 }
 
 func TestPipesShareOneHandshake(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		r := newDialRig(t, func(context.Context) error { time.Sleep(time.Millisecond); return nil })
 		ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 		defer cancel()
@@ -215,7 +216,7 @@ func TestPipesShareOneHandshake(t *testing.T) {
 }
 
 func TestRejectedReplicasBackOffTogetherAndDelayNoOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		const replicas, duration = 32, 10 * time.Second
 		r := newDialRig(t, func(context.Context) error { return nil })
 		created := time.Now().Add(duration)

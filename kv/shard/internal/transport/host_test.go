@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // echoReplica responds to a heartbeat with its term, and never responds to term 0.
@@ -60,7 +62,7 @@ func connect(t *testing.T, h *Host) net.Conn {
 }
 
 func TestHeartbeatsAreCoalesced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		h, writes := newLoopbackHost(t)
 		var results []<-chan HeartbeatResult
 		for i := range 64 {
@@ -91,7 +93,7 @@ func TestHeartbeatsForOtherNodesAreRejected(t *testing.T) {
 }
 
 func TestMalformedHeartbeatClosesConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		h, _ := newLoopbackHost(t)
 		for _, garbage := range []string{"\xff\xff\xff\xff", "\x00\x00\x00\x02\x01\xff", "\x00\x10\x00\x01"} {
 			conn := connect(t, h)
@@ -109,7 +111,7 @@ func TestMalformedHeartbeatClosesConnection(t *testing.T) {
 }
 
 func TestStuckReplicaDoesNotDelayOtherHeartbeats(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		h, _ := newLoopbackHost(t)
 		start := time.Now()
 		results := h.dispatchHeartbeats(0, []Heartbeat{{Target: "n-1"}, {Target: "n-2", Term: 1}})
@@ -125,7 +127,7 @@ func TestStuckReplicaDoesNotDelayOtherHeartbeats(t *testing.T) {
 }
 
 func TestPendingHandshakesAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		h, _ := newLoopbackHost(t)
 		var closed atomic.Int64
 		for range maxHandshakes + 20 {

@@ -7,10 +7,10 @@ import (
 	"io"
 	"net"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // fakePeer lets a test respond to probes manually.
@@ -90,7 +90,7 @@ func TestProbeReconnects(t *testing.T) {
 }
 
 func TestProbeTimesOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		client, server := net.Pipe()
 		calls := 0
 		p := newTestProber(t, func(context.Context) (net.Conn, error) {

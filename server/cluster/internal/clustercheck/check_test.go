@@ -7,11 +7,11 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
-	"testing/synctest"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -198,7 +198,7 @@ func TestCheckRestartsWhenAReplicaMoves(t *testing.T) {
 		"replicas keep moving":           {[]error{behind, behind, behind, behind, behind}, behind},
 		"other errors are final":         {[]error{graph.ErrLoading}, graph.ErrLoading},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			cluster := &flakyCluster{errs: c.errs}
 			report, err := New(cluster, cluster, noLog).Check(t.Context(), false, nil)
 			incomplete := err == nil && report.Lists != 7
@@ -297,7 +297,7 @@ func (c *clusterWithDownNode) Topology(context.Context) Topology {
 }
 
 func TestCheckNeedsOnlyTheNodesWithData(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		cluster := &clusterWithDownNode{members: []string{"a"}}
 		report, err := New(cluster, cluster, noLog).Check(t.Context(), false, nil)
 		if err != nil || report.Lists != 7 {

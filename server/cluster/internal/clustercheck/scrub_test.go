@@ -7,12 +7,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -199,7 +199,7 @@ func (n slowNode) ObserveEdges(context.Context, uint32, uint64, []check.Entry) (
 
 // No leader lasts for two scans, and no moment has all voters.
 func TestScrubFinishesAlthoughNodesKeepFailing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := &slowCluster{incident: 7}
 		for term := 0; DecodeScrub(c.LoadScrub()).SuccessTime == 0; term++ {
 			if term == 60 {
@@ -216,7 +216,7 @@ func TestScrubFinishesAlthoughNodesKeepFailing(t *testing.T) {
 }
 
 func TestScrubWaitsForAVoterWithoutRepeatingSteps(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := &slowCluster{down: []string{"c", "r"}}
 		if stats := c.lead(12 * scanTime).ScrubStats(); stats.EndTime != 0 {
 			t.Fatalf("the scrub has ended without a voter: %+v", stats)
@@ -233,7 +233,7 @@ func TestScrubWaitsForAVoterWithoutRepeatingSteps(t *testing.T) {
 }
 
 func TestPauseFollowsTheWorkOfTheLastScrub(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := &slowCluster{down: []string{"c"}}
 		s := c.newScrubber()
 		s.cfg.Interval = scanTime
@@ -270,7 +270,7 @@ func TestPauseFollowsTheWorkOfTheLastScrub(t *testing.T) {
 
 // The alert for an overdue scrub is silent while one is running.
 func TestScrubWhoseStepAlwaysFailsDoesNotCountAsRunning(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := &slowCluster{broken: true}
 		s := c.newScrubber()
 		s.cfg.Interval = scanTime
@@ -293,7 +293,7 @@ func TestScrubWhoseStepAlwaysFailsDoesNotCountAsRunning(t *testing.T) {
 }
 
 func TestRecoveryRestartsTheScrub(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := &slowCluster{}
 		c.lead(5 * scanTime)
 		c.incident = 7
@@ -311,7 +311,7 @@ func TestRecoveryRestartsTheScrub(t *testing.T) {
 
 func TestRepairStartsAtOnceEvenWithoutScrubs(t *testing.T) {
 	for _, logsSuffice := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			c := &slowCluster{logsSuffice: logsSuffice}
 			s := c.newScrubber()
 			s.cfg.Interval = 0
@@ -329,7 +329,7 @@ func TestRepairStartsAtOnceEvenWithoutScrubs(t *testing.T) {
 
 func TestRepairWaitsForASplit(t *testing.T) {
 	for _, logsSuffice := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			c := &slowCluster{logsSuffice: logsSuffice, incident: 7, splitting: &catalog.Split{At: 1, New: 99}}
 			c.lead(24 * time.Hour)
 			if !c.needsRepair() {
@@ -346,7 +346,7 @@ func TestRepairWaitsForASplit(t *testing.T) {
 }
 
 func TestRepairEndsAlthoughAVoterIsDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := &slowCluster{incident: 7, down: []string{"c"}}
 		if stats := c.lead(5 * scanTime).ScrubStats(); c.incident != 0 || stats.SuccessTime != 0 {
 			t.Errorf("got incident %d and %+v, want a finished repair and an unfinished scrub", c.incident, stats)
@@ -355,7 +355,7 @@ func TestRepairEndsAlthoughAVoterIsDown(t *testing.T) {
 }
 
 func TestScrubThatSkipsItemsIsNoSuccess(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		c := &slowCluster{incident: 7, skipped: 1}
 		if stats := c.lead(9 * scanTime).ScrubStats(); stats.EndTime == 0 || stats.SuccessTime != 0 || c.incident == 0 {
 			t.Errorf("got incident %d and %+v, want a scrub that has ended without success", c.incident, stats)
@@ -365,7 +365,7 @@ func TestScrubThatSkipsItemsIsNoSuccess(t *testing.T) {
 
 func TestScrubSucceedsOnlyIfItRepairsTheFaults(t *testing.T) {
 	for _, repairs := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
+		clocktest.Run(t, func(t *testing.T) {
 			c := &slowCluster{faults: 2, repairs: repairs}
 			s := c.lead(13 * scanTime)
 
@@ -380,7 +380,7 @@ func TestScrubSucceedsOnlyIfItRepairsTheFaults(t *testing.T) {
 }
 
 func TestCleanCheckNeedsNoReadReplicaAndIsRecorded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		s := (&slowCluster{down: []string{"r"}}).newScrubber()
 		r, err := s.Check(t.Context(), false, nil)
 		if err != nil || r.Skipped != 0 || s.ScrubStats().SuccessTime != time.Now().Unix() {

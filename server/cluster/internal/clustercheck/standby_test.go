@@ -3,10 +3,10 @@ package clustercheck
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/proto/clocktest"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -34,7 +34,7 @@ func (n delayedNode) Checksum(ctx context.Context, _ uint32, _ uint64) (check.Ch
 }
 
 func TestCheckWaitsOnlyOnceForAStalledStandby(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		delays := map[string]time.Duration{"voter": time.Minute, "standby": time.Minute, "stalled": time.Hour}
 		c := &pass{
 			mp:       oneShardMap(0, "voter", "standby", "stalled"),

@@ -4,15 +4,15 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/proto/clocktest"
 )
 
 // inDirectory is like inWorld, but the location is a real directory.
 func inDirectory(t *testing.T, f func(w *world, dir string)) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		dir := t.TempDir()
 		w := &world{t: t, cluster: "a"}
 		w.lock = func() (*backup.Repository, error) { return backup.OpenDir(dir, backup.Create) }

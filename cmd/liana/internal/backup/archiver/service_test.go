@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/clocktest"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
@@ -199,7 +200,7 @@ func (w *world) run(s *Service) {
 
 // inWorld calls f on the fake clock, some minutes after the service has created its first backup.
 func inWorld(t *testing.T, f func(*world)) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		w := &world{t: t, files: map[string][]byte{}, cluster: "a"}
 		w.lock = func() (*backup.Repository, error) { return w.repo, nil }
 		var err error

@@ -3,12 +3,12 @@ package data
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/proto/clocktest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -47,7 +47,7 @@ func (s *slowJobs) GetVertexJob(
 }
 
 func TestLongFileStaysWithinTheLimitOfJobs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		var vertices []*lianav1.Vertex
 		for id := range uint64(45_000) {
 			vertices = append(vertices, &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(id)})

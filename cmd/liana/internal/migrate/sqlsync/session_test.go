@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/proto/clocktest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -54,7 +54,7 @@ func (b *backlog) Recv() (*lianav1.WatchResponse, error) {
 
 // A round that outlasted the lock could not save its position, so the next one would read the same backlog.
 func TestRoundEndsBeforeLockTimesOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	clocktest.Run(t, func(t *testing.T) {
 		changes := new(backlog)
 		s := &session{
 			worker:  &worker{env: &cli.Env{Conn: cli.Conn{Timeout: time.Minute}}},
