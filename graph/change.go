@@ -113,7 +113,8 @@ type ChangesRequest struct {
 	After Position      // exclusive start position, or ChangesNow
 	Wait  time.Duration // how long to wait if there is no change yet
 	// Tick, which requires ChangesNow, first advances the shard's clock with an empty Raft log entry. The
-	// response then covers every committed change. Without it, a follower may already have served later changes.
+	// response then covers every committed change. Without Tick, it covers only the changes that the leader has
+	// applied, and a follower can be ahead of its leader.
 	Tick bool
 }
 

@@ -59,7 +59,8 @@ func (r *Reader) changeRows(
 		if err = rep.ReadIndex(ctx); err == nil && req.Tick {
 			err = rep.Tick(ctx)
 		}
-		if errors.Is(err, kv.ErrOutcomeUnknown) && ctx.Err() == nil { // It is safe to repeat a tick.
+		// It is safe to repeat a tick, so return an error that makes the caller retry.
+		if errors.Is(err, kv.ErrOutcomeUnknown) && ctx.Err() == nil {
 			err = fmt.Errorf("shard %d has not confirmed a tick: %w", req.Shard, kv.ErrNotLeader)
 		}
 		if err != nil {
@@ -98,8 +99,8 @@ func (r *Reader) changeRows(
 		out.History = v.History
 		return out, nil
 	case req.After > v.Position && r.replicas.IsLeader(req.Shard):
-		// The shard may have lost changes. A tick rules out that this leader is deposed, or that it has yet to apply
-		// what the reader has seen on a follower.
+		// The reader is ahead of this leader. The shard may have lost changes, but the leader may also be deposed or
+		// behind a follower. A tick fails on a deposed leader, and makes a current one apply all committed changes.
 		now := graph.ChangesRequest{Shard: req.Shard, After: graph.ChangesNow, Tick: true}
 		out, err = r.changeRows(ctx, now, floor)
 		out.Through = min(out.Through, req.After)

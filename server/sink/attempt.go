@@ -117,7 +117,8 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 	}
 
 	// A former leader may have published newer changes since head was read. Only a head that is read
-	// after the checkpoint can show that the change log has lost them. The tick makes this node apply them.
+	// after the checkpoint can show that the change log has lost them. Without the tick, changes that this
+	// node has not applied yet would look lost.
 	now := graph.ChangesRequest{Shard: a.shard, After: graph.ChangesNow, Tick: true}
 	if head, err = changelog.Read(ctx, a.cfg.Source.KeptChangeRows, now, changelog.OutgoingLists); err != nil {
 		return err

@@ -207,7 +207,7 @@ func TestRulesNameExistingFunctions(t *testing.T) {
 	}
 }
 
-// This rule is not an entry in bans, because that list is not applied to test files.
+// Only package clocktest may call synctest.Test. The bans list cannot enforce that, because it skips test files.
 func TestFakeClocksUseClocktest(t *testing.T) {
 	directCall := regexp.MustCompile(`\bsynctest\.Test\(`)
 	sourceFiles(t, func(file string, content []byte) {

@@ -106,8 +106,8 @@ func TestRepeatedLikeOfAnOrphanedInverseEdge(t *testing.T) {
 	for name, laterLikes := range map[string]uint64{"merged by a drain": 900, "merged by the repair": 0} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
-				// A packed list would replace the edge instead of storing it twice. A replica splits a list only at
-				// a random sample of the adds, so the list must grow well beyond one page.
+				// The list must be split into pages, because a packed list would replace the edge instead of storing
+				// it twice. Only a random sample of the adds can cause a split, so add far more than one page holds.
 				tc := startThreeNodes(t)
 				tc.node(0).addLike(1, 1)
 				tc.node(0).addLikes(1, 2, 900)
@@ -121,8 +121,8 @@ func TestRepeatedLikeOfAnOrphanedInverseEdge(t *testing.T) {
 					tc.node(0).addLikes(1, 2000, laterLikes)
 					tc.waitForCondition(health.EdgeMismatch)
 				} else {
-					// A replica that samples this add may merge the duplicate at once, so the followers must have
-					// the like too.
+					// One replica may have merged the duplicate already. Wait until the others have applied the
+					// like, so that the check can find the duplicate there.
 					tc.waitForCatchUp()
 					expectFindings(t, tc.runFullCheck(), "is stored twice")
 				}
