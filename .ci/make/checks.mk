@@ -27,6 +27,15 @@ type-check: ## Type-check every module and its tests for the other supported sys
 staticcheck: ## Run staticcheck at its pinned version
 	$(PLAIN) go run $(STATICCHECK) ./... $(PROTO)/... $(GO_CLIENT)/...
 
+.PHONY: lianabench-lint
+lianabench-lint:
+	$(MAKE) -C $(LIANABENCH) lint
+
+.PHONY: version-check
+version-check: build ## Check that both programs report the version of this commit
+	bin/lianad version | grep -F '$(VERSION)'
+	bin/liana version | grep -F '$(VERSION)'
+
 # The second command checks the library versions that an application inherits with the Go client.
 .PHONY: vuln-check
 vuln-check: ## Look for known vulnerabilities with govulncheck (needs vuln.go.dev)
@@ -59,3 +68,7 @@ workflow-check: ## Check the GitHub Actions workflows (needs actionlint)
 .PHONY: proto-check
 proto-check: ## Check the .proto files for breaking changes, and that the generated code matches them
 	@$(PLAIN) .ci/proto-check $(BUF)
+
+# .ci/run passes these targets to make -j 2. step-NAME makes NAME, and records its outcome and its times.
+step-%:
+	@.ci/step $* make -s $*

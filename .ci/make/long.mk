@@ -58,7 +58,6 @@ long-planted-bugs: test-planted-bugs
 # Some of these tests measure the speed of a server, so they run one package at a time.
 long-benchmarks:
 	LIANA_LONG=1 $(MAKE) -C $(LIANABENCH) test-system
-# .ci/run skips some clients if only the server has changed.
 long-clients: test-clients
 long-dist:
 	@LIANA_LONG=1 $(MAKE) test-dist

@@ -1,7 +1,7 @@
 ##@ Tests (tests/README.md says which to extend)
 
-# This variable can be set on the command line.
-CLIENTS ?= java spring python typescript
+# This variable can be set on the command line. .ci/run sets LIANA_GATE unless it runs with --all.
+CLIENTS ?= java $(if $(LIANA_GATE),,spring python typescript)
 
 ALL_PKGS = $(patsubst github.com/lianadb/liana/%,./%,$(shell go list ./...)) $(PROTO)/... $(GO_CLIENT)/...
 
@@ -30,11 +30,9 @@ test-race: ## Run the tests of the concurrent core with the race detector (TEST_
 	$(RARE_GC) $(RACE) $(GOTEST) $(TEST_BUILD) $(RACE_FLAGS) -short -p 2 -parallel 4 -timeout 1h $(TEST_FLAGS) \
 	  $(RACE_PKGS)
 
-# .ci/run fills the build cache with this target while the CPU is partly idle.
-.PHONY: compile-ahead
-compile-ahead:
-	$(PLAIN) go list -tags invariants -test -export $(E2E_PKG) >/dev/null
-	$(RACE) go list $(RACE_FLAGS) -test -export $(RACE_PKGS) >/dev/null
+.PHONY: lianabench-test
+lianabench-test:
+	$(MAKE) -C $(LIANABENCH) test test-units
 
 # The black-box tests are divided into jobs that make can run at the same time. Each job is a process, because some
 # tests set environment variables. The jobs of E2E_PKG take its files in turn. They leave out the test of the

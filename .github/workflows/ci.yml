@@ -38,7 +38,7 @@ jobs:
         stage: ${{ fromJSON(needs.list.outputs.stages) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    # .ci/run needs root and Debian's packages, and the runner has neither. The tests of partitions
+    # .ci/run --all needs root and Debian's packages, and the runner has neither. The tests of partitions
     # need privileges to create namespaces. The init process reaps the children of killed servers.
     container:
       image: golang:1.26-bookworm

@@ -132,6 +132,10 @@ func TestTours(t *testing.T) {
 			if os.Getenv("LIANA_TOUR") == "" {
 				t.Skipf("%d commands found; `make tour` executes them", len(steps))
 			}
+			if tour.file != "README.md" {
+				testenv.SkipInGate(t, "the guides use many other programs")
+			}
+
 			// t.Context would be canceled before the cleanup stops the server.
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 			t.Cleanup(cancel)
