@@ -50,8 +50,8 @@ type Entry struct {
 	issued    int64         // all calls so far, including unmeasured ones
 }
 
-// IdleTimeout limits the wait for a system's background work before the next measurement.
-const IdleTimeout = time.Minute
+// idleTimeout limits the wait for a system's background work before the next measurement.
+const idleTimeout = time.Minute
 
 // These salts select operations that differ from the measured ones.
 const (
@@ -166,7 +166,7 @@ func (h *Harness) equalize(ctx context.Context, c *Comparison, round int) error 
 
 		h.Progress.Logf("%s · caught up by %s likes in %.1f s", e.Label, report.Number(float64(n)), elapsed.Seconds())
 		e.issued = most
-		measure.WaitIdle(e.System.PIDs(), IdleTimeout)
+		measure.WaitIdle(e.System.PIDs(), idleTimeout)
 	}
 	return nil
 }
@@ -223,8 +223,8 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 		return err
 	}
 
-	if !measure.WaitIdle(e.System.PIDs(), IdleTimeout) {
-		h.Notef("%s: the system was still busy after %v, and may have slowed the next one.", label, IdleTimeout)
+	if !measure.WaitIdle(e.System.PIDs(), idleTimeout) {
+		h.Notef("%s: the system was still busy after %v, and may have slowed the next one.", label, idleTimeout)
 	}
 
 	perCall := func(d time.Duration) float64 { return d.Seconds() * 1e6 / float64(max(r.Issued, 1)) }

@@ -33,7 +33,7 @@ func createCounters(ctx context.Context, s *System, m *workload.Mix) error {
 		}
 	}
 
-	measure.WaitIdle(s.PIDs(), IdleTimeout)
+	measure.WaitIdle(s.PIDs(), idleTimeout)
 	return nil
 }
 

@@ -63,23 +63,15 @@ func (h *Harness) withEventLog(ctx context.Context, s *System, likes workload.So
 	}
 }
 
-// profileRound calls ProfileNode for the last round of e.
+// profileRound calls StartProfile for the last round of e, if its system is Liana and the configuration asks for
+// profiles. It chooses the first storage node.
 func (h *Harness) profileRound(ctx context.Context, c *Comparison, e *Entry, round int) (finish func() error) {
-	if round < c.Rounds-1 {
-		return func() error { return nil }
-	}
-	return h.ProfileNode(ctx, c.Name+"-"+e.Label, e.System, c.Load)
-}
-
-// ProfileNode calls StartProfile if s is Liana and the configuration asks for profiles. It chooses the gateway if s
-// has one, and otherwise the first storage node.
-func (h *Harness) ProfileNode(ctx context.Context, name string, s *System, load measure.Load) (finish func() error) {
-	nodes := target.StorageNodes(s.Server)
-	if h.Config.ProfileDir == "" || len(nodes) == 0 {
+	nodes := target.StorageNodes(e.System.Server)
+	if round < c.Rounds-1 || h.Config.ProfileDir == "" || len(nodes) == 0 {
 		return func() error { return nil }
 	}
 
-	return h.StartProfile(ctx, name, nodes[0], load)
+	return h.StartProfile(ctx, c.Name+"-"+e.Label, nodes[0], c.Load)
 }
 
 // StartProfile profiles a Liana node during a load that is about to start, and saves the profile in

@@ -105,6 +105,6 @@ func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error
 	}
 	h.Progress.Logf("preloaded %s with %s likes at %s/s", s.Name(), report.Number(float64(n)),
 		report.Number(float64(n)/elapsed.Seconds()))
-	measure.WaitIdle(s.PIDs(), IdleTimeout)
+	measure.WaitIdle(s.PIDs(), idleTimeout)
 	return nil
 }

@@ -119,7 +119,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		{"run", "--mix", "feed", "--batch", "10"}, {"run", "extra"},
 		{"run", "--mix", "example", "--targets", "mysql"}, {"run", "--mix", "example,write", "--likes", "5000"},
 		{"run", "--mix", "counters", "--targets", "postgres"},
-		{"links", "--liana-addr", "127.0.0.1:1"},
+		{"capacity", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()
 		root.SetOut(&bytes.Buffer{})

@@ -25,8 +25,6 @@ edges:
 // schema returns the schema that the options need, or "" for the default schema.
 func (o *LianaOptions) schema() string {
 	switch {
-	case o.Links:
-		return linksSchema
 	case o.UUIDs:
 		return uuidSchema
 	case o.Mix == "example":

@@ -22,7 +22,6 @@ const (
 	OwnLikes                // reads the newest Op.Limit likes of the user Op.Vertex in that user's session
 	Like                    // adds Op.Edge in the user's session, and returns the note's count
 	Unlike                  // deletes Op.Edge in the same way
-	Update                  // occurs only in a LinkOp
 	FeedAndView             // is a Feed, followed by a second call that counts a view of the first note
 	React                   // toggles Op.Label on the reaction Op.Edge in the user's session
 	AuthorTotal             // reads the likes that the notes of the user Op.Edge.Src have received
@@ -34,7 +33,7 @@ const (
 func (k Kind) String() string {
 	return [...]string{
 		"add", "delete", "has", "count", "list newest", "list older", "feed page", "list page", "like",
-		"unlike", "update", "page and view", "reaction", "author total", "ranking", "increment",
+		"unlike", "page and view", "reaction", "author total", "ranking", "increment",
 	}[k]
 }
 
