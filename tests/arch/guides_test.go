@@ -1,7 +1,6 @@
 package arch
 
 import (
-	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -25,26 +24,20 @@ func readGuide(t *testing.T, file string) string {
 	return string(text)
 }
 
-// A newcomer must be able to finish the guides. The generated references in docs/reference do not count.
-func TestGuidesStayShort(t *testing.T) {
-	for limit, patterns := range map[int][]string{
-		42_000: {"README*.md", "docs/*.md", "deploy/*.md"},
-		10_000: {"README.md", "docs/quickstart.md", "docs/spring.md", "docs/migration.md", "docs/production.md",
-			"docs/troubleshooting.md"},
+// A newcomer must be able to finish the first pages. The guides that a reader only consults have no limit,
+// so that a correction never has to displace an explanation.
+func TestGuidesForNewcomersStayShort(t *testing.T) {
+	for limit, files := range map[int][]string{
+		850:    {"README.md"},
+		10_000: {"README.md", "docs/quickstart.md", "docs/spring.md", "docs/migration.md", "docs/production.md"},
 	} {
 		words := 0
-		for _, pattern := range patterns {
-			files, err := fs.Glob(os.DirFS(root), pattern)
-			if err != nil || len(files) == 0 {
-				t.Fatalf("no guide matches %s: %v", pattern, err)
-			}
-			for _, file := range files {
-				words += len(strings.Fields(readGuide(t, file)))
-			}
+		for _, file := range files {
+			words += len(strings.Fields(readGuide(t, file)))
 		}
 
 		if words > limit {
-			t.Errorf("%v have %d words, want at most %d", patterns, words, limit)
+			t.Errorf("%v: got %d words, want at most %d; move content to another guide", files, words, limit)
 		}
 	}
 }
