@@ -92,7 +92,7 @@ func (a *testCA) clientConfig(certificate string) *tls.Config {
 
 func (sn *secureNode) dial() *grpc.ClientConn {
 	sn.t.Helper()
-	conn, err := grpc.NewClient(sn.info["grpc"],
+	conn, err := grpc.NewClient(sn.info["grpc"], grpc.WithContextDialer(dialNode),
 		grpc.WithTransportCredentials(credentials.NewTLS(sn.ca.clientConfig(""))))
 	if err != nil {
 		sn.t.Fatal(err)
@@ -101,11 +101,26 @@ func (sn *secureNode) dial() *grpc.ClientConn {
 	return conn
 }
 
+// dialTLS connects to a port without a client certificate, and completes the handshake.
+func (sn *secureNode) dialTLS(port string) *tls.Conn {
+	sn.t.Helper()
+	raw, err := dialNode(sn.t.Context(), sn.info[port])
+	if err != nil {
+		sn.t.Fatal(err)
+	}
+
+	conn := tls.Client(raw, sn.ca.clientConfig(""))
+	if err := conn.HandshakeContext(testCtx(sn.t)); err != nil {
+		sn.t.Fatal(err)
+	}
+	return conn
+}
+
 // sendUntilClosed sends bytes to a port and returns the response. The server must close the
 // connection.
 func (sn *secureNode) sendUntilClosed(port string, conf *tls.Config, sent []byte) string {
 	sn.t.Helper()
-	raw, err := net.Dial("tcp", sn.info[port])
+	raw, err := dialNode(sn.t.Context(), sn.info[port])
 	if err != nil {
 		sn.t.Fatal(err)
 	}
@@ -258,7 +273,7 @@ func (sn *secureNode) testRandomBytes(t *testing.T) {
 
 // sendAndClose sends bytes, waits briefly for a response and closes the connection.
 func (sn *secureNode) sendAndClose(port string, conf *tls.Config, sent []byte) {
-	raw, err := net.Dial("tcp", sn.info[port])
+	raw, err := dialNode(sn.t.Context(), sn.info[port])
 	if err != nil {
 		sn.t.Error(err)
 		return
@@ -383,14 +398,12 @@ func (sn *secureNode) p99(calls int) time.Duration {
 }
 
 // The node keeps the old certificate until both the key and the certificate have been replaced.
-func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
-	t.Parallel()
+func TestCertificatesAreRenewedWithoutARestart(t *testing.T) { simulate(t, testCertificatesAreRenewedWithoutARestart) }
+
+func testCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	sn := startSecureNode(t)
 	servedCert := func(port string) string {
-		conn, err := tls.Dial("tcp", sn.info[port], sn.ca.clientConfig(""))
-		if err != nil {
-			t.Fatal(err)
-		}
+		conn := sn.dialTLS(port)
 		defer conn.Close()
 		return conn.ConnectionState().PeerCertificates[0].Subject.CommonName
 	}
@@ -417,10 +430,7 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	if got := sn.authCode(sn.readKey); got != codes.OK {
 		t.Errorf("existing connection: got %v, want OK", got)
 	}
-	conn, err := tls.Dial("tcp", sn.info["resp"], sn.ca.clientConfig(""))
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn := sn.dialTLS("resp")
 	defer conn.Close()
 	fmt.Fprintf(conn, "AUTH %s\r\nGET none\r\n", sn.readKey)
 	in := bufio.NewReader(conn)
@@ -429,7 +439,9 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	}
 }
 
-func TestClientCARequiresClientCertificates(t *testing.T) {
+func TestClientCARequiresClientCertificates(t *testing.T) { simulate(t, testClientCARequiresClientCertificates) }
+
+func testClientCARequiresClientCertificates(t *testing.T) {
 	sn := &secureNode{t: t, ca: newTestCA(t)}
 	sn.ca.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	sn.ca.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})

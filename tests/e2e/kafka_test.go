@@ -281,7 +281,9 @@ sink:
 	})
 }
 
-func TestSinkCallsFailWithoutSink(t *testing.T) {
+func TestSinkCallsFailWithoutSink(t *testing.T) { simulate(t, testSinkCallsFailWithoutSink) }
+
+func testSinkCallsFailWithoutSink(t *testing.T) {
 	d := startDaemon(t, t.TempDir())
 	_, err := pb.NewSinkClient(d.conn).ResumeSink(testCtx(t), &pb.ResumeSinkRequest{})
 	if reason(err) != "SINK_DISABLED" {

@@ -109,7 +109,9 @@ func testAPIKeysApplyOnEveryNode(t *testing.T) {
 	}
 }
 
-func TestKeyWithAClientGeneratedSecret(t *testing.T) {
+func TestKeyWithAClientGeneratedSecret(t *testing.T) { simulate(t, testKeyWithAClientGeneratedSecret) }
+
+func testKeyWithAClientGeneratedSecret(t *testing.T) {
 	d := startDaemon(t, t.TempDir())
 	key, secret := auth.GenerateKey(auth.Key{})
 	for _, step := range []struct {
@@ -147,7 +149,9 @@ func TestKeyWithAClientGeneratedSecret(t *testing.T) {
 	}
 }
 
-func TestInitialKeysDoNotRestoreRevokedKeys(t *testing.T) {
+func TestInitialKeysDoNotRestoreRevokedKeys(t *testing.T) { simulate(t, testInitialKeysDoNotRestoreRevokedKeys) }
+
+func testInitialKeysDoNotRestoreRevokedKeys(t *testing.T) {
 	admin, adminSecret := auth.GenerateKey(auth.Key{Name: "admin", Role: auth.Admin})
 	app, appSecret := auth.GenerateKey(auth.Key{Name: "app", Role: auth.Write})
 	config := func(keys ...auth.Key) string {

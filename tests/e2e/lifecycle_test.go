@@ -166,7 +166,9 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	launch(t, testenv.StartArgs(dir)...).wantExit(exitFailed, "does not belong to this node")
 }
 
-func TestSchemaFileOnlyCreatesCluster(t *testing.T) {
+func TestSchemaFileOnlyCreatesCluster(t *testing.T) { simulate(t, testSchemaFileOnlyCreatesCluster) }
+
+func testSchemaFileOnlyCreatesCluster(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	const schema = `
 vertices:
@@ -230,7 +232,9 @@ func streamError(watch pb.Changes_WatchClient) error {
 	}
 }
 
-func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
+func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) { simulate(t, testShutdownFinishesWritesAndEndsStreams) }
+
+func testShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 	d, ctx := startDaemon(t, filepath.Join(t.TempDir(), "data")), testCtx(t)
 	idle := watchUnusedVertex(t, d)
 	var wg sync.WaitGroup
@@ -298,7 +302,9 @@ func TestDuplicateSignalStopsGracefully(t *testing.T) {
 	})
 }
 
-func TestFullDiskRejectsOnlyWrites(t *testing.T) {
+func TestFullDiskRejectsOnlyWrites(t *testing.T) { simulate(t, testFullDiskRejectsOnlyWrites) }
+
+func testFullDiskRejectsOnlyWrites(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d := startDaemon(t, dir)
 	d.addLike(1, 1)

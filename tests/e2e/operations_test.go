@@ -270,7 +270,9 @@ func (l *writeLoad) stopAndVerify() {
 
 // Two of three nodes are permanently lost. The survivor is promoted with all its data, and the
 // cluster grows back to three nodes.
-func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
+func TestQuorumRecoveryFromOneSurvivor(t *testing.T) { simulate(t, testQuorumRecoveryFromOneSurvivor) }
+
+func testQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(200) {
 		tc.node(int(i%3)).addLike(i+1, i%9+1)
@@ -327,7 +329,9 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 // Losing two of five nodes costs some shards their majority, but not the catalog. After a
 // promotion, the cluster must remove them and restore full replication by itself. The newest
 // survivor of a shard may be a read replica.
-func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
+func TestQuorumRecoveryWithIntactCatalog(t *testing.T) { simulate(t, testQuorumRecoveryWithIntactCatalog) }
+
+func testQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	tc := startCluster(t, 5, "--read-replicas=5")
 	for i := range uint64(50) {
 		tc.node(0).addLike(i+1, i%5+1)

@@ -144,7 +144,9 @@ const r = new Redis(Number(process.argv[1]));
 })().catch(e => { console.error(e); process.exit(1); });`
 
 // An overflowing increment fails and leaves the value unchanged.
-func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
+func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) { simulate(t, testOverflowIsRejectedOverRESPAndGRPC) }
+
+func testOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
 	d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
 	c := dialRESP(t, d.info["resp"])
 	do := func(args ...string) respReply {

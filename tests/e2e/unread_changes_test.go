@@ -85,9 +85,10 @@ func TestUnarchivedChangesSurviveFailoverAndSplit(t *testing.T) {
 	})
 }
 
-func TestUnpublishedChangesSurviveAnOutage(t *testing.T) {
-	testenv.Integration(t)
-	broker := sinktest.StartFake(t)
+func TestUnpublishedChangesSurviveAnOutage(t *testing.T) { simulate(t, testUnpublishedChangesSurviveAnOutage) }
+
+func testUnpublishedChangesSurviveAnOutage(t *testing.T) {
+	broker := sinktest.StartSimulated(t, simulation.Network)
 	config := testenv.WriteFile(t, "liana.yaml", broker.Config()+"\nstorage: {change_log_entries: 4000}")
 	d := startDaemon(t, t.TempDir(), "--config", config, "--shards", "1")
 	d.addLike(5000, 7)

@@ -83,7 +83,14 @@ func (d *daemon) wantOneLikeEach(n int) {
 // The process is killed twice while it deletes a popular note. The job must resume and remove the
 // like from every user.
 func TestVertexDeletionResumesAfterCrashes(t *testing.T) {
-	t.Parallel()
+	if testscale.Long() { // A simulated node would keep its two million edges in memory, and copy them at each crash.
+		testVertexDeletionResumesAfterCrashes(t)
+		return
+	}
+	simulate(t, testVertexDeletionResumesAfterCrashes)
+}
+
+func testVertexDeletionResumesAfterCrashes(t *testing.T) {
 	likers := testscale.RaiseForLong(20_000, 1_000_000)
 	const note = 7
 	dir := filepath.Join(t.TempDir(), "data")
