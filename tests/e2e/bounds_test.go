@@ -61,7 +61,7 @@ type largestRun struct {
 
 func TestLargestRequestsReachEveryReader(t *testing.T) {
 	testenv.Integration(t)
-	testenv.Binary(t, "liana") // The build must not count toward the deadline of a step.
+	buildProgram(t, "liana") // The build must not count toward the deadline of a step.
 	// The consumers and the liana command decode hundreds of megabytes. lianad ignores the variable.
 	t.Setenv("GOGC", "400")
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
@@ -433,7 +433,7 @@ func (d *daemon) untilSuccess(what string, call func(context.Context) error) {
 }
 
 func (d *daemon) cliOutput(args ...string) (string, error) {
-	out, err := exec.Command(testenv.Binary(d.t, "liana"), append(args, "--addr", d.info["grpc"])...).Output()
+	out, err := exec.Command(buildProgram(d.t, "liana"), append(args, "--addr", d.info["grpc"])...).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("%w: %s", err, exit.Stderr)
 	}
@@ -459,7 +459,7 @@ func (d *daemon) latestRecoverableTime(location string) string {
 func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
 	testenv.Integration(t)
 	tc, backups := startCluster(t, 3), t.TempDir()
-	testenv.Binary(t, "liana") // The build must not count toward the deadline of a step.
+	buildProgram(t, "liana") // The build must not count toward the deadline of a step.
 	tc.node(0).addLike(1, 1)
 	tc.node(0).untilCLISucceeds("backup", "create", backups)
 	tc.node(0).addLike(2, 1)

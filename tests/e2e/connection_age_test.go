@@ -196,7 +196,7 @@ func checkTransfersAcrossConnections(t *testing.T, addr string, storage *daemon)
 	liana := func(args ...string) string {
 		t.Helper()
 		var stderr strings.Builder
-		cmd := exec.CommandContext(testCtx(t), testenv.Binary(t, "liana"), append(args, "--addr", addr)...)
+		cmd := exec.CommandContext(testCtx(t), buildProgram(t, "liana"), append(args, "--addr", addr)...)
 		cmd.Stderr = &stderr
 		out, err := cmd.Output()
 		if err != nil {

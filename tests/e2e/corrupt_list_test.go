@@ -32,7 +32,7 @@ func TestRestoreReplacesCorruptList(t *testing.T) {
 	liana := func(d *daemon, args ...string) {
 		t.Helper()
 		args = append(args, "--addr", d.info["grpc"])
-		if out, err := exec.Command(testenv.Binary(t, "liana"), args...).CombinedOutput(); err != nil {
+		if out, err := exec.Command(buildProgram(t, "liana"), args...).CombinedOutput(); err != nil {
 			t.Fatalf("liana %v: %v: %s", args, err, out)
 		}
 	}
@@ -48,7 +48,7 @@ func TestRestoreReplacesCorruptList(t *testing.T) {
 	if _, err := tc.node(0).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(user, likes+1)}); err == nil {
 		t.Fatal("a write to a corrupt list succeeded")
 	}
-	out, err := exec.Command(testenv.Binary(t, "liana"), "check", "--repair", "--addr", tc.node(0).info["grpc"]).
+	out, err := exec.Command(buildProgram(t, "liana"), "check", "--repair", "--addr", tc.node(0).info["grpc"]).
 		CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "liana restore") {
 		t.Errorf("the repair printed %q with the error %v; want the remedy", out, err)

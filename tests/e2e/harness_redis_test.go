@@ -59,6 +59,7 @@ func startReplicatedRedisCluster(t *testing.T) *redisCluster {
 
 func startRedisClusterOf(t *testing.T, servers int, how ...string) *redisCluster {
 	t.Helper()
+	needRealProcess(t) // A simulated node cannot use a Redis Cluster.
 	testenv.Program(t, "redis-cli")
 	c := &redisCluster{t: t}
 	args := []string{"create"}

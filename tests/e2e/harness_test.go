@@ -101,9 +101,27 @@ func launchWith(t *testing.T, env []string, args ...string) *process {
 	return launchCommand(t, env, exec.Command(os.Args[0], args...))
 }
 
+// needRealProcess skips the test in the gate, which leaves real processes to ".ci/run --all". launchCommand calls it,
+// and so do the helpers that would otherwise do costly work before the first launch.
+func needRealProcess(t *testing.T) {
+	t.Helper()
+	if testenv.InGate() { // Outside the gate, a test with a single process also runs with -short.
+		testenv.SkipInGate(t, "the test starts a real process")
+	}
+}
+
+// buildProgram is like testenv.Binary, but it first calls needRealProcess. No program can reach a simulated node.
+func buildProgram(t *testing.T, name string) string {
+	t.Helper()
+	needRealProcess(t)
+	return testenv.Binary(t, name)
+}
+
 // launchCommand is launchWith for any command that executes the test binary or lianad.
 func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 	t.Helper()
+	needRealProcess(t)
+
 	cmd.Env = append(append(os.Environ(), daemonEnv+"=1"), env...)
 	lines := testenv.StdoutLines(cmd)
 	child := testenv.StartProcess(t, cmd)

@@ -128,7 +128,7 @@ func (r *kafkaRun) matches(c *sinktest.Copy) error { return c.Equal(r.want) }
 // Replaying the topic rebuilds all data across a crash, a split, a crash of the broker and a restore.
 func TestKafkaSinkInCluster(t *testing.T) {
 	testenv.Integration(t)
-	cli := testenv.Binary(t, "liana")
+	cli := buildProgram(t, "liana")
 	broker := sinktest.StartReal(t)
 	tc := startCluster(t, 3, "--config", testenv.WriteFile(t, "sink.yaml", broker.Config()), "--schema",
 		testenv.WriteFile(t, "schema.yaml", kafkaSchema))

@@ -95,7 +95,7 @@ type release struct {
 
 func buildThisRelease(t *testing.T) release {
 	t.Helper()
-	return release{testenv.Binary(t, "lianad"), testenv.Binary(t, "liana"), graph.CurrentFeatureLevel}
+	return release{buildProgram(t, "lianad"), buildProgram(t, "liana"), graph.CurrentFeatureLevel}
 }
 
 // buildNextRelease builds with an overlay, so the source tree stays unchanged.

@@ -41,7 +41,7 @@ func TestRatingHistogramsAndRankings(t *testing.T) {
 	generated := generateRatingEvents(rng, imported)
 	events := slices.Concat(imported, generated)
 	r := &ratingsRun{
-		t: t, cli: testenv.Binary(t, "liana"), want: finalRatings(events),
+		t: t, cli: buildProgram(t, "liana"), want: finalRatings(events),
 		cluster: startThreeNodes(t,
 			"--redis", redistest.Start(t).Addr, "--schema", testenv.WriteFile(t, "schema.yaml", ratingsSchema)),
 	}

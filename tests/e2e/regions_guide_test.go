@@ -73,7 +73,7 @@ func readGuideScript(t *testing.T, path string) (script string, checked []string
 // runGuideScript runs a script in an empty directory, and returns its output. Every command must succeed.
 func runGuideScript(t *testing.T, script string) string {
 	dir := t.TempDir()
-	bin := filepath.Dir(testenv.Binary(t, "liana"))
+	bin := filepath.Dir(buildProgram(t, "liana"))
 
 	// A pipe would stay open until the background processes have ended.
 	log, err := os.Create(filepath.Join(dir, "output"))

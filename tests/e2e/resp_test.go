@@ -21,6 +21,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
@@ -193,6 +194,20 @@ func TestRESPOnACluster(t *testing.T) {
 		testRESPSharesData(t, tc)
 		testRESPFailover(t, tc)
 	})
+}
+
+// A real leader gets SIGKILL while clients write through the other nodes. No acknowledged write may be lost, and the
+// node must recover from its files.
+func TestAcknowledgedWritesSurviveKillOfLeader(t *testing.T) {
+	// This is the only test that starts real processes in the gate. See needRealProcess.
+	t.Setenv("LIANA_GATE", "")
+
+	tc := startThreeNodes(t)
+	killed := testRESPFailover(t, tc)
+
+	tc.restart(killed)
+	tc.waitForStable()
+	tc.verifyConsistent()
 }
 
 // testRESPSharesData checks that RESP writes, including those to binary keys, are visible on other
@@ -369,33 +384,44 @@ func TestAcknowledgedRESPWritesSurviveCrashes(t *testing.T) {
 	t.Logf("%d kills, %d increments acknowledged", kills, total)
 }
 
-// testRESPFailover kills a node while clients write through the other two. Errors must correctly
-// distinguish rejected increments from unknown outcomes.
-func testRESPFailover(t *testing.T, tc *testCluster) {
+// testRESPFailover kills a leader while clients write through the other two nodes, and returns its index. Errors
+// must correctly distinguish rejected increments from unknown outcomes.
+func testRESPFailover(t *testing.T, tc *testCluster) (killed int) {
+	keyOf := func(writer int) string { return fmt.Sprintf("failover:%d", writer) }
+	shard := uint32(graph.SlotOfKey(keyOf(0))) / (graph.NumSlots / 4)
+
+	// The balancer could otherwise move the leadership away before the kill.
+	balanced := tc.await("every node leads a shard", func(a *pb.GetClusterResponse) bool {
+		isIdle := func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 }
+		return allHaveLeaders(a) && !slices.ContainsFunc(a.GetNodes(), isIdle)
+	})
+	killed = tc.leaderOfShard(balanced, shard)
+
 	stop := make(chan struct{})
 	writers := make([]respWriter, 6)
 	var wg sync.WaitGroup
 	for i := range writers {
 		w, r := &writers[i], rand.New(rand.NewSource(int64(i)))
-		w.key = fmt.Sprintf("failover:%d", i)
+		w.key = keyOf(i)
 		w.pause = 5 * time.Millisecond
-		addr := tc.node(i % 2).info["resp"] // Node 2 will be killed.
+		addr := tc.node((killed + 1 + i%2) % 3).info["resp"]
 		wg.Go(func() {
 			if err := w.run(func() string { return addr }, r, stop); err != nil {
 				t.Error(err)
 			}
 		})
 	}
+
 	waitForProgress(t, writers)
-	tc.node(2).signal(syscall.SIGKILL)
-	tc.node(2).wait()
+	tc.nodes[killed].kill()
 	waitForProgress(t, writers)
 	close(stop)
 	wg.Wait()
-	unknown := 0
+
+	survivor, unknown := tc.node((killed+1)%3), 0
 	for i := range writers {
 		w := &writers[i]
-		resp, err := tc.node(0).counters.Get(testCtx(t), &pb.GetCounterRequest{
+		resp, err := retryRead(survivor, survivor.counters.Get, &pb.GetCounterRequest{
 			Counter: &pb.CounterRef{Key: w.key}, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		})
 		if err != nil {
@@ -408,6 +434,7 @@ func testRESPFailover(t *testing.T, tc *testCluster) {
 		unknown += w.unknownOutcomes
 	}
 	t.Logf("%d increments had an unknown outcome", unknown)
+	return killed
 }
 
 // installIORedis installs the version that the documentation uses, and returns the node_modules directory.

@@ -32,7 +32,7 @@ func staleSchema(names ...string) string {
 // must not reach the type that had the name.
 func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 	testenv.Integration(t)
-	cli := testenv.Binary(t, "liana")
+	cli := buildProgram(t, "liana")
 	run := func(t *testing.T, d *daemon, args ...string) {
 		out, err := exec.Command(cli, append([]string{"--addr", d.info["grpc"]}, args...)...).CombinedOutput()
 		if err != nil {

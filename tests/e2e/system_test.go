@@ -27,7 +27,7 @@ import (
 // README.md explains how to run and extend it.
 func TestWholeSystem(t *testing.T) {
 	testenv.Integration(t)
-	cli := testenv.Binary(t, "liana")
+	cli := buildProgram(t, "liana")
 	var passed []map[string]int // the cases that each successful seed reached
 	runSeed := func(seed int64) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

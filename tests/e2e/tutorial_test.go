@@ -48,7 +48,7 @@ edges:
 func TestTutorialSurvivesNodeFailure(t *testing.T) {
 	testenv.Program(t, "redis-server")
 	ratings := readMovieRatings(t)
-	binary := testenv.Binary(t, "likes")
+	binary := buildProgram(t, "likes")
 	uuid := func(n int) string {
 		b := sha256.Sum256([]byte(strconv.Itoa(n)))
 		return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
