@@ -107,6 +107,20 @@ func plantedBugs() []plantedBug {
 		}}},
 		bug("window count ignores the tail", "edgelist/list.go",
 			"upto := l.head.tree.count", "if $BUG { inHead = 0 }; $OLD"),
+		bug("RESP drops the delta of a metric", "server/internal/resp/cmd_hash.go",
+			"delta, ok := parseInt64(args[3])", "$OLD; if $BUG { delta = 1 }"),
+		bug("outbox drops its stored records", "graph/internal/outbox/resume.go",
+			"err := read.run(s.views)", "$OLD; if $BUG { read.queue.rows = nil }"),
+		{name: "resumed watch skips a change", edits: []sourceEdit{
+			{"graph/watch/reader.go", "var f *feed", `$OLD; skip := $BUG && w.query.Token != ""`},
+			{"graph/watch/reader.go", "at = update.cursors[0]",
+				"$OLD; if skip && len(update.Converted) > 0 { update.Converted, skip = update.Converted[1:], false }"},
+		}},
+		bug("resumed watch repeats a change", "graph/watch/token.go",
+			"pos := d.Uvarint()", "$OLD; if $BUG && pos > 0 { pos-- }"),
+		{name: "resumed sink skips changes", procedure: laggingSinkName, edits: []sourceEdit{
+			{"server/sink/plan.go", "err := checkContinues(*own, head)", "$OLD; if $BUG { own.Position = head.Through }"},
+		}},
 	}...)
 }
 
