@@ -73,17 +73,17 @@ func startSecureNode(t *testing.T) *secureNode {
 
 // clientConfig returns a TLS configuration that presents the named certificate, or none if the name
 // is empty.
-func (a *testCA) clientConfig(certificate string) *tls.Config {
-	a.t.Helper()
-	roots, err := auth.LoadCertPool(a.file("ca.pem"))
+func (ca *testCA) clientConfig(certificate string) *tls.Config {
+	ca.t.Helper()
+	roots, err := auth.LoadCertPool(ca.file("ca.pem"))
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
 	conf := &tls.Config{RootCAs: roots, ServerName: "127.0.0.1"}
 	if certificate != "" {
-		pair, err := tls.LoadX509KeyPair(a.file(certificate+".pem"), a.file(certificate+".key"))
+		pair, err := tls.LoadX509KeyPair(ca.file(certificate+".pem"), ca.file(certificate+".key"))
 		if err != nil {
-			a.t.Fatal(err)
+			ca.t.Fatal(err)
 		}
 		conf.Certificates = []tls.Certificate{pair}
 	}
@@ -398,7 +398,9 @@ func (sn *secureNode) p99(calls int) time.Duration {
 }
 
 // The node keeps the old certificate until both the key and the certificate have been replaced.
-func TestCertificatesAreRenewedWithoutARestart(t *testing.T) { simulate(t, testCertificatesAreRenewedWithoutARestart) }
+func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
+	simulate(t, testCertificatesAreRenewedWithoutARestart)
+}
 
 func testCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	sn := startSecureNode(t)
@@ -439,7 +441,9 @@ func testCertificatesAreRenewedWithoutARestart(t *testing.T) {
 	}
 }
 
-func TestClientCARequiresClientCertificates(t *testing.T) { simulate(t, testClientCARequiresClientCertificates) }
+func TestClientCARequiresClientCertificates(t *testing.T) {
+	simulate(t, testClientCARequiresClientCertificates)
+}
 
 func testClientCARequiresClientCertificates(t *testing.T) {
 	sn := &secureNode{t: t, ca: newTestCA(t)}

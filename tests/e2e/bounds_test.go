@@ -385,8 +385,8 @@ func (r *largestRun) checkCache(ctx context.Context) error {
 	if r.gateway.cacheMetric("redis", "hits_total", "") == before {
 		return errors.New("no read was served by Redis")
 	}
-	for _, p := range r.storage {
-		if lag := p.daemon().cacheMetric("feeder", "lag_seconds", ""); lag > 1 {
+	for _, n := range r.storage {
+		if lag := n.daemon().cacheMetric("feeder", "lag_seconds", ""); lag > 1 {
 			return fmt.Errorf("a feeder is %v s behind", lag)
 		}
 	}
@@ -470,8 +470,8 @@ func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
 	poison := []byte{0x03, 0, 0, 1, 0, 0, 0, 0, 0, 1, 1, 0xff}
 	tc.node(0).untilSuccess("the failure", func(ctx context.Context) error {
 		var errs []error
-		for _, p := range tc.nodes {
-			client, err := peer.DialClient(p.peer, nil, nil)
+		for _, n := range tc.nodes {
+			client, err := peer.DialClient(n.peer, nil, nil)
 			if err != nil {
 				return err
 			}
@@ -484,8 +484,8 @@ func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
 		}
 		return nil
 	})
-	for _, p := range tc.nodes {
-		p.kill()
+	for _, n := range tc.nodes {
+		n.kill()
 	}
 
 	fresh := startEmptyDaemon(t)

@@ -245,9 +245,9 @@ func TestSlowLinksAndShortOutagesKeepTheirPath(t *testing.T) {
 			simulation.Network.Heal()
 			time.Sleep(rerouteLimit)
 
-			for _, p := range tc.nodes {
-				if line := pathChange.FindString(p.daemon().stderr.String()); line != "" {
-					t.Fatalf("after %s, node %s logged: %s", f.name, p.name, line)
+			for _, n := range tc.nodes {
+				if line := pathChange.FindString(n.daemon().stderr.String()); line != "" {
+					t.Fatalf("after %s, node %s logged: %s", f.name, n.name, line)
 				}
 			}
 		}

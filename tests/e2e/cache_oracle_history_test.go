@@ -90,59 +90,59 @@ func newStateHistory() *stateHistory {
 }
 
 // ensureInitial creates the empty version 0 of an object.
-func (c *stateHistory) ensureInitial(key objectKey) {
-	if len(c.states[key]) == 0 {
-		c.states[key] = []objectState{{acked: time.Unix(0, 0)}}
+func (h *stateHistory) ensureInitial(key objectKey) {
+	if len(h.states[key]) == 0 {
+		h.states[key] = []objectState{{acked: time.Unix(0, 0)}}
 	}
 }
 
 // latest returns a copy of the newest version. Only the writer may call it.
-func (c *stateHistory) latest(key objectKey) objectState {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.ensureInitial(key)
-	st := c.states[key][len(c.states[key])-1]
+func (h *stateHistory) latest(key objectKey) objectState {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ensureInitial(key)
+	st := h.states[key][len(h.states[key])-1]
 	st.edges, st.acked = slices.Clone(st.edges), time.Time{}
 	return st
 }
 
 // startWrite records the versions that a write is about to create.
-func (c *stateHistory) startWrite(written map[objectKey]objectState) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (h *stateHistory) startWrite(written map[objectKey]objectState) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	for key, st := range written {
-		c.ensureInitial(key)
-		c.states[key] = append(c.states[key], st)
+		h.ensureInitial(key)
+		h.states[key] = append(h.states[key], st)
 	}
 }
 
 // finishWrite records that a write was acknowledged with the given token.
-func (c *stateHistory) finishWrite(written map[objectKey]objectState, token string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (h *stateHistory) finishWrite(written map[objectKey]objectState, token string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	for key := range written {
-		c.states[key][len(c.states[key])-1].acked = time.Now()
-		c.minVersions[key] = len(c.states[key]) - 1
+		h.states[key][len(h.states[key])-1].acked = time.Now()
+		h.minVersions[key] = len(h.states[key]) - 1
 	}
-	c.lastToken = token
+	h.lastToken = token
 }
 
 // token returns the writer's latest token and the versions that it covers.
-func (c *stateHistory) token() (string, map[objectKey]int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.lastToken, maps.Clone(c.minVersions)
+func (h *stateHistory) token() (string, map[objectKey]int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.lastToken, maps.Clone(h.minVersions)
 }
 
 // findVersion returns the oldest version that matches a response, is at least minVersion and was
 // still current within the staleness bound.
-func (c *stateHistory) findVersion(
+func (h *stateHistory) findVersion(
 	key objectKey, sentAt time.Time, minVersion int, matches func(*objectState) bool,
 ) (int, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.ensureInitial(key)
-	states, start := c.states[key], sentAt.Add(-staleness)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ensureInitial(key)
+	states, start := h.states[key], sentAt.Add(-staleness)
 	oldest := sort.Search(len(states)-1, func(i int) bool { // Acknowledgment times are ascending.
 		return states[i+1].acked.IsZero() || !states[i+1].acked.Before(start)
 	})

@@ -89,9 +89,9 @@ func (o *cacheOracle) waitForFeeder() {
 	at := time.Now()
 	poll.Until(o.t, "all changes are in Redis", func() bool {
 		done := true
-		for _, p := range o.env.nodes.nodes {
+		for _, n := range o.env.nodes.nodes {
 			var lag float64
-			_, text, present := strings.Cut(p.daemon().get("/metrics"), "\nliana_cache_lag_seconds{tier=\"feeder\"} ")
+			_, text, present := strings.Cut(n.daemon().get("/metrics"), "\nliana_cache_lag_seconds{tier=\"feeder\"} ")
 			if present {
 				_, err := fmt.Sscan(text, &lag)
 				done = done && err == nil && time.Duration(lag*float64(time.Second)) < time.Since(at)

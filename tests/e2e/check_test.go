@@ -68,21 +68,21 @@ func (tc *testCluster) verifyConsistent() {
 }
 
 // deleteList stops the node and deletes an edge list from its replica only.
-func (p *clusterNode) deleteList(v graph.Vertex, dir graph.Direction) { p.overwriteList(v, dir, nil) }
+func (n *clusterNode) deleteList(v graph.Vertex, dir graph.Direction) { n.overwriteList(v, dir, nil) }
 
 // overwriteList stops the node and replaces the rows of an edge list. A nil value deletes them.
-func (p *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []byte) {
-	p.cluster.t.Helper()
-	p.stop()
-	if p.overwriteStoredList(v, dir, with) == 0 {
-		p.cluster.t.Fatalf("vertex %v: changed no rows", v)
+func (n *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []byte) {
+	n.cluster.t.Helper()
+	n.stop()
+	if n.overwriteStoredList(v, dir, with) == 0 {
+		n.cluster.t.Fatalf("vertex %v: changed no rows", v)
 	}
 }
 
 // overwriteStoredList is like overwriteList for a node that has stopped. It returns the number of rows.
-func (p *clusterNode) overwriteStoredList(v graph.Vertex, dir graph.Direction, with []byte) int {
-	p.cluster.t.Helper()
-	return p.editStoredList(v, dir, func(b kv.Batch, key []byte) error {
+func (n *clusterNode) overwriteStoredList(v graph.Vertex, dir graph.Direction, with []byte) int {
+	n.cluster.t.Helper()
+	return n.editStoredList(v, dir, func(b kv.Batch, key []byte) error {
 		if with == nil {
 			return b.Delete(key)
 		}
@@ -91,10 +91,10 @@ func (p *clusterNode) overwriteStoredList(v graph.Vertex, dir graph.Direction, w
 }
 
 // openStoredState opens the state store of a stopped node.
-func (p *clusterNode) openStoredState() (_ kv.Store, closeStore func()) {
-	t := p.cluster.t
+func (n *clusterNode) openStoredState() (_ kv.Store, closeStore func()) {
+	t := n.cluster.t
 	t.Helper()
-	dd, err := datadir.Open(p.dir, datadir.Options{})
+	dd, err := datadir.Open(n.dir, datadir.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,10 +111,10 @@ func (p *clusterNode) openStoredState() (_ kv.Store, closeStore func()) {
 }
 
 // editStoredList calls edit with each row of a vertex's lists in one direction, and returns the number of rows.
-func (p *clusterNode) editStoredList(v graph.Vertex, dir graph.Direction, edit func(kv.Batch, []byte) error) int {
-	t := p.cluster.t
+func (n *clusterNode) editStoredList(v graph.Vertex, dir graph.Direction, edit func(kv.Batch, []byte) error) int {
+	t := n.cluster.t
 	t.Helper()
-	store, closeStore := p.openStoredState()
+	store, closeStore := n.openStoredState()
 	defer closeStore()
 
 	prefix := binary.BigEndian.AppendUint16(nil, uint16(graph.SlotOf(v)))

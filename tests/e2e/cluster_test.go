@@ -84,9 +84,9 @@ func TestOperationsAreLinearizableUnderFaults(t *testing.T) {
 	}
 	var writers []*sequenceWriter
 	for c := range uint64(2) {
-		l, r := &sequenceWriter{id: c}, rand.New(rand.NewSource(rng.Int63()))
-		writers = append(writers, l)
-		wg.Go(func() { l.run(t, tc, r, stop) })
+		w, r := &sequenceWriter{id: c}, rand.New(rand.NewSource(rng.Int63()))
+		writers = append(writers, w)
+		wg.Go(func() { w.run(t, tc, r, stop) })
 	}
 	tc.injectFaults(rng, time.Now().Add(duration))
 	const minOps = 500

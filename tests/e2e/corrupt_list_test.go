@@ -38,9 +38,9 @@ func TestRestoreReplacesCorruptList(t *testing.T) {
 	}
 	liana(tc.node(0), "backup", "create", backups)
 
-	p := tc.nodes[0]
-	p.overwriteList(graph.Vertex{Type: 1, ID: user}, graph.Out, []byte("not a list"))
-	p.restart()
+	n := tc.nodes[0]
+	n.overwriteList(graph.Vertex{Type: 1, ID: user}, graph.Out, []byte("not a list"))
+	n.restart()
 	report, err := tc.node(0).runCheck(testCtx(t), &pb.CheckRequest{})
 	if !strings.Contains(fmt.Sprint(report.GetFindings()), "restore a backup") {
 		t.Errorf("the check returned %v, %v; want the remedy", report, err)
@@ -54,8 +54,8 @@ func TestRestoreReplacesCorruptList(t *testing.T) {
 		t.Errorf("the repair printed %q with the error %v; want the remedy", out, err)
 	}
 
-	p.stop()
-	again := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...)
+	n.stop()
+	again := launchWith(t, tc.proxy.env(n.name), testenv.StartArgs(n.dir, "--peer-addr", n.peer)...)
 	poll.Until(t, "the restarted node reports the corruption", func() bool {
 		return strings.Contains(again.stderr.String(), "corrupt")
 	})
@@ -93,9 +93,9 @@ func TestStoppedShardIsNotReportedAsTemporary(t *testing.T) {
 				expectStoppedShard(t, tc.node(0))
 
 				// A restarted node fails while it replays the write, and so never prints its addresses.
-				p, info := tc.nodes[0], tc.node(0).info
-				p.stop()
-				expectStoppedShard(t, p.launch("--peer-addr", p.peer, "--grpc-addr", info["grpc"]).connect(info))
+				n, info := tc.nodes[0], tc.node(0).info
+				n.stop()
+				expectStoppedShard(t, n.launch("--peer-addr", n.peer, "--grpc-addr", info["grpc"]).connect(info))
 			})
 		})
 	}
@@ -105,10 +105,10 @@ func TestStoppedCatalogIsNotReportedAsTemporary(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		tc := startClusterWithReplication(t, 1, 1)
 		tc.waitForStable()
-		p, info := tc.nodes[0], tc.node(0).info
-		p.stop()
+		n, info := tc.nodes[0], tc.node(0).info
+		n.stop()
 
-		store, closeStore := p.openStoredState()
+		store, closeStore := n.openStoredState()
 		b := store.NewBatch()
 		err := kv.ForEach(store, catalog.Parts().Data, func(key, _ []byte) error {
 			return b.Set(key, []byte("not a row"))
@@ -118,7 +118,7 @@ func TestStoppedCatalogIsNotReportedAsTemporary(t *testing.T) {
 		}
 		closeStore()
 
-		d := p.launch("--peer-addr", p.peer, "--grpc-addr", info["grpc"]).connect(info)
+		d := n.launch("--peer-addr", n.peer, "--grpc-addr", info["grpc"]).connect(info)
 		slowPoll.UntilSuccess(t, "an edit names the catalog and the restore", func() error {
 			_, err := pb.NewAuthClient(d.conn).CreateKey(testCtx(t), &pb.CreateKeyRequest{Name: "ops", Role: "admin"})
 			if reason(err) != "SHARD_STOPPED" || !strings.Contains(err.Error(), "the catalog is corrupt; restore") {

@@ -37,10 +37,10 @@ func incompressibleText(src uint64) string {
 }
 
 // withStores opens the stores of a stopped node and calls do.
-func (p *clusterNode) withStores(do func(state, log *pebblekv.Store)) {
-	t := p.cluster.t
+func (n *clusterNode) withStores(do func(state, log *pebblekv.Store)) {
+	t := n.cluster.t
 	t.Helper()
-	dd, err := datadir.Open(p.dir, datadir.Options{})
+	dd, err := datadir.Open(n.dir, datadir.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,8 +60,8 @@ func (p *clusterNode) withStores(do func(state, log *pebblekv.Store)) {
 }
 
 // stop shuts the node down gracefully.
-func (p *clusterNode) stop() {
-	d := p.markDown()
+func (n *clusterNode) stop() {
+	d := n.markDown()
 	d.signal(syscall.SIGTERM)
 	d.wait()
 }
@@ -154,9 +154,9 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 	const likes = 400
 	tc.addAll(likes, func(i uint64) *pb.Edge { return bigLike(i+1, i%20+1) })
 	const victim = 1
-	p := tc.nodes[victim]
+	n := tc.nodes[victim]
 	before := replicasOn(tc.overview(), tc.id(victim))
-	p.stop()
+	n.stop()
 	firstOf := func(shard uint32) uint64 {
 		src := uint64(1)
 		for shardOf(src) != shard {
@@ -164,7 +164,7 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 		}
 		return src
 	}
-	p.withStores(func(state, log *pebblekv.Store) {
+	n.withStores(func(state, log *pebblekv.Store) {
 		corruptShardMetadata(t, state, 1)
 		truncateRaftLog(t, log, 2)
 		corruptOutList(t, state, firstOf(3))
@@ -172,9 +172,9 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	corruptTable(t, filepath.Join(p.dir, "state"), incompressibleText(firstOf(0)))
+	corruptTable(t, filepath.Join(n.dir, "state"), incompressibleText(firstOf(0)))
 	// Simulate a snapshot transfer that the shutdown interrupted.
-	left := filepath.Join(p.dir, "state.incoming", "half")
+	left := filepath.Join(n.dir, "state.incoming", "half")
 	if err := os.MkdirAll(left, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -182,17 +182,17 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	node := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...)
+	node := launchWith(t, tc.proxy.env(n.name), testenv.StartArgs(n.dir, "--peer-addr", n.peer)...)
 	a := tc.await("a warning about corruption", func(a *pb.GetClusterResponse) bool {
 		return hasWarning(a, "is corrupt and will be rebuilt")
 	})
 	t.Logf("warnings: %q", a.GetWarnings())
-	p.mu.Lock()
-	p.d, p.up = node.daemon(), true
-	p.mu.Unlock()
+	n.mu.Lock()
+	n.d, n.up = node.daemon(), true
+	n.mu.Unlock()
 	// These reads hit the remaining corruption and must still succeed.
 	for i := range uint64(likes) {
-		r, err := p.d.graph.HasEdge(testCtx(t),
+		r, err := n.d.graph.HasEdge(testCtx(t),
 			&pb.HasEdgeRequest{Src: like(i+1, 1).Src, Type: "like", Dst: like(1, i%20+1).Dst})
 		if err != nil || !r.GetExists() {
 			t.Fatalf("edge %d: %v, %v", i, r.GetExists(), err)
@@ -208,7 +208,7 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 		t.Errorf("the partial snapshot was not removed: %v", err)
 	}
 	tc.verifyConsistent()
-	if text := p.d.stderr.String(); strings.Contains(text, "panic") {
+	if text := n.d.stderr.String(); strings.Contains(text, "panic") {
 		t.Error("the node logged a panic")
 	}
 	checkNodeRebuild(t, tc, victim)
@@ -218,9 +218,9 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 // prints when it exits.
 func checkNodeRebuild(t *testing.T, tc *testCluster, victim int) {
 	t.Helper()
-	p, lost := tc.nodes[victim], tc.id(victim)
-	p.stop()
-	manifests, err := filepath.Glob(filepath.Join(p.dir, "state", "MANIFEST-*"))
+	n, lost := tc.nodes[victim], tc.id(victim)
+	n.stop()
+	manifests, err := filepath.Glob(filepath.Join(n.dir, "state", "MANIFEST-*"))
 	if err != nil || len(manifests) == 0 {
 		t.Fatalf("manifests %q, %v", manifests, err)
 	}
@@ -234,12 +234,12 @@ func checkNodeRebuild(t *testing.T, tc *testCluster, victim int) {
 			t.Fatal(err)
 		}
 	}
-	launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...).
+	launchWith(t, tc.proxy.env(n.name), testenv.StartArgs(n.dir, "--peer-addr", n.peer)...).
 		wantExit(exitFailed, "the data of this node cannot be used any more", "remove-node "+lost)
-	if err := os.RemoveAll(p.dir); err != nil {
+	if err := os.RemoveAll(n.dir); err != nil {
 		t.Fatal(err)
 	}
-	p.start("--join", tc.nodes[0].peer, "--peer-addr", p.peer)
+	n.start("--join", tc.nodes[0].peer, "--peer-addr", n.peer)
 	tc.retryWhileRejected("the lost node is removed", func() error {
 		_, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
 		return err

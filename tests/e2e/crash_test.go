@@ -26,16 +26,16 @@ type crashModel struct {
 }
 
 // write changes the writer's edges and increments a shared counter until a request fails.
-func (j *crashModel) write(d *daemon, writer uint64, rng *rand.Rand) {
+func (m *crashModel) write(d *daemon, writer uint64, rng *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	for {
 		k := [2]uint64{writer*1000 + uint64(rng.Intn(300)) + 1, uint64(rng.Intn(50)) + 1}
 		add := rng.Intn(4) > 0
-		j.mu.Lock()
-		j.ambiguous[k] = true
-		j.attempted++
-		j.mu.Unlock()
+		m.mu.Lock()
+		m.ambiguous[k] = true
+		m.attempted++
+		m.mu.Unlock()
 		var err error
 		e := like(k[0], k[1])
 		if add {
@@ -46,27 +46,27 @@ func (j *crashModel) write(d *daemon, writer uint64, rng *rand.Rand) {
 		if err != nil {
 			return
 		}
-		j.mu.Lock()
-		j.state[k] = add
-		delete(j.ambiguous, k)
-		j.mu.Unlock()
+		m.mu.Lock()
+		m.state[k] = add
+		delete(m.ambiguous, k)
+		m.mu.Unlock()
 		if _, err := d.counters.IncrBy(ctx,
 			&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "n"}, Delta: 1}}); err != nil {
 			return
 		}
-		j.mu.Lock()
-		j.acked++
-		j.mu.Unlock()
+		m.mu.Lock()
+		m.acked++
+		m.mu.Unlock()
 	}
 }
 
 // verify compares a restarted server with the model.
-func (j *crashModel) verify(d *daemon) {
+func (m *crashModel) verify(d *daemon) {
 	d.t.Helper()
 	var srcs, dsts []uint64
 	var want []bool
-	for k, present := range j.state {
-		if !j.ambiguous[k] {
+	for k, present := range m.state {
+		if !m.ambiguous[k] {
 			srcs, dsts, want = append(srcs, k[0]), append(dsts, k[1]), append(want, present)
 		}
 	}
@@ -84,11 +84,11 @@ func (j *crashModel) verify(d *daemon) {
 		}
 		srcs, dsts, want = srcs[n:], dsts[n:], want[n:]
 	}
-	if n := d.counter("n"); n < j.acked || n > j.attempted {
-		d.t.Fatalf("got counter %d, want %d to %d", n, j.acked, j.attempted)
+	if n := d.counter("n"); n < m.acked || n > m.attempted {
+		d.t.Fatalf("got counter %d, want %d to %d", n, m.acked, m.attempted)
 	}
-	if n := d.counter("once"); n != j.withID {
-		d.t.Fatalf("counter with request ids %d, want %d", n, j.withID)
+	if n := d.counter("once"); n != m.withID {
+		d.t.Fatalf("counter with request ids %d, want %d", n, m.withID)
 	}
 }
 
@@ -129,18 +129,18 @@ func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 	kills := testscale.RaiseForLong(10, 200)
 	dir := filepath.Join(t.TempDir(), "data")
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
-	j := &crashModel{state: map[[2]uint64]bool{}, ambiguous: map[[2]uint64]bool{}}
+	m := &crashModel{state: map[[2]uint64]bool{}, ambiguous: map[[2]uint64]bool{}}
 	for kill := range kills {
 		d := startDaemon(t, dir)
-		j.verify(d)
-		j.resendRequestIDs(d, kill)
+		m.verify(d)
+		m.resendRequestIDs(d, kill)
 		if kill%5 == 4 {
 			d.check()
 		}
 		var wg sync.WaitGroup
 		for writer := range uint64(8) {
 			r := rand.New(rand.NewSource(rng.Int63()))
-			wg.Go(func() { j.write(d, writer+1, r) })
+			wg.Go(func() { m.write(d, writer+1, r) })
 		}
 		time.Sleep(time.Duration(20+rng.Intn(300)) * time.Millisecond)
 		d.signal(syscall.SIGKILL)
@@ -148,13 +148,13 @@ func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 		wg.Wait()
 	}
 	d := startDaemon(t, dir)
-	j.verify(d)
+	m.verify(d)
 	d.check()
-	t.Logf("%d kills, %d acknowledged increments, %d edges known", kills, j.acked, len(j.state))
+	t.Logf("%d kills, %d acknowledged increments, %d edges known", kills, m.acked, len(m.state))
 }
 
 // resendRequestIDs repeats the increments of recent rounds and sends one new increment.
-func (j *crashModel) resendRequestIDs(d *daemon, round int) {
+func (m *crashModel) resendRequestIDs(d *daemon, round int) {
 	d.t.Helper()
 	for r := max(0, round-20); r <= round; r++ {
 		id := "round-" + time.Duration(r).String()
@@ -168,5 +168,5 @@ func (j *crashModel) resendRequestIDs(d *daemon, round int) {
 			d.t.Fatalf("request ID %s: got %d, want %d", id, resp.Value, r+1)
 		}
 	}
-	j.withID = int64(round) + 1
+	m.withID = int64(round) + 1
 }

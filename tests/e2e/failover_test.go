@@ -32,8 +32,8 @@ type edgeToggler struct {
 const toggledEdges = 8 // number of edges that each edgeToggler owns
 
 // edge returns an edge from a user in shard 0 to a note in shard 1.
-func (s *edgeToggler) edge(n uint64) *pb.Edge {
-	src := s.id*1000 + 1
+func (tg *edgeToggler) edge(n uint64) *pb.Edge {
+	src := tg.id*1000 + 1
 	for shardOf(src) != 0 {
 		src++
 	}
@@ -44,7 +44,7 @@ func (s *edgeToggler) edge(n uint64) *pb.Edge {
 	return like(src, dst)
 }
 
-func (s *edgeToggler) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
+func (tg *edgeToggler) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
 	for {
 		select {
 		case <-stop:
@@ -52,7 +52,7 @@ func (s *edgeToggler) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-
 		default:
 		}
 		n := uint64(rng.Intn(toggledEdges))
-		e, add, failed := s.edge(n), !s.present[n], 0
+		e, add, failed := tg.edge(n), !tg.present[n], 0
 		retryOnAnyNode(t, tc, rng, func(ctx context.Context, d *daemon) error {
 			changed, err := toggleEdge(ctx, d, e, add)
 			switch {
@@ -62,11 +62,11 @@ func (s *edgeToggler) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-
 					t.Errorf("not marked as retryable: %v", err)
 				}
 			case !changed && failed == 0:
-				t.Errorf("edge %d of writer %d: the first attempt (add = %v) reported no change", n, s.id, add)
+				t.Errorf("edge %d of writer %d: the first attempt (add = %v) reported no change", n, tg.id, add)
 			}
 			return err
 		})
-		s.present[n], s.retries = add, s.retries+failed
+		tg.present[n], tg.retries = add, tg.retries+failed
 	}
 }
 
@@ -152,23 +152,23 @@ func verifyTogglers(tc *testCluster, togglers []*edgeToggler) {
 	in, tries := make([]uint64, toggledEdges), 0
 	for i := range tc.nodes {
 		clear(in)
-		for _, s := range togglers {
+		for _, tg := range togglers {
 			out := uint64(0)
 			for n := range uint64(toggledEdges) {
-				e := s.edge(n)
+				e := tg.edge(n)
 				r, err := retryRead(tc.node(i), tc.node(i).graph.HasEdge,
 					&pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable})
-				if err != nil || r.GetExists() != s.present[n] {
+				if err != nil || r.GetExists() != tg.present[n] {
 					tc.t.Errorf("node %d: edge %d of writer %d: got %v, %v; want %v",
-						i, n, s.id, r.GetExists(), err, s.present[n])
+						i, n, tg.id, r.GetExists(), err, tg.present[n])
 				}
-				if s.present[n] {
+				if tg.present[n] {
 					in[n]++
 					out++
 				}
 			}
-			if got := tc.count(i, s.edge(0).Src, pb.Direction_OUT); got != out {
-				tc.t.Errorf("node %d: writer %d likes %d notes, want %d", i, s.id, got, out)
+			if got := tc.count(i, tg.edge(0).Src, pb.Direction_OUT); got != out {
+				tc.t.Errorf("node %d: writer %d likes %d notes, want %d", i, tg.id, got, out)
 			}
 		}
 		for n := range uint64(toggledEdges) {
@@ -177,8 +177,8 @@ func verifyTogglers(tc *testCluster, togglers []*edgeToggler) {
 			}
 		}
 	}
-	for _, s := range togglers {
-		tries += s.retries
+	for _, tg := range togglers {
+		tries += tg.retries
 	}
 	tc.t.Logf("%d requests were retried", tries)
 	if tries == 0 {
@@ -200,8 +200,8 @@ func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 func testShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 	tc := startThreeNodes(t)
 	at := tc.busiestLeader()
-	id, p := tc.id(at), tc.nodes[at]
-	c, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	id, n := tc.id(at), tc.nodes[at]
+	c, err := grpc.NewClient(n.peer, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(dialNode))
 	if err != nil {
 		t.Fatal(err)
@@ -216,7 +216,7 @@ func testShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 	_, _ = peerv1.NewClusterClient(c).GetReplicas(testCtx(t), &peerv1.GetReplicasRequest{})
 	ended := make(chan error, 1)
 	go func() { ended <- stream.RecvMsg(new(peerv1.GetReplicasResponse)) }()
-	d := p.markDown()
+	d := n.markDown()
 	d.signal(syscall.SIGTERM)
 	tc.await("the other nodes lead all shards", func(a *pb.GetClusterResponse) bool {
 		return allHaveLeaders(a) && !slices.Contains(slices.Collect(maps.Values(leaders(a))), id)

@@ -103,28 +103,28 @@ func startThreeNodes(t *testing.T, args ...string) *testCluster {
 
 func (tc *testCluster) addNode(args ...string) *clusterNode {
 	tc.t.Helper()
-	p := &clusterNode{
+	n := &clusterNode{
 		cluster: tc, name: fmt.Sprint(len(tc.nodes) + tc.forgotten), dir: filepath.Join(tc.t.TempDir(), "data"),
 	}
-	tc.nodes = append(tc.nodes, p)
-	p.start(append(args, "--peer-addr", freeport.Addr())...)
-	return p
+	tc.nodes = append(tc.nodes, n)
+	n.start(append(args, "--peer-addr", freeport.Addr())...)
+	return n
 }
 
 // create adds the first node, and creates an empty cluster from its arguments.
 func (tc *testCluster) create(args ...string) *clusterNode {
 	tc.t.Helper()
-	p := tc.addNode(append(args, "--await-init")...)
-	p.Init(tc.t)
-	return p
+	n := tc.addNode(append(args, "--await-init")...)
+	n.Init(tc.t)
+	return n
 }
 
 // join adds a node that joins through the first running node.
 func (tc *testCluster) join() *clusterNode {
 	tc.t.Helper()
-	for _, p := range tc.nodes {
-		if p.up {
-			return tc.addNode("--join", p.peer)
+	for _, n := range tc.nodes {
+		if n.up {
+			return tc.addNode("--join", n.peer)
 		}
 	}
 	tc.t.Fatal("no node to join")
@@ -132,25 +132,25 @@ func (tc *testCluster) join() *clusterNode {
 }
 
 // forget drops a node that has left the cluster, so that faults no longer choose it.
-func (tc *testCluster) forget(p *clusterNode) {
-	tc.nodes = slices.DeleteFunc(tc.nodes, func(other *clusterNode) bool { return other == p })
+func (tc *testCluster) forget(n *clusterNode) {
+	tc.nodes = slices.DeleteFunc(tc.nodes, func(other *clusterNode) bool { return other == n })
 	tc.forgotten++
 }
 
 // readmit reverses forget.
-func (tc *testCluster) readmit(p *clusterNode) {
-	tc.nodes = append(tc.nodes, p)
+func (tc *testCluster) readmit(n *clusterNode) {
+	tc.nodes = append(tc.nodes, n)
 	tc.forgotten--
 }
 
 // destroy kills the node and deletes its data.
-func (p *clusterNode) destroy() {
-	p.cluster.t.Helper()
-	d := p.markDown()
+func (n *clusterNode) destroy() {
+	n.cluster.t.Helper()
+	d := n.markDown()
 	d.signal(syscall.SIGKILL)
 	d.wait()
-	if err := os.RemoveAll(p.dir); err != nil {
-		p.cluster.t.Fatal(err)
+	if err := os.RemoveAll(n.dir); err != nil {
+		n.cluster.t.Fatal(err)
 	}
 }
 
@@ -159,96 +159,96 @@ func (p *clusterNode) destroy() {
 func (tc *testCluster) loseAllData(shards int) {
 	tc.t.Helper()
 	var peers []string
-	for _, p := range tc.nodes {
-		p.destroy()
-		peers = append(peers, p.peer)
+	for _, n := range tc.nodes {
+		n.destroy()
+		peers = append(peers, n.peer)
 	}
 
 	replication := "3"
 	if len(tc.nodes) < 3 {
 		replication = "1"
 	}
-	for _, p := range tc.nodes {
-		p.start("--await-init", "--peer-addr", p.peer, "--join", strings.Join(peers, ","),
+	for _, n := range tc.nodes {
+		n.start("--await-init", "--peer-addr", n.peer, "--join", strings.Join(peers, ","),
 			"--replication", replication, "--shards", fmt.Sprint(shards))
 	}
 }
 
-func (p *clusterNode) start(args ...string) {
-	p.cluster.t.Helper()
-	launched := p.launch(args...)
+func (n *clusterNode) start(args ...string) {
+	n.cluster.t.Helper()
+	launched := n.launch(args...)
 	if slices.Contains(args, "--await-init") {
-		p.adopt(launched.listening())
+		n.adopt(launched.listening())
 		return
 	}
-	p.waitForStart(launched)
+	n.waitForStart(launched)
 }
 
-func (p *clusterNode) launch(args ...string) *process {
-	p.cluster.t.Helper()
-	args = startArgs(p.cluster.t, p.dir, slices.Concat(p.cluster.commonArgs, p.args, args))
+func (n *clusterNode) launch(args ...string) *process {
+	n.cluster.t.Helper()
+	args = startArgs(n.cluster.t, n.dir, slices.Concat(n.cluster.commonArgs, n.args, args))
 	var launched *process
-	if p.cluster.binary == "" {
-		launched = launchWith(p.cluster.t, p.cluster.proxy.env(p.name), args...)
+	if n.cluster.binary == "" {
+		launched = launchWith(n.cluster.t, n.cluster.proxy.env(n.name), args...)
 	} else {
-		launched = launchCommand(p.cluster.t, nil, exec.Command(p.cluster.binary, args...))
+		launched = launchCommand(n.cluster.t, nil, exec.Command(n.cluster.binary, args...))
 	}
-	p.cluster.mu.Lock()
-	defer p.cluster.mu.Unlock()
-	launched.peer = p.peer
-	p.cluster.launched = append(p.cluster.launched, launched)
+	n.cluster.mu.Lock()
+	defer n.cluster.mu.Unlock()
+	launched.peer = n.peer
+	n.cluster.launched = append(n.cluster.launched, launched)
 	return launched
 }
 
 // waitForStart waits for the startup line of a process and makes it the node's current process.
-func (p *clusterNode) waitForStart(launched *process) {
-	p.cluster.t.Helper()
-	p.adopt(launched.daemon())
+func (n *clusterNode) waitForStart(launched *process) {
+	n.cluster.t.Helper()
+	n.adopt(launched.daemon())
 }
 
-func (p *clusterNode) adopt(d *daemon) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (n *clusterNode) adopt(d *daemon) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	d.clustered, d.peer = true, d.info["peer"]
-	p.d, p.up, p.peer = d, true, d.info["peer"]
-	p.cluster.proxy.register(p.name, p.peer)
+	n.d, n.up, n.peer = d, true, d.info["peer"]
+	n.cluster.proxy.register(n.name, n.peer)
 }
 
 // restart starts a stopped node with the same data and peer address.
-func (p *clusterNode) restart() {
-	p.cluster.t.Helper()
-	p.start("--peer-addr", p.peer)
-	p.daemon().awaitReady()
+func (n *clusterNode) restart() {
+	n.cluster.t.Helper()
+	n.start("--peer-addr", n.peer)
+	n.daemon().awaitReady()
 }
 
-func (p *clusterNode) daemon() *daemon {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.d
+func (n *clusterNode) daemon() *daemon {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.d
 }
 
 // These methods implement clustertest.Member.
 
-func (p *clusterNode) Peer() string { return p.peer }
+func (n *clusterNode) Peer() string { return n.peer }
 
-func (p *clusterNode) Running() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.up
+func (n *clusterNode) Running() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.up
 }
 
-func (p *clusterNode) Init(t testing.TB) {
+func (n *clusterNode) Init(t testing.TB) {
 	t.Helper()
-	p.daemon().initCluster()
+	n.daemon().initCluster()
 }
 
-func (p *clusterNode) AwaitReady(t testing.TB) {
+func (n *clusterNode) AwaitReady(t testing.TB) {
 	t.Helper()
-	p.daemon().startup.WaitReady(t)
+	n.daemon().startup.WaitReady(t)
 }
 
-func (p *clusterNode) GetCluster(ctx context.Context) (*pb.GetClusterResponse, error) {
-	return p.daemon().cluster.GetCluster(ctx, &pb.GetClusterRequest{})
+func (n *clusterNode) GetCluster(ctx context.Context) (*pb.GetClusterResponse, error) {
+	return n.daemon().cluster.GetCluster(ctx, &pb.GetClusterRequest{})
 }
 
 // leaderLostQuorum reports whether any leader stepped down after losing contact with its followers.
@@ -269,11 +269,11 @@ func (tc *testCluster) omitLogs() {
 }
 
 // markDown stops the harness from sending requests to the node, and returns its process.
-func (p *clusterNode) markDown() *daemon {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.up = false
-	return p.d
+func (n *clusterNode) markDown() *daemon {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.up = false
+	return n.d
 }
 
 func (tc *testCluster) node(i int) *daemon { return tc.nodes[i].daemon() }
@@ -314,11 +314,11 @@ func (tc *testCluster) dumpGoroutinesIfStuck(wait func()) {
 
 // dumpGoroutines makes all nodes print their goroutine stacks and exit.
 func (tc *testCluster) dumpGoroutines() {
-	for _, p := range tc.nodes {
-		p.mu.Lock()
-		d, up := p.d, p.up
-		p.up = false
-		p.mu.Unlock()
+	for _, n := range tc.nodes {
+		n.mu.Lock()
+		d, up := n.d, n.up
+		n.up = false
+		n.mu.Unlock()
 		if up {
 			d.signal(syscall.SIGQUIT)
 			d.wait()
@@ -364,11 +364,11 @@ func (tc *testCluster) isolate(i int) {
 }
 
 func (tc *testCluster) skew(i int, by time.Duration) {
-	tc.proxy.setHostFaults(tc.nodes[i].name, func(o *hostFaults) { o.skew = by })
+	tc.proxy.setHostFaults(tc.nodes[i].name, func(f *hostFaults) { f.skew = by })
 }
 
 func (tc *testCluster) stall(i int, stalled bool) {
-	tc.proxy.setHostFaults(tc.nodes[i].name, func(o *hostFaults) { o.stalled = stalled })
+	tc.proxy.setHostFaults(tc.nodes[i].name, func(f *hostFaults) { f.stalled = stalled })
 }
 
 // retryOnAnyNode retries a request on random nodes until it succeeds. If rng is nil, it tries them

@@ -24,11 +24,11 @@ type echoServer struct {
 
 func startEchoServer(t *testing.T) *echoServer {
 	t.Helper()
-	b, err := newFaultProxy()
+	p, err := newFaultProxy()
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(b.close)
+	t.Cleanup(p.close)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -49,26 +49,26 @@ func startEchoServer(t *testing.T) *echoServer {
 			}()
 		}
 	}()
-	b.register("b", l.Addr().String())
-	return &echoServer{t: t, proxy: b, addr: l.Addr().String()}
+	p.register("b", l.Addr().String())
+	return &echoServer{t: t, proxy: p, addr: l.Addr().String()}
 }
 
-func (l *echoServer) dial(timeout time.Duration) (net.Conn, error) {
+func (s *echoServer) dial(timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	injector := &faultInjector{proxyAddr: l.proxy.listener.Addr().String(), name: "a"}
-	conn, err := injector.dial(ctx, l.addr)
+	injector := &faultInjector{proxyAddr: s.proxy.listener.Addr().String(), name: "a"}
+	conn, err := injector.dial(ctx, s.addr)
 	if err == nil {
-		l.t.Cleanup(func() { conn.Close() })
+		s.t.Cleanup(func() { conn.Close() })
 	}
 	return conn, err
 }
 
-func (l *echoServer) mustDial() net.Conn {
-	l.t.Helper()
-	conn, err := l.dial(time.Minute)
+func (s *echoServer) mustDial() net.Conn {
+	s.t.Helper()
+	conn, err := s.dial(time.Minute)
 	if err != nil {
-		l.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	return conn
 }
@@ -92,47 +92,47 @@ func echo(conn net.Conn, text string, timeout time.Duration) (time.Duration, err
 
 func TestFaultProxyBlocksEitherDirection(t *testing.T) {
 	for _, path := range [][2]string{{"a", "b"}, {"b", "a"}} {
-		l := startEchoServer(t)
-		conn := l.mustDial()
+		s := startEchoServer(t)
+		conn := s.mustDial()
 		if _, err := echo(conn, "before", time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		l.proxy.set(path[0], path[1], linkFault{blocked: true})
+		s.proxy.set(path[0], path[1], linkFault{blocked: true})
 		if _, err := echo(conn, "during", 200*time.Millisecond); err == nil {
 			t.Errorf("%v blocked: the echo succeeded", path)
 		}
-		if _, err := l.dial(200 * time.Millisecond); err == nil {
+		if _, err := s.dial(200 * time.Millisecond); err == nil {
 			t.Errorf("%v blocked: a new connection succeeded", path)
 		}
-		l.proxy.heal()
+		s.proxy.heal()
 		// The data that was held back arrives now.
 		_ = conn.SetDeadline(time.Now().Add(time.Minute))
 		late := make([]byte, len("during"))
 		if _, err := io.ReadFull(conn, late); err != nil || string(late) != "during" {
 			t.Errorf("%v unblocked: got %q, %v", path, late, err)
 		}
-		l.mustDial()
+		s.mustDial()
 	}
 }
 
 func TestFaultProxyDelaysAndResets(t *testing.T) {
-	l := startEchoServer(t)
-	conn := l.mustDial()
-	l.proxy.set("a", "b", linkFault{delay: 100 * time.Millisecond})
+	s := startEchoServer(t)
+	conn := s.mustDial()
+	s.proxy.set("a", "b", linkFault{delay: 100 * time.Millisecond})
 	if elapsed, err := echo(conn, "late", time.Minute); err != nil || elapsed < 100*time.Millisecond {
 		t.Errorf("with a delay: %v, %v", elapsed, err)
 	}
-	l.proxy.set("a", "b", linkFault{rate: 100_000})
+	s.proxy.set("a", "b", linkFault{rate: 100_000})
 	elapsed, err := echo(conn, string(make([]byte, 50_000)), time.Minute)
 	if err != nil || elapsed < 400*time.Millisecond {
 		t.Errorf("50 kB at 100 kB/s: %v, %v", elapsed, err)
 	}
-	l.proxy.heal()
-	l.proxy.reset("b", "a")
+	s.proxy.heal()
+	s.proxy.reset("b", "a")
 	if _, err := echo(conn, "gone", 5*time.Second); err == nil {
 		t.Error("the echo succeeded after a reset")
 	}
-	l.mustDial()
+	s.mustDial()
 }
 
 // stallAndWait stalls a node's disk and waits until a write times out.

@@ -18,7 +18,7 @@ import (
 // These environment variables give a process under test the address of the fault proxy and its own
 // name there.
 const (
-	proxyAddrEnv = "LIANAD_TEST_BOARD"
+	proxyAddrEnv = "LIANAD_TEST_PROXY"
 	proxyNameEnv = "LIANAD_TEST_NAME"
 )
 

@@ -64,22 +64,22 @@ func startNetnsCluster(t *testing.T, storage, gateways int) netnsCluster {
 	runShell(t, "ip link add name hub type bridge; ip addr add "+bridgeIP+"/24 dev hub; ip link set dev hub up")
 	t.Cleanup(func() { runShell(t, "ip link del dev hub") })
 	for i := range storage + gateways {
-		p := &clusterNode{cluster: nc.testCluster, name: fmt.Sprint("node", i), dir: filepath.Join(t.TempDir(), "data")}
+		n := &clusterNode{cluster: nc.testCluster, name: fmt.Sprint("node", i), dir: filepath.Join(t.TempDir(), "data")}
 		runShell(t, fmt.Sprintf(`ip netns add %[1]s
 			ip link add name %[1]s type veth peer name eth0 netns %[1]s
 			ip link set dev %[1]s master hub up
 			ip -n %[1]s addr add %[2]s/24 dev eth0
 			ip -n %[1]s link set dev eth0 up
-			ip -n %[1]s link set dev lo up`, p.name, nodeIP(i)))
-		t.Cleanup(func() { runShell(t, fmt.Sprintf("ip link del dev %[1]s; ip netns del %[1]s", p.name)) })
-		p.args = []string{"--join", nodeIP(0) + ":" + peerPort}
+			ip -n %[1]s link set dev lo up`, n.name, nodeIP(i)))
+		t.Cleanup(func() { runShell(t, fmt.Sprintf("ip link del dev %[1]s; ip netns del %[1]s", n.name)) })
+		n.args = []string{"--join", nodeIP(0) + ":" + peerPort}
 		switch {
 		case i == 0:
-			p.args = []string{"--replication", "3", "--shards", fmt.Sprint(storage)}
+			n.args = []string{"--replication", "3", "--shards", fmt.Sprint(storage)}
 		case i >= storage:
-			p.args = append(p.args, "--roles", "gateway")
+			n.args = append(n.args, "--roles", "gateway")
 		}
-		nc.nodes = append(nc.nodes, p)
+		nc.nodes = append(nc.nodes, n)
 		nc.startNode(t, i)
 	}
 	nc.waitForStable()
@@ -89,21 +89,21 @@ func startNetnsCluster(t *testing.T, storage, gateways int) netnsCluster {
 // startNode starts a node whose process lives until t ends.
 func (nc netnsCluster) startNode(t *testing.T, i int) {
 	t.Helper()
-	p, ip := nc.nodes[i], nodeIP(i)
+	n, ip := nc.nodes[i], nodeIP(i)
 	// Leaders are spread so that every link carries deliveries.
-	args := testenv.StartArgs(p.dir, "--spread-leaders", "--insecure", "--grpc-addr", ip+":7400",
+	args := testenv.StartArgs(n.dir, "--spread-leaders", "--insecure", "--grpc-addr", ip+":7400",
 		"--http-addr", ip+":7401", "--peer-addr", ip+":"+peerPort)
-	args = append(append([]string{"netns", "exec", p.name, os.Args[0]}, args...), p.args...)
+	args = append(append([]string{"netns", "exec", n.name, os.Args[0]}, args...), n.args...)
 	launched := launchCommand(t, nil, exec.Command("ip", args...))
-	if i == 0 && p.d == nil {
+	if i == 0 && n.d == nil {
 		launched.listening().initCluster()
 	}
 
 	d := launched.daemon()
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	d.clustered = true
-	p.d, p.up, p.peer = d, true, d.info["peer"]
+	n.d, n.up, n.peer = d, true, d.info["peer"]
 }
 
 // firewallRule is an nftables rule in the namespace of one node.
@@ -117,7 +117,7 @@ type firewallRule struct {
 func (nc netnsCluster) setFirewall(t *testing.T, rules ...firewallRule) {
 	t.Helper()
 	script := ""
-	for i, p := range nc.nodes {
+	for i, n := range nc.nodes {
 		chains := map[string]string{}
 		for _, r := range rules {
 			if r.node == i {
@@ -129,7 +129,7 @@ func (nc netnsCluster) setFirewall(t *testing.T, rules ...firewallRule) {
 			chain input { type filter hook input priority 0; ct state new counter; ip saddr %s accept; %s }
 			chain output { type filter hook output priority 0; ip daddr %[2]s accept; %[4]s }
 		}'
-		`, p.name, bridgeIP, chains["input"], chains["output"])
+		`, n.name, bridgeIP, chains["input"], chains["output"])
 	}
 	runShell(t, script)
 }

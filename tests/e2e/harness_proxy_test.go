@@ -27,7 +27,7 @@ type hostFaults struct {
 	stalled bool
 }
 
-func (o hostFaults) line() string { return fmt.Sprintf("%d %t\n", int64(o.skew), o.stalled) }
+func (f hostFaults) line() string { return fmt.Sprintf("%d %t\n", int64(f.skew), f.stalled) }
 
 // faultProxy relays all connections between nodes and to Redis, and injects faults. A process
 // starts each connection with "dial <name> <address>", or with "control <name>" to receive its
@@ -51,31 +51,31 @@ func newFaultProxy() (*faultProxy, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &faultProxy{
+	p := &faultProxy{
 		listener: l, links: map[[2]string]linkFault{}, names: map[string]string{}, changed: make(chan struct{}),
 		conns: map[*proxiedConn]bool{}, hostFaults: map[string]hostFaults{}, controlConns: map[net.Conn]string{},
 	}
-	b.done.Go(b.accept)
-	return b, nil
+	p.done.Go(p.accept)
+	return p, nil
 }
 
-func (b *faultProxy) env(name string) []string {
-	return []string{proxyAddrEnv + "=" + b.listener.Addr().String(), proxyNameEnv + "=" + name}
+func (p *faultProxy) env(name string) []string {
+	return []string{proxyAddrEnv + "=" + p.listener.Addr().String(), proxyNameEnv + "=" + name}
 }
 
-func (b *faultProxy) accept() {
+func (p *faultProxy) accept() {
 	for {
-		conn, err := b.listener.Accept()
+		conn, err := p.listener.Accept()
 		if err != nil {
 			return
 		}
-		b.done.Go(func() { b.serve(conn) })
+		p.done.Go(func() { p.serve(conn) })
 	}
 }
 
 // serve handles a connection. It reads the first line unbuffered, because the remaining bytes must
 // be relayed.
-func (b *faultProxy) serve(conn net.Conn) {
+func (p *faultProxy) serve(conn net.Conn) {
 	var line []byte
 	for one := make([]byte, 1); len(line) < 200; line = append(line, one[0]) {
 		if _, err := conn.Read(one); err != nil || one[0] == '\n' {
@@ -85,16 +85,16 @@ func (b *faultProxy) serve(conn net.Conn) {
 	words := strings.Fields(string(line))
 	switch {
 	case len(words) == 2 && words[0] == "control":
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if b.closed {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.closed {
 			_ = conn.Close()
 			return
 		}
-		b.controlConns[conn] = words[1]
-		_, _ = io.WriteString(conn, b.hostFaults[words[1]].line())
+		p.controlConns[conn] = words[1]
+		_, _ = io.WriteString(conn, p.hostFaults[words[1]].line())
 	case len(words) == 3 && words[0] == "dial":
-		b.connect(conn, words[1], words[2])
+		p.connect(conn, words[1], words[2])
 	default:
 		_ = conn.Close()
 	}
@@ -121,13 +121,13 @@ func (c *proxiedConn) close() {
 }
 
 // connect dials the target once both directions are unblocked, and relays data.
-func (b *faultProxy) connect(client net.Conn, from, addr string) {
+func (p *faultProxy) connect(client net.Conn, from, addr string) {
 	c := &proxiedConn{from: from, to: addr, client: client, closed: make(chan struct{})}
-	if !b.track(c) {
+	if !p.track(c) {
 		_ = client.Close()
 		return
 	}
-	defer b.untrack(c)
+	defer p.untrack(c)
 	defer c.close()
 	// The client sends nothing until the proxy responds, so this read detects a disconnect.
 	gone := make(chan struct{})
@@ -135,7 +135,7 @@ func (b *faultProxy) connect(client net.Conn, from, addr string) {
 		_, _ = client.Read(make([]byte, 1))
 		close(gone)
 	}()
-	up := b.waitUnblocked(c, from, addr, gone) && b.waitUnblocked(c, addr, from, gone)
+	up := p.waitUnblocked(c, from, addr, gone) && p.waitUnblocked(c, addr, from, gone)
 	_ = client.SetReadDeadline(time.Now())
 	<-gone
 	_ = client.SetReadDeadline(time.Time{})
@@ -147,52 +147,52 @@ func (b *faultProxy) connect(client net.Conn, from, addr string) {
 		return
 	}
 	defer server.Close()
-	b.mu.Lock()
+	p.mu.Lock()
 	c.server = server
-	b.mu.Unlock()
+	p.mu.Unlock()
 	if _, err := client.Write([]byte{1}); err != nil {
 		return
 	}
 	var pumps sync.WaitGroup
-	pumps.Go(func() { b.pump(c, from, addr, client, server) })
-	pumps.Go(func() { b.pump(c, addr, from, server, client) })
+	pumps.Go(func() { p.pump(c, from, addr, client, server) })
+	pumps.Go(func() { p.pump(c, addr, from, server, client) })
 	pumps.Wait()
 }
 
-func (b *faultProxy) track(c *proxiedConn) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.closed {
-		b.conns[c] = true
+func (p *faultProxy) track(c *proxiedConn) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.closed {
+		p.conns[c] = true
 	}
-	return !b.closed
+	return !p.closed
 }
 
-func (b *faultProxy) untrack(c *proxiedConn) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.conns, c)
+func (p *faultProxy) untrack(c *proxiedConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.conns, c)
 }
 
 // link returns the faults between two names or addresses, and a channel that is closed on the next
 // change.
-func (b *faultProxy) link(from, to string) (linkFault, <-chan struct{}) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if n, ok := b.names[from]; ok {
+func (p *faultProxy) link(from, to string) (linkFault, <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if n, ok := p.names[from]; ok {
 		from = n
 	}
-	if n, ok := b.names[to]; ok {
+	if n, ok := p.names[to]; ok {
 		to = n
 	}
-	return b.links[[2]string{from, to}], b.changed
+	return p.links[[2]string{from, to}], p.changed
 }
 
 // waitUnblocked waits until a direction is unblocked. It returns false if the connection closes
 // first. gone is nil once the connection is established.
-func (b *faultProxy) waitUnblocked(c *proxiedConn, from, to string, gone <-chan struct{}) bool {
+func (p *faultProxy) waitUnblocked(c *proxiedConn, from, to string, gone <-chan struct{}) bool {
 	for {
-		w, changed := b.link(from, to)
+		w, changed := p.link(from, to)
 		dialedHere, dialing := from == c.from, gone != nil
 		portBlocked := dialedHere && w.portBlocked
 		dialBlocked := dialedHere && dialing && w.dialBlocked
@@ -217,7 +217,7 @@ type segment struct {
 
 // pump relays one direction of a connection. As with TCP, a blocked link delays data and the close
 // instead of losing them, so stale messages arrive after a partition.
-func (b *faultProxy) pump(c *proxiedConn, from, to string, src, dst net.Conn) {
+func (p *faultProxy) pump(c *proxiedConn, from, to string, src, dst net.Conn) {
 	segments := make(chan segment, 64)
 	go func() {
 		defer close(segments)
@@ -237,20 +237,20 @@ func (b *faultProxy) pump(c *proxiedConn, from, to string, src, dst net.Conn) {
 		}
 	}()
 	defer c.close()
-	for p := range segments {
-		w, _ := b.link(from, to)
-		wait := time.Until(p.at.Add(w.delay))
+	for next := range segments {
+		w, _ := p.link(from, to)
+		wait := time.Until(next.at.Add(w.delay))
 		if w.rate > 0 {
-			wait = max(wait, 0) + time.Duration(len(p.bytes))*time.Second/time.Duration(w.rate)
+			wait = max(wait, 0) + time.Duration(len(next.bytes))*time.Second/time.Duration(w.rate)
 		}
-		if !sleepUnlessClosed(c, wait) || !b.waitUnblocked(c, from, to, nil) || w.dropped {
+		if !sleepUnlessClosed(c, wait) || !p.waitUnblocked(c, from, to, nil) || w.dropped {
 			break
 		}
-		if _, err := dst.Write(p.bytes); err != nil {
+		if _, err := dst.Write(next.bytes); err != nil {
 			break
 		}
 	}
-	if b.waitUnblocked(c, from, to, nil) {
+	if p.waitUnblocked(c, from, to, nil) {
 		c.close()
 	}
 	for range segments { // Wait for the reader to exit.
@@ -271,40 +271,40 @@ func sleepUnlessClosed(c *proxiedConn, d time.Duration) bool {
 }
 
 // register associates a node name with an address.
-func (b *faultProxy) register(name, addr string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.names[addr] = name
-	b.notify()
+func (p *faultProxy) register(name, addr string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.names[addr] = name
+	p.notify()
 }
 
 // set replaces the faults that apply to the traffic in one direction of a link.
-func (b *faultProxy) set(from, to string, w linkFault) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.links[[2]string{from, to}] = w
-	b.notify()
+func (p *faultProxy) set(from, to string, w linkFault) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.links[[2]string{from, to}] = w
+	p.notify()
 }
 
 // heal removes all link faults.
-func (b *faultProxy) heal() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	clear(b.links)
-	b.notify()
+func (p *faultProxy) heal() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	clear(p.links)
+	p.notify()
 }
 
-func (b *faultProxy) notify() {
-	close(b.changed)
-	b.changed = make(chan struct{})
+func (p *faultProxy) notify() {
+	close(p.changed)
+	p.changed = make(chan struct{})
 }
 
 // reset breaks all connections between two nodes.
-func (b *faultProxy) reset(one, other string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for c := range b.conns {
-		to := b.names[c.to]
+func (p *faultProxy) reset(one, other string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		to := p.names[c.to]
 		forward := c.from == one && to == other
 		backward := c.from == other && to == one
 		if forward || backward {
@@ -314,30 +314,30 @@ func (b *faultProxy) reset(one, other string) {
 }
 
 // setHostFaults changes a node's clock and disk faults. They persist across restarts.
-func (b *faultProxy) setHostFaults(name string, change func(*hostFaults)) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	o := b.hostFaults[name]
-	change(&o)
-	b.hostFaults[name] = o
-	for conn, n := range b.controlConns {
+func (p *faultProxy) setHostFaults(name string, change func(*hostFaults)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.hostFaults[name]
+	change(&f)
+	p.hostFaults[name] = f
+	for conn, n := range p.controlConns {
 		if n == name {
-			_, _ = io.WriteString(conn, o.line())
+			_, _ = io.WriteString(conn, f.line())
 		}
 	}
 }
 
 // close closes all connections. Processes exit when they lose their control connection.
-func (b *faultProxy) close() {
-	b.mu.Lock()
-	b.closed = true
-	_ = b.listener.Close()
-	for c := range b.conns {
+func (p *faultProxy) close() {
+	p.mu.Lock()
+	p.closed = true
+	_ = p.listener.Close()
+	for c := range p.conns {
 		c.close()
 	}
-	for conn := range b.controlConns {
+	for conn := range p.controlConns {
 		_ = conn.Close()
 	}
-	b.mu.Unlock()
-	b.done.Wait()
+	p.mu.Unlock()
+	p.done.Wait()
 }

@@ -46,22 +46,22 @@ func startRegions(t *testing.T, standbyNodes int, args ...string) *testCluster {
 // addNodeIn is like addNode, but the node has a region, also after a restart.
 func (tc *testCluster) addNodeIn(region string, args ...string) *clusterNode {
 	tc.t.Helper()
-	p := tc.addNode(append(args, "--region", region)...)
-	p.args = append(p.args, "--region", region)
-	return p
+	n := tc.addNode(append(args, "--region", region)...)
+	n.args = append(n.args, "--region", region)
+	return n
 }
 
 // region returns the node's region, or "".
-func (p *clusterNode) region() string {
-	if i := slices.Index(p.args, "--region"); i >= 0 {
-		return p.args[i+1]
+func (n *clusterNode) region() string {
+	if i := slices.Index(n.args, "--region"); i >= 0 {
+		return n.args[i+1]
 	}
 	return ""
 }
 
 // nodesIn returns the nodes of a region.
 func (tc *testCluster) nodesIn(region string) []*clusterNode {
-	return slices.DeleteFunc(slices.Clone(tc.nodes), func(p *clusterNode) bool { return p.region() != region })
+	return slices.DeleteFunc(slices.Clone(tc.nodes), func(n *clusterNode) bool { return n.region() != region })
 }
 
 // setRegionLinks applies a fault to all links between nodes of different regions.
@@ -106,11 +106,11 @@ func replicasIn(a *pb.GetClusterResponse, replicas []*pb.ClusterReplica, region 
 }
 
 // promote promotes the region of a node, and waits until every shard has a leader.
-func (tc *testCluster) promote(p *clusterNode, lost ...string) *pb.PromoteRegionResponse {
+func (tc *testCluster) promote(n *clusterNode, lost ...string) *pb.PromoteRegionResponse {
 	tc.t.Helper()
-	resp, err := tryPromote(tc.t.Context(), p.daemon(), lost...)
+	resp, err := tryPromote(tc.t.Context(), n.daemon(), lost...)
 	if err != nil {
-		tc.t.Fatalf("promote through node %s: %v", p.name, err)
+		tc.t.Fatalf("promote through node %s: %v", n.name, err)
 	}
 	return resp
 }

@@ -23,11 +23,11 @@ import (
 // stopAll shuts down all nodes concurrently.
 func (tc *testCluster) stopAll() {
 	tc.t.Helper()
-	for _, p := range tc.nodes {
-		p.markDown().signal(syscall.SIGTERM)
+	for _, n := range tc.nodes {
+		n.markDown().signal(syscall.SIGTERM)
 	}
-	for _, p := range tc.nodes {
-		p.daemon().wait()
+	for _, n := range tc.nodes {
+		n.daemon().wait()
 	}
 }
 
@@ -36,15 +36,15 @@ func (tc *testCluster) stopAll() {
 func (tc *testCluster) startAll(args func(i int) []string) {
 	tc.t.Helper()
 	started := make([]*process, len(tc.nodes))
-	for i, p := range tc.nodes {
-		started[i] = launchWith(tc.t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, args(i)...)...)
+	for i, n := range tc.nodes {
+		started[i] = launchWith(tc.t, tc.proxy.env(n.name), testenv.StartArgs(n.dir, args(i)...)...)
 	}
-	for i, p := range tc.nodes {
-		p.mu.Lock()
-		p.d, p.up = started[i].daemon(), true
-		p.peer, p.d.clustered = p.d.info["peer"], true
-		tc.proxy.register(p.name, p.peer)
-		p.mu.Unlock()
+	for i, n := range tc.nodes {
+		n.mu.Lock()
+		n.d, n.up = started[i].daemon(), true
+		n.peer, n.d.clustered = n.d.info["peer"], true
+		tc.proxy.register(n.name, n.peer)
+		n.mu.Unlock()
 	}
 }
 
@@ -65,8 +65,8 @@ func testAllAddressesChange(t *testing.T) {
 	addrs := []string{freeport.Addr(), freeport.Addr(), freeport.Addr()}
 	tc.startAll(func(i int) []string { return []string{"--peer-addr", addrs[i], "--join", strings.Join(addrs, ",")} })
 	a := tc.await("the cluster is stable at the new addresses", func(a *pb.GetClusterResponse) bool {
-		for _, p := range tc.nodes {
-			if nodeAt(a, p.peer) == nil {
+		for _, n := range tc.nodes {
+			if nodeAt(a, n.peer) == nil {
 				return false
 			}
 		}
@@ -98,21 +98,21 @@ func TestNodeReturnsToPreviousAddress(t *testing.T) {
 
 func testNodeReturnsToPreviousAddress(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
-	p, grpc := tc.nodes[1], freeport.Addr()
-	first, second := p.peer, freeport.Addr()
+	node, grpc := tc.nodes[1], freeport.Addr()
+	first, second := node.peer, freeport.Addr()
 	move := func(end syscall.Signal, addr string, before func()) {
 		t.Helper()
-		d := p.markDown()
+		d := node.markDown()
 		d.signal(end)
 		d.wait()
 		before()
-		p.start("--peer-addr", addr, "--grpc-addr", grpc)
+		node.start("--peer-addr", addr, "--grpc-addr", grpc)
 		tc.await("the map has the node's new addresses", func(*pb.GetClusterResponse) bool {
 			n := nodeAt(tc.node(0).overview(t), addr)
 			return n != nil && n.GetGrpcAddr() == grpc
 		})
 	}
-	file, old := filepath.Join(p.dir, "MAP"), []byte(nil)
+	file, old := filepath.Join(node.dir, "MAP"), []byte(nil)
 	move(syscall.SIGTERM, first, func() {})
 	move(syscall.SIGTERM, second, func() {
 		var err error
@@ -283,10 +283,10 @@ func testMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
 			leader = s.GetLeader()
 		}
 	}
-	for i, p := range tc.nodes {
-		if n := nodeAt(a, p.peer); n != nil && n.GetId() == leader {
-			p.markDown().signal(syscall.SIGKILL)
-			p.daemon().wait()
+	for i, node := range tc.nodes {
+		if n := nodeAt(a, node.peer); n != nil && n.GetId() == leader {
+			node.markDown().signal(syscall.SIGKILL)
+			node.daemon().wait()
 			time.Sleep(time.Second)
 			tc.restart(i)
 		}
@@ -322,10 +322,10 @@ func (tc *testCluster) corruptMap(i int) {
 
 // waitForReplicaDeletion waits until the node stores no replicas. A replica is deleted some time
 // after its move has finished, and the cluster status does not show a leftover catalog replica.
-func (p *clusterNode) waitForReplicaDeletion() {
-	t := p.cluster.t
+func (n *clusterNode) waitForReplicaDeletion() {
+	t := n.cluster.t
 	t.Helper()
-	conn, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn, err := grpc.NewClient(n.peer, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(dialNode))
 	if err != nil {
 		t.Fatal(err)

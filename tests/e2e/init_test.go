@@ -32,14 +32,14 @@ func TestNodesThatLostAllDataWait(t *testing.T) {
 		tc.node(0).addLike(1, 1)
 
 		var peers []string
-		for _, p := range tc.nodes {
-			p.destroy()
-			peers = append(peers, p.peer)
+		for _, n := range tc.nodes {
+			n.destroy()
+			peers = append(peers, n.peer)
 		}
 
 		// The first node has no peers, as in a cluster that has grown from one.
-		for i, p := range tc.nodes {
-			p.adopt(p.launch("--peer-addr", p.peer, "--replication", "3", "--join", strings.Join(peers[:i], ",")).
+		for i, n := range tc.nodes {
+			n.adopt(n.launch("--peer-addr", n.peer, "--replication", "3", "--join", strings.Join(peers[:i], ",")).
 				listening())
 		}
 
@@ -89,8 +89,8 @@ func TestCrashWhileCreatingClusterForRestore(t *testing.T) {
 	for _, write := range []int64{1, 4, 12, 30, 60} {
 		t.Run(fmt.Sprint("write ", write), func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
-				p := newEmptyCluster(t).addNode("--await-init")
-				process := simulation.Machine(p.name).Process()
+				n := newEmptyCluster(t).addNode("--await-init")
+				process := simulation.Machine(n.name).Process()
 				var writes atomic.Int64
 				process.BeforeDiskWrite(func(string) {
 					if writes.Add(1) == write {
@@ -99,14 +99,14 @@ func TestCrashWhileCreatingClusterForRestore(t *testing.T) {
 				})
 
 				// The response may be lost with the node.
-				_, _ = p.daemon().cluster.InitCluster(testCtx(t), &pb.InitClusterRequest{ForRestore: true})
+				_, _ = n.daemon().cluster.InitCluster(testCtx(t), &pb.InitClusterRequest{ForRestore: true})
 				time.Sleep(5 * time.Second)
 				process.CutPower(0)
-				p.daemon().wait()
+				n.daemon().wait()
 
-				p.start("--peer-addr", p.peer)
+				n.start("--peer-addr", n.peer)
 				time.Sleep(5 * time.Second)
-				_, err := p.daemon().graph.CountEdges(testCtx(t), linearizableCount("like"))
+				_, err := n.daemon().graph.CountEdges(testCtx(t), linearizableCount("like"))
 				if !strings.Contains(fmt.Sprint(err), "until `liana restore` has finished") {
 					t.Errorf("a read returned %v, want an error about the unfinished restore", err)
 				}

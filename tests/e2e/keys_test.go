@@ -149,7 +149,9 @@ func testKeyWithAClientGeneratedSecret(t *testing.T) {
 	}
 }
 
-func TestInitialKeysDoNotRestoreRevokedKeys(t *testing.T) { simulate(t, testInitialKeysDoNotRestoreRevokedKeys) }
+func TestInitialKeysDoNotRestoreRevokedKeys(t *testing.T) {
+	simulate(t, testInitialKeysDoNotRestoreRevokedKeys)
+}
 
 func testInitialKeysDoNotRestoreRevokedKeys(t *testing.T) {
 	admin, adminSecret := auth.GenerateKey(auth.Key{Name: "admin", Role: auth.Admin})

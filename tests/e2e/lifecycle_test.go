@@ -232,7 +232,9 @@ func streamError(watch pb.Changes_WatchClient) error {
 	}
 }
 
-func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) { simulate(t, testShutdownFinishesWritesAndEndsStreams) }
+func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
+	simulate(t, testShutdownFinishesWritesAndEndsStreams)
+}
 
 func testShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 	d, ctx := startDaemon(t, filepath.Join(t.TempDir(), "data")), testCtx(t)

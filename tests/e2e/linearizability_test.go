@@ -214,57 +214,57 @@ type sequenceWriter struct {
 
 const sequenceNotes = 5 // number of destination notes
 
-func (l *sequenceWriter) counter() *pb.CounterRef {
-	return &pb.CounterRef{Key: fmt.Sprintf("writer %d", l.id)}
+func (w *sequenceWriter) counter() *pb.CounterRef {
+	return &pb.CounterRef{Key: fmt.Sprintf("writer %d", w.id)}
 }
 
-func (l *sequenceWriter) edge(n uint64) *pb.Edge {
-	return like(1_000_000*(l.id+1)+n, 900_000+n%sequenceNotes)
+func (w *sequenceWriter) edge(n uint64) *pb.Edge {
+	return like(1_000_000*(w.id+1)+n, 900_000+n%sequenceNotes)
 }
 
 // run writes until stop is closed. It always completes the current pair of writes.
-func (l *sequenceWriter) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
+func (w *sequenceWriter) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
 	for {
 		select {
 		case <-stop:
 			return
 		default:
 		}
-		n := l.done.Load() + 1
+		n := w.done.Load() + 1
 		retryOnAnyNode(t, tc, rng, func(ctx context.Context, d *daemon) error {
 			r, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
-				Increment: &pb.Increment{Counter: l.counter(), Delta: 1},
-				RequestId: fmt.Sprintf("writer-%d-%d", l.id, n),
+				Increment: &pb.Increment{Counter: w.counter(), Delta: 1},
+				RequestId: fmt.Sprintf("writer-%d-%d", w.id, n),
 			})
 			if err == nil && r.GetValue() != int64(n) {
-				t.Errorf("writer %d: increment %d returned %d", l.id, n, r.GetValue())
+				t.Errorf("writer %d: increment %d returned %d", w.id, n, r.GetValue())
 			}
 			return err
 		})
 		retryOnAnyNode(t, tc, rng, func(ctx context.Context, d *daemon) error {
-			_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: l.edge(n)})
+			_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: w.edge(n)})
 			return err
 		})
-		l.done.Store(n)
+		w.done.Store(n)
 		time.Sleep(time.Duration(rng.Intn(20)) * time.Millisecond)
 	}
 }
 
 // verify checks through every node that each acknowledged write was applied exactly once.
-func (l *sequenceWriter) verify(tc *testCluster) {
+func (w *sequenceWriter) verify(tc *testCluster) {
 	tc.t.Helper()
 	for i := range tc.nodes {
 		d, linearizable := tc.node(i), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
-		r, err := retryRead(d, d.counters.Get, &pb.GetCounterRequest{Counter: l.counter(), Consistency: linearizable})
+		r, err := retryRead(d, d.counters.Get, &pb.GetCounterRequest{Counter: w.counter(), Consistency: linearizable})
 		if err != nil {
 			tc.t.Fatal(err)
 		}
-		if got := r.GetCounters()[0].GetValue(); got != int64(l.done.Load()) {
-			tc.t.Errorf("node %d, writer %d: got counter %d, want %d", i, l.id, got, l.done.Load())
+		if got := r.GetCounters()[0].GetValue(); got != int64(w.done.Load()) {
+			tc.t.Errorf("node %d, writer %d: got counter %d, want %d", i, w.id, got, w.done.Load())
 		}
 		var srcs, dsts []uint64
-		for n := range l.done.Load() {
-			e := l.edge(n + 1)
+		for n := range w.done.Load() {
+			e := w.edge(n + 1)
 			srcs, dsts = append(srcs, pb.IntID(e.Src.Id)), append(dsts, pb.IntID(e.Dst.Id))
 		}
 		if len(srcs) == 0 {
@@ -278,7 +278,7 @@ func (l *sequenceWriter) verify(tc *testCluster) {
 		}
 		for j, present := range has.GetExists() {
 			if !present {
-				tc.t.Errorf("node %d: edge %d of writer %d is missing", i, j+1, l.id)
+				tc.t.Errorf("node %d: edge %d of writer %d is missing", i, j+1, w.id)
 			}
 		}
 	}
@@ -288,12 +288,12 @@ func (l *sequenceWriter) verify(tc *testCluster) {
 func verifySequenceWriters(tc *testCluster, writers []*sequenceWriter) {
 	tc.t.Helper()
 	want, total := make([]uint64, sequenceNotes), uint64(0)
-	for _, l := range writers {
-		l.verify(tc)
-		for n := range l.done.Load() {
+	for _, w := range writers {
+		w.verify(tc)
+		for n := range w.done.Load() {
 			want[(n+1)%sequenceNotes]++
 		}
-		total += l.done.Load()
+		total += w.done.Load()
 	}
 	for i := range tc.nodes {
 		for n := range uint64(sequenceNotes) {

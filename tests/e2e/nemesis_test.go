@@ -37,12 +37,12 @@ func sleepBetween(rng *rand.Rand, minMillis, maxMillis int) {
 
 // crashNode kills a random node and restarts it.
 func crashNode(tc *testCluster, rng *rand.Rand) {
-	p := tc.nodes[rng.Intn(len(tc.nodes))]
-	d := p.markDown()
+	n := tc.nodes[rng.Intn(len(tc.nodes))]
+	d := n.markDown()
 	d.signal(syscall.SIGKILL)
 	d.wait()
 	sleepBetween(rng, 500, 2000)
-	p.restart()
+	n.restart()
 }
 
 func pauseNode(tc *testCluster, rng *rand.Rand) {

@@ -329,7 +329,9 @@ func testQuorumRecoveryFromOneSurvivor(t *testing.T) {
 // Losing two of five nodes costs some shards their majority, but not the catalog. After a
 // promotion, the cluster must remove them and restore full replication by itself. The newest
 // survivor of a shard may be a read replica.
-func TestQuorumRecoveryWithIntactCatalog(t *testing.T) { simulate(t, testQuorumRecoveryWithIntactCatalog) }
+func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
+	simulate(t, testQuorumRecoveryWithIntactCatalog)
+}
 
 func testQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	tc := startCluster(t, 5, "--read-replicas=5")
@@ -342,18 +344,18 @@ func testQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	lost := tc.findShardOnlyMajority()
 	var left []*clusterNode
 	var ids []string
-	for i, p := range tc.nodes {
+	for i, n := range tc.nodes {
 		if slices.Contains(lost, i) {
 			ids = append(ids, tc.id(i))
 		} else {
-			left = append(left, p)
+			left = append(left, n)
 		}
 	}
 	for _, i := range lost {
 		tc.nodes[i].destroy()
 	}
-	for _, p := range left {
-		d := p.markDown()
+	for _, n := range left {
+		d := n.markDown()
 		d.signal(syscall.SIGKILL)
 		d.wait()
 	}

@@ -54,8 +54,8 @@ func TestReadReplicaServesOlderDataWithoutVoters(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 
-		for _, p := range tc.nodes[:3] {
-			p.kill()
+		for _, n := range tc.nodes[:3] {
+			n.kill()
 		}
 		time.Sleep(5 * time.Second)
 
@@ -81,8 +81,8 @@ func TestDeadReadReplicasBlockNoOperation(t *testing.T) {
 		d := tc.node(0)
 		d.addLike(42, 7)
 		ids := []string{tc.id(3), tc.id(4)}
-		for _, p := range tc.nodes[3:] {
-			p.cutSimulatedPower(100)
+		for _, n := range tc.nodes[3:] {
+			n.cutSimulatedPower(100)
 		}
 		check := func(operation string, err error) {
 			t.Helper()

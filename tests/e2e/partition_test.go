@@ -133,8 +133,8 @@ func (nc netnsCluster) awaitBalanced(t *testing.T) (catalogLeader int) {
 			a, _ := nc.node(i).cluster.GetCluster(t.Context(), &pb.GetClusterRequest{})
 			for _, s := range a.GetShards() {
 				if s.GetCatalog() {
-					catalogLeader = slices.IndexFunc(nc.nodes, func(p *clusterNode) bool {
-						return nodeAt(a, p.peer).GetId() == s.GetLeader()
+					catalogLeader = slices.IndexFunc(nc.nodes, func(node *clusterNode) bool {
+						return nodeAt(a, node.peer).GetId() == s.GetLeader()
 					})
 				}
 			}
@@ -172,10 +172,10 @@ func (nc netnsCluster) runPartitionCase(t *testing.T, c partitionCase, x int) {
 
 func (nc netnsCluster) reportsBrokenLinks(t *testing.T, viewer int, broken func(from, to int) bool) bool {
 	a, _ := nc.node(viewer).cluster.GetCluster(t.Context(), &pb.GetClusterRequest{})
-	for from, p := range nc.nodes {
+	for from, n := range nc.nodes {
 		for to, other := range nc.nodes {
 			reported := slices.ContainsFunc(a.GetHealth().GetProblems(), func(problem *pb.HealthProblem) bool {
-				return problem.GetCondition() == "link_broken" && problem.GetNode() == nodeAt(a, p.peer).GetId() &&
+				return problem.GetCondition() == "link_broken" && problem.GetNode() == nodeAt(a, n.peer).GetId() &&
 					strings.Contains(problem.GetMessage(), other.peer)
 			})
 			if from != to && reported != broken(from, to) {
@@ -296,8 +296,8 @@ func (nc netnsCluster) readyNodes(t *testing.T) (ready int) {
 // terms returns the highest Raft term of the catalog and of each shard.
 func (nc netnsCluster) terms(t *testing.T) map[uint32]uint64 {
 	terms := map[uint32]uint64{}
-	for _, p := range nc.nodes {
-		client, err := peer.DialClient(p.peer, nil, nil)
+	for _, n := range nc.nodes {
+		client, err := peer.DialClient(n.peer, nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,9 +17,9 @@ import (
 )
 
 // lostJobs returns the jobs that `lianad recover changes` prints, such as "JOB_LOST DELETE note:7".
-func lostJobs(t *testing.T, p *clusterNode) (jobs []string) {
+func lostJobs(t *testing.T, n *clusterNode) (jobs []string) {
 	t.Helper()
-	out, err := p.recoverCommandOn(node.Host{Dial: dialNode}, "changes")
+	out, err := n.recoverCommandOn(node.Host{Dial: dialNode}, "changes")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,8 +90,8 @@ func TestLostChangesNameLostJobs(t *testing.T) {
 		time.Sleep(5 * time.Second)
 
 		// The standby gets the start and the end of this job, but not all its changes.
-		for _, p := range west {
-			tc.proxy.set(east[slow].name, p.name, linkFault{delay: 3 * time.Second})
+		for _, n := range west {
+			tc.proxy.set(east[slow].name, n.name, linkFault{delay: 3 * time.Second})
 		}
 		want := []string{"JOB_PARTLY_LOST " + run("DELETE", notes[1])}
 		time.Sleep(4 * regionDelay)
@@ -109,9 +109,9 @@ func TestLostChangesNameLostJobs(t *testing.T) {
 			t.Errorf("the deletion that had ended has the state %v after the promotion", state)
 		}
 
-		for _, p := range east {
-			if got := lostJobs(t, p); !slices.Equal(got, want) {
-				t.Errorf("node %s prints the jobs %q, want %q", p.name, got, want)
+		for _, n := range east {
+			if got := lostJobs(t, n); !slices.Equal(got, want) {
+				t.Errorf("node %s prints the jobs %q, want %q", n.name, got, want)
 			}
 		}
 	})

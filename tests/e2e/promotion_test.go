@@ -22,13 +22,13 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-func previewPromotion(t *testing.T, p *clusterNode, lost ...string) (*pb.PromoteRegionResponse, error) {
-	return p.daemon().cluster.PromoteRegion(testCtx(t), &pb.PromoteRegionRequest{Lost: lost})
+func previewPromotion(t *testing.T, n *clusterNode, lost ...string) (*pb.PromoteRegionResponse, error) {
+	return n.daemon().cluster.PromoteRegion(testCtx(t), &pb.PromoteRegionRequest{Lost: lost})
 }
 
-func wantPromotionRefused(t *testing.T, p *clusterNode, want string, lost ...string) {
+func wantPromotionRefused(t *testing.T, n *clusterNode, want string, lost ...string) {
 	t.Helper()
-	resp, err := p.daemon().cluster.PromoteRegion(testCtx(t), &pb.PromoteRegionRequest{Apply: true, Lost: lost})
+	resp, err := n.daemon().cluster.PromoteRegion(testCtx(t), &pb.PromoteRegionRequest{Apply: true, Lost: lost})
 	if !hasReason(err, "CLUSTER_OPERATION_REJECTED") || !strings.Contains(err.Error(), want) {
 		t.Fatalf("got %v, %v; want a refusal with %q", resp, err, want)
 	}
@@ -44,17 +44,17 @@ func addLikes(d *daemon, first, last uint64) {
 
 func (tc *testCluster) wantLikes(want uint64, nodes ...*clusterNode) {
 	tc.t.Helper()
-	for _, p := range nodes {
-		p.daemon().awaitReady()
-		if got := p.daemon().countLikes(1); got != want {
-			tc.t.Errorf("node %s counts %d likes, want %d", p.name, got, want)
+	for _, n := range nodes {
+		n.daemon().awaitReady()
+		if got := n.daemon().countLikes(1); got != want {
+			tc.t.Errorf("node %s counts %d likes, want %d", n.name, got, want)
 		}
 	}
 }
 
 func (tc *testCluster) killRegion(region string) {
-	for _, p := range tc.nodesIn(region) {
-		p.kill()
+	for _, n := range tc.nodesIn(region) {
+		n.kill()
 	}
 }
 
@@ -103,18 +103,18 @@ func TestPromotionCopiesNothingAndFailsBack(t *testing.T) {
 		tc.await("the repair has ended", func(a *pb.GetClusterResponse) bool {
 			return a.GetHealth().GetCheck().GetShardsToRepair() == 0
 		})
-		hasRepaired := func(p *clusterNode) bool {
-			return strings.Contains(p.daemon().stderr.String(), "repaired what the change logs name")
+		hasRepaired := func(n *clusterNode) bool {
+			return strings.Contains(n.daemon().stderr.String(), "repaired what the change logs name")
 		}
 		if !slices.ContainsFunc(west, hasRepaired) {
 			t.Error("no node has run the repair")
 		}
 
-		for _, p := range east {
-			if err := checkSuperseded(p.relaunch()); err != nil {
+		for _, n := range east {
+			if err := checkSuperseded(n.relaunch()); err != nil {
 				t.Fatal(err)
 			}
-			tc.forget(p)
+			tc.forget(n)
 			tc.addNodeIn("east", "--join", west[0].peer)
 		}
 		tc.waitForRegions("west", "east", 3)
@@ -127,9 +127,9 @@ func TestPromotionCopiesNothingAndFailsBack(t *testing.T) {
 }
 
 // lostLikes returns the sources of the likes that `lianad recover changes` prints.
-func lostLikes(t *testing.T, p *clusterNode) (sources []string) {
+func lostLikes(t *testing.T, n *clusterNode) (sources []string) {
 	t.Helper()
-	out, err := p.recoverCommandOn(node.Host{Dial: dialNode}, "changes")
+	out, err := n.recoverCommandOn(node.Host{Dial: dialNode}, "changes")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,16 +163,16 @@ func TestPromotionOfARegionThatIsCutOff(t *testing.T) {
 		addLikes(east[0].daemon(), 1, 10)
 
 		// One copy falls behind, and the last likes reach only the primary.
-		for _, p := range east {
-			tc.proxy.set(p.name, west[0].name, linkFault{blocked: true})
+		for _, n := range east {
+			tc.proxy.set(n.name, west[0].name, linkFault{blocked: true})
 		}
-		for _, p := range west[1:] {
-			tc.proxy.set(p.name, west[0].name, linkFault{blocked: true})
+		for _, n := range west[1:] {
+			tc.proxy.set(n.name, west[0].name, linkFault{blocked: true})
 		}
 		addLikes(east[0].daemon(), 11, 20)
 		tc.setRegionLinks(linkFault{blocked: true})
-		for _, p := range west[1:] {
-			tc.proxy.set(p.name, west[0].name, linkFault{})
+		for _, n := range west[1:] {
+			tc.proxy.set(n.name, west[0].name, linkFault{})
 		}
 		addLikes(east[0].daemon(), 21, 30)
 		east[3].kill()
@@ -180,11 +180,11 @@ func TestPromotionOfARegionThatIsCutOff(t *testing.T) {
 		// Three operators run the command at once.
 		var epochs [3]string
 		var commands sync.WaitGroup
-		for i, p := range west {
+		for i, n := range west {
 			commands.Go(func() {
-				resp, err := tryPromote(t.Context(), p.daemon())
+				resp, err := tryPromote(t.Context(), n.daemon())
 				if err != nil {
-					t.Errorf("promote through node %s: %v", p.name, err)
+					t.Errorf("promote through node %s: %v", n.name, err)
 				}
 				epochs[i] = resp.GetEpoch()
 			})
@@ -196,8 +196,8 @@ func TestPromotionOfARegionThatIsCutOff(t *testing.T) {
 		addLikes(west[0].daemon(), 101, 105)
 
 		tc.connectRegions()
-		for _, p := range east[:3] {
-			if err := checkSuperseded(p.markDown().process); err != nil {
+		for _, n := range east[:3] {
+			if err := checkSuperseded(n.markDown().process); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -208,8 +208,8 @@ func TestPromotionOfARegionThatIsCutOff(t *testing.T) {
 		for user := 21; user <= 30; user++ {
 			want = append(want, slices.Repeat([]string{fmt.Sprint("user:", user)}, 3)...)
 		}
-		for _, p := range east {
-			got = append(got, lostLikes(t, p)...)
+		for _, n := range east {
+			got = append(got, lostLikes(t, n)...)
 		}
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
@@ -263,25 +263,25 @@ func startTwoOfFive(t *testing.T) (tc *testCluster, survivors []*clusterNode, lo
 	for _, i := range []int{0, 1, 2} {
 		lost = append(lost, tc.id(i))
 	}
-	for _, p := range tc.nodes[:3] {
-		p.kill()
+	for _, n := range tc.nodes[:3] {
+		n.kill()
 	}
 	return tc, tc.nodes[3:], lost
 }
 
-func awaitLog(t *testing.T, p *clusterNode, text string) {
+func awaitLog(t *testing.T, n *clusterNode, text string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !strings.Contains(p.daemon().stderr.String(), text); {
+	for deadline := time.Now().Add(time.Minute); !strings.Contains(n.daemon().stderr.String(), text); {
 		if time.Now().After(deadline) {
-			t.Fatalf("node %s has not logged %q", p.name, text)
+			t.Fatalf("node %s has not logged %q", n.name, text)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
-func beginPromotion(t *testing.T, p *clusterNode, lost []string) {
+func beginPromotion(t *testing.T, n *clusterNode, lost []string) {
 	t.Helper()
-	resp, err := p.daemon().cluster.PromoteRegion(testCtx(t), &pb.PromoteRegionRequest{Apply: true, Lost: lost})
+	resp, err := n.daemon().cluster.PromoteRegion(testCtx(t), &pb.PromoteRegionRequest{Apply: true, Lost: lost})
 	if err != nil || resp.GetState() != pb.PromoteRegionResponse_IN_PROGRESS {
 		t.Fatalf("got %v, %v; want a promotion in progress", resp, err)
 	}
@@ -341,7 +341,7 @@ func TestPromotionOfTwoNodesKeepsTwoCopies(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		tc := startRegions(t, 3)
 		west := tc.nodesIn("west")
-		id := func(p *clusterNode) string { return tc.id(slices.Index(tc.nodes, p)) }
+		id := func(n *clusterNode) string { return tc.id(slices.Index(tc.nodes, n)) }
 		ids := []string{id(west[0]), id(west[1]), id(west[2])}
 		addLikes(west[0].daemon(), 1, 5)
 

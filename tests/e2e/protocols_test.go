@@ -58,33 +58,33 @@ type protocolClient struct {
 
 const idsPerClient = 6
 
-func (v *protocolClient) id() uint64 { return v.number*1000 + uint64(v.rnd.Intn(idsPerClient)) + 1 }
+func (c *protocolClient) id() uint64 { return c.number*1000 + uint64(c.rnd.Intn(idsPerClient)) + 1 }
 
-func (v *protocolClient) name() counterName {
-	if v.rnd.Intn(2) == 0 {
-		return counterName{vertex: vertexName{"note", v.id()}, metric: pick(v.rnd, []string{"views", "shares"})}
+func (c *protocolClient) name() counterName {
+	if c.rnd.Intn(2) == 0 {
+		return counterName{vertex: vertexName{"note", c.id()}, metric: pick(c.rnd, []string{"views", "shares"})}
 	}
-	return counterName{key: fmt.Sprintf(pick(v.rnd, []string{"k%d", "a/b:%d", "ключ %d", "%d?x=1&y=%%"}), v.id())}
+	return counterName{key: fmt.Sprintf(pick(c.rnd, []string{"k%d", "a/b:%d", "ключ %d", "%d?x=1&y=%%"}), c.id())}
 }
 
 // isVisible reports whether neither end of an edge is hidden.
-func (v *protocolClient) isVisible(e edgeName) bool { return !v.hidden[e.src()] && !v.hidden[e.dst()] }
+func (c *protocolClient) isVisible(e edgeName) bool { return !c.hidden[e.src()] && !c.hidden[e.dst()] }
 
 // visible returns the state that reads should see, including derived counters.
-func (v *protocolClient) visible() graphState {
-	k := newGraphState()
-	k.counters = maps.Clone(v.all.counters)
-	for e, at := range v.all.edges {
-		if v.isVisible(e) {
-			k.edges[e] = at
+func (c *protocolClient) visible() graphState {
+	s := newGraphState()
+	s.counters = maps.Clone(c.all.counters)
+	for e, at := range c.all.edges {
+		if c.isVisible(e) {
+			s.edges[e] = at
 		}
 	}
-	for e := range k.edges {
-		if n := countOf(k.edges, "like", e.note); e.kind == "published" && n > 0 {
-			k.counters[likesReceived(e.user)] += int64(n)
+	for e := range s.edges {
+		if n := countOf(s.edges, "like", e.note); e.kind == "published" && n > 0 {
+			s.counters[likesReceived(e.user)] += int64(n)
 		}
 	}
-	return k
+	return s
 }
 
 // likesReceived returns the name of the derived counter that sums the likes of a user's notes.
@@ -102,16 +102,16 @@ func countOf(edges map[edgeName]int64, kind string, note uint64) (n uint64) {
 }
 
 // step runs and checks one random operation.
-func (v *protocolClient) step() error {
-	switch n := v.rnd.Intn(40); {
+func (c *protocolClient) step() error {
+	switch n := c.rnd.Intn(40); {
 	case n == 0:
-		return v.stepVertex(pick(v.rnd, []vertexOp{vertexDelete, vertexHide, vertexHide, vertexUnhide}),
-			vertexName{pick(v.rnd, []string{"user", "note"}), v.id()})
+		return c.stepVertex(pick(c.rnd, []vertexOp{vertexDelete, vertexHide, vertexHide, vertexUnhide}),
+			vertexName{pick(c.rnd, []string{"user", "note"}), c.id()})
 	case n < 20:
-		return v.stepCounter(v.name(), pick(v.rnd, v.counters))
+		return c.stepCounter(c.name(), pick(c.rnd, c.counters))
 	default:
-		return v.stepEdge(edgeName{pick(v.rnd, []string{"like", "like", "published"}), v.id(), v.id()},
-			pick(v.rnd, v.edges))
+		return c.stepEdge(edgeName{pick(c.rnd, []string{"like", "like", "published"}), c.id(), c.id()},
+			pick(c.rnd, c.edges))
 	}
 }
 
@@ -141,22 +141,22 @@ func (v *protocolClient) stepVertex(op vertexOp, x vertexName) error {
 	return nil
 }
 
-func (v *protocolClient) stepCounter(ref counterName, api counterAPI) error {
+func (c *protocolClient) stepCounter(ref counterName, api counterAPI) error {
 	var got, want any
 	var token string
 	var err error
-	sum, present := v.all.counters[ref]
-	v.touched[ref] = true
-	switch v.rnd.Intn(4) {
+	sum, present := c.all.counters[ref]
+	c.touched[ref] = true
+	switch c.rnd.Intn(4) {
 	case 0:
 		got, token, err = api.remove(ref)
 		want = present
-		delete(v.all.counters, ref)
+		delete(c.all.counters, ref)
 	case 1:
-		got, _, err = api.get(ref, v.tokens[ref.String()])
+		got, _, err = api.get(ref, c.tokens[ref.String()])
 		want = sum
 	default:
-		delta := pick(v.rnd, []int64{1, -1, 7, 1 << 53, math.MaxInt64, math.MinInt64 + 1})
+		delta := pick(c.rnd, []int64{1, -1, 7, 1 << 53, math.MaxInt64, math.MinInt64 + 1})
 		overflows := delta > 0 && sum > math.MaxInt64-delta
 		underflows := delta < 0 && sum < math.MinInt64-delta
 		if overflows || underflows {
@@ -166,34 +166,34 @@ func (v *protocolClient) stepCounter(ref counterName, api counterAPI) error {
 			return nil
 		}
 		got, token, err = api.incr(ref, delta)
-		v.all.counters[ref] = sum + delta
+		c.all.counters[ref] = sum + delta
 		want = sum + delta
 	}
-	return v.compare(api, ref.String(), got, want, token, err)
+	return c.compare(api, ref.String(), got, want, token, err)
 }
 
-func (v *protocolClient) stepEdge(e edgeName, api edgeAPI) error {
+func (c *protocolClient) stepEdge(e edgeName, api edgeAPI) error {
 	var got, want any
 	var token string
 	var err error
-	_, present := v.all.edges[e]
+	_, present := c.all.edges[e]
 	src, dst := e.src().String(), e.dst().String()
-	switch v.rnd.Intn(5) {
+	switch c.rnd.Intn(5) {
 	case 0:
 		got, token, err = api.deleteEdge(e.edge(0))
 		want = present // Hidden edges can be deleted too.
-		delete(v.all.edges, e)
+		delete(c.all.edges, e)
 	case 1:
-		got, err = api.hasEdge(e.edge(0), v.tokens[src])
-		want = present && v.isVisible(e)
+		got, err = api.hasEdge(e.edge(0), c.tokens[src])
+		want = present && c.isVisible(e)
 	case 2:
-		got, err = api.count(e.kind, e.note, v.tokens[dst])
-		want = countOf(v.visible().edges, e.kind, e.note)
+		got, err = api.count(e.kind, e.note, c.tokens[dst])
+		want = countOf(c.visible().edges, e.kind, e.note)
 	default:
-		at := 1_700_000_000_000_000 + int64(v.rnd.Intn(1e9))
+		at := 1_700_000_000_000_000 + int64(c.rnd.Intn(1e9))
 		got, token, err = api.addEdge(e.edge(at))
-		newFromHidden := v.hidden[e.src()] && !present
-		if v.hidden[e.dst()] || newFromHidden {
+		newFromHidden := c.hidden[e.src()] && !present
+		if c.hidden[e.dst()] || newFromHidden {
 			if status.Code(err) != codes.FailedPrecondition {
 				return fmt.Errorf("%T: %v: got %v, %w; want a rejection because a vertex is hidden", api, e, got, err)
 			}
@@ -201,48 +201,48 @@ func (v *protocolClient) stepEdge(e edgeName, api edgeAPI) error {
 		}
 		want = !present
 		if !present {
-			v.all.edges[e] = at
+			c.all.edges[e] = at
 		}
 	}
 	if token != "" {
-		v.tokens[dst] = token
+		c.tokens[dst] = token
 	}
-	return v.compare(api, src, got, want, token, err)
+	return c.compare(api, src, got, want, token, err)
 }
 
-func (v *protocolClient) compare(api any, what string, got, want any, token string, err error) error {
+func (c *protocolClient) compare(api any, what string, got, want any, token string, err error) error {
 	if err != nil || got != want {
 		return fmt.Errorf("%T: %s: %v, %w; want %v", api, what, got, err, want)
 	}
 	if token != "" {
-		v.tokens[what] = token
+		c.tokens[what] = token
 	}
 	return nil
 }
 
 // verifyAll reads all of the client's data over every protocol and compares it with the model.
-func (v *protocolClient) verifyAll() error {
-	want := v.visible()
+func (c *protocolClient) verifyAll() error {
+	want := c.visible()
 	for i := range uint64(idsPerClient) {
-		note := v.number*1000 + i + 1
+		note := c.number*1000 + i + 1
 		for _, kind := range []string{"like", "published"} {
 			of := maps.Clone(want.edges)
 			maps.DeleteFunc(of, func(e edgeName, _ int64) bool { return e.kind != kind || e.note != note })
-			for _, api := range v.edges {
+			for _, api := range c.edges {
 				edges, err := api.list(kind, note, "")
 				if got := timesOf(edges); err != nil || len(edges) != len(got) || !maps.Equal(got, of) {
 					return fmt.Errorf("%T: %s of note %d: %v, %w; want %v", api, kind, note, got, err, of)
 				}
 			}
 		}
-		if err := v.verifyLikesReceived(note, want.counters[likesReceived(note)]); err != nil {
+		if err := c.verifyLikesReceived(note, want.counters[likesReceived(note)]); err != nil {
 			return err
 		}
 	}
-	for ref := range v.touched {
+	for ref := range c.touched {
 		sum, present := want.counters[ref]
-		for _, api := range v.counters {
-			if got, exists, err := api.get(ref, v.tokens[ref.String()]); err != nil || got != sum || exists != present {
+		for _, api := range c.counters {
+			if got, exists, err := api.get(ref, c.tokens[ref.String()]); err != nil || got != sum || exists != present {
 				return fmt.Errorf("%T: %v: %d, %v, %w; want %d, %v", api, ref, got, exists, err, sum, present)
 			}
 		}
@@ -251,8 +251,8 @@ func (v *protocolClient) verifyAll() error {
 }
 
 // verifyLikesReceived waits until the user's likes_received counter, which is updated asynchronously, equals want.
-func (v *protocolClient) verifyLikesReceived(user uint64, want int64) error {
-	for _, api := range v.counters {
+func (c *protocolClient) verifyLikesReceived(user uint64, want int64) error {
+	for _, api := range c.counters {
 		got, _, err := api.get(likesReceived(user), "")
 		for start := time.Now(); err == nil && got != want &&
 			time.Since(start) < time.Minute; got, _, err = api.get(likesReceived(user), "") {
@@ -274,26 +274,26 @@ func timesOf(edges []*pb.Edge) map[edgeName]int64 {
 }
 
 // apply applies changes from a watch. A duplicate edge change is an error.
-func (k graphState) apply(m *pb.WatchResponse) error {
+func (s graphState) apply(m *pb.WatchResponse) error {
 	for _, c := range m.GetChanges() {
 		e := edgeName{
 			c.GetEdge().GetType(), pb.IntID(c.GetEdge().GetSrc().GetId()), pb.IntID(c.GetEdge().GetDst().GetId()),
 		}
-		_, present := k.edges[e]
+		_, present := s.edges[e]
 		switch kind := c.GetKind(); {
 		case kind == pb.ChangeKind_COUNTER_CHANGED:
 			ref := counterName{key: c.Counter.Key, metric: c.Counter.Metric}
 			if x := c.Counter.Vertex; x != nil {
 				ref.vertex = vertexName{x.Type, pb.IntID(x.Id)}
 			}
-			k.counters[ref] = c.Value
+			s.counters[ref] = c.Value
 			if c.Deleted {
-				delete(k.counters, ref)
+				delete(s.counters, ref)
 			}
 		case kind == pb.ChangeKind_EDGE_ADDED && !present:
-			k.edges[e] = c.Edge.Time
+			s.edges[e] = c.Edge.Time
 		case kind == pb.ChangeKind_EDGE_DELETED && present:
-			delete(k.edges, e)
+			delete(s.edges, e)
 		default:
 			return fmt.Errorf("unexpected %v of %v (exists = %v)", kind, e, present)
 		}
@@ -309,18 +309,18 @@ func checkReplay(
 	t *testing.T, api string, want graphState, replay func(context.Context, func(*pb.WatchResponse) error) error,
 ) {
 	t.Helper()
-	k := newGraphState()
+	s := newGraphState()
 	err := replay(testCtx(t), func(m *pb.WatchResponse) error {
-		if err := k.apply(m); err != nil {
+		if err := s.apply(m); err != nil {
 			return err
 		}
-		if len(m.GetChanges()) == 0 && reflect.DeepEqual(k, want) {
+		if len(m.GetChanges()) == 0 && reflect.DeepEqual(s, want) {
 			return errCaughtUp
 		}
 		return nil
 	})
 	if !errors.Is(err, errCaughtUp) {
-		t.Errorf("replay over %s ended with %v; got\n%v\nwant\n%v", api, err, k, want)
+		t.Errorf("replay over %s ended with %v; got\n%v\nwant\n%v", api, err, s, want)
 	}
 }
 
@@ -337,31 +337,31 @@ func TestAllProtocolsMatchModel(t *testing.T) {
 	var clients []*protocolClient
 	var all errgroup.Group
 	for i := range 4 {
-		v := &protocolClient{
+		c := &protocolClient{
 			number: uint64(i), rnd: rand.New(rand.NewSource(seed + int64(i))),
 			edges:    []edgeAPI{overGRPC, overJSON},
 			counters: []counterAPI{overGRPC, overJSON, respAPI{dialRESP(t, d.info["resp"])}},
 			all:      newGraphState(), hidden: map[vertexName]bool{}, touched: map[counterName]bool{},
 			tokens: map[string]string{},
 		}
-		clients = append(clients, v)
+		clients = append(clients, c)
 		all.Go(func() error {
 			for range steps {
-				if err := v.step(); err != nil {
+				if err := c.step(); err != nil {
 					return err
 				}
 			}
-			return v.verifyAll()
+			return c.verifyAll()
 		})
 	}
 	if err := all.Wait(); err != nil {
 		t.Fatal(err)
 	}
 	want := newGraphState()
-	for _, v := range clients {
-		k := v.visible()
-		maps.Copy(want.edges, k.edges)
-		maps.Copy(want.counters, k.counters)
+	for _, c := range clients {
+		s := c.visible()
+		maps.Copy(want.edges, s.edges)
+		maps.Copy(want.counters, s.counters)
 	}
 	likes := maps.Clone(want.edges)
 	maps.DeleteFunc(likes, func(e edgeName, _ int64) bool { return e.kind != "like" })

@@ -214,9 +214,9 @@ type ratingsRun struct {
 }
 
 func (r *ratingsRun) runningNodes() (nodes []*daemon) {
-	for _, p := range r.cluster.nodes {
-		if p.up {
-			nodes = append(nodes, p.daemon())
+	for _, n := range r.cluster.nodes {
+		if n.up {
+			nodes = append(nodes, n.daemon())
 		}
 	}
 	return nodes

@@ -100,8 +100,8 @@ func TestClusterGrowsAndShrinksUnderLoad(t *testing.T) {
 			}
 		}
 		tc.waitForReadReplicas(0)
-		for _, p := range tc.nodes[3:] {
-			isEmpty := func(a *pb.GetClusterResponse) bool { return p.member(a).GetReplicas() == 0 }
+		for _, node := range tc.nodes[3:] {
+			isEmpty := func(a *pb.GetClusterResponse) bool { return node.member(a).GetReplicas() == 0 }
 			tc.await("the data is deleted", isEmpty)
 		}
 		stopCallers()
@@ -110,12 +110,12 @@ func TestClusterGrowsAndShrinksUnderLoad(t *testing.T) {
 			startCaller(i, uint64(100+i))
 		}
 		for _, id := range ids {
-			p := tc.nodes[3]
+			node := tc.nodes[3]
 			if _, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: id}); err != nil {
 				t.Fatal(err)
 			}
-			p.markDown().wait()
-			tc.forget(p)
+			node.markDown().wait()
+			tc.forget(node)
 		}
 		stopCallers()
 		if got := len(tc.overview().GetShards()) - 1; got != 1 {

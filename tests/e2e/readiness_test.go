@@ -95,91 +95,91 @@ func newReadinessProbe(t *testing.T, p *process) *readinessProbe {
 }
 
 // poll checks health, readiness and one read, and returns the readiness.
-func (l *readinessProbe) poll(attempt int) readiness {
+func (p *readinessProbe) poll(attempt int) readiness {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	l.checkLiveness(ctx)
+	p.checkLiveness(ctx)
 	// Check health first. Replica states only improve, so the later /readyz cannot be worse.
-	h, err := l.health.Check(ctx, &healthpb.HealthCheckRequest{})
+	h, err := p.health.Check(ctx, &healthpb.HealthCheckRequest{})
 	serving := err == nil && h.GetStatus() == healthpb.HealthCheckResponse_SERVING
-	if serving && l.servingSince.IsZero() {
-		l.servingSince = time.Now()
+	if serving && p.servingSince.IsZero() {
+		p.servingSince = time.Now()
 	}
 	if !serving {
-		l.notServing++
+		p.notServing++
 	}
-	r := l.readyz(ctx)
+	r := p.readyz(ctx)
 	for _, s := range r.Shards {
-		l.states[s.State]++
+		p.states[s.State]++
 		if serving && s.State == "catching up" {
-			l.t.Errorf("the node is SERVING while shard %d is catching up", s.ID)
+			p.t.Errorf("the node is SERVING while shard %d is catching up", s.ID)
 		}
-		if s.State == "serving" && s.Applied < l.minApplied[s.ID] {
-			l.t.Errorf("shard %d is serving at index %d, want at least %d", s.ID, s.Applied, l.minApplied[s.ID])
+		if s.State == "serving" && s.Applied < p.minApplied[s.ID] {
+			p.t.Errorf("shard %d is serving at index %d, want at least %d", s.ID, s.Applied, p.minApplied[s.ID])
 		}
 	}
-	e := l.edges(uint64(attempt*7919) % l.n)
-	has, err := l.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})
+	e := p.edges(uint64(attempt*7919) % p.n)
+	has, err := p.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})
 	switch {
 	case err == nil && !has.GetExists():
-		l.t.Errorf("acknowledged edge %v was reported missing", e)
+		p.t.Errorf("acknowledged edge %v was reported missing", e)
 	case err == nil:
-		l.served++
+		p.served++
 	case serving || status.Code(err) != codes.Unavailable:
-		l.t.Errorf("serving %v: %v", serving, err)
+		p.t.Errorf("serving %v: %v", serving, err)
 	default:
-		l.rejected++
+		p.rejected++
 	}
 	return r
 }
 
 // checkLiveness verifies that /healthz succeeds regardless of readiness.
-func (l *readinessProbe) checkLiveness(ctx context.Context) {
-	if code, _ := l.get(ctx, "/healthz"); code != http.StatusOK {
-		l.t.Errorf("/healthz: %d", code)
+func (p *readinessProbe) checkLiveness(ctx context.Context) {
+	if code, _ := p.get(ctx, "/healthz"); code != http.StatusOK {
+		p.t.Errorf("/healthz: %d", code)
 	}
 }
 
-func (l *readinessProbe) readyz(ctx context.Context) (r readiness) {
-	code, body := l.get(ctx, "/readyz")
+func (p *readinessProbe) readyz(ctx context.Context) (r readiness) {
+	code, body := p.get(ctx, "/readyz")
 	if err := json.Unmarshal(body, &r); err != nil || r.Ready != (code == http.StatusOK) {
-		l.t.Errorf("/readyz: %d, %q, %v", code, body, err)
+		p.t.Errorf("/readyz: %d, %q, %v", code, body, err)
 	}
 	return r
 }
 
-func (l *readinessProbe) get(ctx context.Context, path string) (int, []byte) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+l.http+path, nil)
+func (p *readinessProbe) get(ctx context.Context, path string) (int, []byte) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.http+path, nil)
 	if err != nil {
-		l.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	resp, err := newHTTPClient().Do(req)
 	if err != nil {
-		l.t.Errorf("%s: %v", path, err)
+		p.t.Errorf("%s: %v", path, err)
 		return 0, nil
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
-		l.t.Errorf("%s: %v", path, err)
+		p.t.Errorf("%s: %v", path, err)
 	}
 	return resp.StatusCode, body
 }
 
 // pollUntil polls until the readiness satisfies wanted.
-func (l *readinessProbe) pollUntil(what string, wanted func(r readiness) bool) {
-	l.t.Helper()
+func (p *readinessProbe) pollUntil(what string, wanted func(r readiness) bool) {
+	p.t.Helper()
 	attempt := 0
-	poll.Within(4*time.Minute).UntilSuccess(l.t, what, func() error {
-		r := l.poll(attempt)
+	poll.Within(4*time.Minute).UntilSuccess(p.t, what, func() error {
+		r := p.poll(attempt)
 		attempt++
 		if !wanted(r) {
 			return fmt.Errorf("got readiness %+v", r)
 		}
 		return nil
 	})
-	l.t.Logf("%s: %d reads served, %d rejected, %d probes not serving; states %v",
-		what, l.served, l.rejected, l.notServing, l.states)
+	p.t.Logf("%s: %d reads served, %d rejected, %d probes not serving; states %v",
+		what, p.served, p.rejected, p.notServing, p.states)
 }
 
 // appliedIndexes returns the applied index of each shard's leader.
@@ -213,8 +213,8 @@ func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	edges := func(i uint64) *pb.Edge { return bigLike(i+1, i%50+1) }
 	tc.addAll(likes/2, edges)
 	const victim = 2
-	p := tc.nodes[victim]
-	p.kill()
+	n := tc.nodes[victim]
+	n.kill()
 	rest := tc.nodes[:victim]
 	all := tc.nodes
 	tc.nodes = rest
@@ -222,28 +222,28 @@ func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	minApplied := tc.appliedIndexes()
 	tc.nodes = all
 	for _, other := range rest { // Slow down the catch-up.
-		tc.proxy.set(other.name, p.name, linkFault{rate: int(250 * likes)})
+		tc.proxy.set(other.name, n.name, linkFault{rate: int(250 * likes)})
 	}
-	node := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...)
-	l := newReadinessProbe(t, node)
-	l.edges, l.n, l.minApplied = edges, likes, minApplied
-	l.pollUntil("a restart", func(r readiness) bool { return r.Ready })
-	if l.notServing == 0 || l.states["catching up"]+l.states["no leader"] == 0 {
+	node := launchWith(t, tc.proxy.env(n.name), testenv.StartArgs(n.dir, "--peer-addr", n.peer)...)
+	probe := newReadinessProbe(t, node)
+	probe.edges, probe.n, probe.minApplied = edges, likes, minApplied
+	probe.pollUntil("a restart", func(r readiness) bool { return r.Ready })
+	if probe.notServing == 0 || probe.states["catching up"]+probe.states["no leader"] == 0 {
 		t.Error("the probe never saw the node catching up")
 	}
 	tc.proxy.heal()
-	p.mu.Lock()
-	p.d, p.up = node.daemon(), true
-	p.mu.Unlock()
+	n.mu.Lock()
+	n.d, n.up = node.daemon(), true
+	n.mu.Unlock()
 	tc.waitForStable()
 
 	minApplied = tc.appliedIndexes()
 	name := "3"
 	joined := &clusterNode{cluster: tc, name: name, dir: t.TempDir() + "/data"}
 	node = launchWith(t, tc.proxy.env(name), testenv.StartArgs(joined.dir, "--join", tc.nodes[0].peer)...)
-	l = newReadinessProbe(t, node)
-	l.edges, l.n, l.minApplied = edges, likes, minApplied
-	l.pollUntil("a join", func(r readiness) bool {
+	probe = newReadinessProbe(t, node)
+	probe.edges, probe.n, probe.minApplied = edges, likes, minApplied
+	probe.pollUntil("a join", func(r readiness) bool {
 		serve := 0
 		for _, s := range r.Shards {
 			if s.State == "serving" {
@@ -260,7 +260,7 @@ func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 
 	// An otherwise healthy node is not ready while its shards have no leader.
 	tc.isolate(3)
-	l.waitForLeaderless()
+	probe.waitForLeaderless()
 	tc.proxy.heal()
 	tc.waitForStable()
 	tc.verifyConsistent()
@@ -268,13 +268,13 @@ func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 
 // waitForLeaderless waits until the node reports that it is not ready because a shard has no
 // leader.
-func (l *readinessProbe) waitForLeaderless() {
-	l.t.Helper()
+func (p *readinessProbe) waitForLeaderless() {
+	p.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-		l.checkLiveness(ctx)
-		r := l.readyz(ctx)
-		h, err := l.health.Check(ctx, &healthpb.HealthCheckRequest{})
+		p.checkLiveness(ctx)
+		r := p.readyz(ctx)
+		h, err := p.health.Check(ctx, &healthpb.HealthCheckRequest{})
 		cancel()
 		without := 0
 		for _, s := range r.Shards {
@@ -287,7 +287,7 @@ func (l *readinessProbe) waitForLeaderless() {
 			return
 		}
 		if time.Now().After(deadline) {
-			l.t.Fatalf("partitioned node: got %+v, %v, %v; want not ready", r, h, err)
+			p.t.Fatalf("partitioned node: got %+v, %v, %v; want not ready", r, h, err)
 		}
 	}
 }

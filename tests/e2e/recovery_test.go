@@ -19,8 +19,8 @@ import (
 const supersededText = "the cluster was recovered without this node"
 
 // recoverCommandOn runs `lianad recover` on a stopped node.
-func (p *clusterNode) recoverCommandOn(host node.Host, args ...string) (string, error) {
-	args = slices.Concat([]string{"recover"}, args, []string{"--data-dir", p.dir})
+func (n *clusterNode) recoverCommandOn(host node.Host, args ...string) (string, error) {
+	args = slices.Concat([]string{"recover"}, args, []string{"--data-dir", n.dir})
 
 	var stdout, stderr bytes.Buffer
 	if code := command.Run(host, args, &stdout, &stderr); code != exitOK {
@@ -29,15 +29,15 @@ func (p *clusterNode) recoverCommandOn(host node.Host, args ...string) (string, 
 	return stdout.String(), nil
 }
 
-func (p *clusterNode) relaunch() *process { return p.launch("--peer-addr", p.peer) }
+func (n *clusterNode) relaunch() *process { return n.launch("--peer-addr", n.peer) }
 
 // promoteStopped starts stopped nodes and promotes them. It declares all other storage nodes to be lost.
 func promoteStopped(ctx context.Context, survivors ...*clusterNode) (*pb.PromoteRegionResponse, error) {
 	// A node without a quorum prints no startup line, so it must keep its addresses.
 	var started []*daemon
-	for _, p := range survivors {
-		info := p.daemon().info
-		started = append(started, p.launch("--peer-addr", p.peer, "--grpc-addr", info["grpc"]).connect(info))
+	for _, node := range survivors {
+		info := node.daemon().info
+		started = append(started, node.launch("--peer-addr", node.peer, "--grpc-addr", info["grpc"]).connect(info))
 	}
 
 	var lost []string
@@ -45,7 +45,8 @@ func promoteStopped(ctx context.Context, survivors ...*clusterNode) (*pb.Promote
 		cluster, err := started[0].cluster.GetCluster(ctx, &pb.GetClusterRequest{})
 		lost = nil
 		for _, n := range cluster.GetNodes() {
-			survives := slices.ContainsFunc(survivors, func(p *clusterNode) bool { return p.peer == n.GetPeerAddr() })
+			isSame := func(node *clusterNode) bool { return node.peer == n.GetPeerAddr() }
+			survives := slices.ContainsFunc(survivors, isSame)
 			if survives && !n.GetReachable() {
 				return false
 			}
@@ -60,8 +61,8 @@ func promoteStopped(ctx context.Context, survivors ...*clusterNode) (*pb.Promote
 	if err != nil {
 		return nil, err
 	}
-	for i, p := range survivors {
-		p.waitForStart(started[i].process)
+	for i, node := range survivors {
+		node.waitForStart(started[i].process)
 	}
 	return resp, nil
 }
@@ -73,21 +74,21 @@ func TestSeparateRecoveriesDoNotMix(t *testing.T) {
 		tc := startThreeNodes(t)
 		tc.node(0).addLike(1, 1)
 		tc.waitForCatchUp()
-		for _, p := range tc.nodes {
-			p.stop()
+		for _, n := range tc.nodes {
+			n.stop()
 		}
 
 		halves := tc.nodes[:2]
 		tc.partition(0, 1)
 		var tokens []string
-		for i, p := range halves {
-			if resp, err := promoteStopped(t.Context(), p); !strings.HasPrefix(resp.GetEpoch(), "1-") {
+		for i, n := range halves {
+			if resp, err := promoteStopped(t.Context(), n); !strings.HasPrefix(resp.GetEpoch(), "1-") {
 				t.Fatalf("the promotion of node %d returned %v, %v; want epoch 1", i, resp, err)
 			}
 			for user := range uint64(i + 1) {
-				p.daemon().addLike(10+user, 1)
+				n.daemon().addLike(10+user, 1)
 			}
-			resp, err := p.daemon().graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 2)})
+			resp, err := n.daemon().graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 2)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,8 +97,8 @@ func TestSeparateRecoveriesDoNotMix(t *testing.T) {
 
 		tc.proxy.heal()
 		time.Sleep(30 * time.Second)
-		for i, p := range halves {
-			d := p.daemon()
+		for i, n := range halves {
+			d := n.daemon()
 			if got := d.countLikes(1); got != uint64(i+2) {
 				t.Errorf("node %d counts %d likes, want %d", i, got, i+2)
 			}
@@ -126,8 +127,8 @@ func TestPromotionOfStoppedNodesCanBeRepeated(t *testing.T) {
 		tc := startClusterWithReplication(t, 5, 5)
 		tc.node(0).addLike(1, 1)
 		tc.waitForCatchUp()
-		for _, p := range tc.nodes {
-			p.stop()
+		for _, n := range tc.nodes {
+			n.stop()
 		}
 		first, second, leftOut := tc.nodes[0], tc.nodes[1], tc.nodes[2]
 		done, err := promoteStopped(t.Context(), first, second)
@@ -143,9 +144,9 @@ func TestPromotionOfStoppedNodesCanBeRepeated(t *testing.T) {
 			tc.join()
 		}
 		tc.waitForStable()
-		for _, p := range []*clusterNode{first, second} {
-			if again := tc.promote(p); again.GetEpoch() != done.GetEpoch() {
-				t.Errorf("node %s is in epoch %s, want %s", p.name, again.GetEpoch(), done.GetEpoch())
+		for _, n := range []*clusterNode{first, second} {
+			if again := tc.promote(n); again.GetEpoch() != done.GetEpoch() {
+				t.Errorf("node %s is in epoch %s, want %s", n.name, again.GetEpoch(), done.GetEpoch())
 			}
 		}
 		tc.wantLikes(1, first, second)

@@ -41,99 +41,99 @@ func clusterNemeses() []redisNemesis {
 	return []redisNemesis{{"fail over", promoteRedisReplica}, {"lose a master", loseMaster}, {"reshard", reshard}}
 }
 
-func (w *redisFaultEnv) randomServer(rng *rand.Rand) *redistest.Server {
-	return w.servers[rng.Intn(len(w.servers))]
+func (env *redisFaultEnv) randomServer(rng *rand.Rand) *redistest.Server {
+	return env.servers[rng.Intn(len(env.servers))]
 }
 
 // setLinks sets the faults of both directions between the given nodes and servers. The fault proxy
 // knows a server by its address.
-func (w *redisFaultEnv) setLinks(servers []*redistest.Server, nodes []*clusterNode, requests, replies linkFault) {
+func (env *redisFaultEnv) setLinks(servers []*redistest.Server, nodes []*clusterNode, requests, replies linkFault) {
 	for _, s := range servers {
-		for _, p := range nodes {
-			w.nodes.proxy.set(p.name, s.Addr, requests)
-			w.nodes.proxy.set(s.Addr, p.name, replies)
+		for _, n := range nodes {
+			env.nodes.proxy.set(n.name, s.Addr, requests)
+			env.nodes.proxy.set(s.Addr, n.name, replies)
 		}
 	}
 }
 
 // killRedis kills a server and restarts it without data.
-func killRedis(w *redisFaultEnv, rng *rand.Rand) {
-	s := w.randomServer(rng)
+func killRedis(env *redisFaultEnv, rng *rand.Rand) {
+	s := env.randomServer(rng)
 	s.Kill()
 	sleepBetween(rng, 50, 600)
-	s.Start(w.nodes.t)
+	s.Start(env.nodes.t)
 }
 
-func pauseRedis(w *redisFaultEnv, rng *rand.Rand) {
-	s := w.randomServer(rng)
-	s.Pause(w.nodes.t)
+func pauseRedis(env *redisFaultEnv, rng *rand.Rand) {
+	s := env.randomServer(rng)
+	s.Pause(env.nodes.t)
 	sleepBetween(rng, 50, 1000)
-	s.Resume(w.nodes.t)
+	s.Resume(env.nodes.t)
 }
 
 // partitionRedis partitions a server from all nodes. Their commands arrive after the partition
 // heals.
-func partitionRedis(w *redisFaultEnv, rng *rand.Rand) {
-	s := w.randomServer(rng)
-	w.setLinks([]*redistest.Server{s}, w.nodes.nodes, linkFault{blocked: true}, linkFault{blocked: true})
+func partitionRedis(env *redisFaultEnv, rng *rand.Rand) {
+	s := env.randomServer(rng)
+	env.setLinks([]*redistest.Server{s}, env.nodes.nodes, linkFault{blocked: true}, linkFault{blocked: true})
 	sleepBetween(rng, 100, 1200)
-	w.nodes.proxy.heal()
+	env.nodes.proxy.heal()
 }
 
 // partitionNodeFromRedis partitions one node from all Redis servers, so that either a gateway
 // cannot read from the cache or a storage node cannot push changes to it.
-func partitionNodeFromRedis(w *redisFaultEnv, rng *rand.Rand) {
-	w.setLinks(w.servers, []*clusterNode{w.nodes.nodes[rng.Intn(len(w.nodes.nodes))]}, linkFault{blocked: true},
+func partitionNodeFromRedis(env *redisFaultEnv, rng *rand.Rand) {
+	env.setLinks(env.servers, []*clusterNode{env.nodes.nodes[rng.Intn(len(env.nodes.nodes))]}, linkFault{blocked: true},
 		linkFault{blocked: true})
 	sleepBetween(rng, 100, 1500)
-	w.nodes.proxy.heal()
+	env.nodes.proxy.heal()
 }
 
 // delayReplies lets commands execute but holds back their replies until the clients have timed out.
-func delayReplies(w *redisFaultEnv, rng *rand.Rand) {
-	w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{blocked: true})
+func delayReplies(env *redisFaultEnv, rng *rand.Rand) {
+	env.setLinks(env.servers, env.nodes.nodes, linkFault{}, linkFault{blocked: true})
 	sleepBetween(rng, 100, 1000)
-	w.nodes.proxy.heal()
+	env.nodes.proxy.heal()
 }
 
 // dropReplies repeatedly lets commands execute and then breaks the connection before the reply.
-func dropReplies(w *redisFaultEnv, rng *rand.Rand) {
+func dropReplies(env *redisFaultEnv, rng *rand.Rand) {
 	for range 5 + rng.Intn(15) {
-		w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{dropped: true})
+		env.setLinks(env.servers, env.nodes.nodes, linkFault{}, linkFault{dropped: true})
 		sleepBetween(rng, 1, 30)
-		w.nodes.proxy.heal()
+		env.nodes.proxy.heal()
 		sleepBetween(rng, 20, 150)
 	}
 }
 
 // slowRedis delays replies by up to 50 ms.
-func slowRedis(w *redisFaultEnv, rng *rand.Rand) {
+func slowRedis(env *redisFaultEnv, rng *rand.Rand) {
 	for range 5 {
-		w.setLinks(w.servers, w.nodes.nodes, linkFault{},
+		env.setLinks(env.servers, env.nodes.nodes, linkFault{},
 			linkFault{delay: time.Duration(rng.Intn(50)) * time.Millisecond})
 		sleepBetween(rng, 50, 400)
 	}
-	w.nodes.proxy.heal()
+	env.nodes.proxy.heal()
 }
 
 // flushRedis deletes all keys of random servers.
-func flushRedis(w *redisFaultEnv, rng *rand.Rand) {
+func flushRedis(env *redisFaultEnv, rng *rand.Rand) {
 	for range 1 + rng.Intn(4) {
-		tryRedisCommand(w.randomServer(rng), "flushall")
+		tryRedisCommand(env.randomServer(rng), "flushall")
 		sleepBetween(rng, 10, 300)
 	}
 }
 
-func flushScripts(w *redisFaultEnv, rng *rand.Rand) {
-	for _, s := range w.servers {
+func flushScripts(env *redisFaultEnv, rng *rand.Rand) {
+	for _, s := range env.servers {
 		tryRedisCommand(s, "script", "flush")
 		sleepBetween(rng, 1, 50)
 	}
 }
 
 // forceEvictions makes a server evict random keys, including those that record each slot's log position.
-func forceEvictions(w *redisFaultEnv, rng *rand.Rand) {
-	s := w.randomServer(rng)
+func forceEvictions(env *redisFaultEnv, rng *rand.Rand) {
+	s := env.randomServer(rng)
 	tryRedisCommand(s, "config", "set", "maxmemory-policy", "allkeys-random")
 	for range 10 { // The cache refills between rounds.
 		if used := redisMemory(s); used > 0 {
@@ -169,8 +169,8 @@ func redisMemory(s *redistest.Server) (n int) {
 }
 
 // roles groups the reachable servers by the role that they report.
-func (w *redisFaultEnv) roles() (masters, replicas []*redistest.Server) {
-	for _, s := range w.servers {
+func (env *redisFaultEnv) roles() (masters, replicas []*redistest.Server) {
+	for _, s := range env.servers {
 		c := s.NewClient()
 		switch role, err := c.Do(context.Background(), "role").Slice(); {
 		case err != nil || len(role) == 0:
@@ -185,8 +185,8 @@ func (w *redisFaultEnv) roles() (masters, replicas []*redistest.Server) {
 }
 
 // promoteRedisReplica triggers a failover, with or without the master's cooperation.
-func promoteRedisReplica(w *redisFaultEnv, rng *rand.Rand) {
-	_, replicas := w.roles()
+func promoteRedisReplica(env *redisFaultEnv, rng *rand.Rand) {
+	_, replicas := env.roles()
 	if len(replicas) == 0 {
 		return
 	}
@@ -198,36 +198,36 @@ func promoteRedisReplica(w *redisFaultEnv, rng *rand.Rand) {
 
 // loseMaster kills or pauses a master until its replica takes over, which loses unreplicated
 // writes. A paused master briefly still acts as master when it resumes.
-func loseMaster(w *redisFaultEnv, rng *rand.Rand) {
-	masters, _ := w.roles()
+func loseMaster(env *redisFaultEnv, rng *rand.Rand) {
+	masters, _ := env.roles()
 	if len(masters) == 0 {
 		return
 	}
 	s := masters[rng.Intn(len(masters))]
 	if rng.Intn(2) == 0 {
-		s.Pause(w.nodes.t)
+		s.Pause(env.nodes.t)
 		sleepBetween(rng, 2500, 4000)
-		s.Resume(w.nodes.t)
+		s.Resume(env.nodes.t)
 		return
 	}
 	s.Kill()
 	sleepBetween(rng, 2500, 4000)
-	s.Start(w.nodes.t)
+	s.Start(env.nodes.t)
 }
 
 // reshard moves hash slots from one master to another. The failover of an earlier fault can complete
 // at any time and makes redis-cli give up, so reshard repairs the cluster and tries again.
-func reshard(w *redisFaultEnv, rng *rand.Rand) {
+func reshard(env *redisFaultEnv, rng *rand.Rand) {
 	slots := fmt.Sprint(100 + rng.Intn(300))
-	poll.Until(w.cluster.t, "redis-cli has moved the slots", func() bool {
-		w.cluster.waitForSlotAgreement()
-		masters, _ := w.roles()
+	poll.Until(env.cluster.t, "redis-cli has moved the slots", func() bool {
+		env.cluster.waitForSlotAgreement()
+		masters, _ := env.roles()
 		order := rng.Perm(len(masters))
-		from, to := redisNodeID(w.cluster.t, masters[order[0]]), redisNodeID(w.cluster.t, masters[order[1]])
+		from, to := redisNodeID(env.cluster.t, masters[order[0]]), redisNodeID(env.cluster.t, masters[order[1]])
 		out, err := clusterCLI("reshard", masters[0].Addr, "--cluster-from", from, "--cluster-to", to,
 			"--cluster-slots", slots)
 		if err != nil {
-			w.cluster.t.Logf("redis-cli --cluster reshard: %v: %s", err, out[max(0, len(out)-200):])
+			env.cluster.t.Logf("redis-cli --cluster reshard: %v: %s", err, out[max(0, len(out)-200):])
 		}
 		return err == nil
 	})
@@ -246,8 +246,8 @@ func redisNodeID(t *testing.T, s *redistest.Server) string {
 }
 
 // everyMaster calls do with a client of each master.
-func (w *redisFaultEnv) everyMaster(do func(*redis.Client)) {
-	masters, _ := w.roles()
+func (env *redisFaultEnv) everyMaster(do func(*redis.Client)) {
+	masters, _ := env.roles()
 	for _, s := range masters {
 		c := s.NewClient()
 		do(c)

@@ -121,13 +121,14 @@ func TestReadsStayInTheirRegion(t *testing.T) {
 
 		for range 4 { // The shards are idle.
 			time.Sleep(730 * time.Millisecond)
-			for i, p := range tc.nodes {
+			for i, node := range tc.nodes {
 				for _, c := range []*pb.Consistency{nil, {Token: token}} {
-					if err := p.daemon().checkAllReads(c); err != nil {
+					if err := node.daemon().checkAllReads(c); err != nil {
 						t.Fatalf("node %d: %v", i, err)
 					}
 				}
-				if _, err := p.daemon().graph.GetRanking(testCtx(t), &pb.GetRankingRequest{Name: "hot"}); err != nil {
+				_, err := node.daemon().graph.GetRanking(testCtx(t), &pb.GetRankingRequest{Name: "hot"})
+				if err != nil {
 					t.Fatalf("node %d: %v", i, err)
 				}
 			}
@@ -144,8 +145,8 @@ func TestReadsStayInTheirRegion(t *testing.T) {
 			}
 		}
 
-		for i, p := range tc.nodes {
-			if n := p.daemon().crossRegionReads(); n != 0 {
+		for i, node := range tc.nodes {
+			if n := node.daemon().crossRegionReads(); n != 0 {
 				t.Errorf("node %d has sent %d reads to the other region", i, n)
 			}
 		}
@@ -201,17 +202,17 @@ func TestStandbyServesReadsWithoutThePrimary(t *testing.T) {
 		// wantReads checks the result of reads on each node. They must not wait for the primary region.
 		wantReads := func(c *pb.Consistency, wantErr string) {
 			t.Helper()
-			for _, p := range standby {
+			for _, n := range standby {
 				start := time.Now()
-				err := p.daemon().checkAllReads(c)
+				err := n.daemon().checkAllReads(c)
 				if (err == nil) != (wantErr == "") || !strings.Contains(fmt.Sprint(err), wantErr) {
-					t.Errorf("node %s, %v: got %v, want the error %q", p.name, c, err, wantErr)
+					t.Errorf("node %s, %v: got %v, want the error %q", n.name, c, err, wantErr)
 				}
 				if took := time.Since(start); took > 2*regionDelay {
-					t.Errorf("node %s, %v: the reads took %v", p.name, c, took)
+					t.Errorf("node %s, %v: the reads took %v", n.name, c, took)
 				}
-				if ready := p.daemon().get("/readyz"); !strings.Contains(ready, `"ready":true`) {
-					t.Errorf("node %s: /readyz returned %s", p.name, ready)
+				if ready := n.daemon().get("/readyz"); !strings.Contains(ready, `"ready":true`) {
+					t.Errorf("node %s: /readyz returned %s", n.name, ready)
 				}
 			}
 		}
@@ -239,15 +240,15 @@ func TestStandbyServesReadsWithoutThePrimary(t *testing.T) {
 		wantRESP(t, conn, "GET lasting", "TRYAGAIN")
 
 		// After a crash, the copies have all their data, but their age is unknown.
-		for _, p := range standby[:4] {
-			p.kill()
+		for _, n := range standby[:4] {
+			n.kill()
 		}
 		var launched []*process
-		for _, p := range standby[:4] {
-			launched = append(launched, p.launch("--peer-addr", p.peer))
+		for _, n := range standby[:4] {
+			launched = append(launched, n.launch("--peer-addr", n.peer))
 		}
-		for i, p := range standby[:4] {
-			p.waitForStart(launched[i])
+		for i, n := range standby[:4] {
+			n.waitForStart(launched[i])
 		}
 		time.Sleep(10 * time.Second)
 		wantReads(&pb.Consistency{Token: token}, refused)

@@ -148,9 +148,9 @@ func TestVotersStayInThePrimaryRegion(t *testing.T) {
 func TestRunningClusterGetsAStandby(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		tc := startThreeNodes(t)
-		for i, p := range tc.nodes {
-			p.kill()
-			p.args = []string{"--region", "east"}
+		for i, node := range tc.nodes {
+			node.kill()
+			node.args = []string{"--region", "east"}
 			tc.restart(i)
 		}
 		tc.await("all nodes have a region", func(a *pb.GetClusterResponse) bool {

@@ -40,12 +40,12 @@ func (s *systemRun) checkRemoteReads() error {
 	d, nodes := s.gateway.daemon(), s.storageNodes()
 	merged, won := d.readCount("merged"), d.readCount("hedges_won")
 	for round := range 10 * len(nodes) {
-		for i, p := range nodes {
+		for i, n := range nodes {
 			link := linkFault{delay: time.Millisecond}
 			if i == round%len(nodes) {
 				link.delay = 300 * time.Millisecond
 			}
-			s.cluster.proxy.set(p.name, s.gateway.name, link)
+			s.cluster.proxy.set(n.name, s.gateway.name, link)
 		}
 		var sessions sync.WaitGroup
 		for i := range 12 {

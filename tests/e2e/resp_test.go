@@ -145,7 +145,9 @@ const r = new Redis(Number(process.argv[1]));
 })().catch(e => { console.error(e); process.exit(1); });`
 
 // An overflowing increment fails and leaves the value unchanged.
-func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) { simulate(t, testOverflowIsRejectedOverRESPAndGRPC) }
+func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
+	simulate(t, testOverflowIsRejectedOverRESPAndGRPC)
+}
 
 func testOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
 	d := startDaemon(t, filepath.Join(t.TempDir(), "data"))

@@ -26,88 +26,88 @@ type scalingWorkload struct {
 	attempted atomic.Int64
 }
 
-func (c *scalingWorkload) addGateway(d *daemon) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.gateways = append(c.gateways, d)
+func (w *scalingWorkload) addGateway(d *daemon) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.gateways = append(w.gateways, d)
 }
 
-func (c *scalingWorkload) pickGateways(r *rand.Rand) []*daemon {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return []*daemon{c.gateways[r.Intn(len(c.gateways))], c.gateways[r.Intn(len(c.gateways))]}
+func (w *scalingWorkload) pickGateways(r *rand.Rand) []*daemon {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return []*daemon{w.gateways[r.Intn(len(w.gateways))], w.gateways[r.Intn(len(w.gateways))]}
 }
 
-func (c *scalingWorkload) running() bool {
+func (w *scalingWorkload) running() bool {
 	select {
-	case <-c.stop:
+	case <-w.stop:
 		return false
 	default:
-		return !c.t.Failed()
+		return !w.t.Failed()
 	}
 }
 
 // start runs the workload in the background until stopAndWait.
-func (c *scalingWorkload) start(seed int64) {
-	c.stop = make(chan struct{})
+func (w *scalingWorkload) start(seed int64) {
+	w.stop = make(chan struct{})
 	for i := range 3 {
-		c.done.Go(func() {
-			r, s := rand.New(rand.NewSource(seed+int64(i))), &clientSession{t: c.t, base: uint64(i+1) * 1000}
-			for c.running() {
-				runWorkloadFor(c.t, c.pickGateways(r), r, s, 50*time.Millisecond)
-				c.reads.Add(1)
+		w.done.Go(func() {
+			r, s := rand.New(rand.NewSource(seed+int64(i))), &clientSession{t: w.t, base: uint64(i+1) * 1000}
+			for w.running() {
+				runWorkloadFor(w.t, w.pickGateways(r), r, s, 50*time.Millisecond)
+				w.reads.Add(1)
 			}
 		})
 	}
-	c.done.Go(func() { c.incrementLoop(rand.New(rand.NewSource(seed + 10))) })
-	c.done.Go(func() { c.readLoop(rand.New(rand.NewSource(seed + 11))) })
+	w.done.Go(func() { w.incrementLoop(rand.New(rand.NewSource(seed + 10))) })
+	w.done.Go(func() { w.readLoop(rand.New(rand.NewSource(seed + 11))) })
 }
 
-func (c *scalingWorkload) stopAndWait() {
-	c.t.Helper()
-	close(c.stop)
-	c.done.Wait()
-	if c.t.Failed() {
-		c.t.FailNow()
+func (w *scalingWorkload) stopAndWait() {
+	w.t.Helper()
+	close(w.stop)
+	w.done.Wait()
+	if w.t.Failed() {
+		w.t.FailNow()
 	}
 }
 
 func sharedCounter() *pb.CounterRef { return &pb.CounterRef{Vertex: note(1), Metric: "shares"} }
 
-func (c *scalingWorkload) incrementLoop(r *rand.Rand) {
-	for c.running() {
-		c.attempted.Add(1)
-		if _, err := c.pickGateways(r)[0].counters.IncrBy(testCtx(c.t),
+func (w *scalingWorkload) incrementLoop(r *rand.Rand) {
+	for w.running() {
+		w.attempted.Add(1)
+		if _, err := w.pickGateways(r)[0].counters.IncrBy(testCtx(w.t),
 			&pb.IncrByRequest{Increment: &pb.Increment{Counter: sharedCounter(), Delta: 1}}); err != nil {
-			c.t.Errorf("increment: %v", err)
+			w.t.Errorf("increment: %v", err)
 			return
 		}
-		c.mu.Lock()
-		c.ackTimes = append(c.ackTimes, time.Now())
-		c.mu.Unlock()
+		w.mu.Lock()
+		w.ackTimes = append(w.ackTimes, time.Now())
+		w.mu.Unlock()
 		time.Sleep(time.Duration(r.Intn(20)) * time.Millisecond) // Limit the write rate.
 	}
 }
 
 // readLoop reads the counter without a token. The value must be at most a second old and must not
 // exceed the attempted increments.
-func (c *scalingWorkload) readLoop(r *rand.Rand) {
-	for c.running() {
+func (w *scalingWorkload) readLoop(r *rand.Rand) {
+	for w.running() {
 		sentAt, lowerBound := time.Now(), int64(0)
-		c.mu.Lock()
-		for i, at := range c.ackTimes {
+		w.mu.Lock()
+		for i, at := range w.ackTimes {
 			if sentAt.Sub(at) > time.Second {
 				lowerBound = int64(i + 1)
 			}
 		}
-		c.mu.Unlock()
-		resp, err := c.pickGateways(r)[0].counters.Get(testCtx(c.t), &pb.GetCounterRequest{Counter: sharedCounter()})
+		w.mu.Unlock()
+		resp, err := w.pickGateways(r)[0].counters.Get(testCtx(w.t), &pb.GetCounterRequest{Counter: sharedCounter()})
 		if err != nil {
-			c.t.Errorf("read: %v", err)
+			w.t.Errorf("read: %v", err)
 			return
 		}
-		if got := resp.GetCounters()[0].GetValue(); got < lowerBound || got > c.attempted.Load() {
-			c.t.Errorf("got counter %d, want %d to %d", got, lowerBound, c.attempted.Load())
+		if got := resp.GetCounters()[0].GetValue(); got < lowerBound || got > w.attempted.Load() {
+			w.t.Errorf("got counter %d, want %d to %d", got, lowerBound, w.attempted.Load())
 		}
 	}
 }
@@ -118,20 +118,20 @@ func TestTiersScaleIndependently(t *testing.T) {
 	rc := startRedisCluster(t)
 	tc := startClusterWithReplication(t, 1, 1, "--redis", rc.addrs())
 	join := func(role string) *daemon { return tc.addNode("--join", tc.nodes[0].peer, "--roles", role).daemon() }
-	c := &scalingWorkload{t: t, gateways: []*daemon{join("gateway"), join("gateway")}}
-	c.start(time.Now().UnixNano())
+	w := &scalingWorkload{t: t, gateways: []*daemon{join("gateway"), join("gateway")}}
+	w.start(time.Now().UnixNano())
 	waitForTraffic := func(what string) {
 		t.Helper()
-		reads, hits := c.reads.Load(), rc.hits()
+		reads, hits := w.reads.Load(), rc.hits()
 		poll.Until(t, "Redis hits "+what, func() bool {
 			if t.Failed() {
 				return true
 			}
-			return c.reads.Load() > reads+40 && rc.hits() > hits+500
+			return w.reads.Load() > reads+40 && rc.hits() > hits+500
 		})
 	}
 	waitForTraffic("at the beginning")
-	c.addGateway(join("gateway"))
+	w.addGateway(join("gateway"))
 	waitForTraffic("with one more gateway")
 	rc.grow()
 	waitForTraffic("after adding a Redis server")
@@ -140,8 +140,8 @@ func TestTiersScaleIndependently(t *testing.T) {
 	join("storage")
 	waitForTraffic("after adding a storage node")
 	tc.waitForStable()
-	c.stopAndWait()
-	stats, err := c.gateways[0].cache.GetCacheStats(testCtx(t), &pb.GetCacheStatsRequest{})
+	w.stopAndWait()
+	stats, err := w.gateways[0].cache.GetCacheStats(testCtx(t), &pb.GetCacheStatsRequest{})
 	if err != nil || len(stats.GetUnreachableNodes()) > 0 {
 		t.Fatalf("%v, %v", stats, err)
 	}

@@ -16,24 +16,24 @@ import (
 // overwriteListEverywhere gives all replicas the same damage, and restarts the nodes. A nil value deletes the list.
 func (tc *testCluster) overwriteListEverywhere(v graph.Vertex, dir graph.Direction, with []byte) {
 	tc.t.Helper()
-	tc.damageEverywhere(func(p *clusterNode) int { return p.overwriteStoredList(v, dir, with) })
+	tc.damageEverywhere(func(n *clusterNode) int { return n.overwriteStoredList(v, dir, with) })
 }
 
 // damageEverywhere stops the nodes, calls damage with each, and restarts them. damage returns the rows that it saw.
 func (tc *testCluster) damageEverywhere(damage func(*clusterNode) int) {
 	tc.t.Helper()
-	for _, p := range tc.nodes {
-		p.stop()
+	for _, n := range tc.nodes {
+		n.stop()
 	}
 
 	rows := 0
 	var launched []*process
-	for _, p := range tc.nodes {
-		rows += damage(p)
-		launched = append(launched, p.launch("--peer-addr", p.peer))
+	for _, n := range tc.nodes {
+		rows += damage(n)
+		launched = append(launched, n.launch("--peer-addr", n.peer))
 	}
-	for i, p := range tc.nodes {
-		p.waitForStart(launched[i])
+	for i, n := range tc.nodes {
+		n.waitForStart(launched[i])
 	}
 
 	if rows == 0 {
@@ -203,10 +203,10 @@ func TestRebuiltReplicaAgreesAfterASkippedChange(t *testing.T) {
 }
 
 // deleteOnePage deletes a page from the middle of each tree of a note's incoming likes.
-func deleteOnePage(p *clusterNode, noteID uint64) int {
+func deleteOnePage(n *clusterNode, noteID uint64) int {
 	const orderOffset = 16 // The key of a page has its tree after the key of the head.
 	pages := map[byte]int{}
-	return p.editStoredList(graph.Vertex{Type: 2, ID: noteID}, graph.In, func(b kv.Batch, key []byte) error {
+	return n.editStoredList(graph.Vertex{Type: 2, ID: noteID}, graph.In, func(b kv.Batch, key []byte) error {
 		if len(key) == orderOffset {
 			return nil
 		}
@@ -236,7 +236,7 @@ func TestJobWaitsAtAPageThatAllReplicasLack(t *testing.T) {
 					tc.node(0).addLikes(1, first, 1000)
 				}
 				tc.verifyConsistent()
-				tc.damageEverywhere(func(p *clusterNode) int { return deleteOnePage(p, 1) })
+				tc.damageEverywhere(func(n *clusterNode) int { return deleteOnePage(n, 1) })
 				tc.waitForStable()
 
 				slowPoll.UntilSuccess(t, "the job starts", func() error { return start(testCtx(t), tc.node(0)) })

@@ -19,10 +19,10 @@ func (tc *testCluster) split(shard, at uint32) *pb.SplitShardResponse {
 	var last *pb.SplitShardResponse
 	var err error
 	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
-		for _, p := range tc.nodes {
-			p.mu.Lock()
-			d, up := p.d, p.up
-			p.mu.Unlock()
+		for _, n := range tc.nodes {
+			n.mu.Lock()
+			d, up := n.d, n.up
+			n.mu.Unlock()
 			if !up {
 				continue
 			}
@@ -69,9 +69,9 @@ func testShardsAreSplitUnderLoad(t *testing.T) {
 		wg.Go(func() { writers[i].run(t, tc, r, stop) })
 	}
 	awaitWrites := func() {
-		for _, l := range writers {
-			before := l.done.Load()
-			poll.Until(t, "more acknowledged writes", func() bool { return l.done.Load() >= before+3 })
+		for _, w := range writers {
+			before := w.done.Load()
+			poll.Until(t, "more acknowledged writes", func() bool { return w.done.Load() >= before+3 })
 		}
 	}
 	awaitWrites()
@@ -112,8 +112,8 @@ func testShardsAreSplitUnderLoad(t *testing.T) {
 }
 
 // kill sends SIGKILL and waits for the process to exit.
-func (p *clusterNode) kill() {
-	d := p.markDown()
+func (n *clusterNode) kill() {
+	d := n.markDown()
 	d.signal(syscall.SIGKILL)
 	d.wait()
 }

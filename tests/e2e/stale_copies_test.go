@@ -40,8 +40,8 @@ func TestNewReplicaDoesNotServeHistory(t *testing.T) {
 		}
 
 		// The links to the joining node are slow, so that the voters can be killed while it replays the log.
-		for _, p := range voters {
-			tc.proxy.set(p.name, fmt.Sprint(len(tc.nodes)), linkFault{delay: 200 * time.Millisecond})
+		for _, n := range voters {
+			tc.proxy.set(n.name, fmt.Sprint(len(tc.nodes)), linkFault{delay: 200 * time.Millisecond})
 		}
 		joiner := tc.join()
 		applied := func() (index int) {
@@ -51,8 +51,8 @@ func TestNewReplicaDoesNotServeHistory(t *testing.T) {
 		}
 		slowPoll.Until(t, "the new replica has some likes", func() bool { return applied() > likes/4 })
 
-		for _, p := range voters {
-			p.kill()
+		for _, n := range voters {
+			n.kill()
 		}
 
 		wantRefusal := func(when string) {

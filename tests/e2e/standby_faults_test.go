@@ -26,8 +26,8 @@ func standbyFaults() []standbyFault {
 	onLinks := func(f linkFault) func(*testCluster) { return func(tc *testCluster) { tc.setRegionLinks(f) } }
 	onNodes := func(do func(tc *testCluster, i int)) func(*testCluster) {
 		return func(tc *testCluster) {
-			for i, p := range tc.nodes {
-				if p.region() == "west" {
+			for i, n := range tc.nodes {
+				if n.region() == "west" {
 					do(tc, i)
 				}
 			}

@@ -85,8 +85,8 @@ func TestStandbyHealth(t *testing.T) {
 			problemMetric("primary_unreachable", 1), problemMetric("no_quorum", 0))
 
 		// After a restart, nobody in the region knows when it last was current.
-		for _, p := range tc.nodesIn("west") {
-			p.kill()
+		for _, node := range tc.nodesIn("west") {
+			node.kill()
 		}
 		launched := tc.nodes[3].launch("--peer-addr", tc.nodes[3].peer)
 		time.Sleep(5 * time.Second)

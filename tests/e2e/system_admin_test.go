@@ -303,7 +303,7 @@ func (s *systemRun) warmAndDropCache(rng *rand.Rand) error {
 }
 
 func (s *systemRun) storageNodes() []*clusterNode {
-	return slices.DeleteFunc(slices.Clone(s.cluster.nodes), func(p *clusterNode) bool { return p == s.gateway })
+	return slices.DeleteFunc(slices.Clone(s.cluster.nodes), func(n *clusterNode) bool { return n == s.gateway })
 }
 
 func (s *systemRun) joinGateway(*rand.Rand) error {
@@ -331,10 +331,10 @@ func (s *systemRun) rebalance(rng *rand.Rand) error {
 }
 
 // member returns the node's entry in a cluster overview, or nil.
-func (p *clusterNode) member(cluster *pb.GetClusterResponse) *pb.ClusterNode {
-	for _, n := range slices.Backward(cluster.GetNodes()) {
-		if n.GetPeerAddr() == p.daemon().info["peer"] {
-			return n
+func (n *clusterNode) member(cluster *pb.GetClusterResponse) *pb.ClusterNode {
+	for _, member := range slices.Backward(cluster.GetNodes()) {
+		if member.GetPeerAddr() == n.daemon().info["peer"] {
+			return member
 		}
 	}
 	return nil
@@ -354,18 +354,19 @@ func (s *systemRun) drain(rng *rand.Rand) error {
 
 // endDrain waits until the node is empty, and then removes or reactivates it.
 func (s *systemRun) endDrain(rng *rand.Rand) error {
-	p, remove := s.draining, rng.Intn(3) > 0
+	node, remove := s.draining, rng.Intn(3) > 0
 	err := s.awaitCluster(rng, "drained", func(cluster *pb.GetClusterResponse) bool {
-		return clustertest.IsStable(cluster) && p.member(cluster).GetReplicas()+p.member(cluster).GetReadReplicas() == 0
+		member := node.member(cluster)
+		return clustertest.IsStable(cluster) && member.GetReplicas()+member.GetReadReplicas() == 0
 	})
 	if err != nil {
 		return err
 	}
 	if remove {
-		p.markDown()
+		node.markDown()
 	}
 	err = s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) (err error) {
-		n := p.member(cluster)
+		n := node.member(cluster)
 		if !remove {
 			_, err = d.cluster.ActivateNode(ctx, &pb.ActivateNodeRequest{Node: n.GetId()})
 		} else if n != nil && n.GetState() != "removed" {
@@ -374,8 +375,8 @@ func (s *systemRun) endDrain(rng *rand.Rand) error {
 		return err
 	})
 	if err == nil && remove {
-		p.daemon().wait() // A removed node exits.
-		s.cluster.forget(p)
+		node.daemon().wait() // A removed node exits.
+		s.cluster.forget(node)
 	}
 	return err
 }

@@ -85,10 +85,10 @@ func (c *systemClient) callVia(protocol string, do nodeCall) error {
 // another port when it restarts.
 func (c *systemClient) connect() (err error) {
 	var addrs []string
-	for _, p := range *c.s.nodes.Load() {
-		p.mu.Lock()
-		addrs = append(addrs, p.d.info["grpc"])
-		p.mu.Unlock()
+	for _, n := range *c.s.nodes.Load() {
+		n.mu.Lock()
+		addrs = append(addrs, n.d.info["grpc"])
+		n.mu.Unlock()
 	}
 	if !slices.Equal(addrs, c.connAddrs) {
 		c.disconnect()

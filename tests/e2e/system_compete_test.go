@@ -71,30 +71,30 @@ type contestOp struct {
 // must give the same responses for some order of the operations that agrees with their start and end times.
 func (c *systemClient) compete() error {
 	// The edges share a list of outgoing edges with its limits, and a list of incoming edges.
-	e, k := c.drawRecentEdge(), &contest{counters: c.drawCounters(1), started: time.Now()}
+	e, ct := c.drawRecentEdge(), &contest{counters: c.drawCounters(1), started: time.Now()}
 	for _, e := range []modelEdge{
 		e, e.kind.edge(e.src, c.drawID(e.kind.to)), e.kind.edge(c.drawID(e.kind.from), e.dst),
 	} {
-		if c.mayWrite(e) && !c.model.isHidden(e) && !slices.Contains(k.edges, e) &&
+		if c.mayWrite(e) && !c.model.isHidden(e) && !slices.Contains(ct.edges, e) &&
 			(!e.kind.symmetric || e.src != e.dst) {
-			k.edges = append(k.edges, e)
+			ct.edges = append(ct.edges, e)
 		}
 	}
-	if len(k.edges) == 0 || len(k.counters) == 0 {
+	if len(ct.edges) == 0 || len(ct.counters) == 0 {
 		return nil
 	}
 	err := c.runRivals(slices.Repeat([]func(*systemClient) error{func(r *systemClient) (err error) {
 		for i := 0; i < 3 && err == nil; i++ {
-			e, n := drawFrom(r.rng, k.edges[0], drawFrom(r.rng, k.edges...)), k.counters[0]
+			e, n := drawFrom(r.rng, ct.edges[0], drawFrom(r.rng, ct.edges...)), ct.counters[0]
 			switch x := r.rng.Intn(10); {
 			case x < 5:
-				err = k.record(func() (contestOp, error) { return r.contestEdge(e) })
+				err = ct.record(func() (contestOp, error) { return r.contestEdge(e) })
 			case x < 8:
-				err = k.record(func() (contestOp, error) { return r.contestCounter(n) })
+				err = ct.record(func() (contestOp, error) { return r.contestCounter(n) })
 			case x < 9:
-				err = k.record(func() (contestOp, error) { return r.observeEdge(e) })
+				err = ct.record(func() (contestOp, error) { return r.observeEdge(e) })
 			default:
-				err = k.record(func() (contestOp, error) { return r.observeCounter(n) })
+				err = ct.record(func() (contestOp, error) { return r.observeCounter(n) })
 			}
 		}
 		return err
@@ -103,37 +103,37 @@ func (c *systemClient) compete() error {
 		return err
 	}
 	// With these reads, all valid orders end in the same state.
-	for _, e := range k.edges {
-		err = cmp.Or(err, k.record(func() (contestOp, error) { return c.observeEdge(e) }))
+	for _, e := range ct.edges {
+		err = cmp.Or(err, ct.record(func() (contestOp, error) { return c.observeEdge(e) }))
 	}
-	if err = cmp.Or(err, k.record(func() (contestOp, error) { return c.observeCounter(k.counters[0]) })); err != nil {
+	if err = cmp.Or(err, ct.record(func() (contestOp, error) { return c.observeCounter(ct.counters[0]) })); err != nil {
 		return err
 	}
-	final, err := k.linearize(c.model)
+	final, err := ct.linearize(c.model)
 	if err != nil {
 		return err
 	}
-	for _, op := range k.history {
+	for _, op := range ct.history {
 		if allow := op.Input.(contestOp).allow; allow != nil {
 			allow(c.model)
 		}
 	}
-	for _, e := range k.edges {
-		c.model.allowEdgeValues(e, k.reachableValues(e, c.model.stored[e])...)
+	for _, e := range ct.edges {
+		c.model.allowEdgeValues(e, ct.reachableValues(e, c.model.stored[e])...)
 		c.model.setEdge(e, final.stored[e], false)
 		c.model.rememberDelete(e, final.deletedAt[e])
 	}
-	c.model.setCounter(k.counters[0], final.counters[k.counters[0]].latest())
-	c.model.quotas, c.recent = final.quotas, k.edges
+	c.model.setCounter(ct.counters[0], final.counters[ct.counters[0]].latest())
+	c.model.quotas, c.recent = final.quotas, ct.edges
 	c.s.count("competing writers")
 	return nil
 }
 
 // reachableValues returns the values that an edge has after any sequence of the mutations that changed it.
-func (k *contest) reachableValues(e modelEdge, initial edgeValue) []edgeValue {
+func (ct *contest) reachableValues(e modelEdge, initial edgeValue) []edgeValue {
 	values := []edgeValue{initial}
 	for i := 0; i < len(values); i++ {
-		for _, op := range k.history {
+		for _, op := range ct.history {
 			if m := op.Input.(contestOp).mutation; m != nil && m.edge == e {
 				if v := m.applyTo(values[i], 0); !slices.Contains(values, v) {
 					values = append(values, v)
@@ -146,76 +146,76 @@ func (k *contest) reachableValues(e modelEdge, initial edgeValue) []edgeValue {
 
 // now returns the nanoseconds since the start. Its results increase even while a fake clock stands still, because
 // an operation that starts exactly when another ends would count as concurrent with it.
-func (k *contest) now() int64 {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.last = max(k.last+1, int64(time.Since(k.started)))
-	return k.last
+func (ct *contest) now() int64 {
+	ct.mu.Lock()
+	defer ct.mu.Unlock()
+	ct.last = max(ct.last+1, int64(time.Since(ct.started)))
+	return ct.last
 }
 
 // record runs an operation and adds it to the history.
-func (k *contest) record(run func() (contestOp, error)) error {
-	start := k.now()
+func (ct *contest) record(run func() (contestOp, error)) error {
+	start := ct.now()
 	op, err := run()
-	end := k.now()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.history = append(k.history, porcupine.Operation{Input: op, Call: start, Return: end})
+	end := ct.now()
+	ct.mu.Lock()
+	defer ct.mu.Unlock()
+	ct.history = append(ct.history, porcupine.Operation{Input: op, Call: start, Return: end})
 	return err
 }
 
 // fork copies the part of a model on which the operations depend.
-func (k *contest) fork(m *systemModel) *systemModel {
+func (ct *contest) fork(m *systemModel) *systemModel {
 	f := *m
 	f.stored, f.deletedAt, f.quotas = map[modelEdge]edgeValue{}, map[modelEdge]int64{}, maps.Clone(m.quotas)
 	f.visible, f.counters = map[modelEdge]revisions[edgeValue]{}, map[counterName]revisions[counterValue]{}
 	for e, v := range m.stored {
-		if v.exists() && slices.ContainsFunc(k.edges, func(o modelEdge) bool { return o.source() == e.source() }) {
+		if v.exists() && slices.ContainsFunc(ct.edges, func(o modelEdge) bool { return o.source() == e.source() }) {
 			f.setEdge(e, v, true)
 		}
 	}
-	for _, e := range k.edges {
+	for _, e := range ct.edges {
 		f.deletedAt[e] = m.deletedAt[e]
 	}
-	for _, n := range k.counters {
+	for _, n := range ct.counters {
 		f.setCounter(n, m.counters[n].latest())
 	}
 	return &f
 }
 
 // linearize searches for a valid order of the history, and returns the state after it.
-func (k *contest) linearize(initial *systemModel) (final *systemModel, _ error) {
-	end := k.now()
+func (ct *contest) linearize(initial *systemModel) (final *systemModel, _ error) {
+	end := ct.now()
 	last := contestOp{apply: func(c *systemClient) error {
 		final = c.model
 		return nil
 	}}
 	model := porcupine.Model{
-		Init: func() any { return k.fork(initial) },
+		Init: func() any { return ct.fork(initial) },
 		Step: func(state, input, _ any) (bool, any) {
 			c := &systemClient{
-				s: &systemRun{counts: map[string]int{}}, model: k.fork(state.(*systemModel)), covered: map[any]bool{},
+				s: &systemRun{counts: map[string]int{}}, model: ct.fork(state.(*systemModel)), covered: map[any]bool{},
 			}
-			return input.(contestOp).apply(c) == nil, k.fork(c.model)
+			return input.(contestOp).apply(c) == nil, ct.fork(c.model)
 		},
 		Equal: func(x, y any) bool {
-			a, b, n := x.(*systemModel), y.(*systemModel), k.counters[0]
+			a, b, n := x.(*systemModel), y.(*systemModel), ct.counters[0]
 			return maps.Equal(a.stored, b.stored) && maps.Equal(a.quotas, b.quotas) &&
 				maps.Equal(a.deletedAt, b.deletedAt) &&
 				a.counters[n].latest() == b.counters[n].latest()
 		},
 	}
 	if porcupine.CheckOperations(model,
-		append(slices.Clone(k.history), porcupine.Operation{Input: last, Call: end, Return: end + 1})) {
+		append(slices.Clone(ct.history), porcupine.Operation{Input: last, Call: end, Return: end + 1})) {
 		return final, nil
 	}
 	var lines []string
-	for _, op := range k.history {
+	for _, op := range ct.history {
 		lines = append(lines, fmt.Sprintf("%v to %v: %s",
 			time.Duration(op.Call), time.Duration(op.Return), op.Input.(contestOp).text))
 	}
 	return nil, fmt.Errorf("these operations are not linearizable from the edges %v and the counter %v:\n%s",
-		k.fork(initial).stored, initial.counters[k.counters[0]].latest(), strings.Join(lines, "\n"))
+		ct.fork(initial).stored, initial.counters[ct.counters[0]].latest(), strings.Join(lines, "\n"))
 }
 
 // sendOnce sends a single mutation with a new write ID.

@@ -44,17 +44,17 @@ func systemPartitions() []systemFault {
 func (s *systemRun) healAfterRecovery(rng *rand.Rand) {
 	defer s.cluster.proxy.heal()
 	deadline := time.Now().Add(systemTimeout)
-	for _, p := range *s.nodes.Load() {
+	for _, n := range *s.nodes.Load() {
 		for key := 0; key < 32 && s.ctx.Err() == nil; { // These keys are spread over the shards.
 			ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
 			counter := trackedCounter{key: fmt.Sprint("never written ", key)}
-			_, err := counter.read(ctx, p.daemon(), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE})
+			_, err := counter.read(ctx, n.daemon(), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE})
 			cancel()
 			switch {
 			case err == nil:
 				key++
 			case time.Now().After(deadline):
-				s.abort(fmt.Errorf("node %s does not serve during a partial partition: %w", p.name, err))
+				s.abort(fmt.Errorf("node %s does not serve during a partial partition: %w", n.name, err))
 			default:
 				time.Sleep(retryInterval)
 			}

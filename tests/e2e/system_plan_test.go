@@ -58,15 +58,15 @@ func systemRestarts() []systemFault {
 }
 
 func (s *systemRun) restartNodes(nodes []*clusterNode, end func(*clusterNode)) {
-	for _, p := range nodes {
-		end(p)
+	for _, n := range nodes {
+		end(n)
 	}
 	var launched []*process
-	for _, p := range nodes {
-		launched = append(launched, p.launch("--peer-addr", p.peer))
+	for _, n := range nodes {
+		launched = append(launched, n.launch("--peer-addr", n.peer))
 	}
-	for i, p := range nodes {
-		p.waitForStart(launched[i])
+	for i, n := range nodes {
+		n.waitForStart(launched[i])
 	}
 }
 

@@ -68,36 +68,36 @@ func (s *systemRun) cutPower(rng *rand.Rand, nodes ...*clusterNode) {
 			s.t.Fatalf("power cut: %v", err)
 		}
 	}
-	for _, p := range nodes {
+	for _, n := range nodes {
 		keepPercent := drawFrom(rng, 0, 0, 50, 90)
-		s.logf("  node %s keeps %d%% of its unsynced data", p.peer, keepPercent)
+		s.logf("  node %s keeps %d%% of its unsynced data", n.peer, keepPercent)
 		if simulation != nil {
-			p.cutSimulatedPower(keepPercent)
+			n.cutSimulatedPower(keepPercent)
 			continue
 		}
-		must(os.WriteFile(p.dir+powerCutArgsSuffix, fmt.Append(nil, rng.Uint64(), keepPercent), 0o600))
+		must(os.WriteFile(n.dir+powerCutArgsSuffix, fmt.Append(nil, rng.Uint64(), keepPercent), 0o600))
 	}
 	if simulation != nil {
 		s.restartNodes(nodes, func(*clusterNode) {})
 		return
 	}
-	for _, p := range nodes {
-		p.markDown().signal(syscall.SIGUSR2)
+	for _, n := range nodes {
+		n.markDown().signal(syscall.SIGUSR2)
 	}
 	var launched []*process
-	for _, p := range nodes {
-		must(checkOneOf("exit code", p.daemon().wait(), -1))
-		for i, image := range storeDirs(p.dir + powerCutImageSuffix) {
-			dir := storeDirs(p.dir)[i]
+	for _, n := range nodes {
+		must(checkOneOf("exit code", n.daemon().wait(), -1))
+		for i, image := range storeDirs(n.dir + powerCutImageSuffix) {
+			dir := storeDirs(n.dir)[i]
 			must(os.RemoveAll(dir))
 			if err := os.Rename(image, dir); !errors.Is(err, fs.ErrNotExist) { // A gateway has no stores.
 				must(err)
 			}
 		}
-		launched = append(launched, p.launch("--peer-addr", p.peer))
+		launched = append(launched, n.launch("--peer-addr", n.peer))
 	}
-	for i, p := range nodes {
-		p.waitForStart(launched[i])
+	for i, n := range nodes {
+		n.waitForStart(launched[i])
 	}
 }
 

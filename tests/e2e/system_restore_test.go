@@ -105,8 +105,8 @@ func (s *systemRun) replaceCluster(rng *rand.Rand) error {
 	if err != nil {
 		return err
 	}
-	for _, p := range s.cluster.nodes {
-		p.daemon().startup.WaitJoined(s.t)
+	for _, n := range s.cluster.nodes {
+		n.daemon().startup.WaitJoined(s.t)
 	}
 	if err := s.awaitCluster(rng, "replicated", clustertest.IsStable); err != nil {
 		return err

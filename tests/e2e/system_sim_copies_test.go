@@ -108,12 +108,12 @@ func (s *systemRun) awaitLayout(rng *rand.Rand) (voters []*clusterNode, other *c
 
 	err = s.awaitCluster(rng, "settled", func(cluster *pb.GetClusterResponse) bool {
 		voters = nil
-		for _, p := range s.storageNodes() {
-			isLocal := func(r *pb.ClusterReplica) bool { return r.GetNode() == p.member(cluster).GetId() }
+		for _, n := range s.storageNodes() {
+			isLocal := func(r *pb.ClusterReplica) bool { return r.GetNode() == n.member(cluster).GetId() }
 			if slices.ContainsFunc(shardZero(cluster).GetReplicas(), isLocal) {
-				voters = append(voters, p)
+				voters = append(voters, n)
 			} else {
-				other = p
+				other = n
 			}
 		}
 		return clustertest.IsStable(cluster) && readReplicasCaughtUp(cluster)
@@ -146,13 +146,13 @@ func (s *systemRun) runOnSmallDisks(rng *rand.Rand, b *backlog) error {
 	}
 
 	reserve := node.DefaultConfig().Disk.ReserveBytes
-	for p, free := range map[*clusterNode]uint64{
+	for member, free := range map[*clusterNode]uint64{
 		drawFrom(rng, voters...): 2*reserve + 128<<20,
 		full:                     reserve * 3 / 4,
 		s.gateway:                0,
 	} {
-		setDiskFree(s.t, p.dir, free)
-		defer setDiskFree(s.t, p.dir, 1<<40)
+		setDiskFree(s.t, member.dir, free)
+		defer setDiskFree(s.t, member.dir, 1<<40)
 	}
 
 	var gatewayProblems []string
@@ -372,18 +372,18 @@ func (s *systemRun) readWithoutVoters(rng *rand.Rand) error {
 	}
 
 	// After a power cut, the other nodes get no response at all.
-	end := drawFrom(rng, (*clusterNode).kill, func(p *clusterNode) { p.cutSimulatedPower(100) })
-	for _, p := range voters {
-		end(p)
+	end := drawFrom(rng, (*clusterNode).kill, func(n *clusterNode) { n.cutSimulatedPower(100) })
+	for _, n := range voters {
+		end(n)
 	}
 	defer s.restartNodes(voters, func(*clusterNode) {})
 	time.Sleep(20 * time.Second) // Connections time out, so that no entry in transit reaches the survivor.
 	s.cluster.proxy.heal()
 	time.Sleep(10 * time.Second)
 
-	for _, p := range []*clusterNode{survivor, s.gateway} {
-		if err := checkReadsWithoutVoters(s.ctx, p.daemon(), b.keys[0], satisfied, missed); err != nil {
-			return fmt.Errorf("node %s: %w", p.peer, err)
+	for _, n := range []*clusterNode{survivor, s.gateway} {
+		if err := checkReadsWithoutVoters(s.ctx, n.daemon(), b.keys[0], satisfied, missed); err != nil {
+			return fmt.Errorf("node %s: %w", n.peer, err)
 		}
 	}
 	s.count("read without voters")

@@ -134,8 +134,8 @@ func (s *systemRun) runWithWrongClock(rng *rand.Rand) {
 
 // loseResponses breaks the clients' connections after their requests have been served.
 func (s *systemRun) loseResponses(rng *rand.Rand) {
-	for _, p := range s.cluster.nodes {
-		simulation.Network.SetLink(p.name, simtest.Clients, simtest.Link{Loss: drawFrom(rng, 0.05, 0.3)})
+	for _, n := range s.cluster.nodes {
+		simulation.Network.SetLink(n.name, simtest.Clients, simtest.Link{Loss: drawFrom(rng, 0.05, 0.3)})
 	}
 	sleepBetween(rng, 500, 2000)
 	s.cluster.proxy.heal()
@@ -167,9 +167,9 @@ func (s *systemRun) crashInWrite(rng *rand.Rand, nodes ...*clusterNode) {
 	s.cutPowerAtWrite(rng, 1+rng.Int63n(12), nodes)
 	sleepBetween(rng, 0, 2000)
 	if rng.Intn(3) == 0 {
-		p := drawFrom(rng, nodes...)
-		p.launch("--peer-addr", p.peer)
-		s.cutPowerAtWrite(rng, 1+rng.Int63n(80), []*clusterNode{p})
+		n := drawFrom(rng, nodes...)
+		n.launch("--peer-addr", n.peer)
+		s.cutPowerAtWrite(rng, 1+rng.Int63n(80), []*clusterNode{n})
 	}
 	s.restartNodes(nodes, func(*clusterNode) {})
 }
@@ -183,15 +183,15 @@ func (s *systemRun) cutPowerAtWrite(rng *rand.Rand, n int64, nodes []*clusterNod
 		if done.Swap(true) {
 			return
 		}
-		for _, p := range nodes {
-			s.logf("  node %s loses power %s, and keeps %d%% of its unsynced data", p.peer, when, keepPercent)
-			p.cutSimulatedPower(keepPercent)
+		for _, node := range nodes {
+			s.logf("  node %s loses power %s, and keeps %d%% of its unsynced data", node.peer, when, keepPercent)
+			node.cutSimulatedPower(keepPercent)
 		}
 		close(finished)
 	}
 	var writes atomic.Int64
-	for _, p := range nodes {
-		simulation.Machine(p.name).Process().BeforeDiskWrite(func(path string) {
+	for _, node := range nodes {
+		simulation.Machine(node.name).Process().BeforeDiskWrite(func(path string) {
 			if writes.Add(1) == n && !done.Load() {
 				s.count("crash in a write")
 				cut("before a write to " + path)
@@ -202,7 +202,7 @@ func (s *systemRun) cutPowerAtWrite(rng *rand.Rand, n int64, nodes []*clusterNod
 	<-finished
 }
 
-func (p *clusterNode) cutSimulatedPower(keepPercent int) {
-	p.markDown()
-	simulation.Machine(p.name).Process().CutPower(keepPercent)
+func (n *clusterNode) cutSimulatedPower(keepPercent int) {
+	n.markDown()
+	simulation.Machine(n.name).Process().CutPower(keepPercent)
 }

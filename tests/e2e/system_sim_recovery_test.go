@@ -87,9 +87,9 @@ func (s *systemRun) recoverFromStaleSurvivors(rng *rand.Rand) error {
 	}
 
 	s.watcher.stop()
-	for _, p := range s.cluster.nodes {
-		if p != stale {
-			p.kill()
+	for _, n := range s.cluster.nodes {
+		if n != stale {
+			n.kill()
 		}
 	}
 	survivors := []*clusterNode{stale, other}
@@ -99,10 +99,10 @@ func (s *systemRun) recoverFromStaleSurvivors(rng *rand.Rand) error {
 	}
 
 	// No node may accept the key even once.
-	for _, p := range survivors {
-		_, err := p.daemon().admin.GetSchema(withKey(s.ctx, key.secret()), &pb.GetSchemaRequest{})
+	for _, n := range survivors {
+		_, err := n.daemon().admin.GetSchema(withKey(s.ctx, key.secret()), &pb.GetSchemaRequest{})
 		if err := checkOneOf("a call with a revoked key", status.Code(err), codes.Unauthenticated); err != nil {
-			return fmt.Errorf("node %s: %w", p.peer, err)
+			return fmt.Errorf("node %s: %w", n.peer, err)
 		}
 	}
 	return s.finishRecovery(rng, lost, hadGateway)
@@ -119,8 +119,8 @@ func (s *systemRun) recoverDuringPartition(rng *rand.Rand, age mapAge) error {
 		s.count("recovery with an intact catalog")
 		survivors, lost = voters[:2], []*clusterNode{voters[2], other}
 	}
-	oldSide := slices.DeleteFunc(slices.Clone(s.cluster.nodes), func(p *clusterNode) bool {
-		return slices.Contains(survivors, p)
+	oldSide := slices.DeleteFunc(slices.Clone(s.cluster.nodes), func(n *clusterNode) bool {
+		return slices.Contains(survivors, n)
 	})
 	if err := s.awaitQuiet(rng, survivors...); err != nil {
 		return err
@@ -134,13 +134,13 @@ func (s *systemRun) recoverDuringPartition(rng *rand.Rand, age mapAge) error {
 			return err
 		}
 	}
-	for _, p := range survivors {
+	for _, n := range survivors {
 		for _, old := range oldSide {
-			s.cluster.partition(slices.Index(s.cluster.nodes, p), slices.Index(s.cluster.nodes, old))
+			s.cluster.partition(slices.Index(s.cluster.nodes, n), slices.Index(s.cluster.nodes, old))
 		}
 	}
-	for _, p := range survivors {
-		p.kill()
+	for _, n := range survivors {
+		n.kill()
 	}
 
 	// The old side accepts what it can. None of it may ever reach the recovered cluster, whose export is checked.
@@ -161,7 +161,7 @@ func (s *systemRun) recoverDuringPartition(rng *rand.Rand, age mapAge) error {
 		return err
 	}
 
-	oldSide = slices.DeleteFunc(oldSide, func(p *clusterNode) bool { return p == gateway })
+	oldSide = slices.DeleteFunc(oldSide, func(n *clusterNode) bool { return n == gateway })
 	if err := s.checkOldSideStops(rng, oldSide); err != nil {
 		return err
 	}
@@ -201,11 +201,11 @@ func (s *systemRun) prepareRecovery(rng *rand.Rand) (voters []*clusterNode, othe
 	}
 
 	catalog := last.GetShards()[slices.IndexFunc(last.GetShards(), (*pb.ClusterShard).GetCatalog)]
-	for _, p := range shuffledCopy(rng, s.storageNodes()) {
-		if hasVoterOn(catalog, p.member(last)) {
-			voters = append(voters, p)
+	for _, n := range shuffledCopy(rng, s.storageNodes()) {
+		if hasVoterOn(catalog, n.member(last)) {
+			voters = append(voters, n)
 		} else {
-			other = p
+			other = n
 		}
 	}
 	return voters, other, nil
@@ -229,20 +229,20 @@ func (s *systemRun) awaitQuiet(rng *rand.Rand, nodes ...*clusterNode) error {
 	}
 	time.Sleep(30 * time.Second) // This lets counters and hidden edges expire.
 
-	for _, p := range s.cluster.nodes {
-		if !p.up {
+	for _, n := range s.cluster.nodes {
+		if !n.up {
 			continue
 		}
-		err := s.eventually(rng, func(ctx context.Context, _ *daemon) error { return checkIdle(ctx, p.daemon()) })
+		err := s.eventually(rng, func(ctx context.Context, _ *daemon) error { return checkIdle(ctx, n.daemon()) })
 		if err != nil {
-			return fmt.Errorf("node %s: %w", p.peer, err)
+			return fmt.Errorf("node %s: %w", n.peer, err)
 		}
 	}
 
 	return s.awaitCluster(rng, "caught up", func(cluster *pb.GetClusterResponse) bool {
 		for _, shard := range cluster.GetShards() {
 			for _, r := range slices.Concat(shard.GetReplicas(), shard.GetReadReplicas()) {
-				isAwaited := func(p *clusterNode) bool { return p.member(cluster).GetId() == r.GetNode() }
+				isAwaited := func(n *clusterNode) bool { return n.member(cluster).GetId() == r.GetNode() }
 				if slices.ContainsFunc(nodes, isAwaited) && (r.GetLag() > 0 || r.GetCatchingUp()) {
 					return false
 				}
@@ -276,9 +276,9 @@ func (s *systemRun) newRecoveryKey() modelKey {
 // awaitKey waits until a call with a key has the wanted result on each of the nodes.
 func (s *systemRun) awaitKey(rng *rand.Rand, key modelKey, want codes.Code, nodes ...*clusterNode) error {
 	return s.eventually(rng, func(ctx context.Context, _ *daemon) (err error) {
-		for _, p := range nodes {
-			_, got := p.daemon().admin.GetSchema(withKey(ctx, key.secret()), &pb.GetSchemaRequest{})
-			err = cmp.Or(err, checkOneOf("a call to "+p.peer+" with "+key.id, status.Code(got), want))
+		for _, n := range nodes {
+			_, got := n.daemon().admin.GetSchema(withKey(ctx, key.secret()), &pb.GetSchemaRequest{})
+			err = cmp.Or(err, checkOneOf("a call to "+n.peer+" with "+key.id, status.Code(got), want))
 		}
 		return err
 	})
@@ -286,9 +286,9 @@ func (s *systemRun) awaitKey(rng *rand.Rand, key modelKey, want codes.Code, node
 
 // forgetAllBut keeps clients and faults away from all nodes but the survivors. It reports whether there was a gateway.
 func (s *systemRun) forgetAllBut(survivors []*clusterNode) (hadGateway bool) {
-	for _, p := range slices.Clone(s.cluster.nodes) {
-		if !slices.Contains(survivors, p) {
-			s.cluster.forget(p)
+	for _, n := range slices.Clone(s.cluster.nodes) {
+		if !slices.Contains(survivors, n) {
+			s.cluster.forget(n)
 		}
 	}
 	s.publishNodes()
@@ -309,7 +309,7 @@ func (s *systemRun) recoverSurvivors(rng *rand.Rand, survivors []*clusterNode) e
 
 	if rng.Intn(2) == 0 {
 		s.cutPowerAtWrite(rng, 1+rng.Int63n(150), survivors)
-		s.restartNodes(survivors, func(p *clusterNode) { p.markDown().wait() })
+		s.restartNodes(survivors, func(n *clusterNode) { n.markDown().wait() })
 	}
 	return nil
 }
@@ -355,13 +355,13 @@ func (s *systemRun) checkLaterTokenIsRejected(rng *rand.Rand, old *daemon) error
 // are restarted first.
 func (s *systemRun) checkOldSideStops(rng *rand.Rand, oldSide []*clusterNode) error {
 	var processes []*process
-	for _, p := range oldSide {
+	for _, n := range oldSide {
 		if rng.Intn(3) > 0 {
-			processes = append(processes, p.markDown().process)
+			processes = append(processes, n.markDown().process)
 			continue
 		}
-		p.kill()
-		processes = append(processes, p.relaunch())
+		n.kill()
+		processes = append(processes, n.relaunch())
 	}
 
 	s.cluster.proxy.heal()
@@ -371,13 +371,13 @@ func (s *systemRun) checkOldSideStops(rng *rand.Rand, oldSide []*clusterNode) er
 		}
 	}
 
-	p := drawFrom(rng, oldSide...)
+	n := drawFrom(rng, oldSide...)
 	defer s.cluster.proxy.heal()
 	for _, survivor := range s.cluster.nodes {
-		s.cluster.proxy.set(p.name, survivor.name, linkFault{blocked: true})
-		s.cluster.proxy.set(survivor.name, p.name, linkFault{blocked: true})
+		s.cluster.proxy.set(n.name, survivor.name, linkFault{blocked: true})
+		s.cluster.proxy.set(survivor.name, n.name, linkFault{blocked: true})
 	}
-	return checkSuperseded(p.relaunch())
+	return checkSuperseded(n.relaunch())
 }
 
 func checkSuperseded(p *process) error {
@@ -409,8 +409,8 @@ func (s *systemRun) finishRecovery(rng *rand.Rand, lost []*clusterNode, hadGatew
 	// If the catalog kept its quorum, it still lists the lost nodes as active.
 	err := s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) (err error) {
 		for _, n := range cluster.GetNodes() {
-			isMember := slices.ContainsFunc(s.cluster.nodes, func(p *clusterNode) bool {
-				return p.peer == n.GetPeerAddr()
+			isMember := slices.ContainsFunc(s.cluster.nodes, func(node *clusterNode) bool {
+				return node.peer == n.GetPeerAddr()
 			})
 			if !isMember && n.GetState() == "active" && err == nil {
 				_, err = d.cluster.RemoveNode(ctx, &pb.RemoveNodeRequest{Node: n.GetId()})

@@ -310,8 +310,8 @@ func (c *regionClient) checkEdgeWrite(ctx context.Context, d *daemon, u *modelUs
 // call repeats a request on the client's nodes until it returns no transient error.
 func (c *regionClient) call(ctx context.Context, do nodeCall) error {
 	for start := time.Now(); ctx.Err() == nil; time.Sleep(retryInterval + time.Since(start)/5) {
-		p := drawFrom(c.rng, c.nodes...)
-		d := c.r.daemonOf(p)
+		n := drawFrom(c.rng, c.nodes...)
+		d := c.r.daemonOf(n)
 		if d == nil {
 			continue
 		}
@@ -322,7 +322,7 @@ func (c *regionClient) call(ctx context.Context, do nodeCall) error {
 		if err == nil {
 			return nil
 		}
-		c.r.logf("    client %d via %s: error %v", c.id, p.peer, err)
+		c.r.logf("    client %d via %s: error %v", c.id, n.peer, err)
 
 		// A node that is cut off from the catalog may not know a new edge type.
 		lacksType := status.Code(err) == codes.InvalidArgument && strings.Contains(err.Error(), addedKindPrefix)
@@ -330,7 +330,7 @@ func (c *regionClient) call(ctx context.Context, do nodeCall) error {
 		case !isTransient(err) && !lacksType:
 			return err
 		case c.limit > 0 && !lacksType:
-			return fmt.Errorf("no call may fail now, but one to node %s did: %w", p.peer, err)
+			return fmt.Errorf("no call may fail now, but one to node %s did: %w", n.peer, err)
 		case time.Since(start) > systemTimeout:
 			return fmt.Errorf("still failing after %v: %w", systemTimeout, err)
 		}

@@ -48,20 +48,20 @@ func regionNodeFaults() []regionFault {
 }
 
 func killNodes(nodes []*clusterNode) {
-	for _, p := range nodes {
-		p.kill()
+	for _, n := range nodes {
+		n.kill()
 	}
 }
 
 // relaunch starts stopped nodes. It does not wait, because they may become ready only after another fault has ended.
 func (r *regionRun) relaunch(nodes ...*clusterNode) {
-	for _, p := range nodes {
-		info := p.daemon().info
-		d := p.launch("--peer-addr", p.peer, "--grpc-addr", info["grpc"]).connect(info)
+	for _, n := range nodes {
+		info := n.daemon().info
+		d := n.launch("--peer-addr", n.peer, "--grpc-addr", info["grpc"]).connect(info)
 
-		p.mu.Lock()
-		p.d, p.up = d, true
-		p.mu.Unlock()
+		n.mu.Lock()
+		n.d, n.up = d, true
+		n.mu.Unlock()
 	}
 }
 
@@ -140,8 +140,8 @@ func standbyHostFaults() []regionFault {
 	fullDisks := func(r *regionRun, rng *rand.Rand, nodes []*clusterNode) {
 		nodes = shuffledCopy(rng, nodes)[:1+rng.Intn(len(nodes))]
 		setCapacity := func(text string) {
-			for _, p := range nodes {
-				_ = r.abortOn(setDiskCapacity(p, text))
+			for _, n := range nodes {
+				_ = r.abortOn(setDiskCapacity(n, text))
 			}
 		}
 		setCapacity("0")
@@ -153,16 +153,16 @@ func standbyHostFaults() []regionFault {
 }
 
 // setDiskCapacity sets the size of a node's disk. It replaces the file atomically, because the node is reading it.
-func setDiskCapacity(p *clusterNode, bytes string) error {
-	path := p.dir + ".capacity"
+func setDiskCapacity(n *clusterNode, bytes string) error {
+	path := n.dir + ".capacity"
 	return cmp.Or(os.WriteFile(path+".new", []byte(bytes), 0o600), os.Rename(path+".new", path))
 }
 
 // setWrongClocks shifts the wall clocks of nodes by the same amount, and returns a function that corrects them.
 func setWrongClocks(rng *rand.Rand, nodes ...*clusterNode) (correct func()) {
 	set := func(offset time.Duration) {
-		for _, p := range nodes {
-			simulation.Machine(p.name).SetClockOffset(offset)
+		for _, n := range nodes {
+			simulation.Machine(n.name).SetClockOffset(offset)
 		}
 	}
 

@@ -266,11 +266,11 @@ func (r *regionRun) loseRegion(
 	if o.age == newerMap {
 		r.changeOldMap(oldSite)
 	}
-	for _, p := range oldSite {
-		if o.end == siteKilled && p.up {
-			p.kill()
-		} else if o.end == siteLostPower && p.up {
-			p.cutSimulatedPower(drawFrom(r.rng, 0, 50))
+	for _, n := range oldSite {
+		if o.end == siteKilled && n.up {
+			n.kill()
+		} else if o.end == siteLostPower && n.up {
+			n.cutSimulatedPower(drawFrom(r.rng, 0, 50))
 		}
 	}
 	if o.losesNode {
@@ -287,8 +287,8 @@ func (r *regionRun) loseRegion(
 		_ = r.askHealth(ctx, r.runningNode(r.cluster.nodesIn(r.standby)), &window)
 	}
 
-	for _, p := range oldSite {
-		r.cluster.forget(p)
+	for _, n := range oldSite {
+		r.cluster.forget(n)
 	}
 	r.publishNodes()
 	r.primary, r.standby = r.standby, r.primary
@@ -340,8 +340,8 @@ func (r *regionRun) startDoomedOperation(o outage, oldSite []*clusterNode) (inte
 
 func (r *regionRun) runningNode(nodes []*clusterNode) *daemon {
 	for {
-		if p := drawFrom(r.rng, nodes...); p.up {
-			return p.daemon()
+		if n := drawFrom(r.rng, nodes...); n.up {
+			return n.daemon()
 		}
 	}
 }
@@ -393,10 +393,10 @@ func (r *regionRun) previewPromotion(lost []string) error {
 // resumeWithoutPromotion brings the old site back into a cluster whose survivors have kept every quorum.
 func (r *regionRun) resumeWithoutPromotion(oldSite []*clusterNode, notes []*popularNote) error {
 	r.count("loss that needs no promotion")
-	for _, p := range oldSite {
-		r.cluster.readmit(p)
-		if !p.up {
-			r.relaunch(p)
+	for _, node := range oldSite {
+		r.cluster.readmit(node)
+		if !node.up {
+			r.relaunch(node)
 		}
 	}
 	r.publishNodes()
@@ -579,11 +579,11 @@ func (r *regionRun) returnOldSite(o outage, oldSite []*clusterNode) error {
 	defer r.record(fmt.Sprint("return of a site with ", o.age))()
 
 	var processes []*process
-	for _, p := range oldSite {
-		if p.up {
-			processes = append(processes, p.markDown().process)
+	for _, n := range oldSite {
+		if n.up {
+			processes = append(processes, n.markDown().process)
 		} else {
-			processes = append(processes, p.relaunch())
+			processes = append(processes, n.relaunch())
 		}
 	}
 	sleepBetween(r.rng, 0, 4000) // They may elect leaders before they meet the new epoch.
@@ -600,20 +600,20 @@ func (r *regionRun) returnOldSite(o outage, oldSite []*clusterNode) error {
 // rejoin starts the nodes of the old site with empty data directories, and often with their old addresses.
 func (r *regionRun) rejoin(oldSite []*clusterNode) error {
 	keepsAddresses := r.rng.Intn(2) == 0
-	for _, p := range oldSite {
+	for _, n := range oldSite {
 		seed := drawFrom(r.rng, r.cluster.nodesIn(r.primary)...).peer
 		if !keepsAddresses {
-			r.cluster.addNodeIn(p.region(), "--join", seed)
+			r.cluster.addNodeIn(n.region(), "--join", seed)
 			r.cluster.connectRegions()
 			continue
 		}
 
-		if err := os.RemoveAll(p.dir); err != nil {
+		if err := os.RemoveAll(n.dir); err != nil {
 			return err
 		}
-		r.cluster.readmit(p)
+		r.cluster.readmit(n)
 		r.cluster.connectRegions()
-		p.start("--join", seed, "--peer-addr", p.peer)
+		n.start("--join", seed, "--peer-addr", n.peer)
 	}
 
 	r.publishNodes()

@@ -304,9 +304,9 @@ func (r *regionRun) settleAndVerify() error {
 	}
 
 	for _, region := range []string{r.primary, r.standby} {
-		p := drawFrom(r.rng, r.cluster.nodesIn(region)...)
+		n := drawFrom(r.rng, r.cluster.nodesIn(region)...)
 		err := r.waitFor("the data in "+region, func(ctx context.Context, _ *daemon) error {
-			return r.checkData(ctx, p.daemon())
+			return r.checkData(ctx, n.daemon())
 		})
 		if err != nil {
 			return err
@@ -334,9 +334,9 @@ func (r *regionRun) settleAndVerify() error {
 	}
 
 	r.settledAt = stopped
-	for _, p := range r.cluster.nodes { // The next round may require that no call fails.
-		err := r.waitFor("node "+p.peer, func(ctx context.Context, _ *daemon) error {
-			_, err := p.daemon().graph.CountEdges(ctx, linearizableCount("like"))
+	for _, n := range r.cluster.nodes { // The next round may require that no call fails.
+		err := r.waitFor("node "+n.peer, func(ctx context.Context, _ *daemon) error {
+			_, err := n.daemon().graph.CountEdges(ctx, linearizableCount("like"))
 			return err
 		})
 		if err != nil {

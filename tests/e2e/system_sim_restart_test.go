@@ -68,9 +68,9 @@ func (s *systemRun) awaitRest(rng *rand.Rand) error {
 
 func (s *systemRun) restartInTurn(rng *rand.Rand) {
 	const outages = 2 // Each takes several CPU seconds.
-	for _, p := range shuffledCopy(rng, s.storageNodes())[:outages] {
-		if err := s.restartAfterTruncation(p, rng); err != nil {
-			s.abort(fmt.Errorf("rolling restart of node %s: %w", p.peer, err))
+	for _, n := range shuffledCopy(rng, s.storageNodes())[:outages] {
+		if err := s.restartAfterTruncation(n, rng); err != nil {
+			s.abort(fmt.Errorf("rolling restart of node %s: %w", n.peer, err))
 			return
 		}
 	}
@@ -99,9 +99,9 @@ func (s *systemRun) restartAfterTruncation(absent *clusterNode, rng *rand.Rand) 
 	}
 
 	// A clean stop flushes a node's data and hands over its leaderships. The node also forgets what the others need.
-	for _, p := range shuffledCopy(rng, s.storageNodes()) {
-		if p != absent {
-			s.restartNodes([]*clusterNode{p}, (*clusterNode).stop)
+	for _, node := range shuffledCopy(rng, s.storageNodes()) {
+		if node != absent {
+			s.restartNodes([]*clusterNode{node}, (*clusterNode).stop)
 		}
 	}
 	time.Sleep(truncationInterval)

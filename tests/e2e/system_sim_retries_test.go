@@ -223,8 +223,8 @@ func (j *delayedJobs) start(s *systemRun, rng *rand.Rand) error {
 // call of the same writer would also make the shard reject that attempt.
 func (j *delayedJobs) runJobs(s *systemRun, v client.Vertex, jobs []startJob) error {
 	var addrs []string
-	for _, p := range s.cluster.nodes {
-		addrs = append(addrs, p.daemon().info["grpc"])
+	for _, n := range s.cluster.nodes {
+		addrs = append(addrs, n.daemon().info["grpc"])
 	}
 	c, err := client.New(client.Config{
 		Addrs:        addrs,
@@ -278,8 +278,8 @@ func (j *delayedJobs) check(s *systemRun, rng *rand.Rand) error {
 	if err := s.awaitRecovery(rng); err != nil {
 		return err
 	}
-	for _, p := range s.cluster.nodes {
-		j.arrive(s, p.daemon())
+	for _, n := range s.cluster.nodes {
+		j.arrive(s, n.daemon())
 	}
 	if err := s.awaitBackgroundWork(rng); err != nil {
 		return err

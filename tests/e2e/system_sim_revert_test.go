@@ -46,8 +46,8 @@ func TestCrashedNodeKeepsItsLastCatalogEdit(t *testing.T) {
 
 		// An election would add later entries, so the catalog's leader keeps running.
 		cluster := tc.overview()
-		i := slices.IndexFunc(tc.nodes, func(p *clusterNode) bool {
-			return p.member(cluster).GetId() == leaders(cluster)[catalog.CatalogShard]
+		i := slices.IndexFunc(tc.nodes, func(n *clusterNode) bool {
+			return n.member(cluster).GetId() == leaders(cluster)[catalog.CatalogShard]
 		})
 		witness, reverted, lagging := tc.nodes[i], tc.nodes[(i+1)%3], tc.nodes[(i+2)%3]
 		copies := s.copyDisks(reverted)
@@ -103,14 +103,14 @@ type diskCopies map[*clusterNode]string
 
 // copyDisks kills the nodes, copies their disks and starts them again.
 func (s *systemRun) copyDisks(nodes ...*clusterNode) diskCopies {
-	for _, p := range nodes {
-		p.kill()
+	for _, n := range nodes {
+		n.kill()
 	}
 
 	copies := diskCopies{}
-	s.restartNodes(nodes, func(p *clusterNode) {
-		copies[p] = s.t.TempDir()
-		if err := os.CopyFS(copies[p], os.DirFS(p.dir)); err != nil {
+	s.restartNodes(nodes, func(n *clusterNode) {
+		copies[n] = s.t.TempDir()
+		if err := os.CopyFS(copies[n], os.DirFS(n.dir)); err != nil {
 			s.t.Fatal(err)
 		}
 	})
@@ -118,10 +118,10 @@ func (s *systemRun) copyDisks(nodes ...*clusterNode) diskCopies {
 }
 
 // revert kills a node and replaces its disk with the copy.
-func (c diskCopies) revert(p *clusterNode) {
-	p.destroy()
-	if err := errors.Join(os.Rename(c[p], p.dir), os.Chmod(p.dir, 0o700)); err != nil {
-		p.cluster.t.Fatal(err)
+func (c diskCopies) revert(n *clusterNode) {
+	n.destroy()
+	if err := errors.Join(os.Rename(c[n], n.dir), os.Chmod(n.dir, 0o700)); err != nil {
+		n.cluster.t.Fatal(err)
 	}
 }
 
@@ -220,9 +220,9 @@ func (s *systemRun) shrinkToThreeNodes(rng *rand.Rand) error {
 			return err
 		}
 
-		p := s.cluster.nodes[0]
-		id := p.member(s.cluster.overview()).GetId()
-		p.stop()
+		n := s.cluster.nodes[0]
+		id := n.member(s.cluster.overview()).GetId()
+		n.stop()
 		s.forgetAllBut(slices.Clone(s.cluster.nodes[1:]))
 		err := s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
 			_, err := d.cluster.RemoveNode(ctx, &pb.RemoveNodeRequest{Node: id})
@@ -244,10 +244,10 @@ func (s *systemRun) removeGateway() {
 
 // checkReplicaStops runs a node whose replica of shard 0 has diverged, tries to repair it, and kills the node.
 // If that replica wins an election, the other replicas stop instead.
-func (s *systemRun) checkReplicaStops(rng *rand.Rand, p *clusterNode) error {
-	launched := p.relaunch()
+func (s *systemRun) checkReplicaStops(rng *rand.Rand, n *clusterNode) error {
+	launched := n.relaunch()
 	defer launched.wait()
-	defer p.cutSimulatedPower(0)
+	defer n.cutSimulatedPower(0)
 
 	isReported := func(cluster *pb.GetClusterResponse) bool {
 		namesChoices := func(p *pb.HealthProblem) bool {

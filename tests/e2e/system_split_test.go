@@ -59,10 +59,10 @@ func (a *autoSplitRound) lowerLimit(s *systemRun, rng *rand.Rand) error {
 	if err := os.WriteFile(path, config, 0o600); err != nil {
 		return err
 	}
-	for _, p := range s.storageNodes() {
-		p.markDown().signal(syscall.SIGTERM) // A clean stop flushes the data, so the shards have a size.
+	for _, n := range s.storageNodes() {
+		n.markDown().signal(syscall.SIGTERM) // A clean stop flushes the data, so the shards have a size.
 	}
-	s.restartNodes(s.storageNodes(), func(p *clusterNode) { p.daemon().wait() })
+	s.restartNodes(s.storageNodes(), func(n *clusterNode) { n.daemon().wait() })
 	return nil
 }
 

@@ -381,18 +381,18 @@ func (s *systemRun) drawNode(rng *rand.Rand) *daemon {
 }
 
 // daemonOf returns the process of a node, or nil if the node is stopped.
-func (s *systemRun) daemonOf(p *clusterNode) *daemon {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.up {
+func (s *systemRun) daemonOf(n *clusterNode) *daemon {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !n.up {
 		return nil
 	}
 	select {
-	case <-p.d.exited:
-		s.abort(fmt.Errorf("node %s exited unexpectedly with code %d", p.peer, p.d.exitCode()))
+	case <-n.d.exited:
+		s.abort(fmt.Errorf("node %s exited unexpectedly with code %d", n.peer, n.d.exitCode()))
 	default:
 	}
-	return p.d
+	return n.d
 }
 
 // retry sends a request to random nodes until it returns no transient error.

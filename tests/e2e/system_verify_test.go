@@ -62,10 +62,10 @@ func (s *systemRun) awaitCluster(rng *rand.Rand, what string, ok func(*pb.GetClu
 
 // onEveryNode waits until a check passes on each node.
 func (s *systemRun) onEveryNode(rng *rand.Rand, check nodeCall) error {
-	for _, p := range s.cluster.nodes {
-		err := s.eventually(rng, func(ctx context.Context, _ *daemon) error { return check(ctx, p.daemon()) })
+	for _, n := range s.cluster.nodes {
+		err := s.eventually(rng, func(ctx context.Context, _ *daemon) error { return check(ctx, n.daemon()) })
 		if err != nil {
-			return fmt.Errorf("node %s: %w", p.peer, err)
+			return fmt.Errorf("node %s: %w", n.peer, err)
 		}
 	}
 	return nil
@@ -442,9 +442,9 @@ func (s *systemRun) checkWatcher(rng *rand.Rand) error {
 func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
 	nonzero := regexp.MustCompile(
 		`(?m)^liana_(shard_inverse_mismatches|cache_audit_mismatches|scrub_repaired)_total\S* [1-9].*`)
-	for _, p := range s.cluster.nodes {
-		if line := nonzero.FindString(p.daemon().get("/metrics")); line != "" {
-			return fmt.Errorf("node %s reports %s", p.peer, line)
+	for _, n := range s.cluster.nodes {
+		if line := nonzero.FindString(n.daemon().get("/metrics")); line != "" {
+			return fmt.Errorf("node %s reports %s", n.peer, line)
 		}
 	}
 	return s.checkLogs()

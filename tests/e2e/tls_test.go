@@ -33,69 +33,70 @@ type testCA struct {
 
 func newTestCA(t *testing.T) *testCA {
 	t.Helper()
-	a := &testCA{t: t, dir: t.TempDir()}
-	a.cert = &x509.Certificate{
+	ca := &testCA{t: t, dir: t.TempDir()}
+	ca.cert = &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "authority"}, IsCA: true,
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}
-	a.key = a.newKey()
-	a.sign("ca.pem", a.cert, a.key)
-	return a
+	ca.key = ca.newKey()
+	ca.sign("ca.pem", ca.cert, ca.key)
+	return ca
 }
 
-func (a *testCA) newKey() *ecdsa.PrivateKey {
-	a.t.Helper()
+func (ca *testCA) newKey() *ecdsa.PrivateKey {
+	ca.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
 	return key
 }
 
 // sign writes a certificate for a key.
-func (a *testCA) sign(file string, cert *x509.Certificate, key *ecdsa.PrivateKey) {
-	a.t.Helper()
-	der, err := x509.CreateCertificate(rand.Reader, cert, a.cert, &key.PublicKey, a.key)
+func (ca *testCA) sign(file string, cert *x509.Certificate, key *ecdsa.PrivateKey) {
+	ca.t.Helper()
+	der, err := x509.CreateCertificate(rand.Reader, cert, ca.cert, &key.PublicKey, ca.key)
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
-	a.write(file, "CERTIFICATE", der)
+	ca.write(file, "CERTIFICATE", der)
 }
 
-func (a *testCA) write(file, kind string, der []byte) {
-	a.t.Helper()
+func (ca *testCA) write(file, kind string, der []byte) {
+	ca.t.Helper()
 	text := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
-	if err := os.WriteFile(filepath.Join(a.dir, file), text, 0o600); err != nil {
-		a.t.Fatal(err)
+	if err := os.WriteFile(filepath.Join(ca.dir, file), text, 0o600); err != nil {
+		ca.t.Fatal(err)
 	}
 }
 
 // nodeConfig issues a node certificate and returns the path of a configuration file that uses it.
-func (a *testCA) nodeConfig(name string) string {
-	a.t.Helper()
-	a.issue(name, &x509.Certificate{DNSNames: []string{peer.CertificateName}})
-	return testenv.WriteFile(a.t, "liana.yaml", fmt.Sprintf("cluster:\n  tls:\n    cert: %s\n    key: %s\n    ca: %s\n",
-		a.file(name+".pem"), a.file(name+".key"), a.file("ca.pem")))
+func (ca *testCA) nodeConfig(name string) string {
+	ca.t.Helper()
+	ca.issue(name, &x509.Certificate{DNSNames: []string{peer.CertificateName}})
+	return testenv.WriteFile(ca.t, "liana.yaml", fmt.Sprintf(
+		"cluster:\n  tls:\n    cert: %s\n    key: %s\n    ca: %s\n",
+		ca.file(name+".pem"), ca.file(name+".key"), ca.file("ca.pem")))
 }
 
 // issue writes a key and a certificate for it, <name>.key and <name>.pem.
-func (a *testCA) issue(name string, cert *x509.Certificate) {
-	a.t.Helper()
-	key := a.newKey()
+func (ca *testCA) issue(name string, cert *x509.Certificate) {
+	ca.t.Helper()
+	key := ca.newKey()
 	secret, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
-	a.write(name+".key", "EC PRIVATE KEY", secret)
+	ca.write(name+".key", "EC PRIVATE KEY", secret)
 	cert.Subject.CommonName = name // Without a subject, OpenSSL treats the certificate as self-signed.
 	cert.SerialNumber = big.NewInt(2)
 	cert.NotBefore = time.Now().Add(-time.Hour)
 	cert.NotAfter = time.Now().Add(time.Hour)
-	a.sign(name+".pem", cert, key)
+	ca.sign(name+".pem", cert, key)
 }
 
-func (a *testCA) file(name string) string { return filepath.Join(a.dir, name) }
+func (ca *testCA) file(name string) string { return filepath.Join(ca.dir, name) }
 
 // Replication, snapshots, forwarded requests and failover work over mutual TLS. A node without a
 // certificate from the cluster's CA cannot join.
@@ -105,9 +106,9 @@ func TestClusterWithMutualTLS(t *testing.T) {
 }
 
 func testClusterWithMutualTLS(t *testing.T) {
-	a := newTestCA(t)
+	ca := newTestCA(t)
 	tc := newEmptyCluster(t)
-	confs := []string{a.nodeConfig("one"), a.nodeConfig("two"), a.nodeConfig("three")}
+	confs := []string{ca.nodeConfig("one"), ca.nodeConfig("two"), ca.nodeConfig("three")}
 	tc.create("--replication", "3", "--shards", "3", "--config", confs[0])
 	for _, conf := range confs[1:] {
 		tc.addNode("--join", tc.nodes[0].peer, "--config", conf)

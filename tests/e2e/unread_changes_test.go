@@ -85,7 +85,9 @@ func TestUnarchivedChangesSurviveFailoverAndSplit(t *testing.T) {
 	})
 }
 
-func TestUnpublishedChangesSurviveAnOutage(t *testing.T) { simulate(t, testUnpublishedChangesSurviveAnOutage) }
+func TestUnpublishedChangesSurviveAnOutage(t *testing.T) {
+	simulate(t, testUnpublishedChangesSurviveAnOutage)
+}
 
 func testUnpublishedChangesSurviveAnOutage(t *testing.T) {
 	broker := sinktest.StartSimulated(t, simulation.Network)

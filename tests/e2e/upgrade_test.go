@@ -66,25 +66,25 @@ func (l *writeLoad) rollTo(r release, args ...string) (lastStart time.Time) {
 	tc, t := l.cluster, l.cluster.t
 	t.Helper()
 	tc.binary = r.lianad
-	for i, p := range tc.nodes {
+	for i, n := range tc.nodes {
 		before := l.done.Load()
 		poll.Until(t, "writes between restarts", func() bool { return l.done.Load() >= before+40 })
 		if got := tc.overview().GetLevel(); got != graph.CurrentFeatureLevel {
 			t.Fatalf("the cluster has level %d before node %d changes to level %d", got, i, r.level)
 		}
-		for client, edges := range p.daemon().loadFormats() {
+		for client, edges := range n.daemon().loadFormats() {
 			if edges.stamped > 0 {
 				t.Fatalf("client %d has %d edges in the new format before the level rose", client, edges.stamped)
 			}
 		}
-		d := p.markDown()
+		d := n.markDown()
 		d.signal(syscall.SIGTERM)
 		d.wantExit(exitOK)
-		p.args = args
+		n.args = args
 		lastStart = time.Now()
-		p.restart()
+		n.restart()
 		tc.await("a stable cluster that knows the node's level", func(a *pb.GetClusterResponse) bool {
-			return clustertest.IsStable(a) && nodeAt(a, p.peer).GetLevel() == r.level
+			return clustertest.IsStable(a) && nodeAt(a, n.peer).GetLevel() == r.level
 		})
 	}
 	return lastStart

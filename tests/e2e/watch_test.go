@@ -55,10 +55,10 @@ func (c *edgeCopy) equals(want map[string]int64) bool {
 // watch applies changes until ctx is done, resuming on each node in turn.
 func (c *edgeCopy) watch(ctx context.Context, tc *testCluster) error {
 	for i := 0; ctx.Err() == nil; i++ {
-		p := tc.nodes[i%len(tc.nodes)]
-		p.mu.Lock()
-		d, up := p.d, p.up
-		p.mu.Unlock()
+		n := tc.nodes[i%len(tc.nodes)]
+		n.mu.Lock()
+		d, up := n.d, n.up
+		n.mu.Unlock()
 		if !up {
 			continue
 		}
@@ -112,23 +112,23 @@ type likeWriter struct {
 	want map[string]int64
 }
 
-func (l *likeWriter) run(tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
+func (w *likeWriter) run(tc *testCluster, rng *rand.Rand, stop <-chan struct{}) {
 	for {
 		select {
 		case <-stop:
 			return
 		default:
 		}
-		src, dst := l.base+uint64(rng.Intn(50)), uint64(1+rng.Intn(20))
+		src, dst := w.base+uint64(rng.Intn(50)), uint64(1+rng.Intn(20))
 		m := &pb.Mutation{
 			Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(dst),
 			Time: int64(1 + rng.Intn(1000)),
 		}
-		if _, present := l.want[edgeText(src, dst)]; present {
+		if _, present := w.want[edgeText(src, dst)]; present {
 			m.Op, m.Time = pb.MutationOp_DELETE, 0
-			delete(l.want, edgeText(src, dst))
+			delete(w.want, edgeText(src, dst))
 		} else {
-			l.want[edgeText(src, dst)] = m.Time
+			w.want[edgeText(src, dst)] = m.Time
 		}
 		if !tc.mutate(rng, m) {
 			return
@@ -136,7 +136,7 @@ func (l *likeWriter) run(tc *testCluster, rng *rand.Rand, stop <-chan struct{}) 
 	}
 }
 
-func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *rand.Rand) {
+func injectWatchFaults(t *testing.T, tc *testCluster, env *redisFaultEnv, rng *rand.Rand) {
 	// The Raft logs are truncated while a node is down, so it has to catch up from snapshots.
 	victim := tc.busiestLeader()
 	tc.nodes[victim].kill()
@@ -145,12 +145,12 @@ func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *ran
 	poll.Until(t, "the restarted node applies a snapshot", func() bool {
 		return tc.node(victim).shardsWithSnapshots() > 0
 	})
-	killRedis(w, rng)
+	killRedis(env, rng)
 	tc.split(0, 0)
-	dropReplies(w, rng)
+	dropReplies(env, rng)
 	drainAndReactivate(tc, rng)
 	tc.split(0, 0)
-	partitionNodeFromRedis(w, rng)
+	partitionNodeFromRedis(env, rng)
 }
 
 // A watch that switches nodes and the Redis sink must both deliver every change exactly once across
@@ -191,8 +191,8 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	close(stop)
 	writing.Wait()
 	want := map[string]int64{}
-	for _, l := range likers {
-		maps.Copy(want, l.want)
+	for _, w := range likers {
+		maps.Copy(want, w.want)
 	}
 	if t.Failed() || len(want) == 0 {
 		t.Fatalf("unexpected number of likes: %d", len(want))
@@ -253,10 +253,10 @@ func (tc *testCluster) fillLogs(t *testing.T, rng *rand.Rand) {
 // mutate retries idempotent mutations on random nodes and reports whether they succeeded.
 func (tc *testCluster) mutate(rng *rand.Rand, ms ...*pb.Mutation) bool {
 	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); {
-		p := tc.nodes[rng.Intn(len(tc.nodes))]
-		p.mu.Lock()
-		d, up := p.d, p.up
-		p.mu.Unlock()
+		n := tc.nodes[rng.Intn(len(tc.nodes))]
+		n.mu.Lock()
+		d, up := n.d, n.up
+		n.mu.Unlock()
 		if !up {
 			continue
 		}
