@@ -76,10 +76,10 @@ func TestRepairFromAnotherDatabaseIsAnImport(t *testing.T) {
 	t.Parallel()
 	source, s := startRedis(t), startLianad(t)
 	source.run("SADD likers:7 1")
-	mustRun(t, redisArgs(t, "import", source, s.Addr, "--set", "likers:{note}=user:like:note")...)
+	mustRun(t, redisArgs(t, "import", source, s.Addr, settings{"set": "likers:{note}=user:like:note"})...)
 	source.run("SADD likers:7 2 3")
 	source.run("SREM likers:7 1")
-	mustRun(t, redisArgs(t, "verify", source, s.Addr, "--set", "likers:{note}=user:like:note",
+	mustRun(t, redisArgs(t, "verify", source, s.Addr, settings{"set": "likers:{note}=user:like:note"},
 		"--full", "--repair", "--trust-source", "--save-dir", t.TempDir())...)
 
 	want := map[string]int{"IMPORT EDGE_ADDED": 3, "IMPORT EDGE_DELETED": 1}

@@ -35,8 +35,6 @@ func openTerminal(t *testing.T) (user, program *os.File) {
 // runOnTerminal runs a command on a terminal into which the user has typed the answer.
 func runOnTerminal(t *testing.T, answer string, args ...string) (code int, screen string) {
 	t.Helper()
-	args, cleanup := withMigrationFile(args)
-	defer cleanup()
 
 	user, program := openTerminal(t)
 	if _, err := user.WriteString(answer); err != nil {

@@ -101,7 +101,7 @@ func startMariaDB(t testing.TB) *databaseServer {
 // startPostgres starts a PostgreSQL server in the time zone +05:30.
 func startPostgres(t testing.TB) *databaseServer {
 	t.Helper()
-	testenv.Integration(t)
+	testenv.SkipInGate(t, "the test needs PostgreSQL")
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if path, err := exec.LookPath("initdb"); err == nil {
 		found = append(found, path)

@@ -91,36 +91,37 @@ func TestImportStopsAtDamagedValuesInDatabases(t *testing.T) {
 	for _, scheme := range []string{"mysql", "postgres", "redis"} {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()
-			var edges, counters, floats string
+			var edges, counters, floats settings
 			if scheme == "redis" {
 				s := startRedis(t)
 				s.run("SADD likes:1.31164E+18 1", "SADD likes:ann 2", "SET visits:1.31164E+18 1")
-				edges = "redis://" + s.addr + " --set likes:{user}=user:like:note"
-				counters = "redis://" + s.addr + " --counter visits:{user}=user:visits"
+				edges = settings{"urls": "redis://" + s.addr, "set": "likes:{user}=user:like:note"}
+				counters = settings{"urls": "redis://" + s.addr, "counter": "visits:{user}=user:visits"}
 			} else {
 				s := databases[scheme](t)
 				s.exec("root", "shop", "CREATE TABLE likes (id INT PRIMARY KEY, who VARCHAR(20), f FLOAT4)",
 					"INSERT INTO likes VALUES (1, '1.31164E+18', 123456789), (2, 'ann', 123456789)")
-				table := s.url(s.account(), "shop") + " --table likes --exact-ids"
-				edges = table + " --edge-type like --from user --to note --columns src=who,dst=id"
-				floats = table + " --edge-type like --from user --to note --columns src=id,dst=f"
-				counters = table + " --vertex-type user --columns vertex_id=who,metric:visits=id"
+				table := settings{"urls": s.url(s.account(), "shop"), "table": "likes", "exact_ids": true}
+				edges = table.with(edgeSettings("like")).with(settings{"columns": "src=who,dst=id"})
+				floats = edges.with(settings{"columns": "src=id,dst=f"})
+				counters = table.with(settings{"vertex_type": "user", "columns": "vertex_id=who,metric:visits=id"})
 			}
 			n := startDamageNode(t)
-			command := func(source string) string {
-				return "migrate import " + source + " --progress-file " + filepath.Join(t.TempDir(), "progress")
+			command := func(source settings) string {
+				return "migrate import " + source.file(t) + " --progress-file " + filepath.Join(t.TempDir(), "progress")
 			}
-			if floats != "" {
+			if floats != nil {
 				n.want(command(floats), "error:(?s).*floating-point")
 			}
-			for _, source := range []string{edges, counters} {
+			for _, source := range []settings{edges, counters} {
 				n.want(command(source), "error:(?s).*floating-point.*allow_damaged: true")
-				n.want(command(source)+" --allow-damaged", "rejected 0")
-				n.want("migrate verify "+source+" --full --allow-damaged", "no differences")
+				allowed := source.with(settings{"allow_damaged": true})
+				n.want(command(allowed), "rejected 0")
+				n.want("migrate verify "+allowed.file(t)+" --full", "no differences")
 			}
 
 			// A repair must not delete the edge of a row that it rejects.
-			n.try("migrate verify "+edges+" --full --repair --save-dir "+t.TempDir(), "")
+			n.try("migrate verify "+edges.file(t)+" --full --repair --save-dir "+t.TempDir(), "")
 			n.want("edge has user:1.31164E+18 like note:1", "yes")
 		})
 	}

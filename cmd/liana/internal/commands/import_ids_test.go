@@ -88,7 +88,8 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 	for _, scheme := range []string{"mysql", "postgres", "redis"} {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()
-			likes, friends := startMixedIDSource(t, scheme)
+			likeSource, friendSource := startMixedIDSource(t, scheme)
+			likes, friends := likeSource.file(t), friendSource.file(t)
 			s, addr := startWithMixedIDs(t)
 			run := func(code int, want, command, source string) {
 				t.Helper()
@@ -111,7 +112,8 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 			run(0, "3 repaired", "migrate verify", likes+repair)
 			run(0, "1 repaired", "migrate verify", friends+repair)
 			if scheme != "redis" { // A mistyped dst_type value must not make edges look like extras.
-				run(exitNotChecked, "", "migrate verify", strings.Replace(likes, "=Note", "=note", 1)+repair)
+				mistyped := likeSource.with(settings{"to": "note=note,comment=Comment"})
+				run(exitNotChecked, "", "migrate verify", mistyped.file(t)+repair)
 			} else {
 				run(0, "5", "counter get", "user:did:x visits")
 			}
@@ -122,8 +124,8 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 	}
 }
 
-// startMixedIDSource starts a source and returns the arguments that select its likes and its friends.
-func startMixedIDSource(t *testing.T, scheme string) (likes, friends string) {
+// startMixedIDSource starts a source and returns the keys that select its likes and its friends.
+func startMixedIDSource(t *testing.T, scheme string) (likes, friends settings) {
 	var redis []string
 	sql := []string{
 		"CREATE TABLE likes (id INT PRIMARY KEY, who VARCHAR(20), kind VARCHAR(9), what TEXT, " +
@@ -142,16 +144,22 @@ func startMixedIDSource(t *testing.T, scheme string) (likes, friends string) {
 	if scheme == "redis" {
 		s := startRedis(t)
 		s.run(append(redis, "SET visits:did:x 5")...)
-		source := "redis://" + s.addr
-		return source + " --set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --counter " +
-				"visits:{user}=user:visits",
-			source + " --set friends:{src}=user:friend:user"
+		source := settings{"urls": "redis://" + s.addr}
+		likes = source.with(settings{
+			"set":     []string{"likes:{user}=user:like:note", "likes:c:{user}=user:like:comment"},
+			"counter": "visits:{user}=user:visits",
+		})
+		return likes, source.with(settings{"set": "friends:{src}=user:friend:user"})
 	}
 	s := databases[scheme](t)
 	s.exec("root", "shop", sql...)
-	source := s.url(s.account(), "shop") + " --from user --exact-ids"
-	return source +
-			" --table likes --edge-type like --to note=Note,comment=Comment --columns " +
-			"src=who,dst_type=kind,dst=what,time_s=t",
-		source + " --table friends --edge-type friend --to user --columns src=a,dst=b"
+	source := settings{"urls": s.url(s.account(), "shop"), "from": "user", "exact_ids": true}
+	likes = source.with(settings{
+		"table":     "likes",
+		"edge_type": "like",
+		"to":        "note=Note,comment=Comment",
+		"columns":   "src=who,dst_type=kind,dst=what,time_s=t",
+	})
+	return likes, source.with(settings{"table": "friends", "edge_type": "friend", "to": "user",
+		"columns": "src=a,dst=b"})
 }

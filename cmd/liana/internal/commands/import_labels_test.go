@@ -160,11 +160,14 @@ func verifyTableAttributes(t *testing.T, s *databaseServer) {
 			now-100))
 	n := startLabelNode(t)
 	args := func(command, edgeType, columns string, more ...string) []string {
-		if strings.Contains(columns, "=ends") {
-			more = append(more, "--time-zone", "+05:30")
+		source := settings{
+			"table": "marks", "edge_type": edgeType, "columns": "src=u,dst=n,time_s=at" + columns,
+			"ignore_columns": "l,ends",
 		}
-		return tableArgs(s, command, n.Info().GRPCAddr, append(more, "--ignore-columns", "l,ends",
-			"--table", "marks", "--edge-type", edgeType, "--columns", "src=u,dst=n,time_s=at"+columns)...)
+		if strings.Contains(columns, "=ends") {
+			source["time_zone"] = "+05:30"
+		}
+		return tableArgs(s, command, n.Info().GRPCAddr, source, more...)
 	}
 	repair := func(code int, edgeType, columns string) verify.Report {
 		return verifyJSON(t, code,
@@ -212,8 +215,8 @@ func TestRedisPatternsWithLabels(t *testing.T) {
 	s, n := startRedis(t), startLabelNode(t)
 	s.run("SADD hearts:1 5 6", "SADD fires:1 5")
 	run := func(command string, more ...string) result {
-		return liana(redisArgs(t, command, s, n.Info().GRPCAddr, append(more, "--set",
-			"hearts:{note}=user:react:note:heart", "--set", "fires:{note}=user:react:note::fire:")...)...)
+		patterns := []string{"hearts:{note}=user:react:note:heart", "fires:{note}=user:react:note::fire:"}
+		return liana(redisArgs(t, command, s, n.Info().GRPCAddr, settings{"set": patterns}, more...)...)
 	}
 	run("import").expect(t, 0)
 	want := map[string]string{"user:5 note:1": `86400000000 [":fire:","heart"]`, "user:6 note:1": `86400000000 ["heart"]`}

@@ -13,10 +13,10 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// redisCommand returns a function that runs import or verify with the given flags.
-func redisCommand(t *testing.T, s *redisServer, addr string) func(command, flags string) result {
-	return func(command, flags string) result {
-		return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
+// redisCommand returns a function that runs import or verify with the given keys and flags.
+func redisCommand(t *testing.T, s *redisServer, addr string) func(command string, keys settings, flags string) result {
+	return func(command string, keys settings, flags string) result {
+		return liana(redisArgs(t, command, s, addr, keys, strings.Fields(flags)...)...)
 	}
 }
 
@@ -62,35 +62,38 @@ func TestChunkedBitmaps(t *testing.T) {
 	}
 	// The last two keys have no chunk number.
 	s.run(append(lines, "SETBIT bm:like:post:1:9 5 0", "SET bm:like:post:1:count 1", "SET bm:like:post:1: 1")...)
-	keys := "--bitmap bm:like:post:{note}:{chunk}=user:like:note"
-	run("import", keys).expect(t, exitUsage, "chunk_size", "32768")
-	run("import", keys+" --chunk-size 1000 --policy skip").expect(t, exitFailed, "larger than 1000 bits")
-	run("import", "--bitmap bm:{note}{chunk}=user:like:note --chunk-size 8").expect(t, exitUsage, "separator")
-	run("import", "--bitmap bm:{note}=user:like:note --chunk-size 8").expect(t, exitUsage, "with {chunk}")
-	keys += " --chunk-size 32768"
-	run("import", keys+" --dry-run").prints(t, 0, " like note:")
+	keys := settings{"bitmap": "bm:like:post:{note}:{chunk}=user:like:note"}
+	run("import", keys, "").expect(t, exitUsage, "chunk_size", "32768")
+	run("import", keys.with(settings{"chunk_size": 1000}), "--policy skip").
+		expect(t, exitFailed, "larger than 1000 bits")
+	run("import", settings{"bitmap": "bm:{note}{chunk}=user:like:note", "chunk_size": 8}, "").
+		expect(t, exitUsage, "separator")
+	run("import", settings{"bitmap": "bm:{note}=user:like:note", "chunk_size": 8}, "").
+		expect(t, exitUsage, "with {chunk}")
+	keys["chunk_size"] = size
+	run("import", keys, "--dry-run").prints(t, 0, " like note:")
 	wantEdges(t, addr, "like", nil)
-	run("import", keys).expect(t, 0)
+	run("import", keys, "").expect(t, 0)
 	wantEdges(t, addr, "like", likes)
-	run("verify", keys).prints(t, 0, "no differences")
+	run("verify", keys, "").prints(t, 0, "no differences")
 
 	s.run("SETBIT bm:like:post:3:1 0 0", "SETBIT bm:like:post:4:131072 7 1",
 		"SETBIT bm:like:post:4:562949953421312 0 1")
 	likes[2] = fmt.Sprint(1<<32+7, ">4")
-	run("verify", keys+" --full --repair --save-dir "+t.TempDir()).prints(t, 0, "2 repaired, 0 left", "1 invalid")
+	run("verify", keys, "--full --repair --save-dir "+t.TempDir()).prints(t, 0, "2 repaired, 0 left", "1 invalid")
 	wantEdges(t, addr, "like", likes)
 
 	// In these keys, the chunk number precedes an ID that contains digits. One chunk is so large that the
 	// import reads it with several Redis commands.
 	s.run("SETBIT t:2:{go:1} 999999 1", "SETBIT t:0:{7} 3 1", "SETBIT t:x:{7} 4 1")
-	keys = "--bitmap t:{chunk}:{{tag}}=user:follow:tag --chunk-size 1000000"
-	run("import", keys).expect(t, 0)
+	keys = settings{"bitmap": "t:{chunk}:{{tag}}=user:follow:tag", "chunk_size": 1000000}
+	run("import", keys, "").expect(t, 0)
 	wantEdges(t, addr, "follow", []string{"2999999>go:1", "3>7"})
-	run("verify", keys).prints(t, 0, "no differences")
+	run("verify", keys, "").prints(t, 0, "no differences")
 
 	// A lookup cannot find this key, so its missing edge would appear to have been deleted from Redis.
 	s.run("SETBIT t:01:{7} 3 1")
-	run("verify", keys+" --full").expect(t, 2, `"t:01:{7}"`, "leading zeros")
+	run("verify", keys, "--full").expect(t, 2, `"t:01:{7}"`, "leading zeros")
 }
 
 func TestHashFieldsAsMetrics(t *testing.T) {
@@ -103,32 +106,34 @@ func TestHashFieldsAsMetrics(t *testing.T) {
 		"viewnum=views": "as in views=viewnum", "views=veiwnum,shares=viewnum": `the field "veiwnum" of`,
 		"views=": "METRIC=FIELD", "views=a,views=b": "only once", "views=a,shares=a": "only once",
 	} {
-		r := run("import", "--hash stats:{note}=note:"+metrics)
+		r := run("import", settings{"hash": "stats:{note}=note:" + metrics}, "")
 		if r.code == 0 || !strings.Contains(r.stderr, message) {
 			t.Errorf("%s: got the exit code %d and %s", metrics, r.code, r.stderr)
 		}
 	}
-	run("import", "--hash stats:{user}=user:total=viewnum").expect(t, exitFailed, "computes user:total from the edges")
-	run("import", "--counter views:{note}=note:views,shares").expect(t, exitUsage, "VERTEX:METRIC")
-	run("import", "--set a:{user}=user:like:note --add a").expect(t, exitUsage, "only to counters")
-	keys := "--hash stats:{note}=note:views=viewnum,shares=n:shares"
-	run("import", keys+" --counter views:{note}=note:views --add a").expect(t, exitUsage, "its own name")
-	run("import", keys+" --dry-run").prints(t, 0, "note:1 views = 10", "note:1 shares = 2")
+	run("import", settings{"hash": "stats:{user}=user:total=viewnum"}, "").
+		expect(t, exitFailed, "computes user:total from the edges")
+	run("import", settings{"counter": "views:{note}=note:views,shares"}, "").expect(t, exitUsage, "VERTEX:METRIC")
+	run("import", settings{"set": "a:{user}=user:like:note"}, "--add a").expect(t, exitUsage, "only to counters")
+	keys := settings{"hash": "stats:{note}=note:views=viewnum,shares=n:shares"}
+	run("import", keys.with(settings{"counter": "views:{note}=note:views"}), "--add a").
+		expect(t, exitUsage, "its own name")
+	run("import", keys, "--dry-run").prints(t, 0, "note:1 views = 10", "note:1 shares = 2")
 	want := counterValues{}
 	check := func(when string) { t.Helper(); want.check(t, when, mustRun(t, "export", "counters", "--addr", addr)) }
 	check("before the import")
 
-	run("import", keys).prints(t, 0, "read 3 = created 3")
+	run("import", keys, "").prints(t, 0, "read 3 = created 3")
 	want = counterValues{"note:1,views,": 10, "note:1,shares,": 2, "note:2,views,": 20}
 	check("after the import")
-	run("verify", keys+" --full").prints(t, 0, "3 counters: no differences")
+	run("verify", keys, "--full").prints(t, 0, "3 counters: no differences")
 	s.run("HINCRBY stats:2 viewnum 1")
-	run("verify", keys+" --full").prints(t, exitFaults, "note:2 views  21      20")
+	run("verify", keys, "--full").prints(t, exitFaults, "note:2 views  21      20")
 
-	run("import", keys+" --add a").prints(t, 0, "created 3")
+	run("import", keys, "--add a").prints(t, 0, "created 3")
 	s.run("HINCRBY stats:2 viewnum 1", "HSET stats:3 viewnum 4")
-	run("import", keys+" --add a").prints(t, 0, "created 1 + existing 3")
-	run("import", "--counter views:{note}=note:views --add b").prints(t, 0, "created 1")
+	run("import", keys, "--add a").prints(t, 0, "created 1 + existing 3")
+	run("import", settings{"counter": "views:{note}=note:views"}, "--add b").prints(t, 0, "created 1")
 	want = counterValues{"note:1,views,": 25, "note:1,shares,": 4, "note:2,views,": 41, "note:3,views,": 4}
 	check("after the additions")
 }
@@ -145,40 +150,43 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 	s.exec("root", "shop",
 		"CREATE TABLE notes (id BIGINT PRIMARY KEY, author BIGINT, viewnum BIGINT, sharenum VARCHAR(30), status INT)",
 		"INSERT INTO notes VALUES "+strings.Join(rows, ","), "UPDATE notes SET sharenum = 'x' WHERE id = 100")
-	const columns = "--columns metric:views=viewnum,vertex_id=id,metric:shares=sharenum"
-	run := func(command, flags string) result {
+	notes := settings{"urls": s.url(s.account(), "shop"), "table": "notes", "vertex_type": "note"}
+	columns := settings{"columns": "metric:views=viewnum,vertex_id=id,metric:shares=sharenum"}
+	run := func(command string, source settings, flags string) result {
 		if command == "import" {
 			flags += " --progress-file " + progress
 		}
-		return liana(append([]string{"migrate", command, s.url(s.account(), "shop"), "--addr", addr, "--table", "notes",
-			"--vertex-type", "note"}, strings.Fields(flags)...)...)
+		return liana(migrateArgs(t, command, notes.with(source), addr, strings.Fields(flags)...)...)
 	}
 	check := func(when string) { t.Helper(); want.check(t, when, mustRun(t, "export", "counters", "--addr", addr)) }
-	liana("migrate", "import", s.url(s.account(), "shop"), "--table", "notes", "--columns", "vertex_id=id").
+	liana("migrate", "import", notes.without("vertex_type").with(settings{"columns": "vertex_id=id"}).file(t)).
 		expect(t, exitUsage, "vertex_type is required")
-	run("import", "--columns vertex_id=id").expect(t, exitUsage, "metric:views=view_count")
-	run("import", "--columns vertex_id=id,metric:views=viewnum,time=id").expect(t, exitUsage, "for counters")
-	run("import", columns+" --edge-type like").expect(t, exitUsage, "only to edges")
-	run("import", "--columns vertex_id=id,metric:viewnum=viewnum").expect(t, exitFailed, `metric "viewnum"`,
-		"as in metric:views=view_count")
-	run("import", "--columns vertex_id=author,metric:views=viewnum").expect(t, exitFailed, "have the same author")
-	run("verify", columns).expect(t, exitUsage, "--full")
-	run("import", columns+" --dry-run --add a").prints(t, 0, "note:1 views += 8589934592", "note:1 shares += 1")
+	run("import", settings{"columns": "vertex_id=id"}, "").expect(t, exitUsage, "metric:views=view_count")
+	run("import", settings{"columns": "vertex_id=id,metric:views=viewnum,time=id"}, "").
+		expect(t, exitUsage, "for counters")
+	run("import", columns.with(settings{"edge_type": "like"}), "").expect(t, exitUsage, "only to edges")
+	run("import", settings{"columns": "vertex_id=id,metric:viewnum=viewnum"}, "").
+		expect(t, exitFailed, `metric "viewnum"`,
+			"as in metric:views=view_count")
+	run("import", settings{"columns": "vertex_id=author,metric:views=viewnum"}, "").
+		expect(t, exitFailed, "have the same author")
+	run("verify", columns, "").expect(t, exitUsage, "--full")
+	run("import", columns, "--dry-run --add a").prints(t, 0, "note:1 views += 8589934592", "note:1 shares += 1")
 	counterValues{}.check(t, "before the import", mustRun(t, "export", "counters", "--addr", addr))
 
 	// The last complete batch ends between the two metrics of note 100.
-	run("import", columns+" --batch 67").expect(t, exitFailed, `row 101: "x" is not a 64-bit integer`)
+	run("import", columns, "--batch 67").expect(t, exitFailed, `row 101: "x" is not a 64-bit integer`)
 	s.exec("root", "shop", "UPDATE notes SET sharenum = '100' WHERE id = 100")
-	run("import", columns+" --batch 67").expect(t, 0, "resuming")
+	run("import", columns, "--batch 67").expect(t, 0, "resuming")
 	check("after the import")
-	run("verify", columns+" --full").prints(t, 0, "502 counters: no differences")
+	run("verify", columns, "--full").prints(t, 0, "502 counters: no differences")
 	mustRun(t, "counter", "incr", "note:7", "shares", "--addr", addr)
-	run("verify", columns+" --full").prints(t, exitFaults, "note:7 shares  7       8")
+	run("verify", columns, "--full").prints(t, exitFaults, "note:7 shares  7       8")
 
 	// Only the selected rows need distinct IDs, and a second run adds only the rows that are new.
-	const byAuthor = "--columns vertex_id=author,metric:shares=id --add a --ignore-columns status --where "
-	run("import", byAuthor+"id>240").prints(t, 0, "created 10")
-	run("import", byAuthor+"id>230").prints(t, 0, "created 10 + existing 10")
+	byAuthor := settings{"columns": "vertex_id=author,metric:shares=id", "ignore_columns": "status"}
+	run("import", byAuthor.with(settings{"where": "id>240"}), "--add a").prints(t, 0, "created 10")
+	run("import", byAuthor.with(settings{"where": "id>230"}), "--add a").prints(t, 0, "created 10 + existing 10")
 	want["note:7,shares,"]++
 	for id := int64(231); id <= 250; id++ {
 		want[fmt.Sprintf("note:%d,shares,", id%100)] += id
@@ -207,9 +215,10 @@ func TestRepairInSeveralBatches(t *testing.T) {
 	before, after := fill("old", changed), fill("new", 0)
 	fill("other", 1000)
 	repair := func(prefix, flags string) result {
-		return run("verify", "--set "+prefix+":{user}=user:like:note --full --repair --save-dir "+saved+flags)
+		return run("verify", settings{"set": prefix + ":{user}=user:like:note"},
+			"--full --repair --save-dir "+saved+flags)
 	}
-	run("import", "--set old:{user}=user:like:note").expect(t, 0)
+	run("import", settings{"set": "old:{user}=user:like:note"}, "").expect(t, 0)
 	repair("other", "").expect(t, exitNotChecked, "delete 11220 of Liana's 11220", "--trust-source")
 	wantEdges(t, addr, "like", before)
 
@@ -232,7 +241,7 @@ func TestDryRunPlansAllRepairs(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
 	f, addr := startFake(t)
-	repair := redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair")
+	repair := redisArgs(t, "verify", s, addr, settings{"set": "likes:{user}=user:like:note"}, "--full", "--repair")
 
 	const n = verify.MaxSuspects + 1
 	s.addMembers("likes:1", n)

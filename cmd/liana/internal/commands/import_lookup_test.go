@@ -36,7 +36,7 @@ func (h recheckHook) HasEdges(
 	return h.GraphClient.HasEdges(ctx, req, opts...)
 }
 
-// verifyWithHook runs "liana migrate verify --full" with the URLs and flags in args. It calls afterScan when both
+// verifyWithHook runs a command line of "liana migrate verify" with --full. It calls afterScan when both
 // sides have been read, before the first recheck.
 func verifyWithHook(t testing.TB, args []string, afterScan func()) (verify.Report, error) {
 	t.Helper()
@@ -49,14 +49,11 @@ func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (verify.
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Timeout: time.Minute}}
 	defer env.Conn.Close()
 
-	args, cleanup := withMigrationFile(slices.Concat([]string{"migrate", "verify"}, args, []string{"--full"}))
-	defer cleanup()
-
 	var opts verify.Options
 	cmd := new(cobra.Command)
 	migrate.AddVerifyFlags(&opts, cmd, env)
 	cmd.Flags().StringVar(&env.Conn.Addr, "addr", "", "")
-	if err := cmd.ParseFlags(args); err != nil {
+	if err := cmd.ParseFlags(append(slices.Clone(args), "--full")); err != nil {
 		t.Fatal(err)
 	}
 	source := openSource(t, args[2])
@@ -90,10 +87,10 @@ func (s *shardTest) lock(user int) (unlock func()) {
 // A recheck that asked every table would wait for the locked one.
 func (s *shardTest) testRecheckAsksItsTable() {
 	s.load()
-	repair := func(want uint64, flags string, afterScan func()) {
+	repair := func(want uint64, source settings, afterScan func()) {
 		s.Helper()
 		unlock := func() {}
-		args := append(s.flags(s.args()), strings.Fields(flags+" --repair --save-dir "+s.TempDir())...)
+		args := s.verifyArgs(source, "--repair", "--save-dir", s.TempDir())
 		report, err := verifyWithHook(s, args, func() {
 			afterScan()
 			unlock = s.lock(7)
@@ -108,23 +105,25 @@ func (s *shardTest) testRecheckAsksItsTable() {
 
 	edge("delete user:2 like note:1")
 	edge("add user:200 like note:1")
-	repair(1, "", func() { edge("delete user:200 like note:1") })
+	repair(1, s.source(), func() { edge("delete user:200 like note:1") })
+
+	byUser := s.source().with(settings{"sharded_by": "user_id"})
 
 	// One edge precedes the only row of its user, and one follows it.
 	edge("add user:3 like note:0")
 	edge("add user:3 like note:2")
-	repair(2, "--sharded-by user_id", func() {})
+	repair(2, byUser, func() {})
 
 	// The table of the other row must be the one that is asked.
 	edge("add user:3 like note:0")
 	s.likes = append(s.likes, "3>0")
-	repair(0, "--sharded-by user_id", func() { s.exec(s.T, 3, "INSERT INTO %s (user_id, note_id) VALUES (3, 0)") })
+	repair(0, byUser, func() { s.exec(s.T, 3, "INSERT INTO %s (user_id, note_id) VALUES (3, 0)") })
 
 	// The scan has no row of these users, so nothing names their table. One of them gets a row before the recheck.
 	edge("add user:300 like note:1")
 	edge("add user:301 like note:1")
 	s.likes = append(s.likes, "300>1")
-	args := append(s.flags(s.args()), "--sharded-by", "user_id", "--repair", "--save-dir", s.TempDir())
+	args := s.verifyArgs(byUser, "--repair", "--save-dir", s.TempDir())
 	if _, err := verifyWithHook(s, args, func() { s.insert(300, 300) }); err != nil {
 		s.Error(err)
 	}
@@ -136,7 +135,7 @@ func (s *shardTest) testRecheckAsksItsTable() {
 	edge("add user:303 like note:1")
 	s.likes = append(s.likes, "302>1")
 	reads := 0
-	report, err := verifyWithReadHook(s, append(s.flags(s.args()), "--sharded-by", "user_id"), func() {
+	report, err := verifyWithReadHook(s, s.verifyArgs(byUser), func() {
 		if reads++; reads == 3 {
 			s.insert(302, 302)
 			edge("delete user:303 like note:1")
@@ -146,8 +145,8 @@ func (s *shardTest) testRecheckAsksItsTable() {
 		s.Errorf("got %+v and the error %v, want two resolved differences", report, err)
 	}
 
-	s.repair(append(s.args(), "--sharded-by", "note_id")).expect(s.T, exitNotChecked, "several tables have rows")
-	s.repair(append(s.args(), "--sharded-by", "created_at")).expect(s.T, exitUsage, "the role src, dst")
+	s.repair(s.source().with(settings{"sharded_by": "note_id"})).expect(s.T, exitNotChecked, "several tables have rows")
+	s.repair(s.source().with(settings{"sharded_by": "created_at"})).expect(s.T, exitUsage, "the role src, dst")
 }
 
 // Rows are copied, changed and deleted in random tables. Of the rows of an edge, the one in the first table wins.
@@ -166,7 +165,7 @@ func (s *shardTest) testRandomMoves() {
 
 	s.execAll(s.T, "DELETE FROM %s")
 	s.insert(15, 15)
-	repair := append(s.args(), "--columns", "prop:device=device", "--trust-source")
+	source := s.source().with(settings{"columns": "src=user_id,dst=note_id,time=created_at,prop:device=device"})
 
 	const users = 12
 	var devices [users]map[int]string // by index into shards
@@ -193,7 +192,7 @@ func (s *shardTest) testRandomMoves() {
 			}
 		}
 
-		s.repair(repair).expect(s.T, 0)
+		s.repair(source, "--trust-source").expect(s.T, 0)
 		if got := exportedEdges(s, s.addr, "like"); !maps.Equal(got, want) {
 			s.Fatalf("round %d: got the edges %v, want %v", round, got, want)
 		}
@@ -208,9 +207,8 @@ func TestLookupsInPostgresShards(t *testing.T) {
 		db.exec("root", "shop", fmt.Sprintf(`CREATE TABLE likes_%d (u text, n int, PRIMARY KEY (u, n));
 			INSERT INTO likes_%[1]d SELECT u, n FROM generate_series(1, 250) u, generate_series(%[1]d, 5, 3) n`, i))
 	}
-	repair := strings.Fields("migrate verify " + db.url("root", "shop") + " --table likes_* --tables 3 " +
-		"--columns src=u,dst=n --edge-type like --from user --to note --sharded-by n --full --repair --addr " + addr +
-		" --save-dir " + t.TempDir())
+	source := settings{"table": "likes_*", "tables": 3, "columns": "src=u,dst=n", "sharded_by": "n"}
+	repair := tableArgs(db, "verify", addr, source, "--full", "--repair", "--save-dir", t.TempDir())
 	liana(repair...).prints(t, 0, "1500 repaired, 0 left")
 
 	db.exec("root", "shop", "DELETE FROM likes_1 WHERE u IN ('1', '9')")

@@ -51,7 +51,7 @@ func TestImportFindsLateValueInRedis(t *testing.T) {
 		return nil
 	})
 
-	liana(redisArgs(t, "import", s, addr, "--zset", "votes:{user}=user:like:note", "--score", "none",
+	liana(redisArgs(t, "import", s, addr, settings{"zset": "votes:{user}=user:like:note", "score": "none"},
 		"--in-flight", "1")...).expect(t, exitFailed, "earlier rows had value=1, but this one has value=0")
 }
 
@@ -67,9 +67,8 @@ func testRareValuesInTable(t *testing.T, s *databaseServer) {
 
 	f, addr := startFake(t)
 	progress := filepath.Join(t.TempDir(), "progress")
-	args := func(command string, flags ...string) []string {
-		return tableArgs(s, command, addr, append(flags, "--columns", "src=u,dst=n", "--where", "id % 100 = 0")...)
-	}
+	source := settings{"columns": "src=u,dst=n", "where": "id % 100 = 0"}
+	args := func(command string, flags ...string) []string { return tableArgs(s, command, addr, source, flags...) }
 
 	cancel(rows)
 	liana(args("import", "--progress-file", progress)...).expect(t, exitFailed, "nothing was written", "cancel = 1")
@@ -81,7 +80,8 @@ func testRareValuesInTable(t *testing.T, s *databaseServer) {
 	}
 
 	// A confirmation does not change how rows are read, so the import resumes.
-	liana(args("import", "--progress-file", progress, "--ignore-columns", "cancel")...).expect(t, 0, "resuming")
+	confirmed := source.with(settings{"ignore_columns": "cancel"})
+	liana(tableArgs(s, "import", addr, confirmed, "--progress-file", progress)...).expect(t, 0, "resuming")
 	liana(args("verify", "--full")...).expect(t, exitNotChecked, "stopped at the row id=50100")
 }
 
@@ -96,13 +96,12 @@ func testRareValuesInShards(t *testing.T, s *databaseServer) {
 
 	// The sample has 100,000 of the 256,000 rows.
 	_, addr := startFake(t)
-	liana(tableArgs(s, "import", addr, "--table", "shard_*", "--tables", "256",
-		"--columns", "src=u,dst=n", "--dry-run")...).
+	liana(tableArgs(s, "import", addr, settings{"table": "shard_*", "tables": 256, "columns": "src=u,dst=n"},
+		"--dry-run")...).
 		expect(t, exitFailed, "gone IS NULL (99830 rows)")
 
 	// One of those rows cancels a like that is not in the sample.
 	s.exec("root", "shop", "UPDATE shard_255 SET n = 500 WHERE id = 995")
-	liana(tableArgs(s, "import", addr, "--table", "shard_*", "--tables", "256",
-		"--columns", "src=u,dst=n", "--dry-run",
-		"--where", "gone IS NULL")...).expect(t, exitFailed, "id=500 of", "and id=995 of")
+	liana(tableArgs(s, "import", addr, settings{"table": "shard_*", "tables": 256, "columns": "src=u,dst=n",
+		"where": "gone IS NULL"}, "--dry-run")...).expect(t, exitFailed, "id=500 of", "and id=995 of")
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
-func redisArgs(t *testing.T, command string, s *redisServer, addr string, more ...string) []string {
-	args := []string{"migrate", command, "redis://" + s.addr, "--addr", addr}
+// redisArgs returns the command line that runs a step of "liana migrate" for the given keys of a Redis server.
+func redisArgs(t *testing.T, command string, s *redisServer, addr string, source settings, more ...string) []string {
+	args := migrateArgs(t, command, source.with(settings{"urls": "redis://" + s.addr}), addr)
 	if command == "import" {
 		args = append(args, "--progress-file", filepath.Join(t.TempDir(), "progress"))
 	}
@@ -31,11 +32,13 @@ func TestImportRedisKinds(t *testing.T) {
 		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5",
 		"SET quota:a:1 3 EXAT 4533710400", "SADD likes:9 91", "EXPIRE likes:9 1000")
 	node := startLianad(t)
-	args := redisArgs(t, "import", s, node.Addr, "--policy", "skip", "--set", "likes:{user}=user:like:note",
-		"--zset", "likers:{note}=user:like:note",
-		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap",
-		"reads:{note}=user:like:note",
-		"--hash", "stats:{note}=note:shares,views", "--counter", "views:{note}=note:views", "--counter", "quota:*")
+	args := redisArgs(t, "import", s, node.Addr, settings{
+		"set":     "likes:{user}=user:like:note",
+		"zset":    []string{"likers:{note}=user:like:note", "{likers:{note}}=user:like:note"},
+		"hash":    []string{"follows:{src}=user:follow:user", "stats:{note}=note:shares,views"},
+		"bitmap":  "reads:{note}=user:like:note",
+		"counter": []string{"views:{note}=note:views", "quota:*"},
+	}, "--policy", "skip")
 	r := liana(args...)
 	r.expect(t, exitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is not a 64-bit integer`,
 		"warning: 1 row: the key has a TTL", "the source has no timestamp")
@@ -102,8 +105,8 @@ func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 		}
 		return nil
 	})
-	r := liana(redisArgs(t, "import", s, addr, "--batch", "500", "--set", "likes:{user}=user:like:note",
-		"--counter", "views:{note}=note:views")...)
+	r := liana(redisArgs(t, "import", s, addr,
+		settings{"set": "likes:{user}=user:like:note", "counter": "views:{note}=note:views"}, "--batch", "500")...)
 	r.expect(t, 0, "has restarted")
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -127,9 +130,8 @@ func TestImportRedisClusterWhoseSlotsMove(t *testing.T) {
 	t.Parallel()
 	nodes := startRedisCluster(t)
 	n := 6000
-	args := redisArgs(t, "import", nodes[1], "", "--batch", "100", "--set", "likes:{user}=user:like:note")
 	f, addr := startFake(t)
-	args[4] = addr
+	args := redisArgs(t, "import", nodes[1], addr, settings{"set": "likes:{user}=user:like:note"}, "--batch", "100")
 	source, err := openTestCluster(nodes)
 	if err != nil {
 		t.Fatal(err)
@@ -165,8 +167,8 @@ func TestImportRedisResumesWithinChunk(t *testing.T) {
 	const n = 3000
 	s.addMembers("likes:1", n)
 	f, addr := startFake(t)
-	args := redisArgs(t, "import", s, addr, "--batch", "100", "--in-flight", "1",
-		"--set", "likes:{user}=user:like:note")
+	args := redisArgs(t, "import", s, addr, settings{"set": "likes:{user}=user:like:note"}, "--batch", "100",
+		"--in-flight", "1")
 	for _, batches := range []int{3, 8, 14} {
 		f.setBatchHook(failAt(batches))
 		liana(args...).expect(t, exitFailed)
@@ -191,8 +193,9 @@ func TestImportRedisRestartsWithinItsLastValue(t *testing.T) {
 		}
 		return nil
 	})
-	liana(redisArgs(t, "import", s, addr, "--batch", "500", "--set", "likes:{user}=user:like:note")...).expect(t, 0,
-		"has restarted")
+	liana(redisArgs(t, "import", s, addr, settings{"set": "likes:{user}=user:like:note"}, "--batch", "500")...).
+		expect(t, 0,
+			"has restarted")
 	if f.size() != n {
 		t.Errorf("%d of %d edges", f.size(), n)
 	}
@@ -202,7 +205,7 @@ func TestCounterOnlyImportChecksClusterID(t *testing.T) {
 	s := startRedis(t)
 	s.run("SET views:1 x")
 	f, addr := startFake(t)
-	args := redisArgs(t, "import", s, addr, "--counter", "views:{note}=note:views")
+	args := redisArgs(t, "import", s, addr, settings{"counter": "views:{note}=note:views"})
 	liana(args...).expect(t, exitFailed)
 	f.cluster = "c2"
 	liana(args...).expect(t, exitFailed, "it belongs to another cluster")
@@ -225,8 +228,7 @@ func TestImportWaitsForUnservedRedisSlots(t *testing.T) {
 		cancel() // The first message announces the retries.
 		return log.Write(p)
 	})
-	args, cleanup := withMigrationFile(redisArgs(t, "import", nodes[0], addr, "--set", "likes:{user}=user:like:note"))
-	defer cleanup()
+	args := redisArgs(t, "import", nodes[0], addr, settings{"set": "likes:{user}=user:like:note"})
 	code := Run(ctx, args, Config{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: stderr})
 	result{code: code, stderr: log.String()}.expect(t, exitFailed, "no node serves slot 0")
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -35,14 +36,17 @@ type remedyCase struct {
 	// source is the text of a file, SQL statements in which TABLE_ stands for the table, or Redis commands
 	// in which KEY stands for a prefix. Statements and commands are separated by line breaks.
 	source string
-	flags  string
+	// flags are the first flags for a file.
+	flags string
 	// importFlags are not passed to verify.
 	importFlags []string
 	// advice lists texts that the first error must contain.
 	advice []string
-	// remedy holds the flags that the user adds. If it is empty, they are the elements of advice, verbatim.
+	// remedy holds the flags that the user adds for a file. If it is empty, they are the elements of advice, verbatim.
 	remedy string
 	want   string // see storedEdges
+	// For a database, keys are the first keys of the source, and newKeys are those that the user adds or replaces.
+	keys, newKeys settings
 	// ids is "string" or "integer" if the case applies only to such IDs.
 	ids string
 }
@@ -64,17 +68,28 @@ func forEachRemedy(t *testing.T, cases []remedyCase, f func(t *testing.T, c reme
 	}
 }
 
-// follow checks that the import of source fails without a wrong edge, and that the remedy gives the right
-// edges. It returns the source with the remedy's flags.
-func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string) []string {
+// follow checks that the import of a file fails with the advice, and that the remedy gives the right edges.
+func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string) {
 	t.Helper()
 	command := []string{"import", "--addr", addr}
-	if urlArgument.MatchString(source[0]) {
-		command = append([]string{"migrate"}, command...)
-	}
 	progress := append([]string{"--progress-file", filepath.Join(t.TempDir(), "progress")}, c.importFlags...)
+	c.checkAdvice(t, liana(slices.Concat(command, source, progress)...))
 
-	r := liana(slices.Concat(command, source, progress)...)
+	remedy := c.remedy
+	if remedy == "" {
+		remedy = strings.Join(c.advice, " ")
+	}
+	source = slices.Clone(source)
+	// A second --columns would extend the list.
+	if i := slices.Index(source, "--columns"); i >= 0 && strings.Contains(remedy, "--columns") {
+		source = slices.Delete(source, i, i+2)
+	}
+	c.checkRemedy(t, liana(slices.Concat(command, source, shellWords(t, remedy), progress)...), addr, edgeType, remedy)
+}
+
+// checkAdvice checks the result of the import without the remedy.
+func (c remedyCase) checkAdvice(t *testing.T, r result) {
+	t.Helper()
 	if r.code == 0 {
 		t.Fatalf("the import succeeded without the remedy: %s", r.stdout)
 	}
@@ -82,44 +97,41 @@ func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string)
 	if c.ids != "integer" && strings.Contains(r.stderr, "ids: string") {
 		t.Errorf("the error recommends string IDs:\n%s", r.stderr)
 	}
+}
 
-	remedy := c.remedy
-	if remedy == "" {
-		remedy = strings.Join(c.advice, " ")
-	}
-	source = slices.Clone(source)
-	for _, flag := range []string{"--columns", "--key-columns"} { // A second such flag would extend the list.
-		if i := slices.Index(source, flag); i >= 0 && strings.Contains(remedy, flag) {
-			source = slices.Delete(source, i, i+2)
-		}
-	}
-	source = append(source, shellWords(t, remedy)...)
-
-	r = liana(slices.Concat(command, source, progress)...)
+// checkRemedy checks the result of the import with the remedy, and the edges that it has stored.
+func (c remedyCase) checkRemedy(t *testing.T, r result, addr, edgeType, remedy string) {
+	t.Helper()
 	if r.code != 0 && r.code != exitPartial {
 		t.Fatalf("exit code %d after %s:\n%s", r.code, remedy, r.stderr)
 	}
 	if got := storedEdges(t, addr, edgeType); got != c.want {
 		t.Errorf("got the edges %q after %s, want %q", got, remedy, c.want)
 	}
-	return source
 }
 
-// followLive is like follow for a database. It also checks that verify refuses the flags that the import
+// followLive is like follow for a database. It also checks that verify refuses the source that the import
 // refuses, and that its lookups and repairs work with the remedy.
-func (c remedyCase) followLive(t *testing.T, addr, edgeType string, source []string) {
+func (c remedyCase) followLive(t *testing.T, addr, edgeType string, source settings) {
 	t.Helper()
-	verify := func(source []string, flags ...string) []string {
-		return slices.Concat([]string{"migrate", "verify", "--addr", addr}, source, flags)
+	progress := filepath.Join(t.TempDir(), "progress")
+	runImport := func(source settings) result {
+		return liana(append(migrateArgs(t, "import", source, addr, "--progress-file", progress), c.importFlags...)...)
+	}
+	verify := func(source settings, flags ...string) []string {
+		return migrateArgs(t, "verify", source, addr, flags...)
 	}
 
-	right := c.follow(t, addr, edgeType, source)
+	right := source.with(c.newKeys)
+	c.checkAdvice(t, runImport(source))
+	c.checkRemedy(t, runImport(right), addr, edgeType, fmt.Sprint(c.newKeys))
+
 	liana(verify(source)...).expect(t, exitNotChecked)
 	liana(verify(source, "--full")...).expect(t, exitNotChecked)
 	wantOutput(t, 0, "no differences", verify(right, "--samples", "500")...)
 
 	// A repair waits for its rechecks, so only the remedies that change lookups get one.
-	if !slices.Contains(right, "--id-wrapper") && !slices.Contains(right, "value=1") {
+	if right["id_wrapper"] == nil && right["where"] != "value=1" {
 		return
 	}
 
@@ -339,6 +351,17 @@ var fileRemedies = []remedyCase{
 	},
 }
 
+// replaceInValues returns a copy of keys in whose values a placeholder is replaced.
+func replaceInValues(keys settings, placeholder, text string) settings {
+	replaced := maps.Clone(keys)
+	for key, value := range keys {
+		if value, ok := value.(string); ok {
+			replaced[key] = strings.ReplaceAll(value, placeholder, text)
+		}
+	}
+	return replaced
+}
+
 func edgeFlags(edgeType string) []string {
 	return []string{"--edge-type", edgeType, "--from", "user", "--to", "note"}
 }
@@ -444,25 +467,25 @@ func likesWith(sqlType string, values ...string) string {
 // selectorCase is a table in which only user 1 likes the note. The error must offer the condition for that row.
 func selectorCase(sqlType, condition string, values ...string) remedyCase {
 	return remedyCase{
-		name:   condition + " in " + sqlType,
-		source: likesWith(sqlType, values...),
-		advice: []string{`ignoring 4 columns: "id", "updated_at", "ip", "x"`, condition + " (1 row)"},
-		remedy: `--where "` + strings.ReplaceAll(condition, `\`, `\\`) + `"`,
-		want:   "1>7",
-		ids:    "integer",
+		name:    condition + " in " + sqlType,
+		source:  likesWith(sqlType, values...),
+		advice:  []string{`ignoring 4 columns: "id", "updated_at", "ip", "x"`, condition + " (1 row)"},
+		newKeys: settings{"where": condition},
+		want:    "1>7",
+		ids:     "integer",
 	}
 }
 
 // keyCase is a table without a key. Each row is a page of its own, so a wrong key would skip rows.
-func keyCase(name, flags, advice string) remedyCase {
+func keyCase(name string, keys settings, advice string) remedyCase {
 	return remedyCase{
 		name: name,
 		source: "CREATE TABLE TABLE_ (u INT, n INT, x INT, f FLOAT)\n" +
 			"INSERT INTO TABLE_ VALUES (2, 7, NULL, 1), (1, 8, NULL, 1), (1, 7, NULL, 1)",
-		flags:       flags,
+		keys:        keys,
 		importFlags: []string{"--batch", "1"},
 		advice:      []string{advice},
-		remedy:      "--key-columns u,n",
+		newKeys:     settings{"key_columns": "u,n"},
 		want:        "1>7 1>8 2>7",
 		ids:         "integer",
 	}
@@ -486,60 +509,60 @@ func tableRemedies(scheme string) []remedyCase {
 			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)\n" +
 				"CREATE VIEW latest_TABLE_ AS SELECT id, u, n, x FROM TABLE_ " +
 				"WHERE id IN (SELECT MAX(id) FROM TABLE_ GROUP BY u, n)",
-			advice: []string{"only the latest row", "with a view"},
-			remedy: "--where x=0 --table latest_TABLE_ --key-columns id",
-			want:   "1>7",
+			advice:  []string{"only the latest row", "with a view"},
+			newKeys: settings{"where": "x=0", "table": "latest_TABLE_", "key_columns": "id"},
+			want:    "1>7",
 		},
 		{
-			name:   "history with a condition",
-			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
-			flags:  "--where x=0",
-			advice: []string{"id=2 of", "and id=3 of", "NOT EXISTS in the key where"},
-			remedy: "--where '" + latestRows("TABLE_") + "'",
-			want:   "1>7",
-			ids:    "integer",
+			name:    "history with a condition",
+			source:  likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
+			keys:    settings{"where": "x=0"},
+			advice:  []string{"id=2 of", "and id=3 of", "NOT EXISTS in the key where"},
+			newKeys: settings{"where": latestRows("TABLE_")},
+			want:    "1>7",
+			ids:     "integer",
 		},
 		{
-			name:   "later row that cancels nothing",
-			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
-			flags:  "--where x=0",
-			advice: []string{"duplicates: first"},
-			remedy: "--duplicates first",
-			want:   "1>7 2>7",
-			ids:    "integer",
+			name:    "later row that cancels nothing",
+			source:  likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
+			keys:    settings{"where": "x=0"},
+			advice:  []string{"duplicates: first"},
+			newKeys: settings{"duplicates": "first"},
+			want:    "1>7 2>7",
+			ids:     "integer",
 		},
-		keyCase("no key", "", "name the columns that identify a row in key_columns"),
-		keyCase("repeated key", "--key-columns u", "name columns that together are unique"),
-		keyCase("NULL in the key", "--key-columns u,x", "choose other columns"),
-		keyCase("inexact key", "--key-columns f", "use an integer, VARCHAR or UUID column"),
+		keyCase("no key", nil, "name the columns that identify a row in key_columns"),
+		keyCase("repeated key", settings{"key_columns": "u"}, "name columns that together are unique"),
+		keyCase("NULL in the key", settings{"key_columns": "u,x"}, "choose other columns"),
+		keyCase("inexact key", settings{"key_columns": "f"}, "use an integer, VARCHAR or UUID column"),
 		{
-			name:   "harmless column",
-			source: likesWith("VARCHAR(9)", "'web'", "'app'"),
-			advice: []string{"ignore_columns: x"},
-			remedy: "--ignore-columns x",
-			want:   "1>7 2>7",
-		},
-		{
-			name:   "seconds",
-			source: likesWith("BIGINT", "1500000000"),
-			flags:  "--columns src=u,dst=n,time=x",
-			advice: []string{"columns: src=u,dst=n,time_s=x"},
-			remedy: "--columns src=u,dst=n,time_s=x",
-			want:   "1>7@2017-07-14T02:40:00",
+			name:    "harmless column",
+			source:  likesWith("VARCHAR(9)", "'web'", "'app'"),
+			advice:  []string{"ignore_columns: x"},
+			newKeys: settings{"ignore_columns": "x"},
+			want:    "1>7 2>7",
 		},
 		{
-			name:   "JSON",
-			source: textIDs + `(1, '"1"', '"7"'), (2, '2', '"7"'), (3, '3', '7')`,
-			advice: []string{"id_wrapper: json"},
-			remedy: "--id-wrapper json",
-			want:   "1>7 2>7 3>7",
+			name:    "seconds",
+			source:  likesWith("BIGINT", "1500000000"),
+			keys:    settings{"columns": "src=u,dst=n,time=x"},
+			advice:  []string{"columns: src=u,dst=n,time_s=x"},
+			newKeys: settings{"columns": "src=u,dst=n,time_s=x"},
+			want:    "1>7@2017-07-14T02:40:00",
 		},
 		{
-			name:   "padding",
-			source: textIDs + `(1, '1   ', '7     '), (2, '200 ', '7     ')`,
-			advice: []string{`id_wrapper: ["rpad:6", "rpad:4"]`},
-			remedy: "--id-wrapper rpad:6 --id-wrapper rpad:4",
-			want:   "1>7 200>7",
+			name:    "JSON",
+			source:  textIDs + `(1, '"1"', '"7"'), (2, '2', '"7"'), (3, '3', '7')`,
+			advice:  []string{"id_wrapper: json"},
+			newKeys: settings{"id_wrapper": "json"},
+			want:    "1>7 2>7 3>7",
+		},
+		{
+			name:    "padding",
+			source:  textIDs + `(1, '1   ', '7     '), (2, '200 ', '7     ')`,
+			advice:  []string{`id_wrapper: ["rpad:6", "rpad:4"]`},
+			newKeys: settings{"id_wrapper": []string{"rpad:6", "rpad:4"}},
+			want:    "1>7 200>7",
 		},
 	}
 
@@ -548,11 +571,11 @@ func tableRemedies(scheme string) []remedyCase {
 			selectorCase("BOOLEAN", "x = true", "true", "false", "false"),
 			selectorCase("BIT(1)", "x = '0'", "B'0'", "B'1'", "B'1'"),
 			remedyCase{
-				name:   "CHAR",
-				source: strings.ReplaceAll(textIDs, "VARCHAR", "CHAR") + "(1, '1', '7'), (2, '123456789', '7')",
-				advice: []string{"id_wrapper: rpad:9"},
-				remedy: "--id-wrapper rpad:9",
-				want:   "123456789>7 1>7",
+				name:    "CHAR",
+				source:  strings.ReplaceAll(textIDs, "VARCHAR", "CHAR") + "(1, '1', '7'), (2, '123456789', '7')",
+				advice:  []string{"id_wrapper: rpad:9"},
+				newKeys: settings{"id_wrapper": "rpad:9"},
+				want:    "123456789>7 1>7",
 			})
 	}
 	return append(cases,
@@ -561,12 +584,12 @@ func tableRemedies(scheme string) []remedyCase {
 		selectorCase("DATETIME", "x = '0000-00-00 00:00:00'", "'0000-00-00'", "'2024-02-01'", "'2024-02-02'"),
 		selectorCase("VARCHAR(20)", `x = 'App\\Post'`, `'App\\Post'`, `'App\\Photo'`, `'App\\Photo'`),
 		remedyCase{
-			name:   "name in double quotes, which is a string",
-			source: likesWith("INT", "0", "1", "1"),
-			flags:  `--where '"x" = 0'`,
-			advice: []string{"x = 0 (1 row)"},
-			remedy: "--where x=0",
-			want:   "1>7",
+			name:    "name in double quotes, which is a string",
+			source:  likesWith("INT", "0", "1", "1"),
+			keys:    settings{"where": `"x" = 0`},
+			advice:  []string{"x = 0 (1 row)"},
+			newKeys: settings{"where": "x=0"},
+			want:    "1>7",
 		})
 }
 
@@ -578,14 +601,10 @@ func TestRemediesForTablesGiveRightEdges(t *testing.T) {
 			s := start(t)
 			forEachRemedy(t, tableRemedies(scheme), func(t *testing.T, c remedyCase, addr, edgeType string) {
 				s.exec("root", "shop", strings.Split(strings.ReplaceAll(c.source, "TABLE_", edgeType), "\n")...)
-				c.remedy = strings.ReplaceAll(c.remedy, "TABLE_", edgeType)
+				c.newKeys = replaceInValues(c.newKeys, "TABLE_", edgeType)
 
-				source := []string{s.url(s.account(), "shop"), "--table", edgeType}
-				flags := shellWords(t, c.flags)
-				if !slices.Contains(flags, "--columns") {
-					flags = append(flags, "--columns", "src=u,dst=n")
-				}
-				c.followLive(t, addr, edgeType, slices.Concat(source, edgeFlags(edgeType), flags))
+				table := settings{"urls": s.url(s.account(), "shop"), "table": edgeType, "columns": "src=u,dst=n"}
+				c.followLive(t, addr, edgeType, table.with(edgeSettings(edgeType)).with(c.keys))
 			})
 			t.Run("unreadable columns", func(t *testing.T) { testUnreadableColumns(t, s) })
 			t.Run("superseded rows", func(t *testing.T) { testSupersededRows(t, s) })
@@ -607,13 +626,9 @@ func testUnreadableColumns(t *testing.T, s *databaseServer) {
 
 	for account, notice := range map[string]string{s.account(): "ignoring 4 columns", "narrow": "may not read all"} {
 		_, addr := startFake(t)
-		source := []string{s.url(account, "shop"), "--table", "odd", "--columns", "src=u,dst=n"}
-		source = slices.Concat(source, edgeFlags("like"), []string{"--addr", addr})
-
-		progress := filepath.Join(t.TempDir(), "progress")
-		liana(slices.Concat([]string{"migrate", "import"}, source, []string{"--progress-file", progress})...).
-			expect(t, 0, notice)
-		wantOutput(t, 0, "no differences", slices.Concat([]string{"migrate", "verify"}, source)...)
+		source := settings{"urls": s.url(account, "shop"), "table": "odd"}
+		liana(likesArgs(t, s, "import", addr, source)...).expect(t, 0, notice)
+		wantOutput(t, 0, "no differences", likesArgs(t, s, "verify", addr, source)...)
 	}
 }
 
@@ -639,92 +654,92 @@ const undated = "@1970-01-02T00:00:00"
 
 var redisRemedies = []remedyCase{
 	{
-		name:   "members",
-		source: `SADD KEY:1 "7" "8"` + "\nSADD KEY:2 7",
-		flags:  "--set PATTERN",
-		advice: []string{"id_wrapper: json"},
-		remedy: "--id-wrapper json",
-		want:   "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
+		name:    "members",
+		source:  `SADD KEY:1 "7" "8"` + "\nSADD KEY:2 7",
+		keys:    settings{"set": "PATTERN"},
+		advice:  []string{"id_wrapper: json"},
+		newKeys: settings{"id_wrapper": "json"},
+		want:    "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
 	},
 	{
-		name:   "fastjson",
-		source: "SADD KEY:1 7L 8L",
-		flags:  "--set PATTERN",
-		advice: []string{`id_wrapper: "{id}L"`},
-		remedy: "--id-wrapper '{id}L'",
-		want:   "1>7" + undated + " 1>8" + undated,
+		name:    "fastjson",
+		source:  "SADD KEY:1 7L 8L",
+		keys:    settings{"set": "PATTERN"},
+		advice:  []string{`id_wrapper: "{id}L"`},
+		newKeys: settings{"id_wrapper": "{id}L"},
+		want:    "1>7" + undated + " 1>8" + undated,
 	},
 	{
-		name:   "key names",
-		source: `SADD KEY:"1" 7` + "\nSADD KEY:1 8\nSADD KEY:2 7",
-		flags:  "--set PATTERN",
-		advice: []string{"id_wrapper: json"},
-		remedy: "--id-wrapper json",
-		want:   "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
+		name:    "key names",
+		source:  `SADD KEY:"1" 7` + "\nSADD KEY:1 8\nSADD KEY:2 7",
+		keys:    settings{"set": "PATTERN"},
+		advice:  []string{"id_wrapper: json"},
+		newKeys: settings{"id_wrapper": "json"},
+		want:    "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
 	},
 	{
-		name:   "key names of bitmaps",
-		source: `SETBIT KEY:"1" 7 1`,
-		flags:  "--bitmap PATTERN",
-		advice: []string{"id_wrapper: json"},
-		remedy: "--id-wrapper json",
-		want:   "1>7" + undated,
+		name:    "key names of bitmaps",
+		source:  `SETBIT KEY:"1" 7 1`,
+		keys:    settings{"bitmap": "PATTERN"},
+		advice:  []string{"id_wrapper: json"},
+		newKeys: settings{"id_wrapper": "json"},
+		want:    "1>7" + undated,
 	},
 	{
-		name:   "hash fields with types",
-		source: `HSET KEY:1 ["java.lang.Long",7] 1500000000 8 1500000000`,
-		flags:  "--hash PATTERN",
-		advice: []string{`id_wrapper: "[\"java.lang.Long\",{id}]"`},
-		remedy: `--id-wrapper '["java.lang.Long",{id}]'`,
-		want:   "1>7@2017-07-14T02:40:00 1>8@2017-07-14T02:40:00",
+		name:    "hash fields with types",
+		source:  `HSET KEY:1 ["java.lang.Long",7] 1500000000 8 1500000000`,
+		keys:    settings{"hash": "PATTERN"},
+		advice:  []string{`id_wrapper: "[\"java.lang.Long\",{id}]"`},
+		newKeys: settings{"id_wrapper": `["java.lang.Long",{id}]`},
+		want:    "1>7@2017-07-14T02:40:00 1>8@2017-07-14T02:40:00",
 	},
 	{
-		name:   "Java serialization and milliseconds",
-		source: "ZADD KEY:1 1500000000 \xac\xed\x00\x05t\x00\x017",
-		flags:  "--zset PATTERN --score ms",
-		advice: []string{"id_wrapper: java-string", "score: s"},
-		remedy: "--id-wrapper java-string --score s",
-		want:   "1>7@2017-07-14T02:40:00",
+		name:    "Java serialization and milliseconds",
+		source:  "ZADD KEY:1 1500000000 \xac\xed\x00\x05t\x00\x017",
+		keys:    settings{"zset": "PATTERN", "score": "ms"},
+		advice:  []string{"id_wrapper: java-string", "score: s"},
+		newKeys: settings{"id_wrapper": "java-string", "score": "s"},
+		want:    "1>7@2017-07-14T02:40:00",
 	},
 	{
-		name:   "scores that are not times",
-		source: "ZADD KEY:1 1 7 1 8",
-		flags:  "--zset PATTERN",
-		advice: []string{"score: none"},
-		remedy: "--score none",
-		want:   "1>7" + undated + " 1>8" + undated,
+		name:    "scores that are not times",
+		source:  "ZADD KEY:1 1 7 1 8",
+		keys:    settings{"zset": "PATTERN"},
+		advice:  []string{"score: none"},
+		newKeys: settings{"score": "none"},
+		want:    "1>7" + undated + " 1>8" + undated,
 	},
 	{
-		name:   "canceled likes in a hash",
-		source: "HSET KEY:1 7 1 8 0 9 0",
-		flags:  "--hash PATTERN --score none",
-		advice: []string{"where: value=1", "value=1 (1 row)"},
-		remedy: "--where value=1",
-		want:   "1>7" + undated,
+		name:    "canceled likes in a hash",
+		source:  "HSET KEY:1 7 1 8 0 9 0",
+		keys:    settings{"hash": "PATTERN", "score": "none"},
+		advice:  []string{"where: value=1", "value=1 (1 row)"},
+		newKeys: settings{"where": "value=1"},
+		want:    "1>7" + undated,
 	},
 	{
-		name:   "downvotes in a sorted set",
-		source: "ZADD KEY:1 0.1 7 -1 8",
-		flags:  "--zset PATTERN --score none",
-		advice: []string{"value=0.1 (1 row)"},
-		remedy: "--where value=0.1",
-		want:   "1>7" + undated,
+		name:    "downvotes in a sorted set",
+		source:  "ZADD KEY:1 0.1 7 -1 8",
+		keys:    settings{"zset": "PATTERN", "score": "none"},
+		advice:  []string{"value=0.1 (1 row)"},
+		newKeys: settings{"where": "value=0.1"},
+		want:    "1>7" + undated,
 	},
 	{
-		name:   "milliseconds",
-		source: "ZADD KEY:1 1500000000000 7",
-		flags:  "--zset PATTERN",
-		advice: []string{"ms for milliseconds"},
-		remedy: "--score ms",
-		want:   "1>7@2017-07-14T02:40:00",
+		name:    "milliseconds",
+		source:  "ZADD KEY:1 1500000000000 7",
+		keys:    settings{"zset": "PATTERN"},
+		advice:  []string{"ms for milliseconds"},
+		newKeys: settings{"score": "ms"},
+		want:    "1>7@2017-07-14T02:40:00",
 	},
 	{
-		name:   "harmless scores",
-		source: "ZADD KEY:1 1 7 2 8",
-		flags:  "--zset PATTERN --score none",
-		advice: []string{"ignore_columns: value"},
-		remedy: "--ignore-columns value",
-		want:   "1>7" + undated + " 1>8" + undated,
+		name:    "harmless scores",
+		source:  "ZADD KEY:1 1 7 2 8",
+		keys:    settings{"zset": "PATTERN", "score": "none"},
+		advice:  []string{"ignore_columns: value"},
+		newKeys: settings{"ignore_columns": "value"},
+		want:    "1>7" + undated + " 1>8" + undated,
 	},
 }
 
@@ -735,8 +750,8 @@ func TestRemediesForRedisGiveRightEdges(t *testing.T) {
 		s.run("FLUSHALL") // A sample has random keys of the whole database.
 		s.run(strings.Split(strings.ReplaceAll(c.source, "KEY", edgeType), "\n")...)
 
-		flags := strings.Replace(c.flags, "PATTERN", edgeType+":{user}=user:"+edgeType+":note", 1)
-		c.followLive(t, addr, edgeType, append([]string{"redis://" + s.addr}, strings.Fields(flags)...))
+		source := replaceInValues(c.keys, "PATTERN", edgeType+":{user}=user:"+edgeType+":note")
+		c.followLive(t, addr, edgeType, source.with(settings{"urls": "redis://" + s.addr}))
 	})
 }
 
@@ -744,15 +759,15 @@ func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
 	s.run("SADD likes:1 7", "SADD likes:2 7", "EXPIRE likes:2 100000")
-	run := func(flags ...string) (_ result, edges string) {
+	run := func(source settings) (_ result, edges string) {
 		_, addr := startFake(t)
-		r := liana(redisArgs(t, "import", s, addr, append(flags, "--set", "likes:{user}=user:like:note")...)...)
+		r := liana(redisArgs(t, "import", s, addr, source.with(settings{"set": "likes:{user}=user:like:note"}))...)
 		return r, storedEdges(t, addr, "like")
 	}
 
-	r, _ := run()
+	r, _ := run(nil)
 	r.expect(t, 0, "expiring: skip")
-	if _, got := run("--expiring", "skip"); got != "1>7"+undated {
+	if _, got := run(settings{"expiring": "skip"}); got != "1>7"+undated {
 		t.Errorf("got the edges %q, want only that of the key without a TTL", got)
 	}
 }
@@ -768,59 +783,66 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 		"CREATE VIEW sums AS SELECT note AS id, note, SUM(n) AS n FROM daily GROUP BY note")
 	const fileFlags = " --columns vertex_id=note,value=n --vertex-type note --metric views"
 
-	file := func(text string) string { return "import counters " + writeTempFile(t, text) + fileFlags }
-	table := "migrate import " + db.url("root", "shop") + " --vertex-type note --columns vertex_id=note,metric:views=n"
+	// Each function returns the command lines without and with the remedy.
+	file := func(text, remedy string) [2]string {
+		command := "import counters " + writeTempFile(t, text) + fileFlags
+		return [2]string{command, command + " " + remedy}
+	}
+	database := func(source, remedy settings) [2]string {
+		return [2]string{"migrate import " + source.file(t), "migrate import " + source.with(remedy).file(t)}
+	}
+	keys := settings{"urls": "redis://" + redis.addr, "counter": "views:{note}=note:views"}
+	table := settings{"urls": db.url("root", "shop"), "vertex_type": "note", "columns": "vertex_id=note,metric:views=n"}
+	views, daily := table.with(settings{"table": "views"}), table.with(settings{"table": "daily", "key_columns": "id"})
 
-	for _, c := range []struct{ source, advice, remedy string }{
-		{file("note,n\n7  ,5\n8  ,6\n"), "--id-wrapper rpad:3", "--id-wrapper rpad:3"},
-		{file("note,n\n7,2\n8,6\n7,3\n"), "--duplicates sum", "--duplicates sum"},
-		{file("note,n\n7,5\n8,6\n7,3\n"), "--duplicates first", "--duplicates first"},
-		{file("note,n\n7,2\n8,6\n7,5\n"), "last", "--duplicates last"},
-		{file("note,kind,n\n7,1,5\n8,1,6\n9,2,1\n"), "kind=1", "--where kind=1"},
-		{
-			"migrate import redis://" + redis.addr + " --counter views:{note}=note:views",
-			"id_wrapper: json", "--id-wrapper json",
-		},
-		{table + " --table views", "id_wrapper: rpad:4", "--where kind=1 --id-wrapper rpad:4"},
-		{table + " --table daily --key-columns id", "a view that sums", "--table sums"},
+	for _, c := range []struct {
+		commands [2]string
+		advice   string
+	}{
+		{file("note,n\n7  ,5\n8  ,6\n", "--id-wrapper rpad:3"), "--id-wrapper rpad:3"},
+		{file("note,n\n7,2\n8,6\n7,3\n", "--duplicates sum"), "--duplicates sum"},
+		{file("note,n\n7,5\n8,6\n7,3\n", "--duplicates first"), "--duplicates first"},
+		{file("note,n\n7,2\n8,6\n7,5\n", "--duplicates last"), "last"},
+		{file("note,kind,n\n7,1,5\n8,1,6\n9,2,1\n", "--where kind=1"), "kind=1"},
+		{database(keys, settings{"id_wrapper": "json"}), "id_wrapper: json"},
+		{database(views, settings{"where": "kind=1", "id_wrapper": "rpad:4"}), "id_wrapper: rpad:4"},
+		{database(daily, settings{"table": "sums"}), "a view that sums"},
 	} {
 		addr := startWithSchema(t, "vertices: [{name: note, ids: string, metrics: [{name: views}]}]\n"+
 			"edges: [{name: link, from: note, to: note}]")
-		command := c.source + " --addr " + addr + " --progress-file " + filepath.Join(t.TempDir(), "p")
-		liana(strings.Fields(command)...).expect(t, exitFailed, c.advice)
-		liana(strings.Fields(command+" "+c.remedy)...).expect(t, 0)
+		flags := " --addr " + addr + " --progress-file " + filepath.Join(t.TempDir(), "p")
+		liana(strings.Fields(c.commands[0]+flags)...).expect(t, exitFailed, c.advice)
+		liana(strings.Fields(c.commands[1]+flags)...).expect(t, 0)
 
 		want := counterValues{"note:7,views,": 5, "note:8,views,": 6}
-		want.check(t, c.source, mustRun(t, "export", "counters", "--addr", addr))
+		want.check(t, c.commands[1], mustRun(t, "export", "counters", "--addr", addr))
 	}
 }
 
 func testSupersededRows(t *testing.T, s *databaseServer) {
 	addr := startWithSchema(t, migrationSchema)
-	run := func(flags ...string) result {
-		return liana(slices.Concat([]string{
-			"migrate", "import", s.url(s.account(), "shop"), "--addr", addr, "--table", "superseded",
-			"--where", "x = 0", "--columns", "src=u,dst=n", "--progress-file", filepath.Join(t.TempDir(), "progress"),
-		}, edgeFlags("like"), flags)...)
+	superseded := settings{"table": "superseded", "where": "x = 0"}
+	run := func(source settings) result {
+		return liana(likesArgs(t, s, "import", addr, superseded.with(source))...)
 	}
 
 	// User 1 has liked the note again after a soft delete, and user 2 has done so in a history.
 	s.exec("root", "shop", "CREATE TABLE superseded (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
 		"INSERT INTO superseded VALUES (1, 1, 7, 1), (2, 1, 7, 0), (3, 2, 7, 0), (4, 2, 7, 1), (5, 2, 7, 0)")
-	run().expect(t, 0)
+	run(nil).expect(t, 0)
 
 	s.exec("root", "shop", "INSERT INTO superseded VALUES (6, 3, 7, 0), (7, 3, 7, 1)")
-	run().expect(t, exitFailed, "id=6 of", "and id=7 of", "only the latest row", "duplicates: first")
+	run(nil).expect(t, exitFailed, "id=6 of", "and id=7 of", "only the latest row", "duplicates: first")
 	if got := storedEdges(t, addr, "like"); got != "1>7 2>7" {
 		t.Errorf("got the edges %q, want those of users 1 and 2", got)
 	}
-	run("--duplicates", "first").expect(t, 0)
+	run(settings{"duplicates": "first"}).expect(t, 0)
 
 	// A like is canceled in the table of the next year.
 	s.exec("root", "shop", "CREATE TABLE history_2024 (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
 		"CREATE TABLE history_2025 (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
 		"INSERT INTO history_2024 VALUES (1, 1, 8, 0), (2, 2, 8, 0)",
 		"INSERT INTO history_2025 VALUES (1, 1, 8, 1), (2, 3, 8, 0)")
-	run("--table", "history_*", "--tables", "2").
+	run(settings{"table": "history_*", "tables": 2}).
 		expect(t, exitFailed, "history_2024 and id=1 of", "only the latest row")
 }

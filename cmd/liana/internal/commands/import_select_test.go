@@ -41,10 +41,14 @@ func TestImportAndVerifySelectedRows(t *testing.T) {
 
 // votesArgs returns the arguments that import or verify the table "votes". An import reads one row
 // per page.
-func votesArgs(t *testing.T, s *databaseServer, command, addr string, more ...string) []string {
-	args := tableArgs(s, command, addr, "--table", "votes", "--to", "note=Post,comment=Comment",
-		"--columns", "src=user_id,dst=target_id,dst_type=target_type")
-	args = append(args, "--ignore-columns", "ref,label")
+func votesArgs(t *testing.T, s *databaseServer, command, addr string, source settings, more ...string) []string {
+	votes := settings{
+		"table":          "votes",
+		"to":             "note=Post,comment=Comment",
+		"columns":        "src=user_id,dst=target_id,dst_type=target_type",
+		"ignore_columns": "ref,label",
+	}
+	args := tableArgs(s, command, addr, votes.with(source))
 	if command == "import" {
 		args = append(args, "--batch", "1", "--progress-file", filepath.Join(t.TempDir(), "progress"))
 	}
@@ -56,15 +60,15 @@ func testWhere(t *testing.T, s *databaseServer) {
 	node.WaitReady(t)
 	// The OR and the comment must not affect the conditions that the import adds.
 	const where = "score > 5 OR score = 1 AND deleted_at IS NULL AND target_type NOT LIKE '%?%' -- upvotes"
-	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.Addr, "--where", where)...)
+	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.Addr, settings{"where": where})...)
 	if out := node.run("edge count note:9 like --in --linearizable"); !slices.Contains(strings.Fields(out), "1") {
 		t.Errorf("the post must have 1 like, got:\n%s", out)
 	}
-	verify := votesArgs(t, s, "verify", node.Addr, "--where", where)
+	verify := votesArgs(t, s, "verify", node.Addr, settings{"where": where})
 	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
 	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
 	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
-		votesArgs(t, s, "verify", node.Addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post",
+		votesArgs(t, s, "verify", node.Addr, settings{"table": "post_likes", "key_columns": "id", "to": "note=Post"},
 			"--full")...)
 
 	node.run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
@@ -74,87 +78,96 @@ func testWhere(t *testing.T, s *databaseServer) {
 	for _, bad := range []string{
 		"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id",
 	} {
-		liana(votesArgs(t, s, "import", node.Addr, "--where", bad)...).expect(t, exitFailed,
+		liana(votesArgs(t, s, "import", node.Addr, settings{"where": bad})...).expect(t, exitFailed,
 			"where: want an SQL condition")
 	}
 
 	// A selection that is ambiguous or empty changes nothing.
 	before := node.sortedEdges()
-	liana(votesArgs(t, s, "import", node.Addr)...).
+	liana(votesArgs(t, s, "import", node.Addr, nil)...).
 		expect(t, exitFailed, `column "score"`, `column "deleted_at"`, `where: "score = 1"`,
 			"row 3: user:93 like note:9")
-	ignoreType := tableArgs(s, "import", node.Addr, "--table", "votes", "--columns", "src=user_id,dst=target_id",
-		"--ignore-columns", "ref,label", "--dry-run")
+	ignoreType := settings{"table": "votes", "columns": "src=user_id,dst=target_id"}
 	for where, want := range map[string]string{
 		"score = 1": "target_type,deleted_at",
 		"SCORE = 1 AND target_type <> 'deleted_at' AND target_type = 'Post' -- deleted_at": "deleted_at",
 		"score = 1 AND id < 3": "target_type",
 	} {
-		args := append(slices.Clone(ignoreType), "--where", where)
-		for column := range strings.SplitSeq(want, ",") {
-			liana(args...).expect(t, exitFailed, `column "`+column+`"`)
-			args = append(args, "--ignore-columns", column)
+		ignored := []string{"ref", "label"}
+		dryRun := func() result {
+			source := ignoreType.with(settings{"where": where, "ignore_columns": ignored})
+			return liana(tableArgs(s, "import", node.Addr, source, "--dry-run")...)
 		}
-		liana(args...).expect(t, 0)
+		for column := range strings.SplitSeq(want, ",") {
+			dryRun().expect(t, exitFailed, `column "`+column+`"`)
+			ignored = append(ignored, column)
+		}
+		dryRun().expect(t, 0)
 	}
 	s.exec("root", "shop",
 		"CREATE TABLE no_votes (id INT PRIMARY KEY, user_id BIGINT, target_type VARCHAR(9), target_id BIGINT)")
-	for flags, want := range map[string]string{
-		"--where score=7": "matches nothing", "--table no_votes": "matches nothing",
-		"--to note=post,comment=comment": "none is valid",
+	for _, c := range []struct{ key, value, want string }{
+		{"where", "score=7", "matches nothing"},
+		{"table", "no_votes", "matches nothing"},
+		{"to", "note=post,comment=comment", "none is valid"},
 	} {
-		liana(votesArgs(t, s, "import", node.Addr, strings.Fields(flags+" --policy skip")...)...).expect(t,
-			exitFailed, want)
-		for _, more := range []string{"", " --full --repair --save-dir " + t.TempDir()} {
-			liana(votesArgs(t, s, "verify", node.Addr, strings.Fields(flags+more)...)...).expect(t,
-				exitNotChecked, want)
+		source := settings{c.key: c.value}
+		liana(votesArgs(t, s, "import", node.Addr, source, "--policy", "skip")...).expect(t, exitFailed, c.want)
+		for _, flags := range [][]string{nil, {"--full", "--repair", "--save-dir", t.TempDir()}} {
+			liana(votesArgs(t, s, "verify", node.Addr, source, flags...)...).expect(t, exitNotChecked, c.want)
 		}
 	}
-	liana(votesArgs(t, s, "verify", node.Addr, "--where",
-		"id = 1", "--full", "--repair", "--save-dir", t.TempDir())...).
+	liana(votesArgs(t, s, "verify", node.Addr, settings{"where": "id = 1"}, "--full", "--repair", "--save-dir",
+		t.TempDir())...).
 		expect(t, exitNotChecked, "no valid like edges to a comment")
 	if after := node.sortedEdges(); after != before {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
 	}
 
 	// A checkpoint is valid only for the selection that produced it.
-	posts := votesArgs(t, s, "import", node.Addr, "--to", "note=Post", "--ignore-columns", "score,deleted_at")
-	liana(posts...).expect(t, exitFailed, `"Comment" is not listed in the key to`)
-	liana(append(posts, "--where", "id = 1")...).expect(t, 0, "starting from the beginning")
+	progress := filepath.Join(t.TempDir(), "progress")
+	run := func(source settings) result {
+		return liana(votesArgs(t, s, "import", node.Addr, source, "--progress-file", progress)...)
+	}
+	posts := settings{"to": "note=Post", "ignore_columns": "ref,label,score,deleted_at"}
+	run(posts).expect(t, exitFailed, `"Comment" is not listed in the key to`)
+	run(posts.with(settings{"where": "id = 1"})).expect(t, 0, "starting from the beginning")
 }
 
 func testKeyColumns(t *testing.T, s *databaseServer) {
 	_, addr := startFake(t)
-	run := func(flags string) result {
-		args := strings.Fields("--ignore-columns id,score,deleted_at --policy skip " + flags)
-		for i := range args { // A plus sign stands for a space within an argument.
-			args[i] = strings.ReplaceAll(args[i], "+", " ")
-		}
-		return liana(votesArgs(t, s, "import", addr, args...)...)
+	posts := settings{"to": "note=Post", "ignore_columns": "ref,label,id,score,deleted_at"}
+	run := func(source settings, batch string) result {
+		return liana(votesArgs(t, s, "import", addr, posts.with(source), "--policy", "skip", "--batch", batch)...)
 	}
-	for flags, want := range map[string]string{
-		"--table post_likes --key-columns id": "read 2 ",
+
+	for _, c := range []struct {
+		source settings
+		want   string
+	}{
+		{settings{"table": "post_likes", "key_columns": "id"}, "read 2 "},
 		// An empty string is not NULL.
-		"--table post_likes --key-columns label":                        "read 2 ",
-		"--table post_likes --key-columns user_id,target_id":            "read 2 ",
-		"--where target_type='Post' --key-columns target_id,user_id,id": "read 4 ",
+		{settings{"table": "post_likes", "key_columns": "label"}, "read 2 "},
+		{settings{"table": "post_likes", "key_columns": "user_id,target_id"}, "read 2 "},
+		{settings{"where": "target_type='Post'", "key_columns": "target_id,user_id,id"}, "read 4 "},
 	} {
-		if r := run("--to note=Post " + flags); r.code != 0 || !strings.HasPrefix(r.stdout, want) {
-			t.Errorf("%s: exit code %d, want 0 and %q in:\n%s%s", flags, r.code, want, r.stdout, r.stderr)
+		if r := run(c.source, "1"); r.code != 0 || !strings.HasPrefix(r.stdout, c.want) {
+			t.Errorf("%v: exit code %d, want 0 and %q in:\n%s%s", c.source, r.code, c.want, r.stdout, r.stderr)
 		}
 	}
-	for flags, want := range map[string]string{
-		"--table post_likes":                "in key_columns",
-		"--key-columns nothing":             "key columns:",
-		"--key-columns weight":              "cannot be used for pagination",
-		"--key-columns user_id":             "several rows have user_id=91",
-		"--key-columns user_id --batch 100": "several rows have user_id=91",
-		"--key-columns ref":                 "column ref is NULL",
-		"--key-columns ref --batch 100":     "column ref is NULL",
-		"--key-columns target_id,ref":       "column ref is NULL",
+
+	for _, c := range []struct{ key, value, batch, want string }{
+		{"table", "post_likes", "1", "in key_columns"},
+		{"key_columns", "nothing", "1", "key columns:"},
+		{"key_columns", "weight", "1", "cannot be used for pagination"},
+		{"key_columns", "user_id", "1", "several rows have user_id=91"},
+		{"key_columns", "user_id", "100", "several rows have user_id=91"},
+		{"key_columns", "ref", "1", "column ref is NULL"},
+		{"key_columns", "ref", "100", "column ref is NULL"},
+		{"key_columns", "target_id,ref", "1", "column ref is NULL"},
 	} {
-		if r := run("--to note=Post " + flags); r.code != exitFailed || !strings.Contains(r.stderr, want) {
-			t.Errorf("%s: exit code %d, want %d and %q in:\n%s", flags, r.code, exitFailed, want, r.stderr)
+		if r := run(settings{c.key: c.value}, c.batch); r.code != exitFailed || !strings.Contains(r.stderr, c.want) {
+			t.Errorf("%+v: exit code %d, want %d in:\n%s", c, r.code, exitFailed, r.stderr)
 		}
 	}
 }
@@ -165,9 +178,12 @@ func testExtremeDates(t *testing.T, s *databaseServer) {
 		`INSERT INTO likes VALUES (1, '5874897-12-31', '294276-12-31'), (2, '4714-11-24 BC', '4714-11-24 BC'), (3, '2020-01-01', '2020-01-01')`)
 	_, addr := startFake(t)
 	for _, column := range []string{"day", "at"} {
-		r := liana(tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time="+column, "--default-time",
-			"reject", "--policy", "skip", "--ignore-columns", "day,at", "--time-zone", "UTC",
-			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)
+		r := liana(tableArgs(s, "import", addr, settings{
+			"columns":        "src=id,dst=id,time=" + column,
+			"default_time":   "reject",
+			"ignore_columns": "day,at",
+			"time_zone":      "UTC",
+		}, "--policy", "skip", "--progress-file", filepath.Join(t.TempDir(), "progress"))...)
 		if r.code != exitPartial || !strings.HasPrefix(r.stdout, "read 3 ") ||
 			!strings.HasSuffix(r.stdout, "rejected 2\n") {
 			t.Errorf("%s: exit code %d, want 2 of 3 rows rejected:\n%s%s", column, r.code, r.stdout, r.stderr)
@@ -185,31 +201,34 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 		"ZADD likes:1 1378036800000 2 +inf 3 -inf 4 0 5 1378036800 \xff", "HSET follows:1 2 yesterday 3 NaN")
 	node := startLianad(t)
 	node.WaitReady(t)
-	keys := []string{
-		"--counter", "quota:*", "--counter", "views:{note}=note:views", "--zset", "likes:{user}=user:like:note",
-		"--hash", "follows:{src}=user:follow:user",
+	keys := settings{
+		"counter": []string{"quota:*", "views:{note}=note:views"},
+		"zset":    "likes:{user}=user:like:note",
+		"hash":    "follows:{src}=user:follow:user",
 	}
-	r := liana(redisArgs(t, "import", s, node.Addr, append(keys, "--policy", "skip")...)...)
+	r := liana(redisArgs(t, "import", s, node.Addr, keys, "--policy", "skip")...)
 	r.expect(t, exitPartial, "the key is 606 bytes long", "is in the future")
 	if r.stdout != "read 18 = created 5 + existing 0 + rejected 13\n" || strings.Count(r.stderr, "member ") != 13 {
 		t.Errorf("got %s%s", r.stdout, r.stderr)
 	}
-	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.Addr, append(keys, "--full")...)...)
+	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.Addr, keys, "--full")...)
 }
 
 func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
 	t.Parallel()
-	for scheme, c := range map[string]struct{ from, to, remedy string }{
-		"postgres": {"time_s=made", "time=made", "columns: src=a,dst=b,time_s=made"},
-		"redis":    {"--zset", "--score ms --zset", "score: s\n"},
+	for scheme, c := range map[string]struct {
+		mistake settings
+		remedy  string
+	}{
+		"postgres": {settings{"columns": "src=a,dst=b,time=made"}, "columns: src=a,dst=b,time_s=made"},
+		"redis":    {settings{"score": "ms"}, "score: s\n"},
 	} {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()
-			source := strings.Join(startPairSource(t, scheme, [][3]int{{1, 2, 1378036800}})("follow"), " ")
+			source := startPairSource(t, scheme, [][3]int{{1, 2, 1378036800}})("follow").with(c.mistake)
 			f, addr := startFake(t)
 			run := func(command, flags string) result {
-				return liana(strings.Fields("migrate " + command + " " + strings.Replace(source, c.from, c.to,
-					1) + " --addr " + addr + " " + flags)...)
+				return liana(migrateArgs(t, command, source, addr, strings.Fields(flags)...)...)
 			}
 			progress := "--progress-file " + filepath.Join(t.TempDir(), "progress")
 			run("import", progress).expect(t, exitFailed, "are in 1970", c.remedy)
@@ -217,7 +236,8 @@ func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
 			if f.size() != 0 {
 				t.Errorf("%d edges were written", f.size())
 			}
-			run("import", progress+" --allow-1970").expect(t, 0)
+			source["allow_1970"] = true
+			run("import", progress).expect(t, 0)
 		})
 	}
 }

@@ -96,9 +96,15 @@ func (s *shardedLikes) execAll(t testing.TB, statement string) {
 	}
 }
 
-// args returns the arguments that select all shards.
-func (s *shardedLikes) args() []string {
-	return []string{s.servers[0].URL(), s.servers[1].URL(), "--table", likePattern, "--tables", fmt.Sprint(s.tables)}
+// source returns the keys that select all shards.
+func (s *shardedLikes) source() settings {
+	return edgeSettings("like").with(settings{
+		"urls":      []string{s.servers[0].URL(), s.servers[1].URL()},
+		"table":     likePattern,
+		"tables":    s.tables,
+		"columns":   "src=user_id,dst=note_id,time=created_at",
+		"time_zone": "+00:00",
+	})
 }
 
 // shardTest has a node, and shards in which each user likes note 1.
@@ -123,24 +129,24 @@ func (s *shardTest) insert(shard, user int) {
 	s.exec(s.T, shard, fmt.Sprintf("INSERT INTO %%s (user_id, note_id) VALUES (%d, 1)", user))
 }
 
-func (s *shardTest) flags(source []string) []string {
-	return slices.Concat(source, strings.Fields("--edge-type like --from user --to note "+
-		"--columns src=user_id,dst=note_id,time=created_at --time-zone +00:00 --addr "+s.addr))
+func (s *shardTest) verifyArgs(source settings, flags ...string) []string {
+	return migrateArgs(s, "verify", source, s.addr, flags...)
 }
 
-func (s *shardTest) run(command string, source []string) result {
+// run runs a command line that starts with "migrate" and a step. It adds the migration file.
+func (s *shardTest) run(command string, source settings) result {
 	words := strings.Fields(command)
-	return liana(slices.Concat(words[:2], s.flags(source), words[2:])...)
+	return liana(migrateArgs(s, words[1], source, s.addr, words[2:]...)...)
 }
 
 func (s *shardTest) load() {
-	s.run("migrate import --mode bulk --yes --progress-file "+filepath.Join(s.TempDir(), "progress"), s.args()).
+	s.run("migrate import --mode bulk --yes --progress-file "+filepath.Join(s.TempDir(), "progress"), s.source()).
 		expect(s.T, 0, "reading 8 tables of")
 	s.check()
 }
 
-func (s *shardTest) repair(source []string) result {
-	return s.run("migrate verify --full --repair --save-dir "+s.TempDir(), source)
+func (s *shardTest) repair(source settings, flags ...string) result {
+	return liana(append(s.verifyArgs(source, "--full", "--repair", "--save-dir", s.TempDir()), flags...)...)
 }
 
 func (s *shardTest) check() {
@@ -168,23 +174,25 @@ func TestShardedSource(t *testing.T) {
 func (s *shardTest) testResume() {
 	s.exec(s.T, 5, "INSERT INTO %s (user_id, note_id) VALUES (37, -1)")
 	command := "migrate import --batch 3 --progress-file " + filepath.Join(s.TempDir(), "progress")
-	s.run(command, s.args()).expect(s.T, 1, "-1")
+	s.run(command, s.source()).expect(s.T, 1, "-1")
 	s.exec(s.T, 5, "DELETE FROM %s WHERE note_id = -1")
-	swapped := s.args()
-	slices.Reverse(swapped[:2])
+	first, second := s.servers[0].URL(), s.servers[1].URL()
+	swapped := s.source().with(settings{"urls": []string{second, first}})
 	s.run(command, swapped).prints(s.T, 0, "read 80 = created 80 + existing 0")
 	s.check()
-	s.run("migrate verify --samples 40", s.args()).prints(s.T, 0, "no differences")
-	s.run(command, append(s.args(), "--table", "likes_*")).expect(s.T, 1, "matches no table")
-	s.run(command, append(s.args(), s.servers[0].URL())).expect(s.T, exitUsage, "given twice")
+	s.run("migrate verify --samples 40", s.source()).prints(s.T, 0, "no differences")
+	s.run(command, s.source().with(settings{"table": "likes_*"})).expect(s.T, 1, "matches no table")
+	s.run(command, s.source().with(settings{"urls": []string{first, second, first}})).
+		expect(s.T, exitUsage, "given twice")
 }
 
 // The limit of a repair is the last defense, if the number of tables is wrong too.
 func (s *shardTest) testMissingShards() {
 	s.load()
-	s.repair(s.args()[1:]).expect(s.T, exitNotChecked, "tables: want 16, but", "matches 8 tables")
-	s.repair(s.args()[:4]).expect(s.T, exitNotChecked, "can read 16", "tables: 16")
-	s.repair(append(s.args(), "--table", "part_*.likes_[0-2]", "--tables", "12")).
+	s.repair(s.source().with(settings{"urls": s.servers[1].URL()})).
+		expect(s.T, exitNotChecked, "tables: want 16, but", "matches 8 tables")
+	s.repair(s.source().without("tables")).expect(s.T, exitNotChecked, "can read 16", "tables: 16")
+	s.repair(s.source().with(settings{"table": "part_*.likes_[0-2]", "tables": 12})).
 		expect(s.T, exitNotChecked, "delete 20 of", "--trust-source")
 	s.check()
 }
@@ -196,7 +204,7 @@ func (s *shardTest) testInvisibleTable() {
 	show := func() { s.servers[1].Exec(s, "RENAME TABLE part_1.hidden TO part_1.likes_3") }
 
 	mustRun(s, "edge", "add", "user:0", "like", "note:2", "--addr", s.addr)
-	_, err := verifyWithHook(s, append(s.flags(s.args()), "--repair", "--sharded-by", "user_id"), hide)
+	_, err := verifyWithHook(s, s.verifyArgs(s.source().with(settings{"sharded_by": "user_id"}), "--repair"), hide)
 	defer show()
 	if err == nil || !strings.Contains(err.Error(), "part_1.likes_3 is gone") {
 		s.Errorf("got the error %v from a repair that lost a table, want its name", err)
@@ -204,12 +212,12 @@ func (s *shardTest) testInvisibleTable() {
 	mustRun(s, "edge", "delete", "user:0", "like", "note:2", "--addr", s.addr)
 
 	const missing = "matches 15 tables"
-	s.run("migrate import --dry-run", s.args()).expect(s.T, 1, missing)
-	s.run("migrate verify", s.args()).expect(s.T, exitNotChecked, missing)
-	s.repair(append(s.args(), "--trust-source")).expect(s.T, exitNotChecked, missing)
+	s.run("migrate import --dry-run", s.source()).expect(s.T, 1, missing)
+	s.run("migrate verify", s.source()).expect(s.T, exitNotChecked, missing)
+	s.repair(s.source(), "--trust-source").expect(s.T, exitNotChecked, missing)
 	s.check()
 
-	s.repair(append(s.args(), "--tables", "15")).prints(s.T, 0, "5 repaired")
+	s.repair(s.source().with(settings{"tables": 15})).prints(s.T, 0, "5 repaired")
 }
 
 func (s *shardTest) testMovedRows() {
@@ -219,20 +227,20 @@ func (s *shardTest) testMovedRows() {
 		s.exec(s.T, user, "DELETE FROM %s WHERE user_id = "+fmt.Sprint(user))
 	}
 	s.likes = s.likes[1:]
-	s.repair(s.args()).prints(s.T, 0, "1 repaired")
+	s.repair(s.source()).prints(s.T, 0, "1 repaired")
 	s.check()
 
 	// The row moves to a table that the command does not know.
 	defer s.servers[1].Exec(s, "DROP TABLE IF EXISTS part_0.likes_4")
 	s.exec(s.T, 3, "DELETE FROM %s WHERE user_id = 3")
-	_, err := verifyWithHook(s, append(s.flags(s.args()), "--repair"), func() {
+	_, err := verifyWithHook(s, s.verifyArgs(s.source(), "--repair"), func() {
 		s.servers[1].Exec(s, "CREATE TABLE part_0.likes_4 LIKE part_0.likes_0",
 			"INSERT INTO part_0.likes_4 (user_id, note_id) VALUES (3, 1)")
 	})
 	if err == nil || !strings.Contains(err.Error(), "part_0.likes_4 is new") {
 		s.Errorf("got the error %v from a repair that gained a table, want its name", err)
 	}
-	s.repair(append(s.args(), "--tables", "17")).expect(s.T, 0, "reading 9 tables")
+	s.repair(s.source().with(settings{"tables": 17})).expect(s.T, 0, "reading 9 tables")
 	s.check()
 }
 
@@ -287,30 +295,28 @@ func (s *shardTest) testReplica() {
 	s.load()
 	defer s.servers[0].Exec(s, "RESET REPLICA ALL")
 	s.exec(s.T, 0, "DELETE FROM %s WHERE user_id = 0")
-	_, err := verifyWithHook(s, append(s.flags(s.args()), "--repair"), func() {
+	_, err := verifyWithHook(s, s.verifyArgs(s.source(), "--repair"), func() {
 		s.servers[0].Exec(s, "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'")
 	})
 	if err == nil || !strings.Contains(err.Error(), "is a replica") {
 		s.Errorf("got the error %v from a repair whose server became a replica, want a refusal", err)
 	}
 
-	s.repair(s.args()).expect(s.T, exitNotChecked, s.servers[0].Addr, "is a replica")
+	s.repair(s.source()).expect(s.T, exitNotChecked, s.servers[0].Addr, "is a replica")
 	s.servers[0].Exec(s, "REVOKE REPLICATION CLIENT ON *.* FROM app")
 	defer s.servers[0].Exec(s, "GRANT REPLICATION CLIENT ON *.* TO app")
-	s.repair(s.args()).expect(s.T, exitNotChecked, "needs GRANT REPLICATION CLIENT")
+	s.repair(s.source()).expect(s.T, exitNotChecked, "needs GRANT REPLICATION CLIENT")
 	s.check()
-	s.repair(append(s.args(), "--assume-primary")).prints(s.T, 0, "1 repaired")
+	s.repair(s.source().with(settings{"assume_primary": true})).prints(s.T, 0, "1 repaired")
 }
 
 func TestRepairRefusesReplicas(t *testing.T) {
 	t.Parallel()
-	const flags = " --table likes_* --tables 2 --columns src=u,dst=n --edge-type like --from user --to note" +
-		" --full --repair --dry-run"
 	check := func(t *testing.T, db *databaseServer, account string, demote func()) {
 		db.exec("root", "shop", "CREATE TABLE likes_0 (u int PRIMARY KEY, n int)",
 			"CREATE TABLE likes_1 (u int PRIMARY KEY, n int)", "INSERT INTO likes_1 VALUES (1, 1)")
-		args := strings.Fields(fmt.Sprint("migrate verify ", db.url(account, "shop"), flags,
-			" --addr ", startWithSchema(t, migrationSchema)))
+		source := settings{"urls": db.url(account, "shop"), "table": "likes_*", "tables": 2, "columns": "src=u,dst=n"}
+		args := tableArgs(db, "verify", startWithSchema(t, migrationSchema), source, "--full", "--repair", "--dry-run")
 		liana(args...).prints(t, exitFaults, "would add 1")
 		demote()
 		liana(args...).expect(t, exitNotChecked, "is a replica")
@@ -342,7 +348,7 @@ func TestRepairRefusesReplicas(t *testing.T) {
 		s := startRedis(t)
 		s.run("SADD likes:1 1", "REPLICAOF 127.0.0.1 1")
 		_, addr := startFake(t)
-		redisCommand(t, s, addr)("verify", "--set likes:{user}=user:like:note --full --repair").
+		redisCommand(t, s, addr)("verify", settings{"set": "likes:{user}=user:like:note"}, "--full --repair").
 			expect(t, exitNotChecked, "is a replica")
 	})
 }

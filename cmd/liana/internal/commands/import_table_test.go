@@ -19,10 +19,11 @@ func (s *databaseServer) account() string {
 	return map[string]string{"mysql": "app", "postgres": "root"}[s.scheme]
 }
 
-// tableArgs returns the arguments that import or verify the table "likes".
-func tableArgs(s *databaseServer, command, liana string, more ...string) []string {
-	return append([]string{"migrate", command, s.url(s.account(), "shop"), "--addr", liana, "--table", "likes",
-		"--edge-type", "like", "--from", "user", "--to", "note"}, more...)
+// tableArgs returns the arguments that import or verify the table "likes". The keys in source
+// replace those that select this table.
+func tableArgs(s *databaseServer, command, addr string, source settings, flags ...string) []string {
+	likes := edgeSettings("like").with(settings{"urls": s.url(s.account(), "shop"), "table": "likes"})
+	return migrateArgs(s.t, command, likes.with(source), addr, flags...)
 }
 
 // The table covers unsigned IDs, zero dates, NULL, time zones, character sets and duplicates.
@@ -35,9 +36,15 @@ func TestImportTableCornerCases(t *testing.T) {
 			s.exec("root", "shop", cornerCases[scheme]...)
 			f, addr := startFake(t)
 			progress := filepath.Join(t.TempDir(), "progress")
-			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at,prop:name=name",
-				"--progress-file", progress, "--policy", "skip", "--time-zone", "+05:30")
-			r := liana(args...)
+			source := settings{
+				"columns":   "src=user_id,dst=post_id,time=created_at,prop:name=name",
+				"time_zone": "+05:30",
+			}
+			run := func(changes settings) result {
+				return liana(tableArgs(s, "import", addr, source.with(changes), "--progress-file", progress,
+					"--policy", "skip")...)
+			}
+			r := run(nil)
 			r.expect(t, exitPartial,
 				"row 1: src: id 18446744073709551615 is outside 0 to 18446744073709551614",
 				"row 10: dst: must not be NULL",
@@ -61,17 +68,20 @@ func TestImportTableCornerCases(t *testing.T) {
 			check(3, 1, "1970-01-02T00:00:00Z", "")
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
 			check(6, 1, "2020-01-01T00:00:00Z", "first")
-			// With --duplicates last, the last of several rows for the same edge wins.
-			liana(append(args, "--duplicates", "last")...).expect(t, exitPartial)
+			// With "duplicates: last", the last of several rows for the same edge wins.
+			run(settings{"duplicates": "last"}).expect(t, exitPartial)
 			check(6, 1, "2021-01-01T00:00:00Z", "last")
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
 			// Override the time zone, and reject rows without a time.
-			r = liana(append(args, "--duplicates", "last", "--time-zone", "+00:00", "--default-time", "reject")...)
+			r = run(settings{"duplicates": "last", "time_zone": "+00:00", "default_time": "reject"})
 			r.expect(t, exitPartial, "time: must not be NULL")
 			check(4, 1, "2020-07-01T00:00:00.123456Z", "é")
-			// A column that has a time zone ignores --time-zone.
-			mustRun(t, tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time=stamp", "--time-zone",
-				"+09:00", "--ignore-columns", "user_id,post_id,created_at,name", "--progress-file", progress)...)
+			// A column that has a time zone ignores time_zone.
+			mustRun(t, tableArgs(s, "import", addr, settings{
+				"columns":        "src=id,dst=id,time=stamp",
+				"time_zone":      "+09:00",
+				"ignore_columns": "user_id,post_id,created_at,name",
+			}, "--progress-file", progress)...)
 			check(4, 4, "2020-06-30T18:30:00Z", "")
 		})
 	}
@@ -141,7 +151,7 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 				}
 				return nil
 			})
-			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at",
+			args := tableArgs(s, "import", addr, settings{"columns": "src=user_id,dst=post_id,time=created_at"},
 				"--batch", "500", "--progress-file", progress)
 			got := importJSON(t, 0, args...)
 			if got.Read != uint64(n+writes) || got.Created != got.Read || writes == 0 {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -22,16 +21,16 @@ func BenchmarkTables(b *testing.B) {
 	for i, c := range []struct {
 		name   string
 		tables int
-		flags  string
+		keys   settings
 		// changes is lower if each one is expensive.
 		changes int
 	}{
-		{"1", 1, "", 10_000},
-		{"256-sharded-by", 256, "--sharded-by user_id", 10_000},
-		{"256", 256, "", 250},
+		{"1", 1, nil, 10_000},
+		{"256-sharded-by", 256, settings{"sharded_by": "user_id"}, 10_000},
+		{"256", 256, nil, 250},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			s := newTableBench(b, db, fmt.Sprint("set", i), c.tables, c.flags)
+			s := newTableBench(b, db, fmt.Sprint("set", i), c.tables, c.keys)
 			s.measureRechecks(b, c.changes)
 			b.ReportMetric(0, "ns/op")
 		})
@@ -46,14 +45,18 @@ type tableBench struct {
 	db           *mysqltest.Server
 	prefix, addr string
 	tables       int
-	args         []string
+	source       settings
 }
 
-func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int, flags string) *tableBench {
+func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int, keys settings) *tableBench {
 	s := &tableBench{db: db, prefix: prefix, addr: startWithSchema(b, migrationSchema), tables: tables}
-	s.args = strings.Fields(fmt.Sprintf("%s --table %s_* --tables %d %s --addr %s --edge-type like --from user "+
-		"--to note --columns src=user_id,dst=note_id,time=created_at --time-zone +00:00",
-		db.URL(), prefix, tables, flags, s.addr))
+	s.source = edgeSettings("like").with(keys).with(settings{
+		"urls":      db.URL(),
+		"table":     prefix + "_*",
+		"tables":    tables,
+		"columns":   "src=user_id,dst=note_id,time=created_at",
+		"time_zone": "+00:00",
+	})
 
 	for i := range tables {
 		db.Exec(b, "CREATE TABLE "+s.table(i)+` (id BIGINT AUTO_INCREMENT PRIMARY KEY, user_id BIGINT NOT NULL,
@@ -64,8 +67,7 @@ func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int
 		db.Exec(b, "ANALYZE TABLE "+s.table(i))
 	}
 	progress := filepath.Join(b.TempDir(), "progress")
-	mustRun(b, slices.Concat([]string{"migrate", "import"}, s.args,
-		[]string{"--mode", "bulk", "--yes", "--progress-file", progress})...)
+	mustRun(b, migrateArgs(b, "import", s.source, s.addr, "--mode", "bulk", "--yes", "--progress-file", progress)...)
 	return s
 }
 
@@ -133,7 +135,8 @@ func (s *tableBench) measureRechecks(b *testing.B, n int) {
 		})
 
 		var stop func()
-		report, err := verifyWithHook(b, s.args, func() { stop = s.start(b, name, differences) })
+		args := migrateArgs(b, "verify", s.source, s.addr)
+		report, err := verifyWithHook(b, args, func() { stop = s.start(b, name, differences) })
 		if err != nil || report.DifferenceCount != uint64(differences) {
 			b.Fatalf("got %d differences and the error %v, want %d", report.DifferenceCount, err, differences)
 		}

@@ -3,6 +3,7 @@ package commands
 import (
 	"fmt"
 	"maps"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -31,7 +32,7 @@ func testBadRowInBulkLoad(t *testing.T, db *databaseServer) {
 	db.exec("root", "shop", "CREATE TABLE holes (id int PRIMARY KEY, u int, n int)",
 		"INSERT INTO holes SELECT seq, NULLIF(seq, 2001), 7 FROM "+db.series(5000))
 	addr := startWithSchema(t, migrationSchema)
-	args := likesArgs(t, db, "import", addr, "--table", "holes", "--mode", "bulk", "--yes")
+	args := likesArgs(t, db, "import", addr, settings{"table": "holes"}, "--mode", "bulk", "--yes")
 
 	liana(args...).expect(t, exitFailed, "imported nothing", "id=2001")
 	wantEdges(t, addr, "like", nil)
@@ -46,18 +47,21 @@ func testTimeZone(t *testing.T, db *databaseServer) {
 	db.exec("root", "shop", "CREATE TABLE zoned (u int PRIMARY KEY, n int, t "+db.localTimeType()+")",
 		"INSERT INTO zoned VALUES (1, 7, '2020-01-01 08:00:00'), (2, 7, '"+inShanghai+"')")
 	addr := startWithSchema(t, migrationSchema)
-	run := func(flags string) result {
-		return liana(likesArgs(t, db, "import", addr, strings.Fields("--table zoned --columns time=t "+flags)...)...)
+	zoned := settings{"table": "zoned", "columns": "src=u,dst=n,time=t"}
+	run := func(source settings, flags string) result {
+		return liana(likesArgs(t, db, "import", addr, zoned.with(source), strings.Fields(flags)...)...)
 	}
 
-	for _, flags := range []string{"", "--dry-run", "--policy skip", "--where u=1", "--mode bulk --yes"} {
-		run(flags).expect(t, exitFailed, "nothing was written", "time_zone: '+08:00'")
+	for _, flags := range []string{"", "--dry-run", "--policy skip", "--mode bulk --yes"} {
+		run(nil, flags).expect(t, exitFailed, "nothing was written", "time_zone: '+08:00'")
 	}
-	run("--mode bulk --yes --time-zone +00:00").expect(t, exitFailed, "imported nothing", "future", "time_zone")
-	run("--dry-run --where u=1 --time-zone -03:30").prints(t, 0, "2020-01-01T11:30:00Z")
+	run(settings{"where": "u=1"}, "").expect(t, exitFailed, "nothing was written", "time_zone: '+08:00'")
+	run(settings{"time_zone": "+00:00"}, "--mode bulk --yes").
+		expect(t, exitFailed, "imported nothing", "future", "time_zone")
+	run(settings{"where": "u=1", "time_zone": "-03:30"}, "--dry-run").prints(t, 0, "2020-01-01T11:30:00Z")
 	wantEdges(t, addr, "like", nil)
 
-	run("--mode bulk --yes --time-zone +08:00").expect(t, 0)
+	run(settings{"time_zone": "+08:00"}, "--mode bulk --yes").expect(t, 0)
 	wantOutput(t, 0, "2020-01-01T00:00:00Z", "edge", "list", "user:1", "like", "--addr", addr)
 	wantOutput(t, 0, now.Format(time.RFC3339), "edge", "list", "user:2", "like", "--addr", addr)
 }
@@ -66,12 +70,12 @@ func testDefaultTime(t *testing.T, db *databaseServer) {
 	db.exec("root", "shop", "CREATE TABLE undated (u int PRIMARY KEY, n int, t int)",
 		"INSERT INTO undated VALUES (1, 7, NULL), (2, 7, 0)")
 
-	for _, column := range []string{"--ignore-columns t", "--columns time_s=t"} {
+	for _, column := range []settings{{"ignore_columns": "t"}, {"columns": "src=u,dst=n,time_s=t"}} {
 		addr := startWithSchema(t, migrationSchema)
-		flags := strings.Fields("--table undated --default-time 2020-01-01T00:00:00Z " + column)
-		liana(likesArgs(t, db, "import", addr, flags...)...).expect(t, 0)
+		source := column.with(settings{"table": "undated", "default_time": "2020-01-01T00:00:00Z"})
+		liana(likesArgs(t, db, "import", addr, source)...).expect(t, 0)
 		wantEdges(t, addr, "like", []string{"1>7@2020-01-01T00:00:00", "2>7@2020-01-01T00:00:00"})
-		liana(likesArgs(t, db, "verify", addr, append(flags, "--full")...)...).prints(t, 0, "no differences")
+		liana(likesArgs(t, db, "verify", addr, source, "--full")...).prints(t, 0, "no differences")
 	}
 }
 
@@ -79,22 +83,24 @@ func testJoinTable(t *testing.T, db *databaseServer) {
 	db.exec("root", "shop", "CREATE TABLE joined (u bigint NOT NULL, n bigint NOT NULL)",
 		"INSERT INTO joined SELECT seq % 50, seq FROM "+db.series(5000), "INSERT INTO joined VALUES (1, 1), (1, 1)")
 	addr := startWithSchema(t, migrationSchema)
-	run := func(step, flags string) result {
-		return liana(likesArgs(t, db, step, addr, strings.Fields("--table joined "+flags)...)...)
+	run := func(step string, source settings, flags string) result {
+		return liana(likesArgs(t, db, step, addr, source.with(settings{"table": "joined"}),
+			strings.Fields(flags)...)...)
 	}
 
-	run("import", "").prints(t, 0, "created 5000 + existing 2")
-	run("verify", "--full").prints(t, 0, "no differences")
+	run("import", nil, "").prints(t, 0, "created 5000 + existing 2")
+	run("verify", nil, "--full").prints(t, 0, "no differences")
 
 	// A page may end within the repeats, but not within rows that differ.
-	run("import", "--key-columns u,n --where n<4 --batch 1").prints(t, 0, "read 3 ")
+	run("import", settings{"key_columns": "u,n", "where": "n<4"}, "--batch 1").prints(t, 0, "read 3 ")
 	db.exec("root", "shop", "DELETE FROM joined WHERE n > 3",
 		"ALTER TABLE joined ADD t "+db.localTimeType()+" DEFAULT '2020-01-01'",
 		"INSERT INTO joined VALUES (1, 1, '2021-01-01')")
-	const timed = "--columns time=t --time-zone +08:00 --duplicates last --batch 1"
-	run("import", timed+" --key-columns u,n").expect(t, exitFailed, "several rows have u=1 n=1")
-	run("import", timed+" --key-columns u,n,t").prints(t, 0, "read 4 ")
-	run("import", timed).prints(t, 0, "read 6 ")
+	timed := settings{"columns": "src=u,dst=n,time=t", "time_zone": "+08:00", "duplicates": "last"}
+	run("import", timed.with(settings{"key_columns": "u,n"}), "--batch 1").
+		expect(t, exitFailed, "several rows have u=1 n=1")
+	run("import", timed.with(settings{"key_columns": "u,n,t"}), "--batch 1").prints(t, 0, "read 4 ")
+	run("import", timed, "--batch 1").prints(t, 0, "read 6 ")
 }
 
 // wantVotes checks that there are two upvotes, one downvote and no other edges.
@@ -115,10 +121,14 @@ func testAdviceForTableOfVotes(t *testing.T, db *databaseServer) {
 	db.exec("root", "shop", "CREATE TABLE ballots (u int PRIMARY KEY, n int, vote int)",
 		"INSERT INTO ballots VALUES (1, 7, 1), (2, 7, -1), (3, 7, 0), (4, 7, 1)")
 	addr := startWithSchema(t, voteSchema)
-	args := likesArgs(t, db, "import", addr, "--table", "ballots")
+	progress := filepath.Join(t.TempDir(), "progress")
+	run := func(source settings) result {
+		source = source.with(settings{"table": "ballots"})
+		return liana(likesArgs(t, db, "import", addr, source, "--progress-file", progress)...)
+	}
 
-	liana(args...).expect(t, exitFailed, "columns: src=u,dst=n,label=vote", "label: up=1,down=-1", `where: "vote != 0"`)
-	liana(append(args, "--columns", "label=vote", "--label", "up=1,down=-1", "--where", "vote != 0")...).expect(t, 0)
+	run(nil).expect(t, exitFailed, "columns: src=u,dst=n,label=vote", "label: up=1,down=-1", `where: "vote != 0"`)
+	run(settings{"columns": "src=u,dst=n,label=vote", "label": "up=1,down=-1", "where": "vote != 0"}).expect(t, 0)
 	wantVotes(t, addr)
 }
 

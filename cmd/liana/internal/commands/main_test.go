@@ -58,9 +58,6 @@ func liana(args ...string) result {
 // lianaWith runs a command line in which a flag replaces an earlier one of the same name, so that a test
 // can vary a shared command line.
 func lianaWith(s Config, args ...string) result {
-	args, cleanup := withMigrationFile(args)
-	defer cleanup()
-
 	cmd, _, _ := newRootCommand(new(cli.Env), s, nil).Find(args)
 	var groups [][]string // A flag and its value form one group.
 	for len(args) > 0 {

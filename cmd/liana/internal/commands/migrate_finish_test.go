@@ -18,7 +18,8 @@ func TestFinishRefusesImportsAndRepairs(t *testing.T) {
 		liana(m.args("import")...).expect(t, exitFailed, finishedMessage)
 	}
 
-	liana(m.args("finish", "--set", "x:{user}=user:typo:note")...).expect(t, exitFailed, "no typo edges", "--addr")
+	typo := settings{"set": []string{"x:{user}=user:typo:note", "likes:{user}=user:like:note"}}
+	liana(redisArgs(t, "finish", m.source, m.addr, typo)...).expect(t, exitFailed, "no typo edges", "--addr")
 	liana(m.args("finish")...).prints(t, 0, "now refused")
 	m.run("edge add user:b like note:1")
 	wantRefusal()
@@ -30,11 +31,11 @@ func TestFinishRefusesImportsAndRepairs(t *testing.T) {
 		expect(t, exitNotChecked, finishedMessage)
 
 	// A source of other edges is not, although it has the same name.
-	mustRun(t, redisArgs(t, "import", m.source, m.addr, "--set", "likes:{user}=user:like:comment")...)
+	mustRun(t, redisArgs(t, "import", m.source, m.addr, settings{"set": "likes:{user}=user:like:comment"})...)
 
 	// The cutover marker follows an edge type that is renamed.
 	m.run("schema put " + writeTempFile(t, strings.Replace(migrationSchema, "like,", "love, renamed_from: like,", 1)))
-	liana(redisArgs(t, "verify", m.source, m.addr, "--set", "likes:{user}=user:love:note", "--repair")...).
+	liana(redisArgs(t, "verify", m.source, m.addr, settings{"set": "likes:{user}=user:love:note"}, "--repair")...).
 		expect(t, exitNotChecked, finishedMessage)
 
 	backup := t.TempDir()
@@ -43,8 +44,8 @@ func TestFinishRefusesImportsAndRepairs(t *testing.T) {
 	wantRefusal()
 
 	run := redisCommand(t, m.source, m.addr)
-	run("finish", "--set likes:{user}=user:love:note --revert").prints(t, 0, "now allowed")
-	run("import", "--set likes:{user}=user:love:note").expect(t, 0)
+	run("finish", settings{"set": "likes:{user}=user:love:note"}, "--revert").prints(t, 0, "now allowed")
+	run("import", settings{"set": "likes:{user}=user:love:note"}, "").expect(t, 0)
 }
 
 func TestFinishStopsRunningRepair(t *testing.T) {
@@ -69,7 +70,7 @@ func TestFinishStopsRunningImport(t *testing.T) {
 	s.addMembers("likes:1", 1000)
 	f, addr := startFake(t)
 	args := func(step string, flags ...string) []string {
-		return redisArgs(t, step, s, addr, append(flags, "--set", "likes:{user}=user:like:note")...)
+		return redisArgs(t, step, s, addr, settings{"set": "likes:{user}=user:like:note"}, flags...)
 	}
 
 	// The import has read at most two more batches when it sends the first.
@@ -90,7 +91,7 @@ func TestFinishAllowsOnlyAddingCounters(t *testing.T) {
 	s, node := startRedis(t), startLianad(t)
 	s.run("SET views:7 100")
 	run := func(step, flags string) result {
-		return redisCommand(t, s, node.Addr)(step, "--counter views:{note}=note:views "+flags)
+		return redisCommand(t, s, node.Addr)(step, settings{"counter": "views:{note}=note:views"}, flags)
 	}
 
 	run("finish", "").expect(t, 0)

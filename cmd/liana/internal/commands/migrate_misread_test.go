@@ -8,8 +8,8 @@ import (
 )
 
 // likesArgs returns the arguments that import or verify the columns u and n of the table "likes".
-func likesArgs(t *testing.T, s *databaseServer, step, addr string, more ...string) []string {
-	args := tableArgs(s, step, addr, "--columns", "src=u,dst=n")
+func likesArgs(t *testing.T, s *databaseServer, step, addr string, source settings, more ...string) []string {
+	args := tableArgs(s, step, addr, settings{"columns": "src=u,dst=n"}.with(source))
 	if step == "import" {
 		args = append(args, "--progress-file", filepath.Join(t.TempDir(), "progress"))
 	}
@@ -24,9 +24,8 @@ func TestRowLevelSecurityIsRefused(t *testing.T) {
 		"CREATE ROLE app LOGIN PASSWORD $$"+sourcePassword+"$$", "GRANT SELECT ON likes TO app",
 		"ALTER TABLE likes ENABLE ROW LEVEL SECURITY", "CREATE POLICY public_notes ON likes USING (n <> 0)")
 	run := func(step string, flags ...string) result {
-		args := likesArgs(t, db, step, addr, flags...)
-		args[2] = db.url("app", "shop") + "?row_security=on"
-		return liana(args...)
+		source := settings{"urls": db.url("app", "shop") + "?row_security=on"}
+		return liana(likesArgs(t, db, step, addr, source, flags...)...)
 	}
 
 	run("import").expect(t, exitFailed, "row-level security", "BYPASSRLS")
@@ -42,7 +41,7 @@ func TestDefaultRowLimitOfMySQLIsIgnored(t *testing.T) {
 	db, addr := startMariaDB(t), startWithSchema(t, migrationSchema)
 	db.exec("root", "shop", "CREATE TABLE likes (u int PRIMARY KEY, n int) SELECT seq u, 7 n FROM seq_1_to_20",
 		"SET GLOBAL sql_select_limit = 5")
-	liana(likesArgs(t, db, "verify", addr, "--full", "--repair")...).prints(t, 0, "20 repaired")
+	liana(likesArgs(t, db, "verify", addr, nil, "--full", "--repair")...).prints(t, 0, "20 repaired")
 }
 
 func TestIDsInColumnThatIgnoresCase(t *testing.T) {
@@ -63,16 +62,17 @@ func TestIDsInColumnThatIgnoresCase(t *testing.T) {
 
 			for _, second := range []string{"ANN", "Bob", "änn"} {
 				fill(ignoresCase, fmt.Sprintf("(1, 'ann', 1), (2, '%s', 2)", second))
-				liana(likesArgs(t, db, "import", addr)...).expect(t, exitFailed, second, "exact_ids: true")
-				liana(likesArgs(t, db, "verify", addr, "--full", "--repair")...).expect(t, exitNotChecked, "exact_ids")
+				liana(likesArgs(t, db, "import", addr, nil)...).expect(t, exitFailed, second, "exact_ids: true")
+				liana(likesArgs(t, db, "verify", addr, nil, "--full", "--repair")...).
+					expect(t, exitNotChecked, "exact_ids")
 			}
 			wantEdges(t, addr, "like", nil)
 
-			liana(likesArgs(t, db, "import", addr, "--exact-ids", "--dry-run")...).expect(t, 0)
+			liana(likesArgs(t, db, "import", addr, settings{"exact_ids": true}, "--dry-run")...).expect(t, 0)
 			fill(exact, "(1, 'ann', 1), (2, 'ANN', 2)")
-			liana(likesArgs(t, db, "import", addr, "--dry-run")...).expect(t, 0)
+			liana(likesArgs(t, db, "import", addr, nil, "--dry-run")...).expect(t, 0)
 			fill(ignoresCase, "(1, 'ann', 1), (2, 'bob', 2)")
-			liana(likesArgs(t, db, "import", addr)...).prints(t, 0, "created 2")
+			liana(likesArgs(t, db, "import", addr, nil)...).prints(t, 0, "created 2")
 		})
 	}
 }
@@ -84,7 +84,7 @@ func TestLateIDInOtherCaseStopsImport(t *testing.T) {
 	db.exec("root", "shop", "CREATE TABLE likes (id int PRIMARY KEY, u varchar(20), n int) "+
 		"SELECT seq id, IF(seq = 50100, 'Ann', 'ann') u, seq n FROM seq_1_to_100200")
 
-	liana(likesArgs(t, db, "import", addr, "--where", "id % 100 = 0", "--mode", "bulk", "--yes")...).
+	liana(likesArgs(t, db, "import", addr, settings{"where": "id % 100 = 0"}, "--mode", "bulk", "--yes")...).
 		expect(t, exitFailed, "stopped at the row id=50100", "exact_ids: true")
 	wantEdges(t, addr, "like", nil)
 }
@@ -97,7 +97,7 @@ func TestTablesThatWouldBeMisread(t *testing.T) {
 			db := start(t)
 			addr := startWithSchema(t, "vertices: [{name: user, ids: string}, {name: note}]\n"+
 				"edges: [{name: like, from: user, to: note, ttl: 30d}]")
-			run := func(flags ...string) result { return liana(likesArgs(t, db, "import", addr, flags...)...) }
+			run := func(source settings) result { return liana(likesArgs(t, db, "import", addr, source)...) }
 
 			// The like is older than the ttl, so it would be deleted if its own expiry were lost.
 			dateType, never := "datetime", "2099-12-31"
@@ -106,27 +106,28 @@ func TestTablesThatWouldBeMisread(t *testing.T) {
 			}
 			db.exec("root", "shop", "CREATE TABLE likes (u int PRIMARY KEY, n int, t "+dateType+", x "+dateType+")",
 				"INSERT INTO likes VALUES (1, 7, '2024-01-01', '"+never+"')")
-			run("--columns", "time=t,expire_at=x", "--time-zone", "+05:30").expect(t, 0)
+			run(settings{"columns": "src=u,dst=n,time=t,expire_at=x", "time_zone": "+05:30"}).expect(t, 0)
 			wantEdges(t, addr, "like", []string{"1>7@2023-12-31T18:30:00"})
 
 			alias := strings.Replace(db.url(db.account(), "shop"), "127.0.0.1", "localhost", 1)
-			run(alias, "--tables", "2").expect(t, exitFailed, "are the same table")
+			run(settings{"urls": []string{db.url(db.account(), "shop"), alias}, "tables": 2}).
+				expect(t, exitFailed, "are the same table")
 			if scheme != "postgres" {
 				return
 			}
 
 			db.exec("root", "shop", "CREATE TABLE child () INHERITS (likes)", "INSERT INTO child (u, n) VALUES (1, 8)")
-			run().expect(t, exitFailed, "parent table", "key_columns")
+			run(nil).expect(t, exitFailed, "parent table", "key_columns")
 
 			db.exec("root", "shop", "CREATE EXTENSION postgres_fdw",
 				"CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw", "CREATE USER MAPPING FOR root SERVER s",
 				"CREATE FOREIGN TABLE remote (u int, n int) SERVER s")
-			run("--table", "remote", "--key-columns", "u").expect(t, exitFailed, "foreign table")
+			run(settings{"table": "remote", "key_columns": "u"}).expect(t, exitFailed, "foreign table")
 
 			db.exec("root", "shop", "CREATE EXTENSION citext", "CREATE DOMAIN user_name AS citext",
 				"CREATE TABLE named (u user_name, n int PRIMARY KEY)",
 				"INSERT INTO named VALUES ('ann', 1), ('Ann', 2)")
-			run("--table", "named").expect(t, exitFailed, "exact_ids")
+			run(settings{"table": "named"}).expect(t, exitFailed, "exact_ids")
 		})
 	}
 }

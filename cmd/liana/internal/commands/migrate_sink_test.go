@@ -103,13 +103,13 @@ func (a *votingApp) writeToBoth(nodes []*lianadProcess, n int) {
 	}
 }
 
-// args returns the command line of the section "Select rows" in docs/import.md.
+// args returns a command line for the source in the section "Select rows" in docs/import.md.
 func (a *votingApp) args(command string, node *lianadProcess, more ...string) []string {
-	return append([]string{
-		"migrate", command, a.db.url(a.db.account(), "shop"), "--addr", node.Addr, "--table", "votes",
-		"--where", "score = 1 AND deleted_at IS NULL",
-		"--columns", "src=user_id,dst=target_id,dst_type=target_type,time=created_at",
-		"--edge-type", "like", "--from", "user", "--to", "note=Post,comment=Comment",
+	return tableArgs(a.db, command, node.Addr, settings{
+		"table":   "votes",
+		"where":   "score = 1 AND deleted_at IS NULL",
+		"columns": "src=user_id,dst=target_id,dst_type=target_type,time=created_at",
+		"to":      "note=Post,comment=Comment",
 	}, more...)
 }
 

@@ -44,9 +44,6 @@ func migrationRows(t *testing.T) int {
 // importWithKills runs an import, killing and resuming it twice.
 func importWithKills(t *testing.T, n int, args []string) {
 	t.Helper()
-	args, cleanup := withMigrationFile(args)
-	defer cleanup()
-
 	binary := testenv.Binary(t, "liana")
 	progress := filepath.Join(t.TempDir(), "progress")
 	start := time.Now()
@@ -189,9 +186,9 @@ func TestMigrateMariaDB(t *testing.T) {
 		_, err := db.Exec(statement, user, note)
 		return err
 	}
-	columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at", "--tolerance", "5s"}
-	runMigration(t, n, write, node.Addr, tableArgs(s, "import", node.Addr, columns[:2]...),
-		tableArgs(s, "verify", node.Addr, columns...))
+	columns := settings{"columns": "src=user_id,dst=post_id,time=created_at"}
+	runMigration(t, n, write, node.Addr, tableArgs(s, "import", node.Addr, columns),
+		tableArgs(s, "verify", node.Addr, columns, "--tolerance", "5s"))
 }
 
 func TestMigrateRedis(t *testing.T) {
@@ -211,7 +208,7 @@ func TestMigrateRedis(t *testing.T) {
 		}
 		return s.SRem(context.Background(), fmt.Sprintf("likes:%d", user), note).Err()
 	}
-	s.migrate(n, write, "--set", "likes:{user}=user:like:note")
+	s.migrate(n, write, settings{"set": "likes:{user}=user:like:note"})
 }
 
 // A single very large set or sorted set is migrated in bounded memory, without blocking Redis.
@@ -247,15 +244,15 @@ func TestMigrateLargeRedisValues(t *testing.T) {
 			return s.SRem(context.Background(), key, user).Err()
 		}
 	}
-	s.migrate(n, write, "--set", "likers:{note}=user:like:note", "--zset", "ranked:{note}=user:like:note")
+	s.migrate(n, write, settings{"set": "likers:{note}=user:like:note", "zset": "ranked:{note}=user:like:note"})
 }
 
 // migrate moves n likes to a new server, and checks that no command blocked Redis.
-func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys ...string) {
+func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys settings) {
 	s.t.Helper()
 	node := startLianad(s.t)
-	args := []string{"migrate", "import", "redis://" + s.addr, "--addr", node.Addr}
-	runMigration(s.t, n, write, node.Addr, append(args, keys...), redisArgs(s.t, "verify", s, node.Addr, keys...))
+	imports := migrateArgs(s.t, "import", keys.with(settings{"urls": "redis://" + s.addr}), node.Addr)
+	runMigration(s.t, n, write, node.Addr, imports, redisArgs(s.t, "verify", s, node.Addr, keys))
 	if slow := s.slowCommands(); slow != nil {
 		s.t.Errorf("slow commands blocked Redis: %v", slow)
 	}

@@ -1,18 +1,15 @@
 package commands
 
 import (
-	"errors"
 	"fmt"
+	"maps"
 	"os"
-	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func readTextFile(t *testing.T, path string) string {
@@ -24,62 +21,43 @@ func readTextFile(t *testing.T, path string) string {
 	return string(text)
 }
 
-// urlArgument matches the address of a database, even in the syntax of the MySQL driver.
-var urlArgument = regexp.MustCompile(`^(mysql|postgres|rediss?)://|@tcp\(`)
+// settings holds the keys of one source in a migration file, with their values.
+type settings map[string]any
 
-// withMigrationFile lets a test describe one source in its command line, so that a case can vary it by appending
-// arguments. If the arguments of "liana migrate" have URLs instead of a file, it moves them to a temporary
-// migration file, together with each flag that is named like a key. Other command lines stay as they are.
-func withMigrationFile(args []string) (_ []string, cleanup func()) {
-	isURL := func(arg string) bool { return !strings.HasPrefix(arg, "-") && urlArgument.MatchString(arg) }
-	start := slices.Index(args, "migrate")
-	if start < 0 || !slices.ContainsFunc(args, isURL) {
-		return args, func() {}
-	}
-
-	source := make(map[string]any)
-	flags := slices.Clone(args[:start])
-	for rest := args[start+2:]; len(rest) > 0; rest = rest[1:] {
-		key := strings.ReplaceAll(strings.TrimPrefix(rest[0], "--"), "-", "_")
-		switch {
-		case isURL(rest[0]):
-			setKey(source, "urls", rest[0])
-		case !strings.HasPrefix(rest[0], "--") || !migrationfile.IsKey(key):
-			flags = append(flags, rest[0])
-		case strings.HasPrefix(key, "allow_") || key == "assume_primary" || key == "exact_ids":
-			source[key] = true
-		default:
-			rest = rest[1:]
-			setKey(source, key, rest[0])
-		}
-	}
-
-	text, _ := yaml.Marshal(map[string]any{"sources": map[string]any{"test": source}})
-	file, err := os.CreateTemp("", "migration-*.yaml")
-	if err != nil {
-		panic(err)
-	}
-	if _, err := file.Write(text); errors.Join(err, file.Close()) != nil {
-		panic("cannot write " + file.Name())
-	}
-	return slices.Concat(args[start:start+2], []string{file.Name()}, flags), func() { _ = os.Remove(file.Name()) }
+// with returns a copy of s in which the given keys are added or replaced.
+func (s settings) with(changes settings) settings {
+	merged := make(settings)
+	maps.Copy(merged, s)
+	maps.Copy(merged, changes)
+	return merged
 }
 
-// setKey appends a value to a key that is a list, and replaces the value of any other key.
-func setKey(source map[string]any, key, value string) {
-	lists := strings.Fields("urls columns key_columns ignore_columns id_wrapper set zset hash bitmap counter")
-	urls, _ := source["urls"].([]string)
-	isRedisCondition := key == "where" && strings.HasPrefix(urls[0], "redis")
+// without returns a copy of s that lacks a key.
+func (s settings) without(key string) settings {
+	rest := maps.Clone(s)
+	delete(rest, key)
+	return rest
+}
 
-	switch {
-	case slices.Contains(lists, key) || isRedisCondition:
-		list, _ := source[key].([]string)
-		source[key] = append(list, value)
-	case key == "tables" || key == "chunk_size":
-		source[key], _ = strconv.Atoi(value)
-	default:
-		source[key] = value
+// file writes a migration file whose only source is s, and returns its path. The source is named "test".
+func (s settings) file(t testing.TB) string {
+	t.Helper()
+	text, err := yaml.Marshal(map[string]any{"sources": map[string]settings{"test": s}})
+	if err != nil {
+		t.Fatal(err)
 	}
+	return testenv.WriteFile(t, "migration.yaml", string(text))
+}
+
+// migrateArgs returns the command line that runs a step of "liana migrate" for one source.
+func migrateArgs(t testing.TB, step string, source settings, addr string, flags ...string) []string {
+	t.Helper()
+	return append([]string{"migrate", step, source.file(t), "--addr", addr}, flags...)
+}
+
+// edgeSettings returns the keys that make each row of a table an edge from a user to a note.
+func edgeSettings(edgeType string) settings {
+	return settings{"edge_type": edgeType, "from": "user", "to": "note"}
 }
 
 func TestInvalidMigrationFiles(t *testing.T) {
@@ -154,7 +132,7 @@ sources:
   likes: {set: "likes:{user}=user:like:note"}
   stars: {set: "stars:{user}=user:favorite:note"}
   views: {counter: "views:{note}=note:views"}
-`, redisArgs(t, "import", source, addr)[2]))
+`, "redis://"+source.addr))
 	migrate := func(step string, more ...string) result {
 		return liana(append([]string{"migrate", step, file, "--addr", addr}, more...)...)
 	}

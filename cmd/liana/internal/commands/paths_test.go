@@ -36,7 +36,8 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 
 func TestFlagsWithoutEffectAreRejected(t *testing.T) {
 	_, addr := startFake(t)
-	const verify = "migrate verify redis://127.0.0.1:1 --counter views:* "
+	file := writeTempFile(t, `sources: {views: {urls: "redis://127.0.0.1:1", counter: "views:*"}}`)
+	verify := "migrate verify " + file + " "
 	for line, want := range map[string]string{
 		verify:                                             "--full",
 		verify + "--full --samples 5":                      "samples",

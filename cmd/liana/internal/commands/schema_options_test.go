@@ -85,8 +85,7 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			s := startWithAllOptions(t)
 			source := startPairSource(t, scheme, rows)
 			args := func(command, kind string, more ...string) []string {
-				return slices.Concat([]string{"migrate", command}, source(kind),
-					[]string{"--addr", s.Addr, "--allow-1970"}, more)
+				return migrateArgs(t, command, source(kind).with(settings{"allow_1970": true}), s.Addr, more...)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
 			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1",
@@ -122,14 +121,14 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 
 // startPairSource stores rows in a new SQL or Redis server. The returned function builds the
 // command-line arguments that read those rows as user-to-user edges of the given type.
-func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind string) []string {
+func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind string) settings {
 	if scheme == "redis" {
 		s := startRedis(t)
 		for _, r := range rows {
 			s.run(fmt.Sprintf("ZADD pairs:%d %d %d", r[0], r[2], r[1]))
 		}
-		return func(kind string) []string {
-			return []string{"redis://" + s.addr, "--zset", "pairs:{src}=user:" + kind + ":user"}
+		return func(kind string) settings {
+			return settings{"urls": "redis://" + s.addr, "zset": "pairs:{src}=user:" + kind + ":user"}
 		}
 	}
 	s := databases[scheme](t)
@@ -138,9 +137,11 @@ func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind strin
 		statements = append(statements, fmt.Sprintf("INSERT INTO pairs VALUES (%d, %d, %d)", r[0], r[1], r[2]))
 	}
 	s.exec("root", "shop", statements...)
-	return func(kind string) []string {
-		return []string{s.url(s.account(), "shop"), "--table", "pairs", "--columns", "src=a,dst=b,time_s=made",
-			"--edge-type", kind, "--from", "user", "--to", "user"}
+	return func(kind string) settings {
+		return settings{
+			"urls": s.url(s.account(), "shop"), "table": "pairs", "columns": "src=a,dst=b,time_s=made",
+			"edge_type": kind, "from": "user", "to": "user",
+		}
 	}
 }
 
@@ -154,8 +155,11 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	s.run("edge add user:9 friend user:8")
 	before := s.sortedEdges()
 	repair := func(more ...string) []string {
-		return append(redisArgs(t, "verify", source, s.Addr, "--allow-1970", "--zset", "likes:{user}=user:like:note",
-			"--set", "friends:{src}=user:friend:user", "--full", "--repair"), more...)
+		return append(redisArgs(t, "verify", source, s.Addr, settings{
+			"allow_1970": true,
+			"zset":       "likes:{user}=user:like:note",
+			"set":        "friends:{src}=user:friend:user",
+		}, "--full", "--repair"), more...)
 	}
 	wantOutput(t, exitFaults, "would add 1, update 1 and delete 2", repair("--dry-run", "--save-dir", dir)...)
 	liana(repair("--save-dir", filepath.Join(dir, "absent"))...).expect(t, exitNotChecked, "--save-dir")

@@ -24,13 +24,17 @@ func TestRepairKeepsDataThatSourceLacks(t *testing.T) {
 	s := startRedis(t)
 	s.run("ZADD likers:1 100 5", "SADD likes:6 1 2", "SADD likes:007 1 2")
 	f, addr := startFake(t)
-	keys := []string{"--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note", "--allow-1970"}
-	mustRun(t, redisArgs(t, "import", s, addr, keys...)...)
+	keys := settings{
+		"set":        "likes:{user}=user:like:note",
+		"zset":       "likers:{note}=user:like:note",
+		"allow_1970": true,
+	}
+	mustRun(t, redisArgs(t, "import", s, addr, keys)...)
 	edge := func(src, dst uint64) *lianav1.Edge { return f.edges[edgeKey{"like", src, dst}] }
 	edge(5, 1).Time, edge(5, 1).Properties = 5e6, map[string]string{"device": "phone"}
 	delete(f.edges, edgeKey{"like", 6, 2})
 	f.put("like", 8, 1, 5e6, nil)
-	repair := redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)
+	repair := redisArgs(t, "verify", s, addr, keys, "--full", "--repair", "--save-dir", t.TempDir())
 	if v := verifyJSON(t, 0, repair...); v.Repaired != 3 {
 		t.Errorf("got %+v", v)
 	}
@@ -45,7 +49,7 @@ func TestRepairKeepsDataThatSourceLacks(t *testing.T) {
 	}
 
 	// The scan reads likes:007 as ID 7, but the recheck looks up likes:7. The repair must keep these edges.
-	samples := redisArgs(t, "verify", s, addr, append(keys, "--repair", "--save-dir", t.TempDir())...)
+	samples := redisArgs(t, "verify", s, addr, keys, "--repair", "--save-dir", t.TempDir())
 	v := verifyJSON(t, exitFaults, samples...)
 	if edge(7, 1) == nil || edge(7, 2) == nil || v.Differences[0].Source != "not found on recheck" {
 		t.Errorf("edges of an id with leading zeros: %v %v, %+v", edge(7, 1), edge(7, 2), v)
@@ -67,29 +71,29 @@ func TestPatternThatMatchesNothingIsAnError(t *testing.T) {
 	s.run("SADD likes:a 1", "SADD likes:c:a x", "SADD friends:a b", "SET visits:a 5")
 	n := startSchemaNode(t, func(c *node.Config) { c.Schema = writeTempFile(t, mixedIDSchema) })
 	addr := n.Info().GRPCAddr
-	good := "--set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --set " +
-		"friends:{src}=user:friend:user --counter visits:{user}=user:visits"
-	run := func(command, flags string) result {
-		return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
-	}
-	run("import", good).expect(t, 0)
-	before, repair := mustRun(t, "export", "edges", "--addr", addr), " --full --repair --save-dir "+t.TempDir()
-	check := func(flags, want string) {
+	likes := []string{"likes:{user}=user:like:note", "likes:c:{user}=user:like:comment"}
+	good := settings{"set": append(likes, "friends:{src}=user:friend:user"), "counter": "visits:{user}=user:visits"}
+	run := redisCommand(t, s, addr)
+	run("import", good, "").expect(t, 0)
+	before, repair := mustRun(t, "export", "edges", "--addr", addr), "--full --repair --save-dir "+t.TempDir()
+	check := func(source settings, want string) {
 		t.Helper()
-		run("import", flags+" --policy skip").expect(t, exitFailed, want)
-		run("verify", flags).expect(t, exitNotChecked, want)
-		run("verify", flags+repair).expect(t, exitNotChecked, want)
+		run("import", source, "--policy skip").expect(t, exitFailed, want)
+		run("verify", source, "").expect(t, exitNotChecked, want)
+		run("verify", source, repair).expect(t, exitNotChecked, want)
 	}
-	check(strings.Replace(good, "friends:", "freinds:", 1), `set: "freinds:{src}=user:friend:user" matches nothing`)
-	check(strings.Replace(good, "visits:{", "vists:{", 1), `counter: "vists:{user}=user:visits" matches nothing`)
-	check(strings.Replace(good, "--set friends", "--zset friends", 1), "none is valid")
+	check(good.with(settings{"set": append(likes, "freinds:{src}=user:friend:user")}),
+		`set: "freinds:{src}=user:friend:user" matches nothing`)
+	check(good.with(settings{"counter": "vists:{user}=user:visits"}),
+		`counter: "vists:{user}=user:visits" matches nothing`)
+	check(good.with(settings{"set": likes, "zset": "friends:{src}=user:friend:user"}), "none is valid")
 	s.run("DEL likes:a") // The remaining key with this prefix belongs to the longer pattern.
 	check(good, `set: "likes:{user}=user:like:note" matches nothing`)
 	if after := mustRun(t, "export", "edges", "--addr", addr); after != before {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
 	}
 	s.run("SADD likes:a 2")
-	r := run("verify", good+repair+" --trust-source")
+	r := run("verify", good, repair+" --trust-source")
 	if r.code != 0 || !strings.HasSuffix(r.stdout, ": 2 differences, 2 repaired, 0 left\n") {
 		t.Errorf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
 	}
@@ -104,8 +108,8 @@ func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	for i := range uint64(verify.MaxSuspects + 1) {
 		f.put("like", i+2, 1, 5e6, nil)
 	}
-	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair",
-		"--save-dir", t.TempDir())...)
+	r := liana(redisArgs(t, "verify", s, addr, settings{"set": "likes:{user}=user:like:note"},
+		"--full", "--repair", "--save-dir", t.TempDir())...)
 	r.expect(t, exitNotChecked, "nothing was repaired", "delete 10001 of")
 	if got := f.size(); got != verify.MaxSuspects+1 {
 		t.Errorf("got %d edges, want %d", got, verify.MaxSuspects+1)
@@ -122,8 +126,8 @@ func TestRepairRefusesToOverwriteManyEdges(t *testing.T) {
 		f.put("like", 1, note, 1_700_003_600e6, nil)
 	}
 
-	repair := redisArgs(t, "verify", s, addr, "--zset", "likes:{user}=user:like:note", "--full", "--repair",
-		"--save-dir", t.TempDir())
+	repair := redisArgs(t, "verify", s, addr, settings{"zset": "likes:{user}=user:like:note"},
+		"--full", "--repair", "--save-dir", t.TempDir())
 	liana(repair...).expect(t, exitNotChecked, "overwrite 11 of", "--trust-source")
 	liana(append(repair, "--trust-source")...).prints(t, 0, "11 repaired")
 }
@@ -157,7 +161,7 @@ func TestRepairDeletesEdgeWhoseRowIsDeletedAfterScan(t *testing.T) {
 	m := startRedisMigration(t)
 	m.source.run("SADD likes:a 5")
 
-	report, err := verifyWithHook(t, m.repairArgs()[2:], func() {
+	report, err := verifyWithHook(t, m.repairArgs(), func() {
 		m.run("edge add user:a like note:5")
 		m.source.run("SREM likes:a 5")
 	})
@@ -237,13 +241,11 @@ func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 	s, addr := startRedis(t), startWithSchema(t, migrationSchema)
 	s.run("SADD likers:1 1")
 	s.addMembers("likers:3", deletes)
-	importArgs := redisArgs(t, "import", s, addr, "--set", keys)
+	importArgs := redisArgs(t, "import", s, addr, settings{"set": keys})
 	mustRun(t, importArgs...)
 	mustRun(t, "edge", "add", "user:1", "like", "note:4", "--addr", addr)
 
-	file, cleanup := withMigrationFile(importArgs)
-	defer cleanup()
-	source := openSource(t, file[2])
+	source := openSource(t, importArgs[2])
 
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
@@ -267,12 +269,12 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 	s := startRedis(t)
 	s.run("ZADD likers:1 100 5 0 6 99999999999 7")
 	f, addr := startFake(t)
-	keys := []string{"--zset", "likers:{note}=user:like:note", "--allow-1970"}
+	keys := settings{"zset": "likers:{note}=user:like:note", "allow_1970": true}
 	for user := uint64(5); user <= 8; user++ {
 		f.put("like", user, 1, 100e6, nil)
 	}
 	v := verifyJSON(t, exitFaults,
-		redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)...)
+		redisArgs(t, "verify", s, addr, keys, "--full", "--repair", "--save-dir", t.TempDir())...)
 	for user := uint64(5); user <= 7; user++ {
 		if f.edges[edgeKey{"like", user, 1}] == nil {
 			t.Errorf("the like of user %d exists in Redis but was deleted: %+v", user, v)
@@ -296,7 +298,7 @@ func TestRepairSkipsInactiveVertices(t *testing.T) {
 		"user:2": lianav1.VertexState_VERTEX_UNHIDING, "user:3": lianav1.VertexState_VERTEX_DELETING,
 	}
 	f.mu.Unlock()
-	verifyArgs := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")
+	verifyArgs := redisArgs(t, "verify", s, addr, settings{"set": "likers:{note}=user:like:note"})
 	if v := verifyJSON(t, 0, append(verifyArgs, "--full", "--repair")...); v.Skipped != verify.MaxSuspects+4 ||
 		v.Repaired != 1 || f.size() != 1 {
 		t.Errorf("got %+v and %d edges", v, f.size())
@@ -319,8 +321,8 @@ func TestRepairRefusesUnrelatedSource(t *testing.T) {
 			addr := startWithSchema(t, "vertices: [{name: user, ids: "+ids+"}, {name: note}]\n"+
 				"edges: [{name: like, from: user, to: note}, {name: favorite, from: user, to: note}]")
 			run := func(command, pattern, flags string) result { // The correct likes must not hide the wrong favorites.
-				flags = "--set likes:{user}=user:like:note --set " + pattern + "=user:favorite:note " + flags
-				return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
+				patterns := []string{"likes:{user}=user:like:note", pattern + "=user:favorite:note"}
+				return redisCommand(t, s, addr)(command, settings{"set": patterns}, flags)
 			}
 			run("import", "fav:{user}", "").expect(t, 0)
 			before, repair := storedEdges(t, addr, "favorite"), "--repair --save-dir "+t.TempDir()
@@ -357,7 +359,7 @@ func startRedisMigration(t *testing.T) *redisMigration {
 }
 
 func (m *redisMigration) args(command string, more ...string) []string {
-	return redisArgs(m.T, command, m.source, m.addr, append(more, "--set", "likes:{user}=user:like:note")...)
+	return redisArgs(m.T, command, m.source, m.addr, settings{"set": "likes:{user}=user:like:note"}, more...)
 }
 
 func (m *redisMigration) repairArgs() []string {
@@ -371,8 +373,7 @@ func (m *redisMigration) run(line string) string {
 
 // repairWithHook runs a full repair, and calls beforeWrite before each of its writes.
 func (m *redisMigration) repairWithHook(beforeWrite func()) (verify.Report, error) {
-	args, cleanup := withMigrationFile(m.args("verify"))
-	defer cleanup()
+	args := m.args("verify")
 	env := &cli.Env{Console: cli.Console{Stderr: m.Output()}, Conn: cli.Conn{Addr: m.addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
 

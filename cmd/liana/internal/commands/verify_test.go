@@ -33,11 +33,11 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			const n = 6000
 			s.fill(n)
 			node := startLianad(t)
-			columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at"}
-			verifyArgs := tableArgs(s, "verify", node.Addr, columns...)
+			columns := settings{"columns": "src=user_id,dst=post_id,time=created_at"}
+			verifyArgs := tableArgs(s, "verify", node.Addr, columns)
 			liana(append(verifyArgs, "--samples", "40")...).expect(t, exitFaults) // Nothing has been imported yet.
 			mustRun(t, tableArgs(s, "import", node.Addr,
-				append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
+				columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)
 			out := mustRun(t, verifyArgs...)
 			if !strings.Contains(out, "no differences") || !strings.Contains(out, " 100 edge counts") {
 				t.Errorf("got %s", out)
@@ -72,7 +72,8 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 				v.Resolved != 0 {
 				t.Errorf("got %+v", v)
 			}
-			liana(append(verifyArgs, "--table", "nothing")...).expect(t, exitNotChecked, "nothing")
+			liana(tableArgs(s, "verify", node.Addr, columns.with(settings{"table": "nothing"}))...).
+				expect(t, exitNotChecked, "nothing")
 			verifyTableAttributes(t, s)
 			checkCounterColumns(t, s)
 		})
@@ -98,9 +99,9 @@ func TestVerifyRedis(t *testing.T) {
 		}
 		return partial(node.Addr) && partial(other.Addr)
 	})
-	keys := []string{"--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views"}
-	mustRun(t, redisArgs(t, "import", s, node.Addr, keys...)...)
-	verifyArgs := redisArgs(t, "verify", s, node.Addr, keys...)
+	keys := settings{"set": "likes:{user}=user:like:note", "counter": "views:{note}=note:views"}
+	mustRun(t, redisArgs(t, "import", s, node.Addr, keys)...)
+	verifyArgs := redisArgs(t, "verify", s, node.Addr, keys)
 	if v := verifyJSON(t, 0, append(verifyArgs, "--full")...); v.SourceEdges != 2000 || v.LianaEdges != 2000 ||
 		v.Counters != 1000 {
 		t.Errorf("got %+v", v)
@@ -134,6 +135,6 @@ func TestSampledVerifyReportsCountsThatItCannotExplain(t *testing.T) {
 	s := startRedis(t)
 	s.addMembers("likers:1", verify.MaxNeighbors+1)
 	_, addr := startFake(t)
-	verifyArgs := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note", "--samples", "1")
+	verifyArgs := redisArgs(t, "verify", s, addr, settings{"set": "likers:{note}=user:like:note"}, "--samples", "1")
 	wantOutput(t, exitFaults, "not compared: 1 count ", verifyArgs...)
 }
