@@ -14,7 +14,7 @@ import (
 )
 
 // countCauses runs a watch until it has caught up, and counts its changes by cause and kind.
-func countCauses(s *lianadProcess, flags string) map[string]int {
+func countCauses(s endpoint, flags string) map[string]int {
 	s.t.Helper()
 	counts := map[string]int{}
 	for line := range strings.Lines(s.run("watch --until-caught-up -o json " + flags)) {
@@ -29,7 +29,7 @@ func countCauses(s *lianadProcess, flags string) map[string]int {
 
 func TestOnlyOrdinaryWritesHaveTheCauseApplication(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t)
+	s := startNode(t, "")
 	location := startBackups(t, s)
 	dir := t.TempDir()
 	edges, counters := filepath.Join(dir, "edges.csv"), filepath.Join(dir, "counters.csv")
@@ -74,12 +74,12 @@ func TestOnlyOrdinaryWritesHaveTheCauseApplication(t *testing.T) {
 
 func TestRepairFromAnotherDatabaseIsAnImport(t *testing.T) {
 	t.Parallel()
-	source, s := startRedis(t), startLianad(t)
+	source, s := startRedis(t), startNode(t, "")
 	source.run("SADD likers:7 1")
-	mustRun(t, redisArgs(t, "import", source, s.Addr, settings{"set": "likers:{note}=user:like:note"})...)
+	mustRun(t, redisArgs(t, "import", source, s.addr, settings{"set": "likers:{note}=user:like:note"})...)
 	source.run("SADD likers:7 2 3")
 	source.run("SREM likers:7 1")
-	mustRun(t, redisArgs(t, "verify", source, s.Addr, settings{"set": "likers:{note}=user:like:note"},
+	mustRun(t, redisArgs(t, "verify", source, s.addr, settings{"set": "likers:{note}=user:like:note"},
 		"--full", "--repair", "--trust-source", "--save-dir", t.TempDir())...)
 
 	want := map[string]int{"IMPORT EDGE_ADDED": 3, "IMPORT EDGE_DELETED": 1}

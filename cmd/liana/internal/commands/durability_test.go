@@ -172,9 +172,9 @@ func crashAll(t *testing.T, nodes []*lianadProcess) {
 	}
 }
 
-func (s *lianadProcess) dial() *grpc.ClientConn {
-	s.t.Helper()
-	return dialNode(s.t, s.Addr)
+func (n endpoint) dial() *grpc.ClientConn {
+	n.t.Helper()
+	return dialNode(n.t, n.addr)
 }
 
 func dialNode(t testing.TB, addr string) *grpc.ClientConn {
@@ -188,17 +188,17 @@ func dialNode(t testing.TB, addr string) *grpc.ClientConn {
 }
 
 // retry is like run, but retries an idempotent command that may fail while leaders change.
-func (s *lianadProcess) retry(line string) string {
-	s.t.Helper()
+func (n endpoint) retry(line string) string {
+	n.t.Helper()
 	var r result
 	err := slowPoll.Retry(func() error {
-		if r = liana(strings.Fields("--addr " + s.Addr + " " + line)...); r.code != 0 {
+		if r = liana(strings.Fields("--addr " + n.addr + " " + line)...); r.code != 0 {
 			return fmt.Errorf("liana %s: exit code %d: %s%s", line, r.code, r.stdout, r.stderr)
 		}
 		return nil
 	})
 	if err != nil {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	return r.stdout
 }

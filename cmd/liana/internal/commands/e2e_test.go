@@ -63,23 +63,23 @@ func startThreeEmptyNodes(t testing.TB, shards int, flags ...string) []*lianadPr
 }
 
 // loseData kills the node and deletes its data directory.
-func (s *lianadProcess) loseData() {
-	s.t.Helper()
-	s.Kill()
-	if err := os.RemoveAll(s.Dir); err != nil {
-		s.t.Fatal(err)
+func (p *lianadProcess) loseData() {
+	p.t.Helper()
+	p.Kill()
+	if err := os.RemoveAll(p.Dir); err != nil {
+		p.t.Fatal(err)
 	}
 }
 
 // run runs a command line against the server, once it is ready.
-func (s *lianadProcess) run(line string) string {
-	s.t.Helper()
-	s.WaitReady(s.t)
-	return mustRun(s.t, strings.Fields("--addr "+s.Addr+" "+line)...)
+func (p *lianadProcess) run(line string) string {
+	p.t.Helper()
+	p.WaitReady(p.t)
+	return p.endpoint.run(line)
 }
 
 func TestCommandsAgainstRealServer(t *testing.T) {
-	s := startLianad(t)
+	s := startNode(t, "")
 	for _, step := range []struct{ line, want string }{
 		{"edge add user:42 like note:7 --time 2013-09-01", "yes"},
 		{"edge add user:42 like note:7", "no"},
@@ -127,21 +127,21 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		"counter incr --key invites 9223372036854775807":         "reason: OVERFLOW",
 		"export edges --edge-type love":                          "field: type",
 	} {
-		liana(strings.Fields("--addr "+s.Addr+" "+line)...).expect(t, exitFailed, text)
+		liana(strings.Fields("--addr "+s.addr+" "+line)...).expect(t, exitFailed, text)
 	}
 }
 
 func TestPaginationReturnsEachEdgeOnce(t *testing.T) {
-	s := startLianad(t)
+	s := startNode(t, "")
 	const n, page = 200, 7
 	var text strings.Builder
 	for i := range n {
 		fmt.Fprintf(&text, "%d,1,1365029107\n", 1+i*7919%n) // Equal times, and shuffled IDs.
 	}
-	mustRun(t, importArgs(s.Addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s")...)
+	mustRun(t, importArgs(s.addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s")...)
 	list := func(flags ...string) *lianav1.ListEdgesResponse {
 		return runJSON(t, new(lianav1.ListEdgesResponse),
-			append([]string{"--addr", s.Addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
+			append([]string{"--addr", s.addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
 	}
 	newest := list("--all").Edges
 	oldest := list("--all", "--oldest").Edges
@@ -175,11 +175,11 @@ func srcIDs(edges []*lianav1.Edge) string {
 }
 
 func TestReadYourWriteByToken(t *testing.T) {
-	s := startLianad(t)
+	s := startNode(t, "")
 	for i := range 20 {
-		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.Addr, "edge", "add", fmt.Sprintf("user:%d", i+1),
+		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.addr, "edge", "add", fmt.Sprintf("user:%d", i+1),
 			"like", "note:1")
-		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.Addr, "edge", "count", "note:1",
+		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.addr, "edge", "count", "note:1",
 			"like", "--in", "--token", added.Token)
 		if count.Count != uint64(i+1) {
 			t.Errorf("after %d adds: got count %d", i+1, count.Count)
@@ -221,13 +221,13 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 }
 
 func TestExportImportRoundTripOnRealServer(t *testing.T) {
-	s := startLianad(t)
+	s := startNode(t, "")
 	s.run("demo --likes 3000")
 	s.run("edge add user:1 like note:1000000 --time 2013-01-01 --prop device=phone")
 	s.run("edge add user:1 follow user:1")
 	name := filepath.Join(t.TempDir(), "likes.csv")
 	s.run("export edges --edge-type like --file " + name)
-	to := startLianad(t)
+	to := startNode(t, "")
 	importLine := "import edges " + name +
 		" --edge-type like --from user --to note --columns src,type,dst,time,properties --header"
 	if out := to.run(importLine); out != "read 3001 = created 3001 + existing 0 + rejected 0\n" {
@@ -248,9 +248,9 @@ func TestExportImportRoundTripOnRealServer(t *testing.T) {
 }
 
 func TestImportIsolatesRowsRejectedByRealServer(t *testing.T) {
-	s := startLianad(t)
+	s := startNode(t, "")
 	name := writeTempFile(t, futureRows(500, 1, 77, 78, 300, 500))
-	r := liana(importArgs(s.Addr, name, "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")...)
+	r := liana(importArgs(s.addr, name, "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 1: time: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
 	if !strings.Contains(r.stdout, "rejected 5") || s.run("check") != "990 lists, 990 edges: clean\n" {
 		t.Errorf("got %s\n%s", r.stdout, s.run("check"))

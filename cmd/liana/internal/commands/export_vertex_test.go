@@ -38,7 +38,7 @@ func TestExportVertex(t *testing.T) {
 		"--vertex nothing:1":                 "nothing",
 		"--vertex note:1 --edge-type follow": `has no edge type "follow"`,
 	} {
-		r := liana(strings.Fields("export edges --addr " + s.Addr + " " + flags)...)
+		r := liana(strings.Fields("export edges --addr " + s.addr + " " + flags)...)
 		if r.code == 0 || r.stdout != "" || !strings.Contains(r.stderr, want) {
 			t.Errorf("%s: exit code %d, want a failure with %q:\n%s%s", flags, r.code, want, r.stdout, r.stderr)
 		}

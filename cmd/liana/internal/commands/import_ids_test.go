@@ -27,11 +27,10 @@ edges:
 `
 
 // startWithMixedIDs returns a server and an --addr value in which it follows an unreachable node.
-func startWithMixedIDs(t *testing.T) (*lianadProcess, string) {
+func startWithMixedIDs(t *testing.T) (endpoint, string) {
 	t.Helper()
-	s := startLianad(t, "--schema", writeTempFile(t, mixedIDSchema))
-	s.WaitReady(t)
-	return s, freeport.Addr() + "," + s.Addr
+	s := startNode(t, mixedIDSchema)
+	return s, freeport.Addr() + "," + s.addr
 }
 
 func TestImportAndExportPreserveIDs(t *testing.T) {
@@ -59,9 +58,9 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 
 	copied, _ := startWithMixedIDs(t)
 	exported, flags := s.run("export edges"), "--edge-type like --header --columns "+export.EdgeColumns
-	importText(copied.Addr, exported, flags+" --to comment --policy skip").expect(t, exitPartial,
+	importText(copied.addr, exported, flags+" --to comment --policy skip").expect(t, exitPartial,
 		`"note" is not listed`)
-	importText(copied.Addr, exported, flags+" --to video,comment,note").expect(t, 0)
+	importText(copied.addr, exported, flags+" --to video,comment,note").expect(t, 0)
 	name := filepath.Join(t.TempDir(), "edges")
 	copied.run("export edges --file-format parquet --file " + name)
 	edges, err := parquet.ReadFile[export.ParquetEdge](name)
@@ -79,7 +78,7 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--edge-type follow --to user --header=false").expect(t, exitFailed,
 		"bad row", "later rows", "line 4:", "max_out_degree")
 	wantOutput(t, 0, "yes", "edge", "has", "user:b", "follow", "user:a", "--linearizable", "--addr", addr)
-	importText(copied.Addr, s.run("export edges"), flags+" --to video,comment,note").
+	importText(copied.addr, s.run("export edges"), flags+" --to video,comment,note").
 		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --edge-type")
 }
 

@@ -31,8 +31,8 @@ func TestImportRedisKinds(t *testing.T) {
 		"SETBIT reads:31 1000003 1",
 		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5",
 		"SET quota:a:1 3 EXAT 4533710400", "SADD likes:9 91", "EXPIRE likes:9 1000")
-	node := startLianad(t)
-	args := redisArgs(t, "import", s, node.Addr, settings{
+	node := startNode(t, "")
+	args := redisArgs(t, "import", s, node.addr, settings{
 		"set":     "likes:{user}=user:like:note",
 		"zset":    []string{"likers:{note}=user:like:note", "{likers:{note}}=user:like:note"},
 		"hash":    []string{"follows:{src}=user:follow:user", "stats:{note}=note:shares,views"},

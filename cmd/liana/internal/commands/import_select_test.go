@@ -56,19 +56,18 @@ func votesArgs(t *testing.T, s *databaseServer, command, addr string, source set
 }
 
 func testWhere(t *testing.T, s *databaseServer) {
-	node := startLianad(t)
-	node.WaitReady(t)
+	node := startNode(t, "")
 	// The OR and the comment must not affect the conditions that the import adds.
 	const where = "score > 5 OR score = 1 AND deleted_at IS NULL AND target_type NOT LIKE '%?%' -- upvotes"
-	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.Addr, settings{"where": where})...)
+	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.addr, settings{"where": where})...)
 	if out := node.run("edge count note:9 like --in --linearizable"); !slices.Contains(strings.Fields(out), "1") {
 		t.Errorf("the post must have 1 like, got:\n%s", out)
 	}
-	verify := votesArgs(t, s, "verify", node.Addr, settings{"where": where})
+	verify := votesArgs(t, s, "verify", node.addr, settings{"where": where})
 	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
 	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
 	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
-		votesArgs(t, s, "verify", node.Addr, settings{"table": "post_likes", "key_columns": "id", "to": "note=Post"},
+		votesArgs(t, s, "verify", node.addr, settings{"table": "post_likes", "key_columns": "id", "to": "note=Post"},
 			"--full")...)
 
 	node.run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
@@ -78,13 +77,13 @@ func testWhere(t *testing.T, s *databaseServer) {
 	for _, bad := range []string{
 		"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id",
 	} {
-		liana(votesArgs(t, s, "import", node.Addr, settings{"where": bad})...).expect(t, exitFailed,
+		liana(votesArgs(t, s, "import", node.addr, settings{"where": bad})...).expect(t, exitFailed,
 			"where: want an SQL condition")
 	}
 
 	// A selection that is ambiguous or empty changes nothing.
 	before := node.sortedEdges()
-	liana(votesArgs(t, s, "import", node.Addr, nil)...).
+	liana(votesArgs(t, s, "import", node.addr, nil)...).
 		expect(t, exitFailed, `column "score"`, `column "deleted_at"`, `where: "score = 1"`,
 			"row 3: user:93 like note:9")
 	ignoreType := settings{"table": "votes", "columns": "src=user_id,dst=target_id"}
@@ -96,7 +95,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 		ignored := []string{"ref", "label"}
 		dryRun := func() result {
 			source := ignoreType.with(settings{"where": where, "ignore_columns": ignored})
-			return liana(tableArgs(s, "import", node.Addr, source, "--dry-run")...)
+			return liana(tableArgs(s, "import", node.addr, source, "--dry-run")...)
 		}
 		for column := range strings.SplitSeq(want, ",") {
 			dryRun().expect(t, exitFailed, `column "`+column+`"`)
@@ -112,12 +111,12 @@ func testWhere(t *testing.T, s *databaseServer) {
 		{"to", "note=post,comment=comment", "none is valid"},
 	} {
 		source := settings{c.key: c.value}
-		liana(votesArgs(t, s, "import", node.Addr, source, "--policy", "skip")...).expect(t, exitFailed, c.want)
+		liana(votesArgs(t, s, "import", node.addr, source, "--policy", "skip")...).expect(t, exitFailed, c.want)
 		for _, flags := range [][]string{nil, {"--full", "--repair", "--save-dir", t.TempDir()}} {
-			liana(votesArgs(t, s, "verify", node.Addr, source, flags...)...).expect(t, exitNotChecked, c.want)
+			liana(votesArgs(t, s, "verify", node.addr, source, flags...)...).expect(t, exitNotChecked, c.want)
 		}
 	}
-	liana(votesArgs(t, s, "verify", node.Addr, settings{"where": "id = 1"}, "--full", "--repair", "--save-dir",
+	liana(votesArgs(t, s, "verify", node.addr, settings{"where": "id = 1"}, "--full", "--repair", "--save-dir",
 		t.TempDir())...).
 		expect(t, exitNotChecked, "no valid like edges to a comment")
 	if after := node.sortedEdges(); after != before {
@@ -127,7 +126,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 	// A checkpoint is valid only for the selection that produced it.
 	progress := filepath.Join(t.TempDir(), "progress")
 	run := func(source settings) result {
-		return liana(votesArgs(t, s, "import", node.Addr, source, "--progress-file", progress)...)
+		return liana(votesArgs(t, s, "import", node.addr, source, "--progress-file", progress)...)
 	}
 	posts := settings{"to": "note=Post", "ignore_columns": "ref,label,score,deleted_at"}
 	run(posts).expect(t, exitFailed, `"Comment" is not listed in the key to`)
@@ -199,19 +198,18 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 		"SET quota:big 9223372036854775808",
 		"SADD quota:set 1", "SET views:99999999999999999999 1", "SET likes:2 text",
 		"ZADD likes:1 1378036800000 2 +inf 3 -inf 4 0 5 1378036800 \xff", "HSET follows:1 2 yesterday 3 NaN")
-	node := startLianad(t)
-	node.WaitReady(t)
+	node := startNode(t, "")
 	keys := settings{
 		"counter": []string{"quota:*", "views:{note}=note:views"},
 		"zset":    "likes:{user}=user:like:note",
 		"hash":    "follows:{src}=user:follow:user",
 	}
-	r := liana(redisArgs(t, "import", s, node.Addr, keys, "--policy", "skip")...)
+	r := liana(redisArgs(t, "import", s, node.addr, keys, "--policy", "skip")...)
 	r.expect(t, exitPartial, "the key is 606 bytes long", "is in the future")
 	if r.stdout != "read 18 = created 5 + existing 0 + rejected 13\n" || strings.Count(r.stderr, "member ") != 13 {
 		t.Errorf("got %s%s", r.stdout, r.stderr)
 	}
-	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.Addr, keys, "--full")...)
+	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.addr, keys, "--full")...)
 }
 
 func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {

@@ -88,17 +88,17 @@ func TestFinishStopsRunningImport(t *testing.T) {
 
 func TestFinishAllowsOnlyAddingCounters(t *testing.T) {
 	t.Parallel()
-	s, node := startRedis(t), startLianad(t)
+	s, node := startRedis(t), startNode(t, "")
 	s.run("SET views:7 100")
 	run := func(step, flags string) result {
-		return redisCommand(t, s, node.Addr)(step, settings{"counter": "views:{note}=note:views"}, flags)
+		return redisCommand(t, s, node.addr)(step, settings{"counter": "views:{note}=note:views"}, flags)
 	}
 
 	run("finish", "").expect(t, 0)
 	node.run("counter incr note:7 views 5")
 	run("import", "").expect(t, exitFailed, finishedMessage)
 	other := fmt.Sprintf("sources: {other: {urls: 'redis://%s', counter: 'views:{note}=note:views'}}", s.addr)
-	liana("migrate", "import", writeTempFile(t, other), "--addr", node.Addr, "--no-resume").
+	liana("migrate", "import", writeTempFile(t, other), "--addr", node.addr, "--no-resume").
 		expect(t, exitFailed, finishedMessage)
 
 	run("import", "--add old").expect(t, 0)

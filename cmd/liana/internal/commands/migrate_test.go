@@ -177,7 +177,7 @@ func TestMigrateMariaDB(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	node := startLianad(t)
+	node := startNode(t, "")
 	write := func(add bool, user, note int) error {
 		statement := "INSERT INTO likes (user_id, post_id, created_at) VALUES (?, ?, NOW())"
 		if !add {
@@ -187,8 +187,8 @@ func TestMigrateMariaDB(t *testing.T) {
 		return err
 	}
 	columns := settings{"columns": "src=user_id,dst=post_id,time=created_at"}
-	runMigration(t, n, write, node.Addr, tableArgs(s, "import", node.Addr, columns),
-		tableArgs(s, "verify", node.Addr, columns, "--tolerance", "5s"))
+	runMigration(t, n, write, node.addr, tableArgs(s, "import", node.addr, columns),
+		tableArgs(s, "verify", node.addr, columns, "--tolerance", "5s"))
 }
 
 func TestMigrateRedis(t *testing.T) {
@@ -250,9 +250,9 @@ func TestMigrateLargeRedisValues(t *testing.T) {
 // migrate moves n likes to a new server, and checks that no command blocked Redis.
 func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys settings) {
 	s.t.Helper()
-	node := startLianad(s.t)
-	imports := migrateArgs(s.t, "import", keys.with(settings{"urls": "redis://" + s.addr}), node.Addr)
-	runMigration(s.t, n, write, node.Addr, imports, redisArgs(s.t, "verify", s, node.Addr, keys))
+	node := startNode(s.t, "")
+	imports := migrateArgs(s.t, "import", keys.with(settings{"urls": "redis://" + s.addr}), node.addr)
+	runMigration(s.t, n, write, node.addr, imports, redisArgs(s.t, "verify", s, node.addr, keys))
 	if slow := s.slowCommands(); slow != nil {
 		s.t.Errorf("slow commands blocked Redis: %v", slow)
 	}

@@ -106,9 +106,9 @@ func readRatings(t *testing.T, file string) (out, in lists) {
 // importAndCompare imports a file into a new server and compares all lists with the file.
 func importAndCompare(t *testing.T, file string, likes int) (vertices int) {
 	t.Helper()
-	s := startLianad(t)
+	s := startNode(t, "")
 	r := liana(append([]string{"-o", "json"},
-		importArgs(s.Addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
+		importArgs(s.addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
 			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)...)
 	r.expect(t, 0)
 	var c importer.Counts
@@ -118,7 +118,7 @@ func importAndCompare(t *testing.T, file string, likes int) (vertices int) {
 	if int(c.Read) != likes || int(c.Created) != likes {
 		t.Fatalf("imported %+v", c)
 	}
-	conn, err := grpc.NewClient(s.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,68 +24,68 @@ import (
 )
 
 // request sends an HTTP request to the node and returns the status code and the body.
-func (s *lianadProcess) request(method, path, body string) (int, string) {
-	s.t.Helper()
-	req, err := http.NewRequest(method, "http://"+s.HTTPAddr+path, strings.NewReader(body))
+func (p *lianadProcess) request(method, path, body string) (int, string) {
+	p.t.Helper()
+	req, err := http.NewRequest(method, "http://"+p.HTTPAddr+path, strings.NewReader(body))
 	if err != nil {
-		s.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Close = true
 
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		s.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	defer resp.Body.Close()
 
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
-		s.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	return resp.StatusCode, string(text)
 }
 
 // redisReply sends a command to the node's RESP port and returns the first line of the reply.
-func (s *lianadProcess) redisReply(command string) string {
-	s.t.Helper()
-	conn, err := net.Dial("tcp", s.WaitListening(s.t).Fields["resp"])
+func (p *lianadProcess) redisReply(command string) string {
+	p.t.Helper()
+	conn, err := net.Dial("tcp", p.WaitListening(p.t).Fields["resp"])
 	if err != nil {
-		s.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	defer conn.Close()
 
 	if _, err := io.WriteString(conn, command+"\r\n"); err != nil {
-		s.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	reply, err := bufio.NewReader(conn).ReadString('\n')
 	if err != nil {
-		s.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	return reply
 }
 
 // wantEmpty checks that the node still waits for a cluster.
-func (s *lianadProcess) wantEmpty() {
-	s.t.Helper()
-	code, text := s.request(http.MethodGet, "/readyz", "")
+func (p *lianadProcess) wantEmpty() {
+	p.t.Helper()
+	code, text := p.request(http.MethodGet, "/readyz", "")
 	if code != http.StatusServiceUnavailable || !strings.Contains(text, "this node is empty") {
-		s.t.Errorf("/readyz returned %d %q, want an empty node", code, text)
+		p.t.Errorf("/readyz returned %d %q, want an empty node", code, text)
 	}
 }
 
 // wantUnfinishedRestore checks that the node serves no data by any protocol, and says why.
-func (s *lianadProcess) wantUnfinishedRestore() {
-	s.t.Helper()
+func (p *lianadProcess) wantUnfinishedRestore() {
+	p.t.Helper()
 	const reason = "serves nothing until `liana restore` has finished"
-	poll.UntilSuccess(s.t, "the status names the restore", func() error {
-		if r := liana("status", "--addr", s.Addr); r.code != exitFailed || !strings.Contains(r.stdout, reason) {
+	poll.UntilSuccess(p.t, "the status names the restore", func() error {
+		if r := liana("status", "--addr", p.Addr); r.code != exitFailed || !strings.Contains(r.stdout, reason) {
 			return fmt.Errorf("got %+v", r)
 		}
 		return nil
 	})
 
-	ctx, conn := s.t.Context(), s.dial()
+	ctx, conn := p.t.Context(), p.dial()
 	edge := &lianav1.Edge{
 		Src: &lianav1.Vertex{Type: "user", Id: "1"}, Type: "like", Dst: &lianav1.Vertex{Type: "note", Id: "1"},
 	}
@@ -98,40 +98,40 @@ func (s *lianadProcess) wantUnfinishedRestore() {
 		new(lianav1.ExportEdgesRequest), func(*lianav1.ExportEdgesResponse) error { return nil })
 	for i, err := range []error{readErr, writeErr, backupErr, keyErr, exportErr} {
 		if err == nil || !strings.Contains(err.Error(), reason) {
-			s.t.Errorf("gRPC call %d returned %v", i, err)
+			p.t.Errorf("gRPC call %d returned %v", i, err)
 		}
 	}
 
-	code, text := s.request(http.MethodGet, "/v1/vertices/user/1/edges/like:count", "")
+	code, text := p.request(http.MethodGet, "/v1/vertices/user/1/edges/like:count", "")
 	if code != http.StatusServiceUnavailable || !strings.Contains(text, reason) {
-		s.t.Errorf("a JSON read returned %d %q", code, text)
+		p.t.Errorf("a JSON read returned %d %q", code, text)
 	}
 
-	poll.Until(s.t, "/readyz names the restore", func() bool {
-		code, text := s.request(http.MethodGet, "/readyz", "")
+	poll.Until(p.t, "/readyz names the restore", func() bool {
+		code, text := p.request(http.MethodGet, "/readyz", "")
 		if code != http.StatusServiceUnavailable {
-			s.t.Fatalf("/readyz returned %d %q", code, text)
+			p.t.Fatalf("/readyz returned %d %q", code, text)
 		}
 		return strings.Contains(text, "restore")
 	})
 
 	for _, command := range []string{"GET visits", "INCR visits"} {
-		if reply := s.redisReply(command); !strings.HasPrefix(reply, "-LOADING") {
-			s.t.Errorf("%s returned %q", command, reply)
+		if reply := p.redisReply(command); !strings.HasPrefix(reply, "-LOADING") {
+			p.t.Errorf("%s returned %q", command, reply)
 		}
 	}
 }
 
 // stagedParts returns the number of parts that the shards have received in the last restore.
-func (s *lianadProcess) stagedParts() (parts uint64) {
-	s.t.Helper()
-	env := cli.Env{Conn: cli.Conn{Addr: s.Addr, Timeout: time.Minute}}
+func (p *lianadProcess) stagedParts() (parts uint64) {
+	p.t.Helper()
+	env := cli.Env{Conn: cli.Conn{Addr: p.Addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
 
 	req := &toolsv1.GetUploadRequest{Kind: toolsv1.UploadKind_UPLOAD_RESTORE}
-	resp, err := env.Uploads().GetUpload(s.t.Context(), req)
+	resp, err := env.Uploads().GetUpload(p.t.Context(), req)
 	if err != nil {
-		s.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	for _, shard := range resp.GetShards() {
 		parts += shard.GetParts()
@@ -246,11 +246,11 @@ func TestRestoreKeepsKeysRevoked(t *testing.T) {
 }
 
 // replaceWithEmptyNode restarts a node that has the flag --await-init without its data.
-func (s *lianadProcess) replaceWithEmptyNode() {
-	s.t.Helper()
-	s.loseData()
-	s.Launch(s.t)
-	s.WaitListening(s.t)
+func (p *lianadProcess) replaceWithEmptyNode() {
+	p.t.Helper()
+	p.loseData()
+	p.Launch(p.t)
+	p.WaitListening(p.t)
 }
 
 const needsName = "error:(?s).*has data of 2 clusters, so nothing was changed"

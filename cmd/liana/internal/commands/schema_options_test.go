@@ -27,16 +27,16 @@ edges:
   - {name: friend, id: 4, from: user, to: user, symmetric: true}
 `
 
-func startWithAllOptions(t *testing.T) *lianadProcess {
+func startWithAllOptions(t *testing.T) endpoint {
 	t.Helper()
 	testenv.Integration(t)
-	return startLianad(t, "--schema", writeTempFile(t, allOptionsSchema))
+	return startNode(t, allOptionsSchema)
 }
 
 // sortedEdges returns the exported edges in an order that does not depend on the shards.
-func (s *lianadProcess) sortedEdges() string {
-	s.t.Helper()
-	return strings.Join(slices.Sorted(strings.Lines(s.run("export edges"))), "")
+func (n endpoint) sortedEdges() string {
+	n.t.Helper()
+	return strings.Join(slices.Sorted(strings.Lines(n.run("export edges"))), "")
 }
 
 // wantOutput runs a command and checks its exit code and standard output.
@@ -85,7 +85,7 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			s := startWithAllOptions(t)
 			source := startPairSource(t, scheme, rows)
 			args := func(command, kind string, more ...string) []string {
-				return migrateArgs(t, command, source(kind).with(settings{"allow_1970": true}), s.Addr, more...)
+				return migrateArgs(t, command, source(kind).with(settings{"allow_1970": true}), s.addr, more...)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
 			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1",
@@ -155,7 +155,7 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	s.run("edge add user:9 friend user:8")
 	before := s.sortedEdges()
 	repair := func(more ...string) []string {
-		return append(redisArgs(t, "verify", source, s.Addr, settings{
+		return append(redisArgs(t, "verify", source, s.addr, settings{
 			"allow_1970": true,
 			"zset":       "likes:{user}=user:like:note",
 			"set":        "friends:{src}=user:friend:user",
@@ -185,7 +185,8 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 // The test runs them first with a hidden vertex and then with background vertex jobs in progress.
 func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	t.Parallel()
-	s := startWithAllOptions(t)
+	testenv.Integration(t)
+	s := startLianad(t, "--schema", writeTempFile(t, allOptionsSchema))
 	const users, base = 4, 1_000_000 // base is above all vertex IDs in the demo data.
 	var rows strings.Builder
 	for user := 1; user <= users; user++ {
@@ -207,7 +208,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	copied := startWithAllOptions(t)
 	for kind, to := range ends {
 		name := writeTempFile(t, s.run("export edges --edge-type "+kind))
-		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.Addr, "import", "edges", name, "--from", "user",
+		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.addr, "import", "edges", name, "--from", "user",
 			"--edge-type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
 	}
 	if edges := copied.sortedEdges(); edges != s.sortedEdges() || strings.Contains(edges, "user:1000001,") {

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
@@ -118,6 +119,25 @@ func restoreNewNode(t testing.TB, args string) endpoint {
 	n := startEmptyNode(t, func(*node.Config) {})
 	n.restore(args)
 	return n
+}
+
+// startNode starts an in-process node with four shards, so that edges cross shards. The schema is YAML text. If it is
+// empty, the node has the default schema.
+func startNode(t testing.TB, schema string) endpoint {
+	t.Helper()
+	n, _ := startInProcess(t, func(cfg *node.Config) {
+		cfg.Shards = 4
+		if schema != "" {
+			cfg.Schema = testenv.WriteFile(t, "schema.yaml", schema)
+		}
+	})
+	return endpoint{t, n.Info().GRPCAddr}
+}
+
+// run runs a command line, which must succeed, and returns its output.
+func (n endpoint) run(line string) string {
+	n.t.Helper()
+	return mustRun(n.t, strings.Fields("--addr "+n.addr+" "+line)...)
 }
 
 // restore runs "liana restore", which must succeed, and returns its output.

@@ -187,7 +187,7 @@ func (a *likingApp) awaitModel(node *lianadProcess) {
 				return fmt.Errorf("%s has the count %s, want %s", name, got, want)
 			}
 		}
-		return exportedData(node).Equal(a.want)
+		return exportedData(node.endpoint).Equal(a.want)
 	})
 	if err != nil {
 		a.t.Fatal(err)
@@ -414,7 +414,7 @@ func TestUndoAMistake(t *testing.T) {
 	delete(app.want.Edges, sinktest.EdgeKey{Src: "user:2", Type: "favorite", Dst: note})
 	add(100, "favorite", popularNote)
 	view(popularNote, 5)
-	if left := exportedData(nodes[0]).Count("like", note); left > 0 {
+	if left := exportedData(nodes[0].endpoint).Count("like", note); left > 0 {
 		t.Fatalf("the deleted note still has %d likes", left)
 	}
 

@@ -48,7 +48,7 @@ func modelKey(src, edgeType, dst string) sinktest.EdgeKey {
 }
 
 // exportedData returns all edges and counters of a cluster.
-func exportedData(s *lianadProcess) sinktest.Data {
+func exportedData(s endpoint) sinktest.Data {
 	s.t.Helper()
 	data, name := sinktest.NewData(), func(v *lianav1.Vertex) string { return v.Type + ":" + v.Id }
 	for line := range strings.Lines(s.retry("export edges --file-format jsonl")) {
@@ -71,7 +71,7 @@ func exportedData(s *lianadProcess) sinktest.Data {
 }
 
 // jobEnd returns the end time that "jobs --finished" prints for the last job of a vertex.
-func jobEnd(s *lianadProcess, vertex string) (until string) {
+func jobEnd(s endpoint, vertex string) (until string) {
 	s.t.Helper()
 	poll.Until(s.t, "the job is listed as finished", func() bool {
 		for line := range strings.Lines(s.retry("jobs --finished")) {
@@ -87,14 +87,14 @@ func jobEnd(s *lianadProcess, vertex string) (until string) {
 
 // undoModel writes random edges, most of them to or from user:star, and predicts the result.
 type undoModel struct {
-	s     *lianadProcess
+	s     endpoint
 	rng   *rand.Rand
 	edges map[sinktest.EdgeKey]sinktest.Edge
 	// lost holds the edges that the mistake deleted, until a user changes them.
 	lost map[sinktest.EdgeKey]sinktest.Edge
 }
 
-func newUndoModel(s *lianadProcess) *undoModel {
+func newUndoModel(s endpoint) *undoModel {
 	return &undoModel{s: s, rng: rand.New(rand.NewPCG(1, 2)), edges: map[sinktest.EdgeKey]sinktest.Edge{}}
 }
 
@@ -174,7 +174,7 @@ func (m *undoModel) check() {
 }
 
 // runUndo runs "liana undo" with the given arguments.
-func runUndo(s *lianadProcess, line string) (info undo.Summary) {
+func runUndo(s endpoint, line string) (info undo.Summary) {
 	s.t.Helper()
 	if err := json.Unmarshal([]byte(s.run("-o json undo "+line)), &info); err != nil {
 		s.t.Fatal(err)
@@ -183,10 +183,10 @@ func runUndo(s *lianadProcess, line string) (info undo.Summary) {
 }
 
 // startBackups takes a backup and keeps archiving the changes. It returns the location.
-func startBackups(t *testing.T, s *lianadProcess) string {
+func startBackups(t *testing.T, s endpoint) string {
 	location := t.TempDir()
 	s.run("backup create " + location)
-	startArchiver(t, s.Addr, location)
+	startArchiver(t, s.addr, location)
 	return location
 }
 
@@ -194,9 +194,9 @@ func TestUndoVertexMatchesModel(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
 	s.WaitReady(t)
-	m := newUndoModel(s)
+	m := newUndoModel(s.endpoint)
 	m.write(300)
-	location := startBackups(t, s)
+	location := startBackups(t, s.endpoint)
 	m.write(60) // Only the archive has these writes.
 	m.deleteStar()
 	m.write(60)
@@ -208,7 +208,7 @@ func TestUndoVertexMatchesModel(t *testing.T) {
 	m.write(60)
 
 	line := "vertex " + location + " user:star"
-	runUndo(s, line+" --dry-run")
+	runUndo(s.endpoint, line+" --dry-run")
 	m.check()
 	if len(m.lost) < 10 {
 		t.Fatalf("only %d edges are lost", len(m.lost))
@@ -223,7 +223,7 @@ func TestUndoDropMatchesModel(t *testing.T) {
 	t.Parallel()
 	for _, addedAgain := range []bool{false, true} {
 		schema := writeTempFile(t, undoSchema)
-		s := startLianad(t, "--schema", schema)
+		s := startNode(t, undoSchema)
 		m, location := newUndoModel(s), startBackups(t, s)
 		m.write(200)
 		s.run("counter set user:star visits 7")
@@ -257,7 +257,7 @@ func TestUndoDropMatchesModel(t *testing.T) {
 // The mistake drops a destination type, a metric and a derived counter. A rename follows it.
 func TestUndoDropAfterRename(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t)
+	s := startNode(t, "")
 	location := startBackups(t, s)
 	s.run("edge add user:1 like note:7")
 	s.run("edge add user:1 like comment:8")
@@ -351,7 +351,7 @@ func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race
 
 func TestUndoKeepsConcurrentWrites(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t)
+	s := startNode(t, "")
 	const likes = 4500 // The undo needs several rounds.
 	var rows strings.Builder
 	for user := range likes {
@@ -368,7 +368,7 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 		Type:     "like",
 		Dir:      graph.In,
 	}
-	out, err := undoWithRace(t, s.Addr, location, target, func() {
+	out, err := undoWithRace(t, s.addr, location, target, func() {
 		for _, user := range []int{1, 2, likes - 1, likes - 2} {
 			s.run(fmt.Sprintf("edge add user:%d like note:7 --time 1750000000000ms --prop k=v", user))
 			key := modelKey(fmt.Sprint("user:", user), "like", "note:7")
@@ -391,13 +391,13 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 
 func TestUndoReportsBadInput(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t)
+	s := startNode(t, "")
 	s.run("edge add user:1 like note:7")
 	s.run("edge add user:2 like note:7")
 	location := startBackups(t, s)
 	s.run("vertex delete note:7 --wait")
 	run := func(kind, args string) result {
-		return liana(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.Addr, kind, location, args))...)
+		return liana(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.addr, kind, location, args))...)
 	}
 	run("vertex", "note:7").expect(t, exitUsage, "add --yes")
 	run("vertex", "note:7 --yes --through +1h").expect(t, exitUsage, "--through")
@@ -416,9 +416,8 @@ func TestUndoReportsBadInput(t *testing.T) {
 	run("drop", "like --yes").expect(t, exitFailed, "found no drop of like")
 	run("deletes", "like --yes").expect(t, exitUsage, `required flag(s) "after", "through"`)
 	run("deletes", "like --yes --after -1m --through -1h").expect(t, exitUsage, "--after")
-	other := startLianad(t)
-	other.WaitReady(t)
-	run("vertex", "note:7 --yes --addr "+other.Addr).expect(t, exitFailed, "no backup of cluster")
+	other := startNode(t, "")
+	run("vertex", "note:7 --yes --addr "+other.addr).expect(t, exitFailed, "no backup of cluster")
 	if edges := exportedData(s).Edges; len(edges) > 0 {
 		t.Errorf("a failed undo wrote %v", edges)
 	}
@@ -454,7 +453,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	}
 	s := startLianad(t, "--schema", writeTempFile(t, undoSchema), "--config", config, "--shards", "2")
 	s.WaitReady(t)
-	m, location := newUndoModel(s), t.TempDir()
+	m, location := newUndoModel(s.endpoint), t.TempDir()
 	m.write(200)
 	s.run("counter set user:star visits 7")
 	s.run("backup create " + location)
@@ -503,7 +502,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	stopped := time.Now().UnixMicro()
 	m.write(30) // Only the change log has these writes.
 	undoAttempt := strings.Fields("--addr " + s.Addr + " undo " + line + " --yes")
-	runUndo(s, line+" --dry-run")
+	runUndo(s.endpoint, line+" --dry-run")
 
 	t.Log("the longest chain is damaged, and the other one replaces it")
 	if err := os.Truncate(filepath.Join(location, segment), 20); err != nil {
@@ -512,7 +511,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	liana(undoAttempt...).expect(t, exitFailed, "nothing was recovered", "gap")
 	copyLocation(t, second, location)
 	m.recover(line)
-	if got := exportedData(s).Counters["user:star visits"]; got != 7 {
+	if got := exportedData(s.endpoint).Counters["user:star visits"]; got != 7 {
 		t.Errorf("got %d visits, want 7", got)
 	}
 
@@ -527,7 +526,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 // The period of a mistake can also contain deletes that must remain, and other jobs can follow it.
 func TestUndoKeepsOtherDeletes(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t)
+	s := startNode(t, "")
 	for user := range 5 {
 		s.run(fmt.Sprintf("edge add user:%d like note:7", user))
 	}
@@ -565,7 +564,7 @@ func TestUndoKeepsOtherDeletes(t *testing.T) {
 // The change log reports the hiding of an edge as a delete, and does not report the delete of a hidden edge.
 func TestUndoOfHiddenVertex(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
+	s := startNode(t, undoSchema)
 	m, location := newUndoModel(s), startBackups(t, s)
 	m.write(100)
 	s.run("vertex hide user:star --wait")

@@ -32,11 +32,11 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			s := start(t)
 			const n = 6000
 			s.fill(n)
-			node := startLianad(t)
+			node := startNode(t, "")
 			columns := settings{"columns": "src=user_id,dst=post_id,time=created_at"}
-			verifyArgs := tableArgs(s, "verify", node.Addr, columns)
+			verifyArgs := tableArgs(s, "verify", node.addr, columns)
 			liana(append(verifyArgs, "--samples", "40")...).expect(t, exitFaults) // Nothing has been imported yet.
-			mustRun(t, tableArgs(s, "import", node.Addr,
+			mustRun(t, tableArgs(s, "import", node.addr,
 				columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)
 			out := mustRun(t, verifyArgs...)
 			if !strings.Contains(out, "no differences") || !strings.Contains(out, " 100 edge counts") {
@@ -72,7 +72,7 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 				v.Resolved != 0 {
 				t.Errorf("got %+v", v)
 			}
-			liana(tableArgs(s, "verify", node.Addr, columns.with(settings{"table": "nothing"}))...).
+			liana(tableArgs(s, "verify", node.addr, columns.with(settings{"table": "nothing"}))...).
 				expect(t, exitNotChecked, "nothing")
 			verifyTableAttributes(t, s)
 			checkCounterColumns(t, s)

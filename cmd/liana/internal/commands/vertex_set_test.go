@@ -25,8 +25,7 @@ type setSummary struct {
 // Connected bots are hidden, listed, exported, unhidden and deleted. An undo then brings them back.
 func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
-	s.WaitReady(t)
+	s := startNode(t, undoSchema)
 	location := startBackups(t, s)
 
 	bots := []string{"b0", "b1", "b2", " padded ", `"quoted`, "two\nlines", "a,b c"}
@@ -42,7 +41,7 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 			{"user:" + bot, "friend", "user:fan"},
 			{"user:fan", "like", "user:" + bot},
 		} {
-			mustRun(t, slices.Concat([]string{"edge", "add", "--addr", s.Addr, "--prop", "k=" + edge[1]}, edge)...)
+			mustRun(t, slices.Concat([]string{"edge", "add", "--addr", s.addr, "--prop", "k=" + edge[1]}, edge)...)
 		}
 	}
 	s.run("edge add user:fan like note:1")
@@ -109,8 +108,7 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 // A clear of a period, and its undo, leave the edges outside the period alone.
 func TestClearOfPeriodAndItsUndo(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
-	s.WaitReady(t)
+	s := startNode(t, undoSchema)
 	location := startBackups(t, s)
 	for day := range 4 {
 		s.run(fmt.Sprintf("edge add user:u%d like note:1 --time 2024-01-0%d", day+1, day+1))
@@ -130,7 +128,7 @@ func TestClearOfPeriodAndItsUndo(t *testing.T) {
 	for _, period := range []string{
 		"--since 2024-01-02T00:00:00Z --until 2024-01-02T00:00:00Z", "--since +1m", "--since=", "--since 2024-01-02",
 	} {
-		r := liana(strings.Fields("edge clear note:1 like --in --addr " + s.Addr + " " + period)...)
+		r := liana(strings.Fields("edge clear note:1 like --in --addr " + s.addr + " " + period)...)
 		if r.code == 0 || !strings.Contains(r.stderr, "since") {
 			t.Errorf("%s: got %+v, want an error about the bound", period, r)
 		}

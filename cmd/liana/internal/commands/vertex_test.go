@@ -102,12 +102,12 @@ func TestClearWaitsForItsEdgeType(t *testing.T) {
 
 func TestUnhideOfDeletedVertexExplainsItself(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t)
+	s := startNode(t, "")
 	s.run("edge add user:1 like note:7")
 	s.run("vertex hide note:7 --wait")
-	if r := liana("vertex", "unhide", "note:7", "--wait", "--addr", s.Addr); r.code != 0 || r.stderr != "" {
+	if r := liana("vertex", "unhide", "note:7", "--wait", "--addr", s.addr); r.code != 0 || r.stderr != "" {
 		t.Errorf("unhiding a hidden vertex: %+v", r)
 	}
 	s.run("vertex delete note:7 --wait")
-	liana("vertex", "unhide", "note:7", "--addr", s.Addr).expect(t, 0, "nothing to unhide", "docs/backup.md")
+	liana("vertex", "unhide", "note:7", "--addr", s.addr).expect(t, 0, "nothing to unhide", "docs/backup.md")
 }

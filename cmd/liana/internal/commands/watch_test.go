@@ -183,8 +183,8 @@ func (x *indexer) follow(addr string, lines int, more ...string) {
 
 // A consumer that crashes repeatedly under concurrent writes still ends up with an exact copy.
 func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
-	s := startLianad(t)
-	conn, err := grpc.NewClient(s.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	s := startNode(t, "")
+	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,11 +230,11 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 		if n > 5 && x.token == "" {
 			lines = 3000
 		}
-		x.follow(s.Addr, lines)
+		x.follow(s.addr, lines)
 	}
 	close(stop)
 	writing.Wait()
-	x.follow(s.Addr, 1<<30, "--until-caught-up")
+	x.follow(s.addr, 1<<30, "--until-caught-up")
 	if !maps.Equal(x.committed, want) {
 		t.Errorf("the index (%d likes) differs from the model (%d likes)", len(x.committed), len(want))
 	}
@@ -242,12 +242,12 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 
 // After an interrupted snapshot, the next run repeats it and reports the edges deleted since.
 func TestInterruptedSnapshotRestarts(t *testing.T) {
-	s := startLianad(t)
+	s := startNode(t, "")
 	s.run("edge add user:1 like note:7")
 	s.run("edge add user:2 like note:7")
 	file := filepath.Join(t.TempDir(), "token")
 	x := &indexer{t: t, linesLeft: 1, pending: map[string]bool{}}
-	args := []string{"watch", "--addr", s.Addr, "--start=snapshot", "--progress-file", file,
+	args := []string{"watch", "--addr", s.addr, "--start=snapshot", "--progress-file", file,
 		"-o", "json", "--until-caught-up"}
 	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
 	if len(x.pending) != 1 {
