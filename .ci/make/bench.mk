@@ -4,6 +4,10 @@
 PKG   ?= ./edgelist
 BENCH ?= .
 
+BACKUP_PKG  := ./cmd/liana/internal/backup
+DATA_PKG    := ./cmd/liana/internal/commands/data
+MIGRATE_PKG := ./cmd/liana/internal/migrate
+
 .PHONY: bench-columns
 bench-columns: ## Compare the server's CPU time for each kind of column of a feed page (LIANA_ROUNDS)
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkFeedColumns$$' -benchtime 1x -timeout 0 $(E2E_PKG)
@@ -11,24 +15,24 @@ bench-columns: ## Compare the server's CPU time for each kind of column of a fee
 .PHONY: bench-tables
 bench-tables: ## Compare what the recheck of a difference costs MySQL with 1 and 256 tables
 	@.ci/deps
-	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkTables$$' -benchtime 1x $(CLI_PKG)
+	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkTables$$' -benchtime 1x $(MIGRATE_PKG)
 
 .PHONY: bench-migration
 bench-migration: ## Time each step of docs/migration.md under 500 writes per second (LIANA_LIKES)
 	@.ci/deps
-	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkMoveIn$$' -benchtime 1x -timeout 0 $(CLI_PKG)
+	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkMoveIn$$' -benchtime 1x -timeout 0 $(MIGRATE_PKG)
 
 .PHONY: bench-restore
 bench-restore: ## Compare the replay of likes with their live cost, and time a restore (LIANA_LIKES)
-	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkRestore$$' -benchtime 1x -timeout 0 $(CLI_PKG)
+	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkRestore$$' -benchtime 1x -timeout 0 $(BACKUP_PKG)
 
 .PHONY: bench-undo
 bench-undo: ## Compare the undo of 1,000 connected vertices with that of one (LIANA_LIKES)
-	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkUndo$$' -benchtime 1x -timeout 0 $(CLI_PKG)
+	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkUndo$$' -benchtime 1x -timeout 0 $(BACKUP_PKG)
 
 .PHONY: bench-moderation
 bench-moderation: ## Compare hiding, unhiding and deleting 10,000 accounts with deleting their likes (LIANA_SHARDS)
-	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkModeration$$' -benchtime 1x $(CLI_PKG)
+	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkModeration$$' -benchtime 1x $(DATA_PKG)
 
 .PHONY: bench-regions
 bench-regions: ## Measure a standby region, a switch and a promotion (LIANA_LIKES, LIANA_RATE, LIANA_SECONDS)

@@ -137,7 +137,11 @@ var owners = []owner{
 		"github.com/dustin/go-humanize", []string{"server/node/memory", "server/internal/console", "cmd/..."},
 		[]string{"server/command"},
 	},
-	{"github.com/prometheus/procfs", []string{"cmd/lianabench/...", "server/cluster"}, []string{"cmd/liana/..."}},
+	{
+		"github.com/prometheus/procfs",
+		[]string{"cmd/lianabench/...", "server/cluster", "cmd/liana/internal/commands/clitest"},
+		[]string{"cmd/liana/..."},
+	},
 	{"github.com/sony/gobreaker/v2", []string{"cache/rediscache"}, nil},
 	{"github.com/swaggest/swgui", []string{"server/internal/web"}, nil},
 	{"github.com/anishathalye/porcupine", nil, []string{"..."}},
@@ -349,8 +353,8 @@ func TestTopLevelImportsRunOneWay(t *testing.T) {
 
 func TestCommandGroupsDoNotImportEachOther(t *testing.T) {
 	for name, p := range listModule(t) {
-		// Only the root of the command tree may use every group.
-		if name == "cmd/liana/internal/commands" {
+		// Only the root of the command tree and its test kit may use every group.
+		if name == "cmd/liana/internal/commands" || name == "cmd/liana/internal/commands/clitest" {
 			continue
 		}
 

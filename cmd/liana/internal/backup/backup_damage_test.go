@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"fmt"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
@@ -50,26 +51,27 @@ func TestStoppedServiceHealsS3(t *testing.T) {
 
 // testStoppedServiceHeals calls remove with patterns for the top level of the location.
 func testStoppedServiceHeals(t *testing.T, location string, remove func(pattern string)) {
-	n := startSchemaNode(t, func(c *node.Config) { c.Shards = 1 })
-	n.want("backup run --once "+location, "recoverable")
+	n := clitest.StartNodeWith(t, func(c *node.Config) { c.Shards = 1 })
+	n.Want("backup run --once "+location, "recoverable")
 
 	const manifests, blocks, changes = "2*", backup.BlocksDir, backup.ChangesDir
 	losses := [][]string{
 		{manifests, blocks}, {manifests, changes}, {blocks, changes}, {manifests}, {blocks}, {changes}, {"*"},
 	}
 	for i, patterns := range losses {
-		n.want(fmt.Sprintf("edge add user:%d like note:7", i), "")
+		n.Want(fmt.Sprintf("edge add user:%d like note:7", i), "")
 		for _, pattern := range append(patterns, backup.LockName) {
 			remove(pattern)
 		}
 
-		n.want("backup run --once "+location, "recoverable")
-		n.want("backup verify --quick "+location, `(?s)recoverable.*clean`)
-		n.want("backup prune --keep 100 "+location, `removed\s+0`)
+		n.Want("backup run --once "+location, "recoverable")
+		n.Want("backup verify --quick "+location, `(?s)recoverable.*clean`)
+		n.Want("backup prune --keep 100 "+location, `removed\s+0`)
 	}
 
-	n.want("edge add user:100 like note:7", "")
-	restoreNewNode(t, location).want("edge count note:7 like --in --linearizable", fmt.Sprintf(`^%d\n`, len(losses)))
+	n.Want("edge add user:100 like note:7", "")
+	clitest.RestoreNewNode(t, location).Want("edge count note:7 like --in --linearizable",
+		fmt.Sprintf(`^%d\n`, len(losses)))
 }
 
 func copyLocation(t *testing.T, from, to string) {
@@ -100,11 +102,11 @@ func newestSegment(location string) string {
 
 func TestRestoreTriesEveryCopy(t *testing.T) {
 	t.Parallel()
-	n, location, second := startSchemaNode(t, func(*node.Config) {}), t.TempDir(), t.TempDir()
+	n, location, second := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir(), t.TempDir()
 	addr := n.Info().GRPCAddr
-	n.want("backup create "+location, "")
-	n.want("edge add user:100 like note:7", "")
-	n.want("backup create "+location, "")
+	n.Want("backup create "+location, "")
+	n.Want("edge add user:100 like note:7", "")
+	n.Want("backup create "+location, "")
 	archiveOnce(t, addr, location)
 	copyLocation(t, location, second)
 	backups := listBackups(t, location)
@@ -113,8 +115,8 @@ func TestRestoreTriesEveryCopy(t *testing.T) {
 	var own, copies []string
 	const likes = 7
 	for i := range likes - 1 {
-		n.want(fmt.Sprintf("edge add user:%d like note:7", i), "")
-		n.want("counter incr note:7 views", "")
+		n.Want(fmt.Sprintf("edge add user:%d like note:7", i), "")
+		n.Want("counter incr note:7 views", "")
 		if i%2 == 1 {
 			archiveOnce(t, addr, location)
 			own = append(own, newestSegment(location))
@@ -127,7 +129,7 @@ func TestRestoreTriesEveryCopy(t *testing.T) {
 	latest := listBackups(t, location)[1].RecoverableTo.UnixMicro()
 
 	// restore restores from a copy of the location in which some files are corrupt and others are lost.
-	target := startEmptyNode(t, func(*node.Config) {})
+	target := clitest.StartEmptyNode(t, func(*node.Config) {})
 	restore := func(corrupt, lost []string, flags, pattern string) string {
 		t.Helper()
 		damaged := t.TempDir()
@@ -142,13 +144,13 @@ func TestRestoreTriesEveryCopy(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		return target.want("restore "+damaged+" "+flags, pattern)
+		return target.Want("restore "+damaged+" "+flags, pattern)
 	}
 	wantLikes := func(want int) {
 		t.Helper()
-		target.want("edge count note:7 like --in --linearizable", fmt.Sprintf(`^%d\n`, want))
-		target.want("counter get note:7 views --linearizable", fmt.Sprintf(`(?m)\s%d(\s|$)`, want-1))
-		target = startEmptyNode(t, func(*node.Config) {})
+		target.Want("edge count note:7 like --in --linearizable", fmt.Sprintf(`^%d\n`, want))
+		target.Want("counter get note:7 views --linearizable", fmt.Sprintf(`(?m)\s%d(\s|$)`, want-1))
+		target = clitest.StartEmptyNode(t, func(*node.Config) {})
 	}
 
 	// Neither chain is intact, and the newest backup lacks a block.
@@ -170,7 +172,7 @@ func TestRestoreTriesEveryCopy(t *testing.T) {
 	restore([]string{own[2]}, nil, "--to-time "+moment[1], "restored")
 	wantLikes(likes - 1)
 
-	n.want("backup create "+location, "")
+	n.Want("backup create "+location, "")
 	newest := listBackups(t, location)[2].Name
 	restore([]string{newest}, nil, "", "error:(?s).*nothing was changed: the newest backup, "+newest+", is damaged")
 }

@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"fmt"
@@ -7,44 +7,45 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/server/node"
 )
 
 func TestStatusFollowsBackupService(t *testing.T) {
 	t.Parallel()
-	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
+	n, location := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir()
 	const off = `health +healthy\nbackups +not configured`
-	n.want("edge add user:1 like note:1", "")
-	n.want("backup create "+t.TempDir(), "") // A backup in another location does not count.
-	n.await("status", off)
+	n.Want("edge add user:1 like note:1", "")
+	n.Want("backup create "+t.TempDir(), "") // A backup in another location does not count.
+	n.Await("status", off)
 
 	run := "backup run --once " + location
-	n.want(run+" --temp-dir "+filepath.Join(location, "missing"), "error:(?s).*the backup failed")
-	poll.Until(t, "the cluster is degraded", func() bool {
-		return liana("--addr", n.Info().GRPCAddr, "status").code == exitDegraded
+	n.Want(run+" --temp-dir "+filepath.Join(location, "missing"), "error:(?s).*the backup failed")
+	clitest.Poll.Until(t, "the cluster is degraded", func() bool {
+		return clitest.Run("--addr", n.Info().GRPCAddr, "status").Code == clitest.ExitDegraded
 	})
 	if got := listBackups(t, location); len(got) != 0 {
 		t.Errorf("the unverified backups %+v are listed", got)
 	}
 
-	n.want(run, "recoverable")
-	n.await("cluster status", `health +healthy\nbackups +recoverable from 20.* to 20`)
-	n.want("backup retire", "retired")
-	n.await("status", off)
-	if got := n.metric("liana_backup_archive_timestamp_seconds"); got != "0" {
+	n.Want(run, "recoverable")
+	n.Await("cluster status", `health +healthy\nbackups +recoverable from 20.* to 20`)
+	n.Want("backup retire", "retired")
+	n.Await("status", off)
+	if got := n.Metric("liana_backup_archive_timestamp_seconds"); got != "0" {
 		t.Errorf("the archive's time is %s after the retirement, want 0", got)
 	}
 }
 
 func TestBackupServiceReplacesDamagedBlocks(t *testing.T) {
 	t.Parallel()
-	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
-	n.want("edge add user:1 like note:1", "")
-	n.want("backup run --once "+location, "recoverable")
+	n, location := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir()
+	n.Want("edge add user:1 like note:1", "")
+	n.Want("backup run --once "+location, "recoverable")
 	corruptDataBlock(t, location)
-	n.want("backup run --once "+location, "recoverable")
-	n.want("backup verify "+location, "clean")
+	n.Want("backup run --once "+location, "recoverable")
+	n.Want("backup verify "+location, "clean")
 	for _, damage := range []func(string) error{os.Remove, func(file string) error { return os.Truncate(file, 30) }} {
 		blocks, _ := filepath.Glob(filepath.Join(location, "blocks", "*", "*"))
 		for _, file := range blocks {
@@ -52,9 +53,9 @@ func TestBackupServiceReplacesDamagedBlocks(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		n.want("backup verify "+location, "error:.*cannot be restored")
-		n.want("backup run --once "+location, "recoverable")
-		n.want("backup verify "+location, "clean")
+		n.Want("backup verify "+location, "error:.*cannot be restored")
+		n.Want("backup run --once "+location, "recoverable")
+		n.Want("backup verify "+location, "clean")
 	}
 }
 
@@ -84,26 +85,26 @@ func corruptDataBlock(t *testing.T, location string) {
 
 func TestLocationWithServiceAffectsManualCommands(t *testing.T) {
 	t.Parallel()
-	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
+	n, location := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir()
 	wantNotice := func(want bool) {
 		t.Helper()
-		r := liana("--addr", n.addr, "backup", "create", location)
-		if r.code != 0 || strings.Contains(r.stderr, "this backup expires") != want {
+		r := clitest.Run("--addr", n.Addr, "backup", "create", location)
+		if r.Code != 0 || strings.Contains(r.Stderr, "this backup expires") != want {
 			t.Errorf("got %+v, want a notice of expiry: %t", r, want)
 		}
 	}
 
 	wantNotice(false)
-	restoreNewNode(t, location).await("status", `health +healthy\nbackups +not configured`)
+	clitest.RestoreNewNode(t, location).Await("status", `health +healthy\nbackups +not configured`)
 
-	archiveOnce(t, n.addr, location)
+	archiveOnce(t, n.Addr, location)
 	wantNotice(true)
 
-	restored := restoreNewNode(t, location)
-	poll.Until(t, "the restored cluster expects backups", func() bool {
-		r := liana("--addr", restored.addr, "status")
-		return r.code == exitDegraded && strings.Contains(r.stdout, "nothing since the restore")
+	restored := clitest.RestoreNewNode(t, location)
+	clitest.Poll.Until(t, "the restored cluster expects backups", func() bool {
+		r := clitest.Run("--addr", restored.Addr, "status")
+		return r.Code == clitest.ExitDegraded && strings.Contains(r.Stdout, "nothing since the restore")
 	})
-	archiveOnce(t, restored.addr, location)
-	restored.await("status", `health +healthy\nbackups +recoverable`)
+	archiveOnce(t, restored.Addr, location)
+	restored.Await("status", `health +healthy\nbackups +recoverable`)
 }

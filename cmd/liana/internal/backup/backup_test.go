@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -21,57 +22,57 @@ import (
 // different number of shards must reproduce the data.
 func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	testenv.Integration(t)
-	first := startThreeNodes(t)[0]
+	first := clitest.StartThreeNodes(t)[0]
 	// The target cluster lacks this derived counter, so the restore must recreate both its
 	// definition and its values from the backup.
 	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n" +
 		"            sum: favorite\n            over: published\n"
 	schema := filepath.Join(t.TempDir(), "schema.yaml")
-	text := strings.Replace(first.run("schema get"), "  metrics:\n", derived, 1)
+	text := strings.Replace(first.Run("schema get"), "  metrics:\n", derived, 1)
 	if err := os.WriteFile(schema, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	first.run("schema put " + schema)
-	first.run("demo --likes 3000")
-	first.run("edge add user:5 published note:88888888")
-	first.run("edge add user:6 favorite note:88888888")
+	first.Run("schema put " + schema)
+	first.Run("demo --likes 3000")
+	first.Run("edge add user:5 published note:88888888")
+	first.Run("edge add user:6 favorite note:88888888")
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 
 	ctx, stop := context.WithCancel(context.Background())
 	var writers sync.WaitGroup
 	writers.Go(func() {
 		for ctx.Err() == nil {
-			liana("--addr", first.Addr, "demo", "--likes", "3000", "--seed", "7")
+			clitest.Run("--addr", first.Addr, "demo", "--likes", "3000", "--seed", "7")
 		}
 	})
 	for range 2 {
-		r := liana("--addr", first.Addr, "backup", "create", dir)
-		r.expect(t, 0)
+		r := clitest.Run("--addr", first.Addr, "backup", "create", dir)
+		r.Expect(t, 0)
 		time.Sleep(20 * time.Millisecond)
-		liana("backup", "verify", dir, "--temp-dir", scratch).expect(t, 0)
+		clitest.Run("backup", "verify", dir, "--temp-dir", scratch).Expect(t, 0)
 	}
 	stop()
 	writers.Wait()
-	last := parseBackupInfo(t, liana("--addr", first.Addr, "-o", "json", "backup", "create", dir))
-	again := parseBackupInfo(t, liana("--addr", first.Addr, "-o", "json", "backup", "create", dir))
+	last := parseBackupInfo(t, clitest.Run("--addr", first.Addr, "-o", "json", "backup", "create", dir))
+	again := parseBackupInfo(t, clitest.Run("--addr", first.Addr, "-o", "json", "backup", "create", dir))
 	if *again.WrittenBytes*10 > last.StoredBytes {
 		t.Errorf("a backup of unchanged data wrote %d of %d bytes, want at most a tenth",
 			*again.WrittenBytes, last.StoredBytes)
 	}
 
-	to := startLianad(t, "--await-init", "--shards", "3")
-	to.restore(dir + " --temp-dir " + scratch)
-	if got, want := to.sortedEdges(), first.sortedEdges(); got != want {
+	to := clitest.StartProcess(t, "--await-init", "--shards", "3")
+	to.Restore(dir + " --temp-dir " + scratch)
+	if got, want := to.SortedEdges(), first.SortedEdges(); got != want {
 		t.Errorf("the restored export (%d bytes) differs from the original (%d bytes)", len(got), len(want))
 	}
-	if out := to.run("counter get user:5 favorites_received"); !strings.Contains(out, "1") {
+	if out := to.Run("counter get user:5 favorites_received"); !strings.Contains(out, "1") {
 		t.Errorf("favorites_received: got %s, want 1", out)
 	}
-	if out := to.run("check --cluster"); !strings.Contains(out, "clean") {
+	if out := to.Run("check --cluster"); !strings.Contains(out, "clean") {
 		t.Errorf("check printed %s, want a clean result", out)
 	}
-	liana("backup", "prune", dir, "--keep", "1").expect(t, 0)
-	liana("backup", "verify", dir, "--temp-dir", scratch).expect(t, 0)
+	clitest.Run("backup", "prune", dir, "--keep", "1").Expect(t, 0)
+	clitest.Run("backup", "verify", dir, "--temp-dir", scratch).Expect(t, 0)
 	if left, err := os.ReadDir(scratch); err != nil || len(left) > 0 {
 		t.Errorf("left in the scratch directory: %v, %v", left, err)
 	}
@@ -88,10 +89,10 @@ type backupInfo struct {
 	RecoverableTo   time.Time `json:"recoverable_to"`
 }
 
-func parseBackupInfo(t *testing.T, r result) (i backupInfo) {
+func parseBackupInfo(t *testing.T, r clitest.Result) (i backupInfo) {
 	t.Helper()
-	r.expect(t, 0)
-	if err := json.Unmarshal([]byte(r.stdout), &i); err != nil {
+	r.Expect(t, 0)
+	if err := json.Unmarshal([]byte(r.Stdout), &i); err != nil {
 		t.Fatal(err)
 	}
 	return i
@@ -100,14 +101,14 @@ func parseBackupInfo(t *testing.T, r result) (i backupInfo) {
 // An interrupted backup is not listed, and a corrupt one is rejected before any of it is uploaded.
 func TestBrokenBackupsAreNotRestored(t *testing.T) {
 	testenv.Integration(t)
-	s := startLianad(t)
-	s.run("demo --likes 20000")
+	s := clitest.StartProcess(t)
+	s.Run("demo --likes 20000")
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
-	done := make(chan result, 1)
+	done := make(chan clitest.Result, 1)
 	// The proxy keeps the backup from finishing, however long it takes to kill the server.
 	proxy, closeProxy := startStallingProxy(t, s.Addr, math.MaxInt64, 300<<10)
 	go func() {
-		done <- liana("--addr", proxy, "--timeout", "5s", "backup", "create", dir, "--mib-per-second", "1")
+		done <- clitest.Run("--addr", proxy, "--timeout", "5s", "backup", "create", dir, "--mib-per-second", "1")
 	}()
 	for started := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		if blocks, _ := filepath.Glob(filepath.Join(dir, "blocks", "*", "*")); len(blocks) > 0 {
@@ -119,13 +120,13 @@ func TestBrokenBackupsAreNotRestored(t *testing.T) {
 	}
 	s.Kill()
 	closeProxy()
-	(<-done).expect(t, exitFailed, "backup failed")
-	if r := liana("-o", "json", "backup", "list", dir); strings.TrimSpace(r.stdout) != "[]" {
-		t.Errorf("got backups %s after an interrupted backup, want none", r.stdout)
+	(<-done).Expect(t, clitest.ExitFailed, "backup failed")
+	if r := clitest.Run("-o", "json", "backup", "list", dir); strings.TrimSpace(r.Stdout) != "[]" {
+		t.Errorf("got backups %s after an interrupted backup, want none", r.Stdout)
 	}
 	s.Restart(t)
-	liana("--addr", s.Addr, "backup", "create", dir).expect(t, 0)
-	target := startLianad(t, "--await-init")
+	clitest.Run("--addr", s.Addr, "backup", "create", dir).Expect(t, 0)
+	target := clitest.StartProcess(t, "--await-init")
 	block := usedDataBlock(t, dir)
 	good, err := os.ReadFile(block)
 	if err != nil {
@@ -137,15 +138,15 @@ func TestBrokenBackupsAreNotRestored(t *testing.T) {
 		if err := os.WriteFile(block, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		liana("--addr", target.Addr, "restore", dir, "--temp-dir", scratch).
-			expect(t, exitFailed, "cannot be restored", "serves nothing until")
-		if parts := target.stagedParts(); parts > 0 {
+		clitest.Run("--addr", target.Addr, "restore", dir, "--temp-dir", scratch).
+			Expect(t, clitest.ExitFailed, "cannot be restored", "serves nothing until")
+		if parts := stagedParts(target); parts > 0 {
 			t.Errorf("%d parts of a backup with a %s block were uploaded", parts, what)
 		}
 	}
-	liana("--addr", s.Addr, "backup", "create", dir, "--full").expect(t, 0) // rewrites the damaged block
-	target.restore(dir + " --temp-dir " + scratch)
-	if target.sortedEdges() != s.sortedEdges() {
+	clitest.Run("--addr", s.Addr, "backup", "create", dir, "--full").Expect(t, 0) // rewrites the damaged block
+	target.Restore(dir + " --temp-dir " + scratch)
+	if target.SortedEdges() != s.SortedEdges() {
 		t.Error("the restored data differs from the backup")
 	}
 }

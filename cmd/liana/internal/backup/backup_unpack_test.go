@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"encoding/binary"
@@ -8,6 +8,7 @@ import (
 
 	backupcmd "github.com/lianadb/liana/cmd/liana/internal/backup"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
@@ -38,12 +39,12 @@ func markRecovered(a *backupcmd.UnpackedBackup) error {
 func TestBackupThatNeedsARepairIsAcceptedAndRepaired(t *testing.T) {
 	t.Parallel()
 	const likes = 10
-	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
-	n.want("edge add user:99 published note:1", "")
+	n, location := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir()
+	n.Want("edge add user:99 published note:1", "")
 	for user := range likes {
-		n.want(fmt.Sprintf("edge add user:%d like note:1", user), "")
+		n.Want(fmt.Sprintf("edge add user:%d like note:1", user), "")
 	}
-	n.want("backup create "+location, "")
+	n.Want("backup create "+location, "")
 
 	must := func(err error) {
 		t.Helper()

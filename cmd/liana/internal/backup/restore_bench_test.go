@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"bufio"
@@ -17,9 +17,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -32,14 +32,14 @@ func BenchmarkRestore(b *testing.B) {
 		b.Fatal("LIANA_LIKES: want a number of at least 1000")
 	}
 	replayed := total / 4
-	live, location, next := startLianad(b), b.TempDir(), randomLikes(uint64(total))
+	live, location, next := clitest.StartProcess(b), b.TempDir(), randomLikes(uint64(total))
 	bulkLoadLikes(b, live, total-replayed, next)
 	archiveOnce(b, live.Addr, location)
 
 	stopService := startArchiveOnly(b, live.Addr, location)
-	before := cpuSeconds(b, live.Cmd.Process)
+	before := clitest.CPUSeconds(b, live.Cmd.Process)
 	writeLikes(b, live, replayed, next)
-	liveCPU := cpuSeconds(b, live.Cmd.Process) - before
+	liveCPU := clitest.CPUSeconds(b, live.Cmd.Process) - before
 	stopService()
 	archiveOnce(b, live.Addr, location)
 	live.Kill()
@@ -49,18 +49,6 @@ func BenchmarkRestore(b *testing.B) {
 	b.ReportMetric(1e6*liveCPU/float64(replayed), "live-µs/like")
 	b.ReportMetric(1e6*replayCPU/float64(replayed), "replay-µs/like")
 	b.ReportMetric(replayCPU/liveCPU, "replay/live")
-}
-
-func cpuSeconds(b *testing.B, p *os.Process) float64 {
-	proc, err := procfs.NewProc(p.Pid)
-	if err != nil {
-		b.Fatal(err)
-	}
-	stat, err := proc.Stat()
-	if err != nil {
-		b.Fatal(err)
-	}
-	return stat.CPUTime()
 }
 
 func peakMiB(p *os.ProcessState) float64 {
@@ -76,7 +64,7 @@ func randomLikes(total uint64) likeGenerator {
 	return func() (user, note uint64) { return rng.Uint64N(total / 20), notes.Uint64() }
 }
 
-func bulkLoadLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
+func bulkLoadLikes(b *testing.B, s *clitest.Process, n int, next likeGenerator) {
 	file, err := os.Create(filepath.Join(b.TempDir(), "likes.csv"))
 	if err != nil {
 		b.Fatal(err)
@@ -99,9 +87,9 @@ func bulkLoadLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 	}
 }
 
-func writeLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
+func writeLikes(b *testing.B, s *clitest.Process, n int, next likeGenerator) {
 	const batch = 1000
-	client := lianav1.NewGraphClient(s.dial())
+	client := lianav1.NewGraphClient(s.Dial())
 	var calls errgroup.Group
 	calls.SetLimit(4)
 	for ; n > 0; n -= batch {
@@ -114,7 +102,7 @@ func writeLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 			})
 		}
 		calls.Go(func() error {
-			return slowPoll.Retry(func() error {
+			return clitest.SlowPoll.Retry(func() error {
 				resp, err := client.MutateEdges(b.Context(), req)
 				if len(resp.GetErrors()) > 0 {
 					return errors.New(resp.Errors[0].Message)
@@ -131,7 +119,7 @@ func writeLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 // measureRestore restores into a new node. It reports the time of each phase and the peak memory, and returns
 // the CPU seconds of the replay.
 func measureRestore(b *testing.B, location string) float64 {
-	target := startLianad(b, "--await-init")
+	target := clitest.StartProcess(b, "--await-init")
 	var out strings.Builder
 	cmd := exec.Command(testenv.Binary(b, "liana"), "restore", location, "--addr", target.Addr)
 	cmd.Stdout = &out
@@ -150,7 +138,7 @@ func measureRestore(b *testing.B, location string) float64 {
 		if next == "" {
 			continue
 		}
-		cpuBefore[next] = cpuSeconds(b, cmd.Process)
+		cpuBefore[next] = clitest.CPUSeconds(b, cmd.Process)
 		b.ReportMetric(time.Since(start).Seconds(), phase+"-s")
 		phase, start = next, time.Now()
 	}

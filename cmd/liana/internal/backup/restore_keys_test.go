@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"os"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/node"
 )
@@ -18,10 +19,10 @@ const (
 )
 
 // addKey returns the flag that selects a new key, with a leading space, and the key's ID.
-func addKey(t *testing.T, n endpoint, args string) (flag, id string) {
+func addKey(t *testing.T, n clitest.Endpoint, args string) (flag, id string) {
 	t.Helper()
-	secret := strings.TrimSpace(n.want("key create "+args, "^liana_"))
-	return " --key-file " + writeTempFile(t, secret), auth.KeyID(secret)
+	secret := strings.TrimSpace(n.Want("key create "+args, "^liana_"))
+	return " --key-file " + clitest.WriteTempFile(t, secret), auth.KeyID(secret)
 }
 
 func TestRestoreGivesCallersTheirLastRights(t *testing.T) {
@@ -29,87 +30,88 @@ func TestRestoreGivesCallersTheirLastRights(t *testing.T) {
 	for _, command := range []string{"backup run --once ", "backup create "} {
 		t.Run(command, func(t *testing.T) {
 			t.Parallel()
-			old, location := startSchemaNode(t, func(*node.Config) {}).endpoint, t.TempDir()
-			old.want(command+location, "")
+			old, location := clitest.StartNodeWith(t, func(*node.Config) {}).Endpoint, t.TempDir()
+			old.Want(command+location, "")
 			beforeKeys := location + " " + listBackups(t, location)[0].Name
 
 			admin, _ := addKey(t, old, "ops --role admin")
 			reader, _ := addKey(t, old, "feed --role read --edge-type like"+admin)
 			former, formerID := addKey(t, old, "former --role admin"+admin)
-			old.want(command+location+admin, "")
-			old.want("key revoke "+formerID+admin, "")
-			old.want(command+location+admin, "")
+			old.Want(command+location+admin, "")
+			old.Want("key revoke "+formerID+admin, "")
+			old.Want(command+location+admin, "")
 
-			n := startEmptyNode(t, func(c *node.Config) { c.Insecure = true })
+			n := clitest.StartEmptyNode(t, func(c *node.Config) { c.Insecure = true })
 			for _, key := range []string{"", reader, former} {
-				n.want("restore "+beforeKeys+key, "error:.*nothing was changed; pass --key-file")
+				n.Want("restore "+beforeKeys+key, "error:.*nothing was changed; pass --key-file")
 			}
-			n.want("restore "+beforeKeys+newInitialKeys(t).as["ops"], "error:(?s).*pass --key-file.*serves nothing")
-			n.restore(beforeKeys + admin)
+			n.Want("restore "+beforeKeys+clitest.NewInitialKeys(t).As["ops"],
+				"error:(?s).*pass --key-file.*serves nothing")
+			n.Restore(beforeKeys + admin)
 
-			n.want(readWithKey, missingKey)
-			n.want(readWithKey+former, invalidKey)
-			n.want(readWithKey+reader, `^0\n`)
-			n.want("edge count user:1 follow"+reader, forbidden)
-			n.want("edge add user:1 like note:1"+reader, forbidden)
+			n.Want(readWithKey, missingKey)
+			n.Want(readWithKey+former, invalidKey)
+			n.Want(readWithKey+reader, `^0\n`)
+			n.Want("edge count user:1 follow"+reader, forbidden)
+			n.Want("edge add user:1 like note:1"+reader, forbidden)
 		})
 	}
 }
 
 func TestRestoreTakesKeysOfSuccessorButNotOfDrill(t *testing.T) {
 	t.Parallel()
-	old, location := startSchemaNode(t, func(*node.Config) {}).endpoint, t.TempDir()
+	old, location := clitest.StartNodeWith(t, func(*node.Config) {}).Endpoint, t.TempDir()
 	admin, _ := addKey(t, old, "ops --role admin")
 	former, formerID := addKey(t, old, "former --role read"+admin)
-	old.want("backup create "+location+admin, "")
+	old.Want("backup create "+location+admin, "")
 	first := location + " " + listBackups(t, location)[0].Name + admin
 
-	second := restoreNewNode(t, first)
+	second := clitest.RestoreNewNode(t, first)
 	added, _ := addKey(t, second, "added --role read"+admin)
-	second.want("backup create "+location+admin, "")
-	restoreNewNode(t, first).want(readWithKey+added, `^0\n`)
+	second.Want("backup create "+location+admin, "")
+	clitest.RestoreNewNode(t, first).Want(readWithKey+added, `^0\n`)
 
 	// The old cluster goes on, so the second one was a drill.
-	old.want("key revoke "+formerID+admin, "")
-	old.want("edge add user:1 like note:1"+admin, "")
-	old.want("backup create "+location+admin, "")
-	second.want("backup create "+location+admin, "")
+	old.Want("key revoke "+formerID+admin, "")
+	old.Want("edge add user:1 like note:1"+admin, "")
+	old.Want("backup create "+location+admin, "")
+	second.Want("backup create "+location+admin, "")
 
-	n := restoreNewNode(t, first)
-	n.want(readWithKey+added, invalidKey)
-	n.want(readWithKey+former, invalidKey)
+	n := clitest.RestoreNewNode(t, first)
+	n.Want(readWithKey+added, invalidKey)
+	n.Want(readWithKey+former, invalidKey)
 }
 
 func TestRestoreWithDamagedKeysStaysClosed(t *testing.T) {
 	t.Parallel()
-	old, location := startSchemaNode(t, func(*node.Config) {}).endpoint, t.TempDir()
+	old, location := clitest.StartNodeWith(t, func(*node.Config) {}).Endpoint, t.TempDir()
 	admin, _ := addKey(t, old, "ops --role admin")
-	secretFile := writeTempFile(t, strings.Repeat("s", auth.MinAdminSecretLen))
-	n := startEmptyNode(t, func(c *node.Config) { c.Auth.AdminKeyFile = secretFile })
+	secretFile := clitest.WriteTempFile(t, strings.Repeat("s", auth.MinAdminSecretLen))
+	n := clitest.StartEmptyNode(t, func(c *node.Config) { c.Auth.AdminKeyFile = secretFile })
 
 	for _, damage := range []func(string) error{os.Remove, func(file string) error { return os.Truncate(file, 0) }} {
-		old.want("backup create "+location+admin, "")
-		old.want("backup verify --quick "+location, "clean")
+		old.Want("backup create "+location+admin, "")
+		old.Want("backup verify --quick "+location, "clean")
 		if err := damage(filepath.Join(location, "keys", listBackups(t, location)[0].ClusterID)); err != nil {
 			t.Fatal(err)
 		}
 
-		old.want("backup verify --quick "+location, "error:.*the API keys cannot be restored")
-		n.want("restore "+location, "error:(?s).*no API key can be restored.*nothing was changed")
+		old.Want("backup verify --quick "+location, "error:.*the API keys cannot be restored")
+		n.Want("restore "+location, "error:(?s).*no API key can be restored.*nothing was changed")
 	}
 
 	// The stored key closes the nodes that have no auth.admin_key_file.
-	n.restore(location + " --key-file " + secretFile)
-	n.want("key list --key-file "+secretFile, "placeholder")
+	n.Restore(location + " --key-file " + secretFile)
+	n.Want("key list --key-file "+secretFile, "placeholder")
 }
 
 // A backup service without a key is locked out by the first one, so it cannot store that key.
 func TestRestoreWithoutKeysSaysThatClusterIsOpen(t *testing.T) {
 	t.Parallel()
-	old, location := startSchemaNode(t, func(*node.Config) {}).endpoint, t.TempDir()
-	archiveOnce(t, old.addr, location)
+	old, location := clitest.StartNodeWith(t, func(*node.Config) {}).Endpoint, t.TempDir()
+	archiveOnce(t, old.Addr, location)
 	addKey(t, old, "ops --role admin")
 
-	n := startEmptyNode(t, func(*node.Config) {})
-	liana("restore", location, "--addr", n.addr).expect(t, 0, "accepts any caller")
+	n := clitest.StartEmptyNode(t, func(*node.Config) {})
+	clitest.Run("restore", location, "--addr", n.Addr).Expect(t, 0, "accepts any caller")
 }

@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"bufio"
@@ -17,75 +17,45 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// request sends an HTTP request to the node and returns the status code and the body.
-func (p *lianadProcess) request(method, path, body string) (int, string) {
-	p.t.Helper()
-	req, err := http.NewRequest(method, "http://"+p.HTTPAddr+path, strings.NewReader(body))
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	req.Header.Set("Content-Type", "application/json")
-	req.Close = true
-
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	return resp.StatusCode, string(text)
-}
-
 // redisReply sends a command to the node's RESP port and returns the first line of the reply.
-func (p *lianadProcess) redisReply(command string) string {
-	p.t.Helper()
-	conn, err := net.Dial("tcp", p.WaitListening(p.t).Fields["resp"])
+func redisReply(p *clitest.Process, command string) string {
+	p.T.Helper()
+	conn, err := net.Dial("tcp", p.WaitListening(p.T).Fields["resp"])
 	if err != nil {
-		p.t.Fatal(err)
+		p.T.Fatal(err)
 	}
 	defer conn.Close()
 
 	if _, err := io.WriteString(conn, command+"\r\n"); err != nil {
-		p.t.Fatal(err)
+		p.T.Fatal(err)
 	}
 	reply, err := bufio.NewReader(conn).ReadString('\n')
 	if err != nil {
-		p.t.Fatal(err)
+		p.T.Fatal(err)
 	}
 	return reply
 }
 
-// wantEmpty checks that the node still waits for a cluster.
-func (p *lianadProcess) wantEmpty() {
-	p.t.Helper()
-	code, text := p.request(http.MethodGet, "/readyz", "")
-	if code != http.StatusServiceUnavailable || !strings.Contains(text, "this node is empty") {
-		p.t.Errorf("/readyz returned %d %q, want an empty node", code, text)
-	}
-}
-
 // wantUnfinishedRestore checks that the node serves no data by any protocol, and says why.
-func (p *lianadProcess) wantUnfinishedRestore() {
-	p.t.Helper()
+func wantUnfinishedRestore(p *clitest.Process) {
+	p.T.Helper()
 	const reason = "serves nothing until `liana restore` has finished"
-	poll.UntilSuccess(p.t, "the status names the restore", func() error {
-		if r := liana("status", "--addr", p.Addr); r.code != exitFailed || !strings.Contains(r.stdout, reason) {
+	clitest.Poll.UntilSuccess(p.T, "the status names the restore", func() error {
+		if r := clitest.Run("status", "--addr", p.Addr); r.Code != clitest.ExitFailed ||
+			!strings.Contains(r.Stdout, reason) {
 			return fmt.Errorf("got %+v", r)
 		}
 		return nil
 	})
 
-	ctx, conn := p.t.Context(), p.dial()
+	ctx, conn := p.T.Context(), p.Dial()
 	edge := &lianav1.Edge{
 		Src: &lianav1.Vertex{Type: "user", Id: "1"}, Type: "like", Dst: &lianav1.Vertex{Type: "note", Id: "1"},
 	}
@@ -98,40 +68,40 @@ func (p *lianadProcess) wantUnfinishedRestore() {
 		new(lianav1.ExportEdgesRequest), func(*lianav1.ExportEdgesResponse) error { return nil })
 	for i, err := range []error{readErr, writeErr, backupErr, keyErr, exportErr} {
 		if err == nil || !strings.Contains(err.Error(), reason) {
-			p.t.Errorf("gRPC call %d returned %v", i, err)
+			p.T.Errorf("gRPC call %d returned %v", i, err)
 		}
 	}
 
-	code, text := p.request(http.MethodGet, "/v1/vertices/user/1/edges/like:count", "")
+	code, text := p.Request(http.MethodGet, "/v1/vertices/user/1/edges/like:count", "")
 	if code != http.StatusServiceUnavailable || !strings.Contains(text, reason) {
-		p.t.Errorf("a JSON read returned %d %q", code, text)
+		p.T.Errorf("a JSON read returned %d %q", code, text)
 	}
 
-	poll.Until(p.t, "/readyz names the restore", func() bool {
-		code, text := p.request(http.MethodGet, "/readyz", "")
+	clitest.Poll.Until(p.T, "/readyz names the restore", func() bool {
+		code, text := p.Request(http.MethodGet, "/readyz", "")
 		if code != http.StatusServiceUnavailable {
-			p.t.Fatalf("/readyz returned %d %q", code, text)
+			p.T.Fatalf("/readyz returned %d %q", code, text)
 		}
 		return strings.Contains(text, "restore")
 	})
 
 	for _, command := range []string{"GET visits", "INCR visits"} {
-		if reply := p.redisReply(command); !strings.HasPrefix(reply, "-LOADING") {
-			p.t.Errorf("%s returned %q", command, reply)
+		if reply := redisReply(p, command); !strings.HasPrefix(reply, "-LOADING") {
+			p.T.Errorf("%s returned %q", command, reply)
 		}
 	}
 }
 
 // stagedParts returns the number of parts that the shards have received in the last restore.
-func (p *lianadProcess) stagedParts() (parts uint64) {
-	p.t.Helper()
+func stagedParts(p *clitest.Process) (parts uint64) {
+	p.T.Helper()
 	env := cli.Env{Conn: cli.Conn{Addr: p.Addr, Timeout: time.Minute}}
 	defer env.Conn.Close()
 
 	req := &toolsv1.GetUploadRequest{Kind: toolsv1.UploadKind_UPLOAD_RESTORE}
-	resp, err := env.Uploads().GetUpload(p.t.Context(), req)
+	resp, err := env.Uploads().GetUpload(p.T.Context(), req)
 	if err != nil {
-		p.t.Fatal(err)
+		p.T.Fatal(err)
 	}
 	for _, shard := range resp.GetShards() {
 		parts += shard.GetParts()
@@ -142,23 +112,23 @@ func (p *lianadProcess) stagedParts() (parts uint64) {
 func TestRestoreRefusesExistingCluster(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	keys, own, foreign := newInitialKeys(t), t.TempDir(), t.TempDir()
-	asAdmin := keys.as["ops"]
+	keys, own, foreign := clitest.NewInitialKeys(t), t.TempDir(), t.TempDir()
+	asAdmin := keys.As["ops"]
 
-	other := startLianad(t, "--config", keys.config)
-	other.run("key revoke " + keys.id["app"] + asAdmin)
-	other.run("backup create " + foreign + asAdmin)
+	other := clitest.StartProcess(t, "--config", keys.Config)
+	other.Run("key revoke " + keys.ID["app"] + asAdmin)
+	other.Run("backup create " + foreign + asAdmin)
 	other.Kill()
 
 	// A cluster without data may have clients that have yet to write.
 	const refused = "error:(?s).*a cluster exists already.*nothing was changed.*--await-init"
-	s := startLianad(t, "--config", keys.config)
-	s.run("backup create " + own + asAdmin)
-	s.want("restore "+foreign+asAdmin, refused)
+	s := clitest.StartProcess(t, "--config", keys.Config)
+	s.Run("backup create " + own + asAdmin)
+	s.Want("restore "+foreign+asAdmin, refused)
 
-	s.want("edge add user:1 like note:1"+keys.as["app"], "yes")
-	s.want("restore "+own+asAdmin, refused)
-	s.want("edge has user:1 like note:1 --linearizable"+keys.as["app"], "yes")
+	s.Want("edge add user:1 like note:1"+keys.As["app"], "yes")
+	s.Want("restore "+own+asAdmin, refused)
+	s.Want("edge has user:1 like note:1 --linearizable"+keys.As["app"], "yes")
 }
 
 func TestKilledRestoreServesNothingAndCanBeRepeated(t *testing.T) {
@@ -166,48 +136,49 @@ func TestKilledRestoreServesNothingAndCanBeRepeated(t *testing.T) {
 	t.Parallel()
 
 	// The schemas have the same numeric IDs, so a row that remains of the first backup would be visible.
-	first := startSchemaNode(t, func(*node.Config) {})
+	first := clitest.StartNodeWith(t, func(*node.Config) {})
 	var rows strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&rows, "%d,%d,%s\n", i%100, i, strings.Repeat(rand.Text(), 10))
 	}
-	first.runOn("like", "import edges --columns src,dst,prop:p "+writeTempFile(t, rows.String())).expect(t, 0)
-	first.want("counter set --key visits 7", "")
+	first.RunOn("like", "import edges --columns src,dst,prop:p "+clitest.WriteTempFile(t, rows.String())).Expect(t, 0)
+	first.Want("counter set --key visits 7", "")
 	firstLocation, secondLocation := t.TempDir(), t.TempDir()
-	firstBackup := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", firstLocation))
+	firstBackup := parseBackupInfo(t, clitest.Run("--addr", first.Addr, "-o", "json", "backup", "create",
+		firstLocation))
 
-	second := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
-	second.addClipData()
-	second.want("backup create "+secondLocation, "")
+	second := clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = clitest.ClipSchemaFile(t) })
+	second.AddClipData()
+	second.Want("backup create "+secondLocation, "")
 
 	// The proxy lets two of the four shards get their rows, but not all.
-	s := startLianad(t, "--await-init")
+	s := clitest.StartProcess(t, "--await-init")
 	proxy, closeProxy := startStallingProxy(t, s.Addr, int64(firstBackup.Bytes*3/4), math.MaxInt64)
 	kill := startCommand(t, "restore", firstLocation, "--addr", proxy, "--timeout", "10m", "--temp-dir", t.TempDir())
 	s.WaitJoined(t)
-	poll.Until(t, "two shards have rows", func() bool { return s.stagedParts() >= 2 })
+	clitest.Poll.Until(t, "two shards have rows", func() bool { return stagedParts(s) >= 2 })
 	kill()
 	closeProxy()
-	s.wantUnfinishedRestore()
+	wantUnfinishedRestore(s)
 
 	s.Kill()
 	s.Launch(t)
 	s.WaitJoined(t)
-	s.wantUnfinishedRestore()
-	s.want("cluster init", "error:.*unfinished restore")
-	s.want("cluster init --if-not-exists", "exists already.*unfinished restore")
+	wantUnfinishedRestore(s)
+	s.Want("cluster init", "error:.*unfinished restore")
+	s.Want("cluster init --if-not-exists", "exists already.*unfinished restore")
 
-	s.restore(secondLocation)
+	s.Restore(secondLocation)
 	s.WaitReady(t)
 	for _, command := range []string{"export edges", "export counters", "check"} {
-		got := slices.Sorted(strings.Lines(s.run(command)))
-		want := slices.Sorted(strings.Lines(second.want(command, "")))
+		got := slices.Sorted(strings.Lines(s.Run(command)))
+		want := slices.Sorted(strings.Lines(second.Want(command, "")))
 		if !slices.Equal(got, want) {
 			t.Errorf("liana %s printed %.1000q, want %q", command, strings.Join(got, ""), want)
 		}
 	}
-	s.want("schema put --dry-run "+second.cfg.Schema, "unchanged")
-	s.want("restore "+firstLocation, "error:.*a cluster exists already")
+	s.Want("schema put --dry-run "+second.Config.Schema, "unchanged")
+	s.Want("restore "+firstLocation, "error:.*a cluster exists already")
 }
 
 func TestRestoreKeepsKeysRevoked(t *testing.T) {
@@ -216,41 +187,41 @@ func TestRestoreKeepsKeysRevoked(t *testing.T) {
 	for _, command := range []string{"backup run --once", "backup create"} {
 		t.Run(command, func(t *testing.T) {
 			t.Parallel()
-			keys, location := newInitialKeys(t), t.TempDir()
-			asAdmin := keys.as["ops"]
+			keys, location := clitest.NewInitialKeys(t), t.TempDir()
+			asAdmin := keys.As["ops"]
 
-			s := startLianad(t, "--config", keys.config)
-			s.run(command + " " + location + asAdmin)
+			s := clitest.StartProcess(t, "--config", keys.Config)
+			s.Run(command + " " + location + asAdmin)
 			earliest := location + " " + listBackups(t, location)[0].Name
-			s.run("edge add user:1 like note:1" + keys.as["former"])
-			s.run("key revoke " + keys.id["former"] + asAdmin)
-			s.run(command + " " + location + asAdmin)
+			s.Run("edge add user:1 like note:1" + keys.As["former"])
+			s.Run("key revoke " + keys.ID["former"] + asAdmin)
+			s.Run(command + " " + location + asAdmin)
 
 			s.Flags = append(s.Flags, "--await-init")
 			for args, likes := range map[string]string{location: `^1\n`, earliest: `^0\n`} {
-				s.replaceWithEmptyNode()
-				s.want("restore "+args+keys.as["former"], "error:.*was revoked.*nothing was changed")
-				s.wantEmpty()
+				replaceWithEmptyNode(s)
+				s.Want("restore "+args+keys.As["former"], "error:.*was revoked.*nothing was changed")
+				s.WantEmpty()
 
-				s.restore(args + asAdmin)
-				s.want("edge count user:1 like"+keys.as["former"], "error:(?s).*API_KEY_INVALID")
-				s.want("edge count user:1 like"+keys.as["app"], likes)
+				s.Restore(args + asAdmin)
+				s.Want("edge count user:1 like"+keys.As["former"], "error:(?s).*API_KEY_INVALID")
+				s.Want("edge count user:1 like"+keys.As["app"], likes)
 			}
 
 			// The restored cluster passes the revocation on to another location.
 			next := t.TempDir()
-			s.run(command + " " + next + asAdmin)
-			s.want("restore "+next+keys.as["former"], "error:.*was revoked")
+			s.Run(command + " " + next + asAdmin)
+			s.Want("restore "+next+keys.As["former"], "error:.*was revoked")
 		})
 	}
 }
 
 // replaceWithEmptyNode restarts a node that has the flag --await-init without its data.
-func (p *lianadProcess) replaceWithEmptyNode() {
-	p.t.Helper()
-	p.loseData()
-	p.Launch(p.t)
-	p.WaitListening(p.t)
+func replaceWithEmptyNode(p *clitest.Process) {
+	p.T.Helper()
+	p.LoseData()
+	p.Launch(p.T)
+	p.WaitListening(p.T)
 }
 
 const needsName = "error:(?s).*has data of 2 clusters, so nothing was changed"
@@ -258,82 +229,82 @@ const needsName = "error:(?s).*has data of 2 clusters, so nothing was changed"
 func TestBackupServiceOutlivesCluster(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	s, location := startLianad(t, "--await-init"), t.TempDir()
+	s, location := clitest.StartProcess(t, "--await-init"), t.TempDir()
 	startArchiver(t, s.Addr, location)
 
 	// like returns a time that has the new edge, once the service has made that recoverable.
 	like := func(user int) int64 {
 		t.Helper()
-		s.run(fmt.Sprintf("edge add user:%d like note:1", user))
-		at := commitTime(t, s.dial())
+		s.Run(fmt.Sprintf("edge add user:%d like note:1", user))
+		at := commitTime(t, s.Dial())
 		awaitArchived(t, location, at)
-		s.await("status", `health +healthy\nbackups +recoverable`)
+		s.Await("status", `health +healthy\nbackups +recoverable`)
 		return at
 	}
 	wantUsers := func(pattern string) {
 		t.Helper()
-		s.want("edge list note:1 like --in --by-id --linearizable", `^.*\n`+pattern+`$`)
+		s.Want("edge list note:1 like --in --by-id --linearizable", `^.*\n`+pattern+`$`)
 	}
 
-	s.want("cluster init", "was created")
-	s.await("status", "backups +recoverable") // The range must start before the like.
+	s.Want("cluster init", "was created")
+	s.Await("status", "backups +recoverable") // The range must start before the like.
 	beforeMistake := like(1)
-	s.run("demo --likes 100") // The service's positions get ahead of those of the restored cluster.
+	s.Run("demo --likes 100") // The service's positions get ahead of those of the restored cluster.
 	like(2)
 
-	s.replaceWithEmptyNode()
-	s.restore(fmt.Sprint(location, " --to-time ", beforeMistake))
+	replaceWithEmptyNode(s)
+	s.Restore(fmt.Sprint(location, " --to-time ", beforeMistake))
 	like(3)
 
-	s.replaceWithEmptyNode()
-	s.restore(location)
+	replaceWithEmptyNode(s)
+	s.Restore(location)
 	wantUsers(`user:1 .*\nuser:3 .*\n`)
 	like(4)
 	backups := listBackups(t, location)
 
 	// An operator creates an empty cluster by mistake.
-	s.replaceWithEmptyNode()
-	s.want("cluster init", "was created")
-	s.want("backup run --once "+location, "error:.*the location belongs to another cluster")
-	s.run("backup create " + location)
+	replaceWithEmptyNode(s)
+	s.Want("cluster init", "was created")
+	s.Want("backup run --once "+location, "error:.*the location belongs to another cluster")
+	s.Run("backup create " + location)
 	like(5)
 
-	s.replaceWithEmptyNode()
+	replaceWithEmptyNode(s)
 	name := backups[len(backups)-1].Name
-	s.want("restore "+location, needsName+".*"+name)
-	s.want("restore "+location+" --to-time latest", needsName)
-	s.wantEmpty()
+	s.Want("restore "+location, needsName+".*"+name)
+	s.Want("restore "+location+" --to-time latest", needsName)
+	s.WantEmpty()
 
-	s.restore(location + " " + name + " --to-time latest")
+	s.Restore(location + " " + name + " --to-time latest")
 	wantUsers(`user:1 .*\nuser:3 .*\nuser:4 .*\n`)
 }
 
 func TestRestoreRequiresNameAfterRehearsal(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	original, location := startLianad(t), t.TempDir()
-	original.run("backup run --once " + location)
+	original, location := clitest.StartProcess(t), t.TempDir()
+	original.Run("backup run --once " + location)
 	name := listBackups(t, location)[0].Name
 
-	rehearsal := startLianad(t, "--await-init")
-	rehearsal.restore(location)
-	rehearsal.run("backup run --once " + location)
+	rehearsal := clitest.StartProcess(t, "--await-init")
+	rehearsal.Restore(location)
+	rehearsal.Run("backup run --once " + location)
 
 	// The newest backup is that of the rehearsal, and only the archive shows that the original went on.
-	original.run("edge add user:1 like note:1")
+	original.Run("edge add user:1 like note:1")
 	archiveOnce(t, original.Addr, location)
 
-	rehearsal.replaceWithEmptyNode()
-	rehearsal.want("restore "+location, needsName+".*"+name)
-	rehearsal.restore(location + " " + name + " --to-time latest")
-	rehearsal.want("edge has user:1 like note:1", "yes")
+	replaceWithEmptyNode(rehearsal)
+	rehearsal.Want("restore "+location, needsName+".*"+name)
+	rehearsal.Restore(location + " " + name + " --to-time latest")
+	rehearsal.Want("edge has user:1 like note:1", "yes")
 }
 
 func TestOlderBackupFormatIsNotReportedAsDamage(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	source, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
-	source.want("backup run --once "+location, "recoverable")
+	source, location := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir()
+	source.Want("backup run --once "+location, "recoverable")
 	info := listBackups(t, location)[0]
 
 	// The format follows the magic string of a manifest, and the checksum ends it.
@@ -349,7 +320,7 @@ func TestOlderBackupFormatIsNotReportedAsDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s := startLianad(t, "--await-init")
+	s := clitest.StartProcess(t, "--await-init")
 	const older = `.*unsupported backup format \d+, written by an older version`
 	for _, command := range []string{
 		"restore " + location,
@@ -358,31 +329,32 @@ func TestOlderBackupFormatIsNotReportedAsDamage(t *testing.T) {
 		"backup verify " + location,
 		"backup verify --quick " + location,
 	} {
-		if out := s.want(command, "error:"+older); strings.Contains(out, "corrupt") || strings.Contains(out, "damage") {
+		if out := s.Want(command, "error:"+older); strings.Contains(out, "corrupt") || strings.Contains(out, "damage") {
 			t.Errorf("liana %s reported damage: %s", command, out)
 		}
 	}
-	s.want("backup list "+location, info.Name+older)
-	s.wantEmpty()
+	s.Want("backup list "+location, info.Name+older)
+	s.WantEmpty()
 }
 
 func TestUndoInRestoredCluster(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	old, location := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) }), t.TempDir()
-	old.addClipData()
-	old.want("edge add user:1 like note:2", "yes")
-	old.want("counter set note:1 shares 5", "")
-	archiveOnce(t, old.addr, location)
+	old, location := clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = clitest.ClipSchemaFile(t) }),
+		t.TempDir()
+	old.AddClipData()
+	old.Want("edge add user:1 like note:2", "yes")
+	old.Want("counter set note:1 shares 5", "")
+	archiveOnce(t, old.Addr, location)
 
 	start := fmt.Sprint(time.Now().UnixMicro())
 	withoutShares := []string{", {name: shares}", ""}
-	old.want("vertex delete note:2 --wait", "")
-	old.want("schema put --yes "+clipSchemaFile(t, withoutShares...), "version 2")
-	archiveOnce(t, old.addr, location)
+	old.Want("vertex delete note:2 --wait", "")
+	old.Want("schema put --yes "+clitest.ClipSchemaFile(t, withoutShares...), "version 2")
+	archiveOnce(t, old.Addr, location)
 
-	s := startLianad(t, "--await-init")
-	s.restore(location)
+	s := clitest.StartProcess(t, "--await-init")
+	s.Restore(location)
 	wantRefusals := func() {
 		t.Helper()
 		for _, args := range []string{
@@ -391,7 +363,7 @@ func TestUndoInRestoredCluster(t *testing.T) {
 			"drop LOCATION note.shares",
 			"deletes LOCATION like --after " + start + " --through -1ms",
 		} {
-			s.want("undo "+strings.Replace(args, "LOCATION", location, 1)+" --yes",
+			s.Want("undo "+strings.Replace(args, "LOCATION", location, 1)+" --yes",
 				"error:.*cannot reach a mistake from before the restore")
 		}
 	}
@@ -400,18 +372,18 @@ func TestUndoInRestoredCluster(t *testing.T) {
 	wantRefusals()
 
 	// The lost data comes from the restored backup, including a string ID.
-	before := s.sortedEdges()
-	s.run("vertex delete clip:5 --wait")
-	s.run("undo vertex --yes " + location + " clip:5")
+	before := s.SortedEdges()
+	s.Run("vertex delete clip:5 --wait")
+	s.Run("undo vertex --yes " + location + " clip:5")
 
-	s.run("schema put --yes " + clipSchemaFile(t, append(withoutShares,
+	s.Run("schema put --yes " + clitest.ClipSchemaFile(t, append(withoutShares,
 		"{name: views}", "", "- {name: like, from: user, to: [note, clip], inverse: liked_by}\n", "",
 		"{name: total, derived: {sum: like, over: wrote}}", "")...))
-	s.run("undo drop --yes " + location + " like")
+	s.Run("undo drop --yes " + location + " like")
 
-	if after := s.sortedEdges(); after != before {
+	if after := s.SortedEdges(); after != before {
 		t.Errorf("after the undos, the edges are\n%s, want\n%s", after, before)
 	}
-	s.want("counter get note:1 views --linearizable", `\s1\s`)
-	s.want("check --cluster", "clean")
+	s.Want("counter get note:1 views --linearizable", `\s1\s`)
+	s.Want("check --cluster", "clean")
 }

@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"context"
@@ -19,6 +19,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
@@ -208,7 +210,7 @@ func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
 	client := toolsv1.NewBackupClient(conn)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	poll.Until(t, "the clocks have been read", func() bool {
+	clitest.Poll.Until(t, "the clocks have been read", func() bool {
 		snapshot, err := client.BeginBackup(ctx, &toolsv1.BeginBackupRequest{})
 		for _, s := range snapshot.GetShards() {
 			latest = max(latest, s.GetTime())
@@ -216,7 +218,7 @@ func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
 		_, _ = client.RenewBackupLease(ctx, &toolsv1.RenewBackupLeaseRequest{Backup: snapshot.GetBackup(), Done: true})
 		return err == nil
 	})
-	poll.Until(t, "all clocks have passed the latest one", func() bool {
+	clitest.Poll.Until(t, "all clocks have passed the latest one", func() bool {
 		stream, err := client.ReadChangeLogs(ctx, &toolsv1.ReadChangeLogsRequest{})
 		if err != nil {
 			return false
@@ -229,7 +231,7 @@ func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
 
 func listBackups(t testing.TB, location string) (infos []backupInfo) {
 	t.Helper()
-	if err := json.Unmarshal([]byte(mustRun(t, "-o", "json", "backup", "list", location)), &infos); err != nil {
+	if err := json.Unmarshal([]byte(clitest.MustRun(t, "-o", "json", "backup", "list", location)), &infos); err != nil {
 		t.Fatal(err)
 	}
 	return infos
@@ -237,7 +239,7 @@ func listBackups(t testing.TB, location string) (infos []backupInfo) {
 
 func awaitArchived(t *testing.T, location string, commitTime int64) {
 	t.Helper()
-	poll.Until(t, "the changes are archived", func() bool {
+	clitest.Poll.Until(t, "the changes are archived", func() bool {
 		return slices.ContainsFunc(listBackups(t, location),
 			func(i backupInfo) bool { return i.RecoverableTo.UnixMicro() >= commitTime })
 	})
@@ -260,12 +262,12 @@ func exportedHistory(t testing.TB, conn *grpc.ClientConn) map[historyEdge]string
 }
 
 // compare checks the edges, the counts of incoming edges and labels, and all counters of a node.
-func (m historyModel) compare(n endpoint, conn *grpc.ClientConn) {
-	n.t.Helper()
-	want, got := m.visibleEdges(), exportedHistory(n.t, conn)
+func (m historyModel) compare(n clitest.Endpoint, conn *grpc.ClientConn) {
+	n.T.Helper()
+	want, got := m.visibleEdges(), exportedHistory(n.T, conn)
 	for _, e := range slices.Concat(slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(got))) {
 		if got[e] != want[e] {
-			n.t.Fatalf("edge %v is %q, want %q", e, got[e], want[e])
+			n.T.Fatalf("edge %v is %q, want %q", e, got[e], want[e])
 		}
 	}
 	counts := map[string]int{}
@@ -282,8 +284,8 @@ func (m historyModel) compare(n endpoint, conn *grpc.ClientConn) {
 		}
 	}
 	wantNumber := func(command string, want int) {
-		n.t.Helper()
-		n.want(command+" --linearizable", fmt.Sprintf(`(?m)(^|\s)%d(\s|$)`, want))
+		n.T.Helper()
+		n.Want(command+" --linearizable", fmt.Sprintf(`(?m)(^|\s)%d(\s|$)`, want))
 	}
 	for i := 1; i <= historyVertices; i++ {
 		user, note, key := fmt.Sprint("user:", i), fmt.Sprint("note:", i), fmt.Sprint("--key key:", i)
@@ -301,29 +303,29 @@ func (m historyModel) compare(n endpoint, conn *grpc.ClientConn) {
 // verify restores m's time to a new node. It then also checks the state that only later writes reveal.
 func (m historyModel) verify(t *testing.T, location string, firstEdgeTime int64) {
 	t.Helper()
-	n := startEmptyNode(t, func(c *node.Config) { c.Shards = 3 })
-	n.want("restore "+location+" --to-time "+cli.FormatTime(m.time), "time +"+cli.FormatTime(m.time))
-	conn := dialNode(t, n.addr)
-	if schema := n.want("schema get", ""); strings.Contains(schema, "board") != m.changed {
-		n.t.Fatalf("got the wrong schema:\n%s", schema)
+	n := clitest.StartEmptyNode(t, func(c *node.Config) { c.Shards = 3 })
+	n.Want("restore "+location+" --to-time "+cli.FormatTime(m.time), "time +"+cli.FormatTime(m.time))
+	conn := clitest.DialNode(t, n.Addr)
+	if schema := n.Want("schema get", ""); strings.Contains(schema, "board") != m.changed {
+		n.T.Fatalf("got the wrong schema:\n%s", schema)
 	}
 	m.compare(n, conn)
-	n.want(fmt.Sprintf("counter incr --key claps %d %s", 101-m.claps, historyQuota), "error:.*quota")
-	n.want(fmt.Sprintf("counter incr --key claps %d %s", 100-m.claps, historyQuota), `\b100\b`)
-	n.want(fmt.Sprintf("import counters %s --add legacy%d", m.legacyFile, m.claps), "created 0 . existing 1")
-	n.want(fmt.Sprintf("import counters %s --add legacy%d", m.legacyFile, m.claps+10), "created 1")
-	n.want("counter get --key legacy --linearizable", fmt.Sprintf(`\b%d\b`, m.claps+10))
+	n.Want(fmt.Sprintf("counter incr --key claps %d %s", 101-m.claps, historyQuota), "error:.*quota")
+	n.Want(fmt.Sprintf("counter incr --key claps %d %s", 100-m.claps, historyQuota), `\b100\b`)
+	n.Want(fmt.Sprintf("import counters %s --add legacy%d", m.legacyFile, m.claps), "created 0 . existing 1")
+	n.Want(fmt.Sprintf("import counters %s --add legacy%d", m.legacyFile, m.claps+10), "created 1")
+	n.Want("counter get --key legacy --linearizable", fmt.Sprintf(`\b%d\b`, m.claps+10))
 	for vertex := range m.hidden {
-		n.want("vertex status "+vertex, "hidden")
-		n.want("vertex unhide --wait "+vertex, "")
+		n.Want("vertex status "+vertex, "hidden")
+		n.Want("vertex unhide --wait "+vertex, "")
 	}
 	for e := range m.unfollowed {
-		n.want(fmt.Sprintf("edge add %s follow %s --time %d", e.src, e.dst, firstEdgeTime), "")
+		n.Want(fmt.Sprintf("edge add %s follow %s --time %d", e.src, e.dst, firstEdgeTime), "")
 	}
-	if got := exportedHistory(n.t, conn); !maps.Equal(got, m.edges) {
-		n.t.Fatalf("after unhiding and late adds, the edges are\n%v, want\n%v", got, m.edges)
+	if got := exportedHistory(n.T, conn); !maps.Equal(got, m.edges) {
+		n.T.Fatalf("after unhiding and late adds, the edges are\n%v, want\n%v", got, m.edges)
 	}
-	n.want("check", "clean")
+	n.Want("check", "clean")
 }
 
 func TestRestoreToTimeMatchesModel(t *testing.T) {
@@ -335,17 +337,18 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	t.Logf("LIANA_SEED=%d", seed)
 	broker := sinktest.StartFake(t)
 	config := testenv.WriteFile(t, "config.yaml", broker.Config())
-	nodes := startThreeNodes(t, "--config", config, "--schema", testenv.WriteFile(t, "schema.yaml", historySchema))
+	nodes := clitest.StartThreeNodes(t, "--config", config,
+		"--schema", testenv.WriteFile(t, "schema.yaml", historySchema))
 	first, second, third := nodes[0], nodes[1], nodes[2]
-	addrs, conn := strings.Join([]string{second.Addr, third.Addr, first.Addr}, ","), first.dial()
+	addrs, conn := strings.Join([]string{second.Addr, third.Addr, first.Addr}, ","), first.Dial()
 	location := filepath.Join(t.TempDir(), "backups")
 	firstEdgeTime := time.Now().Add(4 * time.Minute).UnixMicro() // It follows the tombstones of the vertex jobs.
 	w := historyWriter{
 		historyModel: historyModel{
 			edges: map[historyEdge]string{}, counters: map[string]int{}, hidden: map[string]bool{},
-			unfollowed: map[historyEdge]bool{}, legacyFile: writeTempFile(t, "key,value\nlegacy,10\n"),
+			unfollowed: map[historyEdge]bool{}, legacyFile: clitest.WriteTempFile(t, "key,value\nlegacy,10\n"),
 		},
-		rng: rand.New(rand.NewPCG(seed, 0)), run: first.retry, clock: firstEdgeTime,
+		rng: rand.New(rand.NewPCG(seed, 0)), run: first.Retry, clock: firstEdgeTime,
 	}
 	var states []historyModel
 	checkpoint := func() {
@@ -355,7 +358,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 
 	w.write(80)
 	w.job("hide", "user:1")
-	first.retry("backup create " + location)
+	first.Retry("backup create " + location)
 	w.write(30) // The archiver starts late.
 	kill := startArchiver(t, addrs, location)
 	w.job("hide", "note:2")
@@ -365,7 +368,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	awaitArchived(t, location, w.time)
 	kill()
 	w.write(30)
-	first.retry("cluster split 1") // The archiver must find the new shard's first changes in its parent's log.
+	first.Retry("cluster split 1") // The archiver must find the new shard's first changes in its parent's log.
 	w.changeSchema(t)
 	w.job("unhide", "user:1")
 	w.job("hide", "user:3")
@@ -376,14 +379,14 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	awaitArchived(t, location, w.time)
 	killSecond := startArchiver(t, first.Addr, location)
 	w.job("delete", "note:4")
-	first.retry("backup create " + location)
+	first.Retry("backup create " + location)
 	killSecond()
 	second.Kill()
 	w.write(40)
-	first.retry("edge clear user:5 like --wait --until " + fmt.Sprint(w.clock+1))
+	first.Retry("edge clear user:5 like --wait --until " + fmt.Sprint(w.clock+1))
 	maps.DeleteFunc(w.edges, func(e historyEdge, _ string) bool { return e.src == "user:5" && e.edgeType == "like" })
 	checkpoint()
-	first.retry("edge add user:200 seen note:200") // No restore may include this edge.
+	first.Retry("edge add user:200 seen note:200") // No restore may include this edge.
 	awaitArchived(t, location, commitTime(t, conn))
 	broker.Replay(t, func(c *sinktest.Copy) error {
 		if _, ok := c.Edges[sinktest.EdgeKey{Src: "user:200", Type: "seen", Dst: "note:200"}]; !ok {
@@ -395,8 +398,8 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	for _, state := range states {
 		state.verify(t, location, firstEdgeTime)
 	}
-	first.want("-o json backup prune --keep 1 "+location, `"segments": ?[1-9]`)
-	first.want("restore "+location+" --to-time "+cli.FormatTime(states[1].time), "error:.*not in a recoverable")
+	first.Want("-o json backup prune --keep 1 "+location, `"segments": ?[1-9]`)
+	first.Want("restore "+location+" --to-time "+cli.FormatTime(states[1].time), "error:.*not in a recoverable")
 	states[2].verify(t, location, firstEdgeTime)
 }
 
@@ -410,21 +413,21 @@ func TestArchiveResumesAtNextBackupAfterGap(t *testing.T) {
 }
 
 func testArchiveGap(t *testing.T, location string) {
-	n := startSchemaNode(t, func(*node.Config) {})
-	conn, addr := dialNode(t, n.Info().GRPCAddr), n.Info().GRPCAddr
+	n := clitest.StartNodeWith(t, func(*node.Config) {})
+	conn, addr := clitest.DialNode(t, n.Info().GRPCAddr), n.Info().GRPCAddr
 	archive := func() (at int64, log string) {
 		at = commitTime(t, conn)
-		r := liana("--addr", addr, "backup", "run", location, "--once")
-		r.expect(t, 0)
-		return at, r.stderr
+		r := clitest.Run("--addr", addr, "backup", "run", location, "--once")
+		r.Expect(t, 0)
+		return at, r.Stderr
 	}
 	toTime := func(at int64) string { return fmt.Sprint(location, " --to-time ", at) }
 	wantRefusal := func(at int64) {
 		t.Helper()
-		n.want("restore "+toTime(at), "error:.*not in a recoverable range, so nothing was changed")
+		n.Want("restore "+toTime(at), "error:.*not in a recoverable range, so nothing was changed")
 	}
 	metric := func() int64 {
-		value, err := strconv.ParseFloat(n.metric("liana_backup_archive_timestamp_seconds"), 64)
+		value, err := strconv.ParseFloat(n.Metric("liana_backup_archive_timestamp_seconds"), 64)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -434,19 +437,20 @@ func testArchiveGap(t *testing.T, location string) {
 		t.Errorf("the archive's time is %d before the first run, want 0", got)
 	}
 	beforeBackup, _ := archive()
-	n.want("edge add user:1 follow user:2", "")
-	n.want("edge add user:1 follow user:3", "")
+	n.Want("edge add user:1 follow user:2", "")
+	n.Want("edge add user:1 follow user:3", "")
 	beforeGap, _ := archive()
-	poll.Until(t, "the metric has advanced", func() bool { return metric() >= beforeGap/1e6 })
+	clitest.Poll.Until(t, "the metric has advanced", func() bool { return metric() >= beforeGap/1e6 })
 
-	liana(importArgs(addr, writeTempFile(t, "1,1\n2,1\n"), "--mode", "bulk", "--yes")...).expect(t, 0)
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "1,1\n2,1\n"), "--mode", "bulk", "--yes")...).
+		Expect(t, 0)
 	inGap, log := archive()
 	if !strings.Contains(log, "creating a backup, because the archive has a gap") {
 		t.Errorf("after a gap, the service logged %q", log)
 	}
-	n.want("edge add user:3 like note:1", "")
+	n.Want("edge add user:3 like note:1", "")
 	afterGap, _ := archive()
-	poll.Until(t, "the metric has advanced", func() bool { return metric() >= afterGap/1e6 })
+	clitest.Poll.Until(t, "the metric has advanced", func() bool { return metric() >= afterGap/1e6 })
 
 	infos := listBackups(t, location)
 	if len(infos) != 2 || infos[0].RecoverableTo.UnixMicro() >= inGap || infos[1].RecoverableFrom.UnixMicro() <= inGap {
@@ -456,28 +460,28 @@ func testArchiveGap(t *testing.T, location string) {
 	wantRefusal(inGap)
 	wantRefusal(infos[1].RecoverableTo.UnixMicro() + 1)
 	const likes = "edge count note:1 like --in --linearizable"
-	restored := restoreNewNode(t, toTime(beforeGap))
-	restored.want("edge count user:1 follow --linearizable", `(?m)\b2$`)
-	restored.want(likes, `(?m)\b0$`)
+	restored := clitest.RestoreNewNode(t, toTime(beforeGap))
+	restored.Want("edge count user:1 follow --linearizable", `(?m)\b2$`)
+	restored.Want(likes, `(?m)\b0$`)
 
 	// The restored cluster continues in the location, and the history before it remains.
-	conn, addr = dialNode(t, restored.addr), restored.addr
+	conn, addr = clitest.DialNode(t, restored.Addr), restored.Addr
 	archive()
-	restored.want("edge add user:9 like note:1", "")
+	restored.Want("edge add user:9 like note:1", "")
 	afterRestore, _ := archive()
-	n.want("backup prune --keep 1 "+location, `removed\s+1`)
+	n.Want("backup prune --keep 1 "+location, `removed\s+1`)
 	wantRefusal(beforeGap)
-	restoreNewNode(t, toTime(afterGap)).want(likes, `(?m)\b3$`)
-	restoreNewNode(t, toTime(afterRestore)).want(likes, `(?m)\b1$`)
-	n.want("backup verify --quick "+location, "recoverable")
+	clitest.RestoreNewNode(t, toTime(afterGap)).Want(likes, `(?m)\b3$`)
+	clitest.RestoreNewNode(t, toTime(afterRestore)).Want(likes, `(?m)\b1$`)
+	n.Want("backup verify --quick "+location, "recoverable")
 }
 
 // A round that exceeds the size of a segment is stored in several. A corrupt one is never restored.
 func TestLargeRoundAndCorruptSegment(t *testing.T) {
 	testenv.Integration(t)
-	n := startSchemaNode(t, func(*node.Config) {})
-	conn, location := dialNode(t, n.Info().GRPCAddr), t.TempDir()
-	n.want("backup create "+location, "")
+	n := clitest.StartNodeWith(t, func(*node.Config) {})
+	conn, location := clitest.DialNode(t, n.Info().GRPCAddr), t.TempDir()
+	n.Want("backup create "+location, "")
 	const edges = 20_000
 	for range 2 { // The second pass replaces every edge.
 		var rows strings.Builder
@@ -485,14 +489,14 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 			fmt.Fprintf(&rows, `{"src":"user:%d","type":"like","dst":"note:%d","properties":{"p":"%0120d"}}`+"\n",
 				i, i%2, rand.Uint64())
 		}
-		n.want("import edges --mode online --duplicates last "+testenv.WriteFile(t, "likes.jsonl", rows.String()), "")
+		n.Want("import edges --mode online --duplicates last "+testenv.WriteFile(t, "likes.jsonl", rows.String()), "")
 	}
 	at, want := commitTime(t, conn), exportedHistory(t, conn)
 	ctx, stop := context.WithCancel(t.Context())
 	exited := make(chan int)
 	go func() {
 		args := []string{"--addr", n.Info().GRPCAddr, "backup", "run", location}
-		exited <- Run(ctx, args, Config{Stdout: io.Discard, Stderr: t.Output()})
+		exited <- commands.Run(ctx, args, commands.Config{Stdout: io.Discard, Stderr: t.Output()})
 	}()
 	awaitArchived(t, location, at)
 	stop()
@@ -500,8 +504,8 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 		t.Error("the archiver failed when it was stopped")
 	}
 	args := fmt.Sprint(location, " --to-time ", at)
-	restored := restoreNewNode(t, args)
-	if got := exportedHistory(t, dialNode(t, restored.addr)); len(got) != edges || !maps.Equal(got, want) {
+	restored := clitest.RestoreNewNode(t, args)
+	if got := exportedHistory(t, clitest.DialNode(t, restored.Addr)); len(got) != edges || !maps.Equal(got, want) {
 		t.Errorf("the %d restored edges differ from the %d original ones", len(got), len(want))
 	}
 
@@ -512,25 +516,25 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 	if err := os.Truncate(parts[0], 100); err != nil {
 		t.Fatal(err)
 	}
-	startEmptyNode(t, func(*node.Config) {}).want("restore "+args, "error:(?s).*checksum mismatch")
-	n.want("backup verify --quick "+location, "error:.*is intact, but the changes after it.*checksum mismatch")
+	clitest.StartEmptyNode(t, func(*node.Config) {}).Want("restore "+args, "error:(?s).*checksum mismatch")
+	n.Want("backup verify --quick "+location, "error:.*is intact, but the changes after it.*checksum mismatch")
 }
 
 // An incomplete copy of a location must not pass for an archive that ends early.
 func TestVerifyReportsMissingSegment(t *testing.T) {
 	t.Parallel()
-	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
-	n.want("backup create "+location, "")
+	n, location := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir()
+	n.Want("backup create "+location, "")
 	for i := range 3 {
-		n.want(fmt.Sprintf("edge add user:%d like note:1", i), "")
-		n.want("backup run --once "+location, "")
+		n.Want(fmt.Sprintf("edge add user:%d like note:1", i), "")
+		n.Want("backup run --once "+location, "")
 	}
-	n.want("backup verify --quick "+location, "clean")
+	n.Want("backup verify --quick "+location, "clean")
 	segments, _ := filepath.Glob(filepath.Join(location, "changes", "*", "*"))
 	if err := os.Remove(segments[1]); err != nil {
 		t.Fatal(err)
 	}
-	n.want("backup verify --quick "+location, "error:.*is intact, but.*is missing")
-	n.want("backup create "+location, "")
-	n.want("backup verify --quick "+location, "clean")
+	n.Want("backup verify --quick "+location, "error:.*is intact, but.*is missing")
+	n.Want("backup create "+location, "")
+	n.Want("backup verify --quick "+location, "clean")
 }

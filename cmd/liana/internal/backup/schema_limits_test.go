@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"crypto/rand"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -28,7 +29,7 @@ edges:
 
 func TestTightenedLimitsDoNotTrapData(t *testing.T) {
 	t.Parallel()
-	original := startSchemaNode(t, func(c *node.Config) { c.Schema = writeTempFile(t, looseLimits) })
+	original := clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = clitest.WriteTempFile(t, looseLimits) })
 	backup := t.TempDir()
 	for _, command := range []string{
 		"counter set note:1 score 50",
@@ -39,15 +40,15 @@ func TestTightenedLimitsDoNotTrapData(t *testing.T) {
 		"edge add user:1 react note:1 --label a --label b --label c --label d",
 		"edge add user:1 rate note:1 --label old",
 		"edge add user:1 view note:1 --time 2020",
-		"schema put " + writeTempFile(t, tightLimits),
+		"schema put " + clitest.WriteTempFile(t, tightLimits),
 		"backup create " + backup,
 	} {
-		original.want(command, "")
+		original.Want(command, "")
 	}
 
-	for _, n := range []endpoint{original.endpoint, restoreNewNode(t, backup)} {
-		n.want("vertex hide user:1 --wait", "")
-		n.want("vertex unhide user:1 --wait", "")
+	for _, n := range []clitest.Endpoint{original.Endpoint, clitest.RestoreNewNode(t, backup)} {
+		n.Want("vertex hide user:1 --wait", "")
+		n.Want("vertex unhide user:1 --wait", "")
 		for _, step := range [][2]string{
 			{"counter incr note:1 score 1", `\b50\b`},
 			{"counter incr note:1 score -- -1", `\b49\b`},
@@ -83,43 +84,44 @@ func TestTightenedLimitsDoNotTrapData(t *testing.T) {
 
 			{"edge delete user:1 view note:1", "yes"},
 		} {
-			n.want(step[0], step[1])
+			n.Want(step[0], step[1])
 		}
 	}
 }
 
 func TestDisallowedLabelDoesNotBlockRecoveryOfOtherEdges(t *testing.T) {
 	t.Parallel()
-	n := startSchemaNode(t, func(c *node.Config) { c.Schema = writeTempFile(t, looseLimits) })
-	n.want("edge add user:1 rate note:1 --label old", "yes")
-	n.want("edge add user:1 rate note:2 --label new", "yes")
-	n.want("schema put "+writeTempFile(t, tightLimits), "")
+	n := clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = clitest.WriteTempFile(t, looseLimits) })
+	n.Want("edge add user:1 rate note:1 --label old", "yes")
+	n.Want("edge add user:1 rate note:2 --label new", "yes")
+	n.Want("schema put "+clitest.WriteTempFile(t, tightLimits), "")
 	location := t.TempDir()
-	n.want("backup create "+location, "")
+	n.Want("backup create "+location, "")
 	startArchiver(t, n.Info().GRPCAddr, location)
-	n.want("vertex delete user:1 --yes --wait", "")
+	n.Want("vertex delete user:1 --yes --wait", "")
 	undo := "undo vertex " + location + " user:1 --yes"
 
-	n.want(undo, `error:(?s).*unknown label "old"`)
-	n.want("edge count user:1 rate", `^1\n`)
-	n.want("schema put "+writeTempFile(t, looseLimits), "")
-	n.want(undo, "")
-	n.want("edge count user:1 rate", `^2\n`)
+	n.Want(undo, `error:(?s).*unknown label "old"`)
+	n.Want("edge count user:1 rate", `^1\n`)
+	n.Want("schema put "+clitest.WriteTempFile(t, looseLimits), "")
+	n.Want(undo, "")
+	n.Want("edge count user:1 rate", `^2\n`)
 }
 
 func TestRestoreWithSmallestMessageLimit(t *testing.T) {
 	t.Parallel()
 	limit := func(c *node.Config) { c.Limits.MaxMessageBytes = 64 << 10 }
-	n := startSchemaNode(t, limit)
+	n := clitest.StartNodeWith(t, limit)
 	var rows strings.Builder
 	for i := range 500 {
 		fmt.Fprintf(&rows, "1,%d,%s\n", i, strings.Repeat(rand.Text(), 35))
 	}
-	n.runOn("like", "import edges --batch 50 --columns src,dst,prop:p "+writeTempFile(t, rows.String())).expect(t, 0)
+	n.RunOn("like", "import edges --batch 50 --columns src,dst,prop:p "+clitest.WriteTempFile(t, rows.String())).
+		Expect(t, 0)
 	backup := t.TempDir()
-	n.want("backup create "+backup, "")
+	n.Want("backup create "+backup, "")
 
-	restored := startEmptyNode(t, limit)
-	restored.restore(backup)
-	restored.want("edge count user:1 like", `^500\n`)
+	restored := clitest.StartEmptyNode(t, limit)
+	restored.Restore(backup)
+	restored.Want("edge count user:1 like", `^500\n`)
 }

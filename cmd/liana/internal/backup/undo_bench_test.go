@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -29,7 +30,7 @@ func BenchmarkUndo(b *testing.B) {
 		b.Fatal("LIANA_LIKES: want a number of at least 100000")
 	}
 
-	s, location, next := startLianad(b), b.TempDir(), randomLikes(uint64(total))
+	s, location, next := clitest.StartProcess(b), b.TempDir(), randomLikes(uint64(total))
 	bulkLoadLikes(b, s, total-total/4, next)
 
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -39,8 +40,8 @@ func BenchmarkUndo(b *testing.B) {
 			fmt.Fprintf(&follows, "%d,%d,1700000000\n", user, (user+1+rng.IntN(users-1))%users)
 		}
 	}
-	s.run("import edges --edge-type follow --from user --to user --columns src,dst,time_s " +
-		writeTempFile(b, follows.String()))
+	s.Run("import edges --edge-type follow --from user --to user --columns src,dst,time_s " +
+		clitest.WriteTempFile(b, follows.String()))
 
 	archiveOnce(b, s.Addr, location)
 	stopService := startArchiveOnly(b, s.Addr, location)
@@ -65,8 +66,8 @@ func BenchmarkUndo(b *testing.B) {
 }
 
 // measureUndo deletes n consecutive users. It returns how long the command takes that recovers them.
-func measureUndo(b *testing.B, s *lianadProcess, location string, first, n int) (seconds float64, edges uint64) {
-	client := lianav1.NewGraphClient(s.dial())
+func measureUndo(b *testing.B, s *clitest.Process, location string, first, n int) (seconds float64, edges uint64) {
+	client := lianav1.NewGraphClient(s.Dial())
 	after := time.Now().UnixMicro()
 
 	var calls errgroup.Group
@@ -74,7 +75,7 @@ func measureUndo(b *testing.B, s *lianadProcess, location string, first, n int) 
 	for id := first; id < first+n; id++ {
 		req := &lianav1.DeleteVertexRequest{Vertex: &lianav1.Vertex{Type: "user", Id: strconv.Itoa(id)}}
 		calls.Go(func() error {
-			return slowPoll.Retry(func() error {
+			return clitest.SlowPoll.Retry(func() error {
 				_, err := client.DeleteVertex(b.Context(), req)
 				return err
 			})
@@ -83,7 +84,7 @@ func measureUndo(b *testing.B, s *lianadProcess, location string, first, n int) 
 	if err := calls.Wait(); err != nil {
 		b.Fatal(err)
 	}
-	slowPoll.Until(b, "the jobs have finished", func() bool {
+	clitest.SlowPoll.Until(b, "the jobs have finished", func() bool {
 		jobs, err := client.ListJobs(b.Context(), new(lianav1.ListJobsRequest))
 		return err == nil && len(jobs.Vertices) == 0
 	})

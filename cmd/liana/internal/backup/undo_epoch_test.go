@@ -1,9 +1,10 @@
-package commands
+package backup_test
 
 import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/server/node"
@@ -13,8 +14,8 @@ import (
 func TestUndoIgnoresOtherEpochs(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
-	n.want("backup create "+location, "")
+	n, location := clitest.StartNodeWith(t, func(*node.Config) {}), t.TempDir()
+	n.Want("backup create "+location, "")
 
 	repo, err := backup.OpenDir(location, backup.Create)
 	if err != nil {
@@ -48,5 +49,5 @@ func TestUndoIgnoresOtherEpochs(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	n.want("undo vertex "+other+" note:7 --yes", "error:.*no backup of epoch 0")
+	n.Want("undo vertex "+other+" note:7 --yes", "error:.*no backup of epoch 0")
 }

@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -36,7 +37,7 @@ func TestUndoGuide(t *testing.T) {
 	if len(lines) < 15 {
 		t.Fatalf("the guide has only %d commands", len(lines))
 	}
-	s, dir := startLianad(t), t.TempDir()
+	s, dir := clitest.StartProcess(t), t.TempDir()
 	s.WaitReady(t)
 	if err := os.Symlink(filepath.Dir(s.Cmd.Path), filepath.Join(dir, "bin")); err != nil {
 		t.Fatal(err)

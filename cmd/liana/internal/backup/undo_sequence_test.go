@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"fmt"
@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
@@ -22,45 +23,45 @@ import (
 
 // An undoSite is a node in this process with a backup location, but without a running backup service.
 type undoSite struct {
-	*schemaNode
+	*clitest.Node
 	location string
 	key      string // the flag that selects the operator's API key, if there is one
 }
 
 // startUndoSite uses the default schema if schema is empty.
 func startUndoSite(t *testing.T, schema string) *undoSite {
-	n := startSchemaNode(t, func(c *node.Config) {
+	n := clitest.StartNodeWith(t, func(c *node.Config) {
 		c.Shards = 4
 		if schema != "" {
-			c.Schema = writeTempFile(t, schema)
+			c.Schema = clitest.WriteTempFile(t, schema)
 		}
 	})
-	return &undoSite{schemaNode: n, location: t.TempDir()}
+	return &undoSite{Node: n, location: t.TempDir()}
 }
 
 // addKeys turns on authentication, and returns the flags for the keys "script" and "privacy".
 func (s *undoSite) addKeys() map[string]string {
-	_, s.key = s.createKey("ops --role admin")
+	_, s.key = s.CreateKey("ops --role admin")
 	flags := map[string]string{}
 	for _, name := range []string{"script", "privacy"} {
-		_, flags[name] = s.createKey(name + " --role admin" + s.key)
+		_, flags[name] = s.CreateKey(name + " --role admin" + s.key)
 	}
 	return flags
 }
 
 // attempt runs a command, in which LOCATION stands for the backup location.
-func (s *undoSite) attempt(format string, args ...any) result {
+func (s *undoSite) attempt(format string, args ...any) clitest.Result {
 	line := strings.ReplaceAll(fmt.Sprintf(format, args...), "LOCATION", s.location)
-	return liana(strings.Fields("--addr " + s.Info().GRPCAddr + s.key + " " + line)...)
+	return clitest.Run(strings.Fields("--addr " + s.Info().GRPCAddr + s.key + " " + line)...)
 }
 
 func (s *undoSite) do(format string, args ...any) string {
-	s.t.Helper()
+	s.T.Helper()
 	r := s.attempt(format, args...)
-	if r.code != 0 {
-		s.t.Fatalf("liana %s: exit code %d: %s", fmt.Sprintf(format, args...), r.code, r.stderr)
+	if r.Code != 0 {
+		s.T.Fatalf("liana %s: exit code %d: %s", fmt.Sprintf(format, args...), r.Code, r.Stderr)
 	}
-	return r.stdout
+	return r.Stdout
 }
 
 // pause returns a time that separates the operations before it from those after it on every clock.
@@ -72,21 +73,21 @@ func (s *undoSite) pause() int64 {
 
 // data returns the property n of each edge, and the value of each counter.
 func (s *undoSite) data() map[string]string {
-	s.t.Helper()
+	s.T.Helper()
 	data := map[string]string{}
 	name := func(v *lianav1.Vertex) string { return v.GetType() + ":" + v.GetId() }
 
 	for line := range strings.Lines(s.do("export edges --file-format jsonl")) {
 		e := new(lianav1.Edge)
 		if err := protojson.Unmarshal([]byte(line), e); err != nil {
-			s.t.Fatal(err)
+			s.T.Fatal(err)
 		}
 		data[edgeName(name(e.Src), e.Type, name(e.Dst))] = e.Properties["n"]
 	}
 	for line := range strings.Lines(s.do("export counters --file-format jsonl")) {
 		c := new(lianav1.ExportedCounter)
 		if err := protojson.Unmarshal([]byte(line), c); err != nil {
-			s.t.Fatal(err)
+			s.T.Fatal(err)
 		}
 		data[name(c.Vertex)+" "+c.Metric] = fmt.Sprint(c.Value)
 	}
@@ -99,7 +100,7 @@ func edgeName(src, edgeType, dst string) string {
 }
 
 func (s *undoSite) wantData(want map[string]string) {
-	s.t.Helper()
+	s.T.Helper()
 	got := s.data()
 	all := maps.Clone(got)
 	maps.Copy(all, want)
@@ -108,11 +109,11 @@ func (s *undoSite) wantData(want map[string]string) {
 		gotValue, exists := got[name]
 		wantValue, wanted := want[name]
 		if exists != wanted || gotValue != wantValue {
-			s.t.Errorf("%s: got %q (%t), want %q (%t)", name, gotValue, exists, wantValue, wanted)
+			s.T.Errorf("%s: got %q (%t), want %q (%t)", name, gotValue, exists, wantValue, wanted)
 		}
 	}
-	if s.t.Failed() {
-		s.t.FailNow()
+	if s.T.Failed() {
+		s.T.FailNow()
 	}
 }
 
@@ -162,12 +163,13 @@ func TestUndoSelectsByListPeriodAndKey(t *testing.T) {
 	s.do("vertex delete user:u0 --wait%s", keys["privacy"]) // The script has left nothing to erase.
 	s.do("vertex delete user:u5%s", keys["script"])         // The undo waits for this job.
 
-	s.attempt("undo vertex LOCATION --after %d --yes", after).expect(t, exitFailed, "several API keys", "privacy (")
+	s.attempt("undo vertex LOCATION --after %d --yes", after).
+		Expect(t, clitest.ExitFailed, "several API keys", "privacy (")
 	s.attempt("undo vertex LOCATION --after %d --yes --by-key script --by-key scrip", after).
-		expect(t, exitFailed, `"scrip" started none`)
+		Expect(t, clitest.ExitFailed, `"scrip" started none`)
 
 	s.attempt("undo vertex LOCATION --after %d --by-key script --yes", after).
-		expect(t, 0, "the deletion of user:u0 at")
+		Expect(t, 0, "the deletion of user:u0 at")
 	maps.DeleteFunc(want, func(name, _ string) bool {
 		return strings.Contains(name, "u0") || strings.Contains(name, "u2")
 	})
@@ -175,7 +177,7 @@ func TestUndoSelectsByListPeriodAndKey(t *testing.T) {
 
 	s.do("vertex delete user:u5 --wait")
 	s.do("vertex delete user:u6 --wait")
-	s.do("undo vertex LOCATION --yes --vertices-file %s", writeTempFile(t, "user:u5\r\n\nuser:u6"))
+	s.do("undo vertex LOCATION --yes --vertices-file %s", clitest.WriteTempFile(t, "user:u5\r\n\nuser:u6"))
 	s.wantData(want)
 }
 
@@ -197,10 +199,10 @@ func TestUndoKnowsErasuresAfterTheArchive(t *testing.T) {
 // restart starts the node again with another rate of jobs.
 func (s *undoSite) restart(jobEdgesPerSecond int) {
 	if err := s.Close(); err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	s.schemaNode = startSchemaNode(s.t, func(c *node.Config) {
-		*c = s.cfg
+	s.Node = clitest.StartNodeWith(s.T, func(c *node.Config) {
+		*c = s.Config
 		c.Storage.JobEdgesPerSecond = jobEdgesPerSecond
 	})
 }
@@ -244,10 +246,11 @@ func TestUndoKnowsRequestsDuringJobs(t *testing.T) {
 
 	s.restart(node.DefaultConfig().Storage.JobEdgesPerSecond)
 	s.attempt("undo vertex LOCATION user:u0 --after %d --by-key privacy --yes", after).
-		expect(t, exitFailed, "found no deletion")
-	s.attempt("undo vertex LOCATION user:u2 --yes").expect(t, exitFailed, "another at", "by privacy", "--by-key")
+		Expect(t, clitest.ExitFailed, "found no deletion")
+	s.attempt("undo vertex LOCATION user:u2 --yes").
+		Expect(t, clitest.ExitFailed, "another at", "by privacy", "--by-key")
 	s.attempt("undo vertex LOCATION --after %d --by-key script --yes", after).
-		expect(t, 0, "the deletion of user:u0 at", "the deletion of user:u2 at")
+		Expect(t, 0, "the deletion of user:u0 at", "the deletion of user:u2 at")
 	s.do("undo clear LOCATION follow --after %d --by-key script --yes", after)
 
 	want["user:u3 visits"] = "105"
@@ -265,10 +268,10 @@ func TestUndoOfDropKnowsErasureOfUnknownID(t *testing.T) {
 	}
 	s.do("backup create LOCATION")
 	const withoutUsers = "vertices: [{name: note}]\nedges: [{name: cites, from: note, to: note}]"
-	s.do("schema put --yes %s", writeTempFile(t, withoutUsers))
-	s.do("schema put --yes %s", writeTempFile(t, stringFollowSchema))
+	s.do("schema put --yes %s", clitest.WriteTempFile(t, withoutUsers))
+	s.do("schema put --yes %s", clitest.WriteTempFile(t, stringFollowSchema))
 
-	client := lianav1.NewGraphClient(dialNode(t, s.Info().GRPCAddr))
+	client := lianav1.NewGraphClient(clitest.DialNode(t, s.Info().GRPCAddr))
 	erase := &lianav1.DeleteVertexRequest{Vertex: &lianav1.Vertex{Type: "user", Id: "a"}}
 	if _, err := client.DeleteVertex(t.Context(), erase); err != nil {
 		t.Fatal(err)
@@ -307,15 +310,16 @@ func TestUndoTriesOlderBackup(t *testing.T) {
 
 	want := s.data()
 	s.do("vertex delete note:7 --wait")
-	s.do("schema put --yes %s", writeTempFile(t, regexp.MustCompile(".*friend.*").ReplaceAllString(undoSchema, "")))
+	s.do("schema put --yes %s",
+		clitest.WriteTempFile(t, regexp.MustCompile(".*friend.*").ReplaceAllString(undoSchema, "")))
 
 	truncate(newer...)
-	s.attempt("undo vertex LOCATION note:7 --yes").expect(t, 0, "trying the other backups")
-	s.attempt("undo drop LOCATION friend --yes").expect(t, 0, "trying the other backups")
+	s.attempt("undo vertex LOCATION note:7 --yes").Expect(t, 0, "trying the other backups")
+	s.attempt("undo drop LOCATION friend --yes").Expect(t, 0, "trying the other backups")
 	s.wantData(want)
 
 	truncate(older...)
-	s.attempt("undo vertex LOCATION note:7 --yes").expect(t, exitFailed, "no intact backup")
+	s.attempt("undo vertex LOCATION note:7 --yes").Expect(t, clitest.ExitFailed, "no intact backup")
 }
 
 func TestUndoReportsErasureBetweenDecisionAndWrite(t *testing.T) {
@@ -330,7 +334,7 @@ func TestUndoReportsErasureBetweenDecisionAndWrite(t *testing.T) {
 		s.do("vertex delete note:%s --wait", note)
 		target := &undo.Target{Vertices: []*lianav1.Vertex{{Type: "note", Id: note}}}
 		out, err := undoWithRace(t, s.Info().GRPCAddr, s.location, target, func() {
-			s.attempt("vertex delete %s --wait", erased).expect(t, 0)
+			s.attempt("vertex delete %s --wait", erased).Expect(t, 0)
 		})
 
 		advice := regexp.MustCompile("remove it with `liana (.*)`").FindStringSubmatch(out)
@@ -401,11 +405,11 @@ func TestUndoOfRepeatedDeletions(t *testing.T) {
 	s.do("vertex delete note:7 --wait")
 	s.do("undo vertex LOCATION note:7 --yes")
 	s.wantData(want)
-	s.want("counter get note:7 views", "2100-01-01")
+	s.Want("counter get note:7 views", "2100-01-01")
 
 	t.Log("a further deletion removes the receipts of that undo")
 	s.do("vertex delete note:7 --wait")
-	s.attempt("undo vertex LOCATION note:7 --yes --through %d", first).expect(t, exitFailed, "other jobs")
+	s.attempt("undo vertex LOCATION note:7 --yes --through %d", first).Expect(t, clitest.ExitFailed, "other jobs")
 	s.do("undo vertex LOCATION note:7 --yes")
 	s.do("undo vertex LOCATION note:7 --yes --through %d", first)
 	s.wantData(want)
@@ -415,8 +419,8 @@ func TestUndoOfRepeatedDeletions(t *testing.T) {
 	s.do("counter incr note:7 views 5")
 	s.do("vertex delete note:7 --wait")
 	refusal := s.attempt("undo vertex LOCATION note:7 --yes")
-	advice := regexp.MustCompile(`add (--after \S+) to undo both, or (--after \S+)`).FindStringSubmatch(refusal.stderr)
-	if refusal.code != exitFailed || advice == nil {
+	advice := regexp.MustCompile(`add (--after \S+) to undo both, or (--after \S+)`).FindStringSubmatch(refusal.Stderr)
+	if refusal.Code != clitest.ExitFailed || advice == nil {
 		t.Fatalf("got %+v, want a refusal with advice", refusal)
 	}
 	s.do("undo vertex LOCATION note:7 --yes %s", advice[2])
@@ -426,7 +430,7 @@ func TestUndoOfRepeatedDeletions(t *testing.T) {
 	s.wantData(want)
 
 	s.do("vertex delete note:8 --wait")
-	s.attempt("undo vertex LOCATION note:8 --yes").expect(t, exitFailed, "deleted no edge or counter")
+	s.attempt("undo vertex LOCATION note:8 --yes").Expect(t, clitest.ExitFailed, "deleted no edge or counter")
 }
 
 func TestUndoOfCounterValues(t *testing.T) {
@@ -492,7 +496,8 @@ func TestUndoOfRepeatedDropsRecoversOnce(t *testing.T) {
 	s.do("edge add user:a like note:7")
 	want := s.data()
 	s.do("backup create LOCATION")
-	drop := "schema put --yes " + writeTempFile(t, strings.Replace(undoSchema, ", metrics: [{name: views}]", "", 1))
+	drop := "schema put --yes " + clitest.WriteTempFile(t, strings.Replace(undoSchema, ", metrics: [{name: views}]", "",
+		1))
 
 	s.do("%s", drop)
 	first := s.pause()
@@ -504,7 +509,7 @@ func TestUndoOfRepeatedDropsRecoversOnce(t *testing.T) {
 
 	s.do("%s", drop)
 	s.do("undo drop LOCATION note.views --yes")
-	s.attempt("undo drop LOCATION note.views --yes --through %d", first).expect(t, exitFailed, "dropped again")
+	s.attempt("undo drop LOCATION note.views --yes --through %d", first).Expect(t, clitest.ExitFailed, "dropped again")
 	s.wantData(want)
 }
 
@@ -536,7 +541,7 @@ func TestUndoReadsOnlyNeededBlocks(t *testing.T) {
 			Properties: map[string]string{"n": fmt.Sprintf("%0900d", user)},
 		})
 	}
-	conn := dialNode(t, s.Info().GRPCAddr)
+	conn := clitest.DialNode(t, s.Info().GRPCAddr)
 	if resp, err := lianav1.NewGraphClient(conn).MutateEdges(t.Context(), req); err != nil || len(resp.Errors) > 0 {
 		t.Fatal(err, resp.GetErrors())
 	}
@@ -552,7 +557,7 @@ func TestUndoReadsOnlyNeededBlocks(t *testing.T) {
 		if err := os.Rename(block, block+".away"); err != nil {
 			t.Fatal(err)
 		}
-		if s.attempt("undo vertex LOCATION note:7 --dry-run").code == 0 {
+		if s.attempt("undo vertex LOCATION note:7 --dry-run").Code == 0 {
 			continue
 		}
 
@@ -605,7 +610,7 @@ func (w *undoWorld) user() string { return fmt.Sprint("user:u", w.rng.IntN(6)) }
 func (w *undoWorld) edgeType() string { return []string{"like", "friend", "follow"}[w.rng.IntN(3)] }
 
 func (w *undoWorld) record(command string, op *operation) {
-	w.t.Log(command)
+	w.T.Log(command)
 	w.do("%s", command)
 	w.operations = append(w.operations, op)
 }
@@ -690,11 +695,11 @@ func (w *undoWorld) undo() {
 	command := fmt.Sprintf("undo %s --after %d --through %d --by-key script --yes",
 		jobs[0].selector, jobs[0].after, jobs[len(jobs)-1].through)
 	r := w.attempt("%s", command)
-	w.t.Logf("%s: exit code %d\n%s%s", command, r.code, r.stdout, r.stderr)
+	w.T.Logf("%s: exit code %d\n%s%s", command, r.Code, r.Stdout, r.Stderr)
 
 	before := w.expected()
 	if jobs[0].unreachable {
-		r.expect(w.t, exitFailed, "gap")
+		r.Expect(w.T, clitest.ExitFailed, "gap")
 		w.wantData(before)
 		return
 	}
@@ -703,8 +708,8 @@ func (w *undoWorld) undo() {
 		op.undone = op.undone || op.selector == jobs[0].selector
 	}
 	want := w.expected()
-	if r.code != 0 && (!maps.Equal(before, want) || !strings.Contains(r.stderr, "nothing was recovered, because")) {
-		w.t.Fatal("the undo failed")
+	if r.Code != 0 && (!maps.Equal(before, want) || !strings.Contains(r.Stderr, "nothing was recovered, because")) {
+		w.T.Fatal("the undo failed")
 	}
 	w.wantData(want)
 }
@@ -717,18 +722,18 @@ func (w *undoWorld) damageSegment() (repair func()) {
 	}
 
 	segment := segments[w.rng.IntN(len(segments))]
-	away := filepath.Join(w.t.TempDir(), "segment")
+	away := filepath.Join(w.T.TempDir(), "segment")
 	err := os.Rename(segment, away)
 	if err == nil && w.rng.IntN(2) == 0 {
 		err = os.WriteFile(segment, nil, 0o600)
 	}
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 
 	return func() {
 		if err := os.Rename(away, segment); err != nil {
-			w.t.Error(err)
+			w.T.Error(err)
 		}
 	}
 }
@@ -741,7 +746,7 @@ func (w *undoWorld) leaveGap() {
 	}
 
 	command := "import edges --mode bulk --yes --edge-type loaded --from note --to note --columns src,dst,time_s " +
-		writeTempFile(w.t, "1,2,1700000000\n")
+		clitest.WriteTempFile(w.T, "1,2,1700000000\n")
 	w.record(command, &operation{apply: func(data map[string]string) { data["note:1 loaded note:2"] = "" }})
 }
 
@@ -775,7 +780,7 @@ func TestUndoSequencesMatchModel(t *testing.T) {
 				}
 			}
 			w.wantData(w.expected())
-			w.await("check"+w.key, "clean")
+			w.Await("check"+w.key, "clean")
 		})
 	}
 }

@@ -1,8 +1,7 @@
-package commands
+package backup_test
 
 import (
 	"bytes"
-	"database/sql"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv/mysqltest"
@@ -38,7 +38,7 @@ func startCommand(t *testing.T, args ...string) (stop func()) {
 	t.Helper()
 	var log bytes.Buffer
 	command := exec.Command(os.Args[0], args...)
-	command.Env, command.Stdout, command.Stderr = append(os.Environ(), runAsCommandEnv+"=1"), &log, &log
+	command.Env, command.Stdout, command.Stderr = append(os.Environ(), clitest.RunAsCommandEnv+"=1"), &log, &log
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func (a *likingApp) newLike() *sinktest.Edge {
 	}
 }
 
-// addLikes gives each user one like.
+// clitest.AddLikes gives each user one like.
 func (a *likingApp) addLikes() {
 	var mutations []*lianav1.Mutation
 	for user := range storyUsers {
@@ -123,7 +123,7 @@ func (a *likingApp) recordToggle(user, note int) *lianav1.Mutation {
 
 // send writes to Liana. The mutations must be for different edges, so that they can be repeated.
 func (a *likingApp) send(mutations ...*lianav1.Mutation) error {
-	return slowPoll.Retry(func() error {
+	return clitest.SlowPoll.Retry(func() error {
 		resp, err := a.liana.MutateEdges(a.t.Context(), &lianav1.MutateEdgesRequest{Mutations: mutations})
 		if failed := resp.GetErrors(); len(failed) > 0 {
 			return errors.New(failed[0].GetMessage())
@@ -177,17 +177,17 @@ func (a *likingApp) whileWriting(f func()) {
 }
 
 // awaitModel waits until a node has the edges and counters of the model, and serves the right counts.
-func (a *likingApp) awaitModel(node *lianadProcess) {
+func (a *likingApp) awaitModel(node *clitest.Process) {
 	a.t.Helper()
-	err := slowPoll.Retry(func() error {
+	err := clitest.SlowPoll.Retry(func() error {
 		for note := range storyNotes {
 			name := fmt.Sprint("note:", note)
-			got := strings.Fields(node.retry("edge count " + name + " like --in"))
+			got := strings.Fields(node.Retry("edge count " + name + " like --in"))
 			if want := fmt.Sprint(a.want.Count("like", name)); got[len(got)-1] != want {
 				return fmt.Errorf("%s has the count %s, want %s", name, got, want)
 			}
 		}
-		return exportedData(node.endpoint).Equal(a.want)
+		return exportedData(node.Endpoint).Equal(a.want)
 	})
 	if err != nil {
 		a.t.Fatal(err)
@@ -249,7 +249,7 @@ func deleteUsers(t *testing.T, addrs, keyFile string, first, end int) {
 	for user := first; user < end; user++ {
 		req := &lianav1.DeleteVertexRequest{Vertex: &lianav1.Vertex{Type: "user", Id: fmt.Sprint(user)}}
 		group.Go(func() error {
-			return slowPoll.Retry(func() error {
+			return clitest.SlowPoll.Retry(func() error {
 				_, err := lianav1.NewGraphClient(conn).DeleteVertex(t.Context(), req)
 				return err
 			})
@@ -290,8 +290,8 @@ func (a *likingApp) awaitMySQL() {
 	}
 	slices.Sort(want)
 
-	slowPoll.UntilSuccess(a.t, "MySQL equals the model", func() error {
-		got := selectLines(a.t, a.mysql.DB,
+	clitest.SlowPoll.UntilSuccess(a.t, "MySQL equals the model", func() error {
+		got := clitest.SelectLines(a.t, a.mysql.DB,
 			"SELECT CONCAT('user:', id, ' ', follower_count, ' ', like_count) FROM users UNION ALL "+
 				"SELECT CONCAT('note:', id, ' ', like_count, ' ', view_count) FROM notes")
 		slices.Sort(got)
@@ -308,44 +308,22 @@ func (a *likingApp) awaitMySQL() {
 	})
 }
 
-// selectLines returns the values of a query that has one column.
-func selectLines(t testing.TB, db *sql.DB, query string) (lines []string) {
-	t.Helper()
-	rows, err := db.Query(query)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer rows.Close()
-
-	for rows.Next() {
-		var line string
-		if err := rows.Scan(&line); err != nil {
-			t.Fatal(err)
-		}
-		lines = append(lines, line)
-	}
-	if err := rows.Err(); err != nil {
-		t.Fatal(err)
-	}
-	return lines
-}
-
 // With Liana as its only copy, an application survives an outage of the backup service, the deletion of a popular
 // note, a script that deletes 1,000 users, and the loss of all nodes.
 func TestUndoAMistake(t *testing.T) {
 	app := &likingApp{t: t, mysql: mysqltest.Start(t), rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
-	nodes := startThreeNodes(t)
+	nodes := clitest.StartThreeNodes(t)
 	first := nodes[0]
 	addrs := nodes[0].Addr + "," + nodes[1].Addr + "," + nodes[2].Addr
 	location := t.TempDir()
 
 	keyFiles := map[string]string{}
 	for _, key := range [][2]string{{"operator", "admin"}, {"script", "write"}, {"erasure", "write"}} {
-		keyFiles[key[0]] = writeTempFile(t, first.retry("key create "+key[0]+" --role "+key[1]))
+		keyFiles[key[0]] = clitest.WriteTempFile(t, first.Retry("key create "+key[0]+" --role "+key[1]))
 		t.Setenv("LIANA_KEY_FILE", keyFiles["operator"])
 	}
 	for _, node := range nodes {
-		node.retry("key list") // Each node must know the keys.
+		node.Retry("key list") // Each node must know the keys.
 	}
 	conn := &cli.Conn{Addr: nodes[1].Addr, Timeout: time.Minute}
 	defer conn.Close()
@@ -354,19 +332,19 @@ func TestUndoAMistake(t *testing.T) {
 	app.addLikes()
 	var stopBackups func()
 	app.whileWriting(func() {
-		nodes[0].retry("backup create " + location)
+		nodes[0].Retry("backup create " + location)
 		stopBackups = startArchiver(t, addrs, location)
 	})
 
 	add := func(user int, edgeType string, note int) {
 		e := app.newLike()
 		key := sinktest.EdgeKey{Src: fmt.Sprint("user:", user), Type: edgeType, Dst: fmt.Sprint("note:", note)}
-		nodes[user%3].retry(fmt.Sprintf("edge add %s %s %s --time %d --prop device=%s",
+		nodes[user%3].Retry(fmt.Sprintf("edge add %s %s %s --time %d --prop device=%s",
 			key.Src, edgeType, key.Dst, e.Time, e.Properties["device"]))
 		app.want.Edges[key] = *e
 	}
 	view := func(note int, n int64) {
-		nodes[note%3].retry(fmt.Sprintf("counter incr note:%d views %d --request-id %d", note, n, app.rng.Int()))
+		nodes[note%3].Retry(fmt.Sprintf("counter incr note:%d views %d --request-id %d", note, n, app.rng.Int()))
 		app.want.Counters[fmt.Sprintf("note:%d views", note)] += n
 	}
 	for n := range storyNotes {
@@ -407,19 +385,19 @@ func TestUndoAMistake(t *testing.T) {
 	t.Log("an operator deletes the popular note")
 	note := fmt.Sprint("note:", popularNote)
 	app.noteIsDeleted = true
-	app.whileWriting(func() { mustRun(t, "vertex", "delete", note, "--wait", "--addr", addrs) })
+	app.whileWriting(func() { clitest.MustRun(t, "vertex", "delete", note, "--wait", "--addr", addrs) })
 	add(1, "favorite", popularNote) // This user favorites the note again, and the next one also takes it back.
 	add(2, "favorite", popularNote)
-	nodes[0].retry("edge delete user:2 favorite " + note)
+	nodes[0].Retry("edge delete user:2 favorite " + note)
 	delete(app.want.Edges, sinktest.EdgeKey{Src: "user:2", Type: "favorite", Dst: note})
 	add(100, "favorite", popularNote)
 	view(popularNote, 5)
-	if left := exportedData(nodes[0].endpoint).Count("like", note); left > 0 {
+	if left := exportedData(nodes[0].Endpoint).Count("like", note); left > 0 {
 		t.Fatalf("the deleted note still has %d likes", left)
 	}
 
 	t.Log("the operator recovers the note while the application keeps writing")
-	undo := func() { mustRun(t, "undo", "vertex", location, note, "--yes", "--addr", addrs) }
+	undo := func() { clitest.MustRun(t, "undo", "vertex", location, note, "--yes", "--addr", addrs) }
 	app.whileWriting(undo)
 	app.awaitModel(nodes[2])
 	app.burst(100)
@@ -436,23 +414,24 @@ func TestUndoAMistake(t *testing.T) {
 		deleteUsers(t, addrs, keyFiles["erasure"], erasedUser, erasedUser+1)
 		deleteUsers(t, addrs, keyFiles["script"], firstVictim+500, erasedUser)
 		// Each job needs several Raft entries, and a busy machine runs few of them per second.
-		slowPoll.Within(5*time.Minute).Until(t, "the deletions have finished", func() bool {
+		clitest.SlowPoll.Within(5*time.Minute).Until(t, "the deletions have finished", func() bool {
 			jobs, err := app.liana.ListJobs(t.Context(), new(lianav1.ListJobsRequest))
 			return err == nil && len(jobs.Vertices) == 0
 		})
 	})
-	if left := nodes[0].retry("export edges --edge-type follow --file-format jsonl"); left != "" {
+	if left := nodes[0].Retry("export edges --edge-type follow --file-format jsonl"); left != "" {
 		t.Fatalf("the deleted users still have follows: %.1000s", left)
 	}
 
 	t.Log("one command recovers the 1,000 users")
 	app.whileWriting(func() {
-		mustRun(t, "undo", "vertex", location, "--after", fmt.Sprint(scriptStart.UnixMicro()), "--by-key", "script",
+		clitest.MustRun(t, "undo", "vertex", location, "--after", fmt.Sprint(scriptStart.UnixMicro()),
+			"--by-key", "script",
 			"--yes", "--addr", addrs)
 	})
 	app.awaitModel(nodes[2])
 	app.awaitMySQL()
-	nodes[1].retry("check")
+	nodes[1].Retry("check")
 
 	t.Log("all nodes are lost, and one command restores the data")
 	awaitArchive(t, location, time.Now())
@@ -463,8 +442,8 @@ func TestUndoAMistake(t *testing.T) {
 	for _, node := range nodes {
 		node.Kill()
 	}
-	replacement := startLianad(t, "--await-init")
-	replacement.restore(location)
+	replacement := clitest.StartProcess(t, "--await-init")
+	replacement.Restore(location)
 	app.awaitModel(replacement)
-	replacement.retry("check")
+	replacement.Retry("check")
 }

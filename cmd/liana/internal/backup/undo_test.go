@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"context"
@@ -22,6 +22,7 @@ import (
 	backupcmd "github.com/lianadb/liana/cmd/liana/internal/backup"
 	"github.com/lianadb/liana/cmd/liana/internal/backup/undo"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
@@ -48,22 +49,22 @@ func modelKey(src, edgeType, dst string) sinktest.EdgeKey {
 }
 
 // exportedData returns all edges and counters of a cluster.
-func exportedData(s endpoint) sinktest.Data {
-	s.t.Helper()
+func exportedData(s clitest.Endpoint) sinktest.Data {
+	s.T.Helper()
 	data, name := sinktest.NewData(), func(v *lianav1.Vertex) string { return v.Type + ":" + v.Id }
-	for line := range strings.Lines(s.retry("export edges --file-format jsonl")) {
+	for line := range strings.Lines(s.Retry("export edges --file-format jsonl")) {
 		e := new(lianav1.Edge)
 		if err := protojson.Unmarshal([]byte(line), e); err != nil {
-			s.t.Fatal(err)
+			s.T.Fatal(err)
 		}
 		data.Edges[modelKey(name(e.Src), e.Type, name(e.Dst))] = sinktest.Edge{
 			Time: e.Time, Properties: e.Properties, Labels: e.Labels, ExpireAt: e.ExpireAt,
 		}
 	}
-	for line := range strings.Lines(s.retry("export counters --file-format jsonl")) {
+	for line := range strings.Lines(s.Retry("export counters --file-format jsonl")) {
 		c := new(lianav1.ExportedCounter)
 		if err := protojson.Unmarshal([]byte(line), c); err != nil {
-			s.t.Fatal(err)
+			s.T.Fatal(err)
 		}
 		data.Counters[name(c.Vertex)+" "+c.Metric] = c.Value
 	}
@@ -71,10 +72,10 @@ func exportedData(s endpoint) sinktest.Data {
 }
 
 // jobEnd returns the end time that "jobs --finished" prints for the last job of a vertex.
-func jobEnd(s endpoint, vertex string) (until string) {
-	s.t.Helper()
-	poll.Until(s.t, "the job is listed as finished", func() bool {
-		for line := range strings.Lines(s.retry("jobs --finished")) {
+func jobEnd(s clitest.Endpoint, vertex string) (until string) {
+	s.T.Helper()
+	clitest.Poll.Until(s.T, "the job is listed as finished", func() bool {
+		for line := range strings.Lines(s.Retry("jobs --finished")) {
 			if f := strings.Fields(line); slices.Contains(f, vertex) {
 				until = f[1]
 				return true
@@ -87,20 +88,20 @@ func jobEnd(s endpoint, vertex string) (until string) {
 
 // undoModel writes random edges, most of them to or from user:star, and predicts the result.
 type undoModel struct {
-	s     endpoint
+	s     clitest.Endpoint
 	rng   *rand.Rand
 	edges map[sinktest.EdgeKey]sinktest.Edge
 	// lost holds the edges that the mistake deleted, until a user changes them.
 	lost map[sinktest.EdgeKey]sinktest.Edge
 }
 
-func newUndoModel(s endpoint) *undoModel {
+func newUndoModel(s clitest.Endpoint) *undoModel {
 	return &undoModel{s: s, rng: rand.New(rand.NewPCG(1, 2)), edges: map[sinktest.EdgeKey]sinktest.Edge{}}
 }
 
 func (m *undoModel) write(n int) {
-	m.s.t.Helper()
-	conn := m.s.dial()
+	m.s.T.Helper()
+	conn := m.s.Dial()
 	for range n {
 		src := []string{"star", "star", "star", "other"}[m.rng.IntN(4)]
 		dst := fmt.Sprint([]string{"a", "z"}[m.rng.IntN(2)], m.rng.IntN(12))
@@ -126,10 +127,10 @@ func (m *undoModel) write(n int) {
 		if changes || w.Type == "follow" { // That type also remembers a delete of a missing edge.
 			delete(m.lost, key)
 		}
-		resp, err := lianav1.NewGraphClient(conn).MutateEdges(m.s.t.Context(),
+		resp, err := lianav1.NewGraphClient(conn).MutateEdges(m.s.T.Context(),
 			&lianav1.MutateEdgesRequest{Mutations: []*lianav1.Mutation{w}}, grpc.WaitForReady(true))
 		if err != nil || len(resp.Errors) > 0 {
-			m.s.t.Fatalf("%v: %v, %v", w, resp, err)
+			m.s.T.Fatalf("%v: %v, %v", w, resp, err)
 		}
 	}
 }
@@ -143,7 +144,7 @@ func (m *undoModel) lose(deleted func(sinktest.EdgeKey) bool) {
 
 // deleteStar deletes user:star by mistake.
 func (m *undoModel) deleteStar() {
-	m.s.run("vertex delete user:star --wait")
+	m.s.Run("vertex delete user:star --wait")
 	until := jobEnd(m.s, "user:star")
 	m.lose(func(key sinktest.EdgeKey) bool { return key.Src == "user:star" || key.Dst == "user:star" })
 	end, _ := time.Parse(time.RFC3339Nano, until)
@@ -157,9 +158,9 @@ func (m *undoModel) deleteStar() {
 
 // recover runs an undo, which must add exactly the lost edges.
 func (m *undoModel) recover(line string) {
-	m.s.t.Helper()
+	m.s.T.Helper()
 	if got := runUndo(m.s, line+" --yes"); got.Edges != uint64(len(m.lost)) {
-		m.s.t.Errorf("got %+v, want %d edges", got, len(m.lost))
+		m.s.T.Errorf("got %+v, want %d edges", got, len(m.lost))
 	}
 	maps.Copy(m.edges, m.lost)
 	clear(m.lost)
@@ -167,48 +168,48 @@ func (m *undoModel) recover(line string) {
 }
 
 func (m *undoModel) check() {
-	m.s.t.Helper()
+	m.s.T.Helper()
 	if err := (sinktest.Data{Edges: exportedData(m.s).Edges}).Equal(sinktest.Data{Edges: m.edges}); err != nil {
-		m.s.t.Fatal(err)
+		m.s.T.Fatal(err)
 	}
 }
 
 // runUndo runs "liana undo" with the given arguments.
-func runUndo(s endpoint, line string) (info undo.Summary) {
-	s.t.Helper()
-	if err := json.Unmarshal([]byte(s.run("-o json undo "+line)), &info); err != nil {
-		s.t.Fatal(err)
+func runUndo(s clitest.Endpoint, line string) (info undo.Summary) {
+	s.T.Helper()
+	if err := json.Unmarshal([]byte(s.Run("-o json undo "+line)), &info); err != nil {
+		s.T.Fatal(err)
 	}
 	return info
 }
 
 // startBackups takes a backup and keeps archiving the changes. It returns the location.
-func startBackups(t *testing.T, s endpoint) string {
+func startBackups(t *testing.T, s clitest.Endpoint) string {
 	location := t.TempDir()
-	s.run("backup create " + location)
-	startArchiver(t, s.addr, location)
+	s.Run("backup create " + location)
+	startArchiver(t, s.Addr, location)
 	return location
 }
 
 func TestUndoVertexMatchesModel(t *testing.T) {
 	t.Parallel()
-	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
+	s := clitest.StartProcess(t, "--schema", clitest.WriteTempFile(t, undoSchema))
 	s.WaitReady(t)
-	m := newUndoModel(s.endpoint)
+	m := newUndoModel(s.Endpoint)
 	m.write(300)
-	location := startBackups(t, s.endpoint)
+	location := startBackups(t, s.Endpoint)
 	m.write(60) // Only the archive has these writes.
 	m.deleteStar()
 	m.write(60)
-	s.run("cluster split 0")
+	s.Run("cluster split 0")
 	s.Kill()
 	s.Restart(t)
-	s.retry("check")
-	s.retry("backup create " + location) // This backup is too new.
+	s.Retry("check")
+	s.Retry("backup create " + location) // This backup is too new.
 	m.write(60)
 
 	line := "vertex " + location + " user:star"
-	runUndo(s.endpoint, line+" --dry-run")
+	runUndo(s.Endpoint, line+" --dry-run")
 	m.check()
 	if len(m.lost) < 10 {
 		t.Fatalf("only %d edges are lost", len(m.lost))
@@ -216,32 +217,32 @@ func TestUndoVertexMatchesModel(t *testing.T) {
 	m.recover(line)
 	m.write(100)
 	m.recover(line)
-	s.run("check")
+	s.Run("check")
 }
 
 func TestUndoDropMatchesModel(t *testing.T) {
 	t.Parallel()
 	for _, addedAgain := range []bool{false, true} {
-		schema := writeTempFile(t, undoSchema)
-		s := startNode(t, undoSchema)
+		schema := clitest.WriteTempFile(t, undoSchema)
+		s := clitest.StartNode(t, undoSchema)
 		m, location := newUndoModel(s), startBackups(t, s)
 		m.write(200)
-		s.run("counter set user:star visits 7")
-		s.run("counter set note:1 views 100")
-		s.run("schema put --yes " + writeTempFile(t,
+		s.Run("counter set user:star visits 7")
+		s.Run("counter set note:1 views 100")
+		s.Run("schema put --yes " + clitest.WriteTempFile(t,
 			"vertices: [{name: note, metrics: [{name: views}]}]\nedges: [{name: cites, from: note, to: note}]"))
 		m.lose(func(sinktest.EdgeKey) bool { return true })
 
 		line := "drop " + location + " user"
 		preview := runUndo(s, line+" --dry-run")
-		if preview.Edges != uint64(len(m.lost)) || strings.Contains(s.run("schema get"), "user") {
+		if preview.Edges != uint64(len(m.lost)) || strings.Contains(s.Run("schema get"), "user") {
 			t.Errorf("got the preview %+v, want %d edges and an unchanged schema", preview, len(m.lost))
 		}
 		want := map[string]int64{"user:star visits": 7, "note:1 views": 100}
 		if addedAgain {
-			s.run("schema put --yes " + schema)
+			s.Run("schema put --yes " + schema)
 			m.write(100)
-			s.run("counter incr user:star visits 2")
+			s.Run("counter incr user:star visits 2")
 			want["user:star visits"] += 2
 		}
 		for range 2 {
@@ -257,20 +258,21 @@ func TestUndoDropMatchesModel(t *testing.T) {
 // The mistake drops a destination type, a metric and a derived counter. A rename follows it.
 func TestUndoDropAfterRename(t *testing.T) {
 	t.Parallel()
-	s := startNode(t, "")
+	s := clitest.StartNode(t, "")
 	location := startBackups(t, s)
-	s.run("edge add user:1 like note:7")
-	s.run("edge add user:1 like comment:8")
-	s.run("edge add user:2 published note:7")
-	s.run("counter set note:7 views 5")
+	s.Run("edge add user:1 like note:7")
+	s.Run("edge add user:1 like comment:8")
+	s.Run("edge add user:2 published note:7")
+	s.Run("counter set note:7 views 5")
 	const rest = "{name: note}, {name: comment}]\nedges: [{name: like, to: note, from: "
-	s.run("schema put --yes " + writeTempFile(t, "vertices: [{name: user}, "+rest+"user}]"))
-	s.run("schema put --yes " + writeTempFile(t, "vertices: [{name: member, renamed_from: user}, "+rest+"member}]"))
+	s.Run("schema put --yes " + clitest.WriteTempFile(t, "vertices: [{name: user}, "+rest+"user}]"))
+	s.Run("schema put --yes " + clitest.WriteTempFile(t,
+		"vertices: [{name: member, renamed_from: user}, "+rest+"member}]"))
 	if got := runUndo(s, "drop "+location+" note.views --yes"); got.Edges != 2 {
 		t.Errorf("got %+v, want 2 edges", got)
 	}
-	s.run("edge get member:1 like comment:8")
-	poll.Until(t, "the counters are back", func() bool {
+	s.Run("edge get member:1 like comment:8")
+	clitest.Poll.Until(t, "the counters are back", func() bool {
 		return maps.Equal(exportedData(s).Counters, map[string]int64{"note:7 views": 5, "member:2 likes_received": 1})
 	})
 }
@@ -351,16 +353,16 @@ func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race
 
 func TestUndoKeepsConcurrentWrites(t *testing.T) {
 	t.Parallel()
-	s := startNode(t, "")
+	s := clitest.StartNode(t, "")
 	const likes = 4500 // The undo needs several rounds.
 	var rows strings.Builder
 	for user := range likes {
 		fmt.Fprintf(&rows, "%d,7,1700000000\n", user)
 	}
-	s.run("import edges --edge-type like --from user --to note --columns src,dst,time_s " +
-		writeTempFile(t, rows.String()))
+	s.Run("import edges --edge-type like --from user --to note --columns src,dst,time_s " +
+		clitest.WriteTempFile(t, rows.String()))
 	want, location := exportedData(s), startBackups(t, s)
-	s.run("edge clear note:7 like --in --wait")
+	s.Run("edge clear note:7 like --in --wait")
 
 	target := &undo.Target{
 		Kind:     undo.ClearedList,
@@ -368,13 +370,13 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 		Type:     "like",
 		Dir:      graph.In,
 	}
-	out, err := undoWithRace(t, s.addr, location, target, func() {
+	out, err := undoWithRace(t, s.Addr, location, target, func() {
 		for _, user := range []int{1, 2, likes - 1, likes - 2} {
-			s.run(fmt.Sprintf("edge add user:%d like note:7 --time 1750000000000ms --prop k=v", user))
+			s.Run(fmt.Sprintf("edge add user:%d like note:7 --time 1750000000000ms --prop k=v", user))
 			key := modelKey(fmt.Sprint("user:", user), "like", "note:7")
 			want.Edges[key] = sinktest.Edge{Time: 1_750_000_000_000_000, Properties: map[string]string{"k": "v"}}
 			if user%2 == 0 {
-				s.run(fmt.Sprintf("edge delete user:%d like note:7", user))
+				s.Run(fmt.Sprintf("edge delete user:%d like note:7", user))
 				delete(want.Edges, key)
 			}
 		}
@@ -391,40 +393,43 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 
 func TestUndoReportsBadInput(t *testing.T) {
 	t.Parallel()
-	s := startNode(t, "")
-	s.run("edge add user:1 like note:7")
-	s.run("edge add user:2 like note:7")
+	s := clitest.StartNode(t, "")
+	s.Run("edge add user:1 like note:7")
+	s.Run("edge add user:2 like note:7")
 	location := startBackups(t, s)
-	s.run("vertex delete note:7 --wait")
-	run := func(kind, args string) result {
-		return liana(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.addr, kind, location, args))...)
+	s.Run("vertex delete note:7 --wait")
+	run := func(kind, args string) clitest.Result {
+		return clitest.Run(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.Addr, kind, location, args))...)
 	}
-	run("vertex", "note:7").expect(t, exitUsage, "add --yes")
-	run("vertex", "note:7 --yes --through +1h").expect(t, exitUsage, "--through")
-	run("vertex", "note:7 --yes --through -1h").expect(t, exitFailed, "cannot look for the deletion of note:7")
-	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8",
+	run("vertex", "note:7").Expect(t, clitest.ExitUsage, "add --yes")
+	run("vertex", "note:7 --yes --through +1h").Expect(t, clitest.ExitUsage, "--through")
+	run("vertex", "note:7 --yes --through -1h").Expect(t, clitest.ExitFailed, "cannot look for the deletion of note:7")
+	run("vertex", "note:8 --yes").Expect(t, clitest.ExitFailed, "found no deletion of note:8",
 		"in the recoverable range from 20", "before a gap")
-	run("vertex", "note:7 note:8 --yes").expect(t, exitFailed, "no such job for 1 of the vertices, such as note:8")
-	run("vertex", "--yes").expect(t, exitUsage, "VERTEX, --vertices-file or --after")
-	run("vertex", "--yes --after -1h").expect(t, exitFailed, "the oldest backup is from 20")
-	run("vertex", "--yes --after -1s --vertices-file "+writeTempFile(t, "\n")).expect(t, exitUsage, "has no vertices")
-	run("vertex", "--yes --vertices-file "+writeTempFile(t, "note:7\n8\n")).expect(t, exitUsage, "line 2")
-	run("vertex", "note:7 --yes --by-key ops").expect(t, exitFailed, "started by anonymous with 1 job")
-	run("vertex", "post:7 --yes").expect(t, exitUsage, `no vertex type "post"`)
-	run("clear", "note:7 love --yes").expect(t, exitUsage, `no edge type "love"`)
-	run("clear", "note:7 like --in --yes").expect(t, exitFailed, "found no clear of the incoming like edges")
-	run("drop", "like --yes").expect(t, exitFailed, "found no drop of like")
-	run("deletes", "like --yes").expect(t, exitUsage, `required flag(s) "after", "through"`)
-	run("deletes", "like --yes --after -1m --through -1h").expect(t, exitUsage, "--after")
-	other := startNode(t, "")
-	run("vertex", "note:7 --yes --addr "+other.addr).expect(t, exitFailed, "no backup of cluster")
+	run("vertex", "note:7 note:8 --yes").
+		Expect(t, clitest.ExitFailed, "no such job for 1 of the vertices, such as note:8")
+	run("vertex", "--yes").Expect(t, clitest.ExitUsage, "VERTEX, --vertices-file or --after")
+	run("vertex", "--yes --after -1h").Expect(t, clitest.ExitFailed, "the oldest backup is from 20")
+	run("vertex", "--yes --after -1s --vertices-file "+clitest.WriteTempFile(t, "\n")).
+		Expect(t, clitest.ExitUsage, "has no vertices")
+	run("vertex", "--yes --vertices-file "+clitest.WriteTempFile(t, "note:7\n8\n")).
+		Expect(t, clitest.ExitUsage, "line 2")
+	run("vertex", "note:7 --yes --by-key ops").Expect(t, clitest.ExitFailed, "started by anonymous with 1 job")
+	run("vertex", "post:7 --yes").Expect(t, clitest.ExitUsage, `no vertex type "post"`)
+	run("clear", "note:7 love --yes").Expect(t, clitest.ExitUsage, `no edge type "love"`)
+	run("clear", "note:7 like --in --yes").Expect(t, clitest.ExitFailed, "found no clear of the incoming like edges")
+	run("drop", "like --yes").Expect(t, clitest.ExitFailed, "found no drop of like")
+	run("deletes", "like --yes").Expect(t, clitest.ExitUsage, `required flag(s) "after", "through"`)
+	run("deletes", "like --yes --after -1m --through -1h").Expect(t, clitest.ExitUsage, "--after")
+	other := clitest.StartNode(t, "")
+	run("vertex", "note:7 --yes --addr "+other.Addr).Expect(t, clitest.ExitFailed, "no backup of cluster")
 	if edges := exportedData(s).Edges; len(edges) > 0 {
 		t.Errorf("a failed undo wrote %v", edges)
 	}
 
-	s.run("vertex hide user:2 --wait")
-	run("vertex", "note:7 --yes").expect(t, exitPartial, "user:2 like note:7", "hidden")
-	s.run("vertex unhide user:2 --wait")
+	s.Run("vertex hide user:2 --wait")
+	run("vertex", "note:7 --yes").Expect(t, clitest.ExitPartial, "user:2 like note:7", "hidden")
+	s.Run("vertex unhide user:2 --wait")
 	if got := runUndo(s, "vertex "+location+" note:007 --yes"); got.Edges != 1 || len(got.Skipped) != 1 {
 		t.Errorf("got %+v, want one recovered and one skipped edge", got)
 	}
@@ -438,7 +443,7 @@ func startArchiver(t *testing.T, addr, location string) (stop func()) {
 // awaitArchive waits until the newest backup can be restored to the given time.
 func awaitArchive(t *testing.T, location string, at time.Time) {
 	t.Helper()
-	poll.Until(t, "the archive has caught up", func() bool {
+	clitest.Poll.Until(t, "the archive has caught up", func() bool {
 		backups := listBackups(t, location)
 		return backups[len(backups)-1].RecoverableTo.After(at)
 	})
@@ -451,12 +456,12 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	if err := os.WriteFile(config, []byte(shortLog), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := startLianad(t, "--schema", writeTempFile(t, undoSchema), "--config", config, "--shards", "2")
+	s := clitest.StartProcess(t, "--schema", clitest.WriteTempFile(t, undoSchema), "--config", config, "--shards", "2")
 	s.WaitReady(t)
-	m, location := newUndoModel(s.endpoint), t.TempDir()
+	m, location := newUndoModel(s.Endpoint), t.TempDir()
 	m.write(200)
-	s.run("counter set user:star visits 7")
-	s.run("backup create " + location)
+	s.Run("counter set user:star visits 7")
+	s.Run("backup create " + location)
 	second := t.TempDir() // Another service archives the same changes here.
 	copyLocation(t, location, second)
 	m.deleteStar()
@@ -468,11 +473,11 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	segmentEnd := time.Now().UnixMicro()
 	stopArchiver := startArchiver(t, s.Addr, location)
 	m.write(60)
-	s.run("cluster split 0")
+	s.Run("cluster split 0")
 	m.write(30)
 
 	line := fmt.Sprintf("vertex %s user:star --through %d", location, mistake)
-	conn := s.dial()
+	conn := s.Dial()
 	// flood makes other changes, fewer than a change log holds.
 	flood := func() {
 		request := new(lianav1.BatchIncrByRequest)
@@ -492,7 +497,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 			func(*lianav1.WatchResponse) error { return nil })
 		return cli.ErrorInfo(err).GetReason() == "CHANGES_TRIMMED"
 	}
-	poll.Until(t, "the change log no longer reaches the mistake", func() bool {
+	clitest.Poll.Until(t, "the change log no longer reaches the mistake", func() bool {
 		flood()
 		archiveOnce(t, s.Addr, second)
 		awaitArchive(t, location, time.Now())
@@ -502,44 +507,44 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	stopped := time.Now().UnixMicro()
 	m.write(30) // Only the change log has these writes.
 	undoAttempt := strings.Fields("--addr " + s.Addr + " undo " + line + " --yes")
-	runUndo(s.endpoint, line+" --dry-run")
+	runUndo(s.Endpoint, line+" --dry-run")
 
 	t.Log("the longest chain is damaged, and the other one replaces it")
 	if err := os.Truncate(filepath.Join(location, segment), 20); err != nil {
 		t.Fatal(err)
 	}
-	liana(undoAttempt...).expect(t, exitFailed, "nothing was recovered", "gap")
+	clitest.Run(undoAttempt...).Expect(t, clitest.ExitFailed, "nothing was recovered", "gap")
 	copyLocation(t, second, location)
 	m.recover(line)
-	if got := exportedData(s.endpoint).Counters["user:star visits"]; got != 7 {
+	if got := exportedData(s.Endpoint).Counters["user:star visits"]; got != 7 {
 		t.Errorf("got %d visits, want 7", got)
 	}
 
-	poll.Until(t, "the change log no longer reaches the archive", func() bool {
+	clitest.Poll.Until(t, "the change log no longer reaches the archive", func() bool {
 		flood()
 		return trimmedAfter(stopped)
 	})
-	liana(undoAttempt...).expect(t, exitFailed, "nothing was recovered")
+	clitest.Run(undoAttempt...).Expect(t, clitest.ExitFailed, "nothing was recovered")
 	m.check()
 }
 
 // The period of a mistake can also contain deletes that must remain, and other jobs can follow it.
 func TestUndoKeepsOtherDeletes(t *testing.T) {
 	t.Parallel()
-	s := startNode(t, "")
+	s := clitest.StartNode(t, "")
 	for user := range 5 {
-		s.run(fmt.Sprintf("edge add user:%d like note:7", user))
+		s.Run(fmt.Sprintf("edge add user:%d like note:7", user))
 	}
 	location := startBackups(t, s)
 	after := time.Now().UnixMicro()
-	s.run("edge delete user:0 like note:7")
-	s.run("vertex delete note:7 --wait")
+	s.Run("edge delete user:0 like note:7")
+	s.Run("vertex delete note:7 --wait")
 	until := time.Now().UnixMicro()
-	s.run("vertex delete user:1 --wait")
-	s.run("edge clear user:2 like --wait")
-	s.run("edge clear user:3 favorite --wait")
-	s.run("vertex delete note:7 --wait")
-	s.run("vertex delete user:1 --wait")
+	s.Run("vertex delete user:1 --wait")
+	s.Run("edge clear user:2 like --wait")
+	s.Run("edge clear user:3 favorite --wait")
+	s.Run("vertex delete note:7 --wait")
+	s.Run("vertex delete user:1 --wait")
 
 	want := map[sinktest.EdgeKey]bool{}
 	for _, step := range []struct {
@@ -564,12 +569,22 @@ func TestUndoKeepsOtherDeletes(t *testing.T) {
 // The change log reports the hiding of an edge as a delete, and does not report the delete of a hidden edge.
 func TestUndoOfHiddenVertex(t *testing.T) {
 	t.Parallel()
-	s := startNode(t, undoSchema)
+	s := clitest.StartNode(t, undoSchema)
 	m, location := newUndoModel(s), startBackups(t, s)
 	m.write(100)
-	s.run("vertex hide user:star --wait")
+	s.Run("vertex hide user:star --wait")
 	m.deleteStar()
 	m.write(30)
 	m.recover("vertex " + location + " user:star")
 	m.recover("vertex " + location + " user:star")
+}
+
+func TestUndoRejectsAmbiguousTimes(t *testing.T) {
+	t.Parallel()
+	for _, flag := range []string{"--after", "--through"} {
+		clitest.Run("undo", "vertex", "backups", "user:1", flag, "2024-06-07").
+			Expect(t, clitest.ExitUsage, flag, "no time zone")
+		clitest.Run("undo", "vertex", "backups", "user:1", flag, "").
+			Expect(t, clitest.ExitUsage, flag, "must not be empty")
+	}
 }

@@ -1,4 +1,4 @@
-package commands
+package backup_test
 
 import (
 	"encoding/json"
@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/sink/sinktest"
@@ -25,7 +26,7 @@ type setSummary struct {
 // Connected bots are hidden, listed, exported, unhidden and deleted. An undo then brings them back.
 func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 	t.Parallel()
-	s := startNode(t, undoSchema)
+	s := clitest.StartNode(t, undoSchema)
 	location := startBackups(t, s)
 
 	bots := []string{"b0", "b1", "b2", " padded ", `"quoted`, "two\nlines", "a,b c"}
@@ -41,22 +42,23 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 			{"user:" + bot, "friend", "user:fan"},
 			{"user:fan", "like", "user:" + bot},
 		} {
-			mustRun(t, slices.Concat([]string{"edge", "add", "--addr", s.addr, "--prop", "k=" + edge[1]}, edge)...)
+			clitest.MustRun(t, slices.Concat([]string{"edge", "add", "--addr", s.Addr, "--prop", "k=" + edge[1]},
+				edge)...)
 		}
 	}
-	s.run("edge add user:fan like note:1")
+	s.Run("edge add user:fan like note:1")
 	all := exportedData(s)
 	exportBot := func(flags string) []string {
-		return sortedLines(s.run("export edges --file-format jsonl --vertex user:b1 " + flags))
+		return sortedLines(s.Run("export edges --file-format jsonl --vertex user:b1 " + flags))
 	}
 	ofBot := exportBot("")
 	friendsOfBot := exportBot("--edge-type friend")
 
-	path := writeTempFile(t, file.String())
+	path := clitest.WriteTempFile(t, file.String())
 	change := func(args string, want setSummary) {
 		t.Helper()
 		var got setSummary
-		if err := json.Unmarshal([]byte(s.run("vertex "+args+" --wait -o json")), &got); err != nil {
+		if err := json.Unmarshal([]byte(s.Run("vertex "+args+" --wait -o json")), &got); err != nil {
 			t.Fatal(err)
 		}
 		if got.Vertices != want.Vertices || got.Unchanged != want.Unchanged || got.Running+len(got.Rejected) > 0 {
@@ -84,34 +86,34 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 		t.Errorf("export of one type of a hidden vertex:\ngot  %q\nwant %q", got, friendsOfBot)
 	}
 
-	hidden := s.run("vertex hidden")
+	hidden := s.Run("vertex hidden")
 	if !slices.Equal(sortedLines(hidden), sortedLines(file.String())) {
 		t.Errorf("got the hidden vertices %q, want %q", hidden, &file)
 	}
-	if got := s.run("vertex hidden -o json"); strings.Count(got, `"caller":"anonymous"`) != len(bots) {
+	if got := s.Run("vertex hidden -o json"); strings.Count(got, `"caller":"anonymous"`) != len(bots) {
 		t.Errorf("got %s, want the caller of each job", got)
 	}
 
-	change("unhide user:fan --vertices-file "+writeTempFile(t, hidden),
+	change("unhide user:fan --vertices-file "+clitest.WriteTempFile(t, hidden),
 		setSummary{Vertices: len(bots) + 1, Unchanged: 1})
 	wantEdges("after unhide", all.Edges)
-	if got := s.run("vertex hidden"); got != "" {
+	if got := s.Run("vertex hidden"); got != "" {
 		t.Errorf("got the hidden vertices %q, want none", got)
 	}
 
 	change("delete --vertices-file "+path, setSummary{Vertices: len(bots)})
 	wantEdges("after delete", withoutBots)
-	s.run("undo vertex " + location + " --yes --vertices-file " + path)
+	s.Run("undo vertex " + location + " --yes --vertices-file " + path)
 	wantEdges("after undo", all.Edges)
 }
 
 // A clear of a period, and its undo, leave the edges outside the period alone.
 func TestClearOfPeriodAndItsUndo(t *testing.T) {
 	t.Parallel()
-	s := startNode(t, undoSchema)
+	s := clitest.StartNode(t, undoSchema)
 	location := startBackups(t, s)
 	for day := range 4 {
-		s.run(fmt.Sprintf("edge add user:u%d like note:1 --time 2024-01-0%d", day+1, day+1))
+		s.Run(fmt.Sprintf("edge add user:u%d like note:1 --time 2024-01-0%d", day+1, day+1))
 	}
 	wantLikers := func(want string) {
 		t.Helper()
@@ -128,46 +130,47 @@ func TestClearOfPeriodAndItsUndo(t *testing.T) {
 	for _, period := range []string{
 		"--since 2024-01-02T00:00:00Z --until 2024-01-02T00:00:00Z", "--since +1m", "--since=", "--since 2024-01-02",
 	} {
-		r := liana(strings.Fields("edge clear note:1 like --in --addr " + s.addr + " " + period)...)
-		if r.code == 0 || !strings.Contains(r.stderr, "since") {
+		r := clitest.Run(strings.Fields("edge clear note:1 like --in --addr " + s.Addr + " " + period)...)
+		if r.Code == 0 || !strings.Contains(r.Stderr, "since") {
 			t.Errorf("%s: got %+v, want an error about the bound", period, r)
 		}
 	}
 
-	s.run("edge clear note:1 like --in --since 2024-01-02T00:00:00Z --until 2024-01-03T00:00:00Z --wait")
+	s.Run("edge clear note:1 like --in --since 2024-01-02T00:00:00Z --until 2024-01-03T00:00:00Z --wait")
 	firstEnd := jobEnd(s, "note:1")
 	wantLikers("u1 u3 u4")
-	s.run("edge clear note:1 like --in --since 2024-01-04T00:00:00Z --wait")
+	s.Run("edge clear note:1 like --in --since 2024-01-04T00:00:00Z --wait")
 	wantLikers("u1 u3")
 
 	// The second clear has a later end, but does not cover the edge that the first one has deleted.
-	s.run("undo clear " + location + " note:1 like --in --yes --through " + firstEnd)
+	s.Run("undo clear " + location + " note:1 like --in --yes --through " + firstEnd)
 	wantLikers("u1 u2 u3")
 }
 
 func TestSetOfVerticesReportsWhatItSkips(t *testing.T) {
 	t.Parallel()
-	n := startSchemaNode(t, func(c *node.Config) { c.Storage.JobEdgesPerSecond = 1 })
+	n := clitest.StartNodeWith(t, func(c *node.Config) { c.Storage.JobEdgesPerSecond = 1 })
 	addr := n.Info().GRPCAddr
-	run := func(line string) result { return liana(append(strings.Fields(line), "--addr", addr)...) }
+	run := func(line string) clitest.Result { return clitest.Run(append(strings.Fields(line), "--addr", addr)...) }
 
 	var likes strings.Builder
 	for note := range 1000 { // The deletion of the user takes as many seconds.
 		fmt.Fprintf(&likes, "1,%d\n", note)
 	}
-	run("import edges --edge-type like --from user --to note "+writeTempFile(t, likes.String())).expect(t, 0)
-	run("vertex delete user:1").expect(t, 0)
+	run("import edges --edge-type like --from user --to note "+clitest.WriteTempFile(t, likes.String())).Expect(t, 0)
+	run("vertex delete user:1").Expect(t, 0)
 
-	run("vertex hide").expect(t, exitUsage, "--vertices-file")
-	run("vertex hide user:2 user:x").expect(t, exitUsage, "user:x")
-	run("vertex hide user:2 nobody:1").expect(t, exitUsage, "nobody:1")
-	run("vertex hide --vertices-file "+writeTempFile(t, "user:2\nuser:3 \n")).expect(t, exitUsage, "line 2")
-	if got := run("vertex hidden").stdout; got != "" {
+	run("vertex hide").Expect(t, clitest.ExitUsage, "--vertices-file")
+	run("vertex hide user:2 user:x").Expect(t, clitest.ExitUsage, "user:x")
+	run("vertex hide user:2 nobody:1").Expect(t, clitest.ExitUsage, "nobody:1")
+	run("vertex hide --vertices-file "+clitest.WriteTempFile(t, "user:2\nuser:3 \n")).
+		Expect(t, clitest.ExitUsage, "line 2")
+	if got := run("vertex hidden").Stdout; got != "" {
 		t.Errorf("an invalid command has hidden %q", got)
 	}
 
-	run("vertex hide user:1 user:2").expect(t, exitPartial, "skipped user:1: VERTEX_DELETING")
-	if got := run("vertex hidden").stdout; got != "user:2\n" {
+	run("vertex hide user:1 user:2").Expect(t, clitest.ExitPartial, "skipped user:1: VERTEX_DELETING")
+	if got := run("vertex hidden").Stdout; got != "user:2\n" {
 		t.Errorf("got the hidden vertices %q, want user:2", got)
 	}
 }

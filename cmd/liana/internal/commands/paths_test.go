@@ -1,14 +1,16 @@
-package commands
+package commands_test
 
 import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
 func TestURLsAreNotLocalPaths(t *testing.T) {
 	t.Chdir(t.TempDir())
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	for _, line := range []string{
 		"backup create URL", "backup list URL", "backup prune URL --keep 1", "backup verify URL",
 		"backup verify dir --temp-dir URL", "restore URL", "restore dir --temp-dir URL", "schema put URL",
@@ -23,9 +25,9 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 			schemes = schemes[:1] // A backup location may be in S3.
 		}
 		for _, scheme := range schemes {
-			r := liana(strings.Fields(strings.Replace(line, "URL", scheme+"bucket/x", 1) + " --addr " + addr)...)
-			if r.code != exitUsage || !strings.Contains(r.stderr, scheme+" URLs are not supported") {
-				t.Errorf("%s with %s: exit code %d: %s", line, scheme, r.code, r.stderr)
+			r := clitest.Run(strings.Fields(strings.Replace(line, "URL", scheme+"bucket/x", 1) + " --addr " + addr)...)
+			if r.Code != clitest.ExitUsage || !strings.Contains(r.Stderr, scheme+" URLs are not supported") {
+				t.Errorf("%s with %s: exit code %d: %s", line, scheme, r.Code, r.Stderr)
 			}
 		}
 	}
@@ -35,8 +37,8 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 }
 
 func TestFlagsWithoutEffectAreRejected(t *testing.T) {
-	_, addr := startFake(t)
-	file := writeTempFile(t, `sources: {views: {urls: "redis://127.0.0.1:1", counter: "views:*"}}`)
+	_, addr := clitest.StartFake(t)
+	file := clitest.WriteTempFile(t, `sources: {views: {urls: "redis://127.0.0.1:1", counter: "views:*"}}`)
 	verify := "migrate verify " + file + " "
 	for line, want := range map[string]string{
 		verify:                                             "--full",
@@ -48,6 +50,6 @@ func TestFlagsWithoutEffectAreRejected(t *testing.T) {
 		"schema get --cert-key key.pem":                    "--cert",
 		"import edges - --progress-file p --edge-type like --from user --to note": "standard input",
 	} {
-		liana(strings.Fields(line+" --addr "+addr)...).expect(t, exitUsage, want)
+		clitest.Run(strings.Fields(line+" --addr "+addr)...).Expect(t, clitest.ExitUsage, want)
 	}
 }

@@ -1,7 +1,7 @@
 // Package commands assembles the command tree of the liana client, and runs a command line.
 //
 // The packages [data], [admin], [backup] and [migrate] define the commands, and do not import each
-// other. Tests that run whole commands are in this package, because most of them use several groups.
+// other. The tests that run whole commands are beside their group, and share package clitest.
 //
 // Commands use only the public gRPC API, except for "backup verify" and "restore", which also open
 // local stores. They validate argument syntax and leave all other validation to the server. Results
@@ -46,7 +46,7 @@ func Run(ctx context.Context, args []string, cfg Config) int {
 
 	// Any error before the command starts is a usage error.
 	started := false
-	root := newRootCommand(env, cfg, func(cmd *cobra.Command) error {
+	root := NewRootCommand(env, cfg, func(cmd *cobra.Command) error {
 		started = true
 		return rejectRepeatedFlags(cmd, args)
 	})
@@ -64,8 +64,8 @@ func Run(ctx context.Context, args []string, cfg Config) int {
 	return exitCode(env, cmd, err)
 }
 
-// newRootCommand builds the command tree. It calls onStart once the flags have been parsed and checked.
-func newRootCommand(env *cli.Env, cfg Config, onStart func(*cobra.Command) error) *cobra.Command {
+// NewRootCommand builds the command tree. It calls onStart once the flags have been parsed and checked.
+func NewRootCommand(env *cli.Env, cfg Config, onStart func(*cobra.Command) error) *cobra.Command {
 	var format string
 	root := &cobra.Command{
 		Use:     "liana",

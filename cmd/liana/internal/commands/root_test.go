@@ -1,4 +1,4 @@
-package commands
+package commands_test
 
 import (
 	"encoding/json"
@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
 // leafCommands returns the commands that have no subcommands.
@@ -30,14 +32,14 @@ func leafCommands(cmd *cobra.Command) []*cobra.Command {
 }
 
 func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
-	root := newRootCommand((&cli.Env{}), Config{}, nil)
+	root := commands.NewRootCommand((&cli.Env{}), commands.Config{}, nil)
 	commands := leafCommands(root)
 	if len(commands) < 18 {
 		t.Errorf("only %d commands", len(commands))
 	}
 	for _, cmd := range commands {
 		path := strings.Fields(cmd.CommandPath())[1:]
-		help := mustRun(t, append(path, "--help")...)
+		help := clitest.MustRun(t, append(path, "--help")...)
 		for _, part := range []string{
 			"Usage:", "Examples:", "--addr", "--timeout", "liana " + strings.Join(path, " "),
 		} {
@@ -101,19 +103,19 @@ func TestUsageErrors(t *testing.T) {
 		"demo --likes 0":                                         "--likes: want",
 		"import edges f --time-zone Mars":                        "--time-zone: want",
 	} {
-		r := lianaVerbatim(Config{}, strings.Fields(line)...)
-		if r.code != exitUsage || !strings.Contains(r.stderr, text) ||
-			!strings.Contains(r.stderr, "--help' for usage") {
-			t.Errorf("liana %s: exit code %d, want 2 and %q\n%s", line, r.code, text, r.stderr)
+		r := clitest.RunVerbatim(commands.Config{}, strings.Fields(line)...)
+		if r.Code != clitest.ExitUsage || !strings.Contains(r.Stderr, text) ||
+			!strings.Contains(r.Stderr, "--help' for usage") {
+			t.Errorf("liana %s: exit code %d, want 2 and %q\n%s", line, r.Code, text, r.Stderr)
 		}
-		if r.stdout != "" {
-			t.Errorf("liana %s: stdout %q", line, r.stdout)
+		if r.Stdout != "" {
+			t.Errorf("liana %s: stdout %q", line, r.Stdout)
 		}
 	}
 }
 
 func TestInvalidUTF8IsUsageError(t *testing.T) {
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	for line, field := range map[string]string{
 		"edge add user\xff:1 like note:1":                         "SRC",
 		"edge add user:1 like note:1 --prop k=\xff":               "edge.properties",
@@ -124,8 +126,8 @@ func TestInvalidUTF8IsUsageError(t *testing.T) {
 		"edge get user:1 like note:1 --token a\xff":               "consistency.token",
 		"import edges /dev/null --edge-type \xff --from a --to b": "type",
 	} {
-		r := liana(append(strings.Fields(line), "--addr", addr)...)
-		r.expect(t, exitUsage, "error: "+field+": must be valid UTF-8")
+		r := clitest.Run(append(strings.Fields(line), "--addr", addr)...)
+		r.Expect(t, clitest.ExitUsage, "error: "+field+": must be valid UTF-8")
 	}
 }
 
@@ -133,7 +135,7 @@ func TestEmptyDataDirIsAUsageError(t *testing.T) {
 }
 
 func TestNegativeNumbersAreNotFlags(t *testing.T) {
-	root := newRootCommand((&cli.Env{}), Config{}, nil)
+	root := commands.NewRootCommand((&cli.Env{}), commands.Config{}, nil)
 	for line, want := range map[string]string{
 		"counter incr note:7 views -3":               "counter incr note:7 views -- -3",
 		"counter incr note:7 views -- -3":            "counter incr note:7 views -- -3",
@@ -147,7 +149,7 @@ func TestNegativeNumbersAreNotFlags(t *testing.T) {
 		"edge list user:1 like --limit -1":           "edge list user:1 like --limit -1",
 		"edge list user:1 like -1":                   "edge list user:1 like -1",
 	} {
-		if got := escapeNegativeArgs(root, strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
+		if got := commands.EscapeNegativeArgs(root, strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%s: got %q, want %q", line, got, want)
 		}
 	}
@@ -157,13 +159,13 @@ func TestUnreachableServerHint(t *testing.T) {
 	for _, line := range []string{
 		"edge add user:1 like note:1", "edge list user:1 like", "status", "schema get", "export edges", "demo",
 	} {
-		r := liana(append(strings.Fields(line), "--addr", "127.0.0.1:1")...)
-		r.expect(t, exitFailed, "error: ", "hint: cannot reach a server at 127.0.0.1:1", "lianad start")
-		if strings.Contains(r.stderr, "rpc error") {
-			t.Errorf("%s: %s", line, r.stderr)
+		r := clitest.Run(append(strings.Fields(line), "--addr", "127.0.0.1:1")...)
+		r.Expect(t, clitest.ExitFailed, "error: ", "hint: cannot reach a server at 127.0.0.1:1", "lianad start")
+		if strings.Contains(r.Stderr, "rpc error") {
+			t.Errorf("%s: %s", line, r.Stderr)
 		}
 	}
-	liana("check", "--addr", "127.0.0.1:1").expect(t, exitNotChecked, "hint: cannot reach a server")
+	clitest.Run("check", "--addr", "127.0.0.1:1").Expect(t, clitest.ExitNotChecked, "hint: cannot reach a server")
 }
 
 func TestWrongPortHint(t *testing.T) {
@@ -173,7 +175,7 @@ func TestWrongPortHint(t *testing.T) {
 	}
 	server, done := grpc.NewServer(), make(chan error, 1)
 	go func() { done <- server.Serve(listener) }()
-	liana("status", "--addr", listener.Addr().String()).expect(t, exitFailed,
+	clitest.Run("status", "--addr", listener.Addr().String()).Expect(t, clitest.ExitFailed,
 		"either "+listener.Addr().String()+" is a peer port")
 	server.Stop()
 	if err := <-done; err != nil {
@@ -182,26 +184,27 @@ func TestWrongPortHint(t *testing.T) {
 }
 
 func TestServerErrorsShowReasonFieldAndLimit(t *testing.T) {
-	_, addr := startFake(t)
-	r := liana("edge", "add", "user:1", "like", "note:1", "--time", "+1h", "--addr", addr)
-	r.expect(t, exitFailed, "error: the time is more than 5 minutes ahead", "reason: TIME_IN_FUTURE",
+	_, addr := clitest.StartFake(t)
+	r := clitest.Run("edge", "add", "user:1", "like", "note:1", "--time", "+1h", "--addr", addr)
+	r.Expect(t, clitest.ExitFailed, "error: the time is more than 5 minutes ahead", "reason: TIME_IN_FUTURE",
 		"field: edge.time", "limit: 5m")
-	r = liana("edge", "get", "user:1", "like", "note:1", "--addr", addr)
-	r.expect(t, exitFailed, "error: no such edge", "code: NotFound")
+	r = clitest.Run("edge", "get", "user:1", "like", "note:1", "--addr", addr)
+	r.Expect(t, clitest.ExitFailed, "error: no such edge", "code: NotFound")
 }
 
 func TestVersionAndCompletion(t *testing.T) {
-	if out := mustRun(t, "--version"); !strings.HasPrefix(out, "liana version ") {
+	if out := clitest.MustRun(t, "--version"); !strings.HasPrefix(out, "liana version ") {
 		t.Errorf("--version prints %q", out)
 	}
-	if out := mustRun(t, "version"); !strings.HasPrefix(out, "liana ") || !strings.Contains(out, "liana.v1") {
+	if out := clitest.MustRun(t, "version"); !strings.HasPrefix(out, "liana ") || !strings.Contains(out, "liana.v1") {
 		t.Errorf("got %q", out)
 	}
-	var v buildVersion
-	if err := json.Unmarshal([]byte(mustRun(t, "version", "-o", "json")), &v); err != nil || v.API != "liana.v1" {
+	var v commands.BuildVersion
+	if err := json.Unmarshal([]byte(clitest.MustRun(t, "version", "-o", "json")), &v); err != nil ||
+		v.API != "liana.v1" {
 		t.Errorf("got %+v, %v", v, err)
 	}
-	if out := mustRun(t, "completion", "bash"); !strings.Contains(out, "liana") {
+	if out := clitest.MustRun(t, "completion", "bash"); !strings.Contains(out, "liana") {
 		t.Error("no completion for bash")
 	}
 }

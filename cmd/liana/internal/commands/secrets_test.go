@@ -1,16 +1,17 @@
-package commands
+package commands_test
 
 import (
 	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/auth"
 )
 
 // sourceFile writes a migration file whose only source has a URL and the given keys, and returns its path.
 func sourceFile(t *testing.T, url, keys string) string {
-	return writeTempFile(t, fmt.Sprintf("sources: {test: {urls: [%q], %s}}", url, keys))
+	return clitest.WriteTempFile(t, fmt.Sprintf("sources: {test: {urls: [%q], %s}}", url, keys))
 }
 
 // tableSource is like sourceFile for a table of likes.
@@ -42,10 +43,10 @@ func TestMisplacedSecretsAreNotEchoed(t *testing.T) {
 		"status " + key,
 		"key revoke " + key + " --addr 127.0.0.1:1 --timeout 1s",
 	} {
-		r := liana(strings.Fields(line)...)
-		output := strings.ToLower(r.stdout + r.stderr)
-		if r.code == 0 || output == "" || strings.Contains(output, password) || strings.Contains(output, secret) {
-			t.Errorf("%s: code %d\n%s%s", line, r.code, r.stdout, r.stderr)
+		r := clitest.Run(strings.Fields(line)...)
+		output := strings.ToLower(r.Stdout + r.Stderr)
+		if r.Code == 0 || output == "" || strings.Contains(output, password) || strings.Contains(output, secret) {
+			t.Errorf("%s: code %d\n%s%s", line, r.Code, r.Stdout, r.Stderr)
 		}
 	}
 }
@@ -69,10 +70,10 @@ func TestPasswordsWithDelimitersAreNotEchoed(t *testing.T) {
 			for i := range args {
 				args[i] = strings.Replace(args[i], "PASSWORD", password, 1)
 			}
-			r := liana(args...)
-			out := r.stdout + r.stderr
-			if r.code == 0 || strings.Contains(out, "s3cr") || strings.Contains(out, ":12") {
-				t.Errorf("%q: exit code %d: %s", args, r.code, out)
+			r := clitest.Run(args...)
+			out := r.Stdout + r.Stderr
+			if r.Code == 0 || strings.Contains(out, "s3cr") || strings.Contains(out, ":12") {
+				t.Errorf("%q: exit code %d: %s", args, r.Code, out)
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-package commands
+package commands_test
 
 import (
 	"regexp"
@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
 )
 
 // sharedMeanings defines the flags whose help differs between commands. Any other flag must have the same help
@@ -68,7 +69,7 @@ var avoidedWords = map[string]string{
 }
 
 func allCommands() []*cobra.Command {
-	return leafCommands(newRootCommand(new(cli.Env), Config{}, nil))
+	return leafCommands(commands.NewRootCommand(new(cli.Env), commands.Config{}, nil))
 }
 
 // valueKind returns the type of a flag as users see it. It ignores whether the flag can be repeated.

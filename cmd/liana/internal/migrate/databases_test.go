@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"database/sql"
@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
@@ -93,7 +94,7 @@ func startMariaDB(t testing.TB) *databaseServer {
 	s.start()
 	t.Cleanup(s.stop)
 	s.exec("root", "", "CREATE DATABASE shop CHARACTER SET utf8mb4",
-		"CREATE USER app@'%' IDENTIFIED BY '"+strings.ReplaceAll(sourcePassword, "'", "''")+"'",
+		"CREATE USER app@'%' IDENTIFIED BY '"+strings.ReplaceAll(clitest.SourcePassword, "'", "''")+"'",
 		"GRANT SELECT ON shop.* TO app@'%'", "GRANT SLAVE MONITOR ON *.* TO app@'%'")
 	return s
 }
@@ -113,7 +114,7 @@ func startPostgres(t testing.TB) *databaseServer {
 	attrs := serviceAccount(t, dir)
 	data := filepath.Join(dir, "data")
 	password := filepath.Join(dir, "password")
-	if err := os.WriteFile(password, []byte(sourcePassword), 0o644); err != nil {
+	if err := os.WriteFile(password, []byte(clitest.SourcePassword), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	install := exec.Command(filepath.Join(bin, "initdb"), "-D", data, "-U", "root", "-A", "scram-sha-256",
@@ -136,16 +137,13 @@ func startPostgres(t testing.TB) *databaseServer {
 	return s
 }
 
-// sourcePassword is the password of all test databases and Redis servers.
-const sourcePassword = "p'a:ss/w@rd"
-
 func (s *databaseServer) start() {
 	s.t.Helper()
 	s.running = s.command()
 	if err := s.running.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	poll.UntilSuccess(s.t, s.scheme+" has started", func() error {
+	clitest.Poll.UntilSuccess(s.t, s.scheme+" has started", func() error {
 		db, err := s.open("root", s.scheme) // Each server has a database with this name.
 		if err == nil {
 			_ = db.Close()
@@ -174,7 +172,7 @@ func (s *databaseServer) open(account, database string) (*sql.DB, error) {
 		if err != nil {
 			return nil, err
 		}
-		config.Password = sourcePassword
+		config.Password = clitest.SourcePassword
 		return pingOrClose(stdlib.OpenDB(*config))
 	}
 	config := mysql.NewConfig()

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"encoding/csv"
@@ -16,16 +16,17 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func TestExportParquet(t *testing.T) {
-	_, addr := startFake(t)
-	mustRun(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time",
+	_, addr := clitest.StartFake(t)
+	clitest.MustRun(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time",
 		"2013-09-01T12:00:00.5Z", "--prop", "device=phone")
 	name := filepath.Join(t.TempDir(), "likes.parquet")
-	mustRun(t, "--addr", addr, "export", "edges", "--file", name)
+	clitest.MustRun(t, "--addr", addr, "export", "edges", "--file", name)
 	rows, err := parquet.ReadFile[export.ParquetEdge](name)
 	want := export.ParquetEdge{
 		SrcType: "user", SrcID: "18446744073709551614", Type: "like", DstType: "note", DstID: "7",
@@ -37,14 +38,14 @@ func TestExportParquet(t *testing.T) {
 }
 
 func TestExportCounters(t *testing.T) {
-	f, addr := startFake(t)
-	f.mu.Lock()
-	f.hasNoJobs = true
-	f.mu.Unlock()
-	mustRun(t, "--addr", addr, "counter", "incr", "note:7", "views", "5")
-	mustRun(t, "--addr", addr, "counter", "incr", "--key", "a,b", "-3", "--expire-at", "2113-09-01T12:00:00Z")
+	f, addr := clitest.StartFake(t)
+	f.Mu.Lock()
+	f.HasNoJobs = true
+	f.Mu.Unlock()
+	clitest.MustRun(t, "--addr", addr, "counter", "incr", "note:7", "views", "5")
+	clitest.MustRun(t, "--addr", addr, "counter", "incr", "--key", "a,b", "-3", "--expire-at", "2113-09-01T12:00:00Z")
 	name := filepath.Join(t.TempDir(), "counters")
-	mustRun(t, "--addr", addr, "export", "counters", "--file", name)
+	clitest.MustRun(t, "--addr", addr, "export", "counters", "--file", name)
 	text, err := os.ReadFile(name)
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	slices.Sort(lines)
@@ -52,7 +53,7 @@ func TestExportCounters(t *testing.T) {
 	if err != nil || !slices.Equal(lines, want) {
 		t.Errorf("%v: got %q, want %q", err, lines, want)
 	}
-	mustRun(t, "--addr", addr, "export", "counters", "--file", name, "--file-format", "parquet")
+	clitest.MustRun(t, "--addr", addr, "export", "counters", "--file", name, "--file-format", "parquet")
 	rows, err := parquet.ReadFile[export.ParquetCounter](name)
 	if err != nil || len(rows) != 2 {
 		t.Fatalf("%v: got %+v", err, rows)
@@ -71,11 +72,11 @@ func TestExportCounters(t *testing.T) {
 }
 
 func TestExport(t *testing.T) {
-	f, addr := startFake(t)
-	addLikes(f, 3)
-	f.put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend"})
-	f.put("follow", 1, 2, 6, nil)
-	rows, err := csv.NewReader(strings.NewReader(mustRun(t, "export", "edges", "--addr", addr))).ReadAll()
+	f, addr := clitest.StartFake(t)
+	clitest.AddLikes(f, 3)
+	f.Put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend"})
+	f.Put("follow", 1, 2, 6, nil)
+	rows, err := csv.NewReader(strings.NewReader(clitest.MustRun(t, "export", "edges", "--addr", addr))).ReadAll()
 	if err != nil || len(rows) != 6 || strings.Join(rows[0], ",") != "src,type,dst,time,properties" {
 		t.Fatalf("got %q, %v", rows, err)
 	}
@@ -83,7 +84,7 @@ func TestExport(t *testing.T) {
 	if !slices.ContainsFunc(rows, func(row []string) bool { return slices.Equal(row, want) }) {
 		t.Errorf("no row %q in %q", want, rows)
 	}
-	out := mustRun(t, "export", "edges", "--edge-type", "follow", "--file-format", "jsonl", "--addr", addr)
+	out := clitest.MustRun(t, "export", "edges", "--edge-type", "follow", "--file-format", "jsonl", "--addr", addr)
 	if strings.Contains(out, " ") {
 		t.Errorf("not compact: %q", out) // protojson inserts random spaces.
 	}
@@ -94,15 +95,15 @@ func TestExport(t *testing.T) {
 }
 
 func TestExportToFileIsAtomic(t *testing.T) {
-	f, addr := startFake(t)
-	addLikes(f, 3)
+	f, addr := clitest.StartFake(t)
+	clitest.AddLikes(f, 3)
 	dir := t.TempDir()
 	name := filepath.Join(dir, "edges.csv")
 	var summary struct {
 		Edges int
 		File  string
 	}
-	out := mustRun(t, "export", "edges", "--file", name, "-o", "json", "--addr", addr)
+	out := clitest.MustRun(t, "export", "edges", "--file", name, "-o", "json", "--addr", addr)
 	if err := json.Unmarshal([]byte(out), &summary); err != nil || summary.Edges != 3 || summary.File != name {
 		t.Errorf("got %q, %v", out, err)
 	}
@@ -110,13 +111,13 @@ func TestExportToFileIsAtomic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.setBatchHook(func(n int) error {
+	f.SetBatchHook(func(n int) error {
 		if n == 2 {
 			return status.Error(codes.Internal, "a page is corrupt")
 		}
 		return nil
 	})
-	liana("export", "edges", "--file", name, "--addr", addr).expect(t, exitFailed, "a page is corrupt")
+	clitest.Run("export", "edges", "--file", name, "--addr", addr).Expect(t, clitest.ExitFailed, "a page is corrupt")
 	after, err := os.ReadFile(name)
 	if err != nil || string(after) != string(before) {
 		t.Errorf("a failed export modified the existing file: %v", err)
@@ -127,19 +128,19 @@ func TestExportToFileIsAtomic(t *testing.T) {
 }
 
 func TestExportImportRoundTrip(t *testing.T) {
-	from, addr := startFake(t)
-	addLikes(from, 50)
-	from.put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend", "empty": ""})
+	from, addr := clitest.StartFake(t)
+	clitest.AddLikes(from, 50)
+	from.Put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend", "empty": ""})
 	name := filepath.Join(t.TempDir(), "edges.csv")
-	mustRun(t, "export", "edges", "--file", name, "--addr", addr)
-	to, addr := startFake(t)
-	mustRun(t, "import", "edges", name, "--edge-type", "like", "--from", "user", "--to", "note",
+	clitest.MustRun(t, "export", "edges", "--file", name, "--addr", addr)
+	to, addr := clitest.StartFake(t)
+	clitest.MustRun(t, "import", "edges", name, "--edge-type", "like", "--from", "user", "--to", "note",
 		"--columns", "src,type,dst,time,properties", "--header", "--addr", addr)
-	if len(to.edges) != 51 {
-		t.Errorf("imported %d edges, want 51", len(to.edges))
+	if len(to.Edges) != 51 {
+		t.Errorf("imported %d edges, want 51", len(to.Edges))
 	}
-	for key, e := range from.edges {
-		got := to.edges[key]
+	for key, e := range from.Edges {
+		got := to.Edges[key]
 		if got.GetTime() != e.Time || cli.FormatProperties(got.GetProperties()) != cli.FormatProperties(e.Properties) {
 			t.Errorf("%v: got %v, want %v", key, got, e)
 		}
@@ -147,5 +148,5 @@ func TestExportImportRoundTrip(t *testing.T) {
 }
 
 func TestExportSuggestsFileFlag(t *testing.T) {
-	liana("export", "edges", "-o", "edges.csv").expect(t, exitUsage, "use --file")
+	clitest.Run("export", "edges", "-o", "edges.csv").Expect(t, clitest.ExitUsage, "use --file")
 }

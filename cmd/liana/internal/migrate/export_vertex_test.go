@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -16,9 +17,9 @@ func TestExportVertex(t *testing.T) {
 		"a like note:1 --prop k=v", "a like comment:c", "a follow user:a", "b follow user:a --prop k=w",
 		"b friend user:a", "a friend user:c", "hidden follow user:a", "b like note:1", "b friend user:c",
 	} {
-		s.run("edge add user:" + edge + " --time 1378036800s")
+		s.Run("edge add user:" + edge + " --time 1378036800s")
 	}
-	s.run("vertex hide user:hidden --wait")
+	s.Run("vertex hide user:hidden --wait")
 	for flags, want := range map[string][]string{
 		"user:a": {"user:a,follow,user:a,T,", "user:a,friend,user:b,T,", "user:a,friend,user:c,T,",
 			"user:a,like,comment:c,T,",
@@ -27,7 +28,7 @@ func TestExportVertex(t *testing.T) {
 		"note:001":                  {`user:a,like,note:1,T,"{""k"":""v""}"`, "user:b,like,note:1,T,"},
 		"user:unknown":              nil,
 	} {
-		got := strings.Fields(strings.ReplaceAll(s.run("export edges --vertex "+flags), "1378036800000000", "T"))[1:]
+		got := strings.Fields(strings.ReplaceAll(s.Run("export edges --vertex "+flags), "1378036800000000", "T"))[1:]
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
 			t.Errorf("--vertex %s:\ngot  %q\nwant %q", flags, got, want)
@@ -38,9 +39,9 @@ func TestExportVertex(t *testing.T) {
 		"--vertex nothing:1":                 "nothing",
 		"--vertex note:1 --edge-type follow": `has no edge type "follow"`,
 	} {
-		r := liana(strings.Fields("export edges --addr " + s.addr + " " + flags)...)
-		if r.code == 0 || r.stdout != "" || !strings.Contains(r.stderr, want) {
-			t.Errorf("%s: exit code %d, want a failure with %q:\n%s%s", flags, r.code, want, r.stdout, r.stderr)
+		r := clitest.Run(strings.Fields("export edges --addr " + s.Addr + " " + flags)...)
+		if r.Code == 0 || r.Stdout != "" || !strings.Contains(r.Stderr, want) {
+			t.Errorf("%s: exit code %d, want a failure with %q:\n%s%s", flags, r.Code, want, r.Stdout, r.Stderr)
 		}
 	}
 
@@ -49,8 +50,8 @@ func TestExportVertex(t *testing.T) {
 	for i := range edges {
 		fmt.Fprintf(&file, "many,%d\n", i)
 	}
-	s.run("import edges " + writeTempFile(t, file.String()) + " --edge-type like --from user --to video")
-	if got := strings.Count(s.run("export edges --vertex user:many"), "user:many"); got != edges {
+	s.Run("import edges " + clitest.WriteTempFile(t, file.String()) + " --edge-type like --from user --to video")
+	if got := strings.Count(s.Run("export edges --vertex user:many"), "user:many"); got != edges {
 		t.Errorf("exported %d edges of a list with several pages, want %d", got, edges)
 	}
 }

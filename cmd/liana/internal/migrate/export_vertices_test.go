@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/parquet-go/parquet-go"
+
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
 func TestExportVertices(t *testing.T) {
@@ -30,7 +32,7 @@ func TestExportVertices(t *testing.T) {
 		"--vertex-type user": "a,2,0,0,1,0 b,1,1,0,1,2 " +
 			"vertex_id,like_out,published_out,react_out,friend_out,likes_received",
 	} {
-		poll.UntilSuccess(t, "the derived counters have caught up", func() error {
+		clitest.Poll.UntilSuccess(t, "the derived counters have caught up", func() error {
 			lines := slices.Sorted(strings.FieldsSeq(c.run("export vertices " + flags)))
 			if got := strings.Join(lines, " "); got != want {
 				return fmt.Errorf("%s: got %s, want %s", flags, got, want)
@@ -65,8 +67,8 @@ func TestExportVertices(t *testing.T) {
 		"--vertex-type note --count like:in=up":      "label",
 		"--vertex-type note --count like:in,like:in": "two columns",
 	} {
-		r := liana(c.args("export vertices " + flags)...)
-		if r.code == 0 || !strings.Contains(r.stderr, message) {
+		r := clitest.Run(c.args("export vertices " + flags)...)
+		if r.Code == 0 || !strings.Contains(r.Stderr, message) {
 			t.Errorf("%s: got %+v, want the error %q", flags, r, message)
 		}
 	}
@@ -76,17 +78,18 @@ func TestExportVertices(t *testing.T) {
 func TestExportVerticesAcrossPages(t *testing.T) {
 	t.Parallel()
 	const vertices = 32_000
-	addr := startWithSchema(t, `{vertices: [{name: user}], edges: [{name: follow, from: user, to: user, labels: one}]}`)
+	addr := clitest.StartWithSchema(t,
+		`{vertices: [{name: user}], edges: [{name: follow, from: user, to: user, labels: one}]}`)
 
 	var text strings.Builder
 	text.WriteString("src,dst,label\n")
 	for i := 1; i <= vertices; i++ {
 		fmt.Fprintf(&text, "%d,0,%d\n%d,%d,2\n", i, i%2, i, i%vertices+1)
 	}
-	mustRun(t, "import", "edges", writeTempFile(t, text.String()), "--addr", addr,
+	clitest.MustRun(t, "import", "edges", clitest.WriteTempFile(t, text.String()), "--addr", addr,
 		"--edge-type", "follow", "--from", "user", "--to", "user")
 
-	got := strings.Fields(mustRun(t, "export", "vertices", "--vertex-type", "user", "--addr", addr,
+	got := strings.Fields(clitest.MustRun(t, "export", "vertices", "--vertex-type", "user", "--addr", addr,
 		"--count", "follow:out,follow:in,follow:in=1,follow:in=2"))
 	want := []string{
 		"vertex_id,follow_out,follow_in,follow_in_1,follow_in_2",

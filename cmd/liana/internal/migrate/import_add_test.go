@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"context"
@@ -17,6 +17,8 @@ import (
 
 	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
@@ -49,7 +51,7 @@ func (c counterValues) file(t *testing.T, offset int64) string {
 		lines = append(lines, fmt.Sprintf("%s,%d,\n", name, value+offset))
 	}
 	rand.Shuffle(len(lines), func(i, j int) { lines[i], lines[j] = lines[j], lines[i] })
-	return writeTempFile(t, "vertex,metric,key,value,expire_at\n"+strings.Join(lines, ""))
+	return clitest.WriteTempFile(t, "vertex,metric,key,value,expire_at\n"+strings.Join(lines, ""))
 }
 
 func (c counterValues) add(other counterValues) {
@@ -75,65 +77,65 @@ func (c counterValues) check(t *testing.T, when, export string) {
 func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	nodes := startThreeNodes(t)
+	nodes := clitest.StartThreeNodes(t)
 	source, want := counterValues{}, counterValues{}
 	for i := range int64(400) {
 		source[fmt.Sprintf("note:%d,views,", i)], source[fmt.Sprintf("note:%d,shares,", i)] = i-5, 1000+i
 		source[fmt.Sprint(",,key", i)], want[fmt.Sprintf("note:%d,views,", 2*i)] = i, 7
 	}
-	nodes[0].retry("import counters " + want.file(t, 0))
+	nodes[0].Retry("import counters " + want.file(t, 0))
 	live := len(want)
-	args := func(s *lianadProcess, name string, offset int64, more ...string) []string {
+	args := func(s *clitest.Process, name string, offset int64, more ...string) []string {
 		return append([]string{"import", "counters", source.file(t, offset), "--add", name, "--addr", s.Addr}, more...)
 	}
-	stored := func() int { return len(exportedCounters(t, nodes[0].retry("export counters"))) }
+	stored := func() int { return len(exportedCounters(t, nodes[0].Retry("export counters"))) }
 
 	killed := exec.Command(os.Args[0], args(nodes[1], "old", 0, "--rows-per-second", "20", "--in-flight", "1")...)
-	killed.Env = append(os.Environ(), runAsCommandEnv+"=1")
+	killed.Env = append(os.Environ(), clitest.RunAsCommandEnv+"=1")
 	if err := killed.Start(); err != nil {
 		t.Fatal(err)
 	}
-	poll.Until(t, "the first run has added some counters", func() bool { return stored() > live })
+	clitest.Poll.Until(t, "the first run has added some counters", func() bool { return stored() > live })
 	_ = killed.Process.Kill() // The process may have exited already.
 	_ = killed.Wait()
 	partial, backups := stored(), t.TempDir()
-	nodes[0].retry("backup create " + backups)
+	nodes[0].Retry("backup create " + backups)
 
 	var runs sync.WaitGroup
 	for _, s := range nodes { // These runs may fail, but must not add anything twice.
 		line := args(s, "old", 0, "--rows-per-second", "500", "--in-flight", "1")
-		runs.Go(func() { liana(line...) })
+		runs.Go(func() { clitest.Run(line...) })
 	}
-	poll.Until(t, "the concurrent runs have added some counters", func() bool { return stored() > partial })
+	clitest.Poll.Until(t, "the concurrent runs have added some counters", func() bool { return stored() > partial })
 	nodes[2].Kill()
 	nodes[2].Restart(t)
-	nodes[0].retry("cluster split 1")
+	nodes[0].Retry("cluster split 1")
 	runs.Wait()
-	nodes[1].retry(strings.Join(args(nodes[1], "old", 0)[:5], " "))
+	nodes[1].Retry(strings.Join(args(nodes[1], "old", 0)[:5], " "))
 	want.add(source)
-	want.check(t, "after the failures", nodes[0].retry("export counters"))
+	want.check(t, "after the failures", nodes[0].Retry("export counters"))
 
-	repeat := func(s *lianadProcess, when string) {
+	repeat := func(s *clitest.Process, when string) {
 		t.Helper()
-		out := s.retry(strings.Join(args(s, "old", 100)[:5], " "))
+		out := s.Retry(strings.Join(args(s, "old", 100)[:5], " "))
 		if out != "read 1200 = created 0 + existing 1200 + rejected 0\n" {
 			t.Errorf("%s: a run with other values printed %s", when, out)
 		}
-		want.check(t, when, s.retry("export counters"))
+		want.check(t, when, s.Retry("export counters"))
 	}
 	repeat(nodes[2], "after a repeat")
 
 	// The backup has the receipts of exactly those values that it has.
-	restored := startLianad(t, "--await-init")
-	restored.restore(backups)
-	restored.retry(strings.Join(args(restored, "old", 0)[:5], " "))
+	restored := clitest.StartProcess(t, "--await-init")
+	restored.Restore(backups)
+	restored.Retry(strings.Join(args(restored, "old", 0)[:5], " "))
 	repeat(restored, "after a restore")
-	restored.retry("check --cluster")
+	restored.Retry("check --cluster")
 
-	nodes[1].retry(strings.Join(args(nodes[1], "other", 0)[:5], " "))
+	nodes[1].Retry(strings.Join(args(nodes[1], "other", 0)[:5], " "))
 	want.add(source)
 	repeat(nodes[2], "after an import with another name")
-	nodes[0].retry("check --cluster")
+	nodes[0].Retry("check --cluster")
 }
 
 // forgetfulCounters applies every increment, but loses the response to every third request.
@@ -155,7 +157,7 @@ func (c *forgetfulCounters) BatchIncrBy(
 
 func TestImportAddsOnceIfResponsesAreLost(t *testing.T) {
 	t.Parallel()
-	addr := startWithSchema(t, mixedIDSchema)
+	addr := clitest.StartWithSchema(t, mixedIDSchema)
 	conn, err := client.Dial(client.Config{Addrs: []string{addr}})
 	if err != nil {
 		t.Fatal(err)
@@ -187,45 +189,46 @@ func TestImportAddsOnceIfResponsesAreLost(t *testing.T) {
 			t.Fatalf("got %+v and the error %v", summary, err)
 		}
 	}
-	source.check(t, "after the import", mustRun(t, "export", "counters", "--addr", addr))
+	source.check(t, "after the import", clitest.MustRun(t, "export", "counters", "--addr", addr))
 }
 
 func TestImportAddOptions(t *testing.T) {
 	t.Parallel()
-	n := startSchemaNode(t, func(c *node.Config) {
-		c.Schema = clipSchemaFile(t, "{name: views}", "{name: views, max: 20}")
+	n := clitest.StartNodeWith(t, func(c *node.Config) {
+		c.Schema = clitest.ClipSchemaFile(t, "{name: views}", "{name: views, max: 20}")
 	})
 	want := counterValues{"note:1,views,": 15, "note:2,views,": 3}
 	file := want.file(t, 0)
 	add := "import counters " + file + " --add "
-	n.want(add+"a --dry-run", `note:1 views \+= 15`)
-	n.want(add+"a", "created 2")
-	n.want(add+strings.Repeat("x", 65), "error:.*--add.*64 bytes")
-	n.want("import counters "+file+" --add=", "error:.*--add: want a name")
-	n.want("import edges "+file+" --add a", "error:.*unknown flag")
-	lianaWith(Config{Stdin: strings.NewReader("key,value\na,1\n")}, "import", "counters", "-", "--add", "a",
-		"--addr", n.Info().GRPCAddr).expect(t, exitUsage, "standard input")
+	n.Want(add+"a --dry-run", `note:1 views \+= 15`)
+	n.Want(add+"a", "created 2")
+	n.Want(add+strings.Repeat("x", 65), "error:.*--add.*64 bytes")
+	n.Want("import counters "+file+" --add=", "error:.*--add: want a name")
+	n.Want("import edges "+file+" --add a", "error:.*unknown flag")
+	clitest.RunWith(commands.Config{Stdin: strings.NewReader("key,value\na,1\n")}, "import", "counters", "-",
+		"--add", "a",
+		"--addr", n.Info().GRPCAddr).Expect(t, clitest.ExitUsage, "standard input")
 
 	// A rejected value leaves no receipt, so a later run can add it.
-	out := n.want(add+"b --policy skip", "error:.*note:1 views would be outside the metric's min and max")
+	out := n.Want(add+"b --policy skip", "error:.*note:1 views would be outside the metric's min and max")
 	if !strings.Contains(out, "rejected 1") {
 		t.Errorf("got %q, want one rejected row", out)
 	}
-	n.want("counter set note:1 views 1", "")
-	n.want(add+"b", "created 1 . existing 1")
+	n.Want("counter set note:1 views 1", "")
+	n.Want(add+"b", "created 1 . existing 1")
 	want["note:1,views,"], want["note:2,views,"] = 16, 6
 
 	// Only one row of a counter could be added, so the import must not choose by itself.
-	daily := "import counters " + writeTempFile(t, "key,value\nk,1\nk,2\n") + " --add c"
-	n.want(daily, "error:(?s).*--duplicates sum")
-	n.want(daily+" --duplicates sum", "created 1")
+	daily := "import counters " + clitest.WriteTempFile(t, "key,value\nk,1\nk,2\n") + " --add c"
+	n.Want(daily, "error:(?s).*--duplicates sum")
+	n.Want(daily+" --duplicates sum", "created 1")
 	want[",,k"] = 3
 
 	// Deleting a vertex deletes its receipts with its values. Renaming a metric keeps them.
-	n.want("vertex delete note:2 --wait", "")
-	n.want(add+"a", "created 1 . existing 1")
+	n.Want("vertex delete note:2 --wait", "")
+	n.Want(add+"a", "created 1 . existing 1")
 	want["note:2,views,"] = 3
-	want.check(t, "at the end", n.want("export counters", ""))
-	n.want("schema put "+clipSchemaFile(t, "{name: views}", "{name: seen, renamed_from: views}"), "")
-	n.want("import counters "+counterValues{"note:1,seen,": 1}.file(t, 0)+" --add a", "created 0 . existing 1")
+	want.check(t, "at the end", n.Want("export counters", ""))
+	n.Want("schema put "+clitest.ClipSchemaFile(t, "{name: views}", "{name: seen, renamed_from: views}"), "")
+	n.Want("import counters "+counterValues{"note:1,seen,": 1}.file(t, 0)+" --add a", "created 0 . existing 1")
 }

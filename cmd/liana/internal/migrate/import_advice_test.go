@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
@@ -7,12 +7,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
 // Users follow the advice in an error literally, so it must fit the file and the flags.
 func TestImportErrorsGiveAdviceThatFits(t *testing.T) {
 	t.Parallel()
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	const (
 		views    = "note_id,day,views\n503,2024-01-01,10\n503,2024-01-02,7\n"
 		ofNotes  = "counters --vertex-type note --metric views"
@@ -26,28 +29,31 @@ func TestImportErrorsGiveAdviceThatFits(t *testing.T) {
 		unwanted      string
 	}{
 		{
-			"counters --header", views, exitUsage,
+			"counters --header", views, clitest.ExitUsage,
 			[]string{byVertex + " --vertex-type TYPE --metric METRIC", "key=NAME", `line 2: "503"`}, "",
 		},
 		{
-			"counters", "note_id,count\n503,1\n", exitUsage,
+			"counters", "note_id,count\n503,1\n", clitest.ExitUsage,
 			[]string{byVertex + " --vertex-type TYPE", `line 2: "503"`}, "",
 		},
-		{ofNotes, views, exitFailed, []string{"vertex_id=note_id,value=views --duplicates sum", `line 2: "503"`}, "key="},
-		{ofNotes + " --header", views, exitFailed, []string{"vertex_id=note_id,value=views"}, "key="},
-		{ofNotes + " --columns key=note_id,value=views", views, exitUsage, []string{byVertex}, "key="},
-		{edges, "post-id,user\n1,5\n", exitFailed, []string{"src=user,dst=post-id", `line 2: "1", "5"`}, "time="},
-		{edges, "post-id,user,at\n1,5,2024-01-01\n", exitFailed, []string{"src=user,dst=post-id,time=at"}, ""},
-		{edges, `{"who":1,"what":{"id":5}}`, exitFailed, []string{"src=who,dst=what.id", `"5", "1"`}, ""},
-		{edges, "user_id,post_id\nann,5\n", exitFailed, []string{"still fails", "ids: string"}, "--columns"},
-		{edges, "src,dst\nann,5\n", exitFailed, []string{"ids: string"}, ""},
+		{ofNotes, views, clitest.ExitFailed,
+			[]string{"vertex_id=note_id,value=views --duplicates sum", `line 2: "503"`}, "key="},
+		{ofNotes + " --header", views, clitest.ExitFailed, []string{"vertex_id=note_id,value=views"}, "key="},
+		{ofNotes + " --columns key=note_id,value=views", views, clitest.ExitUsage, []string{byVertex}, "key="},
+		{edges, "post-id,user\n1,5\n", clitest.ExitFailed, []string{"src=user,dst=post-id", `line 2: "1", "5"`},
+			"time="},
+		{edges, "post-id,user,at\n1,5,2024-01-01\n", clitest.ExitFailed, []string{"src=user,dst=post-id,time=at"}, ""},
+		{edges, `{"who":1,"what":{"id":5}}`, clitest.ExitFailed, []string{"src=who,dst=what.id", `"5", "1"`}, ""},
+		{edges, "user_id,post_id\nann,5\n", clitest.ExitFailed, []string{"still fails", "ids: string"}, "--columns"},
+		{edges, "src,dst\nann,5\n", clitest.ExitFailed, []string{"ids: string"}, ""},
 		{"edges", "src,type,dst,time,properties\nuser:1,like,note:2,86400000000,\n", 0, nil, "unit"},
 	} {
-		r := liana(strings.Fields("import " + c.command + " --addr " + addr + " " + writeTempFile(t, c.text))...)
+		r := clitest.Run(strings.Fields("import " + c.command + " --addr " + addr + " " + clitest.WriteTempFile(t,
+			c.text))...)
 		t.Run(c.command, func(t *testing.T) {
-			r.expect(t, c.code, c.want...)
-			if c.unwanted != "" && strings.Contains(r.stderr, c.unwanted) {
-				t.Errorf("unwanted %q in:\n%s", c.unwanted, r.stderr)
+			r.Expect(t, c.code, c.want...)
+			if c.unwanted != "" && strings.Contains(r.Stderr, c.unwanted) {
+				t.Errorf("unwanted %q in:\n%s", c.unwanted, r.Stderr)
 			}
 		})
 	}
@@ -191,39 +197,39 @@ func TestFilesTakeTwoAttempts(t *testing.T) {
 	t.Parallel()
 	for _, f := range shapedFiles {
 		t.Run(f.name, func(t *testing.T) {
-			addr := startWithSchema(t, fmt.Sprintf("vertices: [{name: user%[1]s}, {name: note%[1]s}]\n"+
+			addr := clitest.StartWithSchema(t, fmt.Sprintf("vertices: [{name: user%[1]s}, {name: note%[1]s}]\n"+
 				"edges: [{name: like, from: user, to: note%s}]", f.ids, f.options))
 			text, want := f.generate()
-			refused := liana(importArgs(addr, writeTempFile(t, text))...)
-			refused.expect(t, exitFailed, "nothing was written")
+			refused := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text))...)
+			refused.Expect(t, clitest.ExitFailed, "nothing was written")
 
 			for _, unwanted := range []string{"--header=false", "lpad"} {
-				if offeredCommand(refused.stderr, unwanted) != "" {
-					t.Errorf("unwanted %q in:\n%s", unwanted, refused.stderr)
+				if offeredCommand(refused.Stderr, unwanted) != "" {
+					t.Errorf("unwanted %q in:\n%s", unwanted, refused.Stderr)
 				}
 			}
 
 			// Every command can succeed, and not only the right one.
-			for line := range strings.Lines(refused.stderr) {
+			for line := range strings.Lines(refused.Stderr) {
 				if command := offeredCommand(line); command != "" {
-					lianaVerbatim(Config{}, shellWords(t, command+" --dry-run")...).expect(t, 0)
+					clitest.RunVerbatim(commands.Config{}, shellWords(t, command+" --dry-run")...).Expect(t, 0)
 				}
 			}
 			if got := storedEdges(t, addr, "like"); got != "" {
 				t.Fatalf("the first attempt wrote %s", got)
 			}
 
-			command := offeredCommand(refused.stderr, f.meaning...)
+			command := offeredCommand(refused.Stderr, f.meaning...)
 			if command == "" {
-				t.Fatalf("no command has %q:\n%s", f.meaning, refused.stderr)
+				t.Fatalf("no command has %q:\n%s", f.meaning, refused.Stderr)
 			}
-			lianaVerbatim(Config{}, shellWords(t, command+f.adaptation)...).expect(t, 0)
+			clitest.RunVerbatim(commands.Config{}, shellWords(t, command+f.adaptation)...).Expect(t, 0)
 			if got := storedEdges(t, addr, "like"); got != strings.Join(want, " ") {
 				t.Errorf("got %s\nwant %s", got, want)
 			}
 
 			if f.options != "" {
-				exported := mustRun(t, "export", "edges", "--addr", addr)
+				exported := clitest.MustRun(t, "export", "edges", "--addr", addr)
 				up, down := strings.Count(exported, `"up"`), strings.Count(exported, `"down"`)
 				if up != 258 || down != 42 {
 					t.Errorf("got %d upvotes and %d downvotes, want 258 and 42", up, down)
@@ -235,40 +241,40 @@ func TestFilesTakeTwoAttempts(t *testing.T) {
 
 func TestCounterFileTakesTwoAttempts(t *testing.T) {
 	t.Parallel()
-	addr := startWithSchema(t, "vertices: [{name: video, ids: string, metrics: [{name: views}]}]\n"+
+	addr := clitest.StartWithSchema(t, "vertices: [{name: video, ids: string, metrics: [{name: views}]}]\n"+
 		"edges: [{name: link, from: video, to: video}]")
 	text, want := ",标题,地址,作者,得分,播放数,投币数,点赞数\n", counterValues{}
 	for i := range 100 {
 		text += fmt.Sprintf("%d,视频 %[1]d,v/%[1]d,作者%d,0,%d,%d,%d\n", i, i%80, 90000+i, 500+i, 7000+i)
 		want[fmt.Sprintf("video:v/%d,views,", i)] = int64(90000 + i)
 	}
-	args := []string{"import", "counters", writeTempFile(t, text), "--addr", addr, "--vertex-type", "video"}
+	args := []string{"import", "counters", clitest.WriteTempFile(t, text), "--addr", addr, "--vertex-type", "video"}
 
-	refused := liana(append(args, "--metric", "views")...)
-	command := offeredCommand(refused.stderr, "vertex_id=地址,value=播放数")
+	refused := clitest.Run(append(args, "--metric", "views")...)
+	command := offeredCommand(refused.Stderr, "vertex_id=地址,value=播放数")
 	if command == "" {
-		t.Fatalf("the right command is missing:\n%s", refused.stderr)
+		t.Fatalf("the right command is missing:\n%s", refused.Stderr)
 	}
-	lianaVerbatim(Config{}, shellWords(t, command)...).expect(t, 0)
-	want.check(t, command, mustRun(t, "export", "counters", "--addr", addr))
+	clitest.RunVerbatim(commands.Config{}, shellWords(t, command)...).Expect(t, 0)
+	want.check(t, command, clitest.MustRun(t, "export", "counters", "--addr", addr))
 
 	wantOutput(t, 0, "existing 100", append(args, "--columns", "vertex_id=地址,metric:views=播放数")...)
-	liana(append(args, "--columns", "vertex_id=地址,metric:views=播放数,metric:coins=投币数")...).
-		expect(t, exitUsage, "once for each")
+	clitest.Run(append(args, "--columns", "vertex_id=地址,metric:views=播放数,metric:coins=投币数")...).
+		Expect(t, clitest.ExitUsage, "once for each")
 }
 
 func TestOfferedCommandKeepsFlagsAndReadsStandardInput(t *testing.T) {
 	t.Parallel()
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	text := gzipText(t, "1;7;NULL\n2;7;x\n"+strings.Repeat("3;8;x\n", 100_000))
-	refused := lianaWith(Config{Stdin: strings.NewReader(text)},
-		importArgs(addr, "-", "--columns", "src,dst,-", "--null", "", "--delimiter", ";")...)
+	refused := clitest.RunWith(commands.Config{Stdin: strings.NewReader(text)},
+		clitest.ImportArgs(addr, "-", "--columns", "src,dst,-", "--null", "", "--delimiter", ";")...)
 
-	command := offeredCommand(refused.stderr, "--where 3=NULL")
+	command := offeredCommand(refused.Stderr, "--where 3=NULL")
 	if command == "" {
-		t.Fatalf("the right command is missing:\n%s", refused.stderr)
+		t.Fatalf("the right command is missing:\n%s", refused.Stderr)
 	}
-	lianaVerbatim(Config{Stdin: strings.NewReader(text)}, shellWords(t, command)...).expect(t, 0)
+	clitest.RunVerbatim(commands.Config{Stdin: strings.NewReader(text)}, shellWords(t, command)...).Expect(t, 0)
 	if got := storedEdges(t, addr, "like"); got != "1>7" {
 		t.Errorf("got %q, want 1>7", got)
 	}
@@ -276,15 +282,15 @@ func TestOfferedCommandKeepsFlagsAndReadsStandardInput(t *testing.T) {
 
 func TestConditionDoesNotChangeOtherAmbiguities(t *testing.T) {
 	t.Parallel()
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	text := "src,dst,liked,city,device\n"
 	for i := range 200 { // Few cities remain among the likes, and only one device.
 		text += fmt.Sprintf("%d,7,%t,%d,%s\n", i, i%50 == 0, 1+i%100, []string{"web", "app"}[i%2])
 	}
 
 	ambiguousColumns := func(flags ...string) string {
-		r := liana(importArgs(addr, writeTempFile(t, text), flags...)...)
-		return strings.Join(regexp.MustCompile(`column "\w+":`).FindAllString(r.stderr, -1), " ")
+		r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text), flags...)...)
+		return strings.Join(regexp.MustCompile(`column "\w+":`).FindAllString(r.Stderr, -1), " ")
 	}
 	before, after := ambiguousColumns(), ambiguousColumns("--where", "liked=true")
 	if before != `column "liked": column "device":` || after != `column "device":` {
@@ -297,13 +303,13 @@ func TestLabelValuesInHistory(t *testing.T) {
 	t.Parallel()
 	n := startLabelNode(t)
 	command := "import edges --no-resume --columns src,dst,label,time_s --duplicates newest " +
-		writeTempFile(t, "1,7,0,1500000001\n1,7,1,1500000000\n2,7,-1,1500000000\n")
+		clitest.WriteTempFile(t, "1,7,0,1500000001\n1,7,1,1500000000\n2,7,-1,1500000000\n")
 
-	n.runOn("first", command+" --label up=1,down=1").expect(t, exitUsage, "distinct values")
-	n.runOn("last", command+" --label up=1,down=-1").expect(t, exitFailed, `the value "0" is not listed`)
-	n.runOn("first", command+" --label up=1,down=-1 --where 3!=0").expect(t, 0)
+	n.RunOn("first", command+" --label up=1,down=1").Expect(t, clitest.ExitUsage, "distinct values")
+	n.RunOn("last", command+" --label up=1,down=-1").Expect(t, clitest.ExitFailed, `the value "0" is not listed`)
+	n.RunOn("first", command+" --label up=1,down=-1 --where 3!=0").Expect(t, 0)
 	want := map[string]string{"user:2 note:7": `1500000000000000 ["down"]`}
-	if got := n.liveEdges("first"); !maps.Equal(got, want) {
+	if got := liveEdges(n, "first"); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

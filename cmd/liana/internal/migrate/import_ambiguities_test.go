@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"encoding/json"
@@ -14,22 +14,18 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/clients/go/client"
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/node"
 )
-
-// startWithSchema starts a node in this process and returns its address.
-func startWithSchema(t testing.TB, schema string) string {
-	n, _ := startInProcess(t, func(c *node.Config) { c.Schema = writeTempFile(t, schema) })
-	return n.Info().GRPCAddr
-}
 
 // storedEdges returns the sorted edges of a type as "src>dst@time". It omits a time in the last day.
 func storedEdges(t *testing.T, addr, edgeType string) string {
 	t.Helper()
 	var edges []string
-	for line := range strings.Lines(mustRun(t, "export", "edges", "--edge-type", edgeType, "--file-format", "jsonl",
+	for line := range strings.Lines(clitest.MustRun(t, "export", "edges", "--edge-type", edgeType,
+		"--file-format", "jsonl",
 		"--addr", addr)) {
 		var e struct {
 			Src, Dst struct{ ID string }
@@ -130,14 +126,14 @@ func TestImportStopsAtAmbiguitiesUntilFlagsResolveThem(t *testing.T) {
 		for i := range ambiguityCases {
 			schema += fmt.Sprintf("- {name: e%d, from: user, to: note}\n", i)
 		}
-		addr := startWithSchema(t, schema)
+		addr := clitest.StartWithSchema(t, schema)
 		for i, c := range ambiguityCases {
 			if c.stringIDs && ids == "" {
 				continue
 			}
-			name, edgeType := writeTempFile(t, c.text), fmt.Sprint("e", i)
+			name, edgeType := clitest.WriteTempFile(t, c.text), fmt.Sprint("e", i)
 			for j, attempt := range c.attempts {
-				r := liana(strings.Fields(fmt.Sprintf(
+				r := clitest.Run(strings.Fields(fmt.Sprintf(
 					"import edges %s --edge-type %s --from user --to note --no-resume --yes --mode %s --addr %s %s",
 					name, edgeType, mode, addr, attempt[0]))...)
 				last, want := j == len(c.attempts)-1, ""
@@ -145,10 +141,10 @@ func TestImportStopsAtAmbiguitiesUntilFlagsResolveThem(t *testing.T) {
 					want = c.want
 				}
 				got := storedEdges(t, addr, edgeType)
-				if got != want || (r.code == 0) != last ||
-					!strings.Contains(r.stderr, strings.Replace(attempt[1], "TYPE", edgeType, 1)) {
+				if got != want || (r.Code == 0) != last ||
+					!strings.Contains(r.Stderr, strings.Replace(attempt[1], "TYPE", edgeType, 1)) {
 					t.Errorf("%s, %s, %q: exit code %d and edges %q, want %q and %q in:\n%s",
-						c.name, mode, attempt[0], r.code, got, want, attempt[1], r.stderr)
+						c.name, mode, attempt[0], r.Code, got, want, attempt[1], r.Stderr)
 				}
 			}
 		}
@@ -156,16 +152,17 @@ func TestImportStopsAtAmbiguitiesUntilFlagsResolveThem(t *testing.T) {
 }
 
 func TestImportThatCorrectsTimesNeedsDuplicatesFlag(t *testing.T) {
-	_, addr := startFake(t)
-	name := writeTempFile(t, "user_id,note_id,liked_at\n1,501,2024-03-01\n2,501,2024-03-02\n")
-	run := func(flags string) result {
-		return liana(importArgs(addr, name, strings.Fields("--columns src=user_id,dst=note_id"+flags)...)...)
+	_, addr := clitest.StartFake(t)
+	name := clitest.WriteTempFile(t, "user_id,note_id,liked_at\n1,501,2024-03-01\n2,501,2024-03-02\n")
+	run := func(flags string) clitest.Result {
+		return clitest.Run(clitest.ImportArgs(addr, name,
+			strings.Fields("--columns src=user_id,dst=note_id"+flags)...)...)
 	}
-	run("").expect(t, 0)
-	run(",time=liked_at").expect(t, exitFailed, "2 of the first 2 edges already exist", "--duplicates last",
+	run("").Expect(t, 0)
+	run(",time=liked_at").Expect(t, clitest.ExitFailed, "2 of the first 2 edges already exist", "--duplicates last",
 		"line 2: user:1 like note:501  2024-03-01")
-	run(",time=liked_at --duplicates last").expect(t, 0)
-	run(",time=liked_at").expect(t, 0)
+	run(",time=liked_at --duplicates last").Expect(t, 0)
+	run(",time=liked_at").Expect(t, 0)
 	if got, want := storedEdges(t, addr, "like"), "1>501@2024-03-01T00:00:00 2>501@2024-03-02T00:00:00"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -173,7 +170,7 @@ func TestImportThatCorrectsTimesNeedsDuplicatesFlag(t *testing.T) {
 
 func TestImportNewestMatchesModel(t *testing.T) {
 	t.Parallel()
-	addr := startWithSchema(t,
+	addr := clitest.StartWithSchema(t,
 		"vertices: [{name: user}]\nedges: [{name: online, from: user, to: user, symmetric: true}, "+
 			"{name: bulk, from: user, to: user, symmetric: true}]")
 	type vote struct {
@@ -197,17 +194,18 @@ func TestImportNewestMatchesModel(t *testing.T) {
 		if mode == "online" { // Of two stored edges, only the older one is replaced.
 			for i, at := range []string{"2023-01-01", "2024-01-09"} {
 				src, dst, _ := strings.Cut(edges[i], ">")
-				mustRun(t, "edge", "add", "user:"+src, mode, "user:"+dst, "--time", at, "--addr", addr)
+				clitest.MustRun(t, "edge", "add", "user:"+src, mode, "user:"+dst, "--time", at, "--addr", addr)
 			}
 			newest[edges[1]] = vote{9, true}
 		}
 		args := strings.Fields(fmt.Sprintf("import edges %s --edge-type %s --yes --mode %[2]s --from user --to user "+
 			"--columns src,dst,time,- "+
-			"--where 4=true --duplicates newest --batch 7 --addr %s", writeTempFile(t, text+"bad\n"), mode, addr))
-		liana(args...).expect(t, exitFailed, "line 301")
+			"--where 4=true --duplicates newest --batch 7 --addr %s", clitest.WriteTempFile(t, text+"bad\n"), mode,
+			addr))
+		clitest.Run(args...).Expect(t, clitest.ExitFailed, "line 301")
 		if mode == "bulk" {
 			wantEdges(t, addr, mode, nil)
-			liana(append(args, "--policy", "skip")...).expect(t, exitPartial, "line 301")
+			clitest.Run(append(args, "--policy", "skip")...).Expect(t, clitest.ExitPartial, "line 301")
 		}
 		var want []string
 		for _, edge := range edges {
@@ -222,26 +220,30 @@ func TestImportNewestMatchesModel(t *testing.T) {
 
 func TestImportCountersWithSeveralRows(t *testing.T) {
 	t.Parallel()
-	addr := startWithSchema(t,
+	addr := clitest.StartWithSchema(t,
 		"vertices: [{name: user}, {name: note, metrics: [{name: views}]}]\nedges: [{name: like, from: user, to: note}]")
 	const text = "note_id,day,views\n503,2024-01-01,10\n9,2024-01-01,1\n0503,2024-01-02,7\n"
 	args := func(name, flags string) []string {
 		return strings.Fields("import counters " + name +
 			" --columns vertex_id=note_id,value=views --vertex-type note --metric views --addr " + addr + flags)
 	}
-	name := writeTempFile(t, text)
-	liana(args(name, "")...).expect(t, exitFailed, "lines 2 and 4 set the same counter", "--duplicates sum",
+	name := clitest.WriteTempFile(t, text)
+	clitest.Run(args(name, "")...).Expect(t, clitest.ExitFailed, "lines 2 and 4 set the same counter",
+		"--duplicates sum",
 		"line 2: note:503 views = 10")
-	lianaWith(Config{Stdin: strings.NewReader(text)}, args("-", "")...).expect(t, exitFailed, "set the same counter")
-	liana(args(writeTempFile(t, text+"9,x,9223372036854775807\n"), " --duplicates sum")...).expect(t, exitFailed,
-		"does not fit")
+	clitest.RunWith(commands.Config{Stdin: strings.NewReader(text)}, args("-", "")...).
+		Expect(t, clitest.ExitFailed, "set the same counter")
+	clitest.Run(args(clitest.WriteTempFile(t, text+"9,x,9223372036854775807\n"), " --duplicates sum")...).
+		Expect(t, clitest.ExitFailed,
+			"does not fit")
 	for _, c := range [][2]string{
 		{" --dry-run --duplicates sum", "0"}, {" --duplicates sum", "17"}, {" --duplicates sum", "17"},
 		{" --duplicates first", "10"},
 		{" --duplicates last", "7"}, {" --where day=2024-01-01", "10"},
 	} {
-		mustRun(t, args(name, c[0])...)
-		got := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:503", "views", "--linearizable",
+		clitest.MustRun(t, args(name, c[0])...)
+		got := clitest.RunJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:503", "views",
+			"--linearizable",
 			"--addr", addr)
 		if fmt.Sprint(got.Counters[0].Value) != c[1] {
 			t.Errorf("%s: got %v, want %s", c[0], got, c[1])
@@ -267,7 +269,7 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 	const schema = "vertices: [{name: user, ids: string, metrics: [{name: visits}]}, {name: note}, {name: tag, " +
 		"ids: string}]\n" +
 		"edges: [{name: like, from: user, to: [note, tag]}]"
-	ctx, from := t.Context(), startWithSchema(t, schema)
+	ctx, from := t.Context(), clitest.StartWithSchema(t, schema)
 	connect := func(addr string) *client.Client {
 		c, err := client.New(client.Config{Addrs: []string{addr}})
 		if err != nil {
@@ -322,7 +324,7 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 		}
 	}
 	for _, c := range [][2]string{{"csv", "online"}, {"csv", "bulk"}, {"jsonl", "online"}, {"parquet", "bulk"}} {
-		addr := startWithSchema(t, schema)
+		addr := clitest.StartWithSchema(t, schema)
 		copied := connect(addr)
 		for _, c := range counters[:20] { // The import must replace these values and expiration times.
 			old := &lianav1.SetCounterRequest{
@@ -334,7 +336,7 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 		}
 		for kind, flags := range map[string][]string{"edges": {"--yes", "--mode", c[1]}, "counters": nil} {
 			name := filepath.Join(t.TempDir(), kind)
-			mustRun(t, "export", kind, "--file-format", c[0], "--file", name, "--addr", from)
+			clitest.MustRun(t, "export", kind, "--file-format", c[0], "--file", name, "--addr", from)
 			got := importJSON(t, 0, append([]string{"import", kind, name, "--addr", addr}, flags...)...)
 			want := map[string]int{"edges": len(edges), "counters": len(counters)}[kind]
 			if got.Created != uint64(want) {

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
@@ -21,19 +22,10 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// startCacheRedis starts a Redis server that lianad can use without a password.
-func startCacheRedis(t *testing.T) *redisServer {
-	s := startRedis(t)
-	if err := s.ConfigSet(t.Context(), "requirepass", "").Err(); err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
-
 // modelEdge holds the two vertices of an edge, such as "user:1" and "note:7".
 type modelEdge struct{ src, dst string }
 
-// bulkModel is the expected content of a cluster that has clipSchema.
+// bulkModel is the expected content of a cluster that has clitest.ClipSchema.
 type bulkModel struct {
 	likes   map[modelEdge]int64 // times in seconds, all distinct
 	authors map[string]string   // by note or clip
@@ -112,14 +104,14 @@ func (m *bulkModel) compare(ctx context.Context, conn *grpc.ClientConn, vertex s
 
 // await waits until all nodes agree with the model. Cached entries stay in Redis for an hour, so an
 // entry that was not invalidated fails the test.
-func (m *bulkModel) await(t *testing.T, nodes []*lianadProcess) {
+func (m *bulkModel) await(t *testing.T, nodes []*clitest.Process) {
 	t.Helper()
 	for i, s := range nodes {
-		conn := s.dial()
+		conn := s.Dial()
 		for n := range 8 {
 			for _, prefix := range []string{"user:", "note:", "clip:c"} {
 				vertex := fmt.Sprint(prefix, n)
-				err := slowPoll.Retry(func() error { return m.compare(t.Context(), conn, vertex) })
+				err := clitest.SlowPoll.Retry(func() error { return m.compare(t.Context(), conn, vertex) })
 				if err != nil {
 					t.Fatalf("node %d, %s: %v", i, vertex, err)
 				}
@@ -129,18 +121,18 @@ func (m *bulkModel) await(t *testing.T, nodes []*lianadProcess) {
 }
 
 // awaitFromRedis repeats await until Redis has served a read on every node.
-func (m *bulkModel) awaitFromRedis(t *testing.T, nodes []*lianadProcess) {
+func (m *bulkModel) awaitFromRedis(t *testing.T, nodes []*clitest.Process) {
 	t.Helper()
 	rounds := 0
-	poll.Until(t, "every node has read from Redis", func() bool {
+	clitest.Poll.Until(t, "every node has read from Redis", func() bool {
 		// A node that has loaded all entries itself keeps them in its memory. It reads from Redis only after a change.
 		// The change adds a "wrote" edge, which the model ignores.
 		if rounds++; rounds > 1 {
-			nodes[0].retry(fmt.Sprint("edge add user:7 wrote note:", 1_000_000+rounds))
+			nodes[0].Retry(fmt.Sprint("edge add user:7 wrote note:", 1_000_000+rounds))
 		}
 
 		m.await(t, nodes)
-		res, _ := lianav1.NewCacheClient(nodes[0].dial()).GetCacheStats(t.Context(), new(lianav1.GetCacheStatsRequest))
+		res, _ := lianav1.NewCacheClient(nodes[0].Dial()).GetCacheStats(t.Context(), new(lianav1.GetCacheStatsRequest))
 		return len(res.GetNodes()) == len(nodes) &&
 			!slices.ContainsFunc(res.GetNodes(), func(n *lianav1.NodeCacheStats) bool {
 				return !slices.ContainsFunc(n.GetStats(), func(s *lianav1.CacheStat) bool {
@@ -191,8 +183,8 @@ func loadWithHook(t *testing.T, addr, rows string, hook func()) {
 func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	redis := startCacheRedis(t).addr
-	nodes := startThreeNodes(t, "--redis", redis, "--schema", clipSchemaFile(t))
+	redis := clitest.StartCacheRedis(t).Addr
+	nodes := clitest.StartThreeNodes(t, "--redis", redis, "--schema", clitest.ClipSchemaFile(t))
 	first := nodes[0]
 
 	m, rng := &bulkModel{likes: map[modelEdge]int64{}, authors: map[string]string{}}, rand.New(rand.NewPCG(1, 2))
@@ -200,7 +192,7 @@ func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 	for n := range 6 {
 		for _, dst := range []string{fmt.Sprint("note:", n), fmt.Sprint("clip:c", n)} {
 			m.authors[dst] = fmt.Sprint("user:", n%4)
-			first.retry("edge add " + m.authors[dst] + " wrote " + dst)
+			first.Retry("edge add " + m.authors[dst] + " wrote " + dst)
 		}
 	}
 	m.awaitFromRedis(t, nodes)
@@ -221,13 +213,13 @@ func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 		m.add(rng.IntN(20), randomDst())
 		m.add(1400+rng.IntN(200), "note:0")
 	}
-	mustRun(t, importArgs(nodes[1].Addr, writeTempFile(t, m.rows.String()), "--to", "note,clip",
+	clitest.MustRun(t, clitest.ImportArgs(nodes[1].Addr, clitest.WriteTempFile(t, m.rows.String()), "--to", "note,clip",
 		"--columns", bulkModelColumns, "--duplicates", "first")...)
 	for _, dst := range []string{"note:0", "note:1", "clip:c2"} {
 		newest := m.list(dst)[0]
 		delete(m.likes, modelEdge{newest, dst})
-		nodes[2].retry("edge delete " + newest + " like " + dst)
+		nodes[2].Retry("edge delete " + newest + " like " + dst)
 	}
 	m.awaitFromRedis(t, nodes)
-	first.retry("check")
+	first.Retry("check")
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"context"
@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
@@ -23,11 +25,11 @@ import (
 	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
-func startBulkNode(t *testing.T) *schemaNode {
-	schema := clipSchemaFile(t, "edges:", `edges:
+func startBulkNode(t *testing.T) *clitest.Node {
+	schema := clitest.ClipSchemaFile(t, "edges:", `edges:
 - {name: friend, from: user, to: user, symmetric: true}
 - {name: pin, from: user, to: note, max_out_degree: 1}`)
-	return startSchemaNode(t, func(c *node.Config) { c.Schema = schema })
+	return clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = schema })
 }
 
 func TestBulkImportMatchesOnlineImport(t *testing.T) {
@@ -39,7 +41,7 @@ func TestBulkImportMatchesOnlineImport(t *testing.T) {
 			text += fmt.Sprintf("%d,%s,0%d,%d,%s\n",
 				rng.IntN(12), types[i%len(types)], rng.IntN(12), 1e9+rng.IntN(50), "abc"[:i%3])
 		}
-		return writeTempFile(t, text) + " --to " + strings.Join(types, ",")
+		return clitest.WriteTempFile(t, text) + " --to " + strings.Join(types, ",")
 	}
 	imports := []string{
 		rows("note", "clip") + " --edge-type like", rows("note", "clip") + " --edge-type wrote --duplicates last",
@@ -51,10 +53,11 @@ func TestBulkImportMatchesOnlineImport(t *testing.T) {
 			args = "import edges " + args +
 				" --from user --columns src,dst_type,dst,time_s,prop:p --policy skip --yes --mode " + mode
 			results = append(results,
-				fmt.Sprintln(importJSON(t, exitPartial, append(strings.Fields(args), "--addr", n.Info().GRPCAddr)...)))
+				fmt.Sprintln(importJSON(t, clitest.ExitPartial,
+					append(strings.Fields(args), "--addr", n.Info().GRPCAddr)...)))
 		}
-		n.want("check", "")
-		return append(results, slices.Sorted(strings.Lines(n.want("export edges", "")))...)
+		n.Want("check", "")
+		return append(results, slices.Sorted(strings.Lines(n.Want("export edges", "")))...)
 	}
 	if got, want := run("bulk"), run("online"); !slices.Equal(got, want) {
 		t.Errorf("bulk:\n%s\nonline:\n%s", got, want)
@@ -64,32 +67,32 @@ func TestBulkImportMatchesOnlineImport(t *testing.T) {
 func TestImportChoosesMode(t *testing.T) {
 	t.Parallel()
 	large := writeLargeFile(t)
-	importLarge := func(n *schemaNode, flags ...string) result {
-		return liana(append(importArgs(n.Info().GRPCAddr, large, "--columns", "src,dst,-"), flags...)...)
+	importLarge := func(n *clitest.Node, flags ...string) clitest.Result {
+		return clitest.Run(append(clitest.ImportArgs(n.Info().GRPCAddr, large, "--columns", "src,dst,-"), flags...)...)
 	}
 
 	t.Run("bulk only while the cluster is unused", func(t *testing.T) {
 		n := startBulkNode(t)
-		watchError := n.startWatch(new(lianav1.WatchRequest))
+		watchError := n.StartWatch(new(lianav1.WatchRequest))
 
-		importLarge(n).expect(t, 0, "loading in bulk", "not yet backed up")
+		importLarge(n).Expect(t, 0, "loading in bulk", "not yet backed up")
 		err := watchError()
 		if err == nil || err.Reason != "CHANGES_TRIMMED" || !strings.Contains(err.Error(), "bulk load") {
 			t.Errorf("the watch ended with %v, want CHANGES_TRIMMED and a mention of the bulk load", err)
 		}
 
-		importLarge(n).expect(t, 0, "ordinary writes", "in use")
+		importLarge(n).Expect(t, 0, "ordinary writes", "in use")
 	})
 
 	t.Run("ordinary writes for a type with a degree limit", func(t *testing.T) {
-		importLarge(startBulkNode(t), "--edge-type", "pin").expect(t, 0, "ordinary writes", "max_out_degree")
+		importLarge(startBulkNode(t), "--edge-type", "pin").Expect(t, 0, "ordinary writes", "max_out_degree")
 	})
 
 	t.Run("no fallback from an explicit bulk load", func(t *testing.T) {
 		n := startBulkNode(t)
-		n.want("vertex hide note:5", "")
+		n.Want("vertex hide note:5", "")
 
-		importLarge(n, "--edge-type", "wrote", "--mode", "bulk", "--yes").expect(t, 1, "is hidden")
+		importLarge(n, "--edge-type", "wrote", "--mode", "bulk", "--yes").Expect(t, 1, "is hidden")
 	})
 }
 
@@ -106,24 +109,24 @@ func TestFailedBulkLoadOfStandardInputLeavesNothing(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			n := startBulkNode(t)
-			n.want("vertex hide note:5", "") // A hidden note must not prevent a load of edges between users.
-			args := importArgs(n.Info().GRPCAddr, "-",
+			n.Want("vertex hide note:5", "") // A hidden note must not prevent a load of edges between users.
+			args := clitest.ImportArgs(n.Info().GRPCAddr, "-",
 				"--edge-type", "friend", "--to", "user", "--mode", "bulk", "--yes")
 
-			lianaWith(Config{Stdin: strings.NewReader(tc.input)}, args...).expect(t, 1, tc.want...)
-			n.want("import status", "no bulk load")
+			clitest.RunWith(commands.Config{Stdin: strings.NewReader(tc.input)}, args...).Expect(t, 1, tc.want...)
+			n.Want("import status", "no bulk load")
 
 			// The next load stores only its own rows, in their order.
-			lianaWith(Config{Stdin: strings.NewReader("1,9\n1,3\n1,5\n")}, args...).expect(t, 0)
-			n.want("edge list user:1 friend --oldest", `(?s)user:9.*user:3.*user:5`)
-			n.want("edge count user:1 friend", `\b3\n`)
+			clitest.RunWith(commands.Config{Stdin: strings.NewReader("1,9\n1,3\n1,5\n")}, args...).Expect(t, 0)
+			n.Want("edge list user:1 friend --oldest", `(?s)user:9.*user:3.*user:5`)
+			n.Want("edge count user:1 friend", `\b3\n`)
 		})
 	}
 }
 
 // writeLargeFile returns a file with the columns src,dst,- that is large enough for an automatic bulk load.
 func writeLargeFile(t *testing.T) string {
-	return writeTempFile(t, strings.Repeat("1,2,"+strings.Repeat("x", 1<<19)+"\n", 16))
+	return clitest.WriteTempFile(t, strings.Repeat("1,2,"+strings.Repeat("x", 1<<19)+"\n", 16))
 }
 
 func TestImportKeepsHistoryOfOtherData(t *testing.T) {
@@ -132,14 +135,14 @@ func TestImportKeepsHistoryOfOtherData(t *testing.T) {
 	command := "import edges --columns src,dst,- " + writeLargeFile(t)
 
 	// Only the change log shows that this cluster is in use.
-	n.want("edge add user:8 pin note:9", "")
-	n.want("edge delete user:8 pin note:9", "")
+	n.Want("edge add user:8 pin note:9", "")
+	n.Want("edge delete user:8 pin note:9", "")
 
-	n.runOn("like", command+" --mode bulk").expect(t, exitUsage, "add --yes", "watchers", "undone", "backed up")
-	n.runOn("like", command).expect(t, 0, "ordinary writes")
-	n.want("watch --start oldest --until-caught-up", "user:8")
+	n.RunOn("like", command+" --mode bulk").Expect(t, clitest.ExitUsage, "add --yes", "watchers", "undone", "backed up")
+	n.RunOn("like", command).Expect(t, 0, "ordinary writes")
+	n.Want("watch --start oldest --until-caught-up", "user:8")
 
-	n.runOn("wrote", command+" --mode bulk --yes").expect(t, 0, "not yet backed up")
+	n.RunOn("wrote", command+" --mode bulk --yes").Expect(t, 0, "not yet backed up")
 }
 
 // runningSink reports that the cluster has a sink.
@@ -155,7 +158,7 @@ func TestAutomaticBulkLoadYields(t *testing.T) {
 	t.Parallel()
 	large := writeLargeFile(t)
 	command := "import edges --columns src,dst,- " + large
-	run := func(t *testing.T, n *schemaNode, change func(*datasource.Target)) error {
+	run := func(t *testing.T, n *clitest.Node, change func(*datasource.Target)) error {
 		env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: n.Info().GRPCAddr}}
 		defer env.Conn.Close()
 		target := datasource.NewTarget(env)
@@ -180,21 +183,21 @@ func TestAutomaticBulkLoadYields(t *testing.T) {
 		if err := run(t, n, func(target *datasource.Target) { target.Sink = runningSink{} }); err != nil {
 			t.Fatal(err)
 		}
-		n.want("watch --start oldest --until-caught-up", "note:2")
+		n.Want("watch --start oldest --until-caught-up", "note:2")
 	})
 
 	t.Run("to a write during the upload", func(t *testing.T) {
 		n := startBulkNode(t)
 		err := run(t, n, func(target *datasource.Target) {
-			write := func() { n.want("edge add user:8 pin note:9", "") }
+			write := func() { n.Want("edge add user:8 pin note:9", "") }
 			target.Uploads = &hookedLoadClient{UploadsClient: target.Uploads, parts: 2, hook: write}
 		})
 		if err == nil || !strings.Contains(err.Error(), "imported nothing") {
 			t.Fatalf("got error %v, want an aborted load", err)
 		}
 
-		n.runOn("like", command).prints(t, 0, "created 1")
-		n.want("watch --start oldest --until-caught-up", "user:8")
+		n.RunOn("like", command).Prints(t, 0, "created 1")
+		n.Want("watch --start oldest --until-caught-up", "user:8")
 	})
 
 	t.Run("to a write after an interruption", func(t *testing.T) {
@@ -204,22 +207,22 @@ func TestAutomaticBulkLoadYields(t *testing.T) {
 			t.Fatal("the load was not interrupted")
 		}
 
-		n.want("edge add user:8 pin note:9", "")
-		n.runOn("like", command).expect(t, exitFailed, "resume it with --mode bulk")
-		n.runOn("like", command+" --mode bulk --yes").expect(t, 0, "resuming an interrupted bulk load")
+		n.Want("edge add user:8 pin note:9", "")
+		n.RunOn("like", command).Expect(t, clitest.ExitFailed, "resume it with --mode bulk")
+		n.RunOn("like", command+" --mode bulk --yes").Expect(t, 0, "resuming an interrupted bulk load")
 	})
 }
 
 func TestBadRowStopsBulkLoadOfAllTypes(t *testing.T) {
 	t.Parallel()
 	addr := startBulkNode(t).Info().GRPCAddr
-	run := func(friend string) result {
-		file := writeTempFile(t, "src,type,dst\nuser:1,like,note:1\nuser:1,friend,"+friend+"\n")
-		return liana("import", "edges", file, "--mode", "bulk", "--yes", "--addr", addr)
+	run := func(friend string) clitest.Result {
+		file := clitest.WriteTempFile(t, "src,type,dst\nuser:1,like,note:1\nuser:1,friend,"+friend+"\n")
+		return clitest.Run("import", "edges", file, "--mode", "bulk", "--yes", "--addr", addr)
 	}
 
-	run("user:x").expect(t, exitFailed, "imported nothing", "line 3")
-	run("user:2").prints(t, 0, "created 2")
+	run("user:x").Expect(t, clitest.ExitFailed, "imported nothing", "line 3")
+	run("user:2").Prints(t, 0, "created 2")
 }
 
 // failingLoadClient fails after it has uploaded a number of parts.
@@ -266,24 +269,24 @@ func TestInterruptedBulkImportIsAbortedOrReplaced(t *testing.T) {
 		if err := loadParts(t, n.Info().GRPCAddr, 50, 1); err == nil || !strings.Contains(err.Error(), "unfinished") {
 			t.Fatalf("got error %v, want an unfinished load", err)
 		}
-		n.want("import status", `"like": staging, 1 part`)
+		n.Want("import status", `"like": staging, 1 part`)
 	}
-	status := func() string { return liana("status", "--addr", n.Info().GRPCAddr).stdout }
+	status := func() string { return clitest.Run("status", "--addr", n.Info().GRPCAddr).Stdout }
 	interrupt()
-	poll.Until(t, "the status shows the load", func() bool {
+	clitest.Poll.Until(t, "the status shows the load", func() bool {
 		return strings.Contains(status(), `blocked writes to edge type "like"`)
 	})
-	n.want("import abort", "aborted")
-	poll.Until(t, "the status no longer shows the load", func() bool {
+	n.Want("import abort", "aborted")
+	clitest.Poll.Until(t, "the status no longer shows the load", func() bool {
 		return !strings.Contains(status(), "bulk_load")
 	})
-	n.want("check", "")
+	n.Want("check", "")
 	interrupt()
 	if err := loadParts(t, n.Info().GRPCAddr, 20, 2); err != nil {
 		t.Fatal(err)
 	}
-	n.want("edge count note:7 like --in", `\b20\n`)
-	n.want("check", "")
+	n.Want("edge count note:7 like --in", `\b20\n`)
+	n.Want("check", "")
 }
 
 // A load is interrupted, new replicas receive its parts, a node is killed, and the load resumes
@@ -291,22 +294,22 @@ func TestInterruptedBulkImportIsAbortedOrReplaced(t *testing.T) {
 func TestBulkImportResumesInCachedCluster(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	redis := startCacheRedis(t)
-	first := startLianad(t, "--redis", redis.addr)
+	redis := clitest.StartCacheRedis(t)
+	first := clitest.StartProcess(t, "--redis", redis.Addr)
 	first.WaitReady(t)
 	if loadParts(t, first.Addr, 2000, 3) == nil {
 		t.Fatal("the load was not interrupted")
 	}
 	first.Kill()
 	first.Restart(t)
-	nodes := []*lianadProcess{first}
+	nodes := []*clitest.Process{first}
 	for range 2 {
-		nodes = append(nodes, startLianad(t, "--join", first.Peer(), "--redis", redis.addr))
+		nodes = append(nodes, clitest.StartProcess(t, "--join", first.Peer(), "--redis", redis.Addr))
 	}
-	first.retry("cluster replication 3")
+	first.Retry("cluster replication 3")
 	clustertest.WaitStable(t, nodes)
-	hasCount := func(s *lianadProcess, want string) bool {
-		return slices.Contains(strings.Fields(s.retry("edge count note:7 like --in")), want)
+	hasCount := func(s *clitest.Process, want string) bool {
+		return slices.Contains(strings.Fields(s.Retry("edge count note:7 like --in")), want)
 	}
 	for _, s := range slices.Repeat(nodes, 5) {
 		if !hasCount(s, "0") {
@@ -317,7 +320,7 @@ func TestBulkImportResumesInCachedCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range nodes {
-		poll.Until(t, "the node serves the loaded edges", func() bool { return hasCount(s, "2000") })
+		clitest.Poll.Until(t, "the node serves the loaded edges", func() bool { return hasCount(s, "2000") })
 	}
-	first.retry("check")
+	first.Retry("check")
 }

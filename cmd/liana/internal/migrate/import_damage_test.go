@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"bytes"
@@ -8,12 +8,13 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/node"
 )
 
-func startDamageNode(t *testing.T) *schemaNode {
-	return startSchemaNode(t, func(c *node.Config) {
-		c.Schema = writeTempFile(t, `
+func startDamageNode(t *testing.T) *clitest.Node {
+	return clitest.StartNodeWith(t, func(c *node.Config) {
+		c.Schema = clitest.WriteTempFile(t, `
 vertices: [{name: user, ids: string, metrics: [{name: visits}]}, {name: note}]
 edges: [{name: like, from: user, to: note, labels: many}]`)
 	})
@@ -65,23 +66,24 @@ func TestImportStopsAtDamagedValuesInFiles(t *testing.T) {
 	}
 	n := startDamageNode(t)
 	for _, c := range cases {
-		command := "import " + c.command + " " + writeTempFile(t, c.text)
+		command := "import " + c.command + " " + clitest.WriteTempFile(t, c.text)
 		if !c.storable {
 			command += " --allow-damaged"
 		}
-		n.want(command, "error:(?s).*"+c.want)
+		n.Want(command, "error:(?s).*"+c.want)
 	}
-	n.want("export edges --file-format jsonl", "^$")
-	n.want("export counters --file-format jsonl", "^$")
+	n.Want("export edges --file-format jsonl", "^$")
+	n.Want("export counters --file-format jsonl", "^$")
 	for _, c := range cases {
 		if c.storable {
-			n.want("import "+c.command+" --allow-damaged "+writeTempFile(t, c.text), `rejected 0`)
+			n.Want("import "+c.command+" --allow-damaged "+clitest.WriteTempFile(t, c.text), `rejected 0`)
 		}
 	}
-	n.want("edge has user:1.31164E+18 like note:1", "yes")
+	n.Want("edge has user:1.31164E+18 like note:1", "yes")
 
 	// These values only resemble damaged ones.
-	n.want("import "+edges+" "+writeTempFile(t, `{"src": "1e234567", "dst": 2, "labels": ["4.0", "\ud83d\ude00"]}
+	n.Want("import "+edges+" "+clitest.WriteTempFile(t,
+		`{"src": "1e234567", "dst": 2, "labels": ["4.0", "\ud83d\ude00"]}
 		{"src": "10.0.0.0", "dst": 2, "labels": ["\\ud83d"], "properties": {"mass": "5.97E+24"}}
 		{"src": "2401.01234", "dst": 2, "labels": ["#name"]}`), "created 3")
 }
@@ -93,10 +95,10 @@ func TestImportStopsAtDamagedValuesInDatabases(t *testing.T) {
 			t.Parallel()
 			var edges, counters, floats settings
 			if scheme == "redis" {
-				s := startRedis(t)
-				s.run("SADD likes:1.31164E+18 1", "SADD likes:ann 2", "SET visits:1.31164E+18 1")
-				edges = settings{"urls": "redis://" + s.addr, "set": "likes:{user}=user:like:note"}
-				counters = settings{"urls": "redis://" + s.addr, "counter": "visits:{user}=user:visits"}
+				s := clitest.StartRedis(t)
+				s.Run("SADD likes:1.31164E+18 1", "SADD likes:ann 2", "SET visits:1.31164E+18 1")
+				edges = settings{"urls": "redis://" + s.Addr, "set": "likes:{user}=user:like:note"}
+				counters = settings{"urls": "redis://" + s.Addr, "counter": "visits:{user}=user:visits"}
 			} else {
 				s := databases[scheme](t)
 				s.exec("root", "shop", "CREATE TABLE likes (id INT PRIMARY KEY, who VARCHAR(20), f FLOAT4)",
@@ -111,18 +113,18 @@ func TestImportStopsAtDamagedValuesInDatabases(t *testing.T) {
 				return "migrate import " + source.file(t) + " --progress-file " + filepath.Join(t.TempDir(), "progress")
 			}
 			if floats != nil {
-				n.want(command(floats), "error:(?s).*floating-point")
+				n.Want(command(floats), "error:(?s).*floating-point")
 			}
 			for _, source := range []settings{edges, counters} {
-				n.want(command(source), "error:(?s).*floating-point.*allow_damaged: true")
+				n.Want(command(source), "error:(?s).*floating-point.*allow_damaged: true")
 				allowed := source.with(settings{"allow_damaged": true})
-				n.want(command(allowed), "rejected 0")
-				n.want("migrate verify "+allowed.file(t)+" --full", "no differences")
+				n.Want(command(allowed), "rejected 0")
+				n.Want("migrate verify "+allowed.file(t)+" --full", "no differences")
 			}
 
 			// A repair must not delete the edge of a row that it rejects.
-			n.try("migrate verify "+edges.file(t)+" --full --repair --save-dir "+t.TempDir(), "")
-			n.want("edge has user:1.31164E+18 like note:1", "yes")
+			n.Try("migrate verify "+edges.file(t)+" --full --repair --save-dir "+t.TempDir(), "")
+			n.Want("edge has user:1.31164E+18 like note:1", "yes")
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/node"
 )
 
 func TestImportInterpretsColumns(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	const edge = "user:5 like note:9  "
 	for _, c := range []struct {
 		text, flags string
@@ -20,21 +22,21 @@ func TestImportInterpretsColumns(t *testing.T) {
 	}{
 		{"dst,src\n9,5\n", "", 0, "line 2  " + edge + "(time of the import)"},
 		{"dst,src\n9,5\n", "--header", 0, edge},
-		{"dst,src\n9,5\n", "--header --columns src,dst", exitUsage, `the header calls it "dst"`},
+		{"dst,src\n9,5\n", "--header --columns src,dst", clitest.ExitUsage, `the header calls it "dst"`},
 		{"dst,src\n5,9\n", "--columns src=dst,dst=src", 0, edge},
 		{
 			"id,noteId,User_ID,created_at\n1,9,5,2022-02-03 04:05:06\n", "--time-zone +01:00", 0,
 			edge + "2022-02-03T03:05:06Z",
 		},
-		{"user_id,photo_id\n5,9\n", "", exitFailed, `which of the columns "user_id", "photo_id" is dst`},
+		{"user_id,photo_id\n5,9\n", "", clitest.ExitFailed, `which of the columns "user_id", "photo_id" is dst`},
 		{"user_id,photo_id\n5,9\n", "--columns src,dst", 0, "skipping the header"},
-		{"user_id,photo_id\n5,9\n", "--columns src,dst --header=false", exitPartial, "line 1  rejected: src"},
-		{"user_id,note_id,source\n5,9,web\n", "", exitFailed, "could be src"},
-		{"a,b\n5,9\n", "--columns src=A,dst=c", exitUsage, `no column "c"; its columns are "a", "b"`},
-		{"a,a\n5,9\n", "--columns src=a,dst=a", exitUsage, "several columns"},
-		{"src,dst\n5,9\nsrc,dst\n", "", exitPartial, "line 3  rejected: the row repeats the header"},
-		{"5,9\n", "--header --columns src,dst", exitFailed, "no rows were read"},
-		{"5,9,\\N\n", "--columns src,dst,time", exitPartial, "use --default-time"},
+		{"user_id,photo_id\n5,9\n", "--columns src,dst --header=false", clitest.ExitPartial, "line 1  rejected: src"},
+		{"user_id,note_id,source\n5,9,web\n", "", clitest.ExitFailed, "could be src"},
+		{"a,b\n5,9\n", "--columns src=A,dst=c", clitest.ExitUsage, `no column "c"; its columns are "a", "b"`},
+		{"a,a\n5,9\n", "--columns src=a,dst=a", clitest.ExitUsage, "several columns"},
+		{"src,dst\n5,9\nsrc,dst\n", "", clitest.ExitPartial, "line 3  rejected: the row repeats the header"},
+		{"5,9\n", "--header --columns src,dst", clitest.ExitFailed, "no rows were read"},
+		{"5,9,\\N\n", "--columns src,dst,time", clitest.ExitPartial, "use --default-time"},
 		{
 			"5,9,0000-00-00 00:00:00\n", "--columns src,dst,time_s --default-time 2001-02-03", 0,
 			edge + "2001-02-03T00:00:00Z",
@@ -45,19 +47,20 @@ func TestImportInterpretsColumns(t *testing.T) {
 			edge + `2017-07-14T02:40:01.25Z  {"via":"web"}`},
 		{`{"user":{"id":5},"note_id":9}`, "", 0, edge},
 	} {
-		r := liana(importArgs(addr, writeTempFile(t, c.text), strings.Fields(c.flags+" --dry-run")...)...)
-		if r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.want) {
+		r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, c.text),
+			strings.Fields(c.flags+" --dry-run")...)...)
+		if r.Code != c.code || !strings.Contains(r.Stdout+r.Stderr, c.want) {
 			t.Errorf("%q %s: exit code %d, want %d and %q\n%s%s",
-				c.text, c.flags, r.code, c.code, c.want, r.stdout, r.stderr)
+				c.text, c.flags, r.Code, c.code, c.want, r.Stdout, r.Stderr)
 		}
 	}
-	if f.size() != 0 {
-		t.Errorf("--dry-run wrote %d edges", f.size())
+	if f.Size() != 0 {
+		t.Errorf("--dry-run wrote %d edges", f.Size())
 	}
 }
 
 func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	for _, c := range [][3]string{
 		{"src,dst,timestamp\n1,2,1500000001.25\n", "", "--columns src=src,dst=dst,time_s=timestamp"},
 		{
@@ -67,62 +70,67 @@ func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
 		{"1,2,20240607\n", "--columns src,dst,time_s", "--allow-1970=true"},
 		{"1,2,45000.5\n", "--columns src,dst,time_s", "--allow-1970=true"},
 	} {
-		args := importArgs(addr, "-", strings.Fields(c[1]+" --batch 1 --policy skip")...)
-		lianaWith(Config{Stdin: strings.NewReader(c[0])}, args...).expect(t, exitFailed, "are in 1970", c[2])
+		args := clitest.ImportArgs(addr, "-", strings.Fields(c[1]+" --batch 1 --policy skip")...)
+		clitest.RunWith(commands.Config{Stdin: strings.NewReader(c[0])}, args...).
+			Expect(t, clitest.ExitFailed, "are in 1970", c[2])
 	}
-	if f.size() != 0 {
-		t.Errorf("%d edges were written", f.size())
+	if f.Size() != 0 {
+		t.Errorf("%d edges were written", f.Size())
 	}
 }
 
 // The format is detected from the first 256 KiB, but later lines can have more keys.
 func TestImportNoticesLateJSONKeys(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	head := strings.Repeat(`{"src":1,"dst":2,"id":"`+strings.Repeat("x", 100<<10)+"\"}\n", 3)
-	name := writeTempFile(t, head+`{"src":1,"dst":3,"via":"web"}`+"\n"+`{"src":1,"dst":4,"created_at":1500000001}`)
-	run := func(flags string) result {
-		return liana(importArgs(addr, name, strings.Fields(flags+" --no-resume --ignore-columns id")...)...)
+	name := clitest.WriteTempFile(t,
+		head+`{"src":1,"dst":3,"via":"web"}`+"\n"+`{"src":1,"dst":4,"created_at":1500000001}`)
+	run := func(flags string) clitest.Result {
+		return clitest.Run(clitest.ImportArgs(addr, name,
+			strings.Fields(flags+" --no-resume --ignore-columns id")...)...)
 	}
-	run("--policy skip").expect(t, exitFailed, `line 4: rejected: the key "via" does not occur`,
+	run("--policy skip").Expect(t, clitest.ExitFailed, `line 4: rejected: the key "via" does not occur`,
 		`line 5: rejected: the key "created_at" does not occur`)
-	run("--columns src,dst,time=created_at --default-time 2001-02-03").expect(t, exitFailed, "are in 1970")
-	run("--columns src,dst,time_s=created_at --default-time 2001-02-03 --ignore-columns via").expect(t, 0)
-	if got := f.edges[edgeKey{"like", 1, 4}].GetTime(); got != 1500000001e6 {
+	run("--columns src,dst,time=created_at --default-time 2001-02-03").Expect(t, clitest.ExitFailed, "are in 1970")
+	run("--columns src,dst,time_s=created_at --default-time 2001-02-03 --ignore-columns via").Expect(t, 0)
+	if got := f.Edges[clitest.Key("like", 1, 4)].GetTime(); got != 1500000001e6 {
 		t.Errorf("got the time %d, want 1500000001000000", got)
 	}
 }
 
 func TestImportFailsIfEveryRowIsRejected(t *testing.T) {
-	_, addr := startFake(t)
-	liana(importArgs(addr, writeTempFile(t, "1,2,3\n4,5,6\n"), "--columns", "src,dst", "--policy", "skip")...).
-		expect(t, exitFailed, "every row was rejected")
+	_, addr := clitest.StartFake(t)
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "1,2,3\n4,5,6\n"), "--columns", "src,dst",
+		"--policy", "skip")...).
+		Expect(t, clitest.ExitFailed, "every row was rejected")
 }
 
 func TestImportCountersSkipsBadRows(t *testing.T) {
-	_, addr := startFake(t)
-	name := writeTempFile(t,
+	_, addr := clitest.StartFake(t)
+	name := clitest.WriteTempFile(t,
 		"vertex,metric,key,value,expire_at\nnote:7,views,,5,\nnote:x,views,,5,\nnote:7,nope,,5,\nnope:7,views,,5,\n"+
 			"note:7,views,k,5,\n,,k,x,\n,,\xff,1,\n,,"+strings.Repeat("k",
 			513)+",1,\n,,k,1,4533710400\n,,old,1,2001-01-01\nuser:1,likes_received,,3,\n")
-	r := liana("import", "counters", name, "--addr", addr, "--policy", "skip")
-	r.expect(t, exitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either",
+	r := clitest.Run("import", "counters", name, "--addr", addr, "--policy", "skip")
+	r.Expect(t, clitest.ExitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either",
 		"line 7: value",
 		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter")
-	if r.stdout != "read 9 = created 2 + existing 0 + rejected 7\n" {
-		t.Errorf("got %q", r.stdout)
+	if r.Stdout != "read 9 = created 2 + existing 0 + rejected 7\n" {
+		t.Errorf("got %q", r.Stdout)
 	}
-	liana("import", "counters",
-		writeTempFile(t, "key,binary_key,value\n"+strings.Repeat("\n", 256<<10)+"\xff,,1\n,?,1\nk,/w==,1\n,/w==,1\n"),
-		"--addr", addr, "--policy", "skip").expect(t, exitPartial, "key: not valid UTF-8", "want base64",
+	clitest.Run("import", "counters",
+		clitest.WriteTempFile(t, "key,binary_key,value\n"+strings.Repeat("\n",
+			256<<10)+"\xff,,1\n,?,1\nk,/w==,1\n,/w==,1\n"),
+		"--addr", addr, "--policy", "skip").Expect(t, clitest.ExitPartial, "key: not valid UTF-8", "want base64",
 		"either key or binary_key")
-	wantOutput(t, 0, "note:8 views = 6", "import", "counters", writeTempFile(t, "note,n\n8,6\n"), "--addr",
+	wantOutput(t, 0, "note:8 views = 6", "import", "counters", clitest.WriteTempFile(t, "note,n\n8,6\n"), "--addr",
 		addr, "--dry-run",
 		"--columns", "vertex_id=note,value=n", "--vertex-type", "note", "--metric", "views")
 }
 
 func TestEveryExportImportsWithoutFlags(t *testing.T) {
 	t.Parallel()
-	schema := writeTempFile(t, `
+	schema := clitest.WriteTempFile(t, `
 vertices:
   - {name: user, ids: string, metrics: [{name: visits}, {name: liked, derived: {sum: like, over: wrote}}]}
   - {name: note}
@@ -132,9 +140,11 @@ edges:
   - {name: wrote, from: user, to: note, labels: one, conflicts: {by_time: 1h}}
   - {name: friend, from: user, to: user, symmetric: true}
 `)
-	start := func() (*schemaNode, func(...string) string) {
-		n := startSchemaNode(t, func(c *node.Config) { c.Schema = schema })
-		return n, func(args ...string) string { return mustRun(t, append(args, "--addr", n.Info().GRPCAddr)...) }
+	start := func() (*clitest.Node, func(...string) string) {
+		n := clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = schema })
+		return n, func(args ...string) string {
+			return clitest.MustRun(t, append(args, "--addr", n.Info().GRPCAddr)...)
+		}
 	}
 	_, from := start()
 	dir, formats := t.TempDir(), []string{"csv", "jsonl", "parquet"}
@@ -154,10 +164,11 @@ edges:
 		from("counter", "set", "user:"+id, "visits", "0")
 		from("counter", "set", "--key", id, "-3", "--expire-at", "2113-09-01T12:00:00Z")
 	}
-	from("import", "counters", writeTempFile(t, "binary_key,value\n/wAN,1\n/gAN,2\n"))
-	from("import", "edges", writeTempFile(t, `{"src":"a","dst":0,"time":"2013-09-01","label":"NULL"}`),
+	from("import", "counters", clitest.WriteTempFile(t, "binary_key,value\n/wAN,1\n/gAN,2\n"))
+	from("import", "edges", clitest.WriteTempFile(t, `{"src":"a","dst":0,"time":"2013-09-01","label":"NULL"}`),
 		"--edge-type", "wrote", "--from", "user", "--to", "note")
-	from("import", "edges", writeTempFile(t, `{"src":"a","dst":1,"labels":["<\"a\",\n>","🔥"],"expire_at":"2113-09-01"}`),
+	from("import", "edges",
+		clitest.WriteTempFile(t, `{"src":"a","dst":1,"labels":["<\"a\",\n>","🔥"],"expire_at":"2113-09-01"}`),
 		"--edge-type", "like", "--from", "user", "--to", "note")
 	from("edge", "add", "user:a", "friend", "user:#a")
 	dump := func(run func(...string) string) []string {
@@ -179,32 +190,33 @@ edges:
 			!strings.Contains(strings.Join(got, ""), `"🔥"],"expire_at":"4533667200000000"`) {
 			t.Errorf("%s: got\n%s\nwant\n%s", format, got, want)
 		}
-		n.await("counter get user:a liked", `\b5\b`)
+		n.Await("counter get user:a liked", `\b5\b`)
 	}
 }
 
 func TestBulkImportOfSeveralTypesResumes(t *testing.T) {
 	t.Parallel()
 	n := startBulkNode(t)
-	name := writeTempFile(t,
+	name := clitest.WriteTempFile(t,
 		"src,type,dst\nuser:1,like,note:1\nbad\nuser:1,pin,note:1\nuser:1,friend,user:2\nuser:x,friend,user:2\n"+
 			"user:1,love,note:1\nuser:2,like,note:1\n")
-	run := func(mode string) result {
-		return liana(strings.Fields(fmt.Sprintf("import edges %s --policy skip --yes --mode %s --addr %s",
+	run := func(mode string) clitest.Result {
+		return clitest.Run(strings.Fields(fmt.Sprintf("import edges %s --policy skip --yes --mode %s --addr %s",
 			name, mode, n.Info().GRPCAddr))...)
 	}
-	run("bulk").expect(t, exitFailed, `edge type "like" rejects writes`, "line 3: ", "line 7: ", "max_out_degree")
+	run("bulk").Expect(t, clitest.ExitFailed, `edge type "like" rejects writes`, "line 3: ", "line 7: ",
+		"max_out_degree")
 	r := run("auto")
-	r.expect(t, exitPartial, "resuming", "line 6: ")
-	if r.stdout != "read 7 = created 4 + existing 0 + rejected 3\n" {
-		t.Errorf("got %q\n%s", r.stdout, r.stderr)
+	r.Expect(t, clitest.ExitPartial, "resuming", "line 6: ")
+	if r.Stdout != "read 7 = created 4 + existing 0 + rejected 3\n" {
+		t.Errorf("got %q\n%s", r.Stdout, r.Stderr)
 	}
 }
 
 // Some publishers turn the size of the matrix into a comment, so that the first row is an edge.
 func TestMatrixMarketFileWithoutSizeKeepsFirstEdge(t *testing.T) {
 	t.Parallel()
-	_, addr := startFake(t)
-	file := writeTempFile(t, "%MatrixMarket matrix coordinate pattern general\n%9 9 2\n1 7\n2 7\n")
-	liana(importArgs(addr, file, "--columns", "src,dst")...).prints(t, 0, "created 2")
+	_, addr := clitest.StartFake(t)
+	file := clitest.WriteTempFile(t, "%MatrixMarket matrix coordinate pattern general\n%9 9 2\n1 7\n2 7\n")
+	clitest.Run(clitest.ImportArgs(addr, file, "--columns", "src,dst")...).Prints(t, 0, "created 2")
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"encoding/csv"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
@@ -27,17 +28,18 @@ edges:
 `
 
 // startWithMixedIDs returns a server and an --addr value in which it follows an unreachable node.
-func startWithMixedIDs(t *testing.T) (endpoint, string) {
+func startWithMixedIDs(t *testing.T) (clitest.Endpoint, string) {
 	t.Helper()
-	s := startNode(t, mixedIDSchema)
-	return s, freeport.Addr() + "," + s.addr
+	s := clitest.StartNode(t, mixedIDSchema)
+	return s, freeport.Addr() + "," + s.Addr
 }
 
 func TestImportAndExportPreserveIDs(t *testing.T) {
 	t.Parallel()
 	s, addr := startWithMixedIDs(t)
-	importText := func(addr, text, flags string) result {
-		return liana(append([]string{"import", "edges", writeTempFile(t, text), "--addr", addr, "--from", "user"},
+	importText := func(addr, text, flags string) clitest.Result {
+		return clitest.Run(append([]string{"import", "edges", clitest.WriteTempFile(t, text), "--addr", addr,
+			"--from", "user"},
 			strings.Fields(flags)...)...)
 	}
 	var file strings.Builder
@@ -53,16 +55,16 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	file.WriteString(",1,note\na,x,note\na,1,user\n\xff,1,note\n" + strings.Repeat("x", 257) + ",1,note\n")
 	importText(addr, file.String(),
 		"--edge-type like --to note,comment,video --columns src,dst,dst_type --policy skip --id-wrapper none").
-		expect(t, exitPartial, "is empty", "not an unsigned", `"user" is not listed in --to`, "not valid UTF-8",
+		Expect(t, clitest.ExitPartial, "is empty", "not an unsigned", `"user" is not listed in --to`, "not valid UTF-8",
 			"the limit is 256", "prefix was kept")
 
 	copied, _ := startWithMixedIDs(t)
-	exported, flags := s.run("export edges"), "--edge-type like --header --columns "+export.EdgeColumns
-	importText(copied.addr, exported, flags+" --to comment --policy skip").expect(t, exitPartial,
+	exported, flags := s.Run("export edges"), "--edge-type like --header --columns "+export.EdgeColumns
+	importText(copied.Addr, exported, flags+" --to comment --policy skip").Expect(t, clitest.ExitPartial,
 		`"note" is not listed`)
-	importText(copied.addr, exported, flags+" --to video,comment,note").expect(t, 0)
+	importText(copied.Addr, exported, flags+" --to video,comment,note").Expect(t, 0)
 	name := filepath.Join(t.TempDir(), "edges")
-	copied.run("export edges --file-format parquet --file " + name)
+	copied.Run("export edges --file-format parquet --file " + name)
 	edges, err := parquet.ReadFile[export.ParquetEdge](name)
 	var got []string
 	for _, e := range edges {
@@ -75,11 +77,12 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--start=snapshot", "--until-caught-up", "--vertex", "note:00",
 		"--addr", addr)
 
-	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--edge-type follow --to user --header=false").expect(t, exitFailed,
-		"bad row", "later rows", "line 4:", "max_out_degree")
+	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--edge-type follow --to user --header=false").
+		Expect(t, clitest.ExitFailed,
+			"bad row", "later rows", "line 4:", "max_out_degree")
 	wantOutput(t, 0, "yes", "edge", "has", "user:b", "follow", "user:a", "--linearizable", "--addr", addr)
-	importText(copied.addr, s.run("export edges"), flags+" --to video,comment,note").
-		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --edge-type")
+	importText(copied.Addr, s.Run("export edges"), flags+" --to video,comment,note").
+		Expect(t, clitest.ExitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --edge-type")
 }
 
 func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
@@ -95,7 +98,7 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 				wantOutput(t, code, want, strings.Fields(command+" "+source+" --addr "+addr)...)
 			}
 			repair := " --full --repair --save-dir " + t.TempDir()
-			s.run("edge add user:bob like video:7") // The source has no videos.
+			s.Run("edge add user:bob like video:7") // The source has no videos.
 			for _, source := range []string{likes, friends} {
 				run(0, "existing 0 + rejected 0", "migrate import",
 					source+" --batch 2 --progress-file "+filepath.Join(t.TempDir(), "progress"))
@@ -103,20 +106,20 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 				run(0, "no differences\n", "migrate verify", source+repair)
 			}
 			run(0, "6 source edges with 6 Liana edges", "migrate verify", likes+" --full")
-			before := s.sortedEdges()
-			s.run("edge delete user:bob like comment:007")
-			s.run("edge add user:BOB like note:7")
-			s.run("edge add user:Bob like comment:0")
-			s.run("edge add user:no-uuid friend user:no-number")
+			before := s.SortedEdges()
+			s.Run("edge delete user:bob like comment:007")
+			s.Run("edge add user:BOB like note:7")
+			s.Run("edge add user:Bob like comment:0")
+			s.Run("edge add user:no-uuid friend user:no-number")
 			run(0, "3 repaired", "migrate verify", likes+repair)
 			run(0, "1 repaired", "migrate verify", friends+repair)
 			if scheme != "redis" { // A mistyped dst_type value must not make edges look like extras.
 				mistyped := likeSource.with(settings{"to": "note=note,comment=Comment"})
-				run(exitNotChecked, "", "migrate verify", mistyped.file(t)+repair)
+				run(clitest.ExitNotChecked, "", "migrate verify", mistyped.file(t)+repair)
 			} else {
 				run(0, "5", "counter get", "user:did:x visits")
 			}
-			if after := s.sortedEdges(); after != before || !strings.Contains(after, "video:7") {
+			if after := s.SortedEdges(); after != before || !strings.Contains(after, "video:7") {
 				t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
 			}
 		})
@@ -141,9 +144,9 @@ func startMixedIDSource(t *testing.T, scheme string) (likes, friends settings) {
 		redis = append(redis, "SADD "+prefix+r[0]+" "+r[2], fmt.Sprintf("SADD friends:%s %d", uuid, -i))
 	}
 	if scheme == "redis" {
-		s := startRedis(t)
-		s.run(append(redis, "SET visits:did:x 5")...)
-		source := settings{"urls": "redis://" + s.addr}
+		s := clitest.StartRedis(t)
+		s.Run(append(redis, "SET visits:did:x 5")...)
+		source := settings{"urls": "redis://" + s.Addr}
 		likes = source.with(settings{
 			"set":     []string{"likes:{user}=user:like:note", "likes:c:{user}=user:like:comment"},
 			"counter": "visits:{user}=user:visits",

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"encoding/csv"
@@ -12,13 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/verify"
 	"github.com/lianadb/liana/server/node"
 )
 
-func startLabelNode(t *testing.T) *schemaNode {
-	return startSchemaNode(t, func(c *node.Config) {
-		c.Schema = writeTempFile(t, `
+func startLabelNode(t *testing.T) *clitest.Node {
+	return clitest.StartNodeWith(t, func(c *node.Config) {
+		c.Schema = clitest.WriteTempFile(t, `
 vertices: [{name: user}, {name: note}]
 edges:
   - {name: first, from: user, to: note, labels: one}
@@ -30,17 +31,11 @@ edges:
 	})
 }
 
-// runOn runs a command that reads edges from user to note.
-func (n *schemaNode) runOn(edgeType, command string) result {
-	command += " --from user --to note --edge-type " + edgeType
-	return liana(append(strings.Fields(command), "--addr", n.Info().GRPCAddr)...)
-}
-
 // liveEdges returns "time labels expire_at" for each edge that has not expired, by "src dst".
-func (n *schemaNode) liveEdges(edgeType string) map[string]string {
-	rows, err := csv.NewReader(strings.NewReader(n.want("export edges --edge-type "+edgeType, ""))).ReadAll()
+func liveEdges(n *clitest.Node, edgeType string) map[string]string {
+	rows, err := csv.NewReader(strings.NewReader(n.Want("export edges --edge-type "+edgeType, ""))).ReadAll()
 	if err != nil {
-		n.t.Fatal(err)
+		n.T.Fatal(err)
 	}
 	edges := map[string]string{}
 	for _, r := range rows[1:] {
@@ -104,29 +99,30 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 		keys, rows = append(keys, fmt.Sprintf("user:%d note:%d", src, dst)), append(rows, r)
 		text += fmt.Sprintf("%d::%d::%s::%d::%d\n", src, dst, r.labels[0], r.time, r.expiry)
 	}
-	command := "import edges " + writeTempFile(t, text) + " --columns src,dst,label,time_s,expire_at_s --batch 50"
+	command := "import edges " + clitest.WriteTempFile(t,
+		text) + " --columns src,dst,label,time_s,expire_at_s --batch 50"
 	summaries := map[string]string{}
 	for _, mode := range []string{"online", "bulk"} {
 		n, rejects := startLabelNode(t), filepath.Join(t.TempDir(), "rejects")
 		if mode == "bulk" {
-			n.runOn("react", command+" --mode bulk --yes").
-				expect(t, exitFailed, "imported nothing", "at most 16 labels")
-			n.runOn("react", command+" --duplicates last").expect(t, exitFailed, "would replace all labels")
-			n.runOn("react", command+" --dry-run --label x").expect(t, exitUsage, "only one of")
-			untimed := "import edges " + writeTempFile(t, "1,2\n") + " --label x --dry-run"
-			if r := n.runOn("rate", untimed); !strings.Contains(r.stdout, "rejected: the row has no time") {
+			n.RunOn("react", command+" --mode bulk --yes").
+				Expect(t, clitest.ExitFailed, "imported nothing", "at most 16 labels")
+			n.RunOn("react", command+" --duplicates last").Expect(t, clitest.ExitFailed, "would replace all labels")
+			n.RunOn("react", command+" --dry-run --label x").Expect(t, clitest.ExitUsage, "only one of")
+			untimed := "import edges " + clitest.WriteTempFile(t, "1,2\n") + " --label x --dry-run"
+			if r := n.RunOn("rate", untimed); !strings.Contains(r.Stdout, "rejected: the row has no time") {
 				t.Errorf("got %+v, want a rejected row", r)
 			}
-			if r := n.runOn("view", untimed+" --default-time 2013-01-01"); !strings.Contains(r.stdout, `["x"]`) {
+			if r := n.RunOn("view", untimed+" --default-time 2013-01-01"); !strings.Contains(r.Stdout, `["x"]`) {
 				t.Errorf("got %+v, want the label", r)
 			}
 		}
 		for _, edgeType := range []string{"first", "last", "react", "rate"} {
 			flags := map[string]string{"last": " --duplicates last"}[edgeType]
-			r := n.runOn(edgeType, command+flags+" --policy skip --rejects "+rejects+" --yes --mode "+mode)
+			r := n.RunOn(edgeType, command+flags+" --policy skip --rejects "+rejects+" --yes --mode "+mode)
 			want, wantRejected := importModel(edgeType, keys, rows)
-			if got := n.liveEdges(edgeType); !maps.Equal(got, want) {
-				t.Errorf("%s, %s: got %v, want %v\n%s", mode, edgeType, got, want, r.stderr)
+			if got := liveEdges(n, edgeType); !maps.Equal(got, want) {
+				t.Errorf("%s, %s: got %v, want %v\n%s", mode, edgeType, got, want, r.Stderr)
 			}
 			report, _ := os.ReadFile(rejects)
 			for _, line := range wantRejected {
@@ -137,15 +133,15 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 			if edgeType == "react" && len(wantRejected) == 0 {
 				t.Errorf("%s: the input has no reaction that must be rejected", mode)
 			}
-			differsFromOnline := mode == "bulk" && edgeType != "last" && r.stdout != summaries[edgeType]
-			if !strings.HasSuffix(r.stdout, fmt.Sprintf("rejected %d\n", len(wantRejected))) ||
-				!strings.Contains(r.stderr, "deleted at once") || differsFromOnline {
+			differsFromOnline := mode == "bulk" && edgeType != "last" && r.Stdout != summaries[edgeType]
+			if !strings.HasSuffix(r.Stdout, fmt.Sprintf("rejected %d\n", len(wantRejected))) ||
+				!strings.Contains(r.Stderr, "deleted at once") || differsFromOnline {
 				t.Errorf("%s, %s: got %+v; the online summary is %q", mode, edgeType, r, summaries[edgeType])
 			}
-			summaries[edgeType] = r.stdout
+			summaries[edgeType] = r.Stdout
 		}
 		if mode == "online" {
-			n.await("watch --start oldest --until-caught-up",
+			n.Await("watch --start oldest --until-caught-up",
 				`(?s)labels=\["."\] expire_at=2017.* old_labels=\["."\]\s+\d+\s+\d+\s+EXPIRY`)
 		}
 	}
@@ -174,15 +170,16 @@ func verifyTableAttributes(t *testing.T, s *databaseServer) {
 			args("verify", edgeType, columns, "--full", "--repair", "--save-dir", t.TempDir())...)
 	}
 	overwrite := func(edgeType, rows string) {
-		n.runOn(edgeType, "import edges "+writeTempFile(t, rows)+" --delimiter ; --quoting none --duplicates last "+
-			"--columns src,dst,time_s,labels,expire_at_s").expect(t, 0)
+		n.RunOn(edgeType, "import edges "+clitest.WriteTempFile(t,
+			rows)+" --delimiter ; --quoting none --duplicates last "+
+			"--columns src,dst,time_s,labels,expire_at_s").Expect(t, 0)
 	}
 	const all = ",label=l,expire_at=ends"
 	want := map[string]map[string]string{}
 	for edgeType, columns := range map[string]string{"react": all, "rate": all, "view": ",label=l"} {
-		mustRun(t, args("import", edgeType, columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)
-		n.await("edge count note:1 "+edgeType+" --in --linearizable", `\b3\n`)
-		want[edgeType] = n.liveEdges(edgeType)
+		clitest.MustRun(t, args("import", edgeType, columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)
+		n.Await("edge count note:1 "+edgeType+" --in --linearizable", `\b3\n`)
+		want[edgeType] = liveEdges(n, edgeType)
 		verifyJSON(t, 0, args("verify", edgeType, columns)...)
 		if v := verifyJSON(t, 0, args("verify", edgeType, columns, "--full")...); v.Resolved != 0 {
 			t.Errorf("%s: got %+v, want no suspects", edgeType, v)
@@ -190,47 +187,47 @@ func verifyTableAttributes(t *testing.T, s *databaseServer) {
 	}
 
 	overwrite("react", fmt.Sprintf("1;1;%[1]d;[\"b\",\"c\"];\n2;1;%[1]d;[\"a\"];\n", now-100))
-	if v := repair(0, "react", all); v.Repaired != 2 || !maps.Equal(n.liveEdges("react"), want["react"]) {
-		t.Errorf("got %+v and %v, want %v", v, n.liveEdges("react"), want["react"])
+	if v := repair(0, "react", all); v.Repaired != 2 || !maps.Equal(liveEdges(n, "react"), want["react"]) {
+		t.Errorf("got %+v and %v, want %v", v, liveEdges(n, "react"), want["react"])
 	}
 
 	// A repair of the time keeps the labels and an explicit expiry, and moves a default expiry.
 	overwrite("view", fmt.Sprintf("1;1;%[1]d;[\"a\"];\n2;1;%[1]d;[\"z\"];%d\n", now, farExpiry))
 	want["view"]["user:2 note:1"] = fmt.Sprintf(`%d ["z"] %d`, (now-100)*1e6, int64(farExpiry*1e6))
-	if v := repair(0, "view", ""); v.Repaired != 2 || !maps.Equal(n.liveEdges("view"), want["view"]) {
-		t.Errorf("got %+v and %v, want %v", v, n.liveEdges("view"), want["view"])
+	if v := repair(0, "view", ""); v.Repaired != 2 || !maps.Equal(liveEdges(n, "view"), want["view"]) {
+		t.Errorf("got %+v and %v, want %v", v, liveEdges(n, "view"), want["view"])
 	}
 
 	// The repair deletes an old extra edge and applies a newer row, but loses against a newer write and a delete.
 	overwrite("rate", fmt.Sprintf("9;1;1000000000;;\n1;1;%d;;\n", now))
-	n.want("edge delete user:4 rate note:1", "")
+	n.Want("edge delete user:4 rate note:1", "")
 	s.exec("root", "shop", "UPDATE marks SET l = 'c', at = at + 50 WHERE id = 3")
-	if v := repair(exitFaults, "rate", all); v.Repaired != 2 || v.Lost != 2 || v.DifferenceCount != 2 {
+	if v := repair(clitest.ExitFaults, "rate", all); v.Repaired != 2 || v.Lost != 2 || v.DifferenceCount != 2 {
 		t.Errorf("got %+v, want 2 repairs that take effect and 2 that lose", v)
 	}
 }
 
 func TestRedisPatternsWithLabels(t *testing.T) {
 	t.Parallel()
-	s, n := startRedis(t), startLabelNode(t)
-	s.run("SADD hearts:1 5 6", "SADD fires:1 5")
-	run := func(command string, more ...string) result {
+	s, n := clitest.StartRedis(t), startLabelNode(t)
+	s.Run("SADD hearts:1 5 6", "SADD fires:1 5")
+	run := func(command string, more ...string) clitest.Result {
 		patterns := []string{"hearts:{note}=user:react:note:heart", "fires:{note}=user:react:note::fire:"}
-		return liana(redisArgs(t, command, s, n.Info().GRPCAddr, settings{"set": patterns}, more...)...)
+		return clitest.Run(redisArgs(t, command, s, n.Info().GRPCAddr, settings{"set": patterns}, more...)...)
 	}
-	run("import").expect(t, 0)
+	run("import").Expect(t, 0)
 	want := map[string]string{"user:5 note:1": `86400000000 [":fire:","heart"]`, "user:6 note:1": `86400000000 ["heart"]`}
-	if got := n.liveEdges("react"); !maps.Equal(got, want) {
+	if got := liveEdges(n, "react"); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	run("verify", "--full").expect(t, 0)
+	run("verify", "--full").Expect(t, 0)
 }
 
 func TestIgnoredColumnSuggestsLabel(t *testing.T) {
 	t.Parallel()
-	n, file := startLabelNode(t), writeTempFile(t, "src,dst,stars\n1,2,5\n1,3,4\n1,4,5\n")
-	n.runOn("first", "import edges "+file).expect(t, exitFailed, "--columns src=src,dst=dst,label=stars")
-	if r := n.runOn("first", "import edges --label a "+file); r.code == 0 || strings.Contains(r.stderr, "label=") {
-		t.Errorf("with --label: exit code %d\n%s", r.code, r.stderr)
+	n, file := startLabelNode(t), clitest.WriteTempFile(t, "src,dst,stars\n1,2,5\n1,3,4\n1,4,5\n")
+	n.RunOn("first", "import edges "+file).Expect(t, clitest.ExitFailed, "--columns src=src,dst=dst,label=stars")
+	if r := n.RunOn("first", "import edges --label a "+file); r.Code == 0 || strings.Contains(r.Stderr, "label=") {
+		t.Errorf("with --label: exit code %d\n%s", r.Code, r.Stderr)
 	}
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
@@ -101,7 +102,7 @@ func (s *shardTest) testRecheckAsksItsTable() {
 		}
 		s.check()
 	}
-	edge := func(command string) { mustRun(s, strings.Fields("edge "+command+" --addr "+s.addr)...) }
+	edge := func(command string) { clitest.MustRun(s, strings.Fields("edge "+command+" --addr "+s.addr)...) }
 
 	edge("delete user:2 like note:1")
 	edge("add user:200 like note:1")
@@ -145,8 +146,9 @@ func (s *shardTest) testRecheckAsksItsTable() {
 		s.Errorf("got %+v and the error %v, want two resolved differences", report, err)
 	}
 
-	s.repair(s.source().with(settings{"sharded_by": "note_id"})).expect(s.T, exitNotChecked, "several tables have rows")
-	s.repair(s.source().with(settings{"sharded_by": "created_at"})).expect(s.T, exitUsage, "the role src, dst")
+	s.repair(s.source().with(settings{"sharded_by": "note_id"})).
+		Expect(s.T, clitest.ExitNotChecked, "several tables have rows")
+	s.repair(s.source().with(settings{"sharded_by": "created_at"})).Expect(s.T, clitest.ExitUsage, "the role src, dst")
 }
 
 // Rows are copied, changed and deleted in random tables. Of the rows of an edge, the one in the first table wins.
@@ -192,7 +194,7 @@ func (s *shardTest) testRandomMoves() {
 			}
 		}
 
-		s.repair(source, "--trust-source").expect(s.T, 0)
+		s.repair(source, "--trust-source").Expect(s.T, 0)
 		if got := exportedEdges(s, s.addr, "like"); !maps.Equal(got, want) {
 			s.Fatalf("round %d: got the edges %v, want %v", round, got, want)
 		}
@@ -202,18 +204,18 @@ func (s *shardTest) testRandomMoves() {
 // PostgreSQL numbers the arguments of a statement, across the lookups in all tables.
 func TestLookupsInPostgresShards(t *testing.T) {
 	t.Parallel()
-	db, addr := startPostgres(t), startWithSchema(t, migrationSchema)
+	db, addr := startPostgres(t), clitest.StartWithSchema(t, migrationSchema)
 	for i := range 3 {
 		db.exec("root", "shop", fmt.Sprintf(`CREATE TABLE likes_%d (u text, n int, PRIMARY KEY (u, n));
 			INSERT INTO likes_%[1]d SELECT u, n FROM generate_series(1, 250) u, generate_series(%[1]d, 5, 3) n`, i))
 	}
 	source := settings{"table": "likes_*", "tables": 3, "columns": "src=u,dst=n", "sharded_by": "n"}
 	repair := tableArgs(db, "verify", addr, source, "--full", "--repair", "--save-dir", t.TempDir())
-	liana(repair...).prints(t, 0, "1500 repaired, 0 left")
+	clitest.Run(repair...).Prints(t, 0, "1500 repaired, 0 left")
 
 	db.exec("root", "shop", "DELETE FROM likes_1 WHERE u IN ('1', '9')")
-	mustRun(t, "edge", "add", "user:1", "like", "note:77", "--addr", addr)
-	liana(repair...).prints(t, 0, "5 repaired, 0 left")
+	clitest.MustRun(t, "edge", "add", "user:1", "like", "note:77", "--addr", addr)
+	clitest.Run(repair...).Prints(t, 0, "5 repaired, 0 left")
 }
 
 // openSource opens the first source of a migration file until the test ends.

@@ -1,39 +1,42 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
 // These tests have a value that says that a row does not count, in a place that a small sample would miss.
 
 func TestImportFindsLateValueInStandardInput(t *testing.T) {
 	t.Parallel()
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	var text strings.Builder
 	for user := range 3000 {
 		fmt.Fprintf(&text, "%d,7,%0100d,0\n", user, user)
 	}
 	text.WriteString("9999,7,1,1\n")
 
-	run := func(flags ...string) result {
-		args := importArgs(addr, "-", append(flags, "--columns", "src,dst,-,-", "--policy", "skip")...)
-		return lianaWith(Config{Stdin: strings.NewReader(text.String())}, args...)
+	run := func(flags ...string) clitest.Result {
+		args := clitest.ImportArgs(addr, "-", append(flags, "--columns", "src,dst,-,-", "--policy", "skip")...)
+		return clitest.RunWith(commands.Config{Stdin: strings.NewReader(text.String())}, args...)
 	}
-	run().expect(t, exitFailed, "stopped at line 3001", "earlier rows had 4=0, but this one has 4=1")
-	run("--where", "4=0").expect(t, exitFailed, "if no row cancels another", "--duplicates first")
-	run("--where", "4=0", "--duplicates", "first").expect(t, 0)
-	if f.size() != 3000 {
-		t.Errorf("got %d edges, want 3000", f.size())
+	run().Expect(t, clitest.ExitFailed, "stopped at line 3001", "earlier rows had 4=0, but this one has 4=1")
+	run("--where", "4=0").Expect(t, clitest.ExitFailed, "if no row cancels another", "--duplicates first")
+	run("--where", "4=0", "--duplicates", "first").Expect(t, 0)
+	if f.Size() != 3000 {
+		t.Errorf("got %d edges, want 3000", f.Size())
 	}
 }
 
 func TestImportFindsLateValueInRedis(t *testing.T) {
 	t.Parallel()
-	s := startRedis(t)
-	f, addr := startFake(t)
+	s := clitest.StartRedis(t)
+	f, addr := clitest.StartFake(t)
 
 	// The value appears after the sample, while the import reads an earlier chunk of a large sorted set.
 	setScores := func(score int) {
@@ -41,18 +44,18 @@ func TestImportFindsLateValueInRedis(t *testing.T) {
 		for note := range 20_000 {
 			fmt.Fprint(&command, " ", score, " ", note)
 		}
-		s.run("ZADD votes:1" + command.String())
+		s.Run("ZADD votes:1" + command.String())
 	}
 	setScores(1)
-	f.setBatchHook(func(batch int) error {
+	f.SetBatchHook(func(batch int) error {
 		if batch == 1 {
 			setScores(0)
 		}
 		return nil
 	})
 
-	liana(redisArgs(t, "import", s, addr, settings{"zset": "votes:{user}=user:like:note", "score": "none"},
-		"--in-flight", "1")...).expect(t, exitFailed, "earlier rows had value=1, but this one has value=0")
+	clitest.Run(redisArgs(t, "import", s, addr, settings{"zset": "votes:{user}=user:like:note", "score": "none"},
+		"--in-flight", "1")...).Expect(t, clitest.ExitFailed, "earlier rows had value=1, but this one has value=0")
 }
 
 func testRareValuesInTable(t *testing.T, s *databaseServer) {
@@ -65,24 +68,26 @@ func testRareValuesInTable(t *testing.T, s *databaseServer) {
 			fmt.Sprint("UPDATE likes SET cancel = 1 WHERE id = ", id))
 	}
 
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	progress := filepath.Join(t.TempDir(), "progress")
 	source := settings{"columns": "src=u,dst=n", "where": "id % 100 = 0"}
 	args := func(command string, flags ...string) []string { return tableArgs(s, command, addr, source, flags...) }
 
 	cancel(rows)
-	liana(args("import", "--progress-file", progress)...).expect(t, exitFailed, "nothing was written", "cancel = 1")
+	clitest.Run(args("import", "--progress-file", progress)...).
+		Expect(t, clitest.ExitFailed, "nothing was written", "cancel = 1")
 
 	cancel(50_100)
-	liana(args("import", "--progress-file", progress)...).expect(t, exitFailed, "stopped at the row id=50100")
-	if f.edges[edgeKey{"like", 50_100, 7}] != nil {
+	clitest.Run(args("import", "--progress-file", progress)...).
+		Expect(t, clitest.ExitFailed, "stopped at the row id=50100")
+	if f.Edges[clitest.Key("like", 50_100, 7)] != nil {
 		t.Error("the canceled like was imported")
 	}
 
 	// A confirmation does not change how rows are read, so the import resumes.
 	confirmed := source.with(settings{"ignore_columns": "cancel"})
-	liana(tableArgs(s, "import", addr, confirmed, "--progress-file", progress)...).expect(t, 0, "resuming")
-	liana(args("verify", "--full")...).expect(t, exitNotChecked, "stopped at the row id=50100")
+	clitest.Run(tableArgs(s, "import", addr, confirmed, "--progress-file", progress)...).Expect(t, 0, "resuming")
+	clitest.Run(args("verify", "--full")...).Expect(t, clitest.ExitNotChecked, "stopped at the row id=50100")
 }
 
 func testRareValuesInShards(t *testing.T, s *databaseServer) {
@@ -95,13 +100,13 @@ func testRareValuesInShards(t *testing.T, s *databaseServer) {
 	s.exec("root", "shop", append(statements, "UPDATE shard_255 SET gone = NOW() WHERE id > 990")...)
 
 	// The sample has 100,000 of the 256,000 rows.
-	_, addr := startFake(t)
-	liana(tableArgs(s, "import", addr, settings{"table": "shard_*", "tables": 256, "columns": "src=u,dst=n"},
+	_, addr := clitest.StartFake(t)
+	clitest.Run(tableArgs(s, "import", addr, settings{"table": "shard_*", "tables": 256, "columns": "src=u,dst=n"},
 		"--dry-run")...).
-		expect(t, exitFailed, "gone IS NULL (99830 rows)")
+		Expect(t, clitest.ExitFailed, "gone IS NULL (99830 rows)")
 
 	// One of those rows cancels a like that is not in the sample.
 	s.exec("root", "shop", "UPDATE shard_255 SET n = 500 WHERE id = 995")
-	liana(tableArgs(s, "import", addr, settings{"table": "shard_*", "tables": 256, "columns": "src=u,dst=n",
-		"where": "gone IS NULL"}, "--dry-run")...).expect(t, exitFailed, "id=500 of", "and id=995 of")
+	clitest.Run(tableArgs(s, "import", addr, settings{"table": "shard_*", "tables": 256, "columns": "src=u,dst=n",
+		"where": "gone IS NULL"}, "--dry-run")...).Expect(t, clitest.ExitFailed, "id=500 of", "and id=995 of")
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"bytes"
@@ -14,6 +14,8 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -59,7 +61,7 @@ func forEachRemedy(t *testing.T, cases []remedyCase, f func(t *testing.T, c reme
 			schema += fmt.Sprintf("- {name: %s%d, from: user, to: note}\n", ids, i)
 		}
 
-		addr := startWithSchema(t, schema)
+		addr := clitest.StartWithSchema(t, schema)
 		for i, c := range cases {
 			if c.ids == "" || c.ids == ids {
 				t.Run(ids+"/"+c.name, func(t *testing.T) { f(t, c, addr, fmt.Sprint(ids, i)) })
@@ -73,7 +75,7 @@ func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string)
 	t.Helper()
 	command := []string{"import", "--addr", addr}
 	progress := append([]string{"--progress-file", filepath.Join(t.TempDir(), "progress")}, c.importFlags...)
-	c.checkAdvice(t, liana(slices.Concat(command, source, progress)...))
+	c.checkAdvice(t, clitest.Run(slices.Concat(command, source, progress)...))
 
 	remedy := c.remedy
 	if remedy == "" {
@@ -84,26 +86,27 @@ func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string)
 	if i := slices.Index(source, "--columns"); i >= 0 && strings.Contains(remedy, "--columns") {
 		source = slices.Delete(source, i, i+2)
 	}
-	c.checkRemedy(t, liana(slices.Concat(command, source, shellWords(t, remedy), progress)...), addr, edgeType, remedy)
+	c.checkRemedy(t, clitest.Run(slices.Concat(command, source, shellWords(t, remedy), progress)...), addr, edgeType,
+		remedy)
 }
 
 // checkAdvice checks the result of the import without the remedy.
-func (c remedyCase) checkAdvice(t *testing.T, r result) {
+func (c remedyCase) checkAdvice(t *testing.T, r clitest.Result) {
 	t.Helper()
-	if r.code == 0 {
-		t.Fatalf("the import succeeded without the remedy: %s", r.stdout)
+	if r.Code == 0 {
+		t.Fatalf("the import succeeded without the remedy: %s", r.Stdout)
 	}
-	r.expect(t, r.code, c.advice...)
-	if c.ids != "integer" && strings.Contains(r.stderr, "ids: string") {
-		t.Errorf("the error recommends string IDs:\n%s", r.stderr)
+	r.Expect(t, r.Code, c.advice...)
+	if c.ids != "integer" && strings.Contains(r.Stderr, "ids: string") {
+		t.Errorf("the error recommends string IDs:\n%s", r.Stderr)
 	}
 }
 
 // checkRemedy checks the result of the import with the remedy, and the edges that it has stored.
-func (c remedyCase) checkRemedy(t *testing.T, r result, addr, edgeType, remedy string) {
+func (c remedyCase) checkRemedy(t *testing.T, r clitest.Result, addr, edgeType, remedy string) {
 	t.Helper()
-	if r.code != 0 && r.code != exitPartial {
-		t.Fatalf("exit code %d after %s:\n%s", r.code, remedy, r.stderr)
+	if r.Code != 0 && r.Code != clitest.ExitPartial {
+		t.Fatalf("exit code %d after %s:\n%s", r.Code, remedy, r.Stderr)
 	}
 	if got := storedEdges(t, addr, edgeType); got != c.want {
 		t.Errorf("got the edges %q after %s, want %q", got, remedy, c.want)
@@ -115,8 +118,9 @@ func (c remedyCase) checkRemedy(t *testing.T, r result, addr, edgeType, remedy s
 func (c remedyCase) followLive(t *testing.T, addr, edgeType string, source settings) {
 	t.Helper()
 	progress := filepath.Join(t.TempDir(), "progress")
-	runImport := func(source settings) result {
-		return liana(append(migrateArgs(t, "import", source, addr, "--progress-file", progress), c.importFlags...)...)
+	runImport := func(source settings) clitest.Result {
+		return clitest.Run(append(migrateArgs(t, "import", source, addr, "--progress-file", progress),
+			c.importFlags...)...)
 	}
 	verify := func(source settings, flags ...string) []string {
 		return migrateArgs(t, "verify", source, addr, flags...)
@@ -126,8 +130,8 @@ func (c remedyCase) followLive(t *testing.T, addr, edgeType string, source setti
 	c.checkAdvice(t, runImport(source))
 	c.checkRemedy(t, runImport(right), addr, edgeType, fmt.Sprint(c.newKeys))
 
-	liana(verify(source)...).expect(t, exitNotChecked)
-	liana(verify(source, "--full")...).expect(t, exitNotChecked)
+	clitest.Run(verify(source)...).Expect(t, clitest.ExitNotChecked)
+	clitest.Run(verify(source, "--full")...).Expect(t, clitest.ExitNotChecked)
 	wantOutput(t, 0, "no differences", verify(right, "--samples", "500")...)
 
 	// A repair waits for its rechecks, so only the remedies that change lookups get one.
@@ -137,8 +141,8 @@ func (c remedyCase) followLive(t *testing.T, addr, edgeType string, source setti
 
 	edge, _, _ := strings.Cut(strings.Fields(c.want)[0], "@")
 	src, dst, _ := strings.Cut(edge, ">")
-	mustRun(t, "edge", "delete", "user:"+src, edgeType, "note:"+dst, "--addr", addr)
-	mustRun(t, "edge", "add", "user:404", edgeType, "note:"+dst, "--addr", addr)
+	clitest.MustRun(t, "edge", "delete", "user:"+src, edgeType, "note:"+dst, "--addr", addr)
+	clitest.MustRun(t, "edge", "add", "user:404", edgeType, "note:"+dst, "--addr", addr)
 	wantOutput(t, 0, "2 repaired, 0 left",
 		verify(right, "--full", "--repair", "--trust-source", "--save-dir", t.TempDir())...)
 	if got := storedEdges(t, addr, edgeType); got != c.want {
@@ -369,7 +373,7 @@ func edgeFlags(edgeType string) []string {
 func TestRemediesForFilesGiveRightEdges(t *testing.T) {
 	t.Parallel()
 	forEachRemedy(t, fileRemedies, func(t *testing.T, c remedyCase, addr, edgeType string) {
-		source := []string{"edges", writeTempFile(t, c.source)}
+		source := []string{"edges", clitest.WriteTempFile(t, c.source)}
 		c.follow(t, addr, edgeType, slices.Concat(source, edgeFlags(edgeType), shellWords(t, c.flags)))
 	})
 }
@@ -406,16 +410,16 @@ func TestRemediesThatConvertFilesGiveRightEdges(t *testing.T) {
 			}
 			shell(c.script)
 
-			_, addr := startFake(t)
-			refused := liana(importArgs(addr, filepath.Join(dir, "FILE"))...)
-			advice := regexp.MustCompile("run `(.*)` and pipe").FindStringSubmatch(refused.stderr)
+			_, addr := clitest.StartFake(t)
+			refused := clitest.Run(clitest.ImportArgs(addr, filepath.Join(dir, "FILE"))...)
+			advice := regexp.MustCompile("run `(.*)` and pipe").FindStringSubmatch(refused.Stderr)
 			if advice == nil {
-				t.Fatalf("the error has no command:\n%s", refused.stderr)
+				t.Fatalf("the error has no command:\n%s", refused.Stderr)
 			}
 
 			converted := shell(strings.NewReplacer("MEMBER", "likes.csv", "QUERY", "'SELECT * FROM likes'").
 				Replace(advice[1]))
-			lianaWith(Config{Stdin: converted}, importArgs(addr, "-")...).expect(t, 0)
+			clitest.RunWith(commands.Config{Stdin: converted}, clitest.ImportArgs(addr, "-")...).Expect(t, 0)
 			if got := storedEdges(t, addr, "like"); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
@@ -426,11 +430,12 @@ func TestRemediesThatConvertFilesGiveRightEdges(t *testing.T) {
 // No single command converts these files. As CSV, a line such as [1,7] would have the string IDs "[1" and "7]".
 func TestImportRefusesJSONWithoutObjectPerLine(t *testing.T) {
 	t.Parallel()
-	addr := startWithSchema(t, "vertices: [{name: user, ids: string}, {name: note, ids: string}]\n"+
+	addr := clitest.StartWithSchema(t, "vertices: [{name: user, ids: string}, {name: note, ids: string}]\n"+
 		"edges: [{name: like, from: user, to: note}]")
 	for _, text := range []string{"[1,7]\n[2,7]\n", `["a", "b"]`, "[[1,7],[2,7]]", "{\n\"1\": [7, 8]\n}"} {
-		file := writeTempFile(t, text)
-		liana(importArgs(addr, file, "--header=false")...).expect(t, exitFailed, "one object per line")
+		file := clitest.WriteTempFile(t, text)
+		clitest.Run(clitest.ImportArgs(addr, file, "--header=false")...).
+			Expect(t, clitest.ExitFailed, "one object per line")
 	}
 }
 
@@ -438,14 +443,14 @@ func TestImportRefusesJSONWithoutObjectPerLine(t *testing.T) {
 func TestRemedyOfStringIDsKeepsIDs(t *testing.T) {
 	t.Parallel()
 	const schema = "vertices: [{name: user%s}, {name: note}]\nedges: [{name: like, from: user, to: note}]"
-	integers := startWithSchema(t, fmt.Sprintf(schema, ""))
-	texts := startWithSchema(t, fmt.Sprintf(schema, ", ids: string"))
+	integers := clitest.StartWithSchema(t, fmt.Sprintf(schema, ""))
+	texts := clitest.StartWithSchema(t, fmt.Sprintf(schema, ", ids: string"))
 
 	ids := []string{"-5", "18446744073709551616", "6f9619ff-8b86-d011-b42d-00c04fc964ff", "ann"}
 	for _, id := range ids {
-		file := writeTempFile(t, "src,dst\n"+id+",7\n")
-		liana(importArgs(integers, file)...).expect(t, exitFailed, "ids: string")
-		liana(importArgs(texts, file)...).expect(t, 0)
+		file := clitest.WriteTempFile(t, "src,dst\n"+id+",7\n")
+		clitest.Run(clitest.ImportArgs(integers, file)...).Expect(t, clitest.ExitFailed, "ids: string")
+		clitest.Run(clitest.ImportArgs(texts, file)...).Expect(t, 0)
 	}
 	if got, want := storedEdges(t, texts, "like"), strings.Join(ids, ">7 ")+">7"; got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -620,14 +625,14 @@ func TestRemediesForTablesGiveRightEdges(t *testing.T) {
 func testUnreadableColumns(t *testing.T, s *databaseServer) {
 	s.exec("root", "shop", "CREATE TABLE odd (u INT PRIMARY KEY, n INT, j JSON, p POINT, f FLOAT, d DECIMAL(9, 2))",
 		"INSERT INTO odd VALUES (1, 7, '{}', POINT(1, 2), 0.1, 1), (2, 7, '{}', POINT(1, 2), 0.1, 1)")
-	password := "'" + strings.ReplaceAll(sourcePassword, "'", "''") + "'"
+	password := "'" + strings.ReplaceAll(clitest.SourcePassword, "'", "''") + "'"
 	create := map[string]string{"mysql": "IDENTIFIED BY", "postgres": "PASSWORD"}[s.scheme]
 	s.exec("root", "shop", "CREATE USER narrow "+create+" "+password, "GRANT SELECT (u, n) ON odd TO narrow")
 
 	for account, notice := range map[string]string{s.account(): "ignoring 4 columns", "narrow": "may not read all"} {
-		_, addr := startFake(t)
+		_, addr := clitest.StartFake(t)
 		source := settings{"urls": s.url(account, "shop"), "table": "odd"}
-		liana(likesArgs(t, s, "import", addr, source)...).expect(t, 0, notice)
+		clitest.Run(likesArgs(t, s, "import", addr, source)...).Expect(t, 0, notice)
 		wantOutput(t, 0, "no differences", likesArgs(t, s, "verify", addr, source)...)
 	}
 }
@@ -644,9 +649,9 @@ func TestImportJudgesIgnoredColumnsOfParquet(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	c := remedyCase{advice: []string{"--where Valid=true --ignore-columns Tags"}, want: "1>7"}
-	c.follow(t, addr, "like", append([]string{"edges", writeTempFile(t, file.String())}, edgeFlags("like")...))
+	c.follow(t, addr, "like", append([]string{"edges", clitest.WriteTempFile(t, file.String())}, edgeFlags("like")...))
 }
 
 // undated is how storedEdges shows the time of an edge from Redis that has none.
@@ -745,28 +750,29 @@ var redisRemedies = []remedyCase{
 
 func TestRemediesForRedisGiveRightEdges(t *testing.T) {
 	t.Parallel()
-	s := startRedis(t)
+	s := clitest.StartRedis(t)
 	forEachRemedy(t, redisRemedies, func(t *testing.T, c remedyCase, addr, edgeType string) {
-		s.run("FLUSHALL") // A sample has random keys of the whole database.
-		s.run(strings.Split(strings.ReplaceAll(c.source, "KEY", edgeType), "\n")...)
+		s.Run("FLUSHALL") // A sample has random keys of the whole database.
+		s.Run(strings.Split(strings.ReplaceAll(c.source, "KEY", edgeType), "\n")...)
 
 		source := replaceInValues(c.keys, "PATTERN", edgeType+":{user}=user:"+edgeType+":note")
-		c.followLive(t, addr, edgeType, source.with(settings{"urls": "redis://" + s.addr}))
+		c.followLive(t, addr, edgeType, source.with(settings{"urls": "redis://" + s.Addr}))
 	})
 }
 
 func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
 	t.Parallel()
-	s := startRedis(t)
-	s.run("SADD likes:1 7", "SADD likes:2 7", "EXPIRE likes:2 100000")
-	run := func(source settings) (_ result, edges string) {
-		_, addr := startFake(t)
-		r := liana(redisArgs(t, "import", s, addr, source.with(settings{"set": "likes:{user}=user:like:note"}))...)
+	s := clitest.StartRedis(t)
+	s.Run("SADD likes:1 7", "SADD likes:2 7", "EXPIRE likes:2 100000")
+	run := func(source settings) (_ clitest.Result, edges string) {
+		_, addr := clitest.StartFake(t)
+		r := clitest.Run(redisArgs(t, "import", s, addr,
+			source.with(settings{"set": "likes:{user}=user:like:note"}))...)
 		return r, storedEdges(t, addr, "like")
 	}
 
 	r, _ := run(nil)
-	r.expect(t, 0, "expiring: skip")
+	r.Expect(t, 0, "expiring: skip")
 	if _, got := run(settings{"expiring": "skip"}); got != "1>7"+undated {
 		t.Errorf("got the edges %q, want only that of the key without a TTL", got)
 	}
@@ -774,8 +780,8 @@ func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
 
 func TestRemediesForCountersGiveRightValues(t *testing.T) {
 	t.Parallel()
-	redis := startRedis(t)
-	redis.run(`SET views:"7" 5`, "SET views:8 6")
+	redis := clitest.StartRedis(t)
+	redis.Run(`SET views:"7" 5`, "SET views:8 6")
 	db := startPostgres(t)
 	db.exec("root", "shop", "CREATE TABLE views (note CHAR(4), kind INT, n INT, PRIMARY KEY (note, kind))",
 		"INSERT INTO views VALUES ('7', 1, 5), ('8', 1, 6), ('9', 2, 1)",
@@ -785,13 +791,13 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 
 	// Each function returns the command lines without and with the remedy.
 	file := func(text, remedy string) [2]string {
-		command := "import counters " + writeTempFile(t, text) + fileFlags
+		command := "import counters " + clitest.WriteTempFile(t, text) + fileFlags
 		return [2]string{command, command + " " + remedy}
 	}
 	database := func(source, remedy settings) [2]string {
 		return [2]string{"migrate import " + source.file(t), "migrate import " + source.with(remedy).file(t)}
 	}
-	keys := settings{"urls": "redis://" + redis.addr, "counter": "views:{note}=note:views"}
+	keys := settings{"urls": "redis://" + redis.Addr, "counter": "views:{note}=note:views"}
 	table := settings{"urls": db.url("root", "shop"), "vertex_type": "note", "columns": "vertex_id=note,metric:views=n"}
 	views, daily := table.with(settings{"table": "views"}), table.with(settings{"table": "daily", "key_columns": "id"})
 
@@ -808,35 +814,35 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 		{database(views, settings{"where": "kind=1", "id_wrapper": "rpad:4"}), "id_wrapper: rpad:4"},
 		{database(daily, settings{"table": "sums"}), "a view that sums"},
 	} {
-		addr := startWithSchema(t, "vertices: [{name: note, ids: string, metrics: [{name: views}]}]\n"+
+		addr := clitest.StartWithSchema(t, "vertices: [{name: note, ids: string, metrics: [{name: views}]}]\n"+
 			"edges: [{name: link, from: note, to: note}]")
 		flags := " --addr " + addr + " --progress-file " + filepath.Join(t.TempDir(), "p")
-		liana(strings.Fields(c.commands[0]+flags)...).expect(t, exitFailed, c.advice)
-		liana(strings.Fields(c.commands[1]+flags)...).expect(t, 0)
+		clitest.Run(strings.Fields(c.commands[0]+flags)...).Expect(t, clitest.ExitFailed, c.advice)
+		clitest.Run(strings.Fields(c.commands[1]+flags)...).Expect(t, 0)
 
 		want := counterValues{"note:7,views,": 5, "note:8,views,": 6}
-		want.check(t, c.commands[1], mustRun(t, "export", "counters", "--addr", addr))
+		want.check(t, c.commands[1], clitest.MustRun(t, "export", "counters", "--addr", addr))
 	}
 }
 
 func testSupersededRows(t *testing.T, s *databaseServer) {
-	addr := startWithSchema(t, migrationSchema)
+	addr := clitest.StartWithSchema(t, migrationSchema)
 	superseded := settings{"table": "superseded", "where": "x = 0"}
-	run := func(source settings) result {
-		return liana(likesArgs(t, s, "import", addr, superseded.with(source))...)
+	run := func(source settings) clitest.Result {
+		return clitest.Run(likesArgs(t, s, "import", addr, superseded.with(source))...)
 	}
 
 	// User 1 has liked the note again after a soft delete, and user 2 has done so in a history.
 	s.exec("root", "shop", "CREATE TABLE superseded (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
 		"INSERT INTO superseded VALUES (1, 1, 7, 1), (2, 1, 7, 0), (3, 2, 7, 0), (4, 2, 7, 1), (5, 2, 7, 0)")
-	run(nil).expect(t, 0)
+	run(nil).Expect(t, 0)
 
 	s.exec("root", "shop", "INSERT INTO superseded VALUES (6, 3, 7, 0), (7, 3, 7, 1)")
-	run(nil).expect(t, exitFailed, "id=6 of", "and id=7 of", "only the latest row", "duplicates: first")
+	run(nil).Expect(t, clitest.ExitFailed, "id=6 of", "and id=7 of", "only the latest row", "duplicates: first")
 	if got := storedEdges(t, addr, "like"); got != "1>7 2>7" {
 		t.Errorf("got the edges %q, want those of users 1 and 2", got)
 	}
-	run(settings{"duplicates": "first"}).expect(t, 0)
+	run(settings{"duplicates": "first"}).Expect(t, 0)
 
 	// A like is canceled in the table of the next year.
 	s.exec("root", "shop", "CREATE TABLE history_2024 (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
@@ -844,5 +850,5 @@ func testSupersededRows(t *testing.T, s *databaseServer) {
 		"INSERT INTO history_2024 VALUES (1, 1, 8, 0), (2, 2, 8, 0)",
 		"INSERT INTO history_2025 VALUES (1, 1, 8, 1), (2, 3, 8, 0)")
 	run(settings{"table": "history_*", "tables": 2}).
-		expect(t, exitFailed, "history_2024 and id=1 of", "only the latest row")
+		Expect(t, clitest.ExitFailed, "history_2024 and id=1 of", "only the latest row")
 }

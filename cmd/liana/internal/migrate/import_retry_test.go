@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -28,66 +29,67 @@ func futureRows(n int, bad ...int) string {
 }
 
 func TestImportIsolatesRejectedRows(t *testing.T) {
-	for name, set := range map[string]func(*fakeServer){
-		"error names the row": func(*fakeServer) {},
-		"bisection":           func(f *fakeServer) { f.omitRowIndex = true },
+	for name, set := range map[string]func(*clitest.FakeServer){
+		"error names the row": func(*clitest.FakeServer) {},
+		"bisection":           func(f *clitest.FakeServer) { f.OmitRowIndex = true },
 	} {
 		t.Run(name, func(t *testing.T) {
-			f, addr := startFake(t)
+			f, addr := clitest.StartFake(t)
 			set(f)
-			args := importArgs(addr, writeTempFile(t, futureRows(500, 1, 77, 78, 300, 500)), "--columns",
+			args := clitest.ImportArgs(addr, clitest.WriteTempFile(t, futureRows(500, 1, 77, 78, 300, 500)),
+				"--columns",
 				"src,dst,time_s", "--batch", "64", "--policy", "skip")
-			r := liana(args...)
-			r.expect(t, exitPartial, "line 1: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
-			if strings.Contains(r.stderr, "mutations[") {
-				t.Errorf("the output contains a request field path:\n%s", r.stderr)
+			r := clitest.Run(args...)
+			r.Expect(t, clitest.ExitPartial, "line 1: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
+			if strings.Contains(r.Stderr, "mutations[") {
+				t.Errorf("the output contains a request field path:\n%s", r.Stderr)
 			}
-			if f.size() != 495 {
-				t.Errorf("unexpected edge count %d", f.size())
+			if f.Size() != 495 {
+				t.Errorf("unexpected edge count %d", f.Size())
 			}
-			if r.stdout != "read 500 = created 495 + existing 0 + rejected 5\n" {
-				t.Errorf("got %q", r.stdout)
+			if r.Stdout != "read 500 = created 495 + existing 0 + rejected 5\n" {
+				t.Errorf("got %q", r.Stdout)
 			}
 		})
 	}
 }
 
 func TestImportRetriesUnavailableServer(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	var failures atomic.Int32
-	f.setBatchHook(func(n int) error {
+	f.SetBatchHook(func(n int) error {
 		if n%7 == 0 && failures.Add(1) <= 3 {
 			return status.Error(codes.Unavailable, "restarting")
 		}
 		return nil
 	})
-	got := importJSON(t, 0, importArgs(addr, writeTempFile(t, bigFile(2000)), "--batch", "100")...)
-	if got.Read != 2000 || !got.Balanced() || f.size() != 2000 || failures.Load() < 3 {
-		t.Errorf("%+v, %d edges, %d failures", got, f.size(), failures.Load())
+	got := importJSON(t, 0, clitest.ImportArgs(addr, clitest.WriteTempFile(t, bigFile(2000)), "--batch", "100")...)
+	if got.Read != 2000 || !got.Balanced() || f.Size() != 2000 || failures.Load() < 3 {
+		t.Errorf("%+v, %d edges, %d failures", got, f.Size(), failures.Load())
 	}
 }
 
 func TestImportReportsRetryReasonOnce(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	var failures atomic.Int32
-	f.setBatchHook(func(int) error {
+	f.SetBatchHook(func(int) error {
 		if failures.Add(1) <= 2 {
 			return status.Error(codes.Unavailable, "bootstrapping")
 		}
 		return nil
 	})
-	r := liana(importArgs(addr, writeTempFile(t, bigFile(10)))...)
-	if r.code != 0 || strings.Count(r.stderr, "bootstrapping") != 1 {
-		t.Errorf("exit code %d: %s", r.code, r.stderr)
+	r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, bigFile(10)))...)
+	if r.Code != 0 || strings.Count(r.Stderr, "bootstrapping") != 1 {
+		t.Errorf("exit code %d: %s", r.Code, r.Stderr)
 	}
 }
 
 func TestImportDetectsStalledCall(t *testing.T) {
 	t.Parallel()
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	var stalled atomic.Bool
 	done := make(chan struct{})
-	f.setBatchHook(func(int) error {
+	f.SetBatchHook(func(int) error {
 		if stalled.CompareAndSwap(false, true) {
 			select {
 			case <-done:
@@ -97,17 +99,18 @@ func TestImportDetectsStalledCall(t *testing.T) {
 		}
 		return nil
 	})
-	got := importJSON(t, 0, importArgs(addr, writeTempFile(t, bigFile(300)), "--batch", "100", "--timeout", "2s")...)
+	got := importJSON(t, 0, clitest.ImportArgs(addr, clitest.WriteTempFile(t, bigFile(300)), "--batch", "100",
+		"--timeout", "2s")...)
 	close(done)
-	if got.Read != 300 || !got.Balanced() || f.size() != 300 {
-		t.Errorf("%+v, %d edges", got, f.size())
+	if got.Read != 300 || !got.Balanced() || f.Size() != 300 {
+		t.Errorf("%+v, %d edges", got, f.Size())
 	}
 }
 
 func TestImportRetriesTemporaryRowFailures(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	seen := map[uint64]int{}
-	f.onMutation = func(m *lianav1.Mutation) (lianav1.Outcome, *lianav1.ItemError) {
+	f.OnMutation = func(m *lianav1.Mutation) (lianav1.Outcome, *lianav1.ItemError) {
 		seen[lianav1.IntID(m.SrcId)]++
 		switch {
 		case lianav1.IntID(m.SrcId)%50 == 0 && seen[lianav1.IntID(m.SrcId)] == 1:
@@ -123,22 +126,23 @@ func TestImportRetriesTemporaryRowFailures(t *testing.T) {
 		}
 		return 0, nil
 	}
-	r := liana(importArgs(addr, writeTempFile(t, bigFile(300)), "--policy", "skip")...)
-	r.expect(t, exitPartial, "line 99: never", "the inverse is pending for 1 created edge and")
-	if r.stdout != "read 300 = created 299 + existing 0 + rejected 1\n" || f.size() != 298 {
-		t.Errorf("got %q, %d edges", r.stdout, f.size())
+	r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, bigFile(300)), "--policy", "skip")...)
+	r.Expect(t, clitest.ExitPartial, "line 99: never", "the inverse is pending for 1 created edge and")
+	if r.Stdout != "read 300 = created 299 + existing 0 + rejected 1\n" || f.Size() != 298 {
+		t.Errorf("got %q, %d edges", r.Stdout, f.Size())
 	}
 }
 
 func TestImportLimitsBatchBytes(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	var text strings.Builder
 	for i := range 4000 {
 		fmt.Fprintf(&text, "%d,1,%01000d\n", i+1, i)
 	}
 	got := importJSON(t, 0,
-		importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,prop:p", "--batch", "10000")...)
-	if got.Created != 4000 || f.batches < 4 {
-		t.Errorf("%+v in %d batches", got, f.batches)
+		clitest.ImportArgs(addr, clitest.WriteTempFile(t, text.String()), "--columns", "src,dst,prop:p",
+			"--batch", "10000")...)
+	if got.Created != 4000 || f.Batches < 4 {
+		t.Errorf("%+v in %d batches", got, f.Batches)
 	}
 }

@@ -1,10 +1,12 @@
-package commands
+package migrate_test
 
 import (
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
 // votesTable mixes posts and comments, upvotes and downvotes, and withdrawn votes. Only row 1 is a
@@ -56,35 +58,35 @@ func votesArgs(t *testing.T, s *databaseServer, command, addr string, source set
 }
 
 func testWhere(t *testing.T, s *databaseServer) {
-	node := startNode(t, "")
+	node := clitest.StartNode(t, "")
 	// The OR and the comment must not affect the conditions that the import adds.
 	const where = "score > 5 OR score = 1 AND deleted_at IS NULL AND target_type NOT LIKE '%?%' -- upvotes"
-	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.addr, settings{"where": where})...)
-	if out := node.run("edge count note:9 like --in --linearizable"); !slices.Contains(strings.Fields(out), "1") {
+	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.Addr, settings{"where": where})...)
+	if out := node.Run("edge count note:9 like --in --linearizable"); !slices.Contains(strings.Fields(out), "1") {
 		t.Errorf("the post must have 1 like, got:\n%s", out)
 	}
-	verify := votesArgs(t, s, "verify", node.addr, settings{"where": where})
+	verify := votesArgs(t, s, "verify", node.Addr, settings{"where": where})
 	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
 	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
 	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
-		votesArgs(t, s, "verify", node.addr, settings{"table": "post_likes", "key_columns": "id", "to": "note=Post"},
+		votesArgs(t, s, "verify", node.Addr, settings{"table": "post_likes", "key_columns": "id", "to": "note=Post"},
 			"--full")...)
 
-	node.run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
+	node.Run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
 	wantOutput(t, 0,
 		"1 difference, 1 repaired, 0 left", append(verify, "--full", "--repair", "--save-dir", t.TempDir())...)
 
 	for _, bad := range []string{
 		"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id",
 	} {
-		liana(votesArgs(t, s, "import", node.addr, settings{"where": bad})...).expect(t, exitFailed,
+		clitest.Run(votesArgs(t, s, "import", node.Addr, settings{"where": bad})...).Expect(t, clitest.ExitFailed,
 			"where: want an SQL condition")
 	}
 
 	// A selection that is ambiguous or empty changes nothing.
-	before := node.sortedEdges()
-	liana(votesArgs(t, s, "import", node.addr, nil)...).
-		expect(t, exitFailed, `column "score"`, `column "deleted_at"`, `where: "score = 1"`,
+	before := node.SortedEdges()
+	clitest.Run(votesArgs(t, s, "import", node.Addr, nil)...).
+		Expect(t, clitest.ExitFailed, `column "score"`, `column "deleted_at"`, `where: "score = 1"`,
 			"row 3: user:93 like note:9")
 	ignoreType := settings{"table": "votes", "columns": "src=user_id,dst=target_id"}
 	for where, want := range map[string]string{
@@ -93,15 +95,15 @@ func testWhere(t *testing.T, s *databaseServer) {
 		"score = 1 AND id < 3": "target_type",
 	} {
 		ignored := []string{"ref", "label"}
-		dryRun := func() result {
+		dryRun := func() clitest.Result {
 			source := ignoreType.with(settings{"where": where, "ignore_columns": ignored})
-			return liana(tableArgs(s, "import", node.addr, source, "--dry-run")...)
+			return clitest.Run(tableArgs(s, "import", node.Addr, source, "--dry-run")...)
 		}
 		for column := range strings.SplitSeq(want, ",") {
-			dryRun().expect(t, exitFailed, `column "`+column+`"`)
+			dryRun().Expect(t, clitest.ExitFailed, `column "`+column+`"`)
 			ignored = append(ignored, column)
 		}
-		dryRun().expect(t, 0)
+		dryRun().Expect(t, 0)
 	}
 	s.exec("root", "shop",
 		"CREATE TABLE no_votes (id INT PRIMARY KEY, user_id BIGINT, target_type VARCHAR(9), target_id BIGINT)")
@@ -111,33 +113,35 @@ func testWhere(t *testing.T, s *databaseServer) {
 		{"to", "note=post,comment=comment", "none is valid"},
 	} {
 		source := settings{c.key: c.value}
-		liana(votesArgs(t, s, "import", node.addr, source, "--policy", "skip")...).expect(t, exitFailed, c.want)
+		clitest.Run(votesArgs(t, s, "import", node.Addr, source, "--policy", "skip")...).
+			Expect(t, clitest.ExitFailed, c.want)
 		for _, flags := range [][]string{nil, {"--full", "--repair", "--save-dir", t.TempDir()}} {
-			liana(votesArgs(t, s, "verify", node.addr, source, flags...)...).expect(t, exitNotChecked, c.want)
+			clitest.Run(votesArgs(t, s, "verify", node.Addr, source, flags...)...).
+				Expect(t, clitest.ExitNotChecked, c.want)
 		}
 	}
-	liana(votesArgs(t, s, "verify", node.addr, settings{"where": "id = 1"}, "--full", "--repair", "--save-dir",
+	clitest.Run(votesArgs(t, s, "verify", node.Addr, settings{"where": "id = 1"}, "--full", "--repair", "--save-dir",
 		t.TempDir())...).
-		expect(t, exitNotChecked, "no valid like edges to a comment")
-	if after := node.sortedEdges(); after != before {
+		Expect(t, clitest.ExitNotChecked, "no valid like edges to a comment")
+	if after := node.SortedEdges(); after != before {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
 	}
 
 	// A checkpoint is valid only for the selection that produced it.
 	progress := filepath.Join(t.TempDir(), "progress")
-	run := func(source settings) result {
-		return liana(votesArgs(t, s, "import", node.addr, source, "--progress-file", progress)...)
+	run := func(source settings) clitest.Result {
+		return clitest.Run(votesArgs(t, s, "import", node.Addr, source, "--progress-file", progress)...)
 	}
 	posts := settings{"to": "note=Post", "ignore_columns": "ref,label,score,deleted_at"}
-	run(posts).expect(t, exitFailed, `"Comment" is not listed in the key to`)
-	run(posts.with(settings{"where": "id = 1"})).expect(t, 0, "starting from the beginning")
+	run(posts).Expect(t, clitest.ExitFailed, `"Comment" is not listed in the key to`)
+	run(posts.with(settings{"where": "id = 1"})).Expect(t, 0, "starting from the beginning")
 }
 
 func testKeyColumns(t *testing.T, s *databaseServer) {
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	posts := settings{"to": "note=Post", "ignore_columns": "ref,label,id,score,deleted_at"}
-	run := func(source settings, batch string) result {
-		return liana(votesArgs(t, s, "import", addr, posts.with(source), "--policy", "skip", "--batch", batch)...)
+	run := func(source settings, batch string) clitest.Result {
+		return clitest.Run(votesArgs(t, s, "import", addr, posts.with(source), "--policy", "skip", "--batch", batch)...)
 	}
 
 	for _, c := range []struct {
@@ -150,8 +154,8 @@ func testKeyColumns(t *testing.T, s *databaseServer) {
 		{settings{"table": "post_likes", "key_columns": "user_id,target_id"}, "read 2 "},
 		{settings{"where": "target_type='Post'", "key_columns": "target_id,user_id,id"}, "read 4 "},
 	} {
-		if r := run(c.source, "1"); r.code != 0 || !strings.HasPrefix(r.stdout, c.want) {
-			t.Errorf("%v: exit code %d, want 0 and %q in:\n%s%s", c.source, r.code, c.want, r.stdout, r.stderr)
+		if r := run(c.source, "1"); r.Code != 0 || !strings.HasPrefix(r.Stdout, c.want) {
+			t.Errorf("%v: exit code %d, want 0 and %q in:\n%s%s", c.source, r.Code, c.want, r.Stdout, r.Stderr)
 		}
 	}
 
@@ -165,8 +169,9 @@ func testKeyColumns(t *testing.T, s *databaseServer) {
 		{"key_columns", "ref", "100", "column ref is NULL"},
 		{"key_columns", "target_id,ref", "1", "column ref is NULL"},
 	} {
-		if r := run(settings{c.key: c.value}, c.batch); r.code != exitFailed || !strings.Contains(r.stderr, c.want) {
-			t.Errorf("%+v: exit code %d, want %d in:\n%s", c, r.code, exitFailed, r.stderr)
+		if r := run(settings{c.key: c.value}, c.batch); r.Code != clitest.ExitFailed ||
+			!strings.Contains(r.Stderr, c.want) {
+			t.Errorf("%+v: exit code %d, want %d in:\n%s", c, r.Code, clitest.ExitFailed, r.Stderr)
 		}
 	}
 }
@@ -175,41 +180,41 @@ func testKeyColumns(t *testing.T, s *databaseServer) {
 func testExtremeDates(t *testing.T, s *databaseServer) {
 	s.exec("root", "shop", "CREATE TABLE likes (id INT PRIMARY KEY, day DATE, at TIMESTAMP)",
 		`INSERT INTO likes VALUES (1, '5874897-12-31', '294276-12-31'), (2, '4714-11-24 BC', '4714-11-24 BC'), (3, '2020-01-01', '2020-01-01')`)
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	for _, column := range []string{"day", "at"} {
-		r := liana(tableArgs(s, "import", addr, settings{
+		r := clitest.Run(tableArgs(s, "import", addr, settings{
 			"columns":        "src=id,dst=id,time=" + column,
 			"default_time":   "reject",
 			"ignore_columns": "day,at",
 			"time_zone":      "UTC",
 		}, "--policy", "skip", "--progress-file", filepath.Join(t.TempDir(), "progress"))...)
-		if r.code != exitPartial || !strings.HasPrefix(r.stdout, "read 3 ") ||
-			!strings.HasSuffix(r.stdout, "rejected 2\n") {
-			t.Errorf("%s: exit code %d, want 2 of 3 rows rejected:\n%s%s", column, r.code, r.stdout, r.stderr)
+		if r.Code != clitest.ExitPartial || !strings.HasPrefix(r.Stdout, "read 3 ") ||
+			!strings.HasSuffix(r.Stdout, "rejected 2\n") {
+			t.Errorf("%s: exit code %d, want 2 of 3 rows rejected:\n%s%s", column, r.Code, r.Stdout, r.Stderr)
 		}
 	}
 }
 
 func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 	t.Parallel()
-	s := startRedis(t)
-	s.run("SET quota:good 1", "SET views:1 1", "HSET follows:1 4 1378036800", "ZADD likes:1 1378036800 1",
+	s := clitest.StartRedis(t)
+	s.Run("SET quota:good 1", "SET views:1 1", "HSET follows:1 4 1378036800", "ZADD likes:1 1378036800 1",
 		"SET quota:\xff 1", "SET quota:"+strings.Repeat("k", 600)+" 1", "SET quota:float 1.5",
 		"SET quota:big 9223372036854775808",
 		"SADD quota:set 1", "SET views:99999999999999999999 1", "SET likes:2 text",
 		"ZADD likes:1 1378036800000 2 +inf 3 -inf 4 0 5 1378036800 \xff", "HSET follows:1 2 yesterday 3 NaN")
-	node := startNode(t, "")
+	node := clitest.StartNode(t, "")
 	keys := settings{
 		"counter": []string{"quota:*", "views:{note}=note:views"},
 		"zset":    "likes:{user}=user:like:note",
 		"hash":    "follows:{src}=user:follow:user",
 	}
-	r := liana(redisArgs(t, "import", s, node.addr, keys, "--policy", "skip")...)
-	r.expect(t, exitPartial, "the key is 606 bytes long", "is in the future")
-	if r.stdout != "read 18 = created 5 + existing 0 + rejected 13\n" || strings.Count(r.stderr, "member ") != 13 {
-		t.Errorf("got %s%s", r.stdout, r.stderr)
+	r := clitest.Run(redisArgs(t, "import", s, node.Addr, keys, "--policy", "skip")...)
+	r.Expect(t, clitest.ExitPartial, "the key is 606 bytes long", "is in the future")
+	if r.Stdout != "read 18 = created 5 + existing 0 + rejected 13\n" || strings.Count(r.Stderr, "member ") != 13 {
+		t.Errorf("got %s%s", r.Stdout, r.Stderr)
 	}
-	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.addr, keys, "--full")...)
+	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.Addr, keys, "--full")...)
 }
 
 func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
@@ -224,18 +229,18 @@ func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()
 			source := startPairSource(t, scheme, [][3]int{{1, 2, 1378036800}})("follow").with(c.mistake)
-			f, addr := startFake(t)
-			run := func(command, flags string) result {
-				return liana(migrateArgs(t, command, source, addr, strings.Fields(flags)...)...)
+			f, addr := clitest.StartFake(t)
+			run := func(command, flags string) clitest.Result {
+				return clitest.Run(migrateArgs(t, command, source, addr, strings.Fields(flags)...)...)
 			}
 			progress := "--progress-file " + filepath.Join(t.TempDir(), "progress")
-			run("import", progress).expect(t, exitFailed, "are in 1970", c.remedy)
-			run("verify", "--full --repair --save-dir "+t.TempDir()).expect(t, exitNotChecked, "are in 1970")
-			if f.size() != 0 {
-				t.Errorf("%d edges were written", f.size())
+			run("import", progress).Expect(t, clitest.ExitFailed, "are in 1970", c.remedy)
+			run("verify", "--full --repair --save-dir "+t.TempDir()).Expect(t, clitest.ExitNotChecked, "are in 1970")
+			if f.Size() != 0 {
+				t.Errorf("%d edges were written", f.Size())
 			}
 			source["allow_1970"] = true
-			run("import", progress).expect(t, 0)
+			run("import", progress).Expect(t, 0)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"encoding/json"
@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/sqltable"
 	"github.com/lianadb/liana/server/testenv/mysqltest"
 )
@@ -36,7 +37,7 @@ func exportedEdges(t testing.TB, addr, edgeType string, flags ...string) map[str
 	t.Helper()
 	edges := map[string]string{}
 	export := []string{"export", "edges", "--edge-type", edgeType, "--file-format", "jsonl", "--addr", addr}
-	for line := range strings.Lines(mustRun(t, append(export, flags...)...)) {
+	for line := range strings.Lines(clitest.MustRun(t, append(export, flags...)...)) {
 		var e struct {
 			Src, Dst   struct{ Type, ID string }
 			Time       int64 `json:",string"`
@@ -116,7 +117,7 @@ type shardTest struct {
 }
 
 func newShardTest(t *testing.T, shards *shardedLikes) *shardTest {
-	s := &shardTest{T: t, shardedLikes: shards, addr: startWithSchema(t, migrationSchema)}
+	s := &shardTest{T: t, shardedLikes: shards, addr: clitest.StartWithSchema(t, migrationSchema)}
 	s.execAll(t, "DELETE FROM %s")
 	for user := range 5 * likeShards {
 		s.insert(user, user)
@@ -134,19 +135,19 @@ func (s *shardTest) verifyArgs(source settings, flags ...string) []string {
 }
 
 // run runs a command line that starts with "migrate" and a step. It adds the migration file.
-func (s *shardTest) run(command string, source settings) result {
+func (s *shardTest) run(command string, source settings) clitest.Result {
 	words := strings.Fields(command)
-	return liana(migrateArgs(s, words[1], source, s.addr, words[2:]...)...)
+	return clitest.Run(migrateArgs(s, words[1], source, s.addr, words[2:]...)...)
 }
 
 func (s *shardTest) load() {
 	s.run("migrate import --mode bulk --yes --progress-file "+filepath.Join(s.TempDir(), "progress"), s.source()).
-		expect(s.T, 0, "reading 8 tables of")
+		Expect(s.T, 0, "reading 8 tables of")
 	s.check()
 }
 
-func (s *shardTest) repair(source settings, flags ...string) result {
-	return liana(append(s.verifyArgs(source, "--full", "--repair", "--save-dir", s.TempDir()), flags...)...)
+func (s *shardTest) repair(source settings, flags ...string) clitest.Result {
+	return clitest.Run(append(s.verifyArgs(source, "--full", "--repair", "--save-dir", s.TempDir()), flags...)...)
 }
 
 func (s *shardTest) check() {
@@ -174,26 +175,26 @@ func TestShardedSource(t *testing.T) {
 func (s *shardTest) testResume() {
 	s.exec(s.T, 5, "INSERT INTO %s (user_id, note_id) VALUES (37, -1)")
 	command := "migrate import --batch 3 --progress-file " + filepath.Join(s.TempDir(), "progress")
-	s.run(command, s.source()).expect(s.T, 1, "-1")
+	s.run(command, s.source()).Expect(s.T, 1, "-1")
 	s.exec(s.T, 5, "DELETE FROM %s WHERE note_id = -1")
 	first, second := s.servers[0].URL(), s.servers[1].URL()
 	swapped := s.source().with(settings{"urls": []string{second, first}})
-	s.run(command, swapped).prints(s.T, 0, "read 80 = created 80 + existing 0")
+	s.run(command, swapped).Prints(s.T, 0, "read 80 = created 80 + existing 0")
 	s.check()
-	s.run("migrate verify --samples 40", s.source()).prints(s.T, 0, "no differences")
-	s.run(command, s.source().with(settings{"table": "likes_*"})).expect(s.T, 1, "matches no table")
+	s.run("migrate verify --samples 40", s.source()).Prints(s.T, 0, "no differences")
+	s.run(command, s.source().with(settings{"table": "likes_*"})).Expect(s.T, 1, "matches no table")
 	s.run(command, s.source().with(settings{"urls": []string{first, second, first}})).
-		expect(s.T, exitUsage, "given twice")
+		Expect(s.T, clitest.ExitUsage, "given twice")
 }
 
 // The limit of a repair is the last defense, if the number of tables is wrong too.
 func (s *shardTest) testMissingShards() {
 	s.load()
 	s.repair(s.source().with(settings{"urls": s.servers[1].URL()})).
-		expect(s.T, exitNotChecked, "tables: want 16, but", "matches 8 tables")
-	s.repair(s.source().without("tables")).expect(s.T, exitNotChecked, "can read 16", "tables: 16")
+		Expect(s.T, clitest.ExitNotChecked, "tables: want 16, but", "matches 8 tables")
+	s.repair(s.source().without("tables")).Expect(s.T, clitest.ExitNotChecked, "can read 16", "tables: 16")
 	s.repair(s.source().with(settings{"table": "part_*.likes_[0-2]", "tables": 12})).
-		expect(s.T, exitNotChecked, "delete 20 of", "--trust-source")
+		Expect(s.T, clitest.ExitNotChecked, "delete 20 of", "--trust-source")
 	s.check()
 }
 
@@ -203,21 +204,21 @@ func (s *shardTest) testInvisibleTable() {
 	hide := func() { s.servers[1].Exec(s, "RENAME TABLE part_1.likes_3 TO part_1.hidden") }
 	show := func() { s.servers[1].Exec(s, "RENAME TABLE part_1.hidden TO part_1.likes_3") }
 
-	mustRun(s, "edge", "add", "user:0", "like", "note:2", "--addr", s.addr)
+	clitest.MustRun(s, "edge", "add", "user:0", "like", "note:2", "--addr", s.addr)
 	_, err := verifyWithHook(s, s.verifyArgs(s.source().with(settings{"sharded_by": "user_id"}), "--repair"), hide)
 	defer show()
 	if err == nil || !strings.Contains(err.Error(), "part_1.likes_3 is gone") {
 		s.Errorf("got the error %v from a repair that lost a table, want its name", err)
 	}
-	mustRun(s, "edge", "delete", "user:0", "like", "note:2", "--addr", s.addr)
+	clitest.MustRun(s, "edge", "delete", "user:0", "like", "note:2", "--addr", s.addr)
 
 	const missing = "matches 15 tables"
-	s.run("migrate import --dry-run", s.source()).expect(s.T, 1, missing)
-	s.run("migrate verify", s.source()).expect(s.T, exitNotChecked, missing)
-	s.repair(s.source(), "--trust-source").expect(s.T, exitNotChecked, missing)
+	s.run("migrate import --dry-run", s.source()).Expect(s.T, 1, missing)
+	s.run("migrate verify", s.source()).Expect(s.T, clitest.ExitNotChecked, missing)
+	s.repair(s.source(), "--trust-source").Expect(s.T, clitest.ExitNotChecked, missing)
 	s.check()
 
-	s.repair(s.source().with(settings{"tables": 15})).prints(s.T, 0, "5 repaired")
+	s.repair(s.source().with(settings{"tables": 15})).Prints(s.T, 0, "5 repaired")
 }
 
 func (s *shardTest) testMovedRows() {
@@ -227,7 +228,7 @@ func (s *shardTest) testMovedRows() {
 		s.exec(s.T, user, "DELETE FROM %s WHERE user_id = "+fmt.Sprint(user))
 	}
 	s.likes = s.likes[1:]
-	s.repair(s.source()).prints(s.T, 0, "1 repaired")
+	s.repair(s.source()).Prints(s.T, 0, "1 repaired")
 	s.check()
 
 	// The row moves to a table that the command does not know.
@@ -240,7 +241,7 @@ func (s *shardTest) testMovedRows() {
 	if err == nil || !strings.Contains(err.Error(), "part_0.likes_4 is new") {
 		s.Errorf("got the error %v from a repair that gained a table, want its name", err)
 	}
-	s.repair(s.source().with(settings{"tables": 17})).expect(s.T, 0, "reading 9 tables")
+	s.repair(s.source().with(settings{"tables": 17})).Expect(s.T, 0, "reading 9 tables")
 	s.check()
 }
 
@@ -282,7 +283,7 @@ func (s *shardTest) testMoveDuringLookup() {
 			s.Errorf("got rows %v and error %v, want the moved row", rows, err)
 		}
 	})
-	poll.Until(s, "the lookup waits for the lock", func() bool {
+	clitest.Poll.Until(s, "the lookup waits for the lock", func() bool {
 		const waiting = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock'"
 		return server.DB.QueryRow(waiting).Scan(new(int)) == nil
 	})
@@ -302,12 +303,12 @@ func (s *shardTest) testReplica() {
 		s.Errorf("got the error %v from a repair whose server became a replica, want a refusal", err)
 	}
 
-	s.repair(s.source()).expect(s.T, exitNotChecked, s.servers[0].Addr, "is a replica")
+	s.repair(s.source()).Expect(s.T, clitest.ExitNotChecked, s.servers[0].Addr, "is a replica")
 	s.servers[0].Exec(s, "REVOKE REPLICATION CLIENT ON *.* FROM app")
 	defer s.servers[0].Exec(s, "GRANT REPLICATION CLIENT ON *.* TO app")
-	s.repair(s.source()).expect(s.T, exitNotChecked, "needs GRANT REPLICATION CLIENT")
+	s.repair(s.source()).Expect(s.T, clitest.ExitNotChecked, "needs GRANT REPLICATION CLIENT")
 	s.check()
-	s.repair(s.source().with(settings{"assume_primary": true})).prints(s.T, 0, "1 repaired")
+	s.repair(s.source().with(settings{"assume_primary": true})).Prints(s.T, 0, "1 repaired")
 }
 
 func TestRepairRefusesReplicas(t *testing.T) {
@@ -316,10 +317,11 @@ func TestRepairRefusesReplicas(t *testing.T) {
 		db.exec("root", "shop", "CREATE TABLE likes_0 (u int PRIMARY KEY, n int)",
 			"CREATE TABLE likes_1 (u int PRIMARY KEY, n int)", "INSERT INTO likes_1 VALUES (1, 1)")
 		source := settings{"urls": db.url(account, "shop"), "table": "likes_*", "tables": 2, "columns": "src=u,dst=n"}
-		args := tableArgs(db, "verify", startWithSchema(t, migrationSchema), source, "--full", "--repair", "--dry-run")
-		liana(args...).prints(t, exitFaults, "would add 1")
+		args := tableArgs(db, "verify", clitest.StartWithSchema(t, migrationSchema), source,
+			"--full", "--repair", "--dry-run")
+		clitest.Run(args...).Prints(t, clitest.ExitFaults, "would add 1")
 		demote()
-		liana(args...).expect(t, exitNotChecked, "is a replica")
+		clitest.Run(args...).Expect(t, clitest.ExitNotChecked, "is a replica")
 	}
 	t.Run("MariaDB", func(t *testing.T) {
 		db := startMariaDB(t)
@@ -337,7 +339,7 @@ func TestRepairRefusesReplicas(t *testing.T) {
 		db := startPostgres(t)
 		check(t, db, "root", func() {
 			publisher := url.URL{
-				Scheme: "postgres", User: url.UserPassword("root", sourcePassword), Host: db.addr, Path: "shop",
+				Scheme: "postgres", User: url.UserPassword("root", clitest.SourcePassword), Host: db.addr, Path: "shop",
 			}
 			db.exec("root", "shop", "CREATE PUBLICATION p FOR TABLE likes_1",
 				"CREATE SUBSCRIPTION s CONNECTION $$"+publisher.String()+"$$ PUBLICATION p "+
@@ -345,10 +347,10 @@ func TestRepairRefusesReplicas(t *testing.T) {
 		})
 	})
 	t.Run("Redis", func(t *testing.T) {
-		s := startRedis(t)
-		s.run("SADD likes:1 1", "REPLICAOF 127.0.0.1 1")
-		_, addr := startFake(t)
+		s := clitest.StartRedis(t)
+		s.Run("SADD likes:1 1", "REPLICAOF 127.0.0.1 1")
+		_, addr := clitest.StartFake(t)
 		redisCommand(t, s, addr)("verify", settings{"set": "likes:{user}=user:like:note"}, "--full --repair").
-			expect(t, exitNotChecked, "is a replica")
+			Expect(t, clitest.ExitNotChecked, "is a replica")
 	})
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
@@ -34,30 +35,30 @@ func TestImportTableCornerCases(t *testing.T) {
 			t.Parallel()
 			s := start(t)
 			s.exec("root", "shop", cornerCases[scheme]...)
-			f, addr := startFake(t)
+			f, addr := clitest.StartFake(t)
 			progress := filepath.Join(t.TempDir(), "progress")
 			source := settings{
 				"columns":   "src=user_id,dst=post_id,time=created_at,prop:name=name",
 				"time_zone": "+05:30",
 			}
-			run := func(changes settings) result {
-				return liana(tableArgs(s, "import", addr, source.with(changes), "--progress-file", progress,
+			run := func(changes settings) clitest.Result {
+				return clitest.Run(tableArgs(s, "import", addr, source.with(changes), "--progress-file", progress,
 					"--policy", "skip")...)
 			}
 			r := run(nil)
-			r.expect(t, exitPartial,
+			r.Expect(t, clitest.ExitPartial,
 				"row 1: src: id 18446744073709551615 is outside 0 to 18446744073709551614",
 				"row 10: dst: must not be NULL",
 				"created_at is NULL, zero or invalid; using 1970-01-02T00:00:00Z")
-			if r.stdout != "read 12 = created 9 + existing 1 + rejected 2\n" {
-				t.Errorf("got %s%s", r.stdout, r.stderr)
+			if r.Stdout != "read 12 = created 9 + existing 1 + rejected 2\n" {
+				t.Errorf("got %s%s", r.Stdout, r.Stderr)
 			}
-			if strings.Contains(r.stderr+r.stdout, sourcePassword) {
+			if strings.Contains(r.Stderr+r.Stdout, clitest.SourcePassword) {
 				t.Error("the output contains the password")
 			}
 			check := func(src, dst uint64, at, name string) {
 				t.Helper()
-				e := f.edges[edgeKey{"like", src, dst}]
+				e := f.Edges[clitest.Key("like", src, dst)]
 				if e == nil || cli.FormatTime(e.Time) != at || e.Properties["name"] != name {
 					t.Errorf("%d likes %d: got %v", src, dst, e)
 				}
@@ -69,15 +70,15 @@ func TestImportTableCornerCases(t *testing.T) {
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
 			check(6, 1, "2020-01-01T00:00:00Z", "first")
 			// With "duplicates: last", the last of several rows for the same edge wins.
-			run(settings{"duplicates": "last"}).expect(t, exitPartial)
+			run(settings{"duplicates": "last"}).Expect(t, clitest.ExitPartial)
 			check(6, 1, "2021-01-01T00:00:00Z", "last")
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
 			// Override the time zone, and reject rows without a time.
 			r = run(settings{"duplicates": "last", "time_zone": "+00:00", "default_time": "reject"})
-			r.expect(t, exitPartial, "time: must not be NULL")
+			r.Expect(t, clitest.ExitPartial, "time: must not be NULL")
 			check(4, 1, "2020-07-01T00:00:00.123456Z", "é")
 			// A column that has a time zone ignores time_zone.
-			mustRun(t, tableArgs(s, "import", addr, settings{
+			clitest.MustRun(t, tableArgs(s, "import", addr, settings{
 				"columns":        "src=id,dst=id,time=stamp",
 				"time_zone":      "+09:00",
 				"ignore_columns": "user_id,post_id,created_at,name",
@@ -136,10 +137,10 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 			s := start(t)
 			n := testscale.RaiseForLong(20_000, 1_000_000)
 			s.fill(n)
-			f, addr := startFake(t)
+			f, addr := clitest.StartFake(t)
 			progress := filepath.Join(t.TempDir(), "progress")
 			writes := 0
-			f.setBatchHook(func(batch int) error {
+			f.SetBatchHook(func(batch int) error {
 				if batch%20 == 5 { // Insert rows during the import.
 					writes++
 					s.exec("root", "shop", fmt.Sprintf(
@@ -157,7 +158,7 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 			if got.Read != uint64(n+writes) || got.Created != got.Read || writes == 0 {
 				t.Errorf("got %+v of %d rows and %d added ones", got, n, writes)
 			}
-			if e := f.edges[edgeKey{"like", 1, 2}]; e == nil || e.Time != (1500000000+5003)*1e6 {
+			if e := f.Edges[clitest.Key("like", 1, 2)]; e == nil || e.Time != (1500000000+5003)*1e6 {
 				t.Errorf("got %v", e)
 			}
 			if _, err := os.Stat(progress); err == nil {

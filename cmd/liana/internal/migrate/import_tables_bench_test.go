@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv/mysqltest"
 )
 
@@ -49,7 +50,7 @@ type tableBench struct {
 }
 
 func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int, keys settings) *tableBench {
-	s := &tableBench{db: db, prefix: prefix, addr: startWithSchema(b, migrationSchema), tables: tables}
+	s := &tableBench{db: db, prefix: prefix, addr: clitest.StartWithSchema(b, migrationSchema), tables: tables}
 	s.source = edgeSettings("like").with(keys).with(settings{
 		"urls":      db.URL(),
 		"table":     prefix + "_*",
@@ -67,7 +68,8 @@ func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int
 		db.Exec(b, "ANALYZE TABLE "+s.table(i))
 	}
 	progress := filepath.Join(b.TempDir(), "progress")
-	mustRun(b, migrateArgs(b, "import", s.source, s.addr, "--mode", "bulk", "--yes", "--progress-file", progress)...)
+	clitest.MustRun(b, migrateArgs(b, "import", s.source, s.addr, "--mode", "bulk", "--yes", "--progress-file",
+		progress)...)
 	return s
 }
 
@@ -127,7 +129,7 @@ func (s *tableBench) start(b *testing.B, name string, n int) (stop func()) {
 func (s *tableBench) measureRechecks(b *testing.B, n int) {
 	measure := func(name string, differences int) {
 		// The writes that caused the differences are not part of the cost of a recheck.
-		poll.Until(b, "MySQL has flushed its pages", func() bool {
+		clitest.Poll.Until(b, "MySQL has flushed its pages", func() bool {
 			const status = "SHOW GLOBAL STATUS LIKE 'Innodb_buffer_pool_pages_dirty'"
 			var dirty int
 			err := s.db.DB.QueryRow(status).Scan(new(string), &dirty)

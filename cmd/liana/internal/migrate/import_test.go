@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"bytes"
@@ -12,50 +12,37 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func writeTempFile(t testing.TB, text string) string {
-	t.Helper()
-	name := filepath.Join(t.TempDir(), "edges.csv")
-	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return name
-}
-
-// importArgs returns the arguments that import likes from a file.
-func importArgs(addr, file string, more ...string) []string {
-	return append([]string{
-		"import", "edges", file, "--addr", addr, "--edge-type", "like", "--from", "user", "--to", "note",
-	}, more...)
-}
-
 // importJSON runs an import, checks its exit code and returns what it counted.
 func importJSON(t *testing.T, code int, args ...string) importer.Counts {
 	t.Helper()
-	r := liana(append([]string{"-o", "json"}, args...)...)
-	r.expect(t, code)
+	r := clitest.Run(append([]string{"-o", "json"}, args...)...)
+	r.Expect(t, code)
 	var c importer.Counts
-	decoder := json.NewDecoder(strings.NewReader(r.stdout))
+	decoder := json.NewDecoder(strings.NewReader(r.Stdout))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&c); err != nil {
-		t.Fatalf("%v from %q; stderr %s", err, r.stdout, r.stderr)
+		t.Fatalf("%v from %q; stderr %s", err, r.Stdout, r.Stderr)
 	}
 	return c
 }
 
 func TestImportRatings(t *testing.T) {
-	f, addr := startFake(t)
-	name := writeTempFile(t, "1::1074638::7::1365029107\n2::0104257::8::1364690142\n2::0104257::8::1364690142\n")
-	args := importArgs(addr, name, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::")
-	if out := mustRun(t, args...); out != "read 3 = created 2 + existing 1 + rejected 0\n" {
+	f, addr := clitest.StartFake(t)
+	name := clitest.WriteTempFile(t,
+		"1::1074638::7::1365029107\n2::0104257::8::1364690142\n2::0104257::8::1364690142\n")
+	args := clitest.ImportArgs(addr, name, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::")
+	if out := clitest.MustRun(t, args...); out != "read 3 = created 2 + existing 1 + rejected 0\n" {
 		t.Errorf("got %q", out)
 	}
-	if e := f.edges[edgeKey{"like", 2, 104257}]; e == nil || e.Time != 1364690142e6 {
+	if e := f.Edges[clitest.Key("like", 2, 104257)]; e == nil || e.Time != 1364690142e6 {
 		t.Errorf("got %v", e)
 	}
 	if got := importJSON(t, 0, args...); got != (importer.Counts{Read: 3, Existing: 3}) {
@@ -143,11 +130,12 @@ func TestImportFileFormats(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, addr := startFake(t)
+			_, addr := clitest.StartFake(t)
 			if c.columns == "" {
 				c.columns = "src,dst"
 			}
-			args := importArgs(addr, writeTempFile(t, c.text), append(c.flags, "--columns", c.columns)...)
+			args := clitest.ImportArgs(addr, clitest.WriteTempFile(t, c.text),
+				append(c.flags, "--columns", c.columns)...)
 			if got := importJSON(t, 0, args...); got != c.want {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
@@ -156,7 +144,7 @@ func TestImportFileFormats(t *testing.T) {
 }
 
 func TestImportRejectsBadRows(t *testing.T) {
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	future := time.Now().Add(time.Hour).UnixMicro() // The client accepts this time; the server does not.
 	rows := []struct{ row, reason string }{
 		{"1,1,5,", ""},
@@ -186,15 +174,15 @@ func TestImportRejectsBadRows(t *testing.T) {
 	for _, r := range rows {
 		text.WriteString(r.row + "\n")
 	}
-	args := importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device",
+	args := clitest.ImportArgs(addr, clitest.WriteTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device",
 		"--allow-1970", "--policy", "skip")
-	r := liana(args...)
-	r.expect(t, exitPartial)
+	r := clitest.Run(args...)
+	r.Expect(t, clitest.ExitPartial)
 	want := fmt.Sprintf("read %d = created 2 + existing 0 + rejected %d\n", len(rows), len(rows)-2)
-	if r.stdout != want {
-		t.Errorf("got %q, want %q", r.stdout, want)
+	if r.Stdout != want {
+		t.Errorf("got %q, want %q", r.Stdout, want)
 	}
-	output := strings.Split(strings.TrimSpace(r.stderr), "\n")
+	output := strings.Split(strings.TrimSpace(r.Stderr), "\n")
 	for i, row := range rows {
 		if row.reason == "" {
 			continue
@@ -208,60 +196,63 @@ func TestImportRejectsBadRows(t *testing.T) {
 }
 
 func TestImportStrayQuoteCostsOneRow(t *testing.T) {
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	// The stray quote on line 2 pairs with one on line 4. Only line 2 must be rejected.
 	text := "1,1,a\n1,2,\"b\n1,3,c\n1,4,\"d\"\n1,5,e\n"
 	flags := []string{"--columns", "src,dst,-", "--ignore-columns", "3", "--policy", "skip"}
-	r := liana(importArgs(addr, writeTempFile(t, text), flags...)...)
-	r.expect(t, exitPartial, "line 2: ")
-	if r.stdout != "read 5 = created 4 + existing 0 + rejected 1\n" {
-		t.Errorf("got %q\n%s", r.stdout, r.stderr)
+	r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text), flags...)...)
+	r.Expect(t, clitest.ExitPartial, "line 2: ")
+	if r.Stdout != "read 5 = created 4 + existing 0 + rejected 1\n" {
+		t.Errorf("got %q\n%s", r.Stdout, r.Stderr)
 	}
 	// This quote is not closed within MaxRecordBytes.
 	filler := "1,2," + strings.Repeat("b", 1000) + "\n"
 	text = "1,1,\"a\n" + strings.Repeat(filler, datafile.MaxRecordBytes/1000) + "1,3,c\"\n"
-	r = liana(importArgs(addr, writeTempFile(t, text), flags...)...)
-	r.expect(t, exitPartial, "line 1: a quoted field is not closed within", `a quote inside a field`)
-	if want := fmt.Sprintf("read %d = ", datafile.MaxRecordBytes/1000+2); !strings.HasPrefix(r.stdout, want) {
-		t.Errorf("got %q", r.stdout)
+	r = clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text), flags...)...)
+	r.Expect(t, clitest.ExitPartial, "line 1: a quoted field is not closed within", `a quote inside a field`)
+	if want := fmt.Sprintf("read %d = ", datafile.MaxRecordBytes/1000+2); !strings.HasPrefix(r.Stdout, want) {
+		t.Errorf("got %q", r.Stdout)
 	}
 }
 
 func TestImportOverlongLine(t *testing.T) {
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	text := "1,1\n1," + strings.Repeat("2", 3*datafile.MaxRecordBytes) + "\n1,3\n"
-	r := liana(importArgs(addr, writeTempFile(t, text), "--policy", "skip")...)
-	r.expect(t, exitPartial, "line 2: the line is longer than")
-	if r.stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
-		t.Errorf("got %q", r.stdout)
+	r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text), "--policy", "skip")...)
+	r.Expect(t, clitest.ExitPartial, "line 2: the line is longer than")
+	if r.Stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
+		t.Errorf("got %q", r.Stdout)
 	}
 }
 
 func TestImportPolicyStop(t *testing.T) {
-	f, addr := startFake(t)
-	name := writeTempFile(t, "1,1\n1,2\n\n1,x\n1,4\n")
-	r := liana(importArgs(addr, name)...)
-	r.expect(t, exitFailed, "stopped at a bad row", "line 4: dst: ")
-	if r.stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
-		t.Errorf("got %q", r.stdout)
+	f, addr := clitest.StartFake(t)
+	name := clitest.WriteTempFile(t, "1,1\n1,2\n\n1,x\n1,4\n")
+	r := clitest.Run(clitest.ImportArgs(addr, name)...)
+	r.Expect(t, clitest.ExitFailed, "stopped at a bad row", "line 4: dst: ")
+	if r.Stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
+		t.Errorf("got %q", r.Stdout)
 	}
 	// A second run stops at the same row. With --policy skip, the import continues past it.
-	liana(importArgs(addr, name)...).expect(t, exitFailed, "line 4: dst: ", "resuming after line 2")
-	r = liana(importArgs(addr, name, "--policy", "skip")...)
-	r.expect(t, exitPartial, "resuming after line 2", "line 4: ")
-	if r.stdout != "read 4 = created 3 + existing 0 + rejected 1\n" || f.size() != 3 {
-		t.Errorf("got %q, %d edges", r.stdout, f.size())
+	clitest.Run(clitest.ImportArgs(addr, name)...).
+		Expect(t, clitest.ExitFailed, "line 4: dst: ", "resuming after line 2")
+	r = clitest.Run(clitest.ImportArgs(addr, name, "--policy", "skip")...)
+	r.Expect(t, clitest.ExitPartial, "resuming after line 2", "line 4: ")
+	if r.Stdout != "read 4 = created 3 + existing 0 + rejected 1\n" || f.Size() != 3 {
+		t.Errorf("got %q, %d edges", r.Stdout, f.Size())
 	}
 }
 
 func TestImportPolicyStopRecordsRejectedRowOnce(t *testing.T) {
-	_, addr := startFake(t)
-	name := writeTempFile(t, "1,1\n1,x\n1,3\n")
+	_, addr := clitest.StartFake(t)
+	name := clitest.WriteTempFile(t, "1,1\n1,x\n1,3\n")
 	rejects := filepath.Join(t.TempDir(), "rejects.csv")
 	for range 2 {
-		liana(importArgs(addr, name, "--rejects", rejects)...).expect(t, exitFailed, "line 2: dst: ")
+		clitest.Run(clitest.ImportArgs(addr, name, "--rejects", rejects)...).
+			Expect(t, clitest.ExitFailed, "line 2: dst: ")
 	}
-	liana(importArgs(addr, name, "--rejects", rejects, "--policy", "skip")...).expect(t, exitPartial)
+	clitest.Run(clitest.ImportArgs(addr, name, "--rejects", rejects, "--policy", "skip")...).
+		Expect(t, clitest.ExitPartial)
 	text, err := os.ReadFile(rejects)
 	if err != nil || strings.Count(string(text), "1,x") != 1 ||
 		!strings.HasPrefix(string(text), "line,reason,row\n2,") {
@@ -270,12 +261,13 @@ func TestImportPolicyStopRecordsRejectedRowOnce(t *testing.T) {
 }
 
 func TestImportPolicyStopOnServerRejection(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	text := fmt.Sprintf("1,1,5\n1,2,5\n1,3,%d\n1,4,5\n", time.Now().Add(time.Hour).Unix())
-	r := liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,time_s", "--allow-1970")...)
-	r.expect(t, exitFailed, "stopped at a bad row", "line 3: ")
-	if r.stdout != "read 4 = created 3 + existing 0 + rejected 1\n" || f.size() != 3 {
-		t.Errorf("got %q, %d edges", r.stdout, f.size())
+	r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text), "--columns", "src,dst,time_s",
+		"--allow-1970")...)
+	r.Expect(t, clitest.ExitFailed, "stopped at a bad row", "line 3: ")
+	if r.Stdout != "read 4 = created 3 + existing 0 + rejected 1\n" || f.Size() != 3 {
+		t.Errorf("got %q, %d edges", r.Stdout, f.Size())
 	}
 }
 
@@ -294,11 +286,12 @@ func bigFile(n int, bad ...int) string {
 }
 
 func TestImportBadRowsFirstMiddleAndLast(t *testing.T) {
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	n := testscale.RaiseForLong(20_000, 1_000_000)
-	name := writeTempFile(t, bigFile(n, 1, n/2, n))
+	name := clitest.WriteTempFile(t, bigFile(n, 1, n/2, n))
 	rejects := filepath.Join(t.TempDir(), "rejects.csv")
-	got := importJSON(t, exitPartial, importArgs(addr, name, "--policy", "skip", "--rejects", rejects)...)
+	got := importJSON(t, clitest.ExitPartial,
+		clitest.ImportArgs(addr, name, "--policy", "skip", "--rejects", rejects)...)
 	if want := (importer.Counts{Read: uint64(n), Created: uint64(n - 3), Existing: 0, Rejected: 3}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -329,55 +322,60 @@ func gzipText(t *testing.T, text string) string {
 }
 
 func TestImportGzip(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	whole := gzipText(t, bigFile(6_000))
 	for _, flag := range []string{"--gzip", "--gzip=false"} { // Compression is also detected without the flag.
-		f.edges = map[edgeKey]*lianav1.Edge{}
-		got := importJSON(t, 0, importArgs(addr, writeTempFile(t, whole), flag)...)
+		f.Edges = map[clitest.EdgeKey]*lianav1.Edge{}
+		got := importJSON(t, 0, clitest.ImportArgs(addr, clitest.WriteTempFile(t, whole), flag)...)
 		if got != (importer.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
 			t.Errorf("%s: got %+v", flag, got)
 		}
 	}
-	f.edges = map[edgeKey]*lianav1.Edge{}
-	got := importJSON(t, exitFailed, importArgs(addr, writeTempFile(t, whole[:len(whole)/2]))...)
-	if got.Created == 0 || got.Created >= 6_000 || got.Created != uint64(f.size()) || !got.Balanced() {
-		t.Errorf("truncated file: got %+v with %d edges", got, f.size())
+	f.Edges = map[clitest.EdgeKey]*lianav1.Edge{}
+	got := importJSON(t, clitest.ExitFailed,
+		clitest.ImportArgs(addr, clitest.WriteTempFile(t, whole[:len(whole)/2]))...)
+	if got.Created == 0 || got.Created >= 6_000 || got.Created != uint64(f.Size()) || !got.Balanced() {
+		t.Errorf("truncated file: got %+v with %d edges", got, f.Size())
 	}
-	r := liana(importArgs(addr, writeTempFile(t, whole[:len(whole)/2]), "--policy", "skip")...)
-	r.expect(t, exitFailed, "the gzip data is truncated")
-	liana(importArgs(addr, writeTempFile(t, whole[:len(whole)-4]))...).expect(t, exitFailed, "truncated")
+	r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, whole[:len(whole)/2]), "--policy", "skip")...)
+	r.Expect(t, clitest.ExitFailed, "the gzip data is truncated")
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, whole[:len(whole)-4]))...).
+		Expect(t, clitest.ExitFailed, "truncated")
 	corrupt := []byte(whole)
 	corrupt[len(corrupt)-6] ^= 1 // Corrupt the gzip checksum.
-	liana(importArgs(addr, writeTempFile(t, string(corrupt)))...).expect(t, exitFailed, "invalid checksum")
-	liana(importArgs(addr, writeTempFile(t, "1,2\n"), "--gzip")...).expect(t, exitFailed, "is not gzip")
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, string(corrupt)))...).
+		Expect(t, clitest.ExitFailed, "invalid checksum")
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "1,2\n"), "--gzip")...).
+		Expect(t, clitest.ExitFailed, "is not gzip")
 }
 
 func TestImportTruncatedQuotedField(t *testing.T) {
-	for policy, want := range map[string]result{
-		"stop": {code: exitFailed, stdout: "read 3 = created 2 + existing 0 + rejected 1\n"},
-		"skip": {code: exitPartial, stdout: "read 4 = created 3 + existing 0 + rejected 1\n"},
+	for policy, want := range map[string]clitest.Result{
+		"stop": {Code: clitest.ExitFailed, Stdout: "read 3 = created 2 + existing 0 + rejected 1\n"},
+		"skip": {Code: clitest.ExitPartial, Stdout: "read 4 = created 3 + existing 0 + rejected 1\n"},
 	} {
-		_, addr := startFake(t)
-		r := liana(importArgs(addr, writeTempFile(t, "1,1\n1,2\n1,\"3\n\n1,4\n"), "--policy", policy)...)
-		r.expect(t, want.code, "line 3: a quoted field is not closed before the end of the file")
-		if r.stdout != want.stdout {
-			t.Errorf("%s: got %q", policy, r.stdout)
+		_, addr := clitest.StartFake(t)
+		r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "1,1\n1,2\n1,\"3\n\n1,4\n"),
+			"--policy", policy)...)
+		r.Expect(t, want.Code, "line 3: a quoted field is not closed before the end of the file")
+		if r.Stdout != want.Stdout {
+			t.Errorf("%s: got %q", policy, r.Stdout)
 		}
 	}
 }
 
 func TestImportStandardInput(t *testing.T) {
-	f, addr := startFake(t)
-	s := Config{Stdin: strings.NewReader("1,2\n3,4\n")}
-	lianaWith(s, importArgs(addr, "-")...).expect(t, 0)
-	if f.size() != 2 {
-		t.Errorf("unexpected edge count %d", f.size())
+	f, addr := clitest.StartFake(t)
+	s := commands.Config{Stdin: strings.NewReader("1,2\n3,4\n")}
+	clitest.RunWith(s, clitest.ImportArgs(addr, "-")...).Expect(t, 0)
+	if f.Size() != 2 {
+		t.Errorf("unexpected edge count %d", f.Size())
 	}
 }
 
 func TestImportUsage(t *testing.T) {
-	_, addr := startFake(t)
-	name := writeTempFile(t, "1,2\n")
+	_, addr := clitest.StartFake(t)
+	name := clitest.WriteTempFile(t, "1,2\n")
 	for flags, text := range map[string]string{
 		"--columns src":                 "want src and dst once each",
 		"--columns src,dst,src":         `"src" is given twice`,
@@ -393,20 +391,21 @@ func TestImportUsage(t *testing.T) {
 		"--in-flight 0":                 "--in-flight: want",
 		"--resume":                      "unknown flag",
 	} {
-		liana(importArgs(addr, name, strings.Fields(flags)...)...).expect(t, exitUsage, text)
+		clitest.Run(clitest.ImportArgs(addr, name, strings.Fields(flags)...)...).Expect(t, clitest.ExitUsage, text)
 	}
-	liana(importArgs(addr, name+"x")...).expect(t, exitFailed, "no such file")
-	liana(importArgs(addr, filepath.Dir(name))...).expect(t, exitFailed, "is a directory")
-	liana("import", "edges", name, "--addr", addr, "--edge-type", "like", "--from", "note", "--to", "user").
-		expect(t, exitFailed, "the edge type like from note to user: like goes from user to note")
-	liana("import", "edges", name, "--addr", addr, "--edge-type", "love", "--from", "user", "--to", "note").
-		expect(t, exitFailed, `unknown edge type "love"`)
-	liana(importArgs(addr, writeTempFile(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us", "--allow-1970")...).
-		expect(t, 0, "warning: the earliest time is 1970-01-01T00:22:45.029107Z")
+	clitest.Run(clitest.ImportArgs(addr, name+"x")...).Expect(t, clitest.ExitFailed, "no such file")
+	clitest.Run(clitest.ImportArgs(addr, filepath.Dir(name))...).Expect(t, clitest.ExitFailed, "is a directory")
+	clitest.Run("import", "edges", name, "--addr", addr, "--edge-type", "like", "--from", "note", "--to", "user").
+		Expect(t, clitest.ExitFailed, "the edge type like from note to user: like goes from user to note")
+	clitest.Run("import", "edges", name, "--addr", addr, "--edge-type", "love", "--from", "user", "--to", "note").
+		Expect(t, clitest.ExitFailed, `unknown edge type "love"`)
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us",
+		"--allow-1970")...).
+		Expect(t, 0, "warning: the earliest time is 1970-01-01T00:22:45.029107Z")
 }
 
 func TestImportDoesNotOverwriteInput(t *testing.T) {
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	const text = "1,2\nbad\n"
 	name := filepath.Join(t.TempDir(), "edges.csv")
 	link := name + ".link"
@@ -420,7 +419,8 @@ func TestImportDoesNotOverwriteInput(t *testing.T) {
 		{"--progress-file", name},
 		{"--progress-file", name + ".p", "--rejects", name + ".p"},
 	} {
-		liana(importArgs(addr, name, append(more, "--policy", "skip")...)...).expect(t, exitUsage, "file")
+		clitest.Run(clitest.ImportArgs(addr, name, append(more, "--policy", "skip")...)...).
+			Expect(t, clitest.ExitUsage, "file")
 		if got, err := os.ReadFile(name); err != nil || string(got) != text {
 			t.Fatalf("%q: the file holds %q, %v", more, got, err)
 		}

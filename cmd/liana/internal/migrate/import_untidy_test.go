@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
 const voteSchema = `vertices: [{name: user}, {name: note}]
@@ -31,14 +34,14 @@ func (s *databaseServer) localTimeType() string {
 func testBadRowInBulkLoad(t *testing.T, db *databaseServer) {
 	db.exec("root", "shop", "CREATE TABLE holes (id int PRIMARY KEY, u int, n int)",
 		"INSERT INTO holes SELECT seq, NULLIF(seq, 2001), 7 FROM "+db.series(5000))
-	addr := startWithSchema(t, migrationSchema)
+	addr := clitest.StartWithSchema(t, migrationSchema)
 	args := likesArgs(t, db, "import", addr, settings{"table": "holes"}, "--mode", "bulk", "--yes")
 
-	liana(args...).expect(t, exitFailed, "imported nothing", "id=2001")
+	clitest.Run(args...).Expect(t, clitest.ExitFailed, "imported nothing", "id=2001")
 	wantEdges(t, addr, "like", nil)
 
 	db.exec("root", "shop", "DELETE FROM holes WHERE u IS NULL")
-	liana(args...).prints(t, 0, "created 4999")
+	clitest.Run(args...).Prints(t, 0, "created 4999")
 }
 
 func testTimeZone(t *testing.T, db *databaseServer) {
@@ -46,22 +49,22 @@ func testTimeZone(t *testing.T, db *databaseServer) {
 	inShanghai := now.Add(8 * time.Hour).Format(time.DateTime)
 	db.exec("root", "shop", "CREATE TABLE zoned (u int PRIMARY KEY, n int, t "+db.localTimeType()+")",
 		"INSERT INTO zoned VALUES (1, 7, '2020-01-01 08:00:00'), (2, 7, '"+inShanghai+"')")
-	addr := startWithSchema(t, migrationSchema)
+	addr := clitest.StartWithSchema(t, migrationSchema)
 	zoned := settings{"table": "zoned", "columns": "src=u,dst=n,time=t"}
-	run := func(source settings, flags string) result {
-		return liana(likesArgs(t, db, "import", addr, zoned.with(source), strings.Fields(flags)...)...)
+	run := func(source settings, flags string) clitest.Result {
+		return clitest.Run(likesArgs(t, db, "import", addr, zoned.with(source), strings.Fields(flags)...)...)
 	}
 
 	for _, flags := range []string{"", "--dry-run", "--policy skip", "--mode bulk --yes"} {
-		run(nil, flags).expect(t, exitFailed, "nothing was written", "time_zone: '+08:00'")
+		run(nil, flags).Expect(t, clitest.ExitFailed, "nothing was written", "time_zone: '+08:00'")
 	}
-	run(settings{"where": "u=1"}, "").expect(t, exitFailed, "nothing was written", "time_zone: '+08:00'")
+	run(settings{"where": "u=1"}, "").Expect(t, clitest.ExitFailed, "nothing was written", "time_zone: '+08:00'")
 	run(settings{"time_zone": "+00:00"}, "--mode bulk --yes").
-		expect(t, exitFailed, "imported nothing", "future", "time_zone")
-	run(settings{"where": "u=1", "time_zone": "-03:30"}, "--dry-run").prints(t, 0, "2020-01-01T11:30:00Z")
+		Expect(t, clitest.ExitFailed, "imported nothing", "future", "time_zone")
+	run(settings{"where": "u=1", "time_zone": "-03:30"}, "--dry-run").Prints(t, 0, "2020-01-01T11:30:00Z")
 	wantEdges(t, addr, "like", nil)
 
-	run(settings{"time_zone": "+08:00"}, "--mode bulk --yes").expect(t, 0)
+	run(settings{"time_zone": "+08:00"}, "--mode bulk --yes").Expect(t, 0)
 	wantOutput(t, 0, "2020-01-01T00:00:00Z", "edge", "list", "user:1", "like", "--addr", addr)
 	wantOutput(t, 0, now.Format(time.RFC3339), "edge", "list", "user:2", "like", "--addr", addr)
 }
@@ -71,42 +74,42 @@ func testDefaultTime(t *testing.T, db *databaseServer) {
 		"INSERT INTO undated VALUES (1, 7, NULL), (2, 7, 0)")
 
 	for _, column := range []settings{{"ignore_columns": "t"}, {"columns": "src=u,dst=n,time_s=t"}} {
-		addr := startWithSchema(t, migrationSchema)
+		addr := clitest.StartWithSchema(t, migrationSchema)
 		source := column.with(settings{"table": "undated", "default_time": "2020-01-01T00:00:00Z"})
-		liana(likesArgs(t, db, "import", addr, source)...).expect(t, 0)
+		clitest.Run(likesArgs(t, db, "import", addr, source)...).Expect(t, 0)
 		wantEdges(t, addr, "like", []string{"1>7@2020-01-01T00:00:00", "2>7@2020-01-01T00:00:00"})
-		liana(likesArgs(t, db, "verify", addr, source, "--full")...).prints(t, 0, "no differences")
+		clitest.Run(likesArgs(t, db, "verify", addr, source, "--full")...).Prints(t, 0, "no differences")
 	}
 }
 
 func testJoinTable(t *testing.T, db *databaseServer) {
 	db.exec("root", "shop", "CREATE TABLE joined (u bigint NOT NULL, n bigint NOT NULL)",
 		"INSERT INTO joined SELECT seq % 50, seq FROM "+db.series(5000), "INSERT INTO joined VALUES (1, 1), (1, 1)")
-	addr := startWithSchema(t, migrationSchema)
-	run := func(step string, source settings, flags string) result {
-		return liana(likesArgs(t, db, step, addr, source.with(settings{"table": "joined"}),
+	addr := clitest.StartWithSchema(t, migrationSchema)
+	run := func(step string, source settings, flags string) clitest.Result {
+		return clitest.Run(likesArgs(t, db, step, addr, source.with(settings{"table": "joined"}),
 			strings.Fields(flags)...)...)
 	}
 
-	run("import", nil, "").prints(t, 0, "created 5000 + existing 2")
-	run("verify", nil, "--full").prints(t, 0, "no differences")
+	run("import", nil, "").Prints(t, 0, "created 5000 + existing 2")
+	run("verify", nil, "--full").Prints(t, 0, "no differences")
 
 	// A page may end within the repeats, but not within rows that differ.
-	run("import", settings{"key_columns": "u,n", "where": "n<4"}, "--batch 1").prints(t, 0, "read 3 ")
+	run("import", settings{"key_columns": "u,n", "where": "n<4"}, "--batch 1").Prints(t, 0, "read 3 ")
 	db.exec("root", "shop", "DELETE FROM joined WHERE n > 3",
 		"ALTER TABLE joined ADD t "+db.localTimeType()+" DEFAULT '2020-01-01'",
 		"INSERT INTO joined VALUES (1, 1, '2021-01-01')")
 	timed := settings{"columns": "src=u,dst=n,time=t", "time_zone": "+08:00", "duplicates": "last"}
 	run("import", timed.with(settings{"key_columns": "u,n"}), "--batch 1").
-		expect(t, exitFailed, "several rows have u=1 n=1")
-	run("import", timed.with(settings{"key_columns": "u,n,t"}), "--batch 1").prints(t, 0, "read 4 ")
-	run("import", timed, "--batch 1").prints(t, 0, "read 6 ")
+		Expect(t, clitest.ExitFailed, "several rows have u=1 n=1")
+	run("import", timed.with(settings{"key_columns": "u,n,t"}), "--batch 1").Prints(t, 0, "read 4 ")
+	run("import", timed, "--batch 1").Prints(t, 0, "read 6 ")
 }
 
 // wantVotes checks that there are two upvotes, one downvote and no other edges.
 func wantVotes(t *testing.T, addr string) {
 	t.Helper()
-	exported := mustRun(t, "export", "edges", "--addr", addr)
+	exported := clitest.MustRun(t, "export", "edges", "--addr", addr)
 	want := map[string]int{`"up"`: 2, `"down"`: 1, "user:": 3}
 	got := make(map[string]int)
 	for text := range want {
@@ -120,41 +123,43 @@ func wantVotes(t *testing.T, addr string) {
 func testAdviceForTableOfVotes(t *testing.T, db *databaseServer) {
 	db.exec("root", "shop", "CREATE TABLE ballots (u int PRIMARY KEY, n int, vote int)",
 		"INSERT INTO ballots VALUES (1, 7, 1), (2, 7, -1), (3, 7, 0), (4, 7, 1)")
-	addr := startWithSchema(t, voteSchema)
+	addr := clitest.StartWithSchema(t, voteSchema)
 	progress := filepath.Join(t.TempDir(), "progress")
-	run := func(source settings) result {
+	run := func(source settings) clitest.Result {
 		source = source.with(settings{"table": "ballots"})
-		return liana(likesArgs(t, db, "import", addr, source, "--progress-file", progress)...)
+		return clitest.Run(likesArgs(t, db, "import", addr, source, "--progress-file", progress)...)
 	}
 
-	run(nil).expect(t, exitFailed, "columns: src=u,dst=n,label=vote", "label: up=1,down=-1", `where: "vote != 0"`)
-	run(settings{"columns": "src=u,dst=n,label=vote", "label": "up=1,down=-1", "where": "vote != 0"}).expect(t, 0)
+	run(nil).Expect(t, clitest.ExitFailed, "columns: src=u,dst=n,label=vote", "label: up=1,down=-1",
+		`where: "vote != 0"`)
+	run(settings{"columns": "src=u,dst=n,label=vote", "label": "up=1,down=-1", "where": "vote != 0"}).Expect(t, 0)
 	wantVotes(t, addr)
 }
 
 func TestAdviceForFileOfVotesKeepsLabels(t *testing.T) {
 	t.Parallel()
-	addr := startWithSchema(t, voteSchema)
-	refused := liana(importArgs(addr, writeTempFile(t, "user,note,vote\n1,7,1\n2,7,-1\n3,7,0\n4,7,1\n"))...)
-	for line := range strings.Lines(refused.stderr) {
+	addr := clitest.StartWithSchema(t, voteSchema)
+	refused := clitest.Run(clitest.ImportArgs(addr,
+		clitest.WriteTempFile(t, "user,note,vote\n1,7,1\n2,7,-1\n3,7,0\n4,7,1\n"))...)
+	for line := range strings.Lines(refused.Stderr) {
 		if command := offeredCommand(line); command != "" && !strings.Contains(command, "--label") {
 			t.Fatalf("this command discards the votes: %s", command)
 		}
 	}
 
-	lianaVerbatim(Config{}, shellWords(t, offeredCommand(refused.stderr))...).expect(t, 0)
+	clitest.RunVerbatim(commands.Config{}, shellWords(t, offeredCommand(refused.Stderr))...).Expect(t, 0)
 	wantVotes(t, addr)
 
 	// Other codes have no usual meaning.
-	liana(importArgs(addr, writeTempFile(t, "user,note,vote\n1,8,2\n2,8,3\n3,8,3\n"))...).
-		expect(t, exitFailed, "--label LABEL=VALUE", "every row counts, and no edge needs a label")
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "user,note,vote\n1,8,2\n2,8,3\n3,8,3\n"))...).
+		Expect(t, clitest.ExitFailed, "--label LABEL=VALUE", "every row counts, and no edge needs a label")
 }
 
 func TestImportRefusesFlagsWithoutEffect(t *testing.T) {
 	t.Parallel()
-	_, addr := startFake(t)
-	liana(importArgs(addr, writeTempFile(t, "1,7\n"), "--time-zone", "+08:00")...).
-		expect(t, exitFailed, "--time-zone applies to no column")
-	liana(importArgs(addr, writeTempFile(t, `{"src":1,"dst":7}`), "--comment", "#")...).
-		expect(t, exitFailed, "do not apply to JSON Lines")
+	_, addr := clitest.StartFake(t)
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "1,7\n"), "--time-zone", "+08:00")...).
+		Expect(t, clitest.ExitFailed, "--time-zone applies to no column")
+	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, `{"src":1,"dst":7}`), "--comment", "#")...).
+		Expect(t, clitest.ExitFailed, "do not apply to JSON Lines")
 }

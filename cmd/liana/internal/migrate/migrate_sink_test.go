@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
@@ -82,7 +83,7 @@ func (a *votingApp) createTable() {
 }
 
 // writeToBoth adds or withdraws random likes in the database and in Liana.
-func (a *votingApp) writeToBoth(nodes []*lianadProcess, n int) {
+func (a *votingApp) writeToBoth(nodes []*clitest.Process, n int) {
 	for i := range n {
 		user, targetType, target := a.rng.IntN(guideUsers), []string{"Post", "Comment"}[i%2], a.rng.IntN(guideTargets)
 		key, at := voteKey(user, targetType, target), time.Unix(1_750_000_000+a.rng.Int64N(1e6), 0).UTC()
@@ -92,19 +93,19 @@ func (a *votingApp) writeToBoth(nodes []*lianadProcess, n int) {
 			a.db.exec("root", "shop", fmt.Sprintf(
 				"UPDATE votes SET deleted_at = now() WHERE (user_id, target_type, target_id) = (%d, '%s', %d)",
 				user, targetType, target))
-			node.retry("edge delete " + edge)
+			node.Retry("edge delete " + edge)
 		} else {
 			a.db.exec("root", "shop", fmt.Sprintf("INSERT INTO votes (user_id, target_type, target_id, score, "+
 				"created_at) VALUES (%d, '%s', %d, 1, '%s')",
 				user, targetType, target, at.Format(time.RFC3339)))
-			node.retry("edge add " + edge + " --time " + at.Format(time.RFC3339))
+			node.Retry("edge add " + edge + " --time " + at.Format(time.RFC3339))
 		}
 		a.setLiked(user, targetType, target, at, !liked)
 	}
 }
 
 // args returns a command line for the source in the section "Select rows" in docs/import.md.
-func (a *votingApp) args(command string, node *lianadProcess, more ...string) []string {
+func (a *votingApp) args(command string, node *clitest.Process, more ...string) []string {
 	return tableArgs(a.db, command, node.Addr, settings{
 		"table":   "votes",
 		"where":   "score = 1 AND deleted_at IS NULL",
@@ -114,7 +115,7 @@ func (a *votingApp) args(command string, node *lianadProcess, more ...string) []
 }
 
 // checkCounts compares the number of likes of every user, post and comment, and every counter.
-func (a *votingApp) checkCounts(t *testing.T, node *lianadProcess) {
+func (a *votingApp) checkCounts(t *testing.T, node *clitest.Process) {
 	t.Helper()
 	counts := map[string]uint64{}
 	for key := range a.want.Edges {
@@ -123,7 +124,7 @@ func (a *votingApp) checkCounts(t *testing.T, node *lianadProcess) {
 			counts[key.Dst]++
 		}
 	}
-	conn := node.dial()
+	conn := node.Dial()
 	compare := func() error {
 		for typ, n := range map[string]int{"user": guideUsers, "note": guideTargets, "comment": guideTargets} {
 			req := &lianav1.CountEdgesRequest{Type: "like", Direction: lianav1.Direction_IN}
@@ -149,7 +150,7 @@ func (a *votingApp) checkCounts(t *testing.T, node *lianadProcess) {
 		}
 		return nil
 	}
-	if err := slowPoll.Retry(compare); err != nil { // Followers and derived counters can lag.
+	if err := clitest.SlowPoll.Retry(compare); err != nil { // Followers and derived counters can lag.
 		t.Fatal(err)
 	}
 }
@@ -164,28 +165,28 @@ func TestMigratePublishAndRestore(t *testing.T) {
 	broker := sinktest.StartBroker(t)
 	topicMatches := func(c *sinktest.Copy) error { return c.Equal(app.want) }
 	config := testenv.WriteFile(t, "liana.yaml", broker.Config())
-	nodes := startThreeNodes(t, "--config", config)
+	nodes := clitest.StartThreeNodes(t, "--config", config)
 	for n := range guideTargets {
 		author, note := fmt.Sprint("user:", n%guideAuthors), fmt.Sprint("note:", n)
-		nodes[0].retry("edge add " + author + " published " + note + " --time 2020-01-01")
+		nodes[0].Retry("edge add " + author + " published " + note + " --time 2020-01-01")
 		app.want.Edges[sinktest.EdgeKey{
 			Src: author, Type: "published", Dst: note,
 		}] = sinktest.Edge{Time: 1_577_836_800_000_000}
-		nodes[1].retry(fmt.Sprint("counter set ", note, " views ", 100+n))
+		nodes[1].Retry(fmt.Sprint("counter set ", note, " views ", 100+n))
 		app.want.Counters[note+" views"] = int64(100 + n)
 	}
 
 	app.writeToBoth(nodes, 20)
-	mustRun(t, app.args("import", nodes[1], "--progress-file", filepath.Join(t.TempDir(), "progress"))...)
+	clitest.MustRun(t, app.args("import", nodes[1], "--progress-file", filepath.Join(t.TempDir(), "progress"))...)
 	app.writeToBoth(nodes, 40)
 	wantOutput(t, 0, "no differences", app.args("verify", nodes[2], "--full")...)
 	app.checkCounts(t, nodes[0])
 	broker.Replay(t, topicMatches)
 
-	nodes[0].retry("backup create " + location)
+	nodes[0].Retry("backup create " + location)
 	wantOutput(t, 0, "clean", "backup", "verify", "--temp-dir", t.TempDir(), location)
 	// The topic receives this like, but the backup does not have it.
-	nodes[0].retry("edge add user:9999 like note:1")
+	nodes[0].Retry("edge add user:9999 like note:1")
 	broker.Replay(t, func(c *sinktest.Copy) error {
 		if _, ok := c.Edges[voteKey(9999, "Post", 1)]; !ok {
 			return errors.New("the like of user 9999 is missing")
@@ -193,21 +194,21 @@ func TestMigratePublishAndRestore(t *testing.T) {
 		return nil
 	})
 	for _, node := range nodes {
-		node.loseData()
+		node.LoseData()
 	}
 
-	nodes = startThreeEmptyNodes(t, 3, "--config", config)
-	nodes[0].restore(location)
+	nodes = clitest.StartThreeEmptyNodes(t, 3, "--config", config)
+	nodes[0].Restore(location)
 	for _, node := range nodes {
 		app.checkCounts(t, node)
 	}
 	wantOutput(t, 0, "no differences", app.args("verify", nodes[0], "--full")...)
-	nodes[2].retry("check")
+	nodes[2].Retry("check")
 
-	poll.Until(t, "the status names the command that resumes publishing", func() bool {
-		return strings.Contains(liana("status", "--addr", nodes[0].Addr).stdout, "liana sink resume")
+	clitest.Poll.Until(t, "the status names the command that resumes publishing", func() bool {
+		return strings.Contains(clitest.Run("status", "--addr", nodes[0].Addr).Stdout, "liana sink resume")
 	})
-	nodes[2].retry("sink resume")
+	nodes[2].Retry("sink resume")
 	app.writeToBoth(nodes, 20)
 	broker.Replay(t, topicMatches)
 	app.checkCounts(t, nodes[0])

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"bytes"
@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
@@ -177,7 +178,7 @@ func TestMigrateMariaDB(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	node := startNode(t, "")
+	node := clitest.StartNode(t, "")
 	write := func(add bool, user, note int) error {
 		statement := "INSERT INTO likes (user_id, post_id, created_at) VALUES (?, ?, NOW())"
 		if !add {
@@ -187,20 +188,20 @@ func TestMigrateMariaDB(t *testing.T) {
 		return err
 	}
 	columns := settings{"columns": "src=user_id,dst=post_id,time=created_at"}
-	runMigration(t, n, write, node.addr, tableArgs(s, "import", node.addr, columns),
-		tableArgs(s, "verify", node.addr, columns, "--tolerance", "5s"))
+	runMigration(t, n, write, node.Addr, tableArgs(s, "import", node.Addr, columns),
+		tableArgs(s, "verify", node.Addr, columns, "--tolerance", "5s"))
 }
 
 func TestMigrateRedis(t *testing.T) {
 	t.Parallel()
-	s := startRedis(t)
+	s := clitest.StartRedis(t)
 	n := migrationRows(t)
 	for from := 0; from < n; from += 10_000 {
 		var lines []string
 		for i := from; i < min(n, from+10_000); i++ {
 			lines = append(lines, fmt.Sprintf("SADD likes:%d %d", i+1, i%3+1))
 		}
-		s.run(lines...)
+		s.Run(lines...)
 	}
 	write := func(add bool, user, note int) error {
 		if add {
@@ -208,13 +209,13 @@ func TestMigrateRedis(t *testing.T) {
 		}
 		return s.SRem(context.Background(), fmt.Sprintf("likes:%d", user), note).Err()
 	}
-	s.migrate(n, write, settings{"set": "likes:{user}=user:like:note"})
+	migrateRedis(s, n, write, settings{"set": "likes:{user}=user:like:note"})
 }
 
 // A single very large set or sorted set is migrated in bounded memory, without blocking Redis.
 func TestMigrateLargeRedisValues(t *testing.T) {
 	t.Parallel()
-	s := startRedis(t)
+	s := clitest.StartRedis(t)
 	n := migrationRows(t)
 	for from := 0; from < n; from += 10_000 {
 		var set []any
@@ -244,16 +245,16 @@ func TestMigrateLargeRedisValues(t *testing.T) {
 			return s.SRem(context.Background(), key, user).Err()
 		}
 	}
-	s.migrate(n, write, settings{"set": "likers:{note}=user:like:note", "zset": "ranked:{note}=user:like:note"})
+	migrateRedis(s, n, write, settings{"set": "likers:{note}=user:like:note", "zset": "ranked:{note}=user:like:note"})
 }
 
-// migrate moves n likes to a new server, and checks that no command blocked Redis.
-func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys settings) {
-	s.t.Helper()
-	node := startNode(s.t, "")
-	imports := migrateArgs(s.t, "import", keys.with(settings{"urls": "redis://" + s.addr}), node.addr)
-	runMigration(s.t, n, write, node.addr, imports, redisArgs(s.t, "verify", s, node.addr, keys))
-	if slow := s.slowCommands(); slow != nil {
-		s.t.Errorf("slow commands blocked Redis: %v", slow)
+// migrateRedis moves n likes to a new server, and checks that no command blocked Redis.
+func migrateRedis(s *clitest.RedisServer, n int, write func(add bool, user, note int) error, keys settings) {
+	s.T.Helper()
+	node := clitest.StartNode(s.T, "")
+	imports := migrateArgs(s.T, "import", keys.with(settings{"urls": "redis://" + s.Addr}), node.Addr)
+	runMigration(s.T, n, write, node.Addr, imports, redisArgs(s.T, "verify", s, node.Addr, keys))
+	if slow := s.SlowCommands(); slow != nil {
+		s.T.Errorf("slow commands blocked Redis: %v", slow)
 	}
 }

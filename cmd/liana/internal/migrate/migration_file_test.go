@@ -1,25 +1,16 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
 	"maps"
-	"os"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv"
 )
-
-func readTextFile(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
 
 // settings holds the keys of one source in a migration file, with their values.
 type settings map[string]any
@@ -110,45 +101,45 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"verify", head + "  a: {repair: true}", "belong on the command line"},
 	} {
 		args := strings.Fields(test.args)
-		r := liana(append([]string{"migrate", args[0], writeTempFile(t, test.text)}, args[1:]...)...)
-		if r.code != exitUsage || !strings.Contains(r.stderr, test.want) {
-			t.Errorf("%s of %q: got exit code %d and %q, want %q", test.args, test.text, r.code, r.stderr, test.want)
+		r := clitest.Run(append([]string{"migrate", args[0], clitest.WriteTempFile(t, test.text)}, args[1:]...)...)
+		if r.Code != clitest.ExitUsage || !strings.Contains(r.Stderr, test.want) {
+			t.Errorf("%s of %q: got exit code %d and %q, want %q", test.args, test.text, r.Code, r.Stderr, test.want)
 		}
 	}
 }
 
 func TestMigrationFileWithEdgesAndCounters(t *testing.T) {
 	t.Chdir(t.TempDir()) // The progress files are written there.
-	source := startRedis(t)
-	source.run("SADD likes:1 7 8")
-	source.run("SADD stars:1 7")
-	source.run("SET views:7 100")
+	source := clitest.StartRedis(t)
+	source.Run("SADD likes:1 7 8")
+	source.Run("SADD stars:1 7")
+	source.Run("SET views:7 100")
 
-	addr := startWithSchema(t, `
+	addr := clitest.StartWithSchema(t, `
 vertices: [{name: user}, {name: note, metrics: [{name: views}]}]
 edges: [{name: like, from: user, to: note}, {name: favorite, from: user, to: note}]`)
-	file := writeTempFile(t, fmt.Sprintf(`urls: [%s]
+	file := clitest.WriteTempFile(t, fmt.Sprintf(`urls: [%s]
 sources:
   likes: {set: "likes:{user}=user:like:note"}
   stars: {set: "stars:{user}=user:favorite:note"}
   views: {counter: "views:{note}=note:views"}
-`, "redis://"+source.addr))
-	migrate := func(step string, more ...string) result {
-		return liana(append([]string{"migrate", step, file, "--addr", addr}, more...)...)
+`, "redis://"+source.Addr))
+	migrate := func(step string, more ...string) clitest.Result {
+		return clitest.Run(append([]string{"migrate", step, file, "--addr", addr}, more...)...)
 	}
 
 	// A difference in one source neither stops nor hides the others.
-	migrate("import", "stars", "views", "--mode", "bulk").expect(t, 0)
-	migrate("verify", "stars", "views").expect(t, 0, "counters are not sampled")
+	migrate("import", "stars", "views", "--mode", "bulk").Expect(t, 0)
+	migrate("verify", "stars", "views").Expect(t, 0, "counters are not sampled")
 	r := migrate("verify", "--full")
-	r.expect(t, exitFaults, "source views")
-	if got := strings.Count(r.stdout, "no differences"); got != 2 {
-		t.Errorf("got %d equal sources, want 2:\n%s", got, r.stdout)
+	r.Expect(t, clitest.ExitFaults, "source views")
+	if got := strings.Count(r.Stdout, "no differences"); got != 2 {
+		t.Errorf("got %d equal sources, want 2:\n%s", got, r.Stdout)
 	}
 
 	// A failure names the sources that remain.
-	source.run("SADD stars:1 x")
-	migrate("import").expect(t, 1, "add after the file: stars views")
-	migrate("import", "--policy", "skip", "--no-resume").expect(t, exitPartial, "source views")
-	source.run("SREM stars:1 x")
+	source.Run("SADD stars:1 x")
+	migrate("import").Expect(t, 1, "add after the file: stars views")
+	migrate("import", "--policy", "skip", "--no-resume").Expect(t, clitest.ExitPartial, "source views")
+	source.Run("SREM stars:1 x")
 }

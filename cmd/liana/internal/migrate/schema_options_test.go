@@ -1,12 +1,12 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -27,24 +27,18 @@ edges:
   - {name: friend, id: 4, from: user, to: user, symmetric: true}
 `
 
-func startWithAllOptions(t *testing.T) endpoint {
+func startWithAllOptions(t *testing.T) clitest.Endpoint {
 	t.Helper()
 	testenv.Integration(t)
-	return startNode(t, allOptionsSchema)
-}
-
-// sortedEdges returns the exported edges in an order that does not depend on the shards.
-func (n endpoint) sortedEdges() string {
-	n.t.Helper()
-	return strings.Join(slices.Sorted(strings.Lines(n.run("export edges"))), "")
+	return clitest.StartNode(t, allOptionsSchema)
 }
 
 // wantOutput runs a command and checks its exit code and standard output.
 func wantOutput(t *testing.T, code int, want string, args ...string) {
 	t.Helper()
-	if r := liana(args...); r.code != code || !strings.Contains(r.stdout, want) {
+	if r := clitest.Run(args...); r.Code != code || !strings.Contains(r.Stdout, want) {
 		t.Errorf("liana %s: exit code %d, want %d and %q in:\n%.1000s%s",
-			strings.Join(args, " "), r.code, code, want, r.stdout, r.stderr)
+			strings.Join(args, " "), r.Code, code, want, r.Stdout, r.Stderr)
 	}
 }
 
@@ -56,15 +50,15 @@ edges:
   - {name: seen, from: visitor, to: [note, page], ttl: 1d}
   - {name: like, from: user, to: note}
 `
-	file := writeTempFile(t, schema)
-	s := startLianad(t, "--schema", file)
+	file := clitest.WriteTempFile(t, schema)
+	s := clitest.StartProcess(t, "--schema", file)
 	s.WaitReady(t)
 
 	outputs := []string{s.Log.String()}
 	for _, dryRun := range []string{"--dry-run=true", "--dry-run=false"} {
-		r := liana("schema", "put", file, dryRun, "--addr", s.Addr)
-		r.expect(t, 0)
-		outputs = append(outputs, r.stderr)
+		r := clitest.Run("schema", "put", file, dryRun, "--addr", s.Addr)
+		r.Expect(t, 0)
+		outputs = append(outputs, r.Stderr)
 	}
 	for _, text := range outputs {
 		for name, want := range map[string]int{"visitor": 1, "page": 1, "note": 0, "user": 0} {
@@ -85,13 +79,13 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			s := startWithAllOptions(t)
 			source := startPairSource(t, scheme, rows)
 			args := func(command, kind string, more ...string) []string {
-				return migrateArgs(t, command, source(kind).with(settings{"allow_1970": true}), s.addr, more...)
+				return migrateArgs(t, command, source(kind).with(settings{"allow_1970": true}), s.Addr, more...)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
-			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1",
+			wantOutput(t, clitest.ExitPartial, "created 5 + existing 1 + rejected 1",
 				args("import", "friend", "--policy", "skip", "--progress-file", progress)...)
 			wantOutput(t, 0, "created 7", args("import", "follow", "--progress-file", progress)...)
-			before := s.sortedEdges()
+			before := s.SortedEdges()
 			verifyAll := func(want string) {
 				t.Helper()
 				for _, kind := range []string{"friend", "follow"} {
@@ -100,20 +94,20 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 				}
 			}
 			verifyAll("no differences")
-			s.run("vertex hide user:2 --wait")
+			s.Run("vertex hide user:2 --wait")
 			verifyAll("not compared: 2 edges")
-			s.run("vertex unhide user:2 --wait")
-			if after := s.sortedEdges(); after != before {
+			s.Run("vertex unhide user:2 --wait")
+			if after := s.SortedEdges(); after != before {
 				t.Fatalf("repair changed correct edges:\n%s\nwant:\n%s", after, before)
 			}
 
 			// Verification still finds real differences in an edge list that contains a hidden vertex.
-			s.run("vertex hide user:2 --wait")
-			s.run("edge add user:3 follow user:8")
-			s.run("edge add user:3 follow user:9")
-			wantOutput(t, exitFaults, "user:3 follow OUT", args("verify", "follow")...)
-			s.run("edge delete user:1 friend user:3")
-			s.run("edge add user:9 friend user:8")
+			s.Run("vertex hide user:2 --wait")
+			s.Run("edge add user:3 follow user:8")
+			s.Run("edge add user:3 follow user:9")
+			wantOutput(t, clitest.ExitFaults, "user:3 follow OUT", args("verify", "follow")...)
+			s.Run("edge delete user:1 friend user:3")
+			s.Run("edge add user:9 friend user:8")
 			wantOutput(t, 0, "2 repaired", args("verify", "friend", "--full", "--repair", "--save-dir", t.TempDir())...)
 		})
 	}
@@ -123,12 +117,12 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 // command-line arguments that read those rows as user-to-user edges of the given type.
 func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind string) settings {
 	if scheme == "redis" {
-		s := startRedis(t)
+		s := clitest.StartRedis(t)
 		for _, r := range rows {
-			s.run(fmt.Sprintf("ZADD pairs:%d %d %d", r[0], r[2], r[1]))
+			s.Run(fmt.Sprintf("ZADD pairs:%d %d %d", r[0], r[2], r[1]))
 		}
 		return func(kind string) settings {
-			return settings{"urls": "redis://" + s.addr, "zset": "pairs:{src}=user:" + kind + ":user"}
+			return settings{"urls": "redis://" + s.Addr, "zset": "pairs:{src}=user:" + kind + ":user"}
 		}
 	}
 	s := databases[scheme](t)
@@ -147,36 +141,36 @@ func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind strin
 
 func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	t.Parallel()
-	s, source, dir := startWithAllOptions(t), startRedis(t), t.TempDir()
-	source.run("ZADD likes:1 100 1 100 2", "SADD friends:5 6")
-	s.run("edge add user:5 friend user:6")
-	s.run("edge add user:1 like note:1 --time 2013-01-01")
-	s.run(`edge add user:2 like note:1 --prop text=a,"b"`)
-	s.run("edge add user:9 friend user:8")
-	before := s.sortedEdges()
+	s, source, dir := startWithAllOptions(t), clitest.StartRedis(t), t.TempDir()
+	source.Run("ZADD likes:1 100 1 100 2", "SADD friends:5 6")
+	s.Run("edge add user:5 friend user:6")
+	s.Run("edge add user:1 like note:1 --time 2013-01-01")
+	s.Run(`edge add user:2 like note:1 --prop text=a,"b"`)
+	s.Run("edge add user:9 friend user:8")
+	before := s.SortedEdges()
 	repair := func(more ...string) []string {
-		return append(redisArgs(t, "verify", source, s.addr, settings{
+		return append(redisArgs(t, "verify", source, s.Addr, settings{
 			"allow_1970": true,
 			"zset":       "likes:{user}=user:like:note",
 			"set":        "friends:{src}=user:friend:user",
 		}, "--full", "--repair"), more...)
 	}
-	wantOutput(t, exitFaults, "would add 1, update 1 and delete 2", repair("--dry-run", "--save-dir", dir)...)
-	liana(repair("--save-dir", filepath.Join(dir, "absent"))...).expect(t, exitNotChecked, "--save-dir")
-	if files, _ := filepath.Glob(filepath.Join(dir, "*")); len(files) > 0 || s.sortedEdges() != before {
-		t.Fatalf("a dry run or a failed save changed something: %v\n%s", files, s.sortedEdges())
+	wantOutput(t, clitest.ExitFaults, "would add 1, update 1 and delete 2", repair("--dry-run", "--save-dir", dir)...)
+	clitest.Run(repair("--save-dir", filepath.Join(dir, "absent"))...).Expect(t, clitest.ExitNotChecked, "--save-dir")
+	if files, _ := filepath.Glob(filepath.Join(dir, "*")); len(files) > 0 || s.SortedEdges() != before {
+		t.Fatalf("a dry run or a failed save changed something: %v\n%s", files, s.SortedEdges())
 	}
-	r := liana(repair("--save-dir", dir)...)
-	if r.code != 0 || !strings.Contains(r.stdout, "4 repaired") {
+	r := clitest.Run(repair("--save-dir", dir)...)
+	if r.Code != 0 || !strings.Contains(r.Stdout, "4 repaired") {
 		t.Fatalf("repair: %+v", r)
 	}
-	for line := range strings.Lines(r.stderr) {
+	for line := range strings.Lines(r.Stderr) {
 		if command, ok := strings.CutPrefix(line, "  liana "); ok {
-			s.run(strings.ReplaceAll(command, "'", ""))
+			s.Run(strings.ReplaceAll(command, "'", ""))
 		}
 	}
-	s.run("edge delete user:1 like note:2")
-	if after := s.sortedEdges(); after != before {
+	s.Run("edge delete user:1 like note:2")
+	if after := s.SortedEdges(); after != before {
 		t.Errorf("after importing the saved edges:\n%s\nwant:\n%s", after, before)
 	}
 }
@@ -186,7 +180,7 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	t.Parallel()
 	testenv.Integration(t)
-	s := startLianad(t, "--schema", writeTempFile(t, allOptionsSchema))
+	s := clitest.StartProcess(t, "--schema", clitest.WriteTempFile(t, allOptionsSchema))
 	const users, base = 4, 1_000_000 // base is above all vertex IDs in the demo data.
 	var rows strings.Builder
 	for user := 1; user <= users; user++ {
@@ -194,54 +188,55 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 			fmt.Fprintf(&rows, "%d,%d\n%d,%d\n", base+user, base+10+peer, base-peer, base+user)
 		}
 	}
-	file := writeTempFile(t, rows.String())
+	file := clitest.WriteTempFile(t, rows.String())
 	ends := map[string]string{"like": "note", "published": "note", "follow": "user", "friend": "user"}
 	for kind, to := range ends {
-		s.run("import edges " + file + " --from user --edge-type " + kind + " --to " + to)
+		s.Run("import edges " + file + " --from user --edge-type " + kind + " --to " + to)
 	}
-	s.run("counter set note:1 views 100")
-	s.run("vertex hide user:1000001 --wait")
-	s.run("vertex hide user:1000002 --wait")
-	s.run("demo --likes 100")
+	s.Run("counter set note:1 views 100")
+	s.Run("vertex hide user:1000001 --wait")
+	s.Run("vertex hide user:1000002 --wait")
+	s.Run("demo --likes 100")
 
 	// An export holds the visible edges, each once, and can be imported.
 	copied := startWithAllOptions(t)
 	for kind, to := range ends {
-		name := writeTempFile(t, s.run("export edges --edge-type "+kind))
-		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.addr, "import", "edges", name, "--from", "user",
+		name := clitest.WriteTempFile(t, s.Run("export edges --edge-type "+kind))
+		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.Addr, "import", "edges", name, "--from", "user",
 			"--edge-type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
 	}
-	if edges := copied.sortedEdges(); edges != s.sortedEdges() || strings.Contains(edges, "user:1000001,") {
+	if edges := copied.SortedEdges(); edges != s.SortedEdges() || strings.Contains(edges, "user:1000001,") {
 		t.Error("the imported export differs from the visible edges")
 	}
-	liana(importArgs(s.Addr, writeTempFile(t, "1000001,5\n"))...).expect(t, exitFailed, "line 1", "hidden")
+	clitest.Run(clitest.ImportArgs(s.Addr, clitest.WriteTempFile(t, "1000001,5\n"))...).
+		Expect(t, clitest.ExitFailed, "line 1", "hidden")
 
 	// At one edge per second, these jobs outlast the test.
 	s.Kill()
-	s.Flags = append(s.Flags, "--config", writeTempFile(t, "storage: {job_edges_per_second: 1}\n"))
+	s.Flags = append(s.Flags, "--config", clitest.WriteTempFile(t, "storage: {job_edges_per_second: 1}\n"))
 	s.Restart(t)
-	s.run("vertex unhide user:1000002")
-	s.run("vertex hide user:1000003")
-	s.run("vertex delete user:1000004")
+	s.Run("vertex unhide user:1000002")
+	s.Run("vertex hide user:1000003")
+	s.Run("vertex delete user:1000004")
 	backups := t.TempDir()
 	wantOutput(t, 0, "clean\n", "--addr", s.Addr, "check")
 	wantOutput(t, 0, "clean\n", "--addr", s.Addr, "check", "--repair")
 	wantOutput(t, 0, "note:1,views,,100,", "--addr", s.Addr, "export", "counters")
-	s.run("backup create " + backups)
+	s.Run("backup create " + backups)
 	wantOutput(t, 0, "clean\n", "backup", "verify", backups)
 	for _, state := range []string{"unhiding", "hiding", "deleting"} {
 		wantOutput(t, 0, state, "--addr", s.Addr, "jobs")
 	}
 
 	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
-	restored := startLianad(t, "--await-init")
-	restored.restore(backups)
-	restored.run("vertex unhide user:1000001 --wait")
-	poll.Until(t, "the vertex jobs finish", func() bool {
-		return !strings.Contains(restored.run("jobs"), "user:")
+	restored := clitest.StartProcess(t, "--await-init")
+	restored.Restore(backups)
+	restored.Run("vertex unhide user:1000001 --wait")
+	clitest.Poll.Until(t, "the vertex jobs finish", func() bool {
+		return !strings.Contains(restored.Run("jobs"), "user:")
 	})
 	for user, want := range []string{"200\n", "200\n", "0\n", "0\n"} {
-		if got := restored.run(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {
+		if got := restored.Run(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {
 			t.Errorf("user %d has %q friends, want %q", base+1+user, got, want)
 		}
 	}

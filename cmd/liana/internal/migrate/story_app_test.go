@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -263,7 +264,7 @@ func (a *movingApp) writeBoth(mode writeMode, first, second func() error) error 
 	}
 
 	if mode == bothMode { // The request fails, and the user repeats it.
-		return slowPoll.Retry(attempt)
+		return clitest.SlowPoll.Retry(attempt)
 	}
 
 	if err := first(); err != nil {

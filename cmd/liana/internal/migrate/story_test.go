@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"cmp"
@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
@@ -97,12 +98,12 @@ func newStory(t testing.TB, users, writers, nodes int) *story {
 func startStoryNodes(t testing.TB, n int) string {
 	schema := testenv.WriteFile(t, "schema.yaml", storySchema)
 	if n == 1 {
-		node := startLianad(t, "--schema", schema)
+		node := clitest.StartProcess(t, "--schema", schema)
 		node.WaitReady(t)
 		return node.Addr
 	}
 
-	nodes := startThreeNodes(t, "--schema", schema)
+	nodes := clitest.StartThreeNodes(t, "--schema", schema)
 	return nodes[0].Addr + "," + nodes[1].Addr + "," + nodes[2].Addr
 }
 
@@ -172,7 +173,7 @@ func (s *story) createVotes(postgres *databaseServer) {
 			m.users-1, m.stride, m.popularNote()-1),
 		"CREATE INDEX ON votes (note_id)",
 		"ALTER TABLE votes ADD FOREIGN KEY (note_id) REFERENCES notes ON DELETE CASCADE",
-		"CREATE ROLE app LOGIN PASSWORD $$"+sourcePassword+"$$", "GRANT SELECT ON votes TO app", "ANALYZE")
+		"CREATE ROLE app LOGIN PASSWORD $$"+clitest.SourcePassword+"$$", "GRANT SELECT ON votes TO app", "ANALYZE")
 
 	db, err := postgres.open("root", "shop")
 	if err != nil {
@@ -232,13 +233,13 @@ func (s *story) step(name string, f func()) {
 	elapsed := time.Since(start)
 	s.Logf("%s: %.1f s, beside %.0f requests per second", name, elapsed.Seconds(),
 		float64(a.requests.Load()-requests)/elapsed.Seconds())
-	slowPoll.Until(s, "requests have raced", func() bool { return a.races.Load() > races+10 })
+	clitest.SlowPoll.Until(s, "requests have raced", func() bool { return a.races.Load() > races+10 })
 }
 
 // awaitFailedCopies waits until a few more second writes have failed.
 func (s *story) awaitFailedCopies() {
 	want := s.app.failedCopies.Load() + 3
-	slowPoll.Within(5*time.Minute).Until(s, "second writes have failed", func() bool {
+	clitest.SlowPoll.Within(5*time.Minute).Until(s, "second writes have failed", func() bool {
 		return s.app.failedCopies.Load() >= want
 	})
 }
@@ -284,7 +285,7 @@ func (s *story) run(actionsPerSecond int) {
 	stop()
 	s.Logf("%d requests, %d races, %d deleted notes, %d failed second writes",
 		app.requests.Load(), app.races.Load(), app.cascades.Load(), app.failedCopies.Load())
-	slowPoll.Until(s, "the deletions have finished", func() bool {
+	clitest.SlowPoll.Until(s, "the deletions have finished", func() bool {
 		jobs, err := app.liana.ListJobs(s.Context(), new(lianav1.ListJobsRequest))
 		return err == nil && len(jobs.Vertices) == 0
 	})
@@ -336,7 +337,7 @@ func (s *story) killImport() {
 
 	_ = command.Wait()
 	_ = listener.Close()
-	status := mustRun(s, "import", "status", "--addr", node)
+	status := clitest.MustRun(s, "import", "status", "--addr", node)
 	if command.ProcessState.Exited() || !strings.Contains(status, "staging") {
 		s.Fatalf("the import was not killed during its upload:\n%s%s", &log, status)
 	}
@@ -348,7 +349,7 @@ func (s *story) syncCounts() {
 	server := s.app.likes.servers[0]
 	server.Exec(s, "GRANT UPDATE (like_count, up_count, updated_at) ON shop.notes TO app",
 		"GRANT CREATE, SELECT, INSERT, UPDATE ON shop.liana_sync TO app")
-	mustRun(s, "sync", "mysql", server.URL(), "--table", "notes", "--vertex-type", "note", "--until-caught-up",
+	clitest.MustRun(s, "sync", "mysql", server.URL(), "--table", "notes", "--vertex-type", "note", "--until-caught-up",
 		"--columns", "vertex_id=id,count:like:in=like_count,count:vote:in=up=up_count",
 		"--addr", s.env.Conn.Addr)
 }
@@ -388,7 +389,7 @@ func (s *story) checkModel() {
 		}
 	}
 	missing := maps.Clone(want)
-	for _, row := range selectLines(s, s.app.likes.servers[0].DB,
+	for _, row := range clitest.SelectLines(s, s.app.likes.servers[0].DB,
 		"SELECT CONCAT_WS(' ', id, like_count, up_count, updated_at) FROM notes") {
 		if !want[row] {
 			s.Fatalf("the model does not have the note %q", row)

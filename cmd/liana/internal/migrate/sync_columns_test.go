@@ -1,8 +1,10 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
 	"strings"
+
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
 // fill inserts the IDs 1 to n, for n up to 1,000.
@@ -19,7 +21,7 @@ func (d syncDatabase) newAccount(name string) syncDatabase {
 	if strings.Contains(d.query("SELECT VERSION()")[0], "MariaDB") {
 		monitor = "SLAVE MONITOR"
 	}
-	d.exec(fmt.Sprintf("CREATE USER %s IDENTIFIED BY %q", name, sourcePassword),
+	d.exec(fmt.Sprintf("CREATE USER %s IDENTIFIED BY %q", name, clitest.SourcePassword),
 		"GRANT CREATE, SELECT, INSERT, UPDATE ON shop.liana_sync TO "+name, "GRANT "+monitor+" ON *.* TO "+name)
 
 	d.url = strings.Replace(d.url, "//app@", "//"+name+"@", 1)
@@ -39,12 +41,13 @@ func (c *syncCluster) importEdges(edgeType string, n int, line func(int) string,
 	for i := 1; i <= n; i++ {
 		text += line(i) + "\n"
 	}
-	c.run("import edges --from user --to note --edge-type "+edgeType, append(flags, writeTempFile(c.T, text))...)
+	c.run("import edges --from user --to note --edge-type "+edgeType,
+		append(flags, clitest.WriteTempFile(c.T, text))...)
 }
 
 func (d syncDatabase) await(statement string, rows ...string) {
 	d.t.Helper()
-	poll.UntilSuccess(d.t, statement, func() error { return compareRows(d.query(statement), rows) })
+	clitest.Poll.UntilSuccess(d.t, statement, func() error { return compareRows(d.query(statement), rows) })
 }
 
 const likeColumns = "vertex_id=id,count:like:in=likes"
@@ -83,30 +86,30 @@ func testSyncRefusesToChangeOtherColumns(c *syncCluster, db syncDatabase) {
 
 	// A view hides the columns of its table, and MyISAM cannot roll back.
 	for _, table := range []string{"essay_likes", "old_essays"} {
-		c.syncOnce(countSource(db, table, "note", likeColumns)).expect(c.T, 1)
+		c.syncOnce(countSource(db, table, "note", likeColumns)).Expect(c.T, 1)
 	}
 
 	source := countSource(db.newAccount("essayist"), "essays", "note", likeColumns)
 	db.exec("GRANT SELECT (id, likes, title, revision), UPDATE (likes) ON essays TO essayist")
-	c.syncOnce(source).expect(c.T, 1, "GRANT SELECT ON `shop`.`essays`")
+	c.syncOnce(source).Expect(c.T, 1, "GRANT SELECT ON `shop`.`essays`")
 	db.exec("GRANT TRIGGER ON essays TO essayist") // This reveals the definition of the table.
-	c.syncOnce(source).expect(c.T, 1, "GRANT SELECT ON `shop`.`essays`")
+	c.syncOnce(source).Expect(c.T, 1, "GRANT SELECT ON `shop`.`essays`")
 	db.exec("REVOKE TRIGGER ON essays FROM essayist", "GRANT SELECT ON essays TO essayist")
-	c.syncOnce(source).expect(c.T, 1, "GRANT UPDATE (`likes`, `edited`) ON `shop`.`essays`")
+	c.syncOnce(source).Expect(c.T, 1, "GRANT UPDATE (`likes`, `edited`) ON `shop`.`essays`")
 	db.exec("GRANT UPDATE (`likes`, `edited`) ON `shop`.`essays` TO essayist")
 	db.want(contents, "1 2022")
 
 	// The account cannot see the triggers.
 	const trigger = "CREATE TRIGGER revise BEFORE UPDATE ON essays FOR EACH ROW "
 	db.exec(trigger + "SET NEW.revision = OLD.revision + 1")
-	c.syncOnce(source, "--policy", "skip").expect(c.T, 1, "a trigger changes the column `revision`")
+	c.syncOnce(source, "--policy", "skip").Expect(c.T, 1, "a trigger changes the column `revision`")
 	db.want(contents, "1 2022")
 
 	db.exec("DROP TRIGGER revise", trigger+"SET NEW.likes = OLD.likes")
-	c.syncOnce(source).expect(c.T, 1, "a trigger changes the counts")
+	c.syncOnce(source).Expect(c.T, 1, "a trigger changes the counts")
 
 	db.exec("DROP TRIGGER revise",
 		trigger+"IF NEW.likes <=> OLD.likes THEN SET NEW.revision = OLD.revision + 1; END IF")
-	c.syncOnce(source).expect(c.T, 0)
+	c.syncOnce(source).Expect(c.T, 0)
 	db.want(contents, "1 1 2022")
 }

@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
@@ -61,7 +62,7 @@ func (c *syncCluster) syncedTime(addr string) time.Time {
 func (c *syncCluster) awaitSynced(addr string) {
 	c.Helper()
 	now := time.Now()
-	poll.Until(c, "the sync has caught up", func() bool { return c.syncedTime(addr).After(now) })
+	clitest.Poll.Until(c, "the sync has caught up", func() bool { return c.syncedTime(addr).After(now) })
 }
 
 func testSyncPassesLockedRows(c *syncCluster, db syncDatabase) {
@@ -107,7 +108,7 @@ func testSyncPassesLockedRows(c *syncCluster, db syncDatabase) {
 	// The saved position has not passed the locked rows.
 	process.kill()
 	release()
-	c.syncOnce(source).expect(c.T, 0, "resuming")
+	c.syncOnce(source).Expect(c.T, 0, "resuming")
 	db.want(histogram, "1 with 6", "999 with 3")
 
 	// The position advances although some row is always locked.
@@ -124,7 +125,7 @@ func testSyncPassesLockedRows(c *syncCluster, db syncDatabase) {
 	c.likeNotes("d", 4)
 	db.await("SELECT likes FROM busy WHERE id = 4", "4")
 	release()
-	poll.Until(c, "the sync has passed the first row", func() bool { return c.syncedTime(addr).After(between) })
+	clitest.Poll.Until(c, "the sync has passed the first row", func() bool { return c.syncedTime(addr).After(between) })
 	releaseNext()
 	db.await("SELECT likes FROM busy WHERE id IN (2, 3)", "4", "4")
 }

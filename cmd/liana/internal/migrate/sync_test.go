@@ -1,4 +1,4 @@
-package commands
+package migrate_test
 
 import (
 	"bytes"
@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
@@ -62,8 +63,8 @@ func startSyncCluster(t *testing.T) *syncCluster {
 	t.Logf("seed %d", seed)
 
 	// Another node can take over the address.
-	n, cfg := startInProcess(t, func(c *node.Config) {
-		c.Schema, c.GRPCAddr = writeTempFile(t, syncSchema), freeport.Addr()
+	n, cfg := clitest.StartInProcess(t, func(c *node.Config) {
+		c.Schema, c.GRPCAddr = clitest.WriteTempFile(t, syncSchema), freeport.Addr()
 	})
 	c := &syncCluster{
 		T:      t,
@@ -84,7 +85,7 @@ func (c *syncCluster) args(line string, more ...string) []string {
 
 func (c *syncCluster) run(line string, more ...string) string {
 	c.Helper()
-	return mustRun(c, c.args(line, more...)...)
+	return clitest.MustRun(c, c.args(line, more...)...)
 }
 
 // change writes likes of notes, and other edges that no table holds. It does not wait for the inverse edges.
@@ -163,7 +164,7 @@ func (c *syncCluster) startSync(source []string, more ...string) *syncProcess {
 func (c *syncCluster) start(args ...string) *syncProcess {
 	p := new(syncProcess)
 	command := exec.Command(os.Args[0], c.args("", args...)...)
-	command.Env = append(os.Environ(), runAsCommandEnv+"=1")
+	command.Env = append(os.Environ(), clitest.RunAsCommandEnv+"=1")
 	command.Stderr = io.MultiWriter(p, c.Output())
 	if err := command.Start(); err != nil {
 		c.Fatal(err)
@@ -179,15 +180,15 @@ func (c *syncCluster) start(args ...string) *syncProcess {
 
 func (c *syncCluster) awaitLog(p *syncProcess, text string) {
 	c.Helper()
-	poll.Until(c, "the log has "+text, func() bool { return p.logged(text) })
+	clitest.Poll.Until(c, "the log has "+text, func() bool { return p.logged(text) })
 }
 
 // syncOnce runs a sync until it has caught up. It waits for the lock of an earlier process.
-func (c *syncCluster) syncOnce(source []string, more ...string) (r result) {
+func (c *syncCluster) syncOnce(source []string, more ...string) (r clitest.Result) {
 	c.Helper()
-	poll.Until(c, "the lock is free", func() bool {
-		r = liana(c.args("sync", slices.Concat(source, more, []string{"--until-caught-up"})...)...)
-		return !strings.Contains(r.stderr, "another process")
+	clitest.Poll.Until(c, "the lock is free", func() bool {
+		r = clitest.Run(c.args("sync", slices.Concat(source, more, []string{"--until-caught-up"})...)...)
+		return !strings.Contains(r.Stderr, "another process")
 	})
 	return r
 }
@@ -325,7 +326,7 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	}
 	await := func(what string) {
 		c.Helper()
-		poll.UntilSuccess(c, "the counts are right "+what, compare)
+		clitest.Poll.UntilSuccess(c, "the counts are right "+what, compare)
 	}
 
 	c.run("edge add user:" + author + " published note:1")
@@ -370,10 +371,10 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	if err := c.node.Close(); err != nil {
 		c.Fatal(err)
 	}
-	startEmptyNode(c.T, func(cfg *node.Config) { cfg.GRPCAddr = c.addr }).restore(backup)
+	clitest.StartEmptyNode(c.T, func(cfg *node.Config) { cfg.GRPCAddr = c.addr }).Restore(backup)
 	c.awaitLog(second, "add --full once")
 	c.awaitLog(userSync, "add --full once")
-	c.syncOnce(notes).expect(c.T, 1, "writes that this cluster lacks")
+	c.syncOnce(notes).Expect(c.T, 1, "writes that this cluster lacks")
 	await("for the lost history")
 
 	c.likes = saved
@@ -383,12 +384,13 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 
 	// Dropping a metric logs no change.
 	second.kill()
-	c.run("schema put --yes " + writeTempFile(c.T, strings.Replace(syncSchema, ", metrics: [{name: views}]", "", 1)))
-	c.syncOnce(notes).expect(c.T, 1, `no metric "views"`)
-	c.run("schema put " + writeTempFile(c.T, syncSchema))
+	c.run("schema put --yes " + clitest.WriteTempFile(c.T, strings.Replace(syncSchema, ", metrics: [{name: views}]", "",
+		1)))
+	c.syncOnce(notes).Expect(c.T, 1, `no metric "views"`)
+	c.run("schema put " + clitest.WriteTempFile(c.T, syncSchema))
 	clear(views)
-	c.syncOnce(notes).expect(c.T, 1, "comparing", "10% of view_count")
-	c.syncOnce(notes, "--trust-liana").expect(c.T, 0)
+	c.syncOnce(notes).Expect(c.T, 1, "comparing", "10% of view_count")
+	c.syncOnce(notes, "--trust-liana").Expect(c.T, 0)
 	await("after a drop")
 }
 
@@ -396,12 +398,12 @@ func testSyncWritesOncePerInterval(c *syncCluster, db, _ syncDatabase) {
 	db.exec("CREATE TABLE hot (id BIGINT PRIMARY KEY, likes INT, ups INT)",
 		"INSERT INTO hot VALUES (1, 0, 0), (2, 0, 0)")
 	source := countSource(db, "hot", "note", "vertex_id=id,count:liked_by=likes,count:react:in=up=ups")
-	c.syncOnce(source).expect(c.T, 0, "found 0 differences")
+	c.syncOnce(source).Expect(c.T, 0, "found 0 differences")
 
 	// A bulk load logs no changes.
 	c.run("import edges --mode bulk --yes --edge-type like --from user --to note",
-		writeTempFile(c.T, "src,dst\na,2\nb,2\n"))
-	c.syncOnce(source).expect(c.T, 0, "CHANGES_TRIMMED", "found 1 difference")
+		clitest.WriteTempFile(c.T, "src,dst\na,2\nb,2\n"))
+	c.syncOnce(source).Expect(c.T, 0, "CHANGES_TRIMMED", "found 1 difference")
 
 	for i := range 20 {
 		c.run(fmt.Sprintf("edge add user:%d like note:1 --ack forward", i))
@@ -411,14 +413,14 @@ func testSyncWritesOncePerInterval(c *syncCluster, db, _ syncDatabase) {
 	c.run("edge add user:a like note:3")
 
 	r := c.syncOnce(source)
-	r.expect(c.T, 0, "resuming")
-	if got := strings.Join(strings.Fields(r.stdout), " "); !strings.HasSuffix(got, "REJECTED 23 1 1 0") {
+	r.Expect(c.T, 0, "resuming")
+	if got := strings.Join(strings.Fields(r.Stdout), " "); !strings.HasSuffix(got, "REJECTED 23 1 1 0") {
 		c.Errorf("got %s, want 23 changes, one update and one missing row", got)
 	}
 	db.want("SELECT CONCAT_WS(' ', id, likes, ups) FROM hot", "1 20 1", "2 2 0")
 
 	db.exec("INSERT INTO hot VALUES (3, 0, 0)")
-	c.syncOnce(source, "--full").expect(c.T, 0, "found 1 difference")
+	c.syncOnce(source, "--full").Expect(c.T, 0, "found 1 difference")
 	db.want("SELECT likes FROM hot WHERE id = 3", "1")
 }
 
@@ -428,8 +430,8 @@ func testSyncKeepsOldTotals(c *syncCluster, _, db syncDatabase) {
 	c.importEdges("like", 1000, func(note int) string { return fmt.Sprint("1,", note) })
 	source := countSource(db, "old_notes", "note", "vertex_id=id,count:like:in=like_count")
 
-	c.syncOnce(source).expect(c.T, 1, "501000 in MySQL and 1000 in Liana", "add a new column")
-	c.syncOnce(countSource(db, "old_notes", "note", "vertex_id=id,count:like:in=new_count")).expect(c.T, 0)
+	c.syncOnce(source).Expect(c.T, 1, "501000 in MySQL and 1000 in Liana", "add a new column")
+	c.syncOnce(countSource(db, "old_notes", "note", "vertex_id=id,count:like:in=new_count")).Expect(c.T, 0)
 	db.want("SELECT CONCAT(SUM(like_count), ' ', SUM(new_count)) FROM old_notes", "501000 1000")
 
 	// The condition slows the scan down, so that a like arrives during the comparison.
@@ -444,7 +446,7 @@ func testSyncKeepsOldTotals(c *syncCluster, _, db syncDatabase) {
 
 	// A few rows can hold most of the total.
 	db.exec("UPDATE old_notes SET like_count = IF(id = 7, 5000, 1)")
-	c.syncOnce(source).expect(c.T, 1, "5999 in MySQL")
+	c.syncOnce(source).Expect(c.T, 1, "5999 in MySQL")
 
 	// A small drift needs no confirmation.
 	db.exec("UPDATE old_notes SET like_count = IF(id < 50, 2, 1)")
@@ -459,39 +461,39 @@ func testSyncCountMistakes(c *syncCluster, _, db syncDatabase) {
 
 	// The views have not been imported.
 	db.exec("CREATE TABLE few_pages AS SELECT * FROM pages LIMIT 100", "ALTER TABLE few_pages ADD PRIMARY KEY (id)")
-	c.syncOnce(countSource(db, "few_pages", "note", "vertex_id=id,metric:views=views")).expect(c.T, 1, "100 of 100")
-	c.syncOnce(source).expect(c.T, 1, "1500 of 1500 rows", "--trust-liana")
+	c.syncOnce(countSource(db, "few_pages", "note", "vertex_id=id,metric:views=views")).Expect(c.T, 1, "100 of 100")
+	c.syncOnce(source).Expect(c.T, 1, "1500 of 1500 rows", "--trust-liana")
 	db.want("SELECT SUM(views) FROM pages", "13500")
-	c.syncOnce(source, "--trust-liana").expect(c.T, 0)
+	c.syncOnce(source, "--trust-liana").Expect(c.T, 0)
 	db.want("SELECT SUM(views) FROM pages", "0")
 
 	db.exec("CREATE TABLE half_0 (id BIGINT PRIMARY KEY, views INT)", "CREATE TABLE half_1 LIKE half_0")
 	halves := append(countSource(db, "half_*", "note", "vertex_id=id,metric:views=views"),
 		"--shard-rule", "CONCAT('half_', id % 2)")
-	c.syncOnce(halves).expect(c.T, 0)
+	c.syncOnce(halves).Expect(c.T, 0)
 	db.exec("DROP TABLE half_1")
-	c.syncOnce(halves).expect(c.T, 1, "the last run had 2")
-	c.syncOnce(halves, "--full").expect(c.T, 0)
+	c.syncOnce(halves).Expect(c.T, 1, "the last run had 2")
+	c.syncOnce(halves, "--full").Expect(c.T, 0)
 
 	// This server is not in strict mode, so it would store 127.
 	c.run("counter set note:1 views 300")
 	c.run("counter set note:2 views 3 --expire-at +1h")
-	c.syncOnce(source).expect(c.T, 1, "Out of range", "--policy skip", "the metric views expires")
-	c.syncOnce(source, "--policy", "skip").expect(c.T, exitPartial, "skipped")
+	c.syncOnce(source).Expect(c.T, 1, "Out of range", "--policy skip", "the metric views expires")
+	c.syncOnce(source, "--policy", "skip").Expect(c.T, clitest.ExitPartial, "skipped")
 	db.want("SELECT SUM(views) FROM pages", "3")
 
 	// The saved position is not valid in another cluster.
-	c.addr = startWithSchema(c.T, syncSchema)
+	c.addr = clitest.StartWithSchema(c.T, syncSchema)
 	c.run("counter set note:2 views 1")
-	c.syncOnce(source).expect(c.T, 1, "add --full once")
+	c.syncOnce(source).Expect(c.T, 1, "add --full once")
 	db.want("SELECT SUM(views) FROM pages", "3")
-	c.syncOnce(source, "--full").expect(c.T, 0)
+	c.syncOnce(source, "--full").Expect(c.T, 0)
 	db.want("SELECT SUM(views) FROM pages", "1")
 
-	c.syncOnce(source, "--policy", "ignore").expect(c.T, exitUsage, "want stop or skip")
-	c.syncOnce(source, "--table", "page*").expect(c.T, exitUsage, "--shard-rule is required")
-	c.syncOnce(countSource(db, "pages", "note", "vertex_id=id,count:like=views")).expect(c.T, 1, "count:like:in")
-	c.syncOnce(countSource(db, "pages", "note", "vertex_id=id,like=views")).expect(c.T, exitUsage, "count:LIST")
+	c.syncOnce(source, "--policy", "ignore").Expect(c.T, clitest.ExitUsage, "want stop or skip")
+	c.syncOnce(source, "--table", "page*").Expect(c.T, clitest.ExitUsage, "--shard-rule is required")
+	c.syncOnce(countSource(db, "pages", "note", "vertex_id=id,count:like=views")).Expect(c.T, 1, "count:like:in")
+	c.syncOnce(countSource(db, "pages", "note", "vertex_id=id,like=views")).Expect(c.T, clitest.ExitUsage, "count:LIST")
 }
 
 func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
@@ -521,7 +523,7 @@ func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
 			want = append(want, fmt.Sprint(syncUser(user), " ", counts[syncUser(user)]))
 		}
 
-		slowPoll.UntilSuccess(c, "the tables are right "+what, func() error {
+		clitest.SlowPoll.UntilSuccess(c, "the tables are right "+what, func() error {
 			var got []string
 			for i := range tables {
 				query := fmt.Sprint("SELECT CONCAT(name, ' ', likes) FROM likers_", i)
@@ -532,8 +534,8 @@ func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
 	}
 
 	source := append(countSource(mysql, "likers_[0-9]*", "user", "vertex_id=name,count:like:out:note=likes"), maria.url)
-	c.syncOnce(source, "--shard-rule", "'likers_1'").expect(c.T, 1, "--shard-rule puts the row")
-	c.syncOnce(source, "--shard-rule", "'other'").expect(c.T, 1, `returns "other"`)
+	c.syncOnce(source, "--shard-rule", "'likers_1'").Expect(c.T, 1, "--shard-rule puts the row")
+	c.syncOnce(source, "--shard-rule", "'other'").Expect(c.T, 1, `returns "other"`)
 	source = append(source, "--shard-rule", fmt.Sprint("CONCAT('likers_', CRC32(LOWER(name)) % ", tables, ")"))
 
 	c.change()
@@ -543,7 +545,7 @@ func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
 	c.change()
 	process.kill()
 	c.changeVertices()
-	c.syncOnce(source).expect(c.T, 0)
+	c.syncOnce(source).Expect(c.T, 0)
 	await("after a kill")
 
 	// One server loses some updates and its position.
@@ -551,27 +553,27 @@ func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
 		maria.exec(fmt.Sprintf("UPDATE likers_%d SET likes = 0", i))
 	}
 	maria.exec("DELETE FROM liana_sync WHERE name LIKE 'likers%'")
-	c.syncOnce(source).expect(c.T, 0, "comparing")
+	c.syncOnce(source).Expect(c.T, 0, "comparing")
 	await("after a failover")
 
 	// An integer column would mistake user 007 for user 7.
 	mysql.exec("CREATE TABLE numbered (id BIGINT PRIMARY KEY, likes INT)", "INSERT INTO numbered VALUES (7, 0), (8, 0)")
 	numbered := countSource(mysql, "numbered", "user", "vertex_id=id,count:like:out=likes")
-	c.syncOnce(numbered).expect(c.T, 0)
+	c.syncOnce(numbered).Expect(c.T, 0)
 	c.run("edge add user:007 like note:2")
 	c.run("edge add user:8 like note:2")
-	c.syncOnce(numbered).expect(c.T, 0)
+	c.syncOnce(numbered).Expect(c.T, 0)
 	mysql.want("SELECT CONCAT(id, ' ', likes) FROM numbered", "7 0", "8 1")
 }
 
 func testSyncSurvivesFailover(c *syncCluster, db, _ syncDatabase) {
 	db.exec("CREATE TABLE posts (id BIGINT PRIMARY KEY, likes INT)", "INSERT INTO posts VALUES (1, 0)")
-	c.syncOnce(countSource(db, "absent", "note", "vertex_id=id,count:like:in=likes")).expect(c.T, 1, "doesn't exist")
+	c.syncOnce(countSource(db, "absent", "note", "vertex_id=id,count:like:in=likes")).Expect(c.T, 1, "doesn't exist")
 	process := c.startSync(countSource(db, "posts", "note", "vertex_id=id,count:like:in=likes"))
 
 	for i := 1; i <= 2; i++ {
 		c.run(fmt.Sprintf("edge add user:%d like note:1", i))
-		poll.UntilSuccess(c, "the count has arrived", func() error {
+		clitest.Poll.UntilSuccess(c, "the count has arrived", func() error {
 			return compareRows(db.query("SELECT likes FROM posts"), []string{strconv.Itoa(i)})
 		})
 

@@ -1,9 +1,10 @@
-package commands
+package migrate_test
 
 import (
 	"fmt"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/graph"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	"github.com/lianadb/liana/server/node"
@@ -13,7 +14,7 @@ const karmaUsers = 1000
 
 // karmaSchema returns a schema file in which an upvote and a downvote have the given weights.
 func karmaSchema(t *testing.T, weights string) string {
-	return writeTempFile(t, `vertices:
+	return clitest.WriteTempFile(t, `vertices:
 - {name: user, metrics: [{name: karma, derived: {sum: vote, over: published, weights: {`+weights+`}}}]}
 - {name: note}
 edges:
@@ -24,7 +25,7 @@ edges:
 
 // useKarma switches to a node that takes seconds to recompute a counter. Each user has two notes with one upvote.
 func (c *syncCluster) useKarma() {
-	n, _ := startInProcess(c.T, func(cfg *node.Config) {
+	n, _ := clitest.StartInProcess(c.T, func(cfg *node.Config) {
 		cfg.Schema = karmaSchema(c.T, "up: 1")
 		cfg.Storage.JobEdgesPerSecond = 1000
 	})
@@ -54,7 +55,7 @@ func testSyncWaitsForRecomputation(c *syncCluster, db, _ syncDatabase) {
 	process.kill()
 
 	c.run("schema put --yes " + karmaSchema(c.T, "up: 5"))
-	c.syncOnce(source, "--trust-liana").expect(c.T, 0)
+	c.syncOnce(source, "--trust-liana").Expect(c.T, 0)
 	db.want(fmt.Sprintf(histogram, "karma_history"), "1000 with 6", "1000 with 0", "1000 with 10")
 }
 
@@ -81,7 +82,7 @@ func testSyncWaitsForBulkLoad(c *syncCluster, db, _ syncDatabase) {
 	}
 
 	// The load does not affect this column.
-	c.syncOnce(countSource(db, "loaded", "note", "vertex_id=id,metric:views=views")).expect(c.T, 0)
+	c.syncOnce(countSource(db, "loaded", "note", "vertex_id=id,metric:views=views")).Expect(c.T, 0)
 	db.want("SELECT CONCAT(likes, views) FROM loaded UNION ALL SELECT likes FROM loaded_users", "20", "2")
 
 	abort()

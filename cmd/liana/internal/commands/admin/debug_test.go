@@ -1,4 +1,4 @@
-package commands
+package admin_test
 
 import (
 	"archive/zip"
@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -31,15 +32,16 @@ func readBundle(t *testing.T, data string) map[string][]string {
 }
 
 func TestDebugBundle(t *testing.T) {
-	storage := startLianad(t, "--config", testenv.WriteFile(t, "liana.yaml", "cluster: {zone: password=misplaced}"))
-	gateway := startLianad(t, "--join", storage.Peer(), "--roles", "gateway")
-	secret := strings.TrimSpace(storage.run("key create ops --role admin"))
+	storage := clitest.StartProcess(t, "--config",
+		testenv.WriteFile(t, "liana.yaml", "cluster: {zone: password=misplaced}"))
+	gateway := clitest.StartProcess(t, "--join", storage.Peer(), "--roles", "gateway")
+	secret := strings.TrimSpace(storage.Run("key create ops --role admin"))
 	keyFile := testenv.WriteFile(t, "key", secret)
 	if err := os.Chmod(keyFile, 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	out := mustRun(t, "debug", "bundle", "-", "--cpu-seconds=1", "--addr", gateway.Addr, "--key-file", keyFile)
+	out := clitest.MustRun(t, "debug", "bundle", "-", "--cpu-seconds=1", "--addr", gateway.Addr, "--key-file", keyFile)
 	files := readBundle(t, out)
 	const gzipMagic = "\x1f\x8b"
 	for name, want := range map[string]string{
@@ -62,8 +64,8 @@ func TestDebugBundle(t *testing.T) {
 
 	gateway.Kill()
 	name := filepath.Join(t.TempDir(), "bundle.zip")
-	liana("debug", "bundle", name, "--cpu-seconds=0", "--addr", storage.Addr, "--key-file", keyFile).
-		expect(t, exitFailed, "the bundle was written", "did not respond")
+	clitest.Run("debug", "bundle", name, "--cpu-seconds=0", "--addr", storage.Addr, "--key-file", keyFile).
+		Expect(t, clitest.ExitFailed, "the bundle was written", "did not respond")
 	data, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)

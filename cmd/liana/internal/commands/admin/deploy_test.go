@@ -1,4 +1,4 @@
-package commands
+package admin_test
 
 import (
 	"crypto/tls"
@@ -7,21 +7,22 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/testenv/s3test"
 )
 
 func TestDeployCopiesS3CredentialsOnlyOnRequest(t *testing.T) {
 	s3test.Isolate(t)
-	deployInit := func(flags ...string) (r result, backupEnv string) {
+	deployInit := func(flags ...string) (r clitest.Result, backupEnv string) {
 		dir := filepath.Join(t.TempDir(), "prod")
 		args := []string{"deploy", "init", dir, "--hosts", "a,b,c", "--backup-location", "s3://backups"}
-		r = liana(append(args, flags...)...)
+		r = clitest.Run(append(args, flags...)...)
 		text, _ := os.ReadFile(filepath.Join(dir, "hosts/c/backup.env")) // A failed command writes none.
 		return r, string(text)
 	}
 
 	r, _ := deployInit("--copy-s3-credentials")
-	r.expect(t, exitUsage, "export AWS_ACCESS_KEY_ID")
+	r.Expect(t, clitest.ExitUsage, "export AWS_ACCESS_KEY_ID")
 
 	t.Setenv("AWS_REGION", "eu-west-1")
 	t.Setenv("AWS_ACCESS_KEY_ID", "id")
@@ -31,22 +32,22 @@ func TestDeployCopiesS3CredentialsOnlyOnRequest(t *testing.T) {
 	}
 
 	r, env := deployInit("--copy-s3-credentials")
-	if !strings.Contains(env, "s3cr") || strings.Contains(r.stdout+r.stderr, "s3cr") {
+	if !strings.Contains(env, "s3cr") || strings.Contains(r.Stdout+r.Stderr, "s3cr") {
 		t.Errorf("got %q and the output %+v, want the credentials only in the file", env, r)
 	}
 
 	t.Setenv("AWS_SESSION_TOKEN", "token")
 	r, _ = deployInit("--copy-s3-credentials")
-	r.expect(t, exitUsage, "expire")
+	r.Expect(t, clitest.ExitUsage, "expire")
 }
 
 func TestDeployIssueCreatesOneAuthority(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "tls")
-	liana("deploy", "issue", dir, "first").expect(t, 0, "new certificate authority")
+	clitest.Run("deploy", "issue", dir, "first").Expect(t, 0, "new certificate authority")
 	ca := readTextFile(t, filepath.Join(dir, "ca.pem"))
 
-	mustRun(t, "deploy", "issue", dir, "web1", "10.0.1.1")
+	clitest.MustRun(t, "deploy", "issue", dir, "web1", "10.0.1.1")
 	if readTextFile(t, filepath.Join(dir, "ca.pem")) != ca {
 		t.Error("the second command has replaced the authority")
 	}
@@ -60,4 +61,13 @@ func TestDeployIssueCreatesOneAuthority(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+func readTextFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }

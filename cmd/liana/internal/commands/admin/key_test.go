@@ -1,39 +1,15 @@
-package commands
+package admin_test
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
-
-// fakeAuthServer records the most recent CreateKey request.
-type fakeAuthServer struct {
-	lianav1.UnimplementedAuthServer
-	created atomic.Pointer[lianav1.CreateKeyRequest]
-}
-
-func (*fakeAuthServer) ListKeys(context.Context, *lianav1.ListKeysRequest) (*lianav1.ListKeysResponse, error) {
-	return &lianav1.ListKeysResponse{}, nil
-}
-
-func (f *fakeAuthServer) CreateKey(
-	_ context.Context, req *lianav1.CreateKeyRequest,
-) (*lianav1.CreateKeyResponse, error) {
-	f.created.Store(req)
-	if req.GetName() == "lost" {
-		return nil, status.Error(codes.Unavailable, "connection reset")
-	}
-	return &lianav1.CreateKeyResponse{Key: &lianav1.ApiKey{Id: req.GetId()}}, nil
-}
 
 type fullDiskWriter struct{}
 
@@ -41,23 +17,24 @@ func (fullDiskWriter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 // Creating the first key without saving it would lock everyone out.
 func TestAKeyThatCannotBeSavedIsNotCreated(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	args := []string{"key", "create", "ops", "--role", "admin", "--addr", addr}
 	var stderr bytes.Buffer
-	code := Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: fullDiskWriter{}, Stderr: &stderr})
-	if code != exitFailed || f.keys.created.Load() != nil {
-		t.Errorf("exit code %d, created %v:\n%s", code, f.keys.created.Load(), &stderr)
+	code := commands.Run(t.Context(), args, commands.Config{Stdin: strings.NewReader(""), Stdout: fullDiskWriter{},
+		Stderr: &stderr})
+	if code != clitest.ExitFailed || f.Keys.Created.Load() != nil {
+		t.Errorf("exit code %d, created %v:\n%s", code, f.Keys.Created.Load(), &stderr)
 	}
 }
 
 func TestAKeyIsPrintedEvenIfTheResponseIsLost(t *testing.T) {
 	for _, name := range []string{"ops", "lost"} {
-		f, addr := startFake(t)
+		f, addr := clitest.StartFake(t)
 		var stdout, stderr bytes.Buffer
-		code := Run(t.Context(), []string{"key", "create", name, "--role", "admin", "--addr", addr},
-			Config{Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr})
+		code := commands.Run(t.Context(), []string{"key", "create", name, "--role", "admin", "--addr", addr},
+			commands.Config{Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr})
 		sum := sha256.Sum256(bytes.TrimSuffix(stdout.Bytes(), []byte("\n")))
-		if !bytes.Equal(sum[:], f.keys.created.Load().GetSecretSha256()) {
+		if !bytes.Equal(sum[:], f.Keys.Created.Load().GetSecretSha256()) {
 			t.Errorf("%s: printed %q, which is not the key that was created", name, &stdout)
 		}
 		lost := name == "lost"

@@ -1,4 +1,4 @@
-package commands
+package admin_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/clients/go/client"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/node"
@@ -18,7 +19,7 @@ import (
 func TestNewClusterAcceptsOnlyConsistencyTokensOfTheOldOne(t *testing.T) {
 	t.Parallel()
 	ctx, clip := t.Context(), client.V("clip", "intro")
-	connect := func(n *schemaNode) *client.Client {
+	connect := func(n *clitest.Node) *client.Client {
 		c, err := client.New(client.Config{Addrs: []string{n.Info().GRPCAddr}})
 		if err != nil {
 			t.Fatal(err)
@@ -53,8 +54,8 @@ func TestNewClusterAcceptsOnlyConsistencyTokensOfTheOldOne(t *testing.T) {
 		return stream.Recv()
 	}
 
-	oldNode := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
-	oldNode.want("schema put "+clipSchemaFile(t, ", {name: shares}", ""), "version 2")
+	oldNode := clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = clitest.ClipSchemaFile(t) })
+	oldNode.Want("schema put "+clitest.ClipSchemaFile(t, ", {name: shares}", ""), "version 2")
 	old := connect(oldNode)
 	session := old.Session("")
 	for _, user := range []string{"1", "2", "3", "4"} {
@@ -66,7 +67,7 @@ func TestNewClusterAcceptsOnlyConsistencyTokensOfTheOldOne(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c := connect(startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) }))
+	c := connect(clitest.StartNodeWith(t, func(c *node.Config) { c.Schema = clitest.ClipSchemaFile(t) }))
 	wantLikes(c, cookie, 0)
 	session = c.Session(cookie)
 	like(session, "1")
@@ -92,18 +93,18 @@ func TestNewClusterAcceptsOnlyConsistencyTokensOfTheOldOne(t *testing.T) {
 // The gateway's caches and string IDs belong to the old cluster, so it must not continue with the new one.
 func TestGatewayStopsIfNewClusterTakesOver(t *testing.T) {
 	t.Parallel()
-	old := startSchemaNode(t, func(c *node.Config) { c.PeerAddr = freeport.Addr() })
-	gateway := startSchemaNode(t, func(c *node.Config) {
+	old := clitest.StartNodeWith(t, func(c *node.Config) { c.PeerAddr = freeport.Addr() })
+	gateway := clitest.StartNodeWith(t, func(c *node.Config) {
 		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, old.Info().PeerAddr, node.RoleGateway
 	})
-	gateway.await("edge add user:1 like note:1", "")
+	gateway.Await("edge add user:1 like note:1", "")
 
 	if err := old.Close(); err != nil {
 		t.Fatal(err)
 	}
-	n := startSchemaNode(t, func(c *node.Config) { c.PeerAddr = old.Info().PeerAddr })
-	gateway.want("--timeout 1s edge add user:1 like note:2", "error:")
-	n.want("edge count user:1 like", `^0\n`)
+	n := clitest.StartNodeWith(t, func(c *node.Config) { c.PeerAddr = old.Info().PeerAddr })
+	gateway.Want("--timeout 1s edge add user:1 like note:2", "error:")
+	n.Want("edge count user:1 like", `^0\n`)
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -1,4 +1,4 @@
-package commands
+package clitest
 
 import (
 	"context"
@@ -22,10 +22,10 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// fakeServer is an in-memory implementation of the API with fault injection. Its only edge types
+// FakeServer is an in-memory implementation of the API with fault injection. Its only edge types
 // are like and follow.
-type fakeServer struct {
-	keys fakeAuthServer
+type FakeServer struct {
+	Keys fakeAuthServer
 
 	lianav1.UnimplementedGraphServer
 	lianav1.UnimplementedCountersServer
@@ -35,29 +35,29 @@ type fakeServer struct {
 	lianav1.UnimplementedSinkServer
 	toolsv1.UnimplementedActivityServer
 
-	mu        sync.Mutex
-	edges     map[edgeKey]*lianav1.Edge
+	Mu        sync.Mutex
+	Edges     map[EdgeKey]*lianav1.Edge
 	counters  map[string]*lianav1.Counter
 	writes    uint64 // also serves as the consistency token
 	received  int    // number of mutations received
-	pageCap   int    // maximum edges per page
-	cluster   string
-	hasNoJobs bool
-	// states holds the state of each vertex that is not active, such as a hidden one, keyed by type:id.
-	states map[string]lianav1.VertexState
-	check  []*lianav1.CheckResponse
-	// wholeCluster is the cluster field of the last Check request.
-	wholeCluster bool
-	last         map[string]any        // latest request received by each method
-	changes      lianav1.ChangesServer // implements the Changes service; may be nil
+	PageCap   int    // maximum edges per page
+	ClusterID string
+	HasNoJobs bool
+	// States holds the state of each vertex that is not active, such as a hidden one, keyed by type:id.
+	States         map[string]lianav1.VertexState
+	CheckResponses []*lianav1.CheckResponse
+	// WholeCluster is the cluster field of the last Check request.
+	WholeCluster bool
+	Last         map[string]any        // latest request received by each method
+	Changes      lianav1.ChangesServer // implements the Changes service; may be nil
 
-	// omitRowIndex leaves the index of the invalid mutation out of errors.
-	omitRowIndex bool
+	// OmitRowIndex leaves the index of the invalid mutation out of errors.
+	OmitRowIndex bool
 	// onBatch is called before each batch is applied. An error fails the call.
 	onBatch func(n int) error
-	// onMutation is called for each mutation. If it returns a nonzero outcome, the mutation is not applied.
-	onMutation func(*lianav1.Mutation) (lianav1.Outcome, *lianav1.ItemError)
-	batches    int
+	// OnMutation is called for each mutation. If it returns a nonzero outcome, the mutation is not applied.
+	OnMutation func(*lianav1.Mutation) (lianav1.Outcome, *lianav1.ItemError)
+	Batches    int
 	// hookMu keeps the calls of onBatch from overlapping. A canceled call no longer holds it.
 	hookMu sync.Mutex
 }
@@ -71,24 +71,27 @@ func (idleChangesServer) Watch(_ *lianav1.WatchRequest, s grpc.ServerStreamingSe
 	return s.Send(&lianav1.WatchResponse{ResumeToken: "now"})
 }
 
-type edgeKey struct {
+// EdgeKey identifies an edge of a FakeServer.
+type EdgeKey struct {
 	kind     string
 	src, dst uint64
 }
 
 var fakeEdgeTypes = map[string][2]string{"like": {"user", "note"}, "follow": {"user", "user"}}
 
-// maxPageSize is the API's limit on edges per page.
-const maxPageSize = 10_000
+// MaxPageSize is the API's limit on edges per page.
+const MaxPageSize = 10_000
 
-func startFake(t *testing.T) (*fakeServer, string) {
+// StartFake starts an empty FakeServer, and returns it with its address. It stops when the test ends.
+func StartFake(t *testing.T) (*FakeServer, string) {
 	t.Helper()
-	f := &fakeServer{edges: map[edgeKey]*lianav1.Edge{}, counters: map[string]*lianav1.Counter{},
-		pageCap: maxPageSize, cluster: "c1", last: map[string]any{}, states: map[string]lianav1.VertexState{}}
-	return f, f.serve(t)
+	f := &FakeServer{Edges: map[EdgeKey]*lianav1.Edge{}, counters: map[string]*lianav1.Counter{},
+		PageCap: MaxPageSize, ClusterID: "c1", Last: map[string]any{}, States: map[string]lianav1.VertexState{}}
+	return f, f.Serve(t)
 }
 
-func (f *fakeServer) serve(t *testing.T) string {
+// Serve serves f on a free port until the test ends, and returns the address.
+func (f *FakeServer) Serve(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -100,14 +103,14 @@ func (f *fakeServer) serve(t *testing.T) string {
 	lianav1.RegisterCountersServer(server, f)
 	lianav1.RegisterAdminServer(server, f)
 	toolsv1.RegisterActivityServer(server, f)
-	if f.changes == nil {
-		f.changes = idleChangesServer{}
+	if f.Changes == nil {
+		f.Changes = idleChangesServer{}
 	}
-	lianav1.RegisterChangesServer(server, f.changes)
+	lianav1.RegisterChangesServer(server, f.Changes)
 	lianav1.RegisterClusterServer(server, f)
 	lianav1.RegisterCacheServer(server, f)
 	lianav1.RegisterSinkServer(server, f)
-	lianav1.RegisterAuthServer(server, &f.keys)
+	lianav1.RegisterAuthServer(server, &f.Keys)
 	done := make(chan struct{})
 	go func() { defer close(done); _ = server.Serve(listener) }()
 	t.Cleanup(func() { server.Stop(); <-done })
@@ -124,34 +127,34 @@ func invalidArgument(reason, field, limit, message string) error {
 	return st.Err()
 }
 
-// counts returns the number of stored edges and of received mutations.
-func (f *fakeServer) counts() (edges, received int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return len(f.edges), f.received
+// Counts returns the number of stored edges and of received mutations.
+func (f *FakeServer) Counts() (edges, received int) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	return len(f.Edges), f.received
 }
 
-// size returns the number of stored edges.
-func (f *fakeServer) size() int {
-	edges, _ := f.counts()
+// Size returns the number of stored edges.
+func (f *FakeServer) Size() int {
+	edges, _ := f.Counts()
 	return edges
 }
 
-// setBatchHook sets onBatch and resets the batch count.
-func (f *fakeServer) setBatchHook(onBatch func(n int) error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.onBatch, f.batches = onBatch, 0
+// SetBatchHook sets onBatch and resets the batch count.
+func (f *FakeServer) SetBatchHook(onBatch func(n int) error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.onBatch, f.Batches = onBatch, 0
 }
 
-// clearBatchHook removes onBatch and resets the count of received mutations.
-func (f *fakeServer) clearBatchHook() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+// ClearBatchHook removes onBatch and resets the count of received mutations.
+func (f *FakeServer) ClearBatchHook() {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	f.onBatch, f.received = nil, 0
 }
 
-func (f *fakeServer) token() string { return fmt.Sprintf("t%d", f.writes) }
+func (f *FakeServer) token() string { return fmt.Sprintf("t%d", f.writes) }
 
 func checkEdgeType(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error {
 	ends, known := fakeEdgeTypes[kind]
@@ -165,25 +168,26 @@ func checkEdgeType(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error 
 	return nil
 }
 
-func (f *fakeServer) put(kind string, src, dst uint64, at int64, properties map[string]string) bool {
+// Put adds an edge whose time is in microseconds, and reports whether it is new.
+func (f *FakeServer) Put(kind string, src, dst uint64, at int64, properties map[string]string) bool {
 	f.writes++
-	key := edgeKey{kind, src, dst}
-	if f.edges[key] != nil {
+	key := EdgeKey{kind, src, dst}
+	if f.Edges[key] != nil {
 		return false
 	}
 	if at == 0 {
 		at = time.Now().UnixMicro()
 	}
 	ends := fakeEdgeTypes[kind]
-	f.edges[key] = &lianav1.Edge{Src: &lianav1.Vertex{Type: ends[0], Id: lianav1.FormatID(src)}, Type: kind,
+	f.Edges[key] = &lianav1.Edge{Src: &lianav1.Vertex{Type: ends[0], Id: lianav1.FormatID(src)}, Type: kind,
 		Dst: &lianav1.Vertex{Type: ends[1], Id: lianav1.FormatID(dst)}, Time: at, Properties: properties}
 	return true
 }
 
-func (f *fakeServer) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lianav1.AddEdgeResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.last["add"] = r
+func (f *FakeServer) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lianav1.AddEdgeResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.Last["add"] = r
 	e := r.GetEdge()
 	if err := checkEdgeType(e.GetSrc(), e.GetType(), e.GetDst()); err != nil {
 		return nil, err
@@ -191,15 +195,15 @@ func (f *fakeServer) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lia
 	if e.Time > time.Now().Add(5*time.Minute).UnixMicro() {
 		return nil, invalidArgument("TIME_IN_FUTURE", "edge.time", "5m", "the time is more than 5 minutes ahead")
 	}
-	changed := f.put(e.Type, lianav1.IntID(e.Src.Id), lianav1.IntID(e.Dst.Id), e.Time, e.Properties)
+	changed := f.Put(e.Type, lianav1.IntID(e.Src.Id), lianav1.IntID(e.Dst.Id), e.Time, e.Properties)
 	return &lianav1.AddEdgeResponse{Changed: changed, Token: f.token()}, nil
 }
 
-func (f *fakeServer) UpdateEdge(_ context.Context, r *lianav1.UpdateEdgeRequest) (*lianav1.UpdateEdgeResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (f *FakeServer) UpdateEdge(_ context.Context, r *lianav1.UpdateEdgeRequest) (*lianav1.UpdateEdgeResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	e := r.GetEdge()
-	old := f.edges[edgeKey{e.GetType(), lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId())}]
+	old := f.Edges[EdgeKey{e.GetType(), lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId())}]
 	if old == nil {
 		return nil, status.Error(codes.NotFound, "no such edge")
 	}
@@ -208,51 +212,51 @@ func (f *fakeServer) UpdateEdge(_ context.Context, r *lianav1.UpdateEdgeRequest)
 	return &lianav1.UpdateEdgeResponse{Changed: true, Token: f.token()}, nil
 }
 
-func (f *fakeServer) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest) (*lianav1.DeleteEdgeResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.last["delete"] = r
-	key := edgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}
-	_, exists := f.edges[key]
-	delete(f.edges, key)
+func (f *FakeServer) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest) (*lianav1.DeleteEdgeResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.Last["delete"] = r
+	key := EdgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}
+	_, exists := f.Edges[key]
+	delete(f.Edges, key)
 	f.writes++
 	return &lianav1.DeleteEdgeResponse{Changed: exists, Token: f.token()}, nil
 }
 
-func (f *fakeServer) GetEdge(_ context.Context, r *lianav1.GetEdgeRequest) (*lianav1.GetEdgeResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	e := f.edges[edgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}]
+func (f *FakeServer) GetEdge(_ context.Context, r *lianav1.GetEdgeRequest) (*lianav1.GetEdgeResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	e := f.Edges[EdgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}]
 	if e == nil {
 		return nil, status.Error(codes.NotFound, "no such edge")
 	}
 	return &lianav1.GetEdgeResponse{Edge: e, Token: f.token()}, nil
 }
 
-func (f *fakeServer) HasEdge(_ context.Context, r *lianav1.HasEdgeRequest) (*lianav1.HasEdgeResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.last["has"] = r
+func (f *FakeServer) HasEdge(_ context.Context, r *lianav1.HasEdgeRequest) (*lianav1.HasEdgeResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.Last["has"] = r
 	if err := checkEdgeType(r.GetSrc(), r.GetType(), r.GetDst()); err != nil {
 		return nil, err
 	}
-	e := f.edges[edgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}]
+	e := f.Edges[EdgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}]
 	return &lianav1.HasEdgeResponse{Exists: e != nil, Token: f.token()}, nil
 }
 
-func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*lianav1.HasEdgesResponse, error) {
+func (f *FakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*lianav1.HasEdgesResponse, error) {
 	if r.GetSrcType() != "" {
 		err := checkEdgeType(&lianav1.Vertex{Type: r.GetSrcType()}, r.GetType(), &lianav1.Vertex{Type: r.GetDstType()})
 		if err != nil {
 			return nil, err
 		}
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	resp := &lianav1.HasEdgesResponse{Token: f.token()}
 	for i, dst := range r.GetDstIds() {
 		src := r.GetSrcIds()[i%len(r.GetSrcIds())]
-		e := f.edges[edgeKey{r.GetType(), lianav1.IntID(src), lianav1.IntID(dst)}]
+		e := f.Edges[EdgeKey{r.GetType(), lianav1.IntID(src), lianav1.IntID(dst)}]
 		resp.Exists = append(resp.Exists, e != nil)
 		if e != nil && r.GetIncludeDetails() {
 			resp.Details = append(resp.Details,
@@ -263,9 +267,9 @@ func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*l
 }
 
 // list returns the edges of a vertex in the window, oldest first.
-func (f *fakeServer) list(v *lianav1.Vertex, kind string, d lianav1.Direction, w *lianav1.Window) []*lianav1.Edge {
+func (f *FakeServer) list(v *lianav1.Vertex, kind string, d lianav1.Direction, w *lianav1.Window) []*lianav1.Edge {
 	var out []*lianav1.Edge
-	for key, e := range f.edges {
+	for key, e := range f.Edges {
 		end := e.Src
 		if d == lianav1.Direction_IN {
 			end = e.Dst
@@ -290,19 +294,19 @@ func (f *fakeServer) list(v *lianav1.Vertex, kind string, d lianav1.Direction, w
 	return out
 }
 
-func (f *fakeServer) CountEdges(_ context.Context, r *lianav1.CountEdgesRequest) (*lianav1.CountEdgesResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.last["count"] = r
+func (f *FakeServer) CountEdges(_ context.Context, r *lianav1.CountEdgesRequest) (*lianav1.CountEdgesResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.Last["count"] = r
 	n := len(f.list(r.GetVertex(), r.GetType(), r.GetDirection(), r.GetWindow()))
 	return &lianav1.CountEdgesResponse{Count: uint64(n), Token: f.token()}, nil
 }
 
-func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (*lianav1.ListEdgesResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.last["list"] = r
-	if r.GetPageSize() < 1 || r.GetPageSize() > maxPageSize {
+func (f *FakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (*lianav1.ListEdgesResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.Last["list"] = r
+	if r.GetPageSize() < 1 || r.GetPageSize() > MaxPageSize {
 		return nil, invalidArgument("PAGE_SIZE", "page_size", "1 to 10000", "bad page size")
 	}
 	all := f.list(r.GetVertex(), r.GetType(), r.GetDirection(), r.GetWindow())
@@ -327,7 +331,7 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 		}
 	}
 	from = min(from, len(all))
-	to := min(from+int(r.GetPageSize()), from+f.pageCap, len(all))
+	to := min(from+int(r.GetPageSize()), from+f.PageCap, len(all))
 	resp := &lianav1.ListEdgesResponse{Edges: all[from:to], Token: f.token()}
 	if to < len(all) {
 		resp.NextPageToken = strconv.Itoa(to)
@@ -336,14 +340,14 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 }
 
 // mutate validates a whole batch and then applies it.
-func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*lianav1.ItemError, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (f *FakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*lianav1.ItemError, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	f.received += len(batch)
 	for i, m := range batch {
 		if m.Time > time.Now().Add(5*time.Minute).UnixMicro() {
 			field := fmt.Sprintf("mutations[%d].time", i)
-			if f.omitRowIndex {
+			if f.OmitRowIndex {
 				field = ""
 			}
 			return nil, nil, invalidArgument("INVALID_FIELD", field, "5m",
@@ -353,8 +357,8 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 	outcomes := make([]lianav1.Outcome, len(batch))
 	var failures []*lianav1.ItemError
 	for i, m := range batch {
-		if f.onMutation != nil {
-			outcome, failure := f.onMutation(m)
+		if f.OnMutation != nil {
+			outcome, failure := f.OnMutation(m)
 			outcomes[i] = outcome
 			if failure != nil {
 				failure.Index = uint32(i)
@@ -365,25 +369,25 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 			continue
 		}
 		outcomes[i] = lianav1.Outcome_UNCHANGED
-		key := edgeKey{m.Type, lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId)}
+		key := EdgeKey{m.Type, lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId)}
 		if m.Op == lianav1.MutationOp_DELETE {
-			if f.edges[key] != nil {
+			if f.Edges[key] != nil {
 				outcomes[i] = lianav1.Outcome_CHANGED
 			}
-			delete(f.edges, key)
+			delete(f.Edges, key)
 			continue
 		}
-		if m.Op != lianav1.MutationOp_ADD && f.edges[key] != nil {
-			delete(f.edges, key) // The edge is added again below.
+		if m.Op != lianav1.MutationOp_ADD && f.Edges[key] != nil {
+			delete(f.Edges, key) // The edge is added again below.
 		}
-		if f.put(m.Type, lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId), m.Time, m.Properties) {
+		if f.Put(m.Type, lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId), m.Time, m.Properties) {
 			outcomes[i] = lianav1.Outcome_CHANGED
 		}
 	}
 	return outcomes, failures, nil
 }
 
-func (f *fakeServer) MutateEdges(
+func (f *FakeServer) MutateEdges(
 	ctx context.Context, r *lianav1.MutateEdgesRequest,
 ) (*lianav1.MutateEdgesResponse, error) {
 	f.hookMu.Lock()
@@ -394,10 +398,10 @@ func (f *fakeServer) MutateEdges(
 		return nil, ctx.Err()
 	}
 
-	f.mu.Lock()
-	f.batches++
-	n, onBatch := f.batches, f.onBatch
-	f.mu.Unlock()
+	f.Mu.Lock()
+	f.Batches++
+	n, onBatch := f.Batches, f.onBatch
+	f.Mu.Unlock()
 	if onBatch != nil {
 		if err := onBatch(n); err != nil {
 			return nil, err
@@ -410,3 +414,6 @@ func (f *fakeServer) MutateEdges(
 	}
 	return &lianav1.MutateEdgesResponse{Outcomes: outcomes, Errors: failures}, nil
 }
+
+// Key returns the key of an edge in a FakeServer.
+func Key(edgeType string, src, dst uint64) EdgeKey { return EdgeKey{edgeType, src, dst} }

@@ -1,4 +1,4 @@
-package commands
+package clitest
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (f *fakeServer) counter(ref *lianav1.CounterRef) *lianav1.Counter {
+func (f *FakeServer) counter(ref *lianav1.CounterRef) *lianav1.Counter {
 	name := cli.FormatCounter(ref)
 	if f.counters[name] == nil {
 		f.counters[name] = &lianav1.Counter{Counter: ref}
@@ -22,10 +22,10 @@ func (f *fakeServer) counter(ref *lianav1.CounterRef) *lianav1.Counter {
 	return f.counters[name]
 }
 
-func (f *fakeServer) IncrBy(_ context.Context, r *lianav1.IncrByRequest) (*lianav1.IncrByResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.last["incr"] = r
+func (f *FakeServer) IncrBy(_ context.Context, r *lianav1.IncrByRequest) (*lianav1.IncrByResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.Last["incr"] = r
 	c, i := f.counter(r.GetIncrement().GetCounter()), r.GetIncrement()
 	sum := c.Value + i.Delta
 	if i.Delta > 0 && c.Value > math.MaxInt64-i.Delta {
@@ -44,7 +44,7 @@ func (f *fakeServer) IncrBy(_ context.Context, r *lianav1.IncrByRequest) (*liana
 	return &lianav1.IncrByResponse{Value: sum, Changed: true, Token: f.token()}, nil
 }
 
-func (f *fakeServer) BatchIncrBy(
+func (f *FakeServer) BatchIncrBy(
 	ctx context.Context, r *lianav1.BatchIncrByRequest,
 ) (*lianav1.BatchIncrByResponse, error) {
 	resp := new(lianav1.BatchIncrByResponse)
@@ -58,11 +58,11 @@ func (f *fakeServer) BatchIncrBy(
 	return resp, nil
 }
 
-func (f *fakeServer) BatchGet(
+func (f *FakeServer) BatchGet(
 	_ context.Context, r *lianav1.BatchGetCountersRequest,
 ) (*lianav1.BatchGetCountersResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	resp := new(lianav1.BatchGetCountersResponse)
 	for _, ref := range r.GetCounters() {
 		c := f.counter(ref)
@@ -72,9 +72,9 @@ func (f *fakeServer) BatchGet(
 	return resp, nil
 }
 
-func (f *fakeServer) Get(_ context.Context, r *lianav1.GetCounterRequest) (*lianav1.GetCounterResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (f *FakeServer) Get(_ context.Context, r *lianav1.GetCounterRequest) (*lianav1.GetCounterResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	resp := &lianav1.GetCounterResponse{Token: f.token()}
 	ref := r.GetCounter()
 	if ref.GetVertex() == nil {
@@ -91,34 +91,34 @@ func (f *fakeServer) Get(_ context.Context, r *lianav1.GetCounterRequest) (*lian
 	return resp, nil
 }
 
-func (f *fakeServer) Set(_ context.Context, r *lianav1.SetCounterRequest) (*lianav1.SetCounterResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (f *FakeServer) Set(_ context.Context, r *lianav1.SetCounterRequest) (*lianav1.SetCounterResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	c := f.counter(r.GetCounter())
 	c.Value, c.Exists, c.ExpireAt = r.GetValue(), true, r.GetExpireAt()
 	f.writes++
 	return &lianav1.SetCounterResponse{Token: f.token()}, nil
 }
 
-func (f *fakeServer) Delete(
+func (f *FakeServer) Delete(
 	_ context.Context, r *lianav1.DeleteCounterRequest,
 ) (*lianav1.DeleteCounterResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	exists := f.counter(r.GetCounter()).Exists
 	delete(f.counters, cli.FormatCounter(r.GetCounter()))
 	f.writes++
 	return &lianav1.DeleteCounterResponse{Changed: exists, Token: f.token()}, nil
 }
 
-func (f *fakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lianav1.GetSchemaResponse, error) {
+func (f *FakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lianav1.GetSchemaResponse, error) {
 	return &lianav1.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML(), Version: 1, Time: time.Now().UnixMicro()}, nil
 }
 
-func (f *fakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lianav1.GetStatusResponse, error) {
-	f.mu.Lock()
-	cluster := f.cluster
-	f.mu.Unlock()
+func (f *FakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lianav1.GetStatusResponse, error) {
+	f.Mu.Lock()
+	cluster := f.ClusterID
+	f.Mu.Unlock()
 	return &lianav1.GetStatusResponse{
 		Version: "test", ClusterId: cluster, NodeId: "n1", Health: f.health(), Shards: []*lianav1.ShardStatus{
 			{Id: 1, LastSlot: 2047, Leader: true, Applied: 12, Position: 7},
@@ -127,11 +127,11 @@ func (f *fakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lia
 	}, nil
 }
 
-func (f *fakeServer) Check(r *lianav1.CheckRequest, stream grpc.ServerStreamingServer[lianav1.CheckResponse]) error {
-	f.mu.Lock()
-	f.wholeCluster = r.GetCluster()
-	f.mu.Unlock()
-	for _, r := range f.check {
+func (f *FakeServer) Check(r *lianav1.CheckRequest, stream grpc.ServerStreamingServer[lianav1.CheckResponse]) error {
+	f.Mu.Lock()
+	f.WholeCluster = r.GetCluster()
+	f.Mu.Unlock()
+	for _, r := range f.CheckResponses {
 		if err := stream.Send(r); err != nil {
 			return err
 		}
@@ -139,18 +139,18 @@ func (f *fakeServer) Check(r *lianav1.CheckRequest, stream grpc.ServerStreamingS
 	return nil
 }
 
-func (f *fakeServer) ExportEdges(
+func (f *FakeServer) ExportEdges(
 	r *lianav1.ExportEdgesRequest, stream grpc.ServerStreamingServer[lianav1.ExportEdgesResponse],
 ) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for key, e := range f.edges {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	for key, e := range f.Edges {
 		if r.GetType() != "" && r.GetType() != key.kind {
 			continue
 		}
 		if f.onBatch != nil {
-			f.batches++
-			if err := f.onBatch(f.batches); err != nil {
+			f.Batches++
+			if err := f.onBatch(f.Batches); err != nil {
 				return err
 			}
 		}
@@ -161,11 +161,11 @@ func (f *fakeServer) ExportEdges(
 	return nil
 }
 
-func (f *fakeServer) ExportCounters(
+func (f *FakeServer) ExportCounters(
 	_ *lianav1.ExportCountersRequest, stream grpc.ServerStreamingServer[lianav1.ExportCountersResponse],
 ) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
 	part := &lianav1.ExportCountersResponse{Done: 1}
 	for _, c := range f.counters {
 		ref := c.GetCounter()
@@ -177,7 +177,7 @@ func (f *fakeServer) ExportCounters(
 	return stream.Send(part)
 }
 
-func (f *fakeServer) ListHiddenVertices(
+func (f *FakeServer) ListHiddenVertices(
 	*lianav1.ListHiddenVerticesRequest, grpc.ServerStreamingServer[lianav1.ListHiddenVerticesResponse],
 ) error {
 	return nil

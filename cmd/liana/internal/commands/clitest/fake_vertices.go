@@ -1,48 +1,87 @@
-package commands
+package clitest
 
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"strings"
-	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// These fake methods record their requests and return fixed responses.
+
+func (f *FakeServer) Traverse(
+	r *lianav1.TraverseRequest, stream grpc.ServerStreamingServer[lianav1.TraverseResponse],
+) error {
+	f.Record("traverse", r)
+	reached := &lianav1.ReachedVertex{Vertex: &lianav1.Vertex{Type: "user", Id: "8"}, Depth: 1, From: r.Start}
+	if err := stream.Send(&lianav1.TraverseResponse{Vertices: []*lianav1.ReachedVertex{reached}}); err != nil {
+		return err
+	}
+	return stream.Send(&lianav1.TraverseResponse{End: &lianav1.TraverseEnd{
+		Truncations: []*lianav1.TraverseTruncation{
+			{Limit: lianav1.TraverseTruncation_STEP_LIMIT, Depth: 2, Vertices: 3},
+			{Limit: lianav1.TraverseTruncation_VERTICES, Depth: 3},
+		},
+		StepLimits: []int32{50, 60}, Limit: 10, Token: "t",
+	}})
+}
+
+func (f *FakeServer) CombineLists(
+	_ context.Context, r *lianav1.CombineListsRequest,
+) (*lianav1.CombineListsResponse, error) {
+	f.Record("sets", r)
+	return &lianav1.CombineListsResponse{
+		Members: []*lianav1.SetMember{{Type: "user", Id: "8", ATime: proto.Int64(1e6)}}, NextPageToken: "n", Token: "t",
+	}, nil
+}
+
+func (f *FakeServer) IntersectMany(
+	_ context.Context, r *lianav1.IntersectManyRequest,
+) (*lianav1.IntersectManyResponse, error) {
+	f.Record("sets", r)
+	return &lianav1.IntersectManyResponse{
+		Results: []*lianav1.IntersectManyResult{
+			{}, {Members: []*lianav1.SetMember{{Type: "user", Id: "8"}}, More: true},
+		},
+	}, nil
+}
+
 // These fake methods simulate vertex jobs. A job that hides a vertex is done by the first GetVertexJob call.
 
-func (f *fakeServer) DeleteVertex(_ context.Context, r *lianav1.DeleteVertexRequest) (*lianav1.VertexJob, error) {
-	f.record("delete vertex", r)
+func (f *FakeServer) DeleteVertex(_ context.Context, r *lianav1.DeleteVertexRequest) (*lianav1.VertexJob, error) {
+	f.Record("delete vertex", r)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_DELETING, Total: 7}, nil
 }
 
-func (f *fakeServer) HideVertex(_ context.Context, r *lianav1.HideVertexRequest) (*lianav1.VertexJob, error) {
-	f.record("hide vertex", r)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.states[cli.FormatVertex(r.Vertex)] = lianav1.VertexState_VERTEX_HIDDEN
+func (f *FakeServer) HideVertex(_ context.Context, r *lianav1.HideVertexRequest) (*lianav1.VertexJob, error) {
+	f.Record("hide vertex", r)
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.States[cli.FormatVertex(r.Vertex)] = lianav1.VertexState_VERTEX_HIDDEN
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_HIDING, Total: 7}, nil
 }
 
-func (f *fakeServer) UnhideVertex(_ context.Context, r *lianav1.UnhideVertexRequest) (*lianav1.VertexJob, error) {
-	f.record("unhide vertex", r)
+func (f *FakeServer) UnhideVertex(_ context.Context, r *lianav1.UnhideVertexRequest) (*lianav1.VertexJob, error) {
+	f.Record("unhide vertex", r)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_ACTIVE}, nil
 }
 
-func (f *fakeServer) GetVertexJob(_ context.Context, r *lianav1.GetVertexJobRequest) (*lianav1.VertexJob, error) {
-	f.record("vertex job", r)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	state := cmp.Or(f.states[cli.FormatVertex(r.Vertex)], lianav1.VertexState_VERTEX_ACTIVE)
+func (f *FakeServer) GetVertexJob(_ context.Context, r *lianav1.GetVertexJobRequest) (*lianav1.VertexJob, error) {
+	f.Record("vertex job", r)
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	state := cmp.Or(f.States[cli.FormatVertex(r.Vertex)], lianav1.VertexState_VERTEX_ACTIVE)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: state, Total: 7, Done: 7}, nil
 }
 
-func (f *fakeServer) ListJobs(context.Context, *lianav1.ListJobsRequest) (*lianav1.ListJobsResponse, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.hasNoJobs {
+func (f *FakeServer) ListJobs(context.Context, *lianav1.ListJobsRequest) (*lianav1.ListJobsResponse, error) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	if f.HasNoJobs {
 		return new(lianav1.ListJobsResponse), nil
 	}
 	return &lianav1.ListJobsResponse{
@@ -56,58 +95,6 @@ func (f *fakeServer) ListJobs(context.Context, *lianav1.ListJobsRequest) (*liana
 	}, nil
 }
 
-func TestVertexCommands(t *testing.T) {
-	f, addr := startFake(t)
-	for _, c := range []struct{ line, name, shown string }{
-		{"vertex delete user:42", "delete vertex", "deleting"},
-		{"vertex delete user:42 --wait", "vertex job", "deleted"},
-		{"vertex hide user:42 --wait", "vertex job", "hidden"},
-		{"vertex unhide user:42", "unhide vertex", "active"},
-		{"vertex status user:42", "vertex job", "hidden"},
-		{"jobs", "", "25%"},
-	} {
-		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
-		if !strings.Contains(out, c.shown) {
-			t.Errorf("%s shows %q, want %q", c.line, out, c.shown)
-		}
-		if c.name == "" {
-			continue
-		}
-		f.mu.Lock()
-		request := strings.ReplaceAll(fmt.Sprint(f.last[c.name]), "  ", " ")
-		f.mu.Unlock()
-		args, _, hasWriter := strings.Cut(request, " writer:")
-		startsJob := c.name != "vertex job"
-		if args != `vertex:{type:"user" id:"42"}` || hasWriter != startsJob {
-			t.Errorf("%s sent request %s", c.line, request)
-		}
-	}
-	liana("vertex", "delete", "nobody", "--addr", addr).expect(t, exitUsage, "VERTEX")
-}
-
-func (f *fakeServer) ClearEdges(_ context.Context, r *lianav1.ClearEdgesRequest) (*lianav1.VertexJob, error) {
+func (f *FakeServer) ClearEdges(_ context.Context, r *lianav1.ClearEdgesRequest) (*lianav1.VertexJob, error) {
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_ACTIVE, Clearing: true}, nil
-}
-
-// A key that is restricted to edge types may poll only with a type.
-func TestClearWaitsForItsEdgeType(t *testing.T) {
-	f, addr := startFake(t)
-	mustRun(t, "edge", "clear", "user:42", "like", "--wait", "--addr", addr)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if req := f.last["vertex job"].(*lianav1.GetVertexJobRequest); req.GetType() != "like" {
-		t.Errorf("polled with %v, want the type like", req)
-	}
-}
-
-func TestUnhideOfDeletedVertexExplainsItself(t *testing.T) {
-	t.Parallel()
-	s := startNode(t, "")
-	s.run("edge add user:1 like note:7")
-	s.run("vertex hide note:7 --wait")
-	if r := liana("vertex", "unhide", "note:7", "--wait", "--addr", s.addr); r.code != 0 || r.stderr != "" {
-		t.Errorf("unhiding a hidden vertex: %+v", r)
-	}
-	s.run("vertex delete note:7 --wait")
-	liana("vertex", "unhide", "note:7", "--addr", s.addr).expect(t, 0, "nothing to unhide", "docs/backup.md")
 }

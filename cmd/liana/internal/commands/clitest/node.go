@@ -1,25 +1,30 @@
-package commands
+package clitest
 
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/lianadb/liana/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
-	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
-const clipSchema = `vertices:
+// ClipSchema has an edge type with two destination types, an inverse name and a derived metric.
+const ClipSchema = `vertices:
 - {name: user, metrics: [{name: total, derived: {sum: like, over: wrote}}]}
 - {name: note, metrics: [{name: views}, {name: shares}]}
 - {name: clip, ids: string}
@@ -28,34 +33,37 @@ edges:
 - {name: wrote, from: user, to: [note, clip]}
 `
 
-// An endpoint runs commands against a node.
-type endpoint struct {
-	t    testing.TB
-	addr string
+// An Endpoint runs commands against a node.
+type Endpoint struct {
+	T    testing.TB
+	Addr string
 }
 
-// schemaNode is an in-process node that has a cluster.
-type schemaNode struct {
+// Node is an in-process node that has a cluster.
+type Node struct {
 	*node.Node
-	endpoint
-	t   *testing.T
-	cfg node.Config
+	Endpoint
+	T      *testing.T
+	Config node.Config
 }
 
-func clipSchemaFile(t *testing.T, oldNew ...string) string {
+// ClipSchemaFile writes ClipSchema to a file and returns its path. oldNew holds pairs of a text and its replacement.
+func ClipSchemaFile(t *testing.T, oldNew ...string) string {
 	path := filepath.Join(t.TempDir(), "schema.yaml")
-	if err := os.WriteFile(path, []byte(strings.NewReplacer(oldNew...).Replace(clipSchema)), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(strings.NewReplacer(oldNew...).Replace(ClipSchema)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return path
 }
 
-func startSchemaNode(t *testing.T, configure func(*node.Config)) *schemaNode {
-	n, cfg := startInProcess(t, configure)
-	return &schemaNode{n, endpoint{t, n.Info().GRPCAddr}, t, cfg}
+// StartNodeWith is like StartInProcess, but returns a node that can run commands.
+func StartNodeWith(t *testing.T, configure func(*node.Config)) *Node {
+	n, cfg := StartInProcess(t, configure)
+	return &Node{n, Endpoint{t, n.Info().GRPCAddr}, t, cfg}
 }
 
-func inProcessConfig(t testing.TB, configure func(*node.Config)) node.Config {
+// InProcessConfig returns the settings of a node with two shards and free ports, as changed by configure.
+func InProcessConfig(t testing.TB, configure func(*node.Config)) node.Config {
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.LogLevel = t.TempDir(), "error"
@@ -67,8 +75,9 @@ func inProcessConfig(t testing.TB, configure func(*node.Config)) node.Config {
 	return cfg
 }
 
-func startInProcess(t testing.TB, configure func(*node.Config)) (*node.Node, node.Config) {
-	cfg := inProcessConfig(t, configure)
+// StartInProcess starts a node with InProcessConfig and waits until it is ready. The node stops when the test ends.
+func StartInProcess(t testing.TB, configure func(*node.Config)) (*node.Node, node.Config) {
+	cfg := InProcessConfig(t, configure)
 	n, err := node.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -80,11 +89,11 @@ func startInProcess(t testing.TB, configure func(*node.Config)) (*node.Node, nod
 	return n, cfg
 }
 
-// startEmptyNode starts an in-process node that waits for a cluster. A restore that fails leaves it usable.
-func startEmptyNode(t testing.TB, configure func(*node.Config)) endpoint {
+// StartEmptyNode starts an in-process node that waits for a cluster. A restore that fails leaves it usable.
+func StartEmptyNode(t testing.TB, configure func(*node.Config)) Endpoint {
 	t.Helper()
 	empty := make(chan node.Info, 1)
-	cfg := inProcessConfig(t, configure)
+	cfg := InProcessConfig(t, configure)
 	cfg.Cluster.AwaitInit = true
 	cfg.Host.OnEmpty = func(info node.Info) { empty <- info }
 
@@ -106,277 +115,113 @@ func startEmptyNode(t testing.TB, configure func(*node.Config)) endpoint {
 
 	select {
 	case info := <-empty:
-		return endpoint{t, info.GRPCAddr}
+		return Endpoint{t, info.GRPCAddr}
 	case <-started:
 		t.Fatal("the node did not wait for a cluster")
-		return endpoint{}
+		return Endpoint{}
 	}
 }
 
-// restoreNewNode runs "liana restore" with the given arguments against a new in-process node.
-func restoreNewNode(t testing.TB, args string) endpoint {
+// RestoreNewNode runs "liana restore" with the given arguments against a new in-process node.
+func RestoreNewNode(t testing.TB, args string) Endpoint {
 	t.Helper()
-	n := startEmptyNode(t, func(*node.Config) {})
-	n.restore(args)
+	n := StartEmptyNode(t, func(*node.Config) {})
+	n.Restore(args)
 	return n
 }
 
-// startNode starts an in-process node with four shards, so that edges cross shards. The schema is YAML text. If it is
+// StartNode starts an in-process node with four shards, so that edges cross shards. The schema is YAML text. If it is
 // empty, the node has the default schema.
-func startNode(t testing.TB, schema string) endpoint {
+func StartNode(t testing.TB, schema string) Endpoint {
 	t.Helper()
-	n, _ := startInProcess(t, func(cfg *node.Config) {
+	n, _ := StartInProcess(t, func(cfg *node.Config) {
 		cfg.Shards = 4
 		if schema != "" {
 			cfg.Schema = testenv.WriteFile(t, "schema.yaml", schema)
 		}
 	})
-	return endpoint{t, n.Info().GRPCAddr}
+	return Endpoint{t, n.Info().GRPCAddr}
 }
 
-// run runs a command line, which must succeed, and returns its output.
-func (n endpoint) run(line string) string {
-	n.t.Helper()
-	return mustRun(n.t, strings.Fields("--addr "+n.addr+" "+line)...)
+// Run runs a command line, which must succeed, and returns its output.
+func (n Endpoint) Run(line string) string {
+	n.T.Helper()
+	return MustRun(n.T, strings.Fields("--addr "+n.Addr+" "+line)...)
 }
 
-// restore runs "liana restore", which must succeed, and returns its output.
-func (n endpoint) restore(args string) string {
-	n.t.Helper()
-	return mustRun(n.t, strings.Fields("restore --addr "+n.addr+" "+args)...)
+// Restore runs "liana restore", which must succeed, and returns its output.
+func (n Endpoint) Restore(args string) string {
+	n.T.Helper()
+	return MustRun(n.T, strings.Fields("restore --addr "+n.Addr+" "+args)...)
 }
 
-// createForRestore leaves an empty node as a restore does that fails before its upload.
-func (n endpoint) createForRestore() {
-	n.t.Helper()
-	cluster := lianav1.NewClusterClient(dialNode(n.t, n.addr))
-	if _, err := cluster.InitCluster(n.t.Context(), &lianav1.InitClusterRequest{ForRestore: true}); err != nil {
-		n.t.Fatal(err)
+// CreateForRestore leaves an empty node as a restore does that fails before its upload.
+func (n Endpoint) CreateForRestore() {
+	n.T.Helper()
+	cluster := lianav1.NewClusterClient(DialNode(n.T, n.Addr))
+	if _, err := cluster.InitCluster(n.T.Context(), &lianav1.InitClusterRequest{ForRestore: true}); err != nil {
+		n.T.Fatal(err)
 	}
 }
 
-func (n endpoint) try(command, pattern string) (string, bool) {
-	r := liana(append([]string{"--addr", n.addr}, strings.Fields(command)...)...)
-	if r.code != 0 {
-		return r.stdout + r.stderr, strings.HasPrefix(pattern, "error:") &&
-			regexp.MustCompile(pattern).MatchString("error: "+r.stderr)
+// Try runs a command, and returns its output and whether that matches the pattern. See Want for patterns.
+func (n Endpoint) Try(command, pattern string) (string, bool) {
+	r := Run(append([]string{"--addr", n.Addr}, strings.Fields(command)...)...)
+	if r.Code != 0 {
+		return r.Stdout + r.Stderr, strings.HasPrefix(pattern, "error:") &&
+			regexp.MustCompile(pattern).MatchString("error: "+r.Stderr)
 	}
-	return r.stdout, regexp.MustCompile(pattern).MatchString(r.stdout)
+	return r.Stdout, regexp.MustCompile(pattern).MatchString(r.Stdout)
 }
 
-// want checks the output of a command. A pattern that starts with "error:" expects a failure.
-func (n endpoint) want(command, pattern string) string {
-	n.t.Helper()
-	out, ok := n.try(command, pattern)
+// Want checks the output of a command. A pattern that starts with "error:" expects a failure.
+func (n Endpoint) Want(command, pattern string) string {
+	n.T.Helper()
+	out, ok := n.Try(command, pattern)
 	if !ok {
-		n.t.Errorf("liana %s: got %q, want %q", command, out, pattern)
+		n.T.Errorf("liana %s: got %q, want %q", command, out, pattern)
 	}
 	return out
 }
 
-func (n endpoint) await(command, pattern string) {
-	n.t.Helper()
+// Await repeats a command until its output matches the pattern. It ends the test after a minute.
+func (n Endpoint) Await(command, pattern string) {
+	n.T.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if _, ok := n.try(command, pattern); ok {
+		if _, ok := n.Try(command, pattern); ok {
 			return
 		}
 	}
-	n.want(command, pattern)
-	n.t.FailNow()
+	n.Want(command, pattern)
+	n.T.FailNow()
 }
 
-func (n *schemaNode) addClipData() {
+// AddClipData writes a few edges and a counter of ClipSchema, and waits for the derived metric.
+func (n *Node) AddClipData() {
 	for _, edge := range []string{
 		"user:9 wrote note:1", "user:9 wrote clip:5", "user:1 like clip:5", "user:2 like clip:5", "user:1 like note:1",
 	} {
-		n.want("edge add "+edge, "")
+		n.Want("edge add "+edge, "")
 	}
-	n.want("counter incr note:1 views", "1")
-	n.await("counter get user:9 total", `\b3\b`)
+	n.Want("counter incr note:1 views", "1")
+	n.Await("counter get user:9 total", `\b3\b`)
 }
 
-// firstEdgeChange returns the oldest retained change of an edge type.
-func (n *schemaNode) firstEdgeChange(edgeType string) *lianav1.Edge {
+// StartWatch returns a function that waits for the watch to fail.
+func (n *Node) StartWatch(req *lianav1.WatchRequest) func() *client.Error {
 	conn, err := client.Dial(client.Config{Addrs: []string{n.Info().GRPCAddr}})
 	if err != nil {
-		n.t.Fatal(err)
+		n.T.Fatal(err)
 	}
-	defer conn.Close()
-	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
-	defer cancel()
-	stream, err := lianav1.NewChangesClient(conn).Watch(ctx,
-		&lianav1.WatchRequest{Start: lianav1.WatchStart_WATCH_START_OLDEST, EdgeTypes: []string{edgeType}})
-	for err == nil {
-		var resp *lianav1.WatchResponse
-		if resp, err = stream.Recv(); len(resp.GetChanges()) > 0 {
-			return resp.GetChanges()[0].GetEdge()
-		}
-	}
-	n.t.Fatal(err)
-	return nil
-}
-
-func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
-	t.Parallel()
-	storage := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
-	n := startSchemaNode(t, func(c *node.Config) {
-		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, storage.Info().PeerAddr, node.RoleGateway
-	})
-	n.addClipData()
-	backup, edges := t.TempDir(), n.want("export edges", "clip:5")
-	// Any node can serve any call of a backup or restore, so the calls may be spread over both.
-	both := " --addr " + n.Info().GRPCAddr + "," + storage.Info().GRPCAddr
-	n.want("backup create "+backup+both, "")
-
-	n.want("schema put "+clipSchemaFile(t, "{name: views}, ", ""), "error:.*note.views.*--yes")
-	n.want("schema put "+clipSchemaFile(t, ", {name: shares}", ""), "- drop metric note.shares\nschema version 2")
-	drop := "schema put " + clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "",
-		"{name: views}, ", "")
-	n.want(drop+" --dry-run", "(?s)- drop vertex type clip.*needs --yes.*still version 2")
-	n.want(drop, "error:.*--yes")
-	n.want(drop+" --yes --if-version 1", "error:.*if_version")
-	n.want(drop+" --yes", "version 3")
-	n.want("export edges --edge-type liked_by", `^src.*\nuser:1,like,note:1.*\n$`)
-	n.await("counter get user:9 total", `\b1\b`)
-	n.await("jobs", `^.*\n$`)
-	if e := n.firstEdgeChange("liked_by"); e.GetDst().GetType() != "note" {
-		t.Errorf("Watch returned %v, want the like of the note", e)
-	}
-
-	// Types with the old names start empty, and the derived counter covers an appended destination type.
-	n.want("schema put "+clipSchemaFile(t, "[note, clip]}", "note}"), "version 4")
-	n.await("edge count user:1 like", `^1\n`)
-	n.await("counter get note:1 views", `\b0\b`)
-	n.await("edge add user:3 like clip:5", "")
-	n.want("schema put "+clipSchemaFile(t), "version 5")
-	n.await("edge add user:9 wrote clip:5", "")
-	n.await("counter get user:9 total", `\b2\b`)
-	n.want("check --cluster", "clean")
-
-	peer := freeport.Addr()
-	empty := startEmptyNode(t, func(c *node.Config) { c.PeerAddr = peer })
-	restored := startEmptyNode(t, func(c *node.Config) {
-		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, peer, node.RoleGateway
-	})
-	empty.createForRestore()
-	restored.await("key list", "error:.*serves nothing until") // The gateway has joined.
-
-	restored.restore(backup + " --addr " + restored.addr + "," + empty.addr)
-	restored.await("schema get", `version: 2\n`)
-	restored.want("export edges", "^"+regexp.QuoteMeta(edges)+"$")
-	restored.await("counter get user:9 total", `\b3\b`)
-	restored.want("schema put "+clipSchemaFile(t), "unchanged")
-	restored.want("check --cluster", "clean")
-}
-
-func TestBackupDuringDropRestoresIntoOtherSchema(t *testing.T) {
-	t.Parallel()
-	n := startSchemaNode(t, func(c *node.Config) { c.Schema, c.Storage.JobEdgesPerSecond = clipSchemaFile(t), 1 })
-	n.addClipData()
-	for i := range 60 { // The rate limit makes the drop take a minute.
-		n.want("edge add user:1 like clip:c"+strconv.Itoa(i), "")
-	}
-	n.want("schema put --yes "+clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "",
-		"{name: total, derived: {sum: like, over: wrote}}", ""), "")
-	n.await("jobs", `vertex type clip +dropping +[1-9]`)
-	n.want("check --cluster", "clean")
-	backup := t.TempDir()
-	n.want("backup create "+backup, "")
-
-	other := restoreNewNode(t, backup)
-	other.want("export edges", `^src.*\n(.*note:1.*\n){2}$`)
-	other.await("jobs", `^.*\n$`)
-	other.want("check --cluster", "clean")
-}
-
-func TestInverseNamesAndRenames(t *testing.T) {
-	t.Parallel()
-	n := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
-	n.addClipData()
-	n.want("edge count clip:5 liked_by", `^2\n`)
-	n.want("edge count user:2 liked_by --in", `^1\n`)
-	n.want("edge count note:1 liked_by --in", "error:.*opposite direction")
-	n.want("vertex get note:1 --count liked_by:in", "error:.*opposite direction")
-	n.want("edge list note:1 liked_by", `user:1 +like +note:1`)
-	n.want("edge get clip:5 liked_by user:2", `user:2 +like +clip:5`)
-	n.want("edge has clip:5 liked_by user:2", "yes")
-	n.want("edge has clip:5 liked_by user:3 user:2", "(?s)no.*yes")
-	n.want("query intersect clip:5 liked_by note:1 liked_by", `^.*\nuser:1 .*\n$`)
-	n.want("query difference clip:5 liked_by note:1 like:in", `^.*\nuser:2 .*\n$`)
-	n.want("query union user:2 liked_by:in user:3 like", `^.*\nclip:5 .*\n$`)
-	n.want("query intersect note:1 liked_by clip:5 clip:6 liked_by", `clip:5 .*user:1`)
-	n.want("query traverse user:9 wrote liked_by", `user:2 .*clip:5`)
-	n.want("export edges --edge-type liked_by --file-format jsonl", `"type": ?"clip", ?"id": ?"5"`)
-	n.want("edge add note:1 liked_by user:3", `error:.*inverse name.*use "like"`)
-
-	resp, err := http.Post("http://"+n.Info().HTTPAddr+"/v1/schema", "application/json",
-		strings.NewReader(`{"dry_run": true, "yaml": `+strconv.Quote(clipSchema)+`}`))
-	if err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
-		t.Errorf("POST /v1/schema: got %v, %v", resp, err)
-	}
-
-	keyFlag := func(args string) string {
-		path := filepath.Join(t.TempDir(), "key")
-		secret := regexp.MustCompile(`liana_\w+`).FindString(n.want("key create "+args, "liana_"))
-		if err := os.WriteFile(path, []byte(secret), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return " --key-file " + path
-	}
-	admin := keyFlag("ops --role admin")
-	app := keyFlag("app --role read --edge-type like" + admin)
-	rename := []string{"name: like", "name: love, renamed_from: like", "sum: like", "sum: love"}
-	n.want("schema put "+clipSchemaFile(t, rename...)+admin, "~ rename edge type like")
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	n = startSchemaNode(t, func(c *node.Config) { *c = n.cfg }) // Its schema file has the old name.
-	n.want("schema put "+clipSchemaFile(t, append(rename, "edges:", "edges:\n- {name: like, from: user, to: note}")...)+
-		admin, "version 3")
-	n.want("edge count user:1 love"+app, `^2\n`)
-	n.want("edge count note:1 liked_by"+app, `^1\n`)
-	n.want("edge count user:1 like"+app, "error:.*limited to the edge types love")
-}
-
-func TestSwitchDefaultSchemaToStringIDs(t *testing.T) {
-	t.Parallel()
-	n := startSchemaNode(t, func(*node.Config) {})
-	putStringIDs := func(name string) string {
-		declaration := regexp.MustCompile(`(?m)^( *)- name: ` + name + `\n`)
-		shown := n.want("schema get", "")
-		return "schema put " + writeTempFile(t, declaration.ReplaceAllString(shown, "${0}${1}  ids: string\n"))
-	}
-	n.want("edge add user:1 like comment:1", "yes")
-	n.want("edge add user:1 like note:abc", "error:.*ids: string.*schema put")
-	put := putStringIDs("note")
-	n.want(put, "(?s)add vertex type note: ids string.*drop vertex type note")
-	n.want(put, "unchanged")
-	n.await("edge add user:1 like note:abc", "yes")
-	n.want("edge add user:9 published note:abc", "yes")
-	n.await("edge count user:1 like", `^2\n`)
-	n.await("counter get user:9 likes_received", `\b1\b`)
-	n.want(putStringIDs("user"), "error:.*--yes")
-	n.want(putStringIDs("user")+" --yes", "version 3")
-	n.await("edge add user:ann like note:abc", "yes")
-	n.want("export edges", `^src.*\nuser:ann,like,note:abc.*\n$`)
-	n.want("check --cluster", "clean")
-}
-
-// startWatch returns a function that waits for the watch to fail.
-func (n *schemaNode) startWatch(req *lianav1.WatchRequest) func() *client.Error {
-	conn, err := client.Dial(client.Config{Addrs: []string{n.Info().GRPCAddr}})
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
-	n.t.Cleanup(func() { cancel(); _ = conn.Close() })
+	ctx, cancel := context.WithTimeout(n.T.Context(), time.Minute)
+	n.T.Cleanup(func() { cancel(); _ = conn.Close() })
 	req.HeartbeatMs = 100
 	stream, err := lianav1.NewChangesClient(conn).Watch(ctx, req)
 	if err == nil {
 		_, err = stream.Recv()
 	}
 	if err != nil {
-		n.t.Fatal(err)
+		n.T.Fatal(err)
 	}
 	return func() *client.Error {
 		for err == nil {
@@ -387,32 +232,82 @@ func (n *schemaNode) startWatch(req *lianav1.WatchRequest) func() *client.Error 
 	}
 }
 
-func TestWatchEndsAfterRenameOrDrop(t *testing.T) {
-	t.Parallel()
-	n := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
-	unaffected := n.startWatch(&lianav1.WatchRequest{EdgeTypes: []string{"liked_by"}, VertexTypes: []string{"user"}})
-	watches := map[string]func() *client.Error{
-		"edge_types[1]":   n.startWatch(&lianav1.WatchRequest{EdgeTypes: []string{"wrote", "like"}}),
-		"vertex_types[0]": n.startWatch(&lianav1.WatchRequest{VertexTypes: []string{"note"}}),
-		"vertex.type":     n.startWatch(&lianav1.WatchRequest{Vertex: &lianav1.Vertex{Type: "note", Id: "1"}}),
-	}
-	n.want("schema put "+clipSchemaFile(t, "name: like", "name: love, renamed_from: like", "sum: like", "sum: love",
-		"name: note", "name: note, ids: string"), "version 2")
-	n.await("edge add user:1 love note:a", "yes")
-	for field, wait := range watches {
-		err := wait()
-		if err.Metadata["field"] != field || !strings.Contains(err.Message, "renamed or dropped") {
-			t.Fatalf("got %v, want an error for %s", err, field)
-		}
-		if field == "edge_types[1]" {
-			n.await("watch --until-caught-up --edge-type love --resume-token "+err.Metadata["resume_token"],
-				"user:1 love note:a")
-		}
-	}
+// LastBackupMetric returns the value of the metric for the time of the last backup.
+func (n *Node) LastBackupMetric() string {
+	n.T.Helper()
+	return n.Metric("liana_backup_last_success_timestamp_seconds")
+}
 
-	n.want("schema put "+clipSchemaFile(t, "name: like", "name: love", "sum: like", "sum: love",
-		"name: note", "name: note, ids: string", "liked_by", "loved_by")+" --yes", "version 3")
-	if err := unaffected(); err.Metadata["field"] != "edge_types[0]" || !strings.Contains(err.Message, "liked_by") {
-		t.Errorf("got %v, want an error for liked_by, which only the last change renames", err)
+// Metric returns the value of a metric that has no labels.
+func (n *Node) Metric(name string) string {
+	n.T.Helper()
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	resp, err := client.Get("http://" + n.Info().HTTPAddr + "/metrics")
+	if err != nil {
+		n.T.Fatal(err)
 	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	match := regexp.MustCompile(`(?m)^` + name + ` (.+)$`).FindSubmatch(text)
+	if err != nil || match == nil {
+		n.T.Fatalf("the metric %s is missing: %v", name, err)
+	}
+	return string(match[1])
+}
+
+// Dial returns a connection to the node, which is closed when the test ends.
+func (n Endpoint) Dial() *grpc.ClientConn {
+	n.T.Helper()
+	return DialNode(n.T, n.Addr)
+}
+
+// DialNode returns a connection to addr, which is closed when the test ends.
+func DialNode(t testing.TB, addr string) *grpc.ClientConn {
+	t.Helper()
+	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// Retry is like Run, but retries an idempotent command that may fail while leaders change.
+func (n Endpoint) Retry(line string) string {
+	n.T.Helper()
+	var r Result
+	err := SlowPoll.Retry(func() error {
+		if r = Run(strings.Fields("--addr " + n.Addr + " " + line)...); r.Code != 0 {
+			return fmt.Errorf("liana %s: exit code %d: %s%s", line, r.Code, r.Stdout, r.Stderr)
+		}
+		return nil
+	})
+	if err != nil {
+		n.T.Fatal(err)
+	}
+	return r.Stdout
+}
+
+// StartWithSchema starts a node in this process and returns its address.
+func StartWithSchema(t testing.TB, schema string) string {
+	n, _ := StartInProcess(t, func(c *node.Config) { c.Schema = WriteTempFile(t, schema) })
+	return n.Info().GRPCAddr
+}
+
+// RunOn runs a command that reads edges from user to note.
+func (n *Node) RunOn(edgeType, command string) Result {
+	command += " --from user --to note --edge-type " + edgeType
+	return Run(append(strings.Fields(command), "--addr", n.Info().GRPCAddr)...)
+}
+
+// CreateKey runs "liana key create". It returns the new key, and the flag that makes a command use it.
+func (n *Node) CreateKey(args string) (secret, flag string) {
+	secret = strings.TrimSpace(n.Want("key create "+args, "."))
+	return secret, " --key-file " + WriteTempFile(n.T, secret)
+}
+
+// SortedEdges returns the exported edges in an order that does not depend on the shards.
+func (n Endpoint) SortedEdges() string {
+	n.T.Helper()
+	return strings.Join(slices.Sorted(strings.Lines(n.Run("export edges"))), "")
 }

@@ -1,8 +1,9 @@
-package commands
+package clitest
 
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"os"
 	"os/signal"
 	"regexp"
@@ -11,102 +12,138 @@ import (
 	"syscall"
 	"testing"
 
-	"go.uber.org/goleak"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
 )
 
 // The tests repeat the documented exit codes, because scripts depend on their values.
 const (
-	exitFailed  = 1
-	exitUsage   = 2
-	exitPartial = 3
+	ExitFailed  = 1
+	ExitUsage   = 2
+	ExitPartial = 3
 
-	exitFaults     = 1 // check and verify
-	exitNotChecked = 2 // check and verify
-	exitDegraded   = 3 // status
+	ExitFaults     = 1 // check and verify
+	ExitNotChecked = 2 // check and verify
+	ExitDegraded   = 3 // status
 )
 
-// runAsCommandEnv makes the test binary act as the liana command, so that tests can kill it.
-const runAsCommandEnv = "LIANA_TEST_AS_COMMAND"
+// RunAsCommandEnv makes the test binary act as the liana command, so that tests can kill it.
+const RunAsCommandEnv = "LIANA_TEST_AS_COMMAND"
 
-func TestMain(m *testing.M) {
-	if os.Getenv(runAsCommandEnv) != "" {
-		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-		code := Run(ctx, os.Args[1:], Config{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr})
-		stop()
-		os.Exit(code)
+// RunIfChild acts as the liana command and exits, if a test has started this binary with RunAsCommandEnv. Each TestMain
+// must call it first.
+func RunIfChild() {
+	if os.Getenv(RunAsCommandEnv) == "" {
+		return
 	}
-	// Set the password here, because parallel tests cannot call t.Setenv.
-	if err := os.Setenv(datasource.PasswordEnv, sourcePassword); err != nil {
-		panic(err)
-	}
-	goleak.VerifyTestMain(m)
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	code := commands.Run(ctx, os.Args[1:], commands.Config{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr})
+	stop()
+	os.Exit(code)
 }
 
-// result is the outcome of a command.
-type result struct {
-	code           int
-	stdout, stderr string
+// Result is the outcome of a command.
+type Result struct {
+	Code           int
+	Stdout, Stderr string
 }
 
-func liana(args ...string) result {
-	return lianaWith(Config{Version: "test"}, args...)
+// Run runs a command line in this process. See RunWith for repeated flags.
+func Run(args ...string) Result {
+	return RunWith(commands.Config{Version: "test"}, args...)
 }
 
-// lianaWith runs a command line in which a flag replaces an earlier one of the same name, so that a test
+// RunWith runs a command line in which a flag replaces an earlier one of the same name, so that a test
 // can vary a shared command line.
-func lianaWith(s Config, args ...string) result {
-	cmd, _, _ := newRootCommand(new(cli.Env), s, nil).Find(args)
+func RunWith(cfg commands.Config, args ...string) Result {
+	cmd, _, _ := commands.NewRootCommand(new(cli.Env), cfg, nil).Find(args)
 	var groups [][]string // A flag and its value form one group.
 	for len(args) > 0 {
+		name, _, hasValue := strings.Cut(args[0], "=")
+		f := cmd.Flag(strings.TrimPrefix(name, "--"))
 		n := 1
-		if wantsValue(cmd, args[0]) && len(args) > 1 {
+		if f != nil && name != f.Name && !hasValue && f.NoOptDefVal == "" && len(args) > 1 {
 			n = 2
 		}
-		name, _, _ := strings.Cut(args[0], "=")
-		f := cmd.Flag(strings.TrimPrefix(name, "--"))
 		if f != nil && name != f.Name && scalarFlagType.MatchString(f.Value.Type()) {
 			groups = slices.DeleteFunc(groups,
 				func(g []string) bool { return g[0] == name || strings.HasPrefix(g[0], name+"=") })
 		}
 		groups, args = append(groups, args[:n]), args[n:]
 	}
-	return lianaVerbatim(s, slices.Concat(groups...)...)
+	return RunVerbatim(cfg, slices.Concat(groups...)...)
 }
 
 var scalarFlagType = regexp.MustCompile(`^(string|bool|duration|(u?int|float)\d*)$`)
 
-func lianaVerbatim(s Config, args ...string) result {
+// RunVerbatim runs a command line as it is. It replaces the outputs in cfg, and its default input is empty.
+func RunVerbatim(cfg commands.Config, args ...string) Result {
 	var stdout, stderr bytes.Buffer
-	if s.Stdin == nil {
-		s.Stdin = strings.NewReader("")
+	if cfg.Stdin == nil {
+		cfg.Stdin = strings.NewReader("")
 	}
-	s.Stdout, s.Stderr = &stdout, &stderr
-	code := Run(context.Background(), args, s)
-	return result{code, stdout.String(), stderr.String()}
+	cfg.Stdout, cfg.Stderr = &stdout, &stderr
+	code := commands.Run(context.Background(), args, cfg)
+	return Result{code, stdout.String(), stderr.String()}
 }
 
-// mustRun runs a command line that has to succeed and returns its stdout.
-func mustRun(t testing.TB, args ...string) string {
+// MustRun runs a command line that has to succeed and returns its stdout.
+func MustRun(t testing.TB, args ...string) string {
 	t.Helper()
-	r := liana(args...)
-	if r.code != 0 {
-		t.Fatalf("liana %s: exit code %d\n%s", strings.Join(args, " "), r.code, r.stderr)
+	r := Run(args...)
+	if r.Code != 0 {
+		t.Fatalf("liana %s: exit code %d\n%s", strings.Join(args, " "), r.Code, r.Stderr)
 	}
-	return r.stdout
+	return r.Stdout
 }
 
-// expect checks the exit code and that stderr holds each of the texts.
-func (r result) expect(t *testing.T, code int, stderr ...string) {
+// Expect checks the exit code and that stderr holds each of the texts.
+func (r Result) Expect(t *testing.T, code int, stderr ...string) {
 	t.Helper()
-	if r.code != code {
-		t.Errorf("exit code %d, want %d\nstdout: %s\nstderr: %s", r.code, code, r.stdout, r.stderr)
+	if r.Code != code {
+		t.Errorf("exit code %d, want %d\nstdout: %s\nstderr: %s", r.Code, code, r.Stdout, r.Stderr)
 	}
 	for _, text := range stderr {
-		if !strings.Contains(r.stderr, text) {
-			t.Errorf("stderr lacks %q:\n%s", text, r.stderr)
+		if !strings.Contains(r.Stderr, text) {
+			t.Errorf("stderr lacks %q:\n%s", text, r.Stderr)
+		}
+	}
+}
+
+// RunJSON runs a command with -o json and decodes the output into m. The output must be a single
+// document that contains every field of the message.
+func RunJSON[M proto.Message](t *testing.T, m M, args ...string) M {
+	t.Helper()
+	out := MustRun(t, append([]string{"-o", "json"}, args...)...)
+	var document map[string]any
+	if err := json.Unmarshal([]byte(out), &document); err != nil {
+		t.Fatalf("%v: %v\n%s", args, err, out)
+	}
+	if err := protojson.Unmarshal([]byte(out), m); err != nil {
+		t.Fatalf("%v: %v\n%s", args, err, out)
+	}
+	fields := m.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if field := fields.Get(i); field.ContainingOneof() == nil {
+			if _, exists := document[string(field.Name())]; !exists {
+				t.Errorf("%v: the document lacks %s:\n%s", args, field.Name(), out)
+			}
+		}
+	}
+	return m
+}
+
+// Prints checks the exit code and that stdout holds each of the texts.
+func (r Result) Prints(t *testing.T, code int, texts ...string) {
+	t.Helper()
+	r.Expect(t, code)
+	for _, text := range texts {
+		if !strings.Contains(r.Stdout, text) {
+			t.Errorf("stdout lacks %q:\n%s%s", text, r.Stdout, r.Stderr)
 		}
 	}
 }

@@ -1,20 +1,21 @@
-package commands
+package data_test
 
 import (
 	"encoding/json"
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
 func TestCounterCommands(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	incr := func(line string) *lianav1.IncrByResponse {
 		t.Helper()
-		return runJSON(t, new(lianav1.IncrByResponse), strings.Fields("--addr "+addr+" counter incr "+line)...)
+		return clitest.RunJSON(t, new(lianav1.IncrByResponse), strings.Fields("--addr "+addr+" counter incr "+line)...)
 	}
 	for _, step := range []struct {
 		line    string
@@ -38,31 +39,32 @@ func TestCounterCommands(t *testing.T) {
 		}
 	}
 	incr("note:8 views --expire-at 2030-01-01 --request-id r1")
-	r := f.last["incr"].(*lianav1.IncrByRequest)
+	r := f.Last["incr"].(*lianav1.IncrByRequest)
 	if r.RequestId != "r1" || r.Increment.ExpireAt != 1893456000e6 || r.Increment.Min != nil || r.Increment.Max != nil {
 		t.Errorf("got %v", r)
 	}
-	liana("counter", "incr", "--key", "daily", "9", "--addr", addr).expect(t, exitFailed, "overflow")
+	clitest.Run("counter", "incr", "--key", "daily", "9", "--addr", addr).Expect(t, clitest.ExitFailed, "overflow")
 
-	one := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "views", "shares", "--addr", addr)
+	one := clitest.RunJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "views", "shares",
+		"--addr", addr)
 	if len(one.Counters) != 2 || one.Counters[0].Value != -5 || one.Counters[1].Exists {
 		t.Errorf("got %v", one)
 	}
-	all := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "--addr", addr)
+	all := clitest.RunJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "--addr", addr)
 	if len(all.Counters) != 3 {
 		t.Errorf("got %v", all)
 	}
-	runJSON(t, new(lianav1.SetCounterResponse), "counter", "set", "--key", "daily", "-25", "--expire-at",
+	clitest.RunJSON(t, new(lianav1.SetCounterResponse), "counter", "set", "--key", "daily", "-25", "--expire-at",
 		"2030-01-01", "--addr", addr)
 	want := "COUNTER  VALUE  EXISTS  EXPIRES\ndaily    -25    yes     2030-01-01T00:00:00Z\n"
-	if got := mustRun(t, "counter", "get", "--key", "daily", "--addr", addr); got != want {
+	if got := clitest.MustRun(t, "counter", "get", "--key", "daily", "--addr", addr); got != want {
 		t.Errorf("got\n%s", got)
 	}
-	d := runJSON(t, new(lianav1.DeleteCounterResponse), "counter", "delete", "--key", "daily", "--addr", addr)
+	d := clitest.RunJSON(t, new(lianav1.DeleteCounterResponse), "counter", "delete", "--key", "daily", "--addr", addr)
 	if !d.Changed {
 		t.Errorf("got %v", d)
 	}
-	got := mustRun(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr)
+	got := clitest.MustRun(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr)
 	if !strings.Contains(got, "limit reached") {
 		t.Errorf("got %q", got)
 	}
@@ -73,7 +75,7 @@ func TestWritesAccumulateTokens(t *testing.T) {
 	for i, line := range []string{
 		"edge add user:0 like note:0", "counter incr --key a", "counter set --key b 1", "counter delete --key a",
 	} {
-		output := mustRun(t, append(strings.Fields(line), "--addr", addr, "--token="+token, "-o", "json")...)
+		output := clitest.MustRun(t, append(strings.Fields(line), "--addr", addr, "--token="+token, "-o", "json")...)
 		var result struct{ Token string }
 		if err := json.Unmarshal([]byte(output), &result); err != nil {
 			t.Fatal(err)

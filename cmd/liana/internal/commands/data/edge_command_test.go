@@ -1,84 +1,59 @@
-package commands
+package data_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// runJSON runs a command with -o json and decodes the output into m. The output must be a single
-// document that contains every field of the message.
-func runJSON[M proto.Message](t *testing.T, m M, args ...string) M {
-	t.Helper()
-	out := mustRun(t, append([]string{"-o", "json"}, args...)...)
-	var document map[string]any
-	if err := json.Unmarshal([]byte(out), &document); err != nil {
-		t.Fatalf("%v: %v\n%s", args, err, out)
-	}
-	if err := protojson.Unmarshal([]byte(out), m); err != nil {
-		t.Fatalf("%v: %v\n%s", args, err, out)
-	}
-	fields := m.ProtoReflect().Descriptor().Fields()
-	for i := range fields.Len() {
-		if field := fields.Get(i); field.ContainingOneof() == nil {
-			if _, exists := document[string(field.Name())]; !exists {
-				t.Errorf("%v: the document lacks %s:\n%s", args, field.Name(), out)
-			}
-		}
-	}
-	return m
-}
-
 func TestEdgeCommands(t *testing.T) {
-	_, addr := startFake(t)
+	_, addr := clitest.StartFake(t)
 	at := []string{"--addr", addr}
 	do := func(line string) []string { return append(strings.Fields(line), at...) }
 
-	added := runJSON(t, new(lianav1.AddEdgeResponse),
+	added := clitest.RunJSON(t, new(lianav1.AddEdgeResponse),
 		do("edge add user:42 like note:7 --time 1365029107s --prop device=phone")...)
 	if !added.Changed || added.Token == "" {
 		t.Errorf("add: %v", added)
 	}
-	if again := runJSON(t, new(lianav1.AddEdgeResponse), do("edge add user:42 like note:7")...); again.Changed {
+	if again := clitest.RunJSON(t, new(lianav1.AddEdgeResponse), do("edge add user:42 like note:7")...); again.Changed {
 		t.Errorf("add again: %v", again)
 	}
-	if got := runJSON(t, new(lianav1.HasEdgeResponse), do("edge has user:42 like note:7")...); !got.Exists {
+	if got := clitest.RunJSON(t, new(lianav1.HasEdgeResponse), do("edge has user:42 like note:7")...); !got.Exists {
 		t.Errorf("has: %v", got)
 	}
-	many := runJSON(t, new(lianav1.HasEdgesResponse), do("edge has user:42 like note:6 note:7 note:8")...)
+	many := clitest.RunJSON(t, new(lianav1.HasEdgesResponse), do("edge has user:42 like note:6 note:7 note:8")...)
 	if fmt.Sprint(many.Exists) != "[false true false]" {
 		t.Errorf("has many: %v", many)
 	}
-	got := runJSON(t, new(lianav1.GetEdgeResponse), do("edge get user:42 like note:7")...)
+	got := clitest.RunJSON(t, new(lianav1.GetEdgeResponse), do("edge get user:42 like note:7")...)
 	if got.Edge.Time != 1365029107e6 || got.Edge.Properties["device"] != "phone" || got.Edge.Src.Id != "42" {
 		t.Errorf("get: %v", got)
 	}
-	if c := runJSON(t, new(lianav1.CountEdgesResponse), do("edge count note:7 like --in")...); c.Count != 1 {
+	if c := clitest.RunJSON(t, new(lianav1.CountEdgesResponse), do("edge count note:7 like --in")...); c.Count != 1 {
 		t.Errorf("count: %v", c)
 	}
-	u := runJSON(t, new(lianav1.UpdateEdgeResponse), do("edge update user:42 like note:7 --time 2013-09-01")...)
+	u := clitest.RunJSON(t, new(lianav1.UpdateEdgeResponse), do("edge update user:42 like note:7 --time 2013-09-01")...)
 	if !u.Changed {
 		t.Errorf("update: %v", u)
 	}
-	if d := runJSON(t, new(lianav1.DeleteEdgeResponse), do("edge delete user:42 like note:7")...); !d.Changed {
+	if d := clitest.RunJSON(t, new(lianav1.DeleteEdgeResponse), do("edge delete user:42 like note:7")...); !d.Changed {
 		t.Errorf("delete: %v", d)
 	}
-	if out := mustRun(t, do("edge has user:42 like note:7")...); out != "no\n" {
+	if out := clitest.MustRun(t, do("edge has user:42 like note:7")...); out != "no\n" {
 		t.Errorf("has after delete: %q", out)
 	}
-	liana(do("edge has note:1 like user:2 user:3")...).expect(t, exitFailed, "like goes from user to note")
+	clitest.Run(do("edge has note:1 like user:2 user:3")...).
+		Expect(t, clitest.ExitFailed, "like goes from user to note")
 }
 
 func TestEdgeTables(t *testing.T) {
-	_, addr := startFake(t)
-	do := func(line string) string { return mustRun(t, append(strings.Fields(line), "--addr", addr)...) }
+	_, addr := clitest.StartFake(t)
+	do := func(line string) string { return clitest.MustRun(t, append(strings.Fields(line), "--addr", addr)...) }
 	if got := do(
 		"edge add user:42 like note:7 --time 1365029107s --prop device=phone"); got != "CHANGED\nyes\n" {
 		t.Errorf("add:\n%s", got)
@@ -101,15 +76,6 @@ func TestEdgeTables(t *testing.T) {
 	}
 }
 
-// addLikes adds likes from user 1 to notes 1 through n. The like of note i has the Unix time i seconds.
-func addLikes(f *fakeServer, n int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for i := 1; i <= n; i++ {
-		f.put("like", 1, uint64(i), int64(i)*1e6, nil)
-	}
-}
-
 // dstIDs returns the destination IDs of edges, separated by spaces.
 func dstIDs(edges []*lianav1.Edge) string {
 	var ids []string
@@ -120,9 +86,9 @@ func dstIDs(edges []*lianav1.Edge) string {
 }
 
 func TestEdgeListOrdersWindowsAndPages(t *testing.T) {
-	f, addr := startFake(t)
-	addLikes(f, 10)
-	f.pageCap = 3 // The server returns short pages.
+	f, addr := clitest.StartFake(t)
+	clitest.AddLikes(f, 10)
+	f.PageCap = 3 // The server returns short pages.
 	for flags, want := range map[string]string{
 		"":                                   "10 9 8 7 6 5 4 3 2 1",
 		"--limit 4":                          "10 9 8 7",
@@ -139,41 +105,43 @@ func TestEdgeListOrdersWindowsAndPages(t *testing.T) {
 		"--limit 9223372036854775807 --oldest":      "1 2 3 4 5 6 7 8 9 10",
 	} {
 		args := append(strings.Fields("edge list user:1 like "+flags), "--addr", addr)
-		if got := dstIDs(runJSON(t, new(lianav1.ListEdgesResponse), args...).Edges); got != want {
+		if got := dstIDs(clitest.RunJSON(t, new(lianav1.ListEdgesResponse), args...).Edges); got != want {
 			t.Errorf("%s: got %s, want %s", flags, got, want)
 		}
 	}
-	page := runJSON(t, new(lianav1.ListEdgesResponse), "edge", "list", "user:1", "like", "--limit", "4", "--addr", addr)
+	page := clitest.RunJSON(t, new(lianav1.ListEdgesResponse), "edge", "list", "user:1", "like", "--limit", "4",
+		"--addr", addr)
 	if page.NextPageToken != "4" || page.Token == "" {
 		t.Errorf("got %q, %q", page.NextPageToken, page.Token)
 	}
-	all := runJSON(t, new(lianav1.ListEdgesResponse), "edge", "list", "user:1", "like", "--all", "--addr", addr)
+	all := clitest.RunJSON(t, new(lianav1.ListEdgesResponse), "edge", "list", "user:1", "like", "--all", "--addr", addr)
 	if all.NextPageToken != "" || all.Token == "" {
 		t.Errorf("all: got %q, %q", all.NextPageToken, all.Token)
 	}
-	r := liana("edge", "list", "user:1", "like", "--limit", "4", "--addr", addr)
-	r.expect(t, 0, "--page-token 4")
-	liana("edge", "list", "user:1", "like", "--page-token", "x", "--addr", addr).expect(t, exitFailed, "BAD_PAGE_TOKEN")
+	r := clitest.Run("edge", "list", "user:1", "like", "--limit", "4", "--addr", addr)
+	r.Expect(t, 0, "--page-token 4")
+	clitest.Run("edge", "list", "user:1", "like", "--page-token", "x", "--addr", addr).
+		Expect(t, clitest.ExitFailed, "BAD_PAGE_TOKEN")
 }
 
 func TestReadLevelsAndWaitsReachTheServer(t *testing.T) {
-	f, addr := startFake(t)
-	addLikes(f, 1)
-	mustRun(t, "edge", "has", "user:1", "like", "note:1", "--token", "abc", "--addr", addr)
-	if c := f.last["has"].(*lianav1.HasEdgeRequest).Consistency; c.Level != lianav1.ReadLevel_AT_LEAST_AS_FRESH ||
+	f, addr := clitest.StartFake(t)
+	clitest.AddLikes(f, 1)
+	clitest.MustRun(t, "edge", "has", "user:1", "like", "note:1", "--token", "abc", "--addr", addr)
+	if c := f.Last["has"].(*lianav1.HasEdgeRequest).Consistency; c.Level != lianav1.ReadLevel_AT_LEAST_AS_FRESH ||
 		c.Token != "abc" {
 		t.Errorf("got %v", c)
 	}
-	mustRun(t, "edge", "count", "user:1", "like", "--linearizable", "--addr", addr)
-	if c := f.last["count"].(*lianav1.CountEdgesRequest).Consistency; c.Level != lianav1.ReadLevel_LINEARIZABLE {
+	clitest.MustRun(t, "edge", "count", "user:1", "like", "--linearizable", "--addr", addr)
+	if c := f.Last["count"].(*lianav1.CountEdgesRequest).Consistency; c.Level != lianav1.ReadLevel_LINEARIZABLE {
 		t.Errorf("got %v", c)
 	}
-	mustRun(t, "edge", "add", "user:1", "like", "note:2", "--ack", "forward", "--addr", addr)
-	if wait := f.last["add"].(*lianav1.AddEdgeRequest).Wait; wait != lianav1.Wait_FORWARD {
+	clitest.MustRun(t, "edge", "add", "user:1", "like", "note:2", "--ack", "forward", "--addr", addr)
+	if wait := f.Last["add"].(*lianav1.AddEdgeRequest).Wait; wait != lianav1.Wait_FORWARD {
 		t.Errorf("got %v", wait)
 	}
-	mustRun(t, "edge", "delete", "user:1", "like", "note:2", "--addr", addr)
-	if wait := f.last["delete"].(*lianav1.DeleteEdgeRequest).Wait; wait != lianav1.Wait_BOTH {
+	clitest.MustRun(t, "edge", "delete", "user:1", "like", "note:2", "--addr", addr)
+	if wait := f.Last["delete"].(*lianav1.DeleteEdgeRequest).Wait; wait != lianav1.Wait_BOTH {
 		t.Errorf("got %v", wait)
 	}
 }

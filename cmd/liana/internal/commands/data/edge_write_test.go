@@ -1,9 +1,10 @@
-package commands
+package data_test
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
@@ -60,11 +61,11 @@ edges:
 			{"counter incr --key claps --quota q=5/0d", 1, "field: increment.quota.period_seconds"},
 			{"edge count note:1 like --in --linearizable", 0, "2"},
 		} {
-			r := liana(strings.Fields("--addr " + srv.Addr + " " + step.line)...)
-			got := strings.Join(strings.Fields(r.stdout+r.stderr), " ") + " "
-			if r.code != step.code || !strings.Contains(got, step.want) {
+			r := clitest.Run(strings.Fields("--addr " + srv.Addr + " " + step.line)...)
+			got := strings.Join(strings.Fields(r.Stdout+r.Stderr), " ") + " "
+			if r.Code != step.code || !strings.Contains(got, step.want) {
 				t.Errorf("%s%s: got exit code %d and %q, want %d and %q",
-					step.line, ids, r.code, got, step.code, step.want)
+					step.line, ids, r.Code, got, step.code, step.want)
 			}
 		}
 	}
@@ -76,8 +77,8 @@ vertices: [{name: user}, {name: note}]
 edges: [{name: seen, from: user, to: note, labels: many, ttl: 3650d}]
 `))
 	run := func(command, flags string) (int, string) {
-		r := liana(strings.Fields("--addr " + srv.Addr + " edge " + command + " user:1 seen note:2 " + flags)...)
-		return r.code, strings.Join(strings.Fields(r.stdout+r.stderr), " ")
+		r := clitest.Run(strings.Fields("--addr " + srv.Addr + " edge " + command + " user:1 seen note:2 " + flags)...)
+		return r.Code, strings.Join(strings.Fields(r.Stdout+r.Stderr), " ")
 	}
 	run("add", "--time 2020 --label a --prop p=1 --expire-at 2100")
 
@@ -184,10 +185,10 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"edge clear user:a reaction --until=", 2, "--until: want"},
 		{"vertex get note:7 --newest reacted_by=", 2, "--newest: want"},
 	} {
-		r := liana(strings.Fields("--addr " + srv.Addr + " " + step.line)...)
-		got := strings.Join(strings.Fields(r.stdout+r.stderr), " ") + " "
-		if r.code != step.code || !strings.Contains(got, step.want) {
-			t.Errorf("%s: got exit code %d and %q, want %d and %q", step.line, r.code, got, step.code, step.want)
+		r := clitest.Run(strings.Fields("--addr " + srv.Addr + " " + step.line)...)
+		got := strings.Join(strings.Fields(r.Stdout+r.Stderr), " ") + " "
+		if r.Code != step.code || !strings.Contains(got, step.want) {
+			t.Errorf("%s: got exit code %d and %q, want %d and %q", step.line, r.Code, got, step.code, step.want)
 		}
 	}
 }

@@ -1,85 +1,18 @@
-package commands
+package data_test
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/migrate/importer"
-	"github.com/lianadb/liana/kv/kvtest/polltest"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/testenv/clustertest"
 )
-
-// poll waits for most conditions, and slowPoll for those that write or that read much data.
-var (
-	poll     = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: time.Minute}
-	slowPoll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: time.Minute}
-)
-
-// lianadProcess is a node that can run commands.
-type lianadProcess struct {
-	*clustertest.Node
-	endpoint
-}
-
-// startLianad is like clustertest.StartNode. A new cluster has four shards, whose leaders are spread over its
-// nodes. With the defaults, no edge would cross shards or nodes.
-func startLianad(t testing.TB, flags ...string) *lianadProcess {
-	t.Helper()
-	if !slices.Contains(flags, "--join") {
-		flags = append([]string{"--shards", "4"}, flags...)
-	}
-	n := clustertest.StartNode(t, append(flags, "--spread-leaders")...)
-	return &lianadProcess{n, endpoint{t, n.Addr}}
-}
-
-// startThreeNodes starts a cluster and waits until every shard has a leader and three voters. All nodes get
-// the flags.
-func startThreeNodes(t testing.TB, flags ...string) []*lianadProcess {
-	t.Helper()
-	return startThreeNodesWithShards(t, 4, flags...)
-}
-
-func startThreeNodesWithShards(t testing.TB, shards int, flags ...string) []*lianadProcess {
-	t.Helper()
-	layout := clustertest.Layout{Nodes: 3, Replication: 3, Shards: shards}
-	return clustertest.Form(t, layout, func(own ...string) *lianadProcess {
-		return startLianad(t, slices.Concat(own, flags)...)
-	})
-}
-
-// startThreeEmptyNodes starts nodes that wait for a cluster, which only the first one can create.
-func startThreeEmptyNodes(t testing.TB, shards int, flags ...string) []*lianadProcess {
-	t.Helper()
-	first := startLianad(t, append([]string{"--replication", "3", "--shards", strconv.Itoa(shards)}, flags...)...)
-	join := append([]string{"--join", first.Peer()}, flags...)
-	return []*lianadProcess{first, startLianad(t, join...), startLianad(t, join...)}
-}
-
-// loseData kills the node and deletes its data directory.
-func (p *lianadProcess) loseData() {
-	p.t.Helper()
-	p.Kill()
-	if err := os.RemoveAll(p.Dir); err != nil {
-		p.t.Fatal(err)
-	}
-}
-
-// run runs a command line against the server, once it is ready.
-func (p *lianadProcess) run(line string) string {
-	p.t.Helper()
-	p.WaitReady(p.t)
-	return p.endpoint.run(line)
-}
 
 func TestCommandsAgainstRealServer(t *testing.T) {
-	s := startNode(t, "")
+	s := clitest.StartNode(t, "")
 	for _, step := range []struct{ line, want string }{
 		{"edge add user:42 like note:7 --time 2013-09-01", "yes"},
 		{"edge add user:42 like note:7", "no"},
@@ -109,7 +42,7 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		{"status", "LEADER"},
 		{"check", "clean"},
 	} {
-		if out := s.run(step.line); !strings.Contains(out, step.want) {
+		if out := s.Run(step.line); !strings.Contains(out, step.want) {
 			t.Errorf("liana %s: no %q in\n%s", step.line, step.want, out)
 		}
 	}
@@ -127,21 +60,22 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		"counter incr --key invites 9223372036854775807":         "reason: OVERFLOW",
 		"export edges --edge-type love":                          "field: type",
 	} {
-		liana(strings.Fields("--addr "+s.addr+" "+line)...).expect(t, exitFailed, text)
+		clitest.Run(strings.Fields("--addr "+s.Addr+" "+line)...).Expect(t, clitest.ExitFailed, text)
 	}
 }
 
 func TestPaginationReturnsEachEdgeOnce(t *testing.T) {
-	s := startNode(t, "")
+	s := clitest.StartNode(t, "")
 	const n, page = 200, 7
 	var text strings.Builder
 	for i := range n {
 		fmt.Fprintf(&text, "%d,1,1365029107\n", 1+i*7919%n) // Equal times, and shuffled IDs.
 	}
-	mustRun(t, importArgs(s.addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s")...)
+	clitest.MustRun(t, clitest.ImportArgs(s.Addr, clitest.WriteTempFile(t, text.String()),
+		"--columns", "src,dst,time_s")...)
 	list := func(flags ...string) *lianav1.ListEdgesResponse {
-		return runJSON(t, new(lianav1.ListEdgesResponse),
-			append([]string{"--addr", s.addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
+		return clitest.RunJSON(t, new(lianav1.ListEdgesResponse),
+			append([]string{"--addr", s.Addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
 	}
 	newest := list("--all").Edges
 	oldest := list("--all", "--oldest").Edges
@@ -175,84 +109,15 @@ func srcIDs(edges []*lianav1.Edge) string {
 }
 
 func TestReadYourWriteByToken(t *testing.T) {
-	s := startNode(t, "")
+	s := clitest.StartNode(t, "")
 	for i := range 20 {
-		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.addr, "edge", "add", fmt.Sprintf("user:%d", i+1),
+		added := clitest.RunJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.Addr, "edge", "add",
+			fmt.Sprintf("user:%d", i+1),
 			"like", "note:1")
-		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.addr, "edge", "count", "note:1",
+		count := clitest.RunJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.Addr, "edge", "count", "note:1",
 			"like", "--in", "--token", added.Token)
 		if count.Count != uint64(i+1) {
 			t.Errorf("after %d adds: got count %d", i+1, count.Count)
 		}
-	}
-}
-
-func TestImportSurvivesServerCrashes(t *testing.T) {
-	t.Parallel()
-	s := startLianad(t)
-	const n = 30_000
-	name := writeTempFile(t, bigFile(n, 1, n/2, n))
-	args := importArgs(s.Addr, name, "--policy", "skip", "--batch", "200")
-	done := make(chan result, 1)
-	go func() { done <- liana(args...) }()
-	// The import does not retry its setup calls, so let it reach its first checkpoint.
-	poll.Until(t, "the import has started", func() bool {
-		_, err := os.Stat(name + ".liana-progress")
-		return err == nil || len(done) > 0
-	})
-	for range 3 {
-		time.Sleep(200 * time.Millisecond)
-		s.Kill()
-		s.Restart(t)
-	}
-	first := <-done
-	first.expect(t, exitPartial)
-	if !strings.HasPrefix(first.stdout, fmt.Sprintf("read %d = ", n)) ||
-		!strings.HasSuffix(first.stdout, " + rejected 3\n") {
-		t.Errorf("got %q", first.stdout)
-	}
-	again := importJSON(t, exitPartial, args...)
-	if again != (importer.Counts{Read: n, Created: 0, Existing: n - 3, Rejected: 3}) {
-		t.Errorf("second import: got %+v", again)
-	}
-	if out := s.run("check"); !strings.Contains(out, fmt.Sprintf("%d edges: clean", 2*(n-3))) {
-		t.Errorf("check printed %s, want a clean result", out)
-	}
-}
-
-func TestExportImportRoundTripOnRealServer(t *testing.T) {
-	s := startNode(t, "")
-	s.run("demo --likes 3000")
-	s.run("edge add user:1 like note:1000000 --time 2013-01-01 --prop device=phone")
-	s.run("edge add user:1 follow user:1")
-	name := filepath.Join(t.TempDir(), "likes.csv")
-	s.run("export edges --edge-type like --file " + name)
-	to := startNode(t, "")
-	importLine := "import edges " + name +
-		" --edge-type like --from user --to note --columns src,type,dst,time,properties --header"
-	if out := to.run(importLine); out != "read 3001 = created 3001 + existing 0 + rejected 0\n" {
-		t.Errorf("got %s", out)
-	}
-	if a, b := s.run("export edges --edge-type like"), to.run("export edges"); a != b {
-		t.Errorf("the exports differ: %d and %d bytes", len(a), len(b))
-	}
-	for _, line := range []string{"edge list user:1 like --all -o json", "edge get user:1 like note:1000000"} {
-		a, b := s.run(line), to.run(line)
-		if cut, _, found := strings.Cut(a, `"next_page_token"`); found {
-			a, b = cut, strings.SplitN(b, `"next_page_token"`, 2)[0] // Tokens differ between clusters.
-		}
-		if a != b {
-			t.Errorf("liana %s:\n%s\nand\n%s", line, a, b)
-		}
-	}
-}
-
-func TestImportIsolatesRowsRejectedByRealServer(t *testing.T) {
-	s := startNode(t, "")
-	name := writeTempFile(t, futureRows(500, 1, 77, 78, 300, 500))
-	r := liana(importArgs(s.addr, name, "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")...)
-	r.expect(t, exitPartial, "line 1: time: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
-	if !strings.Contains(r.stdout, "rejected 5") || s.run("check") != "990 lists, 990 edges: clean\n" {
-		t.Errorf("got %s\n%s", r.stdout, s.run("check"))
 	}
 }

@@ -1,60 +1,18 @@
-package commands
+package data_test
 
 import (
-	"context"
 	"fmt"
 	"regexp"
 	"strings"
 	"testing"
 
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
-
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
-// These fake methods record their requests and return fixed responses.
-
-func (f *fakeServer) Traverse(
-	r *lianav1.TraverseRequest, stream grpc.ServerStreamingServer[lianav1.TraverseResponse],
-) error {
-	f.record("traverse", r)
-	reached := &lianav1.ReachedVertex{Vertex: &lianav1.Vertex{Type: "user", Id: "8"}, Depth: 1, From: r.Start}
-	if err := stream.Send(&lianav1.TraverseResponse{Vertices: []*lianav1.ReachedVertex{reached}}); err != nil {
-		return err
-	}
-	return stream.Send(&lianav1.TraverseResponse{End: &lianav1.TraverseEnd{
-		Truncations: []*lianav1.TraverseTruncation{
-			{Limit: lianav1.TraverseTruncation_STEP_LIMIT, Depth: 2, Vertices: 3},
-			{Limit: lianav1.TraverseTruncation_VERTICES, Depth: 3},
-		},
-		StepLimits: []int32{50, 60}, Limit: 10, Token: "t",
-	}})
-}
-
-func (f *fakeServer) CombineLists(
-	_ context.Context, r *lianav1.CombineListsRequest,
-) (*lianav1.CombineListsResponse, error) {
-	f.record("sets", r)
-	return &lianav1.CombineListsResponse{
-		Members: []*lianav1.SetMember{{Type: "user", Id: "8", ATime: proto.Int64(1e6)}}, NextPageToken: "n", Token: "t",
-	}, nil
-}
-
-func (f *fakeServer) IntersectMany(
-	_ context.Context, r *lianav1.IntersectManyRequest,
-) (*lianav1.IntersectManyResponse, error) {
-	f.record("sets", r)
-	return &lianav1.IntersectManyResponse{
-		Results: []*lianav1.IntersectManyResult{
-			{}, {Members: []*lianav1.SetMember{{Type: "user", Id: "8"}}, More: true},
-		},
-	}, nil
-}
-
 func TestQueryCommandsBuildRequests(t *testing.T) {
-	f, addr := startFake(t)
+	f, addr := clitest.StartFake(t)
 	for _, c := range []struct{ line, name, want, shown string }{
 		{"query traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us " +
 			"--allow-1970 --token x", "traverse",
@@ -71,10 +29,10 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 		{"query union user:1 follow user:1 follow:in", "sets",
 			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} op:UNION`, "VERTEX"},
 	} {
-		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
-		f.mu.Lock()
-		got := strings.Join(strings.Fields(fmt.Sprint(f.last[c.name])), " ")
-		f.mu.Unlock()
+		out := clitest.MustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
+		f.Mu.Lock()
+		got := strings.Join(strings.Fields(fmt.Sprint(f.Last[c.name])), " ")
+		f.Mu.Unlock()
 		if got != c.want {
 			t.Errorf("%s sent\n%s, want\n%s", c.line, got, c.want)
 		}
@@ -82,8 +40,9 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 			t.Errorf("%s shows\n%s", c.line, out)
 		}
 	}
-	runJSON(t, new(lianav1.TraverseResponse), "query", "traverse", "user:1", "follow", "--addr", addr)
-	page := runJSON(t, new(lianav1.CombineListsResponse), "query", "intersect", "user:1", "follow", "note:7", "like:in",
+	clitest.RunJSON(t, new(lianav1.TraverseResponse), "query", "traverse", "user:1", "follow", "--addr", addr)
+	page := clitest.RunJSON(t, new(lianav1.CombineListsResponse), "query", "intersect", "user:1", "follow", "note:7",
+		"like:in",
 		"--addr", addr)
 	if page.NextPageToken != "n" || page.Members[0].BTime != nil {
 		t.Errorf("%v", page)
@@ -104,13 +63,13 @@ func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 		"query intersect user:1 follow note:7 note:8 like:in --page-token x",
 		"query union user:1 follow user:2 follow --since -1d",
 	} {
-		liana(strings.Fields(line)...).expect(t, exitUsage, "--help")
+		clitest.Run(strings.Fields(line)...).Expect(t, clitest.ExitUsage, "--help")
 	}
 }
 
 func TestCommandsWithSeveralDestinationTypes(t *testing.T) {
 	addr := lianatest.Start(t).Addr
-	run := func(line string) string { return mustRun(t, append(strings.Fields(line), "--addr", addr)...) }
+	run := func(line string) string { return clitest.MustRun(t, append(strings.Fields(line), "--addr", addr)...) }
 	run("edge add user:1 like note:7")
 	run("edge add user:1 like comment:8")
 	results := regexp.MustCompile(`(note|comment):\d|\b(yes|no)\b|^\d+`)

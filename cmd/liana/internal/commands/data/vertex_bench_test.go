@@ -1,4 +1,4 @@
-package commands
+package data_test
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -24,9 +25,9 @@ func BenchmarkModeration(b *testing.B) {
 	if err != nil {
 		b.Fatalf("LIANA_SHARDS: %v", err)
 	}
-	nodes := startThreeNodesWithShards(b, shards)
+	nodes := clitest.StartThreeNodesWithShards(b, shards)
 	first := nodes[0]
-	client := lianav1.NewGraphClient(first.dial())
+	client := lianav1.NewGraphClient(first.Dial())
 
 	rng := rand.New(rand.NewPCG(1, 1))
 	var file strings.Builder
@@ -39,7 +40,7 @@ func BenchmarkModeration(b *testing.B) {
 				&lianav1.Mutation{Type: "like", SrcId: lianav1.FormatID(id), DstId: lianav1.FormatID(note)})
 		}
 	}
-	path := writeTempFile(b, file.String())
+	path := clitest.WriteTempFile(b, file.String())
 
 	// The batches run before and after the jobs, because the load of the machine may change.
 	seconds := map[string]float64{}
@@ -54,7 +55,7 @@ func BenchmarkModeration(b *testing.B) {
 		if op == "batches" {
 			mutateInBatches(b, client, lianav1.MutationOp_DELETE, likes)
 		} else {
-			first.run("vertex " + op + " --wait --vertices-file " + path)
+			first.Run("vertex " + op + " --wait --vertices-file " + path)
 		}
 		elapsed := time.Since(start).Seconds()
 		seconds[op] += elapsed
@@ -78,9 +79,9 @@ func BenchmarkModeration(b *testing.B) {
 }
 
 // totalCPUSeconds returns the CPU time that the nodes have used.
-func totalCPUSeconds(b *testing.B, nodes []*lianadProcess) (total float64) {
+func totalCPUSeconds(b *testing.B, nodes []*clitest.Process) (total float64) {
 	for _, node := range nodes {
-		total += cpuSeconds(b, node.Cmd.Process)
+		total += clitest.CPUSeconds(b, node.Cmd.Process)
 	}
 	return total
 }
@@ -95,7 +96,7 @@ func mutateInBatches(b *testing.B, client lianav1.GraphClient, op lianav1.Mutati
 	calls.SetLimit(4)
 	for batch := range slices.Chunk(edges, 1000) {
 		calls.Go(func() error {
-			return poll.Retry(func() error {
+			return clitest.Poll.Retry(func() error {
 				resp, err := client.MutateEdges(b.Context(), &lianav1.MutateEdgesRequest{Mutations: batch})
 				if len(resp.GetErrors()) > 0 {
 					return fmt.Errorf("a mutation failed: %v", resp.Errors[0])

@@ -1,9 +1,10 @@
-package commands
+package data_test
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	"github.com/lianadb/liana/server/lianatest"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -27,7 +28,7 @@ func TestVertexGet(t *testing.T) {
 		{"vertex get user:43 comment:1", "VERTEX LIKE FAVORITE FOLLOW FOLLOWED_BY PUBLISHED LIKED_BY LIKES_RECEIVED " +
 			"user:43 1 1 0 0 0 0 0 comment:1 0 0 0 0 0 0 0"},
 	} {
-		out := mustRun(t, append(strings.Fields(step[0]), "--addr", addr)...)
+		out := clitest.MustRun(t, append(strings.Fields(step[0]), "--addr", addr)...)
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), step[1]) {
 			t.Errorf("%s printed\n%s\nwant %q", step[0], out, step[1])
 		}
@@ -40,8 +41,8 @@ func TestVertexGet(t *testing.T) {
 		"note:1 -o json":                  "select them with --count or --metric",
 		"nothing:1":                       "allowed: user, note, comment",
 	} {
-		r := liana(strings.Fields("vertex get --addr " + addr + " " + args)...)
-		if r.code == 0 || !strings.Contains(r.stdout+r.stderr, want) {
+		r := clitest.Run(strings.Fields("vertex get --addr " + addr + " " + args)...)
+		if r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, want) {
 			t.Errorf("%s: got %+v, want an error with %q", args, r, want)
 		}
 	}
@@ -54,29 +55,30 @@ edges:
   - {name: block, from: user, to: user}
   - {name: friend, from: user, to: user, symmetric: true}
 `)).Addr
-	mustRun(t, "edge", "add", "user:1", "block", "user:2", "--addr", addr)
-	mustRun(t, "edge", "add", "user:3", "block", "user:2", "--addr", addr)
-	mustRun(t, "vertex", "hide", "user:1", "--wait", "--addr", addr)
+	clitest.MustRun(t, "edge", "add", "user:1", "block", "user:2", "--addr", addr)
+	clitest.MustRun(t, "edge", "add", "user:3", "block", "user:2", "--addr", addr)
+	clitest.MustRun(t, "vertex", "hide", "user:1", "--wait", "--addr", addr)
 
-	r := liana("vertex", "get", "user:1", "user:2", "--linearizable", "--addr", addr)
+	r := clitest.Run("vertex", "get", "user:1", "user:2", "--linearizable", "--addr", addr)
 	const want = "VERTEX BLOCK BLOCK:IN FRIEND user:1 0 0 0 user:2 0 1 0"
-	if got := strings.Join(strings.Fields(r.stdout), " "); r.code != 0 || got != want {
+	if got := strings.Join(strings.Fields(r.Stdout), " "); r.Code != 0 || got != want {
 		t.Errorf("got %+v, want %q", r, want)
 	}
-	if !strings.Contains(r.stderr, "user:1 is hidden") || strings.Contains(r.stderr, "user:2") {
-		t.Errorf("got the messages %q, want one that only user:1 is hidden", r.stderr)
+	if !strings.Contains(r.Stderr, "user:1 is hidden") || strings.Contains(r.Stderr, "user:2") {
+		t.Errorf("got the messages %q, want one that only user:1 is hidden", r.Stderr)
 	}
 }
 
 func TestVertexGetWithRestrictedKey(t *testing.T) {
 	addr := lianatest.Start(t).Addr
-	admin := testenv.WriteFile(t, "admin", mustRun(t, "key", "create", "ops", "--role", "admin", "--addr", addr))
-	key := testenv.WriteFile(t, "likes", mustRun(t, "key", "create", "likes", "--role", "read",
+	admin := testenv.WriteFile(t, "admin", clitest.MustRun(t, "key", "create", "ops", "--role", "admin",
+		"--addr", addr))
+	key := testenv.WriteFile(t, "likes", clitest.MustRun(t, "key", "create", "likes", "--role", "read",
 		"--edge-type", "like", "--key-file", admin, "--addr", addr))
-	get := func(args ...string) result {
-		return liana(append([]string{"vertex", "get", "--key-file", key, "--addr", addr}, args...)...)
+	get := func(args ...string) clitest.Result {
+		return clitest.Run(append([]string{"vertex", "get", "--key-file", key, "--addr", addr}, args...)...)
 	}
 
-	get("note:1").expect(t, exitFailed, "select some with --count or --metric")
-	get("note:1", "--count", "liked_by").expect(t, 0)
+	get("note:1").Expect(t, clitest.ExitFailed, "select some with --count or --metric")
+	get("note:1", "--count", "liked_by").Expect(t, 0)
 }

@@ -1,4 +1,4 @@
-package commands
+package data_test
 
 import (
 	"bytes"
@@ -20,6 +20,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -54,15 +56,16 @@ func (f *fakeChangesServer) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamin
 }
 
 func TestWatchPrintsChangesAndResumes(t *testing.T) {
-	fake, changes := &fakeServer{
-		edges: map[edgeKey]*lianav1.Edge{}, pageCap: maxPageSize, last: map[string]any{},
+	fake, changes := &clitest.FakeServer{
+		Edges: map[clitest.EdgeKey]*lianav1.Edge{}, PageCap: clitest.MaxPageSize, Last: map[string]any{},
 	}, new(fakeChangesServer)
-	fake.changes = changes
-	fake.put("like", 90, 7, 1, nil)
-	fake.put("like", 91, 8, 1, nil)
-	addr := fake.serve(t)
+	fake.Changes = changes
+	fake.Put("like", 90, 7, 1, nil)
+	fake.Put("like", 91, 8, 1, nil)
+	addr := fake.Serve(t)
 	file := filepath.Join(t.TempDir(), "token")
-	out := mustRun(t, "watch", "--start=snapshot", "--until-caught-up", "--progress-file", file, "--vertex", "note:7",
+	out := clitest.MustRun(t, "watch", "--start=snapshot", "--until-caught-up", "--progress-file", file,
+		"--vertex", "note:7",
 		"-o", "json", "--addr", addr)
 	var users []string
 	for line := range strings.Lines(out) {
@@ -84,12 +87,12 @@ func TestWatchPrintsChangesAndResumes(t *testing.T) {
 	if last := changes.requests[n-1]; n != 3 || last.ResumeToken != "xx" || last.Vertex.GetId() != "7" {
 		t.Errorf("%d requests, the last %v", n, last)
 	}
-	if out := mustRun(t, "watch", "--start=snapshot", "--until-caught-up", "--progress-file", file,
+	if out := clitest.MustRun(t, "watch", "--start=snapshot", "--until-caught-up", "--progress-file", file,
 		"-o", "json", "--addr", addr); out != "" {
 		t.Errorf("the resumed watch printed %s, want nothing", out)
 	}
-	liana("watch", "--kind", "x").expect(t, exitUsage, "--help")
-	liana("watch", "--vertex", "7").expect(t, exitUsage, "--help")
+	clitest.Run("watch", "--kind", "x").Expect(t, clitest.ExitUsage, "--help")
+	clitest.Run("watch", "--vertex", "7").Expect(t, clitest.ExitUsage, "--help")
 }
 
 // startingChangesServer is unavailable for its first failuresLeft calls.
@@ -110,10 +113,10 @@ func (f *startingChangesServer) Watch(
 }
 
 func TestWatchReportsRetryReasonOnce(t *testing.T) {
-	fake := &fakeServer{changes: &startingChangesServer{failuresLeft: 3}}
-	r := liana("watch", "--until-caught-up", "--addr", fake.serve(t))
-	if n := strings.Count(r.stderr, "the server is starting; retrying"); r.code != 0 || n != 1 {
-		t.Errorf("got exit code %d and %d retry messages, want 0 and 1:\n%s", r.code, n, r.stderr)
+	fake := &clitest.FakeServer{Changes: &startingChangesServer{failuresLeft: 3}}
+	r := clitest.Run("watch", "--until-caught-up", "--addr", fake.Serve(t))
+	if n := strings.Count(r.Stderr, "the server is starting; retrying"); r.Code != 0 || n != 1 {
+		t.Errorf("got exit code %d and %d retry messages, want 0 and 1:\n%s", r.Code, n, r.Stderr)
 	}
 }
 
@@ -178,13 +181,13 @@ func (x *indexer) follow(addr string, lines int, more ...string) {
 	} else {
 		args = append(args, "--resume-token", x.token)
 	}
-	Run(x.t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: x.t.Output()})
+	commands.Run(x.t.Context(), args, commands.Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: x.t.Output()})
 }
 
 // A consumer that crashes repeatedly under concurrent writes still ends up with an exact copy.
 func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
-	s := startNode(t, "")
-	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	s := clitest.StartNode(t, "")
+	conn, err := grpc.NewClient(s.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,11 +233,11 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 		if n > 5 && x.token == "" {
 			lines = 3000
 		}
-		x.follow(s.addr, lines)
+		x.follow(s.Addr, lines)
 	}
 	close(stop)
 	writing.Wait()
-	x.follow(s.addr, 1<<30, "--until-caught-up")
+	x.follow(s.Addr, 1<<30, "--until-caught-up")
 	if !maps.Equal(x.committed, want) {
 		t.Errorf("the index (%d likes) differs from the model (%d likes)", len(x.committed), len(want))
 	}
@@ -242,26 +245,26 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 
 // After an interrupted snapshot, the next run repeats it and reports the edges deleted since.
 func TestInterruptedSnapshotRestarts(t *testing.T) {
-	s := startNode(t, "")
-	s.run("edge add user:1 like note:7")
-	s.run("edge add user:2 like note:7")
+	s := clitest.StartNode(t, "")
+	s.Run("edge add user:1 like note:7")
+	s.Run("edge add user:2 like note:7")
 	file := filepath.Join(t.TempDir(), "token")
 	x := &indexer{t: t, linesLeft: 1, pending: map[string]bool{}}
-	args := []string{"watch", "--addr", s.addr, "--start=snapshot", "--progress-file", file,
+	args := []string{"watch", "--addr", s.Addr, "--start=snapshot", "--progress-file", file,
 		"-o", "json", "--until-caught-up"}
-	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
+	commands.Run(t.Context(), args, commands.Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
 	if len(x.pending) != 1 {
 		t.Fatalf("printed %v", x.pending)
 	}
 	for edge := range x.pending {
-		s.run("edge delete user:" + strings.Replace(edge, " ", " like note:", 1))
+		s.Run("edge delete user:" + strings.Replace(edge, " ", " like note:", 1))
 	}
 	x.linesLeft, x.unread = 1<<30, nil
-	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
+	commands.Run(t.Context(), args, commands.Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
 	if len(x.pending) != 1 || x.pending["1 7"] == x.pending["2 7"] {
 		t.Errorf("the copy has %v", x.pending)
 	}
-	if out := mustRun(t, args...); out != "" {
+	if out := clitest.MustRun(t, args...); out != "" {
 		t.Errorf("the resumed watch printed %s, want nothing", out)
 	}
 }
