@@ -35,8 +35,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 
 	source := clitest.StartProcess(t)
 	clitest.Run(clitest.ImportArgs(source.Addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3",
-		"--delimiter=::",
-		"--progress-file", filepath.Join(t.TempDir(), "progress"))...).Expect(t, 0)
+		"--delimiter=::", "--progress-file", filepath.Join(t.TempDir(), "progress"))...).Expect(t, 0)
 	backups := filepath.Join(t.TempDir(), "backups")
 	source.Run("backup create " + backups)
 	source.Kill()
@@ -96,7 +95,7 @@ func (m *likeModel) add(user, note uint64) {
 		for at < len(list) && list[at].Time > m.now {
 			at++
 		}
-		return slices.Insert(list, at, clitest.Entry{neighbor, m.now})
+		return slices.Insert(list, at, clitest.Entry{Neighbor: neighbor, Time: m.now})
 	}
 	m.out[user], m.in[note] = insert(m.out[user], note), insert(m.in[note], user)
 	m.pending = append(m.pending, &lianav1.Mutation{

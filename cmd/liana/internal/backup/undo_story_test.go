@@ -361,6 +361,7 @@ func TestUndoAMistake(t *testing.T) {
 	t.Log("the counts go back to MySQL")
 	app.createCountTables()
 	app.mysql.Exec(t, "GRANT CREATE, INSERT, UPDATE ON shop.* TO app")
+	t.Setenv("LIANA_SOURCE_PASSWORD", mysqltest.Password)
 	syncCounts := func(flags string) (stop func()) {
 		return startCommand(t, strings.Fields("sync mysql "+app.mysql.URL()+" --addr "+addrs+
 			" --sync-interval 1s "+flags)...)
@@ -426,8 +427,7 @@ func TestUndoAMistake(t *testing.T) {
 	t.Log("one command recovers the 1,000 users")
 	app.whileWriting(func() {
 		clitest.MustRun(t, "undo", "vertex", location, "--after", fmt.Sprint(scriptStart.UnixMicro()),
-			"--by-key", "script",
-			"--yes", "--addr", addrs)
+			"--by-key", "script", "--yes", "--addr", addrs)
 	})
 	app.awaitModel(nodes[2])
 	app.awaitMySQL()

@@ -88,7 +88,7 @@ func jobEnd(s clitest.Endpoint, vertex string) (until string) {
 
 // undoModel writes random edges, most of them to or from user:star, and predicts the result.
 type undoModel struct {
-	s     clitest.Endpoint
+	node  clitest.Endpoint
 	rng   *rand.Rand
 	edges map[sinktest.EdgeKey]sinktest.Edge
 	// lost holds the edges that the mistake deleted, until a user changes them.
@@ -96,12 +96,12 @@ type undoModel struct {
 }
 
 func newUndoModel(s clitest.Endpoint) *undoModel {
-	return &undoModel{s: s, rng: rand.New(rand.NewPCG(1, 2)), edges: map[sinktest.EdgeKey]sinktest.Edge{}}
+	return &undoModel{node: s, rng: rand.New(rand.NewPCG(1, 2)), edges: map[sinktest.EdgeKey]sinktest.Edge{}}
 }
 
 func (m *undoModel) write(n int) {
-	m.s.T.Helper()
-	conn := m.s.Dial()
+	m.node.T.Helper()
+	conn := m.node.Dial()
 	for range n {
 		src := []string{"star", "star", "star", "other"}[m.rng.IntN(4)]
 		dst := fmt.Sprint([]string{"a", "z"}[m.rng.IntN(2)], m.rng.IntN(12))
@@ -127,10 +127,10 @@ func (m *undoModel) write(n int) {
 		if changes || w.Type == "follow" { // That type also remembers a delete of a missing edge.
 			delete(m.lost, key)
 		}
-		resp, err := lianav1.NewGraphClient(conn).MutateEdges(m.s.T.Context(),
+		resp, err := lianav1.NewGraphClient(conn).MutateEdges(m.node.T.Context(),
 			&lianav1.MutateEdgesRequest{Mutations: []*lianav1.Mutation{w}}, grpc.WaitForReady(true))
 		if err != nil || len(resp.Errors) > 0 {
-			m.s.T.Fatalf("%v: %v, %v", w, resp, err)
+			m.node.T.Fatalf("%v: %v, %v", w, resp, err)
 		}
 	}
 }
@@ -144,8 +144,8 @@ func (m *undoModel) lose(deleted func(sinktest.EdgeKey) bool) {
 
 // deleteStar deletes user:star by mistake.
 func (m *undoModel) deleteStar() {
-	m.s.Run("vertex delete user:star --wait")
-	until := jobEnd(m.s, "user:star")
+	m.node.Run("vertex delete user:star --wait")
+	until := jobEnd(m.node, "user:star")
 	m.lose(func(key sinktest.EdgeKey) bool { return key.Src == "user:star" || key.Dst == "user:star" })
 	end, _ := time.Parse(time.RFC3339Nano, until)
 	for key, e := range m.lost {
@@ -158,9 +158,9 @@ func (m *undoModel) deleteStar() {
 
 // recover runs an undo, which must add exactly the lost edges.
 func (m *undoModel) recover(line string) {
-	m.s.T.Helper()
-	if got := runUndo(m.s, line+" --yes"); got.Edges != uint64(len(m.lost)) {
-		m.s.T.Errorf("got %+v, want %d edges", got, len(m.lost))
+	m.node.T.Helper()
+	if got := runUndo(m.node, line+" --yes"); got.Edges != uint64(len(m.lost)) {
+		m.node.T.Errorf("got %+v, want %d edges", got, len(m.lost))
 	}
 	maps.Copy(m.edges, m.lost)
 	clear(m.lost)
@@ -168,9 +168,9 @@ func (m *undoModel) recover(line string) {
 }
 
 func (m *undoModel) check() {
-	m.s.T.Helper()
-	if err := (sinktest.Data{Edges: exportedData(m.s).Edges}).Equal(sinktest.Data{Edges: m.edges}); err != nil {
-		m.s.T.Fatal(err)
+	m.node.T.Helper()
+	if err := (sinktest.Data{Edges: exportedData(m.node).Edges}).Equal(sinktest.Data{Edges: m.edges}); err != nil {
+		m.node.T.Fatal(err)
 	}
 }
 

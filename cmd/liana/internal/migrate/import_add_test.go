@@ -206,8 +206,7 @@ func TestImportAddOptions(t *testing.T) {
 	n.Want("import counters "+file+" --add=", "error:.*--add: want a name")
 	n.Want("import edges "+file+" --add a", "error:.*unknown flag")
 	clitest.RunWith(commands.Config{Stdin: strings.NewReader("key,value\na,1\n")}, "import", "counters", "-",
-		"--add", "a",
-		"--addr", n.Info().GRPCAddr).Expect(t, clitest.ExitUsage, "standard input")
+		"--add", "a", "--addr", n.Info().GRPCAddr).Expect(t, clitest.ExitUsage, "standard input")
 
 	// A rejected value leaves no receipt, so a later run can add it.
 	out := n.Want(add+"b --policy skip", "error:.*note:1 views would be outside the metric's min and max")

@@ -25,8 +25,7 @@ func storedEdges(t *testing.T, addr, edgeType string) string {
 	t.Helper()
 	var edges []string
 	for line := range strings.Lines(clitest.MustRun(t, "export", "edges", "--edge-type", edgeType,
-		"--file-format", "jsonl",
-		"--addr", addr)) {
+		"--file-format", "jsonl", "--addr", addr)) {
 		var e struct {
 			Src, Dst struct{ ID string }
 			Time     int64 `json:",string"`
@@ -229,8 +228,7 @@ func TestImportCountersWithSeveralRows(t *testing.T) {
 	}
 	name := clitest.WriteTempFile(t, text)
 	clitest.Run(args(name, "")...).Expect(t, clitest.ExitFailed, "lines 2 and 4 set the same counter",
-		"--duplicates sum",
-		"line 2: note:503 views = 10")
+		"--duplicates sum", "line 2: note:503 views = 10")
 	clitest.RunWith(commands.Config{Stdin: strings.NewReader(text)}, args("-", "")...).
 		Expect(t, clitest.ExitFailed, "set the same counter")
 	clitest.Run(args(clitest.WriteTempFile(t, text+"9,x,9223372036854775807\n"), " --duplicates sum")...).
@@ -243,8 +241,7 @@ func TestImportCountersWithSeveralRows(t *testing.T) {
 	} {
 		clitest.MustRun(t, args(name, c[0])...)
 		got := clitest.RunJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:503", "views",
-			"--linearizable",
-			"--addr", addr)
+			"--linearizable", "--addr", addr)
 		if fmt.Sprint(got.Counters[0].Value) != c[1] {
 			t.Errorf("%s: got %v, want %s", c[0], got, c[1])
 		}

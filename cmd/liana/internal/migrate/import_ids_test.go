@@ -39,8 +39,7 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	s, addr := startWithMixedIDs(t)
 	importText := func(addr, text, flags string) clitest.Result {
 		return clitest.Run(append([]string{"import", "edges", clitest.WriteTempFile(t, text), "--addr", addr,
-			"--from", "user"},
-			strings.Fields(flags)...)...)
+			"--from", "user"}, strings.Fields(flags)...)...)
 	}
 	var file strings.Builder
 	var want []string

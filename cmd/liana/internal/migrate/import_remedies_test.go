@@ -780,49 +780,58 @@ func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
 
 func TestRemediesForCountersGiveRightValues(t *testing.T) {
 	t.Parallel()
-	redis := clitest.StartRedis(t)
-	redis.Run(`SET views:"7" 5`, "SET views:8 6")
-	db := startPostgres(t)
-	db.exec("root", "shop", "CREATE TABLE views (note CHAR(4), kind INT, n INT, PRIMARY KEY (note, kind))",
-		"INSERT INTO views VALUES ('7', 1, 5), ('8', 1, 6), ('9', 2, 1)",
-		"CREATE TABLE daily AS SELECT * FROM (VALUES (1, 7, 2), (2, 7, 3), (3, 8, 6)) v (id, note, n)",
-		"CREATE VIEW sums AS SELECT note AS id, note, SUM(n) AS n FROM daily GROUP BY note")
-	const fileFlags = " --columns vertex_id=note,value=n --vertex-type note --metric views"
-
-	// Each function returns the command lines without and with the remedy.
-	file := func(text, remedy string) [2]string {
-		command := "import counters " + clitest.WriteTempFile(t, text) + fileFlags
-		return [2]string{command, command + " " + remedy}
-	}
-	database := func(source, remedy settings) [2]string {
-		return [2]string{"migrate import " + source.file(t), "migrate import " + source.with(remedy).file(t)}
-	}
-	keys := settings{"urls": "redis://" + redis.Addr, "counter": "views:{note}=note:views"}
-	table := settings{"urls": db.url("root", "shop"), "vertex_type": "note", "columns": "vertex_id=note,metric:views=n"}
-	views, daily := table.with(settings{"table": "views"}), table.with(settings{"table": "daily", "key_columns": "id"})
-
-	for _, c := range []struct {
-		commands [2]string
-		advice   string
-	}{
-		{file("note,n\n7  ,5\n8  ,6\n", "--id-wrapper rpad:3"), "--id-wrapper rpad:3"},
-		{file("note,n\n7,2\n8,6\n7,3\n", "--duplicates sum"), "--duplicates sum"},
-		{file("note,n\n7,5\n8,6\n7,3\n", "--duplicates first"), "--duplicates first"},
-		{file("note,n\n7,2\n8,6\n7,5\n", "--duplicates last"), "last"},
-		{file("note,kind,n\n7,1,5\n8,1,6\n9,2,1\n", "--where kind=1"), "kind=1"},
-		{database(keys, settings{"id_wrapper": "json"}), "id_wrapper: json"},
-		{database(views, settings{"where": "kind=1", "id_wrapper": "rpad:4"}), "id_wrapper: rpad:4"},
-		{database(daily, settings{"table": "sums"}), "a view that sums"},
-	} {
+	// check runs a command line without the remedy, and then one with it.
+	check := func(t *testing.T, wrong, advice, right string) {
 		addr := clitest.StartWithSchema(t, "vertices: [{name: note, ids: string, metrics: [{name: views}]}]\n"+
 			"edges: [{name: link, from: note, to: note}]")
 		flags := " --addr " + addr + " --progress-file " + filepath.Join(t.TempDir(), "p")
-		clitest.Run(strings.Fields(c.commands[0]+flags)...).Expect(t, clitest.ExitFailed, c.advice)
-		clitest.Run(strings.Fields(c.commands[1]+flags)...).Expect(t, 0)
+		clitest.Run(strings.Fields(wrong+flags)...).Expect(t, clitest.ExitFailed, advice)
+		clitest.Run(strings.Fields(right+flags)...).Expect(t, 0)
 
 		want := counterValues{"note:7,views,": 5, "note:8,views,": 6}
-		want.check(t, c.commands[1], clitest.MustRun(t, "export", "counters", "--addr", addr))
+		want.check(t, right, clitest.MustRun(t, "export", "counters", "--addr", addr))
 	}
+	checkSource := func(t *testing.T, source settings, advice string, remedy settings) {
+		check(t, "migrate import "+source.file(t), advice, "migrate import "+source.with(remedy).file(t))
+	}
+
+	t.Run("files", func(t *testing.T) {
+		const flags = " --columns vertex_id=note,value=n --vertex-type note --metric views"
+		for _, c := range []struct{ text, advice, remedy string }{
+			{"note,n\n7  ,5\n8  ,6\n", "--id-wrapper rpad:3", "--id-wrapper rpad:3"},
+			{"note,n\n7,2\n8,6\n7,3\n", "--duplicates sum", "--duplicates sum"},
+			{"note,n\n7,5\n8,6\n7,3\n", "--duplicates first", "--duplicates first"},
+			{"note,n\n7,2\n8,6\n7,5\n", "last", "--duplicates last"},
+			{"note,kind,n\n7,1,5\n8,1,6\n9,2,1\n", "kind=1", "--where kind=1"},
+		} {
+			command := "import counters " + clitest.WriteTempFile(t, c.text) + flags
+			check(t, command, c.advice, command+" "+c.remedy)
+		}
+	})
+
+	t.Run("redis", func(t *testing.T) {
+		redis := clitest.StartRedis(t)
+		redis.Run(`SET views:"7" 5`, "SET views:8 6")
+		source := settings{"urls": "redis://" + redis.Addr, "counter": "views:{note}=note:views"}
+		checkSource(t, source, "id_wrapper: json", settings{"id_wrapper": "json"})
+	})
+
+	t.Run("postgres", func(t *testing.T) {
+		db := startPostgres(t)
+		db.exec("root", "shop", "CREATE TABLE views (note CHAR(4), kind INT, n INT, PRIMARY KEY (note, kind))",
+			"INSERT INTO views VALUES ('7', 1, 5), ('8', 1, 6), ('9', 2, 1)",
+			"CREATE TABLE daily AS SELECT * FROM (VALUES (1, 7, 2), (2, 7, 3), (3, 8, 6)) v (id, note, n)",
+			"CREATE VIEW sums AS SELECT note AS id, note, SUM(n) AS n FROM daily GROUP BY note")
+
+		views := settings{
+			"urls": db.url("root", "shop"), "table": "views", "vertex_type": "note",
+			"columns": "vertex_id=note,metric:views=n",
+		}
+		checkSource(t, views, "id_wrapper: rpad:4", settings{"where": "kind=1", "id_wrapper": "rpad:4"})
+
+		daily := views.with(settings{"table": "daily", "key_columns": "id"})
+		checkSource(t, daily, "a view that sums", settings{"table": "sums"})
+	})
 }
 
 func testSupersededRows(t *testing.T, s *databaseServer) {

@@ -37,8 +37,7 @@ func TestImportIsolatesRejectedRows(t *testing.T) {
 			f, addr := clitest.StartFake(t)
 			set(f)
 			args := clitest.ImportArgs(addr, clitest.WriteTempFile(t, futureRows(500, 1, 77, 78, 300, 500)),
-				"--columns",
-				"src,dst,time_s", "--batch", "64", "--policy", "skip")
+				"--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")
 			r := clitest.Run(args...)
 			r.Expect(t, clitest.ExitPartial, "line 1: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
 			if strings.Contains(r.Stderr, "mutations[") {

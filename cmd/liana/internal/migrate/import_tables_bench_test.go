@@ -31,8 +31,8 @@ func BenchmarkTables(b *testing.B) {
 		{"256", 256, nil, 250},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			s := newTableBench(b, db, fmt.Sprint("set", i), c.tables, c.keys)
-			s.measureRechecks(b, c.changes)
+			bench := newTableBench(b, db, fmt.Sprint("set", i), c.tables, c.keys)
+			bench.measureRechecks(b, c.changes)
 			b.ReportMetric(0, "ns/op")
 		})
 	}
@@ -50,8 +50,8 @@ type tableBench struct {
 }
 
 func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int, keys settings) *tableBench {
-	s := &tableBench{db: db, prefix: prefix, addr: clitest.StartWithSchema(b, migrationSchema), tables: tables}
-	s.source = edgeSettings("like").with(keys).with(settings{
+	bench := &tableBench{db: db, prefix: prefix, addr: clitest.StartWithSchema(b, migrationSchema), tables: tables}
+	bench.source = edgeSettings("like").with(keys).with(settings{
 		"urls":      db.URL(),
 		"table":     prefix + "_*",
 		"tables":    tables,
@@ -60,44 +60,44 @@ func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int
 	})
 
 	for i := range tables {
-		db.Exec(b, "CREATE TABLE "+s.table(i)+` (id BIGINT AUTO_INCREMENT PRIMARY KEY, user_id BIGINT NOT NULL,
+		db.Exec(b, "CREATE TABLE "+bench.table(i)+` (id BIGINT AUTO_INCREMENT PRIMARY KEY, user_id BIGINT NOT NULL,
 			note_id BIGINT NOT NULL, created_at DATETIME NOT NULL DEFAULT '2020-01-01', KEY (user_id, note_id))`)
 	}
-	s.insert(b, benchUsers, 1, 2, 3, 4, 5)
+	bench.insert(b, benchUsers, 1, 2, 3, 4, 5)
 	for i := range tables { // MySQL would otherwise plan with the statistics of an empty table for some seconds.
-		db.Exec(b, "ANALYZE TABLE "+s.table(i))
+		db.Exec(b, "ANALYZE TABLE "+bench.table(i))
 	}
 	progress := filepath.Join(b.TempDir(), "progress")
-	clitest.MustRun(b, migrateArgs(b, "import", s.source, s.addr, "--mode", "bulk", "--yes", "--progress-file",
+	clitest.MustRun(b, migrateArgs(b, "import", bench.source, bench.addr, "--mode", "bulk", "--yes", "--progress-file",
 		progress)...)
-	return s
+	return bench
 }
 
-func (s *tableBench) table(user int) string { return fmt.Sprint(s.prefix, "_", user%s.tables) }
+func (bench *tableBench) table(user int) string { return fmt.Sprint(bench.prefix, "_", user%bench.tables) }
 
 // insert adds a row for each of the first users and each note.
-func (s *tableBench) insert(b *testing.B, users int, notes ...int) {
+func (bench *tableBench) insert(b *testing.B, users int, notes ...int) {
 	values := make(map[string][]string)
 	for user := range users {
 		for _, note := range notes {
-			values[s.table(user)] = append(values[s.table(user)], fmt.Sprintf("(%d, %d)", user, note))
+			values[bench.table(user)] = append(values[bench.table(user)], fmt.Sprintf("(%d, %d)", user, note))
 		}
 	}
 	for table, rows := range values {
-		s.db.Exec(b, "INSERT INTO "+table+" (user_id, note_id) VALUES "+strings.Join(rows, ","))
+		bench.db.Exec(b, "INSERT INTO "+table+" (user_id, note_id) VALUES "+strings.Join(rows, ","))
 	}
 }
 
-func (s *tableBench) delete(b *testing.B, users int, condition string) {
-	for i := range s.tables {
-		s.db.Exec(b, fmt.Sprintf("DELETE FROM %s WHERE user_id < %d AND %s", s.table(i), users, condition))
+func (bench *tableBench) delete(b *testing.B, users int, condition string) {
+	for i := range bench.tables {
+		bench.db.Exec(b, fmt.Sprintf("DELETE FROM %s WHERE user_id < %d AND %s", bench.table(i), users, condition))
 	}
 }
 
 // cpuTime returns the CPU time that MySQL has used.
-func (s *tableBench) cpuTime(b *testing.B) time.Duration {
+func (bench *tableBench) cpuTime(b *testing.B) time.Duration {
 	var pidFile string
-	if err := s.db.DB.QueryRow("SELECT @@pid_file").Scan(&pidFile); err != nil {
+	if err := bench.db.DB.QueryRow("SELECT @@pid_file").Scan(&pidFile); err != nil {
 		b.Fatal(err)
 	}
 	text, _ := os.ReadFile(pidFile)
@@ -116,43 +116,43 @@ func (s *tableBench) cpuTime(b *testing.B) time.Duration {
 }
 
 // start begins a measurement. The returned function ends it, and reports the cost of one of n changes.
-func (s *tableBench) start(b *testing.B, name string, n int) (stop func()) {
-	cpu, begin := s.cpuTime(b), time.Now()
+func (bench *tableBench) start(b *testing.B, name string, n int) (stop func()) {
+	cpu, begin := bench.cpuTime(b), time.Now()
 	return func() {
 		b.ReportMetric(float64(time.Since(begin).Microseconds())/float64(n), "µs/"+name)
-		b.ReportMetric(float64((s.cpuTime(b)-cpu).Microseconds())/float64(n), "mysql-µs/"+name)
+		b.ReportMetric(float64((bench.cpuTime(b)-cpu).Microseconds())/float64(n), "mysql-µs/"+name)
 	}
 }
 
 // measureRechecks measures lasting differences. Each is rechecked three times, and the elapsed time includes the
 // two pauses in between. An orphan is an edge that only Liana has, of a user who has no row at all.
-func (s *tableBench) measureRechecks(b *testing.B, n int) {
+func (bench *tableBench) measureRechecks(b *testing.B, n int) {
 	measure := func(name string, differences int) {
 		// The writes that caused the differences are not part of the cost of a recheck.
 		clitest.Poll.Until(b, "MySQL has flushed its pages", func() bool {
 			const status = "SHOW GLOBAL STATUS LIKE 'Innodb_buffer_pool_pages_dirty'"
 			var dirty int
-			err := s.db.DB.QueryRow(status).Scan(new(string), &dirty)
+			err := bench.db.DB.QueryRow(status).Scan(new(string), &dirty)
 			return err == nil && dirty == 0
 		})
 
 		var stop func()
-		args := migrateArgs(b, "verify", s.source, s.addr)
-		report, err := verifyWithHook(b, args, func() { stop = s.start(b, name, differences) })
+		args := migrateArgs(b, "verify", bench.source, bench.addr)
+		report, err := verifyWithHook(b, args, func() { stop = bench.start(b, name, differences) })
 		if err != nil || report.DifferenceCount != uint64(differences) {
 			b.Fatalf("got %d differences and the error %v, want %d", report.DifferenceCount, err, differences)
 		}
 		stop()
 	}
 
-	s.insert(b, n, 6)
+	bench.insert(b, n, 6)
 	measure("missing", n)
-	s.delete(b, n, "note_id IN (1, 6)")
+	bench.delete(b, n, "note_id IN (1, 6)")
 	measure("extra", n)
-	s.insert(b, n, 1)
+	bench.insert(b, n, 1)
 
 	const orphanedUsers = 20
-	s.delete(b, orphanedUsers, "true")
+	bench.delete(b, orphanedUsers, "true")
 	measure("orphan", 5*orphanedUsers)
-	s.insert(b, orphanedUsers, 1, 2, 3, 4, 5)
+	bench.insert(b, orphanedUsers, 1, 2, 3, 4, 5)
 }

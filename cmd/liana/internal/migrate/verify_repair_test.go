@@ -227,10 +227,10 @@ type hookedExport struct {
 	after func()
 }
 
-func (s hookedExport) Recv() (*lianav1.ExportEdgesResponse, error) {
-	resp, err := s.Admin_ExportEdgesClient.Recv()
+func (h hookedExport) Recv() (*lianav1.ExportEdgesResponse, error) {
+	resp, err := h.Admin_ExportEdgesClient.Recv()
 	if len(resp.GetEdges()) > 0 {
-		s.after()
+		h.after()
 	}
 	return resp, err
 }

@@ -87,5 +87,5 @@ func TestNewClusterEnforcesKeysFromFirstRequest(t *testing.T) {
 	}
 	defer n.Close()
 
-	clitest.Endpoint{t, n.Info().GRPCAddr}.Want("key list", "error:(?s).*API_KEY_MISSING")
+	clitest.Endpoint{T: t, Addr: n.Info().GRPCAddr}.Want("key list", "error:(?s).*API_KEY_MISSING")
 }

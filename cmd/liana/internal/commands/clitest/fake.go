@@ -122,7 +122,7 @@ func invalidArgument(reason, field, limit, message string) error {
 	st, err := status.New(codes.InvalidArgument, message).WithDetails(&errdetails.ErrorInfo{
 		Reason: reason, Domain: cli.ErrorDomain, Metadata: map[string]string{"field": field, "limit": limit}})
 	if err != nil {
-		panic(err)
+		panic("bug: " + err.Error())
 	}
 	return st.Err()
 }

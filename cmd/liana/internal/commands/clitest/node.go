@@ -144,29 +144,29 @@ func StartNode(t testing.TB, schema string) Endpoint {
 }
 
 // Run runs a command line, which must succeed, and returns its output.
-func (n Endpoint) Run(line string) string {
-	n.T.Helper()
-	return MustRun(n.T, strings.Fields("--addr "+n.Addr+" "+line)...)
+func (e Endpoint) Run(line string) string {
+	e.T.Helper()
+	return MustRun(e.T, strings.Fields("--addr "+e.Addr+" "+line)...)
 }
 
 // Restore runs "liana restore", which must succeed, and returns its output.
-func (n Endpoint) Restore(args string) string {
-	n.T.Helper()
-	return MustRun(n.T, strings.Fields("restore --addr "+n.Addr+" "+args)...)
+func (e Endpoint) Restore(args string) string {
+	e.T.Helper()
+	return MustRun(e.T, strings.Fields("restore --addr "+e.Addr+" "+args)...)
 }
 
 // CreateForRestore leaves an empty node as a restore does that fails before its upload.
-func (n Endpoint) CreateForRestore() {
-	n.T.Helper()
-	cluster := lianav1.NewClusterClient(DialNode(n.T, n.Addr))
-	if _, err := cluster.InitCluster(n.T.Context(), &lianav1.InitClusterRequest{ForRestore: true}); err != nil {
-		n.T.Fatal(err)
+func (e Endpoint) CreateForRestore() {
+	e.T.Helper()
+	cluster := lianav1.NewClusterClient(DialNode(e.T, e.Addr))
+	if _, err := cluster.InitCluster(e.T.Context(), &lianav1.InitClusterRequest{ForRestore: true}); err != nil {
+		e.T.Fatal(err)
 	}
 }
 
 // Try runs a command, and returns its output and whether that matches the pattern. See Want for patterns.
-func (n Endpoint) Try(command, pattern string) (string, bool) {
-	r := Run(append([]string{"--addr", n.Addr}, strings.Fields(command)...)...)
+func (e Endpoint) Try(command, pattern string) (string, bool) {
+	r := Run(append([]string{"--addr", e.Addr}, strings.Fields(command)...)...)
 	if r.Code != 0 {
 		return r.Stdout + r.Stderr, strings.HasPrefix(pattern, "error:") &&
 			regexp.MustCompile(pattern).MatchString("error: "+r.Stderr)
@@ -175,25 +175,25 @@ func (n Endpoint) Try(command, pattern string) (string, bool) {
 }
 
 // Want checks the output of a command. A pattern that starts with "error:" expects a failure.
-func (n Endpoint) Want(command, pattern string) string {
-	n.T.Helper()
-	out, ok := n.Try(command, pattern)
+func (e Endpoint) Want(command, pattern string) string {
+	e.T.Helper()
+	out, ok := e.Try(command, pattern)
 	if !ok {
-		n.T.Errorf("liana %s: got %q, want %q", command, out, pattern)
+		e.T.Errorf("liana %s: got %q, want %q", command, out, pattern)
 	}
 	return out
 }
 
 // Await repeats a command until its output matches the pattern. It ends the test after a minute.
-func (n Endpoint) Await(command, pattern string) {
-	n.T.Helper()
+func (e Endpoint) Await(command, pattern string) {
+	e.T.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if _, ok := n.Try(command, pattern); ok {
+		if _, ok := e.Try(command, pattern); ok {
 			return
 		}
 	}
-	n.Want(command, pattern)
-	n.T.FailNow()
+	e.Want(command, pattern)
+	e.T.FailNow()
 }
 
 // AddClipData writes a few edges and a counter of ClipSchema, and waits for the derived metric.
@@ -256,9 +256,9 @@ func (n *Node) Metric(name string) string {
 }
 
 // Dial returns a connection to the node, which is closed when the test ends.
-func (n Endpoint) Dial() *grpc.ClientConn {
-	n.T.Helper()
-	return DialNode(n.T, n.Addr)
+func (e Endpoint) Dial() *grpc.ClientConn {
+	e.T.Helper()
+	return DialNode(e.T, e.Addr)
 }
 
 // DialNode returns a connection to addr, which is closed when the test ends.
@@ -273,17 +273,17 @@ func DialNode(t testing.TB, addr string) *grpc.ClientConn {
 }
 
 // Retry is like Run, but retries an idempotent command that may fail while leaders change.
-func (n Endpoint) Retry(line string) string {
-	n.T.Helper()
+func (e Endpoint) Retry(line string) string {
+	e.T.Helper()
 	var r Result
 	err := SlowPoll.Retry(func() error {
-		if r = Run(strings.Fields("--addr " + n.Addr + " " + line)...); r.Code != 0 {
+		if r = Run(strings.Fields("--addr " + e.Addr + " " + line)...); r.Code != 0 {
 			return fmt.Errorf("liana %s: exit code %d: %s%s", line, r.Code, r.Stdout, r.Stderr)
 		}
 		return nil
 	})
 	if err != nil {
-		n.T.Fatal(err)
+		e.T.Fatal(err)
 	}
 	return r.Stdout
 }
@@ -307,7 +307,7 @@ func (n *Node) CreateKey(args string) (secret, flag string) {
 }
 
 // SortedEdges returns the exported edges in an order that does not depend on the shards.
-func (n Endpoint) SortedEdges() string {
-	n.T.Helper()
-	return strings.Join(slices.Sorted(strings.Lines(n.Run("export edges"))), "")
+func (e Endpoint) SortedEdges() string {
+	e.T.Helper()
+	return strings.Join(slices.Sorted(strings.Lines(e.Run("export edges"))), "")
 }

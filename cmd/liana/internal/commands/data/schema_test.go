@@ -99,8 +99,7 @@ func TestWatchEndsAfterRenameOrDrop(t *testing.T) {
 		"vertex.type":     n.StartWatch(&lianav1.WatchRequest{Vertex: &lianav1.Vertex{Type: "note", Id: "1"}}),
 	}
 	n.Want("schema put "+clitest.ClipSchemaFile(t, "name: like", "name: love, renamed_from: like", "sum: like",
-		"sum: love",
-		"name: note", "name: note, ids: string"), "version 2")
+		"sum: love", "name: note", "name: note, ids: string"), "version 2")
 	n.Await("edge add user:1 love note:a", "yes")
 	for field, wait := range watches {
 		err := wait()

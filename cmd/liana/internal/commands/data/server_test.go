@@ -112,8 +112,7 @@ func TestReadYourWriteByToken(t *testing.T) {
 	s := clitest.StartNode(t, "")
 	for i := range 20 {
 		added := clitest.RunJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.Addr, "edge", "add",
-			fmt.Sprintf("user:%d", i+1),
-			"like", "note:1")
+			fmt.Sprintf("user:%d", i+1), "like", "note:1")
 		count := clitest.RunJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.Addr, "edge", "count", "note:1",
 			"like", "--in", "--token", added.Token)
 		if count.Count != uint64(i+1) {

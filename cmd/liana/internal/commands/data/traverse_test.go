@@ -42,8 +42,7 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 	}
 	clitest.RunJSON(t, new(lianav1.TraverseResponse), "query", "traverse", "user:1", "follow", "--addr", addr)
 	page := clitest.RunJSON(t, new(lianav1.CombineListsResponse), "query", "intersect", "user:1", "follow", "note:7",
-		"like:in",
-		"--addr", addr)
+		"like:in", "--addr", addr)
 	if page.NextPageToken != "n" || page.Members[0].BTime != nil {
 		t.Errorf("%v", page)
 	}

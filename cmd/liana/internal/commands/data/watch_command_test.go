@@ -65,8 +65,7 @@ func TestWatchPrintsChangesAndResumes(t *testing.T) {
 	addr := fake.Serve(t)
 	file := filepath.Join(t.TempDir(), "token")
 	out := clitest.MustRun(t, "watch", "--start=snapshot", "--until-caught-up", "--progress-file", file,
-		"--vertex", "note:7",
-		"-o", "json", "--addr", addr)
+		"--vertex", "note:7", "-o", "json", "--addr", addr)
 	var users []string
 	for line := range strings.Lines(out) {
 		var c struct {
