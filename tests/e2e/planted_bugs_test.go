@@ -118,9 +118,10 @@ func plantedBugs() []plantedBug {
 		}},
 		bug("resumed watch repeats a change", "graph/watch/token.go",
 			"pos := d.Uvarint()", "$OLD; if $BUG && pos > 0 { pos-- }"),
-		{name: "resumed sink skips changes", procedure: laggingSinkName, edits: []sourceEdit{
-			{"server/sink/plan.go", "err := checkContinues(*own, head)", "$OLD; if $BUG { own.Position = head.Through }"},
-		}},
+		{name: "resumed sink skips changes", procedure: laggingSinkName, edits: []sourceEdit{{
+			"server/sink/plan.go", "err := checkContinues(*own, head)",
+			"$OLD; if $BUG { own.Position, own.Timeline = head.Through, head.Through.Timeline(head.History) }",
+		}}},
 	}...)
 }
 
