@@ -7,9 +7,9 @@ ALL_PKGS = $(patsubst github.com/lianadb/liana/%,./%,$(shell go list ./...)) $(P
 
 # The black-box tests use whole nodes from the outside.
 E2E_PKG        := ./tests/e2e
-CLI_PKG        := ./cmd/liana/internal/commands
+CLI_PKGS       := $(addprefix ./cmd/liana/internal/,migrate backup commands commands/admin commands/data)
 CLIENT_PKGS    := ./tests/conformance ./tests/conformance/spring
-BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKG) $(SMOKE_PKG) $(CLIENT_PKGS)
+BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKGS) $(SMOKE_PKG) $(CLIENT_PKGS)
 CONTAINER_PKG  := ./tests/containers
 UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS) $(CONTAINER_PKG),$(ALL_PKGS))
 
@@ -47,7 +47,7 @@ test-system: $(SYSTEM_JOBS) ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
 DEFAULT_GC := GOGC= GOMEMLIMIT=
 test-cli: RARE_GC := $(DEFAULT_GC)
 test-cli:
-	$(FULL_TEST) $(CLI_PKG)
+	$(FULL_TEST) -p 2 $(CLI_PKGS)
 $(E2E_JOBS): test-e2e-%:
 	@tests=$$(ls $(E2E_PKG)/*_test.go | awk 'NR % $(words $(E2E_JOBS)) == $* - 1' | xargs .ci/test-pattern); \
 	$(FULL_TEST) -run "$$tests" -skip $(MODEL_TESTS) $(E2E_PKG)

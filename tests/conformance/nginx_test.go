@@ -77,6 +77,8 @@ func startNginx(t *testing.T, nodes []string) string {
 
 // Behind nginx, one connection reaches all nodes. It stays responsive while every third attempt gets stuck.
 func testBehindNginx(sc *scenario) {
+	testenv.SkipInGate(sc.t, "it needs nginx")
+
 	addr := startNginx(sc.t, sc.cluster.Addrs())
 	failover(sc, fault{
 		proxy:  addr,
