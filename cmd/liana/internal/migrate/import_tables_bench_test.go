@@ -73,7 +73,9 @@ func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int
 	return bench
 }
 
-func (bench *tableBench) table(user int) string { return fmt.Sprint(bench.prefix, "_", user%bench.tables) }
+func (bench *tableBench) table(user int) string {
+	return fmt.Sprint(bench.prefix, "_", user%bench.tables)
+}
 
 // insert adds a row for each of the first users and each note.
 func (bench *tableBench) insert(b *testing.B, users int, notes ...int) {
