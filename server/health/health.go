@@ -85,28 +85,52 @@ func Evaluate(self Node, cluster *Cluster) Report {
 		r.IsStandbyNode = cluster.StandbyNodes[self.ID]
 	}
 
+	// Readiness is decided before the problems of other nodes are added, because those must not affect it.
+	r.NotReady = notReady(self, r.Problems, cluster)
+
+	r.Problems = append(r.Problems, cluster.problems()...)
+	r.Problems = withoutSymptoms(r.Problems)
+	r.Problems = cluster.withStandbyProblems(self.ID, r.Problems)
+	sortBySeverity(r.Problems)
+	return r
+}
+
+// notReady returns the reason why load balancers should avoid the node, or nil. problems are the node's own.
+// cluster is nil if there is no recent poll.
+func notReady(self Node, problems []Problem, cluster *Cluster) error {
+	// A standby region that is cut off from the primary one still serves the reads that accept older data.
 	servesAlone := cluster.unavailable() && cluster.HasStandbyCopies
-	blocks := func(p Problem) bool {
-		if p.lacksTime {
-			return !servesAlone
+
+	for _, p := range problems {
+		switch {
+		case p.lacksTime && servesAlone:
+			// Those reads need no confirmed time.
+		case p.lacksTime:
+			return errors.New(p.Message)
+		case p.lostLeader && cluster.reachesMajority(*p.Shard):
+			// The shard can elect a leader. All of its replicas have this problem until then, so a load balancer
+			// would remove them all.
+		case p.blocksReadiness:
+			return errors.New(p.Message)
 		}
-		return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard))
-	}
-	// The problems of a voter decide on readiness. Gateways and non-voters report none, so the poll decides for them.
-	hasVoter := slices.ContainsFunc(self.Replicas, func(r graph.ReplicaHealth) bool { return !r.NonVoter })
-	if i := slices.IndexFunc(r.Problems, blocks); i >= 0 {
-		r.NotReady = errors.New(r.Problems[i].Message)
-	} else if !hasVoter && !servesAlone && cluster.reachesNoMajority() {
-		r.NotReady = errors.New("no shard has a quorum that this node can reach")
 	}
 
-	r.Problems = withoutSymptoms(append(r.Problems, cluster.problems()...))
-	r.Problems = cluster.withStandbyProblems(self.ID, r.Problems)
+	// A voter reports a lost quorum as a problem of its own. Gateways and non-voters do not, so the poll decides
+	// for them.
+	hasVoter := slices.ContainsFunc(self.Replicas, func(r graph.ReplicaHealth) bool { return !r.NonVoter })
+	if !hasVoter && !servesAlone && cluster.reachesNoMajority() {
+		return errors.New("no shard has a quorum that this node can reach")
+	}
+	return nil
+}
+
+// sortBySeverity orders problems by their condition, the worst first, and then by their node.
+func sortBySeverity(problems []Problem) {
 	order := Conditions()
-	slices.SortStableFunc(r.Problems, func(a, b Problem) int {
-		return cmp.Or(slices.Index(order, a.Condition)-slices.Index(order, b.Condition), cmp.Compare(a.Node, b.Node))
+	slices.SortStableFunc(problems, func(a, b Problem) int {
+		byCondition := cmp.Compare(slices.Index(order, a.Condition), slices.Index(order, b.Condition))
+		return cmp.Or(byCondition, cmp.Compare(a.Node, b.Node))
 	})
-	return r
 }
 
 // withoutSymptoms removes the NotServing problems of shards that have lost quorum, because the

@@ -206,7 +206,7 @@ func (p *pass) dropRaced(added []*lostEdge) []*lostEdge {
 		}
 
 		for _, j := range p.history.jobsOf(lost.key) {
-			if j.end != forever && j.covers(&lost.version) && !p.history.jobs.isUndone(j) {
+			if !j.isRunning() && j.covers(&lost.version) && !p.history.jobs.isUndone(j) {
 				p.reportRace(cli.FormatEdge(lost.named), "liana edge delete")
 				return true
 			}
@@ -355,6 +355,6 @@ func (p *pass) admitValue(v *lostValue) bool {
 func (h *history) outlivedDeletion(v *lostValue) bool {
 	written := h.receipts[receiptKey{v.counter, v.increment.Receipt}]
 	return slices.ContainsFunc(h.deletionsSince(v.counter.Vertex, v.lostAt), func(j *job) bool {
-		return j.end != forever && j.endPosition < written && !h.jobs.isUndone(j)
+		return !j.isRunning() && j.endPosition < written && !h.jobs.isUndone(j)
 	})
 }

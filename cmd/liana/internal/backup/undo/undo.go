@@ -185,7 +185,7 @@ func (u *Undo) readUntilJobsEnd(ctx context.Context) error {
 		if err := u.history.catchUp(ctx); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(u.incident.selected, func(j *job) bool { return j.end == forever }) {
+		if !slices.ContainsFunc(u.incident.selected, (*job).isRunning) {
 			break
 		}
 

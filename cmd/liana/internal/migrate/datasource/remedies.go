@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A Ambiguity is a reason to believe that a source would be misread. An import and a repair stop before they write
+// An Ambiguity is a reason to believe that a source would be misread. An import and a repair stop before they write
 // if there is any ambiguity.
 type Ambiguity struct {
 	// Reason is a clause that can follow "because". It may have further lines, which are indented.
