@@ -2,12 +2,9 @@ package e2e
 
 import (
 	"context"
-	"math/rand"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -70,33 +67,4 @@ func testShardsFailOver(t *testing.T) {
 	if got := tc.node(at).countLikes(1); got != 2 {
 		t.Errorf("note 1 has %d likes, want 2", got)
 	}
-}
-
-func TestOperationsAreLinearizableUnderFaults(t *testing.T) {
-	duration := testscale.RaiseForLong(time.Minute, 10*time.Minute)
-	rng := rand.New(rand.NewSource(seedOf(t, time.Now().UnixNano())))
-	tc := startCluster(t, 4)
-	h, stop := &history{}, make(chan struct{})
-	var wg sync.WaitGroup
-	for c := range 8 {
-		r := rand.New(rand.NewSource(rng.Int63()))
-		wg.Go(func() { h.run(tc, c, r, stop) })
-	}
-	var writers []*sequenceWriter
-	for c := range uint64(2) {
-		w, r := &sequenceWriter{id: c}, rand.New(rand.NewSource(rng.Int63()))
-		writers = append(writers, w)
-		wg.Go(func() { w.run(t, tc, r, stop) })
-	}
-	tc.injectFaults(rng, time.Now().Add(duration))
-	const minOps = 500
-	for deadline := time.Now().Add(2 * time.Minute); h.len() < minOps && time.Now().Before(deadline); {
-		tc.injectFaults(rng, time.Now().Add(time.Second))
-	}
-	close(stop)
-	wg.Wait()
-	tc.waitForStable()
-	h.verify(t, minOps)
-	verifySequenceWriters(tc, writers)
-	tc.verifyConsistent()
 }

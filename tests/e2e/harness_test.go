@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -370,6 +371,36 @@ func (d *daemon) countEdges(v *pb.Vertex, dir pb.Direction) uint64 {
 	return resp.Count
 }
 
+func (d *daemon) counter(key string) int64 {
+	d.t.Helper()
+	resp, err := d.counters.Get(testCtx(d.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: key}})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return resp.Counters[0].Value
+}
+
+// check runs a local consistency check and fails the test on any finding.
+func (d *daemon) check() {
+	d.t.Helper()
+	stream, err := d.admin.Check(testCtx(d.t), &pb.CheckRequest{})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	for {
+		r, err := stream.Recv()
+		if err == io.EOF {
+			return
+		}
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		if r.Faults > 0 {
+			d.t.Fatalf("%d faults: %q", r.Faults, r.Findings)
+		}
+	}
+}
+
 func runInProcess(args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	code = command.Run(node.Host{}, args, &out, &errs)
@@ -395,4 +426,14 @@ func reasonOf(err error) (reason string, meta map[string]string) {
 		}
 	}
 	return "", nil
+}
+
+// nothingChanged reports whether an error guarantees that a write has no effect (docs/reference/errors.md). The
+// models assume that, so a broken guarantee fails their checks.
+func nothingChanged(err error) bool {
+	reason, _ := reasonOf(err)
+	return slices.Contains([]string{
+		"UNREACHABLE", "OVERLOADED", "NO_LEADER", "SHARD_FAILED", "NOT_READY", "STOPPING", "DEADLINE_EXCEEDED",
+		"SHARD_DOWN",
+	}, reason)
 }

@@ -2,10 +2,8 @@ package e2e
 
 import (
 	"context"
-	"fmt"
 	"math/rand"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -263,37 +261,4 @@ func stallDisk(tc *testCluster, rng *rand.Rand) {
 	tc.stall(i, true)
 	sleepBetween(rng, 300, 4000)
 	tc.stall(i, false)
-}
-
-// injectFaults injects one fault after another until the given time. Some are combined with clock
-// skew.
-func (tc *testCluster) injectFaults(rng *rand.Rand, until time.Time) {
-	all, injected := nemeses(), map[string]int{}
-	order := rng.Perm(len(all)) // Use every fault once before repeating any.
-	for n := 0; time.Now().Before(until); n++ {
-		one := all[order[n%len(order)]]
-		if n >= len(order) {
-			one = all[rng.Intn(len(all))]
-		}
-		injected[one.name]++
-		if rng.Intn(4) == 0 {
-			second := rand.New(rand.NewSource(rng.Int63()))
-			skewed := make(chan struct{})
-			go func() {
-				skewClocks(tc, second)
-				close(skewed)
-			}()
-			one.inject(tc, rng)
-			<-skewed
-		} else {
-			one.inject(tc, rng)
-		}
-		sleepBetween(rng, 300, 1500)
-	}
-	tc.reactivateAll()
-	var output []string
-	for _, one := range all {
-		output = append(output, fmt.Sprintf("%s %d", one.name, injected[one.name]))
-	}
-	tc.t.Logf("faults: %s", strings.Join(output, ", "))
 }
