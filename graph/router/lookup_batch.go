@@ -39,6 +39,7 @@ func (r *Router) newLookupBatch(q *batchQueue, preferLeader bool) *lookupBatch {
 		b.builder.byID = map[uint64]int{}
 	}
 
+	// The channels are never reused, because they may still hold the signals of the previous batch.
 	b.queue = q
 	b.opts.PreferLeader = preferLeader
 	b.released = make(chan struct{}, 1)
@@ -61,6 +62,7 @@ func (b *lookupBatch) readAll(attempt int) {
 	r := b.router
 	r.readCounters.merged.Add(uint64(len(b.calls) - 1))
 
+	// The items are copied, because a call may return while requests that include its rows are in flight.
 	b.builder.reset()
 	b.calls = slices.DeleteFunc(b.calls, func(c *lookupCall) bool { return !b.builder.add(c) })
 	b.items = b.builder.build()
@@ -69,14 +71,17 @@ func (b *lookupBatch) readAll(attempt int) {
 	// The attempt uses no caller's context, so that one expired call does not fail the others.
 	a := &readAttempt[vertexLookup, vertexResult]{call: &b.readCall, policy: b.policy(attempt)}
 	if err := a.run(r.cfg.Local.Context(), allIndexes(len(b.items))); err != nil {
+		// A call is finished only when all of its items are settled, so none may be left open.
 		for i := range b.items {
 			if !a.progress.isSettled(i) {
 				a.progress.retryLater(i, err)
 			}
 		}
 	}
+
 	b.advance(&a.progress)
 
+	// The results point into these requests, so they can be reused only now that every call has copied its values.
 	for _, req := range b.requests {
 		r.columnRequests.Put(req)
 	}
@@ -94,6 +99,8 @@ func (b *lookupBatch) readVersioned(
 		}
 	}()
 
+	// The request must outlive this function, because the results point into it. The lock is needed because the
+	// requests to different nodes are built concurrently.
 	req, ok := b.router.columnRequests.Get().(*columnRequest)
 	if !ok {
 		req = new(columnRequest)
@@ -121,6 +128,7 @@ func (b *lookupBatch) isFresh(i int, result *vertexResult) bool {
 func (b *lookupBatch) advance(progress *readProgress) {
 	b.calls = slices.DeleteFunc(b.calls, func(c *lookupCall) bool { return c.finish(b, progress) })
 
+	// A shard that has answered must not hold back the next batch while a slower one is still working.
 	var busy shardSet
 	for i := range b.items {
 		if !progress.isSettled(i) {
@@ -168,6 +176,7 @@ func (b *batchBuilder) add(c *lookupCall) bool {
 			continue
 		}
 
+		// Consecutive rows of a call usually have the same columns, which saves the search for their group.
 		if group == nil || !item.sharesColumns(group.rows[len(group.rows)-1]) {
 			group = b.groupOf(item.columns)
 		}
@@ -208,6 +217,7 @@ func (b *batchBuilder) build() []vertexLookup {
 	for _, group := range b.groups {
 		clear(b.byID)
 		for _, row := range group.rows {
+			// A shared row takes the highest requirement, so that isFresh speaks for all calls that need it.
 			if i, ok := b.byID[row.id]; ok {
 				row.batchIndex = i
 				b.items[i].required = max(b.items[i].required, row.required)

@@ -42,9 +42,12 @@ func (r *Router) routeLookups(
 		c = &lookupCall{done: make(chan struct{}, 1)}
 	}
 
+	// The rows of a column belong to different shards, so a column is routed in parts. Join first gives every lookup
+	// the IDs that splitByVertex needs.
 	columns := c.joiner.Join(qs)
 	items := splitByVertex(c.items[:0], columns)
 	c.values = results
+
 	c.readCall = readCall[vertexLookup, vertexResult]{
 		router:   r,
 		opts:     ro,
@@ -71,17 +74,20 @@ func (r *Router) routeLookups(
 		return nil, err // A batch may still refer to c, so it is not reused.
 	}
 
+	// The results arrived by vertex, but the caller expects them by column.
 	for i := range items {
 		if c.results[i].values != nil { // A batch has already stored the others.
 			items[i].store(results, &c.results[i])
 		}
 	}
+
 	r.lookupCalls.Put(c)
 	return token, nil
 }
 
 // prepareForBatch sets the size of c and the positions that its items require. It reports whether c may join a batch.
 func (c *lookupCall) prepareForBatch(columns []graph.Lookup) bool {
+	// The rows of one vertex share an ID in the request, whereas a column of one slot carries all of its IDs.
 	c.bytes = len(c.items) * idBytes
 	for i := range columns {
 		q := &columns[i]
@@ -95,6 +101,8 @@ func (c *lookupCall) prepareForBatch(columns []graph.Lookup) bool {
 		}
 	}
 
+	// A batch carries no token, so finish must be able to check it by comparing positions. Only a replica can tell
+	// whether a pending inverse edge has arrived.
 	for i := range c.items {
 		item := &c.items[i]
 		required := c.opts.Token.Requirement(item.slot, item.slot)
@@ -104,6 +112,7 @@ func (c *lookupCall) prepareForBatch(columns []graph.Lookup) bool {
 		item.required = max(required.Position, required.Floor)
 	}
 
+	// A request is limited in rows as well as in bytes. A minimum size per row lets maxBatchBytes enforce both.
 	c.bytes = max(c.bytes, len(c.values)*minRowBytes)
 	return c.bytes <= maxBatchBytes/2 // A larger call would gain little.
 }
@@ -128,6 +137,7 @@ func (c *lookupCall) joinBatch(ctx context.Context, attempt int, indexes []int) 
 		return indexes, nil, nil
 	}
 
+	// The queue needs the shards to tell whether c would have to wait for the previous batch anyway.
 	c.indexes = indexes
 	c.failure = nil
 	c.shards = 0
@@ -138,10 +148,12 @@ func (c *lookupCall) joinBatch(ctx context.Context, attempt int, indexes []int) 
 	_, step := calltrace.Start(ctx, "batch")
 	defer step.End()
 
+	// A batch chooses one node for each shard, so calls that would choose differently must not share a queue.
 	queue := &r.queues[attempt]
 	if attempt == 0 && c.opts.PreferLeader {
 		queue = &r.preferLeaderQueue
 	}
+
 	if err := c.wait(ctx, queue.add(c, attempt)); err != nil {
 		return nil, nil, err
 	}
@@ -159,6 +171,8 @@ func (c *lookupCall) wait(ctx context.Context, overdue <-chan struct{}) error {
 		}
 	}
 
+	// The caller may reuse its lookups and results as soon as it returns. The lock waits for a batch that is using
+	// them, and the flag prevents any later use.
 	select {
 	case <-c.done:
 	case <-ctx.Done():
@@ -184,6 +198,8 @@ func (c *lookupCall) finish(b *lookupBatch, progress *readProgress) bool {
 		return true
 	}
 
+	// The nodes have not seen the token of c, so each result is checked here. A row that several calls share can be
+	// recent enough for one of them and too old for another.
 	token := &graph.Token{Seen: make([]graph.SlotPosition, 0, min(len(c.indexes), graph.MaxTokenSlots))}
 	failed := c.indexes[:0]
 	for _, i := range c.indexes {
@@ -209,6 +225,9 @@ func (c *lookupCall) finish(b *lookupBatch, progress *readProgress) bool {
 	if errors.Is(c.failure, errBehindToken) {
 		c.router.readCounters.behind.Add(1)
 	}
+
+	// The caller may reuse c as soon as it wakes, so the signal comes last. The channel is buffered, so a caller that
+	// is not waiting yet cannot block the batch.
 	c.indexes = failed
 	c.tokens = append(c.tokens, token)
 	c.done <- struct{}{}

@@ -57,6 +57,7 @@ func splitByVertex(items []vertexLookup, columns []graph.Lookup) []vertexLookup 
 		q := &columns[0]
 		n := 1
 
+		// A column of one slot stays whole, because a single shard answers all of its rows.
 		if readsOneSlot(q) {
 			items = append(items, vertexLookup{
 				columns:  columns[:n],
@@ -66,9 +67,11 @@ func splitByVertex(items []vertexLookup, columns []graph.Lookup) []vertexLookup 
 				stride:   1,
 			})
 		} else {
+			// Adjacent columns of the same vertices share their items, so that a vertex is routed only once.
 			for n < len(columns) && !readsOneSlot(&columns[n]) && columns[n].SameVertices(q) {
 				n++
 			}
+
 			for row, id := range q.IDs {
 				items = append(items, vertexLookup{
 					columns: columns[:n],
@@ -110,6 +113,8 @@ func (c *columnRequest) join(items []vertexLookup, results []vertexResult) {
 	}
 	c.values = resize(c.values, size)
 
+	// Each run of items with the same columns becomes those columns again, with only the IDs that this node serves. The
+	// store then validates a column once for all of its rows.
 	values := c.values
 	for start, end := 0, 0; start < len(items); start = end {
 		first := &items[start]
@@ -124,6 +129,7 @@ func (c *columnRequest) join(items []vertexLookup, results []vertexResult) {
 			c.columns = append(c.columns, column)
 		}
 
+		// The node returns one column after another, so the values of a row are as far apart as the run is long.
 		rows := end - start
 		for row := range rows {
 			results[start+row] = vertexResult{values: values[row:], stride: rows}

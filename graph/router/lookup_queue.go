@@ -46,10 +46,13 @@ func (q *batchQueue) add(c *lookupCall, attempt int) (overdue <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
+	// A full batch has nothing to gain from waiting.
 	if q.next != nil && q.next.bytes+c.bytes > maxBatchBytes {
 		q.next.release()
 		q.next = nil
 	}
+
+	// The batch gets its own goroutine, because any of its callers may return before it ends.
 	if q.next == nil {
 		q.next = c.router.newLookupBatch(q, c.opts.PreferLeader)
 		go q.send(q.next, attempt)
@@ -59,6 +62,8 @@ func (q *batchQueue) add(c *lookupCall, attempt int) (overdue <-chan struct{}) {
 	b.calls = append(b.calls, c)
 	b.bytes += c.bytes
 	b.shards |= c.shards
+
+	// If none of the shards that c needs is busy, holding the batch would only delay c.
 	if c.shards&q.busy == 0 {
 		b.release()
 	}
@@ -67,6 +72,7 @@ func (q *batchQueue) add(c *lookupCall, attempt int) (overdue <-chan struct{}) {
 
 // send waits until b may leave, and then runs it.
 func (q *batchQueue) send(b *lookupBatch, attempt int) {
+	// The timer may fire while a later batch is reusing b, so its function must not read b.overdue.
 	overdue := b.overdue
 	timer := time.AfterFunc(overdueDelay, func() { close(overdue) })
 	defer timer.Stop()
@@ -94,6 +100,8 @@ func (q *batchQueue) send(b *lookupBatch, attempt int) {
 func (q *batchQueue) setBusy(b *lookupBatch, busy shardSet) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
+	// Several batches can be in flight, but only the latest one holds back the next.
 	if q.last != b {
 		return
 	}

@@ -40,11 +40,13 @@ func (a *readAttempt[I, R]) run(ctx context.Context, indexes []int) error {
 		}
 	}
 
+	// The remote requests leave first, so that their round trips overlap with the local read.
 	ctx = a.remote.open(ctx)
 	for _, req := range a.remote.requests {
 		a.send(ctx, req)
 	}
 
+	// The caller would only wait, so it reads the local items itself and saves a goroutine.
 	if local != nil {
 		a.readLocally(ctx, local)
 		if err := a.settle(local); err != nil {
@@ -64,6 +66,7 @@ func (a *readAttempt[I, R]) readLocally(ctx context.Context, req *readRequest[R]
 	ctx, step := c.router.startSpan(ctx, req.node)
 	defer step.End()
 
+	// If Router.tryLocally has just failed, a second local read would probably fail in the same way.
 	if a.policy.attempt == 0 && c.localErr != nil {
 		req.err = c.localErr
 	} else {
@@ -90,6 +93,7 @@ func (a *readAttempt[I, R]) send(ctx context.Context, req *readRequest[R]) {
 
 // await handles responses until all items are settled. Every request ends by itself after readAttemptTimeout.
 func (a *readAttempt[I, R]) await(ctx context.Context) error {
+	// The timer fires only once, so a hedge is never hedged itself. Without a timer, the nil channel blocks forever.
 	var slow <-chan time.Time
 	if a.policy.mayHedge() {
 		timer := time.NewTimer(a.remote.hedgeDelay())
@@ -127,12 +131,15 @@ func (a *readAttempt[I, R]) hedge(ctx context.Context, slow *readRequest[R]) {
 		return
 	}
 
+	// The shards of one request may have their other replicas on different nodes, so its items are grouped again.
 	r := a.call.router
 	choose := func(shard uint32) string { return r.chooseHedge(shard, slow.node, !a.policy.triesFollowers()) }
 	for _, batch := range r.groupBy(slow.indexes, a.call.slotAt, choose) {
 		if batch.node == "" || a.remote.full() { // A split may have added shards.
 			continue
 		}
+
+		// Without a budget, hedges would add to the load of a cluster that is slow because it is overloaded.
 		if !r.hedges.spend(len(batch.indexes)) {
 			r.readCounters.hedgesDenied.Add(1)
 			continue
@@ -147,16 +154,19 @@ func (a *readAttempt[I, R]) hedge(ctx context.Context, slow *readRequest[R]) {
 
 // receive handles the response of another node.
 func (a *readAttempt[I, R]) receive(req *readRequest[R]) error {
+	// Even a response that has lost the race shows how fast its node is, so the node is rated first.
 	req.end()
 	a.call.rateNode(req)
 	if a.progress.allSettled(req.indexes) {
 		return nil
 	}
 
+	// A hedge that does not win is ignored, even if it has failed, because the original request may still succeed.
 	if req.hedgeOf != nil {
 		if !a.policy.hedgeWins(req) {
 			return nil
 		}
+
 		r := a.call.router
 		r.readCounters.hedgesWon.Add(1)
 		r.avoid(req.hedgeOf.remote)
@@ -175,6 +185,7 @@ func (a *readAttempt[I, R]) settle(req *readRequest[R]) error {
 		return req.err
 	}
 
+	// A request and its hedges overlap, so another response may already have settled some of these items.
 	for j, i := range req.indexes {
 		switch {
 		case a.progress.isSettled(i):
@@ -189,6 +200,8 @@ func (a *readAttempt[I, R]) settle(req *readRequest[R]) error {
 	if errors.Is(req.err, graph.ErrNotFresh) {
 		c.router.readCounters.behind.Add(1)
 	}
+
+	// The calls of a batch need not wait for its other nodes. They also build their own tokens, from the versions.
 	if c.batch != nil {
 		c.batch.advance(&a.progress)
 	} else if req.err == nil {

@@ -55,8 +55,11 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 		if len(remaining) == 0 {
 			break
 		}
+
+		// The items are in the order in which they failed, but selectItems needs ascending indexes.
 		slices.Sort(remaining)
 
+		// Backoff gives an election time to finish, which is pointless if none of these shards can hold one.
 		if outage := r.outageOfAll(remaining, c.slotAt); outage != nil {
 			retries.attempt++ // The read tries the remaining copies without waiting for a leader.
 			if retries.attempt >= downAttempts {
@@ -64,6 +67,7 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 			}
 			continue
 		}
+
 		if err := r.retryRead(ctx, &retries, failure); err != nil {
 			return nil, err
 		}
@@ -83,6 +87,7 @@ func (c *readCall[I, R]) attempt(ctx context.Context, number int, indexes []int)
 		}
 	}
 
+	// The call reads alone if it cannot join a batch, or if the nodes have to see its own token and lookups.
 	a := &readAttempt[I, R]{call: c, policy: policy}
 	err = a.run(ctx, indexes)
 	return a.progress.retry, a.progress.retryErr, err
@@ -95,6 +100,7 @@ func (c *readCall[I, R]) policy(attempt int) readPolicy[I, R] {
 
 // execute performs a request.
 func (c *readCall[I, R]) execute(ctx context.Context, req *readRequest[R], opts graph.ReadOptions, items []I) {
+	// The request gets its own results, because it may race with a hedge for the same items.
 	req.results = make([]R, len(items))
 	req.err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) error {
 		s, err := c.router.readService(req.node)
@@ -135,6 +141,7 @@ func (c *readCall[I, R]) observe(req *readRequest[R]) {
 	if req.err == nil && !c.needsLeader() {
 		return // A follower may have responded.
 	}
+
 	var moved *graph.MovedError
 	errors.As(req.err, &moved)
 	for _, id := range req.shards {
@@ -144,6 +151,8 @@ func (c *readCall[I, R]) observe(req *readRequest[R]) {
 			c.router.observeResponse(id, req.node, req.err)
 		}
 	}
+
+	// A referral can reveal a split even if the loop has ignored it, and the next attempt must use the new owners.
 	if moved != nil && len(moved.Owners) > 0 {
 		_ = c.router.meta.ObserveDescriptors(moved.Owners) // Invalid descriptors are ignored.
 	}

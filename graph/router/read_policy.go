@@ -81,6 +81,9 @@ func (p *readPolicy[I, R]) hedgeWins(req *readRequest[R]) bool {
 	if p.triesFollowers() {
 		return req.err == nil || errors.Is(req.err, graph.ErrNotFresh)
 	}
+
+	// The slow node is presumably the leader, which has the newest data. Only a usable result is a reason to stop
+	// waiting for it.
 	for j := range req.indexes {
 		if req.err == nil && p.accepts(req, j) {
 			return true

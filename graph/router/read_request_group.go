@@ -26,6 +26,8 @@ func (g *requestGroup[R]) open(ctx context.Context) context.Context {
 	for _, req := range g.requests {
 		capacity += 1 + len(req.shards) // The hedge for each shard may go to a different node.
 	}
+
+	// An attempt that stays on the caller's goroutine saves the channel and the context.
 	if capacity > 0 {
 		g.done = make(chan *readRequest[R], capacity)
 		ctx, g.cancel = context.WithCancel(ctx)
@@ -52,6 +54,7 @@ func (g *requestGroup[R]) close() {
 	}
 	g.senders.Wait()
 
+	// The attempt never received these responses, so nothing else ends their trace steps.
 	for _, req := range g.requests {
 		if req.inFlight {
 			req.step.End()

@@ -54,6 +54,7 @@ type Service interface {
 func (r *Router) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
+	// A node with a fresh replica of every shard passes the columns on whole, and never splits them into rows.
 	var token *graph.Token
 	done, localErr := r.tryLocally(ctx, ro, func(ctx context.Context) (err error) {
 		token, err = r.cfg.Local.Lookup(ctx, ro, qs, w, results)
@@ -70,6 +71,7 @@ func (r *Router) Lookup(
 func (r *Router) tryLocally(
 	ctx context.Context, ro graph.ReadOptions, read func(context.Context) error,
 ) (done bool, err error) {
+	// A follower cannot serve a linearizable read, so such a read stays here only if this node leads every shard.
 	kind := readKind(ro)
 	leads := r.leadsAllShards()
 	if !leads && (kind != kindLocalRead || !r.servesAllShards()) {
@@ -84,6 +86,7 @@ func (r *Router) tryLocally(
 	}
 	step.End()
 
+	// Another node may still succeed, because a local replica can be behind the token or have lost its leadership.
 	if canRetry(err, kind) {
 		return false, err
 	}
@@ -110,6 +113,7 @@ func (r *Router) ListEdges(
 		return page, localErr
 	}
 
+	// The page is read as a call of one item, so that it is hedged and retried like any other read.
 	call := readCall[graph.ListQuery, graph.ListPage]{
 		router:   r,
 		opts:     ro,
@@ -124,6 +128,7 @@ func (r *Router) ListEdges(
 			return nil, err
 		},
 	}
+
 	_, err = call.run(ctx)
 	return call.results[0], err
 }

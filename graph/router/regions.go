@@ -69,6 +69,7 @@ func (r *Router) chooseInRegion(shard uint32, turn int) string {
 		return ""
 	}
 
+	// Routers without a replica start at different nodes, so that they do not all load the same one.
 	first := slices.Index(nodes, r.cfg.Self)
 	if first < 0 {
 		first = r.spread

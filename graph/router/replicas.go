@@ -51,12 +51,14 @@ func (r *Router) chooseReplica(shard uint32) string {
 		return r.cfg.Self
 	}
 
+	// The choice lasts for a while, so that concurrent reads go to the same node and can share messages.
 	now := time.Since(r.started)
 	choice := r.choices[shard].Load()
 	if choice != nil && now < choice.end && !choice.node.avoided(now) {
 		return choice.node.id
 	}
 
+	// Equally good replicas take turns, which spreads the load over time.
 	number := rand.IntN(1 << 16) // Routers must not all start with the same replica.
 	if choice != nil {
 		number = choice.number + 1
@@ -99,6 +101,8 @@ func (r *Router) chooseAmongBest(shard uint32, candidates []string, except strin
 // this node, it chooses at random, because any of them may be the only one that is recent enough.
 func (r *Router) chooseReadReplica(shard uint32, attempt int) string {
 	nodes := r.readReplicas(shard)
+
+	// A copy in this region may be missing only for a moment, so the early attempts do not leave the region.
 	if attempt < lateAttempt {
 		nodes = slices.DeleteFunc(slices.Clone(nodes), r.cfg.Regions.IsRemote)
 	}
@@ -144,6 +148,8 @@ func (r *Router) bestReplicas(shard uint32, candidates []string, except string) 
 
 		node := r.remoteNode(id)
 		penalty := 0
+
+		// Followers are preferred, because the leader also serves the writes and the linearizable reads.
 		if id == leader {
 			penalty += penaltyLeader
 		}
