@@ -241,6 +241,7 @@ func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 		return nil
 	}
 
+	// The request may be late or repeated, and the node may have a new replica of the shard by now.
 	stored, err := s.cfg.Node.ReplicaOf(id)
 	if err != nil {
 		return err
@@ -249,6 +250,7 @@ func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 		return nil
 	}
 
+	// The fault decides how the data is deleted. It is no longer available once the replica has left the set.
 	fault := s.Fault(id)
 	if r := s.Get(id); r != nil {
 		err := r.closeGroup()
@@ -266,6 +268,7 @@ func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 	if err := s.cfg.Node.DestroyReplica(id, s.spansToDelete(id), shard.IsCorrupt(fault)); err != nil {
 		return err
 	}
+
 	s.setFailure(id, nil)
 	return nil
 }
@@ -278,6 +281,7 @@ func (s *Set) spansToDelete(id uint32) kv.SpanSet {
 	if err != nil {
 		owners = s.cfg.Meta.Owners()
 	}
+
 	own := owners.OfShard(id)
 	if own == nil {
 		return codec.ShardParts(id, nil)

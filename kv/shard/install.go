@@ -22,6 +22,7 @@ func (s *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothing
 func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	installs := s.installsStarted.Load()
 	out := &snapshot.Outgoing{
 		Parts:    s.machine.Parts(),
@@ -30,6 +31,8 @@ func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 	if out.Bytes, err = diskUsage(s.store, out.Parts); err != nil {
 		return nil, err
 	}
+
+	// The index is read from the view, because the replica may have applied entries that the store does not have yet.
 	if out.View, err = s.store.NewSnapshot(); err == nil {
 		out.Applied, err = readAppliedRow(out.View.Get, s.shard)
 	}
@@ -101,6 +104,7 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("shard %v: restore: %w", kv.ShardName(s.shard), err)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -109,6 +113,8 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	if err := s.fault.get(); err != nil {
 		return err
 	}
+
+	// The replica kept running during the transfer, so its applied index may have changed since Receive checked it.
 	switch p := h.Applied; {
 	case p.Index < s.applied.Index:
 		return fmt.Errorf("shard %v: restore: snapshot index %d is below applied index %d",
@@ -116,6 +122,7 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	case p.Index == s.applied.Index:
 		return s.flushLocked() // Raft now assumes that the state is stored up to this index.
 	}
+
 	if err := s.install(h); err != nil {
 		return fmt.Errorf("shard %v: install snapshot at index %d: %w", kv.ShardName(s.shard), h.Applied.Index, err)
 	}
@@ -143,6 +150,7 @@ func (s *fsm) install(h snapshot.Handle) error {
 		v.BeforeReplace()
 	}
 
+	// The applied index is committed with the data, so a crash leaves either the old state or the whole snapshot.
 	return in.Rows.Commit([]kv.Row{
 		{Key: stateRowKey(stateApplied, s.shard), Value: h.Applied.Encode()},
 		{Key: stateRowKey(stateInstalled, s.shard), Value: installedRow{h.Applied.Index, h.Applied.Term}.encode()},

@@ -83,10 +83,14 @@ func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 	if err != nil {
 		return err
 	}
+
+	// The log is truncated first, because Raft starts to send the log as soon as the learner is a member.
 	if err := s.truncateForJoin(ctx, replica); err != nil {
 		return fmt.Errorf("shard %v: cannot add replica %s: log truncation failed: %w",
 			kv.ShardName(s.id), replica, err)
 	}
+
+	// A learner does not count toward the quorum, so no commit waits for the copy.
 	return s.reconfigure(ctx, "add", replica, func(t time.Duration) raft.Future {
 		return s.raft().AddNonvoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, t)
 	})
@@ -98,6 +102,7 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 	// The entries that are appended during the probe do not count, because a distant learner always lacks them.
 	_, last := s.log.Bounds()
 
+	// The caller decided on an earlier report, and the learner may have stopped or fallen behind since then.
 	var m *Member
 	if members := s.progressOf(ctx, func(m Member) bool { return m.Replica == replica }); len(members) > 0 {
 		m = &members[0]
@@ -147,6 +152,7 @@ func (s *Shard) takeVote(
 		}
 	}
 
+	// The change takes effect as soon as it is appended, and only the remaining voters can commit or undo it.
 	if reachable <= voters/2 {
 		return fmt.Errorf("shard %v: %s %s: %w: %d of %d voters responded",
 			kv.ShardName(s.id), what, replica, ErrNoQuorum, reachable, voters)
@@ -213,6 +219,7 @@ func (s *Shard) reconfigure(ctx context.Context, what, replica string, change fu
 	if s.proposer.openTerm.Load() == 0 {
 		return fmt.Errorf("shard %v: %s %s: %w", kv.ShardName(s.id), what, replica, kv.ErrNotLeader)
 	}
+
 	timeout := membershipTimeout
 	if end, ok := ctx.Deadline(); ok {
 		timeout = time.Until(end)
@@ -220,6 +227,7 @@ func (s *Shard) reconfigure(ctx context.Context, what, replica string, change fu
 	if timeout <= 0 { // Raft would treat this as no timeout.
 		return fmt.Errorf("shard %v: %s %s: %w", kv.ShardName(s.id), what, replica, context.DeadlineExceeded)
 	}
+
 	if err := await(ctx, change(timeout)); err != nil {
 		return fmt.Errorf("shard %v: %s %s: %w", kv.ShardName(s.id), what, replica, err)
 	}

@@ -16,6 +16,7 @@ import (
 func (n *Node) NewReplica(shard uint32) (string, error) {
 	n.replicaMu.Lock()
 	defer n.replicaMu.Unlock()
+
 	row, err := readUsableReplica(n.cfg.State, shard)
 	if errors.Is(err, ErrNoReplica) {
 		row, err = n.createReplica(shard, replicaJoined)
@@ -30,6 +31,8 @@ func (n *Node) NewReplica(shard uint32) (string, error) {
 // earlier replica of the shard.
 func (n *Node) createReplica(shard uint32, origin replicaOrigin) (replicaRow, error) {
 	row := replicaRow{origin: origin, number: randomNumber()}
+
+	// A crash in DestroyReplica can leave a log behind. The new replica would take it for its own.
 	if err := raftlog.Clear(n.cfg.Log, shard); err != nil {
 		return row, err
 	}
@@ -142,6 +145,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 	if err := n.checkNotRunning(shard); err != nil {
 		return fmt.Errorf("shard %v: destroy: %w", kv.ShardName(shard), err)
 	}
+
 	replica, _ := n.ReplicaOf(shard) // If the row is corrupt, the term and vote are left behind.
 
 	// Delete the state first, including the row that records the replica's existence. Without that
@@ -172,6 +176,8 @@ func deleteParts(store kv.Store, parts kv.SpanSet) error {
 	for _, span := range parts.Spans() {
 		err = errors.Join(err, b.DeleteRange(span))
 	}
+
+	// The deletion must be durable before the log is cleared, or a crash could bring back a replica without its log.
 	if err == nil {
 		err = b.Commit(kv.Sync)
 	}

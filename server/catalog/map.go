@@ -165,7 +165,7 @@ type Replica struct {
 // Then the source (From) is removed. From is empty for a pure addition, and To for a pure removal.
 type Move struct {
 	From, To string // IDs of the source and target nodes
-	ID       string // ID of the replica on To; empty until it is created
+	ID       string // ID of the replica on To; empty until just before the move finishes
 	// Next, if not empty, is a second target node, used to grow a shard from one replica to three.
 	// The learners on To and Next both catch up before either is promoted. This minimizes the time
 	// with two voters, when losing either would stop the shard. FinishMove then starts another move

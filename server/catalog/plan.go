@@ -60,19 +60,24 @@ func MakePlan(m *Map, status ClusterStatus) Plan {
 }
 
 func (l *layout) repair() {
+	// The order of the passes is the order of the steps, and so decides which moves start first. Shards that lack a
+	// copy are the closest to losing their quorum.
 	l.evacuate(ReasonDeadNode, func(p *nodeLoad) bool {
 		return l.status.Dead[p.node.ID] || !p.node.Storage || p.node.State == Removed || p.node.State == Leaving
 	})
 	for _, k := range l.byUrgency {
 		l.grow(k)
 	}
+
 	l.evacuate(ReasonDrain, func(p *nodeLoad) bool { return p.node.IsDraining() })
 	l.evacuate(ReasonRegion, func(p *nodeLoad) bool { return p.standby })
+
 	for _, k := range l.byUrgency {
 		for p := &l.shards[k]; len(p.nodes) > l.replication; {
 			l.addStep(k, l.pickSurplus(k), -1, ReasonOverReplicated)
 		}
 	}
+
 	for _, k := range l.byUrgency {
 		l.spreadAcrossZones(k)
 	}
@@ -125,6 +130,7 @@ func (l *layout) evacuate(reason Reason, leaves func(p *nodeLoad) bool) {
 	for i := range l.nodes {
 		leaving[i] = leaves(&l.nodes[i])
 	}
+
 	for _, k := range l.byUrgency {
 		for _, from := range l.leaderLast(&l.shards[k]) {
 			if leaving[from] && !l.moveOff(k, from, reason) {
@@ -157,6 +163,7 @@ func (l *layout) moveOff(k, from int, reason Reason) bool {
 			return false
 		}
 	}
+
 	l.addStep(k, from, to, reason)
 	return true
 }
@@ -218,6 +225,8 @@ func (l *layout) spreadAcrossZones(k int) {
 		if from < 0 {
 			return
 		}
+
+		// The choice is strict, because a move to another full zone would fix nothing, and the loop might not end.
 		to := l.pickTarget(k, from, true)
 		if to < 0 {
 			return

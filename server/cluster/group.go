@@ -71,10 +71,13 @@ func nextChange(s raftGroup, want []string, move *catalog.Move, alive func(node 
 	if s.leader == "" {
 		return change{kind: changeNone, shard: s.id}
 	}
+
+	// Adding comes first, so that the shard keeps its old voter until the new one can take its place.
 	c, isMissing := s.addMissing(want, alive)
 	if !isMissing {
 		return s.removeSurplus(want, move, alive)
 	}
+
 	isUnwantedLearner := func(m raftMember) bool { return !m.voter && !slices.Contains(want, m.node) }
 	if c.kind == changeWait && slices.ContainsFunc(s.members, isUnwantedLearner) {
 		return s.removeSurplus(want, move, alive) // A dropped read replica must free its disk even during a long move.
@@ -90,6 +93,7 @@ func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, b
 	waiting := false
 	needsPair := s.voters() == 1 && len(want) >= 3
 	partner := "" // a learner that has caught up and waits for a second one
+
 	for _, node := range want {
 		m, ok := s.memberOn(node)
 		switch {
@@ -142,6 +146,8 @@ func (s raftGroup) removeSurplus(want []string, move *catalog.Move, alive func(s
 	})
 	m := surplus[0]
 
+	// A leader that removed itself would leave the shard without one until an election. After a transfer, a later round
+	// removes it as a follower.
 	if m.node == s.leader {
 		fallback := change{kind: changeBlocked, shard: s.id, node: m.node, replica: m.replica}
 		for _, to := range s.members {
@@ -159,6 +165,7 @@ func (s raftGroup) removeSurplus(want []string, move *catalog.Move, alive func(s
 	if m.voter && !s.hasQuorumWithout(m.replica, alive) {
 		return change{kind: changeBlocked, shard: s.id, node: m.node, replica: m.replica}
 	}
+
 	if m.voter && move.Demotes(m.node) {
 		return change{kind: changeDemote, shard: s.id, node: m.node, replica: m.replica}
 	}

@@ -44,6 +44,7 @@ func (l *reconciler) observeNodes(mp *catalog.Map, reports nodeReports, now time
 	isDeleted := func(node string, _ time.Time) bool { return mp.Node(node) == nil }
 	maps.DeleteFunc(l.lastSeen, isDeleted)
 	maps.DeleteFunc(l.listedSince, isDeleted)
+
 	for _, n := range mp.Nodes {
 		if l.listedSince[n.ID].IsZero() {
 			l.listedSince[n.ID] = now
@@ -142,6 +143,7 @@ func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 	if v == nil {
 		return nil
 	}
+
 	if to, ok := group.memberOn(v.To); ok && v.ID == "" {
 		return &catalogv1.SetReplicaID{Shard: s.ID, Node: to.node, Id: to.replica}
 	}
@@ -152,9 +154,13 @@ func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit {
 	plan := catalog.MakePlan(mp, status)
 	edits := maintenanceEdits(mp)
+
+	// Canceling needs no undo step. The target is no longer desired, so nextChange removes it like any other surplus.
 	for _, id := range plan.Cancel {
 		edits = append(edits, &catalogv1.CancelMove{Shard: id})
 	}
+
+	// The steps that cannot start yet are not saved, because every round makes a new plan.
 	for _, s := range catalog.StartableSteps(mp, plan, status, moveLimits()) {
 		edits = append(edits, &catalogv1.StartMove{Shard: s.Shard, From: s.From, To: s.To, Next: s.Next})
 	}

@@ -58,6 +58,7 @@ func (l *reconciler) run(ctx context.Context) {
 		if l.checkLeadership() {
 			l.runRound(ctx)
 		}
+
 		if l.nodes.Map().Version == 0 {
 			_ = wait.Sleep(ctx, initializeInterval)
 		} else {
@@ -111,6 +112,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 		return
 	}
 
+	// The map does not record how far a move has come. The reports do, whichever catalog leader started it.
 	reports := l.nodes.Poll(ctx, mp)
 	now := time.Now()
 	l.observeNodes(mp, reports, now)
@@ -141,6 +143,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 		l.resignIfClockIsWrong(ctx, mp, groups[catalogShard], status)
 	}
 
+	// A shard without a leader has no entry in groups. Its move pauses, because only a leader can change the members.
 	for _, s := range mp.Groups() {
 		group, ok := groups[s.ID]
 		if !ok {
@@ -151,6 +154,9 @@ func (l *reconciler) runRound(ctx context.Context) {
 		}
 
 		c := nextChange(group.withoutReadReplicas(s), desiredNodes(s), s.Moving, alive)
+
+		// A lost member goes first, because nextChange would wait forever for a lost learner to catch up. If the map
+		// still wants a replica on that node, a later round adds a new one.
 		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
 			c = change{kind: changeRemove, shard: s.ID, node: m.node, replica: m.replica}
 		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
@@ -158,6 +164,8 @@ func (l *reconciler) runRound(ctx context.Context) {
 		}
 
 		l.schedule(ctx, mp, s, group, c)
+
+		// Read replicas add no fault tolerance, so they wait until the voters need no change.
 		if c.kind == changeNone {
 			for _, addition := range readReplicaAdditions(s, group, reports) {
 				l.schedule(ctx, mp, s, group, addition) // Only the first that is not backing off starts.
@@ -185,11 +193,13 @@ func (l *reconciler) findLostMember(
 			return m, true
 		}
 
+		// A node that did not report may still have the replica. Replacing a dead node is left to the planner.
 		if rep := reports[m.node]; rep == nil || hasReplica(rep, s.id, m.replica) {
 			delete(l.missingSince, m.replica)
 			continue
 		}
 
+		// One absence proves nothing. For example, a node that lags may be about to apply the split.
 		since, ok := l.missingSince[m.replica]
 		if !ok {
 			l.missingSince[m.replica] = now
@@ -232,6 +242,7 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 		return
 	}
 
+	// The change is not queued if it cannot start now. The next round derives it again from newer reports.
 	l.tasks.start(ctx, task{c.shard, c.String(), c.kind == changeAddLearner}, func(ctx context.Context) error {
 		err := l.execute(ctx, mp.Version, c, group.leader)
 		if _, moved := c.edit.(*catalogv1.FinishMove); moved && err == nil && s.ID != catalogShard {
@@ -271,6 +282,8 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 		if err != nil {
 			return err
 		}
+
+		// If this call fails, the new replica stays on its node, and the next attempt gets the same ID from prepare.
 		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER, replica)
 	case changePromote:
 		err := l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica)
@@ -280,6 +293,8 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 		if c.second == "" {
 			return nil
 		}
+
+		// The group now has two voters and needs both, so the second promotion does not wait for another round.
 		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
 	case changeTransferLeader:
 		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP, c.replica)
@@ -300,11 +315,15 @@ func (l *reconciler) destroyStaleReplicas(
 		for _, r := range rep.GetReplicas() {
 			s := mp.Shard(r.GetShard())
 			group := groups[r.GetShard()]
+
+			// Only the shard's leader can confirm that a replica has left the group. A shard that the map lacks may be
+			// the child of a split that has not finished.
 			if s == nil || group.leader == "" || r.GetReplica() == "" || r.GetDiverged() || mayJoin(s, node, r) ||
 				slices.ContainsFunc(group.members, func(m raftMember) bool { return m.replica == r.GetReplica() }) {
 				continue
 			}
 
+			// The request names the replica, so a late one cannot destroy a newer replica of the same shard.
 			id := s.ID
 			replica := r.GetReplica()
 			l.tasks.start(ctx, task{shard: id, description: "destroy stale replica " + replica},

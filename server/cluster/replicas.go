@@ -62,6 +62,8 @@ func (r *localReplicas) prepare(id uint32) (replica string, err error) {
 	if err != nil {
 		return "", err
 	}
+
+	// A retry must not reset the age, from which failureTracker decides when to rebuild a corrupt replica.
 	r.mu.Lock()
 	if r.createdAt[replica].IsZero() {
 		r.createdAt[replica] = time.Now()
@@ -88,6 +90,7 @@ func (r *localReplicas) ageSeconds(replica string) uint32 {
 // destroy deletes this node's replica of the given shard, but only if the replica's ID matches the
 // replica argument. It refuses to delete a diverged replica.
 func (r *localReplicas) destroy(id uint32, replica string) error {
+	// A diverged replica may have the only copy of acknowledged writes. The caller's report may be outdated.
 	if g, err := r.group(id); err == nil && g.Diverged() {
 		return shard.ErrDiverged
 	}
@@ -99,6 +102,7 @@ func (r *localReplicas) destroy(id uint32, replica string) error {
 	if err := destroy(id, replica); err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.createdAt, replica)
@@ -135,6 +139,7 @@ func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMem
 
 // report returns the status of all local replicas.
 func (r *localReplicas) report() ([]*peerv1.Replica, error) {
+	// The list comes from the store, so that the reconciler also learns of replicas that are not running.
 	ids, err := r.node.Replicas()
 	if err != nil {
 		return nil, err
@@ -188,9 +193,11 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 		rep.Fault = g.ApplyProblem()
 	}
 
+	// A follower's configuration may be out of date, so the reconciler uses only the leader's.
 	if !st.IsLeader {
 		return
 	}
+
 	for _, m := range g.Members() {
 		member := &peerv1.Member{Replica: m.Replica, Voter: m.Voter, CatchUpFailed: g.CatchUpFailed(m.Replica)}
 		rep.Members = append(rep.Members, member)

@@ -64,9 +64,11 @@ func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) 
 	if !w.acquire(t, time.Now()) {
 		return
 	}
+
 	w.wg.Go(func() {
 		taskCtx, cancel := context.WithTimeout(ctx, taskTimeout)
 		defer cancel()
+
 		err := f(taskCtx)
 		if ctx.Err() != nil {
 			err = nil // The node is shutting down.
@@ -75,6 +77,7 @@ func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) 
 			w.log.Warn("replica change or shard split failed; will retry", shardAttr(t.shard), "change",
 				t.description, "error", err)
 		}
+
 		w.release(t, err, time.Now())
 	})
 }
@@ -85,6 +88,7 @@ func (w *taskRunner) acquire(t task, now time.Time) bool {
 	if w.busy[t.shard] || len(w.busy) >= w.limit || now.Before(w.failed[t].retryAt) {
 		return false
 	}
+
 	w.busy[t.shard] = true
 	return true
 }
@@ -117,6 +121,7 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 		w.failed[t] = f
 	}
 
+	// Wake the reconciler, so that the next step of a move does not wait for a whole round interval.
 	select {
 	case w.finished <- struct{}{}:
 	default:

@@ -43,6 +43,8 @@ func (t *raftTransport) InstallSnapshot(
 	if !ok {
 		return errNotReadable
 	}
+
+	// The log must keep the entries that follow the snapshot, or the receiver would need another one at once.
 	end := t.retention.StartSnapshot(req.Term, string(id), out.Applied.Index)
 	defer func() { end(out.Attempted) }()
 
@@ -51,10 +53,13 @@ func (t *raftTransport) InstallSnapshot(
 		return err
 	}
 	defer conn.Close()
+
 	handle, err := out.Send(conn, req.Term, t.cfg.Throttle(string(id)))
 	if err != nil {
 		return fmt.Errorf("send snapshot: %w", err)
 	}
+
+	// conn must stay open during this call, because closing it makes the receiver discard the rows.
 	body := handle.Encode()
 	req.Size = int64(len(body))
 	return t.NetworkTransport.InstallSnapshot(id, target, req, resp, bytes.NewReader(body))

@@ -56,6 +56,7 @@ func (r *Receiver) start(in *Incoming) error {
 		}
 		_ = old.conn.Close()
 	}
+
 	r.newest = in
 	return nil
 }
@@ -74,6 +75,7 @@ func (r *Receiver) Take(id uint64) *Incoming {
 	if in == nil || !in.ready || in.ID != id {
 		return nil
 	}
+
 	r.newest = nil
 	in.taken = true
 	return in
@@ -87,6 +89,7 @@ func (r *Receiver) discard(in *Incoming) error {
 	}
 	taken := in.taken
 	r.mu.Unlock()
+
 	if taken || in.Rows == nil {
 		return nil
 	}
@@ -123,6 +126,7 @@ func (r *Receiver) Receive(conn net.Conn, target Target, term func() uint64) err
 		code = codeNoSpace
 		r.lacksSpace.Store(&spaceError{err, time.Now()})
 	}
+
 	_ = respond(conn, code, err.Error()) // The sender may have disconnected.
 	return err
 }
@@ -150,6 +154,7 @@ func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) err
 		return err
 	}
 
+	// A snapshot replaces everything, so it must not reach a replica with committed entries that the leader lacks.
 	if err := target.CheckHistory(h.Applied.History()); err != nil {
 		return err
 	}
@@ -178,10 +183,13 @@ func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) err
 		r.lacksSpace.Store(nil)
 		err = in.receiveRows()
 	}
+
+	// The snapshot is marked as ready before the response, which lets the sender ask Raft to install it.
 	if err == nil {
 		r.markReady(in)
 		err = respondAndWait(conn, codeReceived)
 	}
+
 	return errors.Join(err, r.discard(in))
 }
 
@@ -223,6 +231,7 @@ func (in *Incoming) receiveRows() error {
 		return err
 	}
 
+	// A fixed set of buffers circulates, so a slow disk slows the sender down instead of filling the memory.
 	full := make(chan []byte, readAheadBlocks)
 	empty := make(chan []byte, readAheadBlocks)
 	for range readAheadBlocks {
@@ -235,6 +244,7 @@ func (in *Incoming) receiveRows() error {
 		readErr = readBlocks(in.conn, full, empty)
 	}()
 
+	// The loop continues after an error, because the reader cannot exit while it waits for a buffer.
 	var err error
 	for block := range full {
 		if err == nil {

@@ -43,6 +43,7 @@ func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, 
 		return Handle{}, err
 	}
 
+	// The receiver answers the header first, so a snapshot that it rejects or does not need costs no transfer.
 	code, err := awaitResponse(conn, codeSendRows, codeUpToDate)
 	o.Attempted = code == codeSendRows || errors.Is(err, ErrNoSpace)
 	if err != nil {
@@ -61,9 +62,11 @@ func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, 
 		return Handle{}, err
 	}
 
+	// The receiver cannot tell that rows are missing. Without the handle, it never installs them.
 	if o.Replaced() {
 		return Handle{}, ErrReplaced
 	}
+
 	_, err = awaitResponse(conn, codeReceived)
 	return h.Handle, err
 }
