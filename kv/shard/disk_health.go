@@ -51,6 +51,7 @@ func (n *Node) watchDisk() {
 			n.cfg.Logger.Info("disk has recovered", "problem", previous)
 		}
 
+		// A transfer can take seconds, so each gets a goroutine and delays neither other shards nor the next check.
 		for _, s := range shards {
 			slowApply := s.checkApply()
 			switch {
@@ -89,11 +90,13 @@ func (n *Node) DiskProblem() string {
 // transferBecause responds to a slow disk or a slow apply by transferring leadership, if this replica is the
 // leader and another voter can take over. It reports whether it did.
 func (s *Shard) transferBecause(problem string, stalled bool) bool {
+	// watchDisk calls this on every tick while the problem lasts, so an earlier transfer may still be running.
 	transfers := &s.diskTransfers
 	if s.raft().State() != raft.Leader || s.fault.get() != nil || !transfers.mu.TryLock() {
 		return false
 	}
 	defer transfers.mu.Unlock()
+
 	now := s.node.disk.Now()
 	switch {
 	case stalled && (s.fsm.timers.Log.Running() || s.fsm.timers.Stable.Running()):
@@ -101,6 +104,7 @@ func (s *Shard) transferBecause(problem string, stalled bool) bool {
 	case !stalled && transfers.last > 0 && now-transfers.last < int64(slowDiskCooldown*s.storeTimeout()):
 		return false
 	}
+
 	if !s.transferToSuccessor() {
 		return false
 	}

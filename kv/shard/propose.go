@@ -137,9 +137,12 @@ func (p *proposer) becomeLeader() {
 	if p.openTerm.Load() != 0 {
 		p.stepDown() // The queue must be closed while there is no term clock.
 	}
+
+	// The new number makes handleOpenTerm ignore the results of earlier attempts.
 	p.leadership++
 	p.isLeader = true
 	p.termClock = nil
+
 	if !p.confirmClock() {
 		p.retry.Reset(openTermRetryDelay)
 		return
@@ -160,10 +163,12 @@ func (p *proposer) proposeOpenTerm() {
 
 	p.termClock = newLeaderClock(p.clock)
 	wall, _ := p.termClock.timestamp()
+
 	// Leave logEntry's term field unset. The new leader does not know its term for certain yet, and
 	// the FSM does not need the field for a term's first entry.
 	data := logEntry{kind: kindOpenTerm, wall: wall}.encode()
 
+	// Wait on another goroutine, because run must keep handling changes of leadership while the entry commits.
 	leadership := p.leadership
 	future := p.apply(data)
 	p.awaiting.Go(func() {
@@ -177,14 +182,22 @@ func (p *proposer) proposeOpenTerm() {
 }
 
 func (p *proposer) handleOpenTerm(result openTermResult) {
+	// A result from an earlier leadership proves nothing, because another leader may have committed entries since.
 	if result.leadership != p.leadership || p.termClock == nil {
 		return
 	}
+
+	// Raft can reject the entry without ending the leadership, for example during a transfer that then fails. No
+	// notification would follow, so only the timer can start another attempt.
 	if result.err != nil {
 		p.retry.Reset(openTermRetryDelay)
 		return
 	}
+
+	// The previous leader's clock may have been ahead. The log time would then stand still until this clock
+	// had caught up.
 	p.termClock.advanceTo(result.now)
+
 	// Callers learn of the leadership from the state machine or from openTerm, so requests must be accepted
 	// before either changes. The workers need p.lock, so no command is applied before SetLeader returns.
 	p.servingTerm.Store(result.term)
@@ -197,8 +210,11 @@ func (p *proposer) stepDown() {
 	p.leadership++
 	p.isLeader = false
 	p.termClock = nil
+
 	p.openTerm.Store(0)
 	p.servingTerm.Store(0)
+
+	// Queued commands have not reached the log, so their callers can safely retry them on the next leader.
 	p.queue.close(kv.ErrNotLeader)
 	p.fsm.setLeader(false)
 }

@@ -39,6 +39,8 @@ func (r *Raft) campaign(ctx context.Context, others []string, need int, delay ti
 		if _, leader := r.LeaderWithID(); leader != "" || r.CurrentTerm() != term {
 			return false
 		}
+
+		// A forced election raises the term and deposes any leader, so a majority must agree to it first.
 		if r.transport.preVote(term+1, others, need) {
 			r.ForceElection()
 			return true
@@ -62,6 +64,7 @@ func (t *raftTransport) preVote(term uint64, others []string, need int) bool {
 	req := &raft.RequestPreVoteRequest{RPCHeader: rpcHeader(t.cfg.Replica), Term: term}
 	req.LastLogIndex, req.LastLogTerm = t.lastEntry()
 
+	// The channel has room for every response, because the function returns as soon as it has enough votes.
 	granted := make(chan bool, len(others))
 	for _, voter := range others {
 		started := t.spawn(func() {
@@ -92,6 +95,8 @@ func (r *Raft) NodeDown(node string) { r.transport.spawn(func() { r.replaceLeade
 // steps down on its own.
 func (r *Raft) NodeSilent(node string) {
 	r.transport.spawn(func() {
+		// A node also falls silent if it has handed over all its shards. Any contact during the wait shows that
+		// this shard has a leader.
 		contact := r.LastContact()
 		if wait.Sleep(r.transport.ctx, time.Until(contact.Add(r.cfg.Timeout*3/2))) == nil &&
 			r.LastContact().Equal(contact) {
@@ -112,16 +117,24 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 			return
 		}
 	}
+
+	// A learner gets heartbeats and so notices the failure too, but it cannot be elected.
 	if !slices.Contains(voters(r.Raft), r.cfg.Replica) {
 		return
 	}
+
+	// The failed node still counts toward the size of the quorum. It is not asked for a pre-vote, because a round
+	// that lacks votes would wait for its response.
 	others, need := r.OtherVoters()
 	others = slices.DeleteFunc(others, func(replica string) bool { return kv.NodeOf(replica) == node })
+
 	// Voters campaign one after another. The order varies by shard to spread the new leaders over the nodes.
 	rank, _ := slices.BinarySearch(slices.Sorted(slices.Values(others)), r.cfg.Replica)
 	turn := (rank + int(r.cfg.Shard)) % (len(others) + 1)
 
+	// Forget the leader before waiting for a turn, so that this replica can grant the pre-votes of earlier voters.
 	r.transport.forgetLeader(term)
+
 	// After this timeout, Raft's own election timer takes over.
 	ctx, cancel := context.WithTimeout(r.transport.ctx, 2*r.cfg.Timeout)
 	defer cancel()

@@ -101,6 +101,7 @@ func (f transferFuture) Error() error {
 func (r *Raft) TransferBeforeClose(replica string) bool {
 	failures := r.transport.failedTimeoutNows.Load()
 	deadline := time.Now().Add(2 * r.cfg.Timeout)
+
 	for r.TransferTo(replica); r.State() == raft.Leader; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) || r.cfg.State.Fault() != nil ||
 			r.transport.failedTimeoutNows.Load() != failures {
@@ -117,15 +118,18 @@ func (r *Raft) TransferBeforeClose(replica string) bool {
 func (t *raftTransport) TimeoutNow(
 	id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
 ) (err error) {
+	// The call may outlive this function, so it must not write to resp.
 	done := make(chan error, 1)
 	result := new(raft.TimeoutNowResponse)
 	go func() { done <- t.NetworkTransport.TimeoutNow(id, target, req, result) }()
+
 	select {
 	case err = <-done:
 		*resp = *result
 	case <-time.After(t.cfg.Timeout):
 		err = fmt.Errorf("replica %s did not respond to the leadership transfer", target)
 	}
+
 	if err != nil {
 		t.failedTimeoutNows.Add(1)
 	}

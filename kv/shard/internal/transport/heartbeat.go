@@ -200,6 +200,7 @@ func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
 			return remote
 		}
 
+		// Only a heartbeat names its sender, so the timer cannot start with an empty batch.
 		if silence != nil {
 			silence.Reset(h.cfg.HeartbeatTimeout)
 		} else if len(heartbeats) > 0 {
@@ -251,9 +252,12 @@ func (h *Host) refusesConnections(node string) bool {
 		if wait.Sleep(h.ctx, delay) != nil {
 			return false
 		}
+
 		ctx, cancel := context.WithTimeout(h.ctx, Timeout)
 		conn, err := h.cfg.dial(ctx, node)
 		cancel()
+
+		// Only a refusal counts. A timeout may mean a pause or a partition, which OnNodeSilent handles.
 		switch {
 		case err == nil:
 			_ = conn.Close()
