@@ -180,6 +180,7 @@ func (f *Feeder) Sync(ctx context.Context) error {
 		}
 	}
 
+	// Another leader will move the slot headers, so this state would be out of date if the shard came back.
 	for id := range f.shards { // any order: only deletes
 		if !leading[id] {
 			delete(f.shards, id)

@@ -213,6 +213,8 @@ func (r *Router) knownLeader(id uint32) string {
 	if l := r.leaders[id].Load(); l != nil {
 		return *l
 	}
+
+	// A local replica that names this node has won an election, but does not serve yet.
 	if l := r.cfg.Local.LeaderOf(id); l != r.cfg.Self {
 		return l
 	}
@@ -232,6 +234,9 @@ func (r *Router) observeResponse(id uint32, node string, err error) {
 	if errors.As(err, &moved) && len(moved.Owners) > 0 {
 		_ = r.meta.ObserveDescriptors(moved.Owners) // Invalid descriptors are ignored.
 	}
+
+	// An error that names no other leader clears the entry. The next attempt then follows the local replica or
+	// picks a random voter, instead of returning to a node that may be dead.
 	switch {
 	case moved != nil && moved.Shard == id && moved.Leader != "" && moved.Leader != node:
 		r.leaders[id].Store(&moved.Leader)

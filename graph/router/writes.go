@@ -173,9 +173,11 @@ func (r *Router) awaitNextLeaders(
 	var bySlot map[graph.Slot][]int
 	var pending *graph.Token
 	for i := range results {
+		// An inverse edge that is pending for another reason, such as a timeout, has already had its wait.
 		if results[i].Outcome != graph.InversePending || !errors.Is(results[i].Err, kv.ErrNotLeader) {
 			continue
 		}
+
 		own := cmp.Or(results[i].Token, token)
 		if own == nil {
 			continue

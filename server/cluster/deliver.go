@@ -35,6 +35,7 @@ const (
 func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
 	var lastErr error = &graph.MovedError{Shard: to}
 	nodes := replicaNodes(d.maps.Map(), to)
+
 	tryNext := func(node string) {
 		if i := slices.Index(nodes, node); i > 0 {
 			nodes[0], nodes[i] = nodes[i], nodes[0]
@@ -44,6 +45,7 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 		tryNext(leader.(string))
 	}
 
+	// Two rounds let a node that has timed out get a second attempt with the longer timeout.
 	timedOut, leaderChanged := "", false // the node that timed out; whether another node is now the leader
 	for range 2 * len(nodes) {
 		node := nodes[0]

@@ -119,6 +119,8 @@ func (l *liveness) probe(ctx context.Context, start time.Time) error {
 		}
 	}
 
+	// Ending the period cancels the calls that wait for the node, so that their callers can try another one.
+	// The probe stays in flight, because its response is the first sign that the node is back.
 	l.record(start, false)
 	l.responsive.Load().end()
 	return <-result
@@ -145,10 +147,12 @@ func (c failFastConn) Invoke(ctx context.Context, method string, in, out any, op
 		inner, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(period, cancel)()
+
 		err := c.ClientConnInterface.Invoke(inner, method, in, out, opts...)
 		if status.Code(err) != codes.Canceled || ctx.Err() != nil || period.Err() == nil {
 			return err
 		}
 	}
+
 	return status.Error(codes.Unavailable, "no response to liveness probes")
 }

@@ -82,12 +82,15 @@ func (c *call) backoff(err *Error) time.Duration {
 	if err.abandoned {
 		return 0
 	}
+
 	delay := minBackoff << min(c.retries, maxBackoffDoublings)
 	switch err.Reason {
 	case "STOPPING", "REPLICA_BEHIND", "SHARD_FAILED", "SHARD_DOWN": // Another node may serve the call now.
 	default:
 		delay = max(delay, err.RetryAfter)
 	}
+
+	// A failover fails many calls at once. The jitter keeps their retries from arriving together.
 	return delay + rand.N(delay/2)
 }
 
@@ -175,11 +178,14 @@ func (w *writeCall) canRetry(s writeState) bool {
 	if s.progress == applied {
 		return false
 	}
+
+	// A leader that has failed may have committed the write. Only an ID lets the next one recognize the retry.
 	mayApplyTwice := s.progress == maybeApplied && !w.repeatable
 	needsID := s.progress == inversePending || mayApplyTwice
 	if needsID && !w.hasID {
 		return false
 	}
+
 	if s.last.Metadata["cause"] == "call_expired" {
 		return false
 	}
@@ -209,6 +215,7 @@ func (w *writeCall) record(s *writeState, err *Error, sent bool) {
 	if w.hasID && err != nil && s.last != nil && s.last.storedWithID() {
 		return // The batch was repeated for other items. No attempt can change this item's result.
 	}
+
 	s.last = err
 	switch {
 	case err == nil:

@@ -40,9 +40,12 @@ func New(views *view.Publisher, sender *Sender) *Outbox {
 func (o *Outbox) Start(streams []*codec.Stream) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
+	// The last trim of an earlier leadership may never have committed, so maintain must not count it as done.
 	o.running = true
 	o.lastTrim = codec.Trim{}
 	o.lastEnd = 0
+
 	for _, st := range streams {
 		if st.Last > 0 {
 			// A write from an earlier term may still be about to wait, and its destination may have
@@ -50,6 +53,7 @@ func (o *Outbox) Start(streams []*codec.Stream) {
 			o.reload(st, o.routes().Version)
 		}
 	}
+
 	o.sender.setRunning(o, true)
 }
 
@@ -57,10 +61,13 @@ func (o *Outbox) Start(streams []*codec.Stream) {
 func (o *Outbox) Stop() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
+	// Waiting writers still hold these streams. Rewinding wakes them, and they then find the streams stopped.
 	o.forEachStream(func(s *Stream) {
 		s.stopped = true
 		s.rewind()
 	})
+
 	o.running = false
 	o.streams.Store(new([]*Stream))
 	o.sender.setRunning(o, false)

@@ -266,6 +266,9 @@ func (m *Machine) Close() {
 // SetLeader implements kv.StateMachine.
 func (m *Machine) SetLeader(leader bool) {
 	m.views.SetLeader(leader)
+
+	// Acknowledgments since the last trim were only in the previous leader's memory. A new leader therefore starts
+	// from the replicated state of the streams, and the receivers skip what they already have.
 	m.outbox.Stop()
 	if leader {
 		m.outbox.Start(m.streams.states())
