@@ -24,11 +24,11 @@ type blockingSource struct {
 	release chan struct{} // if non-nil, loads block until it is closed
 }
 
-func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) error {
-	g.mu.Lock()
-	at, err, release := g.at, g.err, g.release
-	g.loads++
-	g.mu.Unlock()
+func (s *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) error {
+	s.mu.Lock()
+	at, err, release := s.at, s.err, s.release
+	s.loads++
+	s.mu.Unlock()
 	if release != nil {
 		<-release
 	}
@@ -41,16 +41,16 @@ func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) 
 	return nil
 }
 
-func (g *blockingSource) set(number graph.Position, release chan struct{}) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.at, g.release = number, release
+func (s *blockingSource) set(number graph.Position, release chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.at, s.release = number, release
 }
 
-func (g *blockingSource) count() int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.loads
+func (s *blockingSource) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.loads
 }
 
 func requestAt(number graph.Position) []Request {

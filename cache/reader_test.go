@@ -122,10 +122,10 @@ func TestReadFallsBackWhenLoadFails(t *testing.T) {
 // partialSource loads only the entries of vertices with odd IDs and then returns an error.
 type partialSource struct{ *listStorage }
 
-func (h partialSource) Load(ctx context.Context, reqs []Request, got []Entry) error {
+func (s partialSource) Load(ctx context.Context, reqs []Request, got []Entry) error {
 	for i := range reqs {
 		if reqs[i].Key.Vertex.ID%2 == 1 {
-			_ = h.listStorage.Load(ctx, reqs[i:i+1], got[i:i+1])
+			_ = s.listStorage.Load(ctx, reqs[i:i+1], got[i:i+1])
 		}
 	}
 	return errors.New("storage is slow")

@@ -157,4 +157,4 @@ func TestMissingOrWrongKindPagesAreCorruption(t *testing.T) {
 // wrongKindSource returns the head for every page ID.
 type wrongKindSource struct{ head *Page }
 
-func (f wrongKindSource) Page(PageID) (*Page, error) { return f.head, nil }
+func (s wrongKindSource) Page(PageID) (*Page, error) { return s.head, nil }

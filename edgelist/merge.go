@@ -90,9 +90,9 @@ func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
 }
 
 // before reports whether input a's current edge precedes input b's in iteration order.
-func (a mergeInput) before(b mergeInput) bool {
-	c := a.q.Order.compare(Key{Time: a.edge.Time, ID: a.edge.Neighbor}, Key{Time: b.edge.Time, ID: b.edge.Neighbor})
-	return (cmp.Or(c, cmp.Compare(a.tag, b.tag)) > 0) == a.q.Descending
+func (i mergeInput) before(b mergeInput) bool {
+	c := i.q.Order.compare(Key{Time: i.edge.Time, ID: i.edge.Neighbor}, Key{Time: b.edge.Time, ID: b.edge.Neighbor})
+	return (cmp.Or(c, cmp.Compare(i.tag, b.tag)) > 0) == i.q.Descending
 }
 
 // advance moves an input to its next edge. On an error, it stores the input in m.current so that

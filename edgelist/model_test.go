@@ -137,8 +137,8 @@ func randBytes(rng *rand.Rand, n int) []byte {
 	return b
 }
 
-func (w *edgeGenerator) edge() Edge {
-	return Edge{Neighbor: w.ids(), Time: w.times(), Props: w.props()}
+func (g *edgeGenerator) edge() Edge {
+	return Edge{Neighbor: g.ids(), Time: g.times(), Props: g.props()}
 }
 
 // randomOptions returns small page limits, which produce deep trees.

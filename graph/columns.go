@@ -2,39 +2,39 @@ package graph
 
 import "slices"
 
-// ReadsEdges reports whether the rows of q are edges of one list. Otherwise, they are vertices.
-func (q *Lookup) ReadsEdges() bool { return q.Kind == LookupExists || q.Kind == LookupEdge }
+// ReadsEdges reports whether the rows of l are edges of one list. Otherwise, they are vertices.
+func (l *Lookup) ReadsEdges() bool { return l.Kind == LookupExists || l.Kind == LookupEdge }
 
-// ReadsPackedCount reports whether q reads a metric or the length of a whole list. w is the time window of its batch.
-func (q *Lookup) ReadsPackedCount(w Window) bool {
-	isLength := q.Kind == LookupCount && w.IsAll()
-	return q.Key == "" && (isLength || q.Kind == LookupCounter)
+// ReadsPackedCount reports whether l reads a metric or the length of a whole list. w is the time window of its batch.
+func (l *Lookup) ReadsPackedCount(w Window) bool {
+	isLength := l.Kind == LookupCount && w.IsAll()
+	return l.Key == "" && (isLength || l.Kind == LookupCounter)
 }
 
 // SameVertices reports whether two columns whose rows are vertices have the same rows.
-func (q *Lookup) SameVertices(other *Lookup) bool {
-	return q.List.Vertex.Type == other.List.Vertex.Type && slices.Equal(q.IDs, other.IDs)
+func (l *Lookup) SameVertices(other *Lookup) bool {
+	return l.List.Vertex.Type == other.List.Vertex.Type && slices.Equal(l.IDs, other.IDs)
 }
 
-// Rows returns the number of results of q.
-func (q *Lookup) Rows() int { return max(len(q.IDs), 1) }
+// Rows returns the number of results of l.
+func (l *Lookup) Rows() int { return max(len(l.IDs), 1) }
 
-// Row returns a lookup without IDs that reads row i of q.
-func (q *Lookup) Row(i int) Lookup {
-	row := *q
+// Row returns a lookup without IDs that reads row i of l.
+func (l *Lookup) Row(i int) Lookup {
+	row := *l
 	row.IDs = nil
-	if len(q.IDs) > 0 {
-		*row.rowID() = q.IDs[i]
+	if len(l.IDs) > 0 {
+		*row.rowID() = l.IDs[i]
 	}
 	return row
 }
 
 // rowID returns the field that IDs replaces.
-func (q *Lookup) rowID() *uint64 {
-	if q.ReadsEdges() {
-		return &q.Neighbor
+func (l *Lookup) rowID() *uint64 {
+	if l.ReadsEdges() {
+		return &l.Neighbor
 	}
-	return &q.List.Vertex.ID
+	return &l.List.Vertex.ID
 }
 
 // CountRows returns the number of results of a batch.
@@ -107,17 +107,17 @@ func (j *RowJoiner) Join(qs []Lookup) []Lookup {
 // Clear drops the references to the last batch.
 func (j *RowJoiner) Clear() { clear(j.columns) }
 
-// isRowOf reports whether q has no IDs, and differs from column at most in its row.
-func (q *Lookup) isRowOf(column *Lookup) bool { return len(q.IDs) == 0 && q.SameColumn(column) }
+// isRowOf reports whether l has no IDs, and differs from column at most in its row.
+func (l *Lookup) isRowOf(column *Lookup) bool { return len(l.IDs) == 0 && l.SameColumn(column) }
 
-// SameColumn reports whether q and column differ at most in their rows.
-func (q *Lookup) SameColumn(column *Lookup) bool {
-	list := q.List
-	if !q.ReadsEdges() {
+// SameColumn reports whether l and column differ at most in their rows.
+func (l *Lookup) SameColumn(column *Lookup) bool {
+	list := l.List
+	if !l.ReadsEdges() {
 		list.Vertex.ID = column.List.Vertex.ID
 	}
 
-	sameValue := q.Kind == column.Kind && q.Metric == column.Metric && q.Key == column.Key
-	sameOptions := q.Limit == column.Limit && q.AllVariants == column.AllVariants
+	sameValue := l.Kind == column.Kind && l.Metric == column.Metric && l.Key == column.Key
+	sameOptions := l.Limit == column.Limit && l.AllVariants == column.AllVariants
 	return list == column.List && sameValue && sameOptions
 }

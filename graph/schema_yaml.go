@@ -17,31 +17,31 @@ import (
 // oneOrMore is a list that is serialized as a scalar if it has exactly one element.
 type oneOrMore[T any] []T
 
-func (l oneOrMore[T]) plain() any {
-	if len(l) == 1 {
-		return l[0]
+func (m oneOrMore[T]) plain() any {
+	if len(m) == 1 {
+		return m[0]
 	}
-	return []T(l)
+	return []T(m)
 }
 
-func (l oneOrMore[T]) MarshalYAML() (any, error) { return l.plain(), nil }
+func (m oneOrMore[T]) MarshalYAML() (any, error) { return m.plain(), nil }
 
-func (l oneOrMore[T]) MarshalJSON() ([]byte, error) { return json.Marshal(l.plain()) }
+func (m oneOrMore[T]) MarshalJSON() ([]byte, error) { return json.Marshal(m.plain()) }
 
-func (l *oneOrMore[T]) UnmarshalYAML(n *yaml.Node) error {
+func (m *oneOrMore[T]) UnmarshalYAML(n *yaml.Node) error {
 	if n.Kind == yaml.SequenceNode {
-		return n.Decode((*[]T)(l))
+		return n.Decode((*[]T)(m))
 	}
-	*l = make([]T, 1)
-	return n.Decode(&(*l)[0])
+	*m = make([]T, 1)
+	return n.Decode(&(*m)[0])
 }
 
-func (l *oneOrMore[T]) UnmarshalJSON(b []byte) error {
+func (m *oneOrMore[T]) UnmarshalJSON(b []byte) error {
 	if bytes.HasPrefix(b, []byte("[")) {
-		return json.Unmarshal(b, (*[]T)(l))
+		return json.Unmarshal(b, (*[]T)(m))
 	}
-	*l = make([]T, 1)
-	return json.Unmarshal(b, &(*l)[0])
+	*m = make([]T, 1)
+	return json.Unmarshal(b, &(*m)[0])
 }
 
 func decodeYAML(text []byte) (doc schemaDoc, err error) {

@@ -24,36 +24,36 @@ type mirrorPeer struct {
 	local toolsv1.ActivityServer
 }
 
-func (o mirrorPeer) GetActivity(
+func (p mirrorPeer) GetActivity(
 	ctx context.Context, req *toolsv1.GetActivityRequest, _ ...grpc.CallOption,
 ) (*toolsv1.GetActivityResponse, error) {
-	r, err := o.local.GetActivity(ctx, req)
+	r, err := p.local.GetActivity(ctx, req)
 	if err == nil {
 		r.Nodes[0].Node = "b"
 	}
 	return r, err
 }
 
-func (o mirrorPeer) ListHotVertices(
+func (p mirrorPeer) ListHotVertices(
 	ctx context.Context, req *toolsv1.ListHotVerticesRequest, _ ...grpc.CallOption,
 ) (*toolsv1.ListHotVerticesResponse, error) {
-	return o.local.ListHotVertices(ctx, req)
+	return p.local.ListHotVertices(ctx, req)
 }
 
-func (o mirrorPeer) ListFinishedJobs(
+func (p mirrorPeer) ListFinishedJobs(
 	context.Context, *toolsv1.ListFinishedJobsRequest, ...grpc.CallOption,
 ) (*toolsv1.ListFinishedJobsResponse, error) {
 	job := &toolsv1.FinishedJob{Id: "job of b", EndTime: time.Now().UnixMicro()}
 	return &toolsv1.ListFinishedJobsResponse{Jobs: []*toolsv1.FinishedJob{job}}, nil
 }
 
-func (o mirrorPeer) ListLongest(
+func (p mirrorPeer) ListLongest(
 	ctx context.Context, req *toolsv1.ListLongestRequest, _ ...grpc.CallOption,
 ) (*toolsv1.ListLongestResponse, error) {
-	return o.local.ListLongest(ctx, req)
+	return p.local.ListLongest(ctx, req)
 }
 
-func (o mirrorPeer) GetListShape(
+func (p mirrorPeer) GetListShape(
 	context.Context, *toolsv1.GetListShapeRequest, ...grpc.CallOption,
 ) (*toolsv1.GetListShapeResponse, error) {
 	return &toolsv1.GetListShapeResponse{Count: 55}, nil

@@ -213,7 +213,7 @@ type staleSchemaBackend struct {
 	known atomic.Pointer[graph.Schema]
 }
 
-func (o *staleSchemaBackend) Schema() *graph.Schema { return o.known.Load() }
+func (b *staleSchemaBackend) Schema() *graph.Schema { return b.known.Load() }
 
 // A node cannot encode a change whose type is missing from its schema. The watch fails, and resumes
 // at that change once the node has the new schema.

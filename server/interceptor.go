@@ -285,7 +285,7 @@ func (c *interceptor) logSlow(
 // lazyString defers formatting a log value, because the logger drops most records under load.
 type lazyString func() string
 
-func (f lazyString) LogValue() slog.Value { return slog.StringValue(f()) }
+func (s lazyString) LogValue() slog.Value { return slog.StringValue(s()) }
 
 // status converts err to a gRPC status. The methods of err can panic, for example if err holds a nil
 // pointer. That happens after the handler has returned, so status must recover by itself.

@@ -27,9 +27,9 @@ type httpResponse struct {
 }
 
 // field returns the JSON value at a path of object keys and array indexes, or nil.
-func (s httpResponse) field(path ...any) any {
+func (r httpResponse) field(path ...any) any {
 	var v any
-	if json.Unmarshal([]byte(s.text), &v) != nil {
+	if json.Unmarshal([]byte(r.text), &v) != nil {
 		return nil
 	}
 	for _, p := range path {

@@ -21,14 +21,14 @@ import (
 )
 
 // wantExhausted checks that an error and the node's health both blame the key "reader" for a limit.
-func (r *testEnv) wantExhausted(t *testing.T, err error, limit string) {
+func (e *testEnv) wantExhausted(t *testing.T, err error, limit string) {
 	t.Helper()
-	for _, text := range []string{fmt.Sprint(err), fmt.Sprint(r.recentHealth().Problems)} {
+	for _, text := range []string{fmt.Sprint(err), fmt.Sprint(e.recentHealth().Problems)} {
 		if !strings.Contains(text, limit+" are in use") || !strings.Contains(text, " by reader (") {
 			t.Errorf("got %q, want the reader's share of %s", text, limit)
 		}
 	}
-	if err := r.Readiness(); err != nil {
+	if err := e.Readiness(); err != nil {
 		t.Errorf("an exhausted limit made the node unready: %v", err)
 	}
 }

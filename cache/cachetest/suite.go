@@ -70,27 +70,27 @@ type harness struct {
 }
 
 // write applies each change as a separate log entry and updates the session token.
-func (w *harness) write(cs ...graph.Change) {
+func (h *harness) write(cs ...graph.Change) {
 	for _, c := range cs {
-		w.m.Apply(c)
+		h.m.Apply(c)
 	}
-	w.seeAll(cs)
+	h.seeAll(cs)
 }
 
-func (w *harness) seeAll(cs []graph.Change) {
+func (h *harness) seeAll(cs []graph.Change) {
 	for _, c := range cs {
-		s := w.m.SlotOf(c.List.Vertex)
-		w.token.Observe(s, w.m.Last(s))
+		s := h.m.SlotOf(c.List.Vertex)
+		h.token.Observe(s, h.m.Last(s))
 	}
 }
 
 // sync applies pending changes to the cache tiers and polls the model for its latest change log positions.
-func (w *harness) sync() {
-	if w.s.Feed != nil {
-		w.s.Feed(w.t)
+func (h *harness) sync() {
+	if h.s.Feed != nil {
+		h.s.Feed(h.t)
 	}
-	if err := w.poller.PollOnce(context.Background(), w.follower); err != nil {
-		w.t.Fatal(err)
+	if err := h.poller.PollOnce(context.Background(), h.follower); err != nil {
+		h.t.Fatal(err)
 	}
 }
 
@@ -98,26 +98,26 @@ func (w *harness) sync() {
 const readRounds = 3
 
 // read runs queries with the session token and compares the results with the model.
-func (w *harness) read(qs ...Query) {
-	w.t.Helper()
+func (h *harness) read(qs ...Query) {
+	h.t.Helper()
 
 	for i := range qs {
-		qs[i].Slot = w.m.SlotOf(qs[i].List.Vertex)
+		qs[i].Slot = h.m.SlotOf(qs[i].List.Vertex)
 	}
 
 	want := make([]Result, len(qs))
 	for i := range qs {
-		want[i] = evaluate(&qs[i], w.m.edgesOf(qs[i].List), w.m.valueOf(&qs[i]))
+		want[i] = evaluate(&qs[i], h.m.edgesOf(qs[i].List), h.m.valueOf(&qs[i]))
 	}
 
 	for round := range readRounds {
 		results := make([]Result, len(qs))
-		if _, err := w.reader.Read(context.Background(), Options{Token: w.token}, qs, results); err != nil {
-			w.t.Fatal(err)
+		if _, err := h.reader.Read(context.Background(), Options{Token: h.token}, qs, results); err != nil {
+			h.t.Fatal(err)
 		}
 		for i := range qs {
 			if !equalResults(&results[i], &want[i]) {
-				w.t.Fatalf("Read of %s in round %d = %+v, want %+v", describe(&qs[i]), round, results[i], want[i])
+				h.t.Fatalf("Read of %s in round %d = %+v, want %+v", describe(&qs[i]), round, results[i], want[i])
 			}
 		}
 	}
@@ -351,14 +351,14 @@ func testMetrics(t *testing.T, w *harness) {
 }
 
 // readSynced is like read, but first updates the cache. Exactly misses of the queries must go to storage.
-func (w *harness) readSynced(misses int, qs ...Query) {
-	w.t.Helper()
-	w.sync()
+func (h *harness) readSynced(misses int, qs ...Query) {
+	h.t.Helper()
+	h.sync()
 
-	_, before := w.m.Calls()
-	w.read(qs...)
-	if _, after := w.m.Calls(); after-before != readRounds*misses {
-		w.t.Errorf("got %d storage reads, want %d", after-before, readRounds*misses)
+	_, before := h.m.Calls()
+	h.read(qs...)
+	if _, after := h.m.Calls(); after-before != readRounds*misses {
+		h.t.Errorf("got %d storage reads, want %d", after-before, readRounds*misses)
 	}
 }
 

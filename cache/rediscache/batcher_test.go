@@ -61,17 +61,17 @@ func testBatcher(t *testing.T, test func(w *batcherEnv)) {
 	})
 }
 
-func (w *batcherEnv) do(ctx context.Context, calls []call) []reply {
-	w.trips.Add(1)
-	c := slowConn{w.modelRedis, roundTripTime}
-	if w.hangsNext.Swap(false) {
+func (e *batcherEnv) do(ctx context.Context, calls []call) []reply {
+	e.trips.Add(1)
+	c := slowConn{e.modelRedis, roundTripTime}
+	if e.hangsNext.Swap(false) {
 		c.latency = time.Hour
 	}
 	return c.do(ctx, calls)
 }
 
 // Load waits for a position that the shard has not reached, as real storage does.
-func (w *batcherEnv) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+func (e *batcherEnv) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	if reqs[0].Key.Vertex.ID == panickingVertex {
 		panic("a bug in storage")
 	}
@@ -79,7 +79,7 @@ func (w *batcherEnv) Load(ctx context.Context, reqs []cache.Request, got []cache
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	return w.m.Load(ctx, reqs, got)
+	return e.m.Load(ctx, reqs, got)
 }
 
 // A pageRead is a read of the counts of some vertices, and its expected outcome.
@@ -94,19 +94,19 @@ type pageRead struct {
 }
 
 // start returns when the read has joined a lookup.
-func (w *batcherEnv) start(p pageRead) {
-	w.pages.Go(func() {
-		ctx, cancel := context.WithTimeout(w.t.Context(), cmp.Or(p.timeout, time.Hour))
+func (e *batcherEnv) start(p pageRead) {
+	e.pages.Go(func() {
+		ctx, cancel := context.WithTimeout(e.t.Context(), cmp.Or(p.timeout, time.Hour))
 		defer cancel()
 
 		var reqs []cache.Request
 		for _, id := range p.ids {
 			v := cachetest.Like(id).Vertex
-			reqs = append(reqs, cache.Request{Key: cache.CountsKey(w.m.SlotOf(v), v), Min: p.min})
+			reqs = append(reqs, cache.Request{Key: cache.CountsKey(e.m.SlotOf(v), v), Min: p.min})
 		}
 
 		got, start := make([]cache.Entry, len(reqs)), time.Now()
-		err := w.tier.Load(ctx, reqs, got)
+		err := e.tier.Load(ctx, reqs, got)
 
 		entries := 0
 		for i := range got {
@@ -114,23 +114,23 @@ func (w *batcherEnv) start(p pageRead) {
 				continue
 			}
 			entries++
-			if err := got[i].Verify(new(w.m.Entry(&reqs[i].Key))); err != nil {
-				w.t.Error(err)
+			if err := got[i].Verify(new(e.m.Entry(&reqs[i].Key))); err != nil {
+				e.t.Error(err)
 			}
 		}
 
 		if took := time.Since(start); entries != p.entries || took != p.took || !errors.Is(err, p.err) {
-			w.t.Errorf("%+v: got %d entries and error %v after %v", p, entries, err, took)
+			e.t.Errorf("%+v: got %d entries and error %v after %v", p, entries, err, took)
 		}
 	})
 	synctest.Wait()
 }
 
 // startTogether makes the pages share a lookup, which is sent after one round trip.
-func (w *batcherEnv) startTogether(pages ...pageRead) {
-	w.start(pageRead{ids: []uint64{0}, entries: 1, took: roundTripTime})
+func (e *batcherEnv) startTogether(pages ...pageRead) {
+	e.start(pageRead{ids: []uint64{0}, entries: 1, took: roundTripTime})
 	for _, p := range pages {
-		w.start(p)
+		e.start(p)
 	}
 }
 

@@ -68,13 +68,13 @@ func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) re
 }
 
 // like adds n likes to the model and to the plain Redis baseline.
-func (w *benchEnv) like(b *testing.B, user uint64, r *rand.Rand, n int) (notes []uint64) {
-	pipe := w.plain.Pipeline()
+func (e *benchEnv) like(b *testing.B, user uint64, r *rand.Rand, n int) (notes []uint64) {
+	pipe := e.plain.Pipeline()
 	for i, note := range r.Perm(benchNotes)[:n] {
 		notes = append(notes, uint64(note))
 		in := cachetest.Add(cachetest.Like(uint64(note)), user, int64(i))
 		in.List = benchNote(uint64(note))
-		w.m.Apply(cachetest.Add(benchUser(user), uint64(note), int64(i)), in)
+		e.m.Apply(cachetest.Add(benchUser(user), uint64(note), int64(i)), in)
 		pipe.SetBit(b.Context(), fmt.Sprint("bits:", user), int64(note), 1)
 		pipe.Incr(b.Context(), fmt.Sprint("count:", note))
 	}
@@ -92,43 +92,43 @@ func benchNote(id uint64) graph.ListKey {
 }
 
 // reader returns a Reader that has polled every slot, with polls that outlast the benchmark.
-func (w *benchEnv) reader(b *testing.B, s cache.Source) *cachetest.Reader {
+func (e *benchEnv) reader(b *testing.B, s cache.Source) *cachetest.Reader {
 	poller := cache.NewPoller(time.Hour)
-	r := cachetest.NewReader(w.m, s, poller)
+	r := cachetest.NewReader(e.m, s, poller)
 	var qs []cachetest.Query
 	for id := range uint64(graph.NumSlots) {
-		qs = append(qs, w.count(id))
+		qs = append(qs, e.count(id))
 	}
 	_, err := r.Read(b.Context(), cachetest.Options{}, qs, make([]cachetest.Result, len(qs)))
 	must(b, err)
-	must(b, poller.PollOnce(b.Context(), w.m))
+	must(b, poller.PollOnce(b.Context(), e.m))
 	return r
 }
 
-func (w *benchEnv) count(note uint64) cachetest.Query {
+func (e *benchEnv) count(note uint64) cachetest.Query {
 	l := benchNote(note)
 	return cachetest.Query{
-		Kind: cachetest.CountEdges, List: l, Slot: w.m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime(),
+		Kind: cachetest.CountEdges, List: l, Slot: e.m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime(),
 	}
 }
 
-func (w *benchEnv) has(user, note uint64) cachetest.Query {
+func (e *benchEnv) has(user, note uint64) cachetest.Query {
 	l := benchUser(user)
-	return cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: w.m.SlotOf(l.Vertex), Neighbor: note}
+	return cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: e.m.SlotOf(l.Vertex), Neighbor: note}
 }
 
-func (w *benchEnv) allQueries() [][]cachetest.Query {
+func (e *benchEnv) allQueries() [][]cachetest.Query {
 	var counts, has []cachetest.Query
 	for note := range uint64(benchNotes) {
-		counts = append(counts, w.count(note))
+		counts = append(counts, e.count(note))
 	}
-	for user := range w.likes {
-		has = append(has, w.has(uint64(user), benchNotes+1))
+	for user := range e.likes {
+		has = append(has, e.has(uint64(user), benchNotes+1))
 	}
 	return [][]cachetest.Query{counts, has}
 }
 
-func (w *benchEnv) read(b *testing.B, r *cachetest.Reader, qs []cachetest.Query) {
+func (e *benchEnv) read(b *testing.B, r *cachetest.Reader, qs []cachetest.Query) {
 	results := make([]cachetest.Result, len(qs))
 	if _, err := r.Read(context.Background(), cachetest.Options{}, qs, results); err != nil {
 		b.Error(err)
@@ -136,8 +136,8 @@ func (w *benchEnv) read(b *testing.B, r *cachetest.Reader, qs []cachetest.Query)
 }
 
 // note returns one of the user's liked notes with probability 1/2, and a random note otherwise.
-func (w *benchEnv) note(user int, r *rand.Rand) uint64 {
-	if likes := w.likes[user]; len(likes) > 0 && r.IntN(2) == 0 {
+func (e *benchEnv) note(user int, r *rand.Rand) uint64 {
+	if likes := e.likes[user]; len(likes) > 0 && r.IntN(2) == 0 {
 		return likes[r.IntN(len(likes))]
 	}
 	return r.Uint64N(benchNotes)
@@ -189,20 +189,20 @@ func BenchmarkReads(b *testing.B) {
 }
 
 // compare alternates between the read methods and reports their median queries per second.
-func (w *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cachetest.Query) {
+func (e *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cachetest.Query) {
 	methods := []func(qs []cachetest.Query){
-		func(qs []cachetest.Query) { w.readPlain(b, qs) },
-		func(qs []cachetest.Query) { w.read(b, w.redis, qs) },
-		func(qs []cachetest.Query) { w.read(b, w.hot, qs) },
+		func(qs []cachetest.Query) { e.readPlain(b, qs) },
+		func(qs []cachetest.Query) { e.read(b, e.redis, qs) },
+		func(qs []cachetest.Query) { e.read(b, e.hot, qs) },
 	}
-	_, before := w.m.Calls()
+	_, before := e.m.Calls()
 	rates := make([][]float64, len(methods))
 	for b.Loop() {
 		for i, read := range methods {
 			rates[i] = append(rates[i], benchRate(read, draw))
 		}
 	}
-	if _, after := w.m.Calls(); after > before {
+	if _, after := e.m.Calls(); after > before {
 		b.Logf("%d queries fell back to storage", after-before)
 	}
 	median := func(i int) float64 {
@@ -248,8 +248,8 @@ func benchRate(read func([]cachetest.Query), draw func(*rand.Rand) []cachetest.Q
 }
 
 // readPlain is the baseline: one Redis bitmap per user and one counter per note.
-func (w *benchEnv) readPlain(b *testing.B, qs []cachetest.Query) {
-	ctx, pipe := context.Background(), w.plain.Pipeline()
+func (e *benchEnv) readPlain(b *testing.B, qs []cachetest.Query) {
+	ctx, pipe := context.Background(), e.plain.Pipeline()
 	for i := range qs {
 		if q := &qs[i]; q.Kind == cachetest.HasEdge {
 			pipe.GetBit(ctx, fmt.Sprint("bits:", q.List.Vertex.ID), int64(q.Neighbor))

@@ -158,11 +158,11 @@ func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []s
 }
 
 // reply returns the result of the call. keys is the number of keys that the call requested.
-func (s *pendingCall) reply(keys int) reply {
-	if s.script != nil {
-		return scriptReply(s.script)
+func (c *pendingCall) reply(keys int) reply {
+	if c.script != nil {
+		return scriptReply(c.script)
 	}
-	values, err := s.values()
+	values, err := c.values()
 	if err == nil && len(values) != keys {
 		err = fmt.Errorf("MGET of %d keys returned %d values", keys, len(values))
 	}
@@ -170,15 +170,15 @@ func (s *pendingCall) reply(keys int) reply {
 }
 
 // values returns the result of an MGET, with nil for missing keys.
-func (s *pendingCall) values() ([][]byte, error) {
-	if s.raw != nil {
-		if err := s.raw.Err(); err != nil {
+func (c *pendingCall) values() ([][]byte, error) {
+	if c.raw != nil {
+		if err := c.raw.Err(); err != nil {
 			return nil, err
 		}
-		return parseMGetReply(s.buf)
+		return parseMGetReply(c.buf)
 	}
 
-	found, err := s.get.Result()
+	found, err := c.get.Result()
 	values := make([][]byte, len(found))
 	for i, v := range found {
 		if s, ok := v.(string); ok {

@@ -34,7 +34,7 @@ func BenchmarkCallCost(b *testing.B) {
 	}
 }
 
-func (w *benchEnv) cost(b *testing.B, from *cachetest.Reader, draw func(*rand.Rand, []cachetest.Query)) {
+func (e *benchEnv) cost(b *testing.B, from *cachetest.Reader, draw func(*rand.Rand, []cachetest.Query)) {
 	r := rand.New(rand.NewPCG(1, 1))
 	batches := make([][]cachetest.Query, 512)
 	for i := range batches {
@@ -43,11 +43,11 @@ func (w *benchEnv) cost(b *testing.B, from *cachetest.Reader, draw func(*rand.Ra
 	}
 	for range 40 { // Warm the memory tier.
 		for _, qs := range batches[:64] {
-			w.read(b, from, qs)
+			e.read(b, from, qs)
 		}
 	}
 	b.ReportAllocs()
 	for n := 0; b.Loop(); n++ {
-		w.read(b, from, batches[n%64])
+		e.read(b, from, batches[n%64])
 	}
 }

@@ -54,15 +54,15 @@ func count(id uint64) cachetest.Query {
 }
 
 // checkRead runs a query, verifies the result against the history and returns the latency.
-func (w *redisEnv) checkRead(q cachetest.Query) time.Duration {
-	w.t.Helper()
-	q.Slot = w.m.SlotOf(q.List.Vertex)
+func (r *redisEnv) checkRead(q cachetest.Query) time.Duration {
+	r.t.Helper()
+	q.Slot = r.m.SlotOf(q.List.Vertex)
 	inv := cachetest.Invocation{Query: q, At: time.Now(), Bound: envBound}
 	results := make([]cachetest.Result, 1)
-	tok, err := w.reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, results)
-	must(w.t, err)
-	if err := w.m.Check(&inv, &results[0], &tok); err != nil {
-		w.t.Error(err)
+	tok, err := r.reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, results)
+	must(r.t, err)
+	if err := r.m.Check(&inv, &results[0], &tok); err != nil {
+		r.t.Error(err)
 	}
 	return time.Since(inv.At)
 }

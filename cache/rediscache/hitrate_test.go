@@ -79,37 +79,37 @@ type lru struct {
 	history        []cache.Key        // all requested keys
 }
 
-func (c *lru) touch(k cache.Key) {
-	c.requests++
-	c.history = append(c.history, k)
-	if e := c.byKey[k]; e != nil {
-		c.hits++
-		c.order.MoveToFront(e)
+func (l *lru) touch(k cache.Key) {
+	l.requests++
+	l.history = append(l.history, k)
+	if e := l.byKey[k]; e != nil {
+		l.hits++
+		l.order.MoveToFront(e)
 		return
 	}
-	c.missed[k] = true
-	c.byKey[k] = c.order.PushFront(k)
-	for c.used += c.sizes[k]; c.used > c.capacity; {
-		last := c.order.Back()
-		c.used -= c.sizes[last.Value.(cache.Key)]
-		delete(c.byKey, c.order.Remove(last).(cache.Key))
+	l.missed[k] = true
+	l.byKey[k] = l.order.PushFront(k)
+	for l.used += l.sizes[k]; l.used > l.capacity; {
+		last := l.order.Back()
+		l.used -= l.sizes[last.Value.(cache.Key)]
+		delete(l.byKey, l.order.Remove(last).(cache.Key))
 	}
 }
 
 // bestStaticHitRate returns the hit rate of a fixed set of entries chosen with knowledge of all
 // requests.
-func (c *lru) bestStaticHitRate(history []cache.Key) float64 {
+func (l *lru) bestStaticHitRate(history []cache.Key) float64 {
 	times := map[cache.Key]int{}
 	for _, k := range history {
 		times[k]++
 	}
 	keys := slices.Collect(maps.Keys(times)) // any order: sorted
-	worth := func(k cache.Key) float64 { return float64(times[k]) / float64(c.sizes[k]) }
+	worth := func(k cache.Key) float64 { return float64(times[k]) / float64(l.sizes[k]) }
 	slices.SortFunc(keys, func(a, b cache.Key) int { return cmp.Compare(worth(b), worth(a)) })
-	capacity, hits := c.capacity, 0
+	capacity, hits := l.capacity, 0
 	for _, k := range keys {
-		if c.sizes[k] <= capacity {
-			capacity, hits = capacity-c.sizes[k], hits+times[k]
+		if l.sizes[k] <= capacity {
+			capacity, hits = capacity-l.sizes[k], hits+times[k]
 		}
 	}
 	return float64(hits) / float64(len(history))
@@ -118,14 +118,14 @@ func (c *lru) bestStaticHitRate(history []cache.Key) float64 {
 // hitRateUpperBound returns a hit rate that no eviction policy can exceed. A hit costs the entry's
 // size times the time since its previous request, and the total budget is spent on the cheapest
 // hits.
-func (c *lru) hitRateUpperBound(history []cache.Key) float64 {
+func (l *lru) hitRateUpperBound(history []cache.Key) float64 {
 	last := map[cache.Key]int{} // Assume that any entry can be in the cache at time 0.
 	costs := make([]int, len(history))
 	for i, k := range history {
-		costs[i], last[k] = (i-last[k])*c.sizes[k], i
+		costs[i], last[k] = (i-last[k])*l.sizes[k], i
 	}
 	slices.Sort(costs)
-	capacity, hits := c.capacity*len(history), 0
+	capacity, hits := l.capacity*len(history), 0
 	for hits < len(costs) && costs[hits] <= capacity {
 		capacity, hits = capacity-costs[hits], hits+1
 	}
@@ -138,11 +138,11 @@ type lruRecorder struct {
 	lru *lru
 }
 
-func (o lruRecorder) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+func (r lruRecorder) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	for i := range reqs {
-		o.lru.touch(reqs[i].Key)
+		r.lru.touch(reqs[i].Key)
 	}
-	return o.Source.Load(ctx, reqs, got)
+	return r.Source.Load(ctx, reqs, got)
 }
 
 // loadRecorder records the keys loaded from storage during the current call.

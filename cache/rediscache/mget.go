@@ -16,28 +16,28 @@ type replyBuffer []byte
 // typicalValueBytes is the average RESP size of the entries and slot headers of a feed page.
 const typicalValueBytes = 80
 
-func (t *replyBuffer) Write(p []byte) (int, error) {
-	*t = append(*t, p...)
+func (b *replyBuffer) Write(p []byte) (int, error) {
+	*b = append(*b, p...)
 	return len(p), nil
 }
 
 // ReadFrom implements io.ReaderFrom.
-func (t *replyBuffer) ReadFrom(r io.Reader) (int64, error) {
+func (b *replyBuffer) ReadFrom(r io.Reader) (int64, error) {
 	value, ok := r.(*io.LimitedReader)
 	if !ok {
 		all, err := io.ReadAll(r)
-		*t = append(*t, all...)
+		*b = append(*b, all...)
 		return int64(len(all)), err
 	}
-	from := len(*t)
+	from := len(*b)
 	size := int(value.N)
-	if cap(*t)-from < size {
+	if cap(*b)-from < size {
 		// Double the capacity. Growing by 25%, as append does, would copy large replies many times.
-		*t = slices.Grow(*t, max(size, from))
+		*b = slices.Grow(*b, max(size, from))
 	}
-	*t = (*t)[:from+size]
-	n, err := io.ReadFull(value, (*t)[from:])
-	*t = (*t)[:from+n]
+	*b = (*b)[:from+size]
+	n, err := io.ReadFull(value, (*b)[from:])
+	*b = (*b)[:from+n]
 	return int64(n), err
 }
 

@@ -62,25 +62,25 @@ type naiveCopy struct {
 	since time.Time
 }
 
-func (h *naiveMemory) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+func (m *naiveMemory) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	for i := range reqs {
-		h.mu.Lock()
-		c, ok := h.copies[reqs[i].Key]
-		h.mu.Unlock()
+		m.mu.Lock()
+		c, ok := m.copies[reqs[i].Key]
+		m.mu.Unlock()
 		if ok && time.Since(c.since) <= time.Second {
 			got[i] = c.entry
 			got[i].At = reqs[i].Min
 			continue
 		}
 		one := make([]cache.Entry, 1)
-		if err := h.next.Load(ctx, reqs[i:i+1], one); err != nil {
+		if err := m.next.Load(ctx, reqs[i:i+1], one); err != nil {
 			return err
 		}
 		got[i] = one[0]
 		if !one[0].IsZero() {
-			h.mu.Lock()
-			h.copies[reqs[i].Key] = naiveCopy{one[0], time.Now()}
-			h.mu.Unlock()
+			m.mu.Lock()
+			m.copies[reqs[i].Key] = naiveCopy{one[0], time.Now()}
+			m.mu.Unlock()
 		}
 	}
 	return nil

@@ -20,16 +20,16 @@ type slowStorage struct {
 	latency time.Duration
 }
 
-func (f slowStorage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
-	time.Sleep(f.latency)
-	return f.Model.Load(ctx, reqs, got)
+func (s slowStorage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	time.Sleep(s.latency)
+	return s.Model.Load(ctx, reqs, got)
 }
 
-func (f slowStorage) Read(
+func (s slowStorage) Read(
 	ctx context.Context, opt cachetest.Options, qs []cachetest.Query, results []cachetest.Result,
 ) (graph.Token, error) {
-	time.Sleep(f.latency)
-	return f.Model.Read(ctx, opt, qs, results)
+	time.Sleep(s.latency)
+	return s.Model.Read(ctx, opt, qs, results)
 }
 
 // BenchmarkReadsWhileRedisIsDown compares read latency with a hanging Redis, a killed Redis and no

@@ -141,27 +141,27 @@ func TestReshardingUnderChanges(t *testing.T) {
 }
 
 // verifySlot compares a slot's cached counts entries with storage.
-func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
-	w.t.Helper()
-	ctx, last := context.Background(), w.m.Last(slot)
+func (r *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
+	r.t.Helper()
+	ctx, last := context.Background(), r.m.Last(slot)
 	v, err := c.Get(ctx, layout.HeaderKey(0, slot)).Bytes()
-	must(w.t, err)
+	must(r.t, err)
 	p, err := layout.DecodeHeader(v)
-	must(w.t, err)
+	must(r.t, err)
 	if p.Applied < last {
-		w.t.Errorf("slot %d is at position %d, want %d", slot, p.Applied, last)
+		r.t.Errorf("slot %d is at position %d, want %d", slot, p.Applied, last)
 	}
-	for id := uint64(slot); id < 200; id += uint64(w.m.Slots) {
+	for id := uint64(slot); id < 200; id += uint64(r.m.Slots) {
 		k := cache.CountsKey(slot, cachetest.Like(id).Vertex)
 		v, err := c.Get(ctx, layout.EntryKey(p.Nonce, &k)).Bytes()
 		if err != nil {
 			continue
 		}
 		e, err := layout.DecodeEntry(k.Kind, v)
-		must(w.t, err)
-		want := w.m.Entry(&k)
+		must(r.t, err)
+		want := r.m.Entry(&k)
 		if !bytes.Equal(e.Data, want.Data) {
-			w.t.Errorf("%v: cached %v, storage %v", k, cache.Counts(e.Data).Fields(), cache.Counts(want.Data).Fields())
+			r.t.Errorf("%v: cached %v, storage %v", k, cache.Counts(e.Data).Fields(), cache.Counts(want.Data).Fields())
 		}
 	}
 }

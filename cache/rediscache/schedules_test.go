@@ -49,72 +49,72 @@ func newScenario(t *testing.T, f simFaults) *scenario {
 // scenarioSource loads from the model and then runs scenario.afterLoad.
 type scenarioSource struct{ w *scenario }
 
-func (h scenarioSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
-	err := h.w.m.Load(ctx, reqs, got)
-	if f := h.w.afterLoad; f != nil {
-		h.w.afterLoad = nil
+func (s scenarioSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	err := s.w.m.Load(ctx, reqs, got)
+	if f := s.w.afterLoad; f != nil {
+		s.w.afterLoad = nil
 		f()
 	}
 	return err
 }
 
 // feed makes the feeder recheck every slot header and push all changes.
-func (w *scenario) feed() {
-	w.t.Helper()
-	for _, s := range w.feeder.shards {
+func (sc *scenario) feed() {
+	sc.t.Helper()
+	for _, s := range sc.feeder.shards {
 		for i := range s.slots {
 			s.slots[i].checkedAt, s.slots[i].advancedAt = time.Time{}, time.Time{}
 		}
 	}
 	for range 2 {
-		must(w.t, w.feeder.Sync(context.Background()))
+		must(sc.t, sc.feeder.Sync(context.Background()))
 	}
 }
 
-// checkRead polls the leaders and runs q. It sets w.violation if the result is stale or wrong.
-func (w *scenario) checkRead(q cachetest.Query, tok graph.Token) (cachetest.Result, graph.Token) {
-	w.t.Helper()
+// checkRead polls the leaders and runs q. It sets sc.violation if the result is stale or wrong.
+func (sc *scenario) checkRead(q cachetest.Query, tok graph.Token) (cachetest.Result, graph.Token) {
+	sc.t.Helper()
 	poller := cache.NewPoller(time.Hour)
-	reader := cachetest.NewReader(w.m, w.source, poller)
-	q.Slot = w.m.SlotOf(q.List.Vertex)
+	reader := cachetest.NewReader(sc.m, sc.source, poller)
+	q.Slot = sc.m.SlotOf(q.List.Vertex)
 	results := make([]cachetest.Result, 1)
 	_, err := reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, results)
-	must(w.t, err)
-	must(w.t, poller.PollOnce(context.Background(), w.leaders))
+	must(sc.t, err)
+	must(sc.t, poller.PollOnce(context.Background(), sc.leaders))
 	inv := cachetest.Invocation{Query: q, At: time.Now(), Token: tok}
-	w.tier.rebuilds = cache.NewRebuildLimiter()
+	sc.tier.rebuilds = cache.NewRebuildLimiter()
 	time.Sleep(2 * time.Millisecond) // The model can order writes and reads only if time passes.
 	got, err := reader.Read(context.Background(), cachetest.Options{Token: tok}, []cachetest.Query{q}, results)
-	must(w.t, err)
-	if err := w.m.Check(&inv, &results[0], &got); err != nil && w.violation == nil {
-		w.violation = err
+	must(sc.t, err)
+	if err := sc.m.Check(&inv, &results[0], &got); err != nil && sc.violation == nil {
+		sc.violation = err
 	}
 	return results[0], got
 }
 
 // checkAllReads runs every kind of query on l twice, first to fill the cache and then to hit it.
-func (w *scenario) checkAllReads(l graph.ListKey) {
-	w.t.Helper()
+func (sc *scenario) checkAllReads(l graph.ListKey) {
+	sc.t.Helper()
 	for range 2 {
 		for neighbor := range uint64(6) {
-			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: neighbor + 1}, graph.Token{})
+			sc.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: neighbor + 1}, graph.Token{})
 		}
-		w.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()},
+		sc.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()},
 			graph.Token{})
-		w.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()},
+		sc.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()},
 			graph.Token{})
 		for metric := range graph.Metric(2) {
-			w.checkRead(cachetest.Query{
+			sc.checkRead(cachetest.Query{
 				Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: metric,
 			}, graph.Token{})
 		}
 	}
 }
 
-func (w *scenario) hits(f func()) uint64 {
-	before := w.tier.stats.Hits.Load()
+func (sc *scenario) hits(f func()) uint64 {
+	before := sc.tier.stats.Hits.Load()
 	f()
-	return w.tier.stats.Hits.Load() - before
+	return sc.tier.stats.Hits.Load() - before
 }
 
 func set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
@@ -393,10 +393,10 @@ func TestCounterexamples(t *testing.T) {
 	}
 }
 
-func (w *scenario) reads(f func()) int {
-	_, before := w.m.Calls()
+func (sc *scenario) reads(f func()) int {
+	_, before := sc.m.Calls()
 	f()
-	_, after := w.m.Calls()
+	_, after := sc.m.Calls()
 	return after - before
 }
 

@@ -28,55 +28,55 @@ type callGenerator struct {
 	filled []cache.Edge   // of the last generated list
 }
 
-func (s *callGenerator) number() graph.Position { return max(3, s.at) - graph.Position(s.r.Uint64N(3)) }
+func (g *callGenerator) number() graph.Position { return max(3, g.at) - graph.Position(g.r.Uint64N(3)) }
 
-func (s *callGenerator) nonce() layout.Nonce { return s.gens[s.r.IntN(8)/7] }
+func (g *callGenerator) nonce() layout.Nonce { return g.gens[g.r.IntN(8)/7] }
 
-func (s *callGenerator) edge() cache.Edge {
+func (g *callGenerator) edge() cache.Edge {
 	times := []int64{0, 1, -1, 1<<63 - 1, -1 << 63, 1 << 32, 1<<32 - 1, -1 << 32, 255, 256}
 	neighbors := []uint64{1, 2, 1 << 31, 1 << 32, 1<<32 + 1, 1 << 63, 1<<64 - 2, 1<<63 - 1, 7, 8, 9, 32767, 255, 256}
-	return cache.Edge{Time: times[s.r.IntN(len(times))], Neighbor: neighbors[s.r.IntN(len(neighbors))]}
+	return cache.Edge{Time: times[g.r.IntN(len(times))], Neighbor: neighbors[g.r.IntN(len(neighbors))]}
 }
 
-func (s *callGenerator) list() graph.ListKey {
-	return graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: s.r.Uint64N(2) + 1}, Type: 1}
+func (g *callGenerator) list() graph.ListKey {
+	return graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: g.r.Uint64N(2) + 1}, Type: 1}
 }
 
-func (s *callGenerator) change() graph.Change {
-	s.at += graph.Position(s.r.Uint64N(3))
-	e := s.edge()
+func (g *callGenerator) change() graph.Change {
+	g.at += graph.Position(g.r.Uint64N(3))
+	e := g.edge()
 	c := graph.Change{
-		Kind: graph.ChangeKind(1 + s.r.IntN(4)), Position: s.at, Slot: s.slot, List: s.list(), OldTime: s.edge().Time,
+		Kind: graph.ChangeKind(1 + g.r.IntN(4)), Position: g.at, Slot: g.slot, List: g.list(), OldTime: g.edge().Time,
 		Edge:    edgelist.Edge{Time: e.Time, Neighbor: e.Neighbor},
-		Counter: graph.CounterRef{Metric: graph.Metric(s.r.IntN(4))}, Value: int64(s.r.Uint64()),
-		Deleted: s.r.IntN(2) == 0,
+		Counter: graph.CounterRef{Metric: graph.Metric(g.r.IntN(4))}, Value: int64(g.r.Uint64()),
+		Deleted: g.r.IntN(2) == 0,
 	}
-	if s.r.IntN(2) == 0 {
+	if g.r.IntN(2) == 0 {
 		c.Kind = graph.EdgeAdded
 	}
 
 	if c.Kind == graph.EdgeDeleted || c.Kind == graph.EdgeUpdated {
-		c.OldProps = s.props()
-		if len(s.filled) > 0 && s.r.IntN(4) > 0 { // A random edge is rarely in the list.
-			old := s.filled[s.r.IntN(len(s.filled))]
+		c.OldProps = g.props()
+		if len(g.filled) > 0 && g.r.IntN(4) > 0 { // A random edge is rarely in the list.
+			old := g.filled[g.r.IntN(len(g.filled))]
 			c.Edge = edgelist.Edge{Time: old.Time, Neighbor: old.Neighbor}
 			c.OldTime = old.Time
 		}
 	}
-	return cachetest.WithRandomAttributes(s.r, c)
+	return cachetest.WithRandomAttributes(g.r, c)
 }
 
-func (s *callGenerator) props() []byte {
-	return cachetest.WithRandomAttributes(s.r, graph.Change{Kind: graph.EdgeAdded}).Edge.Props
+func (g *callGenerator) props() []byte {
+	return cachetest.WithRandomAttributes(g.r, graph.Change{Kind: graph.EdgeAdded}).Edge.Props
 }
 
 // labels returns the label counts of the list that changes, and of another one.
-func (s *callGenerator) labels() (labels []cache.LabelCount) {
-	for _, field := range []int{2, cache.CountField(s.list())} {
-		for i := range rune(s.r.IntN(graph.MaxFillLabels + 1)) {
-			labels = append(labels, labelCount(field, string('a'+i), []uint64{1, 2, 255, 256, 1 << 32}[s.r.IntN(5)]))
+func (g *callGenerator) labels() (labels []cache.LabelCount) {
+	for _, field := range []int{2, cache.CountField(g.list())} {
+		for i := range rune(g.r.IntN(graph.MaxFillLabels + 1)) {
+			labels = append(labels, labelCount(field, string('a'+i), []uint64{1, 2, 255, 256, 1 << 32}[g.r.IntN(5)]))
 		}
-		if s.r.IntN(4) == 0 {
+		if g.r.IntN(4) == 0 {
 			labels = append(labels, labelCount(field, cache.MoreLabels, 0))
 		}
 	}
@@ -84,87 +84,87 @@ func (s *callGenerator) labels() (labels []cache.LabelCount) {
 }
 
 // entry returns a random entry at or shortly after the last change.
-func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
-	e := cache.Entry{At: s.at + 2 - min(s.at, graph.Position(s.r.Uint64N(3)))}
+func (g *callGenerator) entry(kind cache.Kind) cache.Entry {
+	e := cache.Entry{At: g.at + 2 - min(g.at, graph.Position(g.r.Uint64N(3)))}
 	switch kind {
 	case cache.KindCounts:
 		var fields []cache.Field
-		for range s.r.IntN(12) {
+		for range g.r.IntN(12) {
 			fields = append(fields, []cache.Field{
 				cache.Unknown, cache.Absent, -3, 1<<53 - 1, 1 << 53, 1 << 60, 1, 2, 0, 0, 0, 0,
-			}[s.r.IntN(12)])
+			}[g.r.IntN(12)])
 		}
-		e.Data = cache.NewCounts(fields, s.labels())
+		e.Data = cache.NewCounts(fields, g.labels())
 	case cache.KindNewestEdges:
 		w := new(modelList)
-		for range s.r.IntN(9) {
-			w.Edges = append(w.Edges, s.edge())
+		for range g.r.IntN(9) {
+			w.Edges = append(w.Edges, g.edge())
 		}
 		slices.SortFunc(w.Edges, cache.Edge.Compare)
 		w.Edges = slices.Compact(w.Edges)
 		w.Total = uint64(len(w.Edges))
-		if s.r.IntN(2) == 0 && len(w.Edges) > 0 {
-			w.Total += s.r.Uint64N(4)
+		if g.r.IntN(2) == 0 && len(w.Edges) > 0 {
+			w.Total += g.r.Uint64N(4)
 			w.Cutoff = w.Edges[0]
 		}
 		for i, edge := range w.Edges {
-			if s.r.IntN(4) == 0 {
-				w.Edges[i] = cache.EdgeOf(edgelist.Edge{Time: edge.Time, Neighbor: edge.Neighbor, Props: s.props()})
+			if g.r.IntN(4) == 0 {
+				w.Edges[i] = cache.EdgeOf(edgelist.Edge{Time: edge.Time, Neighbor: edge.Neighbor, Props: g.props()})
 			}
 		}
-		s.filled = w.Edges
+		g.filled = w.Edges
 		e.Data = cache.NewNewestEdges(w.Edges, w.Total, w.Cutoff)
 	default:
 		e.Data = make([]byte, cache.BitmapBytes)
 		for range 6 {
-			cache.Bitmap(e.Data).Set(s.edge().Neighbor)
+			cache.Bitmap(e.Data).Set(g.edge().Neighbor)
 		}
 	}
 	return e
 }
 
-func (s *callGenerator) key() cache.Key {
-	l := s.list()
+func (g *callGenerator) key() cache.Key {
+	l := g.list()
 	return []cache.Key{
-		cache.CountsKey(s.slot, l.Vertex), cache.NewestEdgesKey(s.slot, l),
-		cache.BitmapKey(s.slot, l, s.edge().Neighbor),
-	}[s.r.IntN(3)]
+		cache.CountsKey(g.slot, l.Vertex), cache.NewestEdgesKey(g.slot, l),
+		cache.BitmapKey(g.slot, l, g.edge().Neighbor),
+	}[g.r.IntN(3)]
 }
 
 // next returns a random call, given the slot's current header.
-func (s *callGenerator) next(now []byte) call {
-	hdrKey := layout.HeaderKey(0, s.slot)
+func (g *callGenerator) next(now []byte) call {
+	hdrKey := layout.HeaderKey(0, g.slot)
 	p, _ := layout.DecodeHeader(now)
-	switch n := s.r.IntN(20); {
+	switch n := g.r.IntN(20); {
 	case n == 0:
-		first := layout.SlotHeader{Nonce: s.gens[0], Applied: s.number()}
+		first := layout.SlotHeader{Nonce: g.gens[0], Applied: g.number()}
 		return call{scriptInit, []string{hdrKey}, []string{first.Encode()}}
 	case n == 1:
 		old := now
-		if old == nil || s.r.IntN(3) == 0 {
-			old = []byte(layout.SlotHeader{Nonce: s.nonce(), Applied: s.number()}.Encode())
+		if old == nil || g.r.IntN(3) == 0 {
+			old = []byte(layout.SlotHeader{Nonce: g.nonce(), Applied: g.number()}.Encode())
 		}
-		next := layout.SlotHeader{Nonce: s.nonce(), Applied: s.number()}
+		next := layout.SlotHeader{Nonce: g.nonce(), Applied: g.number()}
 		return call{scriptReset, []string{hdrKey}, []string{string(old), next.Encode()}}
 	case n < 9:
-		k := s.key()
+		k := g.key()
 		return call{
 			scriptFill, []string{hdrKey, layout.EntryKey(p.Nonce, &k)},
-			[]string{layout.EncodeNumber(uint64(s.nonce())), layout.EncodeEntry(ptr(s.entry(k.Kind))), "100000"},
+			[]string{layout.EncodeNumber(uint64(g.nonce())), layout.EncodeEntry(ptr(g.entry(k.Kind))), "100000"},
 		}
 	}
 	var cs []graph.Change
-	from := s.at
-	for range s.r.IntN(5) {
-		cs = append(cs, s.change())
+	from := g.at
+	for range g.r.IntN(5) {
+		cs = append(cs, g.change())
 	}
-	if s.r.IntN(12) > 0 {
+	if g.r.IntN(12) > 0 {
 		from = p.Applied
 	}
 	pushes := newPushBuilder(&newFeeder(FeederConfig{MaxListEdges: 6, MinListEdges: 3}, nil, nil).cfg)
-	to := s.at + graph.Position(s.r.Uint64N(2))
+	to := g.at + graph.Position(g.r.Uint64N(2))
 	header := layout.SlotHeader{Nonce: p.Nonce, Applied: from}
-	return pushes.build(s.slot, header, advanced(header, to), cs)
+	return pushes.build(g.slot, header, advanced(header, to), cs)
 }
 
 func ptr[T any](v T) *T { return &v }

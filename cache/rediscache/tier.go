@@ -134,8 +134,8 @@ func (t *Tier) StoredOnly() cache.Source { return storedOnlySource{t} }
 type storedOnlySource struct{ t *Tier }
 
 // Load implements cache.Source.
-func (k storedOnlySource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
-	return k.t.load(ctx, reqs, got, true)
+func (s storedOnlySource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	return s.t.load(ctx, reqs, got, true)
 }
 
 func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry, storedOnly bool) error {

@@ -290,8 +290,8 @@ func (timeoutConn) do(_ context.Context, calls []call) []reply {
 // outOfMemoryConn rejects all writes.
 type outOfMemoryConn struct{ conn }
 
-func (f outOfMemoryConn) do(ctx context.Context, calls []call) []reply {
-	replies := f.conn.do(ctx, calls)
+func (c outOfMemoryConn) do(ctx context.Context, calls []call) []reply {
+	replies := c.conn.do(ctx, calls)
 	for i := range replies {
 		if calls[i].script != scriptNone {
 			replies[i] = reply{err: errors.New("OOM command not allowed when used memory > 'maxmemory'.")}

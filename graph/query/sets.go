@@ -128,35 +128,35 @@ type pageBuilder struct {
 	page       SetPage
 }
 
-func (c *pageBuilder) addToken(token *graph.Token) { c.tokens = append(c.tokens, token) }
+func (p *pageBuilder) addToken(token *graph.Token) { p.tokens = append(p.tokens, token) }
 
 // finish sets the consistency token and page token and returns the page.
-func (c *pageBuilder) finish(more bool) SetPage {
-	c.page.Token = graph.MergeTokens(c.tokens...)
+func (p *pageBuilder) finish(more bool) SetPage {
+	p.page.Token = graph.MergeTokens(p.tokens...)
 	if more {
-		first := cmp.Or(c.firstToken, c.page.Token)
+		first := cmp.Or(p.firstToken, p.page.Token)
 		next := setCursor{
-			ByB:   c.page.ByB,
-			Time:  c.from.time,
-			ID:    c.from.neighbor.ID,
-			Type:  c.from.neighbor.Type,
+			ByB:   p.page.ByB,
+			Time:  p.from.time,
+			ID:    p.from.neighbor.ID,
+			Type:  p.from.neighbor.Type,
 			Token: first,
 		}
-		c.page.Next = next.Encode(c.meta.PageKey(), &c.q)
+		p.page.Next = next.Encode(p.meta.PageKey(), &p.q)
 	}
-	return c.page
+	return p.page
 }
 
-func (c *pageBuilder) isBShorter(ctx context.Context) (bool, error) {
-	if c.a.window == c.b.window {
-		n, err := c.count(ctx, c.a, c.b)
+func (p *pageBuilder) isBShorter(ctx context.Context) (bool, error) {
+	if p.a.window == p.b.window {
+		n, err := p.count(ctx, p.a, p.b)
 		return err == nil && n[1] < n[0], err
 	}
-	a, err := c.count(ctx, c.a)
+	a, err := p.count(ctx, p.a)
 	if err != nil {
 		return false, err
 	}
-	b, err := c.count(ctx, c.b)
+	b, err := p.count(ctx, p.b)
 	return err == nil && b[0] < a[0], err
 }
 
@@ -168,41 +168,41 @@ const (
 
 // probe scans one list and checks whether each of its vertices is also in the other list. It stops when the
 // page is full or MaxEdges edges have been read, and reports whether the scanned list has more edges.
-func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
-	drive := c.a
-	other := c.b
-	if c.page.ByB {
+func (p *pageBuilder) probe(ctx context.Context) (more bool, err error) {
+	drive := p.a
+	other := p.b
+	if p.page.ByB {
 		drive, other = other, drive
 	}
 
 	for n := firstProbeEdges; ; n = laterProbeEdges {
-		edges, more, err := c.scan(ctx, &drive, c.from, min(n, c.budget))
+		edges, more, err := p.scan(ctx, &drive, p.from, min(n, p.budget))
 		if err != nil {
 			return false, err
 		}
-		c.budget -= len(edges)
+		p.budget -= len(edges)
 
-		found, err := c.find(ctx, edges, drive.types, other)
+		found, err := p.find(ctx, edges, drive.types, other)
 		if err != nil {
 			return false, err
 		}
 
 		for i, e := range edges {
 			t, ok := found[0][e.neighbor]
-			if ok == (c.q.Op == Difference) {
+			if ok == (p.q.Op == Difference) {
 				continue
 			}
-			if len(c.page.Members) == c.q.PageSize {
+			if len(p.page.Members) == p.q.PageSize {
 				return true, nil
 			}
-			c.page.Members = append(c.page.Members, newMember(e, c.page.ByB, t, ok))
-			c.from = &edges[i]
+			p.page.Members = append(p.page.Members, newMember(e, p.page.ByB, t, ok))
+			p.from = &edges[i]
 		}
 
 		if len(edges) > 0 {
-			c.from = &edges[len(edges)-1]
+			p.from = &edges[len(edges)-1]
 		}
-		if !more || c.budget == 0 {
+		if !more || p.budget == 0 {
 			return more, nil
 		}
 	}
@@ -225,25 +225,25 @@ func newMember(e listEntry, ofB bool, otherTime int64, both bool) SetMember {
 }
 
 // merge computes a page of a union by merging both lists in ID order.
-func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
-	n := c.q.PageSize + 1
-	c.budget = max(c.budget, 2) // Reading one edge of each list guarantees progress.
-	half := min(n, c.budget/2)
-	reads := [...]graph.ListRead{c.a.read(graph.IDAscending, c.from, half), c.b.read(graph.IDAscending, c.from, half)}
+func (p *pageBuilder) merge(ctx context.Context) (more bool, err error) {
+	n := p.q.PageSize + 1
+	p.budget = max(p.budget, 2) // Reading one edge of each list guarantees progress.
+	half := min(n, p.budget/2)
+	reads := [...]graph.ListRead{p.a.read(graph.IDAscending, p.from, half), p.b.read(graph.IDAscending, p.from, half)}
 	var runs [2]graph.ListRun
 
 	for first := 0; first < len(runs); {
-		token, err := c.lister.ReadLists(ctx, c.ro, reads[first:], runs[first:])
+		token, err := p.lister.ReadLists(ctx, p.ro, reads[first:], runs[first:])
 		if err != nil {
 			return false, err
 		}
-		c.addToken(token)
+		p.addToken(token)
 		for first < len(runs) && runs[first].Done {
 			first++
 		}
 	}
 
-	a, b := c.a.appendEdges(nil, &runs[0]), c.b.appendEdges(nil, &runs[1])
+	a, b := p.a.appendEdges(nil, &runs[0]), p.b.appendEdges(nil, &runs[1])
 	for i, j := 0, 0; ; {
 		endA := i == len(a)
 		endB := j == len(b)
@@ -259,22 +259,22 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 		switch {
 		case endA && endB:
 			return false, nil
-		case len(c.page.Members) == c.q.PageSize:
+		case len(p.page.Members) == p.q.PageSize:
 			return true, nil
 		case endB || aIsSmaller:
-			c.add(newMember(a[i], false, 0, false))
+			p.add(newMember(a[i], false, 0, false))
 			i++
 		case endA || a[i].neighbor != b[j].neighbor:
-			c.add(newMember(b[j], true, 0, false))
+			p.add(newMember(b[j], true, 0, false))
 			j++
 		default:
-			c.add(newMember(a[i], false, b[j].time, true))
+			p.add(newMember(a[i], false, b[j].time, true))
 			i, j = i+1, j+1
 		}
 	}
 }
 
-func (c *pageBuilder) add(m SetMember) {
-	c.page.Members = append(c.page.Members, m)
-	c.from = &listEntry{neighbor: graph.Vertex{Type: m.Type, ID: m.ID}}
+func (p *pageBuilder) add(m SetMember) {
+	p.page.Members = append(p.page.Members, m)
+	p.from = &listEntry{neighbor: graph.Vertex{Type: m.Type, ID: m.ID}}
 }

@@ -141,11 +141,11 @@ type listCursor struct {
 }
 
 // openCursors returns a cursor for each vertex of the frontier to which the step applies.
-func (w *traversal) openCursors(step *Step) []listCursor {
-	def, _ := w.schema.EdgeTypeByID(step.Type)
-	queue := make([]listCursor, 0, len(w.frontier))
+func (t *traversal) openCursors(step *Step) []listCursor {
+	def, _ := t.schema.EdgeTypeByID(step.Type)
+	queue := make([]listCursor, 0, len(t.frontier))
 	var types []graph.VertexType // the same for all cursors
-	for _, v := range w.frontier {
+	for _, v := range t.frontier {
 		variants := def.Select(v.Type, step.Dir, step.NeighborType)
 		if len(variants) == 0 {
 			continue
@@ -166,36 +166,36 @@ func (w *traversal) openCursors(step *Step) []listCursor {
 
 // hop advances the breadth-first search by one level. It reads the edge lists of the frontier
 // vertices round-robin, so that one long list cannot use up the traversal's limits by itself.
-func (w *traversal) hop(ctx context.Context, depth int) error {
-	step := w.q.Steps[min(depth, len(w.q.Steps))-1]
-	queue := w.openCursors(&step)
-	w.frontier = nil
-	for len(queue) > 0 && !w.stopped {
-		if w.reached == w.q.Limit { // Report truncation without reading on to see if more vertices exist.
-			w.stop(VertexLimit, depth, len(queue))
+func (t *traversal) hop(ctx context.Context, depth int) error {
+	step := t.q.Steps[min(depth, len(t.q.Steps))-1]
+	queue := t.openCursors(&step)
+	t.frontier = nil
+	for len(queue) > 0 && !t.stopped {
+		if t.reached == t.q.Limit { // Report truncation without reading on to see if more vertices exist.
+			t.stop(VertexLimit, depth, len(queue))
 			break
 		}
 
-		n, reads := w.planRound(step.Order, queue)
+		n, reads := t.planRound(step.Order, queue)
 		if n == 0 {
-			w.stop(EdgeLimit, depth, len(queue))
+			t.stop(EdgeLimit, depth, len(queue))
 			break
 		}
 
 		runs := make([]graph.ListRun, n)
-		token, err := w.lister.ReadLists(ctx, w.ro, reads, runs)
+		token, err := t.lister.ReadLists(ctx, t.ro, reads, runs)
 		if err != nil {
 			return err
 		}
 
-		if w.tokens = append(w.tokens, token); len(w.tokens) > graph.MaxTokenSlots {
-			token = graph.MergeTokens(w.tokens...)
-			w.tokens = append(w.tokens[:0], token)
+		if t.tokens = append(t.tokens, token); len(t.tokens) > graph.MaxTokenSlots {
+			token = graph.MergeTokens(t.tokens...)
+			t.tokens = append(t.tokens[:0], token)
 		}
 
 		requested := queue[:n]
 		queue = queue[n:]
-		if queue, err = w.processRound(ctx, depth, requested, runs, queue); err != nil {
+		if queue, err = t.processRound(ctx, depth, requested, runs, queue); err != nil {
 			return err
 		}
 	}
@@ -214,11 +214,11 @@ const (
 
 // planRound builds the next batch of list reads from the cursors at the front of queue. n is the
 // number of cursors that fit in the batch.
-func (w *traversal) planRound(order graph.Order, queue []listCursor) (n int, reads []graph.ListRead) {
+func (t *traversal) planRound(order graph.Order, queue []listCursor) (n int, reads []graph.ListRead) {
 	// Read up to four edges for each vertex that the result still has room for, because some edges
 	// lead to vertices that were already visited.
-	budget := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(minRoundEdges, 4*(w.q.Limit-w.reached)))
-	if w.edges < CheapEdges { // The traversal may not be throttled yet, so this round must be cheap.
+	budget := min(graph.MaxRunEdges, t.q.MaxEdges-t.edges, max(minRoundEdges, 4*(t.q.Limit-t.reached)))
+	if t.edges < CheapEdges { // The traversal may not be throttled yet, so this round must be cheap.
 		budget = min(budget, max(CheapEdges, minRunEdges*len(queue)))
 	}
 	perList := min(maxRunEdges, max(minRunEdges, budget/len(queue)))
@@ -234,7 +234,7 @@ func (w *traversal) planRound(order graph.Order, queue []listCursor) (n int, rea
 
 // processRound handles the results of one batch of list reads. It emits the newly reached vertices
 // and requeues the cursors that have more edges to read.
-func (w *traversal) processRound(
+func (t *traversal) processRound(
 	ctx context.Context, depth int, requested []listCursor, runs []graph.ListRun, queue []listCursor,
 ) ([]listCursor, error) {
 	var batch []Reached
@@ -246,20 +246,20 @@ func (w *traversal) processRound(
 			continue
 		}
 
-		w.edges += len(run.Neighbors)
+		t.edges += len(run.Neighbors)
 		for j := range run.Neighbors {
 			x := entryAt(run, s.types, j).neighbor
-			if _, ok := w.seen[x]; ok {
+			if _, ok := t.seen[x]; ok {
 				continue
 			}
-			if w.reached == w.q.Limit {
-				w.stop(VertexLimit, depth, len(requested)-i+len(queue))
-				return nil, w.emitAll(ctx, batch)
+			if t.reached == t.q.Limit {
+				t.stop(VertexLimit, depth, len(requested)-i+len(queue))
+				return nil, t.emitAll(ctx, batch)
 			}
 
-			w.seen[x] = struct{}{}
-			w.frontier = append(w.frontier, x)
-			w.reached++
+			t.seen[x] = struct{}{}
+			t.frontier = append(t.frontier, x)
+			t.reached++
 			batch = append(batch, Reached{Vertex: x, Depth: depth, From: s.list.Vertex})
 		}
 
@@ -268,7 +268,7 @@ func (w *traversal) processRound(
 		}
 		s.remaining -= len(run.Neighbors)
 		if s.remaining == 0 {
-			w.recordTruncation(StepLimit, depth, 1)
+			t.recordTruncation(StepLimit, depth, 1)
 			continue
 		}
 
@@ -279,30 +279,30 @@ func (w *traversal) processRound(
 		queue = append(queue, s)
 	}
 
-	return queue, w.emitAll(ctx, batch)
+	return queue, t.emitAll(ctx, batch)
 }
 
-func (w *traversal) emitAll(ctx context.Context, batch []Reached) error {
+func (t *traversal) emitAll(ctx context.Context, batch []Reached) error {
 	for part := range slices.Chunk(batch, maxEmitted) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := w.emit(part); err != nil {
+		if err := t.emit(part); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *traversal) recordTruncation(by LimitKind, depth, vertices int) {
-	if n := len(w.truncations); n > 0 && w.truncations[n-1].By == by && w.truncations[n-1].Depth == depth {
-		w.truncations[n-1].Vertices += vertices
+func (t *traversal) recordTruncation(by LimitKind, depth, vertices int) {
+	if n := len(t.truncations); n > 0 && t.truncations[n-1].By == by && t.truncations[n-1].Depth == depth {
+		t.truncations[n-1].Vertices += vertices
 		return
 	}
-	w.truncations = append(w.truncations, Truncation{By: by, Depth: depth, Vertices: vertices})
+	t.truncations = append(t.truncations, Truncation{By: by, Depth: depth, Vertices: vertices})
 }
 
-func (w *traversal) stop(by LimitKind, depth, vertices int) {
-	w.recordTruncation(by, depth, vertices)
-	w.stopped = true
+func (t *traversal) stop(by LimitKind, depth, vertices int) {
+	t.recordTruncation(by, depth, vertices)
+	t.stopped = true
 }

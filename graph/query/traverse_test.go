@@ -164,11 +164,11 @@ type countingLister struct {
 	n int
 }
 
-func (r *countingLister) ReadLists(
+func (l *countingLister) ReadLists(
 	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
 ) (*graph.Token, error) {
-	r.n++
-	return r.Lister.ReadLists(ctx, ro, reads, runs)
+	l.n++
+	return l.Lister.ReadLists(ctx, ro, reads, runs)
 }
 
 // A hop over many short lists takes one round. Longer lists take only a few more.

@@ -36,18 +36,18 @@ type retryState struct {
 
 // record notes the result of an attempt. failure is nil if the write is known to have been applied. record reports
 // whether that result replaces the one of the earlier attempts.
-func (w *retryState) record(failure error) (replaces bool) {
+func (s *retryState) record(failure error) (replaces bool) {
 	unknown := failure != nil && graph.IsOutcomeUnknown(failure)
-	w.done = !needsRetry(failure, w.hasID)
-	w.mayBeApplied = w.mayBeApplied || failure == nil || unknown
+	s.done = !needsRetry(failure, s.hasID)
+	s.mayBeApplied = s.mayBeApplied || failure == nil || unknown
 
 	// A failed retry does not rule out that an earlier attempt was applied.
-	if w.unknown && failure != nil && !isFinalRejection(failure) {
+	if s.unknown && failure != nil && !isFinalRejection(failure) {
 		return false
 	}
 
-	w.unknown = unknown
-	w.requestErr = nil
+	s.unknown = unknown
+	s.requestErr = nil
 	return true
 }
 

@@ -121,13 +121,13 @@ type editStep struct {
 	items []error
 }
 
-func (l *scriptedEditor) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
-	step, keys := l.steps[0], ""
+func (s *scriptedEditor) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	step, keys := s.steps[0], ""
 	for _, e := range es {
 		keys += e.Counter.Key
 	}
-	l.steps = l.steps[1:]
-	l.sent = append(l.sent, keys)
+	s.steps = s.steps[1:]
+	s.sent = append(s.sent, keys)
 	if step.call != nil {
 		return nil, step.call
 	}

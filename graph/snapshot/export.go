@@ -104,12 +104,12 @@ type iterReader struct {
 }
 
 // Get appends the value of a key to dst.
-func (s *iterReader) Get(dst, key []byte) ([]byte, error) {
-	s.moved = true
-	if !s.SeekGE(key) || !bytes.Equal(s.Key(), key) {
-		return dst, errors.Join(kv.ErrNotFound, s.Error())
+func (r *iterReader) Get(dst, key []byte) ([]byte, error) {
+	r.moved = true
+	if !r.SeekGE(key) || !bytes.Equal(r.Key(), key) {
+		return dst, errors.Join(kv.ErrNotFound, r.Error())
 	}
-	value, err := s.Value()
+	value, err := r.Value()
 	return append(dst, value...), err
 }
 

@@ -33,25 +33,25 @@ func newWriteHistory() *writeHistory {
 	return &writeHistory{acked: map[[2]uint64]bool{}, inFlight: map[[2]uint64]bool{}, started: map[[2]uint64]int{}}
 }
 
-func (j *writeHistory) clone() *writeHistory {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+func (h *writeHistory) clone() *writeHistory {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	out := newWriteHistory()
-	out.ackedIncrements, out.attemptedIncrements = j.ackedIncrements, j.attemptedIncrements
-	for k, n := range j.started {
+	out.ackedIncrements, out.attemptedIncrements = h.ackedIncrements, h.attemptedIncrements
+	for k, n := range h.started {
 		out.started[k] = n
 	}
-	for k, v := range j.acked {
+	for k, v := range h.acked {
 		out.acked[k] = v
 	}
-	for k := range j.inFlight {
+	for k := range h.inFlight {
 		out.inFlight[k] = true
 	}
 	return out
 }
 
 // write adds and deletes the writer's own edges and increments a shared counter until ctx is done.
-func (j *writeHistory) write(ctx context.Context, node *storetest.Node, writer uint64, rng *rand.Rand) {
+func (h *writeHistory) write(ctx context.Context, node *storetest.Node, writer uint64, rng *rand.Rand) {
 	for ctx.Err() == nil {
 		k := [2]uint64{writer*100 + uint64(rng.Intn(40)) + 1, uint64(rng.Intn(30)) + 1}
 		add := rng.Intn(3) > 0
@@ -59,33 +59,33 @@ func (j *writeHistory) write(ctx context.Context, node *storetest.Node, writer u
 		if add {
 			op = graph.OpAdd
 		}
-		j.mu.Lock()
-		j.inFlight[k] = true
-		j.started[k]++
-		j.attemptedIncrements++
-		j.mu.Unlock()
+		h.mu.Lock()
+		h.inFlight[k] = true
+		h.started[k]++
+		h.attemptedIncrements++
+		h.mu.Unlock()
 		res, _, err := node.Store.Mutate(context.Background(),
 			[]graph.Mutation{{Op: op, Type: 1, Src: k[0], Dst: k[1]}}, graph.WaitBoth)
 		inc, _, err2 := storetest.IncrBy(context.Background(), node.Store,
 			[]graph.CounterEdit{{Counter: graph.CounterRef{Key: "n"}, Kind: counter.Add, Value: 1}}, "")
-		j.mu.Lock()
+		h.mu.Lock()
 		if err == nil && res[0].Err == nil {
-			j.acked[k] = add
-			delete(j.inFlight, k)
+			h.acked[k] = add
+			delete(h.inFlight, k)
 		}
 		if err2 == nil && inc[0].Err == nil {
-			j.ackedIncrements++
+			h.ackedIncrements++
 		}
-		j.mu.Unlock()
+		h.mu.Unlock()
 	}
 }
 
 // start runs writers until stop is called.
-func (j *writeHistory) start(node *storetest.Node, seed int64) (stop func()) {
+func (h *writeHistory) start(node *storetest.Node, seed int64) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var writers sync.WaitGroup
 	for i := range uint64(6) {
-		writers.Go(func() { j.write(ctx, node, i+1, rand.New(rand.NewSource(seed<<8+int64(i)))) })
+		writers.Go(func() { h.write(ctx, node, i+1, rand.New(rand.NewSource(seed<<8+int64(i)))) })
 	}
 	return func() {
 		cancel()
@@ -94,19 +94,19 @@ func (j *writeHistory) start(node *storetest.Node, seed int64) (stop func()) {
 }
 
 // verify checks that a recovered node has every write that was acknowledged before the crash.
-func (j *writeHistory) verify(t *testing.T, node *storetest.Node) {
+func (h *writeHistory) verify(t *testing.T, node *storetest.Node) {
 	t.Helper()
-	for k, want := range j.acked {
-		if j.inFlight[k] {
+	for k, want := range h.acked {
+		if h.inFlight[k] {
 			continue // An operation was in flight, so either state is valid.
 		}
 		if got := node.Has(1, k[0], k[1]); got != want {
 			t.Fatalf("edge %v: exists = %v, want the acknowledged %v", k, got, want)
 		}
 	}
-	if n := node.Counter(graph.CounterRef{Key: "n"}); n < j.ackedIncrements || n > j.attemptedIncrements {
+	if n := node.Counter(graph.CounterRef{Key: "n"}); n < h.ackedIncrements || n > h.attemptedIncrements {
 		t.Fatalf("counter = %d, want between %d (acknowledged) and %d (attempted)",
-			n, j.ackedIncrements, j.attemptedIncrements)
+			n, h.ackedIncrements, h.attemptedIncrements)
 	}
 	waitForDeliveries(t, node)
 	node.Check()

@@ -80,10 +80,10 @@ type authorModel struct {
 	likes, authors map[uint64]map[uint64]bool // sets of user IDs, keyed by note ID
 }
 
-func (p *authorModel) apply(mu graph.Mutation) {
-	of := p.likes
+func (m *authorModel) apply(mu graph.Mutation) {
+	of := m.likes
 	if mu.Type == 4 {
-		of = p.authors
+		of = m.authors
 	}
 	if of[mu.Dst] == nil {
 		of[mu.Dst] = map[uint64]bool{}
@@ -95,8 +95,8 @@ func (p *authorModel) apply(mu graph.Mutation) {
 	}
 }
 
-func (p *authorModel) deleteUser(id uint64) {
-	for _, of := range []map[uint64]map[uint64]bool{p.likes, p.authors} {
+func (m *authorModel) deleteUser(id uint64) {
+	for _, of := range []map[uint64]map[uint64]bool{m.likes, m.authors} {
 		for _, users := range of {
 			delete(users, id)
 		}
@@ -104,14 +104,14 @@ func (p *authorModel) deleteUser(id uint64) {
 }
 
 // received returns the number of likes that each author has received.
-func (p *authorModel) received(hidden map[uint64]bool) map[uint64]int64 {
+func (m *authorModel) received(hidden map[uint64]bool) map[uint64]int64 {
 	out := map[uint64]int64{}
-	for note, by := range p.authors {
+	for note, by := range m.authors {
 		for author := range by {
 			if hidden[author] {
 				continue
 			}
-			for liker := range p.likes[note] {
+			for liker := range m.likes[note] {
 				if !hidden[liker] {
 					out[author]++
 				}

@@ -31,57 +31,57 @@ type outboxBarrier struct {
 }
 
 // request asks for n rounds that have not started yet, and returns the number of the last one.
-func (d *outboxBarrier) request(n int) int {
-	d.wanted = max(d.wanted, d.started+n)
-	return d.started + n
+func (b *outboxBarrier) request(n int) int {
+	b.wanted = max(b.wanted, b.started+n)
+	return b.started + n
 }
 
 // announce makes the next round ensure that all shards assign only times after edgeTime.
-func (d *outboxBarrier) announce(edgeTime int64) { d.edgeTime = max(d.edgeTime, edgeTime) }
+func (b *outboxBarrier) announce(edgeTime int64) { b.edgeTime = max(b.edgeTime, edgeTime) }
 
 // advance starts or continues a round if one is wanted. It does not wait for deliveries.
-func (d *outboxBarrier) advance(ctx context.Context) {
-	start := d.now()
-	if d.finished == d.wanted || start.Before(d.pausedUntil) {
+func (b *outboxBarrier) advance(ctx context.Context) {
+	start := b.now()
+	if b.finished == b.wanted || start.Before(b.pausedUntil) {
 		return
 	}
 	failedToStart := false
-	if d.started == d.finished {
-		failedToStart = !d.startRound(ctx)
+	if b.started == b.finished {
+		failedToStart = !b.startRound(ctx)
 	}
 	// A shard that responds causes no pause. Otherwise one slow response would delay every job's end.
-	if failedToStart || d.poll(ctx) != nil {
-		now := d.now()
-		d.pausedUntil = now.Add(barrierBackoffFactor * now.Sub(start))
-	} else if len(d.pending) == 0 {
-		d.finished++
+	if failedToStart || b.poll(ctx) != nil {
+		now := b.now()
+		b.pausedUntil = now.Add(barrierBackoffFactor * now.Sub(start))
+	} else if len(b.pending) == 0 {
+		b.finished++
 	}
 }
 
 // startRound reads the positions of all shards. It fails if a shard does not respond, or if a split
 // has created a shard that this node did not know of.
-func (d *outboxBarrier) startRound(ctx context.Context) bool {
-	d.pending = nil
-	for _, desc := range d.meta.Owners() {
-		res, err := d.query(ctx, desc.Shard, 0)
+func (b *outboxBarrier) startRound(ctx context.Context) bool {
+	b.pending = nil
+	for _, desc := range b.meta.Owners() {
+		res, err := b.query(ctx, desc.Shard, 0)
 		if err != nil {
 			return false
 		}
-		d.meta.ObserveOwners(res.Owners)
+		b.meta.ObserveOwners(res.Owners)
 		if own := res.Owners.OfShard(desc.Shard); own == nil || own.First != desc.First || own.Last != desc.Last {
 			return false
 		}
-		d.pending = append(d.pending, codec.StreamPosition{Shard: desc.Shard, Position: res.Cursor})
+		b.pending = append(b.pending, codec.StreamPosition{Shard: desc.Shard, Position: res.Cursor})
 	}
-	d.started++
-	d.edgeTime = 0
+	b.started++
+	b.edgeTime = 0
 	return true
 }
 
-// poll removes shards from d.pending, up to the first one that has not delivered its outbox yet.
-func (d *outboxBarrier) poll(ctx context.Context) error {
-	for ; len(d.pending) > 0; d.pending = d.pending[1:] {
-		res, err := d.query(ctx, d.pending[0].Shard, d.pending[0].Position)
+// poll removes shards from b.pending, up to the first one that has not delivered its outbox yet.
+func (b *outboxBarrier) poll(ctx context.Context) error {
+	for ; len(b.pending) > 0; b.pending = b.pending[1:] {
+		res, err := b.query(ctx, b.pending[0].Shard, b.pending[0].Position)
 		if err != nil {
 			return err
 		}
@@ -92,8 +92,8 @@ func (d *outboxBarrier) poll(ctx context.Context) error {
 	return nil
 }
 
-func (d *outboxBarrier) query(ctx context.Context, shard uint32, pos graph.Position) (codec.DeliverResult, error) {
+func (b *outboxBarrier) query(ctx context.Context, shard uint32, pos graph.Position) (codec.DeliverResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
 	defer cancel()
-	return d.execute(ctx, shard, codec.Barrier{Position: pos, EdgeTime: d.edgeTime}.Encode())
+	return b.execute(ctx, shard, codec.Barrier{Position: pos, EdgeTime: b.edgeTime}.Encode())
 }

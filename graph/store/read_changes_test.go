@@ -50,14 +50,14 @@ type logReader struct {
 }
 
 // follow reads the log of each shard to its end.
-func (f *logReader) follow(t *testing.T, node *storetest.Node) {
+func (r *logReader) follow(t *testing.T, node *storetest.Node) {
 	t.Helper()
 	for id := range uint32(len(node.Store.Replicas.All())) {
 		for {
 			bounds, err := node.Store.ChangeBounds(id)
 			graphtest.Must(t, err)
-			last := f.through[id]
-			f.through[id], err = readChanges(node, id, f.through[id], func(c *graph.Change) {
+			last := r.through[id]
+			r.through[id], err = readChanges(node, id, r.through[id], func(c *graph.Change) {
 				if c.Position <= last || c.Position > bounds.Last {
 					t.Fatalf("shard %d: change %d after %d, the log ends at %d", id, c.Position, last, bounds.Last)
 				}
@@ -65,33 +65,33 @@ func (f *logReader) follow(t *testing.T, node *storetest.Node) {
 					t.Fatalf("shard %d returned a change for a slot of shard %d", id, got)
 				}
 				last = c.Position
-				f.apply(t, c)
+				r.apply(t, c)
 			})
 			graphtest.Must(t, err)
-			if f.through[id] == bounds.Last {
+			if r.through[id] == bounds.Last {
 				break
 			}
 		}
 	}
 }
 
-func (f *logReader) apply(t *testing.T, c *graph.Change) {
+func (r *logReader) apply(t *testing.T, c *graph.Change) {
 	t.Helper()
 	if c.Kind == graph.CounterChanged {
-		if old := f.counters[c.Counter]; old+c.Delta != c.Value {
+		if old := r.counters[c.Counter]; old+c.Delta != c.Value {
 			t.Fatalf("the delta of change %+v does not match the previous value %d", *c, old)
 		}
 		if c.Deleted {
-			delete(f.counters, c.Counter)
+			delete(r.counters, c.Counter)
 		} else {
-			f.counters[c.Counter] = c.Value
+			r.counters[c.Counter] = c.Value
 		}
 		return
 	}
-	list := f.lists[c.List]
+	list := r.lists[c.List]
 	if list == nil {
 		list = map[uint64]edgelist.Edge{}
-		f.lists[c.List] = list
+		r.lists[c.List] = list
 	}
 	old, exists := list[c.Edge.Neighbor]
 	matches := exists
@@ -116,10 +116,10 @@ func (f *logReader) apply(t *testing.T, c *graph.Change) {
 }
 
 // compare verifies that the rebuilt state matches the store.
-func (f *logReader) compare(t *testing.T, node *storetest.Node) {
+func (r *logReader) compare(t *testing.T, node *storetest.Node) {
 	t.Helper()
 	ends := uint64(0)
-	for l, list := range f.lists {
+	for l, list := range r.lists {
 		want := node.List(graph.ListQuery{
 			List: l, Order: graph.IDAscending, Window: graph.AllTime(), PageSize: graph.MaxPageSize,
 		})
@@ -136,7 +136,7 @@ func (f *logReader) compare(t *testing.T, node *storetest.Node) {
 	if exists := node.Check().Edges; ends != exists {
 		t.Errorf("replay gave %d list entries, want %d", ends, exists)
 	}
-	for c, v := range f.counters {
+	for c, v := range r.counters {
 		values, _, err := storetest.GetCounters(context.Background(), node.Store, graph.ReadOptions{},
 			[]graph.CounterRef{c})
 		graphtest.Must(t, err)

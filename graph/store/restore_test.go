@@ -300,44 +300,44 @@ func newBackupFiles(t *testing.T, r *rand.Rand) *backupFiles {
 
 // roundTrip writes a backup to files and reads it back. In between, it corrupts random files and
 // verifies that reading fails each time.
-func (s *backupFiles) roundTrip(id uint64, shards []savedShard) []savedShard {
-	s.t.Helper()
+func (f *backupFiles) roundTrip(id uint64, shards []savedShard) []savedShard {
+	f.t.Helper()
 	m := &backup.Manifest{Name: backup.NameAt(time.Unix(int64(id), 0))}
 	files := []string{m.Name}
 	for _, sh := range shards {
 		kept := backup.Shard{ID: sh.ID, FirstSlot: uint16(sh.First), LastSlot: uint16(sh.Last), Time: sh.Time}
-		w := s.dir.NewShardWriter(&kept)
+		w := f.dir.NewShardWriter(&kept)
 		for _, content := range sh.blocks {
 			b := backup.Block{Digest: backup.DigestOf(content), Bytes: len(content)}
-			graphtest.Must(s.t, w.Add(s.t.Context(), b, content))
+			graphtest.Must(f.t, w.Add(f.t.Context(), b, content))
 			files = append(files, filepath.Join("blocks", b.Digest.String()[:2], b.Digest.String()))
 		}
-		graphtest.Must(s.t, w.Flush(s.t.Context()))
+		graphtest.Must(f.t, w.Flush(f.t.Context()))
 		m.Shards = append(m.Shards, kept)
 	}
-	graphtest.Must(s.t, s.dir.Commit(s.t.Context(), m))
+	graphtest.Must(f.t, f.dir.Commit(f.t.Context(), m))
 	for _, corrupt := range []func(good []byte, at int) []byte{
-		func(good []byte, at int) []byte { good[at] ^= 1 << s.rand.Intn(8); return good },
+		func(good []byte, at int) []byte { good[at] ^= 1 << f.rand.Intn(8); return good },
 		func(good []byte, at int) []byte { return slices.Delete(good, at, at+1) },
 		func(good []byte, _ int) []byte { return good[:len(good)-1] },
 	} {
-		path := filepath.Join(s.path, files[s.rand.Intn(len(files))])
+		path := filepath.Join(f.path, files[f.rand.Intn(len(files))])
 		good, err := os.ReadFile(path)
-		graphtest.Must(s.t, err)
-		at := s.rand.Intn(len(good))
-		graphtest.Must(s.t, os.WriteFile(path, corrupt(slices.Clone(good), at), 0o600))
-		if _, err := s.read(m.Name); err == nil {
-			s.t.Fatalf("backup %d was accepted although %s is corrupt at byte %d", id, path, at)
+		graphtest.Must(f.t, err)
+		at := f.rand.Intn(len(good))
+		graphtest.Must(f.t, os.WriteFile(path, corrupt(slices.Clone(good), at), 0o600))
+		if _, err := f.read(m.Name); err == nil {
+			f.t.Fatalf("backup %d was accepted although %s is corrupt at byte %d", id, path, at)
 		}
-		graphtest.Must(s.t, os.WriteFile(path, good, 0o600))
+		graphtest.Must(f.t, os.WriteFile(path, good, 0o600))
 	}
-	out, err := s.read(m.Name)
-	graphtest.Must(s.t, err)
+	out, err := f.read(m.Name)
+	graphtest.Must(f.t, err)
 	return out
 }
 
-func (s *backupFiles) read(name string) (out []savedShard, err error) {
-	m, err := s.dir.Load(s.t.Context(), name)
+func (f *backupFiles) read(name string) (out []savedShard, err error) {
+	m, err := f.dir.Load(f.t.Context(), name)
 	if err != nil {
 		return nil, err
 	}
@@ -347,7 +347,7 @@ func (s *backupFiles) read(name string) (out []savedShard, err error) {
 				ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time,
 			},
 		}
-		err := s.dir.ReadEach(s.t.Context(), &sh, func(_ *backup.Block, content []byte) error {
+		err := f.dir.ReadEach(f.t.Context(), &sh, func(_ *backup.Block, content []byte) error {
 			saved.blocks = append(saved.blocks, content)
 			return nil
 		})

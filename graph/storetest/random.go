@@ -82,15 +82,15 @@ type partialReader struct {
 	rng *rand.Rand
 }
 
-func (s partialReader) ReadLists(
+func (r partialReader) ReadLists(
 	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
 ) (*graph.Token, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	n := 1 + s.rng.Intn(len(reads))
-	token, err := s.Service.ReadLists(ctx, ro, reads[:n], runs[:n])
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := 1 + r.rng.Intn(len(reads))
+	token, err := r.Service.ReadLists(ctx, ro, reads[:n], runs[:n])
 	if last := &runs[n-1]; len(last.Neighbors) > 1 {
-		k := 1 + s.rng.Intn(len(last.Neighbors)-1)
+		k := 1 + r.rng.Intn(len(last.Neighbors)-1)
 		last.Neighbors = last.Neighbors[:k]
 		last.Times = last.Times[:k]
 		last.More = true

@@ -52,7 +52,7 @@ type Batch struct {
 	Token     string
 }
 
-func (w *Batch) size() int { return len(w.Changes) + len(w.Converted) }
+func (b *Batch) size() int { return len(b.Changes) + len(b.Converted) }
 
 // Watch calls emit sequentially with committed changes of forward edges and counters. The first
 // batch holds only the starting token. Changes of one slot arrive in position order. Watch

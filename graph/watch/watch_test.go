@@ -43,43 +43,43 @@ func newReplay(t testing.TB) *replay {
 	}
 }
 
-func (f *replay) applyBatch(w watch.Batch) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (r *replay) applyBatch(w watch.Batch) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for i := range w.Changes {
-		if err := f.apply(&w.Changes[i]); err != nil {
-			f.t.Error(err)
+		if err := r.apply(&w.Changes[i]); err != nil {
+			r.t.Error(err)
 			return err
 		}
 	}
 	if len(w.Changes) == 0 {
-		f.heartbeats++
+		r.heartbeats++
 	}
-	f.changes += len(w.Changes)
-	f.token = w.Token
+	r.changes += len(w.Changes)
+	r.token = w.Token
 	return nil
 }
 
-func (f *replay) apply(c *graph.Change) error {
+func (r *replay) apply(c *graph.Change) error {
 	slot := c.Slot
-	last := f.last[slot]
+	last := r.last[slot]
 	repeated := c.Position == last && c.Kind != graph.CounterChanged
 	if c.Position < last || repeated {
 		return fmt.Errorf("slot %d: position %d after %d", slot, c.Position, last)
 	}
-	f.last[slot] = c.Position
+	r.last[slot] = c.Position
 	if c.CommitTime == 0 {
 		return fmt.Errorf("change %+v has no commit time", *c)
 	}
 	if c.Kind == graph.CounterChanged {
-		f.counters[c.Counter] = c.Value
+		r.counters[c.Counter] = c.Value
 		if c.Deleted {
-			delete(f.counters, c.Counter)
+			delete(r.counters, c.Counter)
 		}
 		return nil
 	}
 	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Neighbor}
-	old, exists := f.edges[k]
+	old, exists := r.edges[k]
 	applies := exists
 	switch c.Kind {
 	case graph.EdgeAdded:
@@ -93,28 +93,28 @@ func (f *replay) apply(c *graph.Change) error {
 		return fmt.Errorf("change %+v does not apply to edge %+v (exists: %v)", *c, old, exists)
 	}
 	if c.Kind == graph.EdgeDeleted {
-		delete(f.edges, k)
+		delete(r.edges, k)
 	} else {
-		f.edges[k] = edgelist.Edge{Time: c.Edge.Time, Props: append([]byte(nil), c.Edge.Props...)}
+		r.edges[k] = edgelist.Edge{Time: c.Edge.Time, Props: append([]byte(nil), c.Edge.Props...)}
 	}
 	return nil
 }
 
-func (f *replay) size() (edges, received int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return len(f.edges), f.changes
+func (r *replay) size() (edges, received int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.edges), r.changes
 }
 
 // equals reports whether the replayed edges match the model.
-func (f *replay) equals(m graphtest.Model) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if len(f.edges) != len(m) {
+func (r *replay) equals(m graphtest.Model) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.edges) != len(m) {
 		return false
 	}
 	for k, e := range m {
-		if got, ok := f.edges[k]; !ok || got.Time != e.Time || string(got.Props) != string(e.Props) {
+		if got, ok := r.edges[k]; !ok || got.Time != e.Time || string(got.Props) != string(e.Props) {
 			return false
 		}
 	}
@@ -126,17 +126,17 @@ type watcher interface {
 }
 
 // follow watches until ctx is done. It disconnects at random and resumes on the next watcher.
-func (f *replay) follow(ctx context.Context, rng *rand.Rand, q watch.Query, from ...watcher) {
+func (r *replay) follow(ctx context.Context, rng *rand.Rand, q watch.Query, from ...watcher) {
 	for n := 0; ctx.Err() == nil; n++ {
 		limit := 100 + 5*n // The timeout grows so that a slow machine makes progress.
 		short, cancel := context.WithTimeout(ctx, time.Duration(1+rng.Intn(limit))*time.Millisecond)
-		f.mu.Lock()
-		q.Token = f.token
-		f.mu.Unlock()
-		err := from[n%len(from)].Watch(short, q, f.applyBatch)
+		r.mu.Lock()
+		q.Token = r.token
+		r.mu.Unlock()
+		err := from[n%len(from)].Watch(short, q, r.applyBatch)
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && !graph.CanRetryRead(err) {
-			f.t.Errorf("watch: %v", err)
+			r.t.Errorf("watch: %v", err)
 			return
 		}
 	}

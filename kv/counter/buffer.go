@@ -52,31 +52,31 @@ func (m *fieldMarks) mark(round uint64, field uint16) bool {
 }
 
 // load returns the counter row for key, or an empty row if the key does not exist.
-func (c *rowBuffer) load(key []byte) (*bufferedRow, error) {
-	if r := c.byKey[string(key)]; r != nil {
+func (rb *rowBuffer) load(key []byte) (*bufferedRow, error) {
+	if r := rb.byKey[string(key)]; r != nil {
 		return r, nil
 	}
 
 	r := &bufferedRow{key: string(key)}
 	r.values = r.inline[:0]
-	if err := c.read(key, &r.record); err != nil {
+	if err := rb.read(key, &r.record); err != nil {
 		return nil, fmt.Errorf("counter row %x: %w", key, err)
 	}
 
-	c.byKey[r.key] = r
+	rb.byKey[r.key] = r
 	return r, nil
 }
 
 // read decodes a stored row. It leaves into empty if the key does not exist.
-func (c *rowBuffer) read(key []byte, into *record) error {
-	stored, err := c.cache.ReadCounterRow(c.view, c.buf[:0], key)
+func (rb *rowBuffer) read(key []byte, into *record) error {
+	stored, err := rb.cache.ReadCounterRow(rb.view, rb.buf[:0], key)
 	if errors.Is(err, kv.ErrNotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	c.buf = stored
+	rb.buf = stored
 
 	row, err := ParseRow(stored)
 	if err != nil {
@@ -88,17 +88,17 @@ func (c *rowBuffer) read(key []byte, into *record) error {
 
 // keysWithPrefix returns the first limit keys that have a prefix, in order. The result does not depend on which
 // changes have been written.
-func (c *rowBuffer) keysWithPrefix(prefix []byte, limit int) (keys []string, err error) {
-	it, err := c.view.NewIter(kv.PrefixSpan(prefix))
+func (rb *rowBuffer) keysWithPrefix(prefix []byte, limit int) (keys []string, err error) {
+	it, err := rb.view.NewIter(kv.PrefixSpan(prefix))
 	if err != nil {
 		return nil, err
 	}
 	for ok := it.First(); ok && len(keys) < limit; ok = it.Next() {
-		if r := c.byKey[string(it.Key())]; r == nil || !r.dirty {
+		if r := rb.byKey[string(it.Key())]; r == nil || !r.dirty {
 			keys = append(keys, string(it.Key()))
 		}
 	}
-	for _, r := range c.dirty {
+	for _, r := range rb.dirty {
 		if r.present != 0 && strings.HasPrefix(r.key, string(prefix)) {
 			keys = append(keys, r.key)
 		}
@@ -107,8 +107,8 @@ func (c *rowBuffer) keysWithPrefix(prefix []byte, limit int) (keys []string, err
 	return keys[:min(limit, len(keys))], errors.Join(it.Error(), it.Close())
 }
 
-func (c *rowBuffer) hasRows(prefixes [][]byte) (bool, error) {
-	for _, r := range c.dirty {
+func (rb *rowBuffer) hasRows(prefixes [][]byte) (bool, error) {
+	for _, r := range rb.dirty {
 		key := []byte(r.key)
 		if r.present != 0 && slices.ContainsFunc(prefixes, func(p []byte) bool { return bytes.HasPrefix(key, p) }) {
 			return true, nil
@@ -119,7 +119,7 @@ func (c *rowBuffer) hasRows(prefixes [][]byte) (bool, error) {
 		return false, nil
 	}
 
-	it, err := c.view.NewIter(kv.Span{Lower: prefixes[0], Upper: kv.PrefixSpan(prefixes[len(prefixes)-1]).Upper})
+	it, err := rb.view.NewIter(kv.Span{Lower: prefixes[0], Upper: kv.PrefixSpan(prefixes[len(prefixes)-1]).Upper})
 	if err != nil {
 		return false, err
 	}
@@ -131,7 +131,7 @@ func (c *rowBuffer) hasRows(prefixes [][]byte) (bool, error) {
 			ok = it.SeekGE(prefix)
 		}
 		for ; ok && bytes.HasPrefix(it.Key(), prefix); ok = it.Next() {
-			row, err := c.load(it.Key())
+			row, err := rb.load(it.Key())
 			if err != nil {
 				return false, err
 			}
@@ -146,49 +146,49 @@ func (c *rowBuffer) hasRows(prefixes [][]byte) (bool, error) {
 
 // markDirty queues a changed row for the next overlay and the next batch. These need separate lists, because readers
 // get many overlays between two batches.
-func (c *rowBuffer) markDirty(r *bufferedRow) {
+func (rb *rowBuffer) markDirty(r *bufferedRow) {
 	if !r.unpublished {
 		r.unpublished = true
-		c.unpublished = append(c.unpublished, r)
+		rb.unpublished = append(rb.unpublished, r)
 	}
 	if !r.dirty {
 		r.dirty = true
-		c.dirty = append(c.dirty, r)
+		rb.dirty = append(rb.dirty, r)
 	}
 }
 
 // writeBatch writes the dirty rows in key order, so that all replicas produce the same batch.
-func (c *rowBuffer) writeBatch(b kv.Batch) error {
-	slices.SortFunc(c.dirty, func(x, y *bufferedRow) int { return cmp.Compare(x.key, y.key) })
+func (rb *rowBuffer) writeBatch(b kv.Batch) error {
+	slices.SortFunc(rb.dirty, func(x, y *bufferedRow) int { return cmp.Compare(x.key, y.key) })
 
 	// The cache gets every written row. It would otherwise serve the old one after this buffer has been emptied.
 	var key []byte
-	for _, r := range c.dirty {
+	for _, r := range rb.dirty {
 		key = append(key[:0], r.key...)
 		if r.present == 0 {
-			c.cache.CounterRowWritten(key, nil)
+			rb.cache.CounterRowWritten(key, nil)
 			if err := b.Delete(key); err != nil {
 				return err
 			}
 			continue
 		}
 
-		c.buf = r.appendTo(c.buf[:0])
-		c.cache.CounterRowWritten(key, c.buf)
-		if err := b.Set(key, c.buf); err != nil {
+		rb.buf = r.appendTo(rb.buf[:0])
+		rb.cache.CounterRowWritten(key, rb.buf)
+		if err := b.Set(key, rb.buf); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *rowBuffer) batchCommitted(view kv.Reader) {
-	c.view = view
-	c.byKey = make(map[string]*bufferedRow, len(c.byKey))
-	clear(c.dirty)
-	clear(c.unpublished)
-	c.dirty = c.dirty[:0]
-	c.unpublished = c.unpublished[:0]
-	c.overlay = nil
-	c.arena = nil
+func (rb *rowBuffer) batchCommitted(view kv.Reader) {
+	rb.view = view
+	rb.byKey = make(map[string]*bufferedRow, len(rb.byKey))
+	clear(rb.dirty)
+	clear(rb.unpublished)
+	rb.dirty = rb.dirty[:0]
+	rb.unpublished = rb.unpublished[:0]
+	rb.overlay = nil
+	rb.arena = nil
 }

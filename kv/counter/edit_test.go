@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-func (r *harness) edit(e Edit, now int64) EditResult {
-	r.t.Helper()
-	out, err := r.Edit(e, now)
+func (h *harness) edit(e Edit, now int64) EditResult {
+	h.t.Helper()
+	out, err := h.Edit(e, now)
 	if err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	return out
 }

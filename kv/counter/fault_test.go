@@ -93,19 +93,19 @@ func TestReadErrorsArePropagated(t *testing.T) {
 	}
 }
 
-func (r *harness) write(key, value []byte) {
-	r.t.Helper()
-	b := r.store.NewBatch()
+func (h *harness) write(key, value []byte) {
+	h.t.Helper()
+	b := h.store.NewBatch()
 	defer b.Close()
 	err := b.Delete(key)
 	if value != nil {
 		err = b.Set(key, value)
 	}
 	if err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	if err := b.Commit(kv.NoSync); err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 }
 
@@ -182,9 +182,9 @@ type iterCountingReader struct {
 	n int
 }
 
-func (o *iterCountingReader) NewIter(span kv.Span) (kv.Iterator, error) {
-	o.n++
-	return o.Reader.NewIter(span)
+func (r *iterCountingReader) NewIter(span kv.Span) (kv.Iterator, error) {
+	r.n++
+	return r.Reader.NewIter(span)
 }
 
 // A shard has thousands of slots, so creating an iterator for each would slow down startup.

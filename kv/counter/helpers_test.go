@@ -65,77 +65,77 @@ func newHarness(t testing.TB, cfg Config) *harness {
 	return r
 }
 
-func (r *harness) reopen() {
-	r.t.Helper()
-	s, err := Open(r.cfg, r.store)
+func (h *harness) reopen() {
+	h.t.Helper()
+	s, err := Open(h.cfg, h.store)
 	if err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
-	r.State = s
+	h.State = s
 }
 
-func (r *harness) commit() {
-	r.t.Helper()
-	b := r.store.NewBatch()
+func (h *harness) commit() {
+	h.t.Helper()
+	b := h.store.NewBatch()
 	defer b.Close()
-	if err := r.WriteBatch(b); err != nil {
-		r.t.Fatal(err)
+	if err := h.WriteBatch(b); err != nil {
+		h.t.Fatal(err)
 	}
 	if err := b.Commit(kv.NoSync); err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
-	r.BatchCommitted(r.store)
+	h.BatchCommitted(h.store)
 }
 
-func (r *harness) restart() {
-	r.t.Helper()
-	r.commit()
-	r.reopen()
+func (h *harness) restart() {
+	h.t.Helper()
+	h.commit()
+	h.reopen()
 }
 
-func (r *harness) incr(in Edit, clk int64) EditResult {
-	r.t.Helper()
-	res, err := add(r.State, in, clk)
+func (h *harness) incr(in Edit, clk int64) EditResult {
+	h.t.Helper()
+	res, err := add(h.State, in, clk)
 	if err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	return res
 }
 
 // wantIncr applies an increment and checks its result, formatted as "value outcome".
-func (r *harness) wantIncr(in Edit, clk int64, want string) {
-	r.t.Helper()
-	res := r.incr(in, clk)
+func (h *harness) wantIncr(in Edit, clk int64, want string) {
+	h.t.Helper()
+	res := h.incr(in, clk)
 	got := fmt.Sprintf("%d %v", res.Value, outcomeNames[res.Outcome])
 	if got != want {
-		r.t.Fatalf("%v %+d: got %q, want %q", in.Ref, in.Value, got, want)
+		h.t.Fatalf("%v %+d: got %q, want %q", in.Ref, in.Value, got, want)
 	}
 }
 
-func (r *harness) wantValue(ref Ref, now int64, want Counter) {
-	r.t.Helper()
-	got, err := r.Get(ref, now)
+func (h *harness) wantValue(ref Ref, now int64, want Counter) {
+	h.t.Helper()
+	got, err := h.Get(ref, now)
 	if err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	if got != want {
-		r.t.Fatalf("%v at %d: got %+v, want %+v", ref, now, got, want)
+		h.t.Fatalf("%v at %d: got %+v, want %+v", ref, now, got, want)
 	}
 }
 
 // dump lists all rows of the store.
-func (r *harness) dump() string {
-	r.t.Helper()
-	it, err := r.store.NewIter(kv.Span{})
+func (h *harness) dump() string {
+	h.t.Helper()
+	it, err := h.store.NewIter(kv.Span{})
 	if err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	defer it.Close()
 	var out []byte
 	for ok := it.First(); ok; ok = it.Next() {
 		v, err := it.Value()
 		if err != nil {
-			r.t.Fatal(err)
+			h.t.Fatal(err)
 		}
 		out = fmt.Appendf(out, "%x = %x\n", it.Key(), v)
 	}
@@ -143,24 +143,24 @@ func (r *harness) dump() string {
 }
 
 // check fails the test if CheckSlot or CheckRow reports a problem.
-func (r *harness) check() {
-	r.t.Helper()
-	for _, err := range r.problems() {
-		r.t.Error(err)
+func (h *harness) check() {
+	h.t.Helper()
+	for _, err := range h.problems() {
+		h.t.Error(err)
 	}
 }
 
-func (r *harness) problems() (problems []error) {
-	r.t.Helper()
+func (h *harness) problems() (problems []error) {
+	h.t.Helper()
 	report := func(err error) { problems = append(problems, err) }
-	for slot := r.cfg.Expiry.FirstSlot; slot < r.cfg.Expiry.EndSlot; slot++ {
-		if err := CheckSlot(r.cfg, r.store, slot, report); err != nil {
-			r.t.Fatal(err)
+	for slot := h.cfg.Expiry.FirstSlot; slot < h.cfg.Expiry.EndSlot; slot++ {
+		if err := CheckSlot(h.cfg, h.store, slot, report); err != nil {
+			h.t.Fatal(err)
 		}
 	}
-	it, err := r.store.NewIter(kv.Span{})
+	it, err := h.store.NewIter(kv.Span{})
 	if err != nil {
-		r.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
@@ -170,10 +170,10 @@ func (r *harness) problems() (problems []error) {
 		}
 		v, err := it.Value()
 		if err != nil {
-			r.t.Fatal(err)
+			h.t.Fatal(err)
 		}
-		if err := CheckRow(r.cfg, r.store, slot, it.Key(), v, report); err != nil {
-			r.t.Fatal(err)
+		if err := CheckRow(h.cfg, h.store, slot, it.Key(), v, report); err != nil {
+			h.t.Fatal(err)
 		}
 	}
 	return problems

@@ -91,34 +91,34 @@ func (s *State) PendingRows() int { return len(s.rows.byKey) + s.expiry.PendingR
 // arenaChunkBytes is the allocation size of rowBuffer.arena.
 const arenaChunkBytes = 16 << 10
 
-func (c *rowBuffer) publishOverlay(version uint64) {
-	if c.overlay == nil {
-		c.overlay = &Overlay{rows: map[string]*overlayRow{}}
+func (rb *rowBuffer) publishOverlay(version uint64) {
+	if rb.overlay == nil {
+		rb.overlay = &Overlay{rows: map[string]*overlayRow{}}
 	}
 
-	c.overlay.mu.Lock()
-	defer c.overlay.mu.Unlock()
+	rb.overlay.mu.Lock()
+	defer rb.overlay.mu.Unlock()
 
-	for _, r := range c.unpublished {
+	for _, r := range rb.unpublished {
 		r.unpublished = false
 		if r.overlay == nil {
 			r.overlay = &overlayRow{}
-			c.overlay.rows[r.key] = r.overlay
-			c.overlay.markChanged(r.key)
+			rb.overlay.rows[r.key] = r.overlay
+			rb.overlay.markChanged(r.key)
 		}
 
 		v := &rowVersion{version: version, prev: r.overlay.latest}
 		if r.present != 0 {
-			if cap(c.arena)-len(c.arena) < 64 { // enough for most rows; append handles larger ones
-				c.arena = make([]byte, 0, arenaChunkBytes)
+			if cap(rb.arena)-len(rb.arena) < 64 { // enough for most rows; append handles larger ones
+				rb.arena = make([]byte, 0, arenaChunkBytes)
 			}
-			from := len(c.arena)
-			c.arena = r.appendTo(c.arena)
-			v.row = c.arena[from:len(c.arena):len(c.arena)]
+			from := len(rb.arena)
+			rb.arena = r.appendTo(rb.arena)
+			v.row = rb.arena[from:len(rb.arena):len(rb.arena)]
 		}
 		r.overlay.latest = v
 	}
 
-	clear(c.unpublished)
-	c.unpublished = c.unpublished[:0]
+	clear(rb.unpublished)
+	rb.unpublished = rb.unpublished[:0]
 }

@@ -143,30 +143,30 @@ var unknownFieldPattern = regexp.MustCompile(`unknown field "[a-z_]{1,40}"$`)
 
 var uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
 
-func (r identityJSON) identity() (Identity, error) {
+func (j identityJSON) identity() (Identity, error) {
 	switch {
-	case !uuidPattern.MatchString(r.ClusterID):
+	case !uuidPattern.MatchString(j.ClusterID):
 		return Identity{}, kv.Corruptionf("identity file: cluster_id is not a UUID")
-	case !uuidPattern.MatchString(r.NodeID):
+	case !uuidPattern.MatchString(j.NodeID):
 		return Identity{}, kv.Corruptionf("identity file: node_id is not a UUID")
-	case len(r.TokenKey) != tokenKeyBytes:
+	case len(j.TokenKey) != tokenKeyBytes:
 		return Identity{}, kv.Corruptionf("identity file: token_key has %d bytes, expected %d",
-			len(r.TokenKey), tokenKeyBytes)
-	case r.Shards < 1 || r.Shards > MaxShards:
+			len(j.TokenKey), tokenKeyBytes)
+	case j.Shards < 1 || j.Shards > MaxShards:
 		return Identity{}, kv.Corruptionf("identity file: number of shards is %d, expected 1 to %d",
-			r.Shards, MaxShards)
-	case r.Created.IsZero():
+			j.Shards, MaxShards)
+	case j.Created.IsZero():
 		return Identity{}, kv.Corruptionf("identity file: field created is missing")
 	}
 
 	return Identity{
-		ClusterID:  r.ClusterID,
-		NodeID:     r.NodeID,
-		TokenKey:   r.TokenKey,
-		Shards:     r.Shards,
-		Created:    r.Created,
-		Joined:     r.Joined,
-		ForRestore: r.ForRestore,
-		EpochState: r.EpochState,
+		ClusterID:  j.ClusterID,
+		NodeID:     j.NodeID,
+		TokenKey:   j.TokenKey,
+		Shards:     j.Shards,
+		Created:    j.Created,
+		Joined:     j.Joined,
+		ForRestore: j.ForRestore,
+		EpochState: j.EpochState,
 	}, nil
 }

@@ -246,44 +246,44 @@ type progress struct {
 	err     error
 }
 
-func (l *faultRun) update(change func(*progress)) progress {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	change(&l.progress)
-	return l.progress
+func (r *faultRun) update(change func(*progress)) progress {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	change(&r.progress)
+	return r.progress
 }
 
-func (l *faultRun) fail(err error) {
-	l.update(func(p *progress) { p.err = errors.Join(p.err, err) })
+func (r *faultRun) fail(err error) {
+	r.update(func(p *progress) { p.err = errors.Join(p.err, err) })
 }
 
-func (l *faultRun) run(t *testing.T) {
-	s, err := Open("store", l.opts)
+func (r *faultRun) run(t *testing.T) {
+	s, err := Open("store", r.opts)
 	if err != nil {
-		l.fail(err)
+		r.fail(err)
 		return
 	}
-	rng := rand.New(rand.NewPCG(l.seed, 5))
+	rng := rand.New(rand.NewPCG(r.seed, 5))
 	for n := uint64(1); n <= 60 && err == nil; n++ {
-		l.update(func(p *progress) { p.started = n })
+		r.update(func(p *progress) { p.started = n })
 		b := s.NewBatch()
-		l.apply(t, n, b, map[string]string{})
+		r.apply(t, n, b, map[string]string{})
 		sync := kv.Durability(rng.IntN(4) == 0)
 		err = errors.Join(b.Commit(sync), b.Close())
 		if err == nil && n%20 == 0 {
 			sync, err = kv.Sync, errors.Join(s.Flush(), s.Compact(kv.Span{}))
 		}
 		if err == nil && bool(sync) {
-			l.update(func(p *progress) { p.synced = n })
+			r.update(func(p *progress) { p.synced = n })
 		}
 	}
-	l.fail(errors.Join(err, s.Close()))
+	r.fail(errors.Join(err, s.Close()))
 }
 
-func (l *faultRun) check(t *testing.T, i int64, fs *pebbletest.CrashFS, f *faultRecorder) {
-	before := l.update(func(*progress) {})
+func (r *faultRun) check(t *testing.T, i int64, fs *pebbletest.CrashFS, f *faultRecorder) {
+	before := r.update(func(*progress) {})
 	image := fs.PowerLoss(0, 0)
-	after := l.update(func(*progress) {})
+	after := r.update(func(*progress) {})
 	s, err := Open("store", Options{Merger: kvtest.Merger(), FS: image.FS()})
 	if err != nil {
 		if before.synced > 0 {
@@ -299,7 +299,7 @@ func (l *faultRun) check(t *testing.T, i int64, fs *pebbletest.CrashFS, f *fault
 	if got != after.started && after.err == nil && !f.contains(errorfs.ErrInjected) {
 		t.Errorf("write %d: lost batches %d..%d without reporting an error", i, got, after.started)
 	}
-	if want := l.model(t, got); fmt.Sprint(want) != fmt.Sprint(readContent(t, s)) {
+	if want := r.model(t, got); fmt.Sprint(want) != fmt.Sprint(readContent(t, s)) {
 		t.Errorf("write %d: content differs after batch %d", i, got)
 	}
 }

@@ -94,11 +94,11 @@ func newMergeAdapter(m *kv.Merger, onError func(key []byte, err error)) *mergeAd
 	return f
 }
 
-func (f *mergeAdapter) pebble() *pebble.Merger {
+func (a *mergeAdapter) pebble() *pebble.Merger {
 	return &pebble.Merger{
-		Name: f.Name,
+		Name: a.Name,
 		Merge: func(key, value []byte) (pebble.ValueMerger, error) {
-			m := f.pool.Get().(*valueMerger)
+			m := a.pool.Get().(*valueMerger)
 			m.key = append(m.key[:0], key...)
 			m.bytes, m.ends = append(m.bytes[:0], value...), append(m.ends[:0], len(value))
 			m.newestFirst = false
@@ -109,7 +109,7 @@ func (f *mergeAdapter) pebble() *pebble.Merger {
 
 // fold merges a key's entries, given oldest first, into one full value or one merge operand. complete means
 // that the key has no older entries, in which case the result is always a full value.
-func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte, error) {
+func (a *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte, error) {
 	if slices.ContainsFunc(entries, isChain) {
 		var err error
 		if entries, err = expand(entries); err != nil {
@@ -120,7 +120,7 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 	// Find the newest entry that is a full value, not a merge operand. It supersedes all older
 	// entries. Such a value can come from a Set or from a compaction that merged earlier operands.
 	first := len(entries)
-	for first > 0 && f.IsOperand(entries[first-1]) {
+	for first > 0 && a.IsOperand(entries[first-1]) {
 		first--
 	}
 
@@ -129,37 +129,37 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 	case len(operands) == 0:
 		return entries[len(entries)-1], nil
 	case first > 0:
-		return f.foldOnto(key, entries[first-1], operands)
+		return a.foldOnto(key, entries[first-1], operands)
 	case complete:
-		return f.foldOnto(key, nil, operands)
+		return a.foldOnto(key, nil, operands)
 	case len(operands) == 1:
 		return operands[0], nil
 	}
 
-	combined, err := f.Combine(key, operands)
-	if err == nil && !f.IsOperand(combined) {
+	combined, err := a.Combine(key, operands)
+	if err == nil && !a.IsOperand(combined) {
 		err = kv.Corruptionf("merger %s: Combine merged %d operands, but IsOperand rejects the result",
-			f.Name, len(operands))
+			a.Name, len(operands))
 	}
 	return combined, err
 }
 
-func (f *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
-	v, err := f.Fold(key, unescape(base), operands)
-	if err == nil && (f.IsOperand(v) || isChain(v)) {
+func (a *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
+	v, err := a.Fold(key, unescape(base), operands)
+	if err == nil && (a.IsOperand(v) || isChain(v)) {
 		err = kv.Corruptionf("merger %s: Fold applied %d merge operands, but did not return a fully merged value",
-			f.Name, len(operands))
+			a.Name, len(operands))
 	}
 	return v, err
 }
 
 // resolve converts the stored bytes b to the value that a read returns. If b holds entries that
 // failed to merge earlier, resolve retries the merge. It also removes any escape prefix.
-func (f *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
+func (a *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
 	if !isChain(b) {
 		return unescape(b), nil
 	}
-	v, err := f.fold(key, [][]byte{b}, true)
+	v, err := a.fold(key, [][]byte{b}, true)
 	if err != nil {
 		return nil, fmt.Errorf("apply merge operands to key %x: %w", key, markCorruption(err))
 	}

@@ -186,92 +186,94 @@ func newMemNode(t testing.TB, cfg func(*NodeConfig)) *testNode {
 	return newTestNode(t, kvtest.NewMem(nil), kvtest.NewMem(nil), cfg)
 }
 
-func (r *testNode) config() NodeConfig {
-	cfg := NodeConfig{State: r.state, Log: r.log, StablePath: r.stable, NodeID: "n1", Heartbeat: 10 * time.Millisecond}
-	if r.cfg != nil {
-		r.cfg(&cfg)
+func (tn *testNode) config() NodeConfig {
+	cfg := NodeConfig{
+		State: tn.state, Log: tn.log, StablePath: tn.stable, NodeID: "n1", Heartbeat: 10 * time.Millisecond,
+	}
+	if tn.cfg != nil {
+		tn.cfg(&cfg)
 	}
 	return cfg
 }
 
 // open opens the node without shards.
-func (r *testNode) open() {
-	r.t.Helper()
-	n, err := OpenNode(r.config())
+func (tn *testNode) open() {
+	tn.t.Helper()
+	n, err := OpenNode(tn.config())
 	if err != nil {
-		r.t.Fatal(err)
+		tn.t.Fatal(err)
 	}
-	r.node, r.shards, r.machines = n, map[uint32]*Shard{}, map[uint32]*counterMachine{}
+	tn.node, tn.shards, tn.machines = n, map[uint32]*Shard{}, map[uint32]*counterMachine{}
 }
 
 // start opens the node with shards 1..n and waits until they lead.
-func (r *testNode) start(n uint32) *testNode {
-	r.t.Helper()
-	r.open()
+func (tn *testNode) start(n uint32) *testNode {
+	tn.t.Helper()
+	tn.open()
 	for id := uint32(1); id <= n; id++ {
-		r.startShard(id)
+		tn.startShard(id)
 	}
-	for _, s := range r.shards {
-		if err := s.WaitForLeadership(ctx(r.t)); err != nil {
-			r.t.Fatal(err)
+	for _, s := range tn.shards {
+		if err := s.WaitForLeadership(ctx(tn.t)); err != nil {
+			tn.t.Fatal(err)
 		}
 	}
-	return r
+	return tn
 }
 
-func (r *testNode) startShard(id uint32) {
-	r.t.Helper()
-	m := newCounterMachine(r.t, r.state, id)
-	s, err := r.node.StartShard(Config{ID: id, Machine: m})
+func (tn *testNode) startShard(id uint32) {
+	tn.t.Helper()
+	m := newCounterMachine(tn.t, tn.state, id)
+	s, err := tn.node.StartShard(Config{ID: id, Machine: m})
 	if err != nil {
-		r.t.Fatal(err)
+		tn.t.Fatal(err)
 	}
-	r.shards[id], r.machines[id] = s, m
+	tn.shards[id], tn.machines[id] = s, m
 }
 
-func (r *testNode) replicas() []uint32 {
-	r.t.Helper()
-	ids, err := r.node.Replicas()
+func (tn *testNode) replicas() []uint32 {
+	tn.t.Helper()
+	ids, err := tn.node.Replicas()
 	if err != nil {
-		r.t.Fatal(err)
+		tn.t.Fatal(err)
 	}
 	return ids
 }
 
-func (r *testNode) close() {
-	if r.node != nil {
-		if err := r.node.Close(); err != nil {
-			r.t.Error(err)
+func (tn *testNode) close() {
+	if tn.node != nil {
+		if err := tn.node.Close(); err != nil {
+			tn.t.Error(err)
 		}
-		r.node = nil
+		tn.node = nil
 	}
 }
 
 // crash closes the node and replaces each store s with after(s), which simulates the loss of data.
-func (r *testNode) crash(after func(kv.Store) kv.Store) {
-	r.t.Helper()
+func (tn *testNode) crash(after func(kv.Store) kv.Store) {
+	tn.t.Helper()
 	// Copy the state first, so that it is not ahead of the log while the node keeps running.
-	state := after(r.state)
-	log := after(r.log)
-	b, err := os.ReadFile(r.stable)
+	state := after(tn.state)
+	log := after(tn.log)
+	b, err := os.ReadFile(tn.stable)
 	if err != nil {
-		r.t.Fatal(err)
+		tn.t.Fatal(err)
 	}
-	r.close()
-	r.stable = filepath.Join(r.t.TempDir(), "raft.db")
-	if err := os.WriteFile(r.stable, b, 0o600); err != nil {
-		r.t.Fatal(err)
+	tn.close()
+	tn.stable = filepath.Join(tn.t.TempDir(), "raft.db")
+	if err := os.WriteFile(tn.stable, b, 0o600); err != nil {
+		tn.t.Fatal(err)
 	}
-	r.state, r.log = state, log
+	tn.state, tn.log = state, log
 }
 
 func powerLoss(s kv.Store) kv.Store { return s.(*kvtest.Mem).AfterPowerLoss() }
 
-func (r *testNode) add(shard uint32, name string) int64 {
-	r.t.Helper()
-	v, err := r.shards[shard].Propose(ctx(r.t), []byte(name))
+func (tn *testNode) add(shard uint32, name string) int64 {
+	tn.t.Helper()
+	v, err := tn.shards[shard].Propose(ctx(tn.t), []byte(name))
 	if err != nil {
-		r.t.Fatal(err)
+		tn.t.Fatal(err)
 	}
 	return v.(int64)
 }

@@ -70,18 +70,18 @@ func newBufferedConn(c net.Conn) *bufferedConn {
 	return e
 }
 
-func (e *bufferedConn) Write(b []byte) (int, error) {
+func (c *bufferedConn) Write(b []byte) (int, error) {
 	select {
-	case <-e.closed:
+	case <-c.closed:
 		return 0, net.ErrClosed
-	case e.pending <- bytes.Clone(b):
+	case c.pending <- bytes.Clone(b):
 		return len(b), nil
 	}
 }
 
-func (e *bufferedConn) Close() error {
-	e.once.Do(func() { close(e.closed) })
-	return e.Conn.Close()
+func (c *bufferedConn) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.Conn.Close()
 }
 
 // tamperingConn modifies the first block of rows.
@@ -146,7 +146,7 @@ type observingMachine struct {
 	beforeReplace func()
 }
 
-func (v observingMachine) BeforeReplace() { v.beforeReplace() }
+func (m observingMachine) BeforeReplace() { m.beforeReplace() }
 
 // The machine must be notified before a snapshot replaces rows that its readers may still be using.
 func TestBeforeReplacePrecedesInstall(t *testing.T) {

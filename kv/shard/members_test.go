@@ -145,9 +145,9 @@ type dispatchHook struct {
 	do func()
 }
 
-func (s *dispatchHook) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {
+func (h *dispatchHook) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {
 	if slices.Equal(key, []string{"raft", "leader", "dispatchLog"}) {
-		s.do()
+		h.do()
 	}
 }
 

@@ -70,54 +70,54 @@ func (s *Shard) isSoleServingVoter() bool {
 	return need == 0
 }
 
-func (c *readIndexer) isOpen() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.closed == nil
+func (i *readIndexer) isOpen() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.closed == nil
 }
 
-func (c *readIndexer) join(verify func() error) (*readIndexRound, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed != nil {
-		return nil, c.closed
+func (i *readIndexer) join(verify func() error) (*readIndexRound, error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.closed != nil {
+		return nil, i.closed
 	}
-	if c.next == nil {
-		c.next = &readIndexRound{done: make(chan struct{})}
+	if i.next == nil {
+		i.next = &readIndexRound{done: make(chan struct{})}
 	}
-	if !c.busy {
-		c.busy = true
-		c.wg.Go(func() { c.run(verify) })
+	if !i.busy {
+		i.busy = true
+		i.wg.Go(func() { i.run(verify) })
 	}
-	return c.next, nil
+	return i.next, nil
 }
 
-func (c *readIndexer) run(verify func() error) {
+func (i *readIndexer) run(verify func() error) {
 	for {
-		c.mu.Lock()
-		r := c.next
-		c.next = nil
-		c.busy = r != nil
-		c.mu.Unlock()
+		i.mu.Lock()
+		r := i.next
+		i.next = nil
+		i.busy = r != nil
+		i.mu.Unlock()
 		if r == nil {
 			return
 		}
 		r.err = verify()
-		c.rounds.Add(1)
+		i.rounds.Add(1)
 		close(r.done)
 	}
 }
 
-func (c *readIndexer) close(reason error) {
-	c.mu.Lock()
-	c.closed = reason
-	c.mu.Unlock()
+func (i *readIndexer) close(reason error) {
+	i.mu.Lock()
+	i.closed = reason
+	i.mu.Unlock()
 }
 
-func (c *readIndexer) running() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.busy
+func (i *readIndexer) running() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.busy
 }
 
 // checkLeadership confirms leadership with a quorum. Unlike standard ReadIndex, it does not wait for the

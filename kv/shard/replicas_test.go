@@ -14,15 +14,15 @@ type iteratorCounter struct {
 	opened atomic.Int64
 }
 
-func (s *iteratorCounter) NewIter(span kv.Span) (kv.Iterator, error) {
-	s.opened.Add(1)
-	return s.Store.NewIter(span)
+func (c *iteratorCounter) NewIter(span kv.Span) (kv.Iterator, error) {
+	c.opened.Add(1)
+	return c.Store.NewIter(span)
 }
 
-func (r *testNode) wantReplicas(want ...uint32) {
-	r.t.Helper()
-	if got := r.replicas(); !slices.Equal(got, want) {
-		r.t.Errorf("got replicas %v, want %v", got, want)
+func (tn *testNode) wantReplicas(want ...uint32) {
+	tn.t.Helper()
+	if got := tn.replicas(); !slices.Equal(got, want) {
+		tn.t.Errorf("got replicas %v, want %v", got, want)
 	}
 }
 

@@ -98,8 +98,8 @@ type identity struct {
 	nodeID      string
 }
 
-func (s identity) encode() []byte {
-	return append(append([]byte{rowVersion}, s.incarnation[:]...), s.nodeID...)
+func (i identity) encode() []byte {
+	return append(append([]byte{rowVersion}, i.incarnation[:]...), i.nodeID...)
 }
 
 func decodeIdentity(b []byte) (identity, error) {

@@ -161,29 +161,29 @@ func newTransferBench(b testing.TB, size int) *transferBench {
 	return p
 }
 
-func (p *transferBench) must(err error) {
-	p.b.Helper()
+func (b *transferBench) must(err error) {
+	b.b.Helper()
 	if err != nil {
-		p.b.Fatal(err)
+		b.b.Fatal(err)
 	}
 }
 
 // node opens a node that listens on a TCP port.
-func (p *transferBench) node(id string) (*Node, kv.Store) {
-	dir := filepath.Join(p.dir, id)
+func (b *transferBench) node(id string) (*Node, kv.Store) {
+	dir := filepath.Join(b.dir, id)
 	state, err := pebblekv.Open(filepath.Join(dir, "state"), pebblekv.Options{})
-	p.must(err)
+	b.must(err)
 	log, err := pebblekv.Open(filepath.Join(dir, "log"), pebblekv.Options{Profile: pebblekv.Log})
-	p.must(err)
+	b.must(err)
 	n, err := OpenNode(NodeConfig{
 		State: state, Log: log, StablePath: filepath.Join(dir, "raft.db"), NodeID: id, ClusterID: "one",
 		Limits: Limits{KeepEntries: 1, KeepBytes: 1},
-		Dial:   func(c context.Context, to string) (net.Conn, error) { return p.nodes[to](c) },
+		Dial:   func(c context.Context, to string) (net.Conn, error) { return b.nodes[to](c) },
 	})
-	p.must(err)
+	b.must(err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	p.must(err)
-	p.nodes[id] = func(c context.Context) (net.Conn, error) {
+	b.must(err)
+	b.nodes[id] = func(c context.Context) (net.Conn, error) {
 		var d net.Dialer
 		return d.DialContext(c, "tcp", l.Addr().String())
 	}
@@ -198,47 +198,47 @@ func (p *transferBench) node(id string) (*Node, kv.Store) {
 			go n.Accept(c)
 		}
 	}()
-	p.b.Cleanup(func() {
-		p.must(n.Close())
+	b.b.Cleanup(func() {
+		b.must(n.Close())
 		l.Close()
 		<-done
-		p.must(state.Close())
-		p.must(log.Close())
+		b.must(state.Close())
+		b.must(log.Close())
 		if id != "n1" {
-			p.must(os.RemoveAll(dir))
+			b.must(os.RemoveAll(dir))
 		}
 	})
 	return n, state
 }
 
 // transfer adds a replica on a new node and returns the time until it has installed the snapshot.
-func (p *transferBench) transfer() time.Duration {
-	p.rounds++
-	id := "m" + strconv.Itoa(p.rounds)
-	n, state := p.node(id)
+func (b *transferBench) transfer() time.Duration {
+	b.rounds++
+	id := "m" + strconv.Itoa(b.rounds)
+	n, state := b.node(id)
 	replica, err := n.NewReplica(1)
-	p.must(err)
+	b.must(err)
 	s, err := n.StartShard(Config{ID: 1, Machine: staticMachine{1}, Join: true})
-	p.must(err)
+	b.must(err)
 	start := time.Now()
-	p.must(p.shard.AddLearner(ctx(p.b), replica))
+	b.must(b.shard.AddLearner(ctx(b.b), replica))
 	for s.Status().SnapshotsInstalled == 0 {
 		if time.Since(start) > 5*time.Minute {
-			p.b.Fatal("no snapshot after 5 minutes")
+			b.b.Fatal("no snapshot after 5 minutes")
 		}
 		time.Sleep(time.Millisecond)
 	}
 	elapsed := time.Since(start)
 	it, err := state.NewIter(staticMachine{1}.span())
-	p.must(err)
+	b.must(err)
 	if !it.First() {
-		p.b.Error("nothing arrived")
+		b.b.Error("nothing arrived")
 	}
-	p.must(it.Close())
-	p.must(p.shard.RemoveReplica(ctx(p.b), replica))
-	p.must(s.Close())
-	if left, err := filepath.Glob(filepath.Join(p.dir, "*", "snapshot-*")); err != nil || len(left) > 0 {
-		p.b.Error("left over:", strings.Join(left, " "), err)
+	b.must(it.Close())
+	b.must(b.shard.RemoveReplica(ctx(b.b), replica))
+	b.must(s.Close())
+	if left, err := filepath.Glob(filepath.Join(b.dir, "*", "snapshot-*")); err != nil || len(left) > 0 {
+		b.b.Error("left over:", strings.Join(left, " "), err)
 	}
 	return elapsed
 }

@@ -21,50 +21,50 @@ func NewMapCache(m *Map) *MapCache {
 }
 
 // Map returns the latest map. It is never nil, but has version 0 if no map is known.
-func (b *MapCache) Map() *Map {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.m
+func (c *MapCache) Map() *Map {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.m
 }
 
 // NewerThan returns a channel that is closed at the next map update. If the cached map's version
 // already exceeds the given one, it returns a closed channel.
-func (b *MapCache) NewerThan(version uint64) <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.m.Version > version {
+func (c *MapCache) NewerThan(version uint64) <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.m.Version > version {
 		done := make(chan struct{})
 		close(done)
 		return done
 	}
-	return b.newer
+	return c.newer
 }
 
 // Apply updates the map with a delta, unless the delta is not newer. On error (ErrWrongCluster,
 // ErrGap or an invalid result) the map is unchanged.
-func (b *MapCache) Apply(d Delta) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	next, err := b.m.Advance(d)
+func (c *MapCache) Apply(d Delta) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	next, err := c.m.Advance(d)
 	if err != nil {
 		return err
 	}
-	b.set(next)
+	c.set(next)
 	return nil
 }
 
 // publish replaces the map if m is newer.
-func (b *MapCache) publish(m *Map) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.set(m)
+func (c *MapCache) publish(m *Map) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.set(m)
 }
 
-func (b *MapCache) set(m *Map) {
-	if m.Version <= b.m.Version {
+func (c *MapCache) set(m *Map) {
+	if m.Version <= c.m.Version {
 		return
 	}
-	b.m = m
-	close(b.newer)
-	b.newer = make(chan struct{})
+	c.m = m
+	close(c.newer)
+	c.newer = make(chan struct{})
 }

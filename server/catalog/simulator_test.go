@@ -253,19 +253,19 @@ func statsOf(counts map[string]int) countStats {
 	return f
 }
 
-func (f countStats) String() string {
-	return fmt.Sprintf("%d to %d, mean %.2f, at most %.1f %% off", f.min, f.max, f.mean, 100*f.deviation)
+func (s countStats) String() string {
+	return fmt.Sprintf("%d to %d, mean %.2f, at most %.1f %% off", s.min, s.max, s.mean, 100*s.deviation)
 }
 
 // balanced reports whether all counts are within 5% of the mean. The mean rounded up or down to an
 // integer is always accepted.
-func (f countStats) balanced() bool {
-	low := min(float64(int(f.mean)), 0.95*f.mean)
-	high := max(float64(int(f.mean)), 1.05*f.mean)
-	if f.mean != float64(int(f.mean)) {
-		high = max(float64(int(f.mean)+1), 1.05*f.mean)
+func (s countStats) balanced() bool {
+	low := min(float64(int(s.mean)), 0.95*s.mean)
+	high := max(float64(int(s.mean)), 1.05*s.mean)
+	if s.mean != float64(int(s.mean)) {
+		high = max(float64(int(s.mean)+1), 1.05*s.mean)
 	}
-	return float64(f.min) >= low-1e-9 && float64(f.max) <= high+1e-9
+	return float64(s.min) >= low-1e-9 && float64(s.max) <= high+1e-9
 }
 
 func (s *simulation) leaders() countStats {

@@ -24,17 +24,17 @@ type failureTracker struct {
 // the number of nodes that are dead or have failed voters exceeds limit, the failures probably have
 // a common cause and no voter is replaced. Failed learners are replaced regardless, because no
 // quorum depends on them and they may be needed to take over from a dead node.
-func (m *failureTracker) update(
+func (t *failureTracker) update(
 	reports nodeReports, groups map[uint32]raftGroup, dead, limit int, delay time.Duration, now time.Time,
 ) (due map[string]bool, warnings []string) {
 	failed, nodes := failedReplicas(reports, groups)
 	since := map[string]time.Time{}
 	for _, s := range failed {
-		if since[s.replica] = m.since[s.replica]; since[s.replica].IsZero() {
+		if since[s.replica] = t.since[s.replica]; since[s.replica].IsZero() {
 			since[s.replica] = now
 		}
 	}
-	m.since = since
+	t.since = since
 
 	if nodes+dead > limit && nodes > 0 {
 		warnings = append(warnings,
@@ -47,7 +47,7 @@ func (m *failureTracker) update(
 
 	due = map[string]bool{}
 	for _, s := range failed {
-		remaining := m.remainingDelay(s, delay, now)
+		remaining := t.remainingDelay(s, delay, now)
 		replaceable := (limit >= 0 || s.learner) && !s.diverged
 		due[s.replica] = remaining <= 0 && replaceable
 		warnings = append(warnings, s.warning(remaining, replaceable))
@@ -60,10 +60,10 @@ func (m *failureTracker) update(
 // remainingDelay returns the time until a failed replica is replaced. A corrupt replica is replaced
 // immediately, unless it is younger than delay. Corruption of such a new replica suggests a bad
 // disk, which would corrupt the replacement too.
-func (m *failureTracker) remainingDelay(s failedReplica, delay time.Duration, now time.Time) time.Duration {
+func (t *failureTracker) remainingDelay(s failedReplica, delay time.Duration, now time.Time) time.Duration {
 	switch {
 	case !s.corrupt:
-		return delay - now.Sub(m.since[s.replica])
+		return delay - now.Sub(t.since[s.replica])
 	case s.age > 0:
 		return delay - s.age
 	}
@@ -119,9 +119,9 @@ func checkNoneDiverged(failed []failedReplica) error {
 	return nil
 }
 
-func (s failedReplica) warning(remaining time.Duration, replaceable bool) string {
+func (r failedReplica) warning(remaining time.Duration, replaceable bool) string {
 	state := "has failed"
-	if s.corrupt {
+	if r.corrupt {
 		state = "is corrupt"
 	}
 	action := "will be rebuilt"
@@ -132,5 +132,5 @@ func (s failedReplica) warning(remaining time.Duration, replaceable bool) string
 		action = fmt.Sprintf("%s after %v", action, remaining.Round(time.Second))
 	}
 	return fmt.Sprintf("%s: the replica on node %s %s and %s: %s",
-		catalog.ShardName(s.shard), s.node, state, action, s.cause)
+		catalog.ShardName(r.shard), r.node, state, action, r.cause)
 }

@@ -88,14 +88,14 @@ func nextChange(s raftGroup, want []string, move *catalog.Move, alive func(node 
 // addMissing returns the next step toward adding a voter on a desired node that lacks one. It
 // prefers a node that already has a learner. If a group grows from one voter to three or more, no
 // learner is promoted until two have caught up, because a group of two voters tolerates no failure.
-func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, bool) {
+func (g raftGroup) addMissing(want []string, alive func(string) bool) (change, bool) {
 	missing := ""
 	waiting := false
-	needsPair := s.voters() == 1 && len(want) >= 3
+	needsPair := g.voters() == 1 && len(want) >= 3
 	partner := "" // a learner that has caught up and waits for a second one
 
 	for _, node := range want {
-		m, ok := s.memberOn(node)
+		m, ok := g.memberOn(node)
 		switch {
 		case ok && m.voter:
 		case !alive(node):
@@ -104,23 +104,23 @@ func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, b
 			partner = m.replica
 			waiting = true
 		case ok && m.caughtUp():
-			return change{kind: changePromote, shard: s.id, node: node, replica: m.replica, second: partner}, true
+			return change{kind: changePromote, shard: g.id, node: node, replica: m.replica, second: partner}, true
 		case ok:
-			return change{kind: changeWait, shard: s.id, node: node, replica: m.replica}, true
+			return change{kind: changeWait, shard: g.id, node: node, replica: m.replica}, true
 		case missing == "":
 			missing = node
 		}
 	}
 
 	if missing != "" {
-		return change{kind: changeAddLearner, shard: s.id, node: missing}, true
+		return change{kind: changeAddLearner, shard: g.id, node: missing}, true
 	}
-	return change{kind: changeWait, shard: s.id}, waiting
+	return change{kind: changeWait, shard: g.id}, waiting
 }
 
-func (s raftGroup) voters() int {
+func (g raftGroup) voters() int {
 	n := 0
-	for _, m := range s.members {
+	for _, m := range g.members {
 		if m.voter {
 			n++
 		}
@@ -130,63 +130,63 @@ func (s raftGroup) voters() int {
 
 // removeSurplus returns the next step toward removing unwanted members. Learners go first, then
 // unavailable voters, and the leader last. A voter that move turns into a read replica is demoted instead.
-func (s raftGroup) removeSurplus(want []string, move *catalog.Move, alive func(string) bool) change {
+func (g raftGroup) removeSurplus(want []string, move *catalog.Move, alive func(string) bool) change {
 	var surplus []raftMember
-	for _, m := range s.members {
-		if !slices.Contains(want, m.node) || s.isSuperseded(m) {
+	for _, m := range g.members {
+		if !slices.Contains(want, m.node) || g.isSuperseded(m) {
 			surplus = append(surplus, m)
 		}
 	}
 	if len(surplus) == 0 {
-		return change{kind: changeNone, shard: s.id}
+		return change{kind: changeNone, shard: g.id}
 	}
 
 	slices.SortStableFunc(surplus, func(a, b raftMember) int {
-		return cmp.Compare(s.removalRank(a, alive), s.removalRank(b, alive))
+		return cmp.Compare(g.removalRank(a, alive), g.removalRank(b, alive))
 	})
 	m := surplus[0]
 
 	// A leader that removed itself would leave the shard without one until an election. After a transfer, a later round
 	// removes it as a follower.
-	if m.node == s.leader {
-		fallback := change{kind: changeBlocked, shard: s.id, node: m.node, replica: m.replica}
-		for _, to := range s.members {
+	if m.node == g.leader {
+		fallback := change{kind: changeBlocked, shard: g.id, node: m.node, replica: m.replica}
+		for _, to := range g.members {
 			switch {
-			case to.node == s.leader || !slices.Contains(want, to.node) || !alive(to.node):
+			case to.node == g.leader || !slices.Contains(want, to.node) || !alive(to.node):
 			case to.canLead():
-				return change{kind: changeTransferLeader, shard: s.id, node: to.node, replica: to.replica}
+				return change{kind: changeTransferLeader, shard: g.id, node: to.node, replica: to.replica}
 			case to.voter && !to.failed:
-				fallback = change{kind: changeWait, shard: s.id, node: to.node, replica: to.replica}
+				fallback = change{kind: changeWait, shard: g.id, node: to.node, replica: to.replica}
 			}
 		}
 		return fallback
 	}
 
-	if m.voter && !s.hasQuorumWithout(m.replica, alive) {
-		return change{kind: changeBlocked, shard: s.id, node: m.node, replica: m.replica}
+	if m.voter && !g.hasQuorumWithout(m.replica, alive) {
+		return change{kind: changeBlocked, shard: g.id, node: m.node, replica: m.replica}
 	}
 
 	if m.voter && move.Demotes(m.node) {
-		return change{kind: changeDemote, shard: s.id, node: m.node, replica: m.replica}
+		return change{kind: changeDemote, shard: g.id, node: m.node, replica: m.replica}
 	}
-	return change{kind: changeRemove, shard: s.id, node: m.node, replica: m.replica}
+	return change{kind: changeRemove, shard: g.id, node: m.node, replica: m.replica}
 }
 
-func (s raftGroup) removalRank(m raftMember, alive func(string) bool) int {
+func (g raftGroup) removalRank(m raftMember, alive func(string) bool) int {
 	switch {
 	case !m.voter:
 		return 0
 	case !alive(m.node) || m.failed:
 		return 1
-	case m.node != s.leader:
+	case m.node != g.leader:
 		return 2
 	}
 	return 3
 }
 
 // memberOn returns the member on a node. If the node has several, it prefers a voter.
-func (s raftGroup) memberOn(node string) (found raftMember, ok bool) {
-	for _, m := range s.members {
+func (g raftGroup) memberOn(node string) (found raftMember, ok bool) {
+	for _, m := range g.members {
 		if m.node == node && (!ok || m.voter) {
 			found = m
 			ok = true
@@ -196,23 +196,23 @@ func (s raftGroup) memberOn(node string) (found raftMember, ok bool) {
 }
 
 // lacksVoter reports whether replica is known not to vote, because it is a learner or not a member.
-func (s raftGroup) lacksVoter(replica string) bool {
+func (g raftGroup) lacksVoter(replica string) bool {
 	isVoter := func(m raftMember) bool { return m.replica == replica && m.voter }
-	return len(s.members) > 0 && !slices.ContainsFunc(s.members, isVoter)
+	return len(g.members) > 0 && !slices.ContainsFunc(g.members, isVoter)
 }
 
 // isSuperseded reports whether m's node has several members of the group and memberOn selects one
 // other than m.
-func (s raftGroup) isSuperseded(m raftMember) bool {
-	v, _ := s.memberOn(m.node)
+func (g raftGroup) isSuperseded(m raftMember) bool {
+	v, _ := g.memberOn(m.node)
 	return v.replica != m.replica
 }
 
 // hasQuorumWithout reports whether a majority of voters would be available after removing replica.
-func (s raftGroup) hasQuorumWithout(replica string, alive func(string) bool) bool {
+func (g raftGroup) hasQuorumWithout(replica string, alive func(string) bool) bool {
 	voters := 0
 	available := 0
-	for _, m := range s.members {
+	for _, m := range g.members {
 		if !m.voter || m.replica == replica {
 			continue
 		}

@@ -198,33 +198,33 @@ func TestChangesConvergeAndKeepQuorum(t *testing.T) {
 }
 
 // apply simulates a change.
-func (s *raftGroup) apply(t *testing.T, c change, alive func(string) bool, seed int64) {
+func (g *raftGroup) apply(t *testing.T, c change, alive func(string) bool, seed int64) {
 	t.Helper()
-	at := slices.IndexFunc(s.members, func(m raftMember) bool { return m.replica == c.replica })
+	at := slices.IndexFunc(g.members, func(m raftMember) bool { return m.replica == c.replica })
 	switch c.kind {
 	case changeAddLearner:
-		for _, m := range s.members {
+		for _, m := range g.members {
 			if !m.voter && alive(m.node) {
-				t.Fatalf("seed %d: a second learner was added to %+v", seed, s.members)
+				t.Fatalf("seed %d: a second learner was added to %+v", seed, g.members)
 			}
 		}
-		s.members = append(s.members, raftMember{
-			replica: fmt.Sprintf("%s-%d", c.node, len(s.members)), node: c.node, lag: 3000,
+		g.members = append(g.members, raftMember{
+			replica: fmt.Sprintf("%s-%d", c.node, len(g.members)), node: c.node, lag: 3000,
 		})
 	case changeWait:
-		for i := range s.members {
-			if alive(s.members[i].node) {
-				s.members[i].lag /= 2
+		for i := range g.members {
+			if alive(g.members[i].node) {
+				g.members[i].lag /= 2
 			}
 		}
 	case changePromote:
-		s.members[at].voter = true
+		g.members[at].voter = true
 	case changeTransferLeader:
-		s.leader = c.node
+		g.leader = c.node
 	case changeRemove:
-		if s.members[at].voter && !s.hasQuorumWithout(c.replica, alive) {
-			t.Fatalf("seed %d: removing %s leaves no quorum: %+v", seed, c.replica, s.members)
+		if g.members[at].voter && !g.hasQuorumWithout(c.replica, alive) {
+			t.Fatalf("seed %d: removing %s leaves no quorum: %+v", seed, c.replica, g.members)
 		}
-		s.members = slices.Delete(s.members, at, at+1)
+		g.members = slices.Delete(g.members, at, at+1)
 	}
 }

@@ -46,9 +46,9 @@ type deliveryStub struct {
 	calls   atomic.Int64
 }
 
-func (k *deliveryStub) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
-	k.calls.Add(1)
-	if k.stalled {
+func (s *deliveryStub) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
+	s.calls.Add(1)
+	if s.stalled {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -92,9 +92,9 @@ type catalogLeaderStub struct {
 	committed chan struct{}
 }
 
-func (e catalogLeaderStub) Propose(context.Context, *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
-	close(e.committed)
-	return &peerv1.ProposeResponse{MapVersion: e.version, Changed: true}, nil
+func (s catalogLeaderStub) Propose(context.Context, *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
+	close(s.committed)
+	return &peerv1.ProposeResponse{MapVersion: s.version, Changed: true}, nil
 }
 
 func TestEditIsVisibleLocallyOnReturn(t *testing.T) {
@@ -123,10 +123,10 @@ type slowLeader struct {
 	delay time.Duration
 }
 
-func (b slowLeader) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
+func (l slowLeader) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
 	end, _ := ctx.Deadline()
 	select {
-	case <-time.After(b.delay):
+	case <-time.After(l.delay):
 		return []byte("taken"), nil
 	case <-time.After(time.Until(end) - 20*time.Millisecond): // Time out just before the caller does.
 		return nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, context.DeadlineExceeded)

@@ -20,27 +20,27 @@ type ReadReplicas int
 const AutoReadReplicas ReadReplicas = -1
 
 // String returns "auto" or the number.
-func (n ReadReplicas) String() string {
-	if n == AutoReadReplicas {
+func (r ReadReplicas) String() string {
+	if r == AutoReadReplicas {
 		return "auto"
 	}
-	return strconv.Itoa(int(n))
+	return strconv.Itoa(int(r))
 }
 
 // MarshalText implements encoding.TextMarshaler.
-func (n ReadReplicas) MarshalText() ([]byte, error) { return []byte(n.String()), nil }
+func (r ReadReplicas) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
 // UnmarshalText accepts "auto" or a number of nodes.
-func (n *ReadReplicas) UnmarshalText(text []byte) error {
+func (r *ReadReplicas) UnmarshalText(text []byte) error {
 	if string(text) == "auto" {
-		*n = AutoReadReplicas
+		*r = AutoReadReplicas
 		return nil
 	}
 	count, err := strconv.Atoi(string(text))
 	if err != nil || count < 0 || count > catalog.MaxNodes {
 		return fmt.Errorf("cluster.read_replicas: %q (allowed: auto, or 0 to %d)", text, catalog.MaxNodes)
 	}
-	*n = ReadReplicas(count)
+	*r = ReadReplicas(count)
 	return nil
 }
 

@@ -18,9 +18,9 @@ func (m raftMember) isReadReplica(s *catalog.Shard) bool {
 
 // withoutReadReplicas returns the part of the group that nextChange manages. A read replica that the map
 // no longer lists stays in the result, so nextChange promotes or removes it.
-func (s raftGroup) withoutReadReplicas(shard *catalog.Shard) raftGroup {
-	s.members = slices.DeleteFunc(slices.Clone(s.members), func(m raftMember) bool { return m.isReadReplica(shard) })
-	return s
+func (g raftGroup) withoutReadReplicas(shard *catalog.Shard) raftGroup {
+	g.members = slices.DeleteFunc(slices.Clone(g.members), func(m raftMember) bool { return m.isReadReplica(shard) })
+	return g
 }
 
 // readReplicaAdditions returns the changes that would each add one of the missing read replicas of s.

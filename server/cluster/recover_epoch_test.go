@@ -23,15 +23,15 @@ func mustPlan(t *testing.T, survivors []Survivor) *Recovery {
 }
 
 // setKeys applies one edit of the API keys for each text, and returns the encoded maps, starting with the old one.
-func (m testCatalog) setKeys(texts ...string) [][]byte {
-	maps := [][]byte{m.MapCache().Map().Encode()}
+func (c testCatalog) setKeys(texts ...string) [][]byte {
+	maps := [][]byte{c.MapCache().Map().Encode()}
 	for _, text := range texts {
 		cmd, err := catalog.EncodeCommand(catalog.AnyVersion, &catalogv1.SetKeys{Text: []byte(text)})
 		if err != nil {
-			m.t.Fatal(err)
+			c.t.Fatal(err)
 		}
-		m.apply([][]byte{cmd})
-		maps = append(maps, m.MapCache().Map().Encode())
+		c.apply([][]byte{cmd})
+		maps = append(maps, c.MapCache().Map().Encode())
 	}
 	return maps
 }

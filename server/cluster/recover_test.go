@@ -270,13 +270,13 @@ func newTestCatalog(t *testing.T, m *catalog.Map) testCatalog {
 	return out
 }
 
-func (m testCatalog) apply(cmds [][]byte) (out []catalog.Result) {
-	m.t.Helper()
-	results, err := m.Apply(kv.LogEntry{Index: 1, Commands: cmds})
+func (c testCatalog) apply(cmds [][]byte) (out []catalog.Result) {
+	c.t.Helper()
+	results, err := c.Apply(kv.LogEntry{Index: 1, Commands: cmds})
 	if err != nil {
-		m.t.Fatal(err)
+		c.t.Fatal(err)
 	}
-	m.Publish(1)
+	c.Publish(1)
 	for _, r := range results {
 		out = append(out, r.(catalog.Result))
 	}

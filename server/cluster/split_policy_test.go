@@ -48,54 +48,54 @@ func newSplitSim(t *testing.T, replication int) *splitSim {
 	}
 }
 
-func (c *splitSim) join() *catalog.Node {
-	c.mp.Version++
-	c.mp.Nodes = append(c.mp.Nodes, catalog.Node{
-		ID: fmt.Sprintf("n%02d", len(c.mp.Nodes)), Storage: true, State: catalog.Active, Changed: c.mp.Version,
+func (ss *splitSim) join() *catalog.Node {
+	ss.mp.Version++
+	ss.mp.Nodes = append(ss.mp.Nodes, catalog.Node{
+		ID: fmt.Sprintf("n%02d", len(ss.mp.Nodes)), Storage: true, State: catalog.Active, Changed: ss.mp.Version,
 	})
-	return &c.mp.Nodes[len(c.mp.Nodes)-1]
+	return &ss.mp.Nodes[len(ss.mp.Nodes)-1]
 }
 
-func (c *splitSim) reports() nodeReports {
+func (ss *splitSim) reports() nodeReports {
 	reports := nodeReports{}
-	for _, n := range c.mp.Nodes {
+	for _, n := range ss.mp.Nodes {
 		reports[n.ID] = &peerv1.GetReplicasResponse{}
 	}
-	for _, s := range append(slices.Clone(c.mp.Shards), c.mp.Catalog) {
+	for _, s := range append(slices.Clone(ss.mp.Shards), ss.mp.Catalog) {
 		var members []*peerv1.Member
 		for _, r := range s.Replicas {
 			members = append(members, &peerv1.Member{Replica: r.Node + "-0000000000000001", Voter: true})
 		}
 		load := &peerv1.ShardLoad{Version: s.Version}
-		c.load(s, load)
+		ss.load(s, load)
 		for i, r := range s.Replicas {
 			reports[r.Node].Replicas = append(reports[r.Node].Replicas, &peerv1.Replica{
 				Shard: s.ID, Replica: members[i].Replica, Leader: i == 0, Members: members, Load: load,
 			})
 		}
 	}
-	c.edit(reports)
+	ss.edit(reports)
 	return reports
 }
 
 // run advances the time by d and returns what the splits of the last round wait for.
-func (c *splitSim) run(d time.Duration) (waitingFor string) {
-	for end := c.now.Add(d); c.now.Before(end); c.now = c.now.Add(simRound) {
-		reports := c.reports()
+func (ss *splitSim) run(d time.Duration) (waitingFor string) {
+	for end := ss.now.Add(d); ss.now.Before(end); ss.now = ss.now.Add(simRound) {
+		reports := ss.reports()
 		status := catalog.ClusterStatus{Leaders: leadersOf(raftGroups(reports)), Unreachable: map[string]bool{}}
-		for _, id := range unreachableNodes(c.mp, reports) {
+		for _, id := range unreachableNodes(ss.mp, reports) {
 			status.Unreachable[id] = true
 		}
 		waitingFor = ""
-		for _, w := range c.policy.decide(c.mp, reports, status, c.now) {
+		for _, w := range ss.policy.decide(ss.mp, reports, status, ss.now) {
 			waitingFor += w.waitingFor
 			if w.waitingFor == "" {
-				c.split(w)
+				ss.split(w)
 			}
 		}
-		for _, step := range catalog.MakePlan(c.mp, status).Steps {
-			s := c.mp.Shard(step.Shard)
-			if !c.frozen {
+		for _, step := range catalog.MakePlan(ss.mp, status).Steps {
+			s := ss.mp.Shard(step.Shard)
+			if !ss.frozen {
 				s.Replicas[s.ReplicaIndex(step.From)].Node = step.To
 			}
 		}
@@ -103,19 +103,19 @@ func (c *splitSim) run(d time.Duration) (waitingFor string) {
 	return waitingFor
 }
 
-func (c *splitSim) split(w wantedSplit) {
-	c.splits, c.times = append(c.splits, w), append(c.times, c.now)
-	i := slices.IndexFunc(c.mp.Shards, func(s catalog.Shard) bool { return s.ID == w.shard })
-	s := &c.mp.Shards[i]
+func (ss *splitSim) split(w wantedSplit) {
+	ss.splits, ss.times = append(ss.splits, w), append(ss.times, ss.now)
+	i := slices.IndexFunc(ss.mp.Shards, func(s catalog.Shard) bool { return s.ID == w.shard })
+	s := &ss.mp.Shards[i]
 	s.Version++
 	child := *s
-	child.ID, child.First, child.Replicas = c.mp.NextShardID(), (s.First+s.Last+1)/2, slices.Clone(s.Replicas)
+	child.ID, child.First, child.Replicas = ss.mp.NextShardID(), (s.First+s.Last+1)/2, slices.Clone(s.Replicas)
 	s.Last = child.First - 1
-	c.mp.Shards = slices.Insert(c.mp.Shards, i+1, child)
+	ss.mp.Shards = slices.Insert(ss.mp.Shards, i+1, child)
 }
 
-func (c *splitSim) setLoad(bytes uint64, busy float64) {
-	c.load = func(s catalog.Shard, l *peerv1.ShardLoad) {
+func (ss *splitSim) setLoad(bytes uint64, busy float64) {
+	ss.load = func(s catalog.Shard, l *peerv1.ShardLoad) {
 		part := float64(s.Last-s.First+1) / graph.NumSlots
 		l.DiskBytes, l.Busy = uint64(float64(bytes)*part), busy*part
 	}

@@ -49,14 +49,14 @@ func newStandbySim(t *testing.T, diskGB ...uint64) *standbySim {
 	return c
 }
 
-func (c *standbySim) addStandby(diskGB uint64) {
-	n := c.join()
+func (ss *standbySim) addStandby(diskGB uint64) {
+	n := ss.join()
 	n.Region = "west"
-	c.diskGB[n.ID] = diskGB
+	ss.diskGB[n.ID] = diskGB
 }
 
-func (c *standbySim) copiesOn(node string) (n uint64) {
-	for _, s := range c.mp.Shards {
+func (ss *standbySim) copiesOn(node string) (n uint64) {
+	for _, s := range ss.mp.Shards {
 		if s.HasReadReplica(node) {
 			n++
 		}
@@ -65,78 +65,78 @@ func (c *standbySim) copiesOn(node string) (n uint64) {
 }
 
 // run runs the policy for two hours, and fails if it still makes edits in the second one.
-func (c *standbySim) run() {
-	c.t.Helper()
+func (ss *standbySim) run() {
+	ss.t.Helper()
 	for range 2 {
-		c.edits = 0
-		for end := c.now.Add(time.Hour); c.now.Before(end); c.now = c.now.Add(simRound) {
-			c.runRound()
+		ss.edits = 0
+		for end := ss.now.Add(time.Hour); ss.now.Before(end); ss.now = ss.now.Add(simRound) {
+			ss.runRound()
 		}
 	}
-	if c.edits > 0 {
-		c.t.Fatalf("the policy has not settled: it made %d more edits", c.edits)
+	if ss.edits > 0 {
+		ss.t.Fatalf("the policy has not settled: it made %d more edits", ss.edits)
 	}
 }
 
-func (c *standbySim) runRound() {
-	reports := c.reports()
+func (ss *standbySim) runRound() {
+	reports := ss.reports()
 	groups := raftGroups(reports)
-	for _, s := range c.mp.Groups() {
+	for _, s := range ss.mp.Groups() {
 		group := groups[s.ID]
 		for _, node := range s.ReadReplicas {
-			empty := c.copying[replicaLocation{s.ID, node}] || c.status.Dead[node]
+			empty := ss.copying[replicaLocation{s.ID, node}] || ss.status.Dead[node]
 			group.members = append(group.members, raftMember{node: node, empty: empty})
 		}
 		groups[s.ID] = group
 	}
-	for node, gb := range c.diskGB {
-		reports[node].DiskFreeBytes = (gb - min(gb, c.copiesOn(node)*c.shardGB)) * 1e9
+	for node, gb := range ss.diskGB {
+		reports[node].DiskFreeBytes = (gb - min(gb, ss.copiesOn(node)*ss.shardGB)) * 1e9
 		reports[node].DiskReserveBytes = 1e9
-		if c.status.Dead[node] {
+		if ss.status.Dead[node] {
 			delete(reports, node)
 		}
 	}
 
-	edits, warnings := c.policy.decide(c.mp, reports, groups, c.status, c.now)
-	c.warnings = strings.Join(warnings, "\n")
-	c.edits += len(edits)
+	edits, warnings := ss.policy.decide(ss.mp, reports, groups, ss.status, ss.now)
+	ss.warnings = strings.Join(warnings, "\n")
+	ss.edits += len(edits)
 
-	c.copying = map[replicaLocation]bool{}
+	ss.copying = map[replicaLocation]bool{}
 	for _, e := range edits {
 		set := e.(*catalogv1.SetReadReplicas)
-		s := c.mp.Shard(set.Shard)
+		s := ss.mp.Shard(set.Shard)
 		keepsOne := slices.ContainsFunc(set.Nodes, s.HasReadReplica)
-		if len(s.ReadReplicas) > 0 && !keepsOne && len(c.mp.StandbyRegions()) > 0 {
-			c.t.Fatalf("%s loses its last copy: %v becomes %v", catalog.ShardName(s.ID), s.ReadReplicas, set.Nodes)
+		if len(s.ReadReplicas) > 0 && !keepsOne && len(ss.mp.StandbyRegions()) > 0 {
+			ss.t.Fatalf("%s loses its last copy: %v becomes %v", catalog.ShardName(s.ID), s.ReadReplicas, set.Nodes)
 		}
 
 		for _, node := range set.Nodes {
-			c.copying[replicaLocation{s.ID, node}] = !s.HasReadReplica(node)
+			ss.copying[replicaLocation{s.ID, node}] = !s.HasReadReplica(node)
 		}
 		s.ReadReplicas = set.Nodes
 	}
 }
 
 // want checks the number of copies on each standby node, and that every shard has at least the given number.
-func (c *standbySim) want(perNode string, perShard int, warning string) {
-	c.t.Helper()
-	c.run()
+func (ss *standbySim) want(perNode string, perShard int, warning string) {
+	ss.t.Helper()
+	ss.run()
 
 	var counts []uint64
-	for _, n := range c.mp.Nodes[3:] {
-		counts = append(counts, c.copiesOn(n.ID))
+	for _, n := range ss.mp.Nodes[3:] {
+		counts = append(counts, ss.copiesOn(n.ID))
 	}
 	if got := fmt.Sprint(counts); got != perNode {
-		c.t.Errorf("got %s copies on the nodes, want %s", got, perNode)
+		ss.t.Errorf("got %s copies on the nodes, want %s", got, perNode)
 	}
 
-	for _, s := range c.mp.Groups() {
+	for _, s := range ss.mp.Groups() {
 		if len(s.ReadReplicas) < perShard {
-			c.t.Errorf("%s has the copies %v, want at least %d", catalog.ShardName(s.ID), s.ReadReplicas, perShard)
+			ss.t.Errorf("%s has the copies %v, want at least %d", catalog.ShardName(s.ID), s.ReadReplicas, perShard)
 		}
 	}
-	if (warning == "") != (c.warnings == "") || !strings.Contains(c.warnings, warning) {
-		c.t.Errorf("got the warnings %q, want %q", c.warnings, warning)
+	if (warning == "") != (ss.warnings == "") || !strings.Contains(ss.warnings, warning) {
+		ss.t.Errorf("got the warnings %q, want %q", ss.warnings, warning)
 	}
 }
 

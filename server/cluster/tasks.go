@@ -60,12 +60,12 @@ func newTaskRunner(limit int, log *slog.Logger) *taskRunner {
 
 // start runs f in the background. It does nothing if the shard already has a running task, the
 // concurrency limit is reached, or t is waiting to be retried after a failure.
-func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) error) {
-	if !w.acquire(t, time.Now()) {
+func (r *taskRunner) start(ctx context.Context, t task, f func(context.Context) error) {
+	if !r.acquire(t, time.Now()) {
 		return
 	}
 
-	w.wg.Go(func() {
+	r.wg.Go(func() {
 		taskCtx, cancel := context.WithTimeout(ctx, taskTimeout)
 		defer cancel()
 
@@ -74,38 +74,38 @@ func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) 
 			err = nil // The node is shutting down.
 		}
 		if err != nil {
-			w.log.Warn("replica change or shard split failed; will retry", shardAttr(t.shard), "change",
+			r.log.Warn("replica change or shard split failed; will retry", shardAttr(t.shard), "change",
 				t.description, "error", err)
 		}
 
-		w.release(t, err, time.Now())
+		r.release(t, err, time.Now())
 	})
 }
 
-func (w *taskRunner) acquire(t task, now time.Time) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.busy[t.shard] || len(w.busy) >= w.limit || now.Before(w.failed[t].retryAt) {
+func (r *taskRunner) acquire(t task, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.busy[t.shard] || len(r.busy) >= r.limit || now.Before(r.failed[t].retryAt) {
 		return false
 	}
 
-	w.busy[t.shard] = true
+	r.busy[t.shard] = true
 	return true
 }
 
-func (w *taskRunner) release(t task, err error, now time.Time) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (r *taskRunner) release(t task, err error, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	delete(w.busy, t.shard)
+	delete(r.busy, t.shard)
 	if err == nil {
 		// A successful task clears the failures recorded for its shard, with one exception: a failure
 		// to add a replica is cleared only when a replica is added successfully.
-		maps.DeleteFunc(w.failed, func(f task, _ failure) bool {
+		maps.DeleteFunc(r.failed, func(f task, _ failure) bool {
 			return f.shard == t.shard && (t.addsReplica || !f.addsReplica)
 		})
 	} else {
-		f := w.failed[t]
+		f := r.failed[t]
 		f.count = f.count + 1
 		f.retryAt = now
 		f.err = err
@@ -118,22 +118,22 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 		} else {
 			f.retryAt = now.Add(f.backoff.NextBackOff())
 		}
-		w.failed[t] = f
+		r.failed[t] = f
 	}
 
 	// Wake the reconciler, so that the next step of a move does not wait for a whole round interval.
 	select {
-	case w.finished <- struct{}{}:
+	case r.finished <- struct{}{}:
 	default:
 	}
 }
 
 // blockedShards returns the shards that repeatedly failed to add a replica, with an explanation.
-func (w *taskRunner) blockedShards(now time.Time) map[uint32]string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (r *taskRunner) blockedShards(now time.Time) map[uint32]string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	out := map[uint32]string{}
-	for t, f := range w.failed {
+	for t, f := range r.failed {
 		if t.addsReplica && f.count >= blockAfterFailures && now.Before(f.retryAt) {
 			out[t.shard] = fmt.Sprintf("the attempt to %s failed %d times and will be retried in %v: %v",
 				t.description, f.count, f.retryAt.Sub(now).Round(time.Second), f.err)
@@ -142,10 +142,10 @@ func (w *taskRunner) blockedShards(now time.Time) map[uint32]string {
 	return out
 }
 
-func (w *taskRunner) resetFailures() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	clear(w.failed)
+func (r *taskRunner) resetFailures() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	clear(r.failed)
 }
 
 // shardAttr identifies a shard in log messages.

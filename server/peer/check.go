@@ -50,15 +50,15 @@ func withCallerPriority(ctx context.Context) context.Context {
 	return ctx
 }
 
-func (a *checkServer) CheckReplicas(
+func (s *checkServer) CheckReplicas(
 	ctx context.Context, req *peerv1.CheckReplicasRequest,
 ) (*peerv1.CheckReplicasResponse, error) {
 	var r check.Report
 	var err error
 	if req.Shard == nil {
-		r, err = a.local.Check(withCallerPriority(ctx), nil)
+		r, err = s.local.Check(withCallerPriority(ctx), nil)
 	} else {
-		r, err = a.local.CheckShard(withCallerPriority(ctx), req.GetShard())
+		r, err = s.local.CheckShard(withCallerPriority(ctx), req.GetShard())
 	}
 	if err != nil {
 		return nil, err
@@ -82,31 +82,31 @@ func (a *checkServer) CheckReplicas(
 	}, nil
 }
 
-func (a *checkServer) GetChecksum(
+func (s *checkServer) GetChecksum(
 	ctx context.Context, req *peerv1.GetChecksumRequest,
 ) (*peerv1.GetChecksumResponse, error) {
-	d, err := a.local.Checksum(withCallerPriority(ctx), req.GetShard(), req.GetCheckpoint())
+	d, err := s.local.Checksum(withCallerPriority(ctx), req.GetShard(), req.GetCheckpoint())
 	return &peerv1.GetChecksumResponse{Applied: d.Applied, Hash: d.Hash}, err
 }
 
-func (a *checkServer) SumEdges(ctx context.Context, req *peerv1.SumRequest) (*peerv1.SumResponse, error) {
-	buckets, err := a.local.SumEdges(withCallerPriority(ctx), req.GetShard(), req.GetSeed())
+func (s *checkServer) SumEdges(ctx context.Context, req *peerv1.SumRequest) (*peerv1.SumResponse, error) {
+	buckets, err := s.local.SumEdges(withCallerPriority(ctx), req.GetShard(), req.GetSeed())
 	return &peerv1.SumResponse{Sums: buckets}, err
 }
 
-func (a *checkServer) FindEdges(
+func (s *checkServer) FindEdges(
 	req *peerv1.FindEdgesRequest, stream grpc.ServerStreamingServer[peerv1.FindEdgesResponse],
 ) error {
 	ctx := withCallerPriority(stream.Context())
-	return a.local.FindEdges(ctx, req.GetShard(), req.GetSeed(), req.GetBuckets(), func(entries []check.Entry) error {
+	return s.local.FindEdges(ctx, req.GetShard(), req.GetSeed(), req.GetBuckets(), func(entries []check.Entry) error {
 		return stream.Send(&peerv1.FindEdgesResponse{Entries: mapSlice(entries, entryToProto)})
 	})
 }
 
-func (a *checkServer) ObserveEdges(
+func (s *checkServer) ObserveEdges(
 	ctx context.Context, req *peerv1.ObserveEdgesRequest,
 ) (*peerv1.ObserveEdgesResponse, error) {
-	seen, err := a.local.ObserveEdges(ctx, req.GetShard(), req.GetSeed(), mapSlice(req.GetEntries(), entryFromProto))
+	seen, err := s.local.ObserveEdges(ctx, req.GetShard(), req.GetSeed(), mapSlice(req.GetEntries(), entryFromProto))
 	if err != nil {
 		return nil, err
 	}
@@ -130,12 +130,12 @@ func (a *checkServer) ObserveEdges(
 	}, nil
 }
 
-func (a *checkServer) SumDerived(ctx context.Context, req *peerv1.SumRequest) (*peerv1.SumResponse, error) {
-	buckets, err := a.local.SumDerived(withCallerPriority(ctx), req.GetShard(), req.GetSeed())
+func (s *checkServer) SumDerived(ctx context.Context, req *peerv1.SumRequest) (*peerv1.SumResponse, error) {
+	buckets, err := s.local.SumDerived(withCallerPriority(ctx), req.GetShard(), req.GetSeed())
 	return &peerv1.SumResponse{Sums: buckets}, err
 }
 
-func (a *checkServer) FindDerived(
+func (s *checkServer) FindDerived(
 	req *peerv1.FindDerivedRequest, stream grpc.ServerStreamingServer[peerv1.FindDerivedResponse],
 ) error {
 	request := check.DerivedRequest{
@@ -146,7 +146,7 @@ func (a *checkServer) FindDerived(
 		Received: convertValues[graph.Position](req.GetReceived()),
 	}
 
-	return a.local.FindDerived(withCallerPriority(stream.Context()), request, func(found *check.DerivedParts) error {
+	return s.local.FindDerived(withCallerPriority(stream.Context()), request, func(found *check.DerivedParts) error {
 		return stream.Send(&peerv1.FindDerivedResponse{
 			Parts:    mapSlice(found.Parts, derivedPartToProto),
 			Received: convertValues[uint64](found.Received),
@@ -156,18 +156,18 @@ func (a *checkServer) FindDerived(
 	})
 }
 
-func (a *checkServer) ReadLog(ctx context.Context, req *peerv1.ReadLogRequest) (*peerv1.ReadLogResponse, error) {
-	page, err := a.local.ReadLog(ctx, req.GetShard(), graph.Position(req.GetAfter()))
+func (s *checkServer) ReadLog(ctx context.Context, req *peerv1.ReadLogRequest) (*peerv1.ReadLogResponse, error) {
+	page, err := s.local.ReadLog(ctx, req.GetShard(), graph.Position(req.GetAfter()))
 	if err != nil {
 		return nil, err
 	}
 	return &peerv1.ReadLogResponse{Rows: page.Rows, Through: uint64(page.Through), Trimmed: page.Trimmed}, nil
 }
 
-func (a *checkServer) MarkCorrupt(
+func (s *checkServer) MarkCorrupt(
 	ctx context.Context, req *peerv1.MarkCorruptRequest,
 ) (*peerv1.MarkCorruptResponse, error) {
-	return &peerv1.MarkCorruptResponse{}, a.local.MarkCorrupt(ctx, req.GetShard(), req.GetReason())
+	return &peerv1.MarkCorruptResponse{}, s.local.MarkCorrupt(ctx, req.GetShard(), req.GetReason())
 }
 
 // Check implements Checker. It does not report progress.

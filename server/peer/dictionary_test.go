@@ -6,21 +6,21 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-func (e *fakeNode) LookupIDs(
+func (n *fakeNode) LookupIDs(
 	ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
 ) error {
 	internal[0] = graph.MaxID
-	return e.record(ctx, []any{ro.Level, ids})
+	return n.record(ctx, []any{ro.Level, ids})
 }
 
-func (e *fakeNode) LookupStrings(
+func (n *fakeNode) LookupStrings(
 	ctx context.Context, ro graph.ReadOptions, vs []graph.Vertex, texts []string,
 ) error {
 	texts[0] = "alice"
-	return e.record(ctx, []any{ro.Level, vs})
+	return n.record(ctx, []any{ro.Level, vs})
 }
 
-func (e *fakeNode) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) error {
+func (n *fakeNode) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) error {
 	internal[0] = graph.MaxID
-	return e.record(ctx, []any{graph.SchemaVersionFrom(ctx), ids})
+	return n.record(ctx, []any{graph.SchemaVersionFrom(ctx), ids})
 }

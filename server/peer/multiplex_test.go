@@ -98,9 +98,9 @@ type blockingWrites struct {
 	arrived, open chan struct{}
 }
 
-func (g *blockingWrites) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
-	g.arrived <- struct{}{}
-	<-g.open
+func (w *blockingWrites) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	w.arrived <- struct{}{}
+	<-w.open
 	return make([]graph.EditResult, len(es)), nil
 }
 
@@ -190,30 +190,30 @@ type blockingReads struct {
 	hadDeadline bool
 }
 
-func (w *blockingReads) block(ctx context.Context) (*graph.Token, error) {
-	_, w.hadDeadline = ctx.Deadline()
-	w.started <- struct{}{}
+func (r *blockingReads) block(ctx context.Context) (*graph.Token, error) {
+	_, r.hadDeadline = ctx.Deadline()
+	r.started <- struct{}{}
 	<-ctx.Done()
-	w.ended <- ctx.Err()
+	r.ended <- ctx.Err()
 	return nil, ctx.Err()
 }
 
-func (w *blockingReads) Lookup(
+func (r *blockingReads) Lookup(
 	ctx context.Context, _ graph.ReadOptions, _ []graph.Lookup, _ graph.Window, _ []graph.LookupResult,
 ) (*graph.Token, error) {
-	return w.block(ctx)
+	return r.block(ctx)
 }
 
-func (w *blockingReads) ReadLists(
+func (r *blockingReads) ReadLists(
 	ctx context.Context, _ graph.ReadOptions, _ []graph.ListRead, _ []graph.ListRun,
 ) (*graph.Token, error) {
-	return w.block(ctx)
+	return r.block(ctx)
 }
 
-func (w *blockingReads) FindNeighbors(
+func (r *blockingReads) FindNeighbors(
 	ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundNeighbors,
 ) (*graph.Token, error) {
-	return w.block(ctx)
+	return r.block(ctx)
 }
 
 // A stopping server finishes calls in flight and rejects new ones as safe to retry.

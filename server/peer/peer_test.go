@@ -39,23 +39,23 @@ type fakeNode struct {
 	arrived chan struct{}
 }
 
-func (e *fakeNode) record(ctx context.Context, got any) error {
-	if e.arrived != nil {
-		e.arrived <- struct{}{}
+func (n *fakeNode) record(ctx context.Context, got any) error {
+	if n.arrived != nil {
+		n.arrived <- struct{}{}
 	} else {
-		e.got = got
+		n.got = got
 	}
-	if e.block != nil {
+	if n.block != nil {
 		select {
-		case <-e.block:
+		case <-n.block:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
-	return e.err
+	return n.err
 }
 
-func (e *fakeNode) Mutate(
+func (n *fakeNode) Mutate(
 	ctx context.Context, ms []graph.Mutation, wait graph.Wait,
 ) ([]graph.MutationResult, *graph.Token, error) {
 	res := make([]graph.MutationResult, len(ms))
@@ -63,23 +63,23 @@ func (e *fakeNode) Mutate(
 		res[i] = graph.MutationResult{Outcome: graph.Changed, Changed: true, Created: true}
 	}
 	res[0] = graph.MutationResult{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}
-	return res, testToken(1), e.record(ctx, []any{ms, wait})
+	return res, testToken(1), n.record(ctx, []any{ms, wait})
 }
 
-func (e *fakeNode) Lookup(
+func (n *fakeNode) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
 	results[len(results)-1] = graph.LookupResult{Found: true, Value: -9, Time: 5, Props: []byte("p")}
-	return testToken(1), e.record(ctx, []any{ro, qs, w})
+	return testToken(1), n.record(ctx, []any{ro, qs, w})
 }
 
-func (e *fakeNode) LookupVersioned(
+func (n *fakeNode) LookupVersioned(
 	ctx context.Context, qs []graph.Lookup, slots []graph.Slot,
 	results []graph.LookupResult, versions []graph.ReadVersion,
 ) error {
 	results[0].Value = 4
 	versions[0] = graph.ReadVersion{Applied: 3, Changed: 2}
-	return e.record(ctx, []any{qs, slots})
+	return n.record(ctx, []any{qs, slots})
 }
 
 func testToken(pos graph.Position) *graph.Token {
@@ -91,32 +91,32 @@ func lookupOne(ctx context.Context, c *Client) (*graph.Token, error) {
 	return c.Lookup(ctx, graph.ReadOptions{}, make([]graph.Lookup, 1), graph.AllTime(), make([]graph.LookupResult, 1))
 }
 
-func (e *fakeNode) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
+func (n *fakeNode) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	return graph.ListPage{
 		Edges: []edgelist.Edge{{Neighbor: 1, Time: 2}}, Next: "n", Token: testToken(1),
-	}, e.record(ctx, []any{ro, q})
+	}, n.record(ctx, []any{ro, q})
 }
 
-func (e *fakeNode) ReadLists(
+func (n *fakeNode) ReadLists(
 	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
 ) (*graph.Token, error) {
 	runs[0] = graph.ListRun{Neighbors: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}
-	return testToken(1), e.record(ctx, []any{ro, reads})
+	return testToken(1), n.record(ctx, []any{ro, reads})
 }
 
-func (e *fakeNode) FindNeighbors(
+func (n *fakeNode) FindNeighbors(
 	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
 ) (*graph.Token, error) {
 	found[0] = graph.FoundNeighbors{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}
-	return testToken(1), e.record(ctx, []any{ro, lists, neighbors})
+	return testToken(1), n.record(ctx, []any{ro, lists, neighbors})
 }
 
-func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+func (n *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 	return graph.ChangeRows{
 		Owners:  []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
 		Origin:  &graph.SplitOrigin{Parent: 1, Base: 8},
 		Trimmed: 5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, TrimmedTime: 12,
-	}, e.record(ctx, []any{want})
+	}, n.record(ctx, []any{want})
 }
 
 // writeCounter sends a small write.
@@ -127,7 +127,7 @@ func writeCounter(ctx context.Context, c *Client) error {
 	return err
 }
 
-func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+func (n *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	res := make([]graph.EditResult, len(es))
 	for i := range res {
 		res[i].EditResult = counter.EditResult{
@@ -137,14 +137,14 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 		res[i].Position = 77
 	}
 	res[0].Err = &graph.MovedError{Shard: 3, Leader: "b"}
-	return res, e.record(ctx, []any{es})
+	return res, n.record(ctx, []any{es})
 }
 
-func (e *fakeNode) LastChanges(
+func (n *fakeNode) LastChanges(
 	ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position,
 ) (graph.ShardHead, error) {
 	copy(at, []graph.Position{5, 1 << 60})
-	return graph.ShardHead{Position: 9}, e.record(ctx, []any{ro, shard, slots})
+	return graph.ShardHead{Position: 9}, n.record(ctx, []any{ro, shard, slots})
 }
 
 // testFills returns a cache fill of each kind, followed by a zero Fill, which means that no data was returned.
@@ -175,41 +175,41 @@ func testFills() []graph.Fill {
 	}
 }
 
-func (e *fakeNode) ReadFills(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error {
+func (n *fakeNode) ReadFills(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error {
 	copy(got, testFills())
-	return e.record(ctx, []any{wants})
+	return n.record(ctx, []any{wants})
 }
 
-func (e *fakeNode) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+func (n *fakeNode) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
 	req := reqs[0]
 	return []graph.JobResult{{Job: graph.VertexJob{
 		Vertex: req.Vertex, State: graph.VertexHidden, Clearing: true, StartTime: 5, Total: 1 << 40, Done: 6,
-	}}}, e.record(ctx, []any{req.Op, req.Vertex, req.Clear})
+	}}}, n.record(ctx, []any{req.Op, req.Vertex, req.Clear})
 }
 
 var fakeMarks = []graph.ShardMarks{{Shard: 7, Filter: graph.VertexFilter{1, 2}}, {Shard: 0}}
 
-func (e *fakeNode) VertexStates(
+func (n *fakeNode) VertexStates(
 	ctx context.Context, vs []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
 ) ([]graph.ShardMarks, error) {
 	copy(states, []graph.VertexState{graph.VertexHidden, graph.VertexActive})
-	return fakeMarks, e.record(ctx, []any{vs, wantMarks})
+	return fakeMarks, n.record(ctx, []any{vs, wantMarks})
 }
 
-func (e *fakeNode) ShardMayLoseData(context.Context, graph.ShardDescriptor, *graph.Schema) (bool, error) {
+func (n *fakeNode) ShardMayLoseData(context.Context, graph.ShardDescriptor, *graph.Schema) (bool, error) {
 	return true, nil
 }
 
-func (e *fakeNode) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
+func (n *fakeNode) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
 	return graph.ShardJobs{
 		Shard: shard, Vertices: []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},
 		Backfills: []graph.Backfill{{Vertex: 1, Metric: 3, Done: 0.5}},
 		Loading:   []graph.EdgeType{3},
-	}, e.record(ctx, []any{shard})
+	}, n.record(ctx, []any{shard})
 }
 
-func (e *fakeNode) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
-	return []byte("answer"), e.record(ctx, []any{to, delivery})
+func (n *fakeNode) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
+	return []byte("answer"), n.record(ctx, []any{to, delivery})
 }
 
 type noCluster struct {
@@ -646,48 +646,48 @@ func TestAPoolFollowsChangedAddresses(t *testing.T) {
 	}
 }
 
-func (e *fakeNode) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
-	return testReport(), e.record(ctx, nil)
+func (n *fakeNode) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
+	return testReport(), n.record(ctx, nil)
 }
 
-func (e *fakeNode) Checksum(ctx context.Context, shard uint32, checkpoint uint64) (check.Checksum, error) {
-	return check.Checksum{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, e.record(ctx, []any{shard, checkpoint})
+func (n *fakeNode) Checksum(ctx context.Context, shard uint32, checkpoint uint64) (check.Checksum, error) {
+	return check.Checksum{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, n.record(ctx, []any{shard, checkpoint})
 }
 
-func (e *fakeNode) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
-	return []uint64{0, 7, 1 << 63}, e.record(ctx, []any{shard, seed})
+func (n *fakeNode) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+	return []uint64{0, 7, 1 << 63}, n.record(ctx, []any{shard, seed})
 }
 
-func (e *fakeNode) FindEdges(
+func (n *fakeNode) FindEdges(
 	ctx context.Context, shard uint32, seed uint64, buckets []uint32, found func([]check.Entry) error,
 ) error {
-	if err := e.record(ctx, []any{shard, seed, buckets}); err != nil {
+	if err := n.record(ctx, []any{shard, seed, buckets}); err != nil {
 		return err
 	}
 	return found(testEntries())
 }
 
-func (e *fakeNode) ObserveEdges(
+func (n *fakeNode) ObserveEdges(
 	ctx context.Context, shard uint32, seed uint64, entries []check.Entry,
 ) (*check.Observation, error) {
-	return testObservation(), e.record(ctx, []any{shard, seed, entries})
+	return testObservation(), n.record(ctx, []any{shard, seed, entries})
 }
 
-func (e *fakeNode) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
-	return []uint64{1 << 63, 3}, e.record(ctx, []any{shard, seed})
+func (n *fakeNode) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+	return []uint64{1 << 63, 3}, n.record(ctx, []any{shard, seed})
 }
 
-func (e *fakeNode) FindDerived(
+func (n *fakeNode) FindDerived(
 	ctx context.Context, want check.DerivedRequest, found func(*check.DerivedParts) error,
 ) error {
-	if err := e.record(ctx, []any{want}); err != nil {
+	if err := n.record(ctx, []any{want}); err != nil {
 		return err
 	}
 	return found(testParts())
 }
 
-func (e *fakeNode) MarkCorrupt(ctx context.Context, shard uint32, reason string) error {
-	return e.record(ctx, []any{shard, reason})
+func (n *fakeNode) MarkCorrupt(ctx context.Context, shard uint32, reason string) error {
+	return n.record(ctx, []any{shard, reason})
 }
 
 func testDerivedRequest() check.DerivedRequest {

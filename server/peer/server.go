@@ -277,17 +277,17 @@ type stoppableClusterServer struct {
 	stop <-chan struct{}
 }
 
-func (w *stoppableClusterServer) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
+func (s *stoppableClusterServer) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	go func() {
 		defer cancel()
 		select {
-		case <-w.stop:
+		case <-s.stop:
 		case <-ctx.Done():
 		}
 	}()
-	return w.ClusterServer.WatchMap(req, &watchStream{stream, ctx})
+	return s.ClusterServer.WatchMap(req, &watchStream{stream, ctx})
 }
 
 type watchStream struct {

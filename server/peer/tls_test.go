@@ -41,44 +41,44 @@ func newTestCA(t *testing.T) *testCA {
 }
 
 // issue writes a new key and certificate. The certificate is self-signed if key is nil.
-func (a *testCA) issue(
+func (c *testCA) issue(
 	name string, cert, by *x509.Certificate, key *ecdsa.PrivateKey,
 ) (*ecdsa.PrivateKey, auth.TLSFiles) {
-	a.t.Helper()
+	c.t.Helper()
 	own, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		a.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	if key == nil {
 		key = own
 	}
 	der, err := x509.CreateCertificate(rand.Reader, cert, by, &own.PublicKey, key)
 	if err != nil {
-		a.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	secret, err := x509.MarshalECPrivateKey(own)
 	if err != nil {
-		a.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	f := auth.TLSFiles{
-		Cert: filepath.Join(a.dir, name+".pem"), Key: filepath.Join(a.dir, name+".key"),
-		CA: filepath.Join(a.dir, "ca.pem"),
+		Cert: filepath.Join(c.dir, name+".pem"), Key: filepath.Join(c.dir, name+".key"),
+		CA: filepath.Join(c.dir, "ca.pem"),
 	}
 	for path, block := range map[string]*pem.Block{
 		f.Cert: {Type: "CERTIFICATE", Bytes: der}, f.Key: {Type: "EC PRIVATE KEY", Bytes: secret},
 	} {
 		if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
-			a.t.Fatal(err)
+			c.t.Fatal(err)
 		}
 	}
 	return own, f
 }
 
 // files issues a certificate for a DNS name.
-func (a *testCA) files(file, dns string, expires time.Time) auth.TLSFiles {
-	_, f := a.issue(file, &x509.Certificate{
+func (c *testCA) files(file, dns string, expires time.Time) auth.TLSFiles {
+	_, f := c.issue(file, &x509.Certificate{
 		SerialNumber: big.NewInt(2), DNSNames: []string{dns}, NotBefore: time.Now().Add(-time.Hour), NotAfter: expires,
-	}, a.cert, a.key)
+	}, c.cert, c.key)
 	return f
 }
 

@@ -54,32 +54,32 @@ type peerService struct{ admin *Admin }
 func (a *Admin) Local() peer.CacheAdmin { return &peerService{a} }
 
 // HotKeys implements peer.CacheAdmin.
-func (l *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
+func (s *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
 	switch {
-	case l.admin.Memory == nil:
+	case s.admin.Memory == nil:
 		return &peerv1.HotKeysResponse{}, nil
 	case req.GetHotSet():
-		return hotKeysToProto(l.admin.Memory.HotSet(int(req.GetLimit()))), nil
+		return hotKeysToProto(s.admin.Memory.HotSet(int(req.GetLimit()))), nil
 	}
-	return hotKeysToProto(l.admin.Memory.Top(int(req.GetLimit()))), nil
+	return hotKeysToProto(s.admin.Memory.Top(int(req.GetLimit()))), nil
 }
 
 // CacheStats implements peer.CacheAdmin.
-func (l *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
+func (s *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
 	out := &peerv1.CacheStatsResponse{}
-	for _, f := range l.admin.LocalStats() {
+	for _, f := range s.admin.LocalStats() {
 		out.Stats = append(out.Stats, &peerv1.CacheStat{Tier: f.Tier, Name: f.Name, Reason: f.Reason, Value: f.Value})
 	}
 	return out, nil
 }
 
 // InvalidateVertex implements peer.CacheAdmin.
-func (l *peerService) InvalidateVertex(
+func (s *peerService) InvalidateVertex(
 	_ context.Context, req *peerv1.InvalidateVertexRequest,
 ) (*peerv1.InvalidateVertexResponse, error) {
-	if l.admin.Memory != nil {
+	if s.admin.Memory != nil {
 		v := graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()}
-		l.admin.Memory.InvalidateSlot(graph.SlotOf(v))
+		s.admin.Memory.InvalidateSlot(graph.SlotOf(v))
 	}
 	return &peerv1.InvalidateVertexResponse{}, nil
 }

@@ -35,16 +35,16 @@ func (admin *Admin) LocalStats() []backend.CacheStat {
 // statList collects stats. Names that end in _total are exported as counters, and others as gauges.
 type statList []backend.CacheStat
 
-func (f *statList) counter(tier, name, help string, v *atomic.Uint64) {
-	*f = append(*f, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: float64(v.Load())})
+func (l *statList) counter(tier, name, help string, v *atomic.Uint64) {
+	*l = append(*l, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: float64(v.Load())})
 }
 
-func (f *statList) add(tier, name, help string, v float64) {
-	*f = append(*f, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: v})
+func (l *statList) add(tier, name, help string, v float64) {
+	*l = append(*l, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: v})
 }
 
-func (f *statList) miss(tier, reason string, v *atomic.Uint64) {
-	*f = append(*f, backend.CacheStat{
+func (l *statList) miss(tier, reason string, v *atomic.Uint64) {
+	*l = append(*l, backend.CacheStat{
 		Tier:   tier,
 		Name:   "misses_total",
 		Reason: reason,
@@ -65,50 +65,50 @@ const (
 		"unavailable if Redis failed or timed out; or corrupt if the value could not be decoded."
 )
 
-func (f *statList) addGatewayStats(admin *Admin) {
+func (l *statList) addGatewayStats(admin *Admin) {
 	r := admin.Reader.Stats()
-	f.counter("reader", "hits_total", hitsHelp, &r.Hits)
-	f.add("reader", "storage_reads_total", "Queries that needed storage, including those that loaded an entry.",
+	l.counter("reader", "hits_total", hitsHelp, &r.Hits)
+	l.add("reader", "storage_reads_total", "Queries that needed storage, including those that loaded an entry.",
 		float64(r.Loads.Load()+r.StorageReads.Load()))
-	f.counter("reader", "linearizable_reads_total",
+	l.counter("reader", "linearizable_reads_total",
 		"Queries that bypassed the cache because they must be linearizable.", &r.Linearizable)
-	f.miss("reader", "absent", &r.Loads)
-	f.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
-	f.miss("reader", "not_covered", &r.NotCovered)
+	l.miss("reader", "absent", &r.Loads)
+	l.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
+	l.miss("reader", "not_covered", &r.NotCovered)
 
-	f.counter("memory", "pages_total", pagesHelp, &r.Pages[cache.FromMemory])
-	f.counter("redis", "pages_total", pagesHelp, &r.Pages[cache.FromRedis])
-	f.counter("storage", "pages_total", pagesHelp, &r.Pages[cache.FromStorage])
+	l.counter("memory", "pages_total", pagesHelp, &r.Pages[cache.FromMemory])
+	l.counter("redis", "pages_total", pagesHelp, &r.Pages[cache.FromRedis])
+	l.counter("storage", "pages_total", pagesHelp, &r.Pages[cache.FromStorage])
 
 	h := admin.Memory.Stats()
-	f.counter("memory", "hits_total", hitsHelp, &h.Hits)
-	f.miss("memory", "absent", &h.Absent)
-	f.miss("memory", "stale", &h.Stale)
-	f.add("memory", "bytes", "Approximate size of the in-memory cache.", float64(admin.Memory.Bytes()))
+	l.counter("memory", "hits_total", hitsHelp, &h.Hits)
+	l.miss("memory", "absent", &h.Absent)
+	l.miss("memory", "stale", &h.Stale)
+	l.add("memory", "bytes", "Approximate size of the in-memory cache.", float64(admin.Memory.Bytes()))
 
 	t := admin.Tier.Stats()
-	f.counter("redis", "hits_total", hitsHelp, &t.Hits)
-	f.miss("redis", "absent", &t.Absent)
-	f.miss("redis", "stale", &t.Stale)
-	f.miss("redis", "uninitialized", &t.Uninitialized)
-	f.miss("redis", "unavailable", &t.Unavailable)
-	f.miss("redis", "corrupt", &t.Corrupt)
-	f.counter("redis", "fills_total", "Entries stored in Redis.", &t.Fills)
-	f.counter("redis", "fills_rejected_total",
+	l.counter("redis", "hits_total", hitsHelp, &t.Hits)
+	l.miss("redis", "absent", &t.Absent)
+	l.miss("redis", "stale", &t.Stale)
+	l.miss("redis", "uninitialized", &t.Uninitialized)
+	l.miss("redis", "unavailable", &t.Unavailable)
+	l.miss("redis", "corrupt", &t.Corrupt)
+	l.counter("redis", "fills_total", "Entries stored in Redis.", &t.Fills)
+	l.counter("redis", "fills_rejected_total",
 		"Entries not stored in Redis because they may have become stale while being loaded.", &t.FillsRejected)
-	f.counter("redis", "throttled_total",
+	l.counter("redis", "throttled_total",
 		"Redis lookups and entry writes skipped because of rate or size limits, or a full Redis.", &t.Throttled)
-	f.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
+	l.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
 
 	a := admin.Auditor.Stats()
-	f.counter("audit", "audit_matches_total", "Sampled cache entries that matched storage.", &a.Matches)
-	f.counter("audit", "audit_mismatches_total",
+	l.counter("audit", "audit_matches_total", "Sampled cache entries that matched storage.", &a.Matches)
+	l.counter("audit", "audit_mismatches_total",
 		"Sampled cache entries that did not match storage, because of a bug or a manual change in Redis.",
 		&a.Mismatches)
-	f.counter("audit", "audits_skipped_total",
+	l.counter("audit", "audits_skipped_total",
 		"Sampled cache entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
-	f.counter("audit", "audits_total", "Entries sampled for comparison with storage.", &a.Samples)
-	f.add("audit", "audit_staleness_seconds_total",
+	l.counter("audit", "audits_total", "Entries sampled for comparison with storage.", &a.Samples)
+	l.add("audit", "audit_staleness_seconds_total",
 		"Maximum possible staleness of each sampled cache entry, summed over all samples. "+
 			"Divide it by the number of audits for the average.",
 		float64(a.StalenessSum.Load())/1e9)

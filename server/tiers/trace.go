@@ -16,8 +16,8 @@ type tracedSource struct {
 }
 
 // Load implements cache.Source.
-func (n tracedSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
-	ctx, step := calltrace.Start(ctx, n.name)
+func (s tracedSource) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	ctx, step := calltrace.Start(ctx, s.name)
 	defer step.End()
-	return n.tier.Load(ctx, reqs, got)
+	return s.tier.Load(ctx, reqs, got)
 }

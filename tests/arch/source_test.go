@@ -29,21 +29,21 @@ type typedPackage struct {
 }
 
 // report records a violation at n.
-func (c *typedPackage) report(n ast.Node, format string, args ...any) {
-	p := c.fset.Position(n.Pos())
-	where := fmt.Sprintf("%s:%d: ", path.Join(c.name, filepath.Base(p.Filename)), p.Line)
-	c.findings = append(c.findings, where+fmt.Sprintf(format, args...))
+func (tp *typedPackage) report(n ast.Node, format string, args ...any) {
+	p := tp.fset.Position(n.Pos())
+	where := fmt.Sprintf("%s:%d: ", path.Join(tp.name, filepath.Base(p.Filename)), p.Line)
+	tp.findings = append(tp.findings, where+fmt.Sprintf(format, args...))
 }
 
 // check runs every rule over the package.
-func (c *typedPackage) check() []string {
-	c.findings = nil
-	for _, file := range c.files {
-		c.checkUses(file)
-		c.checkDeclarations(file)
-		c.checkChanges(file)
+func (tp *typedPackage) check() []string {
+	tp.findings = nil
+	for _, file := range tp.files {
+		tp.checkUses(file)
+		tp.checkDeclarations(file)
+		tp.checkChanges(file)
 	}
-	return c.findings
+	return tp.findings
 }
 
 // compiledPackages compiles and lists each module at most once for all tests.
@@ -114,8 +114,8 @@ func newTypedPackage(name string, fset *token.FileSet, imp types.Importer, sourc
 
 // qualifiedName returns the qualified name that an identifier refers to, such as "os.Exit". It returns ""
 // for methods and local names.
-func (c *typedPackage) qualifiedName(id *ast.Ident) string {
-	obj := c.info.Uses[id]
+func (tp *typedPackage) qualifiedName(id *ast.Ident) string {
+	obj := tp.info.Uses[id]
 	if obj == nil {
 		return ""
 	}
@@ -239,29 +239,29 @@ func checkSourceRules(t *testing.T, dir string) {
 
 // checkUses reports banned functions and panics that are not assertions. In deterministic files, it
 // also reports randomness and iteration over maps.
-func (c *typedPackage) checkUses(file *ast.File) {
-	name := path.Join(c.name, filepath.Base(c.fset.Position(file.Pos()).Filename))
+func (tp *typedPackage) checkUses(file *ast.File) {
+	name := path.Join(tp.name, filepath.Base(tp.fset.Position(file.Pos()).Filename))
 	function, sorted := "", map[*ast.RangeStmt]bool{}
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
 			function = name + ":" + functionName(n)
 		case *ast.Ident:
-			c.checkName(n, name)
+			tp.checkName(n, name)
 		case *ast.CallExpr:
 			id, ok := n.Fun.(*ast.Ident)
-			if ok && c.qualifiedName(id) == "panic" && !isAssertion(n) && panics[function] == "" {
-				c.report(n, `panic: return an error, or use panic("bug: …") for an assertion`)
+			if ok && tp.qualifiedName(id) == "panic" && !isAssertion(n) && panics[function] == "" {
+				tp.report(n, `panic: return an error, or use panic("bug: …") for an assertion`)
 			}
-			if types.ExprString(n.Fun) == "cmp.Or" && c.info.TypeOf(n).String() == "error" {
-				c.report(n, "cmp.Or of errors: return each error where it occurs")
+			if types.ExprString(n.Fun) == "cmp.Or" && tp.info.TypeOf(n).String() == "error" {
+				tp.report(n, "cmp.Or of errors: return each error where it occurs")
 			}
 		case *ast.BlockStmt:
-			c.markSorted(n.List, sorted)
+			tp.markSorted(n.List, sorted)
 		case *ast.RangeStmt:
-			_, overMap := c.info.Types[n.X].Type.Underlying().(*types.Map)
-			if overMap && isDeterministic(name) && !sorted[n] && !c.hasComment(file, n, "any order:") {
-				c.report(n, `range over a map: sort, or say why it does not matter: "// any order: …"`)
+			_, overMap := tp.info.Types[n.X].Type.Underlying().(*types.Map)
+			if overMap && isDeterministic(name) && !sorted[n] && !tp.hasComment(file, n, "any order:") {
+				tp.report(n, `range over a map: sort, or say why it does not matter: "// any order: …"`)
 			}
 		}
 		return true
@@ -269,7 +269,7 @@ func (c *typedPackage) checkUses(file *ast.File) {
 }
 
 // markSorted marks the range loops that are directly followed by a sort.
-func (c *typedPackage) markSorted(list []ast.Stmt, sorted map[*ast.RangeStmt]bool) {
+func (tp *typedPackage) markSorted(list []ast.Stmt, sorted map[*ast.RangeStmt]bool) {
 	for i, stmt := range list[:max(0, len(list)-1)] {
 		loop, ok := stmt.(*ast.RangeStmt)
 		next, isExpr := list[i+1].(*ast.ExprStmt)
@@ -278,22 +278,22 @@ func (c *typedPackage) markSorted(list []ast.Stmt, sorted map[*ast.RangeStmt]boo
 		}
 		if call, ok := next.X.(*ast.CallExpr); ok {
 			sel, ok := call.Fun.(*ast.SelectorExpr)
-			if ok && strings.HasPrefix(c.qualifiedName(sel.Sel), "slices.Sort") {
+			if ok && strings.HasPrefix(tp.qualifiedName(sel.Sel), "slices.Sort") {
 				sorted[loop] = true
 			}
 		}
 	}
 }
 
-func (c *typedPackage) checkName(id *ast.Ident, file string) {
-	use := c.qualifiedName(id)
+func (tp *typedPackage) checkName(id *ast.Ident, file string) {
+	use := tp.qualifiedName(id)
 	for _, b := range bans {
 		if slices.Contains(b.names, use) && b.applies(file) {
-			c.report(id, "%s: %s", use, b.instead)
+			tp.report(id, "%s: %s", use, b.instead)
 		}
 	}
 	if isDeterministic(file) && (strings.HasPrefix(use, "math/rand") || strings.HasPrefix(use, "crypto/rand")) {
-		c.report(id, "%s: take it from the log entry: replicas must agree", use)
+		tp.report(id, "%s: take it from the log entry: replicas must agree", use)
 	}
 }
 
@@ -311,34 +311,34 @@ func isAssertion(call *ast.CallExpr) bool {
 
 // hasComment reports whether a comment that contains mark is on the line of n or ends on the line
 // above.
-func (c *typedPackage) hasComment(file *ast.File, n ast.Node, mark string) bool {
-	line := c.fset.Position(n.Pos()).Line
+func (tp *typedPackage) hasComment(file *ast.File, n ast.Node, mark string) bool {
+	line := tp.fset.Position(n.Pos()).Line
 	return slices.ContainsFunc(file.Comments, func(g *ast.CommentGroup) bool {
-		end := c.fset.Position(g.End()).Line
+		end := tp.fset.Position(g.End()).Line
 		return (end == line || end == line-1) && strings.Contains(g.Text(), mark)
 	})
 }
 
 // checkDeclarations reports init functions and package variables that are inherently mutable.
-func (c *typedPackage) checkDeclarations(file *ast.File) {
+func (tp *typedPackage) checkDeclarations(file *ast.File) {
 	for _, d := range file.Decls {
 		switch d := d.(type) {
 		case *ast.FuncDecl:
 			// gRPC allows a balancer to be registered only during initialization.
 			if d.Recv == nil && d.Name.Name == "init" && !registersBalancer(d) {
-				c.report(d, "func init: do it in a constructor")
+				tp.report(d, "func init: do it in a constructor")
 			}
 		case *ast.GenDecl:
 			for _, spec := range d.Specs {
 				if v, ok := spec.(*ast.ValueSpec); ok && d.Tok == token.VAR {
-					c.checkVariable(d, v)
+					tp.checkVariable(d, v)
 				}
 			}
 		}
 	}
 }
 
-func (c *typedPackage) checkVariable(d *ast.GenDecl, v *ast.ValueSpec) {
+func (tp *typedPackage) checkVariable(d *ast.GenDecl, v *ast.ValueSpec) {
 	embedded := func(g *ast.CommentGroup) bool {
 		return g != nil && slices.ContainsFunc(g.List, func(l *ast.Comment) bool {
 			return strings.HasPrefix(l.Text, "//go:embed")
@@ -348,11 +348,11 @@ func (c *typedPackage) checkVariable(d *ast.GenDecl, v *ast.ValueSpec) {
 		if id.Name == "_" || embedded(d.Doc) || embedded(v.Doc) {
 			continue
 		}
-		typ := c.info.Defs[id].Type()
+		typ := tp.info.Defs[id].Type()
 		if len(v.Values) == 0 {
-			c.report(id, "package variable %s without a value: put it in a struct", id.Name)
+			tp.report(id, "package variable %s without a value: put it in a struct", id.Name)
 		} else if held := mutableType(typ, nil); held != "" {
-			c.report(id, "package variable %s holds a %s: put it in a struct", id.Name, held)
+			tp.report(id, "package variable %s holds a %s: put it in a struct", id.Name, held)
 		}
 	}
 }
@@ -387,14 +387,14 @@ func mutableType(typ types.Type, seen []types.Type) string {
 }
 
 // checkChanges reports package variables that are modified or have their address taken.
-func (c *typedPackage) checkChanges(file *ast.File) {
+func (tp *typedPackage) checkChanges(file *ast.File) {
 	changed := func(target ast.Expr) {
-		id := c.base(target)
+		id := tp.base(target)
 		if id == nil {
 			return
 		}
-		if v, ok := c.info.Uses[id].(*types.Var); ok && v.Pkg() != nil && v.Parent() == v.Pkg().Scope() {
-			c.report(id, "package variable %s is changed: put it in a struct", id.Name)
+		if v, ok := tp.info.Uses[id].(*types.Var); ok && v.Pkg() != nil && v.Parent() == v.Pkg().Scope() {
+			tp.report(id, "package variable %s is changed: put it in a struct", id.Name)
 		}
 	}
 	ast.Inspect(file, func(n ast.Node) bool {
@@ -411,7 +411,7 @@ func (c *typedPackage) checkChanges(file *ast.File) {
 			}
 		case *ast.CallExpr:
 			id, ok := n.Fun.(*ast.Ident)
-			if ok && slices.Contains([]string{"delete", "clear", "copy"}, c.qualifiedName(id)) {
+			if ok && slices.Contains([]string{"delete", "clear", "copy"}, tp.qualifiedName(id)) {
 				changed(n.Args[0])
 			}
 		}
@@ -420,25 +420,25 @@ func (c *typedPackage) checkChanges(file *ast.File) {
 }
 
 // base returns the variable that an assignment to e modifies: v for v, v[i], v.f, *v and pkg.v.
-func (c *typedPackage) base(e ast.Expr) *ast.Ident {
+func (tp *typedPackage) base(e ast.Expr) *ast.Ident {
 	switch e := e.(type) {
 	case *ast.Ident:
 		return e
 	case *ast.IndexExpr:
-		return c.base(e.X)
+		return tp.base(e.X)
 	case *ast.StarExpr:
-		return c.base(e.X)
+		return tp.base(e.X)
 	case *ast.ParenExpr:
-		return c.base(e.X)
+		return tp.base(e.X)
 	case *ast.SliceExpr:
-		return c.base(e.X)
+		return tp.base(e.X)
 	case *ast.SelectorExpr:
 		if id, ok := e.X.(*ast.Ident); ok {
-			if _, isPackage := c.info.Uses[id].(*types.PkgName); isPackage {
+			if _, isPackage := tp.info.Uses[id].(*types.PkgName); isPackage {
 				return e.Sel
 			}
 		}
-		return c.base(e.X)
+		return tp.base(e.X)
 	}
 	return nil
 }

@@ -22,18 +22,18 @@ type subgraph struct {
 	history      *stateHistory
 }
 
-func (g *subgraph) randomUser(rng *rand.Rand) uint64 {
-	return g.base + uint64(rng.Int63n(int64(g.users))) + 1
+func (s *subgraph) randomUser(rng *rand.Rand) uint64 {
+	return s.base + uint64(rng.Int63n(int64(s.users))) + 1
 }
-func (g *subgraph) randomNote(rng *rand.Rand) uint64 {
-	return g.base + uint64(rng.Int63n(int64(g.notes))) + 1
+func (s *subgraph) randomNote(rng *rand.Rand) uint64 {
+	return s.base + uint64(rng.Int63n(int64(s.notes))) + 1
 }
 
-func (g *subgraph) randomList(rng *rand.Rand) objectKey {
+func (s *subgraph) randomList(rng *rand.Rand) objectKey {
 	if rng.Intn(2) == 0 {
-		return likesOf(g.randomUser(rng))
+		return likesOf(s.randomUser(rng))
 	}
-	return likersOf(g.randomNote(rng))
+	return likersOf(s.randomNote(rng))
 }
 
 func likesOf(user uint64) objectKey  { return objectKey{"user", user, "like", pb.Direction_OUT} }
@@ -57,8 +57,8 @@ type plannedWrite struct {
 
 type writeResponse interface{ GetToken() string }
 
-func (g *subgraph) newWriter(rng *rand.Rand) *subgraphWriter {
-	return &subgraphWriter{subgraph: g, rng: rng, session: clientSession{t: g.oracle.t}}
+func (s *subgraph) newWriter(rng *rand.Rand) *subgraphWriter {
+	return &subgraphWriter{subgraph: s, rng: rng, session: clientSession{t: s.oracle.t}}
 }
 
 // run sends random writes until the oracle stops.
@@ -169,11 +169,11 @@ type subgraphReader struct {
 	minVersions map[objectKey]int // oldest version of each object that the session allows
 }
 
-func (g *subgraph) newReader(rng *rand.Rand) *subgraphReader {
+func (s *subgraph) newReader(rng *rand.Rand) *subgraphReader {
 	return &subgraphReader{
-		subgraph:    g,
+		subgraph:    s,
 		rng:         rng,
-		session:     clientSession{t: g.oracle.t},
+		session:     clientSession{t: s.oracle.t},
 		minVersions: map[objectKey]int{},
 	}
 }

@@ -54,22 +54,22 @@ func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 }
 
 // fill adds a like from each of the given number of users to each of the given number of notes.
-func (g *subgraph) fill(users, notes uint64) {
-	g.oracle.t.Helper()
+func (s *subgraph) fill(users, notes uint64) {
+	s.oracle.t.Helper()
 	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{Allow1970: true}
 	for i := range users * notes {
-		user, note, at := g.base+1+i/notes, g.base+1+i%notes, int64(i+1)
+		user, note, at := s.base+1+i/notes, s.base+1+i%notes, int64(i+1)
 		req.Mutations = append(req.Mutations, &pb.Mutation{
 			Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(user), DstId: pb.FormatID(note), Time: at,
 		})
 		written[likesOf(user)] = written[likesOf(user)].withEdge(note, at)
 		written[likersOf(note)] = written[likersOf(note)].withEdge(user, at)
 	}
-	g.history.startWrite(written)
-	if _, err := g.oracle.gateways[0].graph.MutateEdges(testCtx(g.oracle.t), req); err != nil {
-		g.oracle.t.Fatal(err)
+	s.history.startWrite(written)
+	if _, err := s.oracle.gateways[0].graph.MutateEdges(testCtx(s.oracle.t), req); err != nil {
+		s.oracle.t.Fatal(err)
 	}
-	g.history.finishWrite(written, "")
+	s.history.finishWrite(written, "")
 }
 
 func (o *cacheOracle) randomGateway(r *rand.Rand) *daemon { return o.gateways[r.Intn(len(o.gateways))] }

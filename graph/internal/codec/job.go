@@ -143,11 +143,11 @@ type JobCursor struct {
 }
 
 // HasNotPassed reports whether the cursor is before or inside list l.
-func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
-	if p.Type != l.Type {
-		return p.Type < l.Type
+func (c JobCursor) HasNotPassed(l graph.ListKey) bool {
+	if c.Type != l.Type {
+		return c.Type < l.Type
 	}
-	return jobOrder(p.Dir) <= jobOrder(l.Dir)
+	return jobOrder(c.Dir) <= jobOrder(l.Dir)
 }
 
 // jobOrder returns the sort key for the order in which a vertex job visits the lists of one edge

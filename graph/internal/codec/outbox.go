@@ -67,4 +67,4 @@ type Barrier struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (c Barrier) Encode() []byte { return encode(CmdBarrier, c) }
+func (b Barrier) Encode() []byte { return encode(CmdBarrier, b) }

@@ -198,12 +198,12 @@ type SetRetention struct {
 	Hold   LogHold
 }
 
-// Encode returns c encoded for the Raft log.
-func (c SetRetention) Encode() []byte { return encode(CmdSetRetention, c) }
+// Encode returns r encoded for the Raft log.
+func (r SetRetention) Encode() []byte { return encode(CmdSetRetention, r) }
 
-func (c SetRetention) validate() error {
-	if c.Bounds.Age < 0 {
-		return kv.Corruptionf("retention age of %v is negative", c.Bounds.Age)
+func (r SetRetention) validate() error {
+	if r.Bounds.Age < 0 {
+		return kv.Corruptionf("retention age of %v is negative", r.Bounds.Age)
 	}
 	return nil
 }

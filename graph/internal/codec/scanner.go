@@ -58,44 +58,44 @@ type VertexScanner struct {
 }
 
 // SeekAfter moves to the first vertex after p and reports whether there is one.
-func (w *VertexScanner) SeekAfter(p VertexPrefix) bool {
-	return w.findVertex(w.Iter.SeekGE(append(append(w.buf[:0], p[:]...), 0xff)))
+func (s *VertexScanner) SeekAfter(p VertexPrefix) bool {
+	return s.findVertex(s.Iter.SeekGE(append(append(s.buf[:0], p[:]...), 0xff)))
 }
 
 // Next moves to the next vertex.
-func (w *VertexScanner) Next() bool {
-	return w.findVertex(w.Iter.SeekGE(append(AppendVertexKey(w.buf[:0], w.Vertex), 0xff)))
+func (s *VertexScanner) Next() bool {
+	return s.findVertex(s.Iter.SeekGE(append(AppendVertexKey(s.buf[:0], s.Vertex), 0xff)))
 }
 
 // findVertex moves to the first matching vertex at or after the iterator's key.
-func (w *VertexScanner) findVertex(ok bool) bool {
+func (s *VertexScanner) findVertex(ok bool) bool {
 	for ok {
-		k := w.Iter.Key()
+		k := s.Iter.Key()
 		slot := binary.BigEndian.Uint16(k)
 		t := graph.VertexType(binary.BigEndian.Uint16(k[2:]))
 
-		if t < w.Type.To {
-			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot),
-				uint16(w.Type.To)))
+		if t < s.Type.To {
+			ok = s.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(s.buf[:0], slot),
+				uint16(s.Type.To)))
 			continue
 		}
-		if t > w.Type.To { // This also skips the reserved types, whose keys may be shorter.
-			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(w.buf[:0], slot+1))
+		if t > s.Type.To { // This also skips the reserved types, whose keys may be shorter.
+			ok = s.Iter.SeekGE(binary.BigEndian.AppendUint16(s.buf[:0], slot+1))
 			continue
 		}
 
-		w.Vertex = graph.Vertex{Type: t, ID: binary.BigEndian.Uint64(k[4:])}
-		head := AppendHeadKey(w.buf[:0], graph.ListKey{Vertex: w.Vertex, Type: w.Type.ID, Dir: graph.In})
-		w.buf = head
+		s.Vertex = graph.Vertex{Type: t, ID: binary.BigEndian.Uint64(k[4:])}
+		head := AppendHeadKey(s.buf[:0], graph.ListKey{Vertex: s.Vertex, Type: s.Type.ID, Dir: graph.In})
+		s.buf = head
 		if bytes.Compare(k, head) < 0 {
-			ok = w.Iter.SeekGE(head)
+			ok = s.Iter.SeekGE(head)
 			k = nil
 			if ok {
-				k = w.Iter.Key()
+				k = s.Iter.Key()
 			}
 		}
 
-		w.HasInEdges = bytes.HasPrefix(k, head)
+		s.HasInEdges = bytes.HasPrefix(k, head)
 		return true
 	}
 

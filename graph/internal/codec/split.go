@@ -62,12 +62,12 @@ type Lineage struct {
 const lineageVersion = 2
 
 // Encode returns the encoded row value.
-func (f *Lineage) Encode() []byte { return encode(lineageVersion, f) }
+func (l *Lineage) Encode() []byte { return encode(lineageVersion, l) }
 
 // DecodeLineage decodes a row written by Lineage.Encode.
 func DecodeLineage(row []byte) (*Lineage, error) { return decodeRow[*Lineage](lineageVersion, row) }
 
-func (f *Lineage) validate() error { return f.Base.validate() }
+func (l *Lineage) validate() error { return l.Base.validate() }
 
 const splitOriginVersion = 1
 

@@ -34,7 +34,7 @@ func (c *cluster) receive(k *call, length uint64) int {
 	return len(requests)
 }
 
-func (k *call) finish() { k.command.Done(k.results, nil) }
+func (c *call) finish() { c.command.Done(c.results, nil) }
 
 func (c *cluster) isAcked(k *call) bool {
 	ctx, cancel := context.WithCancel(c.t.Context())

@@ -16,36 +16,36 @@ import (
 )
 
 // stepBackfill applies the next backfill step of m and reports whether there was one.
-func (s *testCluster) stepBackfill(m *state.Machine, commit bool, maxOwned, maxScanned int) bool {
-	s.t.Helper()
+func (tc *testCluster) stepBackfill(m *state.Machine, commit bool, maxOwned, maxScanned int) bool {
+	tc.t.Helper()
 	v, err := m.Views().Acquire()
-	graphtest.Must(s.t, err)
+	graphtest.Must(tc.t, err)
 	defer v.Release()
 	step, ok, err := v.NextBackfill(maxOwned, maxScanned)
-	graphtest.Must(s.t, err)
+	graphtest.Must(tc.t, err)
 	if ok {
-		s.apply(m, commit, step.Encode())
+		tc.apply(m, commit, step.Encode())
 	}
 	return ok
 }
 
 // stepFanOut continues a random fan-out of m and reports whether there was one.
-func (s *testCluster) stepFanOut(m *state.Machine, rng *rand.Rand) bool {
+func (tc *testCluster) stepFanOut(m *state.Machine, rng *rand.Rand) bool {
 	fanOuts := m.Applied().FanOuts
 	if len(fanOuts) == 0 {
 		return false
 	}
-	s.apply(m, rng.Intn(2) == 0, codec.EncodeFanOutStep(fanOuts[rng.Intn(len(fanOuts))].Key))
+	tc.apply(m, rng.Intn(2) == 0, codec.EncodeFanOutStep(fanOuts[rng.Intn(len(fanOuts))].Key))
 	return true
 }
 
-func (s *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Metric) {
-	s.t.Helper()
+func (tc *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Metric) {
+	tc.t.Helper()
 	for user := uint64(1); user <= 30; user++ {
-		want := s.model.Received(user, sum)
-		got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: metric})
+		want := tc.model.Received(user, sum)
+		got := tc.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: metric})
 		if got != want {
-			s.t.Errorf("metric %d of user %d = %d, want %d", metric, user, got, want)
+			tc.t.Errorf("metric %d of user %d = %d, want %d", metric, user, got, want)
 		}
 	}
 }
@@ -69,11 +69,11 @@ func withWeights(t *testing.T, s *graph.Schema, sum string, weights graph.Weight
 }
 
 // verifyScores compares the counter that withWeights adds for favorites with the model.
-func (s *testCluster) verifyScores(schema *graph.Schema, weights graph.Weights) {
-	s.t.Helper()
+func (tc *testCluster) verifyScores(schema *graph.Schema, weights graph.Weights) {
+	tc.t.Helper()
 	want := map[uint64]int64{}
-	for published := range s.model {
-		for favorite, e := range s.model {
+	for published := range tc.model {
+		for favorite, e := range tc.model {
 			if published.Type == 4 && favorite.Type == 2 && favorite.Dst == published.Dst {
 				want[published.Src] += weights[strings.Join(edgelist.ParseAttributes(e.Props).Labels, "")]
 			}
@@ -82,9 +82,9 @@ func (s *testCluster) verifyScores(schema *graph.Schema, weights graph.Weights) 
 
 	score, _ := schema.Metric(1, "score")
 	for user := range uint64(30) {
-		got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: score.ID})
+		got := tc.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: score.ID})
 		if got != want[user] {
-			s.t.Errorf("score of user %d = %d, want %d", user, got, want[user])
+			tc.t.Errorf("score of user %d = %d, want %d", user, got, want[user])
 		}
 	}
 }

@@ -25,28 +25,28 @@ func generate[T any](n int, item func(i uint64) T) []T {
 
 // mutateFully proposes mutations until all have been applied, as a leader does. They must have the given
 // outcome. It returns how many of them each entry has applied.
-func (s *testCluster) mutateFully(m *state.Machine, want graph.Outcome, ms ...graph.Mutation) (perEntry []int) {
-	s.t.Helper()
+func (tc *testCluster) mutateFully(m *state.Machine, want graph.Outcome, ms ...graph.Mutation) (perEntry []int) {
+	tc.t.Helper()
 	for len(ms) > 0 {
-		effects := s.apply(m, true, graphtest.MutateCommand(ms...))[0].([]codec.MutationEffect)
+		effects := tc.apply(m, true, graphtest.MutateCommand(ms...))[0].([]codec.MutationEffect)
 		for i, effect := range effects {
 			if effect.Outcome != want {
-				s.t.Fatalf("%+v: outcome = %v, want %v", ms[i], effect.Outcome, want)
+				tc.t.Fatalf("%+v: outcome = %v, want %v", ms[i], effect.Outcome, want)
 			}
 		}
 		ms = ms[len(effects):]
 		perEntry = append(perEntry, len(effects))
 		if len(perEntry) > 100 {
-			s.t.Fatalf("the entries applied only %v mutations", perEntry)
+			tc.t.Fatalf("the entries applied only %v mutations", perEntry)
 		}
 	}
 	return perEntry
 }
 
-func (s *testCluster) wantCounts(what string, got []int, want ...int) {
-	s.t.Helper()
+func (tc *testCluster) wantCounts(what string, got []int, want ...int) {
+	tc.t.Helper()
 	if !slices.Equal(got, want) {
-		s.t.Errorf("%s: got %v, want %v", what, got, want)
+		tc.t.Errorf("%s: got %v, want %v", what, got, want)
 	}
 }
 

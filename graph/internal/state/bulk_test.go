@@ -13,39 +13,39 @@ import (
 )
 
 // loadStep applies one step of a bulk load of likes to shard 0, and returns why it was rejected.
-func (s *testCluster) loadStep(op codec.UploadOp, part graph.UploadPart) (rejected string) {
+func (tc *testCluster) loadStep(op codec.UploadOp, part graph.UploadPart) (rejected string) {
 	cmd := codec.UploadCommand{Op: op, UploadID: loadID(1), Types: []graph.EdgeType{1}, Part: part}
-	return s.apply(s.machines[0], true, cmd.Encode())[0].(codec.DeliverResult).Rejected
+	return tc.apply(tc.machines[0], true, cmd.Encode())[0].(codec.DeliverResult).Rejected
 }
 
 // nextDiscard plans a step of an aborting load, as the shard's leader does.
-func (s *testCluster) nextDiscard(shard uint32, rows int) codec.UploadCommand {
-	step, err := s.machines[shard].Views().Peek().NextDiscard(rows)
-	graphtest.Must(s.t, err)
+func (tc *testCluster) nextDiscard(shard uint32, rows int) codec.UploadCommand {
+	step, err := tc.machines[shard].Views().Peek().NextDiscard(rows)
+	graphtest.Must(tc.t, err)
 	return step
 }
 
 // abortLoad aborts the load in shard 0 and deletes its rows.
-func (s *testCluster) abortLoad() {
-	s.loadStep(codec.UploadOpAbort, graph.UploadPart{})
-	for s.machines[0].Applied().Load.Phase < graph.UploadAborted {
-		s.apply(s.machines[0], true, s.nextDiscard(0, 1).Encode())
+func (tc *testCluster) abortLoad() {
+	tc.loadStep(codec.UploadOpAbort, graph.UploadPart{})
+	for tc.machines[0].Applied().Load.Phase < graph.UploadAborted {
+		tc.apply(tc.machines[0], true, tc.nextDiscard(0, 1).Encode())
 	}
 }
 
 // onlyPart returns the part that loads one like into a cluster with a single shard.
-func (s *testCluster) onlyPart(user, note uint64) (part graph.UploadPart) {
+func (tc *testCluster) onlyPart(user, note uint64) (part graph.UploadPart) {
 	b := bulk.NewBuilder(bulk.Config{
-		PartBytes: 1 << 10, RunBytes: 1 << 10, TempDir: s.t.TempDir(), Lists: edgelist.DefaultOptions(),
+		PartBytes: 1 << 10, RunBytes: 1 << 10, TempDir: tc.t.TempDir(), Lists: edgelist.DefaultOptions(),
 	})
 	defer b.Close()
-	graphtest.Must(s.t,
+	graphtest.Must(tc.t,
 		b.Add(graphtest.EdgeDef(1), &graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note, Time: 1}))
-	_, err := b.Build(s.owners(), 1, func(p graph.UploadPart, _ float64) error {
+	_, err := b.Build(tc.owners(), 1, func(p graph.UploadPart, _ float64) error {
 		part = p
 		return nil
 	})
-	graphtest.Must(s.t, err)
+	graphtest.Must(tc.t, err)
 	return part
 }
 

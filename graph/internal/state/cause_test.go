@@ -14,10 +14,10 @@ import (
 )
 
 // forEachReported calls fn with the stored changes of a shard's forward edges and counters after a position.
-func (s *testCluster) forEachReported(id uint32, after graph.Position, fn func(*graph.Change)) {
-	schema := s.machines[id].Applied().Schema
+func (tc *testCluster) forEachReported(id uint32, after graph.Position, fn func(*graph.Change)) {
+	schema := tc.machines[id].Applied().Schema
 	rows := kv.PrefixSpan(codec.AppendLocalKey(nil, id, codec.LocalChange))
-	graphtest.Must(s.t, kv.ForEach(s.store, rows, func(_, row []byte) error {
+	graphtest.Must(tc.t, kv.ForEach(tc.store, rows, func(_, row []byte) error {
 		return codec.ForEachChange(row, after, func(c *graph.Change) {
 			if new(watch.Filter).Matches(schema, c) {
 				fn(c)
@@ -31,11 +31,11 @@ func isClientWrite(cmd []byte) bool {
 }
 
 // verifyCauses checks that only a client's write has caused changes that claim to come from one.
-func (s *testCluster) verifyCauses() {
-	for _, id := range s.ids() {
-		s.forEachReported(id, 0, func(c *graph.Change) {
-			if c.Cause.IsWrite() && s.withoutWrites[c.CommitTime] {
-				s.t.Errorf("shard %d has logged %+v for an entry without a write", id, *c)
+func (tc *testCluster) verifyCauses() {
+	for _, id := range tc.ids() {
+		tc.forEachReported(id, 0, func(c *graph.Change) {
+			if c.Cause.IsWrite() && tc.withoutWrites[c.CommitTime] {
+				tc.t.Errorf("shard %d has logged %+v for an entry without a write", id, *c)
 			}
 		})
 	}

@@ -45,42 +45,42 @@ func inClearedList(k graphtest.EdgeKey, v graph.Vertex, c graph.Clear) bool {
 	return dst == v
 }
 
-func (s *jobCluster) isBeingCleared(k graphtest.EdgeKey) bool {
+func (jc *jobCluster) isBeingCleared(k graphtest.EdgeKey) bool {
 	src, dst := k.Ends()
-	return inClearedList(k, src, s.owner(src).Marks()[src].Clear) ||
-		inClearedList(k, dst, s.owner(dst).Marks()[dst].Clear)
+	return inClearedList(k, src, jc.owner(src).Marks()[src].Clear) ||
+		inClearedList(k, dst, jc.owner(dst).Marks()[dst].Clear)
 }
 
-func (s *jobCluster) startJob(req graph.JobRequest, commit bool) codec.MarkResult {
-	s.t.Helper()
-	return s.apply(s.owner(req.Vertex), commit, codec.EncodeMarks(codec.MarkCommand(req)))[0].([]codec.MarkResult)[0]
+func (jc *jobCluster) startJob(req graph.JobRequest, commit bool) codec.MarkResult {
+	jc.t.Helper()
+	return jc.apply(jc.owner(req.Vertex), commit, codec.EncodeMarks(codec.MarkCommand(req)))[0].([]codec.MarkResult)[0]
 }
 
 // clearEdges starts a clear job and updates the model if the shard accepts it.
-func (s *jobCluster) clearEdges(v graph.Vertex, c graph.Clear, commit bool) codec.MarkResult {
-	s.t.Helper()
-	res := s.startJob(graph.JobRequest{Op: graph.VertexClear, Vertex: v, Clear: c}, commit)
-	for k, e := range s.model {
+func (jc *jobCluster) clearEdges(v graph.Vertex, c graph.Clear, commit bool) codec.MarkResult {
+	jc.t.Helper()
+	res := jc.startJob(graph.JobRequest{Op: graph.VertexClear, Vertex: v, Clear: c}, commit)
+	for k, e := range jc.model {
 		tooNew := c.Until != 0 && e.Time >= c.Until
 		if res.Rejected != nil || !inClearedList(k, v, c) || tooNew || e.Time < c.Since {
 			continue
 		}
-		delete(s.model, k)
-		if src, _ := k.Ends(); c.Until == 0 && e.Time > s.now() && src != v {
-			s.uncertain[k] = true // The job finds a future edge only if its inverse has arrived.
+		delete(jc.model, k)
+		if src, _ := k.Ends(); c.Until == 0 && e.Time > jc.now() && src != v {
+			jc.uncertain[k] = true // The job finds a future edge only if its inverse has arrived.
 		}
 	}
 	return res
 }
 
 // now returns the log time of the last entry.
-func (s *testCluster) now() int64 { return int64(s.index) + s.clockOffset }
+func (tc *testCluster) now() int64 { return int64(tc.index) + tc.clockOffset }
 
 // write applies a mutation without consulting the model.
-func (s *jobCluster) write(mu graph.Mutation, commit bool) graph.Outcome {
-	s.t.Helper()
-	m := s.owner(graphtest.EdgeDef(mu.Type).ForwardList(mu.Src).Vertex)
-	return s.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
+func (jc *jobCluster) write(mu graph.Mutation, commit bool) graph.Outcome {
+	jc.t.Helper()
+	m := jc.owner(graphtest.EdgeDef(mu.Type).ForwardList(mu.Src).Vertex)
+	return jc.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
 }
 
 func likeAt(op graph.Op, user, note uint64, time int64) graph.Mutation {
@@ -266,7 +266,7 @@ func TestClearsByTimeIgnoreOrder(t *testing.T) {
 }
 
 // randomEvents returns functions that apply random events, and sets the model to their result.
-func (s *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
+func (jc *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 	types := []graph.EdgeType{1, 1, 4, graphtest.FriendType}
 	deleted := map[graphtest.EdgeKey]int64{}
 	for range 80 {
@@ -277,9 +277,9 @@ func (s *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 		if rng.Intn(8) == 0 {
 			mu.Op, deleted[k] = graph.OpDelete, max(deleted[k], mu.Time)
 		} else {
-			s.model[k] = edgelist.Edge{Time: max(s.model[k].Time, mu.Time)}
+			jc.model[k] = edgelist.Edge{Time: max(jc.model[k].Time, mu.Time)}
 		}
-		events = append(events, func() { s.write(mu, rng.Intn(2) == 0) })
+		events = append(events, func() { jc.write(mu, rng.Intn(2) == 0) })
 	}
 	for i := range 10 {
 		v, c := randomClear(rng, types...)
@@ -287,16 +287,16 @@ func (s *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 		if i == 0 {
 			req = graph.JobRequest{Op: graph.VertexDelete, Vertex: v}
 		}
-		for k, e := range s.model {
+		for k, e := range jc.model {
 			vertexDeleted := req.Op == graph.VertexDelete && k.Touches(v)
 			cleared := inClearedList(k, v, c) && c.Since <= e.Time && e.Time < c.Until
 			if e.Time <= deleted[k] || vertexDeleted || cleared {
-				delete(s.model, k)
+				delete(jc.model, k)
 			}
 		}
 		events = append(events, func() {
-			for s.startJob(req, rng.Intn(2) == 0).Rejected != nil {
-				s.finishJobs()
+			for jc.startJob(req, rng.Intn(2) == 0).Rejected != nil {
+				jc.finishJobs()
 			}
 		})
 	}
@@ -352,8 +352,8 @@ func TestClearDefeatsAddDeliveredAfterConflictWindow(t *testing.T) {
 	s.finishAndVerify() // The model has no edges.
 }
 
-func (s *testCluster) countTombstones() (n int) {
-	graphtest.Must(s.t, kv.ForEach(s.store, kv.Span{}, func(key, _ []byte) error {
+func (tc *testCluster) countTombstones() (n int) {
+	graphtest.Must(tc.t, kv.ForEach(tc.store, kv.Span{}, func(key, _ []byte) error {
 		if strings.HasPrefix(string(key[2:]), string(codec.SlotTombstonePrefix(0)[2:])) {
 			n++
 		}

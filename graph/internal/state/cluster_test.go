@@ -63,101 +63,101 @@ func newTestClusterWithSchema(t *testing.T, numShards int, schema *graph.Schema)
 
 // apply applies cmds as one entry. It writes the batch if commit is true or the machine requires
 // it. After a split, it opens the child shard.
-func (s *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any {
-	s.t.Helper()
-	s.index++
-	now := int64(s.index) + s.clockOffset
-	e := kv.LogEntry{Index: s.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
-	s.withoutWrites[now] = !slices.ContainsFunc(cmds, isClientWrite)
-	m.SetWorkLimit(s.workLimit)
-	m.SetStepOwners(s.stepOwners)
+func (tc *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any {
+	tc.t.Helper()
+	tc.index++
+	now := int64(tc.index) + tc.clockOffset
+	e := kv.LogEntry{Index: tc.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
+	tc.withoutWrites[now] = !slices.ContainsFunc(cmds, isClientWrite)
+	m.SetWorkLimit(tc.workLimit)
+	m.SetStepOwners(tc.stepOwners)
 	res, err := m.Apply(e)
-	graphtest.Must(s.t, err)
-	if s.onApply != nil {
-		s.onApply(m.Config().ID, e, res)
+	graphtest.Must(tc.t, err)
+	if tc.onApply != nil {
+		tc.onApply(m.Config().ID, e, res)
 	}
 	effects := m.AfterEntry()
 	if commit || effects.Write {
-		graphtest.Commit(s.t, m)
+		graphtest.Commit(tc.t, m)
 	}
 	if effects.Split {
-		s.open(effects.Child)
+		tc.open(effects.Child)
 	}
 	return res
 }
 
-func (s *testCluster) open(id uint32) {
-	s.t.Helper()
+func (tc *testCluster) open(id uint32) {
+	tc.t.Helper()
 	m, err := state.Open(state.Config{
-		ID: id, Store: s.store, Lists: edgelist.DefaultOptions(), OnMismatch: s.onMismatch,
-		MaxFeatureLevel: s.maxLevel,
+		ID: id, Store: tc.store, Lists: edgelist.DefaultOptions(), OnMismatch: tc.onMismatch,
+		MaxFeatureLevel: tc.maxLevel,
 	}, pagecache.New(1<<20))
-	graphtest.Must(s.t, err)
-	s.machines[id] = m
-	s.configurePages(m)
+	graphtest.Must(tc.t, err)
+	tc.machines[id] = m
+	tc.configurePages(m)
 }
 
 // configurePages lowers m's page size limits if smallPages is set.
-func (s *testCluster) configurePages(m *state.Machine) {
-	if s.smallPages {
+func (tc *testCluster) configurePages(m *state.Machine) {
+	if tc.smallPages {
 		m.Config().Lists.SplitEntries, m.Config().Lists.MaxChildren, m.Config().Lists.MaxDeltas = 6, 4, 3
 	}
 }
 
 // restart commits and reopens a machine. Like a new leader, the machine then resends each stream
 // from its trimmed position.
-func (s *testCluster) restart(id uint32) {
-	s.t.Helper()
-	graphtest.Commit(s.t, s.machines[id])
-	s.machines[id].Close()
-	s.open(id)
-	for k := range s.acked {
+func (tc *testCluster) restart(id uint32) {
+	tc.t.Helper()
+	graphtest.Commit(tc.t, tc.machines[id])
+	tc.machines[id].Close()
+	tc.open(id)
+	for k := range tc.acked {
 		if k[0] == id {
-			s.acked[k] = s.machines[id].Stream(k[1]).Trimmed
+			tc.acked[k] = tc.machines[id].Stream(k[1]).Trimmed
 		}
 	}
 }
 
 // mutate applies a mutation to every shard. The owner of the forward edge must return the same
 // outcome as the model, and all other shards must reject it.
-func (s *testCluster) mutate(mu graph.Mutation, commit bool) {
-	s.t.Helper()
+func (tc *testCluster) mutate(mu graph.Mutation, commit bool) {
+	tc.t.Helper()
 	def := graphtest.EdgeDef(mu.Type)
 	if def.Symmetric && mu.Src > mu.Dst {
 		mu.Src, mu.Dst = mu.Dst, mu.Src
 	}
 	slot := graph.SlotOf(def.ForwardList(mu.Src).Vertex)
-	want := s.model.Apply(mu)
+	want := tc.model.Apply(mu)
 	owners := 0
-	for _, id := range slices.Sorted(maps.Keys(s.machines)) {
-		m := s.machines[id]
-		got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
+	for _, id := range slices.Sorted(maps.Keys(tc.machines)) {
+		m := tc.machines[id]
+		got := tc.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
 		switch {
 		case m.Owns(slot):
 			owners++
 			if got != want {
-				s.t.Fatalf("%+v: outcome = %v, want %v", mu, got, want)
+				tc.t.Fatalf("%+v: outcome = %v, want %v", mu, got, want)
 			}
 		case got != graph.Failed:
-			s.t.Fatalf("shard %d applied a command for slot %d, which it does not own", id, slot)
+			tc.t.Fatalf("shard %d applied a command for slot %d, which it does not own", id, slot)
 		}
 	}
 	if owners != 1 {
-		s.t.Fatalf("slot %d has %d owners, want 1", slot, owners)
+		tc.t.Fatalf("slot %d has %d owners, want 1", slot, owners)
 	}
 }
 
 // nextDelivery returns the next delivery of a stream, with at most n rows. It returns nil if there
 // is nothing to send.
-func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
-	s.t.Helper()
-	m := s.machines[from]
+func (tc *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
+	tc.t.Helper()
+	m := tc.machines[from]
 	st := m.Stream(to)
 	if st.Last == 0 {
 		return nil
 	}
-	acked := s.acked[[2]uint32{from, to}]
-	rows := graphtest.OutboxAfter(s.t, m, to, acked)
+	acked := tc.acked[[2]uint32{from, to}]
+	rows := graphtest.OutboxAfter(tc.t, m, to, acked)
 	d := &codec.Delivery{
 		From: from, After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows,
 		FeatureLevel: m.Applied().FeatureLevel, Gaps: uint64(m.Applied().Position / codec.RecoveryGap),
@@ -179,14 +179,14 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 
 // deliver applies d to a shard and records the acknowledgment. If updateSender is true, the sender
 // adopts any slot owners in the response.
-func (s *testCluster) deliver(to uint32, d *codec.Delivery, updateSender bool) codec.DeliverResult {
-	s.t.Helper()
+func (tc *testCluster) deliver(to uint32, d *codec.Delivery, updateSender bool) codec.DeliverResult {
+	tc.t.Helper()
 	cmd := d.Encode()
-	res := s.apply(s.machines[to], true, cmd)[0].([]codec.DeliverResult)[0]
+	res := tc.apply(tc.machines[to], true, cmd)[0].([]codec.DeliverResult)[0]
 	k := [2]uint32{d.From, to}
-	s.acked[k] = max(s.acked[k], res.Cursor)
+	tc.acked[k] = max(tc.acked[k], res.Cursor)
 	if updateSender && res.Owners != nil {
-		s.apply(s.machines[d.From], true, codec.EncodeSetOwners(res.Owners))
+		tc.apply(tc.machines[d.From], true, codec.EncodeSetOwners(res.Owners))
 	}
 	return res
 }
@@ -197,44 +197,44 @@ func trimCommand(to uint32, pos graph.Position) []byte {
 }
 
 // owners returns the newest shard descriptors that any machine knows.
-func (s *testCluster) owners() graph.Owners {
-	o := s.machines[0].Applied().Owners
-	for _, m := range s.machines {
+func (tc *testCluster) owners() graph.Owners {
+	o := tc.machines[0].Applied().Owners
+	for _, m := range tc.machines {
 		o = o.Merge(m.Applied().Owners)
 	}
 	return o
 }
 
-func (s *testCluster) ids() []uint32 { return slices.Sorted(maps.Keys(s.machines)) }
+func (tc *testCluster) ids() []uint32 { return slices.Sorted(maps.Keys(tc.machines)) }
 
 // drain propagates slot ownership and delivers all pending records. It first gives every shard the
 // newest schema, because a shard with an older schema rejects deliveries.
-func (s *testCluster) drain() {
-	s.t.Helper()
-	newest := s.machines[0].Applied().Schema
-	for _, m := range s.machines {
+func (tc *testCluster) drain() {
+	tc.t.Helper()
+	newest := tc.machines[0].Applied().Schema
+	for _, m := range tc.machines {
 		if m.Applied().Schema.Version > newest.Version {
 			newest = m.Applied().Schema
 		}
 	}
-	for _, id := range s.ids() {
-		if s.machines[id].Applied().Schema.Version < newest.Version {
-			s.apply(s.machines[id], true, codec.EncodeInit(newest, 1))
+	for _, id := range tc.ids() {
+		if tc.machines[id].Applied().Schema.Version < newest.Version {
+			tc.apply(tc.machines[id], true, codec.EncodeInit(newest, 1))
 		}
 	}
-	for _, id := range s.ids() {
-		graphtest.Commit(s.t, s.machines[id])
+	for _, id := range tc.ids() {
+		graphtest.Commit(tc.t, tc.machines[id])
 	}
 	for round := 0; ; round++ {
 		moved := false
-		for _, id := range s.ids() { // In production, the cluster map propagates ownership.
-			s.apply(s.machines[id], true, codec.EncodeSetOwners(s.owners()))
+		for _, id := range tc.ids() { // In production, the cluster map propagates ownership.
+			tc.apply(tc.machines[id], true, codec.EncodeSetOwners(tc.owners()))
 		}
-		for _, from := range s.ids() {
-			for _, to := range s.ids() {
-				if d := s.nextDelivery(from, to, 100); d != nil && from != to {
-					before := s.acked[[2]uint32{from, to}]
-					res := s.deliver(to, d, true)
+		for _, from := range tc.ids() {
+			for _, to := range tc.ids() {
+				if d := tc.nextDelivery(from, to, 100); d != nil && from != to {
+					before := tc.acked[[2]uint32{from, to}]
+					res := tc.deliver(to, d, true)
 					moved = moved || res.Cursor > before || res.Owners != nil
 				}
 			}
@@ -243,58 +243,58 @@ func (s *testCluster) drain() {
 			break
 		}
 		if round > 1000 {
-			s.t.Fatal("streams did not drain in 1000 rounds")
+			tc.t.Fatal("streams did not drain in 1000 rounds")
 		}
 	}
-	for _, from := range s.ids() {
-		for _, to := range s.ids() {
-			if d := s.nextDelivery(from, to, 100); d != nil && from != to {
-				s.t.Fatalf("stream from shard %d to %d is stuck: delivery %+v, result %+v",
-					from, to, d, s.deliver(to, d, false))
+	for _, from := range tc.ids() {
+		for _, to := range tc.ids() {
+			if d := tc.nextDelivery(from, to, 100); d != nil && from != to {
+				tc.t.Fatalf("stream from shard %d to %d is stuck: delivery %+v, result %+v",
+					from, to, d, tc.deliver(to, d, false))
 			}
 		}
 	}
 }
 
 // verify restarts all shards, runs the offline check and compares all edges with the model.
-func (s *testCluster) verify() {
-	s.t.Helper()
-	for _, id := range s.ids() {
-		s.restart(id)
+func (tc *testCluster) verify() {
+	tc.t.Helper()
+	for _, id := range tc.ids() {
+		tc.restart(id)
 	}
-	s.verifyCauses()
-	r, err := check.Offline(context.Background(), s.store, nil)
-	graphtest.Must(s.t, err)
+	tc.verifyCauses()
+	r, err := check.Offline(context.Background(), tc.store, nil)
+	graphtest.Must(tc.t, err)
 	if r.Faults > 0 || r.Skipped > 0 {
-		s.t.Fatalf("offline check = %+v, want no faults and nothing skipped", r)
+		tc.t.Fatalf("offline check = %+v, want no faults and nothing skipped", r)
 	}
-	for k, e := range s.model {
+	for k, e := range tc.model {
 		def := graphtest.EdgeDef(k.Type)
 		for _, end := range []struct {
 			l        graph.ListKey
 			neighbor uint64
 		}{{def.ForwardList(k.Src), k.Dst}, {def.InverseList(k.Dst), k.Src}} {
-			list, err := s.view(end.l).List(end.l)
-			graphtest.Must(s.t, err)
+			list, err := tc.view(end.l).List(end.l)
+			graphtest.Must(tc.t, err)
 			if got, ok, err := list.Get(end.neighbor); err != nil || !ok || got.Time != e.Time {
-				s.t.Errorf("edge %+v in list %v: Get = %+v, %v, %v; want the model's edge", k, end.l, got, ok, err)
+				tc.t.Errorf("edge %+v in list %v: Get = %+v, %v, %v; want the model's edge", k, end.l, got, ok, err)
 			}
 		}
 	}
-	edges := uint64(2 * len(s.model))
+	edges := uint64(2 * len(tc.model))
 	if r.Edges != edges {
-		s.t.Errorf("got %d forward and inverse edges, want %d", r.Edges, edges)
+		tc.t.Errorf("got %d forward and inverse edges, want %d", r.Edges, edges)
 	}
 }
 
 // view returns the current view of the shard that owns l. The caller must not release it.
-func (s *testCluster) view(l graph.ListKey) *view.View {
-	s.t.Helper()
-	for _, m := range s.machines {
+func (tc *testCluster) view(l graph.ListKey) *view.View {
+	tc.t.Helper()
+	for _, m := range tc.machines {
 		if m.Owns(graph.SlotOf(l.Vertex)) {
 			return m.Views().Peek()
 		}
 	}
-	s.t.Fatalf("no shard owns %v", l)
+	tc.t.Fatalf("no shard owns %v", l)
 	return nil
 }

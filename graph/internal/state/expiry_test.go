@@ -27,33 +27,33 @@ const expiryStep = 1_000_000
 func expiring(at int64) []byte { return edgelist.Attributes{ExpireAt: at}.Encode() }
 
 // withRandomExpiry gives some mutations an expiry time, which may already have passed.
-func (s *testCluster) withRandomExpiry(rng *rand.Rand, mu graph.Mutation) graph.Mutation {
+func (tc *testCluster) withRandomExpiry(rng *rand.Rand, mu graph.Mutation) graph.Mutation {
 	if mu.Op != graph.OpDelete && rng.Intn(3) == 0 {
-		at := max(s.clockOffset+rng.Int63n(6)*expiryStep, expiryStep)
+		at := max(tc.clockOffset+rng.Int63n(6)*expiryStep, expiryStep)
 		mu.Props = edgelist.Attributes{ExpireAt: at, Data: mu.Props}.Encode()
 	}
 	return mu
 }
 
-func (s *testCluster) expireInModel() {
-	maps.DeleteFunc(s.model, func(_ graphtest.EdgeKey, e edgelist.Edge) bool {
-		return e.ExpireAt() != 0 && e.ExpireAt() <= s.clockOffset
+func (tc *testCluster) expireInModel() {
+	maps.DeleteFunc(tc.model, func(_ graphtest.EdgeKey, e edgelist.Edge) bool {
+		return e.ExpireAt() != 0 && e.ExpireAt() <= tc.clockOffset
 	})
 }
 
 // sweep does what the leaders do: it proposes CmdExpire to each shard whose view has a due entry.
-func (s *testCluster) sweep() {
-	s.t.Helper()
-	for _, id := range s.ids() {
-		for m := s.machines[id]; m.Applied().NextExpiry <= s.clockOffset; {
-			s.apply(m, true, []byte{codec.CmdExpire})
+func (tc *testCluster) sweep() {
+	tc.t.Helper()
+	for _, id := range tc.ids() {
+		for m := tc.machines[id]; m.Applied().NextExpiry <= tc.clockOffset; {
+			tc.apply(m, true, []byte{codec.CmdExpire})
 		}
 	}
 }
 
 // queuedEdges returns the edges' entries in the stored expiry queues.
-func (s *testCluster) queuedEdges() (entries []codec.EdgeExpiry) {
-	graphtest.Must(s.t, kv.ForEach(s.store, kv.Span{}, func(key, _ []byte) error {
+func (tc *testCluster) queuedEdges() (entries []codec.EdgeExpiry) {
+	graphtest.Must(tc.t, kv.ForEach(tc.store, kv.Span{}, func(key, _ []byte) error {
 		if x, ok := codec.ParseEdgeExpiryKey(key); ok {
 			entries = append(entries, x)
 		}
@@ -63,33 +63,33 @@ func (s *testCluster) queuedEdges() (entries []codec.EdgeExpiry) {
 }
 
 // setLikeOptions adds JSON fields to the edge type "like" of the default schema.
-func (s *testCluster) setLikeOptions(fields string) *graph.EdgeTypeDef {
+func (tc *testCluster) setLikeOptions(fields string) *graph.EdgeTypeDef {
 	text := strings.Replace(string(graphtest.WithFriends().Encode()), `"name":"like",`, `"name":"like",`+fields+",", 1)
 	schema, err := graph.DecodeSchema([]byte(text))
-	graphtest.Must(s.t, err)
-	schema.Version = 1 + s.machines[0].Applied().Schema.Version
-	for _, id := range s.ids() {
-		s.apply(s.machines[id], true, codec.EncodeInit(schema, 1))
+	graphtest.Must(tc.t, err)
+	schema.Version = 1 + tc.machines[0].Applied().Schema.Version
+	for _, id := range tc.ids() {
+		tc.apply(tc.machines[id], true, codec.EncodeInit(schema, 1))
 	}
 	def, _ := schema.EdgeTypeByID(1)
 	return def
 }
 
 // wantOutcome applies a mutation to shard 0.
-func (s *testCluster) wantOutcome(want graph.Outcome, mu graph.Mutation) {
-	s.t.Helper()
-	got := s.apply(s.machines[0], true, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
+func (tc *testCluster) wantOutcome(want graph.Outcome, mu graph.Mutation) {
+	tc.t.Helper()
+	got := tc.apply(tc.machines[0], true, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
 	if got != want {
-		s.t.Fatalf("%+v: outcome = %v, want %v", mu, got, want)
+		tc.t.Fatalf("%+v: outcome = %v, want %v", mu, got, want)
 	}
 }
 
-func (s *testCluster) wantEdgesAndEntries(edges uint64, entries int) {
-	s.t.Helper()
-	r, err := check.Offline(s.t.Context(), s.store, nil)
-	graphtest.Must(s.t, err)
-	if got := len(s.queuedEdges()); r.Faults > 0 || r.Edges != 2*edges || got != entries {
-		s.t.Fatalf("got %d queue entries and the report %+v, want %d entries and %d edges", got, r, entries, edges)
+func (tc *testCluster) wantEdgesAndEntries(edges uint64, entries int) {
+	tc.t.Helper()
+	r, err := check.Offline(tc.t.Context(), tc.store, nil)
+	graphtest.Must(tc.t, err)
+	if got := len(tc.queuedEdges()); r.Faults > 0 || r.Edges != 2*edges || got != entries {
+		tc.t.Fatalf("got %d queue entries and the report %+v, want %d entries and %d edges", got, r, entries, edges)
 	}
 }
 
@@ -163,11 +163,11 @@ func TestCounterEditsLeaveOverdueEdgesInQueue(t *testing.T) {
 }
 
 // lastingRows returns the stored rows, without the logs and the few rows in which a shard keeps its progress.
-func (s *testCluster) lastingRows() map[string]string {
+func (tc *testCluster) lastingRows() map[string]string {
 	ignored := []byte{codec.LocalChange, codec.LocalOutbox, codec.LocalMeta, codec.LocalStreams, codec.LocalTotals}
 	rows := map[string]string{}
-	graphtest.Must(s.t, kv.ForEach(s.store, kv.Span{}, func(key, value []byte) error {
-		for _, id := range s.ids() {
+	graphtest.Must(tc.t, kv.ForEach(tc.store, kv.Span{}, func(key, value []byte) error {
+		for _, id := range tc.ids() {
 			for _, family := range ignored {
 				if bytes.HasPrefix(key, codec.AppendLocalKey(nil, id, family)) {
 					return nil
@@ -181,7 +181,7 @@ func (s *testCluster) lastingRows() map[string]string {
 }
 
 // writeExpiringData gives each of many users a like and counters that expire, with all options that store rows.
-func (s *testCluster) writeExpiringData(labels graph.LabelMode) {
+func (tc *testCluster) writeExpiringData(labels graph.LabelMode) {
 	quota := &graph.Quota{Name: "daily", Limit: 1000, PeriodSeconds: 86400}
 	for user := uint64(100); user < 160; user++ {
 		like := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: 1 + user%3, Quota: quota}
@@ -190,7 +190,7 @@ func (s *testCluster) writeExpiringData(labels graph.LabelMode) {
 			like.Props = edgelist.Attributes{Labels: []string{fmt.Sprint("label", user%7)}}.Encode()
 		}
 		friend := graph.Mutation{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: user}
-		friend.Props = expiring(s.clockOffset + hour)
+		friend.Props = expiring(tc.clockOffset + hour)
 
 		byKey := graph.CounterEdit{Kind: counter.Add, Value: 1, Quota: quota, Receipt: "r", ExpireAt: hour}
 		metric := byKey
@@ -198,11 +198,11 @@ func (s *testCluster) writeExpiringData(labels graph.LabelMode) {
 		metric.Counter = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: user}, Metric: 1}
 
 		edits := graphtest.EditCommand(fmt.Sprint("request", user), byKey, metric)
-		for _, id := range s.ids() { // The other shard rejects the writes.
-			s.apply(s.machines[id], user%5 == 0, graphtest.MutateCommand(like, friend), edits)
+		for _, id := range tc.ids() { // The other shard rejects the writes.
+			tc.apply(tc.machines[id], user%5 == 0, graphtest.MutateCommand(like, friend), edits)
 		}
 	}
-	s.drain()
+	tc.drain()
 }
 
 func TestExpiredDataLeavesNoRows(t *testing.T) {
@@ -248,29 +248,29 @@ func TestExpiredDataLeavesNoRows(t *testing.T) {
 	}
 }
 
-// loadLikes stages likes with a ttl of 2 s. Half of them have no time, and a few have their own expiry.
-func (s *testCluster) loadLikes(n uint64) {
-	def := s.setLikeOptions(`"ttl":"2s"`)
-	s.loadStep(codec.UploadOpBegin, graph.UploadPart{})
-	s.loadStep(codec.UploadOpStart, graph.UploadPart{})
+// loadLikes stages likes with a ttl of 2 tc. Half of them have no time, and a few have their own expiry.
+func (tc *testCluster) loadLikes(n uint64) {
+	def := tc.setLikeOptions(`"ttl":"2s"`)
+	tc.loadStep(codec.UploadOpBegin, graph.UploadPart{})
+	tc.loadStep(codec.UploadOpStart, graph.UploadPart{})
 	lists := edgelist.DefaultOptions()
 	lists.SplitEntries = 16
-	b := bulk.NewBuilder(bulk.Config{PartBytes: 300, RunBytes: 1 << 10, TempDir: s.t.TempDir(), Lists: lists})
+	b := bulk.NewBuilder(bulk.Config{PartBytes: 300, RunBytes: 1 << 10, TempDir: tc.t.TempDir(), Lists: lists})
 	defer b.Close()
 	for i := range n {
 		mu := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i % 3, Dst: i, Time: int64(i % 2)}
 		if i%10 == 0 {
 			mu.Props = expiring(9 * expiryStep)
 		}
-		graphtest.Must(s.t, b.Add(def, &mu))
+		graphtest.Must(tc.t, b.Add(def, &mu))
 	}
-	_, err := b.Build(s.owners(), 1000, func(p graph.UploadPart, _ float64) error {
-		if rejected := s.loadStep(codec.UploadOpStage, p); rejected != "" {
+	_, err := b.Build(tc.owners(), 1000, func(p graph.UploadPart, _ float64) error {
+		if rejected := tc.loadStep(codec.UploadOpStage, p); rejected != "" {
 			return errors.New(rejected)
 		}
 		return nil
 	})
-	graphtest.Must(s.t, err)
+	graphtest.Must(tc.t, err)
 }
 
 func TestLoadedEdgesExpireAfterRelease(t *testing.T) {

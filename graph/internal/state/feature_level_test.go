@@ -18,34 +18,34 @@ import (
 const nextLevel = graph.CurrentFeatureLevel + 1
 
 // upgrade makes all current and future machines support nextLevel.
-func (s *testCluster) upgrade() {
-	s.maxLevel = nextLevel
-	for _, m := range s.machines {
+func (tc *testCluster) upgrade() {
+	tc.maxLevel = nextLevel
+	for _, m := range tc.machines {
 		m.Config().MaxFeatureLevel = nextLevel
 	}
 }
 
 // wantLevel checks the level of every shard, before and after a restart.
-func (s *testCluster) wantLevel(after string, want uint32) {
-	s.t.Helper()
-	for _, id := range s.ids() {
-		running := s.machines[id].Views().Peek().FeatureLevel
-		s.restart(id)
-		restarted := s.machines[id].Views().Peek().FeatureLevel
+func (tc *testCluster) wantLevel(after string, want uint32) {
+	tc.t.Helper()
+	for _, id := range tc.ids() {
+		running := tc.machines[id].Views().Peek().FeatureLevel
+		tc.restart(id)
+		restarted := tc.machines[id].Views().Peek().FeatureLevel
 		if running != want || restarted != want {
-			s.t.Errorf("after %s, shard %d has level %d, and %d once restarted; want %d",
+			tc.t.Errorf("after %s, shard %d has level %d, and %d once restarted; want %d",
 				after, id, running, restarted, want)
 		}
 	}
 }
 
 // restoreAtLevel restores an empty backup into shard 0.
-func (s *testCluster) restoreAtLevel(level uint32) {
-	s.t.Helper()
+func (tc *testCluster) restoreAtLevel(level uint32) {
+	tc.t.Helper()
 	cmd := codec.UploadCommand{
 		UploadID: restoreID(5), Schema: restoredDefault(), Part: lastPart(nil), FeatureLevel: level,
 	}
-	s.runRestore(cmd, restoreSteps...)
+	tc.runRestore(cmd, restoreSteps...)
 }
 
 func TestFeatureLevelNeverFalls(t *testing.T) {

@@ -44,29 +44,29 @@ func TestSetsOfVerticesMatchModel(t *testing.T) {
 }
 
 // markRandomSet starts jobs with one command for each shard. A vertex can appear twice.
-func (s *jobCluster) markRandomSet(rng *rand.Rand, op graph.VertexOp) {
+func (jc *jobCluster) markRandomSet(rng *rand.Rand, op graph.VertexOp) {
 	byShard := map[uint32][]codec.MarkCommand{}
 	for range 12 {
 		v := graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(rng.Intn(12))}
-		id := s.owner(v).Config().ID
+		id := jc.owner(v).Config().ID
 		byShard[id] = append(byShard[id], codec.MarkCommand{Op: op, Vertex: v})
 	}
 
-	for _, id := range s.ids() {
+	for _, id := range jc.ids() {
 		cmds := byShard[id]
-		for i, res := range s.apply(s.machines[id], true, codec.EncodeMarks(cmds...))[0].([]codec.MarkResult) {
-			graphtest.Must(s.t, res.Rejected)
-			s.recordMark(cmds[i].Vertex, res)
+		for i, res := range jc.apply(jc.machines[id], true, codec.EncodeMarks(cmds...))[0].([]codec.MarkResult) {
+			graphtest.Must(jc.t, res.Rejected)
+			jc.recordMark(cmds[i].Vertex, res)
 		}
 	}
 }
 
-func (s *jobCluster) stepAllJobs(edges uint64) {
-	for _, id := range s.ids() {
+func (jc *jobCluster) stepAllJobs(edges uint64) {
+	for _, id := range jc.ids() {
 		var steps []codec.JobStep
-		for _, j := range s.machines[id].Applied().Jobs {
-			steps = append(steps, graphtest.JobStep(s.t, s.machines[id], j, int(edges)))
+		for _, j := range jc.machines[id].Applied().Jobs {
+			steps = append(steps, graphtest.JobStep(jc.t, jc.machines[id], j, int(edges)))
 		}
-		s.apply(s.machines[id], true, codec.EncodeJobSteps(steps...))
+		jc.apply(jc.machines[id], true, codec.EncodeJobSteps(steps...))
 	}
 }

@@ -39,7 +39,7 @@ func newJobCluster(t *testing.T, numShards int) *jobCluster {
 }
 
 // expectedList returns the edges that list l should contain, given the visible edges.
-func (s *jobCluster) expectedList(visible graphtest.Model, l graph.ListKey) []edgelist.Edge {
+func (jc *jobCluster) expectedList(visible graphtest.Model, l graph.ListKey) []edgelist.Edge {
 	if l.Type != graphtest.FriendType {
 		return visible.List(l)
 	}
@@ -53,117 +53,117 @@ func (s *jobCluster) expectedList(visible graphtest.Model, l graph.ListKey) []ed
 	return both.List(l)
 }
 
-func (s *jobCluster) owner(v graph.Vertex) *state.Machine {
-	s.t.Helper()
-	for _, id := range s.ids() {
-		if m := s.machines[id]; m.Owns(graph.SlotOf(v)) {
+func (jc *jobCluster) owner(v graph.Vertex) *state.Machine {
+	jc.t.Helper()
+	for _, id := range jc.ids() {
+		if m := jc.machines[id]; m.Owns(graph.SlotOf(v)) {
 			return m
 		}
 	}
-	s.t.Fatalf("no shard owns %v", v)
+	jc.t.Fatalf("no shard owns %v", v)
 	return nil
 }
 
 // markVertex starts a job on v and updates the model if the shard accepts it.
-func (s *jobCluster) markVertex(op graph.VertexOp, v graph.Vertex, commit bool) codec.MarkResult {
-	s.t.Helper()
-	res := s.startJob(graph.JobRequest{Op: op, Vertex: v}, commit)
+func (jc *jobCluster) markVertex(op graph.VertexOp, v graph.Vertex, commit bool) codec.MarkResult {
+	jc.t.Helper()
+	res := jc.startJob(graph.JobRequest{Op: op, Vertex: v}, commit)
 	if res.Rejected == nil {
-		s.recordMark(v, res)
+		jc.recordMark(v, res)
 	}
 	return res
 }
 
 // recordMark adds a job that has started to the model.
-func (s *jobCluster) recordMark(v graph.Vertex, res codec.MarkResult) {
-	s.states[v] = res.Job.State
+func (jc *jobCluster) recordMark(v graph.Vertex, res codec.MarkResult) {
+	jc.states[v] = res.Job.State
 	if res.Job.State == graph.VertexDeleting {
-		for k := range s.model {
+		for k := range jc.model {
 			if k.Touches(v) {
-				delete(s.model, k)
+				delete(jc.model, k)
 			}
 		}
 	}
 }
 
 // mutateEdge applies a mutation, checks its outcome and updates the model.
-func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
-	s.t.Helper()
+func (jc *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
+	jc.t.Helper()
 	def := graphtest.EdgeDef(mu.Type)
 	k := graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}
 	src, dst := k.Ends()
-	m := s.owner(def.ForwardList(mu.Src).Vertex)
-	s.expireInModel()
-	got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
-	_, exists := s.model[k]
-	uncertain := s.uncertain[k] || s.states[src] == graph.VertexDeleting || s.states[dst] == graph.VertexDeleting ||
-		s.isBeingCleared(k)
-	marked := s.states[src] != graph.VertexActive || s.states[dst] != graph.VertexActive
+	m := jc.owner(def.ForwardList(mu.Src).Vertex)
+	jc.expireInModel()
+	got := jc.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
+	_, exists := jc.model[k]
+	uncertain := jc.uncertain[k] || jc.states[src] == graph.VertexDeleting || jc.states[dst] == graph.VertexDeleting ||
+		jc.isBeingCleared(k)
+	marked := jc.states[src] != graph.VertexActive || jc.states[dst] != graph.VertexActive
 	switch {
 	case got == graph.RejectedDeleting || got == graph.RejectedHidden:
 		if mu.Op != graph.OpAdd || !marked {
-			s.t.Fatalf("%+v was rejected unexpectedly (source %v, destination %v)", mu, s.states[src], s.states[dst])
+			jc.t.Fatalf("%+v was rejected unexpectedly (source %v, destination %v)", mu, jc.states[src], jc.states[dst])
 		}
 		return got
 	case uncertain:
 		if got == graph.Changed {
-			s.uncertain[k] = true
+			jc.uncertain[k] = true
 		}
 		return got
 	case mu.Op == graph.OpUpdate && got == graph.Missing && exists:
 		if hidden, err := m.IsHidden(def, mu.Src, mu.Dst); !hidden || err != nil {
-			s.t.Fatalf("%+v: edge is reported missing but is not hidden (error: %v)", mu, err)
+			jc.t.Fatalf("%+v: edge is reported missing but is not hidden (error: %v)", mu, err)
 		}
 		return got
 	}
-	if want := s.model.Apply(mu); got != want {
-		s.t.Fatalf("%+v (exists %v, source %v, destination %v): outcome = %v, want %v",
-			mu, exists, s.states[src], s.states[dst], got, want)
+	if want := jc.model.Apply(mu); got != want {
+		jc.t.Fatalf("%+v (exists %v, source %v, destination %v): outcome = %v, want %v",
+			mu, exists, jc.states[src], jc.states[dst], got, want)
 	}
 	return got
 }
 
 // stepJob advances the nth job of m by one step. If the job has finished its scan, stepJob tries to
 // end it.
-func (s *jobCluster) stepJob(m *state.Machine, n int, edges uint64, commit bool) {
-	s.t.Helper()
+func (jc *jobCluster) stepJob(m *state.Machine, n int, edges uint64, commit bool) {
+	jc.t.Helper()
 	v, err := m.Views().Acquire()
-	graphtest.Must(s.t, err)
+	graphtest.Must(jc.t, err)
 	defer v.Release()
 	if len(v.Jobs) == 0 {
 		return
 	}
 	j := v.Jobs[n%len(v.Jobs)]
 	if !j.Scanned {
-		step := graphtest.JobStep(s.t, m, j, int(edges))
-		s.apply(m, commit, codec.EncodeJobSteps(step))
+		step := graphtest.JobStep(jc.t, m, j, int(edges))
+		jc.apply(m, commit, codec.EncodeJobSteps(step))
 		return
 	}
-	if !s.isCaughtUp(m, j.Vertex) {
+	if !jc.isCaughtUp(m, j.Vertex) {
 		return
 	}
 	cmds := [][]byte{codec.EncodeJobEnds(codec.JobEnd{Vertex: j.Vertex, Job: j.Job})}
-	for k, acked := range s.acked {
+	for k, acked := range jc.acked {
 		if k[0] == m.Config().ID {
 			cmds = append([][]byte{trimCommand(k[1], acked)}, cmds...)
 		}
 	}
-	s.apply(m, commit, cmds...)
+	jc.apply(m, commit, cmds...)
 	if m.VertexState(j.Vertex) == graph.VertexActive {
-		s.states[j.Vertex] = graph.VertexActive
+		jc.states[j.Vertex] = graph.VertexActive
 	} else {
-		s.states[j.Vertex] = m.VertexState(j.Vertex)
+		jc.states[j.Vertex] = m.VertexState(j.Vertex)
 	}
 }
 
 // isCaughtUp reports whether m knows of all splits and has applied all records that other shards
 // have queued for v.
-func (s *jobCluster) isCaughtUp(m *state.Machine, v graph.Vertex) bool {
-	for id, other := range s.machines {
+func (jc *jobCluster) isCaughtUp(m *state.Machine, v graph.Vertex) bool {
+	for id, other := range jc.machines {
 		if id == m.Config().ID {
 			continue
 		}
-		res := s.apply(other, false, codec.EncodeStreamEnd(graph.SlotOf(v)))[0].(codec.DeliverResult)
+		res := jc.apply(other, false, codec.EncodeStreamEnd(graph.SlotOf(v)))[0].(codec.DeliverResult)
 		if res.Owners.OfSlot(graph.SlotOf(v)).Shard != m.Config().ID || res.Cursor > m.Stream(id).Cursor ||
 			m.Applied().Owners.OlderThan(res.Owners) {
 			return false
@@ -173,15 +173,15 @@ func (s *jobCluster) isCaughtUp(m *state.Machine, v graph.Vertex) bool {
 }
 
 // finishJobs runs all jobs to completion.
-func (s *jobCluster) finishJobs() {
-	s.t.Helper()
+func (jc *jobCluster) finishJobs() {
+	jc.t.Helper()
 	for round := 0; ; round++ {
-		s.drain()
+		jc.drain()
 		remaining := 0
-		for _, id := range s.ids() {
-			m := s.machines[id]
+		for _, id := range jc.ids() {
+			m := jc.machines[id]
 			for n := range len(m.Applied().Jobs) {
-				s.stepJob(m, n, 3, true)
+				jc.stepJob(m, n, 3, true)
 			}
 			remaining += len(m.Applied().Jobs)
 		}
@@ -189,18 +189,18 @@ func (s *jobCluster) finishJobs() {
 			break
 		}
 		if round > 500 {
-			s.t.Fatalf("%d jobs did not finish", remaining)
+			jc.t.Fatalf("%d jobs did not finish", remaining)
 		}
 	}
-	s.drain()
+	jc.drain()
 }
 
 // visibleEdges returns the model's edges that have no hidden endpoint.
-func (s *jobCluster) visibleEdges() graphtest.Model {
+func (jc *jobCluster) visibleEdges() graphtest.Model {
 	out := graphtest.Model{}
-	for k, e := range s.model {
+	for k, e := range jc.model {
 		src, dst := k.Ends()
-		if !s.states[src].HidesEdges() && !s.states[dst].HidesEdges() {
+		if !jc.states[src].HidesEdges() && !jc.states[dst].HidesEdges() {
 			out[k] = e
 		}
 	}
@@ -208,53 +208,53 @@ func (s *jobCluster) visibleEdges() graphtest.Model {
 }
 
 // finishAndVerify finishes all jobs and compares all lists and derived counters with the model.
-func (s *jobCluster) finishAndVerify() {
-	s.t.Helper()
-	s.sweep()
-	s.expireInModel()
-	s.finishJobs()
-	for k := range s.uncertain { // Copy the actual state of these edges into the model.
+func (jc *jobCluster) finishAndVerify() {
+	jc.t.Helper()
+	jc.sweep()
+	jc.expireInModel()
+	jc.finishJobs()
+	for k := range jc.uncertain { // Copy the actual state of these edges into the model.
 		def := graphtest.EdgeDef(k.Type)
 		l := def.ForwardList(k.Src)
-		delete(s.model, k)
+		delete(jc.model, k)
 		for _, l := range []graph.ListKey{l, l.WithDir(graph.HiddenOut)} {
-			list, err := s.view(l).List(l)
-			graphtest.Must(s.t, err)
+			list, err := jc.view(l).List(l)
+			graphtest.Must(jc.t, err)
 			if e, ok, err := list.Get(k.Dst); ok && err == nil {
-				s.model[k] = edgelist.Edge{Time: e.Time, Props: slices.Clone(codec.DecodeEdge(l.Dir, e).Props)}
+				jc.model[k] = edgelist.Edge{Time: e.Time, Props: slices.Clone(codec.DecodeEdge(l.Dir, e).Props)}
 			}
 		}
 	}
-	clear(s.uncertain)
-	for _, id := range s.ids() {
-		s.restart(id)
+	clear(jc.uncertain)
+	for _, id := range jc.ids() {
+		jc.restart(id)
 	}
-	r, err := check.Offline(context.Background(), s.store, nil)
-	graphtest.Must(s.t, err)
-	if r.Faults > 0 || r.Skipped > 0 || r.Edges != 2*uint64(len(s.model)) {
-		s.t.Fatalf("offline check = %+v, want a clean report with %d edges in each direction", r, len(s.model))
+	r, err := check.Offline(context.Background(), jc.store, nil)
+	graphtest.Must(jc.t, err)
+	if r.Faults > 0 || r.Skipped > 0 || r.Edges != 2*uint64(len(jc.model)) {
+		jc.t.Fatalf("offline check = %+v, want a clean report with %d edges in each direction", r, len(jc.model))
 	}
-	visible := s.visibleEdges()
+	visible := jc.visibleEdges()
 	for _, et := range []graph.EdgeType{1, 2, 3, 4, graphtest.FriendType} {
 		def := graphtest.EdgeDef(et)
 		for id := range uint64(31) {
 			for _, l := range []graph.ListKey{def.ForwardList(id), def.InverseList(id)} {
-				list, err := s.view(l).List(l)
-				graphtest.Must(s.t, err)
+				list, err := jc.view(l).List(l)
+				graphtest.Must(jc.t, err)
 				var got []edgelist.Edge
 				for it := list.Iter(edgelist.Query{Order: edgelist.ByTime}); it.Next(); {
 					got = append(got, it.Edge())
 				}
-				if want := s.expectedList(visible, l); !graphtest.SameEdges(got, want) {
-					s.t.Errorf("list %v = %+v, want %+v", l, got, want)
+				if want := jc.expectedList(visible, l); !graphtest.SameEdges(got, want) {
+					jc.t.Errorf("list %v = %+v, want %+v", l, got, want)
 				}
 			}
 		}
 	}
 	for user := uint64(1); user <= 30; user++ {
-		if got, want := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}),
+		if got, want := jc.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}),
 			visible.Received(user, 1); got != want {
-			s.t.Errorf("likes_received of user %d = %d, want %d", user, got, want)
+			jc.t.Errorf("likes_received of user %d = %d, want %d", user, got, want)
 		}
 	}
 }
@@ -293,22 +293,22 @@ type sentDelivery struct {
 	d  *codec.Delivery
 }
 
-func (s *jobCluster) randomMachine(rng *rand.Rand) *state.Machine {
-	ids := s.ids()
-	return s.machines[ids[rng.Intn(len(ids))]]
+func (jc *jobCluster) randomMachine(rng *rand.Rand) *state.Machine {
+	ids := jc.ids()
+	return jc.machines[ids[rng.Intn(len(ids))]]
 }
 
 // randomStep performs one random action, such as a write, delivery, job step, restart or split.
-func (s *jobCluster) randomStep(rng *rand.Rand) { s.step(rng, rng.Intn(26)) }
+func (jc *jobCluster) randomStep(rng *rand.Rand) { jc.step(rng, rng.Intn(26)) }
 
 // randomBackgroundStep performs a random action that neither writes an edge nor starts a job.
-func (s *jobCluster) randomBackgroundStep(rng *rand.Rand) {
+func (jc *jobCluster) randomBackgroundStep(rng *rand.Rand) {
 	if n := 9 + rng.Intn(14); n != 20 {
-		s.step(rng, n)
+		jc.step(rng, n)
 	}
 }
 
-func (s *jobCluster) step(rng *rand.Rand, n int) {
+func (jc *jobCluster) step(rng *rand.Rand, n int) {
 	switch {
 	case n < 9:
 		mu := graphtest.RandomMutation(rng, []graph.EdgeType{1, 1, 2, 3, 4, graphtest.FriendType})
@@ -318,18 +318,18 @@ func (s *jobCluster) step(rng *rand.Rand, n int) {
 			}
 			mu.Src, mu.Dst = min(mu.Src, mu.Dst), max(mu.Src, mu.Dst)
 		}
-		s.mutateEdge(s.withRandomExpiry(rng, mu), rng.Intn(2) == 0)
+		jc.mutateEdge(jc.withRandomExpiry(rng, mu), rng.Intn(2) == 0)
 	case n < 15:
-		from, to := s.randomMachine(rng).Config().ID, s.randomMachine(rng).Config().ID
-		if d := s.nextDelivery(from, to, 1+rng.Intn(3)); d != nil && from != to {
-			s.deliver(to, d, rng.Intn(2) == 0)
-			s.delivered = append(s.delivered, sentDelivery{to, d})
+		from, to := jc.randomMachine(rng).Config().ID, jc.randomMachine(rng).Config().ID
+		if d := jc.nextDelivery(from, to, 1+rng.Intn(3)); d != nil && from != to {
+			jc.deliver(to, d, rng.Intn(2) == 0)
+			jc.delivered = append(jc.delivered, sentDelivery{to, d})
 		}
-	case n == 15 && len(s.delivered) > 0:
-		o := s.delivered[rng.Intn(len(s.delivered))]
-		s.deliver(o.to, o.d, false)
+	case n == 15 && len(jc.delivered) > 0:
+		o := jc.delivered[rng.Intn(len(jc.delivered))]
+		jc.deliver(o.to, o.d, false)
 	case n < 20:
-		s.stepJob(s.randomMachine(rng), rng.Intn(3), uint64(1+rng.Intn(4)), rng.Intn(2) == 0)
+		jc.stepJob(jc.randomMachine(rng), rng.Intn(3), uint64(1+rng.Intn(4)), rng.Intn(2) == 0)
 	case n == 20:
 		v := graph.Vertex{Type: 1, ID: uint64(rng.Intn(6))}
 		if rng.Intn(2) == 0 {
@@ -339,55 +339,55 @@ func (s *jobCluster) step(rng *rand.Rand, n int) {
 		if rng.Intn(4) == 0 {
 			op = graph.VertexDelete
 		}
-		s.markVertex(op, v, rng.Intn(2) == 0)
+		jc.markVertex(op, v, rng.Intn(2) == 0)
 	case n == 21 && rng.Intn(3) == 0:
-		s.restart(s.randomMachine(rng).Config().ID)
-	case n == 22 && rng.Intn(3) == 0 && len(s.machines) < 6:
-		m := s.randomMachine(rng)
+		jc.restart(jc.randomMachine(rng).Config().ID)
+	case n == 22 && rng.Intn(3) == 0 && len(jc.machines) < 6:
+		m := jc.randomMachine(rng)
 		if m.Applied().Descriptor.First < m.Applied().Descriptor.Last {
 			at := max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last,
 				graph.SlotOf(graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(rng.Intn(6))})))
-			s.apply(m, false, codec.Split{Child: uint32(len(s.machines)), At: at}.Encode())
+			jc.apply(m, false, codec.Split{Child: uint32(len(jc.machines)), At: at}.Encode())
 		}
 	case n == 25:
 		v, c := randomClear(rng, 1, 1, 4, graphtest.FriendType)
 		if rng.Intn(3) == 0 {
 			c.Until = 0
 		}
-		s.clearEdges(v, c, rng.Intn(2) == 0)
+		jc.clearEdges(v, c, rng.Intn(2) == 0)
 	case n == 23 && rng.Intn(20) == 0:
-		s.finishAndVerify()
+		jc.finishAndVerify()
 	case n == 24:
-		s.clockOffset += expiryStep
+		jc.clockOffset += expiryStep
 		if rng.Intn(3) == 0 {
-			s.apply(s.randomMachine(rng), rng.Intn(2) == 0, []byte{codec.CmdExpire})
+			jc.apply(jc.randomMachine(rng), rng.Intn(2) == 0, []byte{codec.CmdExpire})
 		}
 	}
 }
 
-func (s *testCluster) countEdges(l graph.ListKey) uint64 {
-	s.t.Helper()
-	list, err := s.view(l).List(l)
-	graphtest.Must(s.t, err)
+func (tc *testCluster) countEdges(l graph.ListKey) uint64 {
+	tc.t.Helper()
+	list, err := tc.view(l).List(l)
+	graphtest.Must(tc.t, err)
 	return list.Count()
 }
 
 // finishScan advances the first job of a shard until it has scanned all lists. It does not end the
 // job.
-func (s *jobCluster) finishScan(id uint32) {
-	s.t.Helper()
-	m := s.machines[id]
+func (jc *jobCluster) finishScan(id uint32) {
+	jc.t.Helper()
+	m := jc.machines[id]
 	for range 100 {
 		v, err := m.Views().Acquire()
-		graphtest.Must(s.t, err)
+		graphtest.Must(jc.t, err)
 		scanning := len(v.Jobs) > 0 && !v.Jobs[0].Scanned
 		v.Release()
 		if !scanning {
 			return
 		}
-		s.stepJob(m, 0, 5, true)
+		jc.stepJob(m, 0, 5, true)
 	}
-	s.t.Fatal("job did not finish its scan in 100 steps")
+	jc.t.Fatal("job did not finish its scan in 100 steps")
 }
 
 // An inverse edge arrives after the job that deletes its destination has scanned all lists. Both

@@ -17,32 +17,32 @@ type laggingShard struct {
 }
 
 // startLagging takes a snapshot of the store, to which stopAndRollBack can return the shard of m.
-func (s *testCluster) startLagging(m *state.Machine) *laggingShard {
-	s.t.Helper()
-	graphtest.Commit(s.t, m)
-	return &laggingShard{id: m.Config().ID, snapshot: s.store.(*kvtest.Mem).AfterKill()}
+func (tc *testCluster) startLagging(m *state.Machine) *laggingShard {
+	tc.t.Helper()
+	graphtest.Commit(tc.t, m)
+	return &laggingShard{id: m.Config().ID, snapshot: tc.store.(*kvtest.Mem).AfterKill()}
 }
 
 // stopAndRollBack closes all machines and resets the lagging shard's rows to its snapshot.
-func (s *testCluster) stopAndRollBack(l *laggingShard) {
-	s.t.Helper()
-	b := s.store.NewBatch()
-	for id, m := range s.machines {
-		graphtest.Commit(s.t, m)
+func (tc *testCluster) stopAndRollBack(l *laggingShard) {
+	tc.t.Helper()
+	b := tc.store.NewBatch()
+	for id, m := range tc.machines {
+		graphtest.Commit(tc.t, m)
 		m.Close()
 		if id != l.id {
 			continue
 		}
 		for _, span := range codec.ShardParts(id, m.Applied().Descriptor).Spans() {
-			graphtest.Must(s.t, b.DeleteRange(span))
+			graphtest.Must(tc.t, b.DeleteRange(span))
 			it, err := l.snapshot.NewIter(span)
-			graphtest.Must(s.t, err)
+			graphtest.Must(tc.t, err)
 			for ok := it.First(); ok; ok = it.Next() {
 				value, err := it.Value()
-				graphtest.Must(s.t, errors.Join(err, b.Set(it.Key(), value)))
+				graphtest.Must(tc.t, errors.Join(err, b.Set(it.Key(), value)))
 			}
-			graphtest.Must(s.t, errors.Join(it.Error(), it.Close()))
+			graphtest.Must(tc.t, errors.Join(it.Error(), it.Close()))
 		}
 	}
-	graphtest.Must(s.t, errors.Join(b.Commit(kv.NoSync), b.Close()))
+	graphtest.Must(tc.t, errors.Join(b.Commit(kv.NoSync), b.Close()))
 }

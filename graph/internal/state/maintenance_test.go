@@ -50,11 +50,11 @@ func (b meteredBatch) Set(key, value []byte) error {
 }
 
 // meter restarts shard 0 on a meteredStore.
-func (s *testCluster) meter() *meteredStore {
-	store := &meteredStore{Store: s.store}
-	s.store = store
-	s.restart(0)
-	s.store = store.Store
+func (tc *testCluster) meter() *meteredStore {
+	store := &meteredStore{Store: tc.store}
+	tc.store = store
+	tc.restart(0)
+	tc.store = store.Store
 	store.steps = 0
 	return store
 }

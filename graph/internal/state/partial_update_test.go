@@ -55,16 +55,16 @@ func (e wholeEdge) updated(given wholeEdge, keep graph.EdgeFields, ttl int64) (w
 }
 
 // wantEdge checks both copies of an edge.
-func (s *ruleCluster) wantEdge(def *graph.EdgeTypeDef, src, dst uint64, want wholeEdge) {
-	s.t.Helper()
-	s.drain()
+func (c *ruleCluster) wantEdge(def *graph.EdgeTypeDef, src, dst uint64, want wholeEdge) {
+	c.t.Helper()
+	c.drain()
 	for l, neighbor := range map[graph.ListKey]uint64{def.ForwardList(src): dst, def.InverseList(dst): src} {
-		list, err := s.view(l).List(l)
-		graphtest.Must(s.t, err)
+		list, err := c.view(l).List(l)
+		graphtest.Must(c.t, err)
 		e, _, err := list.Get(neighbor)
-		graphtest.Must(s.t, err)
+		graphtest.Must(c.t, err)
 		if e.Time != want.time || string(e.Props) != string(want.props()) {
-			s.t.Fatalf("list %v has the time %d and %+v, want %+v", l, e.Time, edgelist.ParseAttributes(e.Props), want)
+			c.t.Fatalf("list %v has the time %d and %+v, want %+v", l, e.Time, edgelist.ParseAttributes(e.Props), want)
 		}
 	}
 }

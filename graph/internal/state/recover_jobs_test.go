@@ -25,41 +25,41 @@ func newLikeCluster(t *testing.T, hidden bool) likeCluster {
 	return s
 }
 
-func (s likeCluster) runJob(op graph.VertexOp) {
-	s.markVertex(op, s.note, true)
-	s.finishJobs()
+func (c likeCluster) runJob(op graph.VertexOp) {
+	c.markVertex(op, c.note, true)
+	c.finishJobs()
 }
 
 // copies returns the states of the forward and the inverse copy of the like.
-func (s likeCluster) copies() (forward, inverse string) {
+func (c likeCluster) copies() (forward, inverse string) {
 	find := func(v, neighbor graph.Vertex, visible, hidden graph.Direction) string {
 		for name, dir := range map[string]graph.Direction{"visible": visible, "hidden": hidden} {
 			key := graph.ListKey{Vertex: v, Type: 1, Dir: dir}
-			list, err := s.view(key).List(key)
-			graphtest.Must(s.t, err)
+			list, err := c.view(key).List(key)
+			graphtest.Must(c.t, err)
 			_, found, err := list.Get(neighbor.ID)
-			graphtest.Must(s.t, err)
+			graphtest.Must(c.t, err)
 			if found {
 				return name
 			}
 		}
 		return "absent"
 	}
-	return find(s.user, s.note, graph.Out, graph.HiddenOut), find(s.note, s.user, graph.In, graph.HiddenIn)
+	return find(c.user, c.note, graph.Out, graph.HiddenOut), find(c.note, c.user, graph.In, graph.HiddenIn)
 }
 
-func (s likeCluster) wantLike(when, want string) {
-	s.t.Helper()
-	if forward, inverse := s.copies(); forward != want || inverse != want {
-		s.t.Errorf("%s, the copies of the like are %s and %s, want %s", when, forward, inverse, want)
+func (c likeCluster) wantLike(when, want string) {
+	c.t.Helper()
+	if forward, inverse := c.copies(); forward != want || inverse != want {
+		c.t.Errorf("%s, the copies of the like are %s and %s, want %s", when, forward, inverse, want)
 	}
 }
 
 // promote recovers both shards, loses all acknowledged records that they lack, and repairs the result.
-func (s likeCluster) promote() {
-	s.recoverShards(1, s.ids())
-	s.repairAll(nil)
-	s.finishJobs()
+func (c likeCluster) promote() {
+	c.recoverShards(1, c.ids())
+	c.repairAll(nil)
+	c.finishJobs()
 }
 
 // A job that has survived on the shard of its vertex gets its full effect. One that is lost there must be repeated.

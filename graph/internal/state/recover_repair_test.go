@@ -23,32 +23,32 @@ import (
 )
 
 // trimAll deletes all acknowledged outbox records, so that a receiver that loses them cannot get them again.
-func (s *testCluster) trimAll() {
-	for _, from := range s.ids() {
-		for _, to := range s.ids() {
-			if acked := s.acked[[2]uint32{from, to}]; acked > 0 {
-				s.apply(s.machines[from], true, trimCommand(to, acked))
+func (tc *testCluster) trimAll() {
+	for _, from := range tc.ids() {
+		for _, to := range tc.ids() {
+			if acked := tc.acked[[2]uint32{from, to}]; acked > 0 {
+				tc.apply(tc.machines[from], true, trimCommand(to, acked))
 			}
 		}
 	}
 }
 
 // recoverShards recovers the given shards, and resumes all streams as their outboxes would.
-func (s *testCluster) recoverShards(clusterEpoch uint32, ids []uint32) {
+func (tc *testCluster) recoverShards(clusterEpoch uint32, ids []uint32) {
 	for _, id := range ids {
-		s.apply(s.machines[id], true, codec.EncodeRecover(clusterEpoch))
+		tc.apply(tc.machines[id], true, codec.EncodeRecover(clusterEpoch))
 	}
-	s.resumeStreams()
+	tc.resumeStreams()
 }
 
-func (s *testCluster) resumeStreams() {
-	for _, from := range s.ids() {
-		for _, to := range s.ids() {
-			trimmed, cursor := s.machines[from].Stream(to).Trimmed, s.machines[to].Stream(from).Cursor
+func (tc *testCluster) resumeStreams() {
+	for _, from := range tc.ids() {
+		for _, to := range tc.ids() {
+			trimmed, cursor := tc.machines[from].Stream(to).Trimmed, tc.machines[to].Stream(from).Cursor
 			if cursor < trimmed {
-				s.apply(s.machines[to], true, codec.Skip{From: from, Cursor: cursor, To: trimmed}.Encode())
+				tc.apply(tc.machines[to], true, codec.Skip{From: from, Cursor: cursor, To: trimmed}.Encode())
 			}
-			s.acked[[2]uint32{from, to}] = trimmed
+			tc.acked[[2]uint32{from, to}] = trimmed
 		}
 	}
 }
@@ -107,40 +107,40 @@ func (h repairHost) checker() (*check.Checker, *check.Comparison) {
 var errInterrupted = errors.New("the test has interrupted the repair")
 
 // repairAll repairs the cluster as the server does, and reports whether that took a check of all data.
-func (s *testCluster) repairAll(disturb func() error) (checked bool) {
-	s.t.Helper()
-	ctx := s.t.Context()
+func (tc *testCluster) repairAll(disturb func() error) (checked bool) {
+	tc.t.Helper()
+	ctx := tc.t.Context()
 	for attempt := 0; ; attempt++ {
-		checker, comparison := repairHost{s, disturb}.checker()
+		checker, comparison := repairHost{tc, disturb}.checker()
 		_, err := checker.RepairFromLogs(ctx, comparison)
 		if err == nil {
 			break
 		}
 		isTransient := errors.Is(err, errInterrupted) || errors.Is(err, graph.ErrReplicaBehind)
 		if attempt == 100 || !isTransient {
-			s.t.Fatal(err)
+			tc.t.Fatal(err)
 		}
 	}
 
-	checker, comparison := repairHost{testCluster: s}.checker()
+	checker, comparison := repairHost{testCluster: tc}.checker()
 	shards, err := comparison.WaitForDeliveries(ctx)
-	graphtest.Must(s.t, err)
+	graphtest.Must(tc.t, err)
 	if !slices.ContainsFunc(slices.Collect(maps.Values(shards)), (*check.Observation).NeedsCheck) {
 		return false
 	}
 
 	for range 6 {
 		report, err := checker.Check(ctx, nil)
-		graphtest.Must(s.t, err)
+		graphtest.Must(tc.t, err)
 		if report.Faults == 0 {
-			graphtest.Must(s.t, checker.FinishRepair(ctx, comparison, shards))
+			graphtest.Must(tc.t, checker.FinishRepair(ctx, comparison, shards))
 			return true
 		}
 
 		_, err = checker.Repair(ctx, &report)
-		graphtest.Must(s.t, err)
+		graphtest.Must(tc.t, err)
 	}
-	s.t.Fatal("the repairs do not end")
+	tc.t.Fatal("the repairs do not end")
 	return true
 }
 
@@ -533,8 +533,8 @@ func TestRepairWithoutALossReadsNoOldChanges(t *testing.T) {
 }
 
 // lose takes a shard back to its state in another cluster.
-func (s likeCluster) lose(id uint32, old *jobCluster) {
-	s.machines[id], old.machines[id] = old.machines[id], s.machines[id]
+func (c likeCluster) lose(id uint32, old *jobCluster) {
+	c.machines[id], old.machines[id] = old.machines[id], c.machines[id]
 }
 
 // Both copies are hidden, each for a reason that no longer exists.

@@ -92,14 +92,15 @@ func runRandomReplicas(t *testing.T, seed int64) {
 }
 
 // dumpAll commits all machines and returns their checksums and state dumps.
-func (s *testCluster) dumpAll() (out string) {
-	s.t.Helper()
-	for _, id := range slices.Repeat(s.ids(), 2) { // Commit twice so that each view includes the other shards' commits.
-		graphtest.Commit(s.t, s.machines[id])
+func (tc *testCluster) dumpAll() (out string) {
+	tc.t.Helper()
+	// Commit twice so that each view includes the other shards' commits.
+	for _, id := range slices.Repeat(tc.ids(), 2) {
+		graphtest.Commit(tc.t, tc.machines[id])
 	}
-	for _, id := range s.ids() {
+	for _, id := range tc.ids() {
 		out += fmt.Sprintf("shard %d: checksum %x\n%s",
-			id, computeChecksum(s.t, s.machines[id]).Hash, dumpState(s.t, s.machines[id]))
+			id, computeChecksum(tc.t, tc.machines[id]).Hash, dumpState(tc.t, tc.machines[id]))
 	}
 	return out
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // applyRestore applies a restore command to a shard. It returns the reason if the shard rejects it.
-func (s *testCluster) applyRestore(id uint32, c codec.UploadCommand) (rejected string) {
-	s.t.Helper()
-	return s.apply(s.machines[id], true, c.Encode())[0].(codec.DeliverResult).Rejected
+func (tc *testCluster) applyRestore(id uint32, c codec.UploadCommand) (rejected string) {
+	tc.t.Helper()
+	return tc.apply(tc.machines[id], true, c.Encode())[0].(codec.DeliverResult).Rejected
 }
 
 func restoreID(id uint64) graph.UploadID { return graph.UploadID{Kind: graph.UploadRestore, ID: id} }
@@ -40,11 +40,11 @@ var restoreSteps = []codec.UploadOp{
 }
 
 // runRestore applies cmd to shard 0 with each of the operations.
-func (s *testCluster) runRestore(cmd codec.UploadCommand, ops ...codec.UploadOp) {
-	s.t.Helper()
+func (tc *testCluster) runRestore(cmd codec.UploadCommand, ops ...codec.UploadOp) {
+	tc.t.Helper()
 	for _, cmd.Op = range ops {
-		if reason := s.applyRestore(0, cmd); reason != "" {
-			s.t.Fatalf("restore operation %d was rejected: %s", cmd.Op, reason)
+		if reason := tc.applyRestore(0, cmd); reason != "" {
+			tc.t.Fatalf("restore operation %d was rejected: %s", cmd.Op, reason)
 		}
 	}
 }

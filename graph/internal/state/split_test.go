@@ -18,56 +18,56 @@ import (
 // defaultSchema is parsed once, because the random tests look up a type at every step.
 var defaultSchema = graph.DefaultSchema()
 
-func (s *testCluster) edgeType(name string) graph.EdgeType {
-	s.t.Helper()
+func (tc *testCluster) edgeType(name string) graph.EdgeType {
+	tc.t.Helper()
 	def, ok := defaultSchema.EdgeType(name)
 	if !ok {
-		s.t.Fatalf("unknown edge type %q", name)
+		tc.t.Fatalf("unknown edge type %q", name)
 	}
 	return def.ID
 }
 
 // like returns a mutation of the like edge from user src to note dst.
-func (s *testCluster) like(op graph.Op, src, dst uint64) graph.Mutation {
-	return graph.Mutation{Op: op, Type: s.edgeType("like"), Src: src, Dst: dst, Time: 1000}
+func (tc *testCluster) like(op graph.Op, src, dst uint64) graph.Mutation {
+	return graph.Mutation{Op: op, Type: tc.edgeType("like"), Src: src, Dst: dst, Time: 1000}
 }
 
 // split moves all slots >= at to a new child shard. It fails the test if the split is rejected.
-func (s *testCluster) split(id, child uint32, at graph.Slot) {
-	s.t.Helper()
-	res := s.apply(s.machines[id], false, codec.Split{Child: child, At: at}.Encode())
+func (tc *testCluster) split(id, child uint32, at graph.Slot) {
+	tc.t.Helper()
+	res := tc.apply(tc.machines[id], false, codec.Split{Child: child, At: at}.Encode())
 	if reason := res[0].(codec.SplitResult).Rejected; reason != "" {
-		s.t.Fatalf("split of shard %d was rejected: %s", id, reason)
+		tc.t.Fatalf("split of shard %d was rejected: %s", id, reason)
 	}
 }
 
 // updateOwners applies the newest slot ownership to the given shards.
-func (s *testCluster) updateOwners(ids ...uint32) {
-	s.t.Helper()
+func (tc *testCluster) updateOwners(ids ...uint32) {
+	tc.t.Helper()
 	for _, id := range ids {
-		s.apply(s.machines[id], true, codec.EncodeSetOwners(s.owners()))
+		tc.apply(tc.machines[id], true, codec.EncodeSetOwners(tc.owners()))
 	}
 }
 
 // receiveAll delivers all pending records of one stream. It fails the test on rejection.
-func (s *testCluster) receiveAll(from, to uint32) {
-	s.t.Helper()
-	for d := s.nextDelivery(from, to, 100); d != nil; d = s.nextDelivery(from, to, 100) {
-		if res := s.deliver(to, d, false); res.Rejected != "" {
-			s.t.Fatalf("shard %d rejected a delivery from shard %d: %s", to, from, res.Rejected)
+func (tc *testCluster) receiveAll(from, to uint32) {
+	tc.t.Helper()
+	for d := tc.nextDelivery(from, to, 100); d != nil; d = tc.nextDelivery(from, to, 100) {
+		if res := tc.deliver(to, d, false); res.Rejected != "" {
+			tc.t.Fatalf("shard %d rejected a delivery from shard %d: %s", to, from, res.Rejected)
 		}
 	}
 }
 
 // hasInverse reports whether the inverse of m's edge exists.
-func (s *testCluster) hasInverse(m graph.Mutation) bool {
-	s.t.Helper()
+func (tc *testCluster) hasInverse(m graph.Mutation) bool {
+	tc.t.Helper()
 	def := graphtest.EdgeDef(m.Type)
 	l := def.InverseList(m.Dst)
-	list, err := s.view(l).List(l)
-	graphtest.Must(s.t, err)
+	list, err := tc.view(l).List(l)
+	graphtest.Must(tc.t, err)
 	_, ok, err := list.Get(m.Src)
-	graphtest.Must(s.t, err)
+	graphtest.Must(tc.t, err)
 	return ok
 }
 
@@ -185,10 +185,10 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 const viewsMetric graph.Metric = 1 // the "views" counter of a note
 
 // counterValue reads a vertex counter from the shard that owns it.
-func (s *testCluster) counterValue(c graph.CounterRef) int64 {
-	s.t.Helper()
-	v, err := s.view(graph.ListKey{Vertex: c.Vertex}).Counter(&c)
-	graphtest.Must(s.t, err)
+func (tc *testCluster) counterValue(c graph.CounterRef) int64 {
+	tc.t.Helper()
+	v, err := tc.view(graph.ListKey{Vertex: c.Vertex}).Counter(&c)
+	graphtest.Must(tc.t, err)
 	return v.Value
 }
 
@@ -380,13 +380,13 @@ func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 }
 
 // runOfflineCheck drains all streams, restarts all shards and returns the offline check's report.
-func (s *testCluster) runOfflineCheck() check.Report {
-	s.drain()
-	for _, id := range s.ids() {
-		s.restart(id)
+func (tc *testCluster) runOfflineCheck() check.Report {
+	tc.drain()
+	for _, id := range tc.ids() {
+		tc.restart(id)
 	}
-	r, err := check.Offline(s.t.Context(), s.store, nil)
-	graphtest.Must(s.t, err)
+	r, err := check.Offline(tc.t.Context(), tc.store, nil)
+	graphtest.Must(tc.t, err)
 	return r
 }
 

@@ -44,29 +44,29 @@ func newRuleCluster(t *testing.T) *ruleCluster {
 	return s
 }
 
-func (s *ruleCluster) def(name string) *graph.EdgeTypeDef {
-	def, _ := s.schema.EdgeType(name)
+func (c *ruleCluster) def(name string) *graph.EdgeTypeDef {
+	def, _ := c.schema.EdgeType(name)
 	return def
 }
 
-func (s *ruleCluster) write(mu graph.Mutation) codec.MutationEffect {
-	s.t.Helper()
+func (c *ruleCluster) write(mu graph.Mutation) codec.MutationEffect {
+	c.t.Helper()
 	ms := []graph.Mutation{mu}
 	meta := graph.NewMetadata(graph.InitialOwners(1), graphtest.PageKey, time.Now)
-	graphtest.Must(s.t, meta.NormalizeMutations(s.schema, ms))
-	def, _ := s.schema.EdgeTypeByID(mu.Type)
-	m := s.owner(def.ForwardList(ms[0].Src).Vertex)
-	return s.apply(m, s.index%3 == 0, graphtest.MutateCommand(ms...))[0].([]codec.MutationEffect)[0]
+	graphtest.Must(c.t, meta.NormalizeMutations(c.schema, ms))
+	def, _ := c.schema.EdgeTypeByID(mu.Type)
+	m := c.owner(def.ForwardList(ms[0].Src).Vertex)
+	return c.apply(m, c.index%3 == 0, graphtest.MutateCommand(ms...))[0].([]codec.MutationEffect)[0]
 }
 
 // describe returns the time and labels of both copies of an edge, which must agree, or "" if there is none.
-func (s *ruleCluster) describe(def *graph.EdgeTypeDef, src, dst uint64) string {
-	s.t.Helper()
+func (c *ruleCluster) describe(def *graph.EdgeTypeDef, src, dst uint64) string {
+	c.t.Helper()
 	read := func(l graph.ListKey, neighbor uint64) string {
-		list, err := s.view(l).List(l)
-		graphtest.Must(s.t, err)
+		list, err := c.view(l).List(l)
+		graphtest.Must(c.t, err)
 		e, found, err := list.Get(neighbor)
-		graphtest.Must(s.t, err)
+		graphtest.Must(c.t, err)
 		if !found {
 			return ""
 		}
@@ -74,7 +74,7 @@ func (s *ruleCluster) describe(def *graph.EdgeTypeDef, src, dst uint64) string {
 	}
 	forward, inverse := read(def.ForwardList(src), dst), read(def.InverseList(dst), src)
 	if forward != inverse {
-		s.t.Fatalf("edge from %d to %d is %q, but its inverse is %q", src, dst, forward, inverse)
+		c.t.Fatalf("edge from %d to %d is %q, but its inverse is %q", src, dst, forward, inverse)
 	}
 	return forward
 }
@@ -230,9 +230,9 @@ func TestLabelsOfOneEdgeAreLimited(t *testing.T) {
 }
 
 // runJob changes the state of a vertex and waits for the job to end.
-func (s *ruleCluster) runJob(op graph.VertexOp, v graph.Vertex) {
-	s.markVertex(op, v, true)
-	s.finishJobs()
+func (c *ruleCluster) runJob(op graph.VertexOp, v graph.Vertex) {
+	c.markVertex(op, v, true)
+	c.finishJobs()
 }
 
 func TestLabelsOfHiddenEdge(t *testing.T) {

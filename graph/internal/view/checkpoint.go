@@ -18,42 +18,42 @@ type Checkpoint struct {
 	pinnedAt time.Time
 }
 
-func (s *Checkpoint) pin(id uint64, v *View) {
-	s.release()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.id = id
-	s.view = v
-	s.pinnedAt = time.Now()
+func (c *Checkpoint) pin(id uint64, v *View) {
+	c.release()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.id = id
+	c.view = v
+	c.pinnedAt = time.Now()
 }
 
 // Take returns the view pinned under id, or nil. The caller must release it.
-func (s *Checkpoint) Take(id uint64) *View {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.id != id {
+func (c *Checkpoint) Take(id uint64) *View {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.id != id {
 		return nil
 	}
-	v := s.view
-	s.view = nil
+	v := c.view
+	c.view = nil
 	return v
 }
 
-func (s *Checkpoint) release() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.view != nil {
-		s.view.Release()
-		s.view = nil
+func (c *Checkpoint) release() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.view != nil {
+		c.view.Release()
+		c.view = nil
 	}
 }
 
 // Expire releases the view if it has been pinned for longer than checkpointTTL.
-func (s *Checkpoint) Expire() {
-	s.mu.Lock()
-	old := s.view != nil && time.Since(s.pinnedAt) > checkpointTTL
-	s.mu.Unlock()
+func (c *Checkpoint) Expire() {
+	c.mu.Lock()
+	old := c.view != nil && time.Since(c.pinnedAt) > checkpointTTL
+	c.mu.Unlock()
 	if old {
-		s.release()
+		c.release()
 	}
 }

@@ -65,10 +65,10 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 }
 
 // ListFinishedJobs returns the jobs that finished on this node or that other nodes have reported.
-func (s *localActivity) ListFinishedJobs(
+func (la *localActivity) ListFinishedJobs(
 	ctx context.Context, _ *toolsv1.ListFinishedJobsRequest,
 ) (*toolsv1.ListFinishedJobsResponse, error) {
-	a, err := s.attached()
+	a, err := la.attached()
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (s *localActivity) ListFinishedJobs(
 
 	// The jobs are taken only once, so a client that disconnects must not interrupt the lookup.
 	enc.flushBestEffort(context.WithoutCancel(ctx))
-	return &toolsv1.ListFinishedJobsResponse{Jobs: s.mergeJobs(jobs)}, nil
+	return &toolsv1.ListFinishedJobsResponse{Jobs: la.mergeJobs(jobs)}, nil
 }
 
 // CopyPeerActivity copies what the other nodes have recorded since the previous call.
@@ -134,16 +134,16 @@ func (s *Services) CopyPeerActivity(ctx context.Context) {
 	local.copied = copied
 }
 
-func (s *localActivity) copyFrom(ctx context.Context, node string, client toolsv1.ActivityClient, minutes int) error {
+func (la *localActivity) copyFrom(ctx context.Context, node string, client toolsv1.ActivityClient, minutes int) error {
 	report, reportErr := client.GetActivity(ctx, &toolsv1.GetActivityRequest{Minutes: uint32(min(minutes, maxMinutes))})
 	for _, n := range report.GetNodes() {
-		s.peers.UpdateActivity(time.Now(), node, n)
+		la.peers.UpdateActivity(time.Now(), node, n)
 	}
 	jobs, jobsErr := client.ListFinishedJobs(ctx, &toolsv1.ListFinishedJobsRequest{})
-	s.mergeJobs(jobs.GetJobs())
+	la.mergeJobs(jobs.GetJobs())
 	hot, hotErr := client.ListHotVertices(ctx, &toolsv1.ListHotVerticesRequest{Minutes: uint32(minutes)})
 	if hotErr == nil {
-		s.peers.UpdateHotVertices(time.Now(), node, hot.GetHotVertices())
+		la.peers.UpdateHotVertices(time.Now(), node, hot.GetHotVertices())
 	}
 	return errors.Join(reportErr, jobsErr, hotErr)
 }

@@ -65,26 +65,26 @@ func (a *activityDeps) otherNodes() map[string]toolsv1.ActivityClient {
 	return a.peers()
 }
 
-func (s *localActivity) attached() (*activityDeps, error) {
-	if a := s.deps.Load(); a != nil {
+func (la *localActivity) attached() (*activityDeps, error) {
+	if a := la.deps.Load(); a != nil {
 		return a, nil
 	}
 	return nil, rpcerr.ErrNotReady
 }
 
 // mergeJobs adds finished jobs to those that this node knows, and returns all of them. It requires Attach.
-func (s *localActivity) mergeJobs(jobs []*toolsv1.FinishedJob) []*toolsv1.FinishedJob {
-	return s.jobs.Merge(s.deps.Load().now(), jobs)
+func (la *localActivity) mergeJobs(jobs []*toolsv1.FinishedJob) []*toolsv1.FinishedJob {
+	return la.jobs.Merge(la.deps.Load().now(), jobs)
 }
 
-func (s *localActivity) GetActivity(
+func (la *localActivity) GetActivity(
 	_ context.Context, req *toolsv1.GetActivityRequest,
 ) (*toolsv1.GetActivityResponse, error) {
 	n, err := decodeLimit("minutes", req.GetMinutes(), defaultMinutes, maxMinutes)
 	if err != nil {
 		return nil, err
 	}
-	a, err := s.attached()
+	a, err := la.attached()
 	if err != nil {
 		return nil, err
 	}
@@ -93,28 +93,28 @@ func (s *localActivity) GetActivity(
 	return &toolsv1.GetActivityResponse{Nodes: []*toolsv1.NodeActivity{node}}, nil
 }
 
-func (s *localActivity) ListHotVertices(
+func (la *localActivity) ListHotVertices(
 	_ context.Context, req *toolsv1.ListHotVerticesRequest,
 ) (*toolsv1.ListHotVerticesResponse, error) {
 	n, err := decodeLimit("minutes", req.GetMinutes(), defaultHotMinutes, activity.MaxMinutes)
 	if err != nil {
 		return nil, err
 	}
-	a, err := s.attached()
+	a, err := la.attached()
 	if err != nil {
 		return nil, err
 	}
 	return &toolsv1.ListHotVerticesResponse{HotVertices: a.recorder.HotVertices(time.Now(), n)}, nil
 }
 
-func (s *localActivity) ListLongest(
+func (la *localActivity) ListLongest(
 	ctx context.Context, req *toolsv1.ListLongestRequest,
 ) (*toolsv1.ListLongestResponse, error) {
 	n, err := decodeLimit("limit", req.GetLimit(), defaultLongest, maxLongest)
 	if err != nil {
 		return nil, err
 	}
-	a, err := s.attached()
+	a, err := la.attached()
 	if err != nil {
 		return nil, err
 	}
@@ -144,10 +144,10 @@ func encodeDirection(d graph.Direction) pb.Direction {
 	return pb.Direction_OUT
 }
 
-func (s *localActivity) GetListShape(
+func (la *localActivity) GetListShape(
 	ctx context.Context, req *toolsv1.GetListShapeRequest,
 ) (*toolsv1.GetListShapeResponse, error) {
-	a, err := s.attached()
+	a, err := la.attached()
 	if err != nil {
 		return nil, err
 	}

@@ -147,13 +147,13 @@ func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Prepa
 	return w, nil
 }
 
-func (w *preparedEdit) apply(ctx context.Context, batch []Prepared) error {
+func (p *preparedEdit) apply(ctx context.Context, batch []Prepared) error {
 	edits := make([]graph.CounterEdit, len(batch))
 	for i, other := range batch {
 		edits[i] = other.(*preparedEdit).edit[0]
 	}
 
-	results, err := w.service.backend.EditCounters(ctx, edits)
+	results, err := p.service.backend.EditCounters(ctx, edits)
 	if err != nil {
 		return err
 	}
@@ -164,26 +164,26 @@ func (w *preparedEdit) apply(ctx context.Context, batch []Prepared) error {
 	return nil
 }
 
-func (w *preparedEdit) Finish() (any, error) {
-	e := &w.edit[0]
-	r := &w.result[0]
-	retryAloneIfNeeded(w, r.Err)
-	if w.err != nil {
-		return nil, w.fields.rename(w.err)
+func (p *preparedEdit) Finish() (any, error) {
+	e := &p.edit[0]
+	r := &p.result[0]
+	retryAloneIfNeeded(p, r.Err)
+	if p.err != nil {
+		return nil, p.fields.rename(p.err)
 	}
 
-	result := graph.EditsToken(w.edit[:], w.result[:])
+	result := graph.EditsToken(p.edit[:], p.result[:])
 	if e.Kind == counter.Add && errors.Is(r.Err, graph.ErrOverflow) {
 		return nil, rpcerr.WithMetadata(r.Err, "field", "increment.delta",
 			"limit", "a sum of -9223372036854775808 to 9223372036854775807")
 	}
 	if r.Err != nil {
-		return nil, w.fields.rename(r.Err)
+		return nil, p.fields.rename(r.Err)
 	}
 
 	// An increment that its bounds reject is a normal result, with Changed unset. The response to a Set has no such
 	// field, so it needs an error.
-	token := w.session.extend(w.ctx, result)
+	token := p.session.extend(p.ctx, result)
 	switch e.Kind {
 	case counter.Put:
 		if r.Outcome == counter.Capped {
@@ -201,7 +201,7 @@ func (w *preparedEdit) Finish() (any, error) {
 		Changed: r.Changed,
 		Quota:   encodeQuotaStatus(r.Quota),
 		Token:   token,
-		Hint:    w.service.hints.forAll(),
+		Hint:    p.service.hints.forAll(),
 	}, nil
 }
 

@@ -44,10 +44,10 @@ func (s *activityService) GetDiagnostics(
 	return resp, nil
 }
 
-func (s *localActivity) GetDiagnostics(
+func (la *localActivity) GetDiagnostics(
 	ctx context.Context, req *toolsv1.GetDiagnosticsRequest,
 ) (*toolsv1.GetDiagnosticsResponse, error) {
-	a, err := s.attached()
+	a, err := la.attached()
 	if err != nil {
 		return nil, err
 	}

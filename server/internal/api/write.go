@@ -47,9 +47,9 @@ type batchKey struct {
 	counter       bool
 }
 
-func (s *batchMember) Context() context.Context { return s.ctx }
+func (m *batchMember) Context() context.Context { return m.ctx }
 
-func (s *batchMember) member() *batchMember { return s }
+func (m *batchMember) member() *batchMember { return m }
 
 // IsSingleWrite reports whether Services.Prepare accepts the requests of a gRPC method.
 func IsSingleWrite(method string) bool {

@@ -126,13 +126,13 @@ func (s *graphService) resolveMutation(
 	return request.decodeNames(sc)
 }
 
-func (w *preparedMutation) apply(ctx context.Context, batch []Prepared) error {
+func (m *preparedMutation) apply(ctx context.Context, batch []Prepared) error {
 	mutations := make([]graph.Mutation, len(batch))
 	for i, other := range batch {
 		mutations[i] = other.(*preparedMutation).mutation
 	}
 
-	results, _, err := w.service.backend.Mutate(ctx, mutations, w.key.wait)
+	results, _, err := m.service.backend.Mutate(ctx, mutations, m.key.wait)
 	if err != nil {
 		return err
 	}
@@ -143,32 +143,32 @@ func (w *preparedMutation) apply(ctx context.Context, batch []Prepared) error {
 	return nil
 }
 
-func (w *preparedMutation) Finish() (any, error) {
-	retryAloneIfNeeded(w, w.result.Err)
+func (m *preparedMutation) Finish() (any, error) {
+	retryAloneIfNeeded(m, m.result.Err)
 
-	fields := requestFields(w.mutation.Op)
-	if w.err != nil {
-		return nil, fields.rename(w.err)
+	fields := requestFields(m.mutation.Op)
+	if m.err != nil {
+		return nil, fields.rename(m.err)
 	}
-	w.service.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(w.result.Outcome)})
-	if err := w.resultError(); err != nil {
+	m.service.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(m.result.Outcome)})
+	if err := m.resultError(); err != nil {
 		return nil, fields.rename(err)
 	}
 
 	var count *uint64
-	if w.returnCount {
-		count = w.service.countAfterWrite(w.ctx, w.def, w.mutation.Dst, w.session.Token, &w.result)
+	if m.returnCount {
+		count = m.service.countAfterWrite(m.ctx, m.def, m.mutation.Dst, m.session.Token, &m.result)
 	}
-	return w.response(count), nil
+	return m.response(count), nil
 }
 
 // response returns the response to a write that has succeeded. count may be nil.
-func (w *preparedMutation) response(count *uint64) any {
-	r := &w.result
-	token := w.session.extend(w.ctx, r.Token)
-	hint := w.service.hints.forEdge(w.def, w.mutation.Src)
+func (m *preparedMutation) response(count *uint64) any {
+	r := &m.result
+	token := m.session.extend(m.ctx, r.Token)
+	hint := m.service.hints.forEdge(m.def, m.mutation.Src)
 
-	switch w.mutation.Op {
+	switch m.mutation.Op {
 	case graph.OpUpdate:
 		return &pb.UpdateEdgeResponse{
 			Changed:       r.Changed,
@@ -189,7 +189,7 @@ func (w *preparedMutation) response(count *uint64) any {
 
 	case graph.OpToggle:
 		return &pb.ToggleEdgeResponse{
-			Exists:        w.created(),
+			Exists:        m.created(),
 			Quota:         encodeQuotaStatus(r.Quota),
 			Token:         token,
 			Count:         count,
@@ -200,7 +200,7 @@ func (w *preparedMutation) response(count *uint64) any {
 
 	return &pb.AddEdgeResponse{
 		Changed:       r.Changed,
-		Created:       w.created(),
+		Created:       m.created(),
 		Quota:         encodeQuotaStatus(r.Quota),
 		Token:         token,
 		Count:         count,
@@ -210,30 +210,30 @@ func (w *preparedMutation) response(count *uint64) any {
 }
 
 // created reports whether the write created the edge. A toggle also reports a new label as created.
-func (w *preparedMutation) created() bool {
-	if w.result.Created {
+func (m *preparedMutation) created() bool {
+	if m.result.Created {
 		return true
 	}
-	if w.mutation.Op != graph.OpToggle || w.def.Labels == graph.NoLabels {
+	if m.mutation.Op != graph.OpToggle || m.def.Labels == graph.NoLabels {
 		return false
 	}
 
-	attributes, _ := graph.DecodeAttributes(w.mutation.Props) // decodeEdgeWrite encoded them.
-	return len(attributes.Labels) > 0 && attributes.Labels[0] != w.result.PreviousLabel
+	attributes, _ := graph.DecodeAttributes(m.mutation.Props) // decodeEdgeWrite encoded them.
+	return len(attributes.Labels) > 0 && attributes.Labels[0] != m.result.PreviousLabel
 }
 
 // resultError returns the error in the write's own result. An edge is stored in its source's list and then
 // copied to its destination's list. If the copy is still pending, the error's metadata holds the result.
-func (w *preparedMutation) resultError() error {
-	r := &w.result
+func (m *preparedMutation) resultError() error {
+	r := &m.result
 	switch r.Outcome {
 	case graph.Missing:
 		return graph.ErrNoEdge
 	case graph.InversePending:
 		metadata := []string{
 			"changed", strconv.FormatBool(r.Changed),
-			"created", strconv.FormatBool(w.created()),
-			"token", w.session.extend(w.ctx, r.Token),
+			"created", strconv.FormatBool(m.created()),
+			"token", m.session.extend(m.ctx, r.Token),
 			"previous_label", r.PreviousLabel,
 		}
 		if r.Quota.ResetAt != 0 {

@@ -10,18 +10,18 @@ import (
 )
 
 // setKeys generates and installs API keys, and returns their secrets.
-func (r *testServer) setKeys(version uint64, keys ...auth.Key) []string {
-	r.t.Helper()
+func (s *testServer) setKeys(version uint64, keys ...auth.Key) []string {
+	s.t.Helper()
 	secrets := make([]string, len(keys))
 	for i := range keys {
 		keys[i], secrets[i] = auth.GenerateKey(keys[i])
 	}
 	text, err := auth.Encode(keys)
 	if err != nil {
-		r.t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	if err := r.authenticator.UpdateKeys(version, text); err != nil {
-		r.t.Fatal(err)
+	if err := s.authenticator.UpdateKeys(version, text); err != nil {
+		s.t.Fatal(err)
 	}
 	return secrets
 }

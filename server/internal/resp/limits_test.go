@@ -29,8 +29,8 @@ var poll = polltest.Poller{Interval: time.Millisecond, Timeout: 30 * time.Second
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func (r *testServer) disconnects(reason string) uint64 {
-	for _, e := range r.Stats().Disconnects {
+func (s *testServer) disconnects(reason string) uint64 {
+	for _, e := range s.Stats().Disconnects {
 		if e.Reason == reason {
 			return e.N
 		}
@@ -236,18 +236,18 @@ type midCommandConn struct {
 	left, deadlines int
 }
 
-func (s *midCommandConn) Read(b []byte) (int, error) {
-	if s.left--; s.left < 0 {
+func (c *midCommandConn) Read(b []byte) (int, error) {
+	if c.left--; c.left < 0 {
 		return 0, io.EOF
 	}
 	return copy(b, "NG\r\nPI"), nil
 }
 
-func (s *midCommandConn) Write(b []byte) (int, error) { return len(b), nil }
+func (c *midCommandConn) Write(b []byte) (int, error) { return len(b), nil }
 
-func (s *midCommandConn) SetReadDeadline(at time.Time) error {
+func (c *midCommandConn) SetReadDeadline(at time.Time) error {
 	if !at.IsZero() {
-		s.deadlines++
+		c.deadlines++
 	}
 	return nil
 }

@@ -53,14 +53,14 @@ func newFakeBackend(t testing.TB) *fakeBackend {
 	return s
 }
 
-func (s *fakeBackend) withLock(set func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (b *fakeBackend) withLock(set func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	set()
 }
 
-func (s *fakeBackend) Schema() *graph.Schema { return s.schema.Load() }
-func (s *fakeBackend) Owners() graph.Owners  { return graph.InitialOwners(2) }
+func (b *fakeBackend) Schema() *graph.Schema { return b.schema.Load() }
+func (b *fakeBackend) Owners() graph.Owners  { return graph.InitialOwners(2) }
 
 func refOf(c graph.CounterRef) counter.Ref {
 	r := counter.Ref{Slot: uint16(c.Slot()), Row: []byte("k" + c.Key)}
@@ -70,35 +70,35 @@ func refOf(c graph.CounterRef) counter.Ref {
 	return r
 }
 
-func (s *fakeBackend) SyncSchema(context.Context) error { return nil }
+func (b *fakeBackend) SyncSchema(context.Context) error { return nil }
 
-func (s *fakeBackend) NowMicros() int64 { return time.Now().UnixMicro() }
+func (b *fakeBackend) NowMicros() int64 { return time.Now().UnixMicro() }
 
-func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.calls = append(s.calls, append([]graph.CounterEdit(nil), es...))
-	if s.onEdit != nil {
-		return s.onEdit(es)
+func (b *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.calls = append(b.calls, append([]graph.CounterEdit(nil), es...))
+	if b.onEdit != nil {
+		return b.onEdit(es)
 	}
 	out := make([]graph.EditResult, len(es))
-	now := s.NowMicros()
+	now := b.NowMicros()
 	for i, e := range es {
 		bounds := counter.Bounds{}
-		if def, ok := s.Schema().MetricByID(e.Counter.Vertex.Type, e.Counter.Metric); ok {
+		if def, ok := b.Schema().MetricByID(e.Counter.Vertex.Type, e.Counter.Metric); ok {
 			bounds = counter.Bounds{
 				Min: def.Min, Max: def.Max, HasMin: def.Min != math.MinInt64, HasMax: def.Max != math.MaxInt64,
 			}
 		}
-		r, err := s.state.Edit(counter.Edit{
+		r, err := b.state.Edit(counter.Edit{
 			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: bounds, ExpireAt: e.ExpireAt,
 			KeepExpiry: e.KeepExpiry,
 		}, now)
 		if err != nil {
 			return nil, err
 		}
-		s.pos++
-		out[i] = graph.EditResult{EditResult: r, Position: s.pos}
+		b.pos++
+		out[i] = graph.EditResult{EditResult: r, Position: b.pos}
 		if r.Outcome == counter.Overflow {
 			out[i].Err = graph.ErrOverflow
 		}
@@ -106,15 +106,15 @@ func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 	return out, nil
 }
 
-func (s *fakeBackend) Lookup(
+func (b *fakeBackend) Lookup(
 	_ context.Context, ro graph.ReadOptions, qs []graph.Lookup, _ graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.reads++
-	s.tokens = append(s.tokens, ro.Token.Encode())
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.reads++
+	b.tokens = append(b.tokens, ro.Token.Encode())
 	for i := range qs {
-		c, err := s.state.Get(refOf(qs[i].Counter()), s.NowMicros())
+		c, err := b.state.Get(refOf(qs[i].Counter()), b.NowMicros())
 		if err != nil {
 			return nil, err
 		}
@@ -137,10 +137,10 @@ type testServer struct {
 	auditLog []string
 }
 
-func (r *testServer) audit(caller *auth.Caller, _ net.Addr, command, request, text string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.auditLog = append(r.auditLog, caller.String()+": "+command+" "+request+" -> "+text)
+func (s *testServer) audit(caller *auth.Caller, _ net.Addr, command, request, text string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.auditLog = append(s.auditLog, caller.String()+": "+command+" "+request+" -> "+text)
 }
 
 var errInjected = errors.New("injected")
@@ -209,7 +209,7 @@ type client struct {
 	in  *bufio.Reader
 }
 
-func (r *testServer) dial() *client { return dial(r.t, r.Addr()) }
+func (s *testServer) dial() *client { return dial(s.t, s.Addr()) }
 
 func dial(t testing.TB, addr string) *client {
 	t.Helper()

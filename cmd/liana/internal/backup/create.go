@@ -183,8 +183,8 @@ func previousShards(ctx context.Context, repo *backup.Repository) ([]backup.Shar
 // keepAliveInterval is the time between the calls that keep the backup snapshot from expiring.
 const keepAliveInterval = 15 * time.Second
 
-func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
-	tips, err := s.repo.Tips(ctx)
+func (bw *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
+	tips, err := bw.repo.Tips(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -192,7 +192,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	now := time.Now()
 	m := &backup.Manifest{Name: backup.NameAt(now), StartTime: now.UTC()}
 
-	start, err := s.client.BeginBackup(ctx, &toolsv1.BeginBackupRequest{})
+	start, err := bw.client.BeginBackup(ctx, &toolsv1.BeginBackupRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		defer close(stopped)
 		for keepAliveCtx.Err() == nil {
 			// A failed keepalive is harmless if a later one succeeds.
-			_, _ = s.client.RenewBackupLease(keepAliveCtx, &toolsv1.RenewBackupLeaseRequest{Backup: start.GetBackup()})
+			_, _ = bw.client.RenewBackupLease(keepAliveCtx, &toolsv1.RenewBackupLeaseRequest{Backup: start.GetBackup()})
 			_ = wait.Sleep(keepAliveCtx, keepAliveInterval)
 		}
 	}()
@@ -216,7 +216,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	defer func() {
 		stop()
 		<-stopped
-		_, _ = s.client.RenewBackupLease(context.WithoutCancel(ctx),
+		_, _ = bw.client.RenewBackupLease(context.WithoutCancel(ctx),
 			&toolsv1.RenewBackupLeaseRequest{Backup: start.GetBackup(), Done: true})
 	}()
 
@@ -235,13 +235,13 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	}
 
 	// The keys precede the manifest, so every complete backup has them.
-	if err := archiver.SaveKeys(ctx, s.repo, m.ClusterID, m.Epoch, start.GetKeys()); err != nil {
+	if err := archiver.SaveKeys(ctx, bw.repo, m.ClusterID, m.Epoch, start.GetKeys()); err != nil {
 		return nil, err
 	}
 
 	for i, sh := range start.GetShards() {
-		w := s.repo.NewShardWriter(&m.Shards[i])
-		if err := s.copyShard(ctx, w, start.GetBackup(), sh); err != nil {
+		w := bw.repo.NewShardWriter(&m.Shards[i])
+		if err := bw.copyShard(ctx, w, start.GetBackup(), sh); err != nil {
 			_ = w.Flush(ctx) // Wait for the uploads that have started.
 			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
@@ -249,8 +249,8 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
 
-		s.bytesWritten += w.WrittenBytes()
-		s.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
+		bw.bytesWritten += w.WrittenBytes()
+		bw.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
 	}
 
 	return m, nil
@@ -258,14 +258,14 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 
 // copyShard adds the blocks of a shard to w. The server omits the content of the blocks that the
 // previous backup has.
-func (s *backupWriter) copyShard(
+func (bw *backupWriter) copyShard(
 	ctx context.Context, w *backup.ShardWriter, backupID uint64, sh *toolsv1.BackupShard,
 ) error {
 	var previous backup.Shard
-	if i := slices.IndexFunc(s.previous, func(p backup.Shard) bool { return p.ID == sh.GetId() }); i >= 0 {
-		previous = s.previous[i]
+	if i := slices.IndexFunc(bw.previous, func(p backup.Shard) bool { return p.ID == sh.GetId() }); i >= 0 {
+		previous = bw.previous[i]
 	}
-	known := s.repo.NewCursor(&previous)
+	known := bw.repo.NewCursor(&previous)
 
 	var after []byte
 	for {
@@ -278,7 +278,7 @@ func (s *backupWriter) copyShard(
 		if b != nil {
 			req.KnownChecksum = b.Digest[:]
 		}
-		resp, err := s.client.ReadBackup(ctx, req)
+		resp, err := bw.client.ReadBackup(ctx, req)
 		if err != nil {
 			return err
 		}
@@ -307,19 +307,19 @@ func (s *backupWriter) copyShard(
 		}
 
 		after = b.LastKey
-		s.updateProgress(sh, int(resp.GetBytes()), after)
-		if err := s.throttle.Wait(ctx, int(resp.GetBytes())); err != nil {
+		bw.updateProgress(sh, int(resp.GetBytes()), after)
+		if err := bw.throttle.Wait(ctx, int(resp.GetBytes())); err != nil {
 			return err
 		}
 	}
 }
 
-func (s *backupWriter) updateProgress(sh *toolsv1.BackupShard, n int, lastKey []byte) {
-	s.bytesRead += n
-	done := s.slotsDone
+func (bw *backupWriter) updateProgress(sh *toolsv1.BackupShard, n int, lastKey []byte) {
+	bw.bytesRead += n
+	done := bw.slotsDone
 	// A data key starts with its two-byte hash slot. Metadata keys sort after all data keys.
 	if slot := int(lastKey[0])<<8 | int(lastKey[1]); slot <= int(sh.GetLastSlot()) {
 		done += slot - int(sh.GetFirstSlot())
 	}
-	s.bar.Update(uint64(s.bytesRead>>20), float64(done)/graph.NumSlots)
+	bw.bar.Update(uint64(bw.bytesRead>>20), float64(done)/graph.NumSlots)
 }

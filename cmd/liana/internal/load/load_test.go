@@ -229,17 +229,17 @@ type forgetfulClient struct {
 	attempts map[string][]*lianav1.WriterCall
 }
 
-func (s *forgetfulClient) record(m *lianav1.Mutation, w *lianav1.WriterCall) (attempt int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.attempts[m.SrcId] = append(s.attempts[m.SrcId], w)
-	return len(s.attempts[m.SrcId])
+func (c *forgetfulClient) record(m *lianav1.Mutation, w *lianav1.WriterCall) (attempt int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.attempts[m.SrcId] = append(c.attempts[m.SrcId], w)
+	return len(c.attempts[m.SrcId])
 }
 
-func (s *forgetfulClient) MutateEdges(
+func (c *forgetfulClient) MutateEdges(
 	_ context.Context, req *lianav1.MutateEdgesRequest, _ ...grpc.CallOption,
 ) (*lianav1.MutateEdgesResponse, error) {
-	switch s.record(req.Mutations[0], req.Writer) {
+	switch c.record(req.Mutations[0], req.Writer) {
 	case 1:
 		return nil, status.Error(codes.Unavailable, "the connection is lost")
 	case 2:

@@ -197,23 +197,23 @@ func NewPool(ctx context.Context, s target.Server, mix *workload.Mix, callers, b
 }
 
 // Close closes all sessions.
-func (c *Pool) Close() error {
+func (p *Pool) Close() error {
 	var errs []error
-	for _, caller := range c.callers {
+	for _, caller := range p.callers {
 		errs = append(errs, caller.session.Close())
 	}
 	return errors.Join(errs...)
 }
 
 // positiveShare returns the fraction of lookups and writes that found or changed an edge. It
-// returns 0 if c is nil.
-func (c *Pool) positiveShare() float64 {
-	if c == nil {
+// returns 0 if p is nil.
+func (p *Pool) positiveShare() float64 {
+	if p == nil {
 		return 0
 	}
 	positive := int64(0)
 	total := int64(0)
-	for _, caller := range c.callers {
+	for _, caller := range p.callers {
 		positive += caller.positive
 		total += caller.total
 	}

@@ -86,15 +86,15 @@ func newLianaExample(s *lianaSession) ExampleSession {
 	return &lianaExample{lianaSession: s, query: query, labels: labels}
 }
 
-func (s *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
-	s.notes = s.notes[:0]
+func (l *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
+	l.notes = l.notes[:0]
 	for _, id := range notes {
-		s.notes = append(s.notes, vertex(noteType, id))
+		l.notes = append(l.notes, vertex(noteType, id))
 	}
 
-	session, me := s.resume(viewer)
-	s.query.Viewer = me
-	data, err := session.GetVertices(ctx, s.notes, s.query)
+	session, me := l.resume(viewer)
+	l.query.Viewer = me
+	data, err := session.GetVertices(ctx, l.notes, l.query)
 	if err != nil {
 		return err
 	}
@@ -110,44 +110,44 @@ func (s *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, 
 			Favorited: d.ViewerEdges[1].Exists,
 		}
 		for _, top := range d.TopLabels[0].Top {
-			page[i].Reactions[slices.Index(s.labels, top.Label)] = top.Count
+			page[i].Reactions[slices.Index(l.labels, top.Label)] = top.Count
 		}
 		for _, label := range d.ViewerEdges[2].Labels {
-			page[i].OwnReactions |= 1 << slices.Index(s.labels, label)
+			page[i].OwnReactions |= 1 << slices.Index(l.labels, label)
 		}
 	}
 	return nil
 }
 
-func (s *lianaExample) CountView(ctx context.Context, note uint64) (int64, error) {
-	r, err := s.client.IncrBy(ctx, vertex(noteType, note).Metric(viewsMetric), 1)
+func (l *lianaExample) CountView(ctx context.Context, note uint64) (int64, error) {
+	r, err := l.client.IncrBy(ctx, vertex(noteType, note).Metric(viewsMetric), 1)
 	return r.Value, err
 }
 
-func (s *lianaExample) ToggleReaction(ctx context.Context, e workload.Edge, label workload.Label) (bool, error) {
-	session, me := s.resume(e.Src)
+func (l *lianaExample) ToggleReaction(ctx context.Context, e workload.Edge, label workload.Label) (bool, error) {
+	session, me := l.resume(e.Src)
 	r, err := session.ToggleEdge(ctx, client.E(me, reactionType, vertex(noteType, e.Dst)).WithLabels(label.String()))
 	if err != nil {
 		return false, err
 	}
 
-	s.cookies.tokens.Store(e.Src, session.Token())
+	l.cookies.tokens.Store(e.Src, session.Token())
 	return r.Created, nil
 }
 
-func (s *lianaExample) AuthorTotal(ctx context.Context, author uint64) (int64, error) {
-	return s.client.GetCounter(ctx, vertex(userType, author).Metric(totalMetric))
+func (l *lianaExample) AuthorTotal(ctx context.Context, author uint64) (int64, error) {
+	return l.client.GetCounter(ctx, vertex(userType, author).Metric(totalMetric))
 }
 
-func (s *lianaExample) Ranking(ctx context.Context) ([]RankedNote, error) {
-	ranking, err := s.client.GetRanking(ctx, rankingName, workload.RankingSize)
+func (l *lianaExample) Ranking(ctx context.Context) ([]RankedNote, error) {
+	ranking, err := l.client.GetRanking(ctx, rankingName, workload.RankingSize)
 	if err != nil {
 		return nil, err
 	}
 
 	notes := make([]RankedNote, len(ranking.Entries))
 	for i, e := range ranking.Entries {
-		id, err := s.ids.parse(e.Vertex.ID)
+		id, err := l.ids.parse(e.Vertex.ID)
 		if err != nil {
 			return nil, err
 		}

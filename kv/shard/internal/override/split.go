@@ -26,20 +26,20 @@ type replayGate struct {
 
 // hides reports whether to pretend that the log entry at index was truncated, so that
 // hashicorp/raft sends a snapshot instead.
-func (f replayGate) hides(index uint64) bool { return index == 1 && f.state.ForbidsReplay() }
+func (g replayGate) hides(index uint64) bool { return index == 1 && g.state.ForbidsReplay() }
 
 // allowsReplay reports whether the leader may send a follower the log from entry 1, which is safe
 // only if the shard has never split. A new leader may have an unapplied split command, so it also
 // scans its log for one. The leader cannot wait until the log is applied, because committing the
 // log may require this follower's acknowledgment.
-func (f replayGate) allowsReplay(term uint64) bool {
-	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.ForbidsReplay()
+func (g replayGate) allowsReplay(term uint64) bool {
+	return (g.openTerm() == term || !g.state.MaySplit(g.log)) && !g.state.ForbidsReplay()
 }
 
 // allowsSnapshot reports whether r may send a snapshot. It returns false if r is a new leader whose
 // log may contain a shard split that has not been applied yet.
-func (f replayGate) allowsSnapshot(r *raft.Raft) bool {
-	return r == nil || r.State() != raft.Leader || f.openTerm() != 0 || !f.state.MaySplit(f.log)
+func (g replayGate) allowsSnapshot(r *raft.Raft) bool {
+	return r == nil || r.State() != raft.Leader || g.openTerm() != 0 || !g.state.MaySplit(g.log)
 }
 
 // RaiseTerm ensures that the stored term of a stopped replica is at least term. It writes a key

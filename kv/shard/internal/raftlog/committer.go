@@ -62,13 +62,13 @@ type wakeup struct {
 
 func newAppendRequest() *appendRequest { return &appendRequest{wake: make(chan wakeup, 1)} }
 
-// extend replaces w.data with data, to which the caller has appended one key or value.
-func (w *appendRequest) extend(data []byte) { w.data, w.ends = data, append(w.ends, len(data)) }
+// extend replaces r.data with data, to which the caller has appended one key or value.
+func (r *appendRequest) extend(data []byte) { r.data, r.ends = data, append(r.ends, len(data)) }
 
-func (w *appendRequest) reset() {
+func (r *appendRequest) reset() {
 	const maxRetainedBytes = 64 << 10
-	if w.data, w.ends = w.data[:0], w.ends[:0]; cap(w.data) > maxRetainedBytes {
-		w.data = nil
+	if r.data, r.ends = r.data[:0], r.ends[:0]; cap(r.data) > maxRetainedBytes {
+		r.data = nil
 	}
 }
 

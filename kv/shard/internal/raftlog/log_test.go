@@ -115,7 +115,7 @@ type afterCommit struct {
 	after func()
 }
 
-func (s afterCommit) NewBatch() kv.Batch { return afterCommitBatch{s.Store.NewBatch(), s.after} }
+func (c afterCommit) NewBatch() kv.Batch { return afterCommitBatch{c.Store.NewBatch(), c.after} }
 
 type afterCommitBatch struct {
 	kv.Batch

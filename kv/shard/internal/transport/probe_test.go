@@ -16,20 +16,20 @@ import (
 // fakePeer lets a test respond to probes manually.
 type fakePeer struct{ conn net.Conn }
 
-func (a fakePeer) readRequest(t *testing.T) [probeBytes]byte {
+func (p fakePeer) readRequest(t *testing.T) [probeBytes]byte {
 	t.Helper()
 	var req [probeBytes]byte
-	if _, err := io.ReadFull(a.conn, req[:]); err != nil {
+	if _, err := io.ReadFull(p.conn, req[:]); err != nil {
 		t.Fatal(err)
 	}
 	return req
 }
 
-func (a fakePeer) respond(t *testing.T, req [probeBytes]byte, term uint64) {
+func (p fakePeer) respond(t *testing.T, req [probeBytes]byte, term uint64) {
 	t.Helper()
 	b := append(append([]byte{}, req[:]...), make([]byte, statusBytes-probeBytes)...)
 	binary.BigEndian.PutUint64(b[probeBytes:], term)
-	if _, err := a.conn.Write(b); err != nil {
+	if _, err := p.conn.Write(b); err != nil {
 		t.Fatal(err)
 	}
 }

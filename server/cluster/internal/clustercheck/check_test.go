@@ -87,8 +87,8 @@ type checkpointRecorder struct {
 	shards []uint32
 }
 
-func (s *checkpointRecorder) Checkpoint(_ context.Context, id uint32, _ uint64) error {
-	s.shards = append(s.shards, id)
+func (r *checkpointRecorder) Checkpoint(_ context.Context, id uint32, _ uint64) error {
+	r.shards = append(r.shards, id)
 	return nil
 }
 

@@ -20,8 +20,8 @@ import (
 // dropSuffix ends the name of a drop in the ledger.
 const dropSuffix = "drop"
 
-// selectDrop sets the period in which the shards adopted the last schema that dropped m.Type.
-func (m *incident) selectDrop(events []restore.Change) {
+// selectDrop sets the period in which the shards adopted the last schema that dropped i.Type.
+func (i *incident) selectDrop(events []restore.Change) {
 	schemas := map[uint64]*graph.Schema{}
 	first := map[uint64]int64{} // the earliest commit time of each version
 	for _, c := range events {
@@ -38,21 +38,21 @@ func (m *incident) selectDrop(events []restore.Change) {
 	for _, version := range slices.Sorted(maps.Keys(schemas)) {
 		s := schemas[version]
 		switch {
-		case first[version] <= m.Until && drops(s, m.Type):
-			if m.schema != nil && m.jobs.ledger[m.dropName()] == 0 {
-				m.earlier = m.start
+		case first[version] <= i.Until && drops(s, i.Type):
+			if i.schema != nil && i.jobs.ledger[i.dropName()] == 0 {
+				i.earlier = i.start
 			}
-			m.start = first[version]
-			m.schema = s
-			m.droppedAgain = 0
-		case m.schema != nil && dropSameName(m.schema, s):
-			m.droppedAgain = first[version]
+			i.start = first[version]
+			i.schema = s
+			i.droppedAgain = 0
+		case i.schema != nil && dropSameName(i.schema, s):
+			i.droppedAgain = first[version]
 		}
 	}
 
 	for _, c := range events {
-		if m.schema != nil && c.Kind == restore.SchemaChanged && c.Schema.Version == m.schema.Version {
-			m.end = max(m.end, c.CommitTime)
+		if i.schema != nil && c.Kind == restore.SchemaChanged && c.Schema.Version == i.schema.Version {
+			i.end = max(i.end, c.CommitTime)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func dropSameName(a, b *graph.Schema) bool {
 }
 
 // dropName identifies a drop in the ledger.
-func (m *incident) dropName() string { return fmt.Sprintf("%d-%s", m.schema.Version, dropSuffix) }
+func (i *incident) dropName() string { return fmt.Sprintf("%d-%s", i.schema.Version, dropSuffix) }
 
 // prepareDrop rolls the base forward to just before the drop.
 func (u *Undo) prepareDrop(ctx context.Context) (err error) {

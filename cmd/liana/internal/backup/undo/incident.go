@@ -163,23 +163,23 @@ func (s *search) readEvents(ctx context.Context, b *base) error {
 }
 
 // isComplete reports whether an older backup could not change the result.
-func (m *incident) isComplete() bool {
-	since := m.jobs.base.Time()
-	if m.After != 0 {
-		return m.start == 0 || since < m.neededFrom()
+func (i *incident) isComplete() bool {
+	since := i.jobs.base.Time()
+	if i.After != 0 {
+		return i.start == 0 || since < i.neededFrom()
 	}
-	if m.Kind == DroppedType {
-		return since < m.start
+	if i.Kind == DroppedType {
+		return since < i.start
 	}
-	return len(m.missing()) == 0 && since < min(m.neededFrom(), m.start-repeatWindow)
+	return len(i.missing()) == 0 && since < min(i.neededFrom(), i.start-repeatWindow)
 }
 
 // neededFrom returns the time that the base should precede.
-func (m *incident) neededFrom() int64 {
-	if len(m.selected) == 0 {
-		return m.start
+func (i *incident) neededFrom() int64 {
+	if len(i.selected) == 0 {
+		return i.start
 	}
-	return m.jobs.earliestRelated(m.start)
+	return i.jobs.earliestRelated(i.start)
 }
 
 // chooseBase sets the base of the incident, or fails if the search has not found all of it.
@@ -202,48 +202,48 @@ func (s *search) chooseBase() error {
 	return nil
 }
 
-func (m *incident) notFoundError() error {
+func (i *incident) notFoundError() error {
 	check := "the name and the period"
-	if m.Kind == ClearedList {
+	if i.Kind == ClearedList {
 		check = "the names, --in and the period"
 	}
-	if keys := m.keysInPeriod(); len(m.Keys) > 0 && len(keys) > 0 {
+	if keys := i.keysInPeriod(); len(i.Keys) > 0 && len(keys) > 0 {
 		check = "--by-key, because the jobs were started by " + describeKeys(keys)
 	}
 
 	until := "now"
-	if m.Until != forever {
-		until = cli.FormatTime(m.Until)
+	if i.Until != forever {
+		until = cli.FormatTime(i.Until)
 	}
 	return fmt.Errorf("found no %s in the recoverable range from %s to %s; check %s; "+
 		"undo cannot reach a mistake before a gap in the archive (see `liana backup list`)%s",
-		m, cli.FormatTime(max(m.After, m.jobs.base.Time())), until, check, restoreNote(m.jobs.base.Manifest))
+		i, cli.FormatTime(max(i.After, i.jobs.base.Time())), until, check, restoreNote(i.jobs.base.Manifest))
 }
 
-func (m *incident) selectJobs() {
-	for _, all := range m.jobs.byVertex { // any order: sorted below
+func (i *incident) selectJobs() {
+	for _, all := range i.jobs.byVertex { // any order: sorted below
 		jobs := slices.DeleteFunc(slices.Clone(all), func(j *job) bool {
-			return !m.matchesExceptKey(j) || !m.matchesKey(j.Caller)
+			return !i.matchesExceptKey(j) || !i.matchesKey(j.Caller)
 		})
-		if m.After == 0 && len(jobs) > 0 {
-			jobs = m.lastWithRepetitions(jobs)
+		if i.After == 0 && len(jobs) > 0 {
+			jobs = i.lastWithRepetitions(jobs)
 		}
-		m.selected = append(m.selected, jobs...)
+		i.selected = append(i.selected, jobs...)
 	}
 
-	slices.SortFunc(m.selected, func(a, b *job) int {
+	slices.SortFunc(i.selected, func(a, b *job) int {
 		return cmp.Or(cmp.Compare(a.start, b.start), cmp.Compare(a.name, b.name))
 	})
-	for _, j := range m.selected {
+	for _, j := range i.selected {
 		j.selected = true
-		m.start = cmp.Or(m.start, j.start)
+		i.start = cmp.Or(i.start, j.start)
 	}
 }
 
 // lastWithRepetitions returns the last of a vertex's jobs. If that only repeated earlier ones, it returns those too.
-func (m *incident) lastWithRepetitions(jobs []*job) []*job {
+func (i *incident) lastWithRepetitions(jobs []*job) []*job {
 	first := len(jobs) - 1
-	for ; first > 0 && !m.jobs.isUndone(jobs[first-1]); first-- {
+	for ; first > 0 && !i.jobs.isUndone(jobs[first-1]); first-- {
 		previous := jobs[first-1]
 		next := jobs[first]
 		soon := next.start-previous.end <= repeatWindow
@@ -252,8 +252,8 @@ func (m *incident) lastWithRepetitions(jobs []*job) []*job {
 		}
 
 		// A repetition can also find a few new edges, and a real erasure can precede the incident.
-		if (soon || next.empty) && m.jobs.ledger[next.name] == 0 {
-			m.ambiguous = append(m.ambiguous, [2]*job{previous, next})
+		if (soon || next.empty) && i.jobs.ledger[next.name] == 0 {
+			i.ambiguous = append(i.ambiguous, [2]*job{previous, next})
 		}
 		break
 	}
@@ -261,9 +261,9 @@ func (m *incident) lastWithRepetitions(jobs []*job) []*job {
 }
 
 // missing returns the named vertices that have no selected job.
-func (m *incident) missing() (names []string) {
-	for v, named := range m.vertices { // any order: sorted below
-		if !slices.ContainsFunc(m.jobs.byVertex[v], isSelected) {
+func (i *incident) missing() (names []string) {
+	for v, named := range i.vertices { // any order: sorted below
+		if !slices.ContainsFunc(i.jobs.byVertex[v], isSelected) {
 			names = append(names, cli.FormatVertex(named))
 		}
 	}
@@ -272,11 +272,11 @@ func (m *incident) missing() (names []string) {
 }
 
 // keysInPeriod counts the jobs of each API key that the target would match without its keys.
-func (m *incident) keysInPeriod() map[string]int {
+func (i *incident) keysInPeriod() map[string]int {
 	keys := map[string]int{}
-	for _, jobs := range m.jobs.byVertex { // any order: computes sums
+	for _, jobs := range i.jobs.byVertex { // any order: computes sums
 		for _, j := range jobs {
-			if m.matchesExceptKey(j) {
+			if i.matchesExceptKey(j) {
 				keys[j.Caller]++
 			}
 		}
@@ -285,9 +285,9 @@ func (m *incident) keysInPeriod() map[string]int {
 }
 
 // selectedKeys counts the selected jobs of each API key.
-func (m *incident) selectedKeys() map[string]int {
+func (i *incident) selectedKeys() map[string]int {
 	keys := map[string]int{}
-	for _, j := range m.selected {
+	for _, j := range i.selected {
 		keys[j.Caller]++
 	}
 	return keys
@@ -359,14 +359,14 @@ func (u *Undo) checkStringIDs(ctx context.Context) error {
 
 // conflictingJob returns a job of j's vertex that has not been undone, and that deleted the vertex again after j,
 // or left nothing for j to delete. It returns nil if there is none.
-func (m *incident) conflictingJob(j *job) *job {
-	for _, other := range m.jobs.byVertex[j.Vertex] {
+func (i *incident) conflictingJob(j *job) *job {
+	for _, other := range i.jobs.byVertex[j.Vertex] {
 		later := other.startPosition > j.startPosition
 		switch {
-		case m.jobs.isUndone(other):
+		case i.jobs.isUndone(other):
 		case later && !other.Clearing:
 			return other
-		case j.empty && !later && !other.empty && m.matchesKind(other):
+		case j.empty && !later && !other.empty && i.matchesKind(other):
 			return other
 		}
 	}

@@ -81,24 +81,24 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 
 // readType checks the edges to the destinations of type dstType and stores the results in out. It sends the
 // consistency token from the previous call, so that the final out.Token covers the reads of all types.
-func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, out *lianav1.HasEdgesResponse) error {
+func (q *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, out *lianav1.HasEdgesResponse) error {
 	request := &lianav1.HasEdgesRequest{
-		Type:        m.edgeType,
-		SrcType:     m.src.Type,
-		SrcIds:      []string{m.src.Id},
+		Type:        q.edgeType,
+		SrcType:     q.src.Type,
+		SrcIds:      []string{q.src.Id},
 		DstType:     dstType,
-		Consistency: m.consistency,
+		Consistency: q.consistency,
 	}
 	if out.Token != "" {
 		request.Consistency = &lianav1.Consistency{
-			Level:          m.consistency.GetLevel(),
+			Level:          q.consistency.GetLevel(),
 			Token:          out.Token,
-			MaxStalenessMs: m.consistency.GetMaxStalenessMs(),
+			MaxStalenessMs: q.consistency.GetMaxStalenessMs(),
 		}
 	}
 
 	var indexes []int
-	for i, dst := range m.dsts {
+	for i, dst := range q.dsts {
 		if dst.Type == dstType {
 			indexes = append(indexes, i)
 			request.DstIds = append(request.DstIds, dst.Id)

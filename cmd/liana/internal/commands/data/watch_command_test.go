@@ -131,25 +131,25 @@ type indexer struct {
 	pending   map[string]bool
 }
 
-func (x *indexer) Write(p []byte) (int, error) {
-	x.unread = append(x.unread, p...)
+func (i *indexer) Write(p []byte) (int, error) {
+	i.unread = append(i.unread, p...)
 	for {
-		line, rest, whole := bytes.Cut(x.unread, []byte{'\n'})
+		line, rest, whole := bytes.Cut(i.unread, []byte{'\n'})
 		if !whole {
 			return len(p), nil
 		}
-		x.linesLeft--
-		if x.linesLeft < 0 {
+		i.linesLeft--
+		if i.linesLeft < 0 {
 			return 0, syscall.EPIPE
 		}
-		x.unread = rest
-		if err := x.applyLine(line); err != nil {
-			x.t.Error(err)
+		i.unread = rest
+		if err := i.applyLine(line); err != nil {
+			i.t.Error(err)
 		}
 	}
 }
 
-func (x *indexer) applyLine(line []byte) error {
+func (i *indexer) applyLine(line []byte) error {
 	var c struct {
 		Token string `json:"resume_token"`
 		Kind  string
@@ -161,26 +161,26 @@ func (x *indexer) applyLine(line []byte) error {
 	edge := c.Edge.Src.ID + " " + c.Edge.Dst.ID
 	switch {
 	case c.Token != "":
-		x.committed, x.token = maps.Clone(x.pending), c.Token
+		i.committed, i.token = maps.Clone(i.pending), c.Token
 	case c.Kind == "EDGE_DELETED":
-		delete(x.pending, edge)
+		delete(i.pending, edge)
 	default:
-		x.pending[edge] = true
+		i.pending[edge] = true
 	}
 	return nil
 }
 
 // follow runs "liana watch" from the committed token, and simulates a crash after the given number of lines.
-func (x *indexer) follow(addr string, lines int, more ...string) {
-	x.linesLeft, x.unread, x.pending = lines, nil, maps.Clone(x.committed)
+func (i *indexer) follow(addr string, lines int, more ...string) {
+	i.linesLeft, i.unread, i.pending = lines, nil, maps.Clone(i.committed)
 	args := append([]string{"watch", "--addr", addr, "--edge-type", "like", "--print-tokens", "-o", "json"}, more...)
-	if x.token == "" {
+	if i.token == "" {
 		args = append(args, "--start=snapshot")
-		x.pending = map[string]bool{}
+		i.pending = map[string]bool{}
 	} else {
-		args = append(args, "--resume-token", x.token)
+		args = append(args, "--resume-token", i.token)
 	}
-	commands.Run(x.t.Context(), args, commands.Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: x.t.Output()})
+	commands.Run(i.t.Context(), args, commands.Config{Stdin: strings.NewReader(""), Stdout: i, Stderr: i.t.Output()})
 }
 
 // A consumer that crashes repeatedly under concurrent writes still ends up with an exact copy.

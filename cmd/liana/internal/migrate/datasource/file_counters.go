@@ -120,18 +120,18 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 	return nil
 }
 
-func (s *counterFile) Info() Info {
-	info := s.baseInfo(&s.opts)
-	info.bind = func(schema *graph.Schema) { s.schema = schema }
+func (f *counterFile) Info() Info {
+	info := f.baseInfo(&f.opts)
+	info.bind = func(schema *graph.Schema) { f.schema = schema }
 	info.ambiguities = func(ctx context.Context, _ []*lianav1.Mutation) ([]Ambiguity, error) {
-		return s.columnAmbiguities(ctx, false)
+		return f.columnAmbiguities(ctx, false)
 	}
-	info.parts = []sourcePart{s.part(s.newRows)}
+	info.parts = []sourcePart{f.part(f.newRows)}
 	info.duplicates = []string{"first", "last", "sum"}
-	info.resolveDuplicates = s.resolveDuplicates
+	info.resolveDuplicates = f.resolveDuplicates
 	info.StaticCounters = true
-	info.countersExpire = slices.Contains(s.columns.roles, "expire_at")
-	if !s.Seekable() { // Only the first of several rows of a counter would be added.
+	info.countersExpire = slices.Contains(f.columns.roles, "expire_at")
+	if !f.Seekable() { // Only the first of several rows of a counter would be added.
 		info.addConflict = "standard input cannot be checked for duplicate counters; save it to a file first"
 	}
 
@@ -146,13 +146,13 @@ func (s *counterFile) Info() Info {
 	return info
 }
 
-func (s *counterFile) Rows(_ context.Context, after json.RawMessage, _ int) (RowReader, error) {
-	records, err := s.records(after)
-	return s.newRows(records), err
+func (f *counterFile) Rows(_ context.Context, after json.RawMessage, _ int) (RowReader, error) {
+	records, err := f.records(after)
+	return f.newRows(records), err
 }
 
-func (s *counterFile) newRows(records fileRecords) RowReader {
-	return &counterRows{fileRecords: records, source: s, expiry: timeParser{unit: timeUnits["time_us"], zone: s.zone}}
+func (f *counterFile) newRows(records fileRecords) RowReader {
+	return &counterRows{fileRecords: records, source: f, expiry: timeParser{unit: timeUnits["time_us"], zone: f.zone}}
 }
 
 type counterRows struct {

@@ -62,10 +62,10 @@ func OpenEdgeFile(name string, stdin io.Reader, opts EdgeFileOptions, logf func(
 	return s, nil
 }
 
-func (s *edgeFile) compile(now time.Time) (err error) {
-	roles := s.columns.roles
-	if s.opts.DefaultTime != "" {
-		if s.defaultTime, err = cli.ParseEdgeTime("--default-time", s.opts.DefaultTime, now); err != nil {
+func (f *edgeFile) compile(now time.Time) (err error) {
+	roles := f.columns.roles
+	if f.opts.DefaultTime != "" {
+		if f.defaultTime, err = cli.ParseEdgeTime("--default-time", f.opts.DefaultTime, now); err != nil {
 			return err
 		}
 		if !slices.ContainsFunc(roles, isTimeRole) {
@@ -73,126 +73,126 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 		}
 	}
 
-	s.roles = strings.Join(roles, ",")
-	s.typeIndex = slices.Index(roles, "type")
-	s.timeIndex = slices.IndexFunc(roles, isTimeRole)
-	s.labelIndex = slices.Index(roles, "label")
+	f.roles = strings.Join(roles, ",")
+	f.typeIndex = slices.Index(roles, "type")
+	f.timeIndex = slices.IndexFunc(roles, isTimeRole)
+	f.labelIndex = slices.Index(roles, "label")
 
-	m := &s.opts.Mapping
-	if s.typeIndex >= 0 && m.Type == "" && m.From == "" && m.To == "" {
-		_, err = s.newMapping("type", "from", "to", now) // This only validates the columns.
+	m := &f.opts.Mapping
+	if f.typeIndex >= 0 && m.Type == "" && m.From == "" && m.To == "" {
+		_, err = f.newMapping("type", "from", "to", now) // This only validates the columns.
 		return err
 	}
-	s.mapping, err = s.newMapping(m.Type, m.From, m.To, now)
+	f.mapping, err = f.newMapping(m.Type, m.From, m.To, now)
 	return err
 }
 
-func (s *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mapping, error) {
-	m := &Mapping{Type: edgeType, From: from, To: to, Columns: s.roles, zone: s.zone, defaultTime: s.defaultTime}
-	m.Label = s.opts.Mapping.Label
-	m.ids = s.ids
+func (f *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mapping, error) {
+	m := &Mapping{Type: edgeType, From: from, To: to, Columns: f.roles, zone: f.zone, defaultTime: f.defaultTime}
+	m.Label = f.opts.Mapping.Label
+	m.ids = f.ids
 	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
-	m.allow1970 = s.opts.Allow1970 || s.columns.isExport
-	m.allowDamaged = s.opts.AllowDamaged || s.columns.isExport
+	m.allow1970 = f.opts.Allow1970 || f.columns.isExport
+	m.allowDamaged = f.opts.AllowDamaged || f.columns.isExport
 	return m, m.compile(now)
 }
 
 // bind creates a mapping for each edge type of the schema.
-func (s *edgeFile) bind(schema *graph.Schema) {
-	s.byType = make(map[string]*Mapping)
+func (f *edgeFile) bind(schema *graph.Schema) {
+	f.byType = make(map[string]*Mapping)
 	for _, def := range schema.EdgeTypes() {
 		def, _ = schema.EdgeType(def.Name)
 		var to []string
 		for _, variant := range def.Variants() {
 			to = append(to, schema.VertexTypeName(variant.To))
 		}
-		m, err := s.newMapping(def.Name, schema.VertexTypeName(def.From), strings.Join(to, ","), time.Now())
+		m, err := f.newMapping(def.Name, schema.VertexTypeName(def.From), strings.Join(to, ","), time.Now())
 		if err != nil {
 			panic("bug: the columns were validated when the file was opened: " + err.Error())
 		}
 		m.useSchema(schema, def)
-		s.byType[def.Name] = m
+		f.byType[def.Name] = m
 	}
 }
 
 // hasLocalTimes reports whether the time of the first row depends on the time zone.
-func (s *edgeFile) hasLocalTimes() bool {
-	if !s.columns.hasTime() {
+func (f *edgeFile) hasLocalTimes() bool {
+	if !f.columns.hasTime() {
 		return false
 	}
-	value := s.firstValue(s.columns.selection.Columns[s.timeIndex])
+	value := f.firstValue(f.columns.selection.Columns[f.timeIndex])
 	a, _ := (&timeParser{unit: timeUnits["time"], zone: time.UTC}).parse(value)
 	b, _ := (&timeParser{unit: timeUnits["time"], zone: time.FixedZone("", 3600)}).parse(value)
 	return a != b
 }
 
 // ambiguities implements Info.ambiguities.
-func (s *edgeFile) ambiguities(ctx context.Context, edges []*lianav1.Mutation) ([]Ambiguity, error) {
+func (f *edgeFile) ambiguities(ctx context.Context, edges []*lianav1.Mutation) ([]Ambiguity, error) {
 	var ambiguities []Ambiguity
-	if c := s.columns; c.inferred && s.mapping != nil && s.typeIndex >= 0 && len(edges) == 0 {
-		if value := s.firstValue(c.selection.Columns[s.typeIndex]); value != nil && string(value) != s.mapping.Type {
-			others := strings.Join(slices.Delete(slices.Clone(c.spec), s.typeIndex, s.typeIndex+1), ",")
+	if c := f.columns; c.inferred && f.mapping != nil && f.typeIndex >= 0 && len(edges) == 0 {
+		if value := f.firstValue(c.selection.Columns[f.typeIndex]); value != nil && string(value) != f.mapping.Type {
+			others := strings.Join(slices.Delete(slices.Clone(c.spec), f.typeIndex, f.typeIndex+1), ",")
 			ambiguities = []Ambiguity{{
-				Reason:   fmt.Sprintf("the type column has values such as %.80q instead of %s", value, s.mapping.Type),
+				Reason:   fmt.Sprintf("the type column has values such as %.80q instead of %s", value, f.mapping.Type),
 				Remedies: []Remedy{remedy("the type column does not hold edge types", "columns", others)},
 			}}
 		}
 	}
 
-	needsLabel := func(m *lianav1.Mutation) bool { return s.byType[m.Type].needsLabel() }
-	more, err := s.columnAmbiguities(ctx, s.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
+	needsLabel := func(m *lianav1.Mutation) bool { return f.byType[m.Type].needsLabel() }
+	more, err := f.columnAmbiguities(ctx, f.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
 	if err != nil {
 		return nil, err
 	}
 	ambiguities = append(ambiguities, more...)
 
-	hasExpiry := slices.ContainsFunc(s.columns.roles, func(r string) bool { return strings.HasPrefix(r, "expire_at") })
-	if s.opts.TimeZone != "" && !s.columns.hasTime() && !hasExpiry {
+	hasExpiry := slices.ContainsFunc(f.columns.roles, func(r string) bool { return strings.HasPrefix(r, "expire_at") })
+	if f.opts.TimeZone != "" && !f.columns.hasTime() && !hasExpiry {
 		ambiguities = append(ambiguities, Ambiguity{Reason: "--time-zone applies to no column; " +
 			"give a column the role time in --columns, or omit the flag"})
 	}
 	return ambiguities, nil
 }
 
-func (s *edgeFile) Info() Info {
-	info := s.baseInfo(&s.opts)
-	info.Size = s.Size()
-	info.DefaultTime = s.defaultTime
+func (f *edgeFile) Info() Info {
+	info := f.baseInfo(&f.opts)
+	info.Size = f.Size()
+	info.DefaultTime = f.defaultTime
 	info.ZoneOption = asFlags.mention("time-zone")
-	info.ambiguities = s.ambiguities
-	info.resolveDuplicates = s.resolveDuplicates
+	info.ambiguities = f.ambiguities
+	info.resolveDuplicates = f.resolveDuplicates
 	info.duplicates = []string{"first", "last", "newest"}
-	if !s.columns.isExport || s.opts.Columns != "" {
+	if !f.columns.isExport || f.opts.Columns != "" {
 		info.UnitAdvice = columnUnitAdvice
 	}
 
-	part := s.part(s.newRows)
-	if s.columns.hasTime() {
-		part.timeRole = s.columns.roles[s.timeIndex]
+	part := f.part(f.newRows)
+	if f.columns.hasTime() {
+		part.timeRole = f.columns.roles[f.timeIndex]
 		part.useRole = func(role string) Setting {
-			return Setting{"columns", replaceRole(s.columns.spec, part.timeRole, role)}
+			return Setting{"columns", replaceRole(f.columns.spec, part.timeRole, role)}
 		}
 	}
 	info.parts = []sourcePart{part}
 
-	if s.mapping != nil {
-		info.Mappings = []*Mapping{s.mapping}
+	if f.mapping != nil {
+		info.Mappings = []*Mapping{f.mapping}
 	} else {
-		info.bind = s.bind
+		info.bind = f.bind
 		info.ByType = true
 	}
 	return info
 }
 
-func (s *edgeFile) Rows(_ context.Context, after json.RawMessage, _ int) (RowReader, error) {
-	records, err := s.records(after)
-	return s.newRows(records), err
+func (f *edgeFile) Rows(_ context.Context, after json.RawMessage, _ int) (RowReader, error) {
+	records, err := f.records(after)
+	return f.newRows(records), err
 }
 
-func (s *edgeFile) newRows(records fileRecords) RowReader {
-	r := &edgeRows{fileRecords: records, source: s}
-	if s.defaultTime != 0 {
-		r.defaultTime = []byte(cli.FormatTime(s.defaultTime))
+func (f *edgeFile) newRows(records fileRecords) RowReader {
+	r := &edgeRows{fileRecords: records, source: f}
+	if f.defaultTime != 0 {
+		r.defaultTime = []byte(cli.FormatTime(f.defaultTime))
 		r.defaultWarning = "the row has no time; using " + string(r.defaultTime)
 	}
 	return r

@@ -263,40 +263,40 @@ func (f *dataFile) scan(
 
 // resolveDuplicates implements Info.resolveDuplicates. The first or last of several rows wins
 // when the edges are written, so only --duplicates newest and --where need a scan.
-func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
-	for _, m := range s.byType { // any order: the mappings are independent
+func (f *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
+	for _, m := range f.byType { // any order: the mappings are independent
 		m.duplicates = duplicates
 	}
 
 	newest := duplicates == "newest"
 	switch {
-	case newest && !s.columns.hasTime():
+	case newest && !f.columns.hasTime():
 		return nil, cli.Usagef("--duplicates: newest requires a time column in --columns")
-	case !s.Seekable() && newest:
+	case !f.Seekable() && newest:
 		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file")
-	case !s.Seekable() && duplicates == "" && len(s.where) > 0:
+	case !f.Seekable() && duplicates == "" && len(f.where) > 0:
 		return []Ambiguity{{
 			Reason:   "an excluded row may cancel another; to have that checked, save standard input to a file",
 			Remedies: []Remedy{independentRows},
 		}}, nil
-	case !newest && len(s.where) == 0:
+	case !newest && len(f.where) == 0:
 		return nil, nil
 	}
 
-	s.opts.Newest = newest
+	f.opts.Newest = newest
 	var conflict string
-	ambiguities, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), newest, func(kept *occurrence, next occurrence) {
+	ambiguities, err = f.scan(ctx, f.newRows(f.sampleRecords(true)), newest, func(kept *occurrence, next occurrence) {
 		switch {
 		case newest:
 			if next.value >= kept.value {
 				*kept, next = next, *kept
 			}
 			if next.matches {
-				s.choice.drop(next.number)
+				f.choice.drop(next.number)
 			}
 		case duplicates == "" && kept.matches != next.matches && conflict == "":
 			conflict = fmt.Sprintf("%ss %d and %d are the same edge, but only one is selected",
-				s.rowNoun(), kept.number, next.number)
+				f.rowNoun(), kept.number, next.number)
 		}
 	})
 	if conflict == "" {
@@ -304,7 +304,7 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (am
 	}
 
 	ambiguity := Ambiguity{conflict, []Remedy{independentRows}}
-	if s.columns.hasTime() {
+	if f.columns.hasTime() {
 		ambiguity.Remedies = append(ambiguity.Remedies,
 			remedy("a later row cancels an earlier one, as an unlike cancels a like", "duplicates", "newest"))
 	} else {
@@ -314,18 +314,18 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (am
 }
 
 // resolveDuplicates implements Info.resolveDuplicates. It sees only the start of standard input.
-func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
-	if !s.Seekable() && duplicates != "" {
+func (f *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
+	if !f.Seekable() && duplicates != "" {
 		if duplicates == "last" { // The rows are written in order.
 			return nil, nil
 		}
 		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file")
 	}
 
-	s.opts.Duplicates = duplicates
-	s.choice.sums = make(map[uint64]int64)
+	f.opts.Duplicates = duplicates
+	f.choice.sums = make(map[uint64]int64)
 	var ambiguity Ambiguity
-	ambiguities, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
+	ambiguities, err = f.scan(ctx, f.newRows(f.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
 		sum := kept.value + next.value
 		switch {
 		case !next.matches || ambiguity.Reason != "":
@@ -334,7 +334,7 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 			*kept = next
 			return
 		case duplicates == "":
-			ambiguity.Reason = fmt.Sprintf("%ss %d and %d set the same counter", s.rowNoun(), kept.number, next.number)
+			ambiguity.Reason = fmt.Sprintf("%ss %d and %d set the same counter", f.rowNoun(), kept.number, next.number)
 			ambiguity.Remedies = []Remedy{
 				remedy("the rows of a counter add up", "duplicates", "sum"),
 				remedy("the last row of a counter has its value", "duplicates", "last"),
@@ -345,13 +345,13 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 			*kept, next = next, *kept
 		case duplicates == "sum" && (sum < kept.value) != (next.value < 0):
 			ambiguity.Reason = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits",
-				s.rowNoun(), next.number)
+				f.rowNoun(), next.number)
 			return
 		case duplicates == "sum":
 			kept.value = sum
-			s.choice.sums[kept.number] = sum
+			f.choice.sums[kept.number] = sum
 		}
-		s.choice.drop(next.number)
+		f.choice.drop(next.number)
 	})
 
 	if ambiguity.Reason != "" {

@@ -7,8 +7,8 @@ import (
 
 // offerLabels adapts the ambiguity of selectorAmbiguities to an edge type whose labels the mapping does not
 // provide. asLabel returns the setting that gives one of the columns the role label.
-func (d *Ambiguity) offerLabels(columns []*ignoredColumn, s optionSyntax, asLabel func(column int) Setting) {
-	d.warnOfNoLabel(fmt.Sprintf("give a column the role label in %s, and translate any codes as in %s",
+func (a *Ambiguity) offerLabels(columns []*ignoredColumn, s optionSyntax, asLabel func(column int) Setting) {
+	a.warnOfNoLabel(fmt.Sprintf("give a column the role label in %s, and translate any codes as in %s",
 		s.mention("columns"), s.setting("label", "LABEL=VALUE,LABEL=VALUE")))
 
 	var remedies []Remedy
@@ -19,21 +19,21 @@ func (d *Ambiguity) offerLabels(columns []*ignoredColumn, s optionSyntax, asLabe
 
 		if c.holdsVotes() {
 			remedies = append(remedies, c.voteRemedy(asLabel(i)))
-			d.Remedies = nil // Without labels, a downvote would count as an upvote.
+			a.Remedies = nil // Without labels, a downvote would count as an upvote.
 		}
 		remedies = append(remedies, Remedy{
 			If:       fmt.Sprintf("column %q is label", c.name),
 			Settings: []Setting{asLabel(i)},
 		})
 	}
-	d.Remedies = append(remedies, d.Remedies...)
+	a.Remedies = append(remedies, a.Remedies...)
 }
 
 // warnOfNoLabel makes each remedy say that it stores no labels, and adds advice on how to keep them.
-func (d *Ambiguity) warnOfNoLabel(advice string) {
-	d.Reason += "\n  the edge type has labels; to store them, " + advice
-	for i := range d.Remedies {
-		d.Remedies[i].If += ", and no edge needs a label"
+func (a *Ambiguity) warnOfNoLabel(advice string) {
+	a.Reason += "\n  the edge type has labels; to store them, " + advice
+	for i := range a.Remedies {
+		a.Remedies[i].If += ", and no edge needs a label"
 	}
 }
 

@@ -91,31 +91,31 @@ type counterTable struct {
 	stringIDs bool
 }
 
-func (s *counterTable) Info() Info {
-	info := s.tableSource.Info()
-	info.Settings = []any{info.Settings, s.opts.VertexType}
+func (t *counterTable) Info() Info {
+	info := t.tableSource.Info()
+	info.Settings = []any{info.Settings, t.opts.VertexType}
 	info.Mappings = nil
 	info.duplicates = nil
-	info.metrics = s.opts.metrics
+	info.metrics = t.opts.metrics
 	info.HasCounters = true
-	info.ReadCounters = s.readCounters
-	info.resolveDuplicates = s.findRepeatedID
-	info.bind = func(schema *graph.Schema) { s.stringIDs = cli.HasStringIDs(schema, s.opts.VertexType) }
+	info.ReadCounters = t.readCounters
+	info.resolveDuplicates = t.findRepeatedID
+	info.bind = func(schema *graph.Schema) { t.stringIDs = cli.HasStringIDs(schema, t.opts.VertexType) }
 	tableRows := info.parts[0].rows
 	info.parts[0].rows = func(ctx context.Context, pageRows int) RowReader {
-		return &metricRows{RowReader: tableRows(ctx, pageRows), source: s}
+		return &metricRows{RowReader: tableRows(ctx, pageRows), source: t}
 	}
 	return info
 }
 
 // findRepeatedID implements Info.resolveDuplicates. It returns an ambiguity if several rows have the
 // same vertex, because only one of their values could be imported.
-func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguities []Ambiguity, err error) {
-	column := s.opts.sqlColumns[0].Name
-	if s.HasUniqueKey(column) && len(s.opts.IDWrappers) == 0 { // A key does not keep 7 and "7" apart.
+func (t *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguities []Ambiguity, err error) {
+	column := t.opts.sqlColumns[0].Name
+	if t.HasUniqueKey(column) && len(t.opts.IDWrappers) == 0 { // A key does not keep 7 and "7" apart.
 		return nil, nil
 	}
-	rows, err := s.Rows(ctx, nil, 1000)
+	rows, err := t.Rows(ctx, nil, 1000)
 	if err != nil {
 		return nil, err
 	}
@@ -127,9 +127,9 @@ func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguitie
 	return ambiguities, err
 }
 
-func (s *counterTable) Rows(ctx context.Context, after json.RawMessage, pageRows int) (RowReader, error) {
-	rows, err := s.tableSource.Rows(ctx, after, pageRows)
-	return &metricRows{RowReader: rows, source: s, current: Row{After: after}}, err
+func (t *counterTable) Rows(ctx context.Context, after json.RawMessage, pageRows int) (RowReader, error) {
+	rows, err := t.tableSource.Rows(ctx, after, pageRows)
+	return &metricRows{RowReader: rows, source: t, current: Row{After: after}}, err
 }
 
 // metricRows turns each row of a table into one row for each metric. Their values are read later,
@@ -176,14 +176,14 @@ func (r *metricRows) Next(ctx context.Context) (out Row, err error) {
 
 // readCounters updates rows with their current values in the table. NULL counts as 0, like a counter
 // that Liana does not have.
-func (s *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow) error {
+func (t *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow) error {
 	var lookups []sqltable.Lookup
 	for i, row := range rows {
 		if i == 0 || row.Key != rows[i-1].Key {
 			lookups = append(lookups, sqltable.Lookup{Filter: sqltable.Filter{0: row.Key}, Tables: row.Tables})
 		}
 	}
-	found, err := s.findMoved(ctx, lookups)
+	found, err := t.findMoved(ctx, lookups)
 	if err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (s *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow
 		row.Value = 0
 		row.Err = nil
 		row.Vanished = values == nil
-		i := slices.IndexFunc(s.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
+		i := slices.IndexFunc(t.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
 		if values != nil && values[i] != nil {
 			row.Value, row.Err = parseCounterValue(string(values[i]))
 		}
@@ -207,12 +207,12 @@ func (s *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow
 }
 
 // findMoved is like Find, but it asks all tables for a row that may have moved since it was read.
-func (s *counterTable) findMoved(ctx context.Context, lookups []sqltable.Lookup) ([]sqltable.Row, error) {
-	found, err := s.Find(ctx, lookups)
+func (t *counterTable) findMoved(ctx context.Context, lookups []sqltable.Lookup) ([]sqltable.Row, error) {
+	found, err := t.Find(ctx, lookups)
 	if err != nil {
 		return nil, err
 	}
-	if !s.rowsMayMove() {
+	if !t.rowsMayMove() {
 		return found, nil
 	}
 
@@ -220,6 +220,6 @@ func (s *counterTable) findMoved(ctx context.Context, lookups []sqltable.Lookup)
 	for i := range absent {
 		absent[i].Tables = nil
 	}
-	moved, err := s.Find(ctx, absent)
+	moved, err := t.Find(ctx, absent)
 	return append(found, moved...), err
 }

@@ -248,12 +248,12 @@ type guardedBatches struct {
 	target datasource.Target
 }
 
-func (f guardedBatches) Next(ctx context.Context) (*load.Batch, error) {
-	b, err := f.source.Next(ctx)
+func (g guardedBatches) Next(ctx context.Context) (*load.Batch, error) {
+	b, err := g.source.Next(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := f.target.CheckCutover(ctx); err != nil {
+	if err := g.target.CheckCutover(ctx); err != nil {
 		return nil, err
 	}
 	return b, nil

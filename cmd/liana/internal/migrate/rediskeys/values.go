@@ -71,86 +71,86 @@ func (c *Client) readChunks(ctx context.Context, patterns []Pattern, values []*k
 
 // addChunkOffset makes firstBit an ID if the key is one chunk of a bitmap. A bit beyond the chunk size
 // stops the scan, because a wrong size also gives wrong IDs to the members of other keys.
-func (v *keyScan) addChunkOffset(p *Pattern) error {
-	if p.ChunkSize == 0 || v.bitmap == "" {
+func (s *keyScan) addChunkOffset(p *Pattern) error {
+	if p.ChunkSize == 0 || s.bitmap == "" {
 		return nil
 	}
 
-	last := v.firstBit + uint64(8*len(v.bitmap)-1-bits.TrailingZeros8(v.bitmap[len(v.bitmap)-1]))
+	last := s.firstBit + uint64(8*len(s.bitmap)-1-bits.TrailingZeros8(s.bitmap[len(s.bitmap)-1]))
 	if last >= p.ChunkSize {
 		return fmt.Errorf("chunk_size: key %q has bit %d set, so its chunks are larger than %d bits; "+
-			"use the size by which the application divides the IDs", v.key, last, p.ChunkSize)
+			"use the size by which the application divides the IDs", s.key, last, p.ChunkSize)
 	}
 
-	number := p.chunk(v.key)
+	number := p.chunk(s.key)
 	if len(number) > 1 && number[0] == '0' { // A lookup would miss the key, so verify would overlook its edges.
 		return fmt.Errorf("the chunk number of key %q has leading zeros; rename such keys in a copy of the database",
-			v.key)
+			s.key)
 	}
 	chunk, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || chunk > (math.MaxUint64-last)/p.ChunkSize {
-		v.err = errors.New("the chunk number is too large for a 64-bit ID")
+		s.err = errors.New("the chunk number is too large for a 64-bit ID")
 	}
-	v.firstBit += chunk * p.ChunkSize
+	s.firstBit += chunk * p.ChunkSize
 	return nil
 }
 
 // allMembers returns the members of the latest read.
-func (v *keyScan) allMembers() []member { return append(setBits(v.bitmap, v.firstBit), v.members...) }
+func (s *keyScan) allMembers() []member { return append(setBits(s.bitmap, s.firstBit), s.members...) }
 
-func (v *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind) redis.Cmder {
+func (s *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind) redis.Cmder {
 	switch kind {
 	case Set:
-		return pipe.SScan(ctx, v.key, v.cursor, "", membersPerScan)
+		return pipe.SScan(ctx, s.key, s.cursor, "", membersPerScan)
 	case SortedSet:
-		return pipe.ZScan(ctx, v.key, v.cursor, "", membersPerScan)
+		return pipe.ZScan(ctx, s.key, s.cursor, "", membersPerScan)
 	case Hash:
-		return pipe.HScan(ctx, v.key, v.cursor, "", membersPerScan)
+		return pipe.HScan(ctx, s.key, s.cursor, "", membersPerScan)
 	case Bitmap:
-		return pipe.GetRange(ctx, v.key, int64(v.cursor), int64(v.cursor)+bytesPerRead-1)
+		return pipe.GetRange(ctx, s.key, int64(s.cursor), int64(s.cursor)+bytesPerRead-1)
 	default:
-		return pipe.Get(ctx, v.key)
+		return pipe.Get(ctx, s.key)
 	}
 }
 
-// parseReply stores the members from one reply in v. If the first reply is empty and also ends the
+// parseReply stores the members from one reply in s. If the first reply is empty and also ends the
 // scan, the key is marked as vanished, because Redis never stores an empty collection or bitmap.
-func (v *keyScan) parseReply(reply redis.Cmder) {
-	v.members = nil
-	v.bitmap = ""
-	v.chunkStart = v.cursor
-	v.cursor = 0
-	first := v.chunkStart == 0
+func (s *keyScan) parseReply(reply redis.Cmder) {
+	s.members = nil
+	s.bitmap = ""
+	s.chunkStart = s.cursor
+	s.cursor = 0
+	first := s.chunkStart == 0
 
-	if v.err = reply.Err(); errors.Is(v.err, redis.Nil) {
-		v.vanished = true
-		v.err = nil
+	if s.err = reply.Err(); errors.Is(s.err, redis.Nil) {
+		s.vanished = true
+		s.err = nil
 		return
 	}
-	if v.err != nil {
+	if s.err != nil {
 		return
 	}
 
 	switch a := reply.(type) {
 	case *redis.ScanCmd:
 		var names []string
-		names, v.cursor = a.Val()
-		v.members = parseMembers(names, a.Args()[0] != "sscan")
-		v.vanished = first && len(names) == 0 && v.cursor == 0
+		names, s.cursor = a.Val()
+		s.members = parseMembers(names, a.Args()[0] != "sscan")
+		s.vanished = first && len(names) == 0 && s.cursor == 0
 
 	case *redis.StringCmd:
 		if a.Args()[0] == "get" {
-			v.members = []member{{value: a.Val()}}
+			s.members = []member{{value: a.Val()}}
 			return
 		}
 
 		offset, _ := a.Args()[2].(int64)
-		v.bitmap = strings.TrimRight(a.Val(), "\x00")
-		v.firstBit = uint64(offset) * 8
+		s.bitmap = strings.TrimRight(a.Val(), "\x00")
+		s.firstBit = uint64(offset) * 8
 		if len(a.Val()) == bytesPerRead {
-			v.cursor = uint64(offset) + bytesPerRead
+			s.cursor = uint64(offset) + bytesPerRead
 		}
-		v.vanished = first && len(a.Val()) == 0
+		s.vanished = first && len(a.Val()) == 0
 	}
 }
 
