@@ -117,8 +117,8 @@ type ClusterConfig struct {
 	// MaxDeadNodes is the number of nodes with voters that may be dead. If more are, Liana assumes a network
 	// partition and rebuilds nothing. 0 means a quarter of the storage nodes, and at least one.
 	MaxDeadNodes int `yaml:"max_dead_nodes"`
-	// MaxConcurrentMoves is the number of shards that may move at once, up to 64. The catalog leader's value
-	// applies. Each node's own value limits the snapshots that it receives at once.
+	// MaxConcurrentMoves is the number of shards that may change their members at once, up to 64. The catalog
+	// leader's value applies. Each node's own value limits the snapshots that it receives at once.
 	MaxConcurrentMoves int `yaml:"max_concurrent_moves"`
 	// SpreadLeaders evens out the shard leaders per node. By default, shards with the same replicas share a leader
 	// node until that node runs out of CPU. The catalog leader's value applies.
