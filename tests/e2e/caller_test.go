@@ -15,7 +15,8 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// A gateway receives the calls, and another node runs their jobs.
+// A gateway receives the calls, and another node runs their jobs. The nodes are processes, because the test reads
+// their logs, and their trace exporter dials the collector on the real network.
 func TestCallsAreAttributedToTheirKeyAndTrace(t *testing.T) {
 	const traceID, caller = "0123456789abcdef0123456789abcdef", "admin_key_file (own)"
 	c, secret := startCollector(t), strings.Repeat("secret", 6)

@@ -11,7 +11,7 @@ import (
 )
 
 // An export that is canceled while it acquires snapshots must release them, because they keep
-// obsolete files on disk.
+// obsolete files on disk. The test needs the real clock, because a fake one stands still while the node computes.
 func TestCanceledExportsReleaseSnapshots(t *testing.T) {
 	d := startDaemon(t, t.TempDir())
 	for range 200 {
