@@ -19,8 +19,8 @@ stores a receipt for NAME, so it is changed only once, even if the import is rep
 machine or with other values. A counter that already has the receipt counts as existing.`
 
 const bulkHelp = `--mode bulk is much faster, but needs an empty edge type, the admin role, and about 70 bytes per edge
-in --temp-dir. Until the load ends, the edge type reads as empty and rejects writes. A load that stops
-at a bad row imports nothing. A bulk load discards the change log of all types, which interrupts
+in --temp-dir. Until the load ends, the edge type reads as empty and rejects writes. A load that fails or
+is interrupted imports nothing. A bulk load discards the change log of all types, which interrupts
 watchers, the sink, backups and undo. The command therefore asks for confirmation, and a script
 must add --yes.`
 

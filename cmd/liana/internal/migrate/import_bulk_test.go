@@ -1,10 +1,13 @@
 package migrate_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -213,19 +216,158 @@ func TestAutomaticBulkLoadYields(t *testing.T) {
 	})
 }
 
-func TestBadRowStopsBulkLoadOfAllTypes(t *testing.T) {
+func TestBulkLoadTakesOneEdgeType(t *testing.T) {
 	t.Parallel()
-	addr := startBulkNode(t).Info().GRPCAddr
-	run := func(friend string) clitest.Result {
-		file := clitest.WriteTempFile(t, "src,type,dst\nuser:1,like,note:1\nuser:1,friend,"+friend+"\n")
-		return clitest.Run("import", "edges", file, "--mode", "bulk", "--yes", "--addr", addr)
+	n := startBulkNode(t)
+
+	// Only the load itself rejects the second row, whose time is an hour ahead.
+	rows := func(friendTime int64) []byte {
+		return fmt.Appendf(nil, "src,type,dst,time_s\nuser:1,like,note:1,1600000000\nuser:1,friend,user:2,%d\n",
+			friendTime)
+	}
+	file := clitest.WriteTempFile(t, string(rows(time.Now().Add(time.Hour).Unix())))
+	run := func(flags ...string) clitest.Result {
+		return clitest.Run(append([]string{"import", "edges", file, "--mode", "bulk", "--yes", "--addr", n.Addr},
+			flags...)...)
 	}
 
-	run("user:x").Expect(t, clitest.ExitFailed, "imported nothing", "line 3")
-	run("user:2").Prints(t, 0, "created 2")
+	run().Expect(t, clitest.ExitUsage, "one edge type", "--where type=like")
+	run("--where", "type=friend").Expect(t, clitest.ExitFailed, "imported nothing", "line 3")
+	wantEdges(t, n.Addr, "like", nil)
+	n.Want("import status", "no bulk load")
+	if _, err := os.Stat(file + ".liana-progress"); err == nil {
+		t.Error("the failed loads left a progress file")
+	}
+
+	if err := os.WriteFile(file, rows(1600000000), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run("--where", "type=friend").Prints(t, 0, "created 1")
+	run("--where", "type=like").Prints(t, 0, "created 1")
 }
 
-// failingLoadClient fails after it has uploaded a number of parts.
+func TestLargeFileWithSeveralTypesGetsOrdinaryWrites(t *testing.T) {
+	t.Parallel()
+	for last, want := range map[string]string{"like": "loading in bulk", "wrote": "takes one edge type"} {
+		n := startBulkNode(t)
+		text := strings.Repeat("user:1,like,note:2,"+strings.Repeat("x", 1<<19)+"\n", 16) +
+			"user:1," + last + ",note:3,x\n"
+		r := clitest.Run("import", "edges", clitest.WriteTempFile(t, "src,type,dst,padding\n"+text),
+			"--ignore-columns", "padding", "--addr", n.Addr)
+		r.Expect(t, 0, want)
+		r.Prints(t, 0, "created 2")
+	}
+}
+
+// faultyLoadClient passes the result of each successful call that changes a load through a function.
+type faultyLoadClient struct {
+	toolsv1.UploadsClient
+	after func(ctx context.Context, call string) error
+}
+
+func (c faultyLoadClient) BeginLoad(
+	ctx context.Context, req *toolsv1.BeginLoadRequest, _ ...grpc.CallOption,
+) (*toolsv1.BeginLoadResponse, error) {
+	res, err := c.UploadsClient.BeginLoad(ctx, req)
+	return res, cmp.Or(err, c.after(ctx, "begin"))
+}
+
+func (c faultyLoadClient) StageUpload(
+	ctx context.Context, req *toolsv1.StageUploadRequest, _ ...grpc.CallOption,
+) (*toolsv1.StageUploadResponse, error) {
+	res, err := c.UploadsClient.StageUpload(ctx, req)
+	return res, cmp.Or(err, c.after(ctx, "stage"))
+}
+
+func (c faultyLoadClient) CommitUpload(
+	ctx context.Context, req *toolsv1.CommitUploadRequest, _ ...grpc.CallOption,
+) (*toolsv1.CommitUploadResponse, error) {
+	res, err := c.UploadsClient.CommitUpload(ctx, req)
+	return res, cmp.Or(err, c.after(ctx, "commit"))
+}
+
+// The cluster has two shards, and each receives one part.
+func TestFailedBulkLoadLeavesNothing(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name, call string
+		number     int
+		interrupts bool
+	}{
+		{"interrupted at the start", "begin", 1, true},
+		{"interrupted during the upload", "stage", 1, true},
+		{"failure of the second shard", "stage", 2, false},
+		{"lost response to the commit", "commit", 1, false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			n := startBulkNode(t)
+			n.Want("edge add user:1 wrote clip:a", "")
+			dir := t.TempDir()
+			ctx, interrupt := context.WithCancel(t.Context())
+			defer interrupt()
+
+			calls := 0
+			fail := func(ctx context.Context, call string) error {
+				if call != tc.call {
+					return nil
+				}
+				if calls++; calls != tc.number {
+					return nil
+				}
+				if !tc.interrupts {
+					return errors.New("injected failure")
+				}
+				interrupt()
+				return ctx.Err()
+			}
+			file := clitest.WriteTempFile(t, "2,a\n3,a\n3,b\n")
+			run := func(ctx context.Context) error {
+				env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: n.Addr}}
+				defer env.Conn.Close()
+				target := datasource.NewTarget(env)
+				target.Uploads = faultyLoadClient{target.Uploads, fail}
+
+				opts := datasource.EdgeFileOptions{Mapping: datasource.Mapping{Type: "like", From: "user", To: "clip"}}
+				opts.Columns = "src,dst"
+				source, err := datasource.OpenEdgeFile(file, nil, opts, t.Logf)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer source.Close()
+
+				_, err = importer.Run(ctx, source, target, importer.Options{
+					Mode: "bulk", TempDir: dir, ProgressFile: filepath.Join(dir, "progress"),
+					BatchOptions: load.BatchOptions{BatchSize: 100},
+				}, env.Console)
+				return err
+			}
+
+			err := run(ctx)
+			if tc.call != "commit" {
+				if err == nil || !strings.Contains(err.Error(), "aborted and imported nothing") {
+					t.Fatalf("got error %v, want an aborted load", err)
+				}
+				n.Want("import status", "no bulk load")
+				n.Want("edge count clip:a like --in", `\b0\n`)
+				n.Want("counter get user:1 total", `total +0 `)
+				n.Want("watch --start oldest --until-caught-up", "wrote")
+				n.Want("check", "")
+				if files, _ := os.ReadDir(dir); len(files) > 0 {
+					t.Errorf("the load left the files %v", files)
+				}
+				err = run(t.Context())
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			n.Want("edge count clip:a like --in", `\b2\n`)
+			n.Await("counter get user:1 total", `total +2 `)
+		})
+	}
+}
+
+// failingLoadClient loses its connection after it has uploaded a number of parts, so it cannot abort the load.
 type failingLoadClient struct {
 	toolsv1.UploadsClient
 	parts int
@@ -239,6 +381,15 @@ func (c *failingLoadClient) StageUpload(
 		return nil, errors.New("injected failure")
 	}
 	return c.UploadsClient.StageUpload(ctx, req)
+}
+
+func (c *failingLoadClient) AbortUpload(
+	ctx context.Context, req *toolsv1.AbortUploadRequest, _ ...grpc.CallOption,
+) (*toolsv1.AbortUploadResponse, error) {
+	if c.parts < 0 {
+		return nil, errors.New("injected failure")
+	}
+	return c.UploadsClient.AbortUpload(ctx, req)
 }
 
 // loadParts imports n likes of note 7 from standard input, but uploads only the given number of parts.

@@ -85,9 +85,10 @@ last checkpoint then count as existing. The progress file is deleted when the im
 
 ` + bulkHelp + `
 
-Without --mode, a file of 8 MiB or more is loaded in bulk if the cluster has no data and no sink. A
-resumed bulk load sorts the input again and uploads what is missing. "liana import abort" cancels it.
-A file with several edge types is loaded one type at a time.`
+Without --mode, a file of 8 MiB or more is loaded in bulk if it has one edge type, and the cluster has
+no data and no sink. To load a file with several types, run the command for each, as in --where type=like.
+If the command is killed, its load stays unfinished. Repeat the command to upload what is missing, or
+run "liana import abort".`
 
 func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{

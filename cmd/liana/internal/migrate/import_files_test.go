@@ -1,7 +1,6 @@
 package migrate_test
 
 import (
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -181,35 +180,24 @@ edges:
 	}
 	for format, mode := range map[string]string{"csv": "auto", "jsonl": "bulk", "parquet": "auto"} {
 		n, to := start()
-		for range 2 {
-			to("import", "edges", export("edges", format), "--yes", "--mode", mode)
-			to("import", "counters", export("counters", format))
-			mode = "auto"
+		edges := export("edges", format)
+		if mode == "bulk" {
+			for _, edgeType := range []string{"like", "wrote", "friend"} {
+				to("import", "edges", edges, "--yes", "--mode", mode, "--where", "type="+edgeType)
+			}
+		} else {
+			to("import", "edges", edges, "--yes")
 		}
+		to("import", "counters", export("counters", format))
+
+		// A second import changes nothing.
+		to("import", "edges", edges, "--yes")
+		to("import", "counters", export("counters", format))
 		if got, want := dump(to), dump(from); !slices.Equal(got, want) || len(want) != 25 ||
 			!strings.Contains(strings.Join(got, ""), `"🔥"],"expire_at":"4533667200000000"`) {
 			t.Errorf("%s: got\n%s\nwant\n%s", format, got, want)
 		}
 		n.Await("counter get user:a liked", `\b5\b`)
-	}
-}
-
-func TestBulkImportOfSeveralTypesResumes(t *testing.T) {
-	t.Parallel()
-	n := startBulkNode(t)
-	name := clitest.WriteTempFile(t,
-		"src,type,dst\nuser:1,like,note:1\nbad\nuser:1,pin,note:1\nuser:1,friend,user:2\nuser:x,friend,user:2\n"+
-			"user:1,love,note:1\nuser:2,like,note:1\n")
-	run := func(mode string) clitest.Result {
-		return clitest.Run(strings.Fields(fmt.Sprintf("import edges %s --policy skip --yes --mode %s --addr %s",
-			name, mode, n.Info().GRPCAddr))...)
-	}
-	run("bulk").Expect(t, clitest.ExitFailed, `edge type "like" rejects writes`, "line 3: ", "line 7: ",
-		"max_out_degree")
-	r := run("auto")
-	r.Expect(t, clitest.ExitPartial, "resuming", "line 6: ")
-	if r.Stdout != "read 7 = created 4 + existing 0 + rejected 3\n" {
-		t.Errorf("got %q\n%s", r.Stdout, r.Stderr)
 	}
 }
 

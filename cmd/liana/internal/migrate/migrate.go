@@ -75,7 +75,7 @@ retries for two minutes. Rows that change meanwhile may be missed, so a repair m
 If a source can be read in several ways, nothing is imported, and the error names the keys to
 add to the file. Use --dry-run to see the tables that match, and how the first rows are read.
 
-` + bulkHelp + ` Counters and Redis keys always get ordinary writes.
+` + bulkHelp + ` It takes one source. Counters and Redis keys always get ordinary writes.
 
 A counter is incremented by the difference between its values in the source and in Liana.
 
@@ -102,8 +102,10 @@ See "liana import edges --help" for the summary and for rejected rows.`,
 			}
 
 			if flags.Mode == "bulk" && slices.ContainsFunc(sources, allowsBulk) {
-				if err := checkBulkSources(sources); err != nil {
-					return err
+				// The failure of another source would leave the load behind, and a load cannot be repeated.
+				if len(sources) > 1 {
+					return cli.Usagef("--mode bulk applies to one source; run the command once for each of these, "+
+						"with its name after the file: %s", namesOf(sources))
 				}
 				if err := flags.confirmBulk(cmd.Context(), env); err != nil {
 					return err
@@ -112,8 +114,8 @@ See "liana import edges --help" for the summary and for rejected rows.`,
 
 			return eachSource(env, sources, func(i int, s *migrationfile.Source) error {
 				err := importSource(cmd.Context(), env, s, flags)
-				if err != nil && !isFinding(err) && !flags.dryRun {
-					logRemaining(env, sources, i, flags.Mode == "bulk")
+				if err != nil && !isFinding(err) && !flags.dryRun && i > 0 {
+					env.Logf("to continue without the finished sources, add after the file: %s", namesOf(sources[i:]))
 				}
 				return err
 			})
@@ -126,33 +128,6 @@ See "liana import edges --help" for the summary and for rejected rows.`,
 }
 
 func allowsBulk(s *migrationfile.Source) bool { return s.Table != nil && !s.Contents().HasCounters() }
-
-// checkBulkSources returns a usage error if one source would fill an edge type that a later one needs empty.
-func checkBulkSources(sources []*migrationfile.Source) error {
-	first := make(map[string]*migrationfile.Source)
-	for _, s := range sources {
-		for _, v := range s.Contents().Variants {
-			if other := first[v.EdgeType]; other != nil && other != s && allowsBulk(s) {
-				return cli.Usagef("--mode bulk: only one of the sources %s and %s can be loaded in bulk, because both "+
-					"have %s edges; name the larger one after the file, and then import the other with --mode online",
-					other.Name, s.Name, v.EdgeType)
-			}
-			first[v.EdgeType] = s
-		}
-	}
-	return nil
-}
-
-// logRemaining says how to continue after the import of sources[failed] has failed.
-func logRemaining(env *cli.Env, sources []*migrationfile.Source, failed int, bulk bool) {
-	if failed > 0 {
-		env.Logf("to continue without the finished sources, add after the file: %s", namesOf(sources[failed:]))
-	}
-	if bulk && failed+1 < len(sources) { // A bulk load refuses a source that it has loaded before.
-		env.Logf("if an earlier run has loaded %s, add after the file: %s",
-			sources[failed].Name, namesOf(sources[failed+1:]))
-	}
-}
 
 func importSource(ctx context.Context, env *cli.Env, s *migrationfile.Source, flags importFlags) error {
 	flags.Duplicates = s.Duplicates

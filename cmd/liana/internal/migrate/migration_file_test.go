@@ -95,7 +95,7 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"import --mode bulk", head + "  a: " + valid, "add --yes to load in bulk"},
 		{"import b", head + "  a: " + valid, `no source "b"; its sources are: a`},
 		{"import --rejects x", head + "  a: " + valid + "  b: " + valid, "--rejects applies to one source"},
-		{"import --mode bulk", head + "  a: " + valid + "  b: " + valid, "only one of the sources a and b"},
+		{"import --mode bulk", head + "  a: " + valid + "  b: " + valid, "--mode bulk applies to one source"},
 		{"verify a", head + "  a: " + valid + "  b: " + valid, "a and b both have like edges to a note"},
 		{"verify --table u", head + "  a: " + valid, "add the key table"},
 		{"verify", head + "  a: {repair: true}", "belong on the command line"},

@@ -245,7 +245,8 @@ func (s *story) awaitFailedCopies() {
 }
 
 const (
-	storyImport = "migrate import migration.yaml --mode bulk"
+	storyImport = "migrate import migration.yaml likes --mode bulk"
+	storyVotes  = "migrate import migration.yaml votes --mode bulk"
 	storyRepair = "migrate verify migration.yaml --full --repair"
 )
 
@@ -266,6 +267,7 @@ func (s *story) run(actionsPerSecond int) {
 	s.step("dry run", func() { s.must("migrate import migration.yaml --dry-run") })
 	s.step("import that is killed", s.killImport)
 	s.step("import", func() { s.must(storyImport, "--yes") })
+	s.step("import of the votes", func() { s.must(storyVotes, "--yes") })
 
 	app.setMode(copyMode)
 	s.step("repair in COPY", s.repair)

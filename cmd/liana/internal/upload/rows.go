@@ -108,8 +108,9 @@ func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) erro
 
 	for i, in := range batch {
 		at := slices.IndexFunc(c.to, func(e *endpoint) bool { return e.name == in.GetDstType() })
-		if at < 0 {
-			return fmt.Errorf("edge type %q no longer accepts destination type %q", in.GetType(), in.GetDstType())
+		if at < 0 || c.to[at].def.Name != in.GetType() {
+			return fmt.Errorf("the load does not accept %q edges to a %q; the input or the schema has changed",
+				in.GetType(), in.GetDstType())
 		}
 
 		to := c.to[at]

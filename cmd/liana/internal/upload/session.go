@@ -5,14 +5,23 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/bulk"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
 
-const queuedParts = 2
+const (
+	queuedParts = 2
+	// beginGracePeriod is how long the call that begins a load may continue after its context has ended.
+	beginGracePeriod = 10 * time.Second
+)
+
+// ErrCommitted means that a load cannot be aborted, because a call of Commit has taken effect despite its error.
+var ErrCommitted = errors.New("the bulk load is committed")
 
 // Options configure a Session.
 type Options struct {
@@ -40,6 +49,8 @@ type Session struct {
 	rows     *converter
 	builder  *bulk.Builder
 	hasParts bool
+	// triedCommit is true once Commit has been called.
+	triedCommit bool
 }
 
 // BeginLoad starts or resumes a load. The caller must close the Session.
@@ -61,7 +72,13 @@ func BeginLoad(ctx context.Context, opts Options) (s *Session, err error) {
 }
 
 func (s *Session) begin(ctx context.Context) error {
-	load, err := s.opts.Client.BeginLoad(ctx,
+	// An interruption lets the call finish, because only its response identifies the load to abort.
+	callCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(beginGracePeriod, cancel) })
+	defer stop()
+
+	load, err := s.opts.Client.BeginLoad(callCtx,
 		&toolsv1.BeginLoadRequest{Type: s.opts.Type, Source: s.opts.Source, Format: graph.LoadFormat})
 	if err != nil {
 		return err
@@ -74,7 +91,7 @@ func (s *Session) begin(ctx context.Context) error {
 // Close frees the temporary disk space. It does not end the load.
 func (s *Session) Close() { s.builder.Close() }
 
-// HasParts reports whether this or an earlier run has uploaded anything.
+// HasParts reports whether an earlier run has uploaded anything.
 func (s *Session) HasParts() bool { return s.hasParts }
 
 // Restart discards the data that earlier runs have uploaded.
@@ -116,8 +133,6 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 		for p := range parts { // After an error, the remaining calls fail at once.
 			if err := s.upload.Stage(ctx, p); err != nil {
 				cancel(err)
-			} else {
-				s.hasParts = true
 			}
 		}
 	})
@@ -140,6 +155,7 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 
 // Commit commits the load. The cluster then completes it even if the client exits.
 func (s *Session) Commit(ctx context.Context) error {
+	s.triedCommit = true
 	req := &toolsv1.CommitUploadRequest{Upload: s.upload.ID, Digest: s.builder.Digest()}
 	_, err := s.opts.Client.CommitUpload(ctx, req)
 	return err
@@ -157,4 +173,12 @@ func (s *Session) Wait(ctx context.Context) error {
 }
 
 // Abort aborts the load and waits until its edge type accepts writes again.
-func (s *Session) Abort(ctx context.Context) error { return s.upload.Abort(ctx) }
+func (s *Session) Abort(ctx context.Context) error {
+	err := s.upload.Abort(ctx)
+
+	// The commit of a committed load succeeds, which confirms the reason for the refusal.
+	if s.triedCommit && cli.ErrorInfo(err).GetReason() == "BULK_LOAD_REJECTED" && s.Commit(ctx) == nil {
+		return ErrCommitted
+	}
+	return err
+}

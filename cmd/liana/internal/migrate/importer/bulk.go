@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/cmd/liana/internal/upload"
 	"github.com/lianadb/liana/graph"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
@@ -65,24 +66,74 @@ func (r *importer) checkNoLoad(ctx context.Context) error {
 	return nil
 }
 
+// chooseBulkType returns the edge type to load in bulk, or "" if the import should use ordinary writes. The cluster
+// commits one type at a time, so the failure of a second type would leave the first behind.
+func (r *importer) chooseBulkType(ctx context.Context, source datasource.Source, opts Options) (string, error) {
+	if wanted, err := r.wantsBulk(ctx, opts); err != nil || !wanted {
+		return "", err
+	}
+
+	if !r.source.ByType {
+		if len(r.source.Mappings) != 1 || r.source.ReadCounters != nil {
+			return "", cli.Usagef("--mode: a bulk load reads only edges from a file or a table; use --mode online")
+		}
+		return r.source.Mappings[0].Type, nil
+	}
+	if r.source.Path == "" {
+		return "", cli.Usagef("--mode: a bulk load of a stream needs --edge-type, --from and --to")
+	}
+
+	first, second, err := r.findTypes(ctx, source)
+	if err != nil || second == "" {
+		return first, err
+	}
+
+	reason := fmt.Sprintf("a bulk load takes one edge type, but the file has %q and %q; "+
+		"select one type for each run, as in --where type=%[1]s", first, second)
+	if opts.Mode == "bulk" {
+		return "", cli.Usagef("--mode: %s, or use --mode online", reason)
+	}
+	r.logf("importing with ordinary writes: %s", reason)
+	return "", r.checkNoLoad(ctx)
+}
+
+// findTypes returns the first two edge types of a source. A type is "" if the source has fewer.
+func (r *importer) findTypes(ctx context.Context, source datasource.Source) (first, second string, _ error) {
+	rows, err := source.Rows(ctx, nil, 0)
+	if err != nil {
+		return "", "", err
+	}
+
+	bar := r.console.NewProgress("rows scanned")
+	defer bar.Clear()
+	for n := uint64(1); ctx.Err() == nil; n++ {
+		row, err := rows.Next(ctx)
+		switch {
+		case errors.Is(err, io.EOF):
+			return first, "", nil
+		case datasource.IsRowError(err): // The import reports the row.
+		case err != nil:
+			return "", "", err
+		case first == "":
+			first = row.Mapping.Type
+		case first != row.Mapping.Type:
+			return first, row.Mapping.Type, nil
+		}
+
+		if n%10_000 == 0 {
+			bar.Update(n, rows.Fraction())
+		}
+	}
+	return "", "", ctx.Err()
+}
+
 // beginBulk starts or resumes a bulk load. It returns nil if the import should use ordinary writes.
-func (r *importer) beginBulk(ctx context.Context, opts Options) (*upload.Session, error) {
-	auto := opts.Mode != "bulk"
-	edgeType := r.checkpoint.currentType()
-	if r.source.ByType && edgeType == "" {
+func (r *importer) beginBulk(ctx context.Context, edgeType string, opts Options) (*upload.Session, error) {
+	if edgeType == "" {
 		return nil, nil
 	}
-	if wanted, err := r.wantsBulk(ctx, opts); err != nil || !wanted {
-		return nil, err
-	}
 
-	if edgeType == "" {
-		if len(r.source.Mappings) != 1 || r.source.ReadCounters != nil {
-			return nil, cli.Usagef("--mode: a bulk load reads only edges from a file or a table; use --mode online")
-		}
-		edgeType = r.source.Mappings[0].Type
-	}
-
+	auto := opts.Mode != "bulk"
 	source := fnv.New64a()
 	fmt.Fprintf(source, "%q %q", r.checkpoint.Source, r.checkpoint.Mapping)
 	session, err := upload.BeginLoad(ctx, upload.Options{
@@ -131,10 +182,13 @@ func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batche
 		err = r.commitBulk(ctx, session, r.counts.Created-before.Counts.Created, auto)
 	}
 	if err != nil {
+		err = r.abortBulk(ctx, session, err)
+	}
+	if err != nil {
 		r.checkpoint = before
 		r.counts = before.Counts
 		r.stopped = true
-		return abandonBulk(ctx, session, err)
+		return err
 	}
 
 	r.progress = progress
@@ -145,12 +199,10 @@ func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batche
 	return nil
 }
 
-// errBadRow is the cause of a bulk load's failure at an invalid row.
-var errBadRow = errors.New("correct the row and repeat the command, or add --policy skip to omit all bad rows")
-
-// refuseRow records the row at which a bulk load fails, and returns an error that wraps errBadRow.
+// refuseRow records the row at which a bulk load fails, and returns the error to show.
 func (r *importer) refuseRow(bad load.RejectedRow) error {
-	err := fmt.Errorf("%s %d: %s: %q; %w", r.source.RowNoun, bad.Number, bad.Reason, bad.Text, errBadRow)
+	err := fmt.Errorf("%s %d: %s: %q; correct the row and repeat the command, or add --policy skip to omit all "+
+		"bad rows", r.source.RowNoun, bad.Number, bad.Reason, bad.Text)
 	if r.stopped { // recordBatch has recorded the row.
 		return err
 	}
@@ -229,19 +281,23 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 	return nil
 }
 
-// abandonBulk handles a failed bulk load and returns the error to show. If the load is not worth
-// resuming, abandonBulk aborts it, so that the edge type accepts writes again.
-func abandonBulk(ctx context.Context, session *upload.Session, cause error) error {
+// abortBulk aborts a failed bulk load, so that the edge type accepts writes again, and returns the error to show.
+// It returns nil if the load turns out to be committed, because only the response to the commit was lost.
+func (r *importer) abortBulk(ctx context.Context, session *upload.Session, cause error) error {
 	if ctx.Err() != nil {
 		cause = errors.New("interrupted")
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), bulkAbortTimeout)
 	defer cancel()
-	permanent := cli.ErrorInfo(cause).GetReason() == "BULK_LOAD_REJECTED" || errors.Is(cause, graph.ErrLabelLimit) ||
-		errors.Is(cause, errBadRow) || errors.Is(cause, errInUse)
-	if (!session.HasParts() || permanent) && session.Abort(ctx) == nil {
-		return fmt.Errorf("the bulk load was aborted and imported nothing: %w", cause)
+
+	err := session.Abort(ctx)
+	if errors.Is(err, upload.ErrCommitted) {
+		r.loadedInBulk = true
+		return nil
 	}
-	return fmt.Errorf(
-		"the bulk load is unfinished (run the same command again to resume it, or `liana import abort`): %w", cause)
+	if err != nil {
+		return fmt.Errorf("the bulk load is unfinished, because the attempt to abort it did not complete "+
+			"(see `liana import status`; run the same command again, or `liana import abort`): %w", cause)
+	}
+	return fmt.Errorf("the bulk load was aborted and imported nothing: %w", cause)
 }

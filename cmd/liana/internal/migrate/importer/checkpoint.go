@@ -33,10 +33,6 @@ type checkpoint struct {
 	// Bookmark is where to resume reading, in a format specific to the source. Nil means the start.
 	Bookmark json.RawMessage `json:"bookmark,omitempty"`
 	Counts   Counts          `json:"counts"`
-	// Types, if not nil, lists the edge types for which the source is read in separate passes. Pass
-	// is the index of the type to which Bookmark refers.
-	Types []string `json:"types,omitempty"`
-	Pass  int      `json:"pass,omitempty"`
 	// LastRow is the number of the last row before Bookmark.
 	LastRow  uint64            `json:"last_row"`
 	Warnings map[string]uint64 `json:"warnings,omitempty"`

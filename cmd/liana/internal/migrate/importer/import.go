@@ -160,7 +160,7 @@ func Run(
 		return nil, err
 	}
 
-	err = r.finish(r.loadSource(ctx, source, opts))
+	err = r.finish(r.loadRows(ctx, source, opts))
 	if err == nil && info.MustImportRows && r.counts.Read > 0 && r.counts.Rejected == r.counts.Read {
 		err = errors.New(
 			"nothing was imported, because every row was rejected; use --dry-run to see how the rows are read")
@@ -179,12 +179,15 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		batchRows = min(batchRows, max(1, opts.Rate/10))
 	}
 
+	bulkType, err := r.chooseBulkType(ctx, source, opts)
+	if err != nil {
+		r.progress = progressFile{} // This run has made no progress to save.
+		return err
+	}
+
 	rows, err := source.Rows(ctx, r.checkpoint.Bookmark, batchRows)
 	if err != nil {
 		return err
-	}
-	if edgeType := r.checkpoint.currentType(); edgeType != "" {
-		rows = typeFilter{rows, edgeType, r.checkpoint.Pass == 0}
 	}
 	batches := &batcher{
 		rows:         rows,
@@ -193,8 +196,9 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		throttle:     load.NewThrottle(opts.Rate),
 	}
 
-	session, err := r.beginBulk(ctx, opts)
+	session, err := r.beginBulk(ctx, bulkType, opts)
 	if err != nil {
+		r.progress = progressFile{}
 		return err
 	}
 	if session != nil {

@@ -79,10 +79,6 @@ func (r *importer) resume() error {
 	r.counts = earlier.Counts
 	r.bar.Resumed = earlier.Counts.Read
 
-	if edgeType := r.checkpoint.currentType(); edgeType != "" {
-		r.logf("resuming with edge type %q (%s already read)", edgeType, cli.Plural(r.counts.Read, "row"))
-		return nil
-	}
 	r.logf("resuming after %s %d (%s already read)",
 		r.source.RowNoun, r.checkpoint.LastRow, cli.Plural(r.counts.Read, "row"))
 	return nil
@@ -238,9 +234,6 @@ func (r *importer) finish(err error) error {
 	r.bar.Clear()
 
 	imported := "all earlier rows were imported"
-	if edgeType := r.checkpoint.currentType(); edgeType != "" {
-		imported = fmt.Sprintf("all earlier rows of edge type %q were imported", edgeType)
-	}
 	if r.stopped { // The server rejected the row, but applied the other rows that it had received.
 		imported += ", and so were any valid later rows in the batches already sent"
 	}
