@@ -278,7 +278,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The p99 commit latency of shard {{ $labels.shard }} is {{ $value | humanizeDuration }}.'
-          description: 'Check the disk and network latency of the nodes that hold the shard.'
+          description: 'Unless liana status names a slow disk, check the disks and the network of all nodes that hold the shard.'
       - alert: LianaOutboxBacklog
         expr: 'liana_shard_outbox_pending > 100000'
         for: 10m

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -11,10 +12,10 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 )
 
-// slowDiskCooldown is the minimum time, in multiples of Limits.StoreTimeout, between leadership
-// transfers that a replica starts because its disk is slow. It keeps leadership from moving
-// constantly when all disks are slow.
-const slowDiskCooldown = 30
+// corruptCooldown is the minimum time, in multiples of Limits.StoreTimeout, between leadership
+// transfers that a replica starts because it is corrupt. It keeps leadership from moving
+// constantly when all replicas are.
+const corruptCooldown = 30
 
 // diskTransfers tracks the leadership transfers that a replica started because its disk was unhealthy.
 type diskTransfers struct {
@@ -25,7 +26,7 @@ type diskTransfers struct {
 }
 
 // watchDisk transfers the leadership of all shards to other nodes while this node's disk is
-// unhealthy. It includes idle shards, because their next write would stall. It also watches for slow applies.
+// stalled. It includes idle shards, because their next write would stall. It also watches for slow applies.
 func (n *Node) watchDisk() {
 	ticker := time.NewTicker(n.disk.CheckInterval())
 	defer ticker.Stop()
@@ -43,10 +44,10 @@ func (n *Node) watchDisk() {
 			timers[i] = s.fsm.timers
 		}
 
-		problem, stalled := n.disk.Check(timers...)
+		problem := n.disk.Check(timers...)
 		switch previous, _ := n.diskProblem.Swap(problem).(string); {
 		case problem != "" && previous == "":
-			n.cfg.Logger.Error("disk is slow or stalled; transferring leadership to other nodes", "problem", problem)
+			n.cfg.Logger.Error("disk is stalled; transferring leadership to other nodes", "problem", problem)
 		case problem == "" && previous != "":
 			n.cfg.Logger.Info("disk has recovered", "problem", previous)
 		}
@@ -57,7 +58,7 @@ func (n *Node) watchDisk() {
 			switch {
 			case problem != "":
 				n.wg.Go(func() {
-					if s.transferBecause(problem, stalled) {
+					if s.transferBecause(problem, true) {
 						s.diskTransfers.count.Add(1)
 					}
 				})
@@ -83,11 +84,12 @@ func (s *Shard) checkApply() string {
 
 // DiskProblem describes why the disk is considered slow or stalled, or returns "" if the disk is healthy.
 func (n *Node) DiskProblem() string {
-	problem, _ := n.diskProblem.Load().(string)
-	return problem
+	stall, _ := n.diskProblem.Load().(string)
+	delay, _ := n.delayProblem.Load().(string)
+	return cmp.Or(stall, delay)
 }
 
-// transferBecause responds to a slow disk or a slow apply by transferring leadership, if this replica is the
+// transferBecause responds to a stall or to corruption by transferring leadership, if this replica is the
 // leader and another voter can take over. It reports whether it did.
 func (s *Shard) transferBecause(problem string, stalled bool) bool {
 	// watchDisk calls this on every tick while the problem lasts, so an earlier transfer may still be running.
@@ -101,7 +103,7 @@ func (s *Shard) transferBecause(problem string, stalled bool) bool {
 	switch {
 	case stalled && (s.fsm.timers.Log.Running() || s.fsm.timers.Stable.Running()):
 		return false // Raft is blocked in a store call. The replica fails if that call times out.
-	case !stalled && transfers.last > 0 && now-transfers.last < int64(slowDiskCooldown*s.storeTimeout()):
+	case !stalled && transfers.last > 0 && now-transfers.last < int64(corruptCooldown*s.storeTimeout()):
 		return false
 	}
 
@@ -114,13 +116,18 @@ func (s *Shard) transferBecause(problem string, stalled bool) bool {
 	return true
 }
 
-// transferToSuccessor transfers leadership to the voter with the longest log, and reports whether it did.
+// transferToSuccessor transfers leadership to the result of pickSuccessor, and reports whether it did.
 func (s *Shard) transferToSuccessor() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), s.storeTimeout())
 	defer cancel()
 
 	target := s.pickSuccessor(ctx)
-	if target == "" || s.checkTransferTarget(ctx, target) != nil {
+	return target != "" && s.transferTo(ctx, target)
+}
+
+// transferTo transfers leadership to a voter if it can take over promptly, and reports whether it did.
+func (s *Shard) transferTo(ctx context.Context, target string) bool {
+	if s.checkTransferTarget(ctx, target) != nil {
 		return false
 	}
 

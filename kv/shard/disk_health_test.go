@@ -69,56 +69,6 @@ func startLoad(tc *testCluster) (stopLoad func()) {
 	return func() { cancel(); <-done }
 }
 
-func TestSlowDiskTransfersLeadership(t *testing.T) {
-	withFakeClock(t, func(t *testing.T) {
-		tc, log, _ := newFaultyCluster(t, testStoreTimeout)
-		stopLoad := startLoad(tc)
-		defer stopLoad()
-		log.set(func(l *faultyStore) { l.setDelay = testStoreTimeout / 5 }) // twice the threshold for a slow disk
-		tc.waitForOtherLeader()
-		st := tc.nodes[0].shards[1].Status()
-		if st.Fault != nil || st.SlowDiskTransfers > 1 {
-			t.Errorf("got fault %v, %d transfers, disk problem %q; want no fault and at most one transfer",
-				st.Fault, st.SlowDiskTransfers, st.DiskProblem)
-		}
-		poll.Until(t, "the node to report a slow disk", func() bool {
-			tc.write("c")
-			return strings.Contains(tc.nodes[0].node.DiskProblem(), "slow")
-		})
-		log.set(func(l *faultyStore) { l.setDelay = 0 })
-		poll.Until(t, "the disk to recover", func() bool { tc.write("c"); return tc.nodes[0].node.DiskProblem() == "" })
-		stopLoad()
-		tc.waitForConvergence()
-	})
-}
-
-func TestLeadershipDoesNotFlapIfAllDisksAreSlow(t *testing.T) {
-	withFakeClock(t, func(t *testing.T) {
-		tc := newCluster(t, 3, func(c *NodeConfig) {
-			c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout/2, 300*time.Millisecond
-			c.Log = &faultyStore{Store: c.Log, prefix: []byte{raftlog.KeyPrefix}, setDelay: testStoreTimeout / 16}
-		}).bootstrap()
-		stopLoad := startLoad(tc)
-		for until := time.Now().Add(5 * testStoreTimeout); time.Now().Before(until); {
-			tc.write("a")
-		}
-		var transfers uint64
-		poll.Until(t, "a leadership transfer", func() bool {
-			tc.write("a")
-			transfers = 0
-			for _, r := range tc.nodes {
-				transfers += r.shards[1].Status().SlowDiskTransfers
-			}
-			return transfers > 0
-		})
-		stopLoad()
-		if transfers > 3 {
-			t.Errorf("got %d transfers, want 1 to 3", transfers)
-		}
-		tc.waitForConvergence()
-	})
-}
-
 // Only the state store is stuck. Heartbeats and log writes continue.
 func TestStalledStateStoreTransfersLeadership(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {

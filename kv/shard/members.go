@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 )
 
 // Member is a replica in a shard's Raft configuration.
@@ -16,6 +18,8 @@ type Member struct {
 	Replica, Node string
 	Voter         bool
 	LastIndex     uint64 // set only by progressOf; 0 if the replica did not respond
+
+	diskDelay time.Duration // set only by progressOf, and only for other replicas
 }
 
 const (
@@ -68,6 +72,7 @@ func (s *Shard) progressOf(ctx context.Context, match func(Member) bool) []Membe
 		select {
 		case resp := <-responses:
 			byID[resp.Replica].LastIndex = resp.LastIndex
+			byID[resp.Replica].diskDelay = resp.DiskDelay
 		case <-ctx.Done():
 			return members
 		}
@@ -249,21 +254,40 @@ func await(ctx context.Context, future raft.Future) error {
 	}
 }
 
-// pickSuccessor returns the reachable voter with the longest log, or "" if there is none.
+// pickSuccessor returns the first of the successors, or "" if there is none.
 func (s *Shard) pickSuccessor(ctx context.Context) (replica string) {
-	if others, _ := s.raft().OtherVoters(); len(others) == 0 {
-		return ""
+	if voters := s.successors(ctx); len(voters) > 0 {
+		return voters[0].Replica
 	}
+	return ""
+}
+
+// successors returns the other voters that are reachable, starting with the longest log. A voter comes last if
+// another one that has caught up has a much faster disk.
+func (s *Shard) successors(ctx context.Context) []Member {
+	if others, _ := s.raft().OtherVoters(); len(others) == 0 {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*s.node.cfg.raftTimeout())
 	defer cancel()
-	last := uint64(0)
-	for _, m := range s.progressOf(ctx, isVoter) {
-		if m.Replica != s.replica && m.LastIndex > last {
-			replica = m.Replica
-			last = m.LastIndex
+	voters := slices.DeleteFunc(s.progressOf(ctx, isVoter), func(m Member) bool {
+		return m.Replica == s.replica || m.LastIndex == 0
+	})
+	slices.SortStableFunc(voters, func(a, b Member) int { return cmp.Compare(b.LastIndex, a.LastIndex) })
+
+	var fast, slow []Member
+	for _, m := range voters {
+		isBetter := func(other Member) bool {
+			return other.LastIndex+maxTransferLag >= m.LastIndex && diskmon.MuchSlower(m.diskDelay, other.diskDelay)
+		}
+		if slices.ContainsFunc(voters, isBetter) {
+			slow = append(slow, m)
+		} else {
+			fast = append(fast, m)
 		}
 	}
-	return replica
+	return append(fast, slow...)
 }
 
 // Campaign starts an election in a leaderless shard as soon as this replica can win it. It returns

@@ -20,16 +20,17 @@ import (
 
 // Node owns the replicas of one process and the resources that they share.
 type Node struct {
-	cfg         NodeConfig
-	identity    identity
-	stable      *stablestore.Store
-	host        *transport.Host
-	throttle    snapshot.Throttle
-	staging     *snapshot.Staging
-	disk        *diskmon.Monitor
-	diskProblem atomic.Value // the string that DiskProblem returns
-	committer   *raftlog.Committer
-	pauses      *pauseDetector
+	cfg          NodeConfig
+	identity     identity
+	stable       *stablestore.Store
+	host         *transport.Host
+	throttle     snapshot.Throttle
+	staging      *snapshot.Staging
+	disk         *diskmon.Monitor
+	diskProblem  atomic.Value // the string with which watchDisk describes a stall
+	delayProblem atomic.Value // the string with which watchDelay describes a slow disk
+	committer    *raftlog.Committer
+	pauses       *pauseDetector
 
 	standbyThrottle snapshot.Throttle // see NodeConfig.IsStandby
 
@@ -103,6 +104,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 
 	n.wg.Go(n.truncateLoop)
 	n.wg.Go(n.watchDisk)
+	n.wg.Go(n.watchDelay)
 	n.wg.Go(func() { n.pauses.run(n.stop) })
 	return n, nil
 }

@@ -56,7 +56,7 @@ func TestSlowApplyIsNotASlowDisk(t *testing.T) {
 		poll.Until(t, "the apply to begin", s.fsm.timers.Apply.Running)
 		d := s.node.disk
 		time.Sleep(2 * timeout)
-		if reason, _ := d.Check(s.fsm.timers); reason != "" {
+		if reason := d.Check(s.fsm.timers); reason != "" {
 			t.Errorf("a slow apply is reported as a disk fault: %s", reason)
 		}
 		time.Sleep(2 * timeout)

@@ -23,6 +23,8 @@ type ClusterStatus struct {
 	LowDisk map[string]bool
 	// WrongClock holds the nodes whose clocks are far from the cluster time.
 	WrongClock map[string]bool
+	// Faulty holds the nodes whose replicas all report a problem, as they do if the disk is slow.
+	Faulty map[string]bool
 	// Leaders maps shard IDs to their leader nodes, if known.
 	Leaders map[uint32]string
 	// ShareLeader holds the shards that should have the same leader if they have the same replicas.

@@ -16,8 +16,8 @@ import (
 //
 // A node that is low on disk space is chosen only if the shard's quorum depends on such a node. As
 // the leader, the node can reject writes. As a follower, it would keep replicating until its disk
-// was full, and the shard would lose its quorum. A node with a wrong clock is chosen only if
-// there is no other candidate.
+// was full, and the shard would lose its quorum. A node that is faulty or has a wrong clock is
+// chosen only if there is no other candidate.
 func PreferredLeaders(m *Map, status ClusterStatus) map[uint32]string {
 	b := newLeaderBalancer(m, status)
 	b.balance()
@@ -75,7 +75,7 @@ func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
 
 	eligible := 0
 	for _, n := range b.nodes {
-		avoided := status.LowDisk[n.id] || status.WrongClock[n.id]
+		avoided := status.LowDisk[n.id] || status.Faulty[n.id] || status.WrongClock[n.id]
 		if len(n.shards) > 0 || !avoided {
 			eligible++
 		}
@@ -117,9 +117,11 @@ func (b *leaderBalancer) add(s *Shard, index map[string]int, status ClusterStatu
 		return
 	}
 
-	hasWrongClock := func(i int) bool { return status.WrongClock[b.nodes[i].id] }
-	if others := slices.DeleteFunc(slices.Clone(candidates), hasWrongClock); len(others) > 0 {
-		candidates = others
+	for _, avoided := range []map[string]bool{status.Faulty, status.WrongClock} {
+		isAvoided := func(i int) bool { return avoided[b.nodes[i].id] }
+		if others := slices.DeleteFunc(slices.Clone(candidates), isAvoided); len(others) > 0 {
+			candidates = others
+		}
 	}
 
 	k := len(b.shards)

@@ -117,3 +117,25 @@ func TestLeadersSpreadOnlyIfThatHelps(t *testing.T) {
 		}
 	}
 }
+
+// The reconciler skips a transfer to a faulty node, so choosing one would leave a shard on a leader without space.
+func TestFaultyNodesAreNotChosenAsLeaders(t *testing.T) {
+	m := cluster(t, 3, 6, 3)
+	faulty, full, good := m.Nodes[0].ID, m.Nodes[1].ID, m.Nodes[2].ID
+
+	for _, share := range []bool{false, true} {
+		status := ClusterStatus{
+			Faulty: map[string]bool{faulty: true}, LowDisk: map[string]bool{full: true},
+			Leaders: map[uint32]string{}, ShareLeader: map[uint32]bool{},
+		}
+		for _, s := range m.Shards {
+			status.Leaders[s.ID], status.ShareLeader[s.ID] = full, share
+		}
+
+		for id, node := range PreferredLeaders(m, status) {
+			if node != good {
+				t.Errorf("with shared leaders %v, shard %d goes to %s, want %s", share, id, node, good)
+			}
+		}
+	}
+}

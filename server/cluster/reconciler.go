@@ -122,6 +122,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 	status := l.clusterStatus(mp, groups, now)
 	status.LowDisk = lowDiskNodes(reports)
 	status.WrongClock = wrongClockNodes(reports)
+	status.Faulty = faultyNodes(reports)
 	if !l.spreadLeaders {
 		status.ShareLeader = l.leaderPolicy.ShareLeader(mp, status.Leaders, cpuOf(reports), now)
 	}
@@ -387,7 +388,7 @@ func (l *reconciler) resignIfClockIsWrong(
 		return
 	}
 	for _, m := range group.members {
-		if m.canLead() && !status.WrongClock[m.node] {
+		if m.canLead() && !status.WrongClock[m.node] && !status.Faulty[m.node] {
 			transfer := change{kind: changeTransferLeader, shard: catalogShard, node: m.node, replica: m.replica}
 			l.schedule(ctx, mp, &mp.Catalog, group, transfer)
 			return

@@ -128,6 +128,18 @@ func lowDiskNodes(reports nodeReports) map[string]bool {
 	return low
 }
 
+// faultyNodes returns the value for catalog.ClusterStatus.Faulty.
+func faultyNodes(reports nodeReports) map[string]bool {
+	works := func(r *peerv1.Replica) bool { return r.GetFault() == "" }
+
+	faulty := map[string]bool{}
+	for node, report := range reports {
+		replicas := report.GetReplicas()
+		faulty[node] = len(replicas) > 0 && !slices.ContainsFunc(replicas, works)
+	}
+	return faulty
+}
+
 func cpuOf(reports nodeReports) map[string]catalog.CPU {
 	cpu := map[string]catalog.CPU{}
 	for node, report := range reports {

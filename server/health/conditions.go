@@ -119,8 +119,12 @@ const (
 	// See docs/troubleshooting.md#a-check-finds-a-difference.
 	EdgeMismatch Condition = "edge_mismatch"
 
-	// DiskSlow means that the node's disk is slow or stalled. The node transfers its leaderships if log syncs take
-	// at least 1 s each for 10 s, or if a write stalls for 5 s. It stops a replica whose Raft log stalls for 10 s.
+	// DiskSlow means that the node's disk is slow or stalled. A disk is slow if, in four seconds of the last minute,
+	// its writes took 1 s, or 20 ms more than three times as long as those of another voter. The node then transfers
+	// its leaderships to voters with faster disks. The condition ends within a minute of the disk's recovery.
+	//
+	// The node also transfers its leaderships if a write stalls for 5 s. It stops a replica whose Raft log stalls
+	// for 10 s.
 	//
 	// Fix the disk, and restart the node if a replica has stopped. Otherwise the cluster replaces that replica
 	// after `cluster.dead_after`.

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// These constants define the thresholds for a slow or stalled disk, relative to the timeout for
+// These constants define the thresholds for a stall, relative to the timeout for
 // store calls.
 const (
 	// A write counts as stalled after timeout/stallDivisor. At the full timeout, the replica that issued the
@@ -22,31 +22,28 @@ const (
 	// Applying Raft entries counts as stalled after applyFactor*timeout. Applying is mostly CPU work, so
 	// that is not evidence of a disk problem.
 	applyFactor = 3
-	// A sync is slow if it takes at least timeout/slowDivisor. The disk counts as slow once its syncs
-	// have been slow for a full timeout period.
-	slowDivisor = 10
-	// A slow disk counts as healthy again if no sync has been measured for expiryFactor*timeout.
-	expiryFactor = 6
 )
 
 // Monitor tracks the health of one disk.
 type Monitor struct {
+	Gauge Gauge
+
 	timeout time.Duration
 	start   time.Time
 
 	mu          sync.Mutex
 	lastReading time.Duration // time of the last call to Now, relative to start
 	paused      time.Duration // total length of process pauses
-
-	slowSince    atomic.Int64 // Monitor.Now when syncs became slow, or 0 if they are not slow
-	lastSync     atomic.Int64 // Monitor.Now when the last sync ended
-	syncDuration atomic.Int64
 }
 
 // New returns a Monitor. timeout is the longest that a store call may take.
-func New(timeout time.Duration) *Monitor { return &Monitor{timeout: timeout, start: time.Now()} }
+func New(timeout time.Duration) *Monitor {
+	m := &Monitor{timeout: timeout, start: time.Now()}
+	m.Gauge.interval = m.CheckInterval()
+	return m
+}
 
-// CheckInterval returns how often the caller must call Check.
+// CheckInterval returns how often the caller must call Check and Gauge.Sample.
 func (m *Monitor) CheckInterval() time.Duration { return m.timeout / 10 }
 
 // Now returns a positive clock reading in nanoseconds. The clock excludes time during which the
@@ -63,21 +60,8 @@ func (m *Monitor) Now() int64 {
 	return max(1, int64(now-m.paused))
 }
 
-func (m *Monitor) recordSync(start int64) {
-	now := m.Now()
-	m.lastSync.Store(now)
-	m.syncDuration.Store(now - start)
-	switch slow := int64(m.timeout / slowDivisor); {
-	case now-start >= slow:
-		m.slowSince.CompareAndSwap(0, start)
-	case now-start < slow/2:
-		m.slowSince.Store(0)
-	}
-}
-
-// Check describes the disk's problem, or returns "" if the disk is healthy. stalled is true if a
-// store call is hanging, and false if calls are merely slow.
-func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
+// Check describes a store call that has stalled, or returns "" if there is none.
+func (m *Monitor) Check(replicas ...*Timers) (problem string) {
 	now := m.Now()
 	longest := time.Duration(0)
 	for _, r := range replicas {
@@ -88,26 +72,16 @@ func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
 			}
 		}
 	}
-	if problem != "" {
-		return problem, true
-	}
-
-	if now-m.lastSync.Load() > int64(expiryFactor*m.timeout) {
-		m.slowSince.Store(0)
-	}
-	if since := m.slowSince.Load(); since > 0 && now-since >= int64(m.timeout) {
-		return fmt.Sprintf("storing log entries takes %v, and has been slow for %v",
-			time.Duration(m.syncDuration.Load()).Round(time.Millisecond),
-			time.Duration(now-since).Round(time.Second)), false
-	}
-
-	return "", false
+	return problem
 }
 
 // Timers times the store calls of one replica.
 type Timers struct {
 	Log, Stable, Commit, Apply Timer
 }
+
+// DiskDelay returns Gauge.Reported for the replica's disk.
+func (r *Timers) DiskDelay() time.Duration { return r.Log.monitor.Gauge.Reported() }
 
 // ApplyProblem describes a log entry that the replica has been applying for too long, or returns "". Time in
 // which the replica waits for a write to the store is left to Monitor.Check.
@@ -128,28 +102,32 @@ func (m *Monitor) NewTimers(shard uint32) *Timers {
 	limit := m.timeout / stallDivisor
 	suffix := " of shard " + kv.ShardName(shard).String()
 	return &Timers{
-		Log:    Timer{monitor: m, limit: limit, name: "storing log entries" + suffix, samplesSyncs: true},
+		Log:    Timer{monitor: m, limit: limit, name: "storing log entries" + suffix, gauged: true},
 		Stable: Timer{monitor: m, limit: limit, name: "storing a term or vote" + suffix},
-		Commit: Timer{monitor: m, limit: limit, name: "writing the state after applying entries" + suffix},
+		Commit: Timer{monitor: m, limit: limit, name: "writing the state after applying entries" + suffix, gauged: true},
 		Apply:  Timer{monitor: m, limit: applyFactor * m.timeout, name: "applying a log entry"},
 	}
 }
 
 // Timer measures how long a store call has been running. Calls must not overlap.
 type Timer struct {
-	monitor      *Monitor
-	name         string
-	limit        time.Duration
-	samplesSyncs bool         // whether call durations are used to detect a slow disk
-	start        atomic.Int64 // start of the current call, from Monitor.Now, or 0 between calls
-	watching     atomic.Bool  // whether a check for a timeout is scheduled
+	monitor  *Monitor
+	name     string
+	limit    time.Duration
+	gauged   bool         // whether Monitor.Gauge records the calls
+	start    atomic.Int64 // start of the current call, from Monitor.Now, or 0 between calls
+	watching atomic.Bool  // whether a check for a timeout is scheduled
 }
 
 // Start marks the start of a call.
 func (t *Timer) Start() { t.start.Store(t.monitor.Now()) }
 
 // Stop marks the end of the storage call that is being timed.
-func (t *Timer) Stop() { t.start.Store(0) }
+func (t *Timer) Stop() {
+	if start := t.start.Swap(0); start != 0 && t.gauged {
+		t.monitor.Gauge.Record(time.Duration(t.monitor.Now() - start))
+	}
+}
 
 // Running reports whether a call is in progress.
 func (t *Timer) Running() bool { return t.start.Load() != 0 }
@@ -157,15 +135,10 @@ func (t *Timer) Running() bool { return t.start.Load() != 0 }
 // Do runs call and measures its duration. If call runs for longer than the store timeout, onTimeout
 // is called from another goroutine. All calls must pass an equivalent onTimeout.
 func (t *Timer) Do(call func() error, onTimeout func(error)) error {
-	start := t.monitor.Now()
-	t.start.Store(start)
+	t.Start()
 	defer t.Stop()
 	t.watch(onTimeout)
-	err := call()
-	if err == nil && t.samplesSyncs {
-		t.monitor.recordSync(start)
-	}
-	return err
+	return call()
 }
 
 // watch calls onTimeout if a storage call exceeds the store timeout. It checks periodically instead

@@ -14,15 +14,15 @@ func TestStalledCallTimesOut(t *testing.T) {
 		timers, timedOut := m.NewTimers(7), make(chan error)
 		err := timers.Stable.Do(func() error {
 			err := <-timedOut
-			if problem, stalled := m.Check(timers); !stalled || !strings.Contains(problem, "of shard 7") {
-				t.Errorf("Check = %q, %v; want a stall of shard 7", problem, stalled)
+			if problem := m.Check(timers); !strings.Contains(problem, "of shard 7") {
+				t.Errorf("Check = %q, want a stall of shard 7", problem)
 			}
 			return err
 		}, func(err error) { timedOut <- err })
 		if want := "storing a term or vote of shard 7 timed out after 20ms"; err.Error() != want {
 			t.Errorf("got %q, want %q", err, want)
 		}
-		if problem, _ := m.Check(timers); problem != "" {
+		if problem := m.Check(timers); problem != "" {
 			t.Errorf("Check after the call = %q, want no problem", problem)
 		}
 	})
@@ -39,7 +39,7 @@ func TestProcessPauseIsNotADiskStall(t *testing.T) {
 		}
 		start := m.Now()
 		time.Sleep(time.Hour)
-		if problem, _ := m.Check(timers); problem != "" {
+		if problem := m.Check(timers); problem != "" {
 			t.Errorf("Check after a pause = %q, want no problem", problem)
 		}
 		if elapsed := time.Duration(m.Now() - start); elapsed != 0 {

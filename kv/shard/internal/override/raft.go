@@ -197,6 +197,7 @@ func (r *Raft) Status() transport.Status {
 		OpenTerm:     r.cfg.OpenTerm(),
 		AppliedIndex: applied,
 		LastIndex:    last,
+		DiskDelay:    r.cfg.Timers.DiskDelay(),
 	}
 }
 

@@ -12,7 +12,9 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
-func testStatus() Status { return Status{Term: 1, OpenTerm: 2, AppliedIndex: 3, LastIndex: 4} }
+func testStatus() Status {
+	return Status{Term: 1, OpenTerm: 2, AppliedIndex: 3, LastIndex: 4, DiskDelay: 5}
+}
 
 func testHeartbeats() []Heartbeat {
 	return []Heartbeat{

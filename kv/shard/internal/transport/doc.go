@@ -37,7 +37,7 @@
 // # Probes
 //
 //	request:   sequence [8]
-//	response:  sequence | term | open term | applied index | last index [8 each]
+//	response:  sequence | term | open term | applied index | last index | disk delay in nanoseconds [8 each]
 //
 // # Appends
 //

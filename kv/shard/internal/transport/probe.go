@@ -16,7 +16,7 @@ import (
 
 const (
 	probeBytes  = 8
-	statusBytes = 40
+	statusBytes = 48
 	// redialDelay is how long to wait before reconnecting after a failed status request (probe).
 	// Probes made during the wait fail immediately.
 	redialDelay = 50 * time.Millisecond
@@ -28,6 +28,7 @@ type Status struct {
 	OpenTerm     uint64 // term in which the replica leads and accepts proposals, or 0
 	AppliedIndex uint64
 	LastIndex    uint64
+	DiskDelay    time.Duration // how long writes take on the replica's disk
 
 	// The remaining fields are not sent by the replica. The local Prober fills them in.
 	Replica string
@@ -36,7 +37,7 @@ type Status struct {
 
 func (s Status) encode(seq uint64) []byte {
 	b := make([]byte, 0, statusBytes)
-	for _, v := range []uint64{seq, s.Term, s.OpenTerm, s.AppliedIndex, s.LastIndex} {
+	for _, v := range []uint64{seq, s.Term, s.OpenTerm, s.AppliedIndex, s.LastIndex, uint64(s.DiskDelay)} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
 	return b
@@ -46,6 +47,7 @@ func (s *Status) decode(b [statusBytes]byte) (seq uint64) {
 	d := wire.Decoder{Rest: b[:]}
 	seq = d.Fixed64()
 	s.Term, s.OpenTerm, s.AppliedIndex, s.LastIndex = d.Fixed64(), d.Fixed64(), d.Fixed64(), d.Fixed64()
+	s.DiskDelay = time.Duration(d.Fixed64())
 	return seq
 }
 
