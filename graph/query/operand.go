@@ -31,6 +31,34 @@ func compareNeighbors(a, b graph.Vertex) int {
 	return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Type, b.Type))
 }
 
+// compareNewestFirst orders the edges of a list as graph.NewestFirst does.
+func compareNewestFirst(a, b listEntry) int {
+	return cmp.Or(cmp.Compare(b.time, a.time), compareNeighbors(b.neighbor, a.neighbor))
+}
+
+// newestFirst returns the edges in a result of find, newest first. If from is not nil, it returns only those that
+// follow that position.
+func newestFirst(found map[graph.Vertex]int64, from *listEntry) []listEntry {
+	var edges []listEntry
+	for neighbor, time := range found { // any order: the edges are sorted below
+		if e := (listEntry{neighbor, time}); from == nil || compareNewestFirst(*from, e) < 0 {
+			edges = append(edges, e)
+		}
+	}
+
+	slices.SortFunc(edges, compareNewestFirst)
+	return edges
+}
+
+// timesOf returns edges in the form of a result of find.
+func timesOf(edges []listEntry) map[graph.Vertex]int64 {
+	times := make(map[graph.Vertex]int64, len(edges))
+	for _, e := range edges {
+		times[e.neighbor] = e.time
+	}
+	return times
+}
+
 // operand is a validated edge list that a query reads. It is restricted to the edges that are in a
 // time window and lead to certain vertex types.
 type operand struct {

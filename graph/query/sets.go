@@ -56,13 +56,10 @@ type SetMember struct {
 
 // SetPage is one page of the result of a set operation. Next is empty on the last page.
 //
-// An intersection is ordered by edge time, newest first. It uses the times in whichever list was
-// shorter when the first page was read; ByB is true if that was list B. A difference is ordered
-// newest first by the edge times in A, and a union by ascending vertex ID. A vertex that stays in
-// the set throughout pagination is returned exactly once.
+// An intersection or difference is ordered newest first by the edge times in A, and a union by ascending
+// vertex ID. A vertex that keeps its place in that order throughout pagination is returned exactly once.
 type SetPage struct {
 	Members []SetMember
-	ByB     bool
 	Next    string
 	Token   *graph.Token
 }
@@ -92,22 +89,20 @@ func Combine(
 
 	if from != nil {
 		c.firstToken = from.Token
-		c.page.ByB = from.ByB
 		c.from = &listEntry{neighbor: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
 		// Later pages must be at least as fresh as the first.
 		c.ro.Token = graph.MergeTokens(ro.Token, from.Token)
 		c.addToken(c.ro.Token)
-	} else if q.Op == Intersect {
-		if c.page.ByB, err = c.isBShorter(ctx); err != nil {
-			return SetPage{}, err
-		}
 	}
 
-	more := false
-	if q.Op == Union {
+	var more bool
+	switch q.Op {
+	case Intersect:
+		more, err = c.intersect(ctx)
+	case Difference:
+		more, err = c.probe(ctx, c.budget)
+	case Union:
 		more, err = c.merge(ctx)
-	} else {
-		more, err = c.probe(ctx)
 	}
 	if err != nil {
 		return SetPage{}, err
@@ -122,7 +117,7 @@ type pageBuilder struct {
 	meta       *graph.Metadata
 	a, b       operand
 	q          SetQuery
-	from       *listEntry   // last edge processed in the scanned list; a union sets only the neighbor
+	from       *listEntry   // last edge processed in A; a union sets only the neighbor
 	budget     int          // number of edges that may still be read
 	firstToken *graph.Token // consistency token of the first page; nil while building that page
 	page       SetPage
@@ -136,7 +131,6 @@ func (p *pageBuilder) finish(more bool) SetPage {
 	if more {
 		first := cmp.Or(p.firstToken, p.page.Token)
 		next := setCursor{
-			ByB:   p.page.ByB,
 			Time:  p.from.time,
 			ID:    p.from.neighbor.ID,
 			Type:  p.from.neighbor.Type,
@@ -147,17 +141,57 @@ func (p *pageBuilder) finish(more bool) SetPage {
 	return p.page
 }
 
-func (p *pageBuilder) isBShorter(ctx context.Context) (bool, error) {
+func (p *pageBuilder) isFull() bool { return len(p.page.Members) == p.q.PageSize }
+
+// lengths returns the numbers of edges in A and B.
+func (p *pageBuilder) lengths(ctx context.Context) ([]uint64, error) {
 	if p.a.window == p.b.window {
-		n, err := p.count(ctx, p.a, p.b)
-		return err == nil && n[1] < n[0], err
+		return p.count(ctx, p.a, p.b)
 	}
+
 	a, err := p.count(ctx, p.a)
+	if err != nil {
+		return nil, err
+	}
+	b, err := p.count(ctx, p.b)
+	return append(a, b...), err
+}
+
+// intersect computes a page of an intersection, and reports whether more members may follow.
+func (p *pageBuilder) intersect(ctx context.Context) (more bool, err error) {
+	lengths, err := p.lengths(ctx)
 	if err != nil {
 		return false, err
 	}
-	b, err := p.count(ctx, p.b)
-	return err == nil && b[0] < a[0], err
+
+	// B must fit in one read, and leave one edge of the budget so that the page advances even if B has grown.
+	if lengths[1] >= min(lengths[0], uint64(p.budget-1), graph.MaxRunEdges) {
+		return p.probe(ctx, p.budget)
+	}
+
+	// Each page would read all of B, whereas a scan of A stops when the page is full. If B is long, the page first
+	// scans as many edges of A. It thus reads at most twice as many edges as the cheaper way would.
+	lengthB := int(lengths[1])
+	if trial := min(lengthB, p.budget-1-lengthB); lengthB > firstProbeEdges && trial > 0 {
+		if more, err := p.probe(ctx, trial); err != nil || !more || p.isFull() {
+			return more, err
+		}
+	}
+
+	edgesB, truncated, err := p.scan(ctx, &p.b, nil, min(p.budget-1, graph.MaxRunEdges))
+	if err != nil {
+		return false, err
+	}
+	p.budget -= len(edgesB)
+	if truncated { // B has grown since it was counted, and its unread edges may match the newest edges of A.
+		return p.probe(ctx, p.budget)
+	}
+
+	found, err := p.find(ctx, edgesB, p.b.types, p.a)
+	if err != nil {
+		return false, err
+	}
+	return p.addMembers(newestFirst(found[0], p.from), timesOf(edgesB)), nil
 }
 
 // These are the numbers of edges that probe reads in its first request and in each later one.
@@ -166,62 +200,50 @@ const (
 	laterProbeEdges = 8000
 )
 
-// probe scans one list and checks whether each of its vertices is also in the other list. It stops when the
-// page is full or MaxEdges edges have been read, and reports whether the scanned list has more edges.
-func (p *pageBuilder) probe(ctx context.Context) (more bool, err error) {
-	drive := p.a
-	other := p.b
-	if p.page.ByB {
-		drive, other = other, drive
-	}
-
+// probe scans A and checks whether each of its vertices is also in B. It stops when the page is full or it has
+// read limit edges, and reports whether A has more edges.
+func (p *pageBuilder) probe(ctx context.Context, limit int) (more bool, err error) {
 	for n := firstProbeEdges; ; n = laterProbeEdges {
-		edges, more, err := p.scan(ctx, &drive, p.from, min(n, p.budget))
+		edges, more, err := p.scan(ctx, &p.a, p.from, min(n, limit))
 		if err != nil {
 			return false, err
 		}
 		p.budget -= len(edges)
+		limit -= len(edges)
 
-		found, err := p.find(ctx, edges, drive.types, other)
+		found, err := p.find(ctx, edges, p.a.types, p.b)
 		if err != nil {
 			return false, err
 		}
 
-		for i, e := range edges {
-			t, ok := found[0][e.neighbor]
-			if ok == (p.q.Op == Difference) {
-				continue
-			}
-			if len(p.page.Members) == p.q.PageSize {
-				return true, nil
-			}
-			p.page.Members = append(p.page.Members, newMember(e, p.page.ByB, t, ok))
-			p.from = &edges[i]
+		if p.addMembers(edges, found[0]) {
+			return true, nil
 		}
-
-		if len(edges) > 0 {
-			p.from = &edges[len(edges)-1]
-		}
-		if !more || p.budget == 0 {
+		if !more || limit == 0 {
 			return more, nil
 		}
 	}
 }
 
-// newMember builds the SetMember for edge e, which comes from list B if ofB is true and from list A
-// otherwise. The both flag means that the other list also contains the vertex, with edge time otherTime.
-func newMember(e listEntry, ofB bool, otherTime int64, both bool) SetMember {
-	if ofB {
-		return SetMember{
-			Type:  e.neighbor.Type,
-			ID:    e.neighbor.ID,
-			InA:   both,
-			TimeA: otherTime,
-			InB:   true,
-			TimeB: e.time,
+// addMembers advances over edges of A, and adds those that the operation selects. inB has the times of their
+// vertices in B. addMembers reports whether it has stopped at a member for which the page has no room.
+func (p *pageBuilder) addMembers(edges []listEntry, inB map[graph.Vertex]int64) (more bool) {
+	for i, e := range edges {
+		if t, ok := inB[e.neighbor]; ok == (p.q.Op == Intersect) {
+			if p.isFull() {
+				return true
+			}
+			p.page.Members = append(p.page.Members, newMember(e, t, ok))
 		}
+		p.from = &edges[i]
 	}
-	return SetMember{Type: e.neighbor.Type, ID: e.neighbor.ID, InA: true, TimeA: e.time, InB: both, TimeB: otherTime}
+	return false
+}
+
+// newMember builds the SetMember for edge e of list A. If inB is true, list B also contains the vertex, with
+// the edge time timeB.
+func newMember(e listEntry, timeB int64, inB bool) SetMember {
+	return SetMember{Type: e.neighbor.Type, ID: e.neighbor.ID, InA: true, TimeA: e.time, InB: inB, TimeB: timeB}
 }
 
 // merge computes a page of a union by merging both lists in ID order.
@@ -259,16 +281,16 @@ func (p *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 		switch {
 		case endA && endB:
 			return false, nil
-		case len(p.page.Members) == p.q.PageSize:
+		case p.isFull():
 			return true, nil
 		case endB || aIsSmaller:
-			p.add(newMember(a[i], false, 0, false))
+			p.add(newMember(a[i], 0, false))
 			i++
 		case endA || a[i].neighbor != b[j].neighbor:
-			p.add(newMember(b[j], true, 0, false))
+			p.add(SetMember{Type: b[j].neighbor.Type, ID: b[j].neighbor.ID, InB: true, TimeB: b[j].time})
 			j++
 		default:
-			p.add(newMember(a[i], false, b[j].time, true))
+			p.add(newMember(a[i], b[j].time, true))
 			i, j = i+1, j+1
 		}
 	}

@@ -5,16 +5,14 @@ import (
 	"encoding/binary"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // setCursor is the decoded page token of a set query. It is signed like a graph.PageCursor but has
 // a different version byte, so the two cannot be confused:
 //
-//	base64url( version [1] | query hash [8] | ByB [1] | time [8] | ID [8] | vertex type [2]
+//	base64url( version [1] | query hash [8] | time [8] | ID [8] | vertex type [2]
 //	           | consistency token | MAC [12] )
 type setCursor struct {
-	ByB   bool
 	Time  int64
 	ID    uint64
 	Type  graph.VertexType
@@ -22,8 +20,8 @@ type setCursor struct {
 }
 
 const (
-	setCursorVersion    = 2
-	setCursorHeaderSize = 1 + 8 + 1 + 8 + 8 + 2
+	setCursorVersion    = 3
+	setCursorHeaderSize = 1 + 8 + 8 + 8 + 2
 )
 
 // fingerprint hashes the fields of a query that must not change between pages.
@@ -44,7 +42,7 @@ func (q *SetQuery) fingerprint() uint64 {
 
 func (c setCursor) Encode(key []byte, q *SetQuery) string {
 	b := append(make([]byte, 0, 128), setCursorVersion)
-	b = wire.AppendBool(binary.BigEndian.AppendUint64(b, q.fingerprint()), c.ByB)
+	b = binary.BigEndian.AppendUint64(b, q.fingerprint())
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
 	b = binary.BigEndian.AppendUint16(b, uint16(c.Type))
@@ -66,10 +64,9 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 
 	first, err := graph.ParseToken(string(body[setCursorHeaderSize:]))
 	return &setCursor{
-		ByB:   body[9] == 1,
-		Time:  int64(binary.BigEndian.Uint64(body[10:])),
-		ID:    binary.BigEndian.Uint64(body[18:]),
-		Type:  graph.VertexType(binary.BigEndian.Uint16(body[26:])),
+		Time:  int64(binary.BigEndian.Uint64(body[9:])),
+		ID:    binary.BigEndian.Uint64(body[17:]),
+		Type:  graph.VertexType(binary.BigEndian.Uint16(body[25:])),
 		Token: first,
 	}, err
 }

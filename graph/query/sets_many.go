@@ -29,7 +29,7 @@ const (
 )
 
 // ManyResult is the intersection of ManyQuery.A with one element of ManyQuery.Lists, which acts as list B
-// in each SetMember. Members are ordered newest first by their edge times in the shorter of the two lists.
+// in each SetMember. Members are ordered newest first by their edge times in A.
 type ManyResult struct {
 	Members []SetMember
 	// More is true if a limit may have truncated Members. Use Combine to page through the full intersection.
@@ -80,7 +80,8 @@ type multiIntersection struct {
 }
 
 // partition divides the indexes of m.lists into two groups: the lists that are shorter than the query's
-// list A, and the rest. It omits lists whose intersection with A is already known to be empty.
+// list A and can be read completely, and the rest. It omits lists whose intersection with A is already known
+// to be empty.
 func (m *multiIntersection) partition(ctx context.Context) (short, long []int, err error) {
 	a, err := m.count(ctx, m.a)
 	if err != nil {
@@ -94,7 +95,7 @@ func (m *multiIntersection) partition(ctx context.Context) (short, long []int, e
 	for i, n := range counts {
 		switch {
 		case n == 0 || a[0] == 0:
-		case n < a[0]:
+		case n < a[0] && n <= uint64(m.budget):
 			short = append(short, i)
 		default:
 			long = append(long, i)
@@ -115,8 +116,20 @@ func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) err
 	if err != nil {
 		return err
 	}
+
 	for _, i := range indexes {
-		m.addMatches(&m.results[i], edges[i], true, found[0])
+		if m.results[i].More {
+			continue // The list has outgrown the budget, and its unread edges may match the newest edges of A.
+		}
+
+		inB := timesOf(edges[i])
+		inA := make(map[graph.Vertex]int64)
+		for _, e := range edges[i] {
+			if t, ok := found[0][e.neighbor]; ok {
+				inA[e.neighbor] = t
+			}
+		}
+		m.addMatches(&m.results[i], newestFirst(inA, nil), inB)
 	}
 	return nil
 }
@@ -182,7 +195,7 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 			return err
 		}
 		for i, j := range indexes {
-			m.addMatches(&m.results[j], edges, false, found[i])
+			m.addMatches(&m.results[j], edges, found[i])
 		}
 
 		from = lastEdge(edges)
@@ -196,9 +209,9 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 	}
 }
 
-// addMatches appends a member to res for each edge whose vertex is a key of found. It sets res.More
-// if a match does not fit within the query's limit.
-func (m *multiIntersection) addMatches(res *ManyResult, edges []listEntry, ofB bool, found map[graph.Vertex]int64) {
+// addMatches appends a member to res for each edge of A whose vertex is a key of found. It sets
+// res.More if a match does not fit within the query's limit.
+func (m *multiIntersection) addMatches(res *ManyResult, edges []listEntry, found map[graph.Vertex]int64) {
 	for i, left := 0, len(found); i < len(edges) && left > 0; i++ {
 		t, ok := found[edges[i].neighbor]
 		if !ok {
@@ -208,7 +221,7 @@ func (m *multiIntersection) addMatches(res *ManyResult, edges []listEntry, ofB b
 			res.More = true
 			return
 		}
-		res.Members = append(res.Members, newMember(edges[i], ofB, t, true))
+		res.Members = append(res.Members, newMember(edges[i], t, true))
 		left--
 	}
 }

@@ -20,9 +20,6 @@ func modelSet(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
 	a, b := modelList(g, q.A.List, graph.NewestFirst, q.A.Window), modelList(g, q.B.List, graph.NewestFirst, q.B.Window)
 	timesA, timesB := timesOf(a), timesOf(b)
 	drive := a
-	if q.Op == query.Intersect && len(b) < len(a) {
-		drive = b
-	}
 	if q.Op == query.Union {
 		drive = append(slices.Clone(a), b...)
 		slices.SortFunc(drive, func(x, y edgelist.Edge) int { return cmp.Compare(x.Neighbor, y.Neighbor) })
@@ -215,7 +212,7 @@ func FuzzSetCursor(f *testing.F) {
 	q := query.SetQuery{
 		Op: query.Intersect, A: query.SetSide{Window: graph.AllTime()}, B: query.SetSide{Window: graph.AllTime()},
 	}
-	f.Add(query.SetCursor{ByB: true, Time: -1, ID: 9, Token: &graph.Token{}}.Encode(graphtest.PageKey, &q))
+	f.Add(query.SetCursor{Time: -1, ID: 9, Token: &graph.Token{}}.Encode(graphtest.PageKey, &q))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
 		q := q

@@ -236,14 +236,10 @@ func (m *variantModel) checkSets() {
 
 	want := filter(a, b, true)
 	got := m.members(func(token string) (*pb.CombineListsResponse, error) {
-		resp, err := m.CombineLists(ctx, &pb.CombineListsRequest{
+		return m.CombineLists(ctx, &pb.CombineListsRequest{
 			Op: pb.SetOp_INTERSECTION, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token,
 			Consistency: m.fresh,
 		})
-		if resp.GetOrderedBy() == pb.SetSide_SET_SIDE_B {
-			want = filter(b, a, true)
-		}
-		return resp, err
 	})
 	m.equal(fmt.Sprint("intersection ", a, b), got, want)
 	if b.NeighborType == "" {

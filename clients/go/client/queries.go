@@ -35,8 +35,8 @@ type Combination struct {
 	a, b List
 }
 
-// Intersect selects the vertices that are in both lists. They are ordered by the time of their edges in the
-// shorter list, newest first.
+// Intersect selects the vertices that are in both lists. They are ordered by the time of their edges in
+// list a, newest first.
 func Intersect(a, b List) Combination { return Combination{pb.SetOp_INTERSECTION, a, b} }
 
 // Difference selects the vertices that are in a but not in b, newest first.
@@ -54,21 +54,10 @@ type SetLimits struct {
 	MaxEdges int
 }
 
-// Side identifies one of the two lists of a Combination.
-type Side int32
-
-// These are the sides of a Combination.
-const (
-	SideA = Side(pb.SetSide_SET_SIDE_A)
-	SideB = Side(pb.SetSide_SET_SIDE_B)
-)
-
 // MemberPage is one page of a Combination.
 type MemberPage struct {
 	// Members may be empty before the last page, if the call reached SetLimits.MaxEdges.
 	Members []Member
-	// OrderedBy is the list whose times determine the order. It is zero for a Union.
-	OrderedBy Side
 	// Next is the token of the next page, or "" after the last page.
 	Next string
 }
@@ -90,7 +79,7 @@ func (c *Client) CombineLists(
 		MaxEdges:  toInt32(limits.MaxEdges),
 	}
 	resp, err := read(ctx, c, c.graph.CombineLists, req, &req.Consistency)
-	return MemberPage{fromMembers(resp.GetMembers()), Side(resp.GetOrderedBy()), resp.GetNextPageToken()}, err
+	return MemberPage{fromMembers(resp.GetMembers()), resp.GetNextPageToken()}, err
 }
 
 // Members iterates over the result of a set operation and fetches pages as needed. An error ends the iteration.

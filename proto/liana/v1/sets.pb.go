@@ -21,61 +21,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type SetSide int32
-
-const (
-	SetSide_SET_SIDE_UNSPECIFIED SetSide = 0
-	SetSide_SET_SIDE_A           SetSide = 1
-	SetSide_SET_SIDE_B           SetSide = 2
-)
-
-// Enum value maps for SetSide.
-var (
-	SetSide_name = map[int32]string{
-		0: "SET_SIDE_UNSPECIFIED",
-		1: "SET_SIDE_A",
-		2: "SET_SIDE_B",
-	}
-	SetSide_value = map[string]int32{
-		"SET_SIDE_UNSPECIFIED": 0,
-		"SET_SIDE_A":           1,
-		"SET_SIDE_B":           2,
-	}
-)
-
-func (x SetSide) Enum() *SetSide {
-	p := new(SetSide)
-	*p = x
-	return p
-}
-
-func (x SetSide) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (SetSide) Descriptor() protoreflect.EnumDescriptor {
-	return file_liana_v1_sets_proto_enumTypes[0].Descriptor()
-}
-
-func (SetSide) Type() protoreflect.EnumType {
-	return &file_liana_v1_sets_proto_enumTypes[0]
-}
-
-func (x SetSide) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use SetSide.Descriptor instead.
-func (SetSide) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_sets_proto_rawDescGZIP(), []int{0}
-}
-
 type SetOp int32
 
 const (
 	SetOp_SET_OP_UNSPECIFIED SetOp = 0
 	// The vertices in both A and B, for example the users whom I follow and who liked a note. They
-	// are sorted by their time in the list that was shorter when the first page was read, newest first.
+	// are sorted by their time in A, newest first.
 	SetOp_INTERSECTION SetOp = 1
 	// The vertices in A but not in B, for example the users whom I follow and who do not follow me.
 	// They are sorted by their time in A, newest first.
@@ -111,11 +62,11 @@ func (x SetOp) String() string {
 }
 
 func (SetOp) Descriptor() protoreflect.EnumDescriptor {
-	return file_liana_v1_sets_proto_enumTypes[1].Descriptor()
+	return file_liana_v1_sets_proto_enumTypes[0].Descriptor()
 }
 
 func (SetOp) Type() protoreflect.EnumType {
-	return &file_liana_v1_sets_proto_enumTypes[1]
+	return &file_liana_v1_sets_proto_enumTypes[0]
 }
 
 func (x SetOp) Number() protoreflect.EnumNumber {
@@ -124,7 +75,7 @@ func (x SetOp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SetOp.Descriptor instead.
 func (SetOp) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_sets_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_sets_proto_rawDescGZIP(), []int{0}
 }
 
 // An operand of a set operation: the vertices at the other end of the selected edges of a vertex.
@@ -381,12 +332,10 @@ type CombineListsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// See SetOp for the order.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// The list whose times determine the order. Unspecified for a UNION.
-	OrderedBy SetSide `protobuf:"varint,2,opt,name=ordered_by,json=orderedBy,proto3,enum=liana.v1.SetSide" json:"ordered_by,omitempty"`
 	// Empty on the last page.
-	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -426,13 +375,6 @@ func (x *CombineListsResponse) GetMembers() []*SetMember {
 		return x.Members
 	}
 	return nil
-}
-
-func (x *CombineListsResponse) GetOrderedBy() SetSide {
-	if x != nil {
-		return x.OrderedBy
-	}
-	return SetSide_SET_SIDE_UNSPECIFIED
 }
 
 func (x *CombineListsResponse) GetNextPageToken() string {
@@ -613,7 +555,7 @@ func (x *IntersectManyResponse) GetToken() string {
 
 type IntersectManyResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Sorted by their time in the shorter of the two lists, newest first.
+	// Sorted by their time in A, newest first.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
 	// True if a limit was reached and there may be more members. Use CombineLists to list them all.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
@@ -691,13 +633,11 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
 	"\tmax_edges\x18\x05 \x01(\x05R\bmaxEdges\x127\n" +
 	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1f\n" +
-	"\x02op\x18\a \x01(\x0e2\x0f.liana.v1.SetOpR\x02op\"\xb5\x01\n" +
+	"\x02op\x18\a \x01(\x0e2\x0f.liana.v1.SetOpR\x02op\"\x83\x01\n" +
 	"\x14CombineListsResponse\x12-\n" +
-	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x120\n" +
-	"\n" +
-	"ordered_by\x18\x02 \x01(\x0e2\x11.liana.v1.SetSideR\torderedBy\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\"\xc8\x02\n" +
+	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\xc8\x02\n" +
 	"\x14IntersectManyRequest\x12 \n" +
 	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x121\n" +
 	"\bvertices\x18\x02 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12\x12\n" +
@@ -712,13 +652,7 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"X\n" +
 	"\x13IntersectManyResult\x12-\n" +
 	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more*C\n" +
-	"\aSetSide\x12\x18\n" +
-	"\x14SET_SIDE_UNSPECIFIED\x10\x00\x12\x0e\n" +
-	"\n" +
-	"SET_SIDE_A\x10\x01\x12\x0e\n" +
-	"\n" +
-	"SET_SIDE_B\x10\x02*L\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more*L\n" +
 	"\x05SetOp\x12\x16\n" +
 	"\x12SET_OP_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTERSECTION\x10\x01\x12\x0e\n" +
@@ -739,46 +673,44 @@ func file_liana_v1_sets_proto_rawDescGZIP() []byte {
 	return file_liana_v1_sets_proto_rawDescData
 }
 
-var file_liana_v1_sets_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_liana_v1_sets_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_liana_v1_sets_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_liana_v1_sets_proto_goTypes = []any{
-	(SetSide)(0),                  // 0: liana.v1.SetSide
-	(SetOp)(0),                    // 1: liana.v1.SetOp
-	(*EdgeList)(nil),              // 2: liana.v1.EdgeList
-	(*SetMember)(nil),             // 3: liana.v1.SetMember
-	(*CombineListsRequest)(nil),   // 4: liana.v1.CombineListsRequest
-	(*CombineListsResponse)(nil),  // 5: liana.v1.CombineListsResponse
-	(*IntersectManyRequest)(nil),  // 6: liana.v1.IntersectManyRequest
-	(*IntersectManyResponse)(nil), // 7: liana.v1.IntersectManyResponse
-	(*IntersectManyResult)(nil),   // 8: liana.v1.IntersectManyResult
-	(*Vertex)(nil),                // 9: liana.v1.Vertex
-	(Direction)(0),                // 10: liana.v1.Direction
-	(*Window)(nil),                // 11: liana.v1.Window
-	(*Consistency)(nil),           // 12: liana.v1.Consistency
-	(*VertexBatch)(nil),           // 13: liana.v1.VertexBatch
+	(SetOp)(0),                    // 0: liana.v1.SetOp
+	(*EdgeList)(nil),              // 1: liana.v1.EdgeList
+	(*SetMember)(nil),             // 2: liana.v1.SetMember
+	(*CombineListsRequest)(nil),   // 3: liana.v1.CombineListsRequest
+	(*CombineListsResponse)(nil),  // 4: liana.v1.CombineListsResponse
+	(*IntersectManyRequest)(nil),  // 5: liana.v1.IntersectManyRequest
+	(*IntersectManyResponse)(nil), // 6: liana.v1.IntersectManyResponse
+	(*IntersectManyResult)(nil),   // 7: liana.v1.IntersectManyResult
+	(*Vertex)(nil),                // 8: liana.v1.Vertex
+	(Direction)(0),                // 9: liana.v1.Direction
+	(*Window)(nil),                // 10: liana.v1.Window
+	(*Consistency)(nil),           // 11: liana.v1.Consistency
+	(*VertexBatch)(nil),           // 12: liana.v1.VertexBatch
 }
 var file_liana_v1_sets_proto_depIdxs = []int32{
-	9,  // 0: liana.v1.EdgeList.vertex:type_name -> liana.v1.Vertex
-	10, // 1: liana.v1.EdgeList.direction:type_name -> liana.v1.Direction
-	11, // 2: liana.v1.EdgeList.window:type_name -> liana.v1.Window
-	2,  // 3: liana.v1.CombineListsRequest.a:type_name -> liana.v1.EdgeList
-	2,  // 4: liana.v1.CombineListsRequest.b:type_name -> liana.v1.EdgeList
-	12, // 5: liana.v1.CombineListsRequest.consistency:type_name -> liana.v1.Consistency
-	1,  // 6: liana.v1.CombineListsRequest.op:type_name -> liana.v1.SetOp
-	3,  // 7: liana.v1.CombineListsResponse.members:type_name -> liana.v1.SetMember
-	0,  // 8: liana.v1.CombineListsResponse.ordered_by:type_name -> liana.v1.SetSide
-	2,  // 9: liana.v1.IntersectManyRequest.a:type_name -> liana.v1.EdgeList
-	13, // 10: liana.v1.IntersectManyRequest.vertices:type_name -> liana.v1.VertexBatch
-	10, // 11: liana.v1.IntersectManyRequest.direction:type_name -> liana.v1.Direction
-	11, // 12: liana.v1.IntersectManyRequest.window:type_name -> liana.v1.Window
-	12, // 13: liana.v1.IntersectManyRequest.consistency:type_name -> liana.v1.Consistency
-	8,  // 14: liana.v1.IntersectManyResponse.results:type_name -> liana.v1.IntersectManyResult
-	3,  // 15: liana.v1.IntersectManyResult.members:type_name -> liana.v1.SetMember
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	8,  // 0: liana.v1.EdgeList.vertex:type_name -> liana.v1.Vertex
+	9,  // 1: liana.v1.EdgeList.direction:type_name -> liana.v1.Direction
+	10, // 2: liana.v1.EdgeList.window:type_name -> liana.v1.Window
+	1,  // 3: liana.v1.CombineListsRequest.a:type_name -> liana.v1.EdgeList
+	1,  // 4: liana.v1.CombineListsRequest.b:type_name -> liana.v1.EdgeList
+	11, // 5: liana.v1.CombineListsRequest.consistency:type_name -> liana.v1.Consistency
+	0,  // 6: liana.v1.CombineListsRequest.op:type_name -> liana.v1.SetOp
+	2,  // 7: liana.v1.CombineListsResponse.members:type_name -> liana.v1.SetMember
+	1,  // 8: liana.v1.IntersectManyRequest.a:type_name -> liana.v1.EdgeList
+	12, // 9: liana.v1.IntersectManyRequest.vertices:type_name -> liana.v1.VertexBatch
+	9,  // 10: liana.v1.IntersectManyRequest.direction:type_name -> liana.v1.Direction
+	10, // 11: liana.v1.IntersectManyRequest.window:type_name -> liana.v1.Window
+	11, // 12: liana.v1.IntersectManyRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 13: liana.v1.IntersectManyResponse.results:type_name -> liana.v1.IntersectManyResult
+	2,  // 14: liana.v1.IntersectManyResult.members:type_name -> liana.v1.SetMember
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_sets_proto_init() }
@@ -793,7 +725,7 @@ func file_liana_v1_sets_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_sets_proto_rawDesc), len(file_liana_v1_sets_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      1,
 			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,

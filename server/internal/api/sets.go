@@ -50,11 +50,6 @@ func (s *graphService) CombineLists(
 		NextPageToken: page.Next,
 		Token:         session.extend(ctx, page.Token),
 	}
-	if page.ByB {
-		resp.OrderedBy = pb.SetSide_SET_SIDE_B
-	} else if q.Op != query.Union {
-		resp.OrderedBy = pb.SetSide_SET_SIDE_A
-	}
 	return resp, enc.flush(ctx)
 }
 

@@ -4,7 +4,7 @@ import enum
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, Literal
+from typing import Any
 
 import lianadb.pb as pb
 from lianadb._errors import EPOCH, LianaError
@@ -234,7 +234,6 @@ class MemberPage:
     """A page of a set operation. It may be empty although it has a `next_page_token`."""
 
     members: list[SetMember]
-    ordered_by: Literal["a", "b"] | None  # the list whose times determine the order
     next_page_token: str
 
 
@@ -475,9 +474,8 @@ def member_of(member: pb.SetMember) -> SetMember:
 
 
 def member_page_of(response: pb.CombineListsResponse) -> MemberPage:
-    sides: dict[int, Literal["a", "b"]] = {pb.SET_SIDE_A: "a", pb.SET_SIDE_B: "b"}
     members = [member_of(member) for member in response.members]
-    return MemberPage(members, sides.get(response.ordered_by), response.next_page_token)
+    return MemberPage(members, response.next_page_token)
 
 
 def job_of(job: pb.VertexJob, vertices: Sequence[Vertex] = ()) -> VertexJob:

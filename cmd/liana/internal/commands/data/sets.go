@@ -46,7 +46,7 @@ func newIntersectCommand(env *cli.Env) *cobra.Command {
 		Use:   "intersect VERTEX TYPE VERTEX [VERTEX...] TYPE",
 		Short: "List the vertices that are in both of two edge lists",
 		Long: `List the vertices that are in both of two edge lists, such as the users you follow who liked a
-note. Results are ordered by their time in the shorter list, newest first. If you give several
+note. Results are ordered by their time in the first list, newest first. If you give several
 vertices for the second list, each of their lists is intersected with the first.
 
 ` + edgeListHelp,

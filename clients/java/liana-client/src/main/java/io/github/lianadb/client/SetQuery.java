@@ -11,7 +11,7 @@ public final class SetQuery {
         this.request = request.build();
     }
 
-    /** Selects the vertices in both lists, newest first by their time in the shorter list. */
+    /** Selects the vertices in both lists, newest first by their time in the first list. */
     public static SetQuery intersection(EdgeList a, EdgeList b) {
         return of(SetOp.INTERSECTION, a, b);
     }
