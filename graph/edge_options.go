@@ -67,6 +67,12 @@ func (d *EdgeTypeDef) TooOldError() error {
 		d.Name, formatDuration(d.ConflictWindow), ErrWriteTooOld)
 }
 
+// SharedTimeMessage explains why a type with ManyLabels cannot select labels by time, and what to use instead.
+func (d *EdgeTypeDef) SharedTimeMessage() string {
+	return fmt.Sprintf("edge type %q has `labels: many`, so the labels of an edge share the time of the first one; "+
+		"to select a label in a period, give it an edge type of its own, or use a type with `labels: one`", d.Name)
+}
+
 // IndexUnknownLabel returns the index of the first label of a write that is neither allowed nor among the
 // edge's stored labels, or -1. An edge may keep a label that has been removed from AllowedLabels.
 func (o *EdgeOptions) IndexUnknownLabel(labels, stored []string) int {

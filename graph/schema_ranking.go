@@ -105,6 +105,10 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 			return err
 		}
 	}
+	if d.Window != 0 && doc.Weights != nil && def.Labels == ManyLabels {
+		return schemaErrorf("%s.window: cannot be combined with weights: %s", path, def.SharedTimeMessage())
+	}
+
 	d.Weights = doc.Weights
 	return d.Weights.validate(path+".weights", def)
 }

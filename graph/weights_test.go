@@ -98,3 +98,22 @@ func TestChangeOfWeightsRecomputes(t *testing.T) {
 		before = c[1]
 	}
 }
+
+func TestWeightsInWindowRequireOneLabel(t *testing.T) {
+	window := []string{"count: voted_by,", "count: voted_by, window: 1d,"}
+	many := []string{"labels: one", "labels: many"}
+
+	_, err := weightedSchema("null", "{up: 1}", append(window, many...)...)
+	if err == nil || !strings.Contains(err.Error(), "rankings[best].window") ||
+		!strings.Contains(err.Error(), "an edge type of its own") {
+		t.Errorf("got %v, want an error with the field and a remedy", err)
+	}
+
+	// Any two of the three options may be combined.
+	_, err = weightedSchema("null", "{up: 1}", window...)
+	graphtest.Must(t, err)
+	_, err = weightedSchema("null", "{up: 1}", many...)
+	graphtest.Must(t, err)
+	_, err = weightedSchema("{up: 1}", "null", append(window, many...)...)
+	graphtest.Must(t, err)
+}

@@ -20,11 +20,11 @@ import (
 const (
 	votingSchema = `
 vertices: [{name: user, metrics: [{name: karma, derived: {sum: vote, over: wrote, weights: %[1]s}}]}, {name: note}]
-edges: [{name: vote, from: user, to: note, inverse: voted_by, labels: many}, {name: wrote, from: user, to: note}]
+edges: [{name: vote, from: user, to: note, inverse: voted_by, labels: %[2]s}, {name: wrote, from: user, to: note}]
 rankings:
   - {name: best, count: voted_by, weights: %[1]s}
-  - {name: hot, count: voted_by, weights: %[1]s, window: 24h}
-  - {name: voters, count: vote, weights: %[1]s, window: 24h}
+  - {name: hot, count: voted_by, weights: %[1]s%[3]s}
+  - {name: voters, count: vote, weights: %[1]s%[3]s}
   - {name: authors, metric: karma}
 `
 	voteType, wroteType graph.EdgeType = 1, 2
@@ -43,6 +43,7 @@ type votingTest struct {
 	rng    *rand.Rand
 	offset atomic.Int64 // of the clock
 	notes  []uint64
+	labels graph.LabelMode
 
 	weights map[string]int64
 	votes   map[[2]uint64]modelVote // by user and note
@@ -53,7 +54,12 @@ type votingTest struct {
 func (v *votingTest) now() time.Time { return time.Now().Add(time.Duration(v.offset.Load())) }
 
 func (v *votingTest) schema() *graph.Schema {
-	s, err := graph.ParseSchema(fmt.Appendf(nil, votingSchema, graph.Weights(v.weights)))
+	var window string
+	if v.labels == graph.OneLabel {
+		window = ", window: 24h"
+	}
+
+	s, err := graph.ParseSchema(fmt.Appendf(nil, votingSchema, graph.Weights(v.weights), v.labels, window))
 	graphtest.Must(v.t, err)
 	return s
 }
@@ -78,7 +84,7 @@ func (v *votingTest) write(count int) {
 		default:
 			vote := modelVote{time: v.now().UnixMicro() - v.rng.Int63n((30 * time.Hour).Microseconds())}
 			for _, label := range []string{"down", "other", "up"} {
-				if v.rng.Intn(2) == 0 {
+				if v.rng.Intn(2) == 0 && (v.labels == graph.ManyLabels || len(vote.labels) == 0) {
 					vote.labels = append(vote.labels, label)
 				}
 			}
@@ -165,10 +171,18 @@ func (v *votingTest) runJob(op graph.VertexOp, id uint64, end graph.VertexState)
 
 func TestWeightsMatchModel(t *testing.T) {
 	t.Parallel()
+	for _, labels := range []graph.LabelMode{graph.OneLabel, graph.ManyLabels} {
+		t.Run(string(labels), func(t *testing.T) { testWeights(t, labels) })
+	}
+}
+
+func testWeights(t *testing.T, labels graph.LabelMode) {
+	t.Parallel()
 	seed := time.Now().UnixNano()
 	t.Log("seed", seed)
 	v := &votingTest{
 		t:       t,
+		labels:  labels,
 		rng:     rand.New(rand.NewSource(seed)),
 		weights: map[string]int64{"up": 2, "down": -3},
 		votes:   map[[2]uint64]modelVote{},

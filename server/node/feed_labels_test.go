@@ -161,6 +161,10 @@ func (m *feedModel) checkList(t *testing.T, n feedNode) {
 	} else if m.rng.IntN(2) == 0 {
 		req.Window = &pb.Window{Since: new(1 + m.rng.Int64N(4e8)), Until: new(6e8 + m.rng.Int64N(4e8)), Allow1970: true}
 	}
+	if req.Window != nil && kind.Type != "friend" {
+		checkLabelsInWindowAreRejected(t, n, req)
+		req.Window = nil
+	}
 	checkCount := func(label string, top uint32, want *pb.CountEdgesResponse) {
 		t.Helper()
 		var got *pb.CountEdgesResponse
@@ -220,6 +224,32 @@ func checkPages(t *testing.T, n feedNode, req *pb.ListEdgesRequest, want []feedE
 	}) {
 		t.Fatalf("%v:\n got %v\nwant %v", req, got, want)
 	}
+}
+
+// checkLabelsInWindowAreRejected combines the window of req with labels. Its edge type must have `labels: many`.
+func checkLabelsInWindowAreRejected(t *testing.T, n feedNode, req *pb.ListEdgesRequest) {
+	t.Helper()
+	const remedy = "give it an edge type of its own"
+
+	for _, count := range []*pb.CountEdgesRequest{{Label: "a"}, {TopLabels: 1}} {
+		count.Vertex, count.Type, count.Direction, count.Window = req.Vertex, req.Type, req.Direction, req.Window
+		_, err := n.CountEdges(t.Context(), count)
+		wantInvalid(t, err, remedy)
+	}
+
+	_, err := n.BatchCountEdges(t.Context(), &pb.BatchCountEdgesRequest{
+		Vertices: pb.NewVertexBatch(req.Vertex),
+		Lists: []*pb.ListKind{
+			{Type: req.Type, Direction: req.Direction}, {Type: req.Type, Direction: req.Direction, Label: "a"},
+		},
+		Window: req.Window,
+	})
+	wantInvalid(t, err, remedy)
+
+	labeled := proto.CloneOf(req)
+	labeled.Label = "a"
+	_, err = n.ListEdges(t.Context(), labeled)
+	wantInvalid(t, err, remedy)
 }
 
 func wantInvalid(t *testing.T, err error, text string) {

@@ -89,6 +89,9 @@ func (c *systemClient) drawLabeledList() modelList {
 	return l
 }
 
+// allowsWindow reports whether a read of l may select a period.
+func (l modelList) allowsWindow() bool { return l.label == 0 || l.kind.labels != "many" }
+
 // checkTopLabels compares the most used labels of a list, and the remainder, with the model.
 func (v modelView) checkTopLabels(l modelList, w *pb.Window, limit uint32, got *pb.LabelCounts) (err error) {
 	least, most := map[string]uint64{}, map[string]uint64{}

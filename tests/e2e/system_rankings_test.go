@@ -34,9 +34,10 @@ func (s modelSchema) rankings() []modelRanking {
 	rankings := []modelRanking{
 		{name: "liked_notes", vertex: "note", list: in("like")},
 		{name: "hot_posts", vertex: "post", list: in("react"), window: 24 * time.Hour},
+		{name: "best_notes", vertex: "note", list: in("react"), weights: modelWeights{"a": 2, "a b": -3, "👍": 1}},
 		{
-			name: "best_notes", vertex: "note", list: in("react"), window: 24 * time.Hour,
-			weights: modelWeights{"a": 2, "a b": -3, "👍": 1},
+			name: "critics", vertex: "user", list: modelList{kind: s.edgeType("rate")}, window: 24 * time.Hour,
+			weights: modelWeights{"1": 2, "2": 1, "3": -1},
 		},
 		{name: "raters", vertex: "user", list: modelList{kind: s.edgeType("rate")}, window: 24 * time.Hour},
 		{name: "friends", vertex: "user", list: modelList{kind: s.edgeType("friend")}},

@@ -110,6 +110,9 @@ func (c *systemClient) countEdges() error {
 	if l.kind.labels != "" && l.label == 0 {
 		top = drawFrom[uint32](c.rng, 1, 3, 100)
 	}
+	if l.kind.labels == "many" && w != nil { // The server rejects labels in a period.
+		l.label, top = 0, 0
+	}
 	return c.read(l, func(ctx context.Context, d *daemon, v modelView) error {
 		k := l.selector()
 		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{
@@ -125,6 +128,9 @@ func (c *systemClient) countEdges() error {
 
 func (c *systemClient) batchCountEdges() error {
 	lists, w := shuffledCopy(c.rng, c.model.listsLike(c.drawLabeledList())), c.drawWindow()
+	if !lists[0].allowsWindow() {
+		w = nil
+	}
 	return c.read(lists[0],
 		func(ctx context.Context, d *daemon, v modelView) error { return v.checkCounts(ctx, d, lists, w) })
 }
@@ -148,6 +154,9 @@ func (v modelView) checkCounts(ctx context.Context, d *daemon, lists []modelList
 func (c *systemClient) listEdges() error {
 	l, order, size := c.drawLabeledList(), pb.Order(c.rng.Intn(len(pb.Order_name))), drawFrom[int32](c.rng, 3, 10)
 	w := c.drawWindow()
+	if !l.allowsWindow() {
+		w = nil
+	}
 	if order == pb.Order_ID_ASCENDING || order == pb.Order_ID_DESCENDING {
 		w = nil
 	}

@@ -736,6 +736,9 @@ func (x *Consistency) GetMaxStalenessMs() uint32 {
 
 // A range of edge times, in microseconds since the Unix epoch. To catch other units, a bound must
 // be 0, the smallest or largest int64, or a time in the years 1971 to 9999.
+//
+// With `labels: many`, the labels of an edge share its one time. A request that combines a window with
+// a label or with top_labels is therefore rejected for such a type.
 type Window struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The inclusive lower bound. Unbounded if unset.

@@ -22,6 +22,16 @@ func checkTopLabels(field string, def *graph.EdgeTypeDef, label string) error {
 	return requireLabels(field, def)
 }
 
+// checkLabelWindow checks that a read of the labels of type def can be restricted to w. An edge has one time, so
+// a label that was added to an existing edge would count in the period of the edge's first label.
+func checkLabelWindow(def *graph.EdgeTypeDef, w graph.Window) error {
+	if w.IsAll() || def.Labels != graph.ManyLabels {
+		return nil
+	}
+	return graph.Invalidf("window", "a window without a label, or a label without a window",
+		"%s", def.SharedTimeMessage())
+}
+
 // setLabelCounts converts the result of a graph.LookupTopLabels.
 func setLabelCounts(out *pb.LabelCounts, r *graph.LookupResult) (err error) {
 	out.Other, err = r.TopLabels(func(label []byte, count uint64) {

@@ -32,6 +32,12 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
+	if list.label != "" {
+		if err := checkLabelWindow(list.variants[0], window); err != nil {
+			return nil, err
+		}
+	}
+
 	page, err := s.backend.ListEdges(ctx, session.ReadOptions, graph.ListQuery{
 		List:          list.ListKey,
 		NeighborTypes: list.mergedTypes(),

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 type lookupReader interface {
@@ -85,6 +86,23 @@ func (b *lookupBatch) addList(l listLookup, variants []*graph.EdgeTypeDef, id ui
 			return
 		}
 	}
+}
+
+// setWindow restricts the lookups, which must all read lists, to a period.
+func (b *lookupBatch) setWindow(sc schemaCodec, w *pb.Window) (err error) {
+	if b.window, err = decodeWindow(w); err != nil {
+		return err
+	}
+
+	for i := range b.qs {
+		if q := &b.qs[i]; q.Key != "" || q.Kind == graph.LookupTopLabels {
+			def, _ := sc.EdgeTypeByID(q.List.Type) // The lookup was built from this schema.
+			if err := checkLabelWindow(def, b.window); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func (b *lookupBatch) addCounter(c graph.CounterRef) { b.qs = append(b.qs, graph.CounterLookup(c)) }

@@ -135,8 +135,7 @@ func (s *graphService) CountEdges(
 			b.addList(l, list.variants, list.Vertex.ID)
 		}
 
-		b.window, err = decodeWindow(req.GetWindow())
-		return err
+		return b.setWindow(sc, req.GetWindow())
 	}, func(results []graph.LookupResult) error {
 		resp.Count = sumCounts(results)
 		if req.GetTopLabels() == 0 {
@@ -177,10 +176,10 @@ func (s *graphService) BatchCountEdges(
 			l.addCounts(b)
 			resp.Counts = append(resp.Counts, uint64(len(l.variants)))
 		})
-		if err == nil {
-			b.window, err = decodeWindow(req.GetWindow())
+		if err != nil {
+			return err
 		}
-		return err
+		return b.setWindow(sc, req.GetWindow())
 	}, func(results []graph.LookupResult) error {
 		for i, n := range resp.Counts {
 			resp.Counts[i], results = sumCounts(results[:n]), results[n:]
