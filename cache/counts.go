@@ -146,7 +146,7 @@ type Field int64
 
 // Reserved Field values.
 const (
-	Unknown Field = math.MinInt64     // not cached, for example because the counter expires
+	Unknown Field = math.MinInt64     // not cached, for example because the metric is newer than the entry
 	Absent  Field = math.MinInt64 + 1 // the counter does not exist
 )
 

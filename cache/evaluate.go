@@ -63,7 +63,7 @@ func (b *batch) evaluateCounts(q *query) {
 			continue
 		}
 
-		// An entry may lack the value, for example if the counter expires or is newer in the schema than the entry.
+		// An entry may lack the value, for example if the metric is newer in the schema than the entry.
 		counts := Counts(b.entries[q.entry+i].Data)
 		result := &results[i]
 		var known bool

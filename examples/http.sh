@@ -84,6 +84,7 @@ curl -s 127.0.0.1:7401/v1/vertices:batchGet --json '{"vertices": {"types": ["not
 curl -s 127.0.0.1:7401/v1/counters:incr --json '{"increment": {"counter": {"vertex": {"type": "note", "id": 60}, "metric": "shares"}, "delta": 6, "quota": {"name": "user:62", "limit": 5, "period_seconds": 86400}}}'  # → QUOTA_EXCEEDED
 curl -s 127.0.0.1:7401/v1/counters:incr --json '{"increment": {"counter": {"key": "credits:42"}, "delta": 5, "receipt": "signup-bonus"}}'  # → "5"
 curl -s 127.0.0.1:7401/v1/counters:incr --json '{"increment": {"counter": {"key": "credits:42"}, "delta": 5, "receipt": "signup-bonus"}}'  # → CONDITION_FAILED
+curl -s 127.0.0.1:7401/v1/counters:incr --json '{"increment": {"counter": {"key": "visits"}, "delta": 1, "receipt": "user:62", "receipt_ttl_seconds": 3600}}'  # → "value":"1"
 curl -s 127.0.0.1:7401/v1/counters:incr --json '{"increment": {"counter": {"key": "writer-example"}, "delta": 1}, "writer": {"id_high": "8105731937450215841", "id_low": "3390127745019283", "sequence": 1}}'  # → "value":"1"
 curl -s 127.0.0.1:7401/v1/counters:incr --json '{"increment": {"counter": {"key": "writer-example"}, "delta": 1}, "writer": {"id_high": "8105731937450215841", "id_low": "3390127745019283", "sequence": 1, "age_millis": 250}}'  # → "value":"1"
 

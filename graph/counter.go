@@ -6,7 +6,8 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// CounterRef identifies a counter, by Key if it is set, and otherwise by Vertex and Metric.
+// CounterRef identifies a counter, by Key if it is set, and otherwise by Vertex and Metric. Only a counter
+// with a Key can expire.
 type CounterRef struct {
 	Vertex Vertex
 	Metric Metric
@@ -49,13 +50,17 @@ type CounterEdit struct {
 	// Quota, if non-nil, is charged Value when the edit is applied. It requires the kind Add.
 	Quota *Quota
 	// Receipt, if not empty, is stored with the counter when the edit is applied. A later edit of the
-	// counter with the same Receipt fails with ErrConditionFailed. It expires only if the edit has an
-	// ExpireAt: at that time, or at the counter's expiration time if that is later.
+	// counter with the same Receipt fails with ErrConditionFailed.
 	Receipt string
+	// ReceiptTTLSeconds is the time from the edit until its receipt expires, or 0 for never.
+	ReceiptTTLSeconds int64
 }
 
-// MaxReceipt is the maximum length of CounterEdit.Receipt in bytes.
-const MaxReceipt = 64
+// Limits of receipts.
+const (
+	MaxReceipt           = 64                    // bytes
+	maxReceiptTTLSeconds = 100 * 365 * 24 * 3600 // The expiration time cannot overflow.
+)
 
 // EditResult is the result of a CounterEdit. If Err is nil, the embedded result says whether the
 // edit took effect.
@@ -121,6 +126,9 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 	if err := s.ValidateCounter(field("counter"), &e.Counter, e.Kind != counter.Read); err != nil {
 		return err
 	}
+	if err := validateReceipt(field, e); err != nil {
+		return err
+	}
 
 	switch b := e.Bounds; {
 	case e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0:
@@ -128,8 +136,10 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 			"unknown edit kind %d or condition %#x", e.Kind, byte(e.If))
 	case b.HasMin && b.HasMax && b.Min > b.Max:
 		return Invalidf(field("max"), "a value greater than or equal to min", "%d is less than %d", b.Max, b.Min)
-	case len(e.Receipt) > MaxReceipt:
-		return Invalidf(field("receipt"), fmt.Sprintf("at most %d bytes", MaxReceipt), "got %d bytes", len(e.Receipt))
+	case e.ExpireAt != 0 && e.Counter.Key == "":
+		return Invalidf(field("expire_at"), "only for a counter with a free-form key",
+			"a metric is a total and cannot expire; to count a visitor once per period, set receipt and "+
+				"receipt_ttl_seconds instead; for a count that expires, use a free-form key")
 	case e.Quota == nil:
 	case e.Kind != counter.Add || e.Value < 1:
 		return Invalidf(field("delta"), "at least 1 if a quota is set", "got %d", e.Value)
@@ -141,6 +151,20 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 
 	if e.ExpireAt < 0 || e.Kind == counter.Add || e.RejectPastExpiry {
 		return validateExpiry(field("expire_at"), e.ExpireAt, now, e.ID.IsSet())
+	}
+	return nil
+}
+
+func validateReceipt(field func(string) string, e *CounterEdit) error {
+	switch ttl := e.ReceiptTTLSeconds; {
+	case len(e.Receipt) > MaxReceipt:
+		return Invalidf(field("receipt"), fmt.Sprintf("at most %d bytes", MaxReceipt), "got %d bytes", len(e.Receipt))
+	case ttl < 0 || ttl > maxReceiptTTLSeconds:
+		return Invalidf(field("receipt_ttl_seconds"),
+			fmt.Sprintf("1 to %d, or 0 for a permanent receipt", int64(maxReceiptTTLSeconds)), "got %d", ttl)
+	case ttl != 0 && e.Receipt == "":
+		return Invalidf(field("receipt_ttl_seconds"), "only with a receipt",
+			"the increment has no receipt; set one, such as the ID of the visitor")
 	}
 	return nil
 }

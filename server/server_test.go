@@ -296,7 +296,7 @@ func TestCountersRoundTrip(t *testing.T) {
 	views := &pb.CounterRef{Vertex: note(1), Metric: "views"}
 	limit := int64(5)
 	incr, err := r.counters.IncrBy(ctx,
-		&pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 5, Max: &limit, ExpireAt: 99}})
+		&pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 5, Max: &limit}})
 	if err != nil || incr.Value != 5 || !incr.Changed || incr.Token == "" {
 		t.Fatalf("IncrBy = %v, %v; want 5", incr, err)
 	}
@@ -311,7 +311,7 @@ func TestCountersRoundTrip(t *testing.T) {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	batch, err := r.counters.BatchIncrBy(ctx, &pb.BatchIncrByRequest{Increments: []*pb.Increment{
-		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, {Counter: views, Delta: math.MaxInt64},
+		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1, ExpireAt: 99}, {Counter: views, Delta: math.MaxInt64},
 		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1},
 	}})
 	if err != nil || batch.Results[0].Value != 1 || batch.ErrorAt(1).GetReason() != "OVERFLOW" ||
@@ -321,8 +321,12 @@ func TestCountersRoundTrip(t *testing.T) {
 	get, err := r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(1)}})
 	if err != nil || len(get.Counters) != 3 || get.Counters[0].Counter.Metric != "views" ||
 		get.Counters[0].Value != 5 ||
-		get.Counters[0].ExpireAt != 99 || get.Counters[1].Exists {
+		get.Counters[0].ExpireAt != 0 || get.Counters[1].Exists {
 		t.Fatalf("all metrics: %v, %v", get, err)
+	}
+	get, err = r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: "k"}})
+	if err != nil || get.Counters[0].ExpireAt != 99 {
+		t.Fatalf("expiring counter: %v, %v", get, err)
 	}
 	get, err = r.counters.Get(ctx, &pb.GetCounterRequest{Counter: views, Metrics: []string{"shares"}})
 	if err != nil || len(get.Counters) != 2 || get.Counters[1].Counter.Metric != "shares" {

@@ -143,7 +143,7 @@ func (m *Model) mutate(c *graph.Change) bool {
 			return existed
 		}
 
-		metrics[c.Counter.Metric] = fieldOf(c)
+		metrics[c.Counter.Metric] = cache.FieldOf(c.Value)
 		return true
 	}
 
@@ -176,14 +176,6 @@ func (m *Model) mutate(c *graph.Change) bool {
 	return true
 }
 
-// fieldOf returns the cached form of the counter that c sets.
-func fieldOf(c *graph.Change) cache.Field {
-	if c.ExpireAt != 0 {
-		return cache.Unknown
-	}
-	return cache.FieldOf(c.Value)
-}
-
 // record notes c as the last change to its slot. If RecordHistory is set, it also saves the new state.
 func (m *Model) record(c *graph.Change) {
 	m.last[c.Slot] = c.Position
@@ -202,7 +194,7 @@ func (m *Model) record(c *graph.Change) {
 		k := metricKey{c.List.Vertex, c.Counter.Metric}
 		v := cache.Absent
 		if !c.Deleted {
-			v = fieldOf(c)
+			v = cache.FieldOf(c.Value)
 		}
 		m.values[k] = append(m.values[k], version{at: at, since: now, value: v})
 		return

@@ -206,13 +206,11 @@ func TestChangesThatCannotBeApplied(t *testing.T) {
 		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.CountsKey(1, l.Vertex), Min: m.Last(1)}}, got))
 	}
 	load()
-	expiring := cachetest.Set(l.Vertex, 1, 6)
-	expiring.ExpireAt = 1
-	m.Apply(expiring)
+	m.Apply(cachetest.Set(l.Vertex, 1, 6))
 	must(t, f.Sync(t.Context()))
 	load()
-	if tier.Stats().Hits.Load() != 1 || cache.Counts(got[0].Data).Fields()[cache.MetricField(1)] != cache.Unknown {
-		t.Errorf("got %d hits and fields %v, want a hit with an unknown metric",
+	if tier.Stats().Hits.Load() != 1 || cache.Counts(got[0].Data).Fields()[cache.MetricField(1)] != 6 {
+		t.Errorf("got %d hits and fields %v, want a hit with the metric 6",
 			tier.Stats().Hits.Load(), cache.Counts(got[0].Data).Fields())
 	}
 }

@@ -149,11 +149,8 @@ func appendCountsOps(b []byte, c *graph.Change) []byte {
 
 func appendMetricOp(b []byte, c *graph.Change) []byte {
 	value := cache.FieldOf(c.Value)
-	switch {
-	case c.Deleted:
+	if c.Deleted {
 		value = cache.Absent
-	case c.ExpireAt != 0:
-		value = cache.Unknown
 	}
 
 	var buf [9]byte

@@ -339,7 +339,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.cutoffIsTime = true }},
-		"expiring counter": {func(w *scenario) {
+		"unknown metric": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 5))
 			w.feed()
 			w.checkAllReads(l)
@@ -351,7 +351,7 @@ func TestCounterexamples(t *testing.T) {
 			})
 			w.violation = nil
 			if storageReads < 2 { // checkRead always reads storage once before it polls.
-				w.violation = errors.New("expiring counter was served from the cache")
+				w.violation = errors.New("unknown metric was served from the cache")
 			}
 		}, nil},
 		"counts entry predates a metric": {func(w *scenario) {

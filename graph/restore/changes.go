@@ -23,7 +23,7 @@ const (
 	HiddenEdgeDeleted
 	// TombstoneStored sets List, Neighbor, and EdgeTime, which is the time of the delete.
 	TombstoneStored
-	// MetricChanged sets Counter, Previous, Deleted, ExpireAt and Cause.
+	// MetricChanged sets Counter, Previous, Deleted and Cause.
 	MetricChanged
 	// ReceiptStored sets Counter and Receipt. The log has only a hash of a free-form counter's key, so Counter is
 	// then empty; see Change.IsReceiptOf.
@@ -51,7 +51,6 @@ type Change struct {
 	Counter  graph.CounterRef
 	Previous int64 // the value before the change
 	Deleted  bool
-	ExpireAt int64
 	Receipt  string
 
 	Job    *Job
@@ -128,7 +127,6 @@ func (c *Change) decode(rec *codec.Record) error {
 			c.Counter = graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric}
 			c.Previous = rec.Value - rec.Delta
 			c.Deleted = rec.Deleted
-			c.ExpireAt = rec.ExpireAt
 		}
 	case codec.RecState:
 		return c.decodeState(rec)

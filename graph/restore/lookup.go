@@ -112,18 +112,6 @@ func (l *Lookup) Job(ctx context.Context, v graph.Vertex) (*Job, error) {
 	return decodeJob(v, row)
 }
 
-// Metrics calls fn with the metrics of v, including expired ones.
-func (l *Lookup) Metrics(ctx context.Context, v graph.Vertex, fn func(graph.CounterValue) error) error {
-	row, err := l.getOfVertex(ctx, v, codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: v}))
-	if err != nil {
-		return err
-	}
-	if row == nil {
-		return nil
-	}
-	return readMetrics(v, row, 0, fn)
-}
-
 // ReadProps sets the Props of edges that start or end at v. It reads the lists of v, and that of the other vertex
 // only if v's copy of an edge is hidden or may be out of date. It fails if the backup lacks an edge, or has it with
 // another Time.

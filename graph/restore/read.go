@@ -64,28 +64,28 @@ func (a *Archive) readList(def *graph.EdgeTypeDef, l graph.ListKey, fn func(Edge
 	return it.Err()
 }
 
-// Metrics calls fn with the metrics of all vertices that have not expired by now, in Unix microseconds.
-func (a *Archive) Metrics(ctx context.Context, now int64, fn func(graph.CounterValue) error) error {
+// Metrics calls fn with the metrics of all vertices.
+func (a *Archive) Metrics(ctx context.Context, fn func(graph.CounterValue) error) error {
 	return a.Rows(0, graph.NumSlots-1, func(key, row []byte) error {
 		if v, ok := codec.ParseMetricsKey(key); ok {
-			return readMetrics(v, row, now, fn)
+			return readMetrics(v, row, fn)
 		}
 		return ctx.Err()
 	})
 }
 
-func readMetrics(v graph.Vertex, encoded []byte, now int64, fn func(graph.CounterValue) error) error {
+func readMetrics(v graph.Vertex, encoded []byte, fn func(graph.CounterValue) error) error {
 	row, err := counter.ParseRow(encoded)
 	if err != nil {
 		return err
 	}
 	for field := range uint16(row.Fields()) {
-		c := row.Get(field, now)
+		c := row.Get(field, 0) // A metric never expires, so the time is irrelevant.
 		if !c.Exists {
 			continue
 		}
 		ref := graph.CounterRef{Vertex: v, Metric: graph.Metric(field + 1)}
-		if err := fn(graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt}); err != nil {
+		if err := fn(graph.CounterValue{Counter: ref, Value: c.Value, Exists: true}); err != nil {
 			return err
 		}
 	}

@@ -259,14 +259,14 @@ func TestRankingsSeeUnloggedChanges(t *testing.T) {
 			return slices.Equal(got.Entries, want)
 		})
 	}
-	setViews := func(id uint64, value, expireAt int64) {
+	setViews := func(id uint64, value int64) {
 		_, err := n.Store.EditCounters(t.Context(), []graph.CounterEdit{{
 			Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: id}, Metric: 1},
-			Kind:    counter.Add, Value: value, ExpireAt: expireAt,
+			Kind:    counter.Add, Value: value,
 		}})
 		graphtest.Must(t, err)
 	}
-	setViews(1, 5, 0)
+	setViews(1, 5)
 	a := verifiedArchive(t, takeBackup(n, 1))
 	await("liked")
 
@@ -276,8 +276,7 @@ func TestRankingsSeeUnloggedChanges(t *testing.T) {
 	l.wait()
 	await("liked", graph.RankedVertex{ID: 0, Count: int64(len(l.model.List(l.def.InverseList(0))))})
 
-	setViews(2, 9, time.Now().Add(1200*time.Millisecond).UnixMicro())
-	setViews(3, 7, 0)
+	setViews(3, 7)
 	await("viewed", graph.RankedVertex{ID: 3, Count: 7})
 	n = restoreLike(n, a, 1<<20)
 	await("liked")

@@ -88,15 +88,15 @@ func TestCountsFillHasAllMetricsAndLists(t *testing.T) {
 	ctx := context.Background()
 	_, err := storetest.SetCounter(ctx, node.Store, views, -3, 0)
 	graphtest.Must(t, err)
-	later := time.Now().Add(time.Hour).UnixMicro()
-	_, err = storetest.SetCounter(ctx, node.Store, replies, 8, later)
+
+	_, err = storetest.SetCounter(ctx, node.Store, replies, 8, 0)
 	graphtest.Must(t, err)
 	node.Add(node.EdgeType("like"), 1, note.ID, 10)
 	node.Add(node.EdgeType("like"), 2, note.ID, 10)
 	node.Add(node.EdgeType("published"), 3, note.ID, 10)
 	e := readFill(node, graph.FillRequest{Kind: graph.FillCounts, List: graph.ListKey{Vertex: note}})
 	if want := []graph.CounterValue{
-		{Counter: views, Value: -3, Exists: true}, {Counter: replies, Value: 8, Exists: true, ExpireAt: later},
+		{Counter: views, Value: -3, Exists: true}, {Counter: replies, Value: 8, Exists: true},
 		{Counter: graph.CounterRef{Vertex: note, Metric: 3}},
 	}; !slices.Equal(e.Metrics, want) {
 		t.Errorf("metrics %+v, want %+v", e.Metrics, want)

@@ -33,9 +33,7 @@ func (tx *readTxn) lookupPackedCounts(
 	}
 
 	for i := range columns {
-		if err := tx.finishColumn(ctx, &columns[i], results[i*len(ids):][:len(ids)]); err != nil {
-			return err
-		}
+		tx.sampleColumn(&columns[i], results[i*len(ids):][:len(ids)])
 	}
 	return nil
 }
@@ -76,18 +74,10 @@ func (tx *readTxn) admitRows(ctx context.Context, t graph.VertexType, ids []uint
 	return n, nil
 }
 
-// finishColumn samples the reads of a column. It also rereads each metric that has expired since its view was
-// published.
-func (tx *readTxn) finishColumn(ctx context.Context, q *graph.Lookup, results []graph.LookupResult) error {
+// sampleColumn samples the reads of a column.
+func (tx *readTxn) sampleColumn(q *graph.Lookup, results []graph.LookupResult) {
 	replicas := tx.reader.replicas
 	for i := range results {
-		result := &results[i]
-		if tx.hasExpired(result.Time) {
-			row := q.Row(i)
-			if err := tx.lookupKeyedCounter(ctx, tx.reader.meta.Schema(), row.Counter(), result); err != nil {
-				return err
-			}
-		}
 		if tx.sampler.skip() {
 			continue
 		}
@@ -95,8 +85,7 @@ func (tx *readTxn) finishColumn(ctx context.Context, q *graph.Lookup, results []
 		list := q.Row(i).List
 		tx.sampler.record(replicas, graph.SlotOf(list.Vertex), graph.HotKey{Vertex: list.Vertex})
 		if q.Kind == graph.LookupCount && q.Key == "" {
-			replicas.Activity().ListCounted(list, uint64(result.Value))
+			replicas.Activity().ListCounted(list, uint64(results[i].Value))
 		}
 	}
-	return nil
 }

@@ -69,7 +69,9 @@ func (tx *readTxn) lookupDeclaredLabels(
 		}
 		i += len(rows)
 	}
-	return tx.finishColumn(ctx, column, results[:len(column.IDs)])
+
+	tx.sampleColumn(column, results[:len(column.IDs)])
+	return nil
 }
 
 // hasOnly reports whether a list has no labels other than the given ones, the last of which is view.AllLabels. An edge

@@ -1,9 +1,6 @@
 package counter
 
-import (
-	"cmp"
-	"fmt"
-)
+import "fmt"
 
 // EditKind is the operation that an Edit performs.
 type EditKind uint8
@@ -13,7 +10,7 @@ const (
 	// Read returns the counter without modifying it.
 	Read EditKind = iota + 1
 	// Add adds Edit.Value to the counter. An absent counter starts at 0. Add sets the expiry only
-	// if the counter has none.
+	// if it creates the counter.
 	Add
 	// Put overwrites the value and the expiry.
 	Put
@@ -93,9 +90,13 @@ func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
 	case !e.If.holds(old, e.ExpireAt), e.Kind == Expire && !old.Exists:
 		outcome = ConditionFailed
 	case e.Kind == Add:
-		// The first expiry time stays, so further increments do not extend the period that the counter measures.
 		next.Value, outcome = bounds.add(old.Value, e.Value)
-		next.Exists, next.ExpireAt = true, cmp.Or(old.ExpireAt, e.ExpireAt)
+
+		// An increment must neither make a total expire, nor extend the period that the counter measures.
+		if !old.Exists {
+			next.Exists = true
+			next.ExpireAt = e.ExpireAt
+		}
 	case e.Kind == Put && !bounds.Contains(e.Value):
 		outcome = Capped
 	case e.Kind == Put:

@@ -176,10 +176,10 @@ func modelEdit(c Counter, e Edit, now int64) Counter {
 	switch e.Kind {
 	case Add:
 		if c.Value+e.Value >= -9 {
-			c.Value, c.Exists = c.Value+e.Value, true
-			if c.ExpireAt == 0 {
+			if !c.Exists {
 				c.ExpireAt = e.ExpireAt
 			}
+			c.Value, c.Exists = c.Value+e.Value, true
 		}
 	case Put:
 		c.Value, c.Exists = e.Value, true

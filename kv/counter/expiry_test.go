@@ -12,8 +12,8 @@ func TestChildShardsInheritExpiryQueues(t *testing.T) {
 	r := newHarness(t, cfg)
 	low, high := ref(1, 0), ref(6, 0)
 	for _, c := range []Ref{low, high} {
-		r.wantIncr(Edit{Ref: c, Value: 5}, sec, "5 applied")
-		r.wantIncr(Edit{Ref: c, Value: 1, ExpireAt: 9 * sec}, sec, "6 applied")
+		r.wantIncr(Edit{Ref: c, Value: 5, ExpireAt: 9 * sec}, sec, "5 applied")
+		r.wantIncr(Edit{Ref: c, Value: 1}, sec, "6 applied")
 	}
 	r.commit()
 	for _, half := range []struct{ first, end uint16 }{{0, 4}, {4, 8}} {

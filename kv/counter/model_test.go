@@ -54,10 +54,10 @@ func (m *model) add(in Edit, now int64) EditResult {
 	if !sum.IsInt64() {
 		return EditResult{Before: before, Value: c.Value, Outcome: Overflow}
 	}
-	c.Value, c.Exists = sum.Int64(), true
-	if c.ExpireAt == 0 {
+	if !c.Exists {
 		c.ExpireAt = in.ExpireAt
 	}
+	c.Value, c.Exists = sum.Int64(), true
 	return EditResult{Before: before, Value: c.Value, Outcome: Applied, Changed: true}
 }
 

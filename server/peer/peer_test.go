@@ -333,6 +333,7 @@ func TestCallsRoundTrip(t *testing.T) {
 	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -3600}
 	ms[0].ID.Request, ms[1].ID.Request, ms[1].ID.Ordinal, ms[1].DstState = "id", "other", 9, graph.VertexHidden
 	ms[0].Quota, edits[2].Quota, edits[2].Receipt = quota, quota, "r"
+	edits[2].ReceiptTTLSeconds = 3600
 	wants := []graph.FillRequest{
 		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, MinPosition: 4},
 		{Kind: graph.FillNewest, List: list, Edges: 7},

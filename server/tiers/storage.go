@@ -108,10 +108,7 @@ func countsOf(x *graph.Fill) cache.Counts {
 
 	for _, m := range x.Metrics {
 		f := cache.Absent
-		switch {
-		case m.ExpireAt != 0: // A counter expires without a change log record, so it is not cached.
-			f = cache.Unknown
-		case m.Exists:
+		if m.Exists {
 			f = cache.FieldOf(m.Value)
 		}
 		set(cache.MetricField(m.Counter.Metric), f)

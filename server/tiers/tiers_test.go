@@ -51,14 +51,11 @@ func open(t *testing.T) (*store.Store, *router.Router) {
 	})
 }
 
-func TestCountsMarkUncacheableFields(t *testing.T) {
+func TestCountsHaveMetricsAndLengths(t *testing.T) {
 	g, router := open(t)
 	ctx := context.Background()
 	note := graph.Vertex{Type: 2, ID: 2}
 	_, err := storetest.SetCounter(ctx, g, graph.CounterRef{Vertex: note, Metric: 1}, 5, 0)
-	must(t, err)
-	_, err = storetest.SetCounter(ctx, g, graph.CounterRef{Vertex: note, Metric: 2}, 6,
-		time.Now().Add(time.Hour).UnixMicro())
 	must(t, err)
 	got := make([]cache.Entry, 1)
 	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.CountsKey(graph.SlotOf(note), note)}}, got))
@@ -68,8 +65,7 @@ func TestCountsMarkUncacheableFields(t *testing.T) {
 	}
 	likes := cache.CountField(graph.ListKey{Type: 1, Dir: graph.In})
 	f := r.Fields()
-	if f[cache.MetricField(1)] != 5 || f[cache.MetricField(2)] != cache.Unknown ||
-		f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
+	if f[cache.MetricField(1)] != 5 || f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
 		t.Errorf("unexpected fields %v", f)
 	}
 	count := graph.ListCount{List: graph.ListKey{Type: 60000}, Count: 3}

@@ -14,8 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
@@ -192,18 +190,7 @@ func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 		}
 	case 7:
 		set := &pb.SetCounterRequest{Counter: counter, Value: int64(r.Intn(100))}
-		if r.Intn(2) == 0 {
-			set.ExpireAt = time.Now().Add(time.Duration(10+r.Intn(2000)) * time.Millisecond).UnixMicro()
-		}
-		call = func(ctx context.Context) (interface{ GetToken() string }, error) {
-			resp, err := d.counters.Set(ctx, set)
-			if status.Code(err) == codes.InvalidArgument && set.ExpireAt != 0 &&
-				set.ExpireAt <= time.Now().UnixMicro() {
-				set.ExpireAt = 0 // The time passed before the request arrived.
-				return d.counters.Set(ctx, set)
-			}
-			return resp, err
-		}
+		call = func(ctx context.Context) (interface{ GetToken() string }, error) { return d.counters.Set(ctx, set) }
 	case 8:
 		call = func(ctx context.Context) (interface{ GetToken() string }, error) {
 			return d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: counter})
@@ -224,26 +211,19 @@ func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 	s.observe(d, token, e.GetDst())
 }
 
-// compareWithStorage checks that a cached read equals a linearizable one. It retries if a counter
-// may have expired between the two.
+// compareWithStorage checks that a cached read equals a linearizable one.
 func compareWithStorage(t *testing.T, d *daemon, q readQuery, token string) {
 	t.Helper()
-	cached := &pb.Consistency{Token: token}
-	for try := 0; ; try++ {
-		got, err := q(d, cached)
-		if err != nil {
-			t.Fatal(err)
-		}
-		want, err := q(d, &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got == want {
-			return
-		}
-		if try == 3 || !strings.Contains(got+want, "expire_at") {
-			t.Fatalf("got from the cache:\n%s\nwant, as in storage:\n%s", got, want)
-		}
+	got, err := q(d, &pb.Consistency{Token: token})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want, err := q(d, &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got != want {
+		t.Fatalf("got from the cache:\n%s\nwant, as in storage:\n%s", got, want)
 	}
 }
 

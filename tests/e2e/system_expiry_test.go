@@ -23,16 +23,18 @@ const (
 	expiringLimit, expiringPeriod = 2, 2
 )
 
-// expiringCounter is the model of a counter that expires within seconds, and of its quota.
+// expiringCounter is the model of a counter that expires within seconds, and of its quota. A metric never expires,
+// but its increments have a receipt that does.
 type expiringCounter struct {
 	counterValue
 	quota         string
 	used, resetAt int64
+	receiptEnd    int64 // the start of the second in which the receipt expires
 }
 
 // at returns the state at a later time.
 func (e expiringCounter) at(now int64) expiringCounter {
-	if e.expireAt <= now {
+	if e.expireAt != 0 && e.expireAt <= now {
 		e.counterValue = counterValue{}
 	}
 	if e.resetAt <= now {
@@ -113,6 +115,9 @@ func (c *systemClient) incrementExpiring(n counterName) error {
 		Counter: n.ref(), Delta: 1, ExpireAt: before + drawFrom[int64](c.rng, 1, 2, 3)*microsPerSecond,
 		Quota: &pb.Quota{Name: state.quota, Limit: expiringLimit, PeriodSeconds: expiringPeriod},
 	}
+	if n.key == "" {
+		in.Receipt, in.ReceiptTtlSeconds, in.ExpireAt = state.quota, (in.ExpireAt-before)/microsPerSecond, 0
+	}
 	id, count := c.newWriteID(), 1+c.rng.Intn(expiringLimit+1)
 	var resp *pb.BatchIncrByResponse
 	if err := c.call(func(ctx context.Context, d *daemon) (err error) {
@@ -133,12 +138,20 @@ func (c *systemClient) incrementExpiring(n counterName) error {
 	for i, got := range resp.Results[:count] {
 		failure := resp.ErrorAt(i)
 		switch {
-		case in.ExpireAt <= now:
+		case now < state.receiptEnd, now == state.receiptEnd && failure.GetReason() == "CONDITION_FAILED":
+			err = errors.Join(err, checkOneOf(n, failure.GetReason(), "CONDITION_FAILED"))
+		case in.ExpireAt != 0 && in.ExpireAt <= now:
 			err = errors.Join(err, checkOneOf(n, failure.GetReason(), "INVALID_FIELD"))
 		case state.used == expiringLimit:
 			err = errors.Join(err, checkOneOf(n, failure.GetReason(), "QUOTA_EXCEEDED"),
 				checkOneOf("reset_at", failure.GetResetAt(), state.resetAt))
 		default:
+			if in.Receipt != "" {
+				if state.receiptEnd != 0 {
+					c.s.count("receipt expired")
+				}
+				state.receiptEnd = now + in.ReceiptTtlSeconds*microsPerSecond
+			}
 			state.used++
 			state.counterValue = counterValue{true, state.value + 1, cmp.Or(state.expireAt, in.ExpireAt)}
 			err = errors.Join(err, checkOneOf(n, failure.GetReason(), ""), checkOneOf(n, got.Value, state.value))
@@ -262,7 +275,7 @@ func (s *systemRun) idle(rng *rand.Rand) error {
 			}
 			if err := s.onEveryNode(rng, func(ctx context.Context, d *daemon) error {
 				got, err := d.readCounter(ctx, n, pb.ReadLevel_MINIMIZE_LATENCY)
-				return cmp.Or(err, checkOneOf(n, got, counterValue{}))
+				return cmp.Or(err, checkOneOf(n, got, state.at(state.expireAt).counterValue))
 			}); err != nil {
 				return err
 			}

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -332,7 +331,10 @@ func (m *systemModel) incremented(n counterName, in *pb.Increment) (counterValue
 	if tooLow || tooHigh {
 		return old, false
 	}
-	return counterValue{true, sum, cmp.Or(old.expireAt, in.GetExpireAt())}, true
+	if old.exists {
+		return counterValue{true, sum, old.expireAt}, true
+	}
+	return counterValue{true, sum, in.GetExpireAt()}, true
 }
 
 // changeVertex deletes, hides or unhides a vertex and returns the affected edges.

@@ -67,7 +67,7 @@ func checkCasesReached(t *testing.T, seeds []map[string]int) {
 		"writer ID", "replay of a superseded call", "previous label", "edge LABEL_LIMIT_EXCEEDED", "condition holds",
 		"edge CONDITION_FAILED", "tied adds", "add older than a delete", "edge WRITE_TOO_OLD", "edge expired",
 		"cleared edges", "bulk load of react", "bulk load rejected because of deletes", "repeated receipt",
-		"partial update",
+		"partial update", "receipt expired",
 	} {
 		if !slices.ContainsFunc(seeds, func(counts map[string]int) bool { return counts[name] > 0 }) {
 			t.Errorf("no default seed reached the case %q", name)

@@ -224,6 +224,14 @@ func (c *systemClient) drawExpiry() int64 {
 	return drawFrom(c.rng, 0, 0, 0, 0, 0, time.Date(2200+c.rng.Intn(9), 1, 1, 0, 0, 0, 0, time.UTC).UnixMicro())
 }
 
+// drawExpiryOf is like drawExpiry, but returns 0 for a metric, which cannot expire.
+func (c *systemClient) drawExpiryOf(n counterName) int64 {
+	if n.key == "" {
+		return 0
+	}
+	return c.drawExpiry()
+}
+
 // increment increments random counters. It uses a write ID, so the results must be exact despite retries.
 func (c *systemClient) increment() error {
 	names := c.drawCounters(drawFrom(c.rng, 1, 6))
@@ -235,7 +243,7 @@ func (c *systemClient) increment() error {
 	for _, n := range names {
 		keys = append(keys, n)
 		req.Increments = append(req.Increments, &pb.Increment{
-			Counter: n.ref(), Delta: drawFrom[int64](c.rng, -7, -1, 1, 2, 6), ExpireAt: c.drawExpiry(),
+			Counter: n.ref(), Delta: drawFrom[int64](c.rng, -7, -1, 1, 2, 6), ExpireAt: c.drawExpiryOf(n),
 			Min: drawFrom(c.rng, nil, nil, proto.Int64(-5)), Max: drawFrom(c.rng, nil, nil, proto.Int64(5)),
 		})
 		in := req.Increments[len(keys)-1]
@@ -320,7 +328,7 @@ func (c *systemClient) applyIncrement(
 
 func (c *systemClient) setCounter() (err error) {
 	for _, n := range c.drawCounters(1) {
-		v := counterValue{true, c.rng.Int63n(10), c.drawExpiry()}
+		v := counterValue{true, c.rng.Int63n(10), c.drawExpiryOf(n)}
 		c.logf("  %v = %v", n, v)
 		_, err = c.write([]any{n}, func(ctx context.Context, d *daemon) (string, error) {
 			resp, err := d.counters.Set(ctx,

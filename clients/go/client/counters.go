@@ -36,25 +36,33 @@ type Increment struct {
 	Delta   int64
 	// Min and Max are optional bounds. If the new value would be outside them, the counter is left unchanged.
 	Min, Max *int64
-	// ExpireAt, if set, applies only if the counter has no expiration time yet.
+	// ExpireAt, if set, is the expiration time of a counter with a Key that this increment creates. An existing
+	// counter keeps its expiration time, or stays permanent. A metric rejects it.
 	ExpireAt time.Time
 	Quota    Quota
 	// Receipt is an optional name of up to 64 bytes. Once the increment is applied, every later increment of this
-	// counter with the same receipt fails with ErrConditionFailed. A receipt expires only if ExpireAt is set: at that
-	// time, or at the counter's expiration time if that is later.
+	// counter with the same receipt fails with ErrConditionFailed, until the receipt expires.
 	Receipt string
+	// ReceiptTTL is how long the receipt lasts, rounded up to seconds. Zero means that it never expires.
+	ReceiptTTL time.Duration
 }
 
 func (in Increment) proto() *pb.Increment {
 	return &pb.Increment{
-		Counter:  in.Counter.proto(),
-		Delta:    in.Delta,
-		Min:      in.Min,
-		Max:      in.Max,
-		ExpireAt: toMicros(in.ExpireAt),
-		Quota:    in.Quota.proto(),
-		Receipt:  in.Receipt,
+		Counter:           in.Counter.proto(),
+		Delta:             in.Delta,
+		Min:               in.Min,
+		Max:               in.Max,
+		ExpireAt:          toMicros(in.ExpireAt),
+		Quota:             in.Quota.proto(),
+		Receipt:           in.Receipt,
+		ReceiptTtlSeconds: toSeconds(in.ReceiptTTL),
 	}
+}
+
+// toSeconds rounds away from zero, so that a short duration does not become 0, which means forever.
+func toSeconds(d time.Duration) int64 {
+	return int64(d/time.Second) + int64(cmp.Compare(d%time.Second, 0))
 }
 
 // IncrResult is the result of an increment.
@@ -67,20 +75,22 @@ type IncrResult struct {
 	Quota *QuotaStatus
 }
 
-// IncrBy adds delta to a counter. See [WithMin], [WithMax], [ExpireAt], [WithQuota] and [WithReceipt].
+// IncrBy adds delta to a counter. See [WithMin], [WithMax], [ExpireAt], [WithQuota], [WithReceipt] and
+// [WithReceiptTTL].
 func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts ...WriteOption) (IncrResult, error) {
-	o, err := applyOptions(opts, optionQuota, optionMin, optionMax, optionExpireAt, optionReceipt)
+	o, err := applyOptions(opts, optionQuota, optionMin, optionMax, optionExpireAt, optionReceipt, optionTTL)
 	if err != nil {
 		return IncrResult{}, err
 	}
 	increment := Increment{
-		Counter:  counter,
-		Delta:    delta,
-		Min:      o.min,
-		Max:      o.max,
-		ExpireAt: o.expireAt,
-		Quota:    o.quota,
-		Receipt:  o.receipt,
+		Counter:    counter,
+		Delta:      delta,
+		Min:        o.min,
+		Max:        o.max,
+		ExpireAt:   o.expireAt,
+		Quota:      o.quota,
+		Receipt:    o.receipt,
+		ReceiptTTL: o.receiptTTL,
 	}
 	req := &pb.IncrByRequest{Increment: increment.proto(), RequestId: o.requestID}
 	resp, err := write(ctx, c, c.counters.IncrBy, req, &req.Token)
@@ -177,7 +187,7 @@ func (c *Client) GetMetrics(ctx context.Context, v Vertex, names ...string) (map
 }
 
 // SetCounter sets the value and expiration time of a counter. A zero expireAt means that it never
-// expires.
+// expires, and is required for a metric.
 func (c *Client) SetCounter(
 	ctx context.Context, counter Counter, value int64, expireAt time.Time, opts ...WriteOption,
 ) error {

@@ -30,6 +30,7 @@ type writeOptions struct {
 	min, max   *int64
 	expireAt   time.Time
 	receipt    string
+	receiptTTL time.Duration
 	cause      pb.Cause
 }
 
@@ -48,6 +49,7 @@ const (
 	optionMax       = "WithMax"
 	optionExpireAt  = "ExpireAt"
 	optionReceipt   = "WithReceipt"
+	optionTTL       = "WithReceiptTTL"
 	optionImport    = "AsImport"
 )
 
@@ -124,7 +126,7 @@ func WithMax(n int64) WriteOption {
 	return WriteOption{optionMax, func(o *writeOptions) { o.max = &n }}
 }
 
-// ExpireAt makes IncrBy set the counter's expiration time, unless it already has one.
+// ExpireAt makes IncrBy set the expiration time of a counter that it creates. See Increment.ExpireAt.
 func ExpireAt(t time.Time) WriteOption {
 	return WriteOption{optionExpireAt, func(o *writeOptions) { o.expireAt = t }}
 }
@@ -132,6 +134,12 @@ func ExpireAt(t time.Time) WriteOption {
 // WithReceipt makes IncrBy store a receipt. See Increment.Receipt.
 func WithReceipt(name string) WriteOption {
 	return WriteOption{optionReceipt, func(o *writeOptions) { o.receipt = name }}
+}
+
+// WithReceiptTTL makes the receipt of IncrBy expire after d, for example to count a visitor once per hour. The
+// counter itself does not expire.
+func WithReceiptTTL(d time.Duration) WriteOption {
+	return WriteOption{optionTTL, func(o *writeOptions) { o.receiptTTL = d }}
 }
 
 // AsImport makes MutateEdges, BatchIncrBy, SetCounter or DeleteCounter report its changes with CauseImport. Use it

@@ -25,7 +25,10 @@ FILTER: Options = {"incoming": True, "neighbor_type": "user", "window": WINDOW}
 PAGE: Options = {
     **FILTER, "label": "heart", "order": lianadb.Order.OLDEST_FIRST, "page_size": 5, "skip": 2, "omit_details": True,
 }
-INCREMENT: Options = {"delta": 2, "min": 1, "max": 9, "expire_at": TIME, "quota": QUOTA, "receipt": "order"}
+INCREMENT: Options = {
+    "delta": 2, "min": 1, "max": 9, "expire_at": TIME, "quota": QUOTA, "receipt": "order",
+    "receipt_ttl": timedelta(hours=1),
+}
 COUNTERS: list[Options] = [{"vertex": NOTE, "metric": "views"}, {"key": "k"}, {"key": b"\xff"}]
 FEED: Options = {
     "counts": [KIND], "metrics": ["views"], "viewer": USER, "viewer_edges": ["like"], "include_details": True,

@@ -26,7 +26,7 @@ const listQuery = { ...list, ...page, label: "label", order: "OLDEST_FIRST", ski
 const setQuery = { op: "UNION", a: list, b: list, maxEdges: 9, ...page } as const;
 const top = [{ list: labeled, limit: 3 }];
 const counters = [{ vertex: note, metric: "views" }, { key: "key" }, { binaryKey: Uint8Array.of(0xff) }];
-const increment = { min: 1, max: 9, expireAt, quota, receipt: "receipt" };
+const increment = { min: 1, max: 9, expireAt, quota, receipt: "receipt", receiptTtlSeconds: 3600 };
 
 async function first<T>(items: AsyncIterable<T>, wanted = (_: T) => true): Promise<T | undefined> {
   for await (const item of items) if (wanted(item)) return item;

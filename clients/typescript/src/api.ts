@@ -448,8 +448,8 @@ export class Api {
     delta: bigint | number = 1n,
     options: Options<counters.Increment & counters.IncrByRequest, "counter" | "delta" | "increment"> = {},
   ): Promise<IncrementResult> {
-    const { min, max, expireAt, quota, receipt, ...rest } = options;
-    const increment = { counter, delta, min, max, expireAt, quota, receipt };
+    const { min, max, expireAt, quota, receipt, receiptTtlSeconds, ...rest } = options;
+    const increment = { counter, delta, min, max, expireAt, quota, receipt, receiptTtlSeconds };
     const response = await this.#write(counterRpc.incrBy, { increment, ...rest });
     return withQuota({ value: response.value, changed: response.changed, quota: response.quota });
   }

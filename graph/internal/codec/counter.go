@@ -70,6 +70,7 @@ const (
 	editRejectPastExpiry
 	editHasReceipt
 	editHasCause
+	editHasReceiptTTL
 	editFlagsEnd
 )
 
@@ -77,7 +78,7 @@ const (
 // command is a []graph.EditResult.
 //
 //	edit = counter | kind [1] | flags | ±value | ±min | ±max | ±expiry | quota | condition [1] | "receipt"
-//	       | cause [1]
+//	       | cause [1] | ±seconds until the receipt expires
 //
 // The fields after the value are present only if their flags are set.
 func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
@@ -92,7 +93,8 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 			flagIf(e.ExpireAt != 0, editHasExpiry) | flagIf(e.Quota != nil, editHasQuota) |
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
 			flagIf(e.RejectPastExpiry, editRejectPastExpiry) | flagIf(e.Receipt != "", editHasReceipt) |
-			flagIf(e.Cause != graph.CauseApplication, editHasCause)
+			flagIf(e.Cause != graph.CauseApplication, editHasCause) |
+			flagIf(e.ReceiptTTLSeconds != 0, editHasReceiptTTL)
 		b = binary.AppendUvarint(append(appendCounter(b, &e.Counter), byte(e.Kind)), flags)
 		b = binary.AppendVarint(b, e.Value)
 
@@ -112,6 +114,9 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		}
 		if flags&editHasCause != 0 {
 			b = append(b, byte(e.Cause))
+		}
+		if e.ReceiptTTLSeconds != 0 {
+			b = binary.AppendVarint(b, e.ReceiptTTLSeconds)
 		}
 	}
 	return b
@@ -149,6 +154,7 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	if flags&editHasCause != 0 {
 		e.Cause = decodeCause(d)
 	}
+	e.ReceiptTTLSeconds = optional(editHasReceiptTTL)
 
 	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
 		d.Failf("counter edit has unknown kind %d or condition %#x", e.Kind, byte(e.If))

@@ -147,7 +147,7 @@ func (x *index) evict(src source, s *slot) error {
 	return nil
 }
 
-// timePassed makes the bounds valid after the window has advanced or metrics have expired.
+// timePassed makes the bounds valid after the window has advanced.
 func (x *index) timePassed() {
 	for i := range x.slots {
 		s := &x.slots[i]

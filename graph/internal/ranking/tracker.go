@@ -22,7 +22,6 @@ type tracker struct {
 
 	index
 	codec.RankingPosition
-	now      int64     // view.View.Now of the last update
 	lastSeen time.Time // when the node last had the replica and the ranking
 	saved    []byte    // the stored checkpoint
 }
@@ -52,13 +51,10 @@ func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSpli
 	}
 
 	since := max(t.Since, def.Since(now), min(t.wantedSince.Swap(0), latest))
-	// The change log does not record that a metric has expired.
-	mayHaveExpired := def.Metric != 0 && v.Now != t.now
-	if since != t.Since || mayHaveExpired {
+	if since != t.Since {
 		t.timePassed()
 	}
 	t.Since = since
-	t.now = v.Now
 
 	src.since = since
 	if t.Position < v.ChangesTrimmed { // The log was trimmed, or a bulk load or a recovery has left a gap.

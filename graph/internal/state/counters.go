@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -288,7 +289,10 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 	cs.markChanged(e.Counter, effect.Before.Value, e.Cause)
 
 	if e.Receipt != "" {
-		expireAt := receiptExpiry(e, effect.Before)
+		var expireAt int64
+		if e.ReceiptTTLSeconds != 0 {
+			expireAt = now + e.ReceiptTTLSeconds*time.Second.Microseconds()
+		}
 		if _, err := cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put, ExpireAt: expireAt}, now); err != nil {
 			return effect, err
 		}
@@ -297,15 +301,6 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		cs.log.appendState(receipt.Row, codec.EncodeCounterState(codec.CounterState{ExpireAt: expireAt}))
 	}
 	return effect, nil
-}
-
-// receiptExpiry returns when the receipt of e expires, or 0 for never. An edit with an expiration time must leave
-// nothing permanent. Its receipt lasts until the value has expired and a repeat of e is rejected for its past time.
-func receiptExpiry(e *graph.CounterEdit, before counter.Counter) int64 {
-	if e.ExpireAt == 0 {
-		return 0
-	}
-	return max(e.ExpireAt, before.ExpireAt)
 }
 
 // chargeEdit charges an increment to q if the increment would change its counter. It returns an effect with only

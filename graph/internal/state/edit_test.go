@@ -17,6 +17,7 @@ func TestEditsRoundTrip(t *testing.T) {
 		Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, If: counter.IfPresent, Value: 3, ExpireAt: 4,
 		Bounds: counter.Bounds{Min: -10, HasMin: true, Max: 9, HasMax: true}, RejectPastExpiry: true,
 		Quota: &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -1}, Receipt: "r",
+		ReceiptTTLSeconds: 3600,
 	})
 	ids := []graph.WriteID{
 		{}, {Request: "a"}, {Request: "a", Ordinal: 9999}, {Request: "b"}, {Writer: [16]byte{1}, Sequence: 1},

@@ -193,6 +193,7 @@ func (tc *testCluster) writeExpiringData(labels graph.LabelMode) {
 		friend.Props = expiring(tc.clockOffset + hour)
 
 		byKey := graph.CounterEdit{Kind: counter.Add, Value: 1, Quota: quota, Receipt: "r", ExpireAt: hour}
+		byKey.ReceiptTTLSeconds = 3600
 		metric := byKey
 		byKey.Counter = graph.CounterRef{Key: fmt.Sprint("visits:", user)}
 		metric.Counter = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: user}, Metric: 1}

@@ -94,6 +94,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd increment with quota", graphtest.EditCommand("", clap))
 	clap.Quota, clap.Receipt = nil, "r"
 	line("cmd increment with receipt", graphtest.EditCommand("", clap))
+	clap.ReceiptTTLSeconds = 3600
+	line("cmd increment with expiring receipt", graphtest.EditCommand("", clap))
 	line("key receipt", codec.ReceiptRef(&graph.CounterRef{Vertex: user, Metric: 2}, "r").Row)
 	line("key receipt of free-form counter", codec.ReceiptRef(&clap.Counter, "r").Row)
 	d := codec.Delivery{From: 1, After: 3, SchemaVersion: 4, FeatureLevel: 5, Rows: [][]byte{{1, 2}, {3}}}

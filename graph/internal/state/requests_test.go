@@ -140,6 +140,7 @@ func TestRequestIDReuseIsDetectedForEveryArgument(t *testing.T) {
 		func(e *graph.CounterEdit) { e.Counter.Key = sameSlot },
 		func(e *graph.CounterEdit) { e.Value = 2 },
 		func(e *graph.CounterEdit) { e.Receipt = "r" },
+		func(e *graph.CounterEdit) { e.ReceiptTTLSeconds = 1 },
 		func(e *graph.CounterEdit) { e.Kind = counter.Put },
 		func(e *graph.CounterEdit) { e.If = counter.IfPresent },
 		func(e *graph.CounterEdit) { e.ExpireAt++ },
@@ -196,19 +197,41 @@ func TestReceiptAdmitsOneIncrement(t *testing.T) {
 	}
 }
 
-func TestReceiptOfExpiringIncrementLastsAsLongAsItsValue(t *testing.T) {
+func TestReceiptAndCounterExpireIndependently(t *testing.T) {
 	ed := newEditor(t)
-	add := func(receipt string, expireAt int64) graph.CounterEdit {
-		c := graph.CounterRef{Key: "k"}
-		return graph.CounterEdit{Counter: c, Kind: counter.Add, Value: 1, Receipt: receipt, ExpireAt: expireAt}
+	add := func(receipt string, ttl int64) graph.CounterEdit {
+		e := addTo("k", 1)
+		e.Receipt, e.ReceiptTTLSeconds, e.ExpireAt = receipt, ttl/second, ed.now+3*hour
+		return e
 	}
-	ed.want("1, 2, 3, 4", "", add("same", 3*hour), add("early", hour), add("late", 5*hour), add("none", 0))
-	ed.now = 2 * hour
-	ed.want("duplicate, duplicate", "", add("same", 0), add("early", 0))
-	ed.now = 4 * hour
-	ed.want("1, 2, duplicate", "", add("same", 0), add("early", 0), add("late", 5*hour))
-	ed.now = 6 * hour
-	ed.want("invalid, duplicate", "", add("late", 5*hour), add("none", 0))
+	ed.want("1, 2, 3", "", add("short", hour), add("long", 5*hour), add("permanent", 0))
+
+	ed.now += hour - 1
+	ed.want("duplicate", "", add("short", hour))
+	ed.now++
+	ed.want("4, duplicate", "", add("short", hour), add("short", hour))
+
+	ed.now += 3 * hour // The counter has expired.
+	ed.want("duplicate, duplicate, 1", "", add("long", 0), add("permanent", 0), add("short", 0))
+	ed.now += hour
+	ed.want("2, duplicate", "", add("long", 0), add("permanent", 0))
+}
+
+func TestIncrementSetsExpiryOnlyOnCreation(t *testing.T) {
+	ed := newEditor(t)
+	expiring := func(key string) graph.CounterEdit {
+		e := addTo(key, 1)
+		e.ExpireAt = ed.now + hour
+		return e
+	}
+	ed.want("5000, 5001", "", addTo("total", 5000), expiring("total"))
+	ed.want("1, 0, 1", "", addTo("zero", 1), addTo("zero", -1), expiring("zero"))
+	ed.want("1", "", expiring("new"))
+
+	ed.now += hour // No sweep has removed the expired counter, but the increment creates it again.
+	ed.want("5001, 1, 1", "", addTo("total", 0), addTo("zero", 0), expiring("new"))
+	ed.now += hour
+	ed.want("0", "", addTo("new", 0))
 }
 
 func TestQuotaOfIncrements(t *testing.T) {

@@ -101,18 +101,22 @@ type Increment struct {
 	Min *int64 `protobuf:"varint,3,opt,name=min,proto3,oneof" json:"min,omitempty"`
 	// If the sum would be greater than max, the counter is left unchanged.
 	Max *int64 `protobuf:"varint,4,opt,name=max,proto3,oneof" json:"max,omitempty"`
-	// The expiration time in microseconds since the Unix epoch. It is applied only if it is not 0 and
-	// the counter has no expiration time yet. It must be in the future and before the year 10000.
+	// The expiration time of a free-form counter that this increment creates, in microseconds since the
+	// Unix epoch, or 0 for none. An existing counter keeps its expiration time, or stays permanent. The
+	// time must be in the future and before the year 10000. A metric rejects it.
 	ExpireAt int64 `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// An optional quota of the counter. It requires a positive delta.
 	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
 	// An optional name of up to 64 bytes. If the increment is applied, the server stores a receipt with
 	// this name. Every later increment of this counter with the same receipt fails with CONDITION_FAILED,
-	// whatever its delta. Unlike a request ID, a receipt is included in backups. It expires only if
-	// expire_at is set: at that time, or at the counter's expiration time if that is later.
-	Receipt       string `protobuf:"bytes,7,opt,name=receipt,proto3" json:"receipt,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// whatever its delta. Unlike a request ID, a receipt is included in backups.
+	Receipt string `protobuf:"bytes,7,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	// The number of seconds after which the receipt expires, up to 100 years, or 0 for never. The same
+	// receipt is then accepted again. A rejected increment does not extend this time. The receipt and the
+	// counter expire independently.
+	ReceiptTtlSeconds int64 `protobuf:"varint,8,opt,name=receipt_ttl_seconds,json=receiptTtlSeconds,proto3" json:"receipt_ttl_seconds,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Increment) Reset() {
@@ -192,6 +196,13 @@ func (x *Increment) GetReceipt() string {
 		return x.Receipt
 	}
 	return ""
+}
+
+func (x *Increment) GetReceiptTtlSeconds() int64 {
+	if x != nil {
+		return x.ReceiptTtlSeconds
+	}
+	return 0
 }
 
 type IncrByRequest struct {
@@ -861,7 +872,7 @@ type SetCounterRequest struct {
 	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	Value   int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
 	// The expiration time in microseconds since the Unix epoch, or 0 for none. It must be in the
-	// future and before the year 10000.
+	// future and before the year 10000. A metric rejects it.
 	ExpireAt int64 `protobuf:"varint,3,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
@@ -1145,7 +1156,7 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12\"\n" +
 	"\n" +
 	"binary_key\x18\x04 \x01(\fH\x00R\tbinaryKey\x88\x01\x01B\r\n" +
-	"\v_binary_key\"\xed\x01\n" +
+	"\v_binary_key\"\x9d\x02\n" +
 	"\tIncrement\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +
@@ -1153,7 +1164,8 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x03max\x18\x04 \x01(\x03H\x01R\x03max\x88\x01\x01\x12\x1b\n" +
 	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x18\n" +
-	"\areceipt\x18\a \x01(\tR\areceiptB\x06\n" +
+	"\areceipt\x18\a \x01(\tR\areceipt\x12.\n" +
+	"\x13receipt_ttl_seconds\x18\b \x01(\x03R\x11receiptTtlSecondsB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xa5\x01\n" +
 	"\rIncrByRequest\x121\n" +

@@ -32,8 +32,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Counters stores signed 64-bit integers. A counter is either a vertex metric that the schema
-// declares, or a free-form key. A missing counter reads as 0. Writing a metric that is derived from
-// edges fails with DERIVED_METRIC.
+// declares, or a free-form key. A missing counter reads as 0. Only a free-form counter can expire.
+// Writing a metric that is derived from edges fails with DERIVED_METRIC.
 type CountersClient interface {
 	// Adds a delta to a counter. Fails with OVERFLOW if the sum does not fit in 64 bits.
 	IncrBy(ctx context.Context, in *IncrByRequest, opts ...grpc.CallOption) (*IncrByResponse, error)
@@ -122,8 +122,8 @@ func (c *countersClient) Delete(ctx context.Context, in *DeleteCounterRequest, o
 // for forward compatibility.
 //
 // Counters stores signed 64-bit integers. A counter is either a vertex metric that the schema
-// declares, or a free-form key. A missing counter reads as 0. Writing a metric that is derived from
-// edges fails with DERIVED_METRIC.
+// declares, or a free-form key. A missing counter reads as 0. Only a free-form counter can expire.
+// Writing a metric that is derived from edges fails with DERIVED_METRIC.
 type CountersServer interface {
 	// Adds a delta to a counter. Fails with OVERFLOW if the sum does not fit in 64 bits.
 	IncrBy(context.Context, *IncrByRequest) (*IncrByResponse, error)

@@ -112,6 +112,11 @@ func (m *Increment) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ReceiptTtlSeconds != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ReceiptTtlSeconds))
+		i--
+		dAtA[i] = 0x40
+	}
 	if len(m.Receipt) > 0 {
 		i -= len(m.Receipt)
 		copy(dAtA[i:], m.Receipt)
@@ -1094,6 +1099,9 @@ func (m *Increment) SizeVT() (n int) {
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.ReceiptTtlSeconds != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.ReceiptTtlSeconds))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -1831,6 +1839,25 @@ func (m *Increment) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Receipt = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ReceiptTtlSeconds", wireType)
+			}
+			m.ReceiptTtlSeconds = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ReceiptTtlSeconds |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

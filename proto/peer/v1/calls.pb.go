@@ -3090,15 +3090,16 @@ type CounterEdit struct {
 	// The index of this edit in the client's original request.
 	Ordinal uint32 `protobuf:"varint,11,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
 	// These fields and ordinal are the graph.WriteID.
-	RequestId     string `protobuf:"bytes,12,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	WriterHigh    uint64 `protobuf:"fixed64,13,opt,name=writer_high,json=writerHigh,proto3" json:"writer_high,omitempty"`
-	WriterLow     uint64 `protobuf:"fixed64,14,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
-	Sequence      uint64 `protobuf:"varint,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	AgeMillis     uint64 `protobuf:"varint,16,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
-	Receipt       string `protobuf:"bytes,17,opt,name=receipt,proto3" json:"receipt,omitempty"`
-	Cause         uint32 `protobuf:"varint,18,opt,name=cause,proto3" json:"cause,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId         string `protobuf:"bytes,12,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	WriterHigh        uint64 `protobuf:"fixed64,13,opt,name=writer_high,json=writerHigh,proto3" json:"writer_high,omitempty"`
+	WriterLow         uint64 `protobuf:"fixed64,14,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
+	Sequence          uint64 `protobuf:"varint,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	AgeMillis         uint64 `protobuf:"varint,16,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
+	Receipt           string `protobuf:"bytes,17,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Cause             uint32 `protobuf:"varint,18,opt,name=cause,proto3" json:"cause,omitempty"`
+	ReceiptTtlSeconds int64  `protobuf:"varint,19,opt,name=receipt_ttl_seconds,json=receiptTtlSeconds,proto3" json:"receipt_ttl_seconds,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *CounterEdit) Reset() {
@@ -3253,6 +3254,13 @@ func (x *CounterEdit) GetReceipt() string {
 func (x *CounterEdit) GetCause() uint32 {
 	if x != nil {
 		return x.Cause
+	}
+	return 0
+}
+
+func (x *CounterEdit) GetReceiptTtlSeconds() int64 {
+	if x != nil {
+		return x.ReceiptTtlSeconds
 	}
 	return 0
 }
@@ -5129,7 +5137,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
 	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"A\n" +
 	"\x13EditCountersRequest\x12*\n" +
-	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xaa\x04\n" +
+	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xda\x04\n" +
 	"\vCounterEdit\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x1e\n" +
@@ -5155,7 +5163,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
 	"age_millis\x18\x10 \x01(\x04R\tageMillis\x12\x18\n" +
 	"\areceipt\x18\x11 \x01(\tR\areceipt\x12\x14\n" +
-	"\x05cause\x18\x12 \x01(\rR\x05causeB\x06\n" +
+	"\x05cause\x18\x12 \x01(\rR\x05cause\x12.\n" +
+	"\x13receipt_ttl_seconds\x18\x13 \x01(\x03R\x11receiptTtlSecondsB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xf3\x01\n" +
 	"\n" +

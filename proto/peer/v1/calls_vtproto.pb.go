@@ -3106,6 +3106,13 @@ func (m *CounterEdit) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ReceiptTtlSeconds != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ReceiptTtlSeconds))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x98
+	}
 	if m.Cause != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Cause))
 		i--
@@ -6068,6 +6075,9 @@ func (m *CounterEdit) SizeVT() (n int) {
 	}
 	if m.Cause != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.Cause))
+	}
+	if m.ReceiptTtlSeconds != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.ReceiptTtlSeconds))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -14399,6 +14409,25 @@ func (m *CounterEdit) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Cause |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 19:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ReceiptTtlSeconds", wireType)
+			}
+			m.ReceiptTtlSeconds = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ReceiptTtlSeconds |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -262,12 +262,13 @@ func decodeIncrement(p *pb.Increment) graph.CounterEdit {
 		p = &pb.Increment{}
 	}
 	return graph.CounterEdit{
-		Kind:     counter.Add,
-		Value:    p.Delta,
-		Bounds:   counter.BoundsOf(p.Min, p.Max),
-		ExpireAt: p.ExpireAt,
-		Quota:    decodeQuota(p.Quota),
-		Receipt:  p.Receipt,
+		Kind:              counter.Add,
+		Value:             p.Delta,
+		Bounds:            counter.BoundsOf(p.Min, p.Max),
+		ExpireAt:          p.ExpireAt,
+		Quota:             decodeQuota(p.Quota),
+		Receipt:           p.Receipt,
+		ReceiptTTLSeconds: p.ReceiptTtlSeconds,
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/clients/go/client"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
@@ -132,6 +133,13 @@ func testCounters(t *testing.T, s *client.Session) {
 	wantError(t, errorOf(s.IncrBy(ctx, binary, 5, client.WithReceipt("r"))), client.ErrConditionFailed)
 	want(t, "{5 false <nil>}", must(s.IncrBy(ctx, binary, 1, client.WithMax(5))))
 	want(t, "{5 false <nil>}", must(s.IncrBy(ctx, binary, -1, client.WithMin(5))))
+
+	// A lifetime of less than a second must not become 0, which means forever.
+	visit := []client.WriteOption{client.WithReceipt("visitor"), client.WithReceiptTTL(time.Millisecond)}
+	must(s.IncrBy(ctx, binary, 1, visit...))
+	polltest.Poller{Interval: 50 * time.Millisecond, Timeout: time.Minute}.UntilSuccess(t, "the receipt expires",
+		func() error { return errorOf(s.IncrBy(ctx, binary, 1, visit...)) })
+	want(t, "7", must(s.GetCounter(ctx, binary)))
 
 	var changes []string
 	for batch, err := range s.Watch(ctx, client.WatchQuery{FromOldest: true, UntilCaughtUp: true}) {

@@ -229,16 +229,17 @@ func (x *exerciser) counters(ctx context.Context, method string, counter client.
 	switch method {
 	case "incrBy":
 		x.add(x.c.IncrBy(ctx, counter, 1, id, client.WithMin(1), client.WithMax(2), client.ExpireAt(x.time),
-			client.WithQuota(x.quota), client.WithReceipt("receipt")))
+			client.WithQuota(x.quota), client.WithReceipt("receipt"), client.WithReceiptTTL(time.Hour)))
 	case "batchIncrBy":
 		increment := client.Increment{
-			Counter:  counter,
-			Delta:    1,
-			Min:      new(int64(1)),
-			Max:      new(int64(2)),
-			ExpireAt: x.time,
-			Quota:    x.quota,
-			Receipt:  "receipt",
+			Counter:    counter,
+			Delta:      1,
+			Min:        new(int64(1)),
+			Max:        new(int64(2)),
+			ExpireAt:   x.time,
+			Quota:      x.quota,
+			Receipt:    "receipt",
+			ReceiptTTL: time.Hour,
 		}
 		x.add(x.c.BatchIncrBy(ctx, []client.Increment{increment}, id, client.AsImport()))
 	case "getCounter":

@@ -589,16 +589,17 @@ class _BaseClient:
     def incr_by(
         self, vertex: VertexLike | None = None, metric: str = "", delta: int = 1, *, key: str | bytes = "",
         min: int | None = None, max: int | None = None, expire_at: datetime | None = None,
-        quota: Quota | None = None, receipt: str = "", request_id: str = "",
+        quota: Quota | None = None, receipt: str = "", receipt_ttl: timedelta | None = None, request_id: str = "",
     ) -> Steps[IncrResult]:
         """Adds `delta` to a metric of a vertex, or to the counter with a free-form `key`.
 
-        A sum outside of `min` and `max` leaves the counter unchanged. `expire_at` applies only if the counter has no
-        expiry yet. Every later increment of this counter with the same `receipt` raises ConditionFailedError. The
-        receipt expires only if `expire_at` is set.
+        A sum outside of `min` and `max` leaves the counter unchanged. `expire_at` applies only to a free-form counter
+        that this increment creates, and a metric rejects it. Every later increment of this counter with the same
+        `receipt` raises ConditionFailedError. The receipt expires after `receipt_ttl`, or by default never.
         """
         item = Increment(
-            vertex, metric, delta, key=key, min=min, max=max, expire_at=expire_at, quota=quota, receipt=receipt
+            vertex, metric, delta, key=key, min=min, max=max, expire_at=expire_at, quota=quota, receipt=receipt,
+            receipt_ttl=receipt_ttl,
         )
         request = pb.IncrByRequest(increment=to_increment(item), request_id=request_id)
         response = yield from self._call(rpc.IncrBy, request)

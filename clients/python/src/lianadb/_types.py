@@ -168,6 +168,7 @@ class Increment:
     expire_at: datetime | None = None
     quota: Quota | None = None
     receipt: str = ""
+    receipt_ttl: timedelta | None = None
 
 
 def id_text(value: int | str, field: str) -> str:
@@ -354,4 +355,5 @@ def to_increment(item: Increment) -> pb.Increment:
     return pb.Increment(
         counter=to_counter(item.vertex, item.metric, item.key), delta=item.delta, min=item.min, max=item.max,
         expire_at=to_micros(item.expire_at, "expire_at"), quota=to_quota(item.quota), receipt=item.receipt,
+        receipt_ttl_seconds=0 if item.receipt_ttl is None else to_units(item.receipt_ttl, "seconds", "receipt_ttl"),
     )

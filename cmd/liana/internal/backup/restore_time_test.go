@@ -164,7 +164,7 @@ func (w *historyWriter) write(n int) {
 			w.deleteEdge(edges[w.rng.IntN(len(edges))])
 		case op < 19:
 			w.counters[counter] = 1 + w.rng.IntN(1000)
-			w.run(fmt.Sprint("counter set ", counter, " ", w.counters[counter], " --expire-at +1d"))
+			w.run(fmt.Sprint("counter set ", counter, " ", w.counters[counter]))
 		default:
 			w.run("counter delete " + counter)
 			delete(w.counters, counter)

@@ -394,7 +394,7 @@ func TestUndoOfRepeatedDeletions(t *testing.T) {
 	t.Parallel()
 	s := startUndoSite(t, "")
 	s.do("edge add user:1 like note:7")
-	s.do("counter set note:7 views 100 --expire-at 2100-01-01")
+	s.do("counter set note:7 views 100")
 	want := s.data()
 	s.do("backup create LOCATION")
 
@@ -405,7 +405,7 @@ func TestUndoOfRepeatedDeletions(t *testing.T) {
 	s.do("vertex delete note:7 --wait")
 	s.do("undo vertex LOCATION note:7 --yes")
 	s.wantData(want)
-	s.Want("counter get note:7 views", "2100-01-01")
+	s.Want("counter get note:7 views", "100")
 
 	t.Log("a further deletion removes the receipts of that undo")
 	s.do("vertex delete note:7 --wait")
@@ -462,7 +462,6 @@ func TestUndoSkipsExpiredData(t *testing.T) {
 	s.do("backup create LOCATION")
 
 	s.do("edge add user:2 like note:7 --expire-at +3s")
-	s.do("counter set note:7 views 5 --expire-at +3s")
 	expired := time.Now().Add(3 * time.Second)
 	s.do("vertex delete note:7 --wait")
 	time.Sleep(time.Until(expired))

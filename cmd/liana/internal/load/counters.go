@@ -40,7 +40,7 @@ type CounterSync struct {
 	// ReadSource updates the rows with their current values in the source.
 	ReadSource func(context.Context, []*CounterRow) error
 	// Static is true if the source never changes. Liana's counter then also gets the exact expiration
-	// time of the source.
+	// time of the source. Otherwise only a counter that CounterSync creates gets it.
 	Static bool
 	// Receipt, if not empty, makes CounterSync add the source's values to Liana's instead of copying them.
 	// The server stores the receipt with each increment, and rejects a second increment that has it.
@@ -80,8 +80,7 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 				if err := c.set(ctx, t, row); err != nil {
 					return err
 				}
-			case current.GetExists() && current.GetValue() == row.Value &&
-				(current.GetExpireAt() != 0) == (row.ExpireAt != 0):
+			case current.GetExists() && current.GetValue() == row.Value:
 				t.Existing++
 			default:
 				changing[cli.FormatCounter(row.Ref)] = true
@@ -124,10 +123,10 @@ func (t *batchTally) recordUnreadable(row *CounterRow) bool {
 }
 
 // canIncrement reports whether an increment can make current equal to row. An increment does not
-// replace an expiration time, and its delta has only 64 bits.
+// change the expiration time, and its delta has only 64 bits.
 func canIncrement(current *lianav1.Counter, row *CounterRow) bool {
 	overflows := (row.Value-current.Value < row.Value) != (current.Value > 0)
-	return !overflows && (current.ExpireAt == 0 || current.ExpireAt == row.ExpireAt)
+	return !overflows && current.ExpireAt == row.ExpireAt
 }
 
 func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) error {

@@ -134,7 +134,7 @@ func newImportCountersCommand(env *cli.Env) *cobra.Command {
 		Long: `Set counters to the values in a file. If FILE is "-", standard input is read.
 
 A file from "liana export counters" needs no flags. In other files, each row has a value and either
-a key or a vertex and metric. expire_at is a date or microseconds since 1970.
+a key or a vertex and metric. expire_at, which needs a key, is a date or microseconds since 1970.
 
 A counter that already has the value counts as existing, so it is safe to run the import again.
 Expired counters are skipped. So are derived counters, because Liana computes them from the edges.

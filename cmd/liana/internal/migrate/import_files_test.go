@@ -109,12 +109,14 @@ func TestImportCountersSkipsBadRows(t *testing.T) {
 	name := clitest.WriteTempFile(t,
 		"vertex,metric,key,value,expire_at\nnote:7,views,,5,\nnote:x,views,,5,\nnote:7,nope,,5,\nnope:7,views,,5,\n"+
 			"note:7,views,k,5,\n,,k,x,\n,,\xff,1,\n,,"+strings.Repeat("k",
-			513)+",1,\n,,k,1,4533710400\n,,old,1,2001-01-01\nuser:1,likes_received,,3,\n")
+			513)+",1,\n,,k,1,4533710400\n,,old,1,2001-01-01\nuser:1,likes_received,,3,\n"+
+			"note:8,views,,5,2113-09-01\n")
 	r := clitest.Run("import", "counters", name, "--addr", addr, "--policy", "skip")
 	r.Expect(t, clitest.ExitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either",
 		"line 7: value",
-		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter")
-	if r.Stdout != "read 9 = created 2 + existing 0 + rejected 7\n" {
+		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter",
+		"line 13: expire_at: a metric cannot expire")
+	if r.Stdout != "read 10 = created 2 + existing 0 + rejected 8\n" {
 		t.Errorf("got %q", r.Stdout)
 	}
 	clitest.Run("import", "counters",

@@ -778,6 +778,31 @@ func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
 	}
 }
 
+func TestMetricDoesNotInheritTTLOfKey(t *testing.T) {
+	t.Parallel()
+	s := clitest.StartRedis(t)
+	s.Run("SET views:1 5", "SET views:2 6 EX 100000")
+
+	for expiring, want := range map[string]string{
+		"keep": "note:1,views,,5, note:2,views,,6,",
+		"skip": "note:1,views,,5,",
+	} {
+		addr := clitest.StartWithSchema(t, "vertices: [{name: note, metrics: [{name: views}]}]")
+		source := settings{"counter": "views:{note}=note:views", "expiring": expiring}
+		r := clitest.Run(redisArgs(t, "import", s, addr, source)...)
+		r.Expect(t, 0)
+		if warned := strings.Contains(r.Stderr, "expiring: skip"); warned != (expiring == "keep") {
+			t.Errorf("expiring: %s: got the messages %q", expiring, r.Stderr)
+		}
+
+		rows := strings.Fields(clitest.Run("export", "counters", "--addr", addr).Stdout)[1:]
+		slices.Sort(rows)
+		if strings.Join(rows, " ") != want {
+			t.Errorf("expiring: %s: got %q, want %q", expiring, rows, want)
+		}
+	}
+}
+
 func TestRemediesForCountersGiveRightValues(t *testing.T) {
 	t.Parallel()
 	// check runs a command line without the remedy, and then one with it.

@@ -477,8 +477,8 @@ func testSyncCountMistakes(c *syncCluster, _, db syncDatabase) {
 
 	// This server is not in strict mode, so it would store 127.
 	c.run("counter set note:1 views 300")
-	c.run("counter set note:2 views 3 --expire-at +1h")
-	c.syncOnce(source).Expect(c.T, 1, "Out of range", "--policy skip", "the metric views expires")
+	c.run("counter set note:2 views 3")
+	c.syncOnce(source).Expect(c.T, 1, "Out of range", "--policy skip")
 	c.syncOnce(source, "--policy", "skip").Expect(c.T, clitest.ExitPartial, "skipped")
 	db.want("SELECT SUM(views) FROM pages", "3")
 

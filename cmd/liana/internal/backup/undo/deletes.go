@@ -40,15 +40,9 @@ func (h *history) edgesDeletedByIncident() (keys []edgeKey) {
 	return keys
 }
 
-// A backupRead is what the history needs from the rows of one vertex in the base.
-type backupRead struct {
-	edges   []edgeKey
-	metrics bool
-}
-
-// readBackup completes the given edges and the lost counters with their attributes in the base.
+// readBackup completes the given edges with their attributes in the base.
 func (h *history) readBackup(ctx context.Context, console cli.Console, keys []edgeKey) error {
-	reads := map[graph.Vertex]backupRead{}
+	reads := map[graph.Vertex][]edgeKey{}
 	for _, key := range keys {
 		e := h.edges[key]
 		if !e.inBackup {
@@ -60,12 +54,7 @@ func (h *history) readBackup(ctx context.Context, console cli.Console, keys []ed
 		if !h.affectedVertices[v] && h.affectedVertices[key.dst] && !e.hidden {
 			v = key.dst
 		}
-		reads[v] = backupRead{edges: append(reads[v].edges, key)}
-	}
-	for ref, c := range h.counters { // any order: the entries are independent
-		if len(c.losses) > 0 && c.losses[0].inBackup {
-			reads[ref.Vertex] = backupRead{edges: reads[ref.Vertex].edges, metrics: true}
-		}
+		reads[v] = append(reads[v], key)
 	}
 
 	bar := console.NewProgress("vertices")
@@ -97,31 +86,20 @@ func compareStored(a, b graph.Vertex) int {
 }
 
 // readVertex modifies only the entries that read names, so calls for different vertices can run concurrently.
-func (h *history) readVertex(ctx context.Context, v graph.Vertex, read backupRead) error {
-	rows := h.incident.base.rows
-	edges := make([]*restore.Edge, len(read.edges))
-	for i, key := range read.edges {
+func (h *history) readVertex(ctx context.Context, v graph.Vertex, keys []edgeKey) error {
+	edges := make([]*restore.Edge, len(keys))
+	for i, key := range keys {
 		edges[i] = &restore.Edge{Type: h.types[key.edgeType], Src: key.src.ID, Dst: key.dst.ID, Time: h.edges[key].time}
 	}
-	if err := rows.ReadProps(ctx, v, edges); err != nil {
+	if err := h.incident.base.rows.ReadProps(ctx, v, edges); err != nil {
 		return err
 	}
-	for i, key := range read.edges {
+	for i, key := range keys {
 		e := h.edges[key]
 		e.props = edges[i].Props
 		e.inBackup = false
 	}
-
-	if !read.metrics {
-		return nil
-	}
-	return rows.Metrics(ctx, v, func(stored graph.CounterValue) error {
-		if c := h.counters[stored.Counter]; c != nil && len(c.losses) > 0 && c.losses[0].inBackup {
-			c.losses[0].expireAt = stored.ExpireAt
-			c.losses[0].inBackup = false
-		}
-		return nil
-	})
+	return nil
 }
 
 func (p *pass) recoverDeleted(ctx context.Context) error {
@@ -225,10 +203,9 @@ func (p *pass) deletedValues(ctx context.Context, refs []graph.CounterRef) (valu
 				counter: ref,
 				lostAt:  l.job.end,
 				increment: &lianav1.Increment{
-					Counter:  &lianav1.CounterRef{Vertex: names[ref.Vertex], Metric: def.Name},
-					Delta:    l.value,
-					ExpireAt: l.expireAt,
-					Receipt:  receiptPrefix + l.job.name,
+					Counter: &lianav1.CounterRef{Vertex: names[ref.Vertex], Metric: def.Name},
+					Delta:   l.value,
+					Receipt: receiptPrefix + l.job.name,
 				},
 			})
 		}

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
@@ -246,7 +245,7 @@ func (h *history) checkDropped(lost *lostEdge) (reason string, covering []*job) 
 
 func (p *pass) recoverDroppedCounters(ctx context.Context) error {
 	var batch []*lostValue
-	err := p.data.Metrics(ctx, time.Now().UnixMicro(), func(c graph.CounterValue) error {
+	err := p.data.Metrics(ctx, func(c graph.CounterValue) error {
 		def, ok := p.old.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric)
 		if !ok || def.Derived || !p.incident.schema.MetricDropped(c.Counter.Vertex.Type, def.ID) {
 			return nil
@@ -281,10 +280,9 @@ func (u *Undo) droppedValue(c graph.CounterValue, metric string) (*lostValue, er
 		dropped: c.Counter.Vertex,
 		lostAt:  u.incident.start,
 		increment: &lianav1.Increment{
-			Counter:  &lianav1.CounterRef{Vertex: named, Metric: metric},
-			Delta:    c.Value,
-			ExpireAt: c.ExpireAt,
-			Receipt:  receiptPrefix + u.incident.dropName(),
+			Counter: &lianav1.CounterRef{Vertex: named, Metric: metric},
+			Delta:   c.Value,
+			Receipt: receiptPrefix + u.incident.dropName(),
 		},
 	}
 	if def, ok := u.live.Metric(live.Type, metric); ok {

@@ -87,18 +87,14 @@ type edgeHistory struct {
 
 type counterHistory struct {
 	losses []loss
-	// expireAt is the counter's expiry after its last change.
-	expireAt int64
 	// lastStep is the step of a job that has last removed the counter. See jobSet.removerOf.
 	lastStep graph.Position
 }
 
 // A loss is a value that a deletion has removed.
 type loss struct {
-	job      *job
-	value    int64
-	expireAt int64
-	inBackup bool // expireAt has not been read from the base yet
+	job   *job
+	value int64
 }
 
 type receiptKey struct {
@@ -358,12 +354,10 @@ func (h *history) applyCounter(c *restore.Change) {
 	switch {
 	case j != nil && step != past.lastStep:
 		past.lastStep = step
-		past.addLoss(loss{job: j, value: c.Previous, expireAt: past.expireAt, inBackup: !seen})
+		past.addLoss(loss{job: j, value: c.Previous})
 	case c.Deleted: // A client's delete would also have removed the lost values.
 		past.losses = nil
 	}
-
-	past.expireAt = c.ExpireAt
 }
 
 // addLoss combines the losses of one job, because they share a receipt.

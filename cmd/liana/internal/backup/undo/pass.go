@@ -336,8 +336,6 @@ func (p *pass) admitValue(v *lostValue) bool {
 	switch {
 	case inc.Counter.Vertex.Id == "":
 		reason = reasonLostID
-	case hasExpired(inc.ExpireAt):
-		reason = reasonExpired
 	case h.receipts[receiptKey{v.counter, inc.Receipt}] != 0:
 		reason = reasonRecovered
 	case h.anyInEffect(h.deletionsSince(v.counter.Vertex, v.lostAt)),

@@ -36,10 +36,10 @@ func (f *FakeServer) IncrBy(_ context.Context, r *lianav1.IncrByRequest) (*liana
 	if aboveMax || belowMin {
 		return &lianav1.IncrByResponse{Value: c.Value, Token: f.token()}, nil
 	}
-	c.Value, c.Exists = sum, true
-	if c.ExpireAt == 0 {
+	if !c.Exists {
 		c.ExpireAt = i.ExpireAt
 	}
+	c.Value, c.Exists = sum, true
 	f.writes++
 	return &lianav1.IncrByResponse{Value: sum, Changed: true, Token: f.token()}, nil
 }

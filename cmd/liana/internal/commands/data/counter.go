@@ -58,9 +58,11 @@ func (f *counterWriteFlags) register(cmd *cobra.Command) {
 
 type incrFlags struct {
 	counterWriteFlags
-	quota    cli.QuotaFlag
-	min, max int64
-	expireAt string
+	quota      cli.QuotaFlag
+	min, max   int64
+	expireAt   string
+	receipt    string
+	receiptTTL time.Duration
 }
 
 func (f *incrFlags) register(cmd *cobra.Command) {
@@ -68,7 +70,11 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	cmd.Flags().Int64Var(&f.min, "min", 0, "skip the increment if the result would be below this value")
 	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
 	cmd.Flags().StringVar(&f.expireAt, "expire-at", "",
-		"expiration time, such as +1d; ignored if the counter already has an expiration time")
+		"with --key, the expiration time, such as +1d; ignored if the counter already exists")
+	cmd.Flags().StringVar(&f.receipt, "receipt", "",
+		"name of up to 64 bytes; a later increment of the counter with the same receipt fails")
+	cmd.Flags().DurationVar(&f.receiptTTL, "receipt-ttl", 0,
+		"how long the receipt lasts, such as 1h (default: forever)")
 	cmd.Flags().Var(&f.quota, "quota",
 		"quota as NAME=LIMIT/PERIOD: increments that pass user:42=5/1d can add at most 5 per day in total; "+
 			cli.QuotaZoneHelp)
@@ -80,7 +86,17 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 		return nil, err
 	}
 
-	increment := &lianav1.Increment{Counter: counter, Delta: 1, Quota: f.quota.Quota}
+	if f.receiptTTL%time.Second != 0 {
+		return nil, cli.Usagef("--receipt-ttl: want whole seconds, got %v", f.receiptTTL)
+	}
+
+	increment := &lianav1.Increment{
+		Counter:           counter,
+		Delta:             1,
+		Quota:             f.quota.Quota,
+		Receipt:           f.receipt,
+		ReceiptTtlSeconds: int64(f.receiptTTL / time.Second),
+	}
 	if len(rest) > 1 {
 		return nil, cli.Usagef("DELTA: want one number, got %q", rest)
 	}
@@ -124,6 +140,7 @@ that case, because a relative time differs on each retry.`,
 		Example: `  liana counter incr note:7 views
   liana counter incr note:7 views -3 --request-id visit-1
   liana counter incr note:7 views --quota user:42=5/1d
+  liana counter incr note:7 views --receipt user:42 --receipt-ttl 1h
   liana counter incr --key daily:user:42 --max 5 --expire-at +1d`,
 		Annotations: map[string]string{cmdutil.TakesNegatives: "yes"},
 		Args:        cobra.MaximumNArgs(3),
@@ -239,7 +256,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 	}
 
 	flags.register(cmd)
-	cmd.Flags().StringVar(&expireAt, "expire-at", "", "expiration time, such as +1d (default: never)")
+	cmd.Flags().StringVar(&expireAt, "expire-at", "", "with --key, the expiration time, such as +1d (default: never)")
 	return cmd
 }
 

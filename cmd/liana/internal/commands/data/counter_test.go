@@ -38,7 +38,7 @@ func TestCounterCommands(t *testing.T) {
 			t.Errorf("incr %s: got %v", step.line, got)
 		}
 	}
-	incr("note:8 views --expire-at 2030-01-01 --request-id r1")
+	incr("--key k --expire-at 2030-01-01 --request-id r1")
 	r := f.Last["incr"].(*lianav1.IncrByRequest)
 	if r.RequestId != "r1" || r.Increment.ExpireAt != 1893456000e6 || r.Increment.Min != nil || r.Increment.Max != nil {
 		t.Errorf("got %v", r)

@@ -35,6 +35,7 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		{"counter incr note:7 views 4 --max 10", "limit reached"},
 		{"counter incr --key invites --max 1 --expire-at 2100-01-01 --request-id r1", "1"},
 		{"counter incr --key invites --max 1 --expire-at 2100-01-01 --request-id r1", "yes"},
+		{"counter incr note:8 views --receipt user:1 --receipt-ttl 1h", "yes"},
 		{"counter set note:7 shares 5", "VALUE"},
 		{"counter get note:7", "note:7 shares   5      yes"},
 		{"counter delete note:7 shares", "yes"},
@@ -47,6 +48,9 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		}
 	}
 	for line, text := range map[string]string{
+		"counter incr note:8 views --receipt user:1":             "already has the receipt",
+		"counter incr note:8 views --receipt-ttl 1h":             "field: increment.receipt_ttl_seconds",
+		"counter incr note:8 views --expire-at +1h":              "receipt_ttl_seconds instead",
 		"edge add user:1 love note:1":                            "field: edge.type",
 		"edge add user:1 like user:1":                            "field: edge.dst.type",
 		"edge has note:1 like user:1 user:2":                     "field: src_type",

@@ -210,6 +210,9 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 	}
 
 	if expiry := []byte(r.field("expire_at")); !isMissingTime(expiry) {
+		if ref.Vertex != nil {
+			return nil, rejectf("expire_at: a metric cannot expire; leave the field empty, or use a free-form key")
+		}
 		if out.ExpireAt, err = r.expiry.parse(expiry); err != nil {
 			return nil, rejectf("expire_at: %v", err)
 		}

@@ -287,7 +287,8 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 		if isCounterField && !r.selectsField(key, item.Member) {
 			continue
 		}
-		if key.edges != nil && item.ExpireAt != 0 && r.opts.Expiring == "skip" {
+		losesTTL := item.ExpireAt != 0 && (key.edges != nil || key.vertex != "") // Only free-form counters keep it.
+		if losesTTL && r.opts.Expiring == "skip" {
 			continue
 		}
 
@@ -314,6 +315,9 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 		case item.Vanished:
 			return out, nil
 		case key.edges == nil:
+			if losesTTL {
+				out.Warning = "the key has a TTL, but a metric never expires (use expiring: skip to omit such keys)"
+			}
 			out.Counter, err = key.counter(item)
 			if err == nil && !r.opts.AllowDamaged {
 				err = asKeys.rejectDamagedCounter(out.Counter.Ref)
@@ -392,7 +396,9 @@ func (s *redisSource) readCounters(ctx context.Context, rows []*load.CounterRow)
 
 	for i, row := range rows {
 		row.Vanished = readings[i].Vanished
-		row.ExpireAt = readings[i].ExpireAt
+		if row.Ref.GetVertex() == nil { // A metric never expires.
+			row.ExpireAt = readings[i].ExpireAt
+		}
 		row.Err = readings[i].Err
 		if !row.Vanished && row.Err == nil {
 			row.Value, row.Err = parseCounterValue(readings[i].Value)

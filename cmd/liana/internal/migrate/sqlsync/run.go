@@ -57,8 +57,7 @@ type worker struct {
 	// mustCompare is true until a session has deleted the saved position because of Config.Full.
 	mustCompare bool
 	// hasOpened is true once a session has opened the tables, which shows that the flags are right.
-	hasOpened      bool
-	warnedOfExpiry bool
+	hasOpened bool
 	// syncedWeights is mapping.weights of the last session whose values the tables had, or nil.
 	syncedWeights map[int]string
 }

@@ -428,7 +428,6 @@ func (s *session) readChanges(ctx context.Context) (ids []string, caughtUp bool,
 		s.status.changes.Add(uint64(len(resp.GetChanges())))
 		for _, change := range resp.GetChanges() {
 			s.mapping.markDirty(change, dirty)
-			s.warnOfExpiry(change)
 		}
 
 		if resp.GetToken() != "" {
@@ -451,20 +450,6 @@ func (s *session) readChanges(ctx context.Context) (ids []string, caughtUp bool,
 		return nil, false, errIncompleteResponse
 	}
 	return slices.Sorted(maps.Keys(dirty)), err == nil, nil
-}
-
-// warnOfExpiry warns once of a counter that will become 0 without a change.
-func (s *session) warnOfExpiry(c *lianav1.Change) {
-	if c.GetExpireAt() == 0 || s.warnedOfExpiry {
-		return
-	}
-	dirty := map[string]bool{}
-	s.mapping.markDirty(c, dirty)
-	if len(dirty) > 0 {
-		s.warnedOfExpiry = true
-		s.logf("warning: the metric %s expires; its column keeps the old value until the next change of the "+
-			"vertex, or a run with --full", c.GetCounter().GetMetric())
-	}
 }
 
 // write makes the rows of some distinct IDs equal to their current values in Liana, or adds the IDs to s.blocked.

@@ -4,6 +4,7 @@ import io.github.lianadb.liana.v1.Cause;
 import io.github.lianadb.liana.v1.Condition;
 import io.github.lianadb.liana.v1.EdgeField;
 import io.github.lianadb.liana.v1.Wait;
+import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 
@@ -98,11 +99,22 @@ public sealed interface WriteOption {
 
     /**
      * Stores a receipt of up to 64 bytes with an increment. A later increment of the counter with the same receipt
-     * throws {@link LianaException.ConditionFailed}. The receipt expires only if the increment has {@link #expireAt}.
+     * throws {@link LianaException.ConditionFailed}. The receipt is permanent without {@link #receiptTtl}.
      */
     static ForIncrement receipt(String name) {
         Protos.checkText("receipt", name);
         return new FieldOption("receipt", name);
+    }
+
+    /**
+     * Makes the {@link #receipt} of an increment expire after a positive number of whole seconds, for example to count
+     * a visitor once per hour. The counter itself does not expire.
+     */
+    static ForIncrement receiptTtl(Duration ttl) {
+        if (ttl.getSeconds() < 1 || ttl.getNano() != 0) {
+            throw LianaException.invalid("receipt_ttl_seconds", "must be a positive whole number, but is " + ttl);
+        }
+        return new FieldOption("receipt_ttl_seconds", ttl.getSeconds());
     }
 
     /**
@@ -130,8 +142,8 @@ public sealed interface WriteOption {
     }
 
     /**
-     * Sets when an edge or a counter expires. For an edge, it is equivalent to {@link Edge#withExpireAt}. An increment
-     * applies it only if the counter has no expiry yet.
+     * Sets when an edge or a free-form counter expires. For an edge, it is equivalent to {@link Edge#withExpireAt}. An
+     * increment applies it only if it creates the counter. A metric rejects it; see {@link #receiptTtl}.
      */
     static ExpireAt expireAt(Instant time) {
         return new FieldOption("expire_at", Protos.micros("expire_at", time));

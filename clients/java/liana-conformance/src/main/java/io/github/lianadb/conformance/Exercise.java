@@ -28,7 +28,9 @@ final class Exercise {
     private static final WithQuota QUOTA = quota(Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)));
     private static final WithCondition CONDITION = unlessReverseExists("block");
     private static final ForUpdateMutation MASK = updateMask(Edge.Field.TIME);
-    private static final ForIncrement[] INCREMENT_OPTIONS = {min(1), max(9), expireAt(LATER), QUOTA, receipt("r")};
+    private static final ForIncrement RECEIPT_TTL = receiptTtl(Duration.ofHours(1));
+    private static final ForIncrement[] INCREMENT_OPTIONS =
+            {min(1), max(9), expireAt(LATER), QUOTA, receipt("r"), RECEIPT_TTL};
 
     private Exercise() {}
 
@@ -86,7 +88,8 @@ final class Exercise {
             case "getVertexJobs" -> liana.getVertexJobs(VERTICES);
             case "listJobs" -> liana.listJobs();
             case "incrBy" -> COUNTERS.stream()
-                    .map(c -> liana.incrBy(c, 2, min(1), max(9), expireAt(LATER), QUOTA, receipt("r"), ID)).toList();
+                    .map(c -> liana.incrBy(c, 2, min(1), max(9), expireAt(LATER), QUOTA, receipt("r"), RECEIPT_TTL, ID))
+                    .toList();
             case "batchIncrBy" -> describe(liana.batchIncrBy(
                     COUNTERS.stream().map(c -> Increment.of(c, 2, INCREMENT_OPTIONS)).toList(), ID, asImport()));
             case "getCounter" -> liana.getCounter(COUNTERS.get(0));
