@@ -204,10 +204,11 @@ func addPasswordFlag(f *datasource.Credentials, cmd *cobra.Command) {
 // addAmbiguityFlags adds the flags that resolve the ambiguities that every kind of source can raise.
 func addAmbiguityFlags(f *datasource.ReadOptions, cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&f.IgnoreColumns, "ignore-columns", nil,
-		"comma-separated columns without a role that do not decide which rows count, although their values suggest it")
+		"comma-separated columns that are neither imported nor used in --where; "+
+			"without a header, a column is a number starting at 1")
 	cmd.Flags().StringArrayVar(&f.IDWrappers, "id-wrapper", nil,
-		"wrapper to remove from the IDs that have it; may be repeated; one of "+datasource.WrapperNames+
-			" (keep the IDs as they are)")
+		"wrapper to remove from the IDs that have it; may be repeated; one of none (keep the IDs as they are), "+
+			datasource.WrapperNames)
 }
 
 func addMappingFlags(m *datasource.Mapping, cmd *cobra.Command) {

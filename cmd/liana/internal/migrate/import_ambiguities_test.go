@@ -70,15 +70,15 @@ var ambiguityCases = []struct {
 	},
 	{
 		"spaces", "11, 21\n12, 22\n", true,
-		[][2]string{{"", "the IDs start with a space"}, {"--id-wrapper none", ""}},
+		[][2]string{{"", "a space follows each delimiter"}, {"--id-wrapper none", ""}},
 		"11> 21 12> 22",
 	},
 	{"unknown time", "user_id,note_id,liked_at\n1,501,2024-03-01T10:00:00+09:00\n", false, [][2]string{
-		{"", "--columns src=user_id,dst=note_id,time=liked_at"},
+		{"", `column "liked_at": "2024-03-01T10:00:00+09:00"`},
 		{"--columns src=user_id,dst=note_id,time=liked_at", ""},
 	}, "1>501@2024-03-01T01:00:00"},
 	{"votes", votesFile, false, [][2]string{
-		{"", "direction=true (2 rows)"}, {"--where direction=true", "lines 4 and 5 are the same edge"},
+		{"", `column "direction": "true", "false"`}, {"--where direction=true", "lines 4 and 5 are the same edge"},
 		{"--where direction=TRUE --duplicates newest", "matches none of the 4 rows"},
 		{"--where way=true", "its columns are"},
 		{"--where direction=true --duplicates newest", "skipping 1 row that other rows supersede"},
@@ -97,11 +97,11 @@ var ambiguityCases = []struct {
 		[][2]string{{"", `column "up"`}, {"--where up=true", ""}}, "1>2@2024-01-01T00:00:00"},
 	{"float seconds", "source,target,rating,timestamp\n51,52,3,1500000001.25\n52,53,-2,1500000042.71234\n",
 		false, [][2]string{
-			{"", `column "rating"`}, {"", "src=source,dst=target,time_s=timestamp"},
+			{"", `column "rating"`}, {"--ignore-columns rating", "the times are in 1970"},
 			{"--columns src=source,dst=target,time_s=timestamp --ignore-columns rating", ""},
 		}, "51>52@2017-07-14T02:40:01.25 52>53@2017-07-14T02:40:42.71234"},
 	{"milliseconds", "User.id|Note.id|creationDate\n7000000000031|900000000102|1330837567089\n", false, [][2]string{
-		{"", "time_ms=creationDate"}, {"--columns src=User.id,dst=Note.id,time_ms=creationDate", ""},
+		{"", "the times are in 1970"}, {"--columns src=User.id,dst=Note.id,time_ms=creationDate", ""},
 	}, "7000000000031>900000000102@2012-03-04T05:06:07.089"},
 	{"one time in milliseconds", "1,2,1330837567089\n1,3,2024-01-01\n1,4,2024-01-01\n", false, [][2]string{
 		{"--columns src,dst,time", "line 1: time: the time 1970-01-16"}, {"--columns src,dst,time --allow-1970", ""},
@@ -111,7 +111,7 @@ var ambiguityCases = []struct {
 	}, "61>900104@2022-02-03T04:05:06"},
 	{
 		"PostgreSQL", "id,user_id,note_id,created_at\n1,71,900106,2024-06-07 08:09:10.123456+00\n", false,
-		[][2]string{{}}, "71>900106@2024-06-07T08:09:10.123456",
+		[][2]string{{"", `column "id"`}, {"--ignore-columns id", ""}}, "71>900106@2024-06-07T08:09:10.123456",
 	},
 	{"SNAP", "# Directed graph\n# FromNodeId\tToNodeId\n0\t11\n12\t0\n", false, [][2]string{{}}, "0>11 12>0"},
 	{"UUIDs", "user_id,note_id\n3f2b8c1e-0000-4000-8000-00000000a001,64b000000000000000000a01\n", true, [][2]string{{}},
@@ -157,7 +157,7 @@ func TestImportThatCorrectsTimesNeedsDuplicatesFlag(t *testing.T) {
 		return clitest.Run(clitest.ImportArgs(addr, name,
 			strings.Fields("--columns src=user_id,dst=note_id"+flags)...)...)
 	}
-	run("").Expect(t, 0)
+	run(" --ignore-columns liked_at").Expect(t, 0)
 	run(",time=liked_at").Expect(t, clitest.ExitFailed, "2 of the first 2 edges already exist", "--duplicates last",
 		"line 2: user:1 like note:501  2024-03-01")
 	run(",time=liked_at --duplicates last").Expect(t, 0)
@@ -224,7 +224,8 @@ func TestImportCountersWithSeveralRows(t *testing.T) {
 	const text = "note_id,day,views\n503,2024-01-01,10\n9,2024-01-01,1\n0503,2024-01-02,7\n"
 	args := func(name, flags string) []string {
 		return strings.Fields("import counters " + name +
-			" --columns vertex_id=note_id,value=views --vertex-type note --metric views --addr " + addr + flags)
+			" --columns vertex_id=note_id,value=views --vertex-type note --metric views " +
+			"--ignore-columns day --addr " + addr + flags)
 	}
 	name := clitest.WriteTempFile(t, text)
 	clitest.Run(args(name, "")...).Expect(t, clitest.ExitFailed, "lines 2 and 4 set the same counter",

@@ -71,7 +71,8 @@ func TestImportChoosesMode(t *testing.T) {
 	t.Parallel()
 	large := writeLargeFile(t)
 	importLarge := func(n *clitest.Node, flags ...string) clitest.Result {
-		return clitest.Run(append(clitest.ImportArgs(n.Info().GRPCAddr, large, "--columns", "src,dst,-"), flags...)...)
+		args := clitest.ImportArgs(n.Info().GRPCAddr, large, "--columns", "src,dst,-", "--ignore-columns", "3")
+		return clitest.Run(append(args, flags...)...)
 	}
 
 	t.Run("bulk only while the cluster is unused", func(t *testing.T) {
@@ -135,7 +136,7 @@ func writeLargeFile(t *testing.T) string {
 func TestImportKeepsHistoryOfOtherData(t *testing.T) {
 	t.Parallel()
 	n := startBulkNode(t)
-	command := "import edges --columns src,dst,- " + writeLargeFile(t)
+	command := "import edges --columns src,dst,- --ignore-columns 3 " + writeLargeFile(t)
 
 	// Only the change log shows that this cluster is in use.
 	n.Want("edge add user:8 pin note:9", "")
@@ -160,7 +161,7 @@ func (runningSink) GetSinkStatus(
 func TestAutomaticBulkLoadYields(t *testing.T) {
 	t.Parallel()
 	large := writeLargeFile(t)
-	command := "import edges --columns src,dst,- " + large
+	command := "import edges --columns src,dst,- --ignore-columns 3 " + large
 	run := func(t *testing.T, n *clitest.Node, change func(*datasource.Target)) error {
 		env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: n.Info().GRPCAddr}}
 		defer env.Conn.Close()
@@ -169,6 +170,7 @@ func TestAutomaticBulkLoadYields(t *testing.T) {
 
 		file := datasource.EdgeFileOptions{Mapping: datasource.Mapping{Type: "like", From: "user", To: "note"}}
 		file.Columns = "src,dst,-"
+		file.IgnoreColumns = []string{"3"}
 		file.Nulls = []string{`\N`, "NULL"} // The command resumes only a load that had the same options.
 		source, err := datasource.OpenEdgeFile(large, nil, file, t.Logf)
 		if err != nil {

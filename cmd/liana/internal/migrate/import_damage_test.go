@@ -104,6 +104,7 @@ func TestImportStopsAtDamagedValuesInDatabases(t *testing.T) {
 				s.exec("root", "shop", "CREATE TABLE likes (id INT PRIMARY KEY, who VARCHAR(20), f FLOAT4)",
 					"INSERT INTO likes VALUES (1, '1.31164E+18', 123456789), (2, 'ann', 123456789)")
 				table := settings{"urls": s.url(s.account(), "shop"), "table": "likes", "exact_ids": true}
+				table["ignore_columns"] = "who,f"
 				edges = table.with(edgeSettings("like")).with(settings{"columns": "src=who,dst=id"})
 				floats = edges.with(settings{"columns": "src=id,dst=f"})
 				counters = table.with(settings{"vertex_type": "user", "columns": "vertex_id=who,metric:visits=id"})

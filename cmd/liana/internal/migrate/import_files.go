@@ -1,8 +1,6 @@
 package migrate
 
 import (
-	"io"
-
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -15,7 +13,7 @@ func addFileFlags(f *datasource.FileOptions, cmd *cobra.Command, roles string) (
 	flags := cmd.Flags()
 	flags.StringVar(&f.Columns, "columns", "",
 		"comma-separated ROLE=NAME pairs, or the role of each field in order (default: from the column names); "+
-			"the roles are "+roles)
+			"ROLE:=VALUE gives all rows the same value; the roles are "+roles)
 	header := flags.Bool("header", false, "whether the first row holds the column names (default: detect it)")
 	flags.StringVar(&f.Delimiter, "delimiter", "",
 		`text between fields, such as ';', '\t' or '::', or whitespace `+
@@ -54,6 +52,11 @@ detected. Use --dry-run to see how the first rows are interpreted.
 A file from "liana export edges" needs no flags. For other files, give --edge-type, --from and --to.
 Columns with common names, such as src, target or user_id, are found automatically. Otherwise select
 them by name (--columns src=who,dst=post.id) or list the role of each field (--columns src,dst,-,time_s).
+An entry ROLE:=VALUE gives all rows the same value, as in --columns src=login,dst:=42.
+
+Every column must have a role, be used in --where, or be named in --ignore-columns. That includes a
+field with a dash. Otherwise nothing is imported, and the error lists the columns with sample values.
+A status or a kind may need a filter or a label, because every row is imported if it is ignored.
 
 A time is a date, such as 2024-06-07 08:09:10, or a number since 1970 that may have a fraction. The
 role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns.
@@ -62,10 +65,7 @@ The role label or the flag --label gives an edge its label, and the role expire_
 "labels: many", the labels of all rows of an edge are merged. If the label column holds codes,
 translate them as in --label up=1,down=-1.
 
-If the file is ambiguous, nothing is imported. The error lists the ambiguities, and ends with a complete
-command for each likely meaning of the file. Examples of ambiguities are columns with unknown names, an
-ignored column whose values suggest that some rows do not count, IDs in a wrapper such as "7", and times
-in 1970.
+Nothing is imported either if the IDs have a wrapper such as "7", or if the times are in 1970.
 
 --where selects rows. With --duplicates newest, only the row with the latest time counts for each
 edge. It is chosen before --where applies, so a later dislike cancels a like.
@@ -102,15 +102,11 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
   liana import edges ratings.dat --edge-type like --from user --to note --columns src,dst,-,time_s \
     --ignore-columns 3
   liana import edges ratings.dat --edge-type rating --from user --to movie --columns src,dst,label,time_s
+  liana import edges stars.jsonl --edge-type like --from user --to note --columns src=login,dst:=42
   liana import edges events.jsonl --edge-type like --from user --to note \
     --columns src=actor.id,dst=post.id,time_ms=at,prop:device=client --policy skip --rejects bad.csv`,
 	}
 
-	configureFileImport(env, cmd, addEdgeFileFlags)
-	return cmd
-}
-
-func addEdgeFileFlags(cmd *cobra.Command) openFile {
 	opts := new(datasource.EdgeFileOptions)
 	addMappingFlags(&opts.Mapping, cmd)
 	cmd.Flags().Lookup("label").Usage = "label of every edge, in which a comma is part of the label; " +
@@ -121,10 +117,11 @@ func addEdgeFileFlags(cmd *cobra.Command) openFile {
 			"and use the current time if there is no time column)")
 	cmdutil.AddAllow1970Flag(&opts.Allow1970, cmd)
 
-	return func(name string, stdin io.Reader, logf func(string, ...any)) (datasource.Source, error) {
+	configureImport(env, cmd, func(name string) (datasource.Source, error) {
 		finish()
-		return datasource.OpenEdgeFile(name, stdin, *opts, logf)
-	}
+		return datasource.OpenEdgeFile(name, env.Stdin, *opts, env.Logf)
+	})
+	return cmd
 }
 
 func newImportCountersCommand(env *cli.Env) *cobra.Command {
@@ -134,7 +131,10 @@ func newImportCountersCommand(env *cli.Env) *cobra.Command {
 		Long: `Set counters to the values in a file. If FILE is "-", standard input is read.
 
 A file from "liana export counters" needs no flags. In other files, each row has a value and either
-a key or a vertex and metric. expire_at, which needs a key, is a date or microseconds since 1970.
+a key or a vertex and metric. expire_at, which needs a key, is a date or microseconds since 1970. If
+each row is one event, count the rows with the constant value:=1 in --columns and --duplicates sum.
+
+Every column must have a role, be used in --where, or be named in --ignore-columns.
 
 A counter that already has the value counts as existing, so it is safe to run the import again.
 Expired counters are skipped. So are derived counters, because Liana computes them from the edges.
@@ -144,11 +144,28 @@ Expired counters are skipped. So are derived counters, because Liana computes th
 See "liana import edges --help" for the formats, the summary, rejected rows and resuming.`,
 		Example: `  liana import counters counters.parquet
   liana import counters views.csv --columns vertex_id=note_id,value=views --vertex-type note \
+    --metric views --ignore-columns day --duplicates sum
+  liana import counters visits.csv --columns vertex_id=note_id,value:=1 --vertex-type note \
     --metric views --duplicates sum
   liana import counters recovered.csv --add recovery-1`,
 	}
 
-	configureFileImport(env, cmd, addCounterFileFlags)
+	opts := new(datasource.CounterFileOptions)
+	finish := addFileFlags(&opts.FileOptions, cmd, datasource.CounterColumnRoles)
+	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
+	cmd.Flags().StringVar(&opts.Metric, "metric", "",
+		"metric of all rows, such as views, if the file has no metric column")
+
+	configureImport(env, cmd, func(name string) (datasource.Source, error) {
+		for _, flag := range edgeImportFlags {
+			if cmd.Flags().Changed(flag) {
+				return nil, cli.Usagef("--%s applies only to edges", flag)
+			}
+		}
+		finish()
+		return datasource.OpenCounterFile(name, env.Stdin, *opts, env.Logf)
+	})
+
 	cmd.Flags().Lookup("duplicates").
 		Usage = "what to do if several rows set the same counter: sum, first or last (default: stop before writing)"
 	for _, flag := range edgeImportFlags {
@@ -159,21 +176,3 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 
 // edgeImportFlags lists the flags of configureImport that do not apply to counters.
 var edgeImportFlags = []string{"mode", "temp-dir", "ack"}
-
-func addCounterFileFlags(cmd *cobra.Command) openFile {
-	opts := new(datasource.CounterFileOptions)
-	finish := addFileFlags(&opts.FileOptions, cmd, datasource.CounterColumnRoles)
-	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
-	cmd.Flags().StringVar(&opts.Metric, "metric", "",
-		"metric of all rows, such as views, if the file has no metric column")
-
-	return func(name string, stdin io.Reader, logf func(string, ...any)) (datasource.Source, error) {
-		for _, flag := range edgeImportFlags {
-			if cmd.Flags().Changed(flag) {
-				return nil, cli.Usagef("--%s applies only to edges", flag)
-			}
-		}
-		finish()
-		return datasource.OpenCounterFile(name, stdin, *opts, logf)
-	}
-}

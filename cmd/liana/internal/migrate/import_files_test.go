@@ -24,13 +24,13 @@ func TestImportInterpretsColumns(t *testing.T) {
 		{"dst,src\n9,5\n", "--header --columns src,dst", clitest.ExitUsage, `the header calls it "dst"`},
 		{"dst,src\n5,9\n", "--columns src=dst,dst=src", 0, edge},
 		{
-			"id,noteId,User_ID,created_at\n1,9,5,2022-02-03 04:05:06\n", "--time-zone +01:00", 0,
+			"id,noteId,User_ID,created_at\n1,9,5,2022-02-03 04:05:06\n", "--time-zone +01:00 --ignore-columns id", 0,
 			edge + "2022-02-03T03:05:06Z",
 		},
-		{"user_id,photo_id\n5,9\n", "", clitest.ExitFailed, `which of the columns "user_id", "photo_id" is dst`},
+		{"user_id,photo_id\n5,9\n", "", clitest.ExitUsage, `which of the columns "user_id", "photo_id" is dst`},
 		{"user_id,photo_id\n5,9\n", "--columns src,dst", 0, "skipping the header"},
 		{"user_id,photo_id\n5,9\n", "--columns src,dst --header=false", clitest.ExitPartial, "line 1  rejected: src"},
-		{"user_id,note_id,source\n5,9,web\n", "", clitest.ExitFailed, "could be src"},
+		{"user_id,note_id,source\n5,9,web\n", "", clitest.ExitUsage, "could be src"},
 		{"a,b\n5,9\n", "--columns src=A,dst=c", clitest.ExitUsage, `no column "c"; its columns are "a", "b"`},
 		{"a,a\n5,9\n", "--columns src=a,dst=a", clitest.ExitUsage, "several columns"},
 		{"src,dst\n5,9\nsrc,dst\n", "", clitest.ExitPartial, "line 3  rejected: the row repeats the header"},
@@ -61,13 +61,13 @@ func TestImportInterpretsColumns(t *testing.T) {
 func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
 	f, addr := clitest.StartFake(t)
 	for _, c := range [][3]string{
-		{"src,dst,timestamp\n1,2,1500000001.25\n", "", "--columns src=src,dst=dst,time_s=timestamp"},
+		{"src,dst,timestamp\n1,2,1500000001.25\n", "", "time_s"},
 		{
 			"1,2,1330837567089000\nbad\n1,3,1330837567089\n1,4,1330837567089\n", "--columns src,dst,time",
-			"--columns src,dst,time_ms",
+			"time_ms",
 		},
-		{"1,2,20240607\n", "--columns src,dst,time_s", "--allow-1970=true"},
-		{"1,2,45000.5\n", "--columns src,dst,time_s", "--allow-1970=true"},
+		{"1,2,20240607\n", "--columns src,dst,time_s", "--allow-1970"},
+		{"1,2,45000.5\n", "--columns src,dst,time_s", "--allow-1970"},
 	} {
 		args := clitest.ImportArgs(addr, "-", strings.Fields(c[1]+" --batch 1 --policy skip")...)
 		clitest.RunWith(commands.Config{Stdin: strings.NewReader(c[0])}, args...).
@@ -88,8 +88,8 @@ func TestImportNoticesLateJSONKeys(t *testing.T) {
 		return clitest.Run(clitest.ImportArgs(addr, name,
 			strings.Fields(flags+" --no-resume --ignore-columns id")...)...)
 	}
-	run("--policy skip").Expect(t, clitest.ExitFailed, `line 4: rejected: the key "via" does not occur`,
-		`line 5: rejected: the key "created_at" does not occur`)
+	run("--policy skip").Expect(t, clitest.ExitFailed, `column "via": NULL, "web"`,
+		`column "created_at": NULL, "1500000001"`)
 	run("--columns src,dst,time=created_at --default-time 2001-02-03").Expect(t, clitest.ExitFailed, "are in 1970")
 	run("--columns src,dst,time_s=created_at --default-time 2001-02-03 --ignore-columns via").Expect(t, 0)
 	if got := f.Edges[clitest.Key("like", 1, 4)].GetTime(); got != 1500000001e6 {

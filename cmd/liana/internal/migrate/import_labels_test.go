@@ -223,10 +223,10 @@ func TestRedisPatternsWithLabels(t *testing.T) {
 	run("verify", "--full").Expect(t, 0)
 }
 
-func TestIgnoredColumnSuggestsLabel(t *testing.T) {
+func TestUnmappedColumnMayNeedLabel(t *testing.T) {
 	t.Parallel()
 	n, file := startLabelNode(t), clitest.WriteTempFile(t, "src,dst,stars\n1,2,5\n1,3,4\n1,4,5\n")
-	n.RunOn("first", "import edges "+file).Expect(t, clitest.ExitFailed, "--columns src=src,dst=dst,label=stars")
+	n.RunOn("first", "import edges "+file).Expect(t, clitest.ExitFailed, `column "stars"`, "a filter or a label")
 	if r := n.RunOn("first", "import edges --label a "+file); r.Code == 0 || strings.Contains(r.Stderr, "label=") {
 		t.Errorf("with --label: exit code %d\n%s", r.Code, r.Stderr)
 	}

@@ -148,7 +148,10 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 		"CREATE TABLE notes (id BIGINT PRIMARY KEY, author BIGINT, viewnum BIGINT, sharenum VARCHAR(30), status INT)",
 		"INSERT INTO notes VALUES "+strings.Join(rows, ","), "UPDATE notes SET sharenum = 'x' WHERE id = 100")
 	notes := settings{"urls": s.url(s.account(), "shop"), "table": "notes", "vertex_type": "note"}
-	columns := settings{"columns": "metric:views=viewnum,vertex_id=id,metric:shares=sharenum"}
+	columns := settings{
+		"columns":        "metric:views=viewnum,vertex_id=id,metric:shares=sharenum",
+		"ignore_columns": "author,status",
+	}
 	run := func(command string, source settings, flags string) clitest.Result {
 		if command == "import" {
 			flags += " --progress-file " + progress
@@ -184,7 +187,7 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 	run("verify", columns, "--full").Prints(t, clitest.ExitFaults, "note:7 shares  7       8")
 
 	// Only the selected rows need distinct IDs, and a second run adds only the rows that are new.
-	byAuthor := settings{"columns": "vertex_id=author,metric:shares=id", "ignore_columns": "status"}
+	byAuthor := settings{"columns": "vertex_id=author,metric:shares=id", "ignore_columns": "status,viewnum,sharenum"}
 	run("import", byAuthor.with(settings{"where": "id>240"}), "--add a").Prints(t, 0, "created 10")
 	run("import", byAuthor.with(settings{"where": "id>230"}), "--add a").Prints(t, 0, "created 10 + existing 10")
 	want["note:7,shares,"]++

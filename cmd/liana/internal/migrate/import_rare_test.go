@@ -10,9 +10,9 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
-// These tests have a value that says that a row does not count, in a place that a small sample would miss.
+// These tests have a value that says that a row does not count, in a place that a sample misses.
 
-func TestImportFindsLateValueInStandardInput(t *testing.T) {
+func TestImportRefusesColumnWithLateValueInStandardInput(t *testing.T) {
 	t.Parallel()
 	f, addr := clitest.StartFake(t)
 	var text strings.Builder
@@ -22,10 +22,11 @@ func TestImportFindsLateValueInStandardInput(t *testing.T) {
 	text.WriteString("9999,7,1,1\n")
 
 	run := func(flags ...string) clitest.Result {
-		args := clitest.ImportArgs(addr, "-", append(flags, "--columns", "src,dst,-,-", "--policy", "skip")...)
+		args := clitest.ImportArgs(addr, "-", append(flags, "--columns", "src,dst,-,-", "--ignore-columns", "3",
+			"--policy", "skip")...)
 		return clitest.RunWith(commands.Config{Stdin: strings.NewReader(text.String())}, args...)
 	}
-	run().Expect(t, clitest.ExitFailed, "stopped at line 3001", "earlier rows had 4=0, but this one has 4=1")
+	run().Expect(t, clitest.ExitFailed, "nothing was written", `column "4": "0"`)
 	run("--where", "4=0").Expect(t, clitest.ExitFailed, "if no row cancels another", "--duplicates first")
 	run("--where", "4=0", "--duplicates", "first").Expect(t, 0)
 	if f.Size() != 3000 {
@@ -33,29 +34,27 @@ func TestImportFindsLateValueInStandardInput(t *testing.T) {
 	}
 }
 
-func TestImportFindsLateValueInRedis(t *testing.T) {
+func TestImportRejectsLateKeyInStandardInput(t *testing.T) {
+	t.Parallel()
+	f, addr := clitest.StartFake(t)
+	text := strings.Repeat(`{"src":1,"dst":7}`+strings.Repeat(" ", 3000)+"\n", 1000) + `{"src":2,"dst":7,"off":true}`
+
+	clitest.RunWith(commands.Config{Stdin: strings.NewReader(text)}, clitest.ImportArgs(addr, "-")...).
+		Expect(t, clitest.ExitFailed, `line 1001: the key "off" is neither mapped nor ignored`)
+	if f.Size() != 1 {
+		t.Errorf("got %d edges, want 1", f.Size())
+	}
+}
+
+// Another value may appear at any time, so one value does not excuse the column.
+func TestImportRefusesUniformValuesInRedis(t *testing.T) {
 	t.Parallel()
 	s := clitest.StartRedis(t)
-	f, addr := clitest.StartFake(t)
+	_, addr := clitest.StartFake(t)
+	s.Run("ZADD votes:1 1 7 1 8")
 
-	// The value appears after the sample, while the import reads an earlier chunk of a large sorted set.
-	setScores := func(score int) {
-		var command strings.Builder
-		for note := range 20_000 {
-			fmt.Fprint(&command, " ", score, " ", note)
-		}
-		s.Run("ZADD votes:1" + command.String())
-	}
-	setScores(1)
-	f.SetBatchHook(func(batch int) error {
-		if batch == 1 {
-			setScores(0)
-		}
-		return nil
-	})
-
-	clitest.Run(redisArgs(t, "import", s, addr, settings{"zset": "votes:{user}=user:like:note", "score": "none"},
-		"--in-flight", "1")...).Expect(t, clitest.ExitFailed, "earlier rows had value=1, but this one has value=0")
+	clitest.Run(redisArgs(t, "import", s, addr, settings{"zset": "votes:{user}=user:like:note", "score": "none"})...).
+		Expect(t, clitest.ExitFailed, "nothing was written", `column "value": "1"`)
 }
 
 func testRareValuesInTable(t *testing.T, s *databaseServer) {
@@ -75,19 +74,18 @@ func testRareValuesInTable(t *testing.T, s *databaseServer) {
 
 	cancel(rows)
 	clitest.Run(args("import", "--progress-file", progress)...).
-		Expect(t, clitest.ExitFailed, "nothing was written", "cancel = 1")
+		Expect(t, clitest.ExitFailed, "nothing was written", `column "cancel": "0", "1"`)
 
 	cancel(50_100)
 	clitest.Run(args("import", "--progress-file", progress)...).
-		Expect(t, clitest.ExitFailed, "stopped at the row id=50100")
-	if f.Edges[clitest.Key("like", 50_100, 7)] != nil {
-		t.Error("the canceled like was imported")
-	}
+		Expect(t, clitest.ExitFailed, "nothing was written", `column "cancel": "0"`)
+	clitest.Run(args("verify", "--full")...).Expect(t, clitest.ExitNotChecked, `column "cancel": "0"`)
 
-	// A confirmation does not change how rows are read, so the import resumes.
-	confirmed := source.with(settings{"ignore_columns": "cancel"})
-	clitest.Run(tableArgs(s, "import", addr, confirmed, "--progress-file", progress)...).Expect(t, 0, "resuming")
-	clitest.Run(args("verify", "--full")...).Expect(t, clitest.ExitNotChecked, "stopped at the row id=50100")
+	source["where"] = "id % 100 = 0 AND cancel = 0"
+	clitest.Run(args("import", "--progress-file", progress)...).Expect(t, 0)
+	if f.Size() != rows/100-1 || f.Edges[clitest.Key("like", 50_100, 7)] != nil {
+		t.Errorf("got %d edges, want all but the canceled one", f.Size())
+	}
 }
 
 func testRareValuesInShards(t *testing.T, s *databaseServer) {
@@ -103,7 +101,7 @@ func testRareValuesInShards(t *testing.T, s *databaseServer) {
 	_, addr := clitest.StartFake(t)
 	clitest.Run(tableArgs(s, "import", addr, settings{"table": "shard_*", "tables": 256, "columns": "src=u,dst=n"},
 		"--dry-run")...).
-		Expect(t, clitest.ExitFailed, "gone IS NULL (99830 rows)")
+		Expect(t, clitest.ExitFailed, `column "gone": NULL, "2`)
 
 	// One of those rows cancels a like that is not in the sample.
 	s.exec("root", "shop", "UPDATE shard_255 SET n = 500 WHERE id = 995")

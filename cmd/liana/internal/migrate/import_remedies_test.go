@@ -152,28 +152,39 @@ func (c remedyCase) followLive(t *testing.T, addr, edgeType string, source setti
 
 const cancelFile = "id,user_id,note_id,cancel\n1,1,7,0\n2,2,7,1\n3,3,7,1\n"
 
+// wrapperCase is a file whose IDs have a wrapper.
+func wrapperCase(name, source, remedy, want string) remedyCase {
+	return remedyCase{name: name, source: source, advice: []string{"have a wrapper"}, remedy: remedy, want: want}
+}
+
 var fileRemedies = []remedyCase{
-	{name: "flag", source: cancelFile, advice: []string{"cancel=0 (1 row)"}, remedy: "--where cancel=0", want: "1>7"},
+	{
+		name:   "flag",
+		source: cancelFile,
+		advice: []string{`column "cancel": "0", "1"`},
+		remedy: "--where cancel=0 --ignore-columns id",
+		want:   "1>7",
+	},
 	{
 		name:   "flag beside named columns",
 		source: cancelFile,
 		flags:  "--columns src=user_id,dst=note_id",
-		advice: []string{`ignoring 2 columns: "id", "cancel"`, "--where"},
-		remedy: "--where cancel=0",
+		advice: []string{`column "id"`, `column "cancel"`, "--where"},
+		remedy: "--where cancel=0 --ignore-columns id",
 		want:   "1>7",
 	},
 	{
 		name:   "flag without a header",
 		source: "1,1,7,t\n2,2,7,f\n",
 		flags:  "--columns -,src,dst,-",
-		advice: []string{"4=t (1 row)"},
-		remedy: "--where 4=t",
+		advice: []string{`column "4": "t", "f"`},
+		remedy: "--where 4=t --ignore-columns 1",
 		want:   "1>7",
 	},
 	{
 		name:   "condition that excludes nothing",
 		source: cancelFile,
-		flags:  "--where cancel!=true",
+		flags:  "--where cancel!=true --ignore-columns id",
 		advice: []string{"the condition excludes none"},
 		remedy: "--where cancel=0",
 		want:   "1>7",
@@ -181,13 +192,14 @@ var fileRemedies = []remedyCase{
 	{
 		name:   "harmless column",
 		source: "src,dst,device\n1,7,web\n2,7,app\n",
-		advice: []string{"--ignore-columns device"},
+		advice: []string{`column "device"`},
+		remedy: "--ignore-columns device",
 		want:   "1>7 2>7",
 	},
 	{
 		name:   "all ambiguities at once",
 		source: "src,dst,ts,gone,kind\n'1',7 ,1500000000,,a\n'2',7 ,1500000000,2024-01-01,a\n'3',7 ,1500000000,,b\n",
-		advice: []string{"gone= (2 rows)", "kind=a", `--id-wrapper '{id} ' --id-wrapper ''\''{id}'\'''`, "time_s=ts"},
+		advice: []string{`column "gone": "", "2024-01-01"`, `column "kind"`, "have a wrapper", "are in 1970"},
 		remedy: `--where gone= --where kind=a --id-wrapper '{id} ' --id-wrapper ''\''{id}'\''' ` +
 			"--columns src=src,dst=dst,time_s=ts",
 		want: "1>7@2017-07-14T02:40:00",
@@ -195,21 +207,23 @@ var fileRemedies = []remedyCase{
 	{
 		name:   "time beside a deletion time",
 		source: "src,dst,gone,at\n1,7,2024-05-05,1500000000\n2,7,,1500000001\n",
-		advice: []string{"--columns src=src,dst=dst,time_s=at --where gone="},
+		advice: []string{`column "gone"`, `column "at"`},
+		remedy: "--columns src=src,dst=dst,time_s=at --where gone=",
 		want:   "2>7@2017-07-14T02:40:01",
 	},
 	{
 		name:   "key that only late lines have",
 		source: strings.Repeat(`{"a":1,"b":7}`+strings.Repeat(" ", 3000)+"\n", 100) + `{"a":2,"b":7,"off":true}`,
 		flags:  "--columns src=a,dst=b",
-		advice: []string{`only some lines have the keys "off"`},
+		advice: []string{`column "off": NULL, "true"`},
 		remedy: "--where off!=true",
 		want:   "1>7",
 	},
 	{
 		name:   "type that is not an edge type",
 		source: "src,dst,type\n1,7,1\n2,7,1\n",
-		advice: []string{"--columns src=src,dst=dst"},
+		advice: []string{"list only the other columns"},
+		remedy: "--columns src=src,dst=dst --ignore-columns type",
 		want:   "1>7 2>7",
 	},
 	{
@@ -220,25 +234,22 @@ var fileRemedies = []remedyCase{
 		want:   "1>502@2024-01-02T00:00:00",
 	},
 
-	{name: "JSON in CSV", source: `1,"""7"""`, advice: []string{"--id-wrapper json"}, want: "1>7"},
-	{name: "JSON in JSON", source: `{"src":1,"dst":"\"7\""}`, advice: []string{"--id-wrapper json"}, want: "1>7"},
-	{
-		name:   "padding",
-		source: "1   ,7\n100 ,7\n1000,7\n",
-		advice: []string{"--id-wrapper rpad:4"},
-		want:   "1000>7 100>7 1>7",
-	},
-	{name: "tab", source: "src,dst\n1\t,7\t\n", advice: []string{`--id-wrapper '{id}\t'`}, want: "1>7"},
-	{name: "space after commas", source: "1, 7\n2, 7\n", advice: []string{"--delimiter ', '"}, want: "1>7 2>7"},
+	wrapperCase("JSON in CSV", `1,"""7"""`, "--id-wrapper json", "1>7"),
+	wrapperCase("JSON in JSON", `{"src":1,"dst":"\"7\""}`, "--id-wrapper json", "1>7"),
+	wrapperCase("padding", "1   ,7\n100 ,7\n1000,7\n", "--id-wrapper rpad:4", "1000>7 100>7 1>7"),
+	wrapperCase("tab", "src,dst\n1\t,7\t\n", `--id-wrapper '{id}\t'`, "1>7"),
+	wrapperCase("space after commas", "1, 7\n2, 7\n", "--delimiter ', '", "1>7 2>7"),
+	wrapperCase("suffix", "1,7L\n", "--id-wrapper '{id}L'", "1>7"),
+	wrapperCase("one late wrapper", strings.Repeat("1,7\n", 50)+"2,i:7;\n", "--id-wrapper 'i:{id};'", "1>7 2>7"),
+	wrapperCase("one late suffix", strings.Repeat("1,7\n", 50)+"2,7L\n", "--id-wrapper '{id}L'", "1>7 2>7"),
 	{name: "real spaces", source: "1, 7\n", advice: []string{"--id-wrapper none"}, want: "1> 7", ids: "string"},
-	{name: "suffix", source: "1,7L\n", advice: []string{"--id-wrapper '{id}L'"}, want: "1>7"},
-	{name: "prefix", source: "1,n_7\n", advice: []string{"--id-wrapper 'n_{id}'"}, want: "1>7", ids: "integer"},
 	{
-		name:   "one late wrapper",
-		source: strings.Repeat("1,7\n", 50) + "2,i:7;\n",
-		flags:  "--delimiter ,",
-		advice: []string{"--id-wrapper 'i:{id};'"},
-		want:   "1>7 2>7",
+		name:   "prefix",
+		source: "1,n_7\n",
+		advice: []string{"--id-wrapper"},
+		remedy: "--id-wrapper 'n_{id}'",
+		want:   "1>7",
+		ids:    "integer",
 	},
 	{name: "missing ID", source: "1,7\nNone,7\n", advice: []string{"--policy skip"}, want: "1>7"},
 	{name: "float", source: "1.0,7\n", advice: []string{"--allow-damaged"}, want: "1.0>7", ids: "string"},
@@ -286,7 +297,8 @@ var fileRemedies = []remedyCase{
 		name:   "unknown names",
 		source: "what,who\n7,1\n",
 		flags:  "--header",
-		advice: []string{"--columns src=who,dst=what"},
+		advice: []string{"--columns src=NAME,dst=NAME"},
+		remedy: "--columns src=who,dst=what",
 		want:   "1>7",
 	},
 	{
@@ -331,7 +343,8 @@ var fileRemedies = []remedyCase{
 	{
 		name:   "milliseconds",
 		source: "src,dst,ts\n1,7,1500000000000\n",
-		advice: []string{"--columns src=src,dst=dst,time_ms=ts"},
+		advice: []string{"are in 1970", "time_ms"},
+		remedy: "--columns src=src,dst=dst,time_ms=ts",
 		want:   "1>7@2017-07-14T02:40:00",
 	},
 	{
@@ -458,7 +471,7 @@ func TestRemedyOfStringIDsKeepsIDs(t *testing.T) {
 }
 
 // likesWith returns the statements for a table in which users 1, 2 and 3 have rows for note 7. The column x has
-// the given type and values. The other ignored columns are harmless.
+// the given type and values. The other columns without a role are in harmlessColumns.
 func likesWith(sqlType string, values ...string) string {
 	text := "CREATE TABLE TABLE_ (id INT PRIMARY KEY, u BIGINT, n BIGINT, updated_at TIMESTAMP NULL, ip VARCHAR(20), " +
 		"x " + sqlType + ")"
@@ -469,12 +482,14 @@ func likesWith(sqlType string, values ...string) string {
 	return text
 }
 
-// selectorCase is a table in which only user 1 likes the note. The error must offer the condition for that row.
+const harmlessColumns = "updated_at,ip"
+
+// selectorCase is a table in which only user 1 likes the note. The condition selects that row.
 func selectorCase(sqlType, condition string, values ...string) remedyCase {
 	return remedyCase{
 		name:    condition + " in " + sqlType,
 		source:  likesWith(sqlType, values...),
-		advice:  []string{`ignoring 4 columns: "id", "updated_at", "ip", "x"`, condition + " (1 row)"},
+		advice:  []string{`column "x": `, "a filter or a label"},
 		newKeys: settings{"where": condition},
 		want:    "1>7",
 		ids:     "integer",
@@ -487,7 +502,7 @@ func keyCase(name string, keys settings, advice string) remedyCase {
 		name: name,
 		source: "CREATE TABLE TABLE_ (u INT, n INT, x INT, f FLOAT)\n" +
 			"INSERT INTO TABLE_ VALUES (2, 7, NULL, 1), (1, 8, NULL, 1), (1, 7, NULL, 1)",
-		keys:        keys,
+		keys:        keys.with(settings{"ignore_columns": "x,f"}),
 		importFlags: []string{"--batch", "1"},
 		advice:      []string{advice},
 		newKeys:     settings{"key_columns": "u,n"},
@@ -514,7 +529,7 @@ func tableRemedies(scheme string) []remedyCase {
 			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)\n" +
 				"CREATE VIEW latest_TABLE_ AS SELECT id, u, n, x FROM TABLE_ " +
 				"WHERE id IN (SELECT MAX(id) FROM TABLE_ GROUP BY u, n)",
-			advice:  []string{"only the latest row", "with a view"},
+			advice:  []string{`column "x": "0", "1"`},
 			newKeys: settings{"where": "x=0", "table": "latest_TABLE_", "key_columns": "id"},
 			want:    "1>7",
 		},
@@ -522,7 +537,7 @@ func tableRemedies(scheme string) []remedyCase {
 			name:    "history with a condition",
 			source:  likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
 			keys:    settings{"where": "x=0"},
-			advice:  []string{"id=2 of", "and id=3 of", "NOT EXISTS in the key where"},
+			advice:  []string{"id=2 of", "and id=3 of", "NOT EXISTS in the key where", "with a view"},
 			newKeys: settings{"where": latestRows("TABLE_")},
 			want:    "1>7",
 			ids:     "integer",
@@ -543,29 +558,29 @@ func tableRemedies(scheme string) []remedyCase {
 		{
 			name:    "harmless column",
 			source:  likesWith("VARCHAR(9)", "'web'", "'app'"),
-			advice:  []string{"ignore_columns: x"},
-			newKeys: settings{"ignore_columns": "x"},
+			advice:  []string{`column "x": "web", "app"`},
+			newKeys: settings{"ignore_columns": harmlessColumns + ",x"},
 			want:    "1>7 2>7",
 		},
 		{
 			name:    "seconds",
 			source:  likesWith("BIGINT", "1500000000"),
 			keys:    settings{"columns": "src=u,dst=n,time=x"},
-			advice:  []string{"columns: src=u,dst=n,time_s=x"},
+			advice:  []string{"are in 1970", "time_s"},
 			newKeys: settings{"columns": "src=u,dst=n,time_s=x"},
 			want:    "1>7@2017-07-14T02:40:00",
 		},
 		{
 			name:    "JSON",
 			source:  textIDs + `(1, '"1"', '"7"'), (2, '2', '"7"'), (3, '3', '7')`,
-			advice:  []string{"id_wrapper: json"},
+			advice:  []string{"have a wrapper", "id_wrapper"},
 			newKeys: settings{"id_wrapper": "json"},
 			want:    "1>7 2>7 3>7",
 		},
 		{
 			name:    "padding",
 			source:  textIDs + `(1, '1   ', '7     '), (2, '200 ', '7     ')`,
-			advice:  []string{`id_wrapper: ["rpad:6", "rpad:4"]`},
+			advice:  []string{"have a wrapper", "id_wrapper"},
 			newKeys: settings{"id_wrapper": []string{"rpad:6", "rpad:4"}},
 			want:    "1>7 200>7",
 		},
@@ -578,7 +593,7 @@ func tableRemedies(scheme string) []remedyCase {
 			remedyCase{
 				name:    "CHAR",
 				source:  strings.ReplaceAll(textIDs, "VARCHAR", "CHAR") + "(1, '1', '7'), (2, '123456789', '7')",
-				advice:  []string{"id_wrapper: rpad:9"},
+				advice:  []string{"have a wrapper", "id_wrapper"},
 				newKeys: settings{"id_wrapper": "rpad:9"},
 				want:    "123456789>7 1>7",
 			})
@@ -592,7 +607,7 @@ func tableRemedies(scheme string) []remedyCase {
 			name:    "name in double quotes, which is a string",
 			source:  likesWith("INT", "0", "1", "1"),
 			keys:    settings{"where": `"x" = 0`},
-			advice:  []string{"x = 0 (1 row)"},
+			advice:  []string{`column "x": "0", "1"`},
 			newKeys: settings{"where": "x=0"},
 			want:    "1>7",
 		})
@@ -609,10 +624,13 @@ func TestRemediesForTablesGiveRightEdges(t *testing.T) {
 				c.newKeys = replaceInValues(c.newKeys, "TABLE_", edgeType)
 
 				table := settings{"urls": s.url(s.account(), "shop"), "table": edgeType, "columns": "src=u,dst=n"}
+				table["ignore_columns"] = harmlessColumns
 				c.followLive(t, addr, edgeType, table.with(edgeSettings(edgeType)).with(c.keys))
 			})
 			t.Run("unreadable columns", func(t *testing.T) { testUnreadableColumns(t, s) })
 			t.Run("superseded rows", func(t *testing.T) { testSupersededRows(t, s) })
+			t.Run("kinds", func(t *testing.T) { testKindsInOneTable(t, s) })
+			t.Run("odd logins", func(t *testing.T) { testOddLoginsInTable(t, s) })
 			t.Run("rare values", func(t *testing.T) { testRareValuesInTable(t, s) })
 			if scheme == "mysql" {
 				t.Run("shards", func(t *testing.T) { testRareValuesInShards(t, s) })
@@ -629,15 +647,19 @@ func testUnreadableColumns(t *testing.T, s *databaseServer) {
 	create := map[string]string{"mysql": "IDENTIFIED BY", "postgres": "PASSWORD"}[s.scheme]
 	s.exec("root", "shop", "CREATE USER narrow "+create+" "+password, "GRANT SELECT (u, n) ON odd TO narrow")
 
-	for account, notice := range map[string]string{s.account(): "ignoring 4 columns", "narrow": "may not read all"} {
-		_, addr := clitest.StartFake(t)
-		source := settings{"urls": s.url(account, "shop"), "table": "odd"}
-		clitest.Run(likesArgs(t, s, "import", addr, source)...).Expect(t, 0, notice)
-		wantOutput(t, 0, "no differences", likesArgs(t, s, "verify", addr, source)...)
-	}
+	_, addr := clitest.StartFake(t)
+	source := settings{"table": "odd"}
+	clitest.Run(likesArgs(t, s, "import", addr, source)...).
+		Expect(t, clitest.ExitFailed, `column "j": "{}"`, `column "p"`, `column "f": "0.1"`, `column "d": "1.00"`)
+	clitest.Run(likesArgs(t, s, "import", addr, source.with(settings{"ignore_columns": "j,p,f,d"}))...).Expect(t, 0)
+
+	_, addr = clitest.StartFake(t)
+	source["urls"] = s.url("narrow", "shop")
+	clitest.Run(likesArgs(t, s, "import", addr, source)...).Expect(t, 0, "may not read all")
+	wantOutput(t, 0, "no differences", likesArgs(t, s, "verify", addr, source)...)
 }
 
-func TestImportJudgesIgnoredColumnsOfParquet(t *testing.T) {
+func TestImportListsUnmappedColumnsOfParquet(t *testing.T) {
 	t.Parallel()
 	type like struct {
 		Src, Dst int64
@@ -650,7 +672,11 @@ func TestImportJudgesIgnoredColumnsOfParquet(t *testing.T) {
 	}
 
 	_, addr := clitest.StartFake(t)
-	c := remedyCase{advice: []string{"--where Valid=true --ignore-columns Tags"}, want: "1>7"}
+	c := remedyCase{
+		advice: []string{`column "Valid": "true", "false"`, `column "Tags"`},
+		remedy: "--where Valid=true --ignore-columns Tags",
+		want:   "1>7",
+	}
 	c.follow(t, addr, "like", append([]string{"edges", clitest.WriteTempFile(t, file.String())}, edgeFlags("like")...))
 }
 
@@ -662,7 +688,7 @@ var redisRemedies = []remedyCase{
 		name:    "members",
 		source:  `SADD KEY:1 "7" "8"` + "\nSADD KEY:2 7",
 		keys:    settings{"set": "PATTERN"},
-		advice:  []string{"id_wrapper: json"},
+		advice:  []string{"have a wrapper", "id_wrapper"},
 		newKeys: settings{"id_wrapper": "json"},
 		want:    "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
 	},
@@ -670,7 +696,7 @@ var redisRemedies = []remedyCase{
 		name:    "fastjson",
 		source:  "SADD KEY:1 7L 8L",
 		keys:    settings{"set": "PATTERN"},
-		advice:  []string{`id_wrapper: "{id}L"`},
+		advice:  []string{"have a wrapper", "id_wrapper"},
 		newKeys: settings{"id_wrapper": "{id}L"},
 		want:    "1>7" + undated + " 1>8" + undated,
 	},
@@ -678,7 +704,7 @@ var redisRemedies = []remedyCase{
 		name:    "key names",
 		source:  `SADD KEY:"1" 7` + "\nSADD KEY:1 8\nSADD KEY:2 7",
 		keys:    settings{"set": "PATTERN"},
-		advice:  []string{"id_wrapper: json"},
+		advice:  []string{"have a wrapper", "id_wrapper"},
 		newKeys: settings{"id_wrapper": "json"},
 		want:    "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
 	},
@@ -686,7 +712,7 @@ var redisRemedies = []remedyCase{
 		name:    "key names of bitmaps",
 		source:  `SETBIT KEY:"1" 7 1`,
 		keys:    settings{"bitmap": "PATTERN"},
-		advice:  []string{"id_wrapper: json"},
+		advice:  []string{"have a wrapper", "id_wrapper"},
 		newKeys: settings{"id_wrapper": "json"},
 		want:    "1>7" + undated,
 	},
@@ -694,7 +720,7 @@ var redisRemedies = []remedyCase{
 		name:    "hash fields with types",
 		source:  `HSET KEY:1 ["java.lang.Long",7] 1500000000 8 1500000000`,
 		keys:    settings{"hash": "PATTERN"},
-		advice:  []string{`id_wrapper: "[\"java.lang.Long\",{id}]"`},
+		advice:  []string{"have a wrapper", "id_wrapper"},
 		newKeys: settings{"id_wrapper": `["java.lang.Long",{id}]`},
 		want:    "1>7@2017-07-14T02:40:00 1>8@2017-07-14T02:40:00",
 	},
@@ -702,7 +728,7 @@ var redisRemedies = []remedyCase{
 		name:    "Java serialization and milliseconds",
 		source:  "ZADD KEY:1 1500000000 \xac\xed\x00\x05t\x00\x017",
 		keys:    settings{"zset": "PATTERN", "score": "ms"},
-		advice:  []string{"id_wrapper: java-string", "score: s"},
+		advice:  []string{"have a wrapper", "id_wrapper", "are in 1970"},
 		newKeys: settings{"id_wrapper": "java-string", "score": "s"},
 		want:    "1>7@2017-07-14T02:40:00",
 	},
@@ -710,15 +736,15 @@ var redisRemedies = []remedyCase{
 		name:    "scores that are not times",
 		source:  "ZADD KEY:1 1 7 1 8",
 		keys:    settings{"zset": "PATTERN"},
-		advice:  []string{"score: none"},
-		newKeys: settings{"score": "none"},
+		advice:  []string{"none for other values"},
+		newKeys: settings{"score": "none", "ignore_columns": "value"},
 		want:    "1>7" + undated + " 1>8" + undated,
 	},
 	{
 		name:    "canceled likes in a hash",
 		source:  "HSET KEY:1 7 1 8 0 9 0",
 		keys:    settings{"hash": "PATTERN", "score": "none"},
-		advice:  []string{"where: value=1", "value=1 (1 row)"},
+		advice:  []string{"where: value=VALUE", `column "value": "1", "0"`},
 		newKeys: settings{"where": "value=1"},
 		want:    "1>7" + undated,
 	},
@@ -726,7 +752,7 @@ var redisRemedies = []remedyCase{
 		name:    "downvotes in a sorted set",
 		source:  "ZADD KEY:1 0.1 7 -1 8",
 		keys:    settings{"zset": "PATTERN", "score": "none"},
-		advice:  []string{"value=0.1 (1 row)"},
+		advice:  []string{`"0.1"`},
 		newKeys: settings{"where": "value=0.1"},
 		want:    "1>7" + undated,
 	},
@@ -823,11 +849,11 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 	t.Run("files", func(t *testing.T) {
 		const flags = " --columns vertex_id=note,value=n --vertex-type note --metric views"
 		for _, c := range []struct{ text, advice, remedy string }{
-			{"note,n\n7  ,5\n8  ,6\n", "--id-wrapper rpad:3", "--id-wrapper rpad:3"},
+			{"note,n\n7  ,5\n8  ,6\n", "have a wrapper", "--id-wrapper rpad:3"},
 			{"note,n\n7,2\n8,6\n7,3\n", "--duplicates sum", "--duplicates sum"},
 			{"note,n\n7,5\n8,6\n7,3\n", "--duplicates first", "--duplicates first"},
 			{"note,n\n7,2\n8,6\n7,5\n", "last", "--duplicates last"},
-			{"note,kind,n\n7,1,5\n8,1,6\n9,2,1\n", "kind=1", "--where kind=1"},
+			{"note,kind,n\n7,1,5\n8,1,6\n9,2,1\n", `column "kind"`, "--where kind=1"},
 		} {
 			command := "import counters " + clitest.WriteTempFile(t, c.text) + flags
 			check(t, command, c.advice, command+" "+c.remedy)
@@ -838,7 +864,7 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 		redis := clitest.StartRedis(t)
 		redis.Run(`SET views:"7" 5`, "SET views:8 6")
 		source := settings{"urls": "redis://" + redis.Addr, "counter": "views:{note}=note:views"}
-		checkSource(t, source, "id_wrapper: json", settings{"id_wrapper": "json"})
+		checkSource(t, source, "have a wrapper", settings{"id_wrapper": "json"})
 	})
 
 	t.Run("postgres", func(t *testing.T) {
@@ -852,7 +878,7 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 			"urls": db.url("root", "shop"), "table": "views", "vertex_type": "note",
 			"columns": "vertex_id=note,metric:views=n",
 		}
-		checkSource(t, views, "id_wrapper: rpad:4", settings{"where": "kind=1", "id_wrapper": "rpad:4"})
+		checkSource(t, views, "have a wrapper", settings{"where": "kind=1", "id_wrapper": "rpad:4"})
 
 		daily := views.with(settings{"table": "daily", "key_columns": "id"})
 		checkSource(t, daily, "a view that sums", settings{"table": "sums"})
@@ -885,4 +911,48 @@ func testSupersededRows(t *testing.T, s *databaseServer) {
 		"INSERT INTO history_2025 VALUES (1, 1, 8, 1), (2, 3, 8, 0)")
 	run(settings{"table": "history_*", "tables": 2}).
 		Expect(t, clitest.ExitFailed, "history_2024 and id=1 of", "only the latest row")
+}
+
+// Article 7 and comment 7 are different things, so a row of one cannot cancel a row of the other.
+func testKindsInOneTable(t *testing.T, s *databaseServer) {
+	create := func(table, key string) {
+		s.exec("root", "shop",
+			"CREATE TABLE "+table+" (id INT PRIMARY KEY, u BIGINT, n BIGINT, kind INT, saved INT, seq INT, "+key+")",
+			"INSERT INTO "+table+" VALUES (1, 1, 7, 1, 1, 1), (2, 1, 7, 2, 1, 2), (3, 2, 7, 1, 0, 3), "+
+				"(4, 2, 7, 2, 1, 4), (5, 3, 8, 1, 1, 5)")
+	}
+	addr := clitest.StartWithSchema(t, migrationSchema)
+	args := func(command string, source settings, flags ...string) []string {
+		favorites := settings{"where": "kind = 1 AND saved = 1", "ignore_columns": "seq"}
+		return append(likesArgs(t, s, command, addr, favorites.with(source)), flags...)
+	}
+
+	// These keys allow several versions of one favorite.
+	create("versions", "UNIQUE (u, n, kind, seq)")
+	create("unkeyed", "UNIQUE (seq)")
+	for _, source := range []settings{
+		{"table": "versions"},
+		{"table": "versions", "where": "kind = 1 AND saved = 1 AND seq > 0"},
+		{"table": "unkeyed"},
+		{"table": "unkeyed", "where": "kind = 1 AND saved = 1 AND seq IN (1, 5)"},
+	} {
+		clitest.Run(args("import", source)...).Expect(t, clitest.ExitFailed, "id=1 of", "and id=2 of")
+	}
+
+	create("foot_1", "UNIQUE (u, n, kind)")
+	source := settings{"table": "foot_1"}
+	clitest.Run(args("import", source)...).Expect(t, 0)
+	if got := storedEdges(t, addr, "like"); got != "1>7 3>8" {
+		t.Errorf("got the edges %q, want the favorite articles of users 1 and 3", got)
+	}
+	wantOutput(t, 0, "no differences", args("verify", source)...)
+	wantOutput(t, 0, "no differences", args("verify", source, "--full")...)
+
+	// A key says nothing about the rows of another table.
+	create("foot_2", "UNIQUE (u, n, kind)")
+	s.exec("root", "shop", "UPDATE foot_2 SET u = u + 10")
+	shards := settings{"table": "foot_*", "tables": 2}
+	clitest.Run(args("import", shards, "--dry-run")...).Expect(t, 0)
+	s.exec("root", "shop", "INSERT INTO foot_2 VALUES (6, 3, 8, 1, 0, 6)")
+	clitest.Run(args("import", shards, "--dry-run")...).Expect(t, clitest.ExitFailed, "foot_1 and id=6 of")
 }

@@ -20,6 +20,9 @@ var votesTable = []string{
 	`CREATE VIEW post_likes AS SELECT * FROM votes WHERE target_type = 'Post' AND score = 1 AND deleted_at IS NULL`,
 }
 
+// otherVoteColumns lists the columns of votesTable that never have a role.
+const otherVoteColumns = "ref,label,weight,score,deleted_at"
+
 func TestImportAndVerifySelectedRows(t *testing.T) {
 	t.Parallel()
 	for scheme, start := range databases {
@@ -48,7 +51,7 @@ func votesArgs(t *testing.T, s *databaseServer, command, addr string, source set
 		"table":          "votes",
 		"to":             "note=Post,comment=Comment",
 		"columns":        "src=user_id,dst=target_id,dst_type=target_type",
-		"ignore_columns": "ref,label",
+		"ignore_columns": "ref,label,weight",
 	}
 	args := tableArgs(s, command, addr, votes.with(source))
 	if command == "import" {
@@ -69,8 +72,9 @@ func testWhere(t *testing.T, s *databaseServer) {
 	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
 	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
 	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
-		votesArgs(t, s, "verify", node.Addr, settings{"table": "post_likes", "key_columns": "id", "to": "note=Post"},
-			"--full")...)
+		votesArgs(t, s, "verify", node.Addr, settings{
+			"table": "post_likes", "key_columns": "id", "to": "note=Post", "ignore_columns": otherVoteColumns,
+		}, "--full")...)
 
 	node.Run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
 	wantOutput(t, 0,
@@ -86,15 +90,14 @@ func testWhere(t *testing.T, s *databaseServer) {
 	// A selection that is ambiguous or empty changes nothing.
 	before := node.SortedEdges()
 	clitest.Run(votesArgs(t, s, "import", node.Addr, nil)...).
-		Expect(t, clitest.ExitFailed, `column "score"`, `column "deleted_at"`, `where: "score = 1"`,
-			"row 3: user:93 like note:9")
+		Expect(t, clitest.ExitFailed, `column "score"`, `column "deleted_at"`, "row 3: user:93 like note:9")
 	ignoreType := settings{"table": "votes", "columns": "src=user_id,dst=target_id"}
 	for where, want := range map[string]string{
 		"score = 1": "target_type,deleted_at",
 		"SCORE = 1 AND target_type <> 'deleted_at' AND target_type = 'Post' -- deleted_at": "deleted_at",
-		"score = 1 AND id < 3": "target_type",
+		"score = 1 AND id < 3": "target_type,deleted_at",
 	} {
-		ignored := []string{"ref", "label"}
+		ignored := []string{"ref", "label", "weight"}
 		dryRun := func() clitest.Result {
 			source := ignoreType.with(settings{"where": where, "ignore_columns": ignored})
 			return clitest.Run(tableArgs(s, "import", node.Addr, source, "--dry-run")...)
@@ -120,8 +123,8 @@ func testWhere(t *testing.T, s *databaseServer) {
 				Expect(t, clitest.ExitNotChecked, c.want)
 		}
 	}
-	clitest.Run(votesArgs(t, s, "verify", node.Addr, settings{"where": "id = 1"}, "--full", "--repair", "--save-dir",
-		t.TempDir())...).
+	firstRow := settings{"where": "id = 1", "ignore_columns": otherVoteColumns}
+	clitest.Run(votesArgs(t, s, "verify", node.Addr, firstRow, "--full", "--repair", "--save-dir", t.TempDir())...).
 		Expect(t, clitest.ExitNotChecked, "no valid like edges to a comment")
 	if after := node.SortedEdges(); after != before {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
@@ -132,14 +135,14 @@ func testWhere(t *testing.T, s *databaseServer) {
 	run := func(source settings) clitest.Result {
 		return clitest.Run(votesArgs(t, s, "import", node.Addr, source, "--progress-file", progress)...)
 	}
-	posts := settings{"to": "note=Post", "ignore_columns": "ref,label,score,deleted_at"}
+	posts := settings{"to": "note=Post", "ignore_columns": otherVoteColumns}
 	run(posts).Expect(t, clitest.ExitFailed, `"Comment" is not listed in the key to`)
 	run(posts.with(settings{"where": "id = 1"})).Expect(t, 0, "starting from the beginning")
 }
 
 func testKeyColumns(t *testing.T, s *databaseServer) {
 	_, addr := clitest.StartFake(t)
-	posts := settings{"to": "note=Post", "ignore_columns": "ref,label,id,score,deleted_at"}
+	posts := settings{"to": "note=Post", "ignore_columns": "id," + otherVoteColumns}
 	run := func(source settings, batch string) clitest.Result {
 		return clitest.Run(votesArgs(t, s, "import", addr, posts.with(source), "--policy", "skip", "--batch", batch)...)
 	}
@@ -223,8 +226,8 @@ func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
 		mistake settings
 		remedy  string
 	}{
-		"postgres": {settings{"columns": "src=a,dst=b,time=made"}, "columns: src=a,dst=b,time_s=made"},
-		"redis":    {settings{"score": "ms"}, "score: s\n"},
+		"postgres": {settings{"columns": "src=a,dst=b,time=made"}, "the role time_s"},
+		"redis":    {settings{"score": "ms"}, "s for seconds"},
 	} {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()

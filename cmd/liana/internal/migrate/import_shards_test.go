@@ -100,11 +100,12 @@ func (s *shardedLikes) execAll(t testing.TB, statement string) {
 // source returns the keys that select all shards.
 func (s *shardedLikes) source() settings {
 	return edgeSettings("like").with(settings{
-		"urls":      []string{s.servers[0].URL(), s.servers[1].URL()},
-		"table":     likePattern,
-		"tables":    s.tables,
-		"columns":   "src=user_id,dst=note_id,time=created_at",
-		"time_zone": "+00:00",
+		"urls":           []string{s.servers[0].URL(), s.servers[1].URL()},
+		"table":          likePattern,
+		"tables":         s.tables,
+		"columns":        "src=user_id,dst=note_id,time=created_at",
+		"time_zone":      "+00:00",
+		"ignore_columns": "device",
 	})
 }
 

@@ -38,8 +38,9 @@ func TestImportTableCornerCases(t *testing.T) {
 			f, addr := clitest.StartFake(t)
 			progress := filepath.Join(t.TempDir(), "progress")
 			source := settings{
-				"columns":   "src=user_id,dst=post_id,time=created_at,prop:name=name",
-				"time_zone": "+05:30",
+				"columns":        "src=user_id,dst=post_id,time=created_at,prop:name=name",
+				"time_zone":      "+05:30",
+				"ignore_columns": "stamp",
 			}
 			run := func(changes settings) clitest.Result {
 				return clitest.Run(tableArgs(s, "import", addr, source.with(changes), "--progress-file", progress,

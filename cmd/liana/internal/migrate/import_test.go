@@ -92,7 +92,7 @@ func TestImportFileFormats(t *testing.T) {
 			want: importer.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"quoted delimiter": {
-			text: "1,\"a,b\",2\n", columns: "src,-,dst",
+			text: "1,\"a,b\",2\n", columns: "src,-,dst", flags: []string{"--ignore-columns", "2"},
 			want: importer.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
 		},
 		"other column order": {
@@ -154,7 +154,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 		{"1,18446744073709551615,5,", "dst: id 18446744073709551615 is outside"},
 		{"-1,1,5,", `id "-1" is not an unsigned decimal number`},
 		{"x,1,5,", "not an unsigned decimal number"},
-		{" 1,1,5,", "has a wrapper"},
+		{" 1,1,5,", "have a wrapper"},
 		{",1,5,", "src: the id is empty"},
 		{"note:1,1,5,", "not an unsigned decimal number"},
 		{"1,2,0,", "the time is NULL, empty or zero"},

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/commands"
 	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 )
 
@@ -130,29 +129,23 @@ func testAdviceForTableOfVotes(t *testing.T, db *databaseServer) {
 		return clitest.Run(likesArgs(t, db, "import", addr, source, "--progress-file", progress)...)
 	}
 
-	run(nil).Expect(t, clitest.ExitFailed, "columns: src=u,dst=n,label=vote", "label: up=1,down=-1",
-		`where: "vote != 0"`)
+	run(nil).Expect(t, clitest.ExitFailed, `column "vote": "1", "-1", "0"`, "a filter or a label")
 	run(settings{"columns": "src=u,dst=n,label=vote", "label": "up=1,down=-1", "where": "vote != 0"}).Expect(t, 0)
 	wantVotes(t, addr)
 }
 
-func TestAdviceForFileOfVotesKeepsLabels(t *testing.T) {
+func TestFileOfVotesNeedsLabelColumn(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartWithSchema(t, voteSchema)
-	refused := clitest.Run(clitest.ImportArgs(addr,
-		clitest.WriteTempFile(t, "user,note,vote\n1,7,1\n2,7,-1\n3,7,0\n4,7,1\n"))...)
-	for line := range strings.Lines(refused.Stderr) {
-		if command := offeredCommand(line); command != "" && !strings.Contains(command, "--label") {
-			t.Fatalf("this command discards the votes: %s", command)
-		}
-	}
+	args := clitest.ImportArgs(addr, clitest.WriteTempFile(t, "user,note,vote\n1,7,1\n2,7,-1\n3,7,0\n4,7,1\n"))
+	clitest.Run(args...).Expect(t, clitest.ExitFailed, `column "vote": "1", "-1", "0"`, "a filter or a label")
 
-	clitest.RunVerbatim(commands.Config{}, shellWords(t, offeredCommand(refused.Stderr))...).Expect(t, 0)
+	args = append(args, "--columns", "src=user,dst=note,label=vote", "--label", "up=1,down=-1", "--where", "vote!=0")
+	clitest.Run(args...).Expect(t, 0)
 	wantVotes(t, addr)
 
-	// Other codes have no usual meaning.
 	clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, "user,note,vote\n1,8,2\n2,8,3\n3,8,3\n"))...).
-		Expect(t, clitest.ExitFailed, "--label LABEL=VALUE", "every row counts, and no edge needs a label")
+		Expect(t, clitest.ExitFailed, `column "vote": "2", "3"`)
 }
 
 func TestImportRefusesFlagsWithoutEffect(t *testing.T) {

@@ -153,7 +153,7 @@ func importSource(ctx context.Context, env *cli.Env, s *migrationfile.Source, fl
 	if err != nil {
 		return err
 	}
-	return s.Explain(flags.run(ctx, env, source, target))
+	return flags.run(ctx, env, source, target)
 }
 
 func newMigrateFinishCommand(env *cli.Env) *cobra.Command {

@@ -149,7 +149,7 @@ func runVerify(ctx context.Context, env *cli.Env, s *migrationfile.Source, opts 
 	}
 	report, err := verify.Run(ctx, source, target, opts, env.Console)
 	if err != nil {
-		return &cli.ExitError{Code: cli.ExitNotChecked, Err: s.Explain(err)}
+		return &cli.ExitError{Code: cli.ExitNotChecked, Err: err}
 	}
 
 	if err := env.Out.Value(report, func(w io.Writer) { printVerifyReport(w, report) }); err != nil {

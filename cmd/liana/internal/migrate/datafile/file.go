@@ -231,9 +231,6 @@ func (f *File) textReader(data io.Reader, s Selection, at Bookmark) Reader {
 	return newDelimitedReader(data, f.dialect, s, at, f.in, f.Names)
 }
 
-// Delimiter returns the text between two fields. It is empty unless the file is delimited text.
-func (f *File) Delimiter() string { return f.dialect.delimiter }
-
 // Seekable reports whether the file can be read more than once.
 func (f *File) Seekable() bool { return f.in.seekable }
 

@@ -39,12 +39,6 @@ type sourcePart struct {
 	rows func(ctx context.Context, pageRows int) RowReader
 	// timeRole gives the unit of the times in the part. It is empty if there are none.
 	timeRole string
-	// useRole returns the setting that selects the unit of another time role.
-	useRole func(role string) Setting
-	// notTimes, if not empty, are the remedies for values that are not times in any unit.
-	notTimes []Remedy
-	// delimiter is the single character between the fields of a file, or "".
-	delimiter string
 }
 
 // sample describes the first rows of a sourcePart.
@@ -55,13 +49,14 @@ type sample struct {
 	times, early int
 	earlyTime    int64
 	edges        []*lianav1.Mutation // the first valid edges
-	// wrapped holds the IDs that were rejected because of their wrappers.
-	wrapped []string
+	// wrapped counts the rows that were rejected because an ID has a wrapper, and wrapperError is the first reason.
+	wrapped      int
+	wrapperError error
 }
 
 // needsMore reports whether the sample is still too small to judge part.
 func (s *sample) needsMore(part sourcePart) bool {
-	if s.rows >= maxSampleRows || s.times >= sampleTimes || len(s.wrapped) >= sampleTimes {
+	if s.rows >= maxSampleRows || s.times >= sampleTimes || s.wrapped >= sampleTimes {
 		return false
 	}
 	return part.timeRole != "" || s.valid < sampleEdges
@@ -79,12 +74,7 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 		}
 
 		s.rows++
-		if s.firstError == nil {
-			s.firstError = err
-		}
-		if wrapped, ok := errors.AsType[*wrappedIDError](err); ok {
-			s.wrapped = append(s.wrapped, wrapped.text)
-		}
+		s.addError(err)
 		if err != nil || r.Vanished {
 			continue
 		}
@@ -98,16 +88,26 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 	return s, ctx.Err()
 }
 
-func (s *sample) addEdge(r Row) {
-	m := new(lianav1.Mutation)
-	err := r.Mapping.Apply(m, r.Fields)
+// addError records why a row was rejected. err may be nil.
+func (s *sample) addError(err error) {
 	if s.firstError == nil {
 		s.firstError = err
 	}
+	if IsWrappedID(err) {
+		s.wrapped++
+		if s.wrapperError == nil {
+			s.wrapperError = err
+		}
+	}
+}
+
+func (s *sample) addEdge(r Row) {
+	m := new(lianav1.Mutation)
+	err := r.Mapping.Apply(m, r.Fields)
+	s.addError(err)
 
 	isValid := err == nil
 	if IsWrappedID(err) { // The wrapper must not hide an ambiguity about the time.
-		s.wrapped = append(s.wrapped, r.Mapping.vertices.wrappedIDs(r.Fields)...)
 		err = r.Mapping.applyColumns(m, r.Fields)
 	}
 
@@ -136,62 +136,30 @@ func (s *sample) addEdge(r Row) {
 }
 
 // ambiguities returns the ambiguities about the sampled part.
-func (s sample) ambiguities(part sourcePart) (ambiguities []Ambiguity) {
-	if len(s.wrapped) > 0 && 100*len(s.wrapped) >= wrappedPercent*s.rows {
-		ambiguities = append(ambiguities, s.wrapperAmbiguity(part))
+func (s sample) ambiguities(part sourcePart, info Info) (ambiguities []string) {
+	if s.wrapped > 0 && 100*s.wrapped >= wrappedPercent*s.rows {
+		ambiguities = append(ambiguities, fmt.Sprintf("the IDs appear to have a wrapper in %d of the first %s: %v",
+			s.wrapped, cli.Plural(s.rows, "row"), s.wrapperError))
 	}
 	if 2*s.early > s.times {
-		ambiguities = append(ambiguities, s.timeAmbiguity(part))
+		ambiguities = append(ambiguities, fmt.Sprintf(
+			"the times are in 1970: as %s, one is %s; check the unit (%s), or use %s if the times are correct",
+			timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime), info.UnitAdvice,
+			info.ids.syntax.enable("allow-1970")))
 	}
 	if len(ambiguities) > 0 || part.name == "" || s.valid > 0 {
 		return ambiguities
 	}
 
 	if s.rows == 0 {
-		reason := part.name + " matches nothing; check it for a typo, and check the address of the source"
-		return []Ambiguity{{Reason: reason}}
+		return []string{part.name + " matches nothing; check it for a typo, and check the address of the source"}
 	}
 	reason := fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
 		part.name, cli.Plural(s.rows, "row"))
 	if s.firstError != nil {
 		reason += fmt.Sprintf(" (%v)", s.firstError)
 	}
-	return []Ambiguity{{Reason: reason}}
-}
-
-func (s sample) wrapperAmbiguity(part sourcePart) Ambiguity {
-	ambiguity := wrapperAmbiguity(s.wrapped)
-	lacksSpace := func(text string) bool { return outerWrapper(text) != " "+idPlaceholder }
-	if part.delimiter != "" && !slices.ContainsFunc(s.wrapped, lacksSpace) {
-		// Removing the space from the IDs alone would leave it in labels.
-		ambiguity.Reason = "the IDs start with a space"
-		ambiguity.Remedies[0].Unlikely = true
-		ambiguity.Remedies = slices.Insert(ambiguity.Remedies, 0,
-			remedy("a space follows each delimiter", "delimiter", escapeTemplate(part.delimiter)+" "))
-	}
-	return ambiguity
-}
-
-func (s sample) timeAmbiguity(part sourcePart) Ambiguity {
-	remedies := part.notTimes
-	for _, role := range []string{"time_us", "time_ms", "time_s"} {
-		unit := timeUnits[role]
-		factor := unit.nanos / timeUnits[part.timeRole].nanos
-		if factor > 1 && s.earlyTime <= time.Now().Add(maxFutureTime).UnixMicro()/factor &&
-			s.earlyTime*factor >= MinPlausibleTime {
-			example := cli.FormatTime(s.earlyTime * factor)
-			remedies = []Remedy{{
-				If:       fmt.Sprintf("the times are %s (one is about %s)", unit.name, example),
-				Settings: []Setting{part.useRole(role)},
-			}}
-		}
-	}
-
-	return Ambiguity{
-		Reason: fmt.Sprintf("the times are in 1970: as %s, one is %s",
-			timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime)),
-		Remedies: append(remedies, remedy("the times in 1970 are correct", "allow-1970", "true").unlikely()),
-	}
+	return []string{reason}
 }
 
 // Inspection is what Prepare learned about a source.
@@ -213,23 +181,25 @@ func Prepare(
 		m.duplicates = duplicates
 	}
 
-	var ambiguities []Ambiguity
+	if err := info.ids.census.take(ctx, out.Schema, info.parts); err != nil {
+		return out, err
+	}
+
+	var ambiguities []string
 	for _, part := range info.parts {
 		s, err := readSample(ctx, part, min(pageRows, samplePageRows))
 		if err != nil {
 			return out, err
 		}
-		ambiguities = append(ambiguities, s.ambiguities(part)...)
+		ambiguities = append(ambiguities, s.ambiguities(part, info)...)
 		out.edges = append(out.edges, s.edges...)
 	}
 
-	if info.ambiguities != nil {
-		own, err := info.ambiguities(ctx, out.edges)
-		if err != nil {
-			return out, err
-		}
-		ambiguities = append(own, ambiguities...)
+	own, err := info.ambiguities(ctx)
+	if err != nil {
+		return out, err
 	}
+	ambiguities = append(own, ambiguities...)
 
 	if info.resolveDuplicates != nil {
 		more, err := info.resolveDuplicates(ctx, duplicates)
@@ -298,14 +268,12 @@ func (in Inspection) CheckOverwrite(ctx context.Context, source Source, target T
 	if 2*differing <= len(edges) {
 		return nil
 	}
-	return ambiguityError(ctx, source, Ambiguity{
-		Reason: fmt.Sprintf("%d of the first %s already exist with another time or other properties, labels or expiry",
-			differing, cli.Plural(len(edges), "edge")),
-		Remedies: []Remedy{
-			remedy("the stored edges should stay as they are", "duplicates", "first"),
-			remedy("the rows should overwrite the stored edges", "duplicates", "last"),
-		},
-	})
+
+	s := source.Info().ids.syntax
+	return ambiguityError(ctx, source, fmt.Sprintf(
+		"%d of the first %s already exist with another time or other properties, labels or expiry; "+
+			"use %s to keep the stored edges, or %s to overwrite them",
+		differing, cli.Plural(len(edges), "edge"), s.setting("duplicates", "first"), s.setting("duplicates", "last")))
 }
 
 // contradicts reports whether m sets a time or an attribute that differs from the stored edge's.
@@ -345,20 +313,20 @@ func StoredEdges(
 	return stored, workers.Wait()
 }
 
-// ambiguityError returns an *AmbiguityError that shows how the first rows would be read. It returns nil if there are no
-// ambiguities.
-func ambiguityError(ctx context.Context, source Source, ambiguities ...Ambiguity) error {
+// ambiguityError returns an error that lists the ambiguities and shows how the first rows would be read. Each
+// ambiguity is a clause that can follow "because". The error is nil if there are none.
+func ambiguityError(ctx context.Context, source Source, ambiguities ...string) error {
 	if len(ambiguities) == 0 {
 		return nil
 	}
 
-	refusal := &AmbiguityError{Ambiguities: ambiguities}
+	text := "nothing was written, because " + strings.Join(ambiguities, "\nand because ")
 	if preview, err := ReadPreview(ctx, source, false); err == nil && len(preview.Rows) > 0 {
-		refusal.Rows = "\nthe first rows would be read as follows:"
+		text += "\nthe first rows would be read as follows:"
 		for _, row := range preview.Rows {
 			row.Rejected, _, _ = strings.Cut(row.Rejected, "; ") // Advice for one row may not suit all of them.
-			refusal.Rows += fmt.Sprintf("\n  %s %d: %s", preview.RowNoun, row.Number, row)
+			text += fmt.Sprintf("\n  %s %d: %s", preview.RowNoun, row.Number, row)
 		}
 	}
-	return refusal
+	return errors.New(text)
 }

@@ -80,14 +80,23 @@ func (s optionSyntax) rejectDamaged(role, value string, describe func(string) st
 	return rejectf("%s: %.80q %s, or use %s to store it as it is", role, value, damage, s.enable("allow-damaged"))
 }
 
+// rejectDamagedID returns a *rowError if a vertex ID is visibly damaged, unless the other IDs show that it is data.
+func (f idFormat) rejectDamagedID(role, vertexType, id string) error {
+	err := f.syntax.rejectDamaged(role, id, idDamage)
+	if err != nil && f.census.isData(vertexType, id) {
+		return nil
+	}
+	return err
+}
+
 // rejectDamagedEdge returns a *rowError if any text of an edge is visibly damaged.
 func (m *Mapping) rejectDamagedEdge(edge *lianav1.Mutation) error {
 	s := m.syntax
 	if m.vertices.hasStringIDs { // Integer IDs have been parsed.
-		if err := s.rejectDamaged("src", edge.SrcId, idDamage); err != nil {
+		if err := m.ids.rejectDamagedID("src", m.From, edge.SrcId); err != nil {
 			return err
 		}
-		if err := s.rejectDamaged("dst", edge.DstId, idDamage); err != nil {
+		if err := m.ids.rejectDamagedID("dst", edge.DstType, edge.DstId); err != nil {
 			return err
 		}
 	}
@@ -110,9 +119,9 @@ func (m *Mapping) rejectDamagedEdge(edge *lianav1.Mutation) error {
 }
 
 // rejectDamagedCounter returns a *rowError if the key or the vertex ID of a counter is visibly damaged.
-func (s optionSyntax) rejectDamagedCounter(ref *lianav1.CounterRef) error {
+func (f idFormat) rejectDamagedCounter(ref *lianav1.CounterRef) error {
 	if ref.Vertex != nil {
-		return s.rejectDamaged("vertex", ref.Vertex.Id, idDamage)
+		return f.rejectDamagedID("vertex", ref.Vertex.Type, ref.Vertex.Id)
 	}
-	return s.rejectDamaged("key", ref.Key, idDamage)
+	return f.syntax.rejectDamaged("key", ref.Key, idDamage)
 }

@@ -6,7 +6,6 @@
 // single edges. Packages importer and verify use them.
 //
 // A source is read correctly or refused. [Prepare] must be called before its rows are used. It fails if the source
-// is empty or ambiguous. An [AmbiguityError] lists the settings that resolve each ambiguity.
-// The checks for columns that select rows, for wrapped IDs and for IDs that differ in case judge values, not names.
-// They continue on every row that is read later, so they also find what a sample misses.
+// is empty or ambiguous. An ambiguity is a reason to believe that the source would be misread, such as a column that
+// is neither mapped nor ignored. The package reports what it has seen, and does not guess what the data means.
 package datasource

@@ -21,10 +21,7 @@ type endpoint struct {
 // prefixed is true.
 func (e endpoint) parseID(text string, prefixed bool) (string, error) {
 	id, found := e.cutPrefix(text, prefixed)
-	id, err := e.ids.unwrap(id)
-	if err != nil {
-		return "", err
-	}
+	id = e.ids.unwrap(id)
 	if !found { // The prefix may be inside a wrapper.
 		id, found = e.cutPrefix(id, prefixed)
 	}
@@ -33,7 +30,7 @@ func (e endpoint) parseID(text string, prefixed bool) (string, error) {
 		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)",
 			e.name, text)
 	}
-	return e.ids.parseUnwrapped(id, e.stringIDs)
+	return e.ids.parseUnwrapped(id, e.name, e.stringIDs)
 }
 
 func (e endpoint) cutPrefix(text string, prefixed bool) (id string, found bool) {

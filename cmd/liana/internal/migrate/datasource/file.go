@@ -18,7 +18,8 @@ import (
 type FileOptions struct {
 	datafile.Options
 	ReadOptions
-	// Columns lists either ROLE=NAME pairs or the role of each field, separated by commas.
+	// Columns lists either ROLE=NAME pairs or the role of each field, separated by commas. An entry
+	// ROLE:=VALUE gives all rows the same value.
 	Columns string
 	// Header says whether delimited text starts with a header. Nil selects detection.
 	Header *bool
@@ -42,8 +43,6 @@ type dataFile struct {
 	ids     idFormat
 	choice  rowChoice
 	logf    func(string, ...any)
-	// watched summarizes the last columns of the selection, which have no role.
-	watched []*ignoredColumn
 }
 
 func openDataFile(
@@ -113,10 +112,6 @@ func (f *dataFile) withFirstRows(err error) error {
 	if rows == "" {
 		return err
 	}
-	if refusal, ok := errors.AsType[*AmbiguityError](err); ok {
-		refusal.Rows = "\nthe first rows are:" + rows
-		return refusal
-	}
 	return fmt.Errorf("%w\nthe first rows are:%s", err, rows)
 }
 
@@ -149,17 +144,6 @@ func (f *dataFile) rowNoun() string {
 	return "line"
 }
 
-// firstValue returns the value of a column in the first row, or nil.
-func (f *dataFile) firstValue(column datafile.Column) []byte {
-	selection := f.columns.selection
-	selection.Columns = []datafile.Column{column}
-	var record datafile.Record
-	if sample, err := f.Sample(selection); err != nil || sample.Next(&record) != nil {
-		return nil
-	}
-	return record.Fields[0]
-}
-
 // baseInfo returns the part of sourceInfo that does not depend on the kind of records.
 func (f *dataFile) baseInfo(settings any) Info {
 	info := Info{
@@ -169,6 +153,8 @@ func (f *dataFile) baseInfo(settings any) Info {
 		RowNoun:        f.rowNoun(),
 		MustImportRows: true,
 		Filtered:       len(f.where) > 0,
+		ids:            f.ids,
+		ambiguities:    f.columnAmbiguities,
 		format:         f.Describe() + "; columns " + strings.Join(f.columns.spec, ","),
 	}
 	if f.Seekable() {
@@ -180,11 +166,7 @@ func (f *dataFile) baseInfo(settings any) Info {
 
 // part returns the start of the file. newRows converts its records to edges or counters.
 func (f *dataFile) part(newRows func(fileRecords) RowReader) sourcePart {
-	part := sourcePart{rows: func(context.Context, int) RowReader { return newRows(f.sampleRecords(false)) }}
-	if len(f.Delimiter()) == 1 {
-		part.delimiter = f.Delimiter()
-	}
-	return part
+	return sourcePart{rows: func(context.Context, int) RowReader { return newRows(f.sampleRecords(false)) }}
 }
 
 // records returns a reader that resumes at a bookmark from a checkpoint.
@@ -229,6 +211,8 @@ type fileRecords struct {
 	reader               datafile.Reader
 	record               datafile.Record
 	unfiltered, sampling bool
+	// fields holds the value of each role in record.
+	fields [][]byte
 }
 
 func (r *fileRecords) read(out *Row) error {
@@ -238,14 +222,10 @@ func (r *fileRecords) read(out *Row) error {
 		if err != nil {
 			return err
 		}
-		out.Fields = r.record.Fields[:len(c.roles):len(c.roles)]
-		out.excluded = !c.matches(r.record.Fields)
-		if !out.excluded {
-			if err := r.file.checkWatched(&r.record); err != nil {
-				return err
-			}
-		}
 
+		r.fields = append(append(r.fields[:0], r.record.Fields[:c.fromFile()]...), c.constants...)
+		out.Fields = r.fields
+		out.excluded = !c.matches(r.record.Fields)
 		if r.unfiltered {
 			return nil
 		}

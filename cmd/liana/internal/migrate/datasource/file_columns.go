@@ -21,8 +21,6 @@ type recordKind struct {
 	exportExtras []string
 	// aliases maps each role to the normalized column names that select it if --columns is omitted.
 	aliases map[string][]string
-	// hints lists further normalized names that make a column the likeliest candidate for a role.
-	hints map[string][]string
 	// required lists the roles that must be found among the column names.
 	required []string
 	// withoutHeader is the default of --columns for delimited text that has two columns and no header, or "".
@@ -75,7 +73,6 @@ func edgeKind(from, to string) recordKind {
 			"time_us":    {"timeus"},
 			"time_ns":    {"timens"},
 		},
-		hints:         map[string][]string{"src": {from[:min(len(from), 1)] + "id"}}, // as in uid
 		required:      []string{"src", "dst"},
 		withoutHeader: "src,dst",
 		example:       "src=NAME,dst=NAME",
@@ -117,8 +114,6 @@ func counterKind(vertexType, metric string) recordKind {
 		example:       example,
 	}
 	if vertexType != "" {
-		name := normalizeName(vertexType)
-		kind.hints = map[string][]string{"vertex_id": {name, name + "id", "id"}, "value": {normalizeName(metric)}}
 		kind.required = []string{"vertex_id", "value"}
 		kind.withoutHeader = ""
 	}
@@ -206,44 +201,81 @@ func splitColumn(entry string) (role, name string) {
 
 // fileColumns assigns roles to the columns of a file.
 type fileColumns struct {
-	// roles has one element for each selected column.
+	// roles has one element for each selected column that has a role, and then one for each constant.
 	roles     []string
+	constants [][]byte
 	selection datafile.Selection
-	// spec is a --columns value that selects the same columns. Its entries are ROLE=NAME if byNames is true, and
-	// the role of each field otherwise.
-	spec    []string
-	byNames bool
+	// spec is a --columns value that selects the same columns.
+	spec []string
 	// isExport is true if the file has the columns of "liana export".
 	isExport bool
 	// notices describe the decisions that the user did not make explicitly.
 	notices []string
 	// mayBeHeader is true if the first row is read as data although it could be a header.
 	mayBeHeader bool
-	// explicit is true if --columns assigned the roles, and inferred if the names of the columns did.
-	explicit, inferred bool
-	// conditions has one element for each column of selection after those in roles.
+	// explicit is true if --columns assigned the roles.
+	explicit bool
+	// conditions has one element for each column of selection after those that have a role.
 	conditions [][]condition
 }
 
 func (c *fileColumns) hasTime() bool { return slices.ContainsFunc(c.roles, isTimeRole) }
 
+// fromFile returns the number of roles whose values are in the file.
+func (c *fileColumns) fromFile() int { return len(c.roles) - len(c.constants) }
+
+// cutConstant splits an entry of --columns that has the form ROLE:=VALUE.
+func cutConstant(entry string) (role, value string, ok bool) {
+	role, value, found := strings.Cut(entry, "=")
+	role, isConstant := strings.CutSuffix(role, ":")
+	return role, value, found && isConstant
+}
+
 // resolveColumns interprets --columns and --header for a file. header is nil if the flag is omitted.
 func resolveColumns(file *datafile.File, kind recordKind, spec string, header *bool) (*fileColumns, error) {
+	var entries, constants []string
+	for entry := range strings.SplitSeq(spec, ",") {
+		if _, _, ok := cutConstant(entry); ok {
+			constants = append(constants, entry)
+		} else if spec != "" {
+			entries = append(entries, entry)
+		}
+	}
+	if len(constants) > 0 && len(entries) == 0 {
+		return nil, cli.Usagef("--columns: want the columns of the file beside the constants, got only %q", spec)
+	}
+
+	c, err := selectColumns(file, kind, entries, header)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, entry := range constants {
+		role, value, _ := cutConstant(entry)
+		if value == "" { // An unset shell variable must not be imported.
+			return nil, cli.Usagef("--columns: want a value after %s", entry)
+		}
+		c.roles = append(c.roles, role)
+		c.constants = append(c.constants, []byte(value))
+		c.spec = append(c.spec, entry)
+	}
+	return c, nil
+}
+
+// selectColumns is like resolveColumns for the entries of --columns that are not constants.
+func selectColumns(file *datafile.File, kind recordKind, entries []string, header *bool) (*fileColumns, error) {
+	spec := strings.Join(entries, ",")
 	emptyExport := file.Empty && spec == ""
 	c := &fileColumns{isExport: kind.isExport(file) || emptyExport, explicit: spec != ""}
 	c.selection = datafile.Selection{Width: len(file.Names), Verbatim: c.isExport}
 	named := file.Format != datafile.Delimited || strings.Contains(spec, "=")
 
-	var entries []string
-	if spec != "" {
-		entries = strings.Split(spec, ",")
-	}
-
 	if header != nil {
 		c.selection.Header = *header
 	} else {
 		c.selection.Header = named || c.isExport || kind.looksLikeHeader(file.Names, entries)
-		c.mayBeHeader = !c.selection.Header && len(file.Names) > 1 &&
+		hasOneColumn := len(file.Names) == 1 && len(entries) == 1 // The other roles have constants.
+		c.mayBeHeader = !c.selection.Header && (len(file.Names) > 1 || hasOneColumn) &&
 			!slices.ContainsFunc(file.Names, func(value string) bool { return !columnName.MatchString(value) })
 	}
 
@@ -257,7 +289,7 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 	case named:
 		return c, c.byName(file, kind, entries)
 	case spec == "" && (len(file.Names) > 2 || kind.withoutHeader == ""):
-		return c, c.undecided(file, kind, "the columns have no names that tell their roles")
+		return nil, kind.undecided("the columns have no names that tell their roles")
 	}
 
 	if header == nil && c.selection.Header {
@@ -265,6 +297,12 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 			file.Names))
 	}
 	return c, c.byPosition(file, kind, strings.Split(cmp.Or(spec, kind.withoutHeader), ","))
+}
+
+// undecided returns the error for columns whose roles are unclear for the given reason.
+func (k recordKind) undecided(reason string) error {
+	return cli.Usagef("%s; choose with --columns %s; without a header, list the role of each field in order",
+		reason, k.example)
 }
 
 func (c *fileColumns) add(role, name string, index int) {
@@ -316,7 +354,6 @@ func findColumn(names []string, name string) (int, error) {
 
 // byName selects columns by ROLE=NAME entries.
 func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []string) error {
-	c.byNames = true
 	for _, entry := range entries {
 		role, name := splitColumn(entry)
 		c.spec = append(c.spec, role+"="+name)
@@ -343,15 +380,12 @@ func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []str
 func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 	for i, name := range file.Names {
 		role := kind.roleOf(name)
-		isParent := slices.ContainsFunc(file.Names,
-			func(other string) bool { return strings.HasPrefix(other, name+".") })
 		switch {
-		case isParent && file.Format == datafile.JSONLines && role != "properties",
+		case isParent(name, file.Names) && file.Format == datafile.JSONLines && role != "properties",
 			strings.HasPrefix(name, "properties."):
 		case role == "":
 		case slices.ContainsFunc(c.roles, func(other string) bool { return setSameField(role, other) }):
-			return c.undecided(file, kind,
-				fmt.Sprintf("several of the columns %s could be %s", quoteAll(file.Names), role))
+			return kind.undecided(fmt.Sprintf("several of the columns %s could be %s", quoteAll(file.Names), role))
 		default:
 			c.add(role, name, i)
 			c.spec = append(c.spec, role+"="+name)
@@ -360,43 +394,16 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 
 	for _, role := range kind.required {
 		if !slices.Contains(c.roles, role) {
-			return c.undecided(file, kind,
+			return kind.undecided(
 				fmt.Sprintf("it is unclear which of the columns %s is %s", quoteAll(file.Names), role))
 		}
 	}
 
 	c.notices = append(c.notices, "reading the columns "+cli.Escape(strings.Join(c.spec, ",")))
-	c.inferred, c.byNames = true, true
 	return nil
 }
 
 func isTimeRole(role string) bool { return timeUnits[role].nanos != 0 }
-
-// replaceRole returns the list of columns in which one role is replaced by another. The entries have the form
-// ROLE=NAME or ROLE.
-func replaceRole(entries []string, old, replacement string) string {
-	byName := slices.ContainsFunc(entries, func(entry string) bool { return strings.Contains(entry, "=") })
-	entries = slices.Clone(entries)
-	for i, entry := range entries {
-		if role, name := splitColumn(entry); role == old && byName {
-			entries[i] = replacement + "=" + name
-		} else if role == old {
-			entries[i] = replacement
-		}
-	}
-	return strings.Join(entries, ",")
-}
-
-// withColumn returns the setting that also gives a role to an ignored column.
-func (c *fileColumns) withColumn(role string, column datafile.Column) Setting {
-	entries := slices.Clone(c.spec)
-	if c.byNames {
-		entries = append(entries, role+"="+column.Name)
-	} else {
-		entries[column.Index] = role
-	}
-	return Setting{"columns", strings.Join(entries, ",")}
-}
 
 // maxQuoted is the number of columns that a message shows.
 const maxQuoted = 30

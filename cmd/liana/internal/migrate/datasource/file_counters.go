@@ -21,7 +21,7 @@ import (
 
 // CounterColumnRoles lists the valid roles in a counter file, for help and error messages.
 const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, binary_key (base64), " +
-	"value, metric:NAME (the value of that metric), expire_at or - (ignore)"
+	"value, metric:NAME (the value of that metric), expire_at or - (no role)"
 
 // CounterFileOptions configure OpenCounterFile. The fields correspond to the flags of "liana import
 // counters".
@@ -63,8 +63,8 @@ func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf
 // expandMetricRole replaces the role metric:NAME, which tables have too, by the role value and a Metric.
 func (o *CounterFileOptions) expandMetricRole() error {
 	entries := strings.Split(o.Columns, ",")
-	for _, entry := range entries {
-		role, _ := splitColumn(entry)
+	for i, entry := range entries {
+		role, _, _ := cutConstant(entry)
 		metric, found := strings.CutPrefix(role, "metric:")
 		if !found {
 			continue
@@ -75,8 +75,10 @@ func (o *CounterFileOptions) expandMetricRole() error {
 				o.Metric, metric)
 		}
 		o.Metric = metric
-		o.Columns = replaceRole(entries, role, "value")
+		entries[i] = "value" + strings.TrimPrefix(entry, role)
 	}
+
+	o.Columns = strings.Join(entries, ",")
 	return nil
 }
 
@@ -123,9 +125,6 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 func (f *counterFile) Info() Info {
 	info := f.baseInfo(&f.opts)
 	info.bind = func(schema *graph.Schema) { f.schema = schema }
-	info.ambiguities = func(ctx context.Context, _ []*lianav1.Mutation) ([]Ambiguity, error) {
-		return f.columnAmbiguities(ctx, false)
-	}
 	info.parts = []sourcePart{f.part(f.newRows)}
 	info.duplicates = []string{"first", "last", "sum"}
 	info.resolveDuplicates = f.resolveDuplicates
@@ -184,7 +183,7 @@ func (r *counterRows) Next(context.Context) (out Row, err error) {
 // field returns the current record's value for a role. It is empty if there is no such column.
 func (r *counterRows) field(role string) string {
 	if i := slices.Index(r.source.columns.roles, role); i >= 0 {
-		return string(r.record.Fields[i])
+		return string(r.fields[i])
 	}
 	return ""
 }
@@ -196,7 +195,7 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 		return nil, err
 	}
 	if !r.source.opts.AllowDamaged && !r.source.columns.isExport {
-		if err := asFlags.rejectDamagedCounter(ref); err != nil {
+		if err := r.source.ids.rejectDamagedCounter(ref); err != nil {
 			return nil, err
 		}
 	}
@@ -294,7 +293,7 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 		return nil, errDerived
 	}
 
-	id, err = r.source.ids.parse(id, schema.StringIDs(t))
+	id, err = r.source.ids.parse(id, vertexType, schema.StringIDs(t))
 	if err != nil {
 		return nil, rejectID("vertex", err)
 	}

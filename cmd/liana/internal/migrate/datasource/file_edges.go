@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // EdgeFileOptions configure OpenEdgeFile. The fields correspond to the flags of "liana import edges".
@@ -117,39 +115,28 @@ func (f *edgeFile) bind(schema *graph.Schema) {
 
 // hasLocalTimes reports whether the time of the first row depends on the time zone.
 func (f *edgeFile) hasLocalTimes() bool {
-	if !f.columns.hasTime() {
+	var first Row
+	if records := f.sampleRecords(true); !f.columns.hasTime() || records.read(&first) != nil {
 		return false
 	}
-	value := f.firstValue(f.columns.selection.Columns[f.timeIndex])
+
+	value := first.Fields[f.timeIndex]
 	a, _ := (&timeParser{unit: timeUnits["time"], zone: time.UTC}).parse(value)
 	b, _ := (&timeParser{unit: timeUnits["time"], zone: time.FixedZone("", 3600)}).parse(value)
 	return a != b
 }
 
 // ambiguities implements Info.ambiguities.
-func (f *edgeFile) ambiguities(ctx context.Context, edges []*lianav1.Mutation) ([]Ambiguity, error) {
-	var ambiguities []Ambiguity
-	if c := f.columns; c.inferred && f.mapping != nil && f.typeIndex >= 0 && len(edges) == 0 {
-		if value := f.firstValue(c.selection.Columns[f.typeIndex]); value != nil && string(value) != f.mapping.Type {
-			others := strings.Join(slices.Delete(slices.Clone(c.spec), f.typeIndex, f.typeIndex+1), ",")
-			ambiguities = []Ambiguity{{
-				Reason:   fmt.Sprintf("the type column has values such as %.80q instead of %s", value, f.mapping.Type),
-				Remedies: []Remedy{remedy("the type column does not hold edge types", "columns", others)},
-			}}
-		}
-	}
-
-	needsLabel := func(m *lianav1.Mutation) bool { return f.byType[m.Type].needsLabel() }
-	more, err := f.columnAmbiguities(ctx, f.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
+func (f *edgeFile) ambiguities(ctx context.Context) ([]string, error) {
+	ambiguities, err := f.columnAmbiguities(ctx)
 	if err != nil {
 		return nil, err
 	}
-	ambiguities = append(ambiguities, more...)
 
 	hasExpiry := slices.ContainsFunc(f.columns.roles, func(r string) bool { return strings.HasPrefix(r, "expire_at") })
 	if f.opts.TimeZone != "" && !f.columns.hasTime() && !hasExpiry {
-		ambiguities = append(ambiguities, Ambiguity{Reason: "--time-zone applies to no column; " +
-			"give a column the role time in --columns, or omit the flag"})
+		ambiguities = append(ambiguities, "--time-zone applies to no column; "+
+			"give a column the role time in --columns, or omit the flag")
 	}
 	return ambiguities, nil
 }
@@ -169,9 +156,6 @@ func (f *edgeFile) Info() Info {
 	part := f.part(f.newRows)
 	if f.columns.hasTime() {
 		part.timeRole = f.columns.roles[f.timeIndex]
-		part.useRole = func(role string) Setting {
-			return Setting{"columns", replaceRole(f.columns.spec, part.timeRole, role)}
-		}
 	}
 	info.parts = []sourcePart{part}
 

@@ -74,7 +74,7 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 		}
 
 		column := datafile.Column{Name: name, Index: index}
-		if i := slices.Index(c.selection.Columns[len(c.roles):], column); i >= 0 {
+		if i := slices.Index(c.selection.Columns[c.fromFile():], column); i >= 0 {
 			c.conditions[i] = append(c.conditions[i], cond)
 		} else {
 			c.selection.Columns = append(c.selection.Columns, column)
@@ -87,21 +87,30 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 // matches reports whether the fields of a record satisfy --where.
 func (c *fileColumns) matches(fields [][]byte) bool {
 	for i, conditions := range c.conditions {
-		if !satisfies(fields[len(c.roles)+i], conditions) {
+		if !satisfies(fields[c.fromFile()+i], conditions) {
 			return false
 		}
 	}
 	return true
 }
 
-// excludesBy reports whether a record fails a condition on the column that has the given index in the file.
-func (c *fileColumns) excludesBy(index int, fields [][]byte) bool {
+// excludesBy reports whether a record fails a condition on a column.
+func (c *fileColumns) excludesBy(column datafile.Column, fields [][]byte) bool {
 	for i, conditions := range c.conditions {
-		if at := len(c.roles) + i; c.selection.Columns[at].Index == index && !satisfies(fields[at], conditions) {
+		at := c.fromFile() + i
+		if isSameColumn(c.selection.Columns[at], column) && !satisfies(fields[at], conditions) {
 			return true
 		}
 	}
 	return false
+}
+
+// isSameColumn compares two columns by position. A JSON key that the start of the file lacks has only a name.
+func isSameColumn(selected, other datafile.Column) bool {
+	if selected.Index < 0 {
+		return selected.Name == other.Name
+	}
+	return selected.Index == other.Index
 }
 
 // edgeName identifies an edge or a counter.
@@ -229,26 +238,24 @@ func (c *rowChoice) dropped(number uint64) bool {
 }
 
 // independentRows is the remedy for a source that is not a history.
-var independentRows = remedy("no row cancels another, as a share does not cancel a like", "duplicates", "first")
+const independentRows = "if no row cancels another, as a share does not cancel a like, use --duplicates first"
 
 // scan runs findDuplicates on the rows of f. It returns an ambiguity if --where matches nothing.
 func (f *dataFile) scan(
 	ctx context.Context, rows RowReader, newest bool, visit func(*occurrence, occurrence),
-) (ambiguities []Ambiguity, err error) {
+) (ambiguities []string, err error) {
 	result, err := findDuplicates(ctx, rows, visit)
 	switch {
 	case err != nil || !f.Seekable():
 		return nil, err
 	case len(f.where) > 0 && result.matching == 0:
-		return []Ambiguity{{Reason: fmt.Sprintf(
+		return []string{fmt.Sprintf(
 			"%s matches none of the %s; values are compared exactly, including case",
-			quoteAll(f.where), cli.Plural(result.excluded, "row"))}}, nil
+			quoteAll(f.where), cli.Plural(result.excluded, "row"))}, nil
 	case newest && result.unreadable != 0:
-		return []Ambiguity{{
-			Reason: fmt.Sprintf("%s %d could cancel an earlier row, but its time, type or properties are invalid",
-				f.rowNoun(), result.unreadable),
-			Remedies: []Remedy{independentRows},
-		}}, nil
+		return []string{fmt.Sprintf(
+			"%s %d could cancel an earlier row, but its time, type or properties are invalid; %s",
+			f.rowNoun(), result.unreadable, independentRows)}, nil
 	case result.excluded > 0:
 		f.logf("skipping %s that --where excludes", cli.Plural(result.excluded, "row"))
 	}
@@ -263,7 +270,7 @@ func (f *dataFile) scan(
 
 // resolveDuplicates implements Info.resolveDuplicates. The first or last of several rows wins
 // when the edges are written, so only --duplicates newest and --where need a scan.
-func (f *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
+func (f *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []string, err error) {
 	for _, m := range f.byType { // any order: the mappings are independent
 		m.duplicates = duplicates
 	}
@@ -275,10 +282,10 @@ func (f *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (am
 	case !f.Seekable() && newest:
 		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file")
 	case !f.Seekable() && duplicates == "" && len(f.where) > 0:
-		return []Ambiguity{{
-			Reason:   "an excluded row may cancel another; to have that checked, save standard input to a file",
-			Remedies: []Remedy{independentRows},
-		}}, nil
+		return []string{
+			"an excluded row may cancel another; to have that checked, save standard input to a file; " +
+				independentRows,
+		}, nil
 	case !newest && len(f.where) == 0:
 		return nil, nil
 	}
@@ -303,18 +310,12 @@ func (f *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (am
 		return ambiguities, err
 	}
 
-	ambiguity := Ambiguity{conflict, []Remedy{independentRows}}
-	if f.columns.hasTime() {
-		ambiguity.Remedies = append(ambiguity.Remedies,
-			remedy("a later row cancels an earlier one, as an unlike cancels a like", "duplicates", "newest"))
-	} else {
-		ambiguity.Reason += "; if a later row cancels an earlier one, the rows need a time"
-	}
-	return append(ambiguities, ambiguity), err
+	return append(ambiguities, conflict+"; "+independentRows+"; if a later row cancels an earlier one, "+
+		"as an unlike cancels a like, use --duplicates newest, which needs a time column"), err
 }
 
 // resolveDuplicates implements Info.resolveDuplicates. It sees only the start of standard input.
-func (f *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []Ambiguity, err error) {
+func (f *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (ambiguities []string, err error) {
 	if !f.Seekable() && duplicates != "" {
 		if duplicates == "last" { // The rows are written in order.
 			return nil, nil
@@ -324,27 +325,23 @@ func (f *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 
 	f.opts.Duplicates = duplicates
 	f.choice.sums = make(map[uint64]int64)
-	var ambiguity Ambiguity
+	var ambiguity string
 	ambiguities, err = f.scan(ctx, f.newRows(f.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
 		sum := kept.value + next.value
 		switch {
-		case !next.matches || ambiguity.Reason != "":
+		case !next.matches || ambiguity != "":
 			return
 		case !kept.matches:
 			*kept = next
 			return
 		case duplicates == "":
-			ambiguity.Reason = fmt.Sprintf("%ss %d and %d set the same counter", f.rowNoun(), kept.number, next.number)
-			ambiguity.Remedies = []Remedy{
-				remedy("the rows of a counter add up", "duplicates", "sum"),
-				remedy("the last row of a counter has its value", "duplicates", "last"),
-				remedy("the first row of a counter has its value", "duplicates", "first"),
-			}
+			ambiguity = fmt.Sprintf("%ss %d and %d set the same counter; use --duplicates sum if the rows add up, "+
+				"or --duplicates first or last if one of them has the value", f.rowNoun(), kept.number, next.number)
 			return
 		case duplicates == "last":
 			*kept, next = next, *kept
 		case duplicates == "sum" && (sum < kept.value) != (next.value < 0):
-			ambiguity.Reason = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits",
+			ambiguity = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits",
 				f.rowNoun(), next.number)
 			return
 		case duplicates == "sum":
@@ -354,7 +351,7 @@ func (f *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		f.choice.drop(next.number)
 	})
 
-	if ambiguity.Reason != "" {
+	if ambiguity != "" {
 		ambiguities = append(ambiguities, ambiguity)
 	}
 	return ambiguities, err

@@ -58,7 +58,7 @@ type Mapping struct {
 
 // FileColumnRoles lists the valid entries of Mapping.Columns, for help and error messages.
 const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type, src_type, dst_type, properties, " +
-	"prop:NAME, " + attributeRoles + " or - (ignore)"
+	"prop:NAME, " + attributeRoles + " or - (no role)"
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {

@@ -42,11 +42,6 @@ func (m *Mapping) compileAttributes(roles []string) error {
 	return nil
 }
 
-// needsLabel reports whether the edge type has labels that the mapping does not provide. m may be nil.
-func (m *Mapping) needsLabel() bool {
-	return m != nil && m.def.Labels != graph.NoLabels && !m.provides.Labels
-}
-
 // parseLabelValues reads m.Label as LABEL=VALUE pairs.
 func (m *Mapping) parseLabelValues() error {
 	m.labelOf = make(map[string]string)

@@ -31,8 +31,9 @@ var timeUnits = map[string]timeUnit{
 // These constants tell the user how to select the unit of a time in each kind of source.
 const (
 	columnUnitAdvice = "time_s, time_ms, time_us or time_ns in --columns"
-	scoreUnitAdvice  = "the key score is s for seconds, ms for milliseconds or us for microseconds"
-	tableUnitAdvice  = "the role time_s, time_ms, time_us or time_ns in columns"
+	scoreUnitAdvice  = "the key score is s for seconds, ms for milliseconds, us for microseconds, " +
+		"or none for other values"
+	tableUnitAdvice = "the role time_s, time_ms, time_us or time_ns in columns"
 )
 
 // dateLayouts lists the accepted forms of a date. Package time also accepts a fraction after the

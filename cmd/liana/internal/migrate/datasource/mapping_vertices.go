@@ -2,7 +2,6 @@ package datasource
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"strings"
 
@@ -132,18 +131,6 @@ func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, 
 		return "", rejectID(role, err)
 	}
 	return id, nil
-}
-
-// wrappedIDs returns the IDs of a row that have a wrapper that --id-wrapper does not name.
-func (c *vertexColumns) wrappedIDs(fields [][]byte) (texts []string) {
-	_, srcErr := c.parseID("src", c.from, fields[c.src])
-	_, dstErr := c.parseID("dst", c.to[0], fields[c.dst])
-	for _, err := range []error{srcErr, dstErr} {
-		if wrapped, ok := errors.AsType[*wrappedIDError](err); ok {
-			texts = append(texts, wrapped.text)
-		}
-	}
-	return texts
 }
 
 // warning returns a warning if a string ID in m still begins with "type:", which suggests that an

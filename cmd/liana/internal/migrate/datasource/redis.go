@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -30,6 +29,7 @@ type RedisOptions struct {
 
 	// The remaining fields are set by Compile.
 	keys        []*keyMapping
+	ids         idFormat
 	defaultTime int64
 	scoreMicros float64 // microseconds per score unit, or 0 if scores are not times
 }
@@ -118,6 +118,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 		return err
 	}
 
+	o.ids = ids
 	o.defaultTime, err = cli.ParseEdgeTime("default_time", o.DefaultTime, now)
 	for _, key := range o.keys {
 		key.ids = ids
@@ -179,6 +180,7 @@ func (s *redisSource) Info() Info {
 		DefaultTime:    opts.defaultTime,
 		ReadCounters:   s.readCounters,
 		bind:           opts.bind,
+		ids:            opts.ids,
 		ambiguities:    s.ambiguities,
 		countersExpire: true,
 		duplicates:     []string{"first", "last"},
@@ -227,8 +229,6 @@ func (s *redisSource) part(index int, field string) sourcePart {
 	}
 	if key.hasValues() && s.opts.scoreMicros != 0 {
 		part.timeRole = "time_" + s.opts.ScoreUnit
-		part.useRole = func(role string) Setting { return Setting{"score", strings.TrimPrefix(role, "time_")} }
-		part.notTimes = []Remedy{remedy("the values are not times, and no other pattern has times", "score", "none")}
 	}
 	return part
 }
@@ -292,13 +292,8 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 			continue
 		}
 
-		if !item.Vanished && item.Err == nil {
-			if !key.selects(item) {
-				continue
-			}
-			if err := key.checkWatched(item); err != nil {
-				return Row{}, err
-			}
+		if !item.Vanished && item.Err == nil && !key.selects(item) {
+			continue
 		}
 
 		r.members++
@@ -320,7 +315,7 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 			}
 			out.Counter, err = key.counter(item)
 			if err == nil && !r.opts.AllowDamaged {
-				err = asKeys.rejectDamagedCounter(out.Counter.Ref)
+				err = key.ids.rejectDamagedCounter(out.Counter.Ref)
 			}
 			return out, err
 		}
@@ -370,9 +365,9 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 		return out, nil
 	}
 
-	id, err := k.ids.parse(item.ID, k.AnyText)
+	id, err := k.ids.parse(item.ID, k.vertex, k.AnyText)
 	if err != nil {
-		return nil, rejectID(printable(item.Key), err)
+		return nil, rejectID(cli.Escape(item.Key), err)
 	}
 	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: id}, Metric: k.metrics[0].metric}
 	if out.Field != "" {

@@ -27,9 +27,8 @@ type keyMapping struct {
 	// Redis string.
 	metrics []metricMapping
 	ids     idFormat
-	// conditions select members by their values. watched, if non-nil, summarizes the values that are ignored.
+	// conditions select members by their values.
 	conditions []condition
-	watched    *ignoredColumn
 }
 
 const (

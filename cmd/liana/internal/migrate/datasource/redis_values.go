@@ -10,7 +10,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/rediskeys"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // The score of a member, or the value of a hash field, is a column named "value". With score: none it has no
@@ -20,8 +19,6 @@ const (
 	valueColumn = "value"
 	// redisSampleRows is the number of members of each pattern whose values are sampled.
 	redisSampleRows = 10_000
-	valueRemedy     = "select the members that count with where: value=VALUE; " +
-		"only if the values do not matter, confirm that with ignore_columns: value"
 )
 
 // hasValues reports whether the keys hold edges that each have a score or a value.
@@ -62,67 +59,41 @@ func (k *keyMapping) selects(item *rediskeys.Item) bool {
 	return len(k.conditions) == 0 || satisfies(k.value(item), k.conditions)
 }
 
-// ambiguities implements Info.ambiguities. It samples the values that score: none ignores, and starts to watch them.
-func (s *redisSource) ambiguities(ctx context.Context, _ []*lianav1.Mutation) (ambiguities []Ambiguity, err error) {
+// ambiguities implements Info.ambiguities. It checks the values that have no role because of score: none.
+func (s *redisSource) ambiguities(ctx context.Context) (ambiguities []string, err error) {
 	for i, key := range s.opts.keys {
-		if !key.hasValues() || s.opts.scoreMicros != 0 {
+		if !key.hasValues() || s.opts.scoreMicros != 0 || s.opts.ignores(valueColumn) {
 			continue
 		}
 
-		column := &ignoredColumn{
-			name:      valueColumn,
-			condition: func(value []byte) string { return valueColumn + "=" + string(value) },
-			confirmed: s.opts.ignores(valueColumn),
-			inWhere:   len(key.conditions) > 0,
-		}
+		column := &unmappedColumn{name: valueColumn, inWhere: len(key.conditions) > 0}
 		if err := s.sampleValues(ctx, i, column); err != nil {
 			return nil, err
 		}
-
-		logf := func(format string, args ...any) { s.logf("%s: %s", key.setting, fmt.Sprintf(format, args...)) }
-		for _, ambiguity := range selectorAmbiguities([]*ignoredColumn{column}, "", logf) {
-			ambiguity.Reason = "in " + key.setting + ", " + ambiguity.Reason
-			if key.edges.needsLabel() {
-				ambiguity.warnOfNoLabel(
-					"give each value a source of its own, with where and a pattern that ends in :LABEL")
-			}
-			ambiguities = append(ambiguities, ambiguity)
-		}
-		if column.needsWatching() {
-			key.watched = column
+		if !column.isFiltered() {
+			ambiguities = append(ambiguities, fmt.Sprintf("the values of %s are neither mapped nor ignored:\n  %s\n"+
+				"select members with where: value=VALUE, or add ignore_columns: value; a status or a kind may need "+
+				"a filter, or a source for each value whose pattern ends in :LABEL", key.setting, column))
 		}
 	}
 	return ambiguities, nil
 }
 
 // sampleValues adds the first members of a pattern to column.
-func (s *redisSource) sampleValues(ctx context.Context, pattern int, column *ignoredColumn) error {
+func (s *redisSource) sampleValues(ctx context.Context, pattern int, column *unmappedColumn) error {
 	key := s.opts.keys[pattern]
 	reader := s.client.ReadPattern(s.patterns(), pattern)
-	for n := 0; n < redisSampleRows && !column.confirmed; n++ {
+	for range redisSampleRows {
 		item, err := reader.Next(ctx)
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
 			return err
-		case item.Vanished || item.Err != nil:
-		case key.selects(item):
+		case !item.Vanished && item.Err == nil:
 			column.add(key.value(item))
-		default:
-			column.filters = true
+			column.filters = column.filters || !key.selects(item)
 		}
-	}
-	return nil
-}
-
-// checkWatched returns an error if a member shows that the ignored values may select members.
-func (k *keyMapping) checkWatched(item *rediskeys.Item) error {
-	if k.watched == nil {
-		return nil
-	}
-	if err := k.watched.check(k.value(item), valueRemedy); err != nil {
-		return fmt.Errorf("stopped at the member %q of %q, because %w", item.Member, item.Key, err)
 	}
 	return nil
 }

@@ -58,14 +58,15 @@ type Info struct {
 	bind func(*graph.Schema)
 	// parts lists the selections whose first rows are checked before anything is written.
 	parts []sourcePart
-	// ambiguities, if non-nil, returns the ambiguities that are specific to the kind of source. It receives the
-	// first valid edges.
-	ambiguities func(context.Context, []*lianav1.Mutation) ([]Ambiguity, error)
+	// ids describes how the source writes IDs.
+	ids idFormat
+	// ambiguities returns the ambiguities that are specific to the kind of source.
+	ambiguities func(context.Context) ([]string, error)
 	// duplicates lists the valid values of --duplicates.
 	duplicates []string
 	// resolveDuplicates, if non-nil, decides which rows the source returns, or returns ambiguities. It
 	// receives the value of --duplicates, and must be called after bind.
-	resolveDuplicates func(context.Context, string) ([]Ambiguity, error)
+	resolveDuplicates func(context.Context, string) ([]string, error)
 	// Filtered makes it an error if the source returns no rows.
 	Filtered bool
 	// StaticCounters is true if the counters of the source do not change during the import.

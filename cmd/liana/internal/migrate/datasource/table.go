@@ -153,8 +153,6 @@ func (o *TableOptions) Compile(now time.Time) error {
 type tableSource struct {
 	*sqltable.Set
 	opts *TableOptions
-	// watched summarizes the values in Row.Watched, for each table. It is nil until ambiguities has found none.
-	watched [][]*ignoredColumn
 	// cases is nil until ambiguities has found none, and if no ID needs the check.
 	cases *caseCheck
 	logf  func(string, ...any)
@@ -268,7 +266,7 @@ func hasZonelessColumn(t *sqltable.Table) bool { return len(t.Zoneless) > 0 }
 // zoneAmbiguities returns an ambiguity if neither a date column nor the options have a time zone. The server's
 // zone is only a guess, because a driver such as JDBC writes the application's local time. The values rarely
 // reveal a wrong guess.
-func (s *tableSource) zoneAmbiguities(ctx context.Context) ([]Ambiguity, error) {
+func (s *tableSource) zoneAmbiguities(ctx context.Context) ([]string, error) {
 	if s.opts.TimeZone != "" {
 		return nil, nil
 	}
@@ -286,7 +284,7 @@ func (s *tableSource) zoneAmbiguities(ctx context.Context) ([]Ambiguity, error) 
 		}
 		reason := fmt.Sprintf("the column %s has no time zone; add the zone in which the application writes it, as "+
 			"in time_zone: '+08:00'; that need not be the zone of the database (%s)", tables[i].Zoneless[0], zone)
-		return []Ambiguity{{Reason: reason}}, nil
+		return []string{reason}, nil
 	}
 	return nil, nil
 }
@@ -316,6 +314,7 @@ func (s *tableSource) Info() Info {
 		Mappings:          []*Mapping{&opts.Mapping},
 		duplicates:        []string{"first", "last"},
 		parts:             []sourcePart{s.part()},
+		ids:               opts.Mapping.ids,
 		ambiguities:       s.ambiguities,
 		resolveDuplicates: s.findSuperseded,
 		UnitAdvice:        tableUnitAdvice,
@@ -339,9 +338,6 @@ func (s *tableSource) part() sourcePart {
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
 	if i := slices.IndexFunc(roles, isTimeRole); i >= 0 {
 		part.timeRole = roles[i]
-		part.useRole = func(role string) Setting {
-			return Setting{"columns", replaceRole(s.opts.Columns, roles[i], role)}
-		}
 	}
 	return part
 }
@@ -402,12 +398,8 @@ func (r *tableRows) Next(ctx context.Context) (Row, error) {
 	}
 
 	read := r.page[0]
-	if err := r.table.checkWatched(read); err != nil {
-		return Row{}, err
-	}
 	if problem := r.table.checkCase(read); problem != "" {
-		return Row{}, fmt.Errorf("stopped at the row %s, because %s; if %s, add exact_ids: true",
-			r.table.Describe(read.Position), problem, exactIDsRemedy.If)
+		return Row{}, fmt.Errorf("stopped at the row %s, because %s", r.table.Describe(read.Position), problem)
 	}
 
 	r.page = r.page[1:]

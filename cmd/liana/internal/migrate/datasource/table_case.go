@@ -22,9 +22,6 @@ type caseCheck struct {
 	upper, lower map[string]string
 }
 
-// exactIDsRemedy resolves the ambiguity of a caseCheck.
-var exactIDsRemedy = remedy("every row now spells its IDs exactly as the application does", "exact-ids", "true")
-
 // checkCase returns a description of the problem if an ID of a row may have another spelling elsewhere.
 func (s *tableSource) checkCase(row sqltable.Row) (problem string) {
 	if s.cases == nil {
@@ -42,7 +39,8 @@ func (s *tableSource) checkCase(row sqltable.Row) (problem string) {
 		}
 		if example := s.cases.add(id.name, row.Values[id.column]); example != "" {
 			return fmt.Sprintf("the column %s ignores case, but Liana does not, and the IDs include %s; if rows may "+
-				"spell the ID of one %s in several ways, first update them to the spelling in the table of those IDs",
+				"spell the ID of one %s in several ways, first update them to the spelling in the table of those IDs; "+
+				"if every row now spells its IDs exactly as the application does, add exact_ids: true",
 				s.opts.sqlColumns[id.column].Name, example, id.name)
 		}
 	}
@@ -73,7 +71,7 @@ func (c *caseCheck) add(vertexType string, id []byte) (example string) {
 }
 
 // caseAmbiguities applies checkCase to the ends of the tables. If that finds nothing, all later rows are checked too.
-func (s *tableSource) caseAmbiguities(ctx context.Context) ([]Ambiguity, error) {
+func (s *tableSource) caseAmbiguities(ctx context.Context) ([]string, error) {
 	columns := &s.opts.Mapping.vertices
 	if s.opts.ExactIDs || !columns.hasStringIDs {
 		return nil, nil
@@ -92,7 +90,7 @@ func (s *tableSource) caseAmbiguities(ctx context.Context) ([]Ambiguity, error) 
 		for _, row := range slices.DeleteFunc(rows, func(row sqltable.Row) bool { return row.Excluded }) {
 			if problem := s.checkCase(row); problem != "" {
 				s.cases = nil // The refusal shows the first rows.
-				return []Ambiguity{{Reason: problem, Remedies: []Remedy{exactIDsRemedy}}}, nil
+				return []string{problem}, nil
 			}
 		}
 	}

@@ -110,7 +110,7 @@ func (t *counterTable) Info() Info {
 
 // findRepeatedID implements Info.resolveDuplicates. It returns an ambiguity if several rows have the
 // same vertex, because only one of their values could be imported.
-func (t *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguities []Ambiguity, err error) {
+func (t *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguities []string, err error) {
 	column := t.opts.sqlColumns[0].Name
 	if t.HasUniqueKey(column) && len(t.opts.IDWrappers) == 0 { // A key does not keep 7 and "7" apart.
 		return nil, nil
@@ -120,9 +120,9 @@ func (t *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguitie
 		return nil, err
 	}
 	_, err = findDuplicates(ctx, rows, func(kept *occurrence, next occurrence) {
-		ambiguities = []Ambiguity{{Reason: fmt.Sprintf("rows %d and %d have the same %s; "+
+		ambiguities = []string{fmt.Sprintf("rows %d and %d have the same %s; "+
 			"select one row for each vertex with the key where, or read a view that sums them",
-			kept.number, next.number, column)}}
+			kept.number, next.number, column)}
 	})
 	return ambiguities, err
 }
@@ -159,13 +159,13 @@ func (r *metricRows) Next(ctx context.Context) (out Row, err error) {
 		out.After = r.before
 	}
 
-	id, err := r.source.opts.Mapping.ids.parse(text, r.source.stringIDs)
+	id, err := r.source.opts.Mapping.ids.parse(text, m.vertex, r.source.stringIDs)
 	if err != nil {
 		return out, rejectID("vertex_id", err)
 	}
 	ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: m.vertex, Id: id}, Metric: m.metric}
 	if !r.source.opts.AllowDamaged {
-		if err := asKeys.rejectDamagedCounter(ref); err != nil {
+		if err := r.source.opts.Mapping.ids.rejectDamagedCounter(ref); err != nil {
 			return out, err
 		}
 	}

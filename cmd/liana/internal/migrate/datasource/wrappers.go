@@ -24,9 +24,9 @@ func (w wrapper) unwrap(text string) (id string, ok bool) {
 	return id, id != "" && id != text && w.wrap(id) == text
 }
 
-// WrapperNames lists the valid values of --id-wrapper, for help and error messages.
+// WrapperNames lists the values of --id-wrapper other than "none", for help and error messages.
 const WrapperNames = `json, php, java-string, java-long, java-int, rpad:WIDTH, lpad:WIDTH, nulpad:WIDTH, ` +
-	`a template such as 'ObjectId({id})', or none`
+	`or a template such as 'ObjectId({id})'`
 
 const (
 	idPlaceholder = "{id}"
@@ -44,11 +44,7 @@ const (
 	javaInt    = javaMagic + "sr\x00\x11java.lang.Integer\x12\xe2\xa0\xa4\xf7\x81\x87\x38\x02\x00\x01I" + javaNumber
 )
 
-// escapeTemplate writes the characters that are hard to type as escape sequences.
-func escapeTemplate(text string) string {
-	return strings.NewReplacer("\t", `\t`, "\r", `\r`, "\n", `\n`, "\u00a0", `\u00a0`, "\ufeff", `\ufeff`).Replace(text)
-}
-
+// unescapeTemplate expands the escape sequences for characters that are hard to type.
 func unescapeTemplate(text string) string {
 	return strings.NewReplacer(`\t`, "\t", `\r`, "\r", `\n`, "\n", `\u00a0`, "\u00a0", `\ufeff`, "\ufeff").Replace(text)
 }
@@ -164,138 +160,40 @@ func padWrapper(kind string, width int) (_ wrapper, ok bool) {
 // blanks are the characters that exporters put around an ID.
 const blanks = " \t\r\n\u00a0\ufeff"
 
-var (
-	phpString = regexp.MustCompile(`^s:\d+:".+";$`)
-	// serializedObject matches an object of JSON, Python or PHP, a list, or the default text of a Java object.
-	serializedObject = regexp.MustCompile(
-		`^(?s:\{\s*["'].*:.*\}|(?:Set)?\[.*[,"'].*\]|[aO]:\d+:.*\}|\[[BC]@[[:xdigit:]]+)$`)
-)
-
-// opaqueWrapper is the name of the wrappers that cannot be removed. parseWrapper rejects it.
-const opaqueWrapper = "object"
-
-// templateForms match the wrappers that are templates. The group is the ID. The forms are narrow, because a
-// string ID such as Mercury_(planet) must not match.
-var templateForms = []*regexp.Regexp{
-	// Python's strings, and a formula for a spreadsheet.
-	regexp.MustCompile(`^(?:[bu]?'|=")(.+)['"]$`),
+// wrappedForms matches the text that serializers and exporters make of an ID. The forms are narrow, because a string
+// ID such as Mercury_(planet) must not match.
+var wrappedForms = regexp.MustCompile(`^(?s:` + strings.Join([]string{
+	// The strings of JSON and Python, and a formula for a spreadsheet.
+	`".*"|(?:[bu]?'|=").+['"]`,
 	// A mark that makes a spreadsheet read a number as text.
-	regexp.MustCompile("^['`](\\d+)$"),
-	// PHP's numbers.
-	regexp.MustCompile(`^[id]:(-?\d+);$`),
-	// The typed numbers of fastjson and Python 2. The lengths are those of Java's types, which spares most
-	// hexadecimal IDs.
-	regexp.MustCompile(`^(-?\d{1,20})L$`),
-	regexp.MustCompile(`^(-?\d{1,7})(?:\.0)?[DF]$`),
-	regexp.MustCompile(`^(-?\d{1,5})S$`),
-	regexp.MustCompile(`^(-?\d{1,3})B$`),
+	"['`]\\d+",
+	// PHP's strings, numbers, arrays and objects.
+	`s:\d+:".+";|[id]:-?\d+;|[aO]:\d+:.*\}`,
 	// A JSON string that was escaped once more.
-	regexp.MustCompile(`^(?:\\"|&quot;)(.+)(?:\\"|&quot;)$`),
+	`(?:\\"|&quot;).+(?:\\"|&quot;)`,
 	// Go's formatting of a nullable number, or of a number as a string.
-	regexp.MustCompile(`^(?:\{|%!s\(u?int\d*=)(-?\d+)(?: true\}|\))$`),
-	// Jackson with default typing.
-	regexp.MustCompile(`^\["java\.[\w.]+", ?(.+)\]$`),
-	// A JSON object with one key, as MongoDB exports it. fastjson and Jackson add the class.
-	regexp.MustCompile(`^\{(?:"@(?:type|class)": ?"[\w.$]+", ?)?"[\w$]+": ?([^,]+)\}$`),
+	`(?:\{|%!s\(u?int\d*=)-?\d+(?: true\}|\))`,
+	// An object or a list of JSON or Python, or the default text of a Java array.
+	`\{\s*["'].*:.*\}|(?:Set)?\[.*[,"'].*\]|\[[BC]@[[:xdigit:]]+`,
 	// The text forms of MongoDB's, Python's, Scala's and Swift's types.
-	regexp.MustCompile(`^(?:ObjectI[dD]|Number(?:Long|Int)|Long|Int64|UUID|Decimal|np\.\w+|bytearray|Some|Optional)` +
-		`\(([^,]+)\)$`),
+	`(?:ObjectI[dD]|Number(?:Long|Int)|Long|Int64|UUID|Decimal|np\.\w+|bytearray|Some|Optional)\([^,]+\)`,
 	// A container with one element, or a hash tag of Redis Cluster.
-	regexp.MustCompile(`^(?:(?:Optional|Set)\[|[\[({])(\d+L?|[bu]?["'][^,]+["']),?[\])}]$`),
+	`(?:(?:Optional|Set)\[|[\[({])(?:\d+L?|[bu]?["'][^,]+["']),?[\])}]`,
 	// A GUID.
-	regexp.MustCompile(`^\{([[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){4}[[:xdigit:]]+)\}$`),
-}
+	`\{[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){4}[[:xdigit:]]+\}`,
+}, "|") + `)$`)
 
-// outerWrapper returns the name of the outermost wrapper that text appears to have, or "".
-func outerWrapper(text string) string {
+// looksWrapped reports whether text appears to have a wrapper, whatever the other IDs are. See also isTypedNumber.
+func looksWrapped(text string) bool {
 	isAlphanumeric := func(c byte) bool { return c-'0' < 10 || (c|0x20)-'a' < 26 }
 	if len(text) < 2 {
-		return ""
+		return false
+	}
+	if isAlphanumeric(text[0]) && isAlphanumeric(text[len(text)-1]) { // Most IDs need no further test.
+		return false
 	}
 
-	first, last := text[0], text[len(text)-1]
-	mayBeTypedNumber := first-'0' < 10 && strings.IndexByte("LDFSB", last) >= 0
-	if isAlphanumeric(first) && isAlphanumeric(last) && !mayBeTypedNumber { // Most IDs need no further test.
-		return ""
-	}
-
-	switch {
-	case strings.HasPrefix(text, javaLong):
-		return "java-long"
-	case strings.HasPrefix(text, javaInt):
-		return "java-int"
-	case strings.HasPrefix(text, javaMagic):
-		return "java-string"
-	case first == '"' && last == '"':
-		return "json"
-	case strings.Trim(text, blanks+"\x00") != text:
-		return padding(text)
-	case phpString.MatchString(text):
-		return "php"
-	}
-
-	for _, form := range templateForms {
-		if at := form.FindStringSubmatchIndex(text); at != nil {
-			return text[:at[2]] + idPlaceholder + text[at[3]:]
-		}
-	}
-	if serializedObject.MatchString(text) {
-		return opaqueWrapper
-	}
-	return ""
-}
-
-// padding returns the name of the wrapper that describes the blanks or NULs around an ID, or "".
-func padding(text string) string {
-	if id := strings.TrimRight(text, "\x00"); id != text && id != "" {
-		return fmt.Sprint("nulpad:", len(text))
-	}
-
-	id := strings.Trim(text, blanks)
-	if id == "" || id == text {
-		return ""
-	}
-
-	before, after, _ := strings.Cut(text, id)
-	isFill := func(text string) bool { return len(text) > 1 && strings.Trim(text, " ") == "" }
-	switch {
-	case before == "" && isFill(after):
-		return fmt.Sprint("rpad:", utf8.RuneCountInString(text))
-	case after == "" && isFill(before):
-		return fmt.Sprint("lpad:", utf8.RuneCountInString(text))
-	}
-	return escapeTemplate(before + idPlaceholder + after)
-}
-
-// findWrapper returns the value of --id-wrapper that removes everything around the ID in text, and that ID.
-// Both are empty if text has no wrapper, or if no value removes it.
-func findWrapper(text string) (name, id string) {
-	id = text
-	for layer := outerWrapper(id); layer != ""; layer = outerWrapper(id) {
-		w, ok := parseWrapper(layer)
-		if !ok {
-			return "", ""
-		}
-
-		inner, ok := w.unwrap(id)
-		if !ok {
-			return "", ""
-		}
-
-		at := strings.LastIndex(text, inner)
-		switch {
-		case id == text:
-			name = layer
-		case at < 0 || strings.ContainsRune(text, 0):
-			return "", ""
-		default: // Several layers form one template.
-			name = escapeTemplate(text[:at] + idPlaceholder + text[at+len(inner):])
-		}
-		id = inner
-	}
-
-	if name == "" {
-		return "", ""
-	}
-	return name, id
+	id := strings.Trim(strings.TrimRight(text, "\x00"), blanks)
+	isPadded := id != text && id != ""
+	return isPadded || strings.HasPrefix(text, javaMagic) || wrappedForms.MatchString(text)
 }

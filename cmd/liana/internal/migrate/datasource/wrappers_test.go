@@ -15,8 +15,8 @@ const (
 	javaStringSample = "rO0ABXQAATc="
 )
 
-// The advice for a wrapped ID must give the ID, and a lookup of that ID must find the text again.
-func TestWrapperAdviceRoundTrips(t *testing.T) {
+// A wrapped ID is rejected until its wrapper is named. A lookup of the ID must then find the text again.
+func TestWrappersRoundTrip(t *testing.T) {
 	decode := func(text string) string {
 		data, err := base64.StdEncoding.DecodeString(text)
 		if err != nil {
@@ -65,35 +65,34 @@ func TestWrapperAdviceRoundTrips(t *testing.T) {
 		{"\ufeff7", `\ufeff{id}`, "7"},
 		{"é\x00\x00", "nulpad:4", "é"},
 	} {
-		if _, err := (idFormat{}).unwrap(c.text); !IsWrappedID(err) {
+		if _, err := newIDFormat(t).parse(c.text, "user", true); !IsWrappedID(err) {
 			t.Errorf("%q is accepted without a flag: %v", c.text, err)
 		}
 
-		name, _ := findWrapper(c.text)
-		format, err := parseIDFormat([]string{name}, asFlags)
-		if name != c.name || err != nil {
-			t.Errorf("%q: got the wrapper %q and %v, want %q", c.text, name, err, c.name)
-			continue
-		}
-
-		id, err := format.unwrap(c.text)
+		format := newIDFormat(t, c.name)
+		id, err := format.parse(c.text, "user", true)
 		if id != c.id || err != nil || !slices.Contains(format.encodings(id), c.text) {
 			t.Errorf("%q: got %q, %v and the encodings %q, want %q", c.text, id, err, format.encodings(id), c.id)
 		}
 	}
 }
 
-func TestUnwrapKeepsOrRejectsOtherIDs(t *testing.T) {
-	format, err := parseIDFormat([]string{"json", "rpad:4"}, asFlags)
+func newIDFormat(t *testing.T, wrappers ...string) idFormat {
+	t.Helper()
+	format, err := parseIDFormat(wrappers, asFlags)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return format
+}
 
+func TestUnwrapKeepsOrRejectsOtherIDs(t *testing.T) {
+	format := newIDFormat(t, "json", "rpad:4")
 	for _, id := range []string{
 		"7", "-7", "Mercury_(planet)", "Up_(2009)", "O'Neil", "a b", "小红", "aGk=", " ", "[deleted]", "7A7L",
 		"64000000000000000000001F",
 	} {
-		if got, err := format.unwrap(id); got != id || err != nil {
+		if got, err := format.parse(id, "user", true); got != id || err != nil {
 			t.Errorf("%q: got %q, %v", id, got, err)
 		}
 	}
@@ -103,7 +102,7 @@ func TestUnwrapKeepsOrRejectsOtherIDs(t *testing.T) {
 		`"\u00e9"`, `"a"b"`, "7  ", `"\"7\""`, `""`, javaMagic + "sr\x00", `{"@type":"shop.User","id":7,"name":"a"}`,
 		`{'id': 7}`, `[7,8]`, `a:1:{i:0;i:7;}`, "[B@1b6d3586",
 	} {
-		if got, err := format.unwrap(text); !IsWrappedID(err) {
+		if got, err := format.parse(text, "user", true); !IsWrappedID(err) {
 			t.Errorf("%q: got %q, %v", text, got, err)
 		}
 	}

@@ -41,6 +41,7 @@ func newTestBatcher(t testing.TB, file io.Reader, delimiter string, batchRows in
 	t.Helper()
 	opts := datasource.EdgeFileOptions{Mapping: datasource.Mapping{Type: "like", From: "user", To: "note"}}
 	opts.Columns, opts.Delimiter = "src,dst,-,time_s", delimiter
+	opts.IgnoreColumns = []string{"3"}
 	source, err := datasource.OpenEdgeFile("-", file, opts, t.Logf)
 	if err != nil {
 		t.Fatal(err)

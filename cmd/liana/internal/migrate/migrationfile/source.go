@@ -2,10 +2,8 @@ package migrationfile
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -45,65 +43,6 @@ func (s *Source) Contents() datasource.Contents {
 		return s.Redis.Contents()
 	}
 	return s.Table.Contents()
-}
-
-// Explain returns err, unless it lists ambiguities about the source. It then rewrites their remedies as the keys that
-// the entry of the source must have.
-func (s *Source) Explain(err error) error {
-	if refusal, ok := errors.AsType[*datasource.AmbiguityError](err); ok {
-		return errors.New(refusal.Describe(s.formatSettings))
-	}
-	return err
-}
-
-// formatSettings returns one line of YAML for each setting. A line replaces the present one, so it repeats the
-// values that a setting extends.
-func (s *Source) formatSettings(settings []datasource.Setting) string {
-	lists := make(map[string][]string)
-	if s.Redis != nil {
-		lists["id-wrapper"], lists["ignore-columns"] = s.Redis.IDWrappers, s.Redis.IgnoreColumns
-		lists["where"] = s.Redis.Where
-	} else {
-		lists["id-wrapper"], lists["ignore-columns"] = s.Table.IDWrappers, s.Table.IgnoreColumns
-	}
-
-	var names []string
-	values := make(map[string]string)
-	for _, setting := range settings {
-		name, value := setting.Name, setting.Value
-		if !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-
-		list, isList := lists[name]
-		switch {
-		case isList:
-			lists[name] = append(slices.Clip(list), value)
-			values[name] = formatList(lists[name])
-		case name == "where" && s.Table.Where != "":
-			values[name] = datasource.YAMLWord("(" + s.Table.Where + ") AND " + value)
-		default:
-			values[name] = datasource.YAMLWord(value)
-		}
-	}
-
-	text := "this in the source " + s.Name + ":"
-	for _, name := range names {
-		text += "\n    " + strings.ReplaceAll(name, "-", "_") + ": " + values[name]
-	}
-	return text
-}
-
-func formatList(values []string) string {
-	if len(values) == 1 {
-		return datasource.YAMLWord(values[0])
-	}
-
-	var quoted []string
-	for _, value := range values {
-		quoted = append(quoted, strconv.Quote(value))
-	}
-	return "[" + strings.Join(quoted, ", ") + "]"
 }
 
 // commaList is a list that may also be written as one value with commas.

@@ -54,8 +54,6 @@ type dialect interface {
 	toMicros(column, sqlType string, isExpiry bool) (expression string, zoneless bool)
 	// toText returns an expression that converts a column of any type to text.
 	toText(column, sqlType string) string
-	// literal returns the SQL constant that equals a value that toText returned.
-	literal(sqlType, value string) string
 	// argument converts a value that was read as text to a query argument that equals the stored
 	// value exactly.
 	argument(sqlType string, value []byte) (any, error)

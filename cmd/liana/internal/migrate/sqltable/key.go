@@ -92,7 +92,7 @@ func (t *Table) useAllColumns(ctx context.Context) error {
 		return errors.Join(errNoKey, err)
 	}
 
-	others, err := t.IgnoredColumns(ctx)
+	others, err := t.OtherColumns(ctx)
 	if err != nil || len(others) > 0 {
 		return errors.Join(errNoKey, err)
 	}
@@ -125,8 +125,7 @@ func (t *Table) checkKeys(rows []Row) error {
 
 // isRepeat reports whether a reader that gets one of two rows may miss the other.
 func (t *Table) isRepeat(a, b Row) bool {
-	return t.allowRepeats && slices.EqualFunc(a.Values, b.Values, bytes.Equal) &&
-		slices.EqualFunc(a.Watched, b.Watched, bytes.Equal)
+	return t.allowRepeats && slices.EqualFunc(a.Values, b.Values, bytes.Equal)
 }
 
 // checkPageBoundary returns an error if a page that starts after key would skip rows other than repeats. The condition

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -246,7 +247,7 @@ type union struct {
 func (u *union) add(ctx context.Context, t *Table, filters []Filter) error {
 	isFull := len(u.branches) == maxUnionBranches || u.filters+len(filters) > maxUnionFilters
 	// The server would convert or reject the values of columns that differ in their type or collation.
-	differs := u.first != nil && (u.first.definition != t.definition || !slices.Equal(u.first.watched, t.watched))
+	differs := u.first != nil && u.first.definition != t.definition
 	if isFull || differs {
 		if err := u.flush(ctx); err != nil {
 			return err
@@ -327,3 +328,6 @@ func (u *union) flush(ctx context.Context) error {
 	*u = union{kind: u.kind, rows: u.rows}
 	return nil
 }
+
+// plainName matches a name that needs no quotes.
+var plainName = regexp.MustCompile(`^[a-z_][a-z0-9_]*$`)

@@ -110,14 +110,6 @@ func (mysqlDialect) toText(column, sqlType string) string {
 	return column // String functions convert the other types.
 }
 
-// literal quotes the digits of an ENUM, which would otherwise select a member by its position.
-func (mysqlDialect) literal(sqlType, value string) string {
-	if sqlType == "BIT" || integerType.MatchString(sqlType) {
-		return value
-	}
-	return "'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(value) + "'"
-}
-
 // argument passes integers as numbers. MySQL would compare text with an integer column as floating
 // point, which is exact only up to 2^53.
 func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {

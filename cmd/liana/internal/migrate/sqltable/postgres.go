@@ -94,13 +94,6 @@ func (postgresDialect) toMicros(column, sqlType string, isExpiry bool) (string, 
 
 func (postgresDialect) toText(column, _ string) string { return column + "::text" }
 
-func (postgresDialect) literal(sqlType, value string) string {
-	if sqlType == "BOOL" || integerType.MatchString(sqlType) {
-		return value
-	}
-	return "'" + strings.ReplaceAll(value, "'", "''") + "'"
-}
-
 // argument rejects numbers that overflow the column, because the server would reject the query.
 func (postgresDialect) argument(sqlType string, value []byte) (any, error) {
 	switch strings.ToLower(sqlType) {

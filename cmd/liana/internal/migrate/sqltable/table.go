@@ -30,8 +30,8 @@ type Column struct {
 type Row struct {
 	Position
 	Values [][]byte
-	// Watched holds the values of the columns that were passed to [Table.Watch].
-	Watched [][]byte
+	// Others holds the values of the columns that were passed to [Table.ReadEnds].
+	Others [][]byte
 	// Excluded is true if the row does not satisfy Selection.Where. Only [Set.FindAll] and [Table.ReadEnds] return
 	// such rows.
 	Excluded bool
@@ -81,8 +81,6 @@ type Table struct {
 	names, types, expressions []string
 	// columns is Selection.Columns.
 	columns []Column
-	// watched holds the SELECT expressions of Row.Watched.
-	watched []string
 	// definition is equal for tables that have the same key, and the same columns with the same types.
 	definition string
 	// ignoresCase says for each requested column whether it treats different texts as equal.
@@ -182,13 +180,13 @@ func (t *Table) isSelected() string {
 
 // selectList returns the expressions whose values newRow expects.
 func (t *Table) selectList() string {
-	return strings.Join(slices.Concat(t.key, t.expressions, t.watched), ", ")
+	return strings.Join(slices.Concat(t.key, t.expressions), ", ")
 }
 
 func (t *Table) newRow(values [][]byte) Row {
 	position := Position{Table: t.index, Key: values[:len(t.key):len(t.key)]}
 	end := len(t.key) + len(t.expressions)
-	return Row{Position: position, Values: values[len(t.key):end:end], Watched: values[end:]}
+	return Row{Position: position, Values: values[len(t.key):end:end], Others: values[end:]}
 }
 
 // newMarkedRow is like newRow, but the last value is that of isSelected.

@@ -3,7 +3,6 @@ package migrate_test
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -21,6 +20,7 @@ func TestImportErrorsGiveAdviceThatFits(t *testing.T) {
 		ofNotes  = "counters --vertex-type note --metric views"
 		edges    = "edges --edge-type like --from user --to note"
 		byVertex = "--columns vertex_id=NAME,value=NAME"
+		byEnds   = "--columns src=NAME,dst=NAME"
 	)
 	for _, c := range []struct {
 		command, text string
@@ -36,15 +36,13 @@ func TestImportErrorsGiveAdviceThatFits(t *testing.T) {
 			"counters", "note_id,count\n503,1\n", clitest.ExitUsage,
 			[]string{byVertex + " --vertex-type TYPE", `line 2: "503"`}, "",
 		},
-		{ofNotes, views, clitest.ExitFailed,
-			[]string{"vertex_id=note_id,value=views --duplicates sum", `line 2: "503"`}, "key="},
-		{ofNotes + " --header", views, clitest.ExitFailed, []string{"vertex_id=note_id,value=views"}, "key="},
+		{ofNotes, views, clitest.ExitUsage, []string{byVertex, `line 2: "503"`}, "key="},
+		{ofNotes + " --header", views, clitest.ExitUsage, []string{byVertex}, "key="},
 		{ofNotes + " --columns key=note_id,value=views", views, clitest.ExitUsage, []string{byVertex}, "key="},
-		{edges, "post-id,user\n1,5\n", clitest.ExitFailed, []string{"src=user,dst=post-id", `line 2: "1", "5"`},
-			"time="},
-		{edges, "post-id,user,at\n1,5,2024-01-01\n", clitest.ExitFailed, []string{"src=user,dst=post-id,time=at"}, ""},
-		{edges, `{"who":1,"what":{"id":5}}`, clitest.ExitFailed, []string{"src=who,dst=what.id", `"5", "1"`}, ""},
-		{edges, "user_id,post_id\nann,5\n", clitest.ExitFailed, []string{"still fails", "ids: string"}, "--columns"},
+		{edges, "post-id,user\n1,5\n", clitest.ExitUsage, []string{byEnds, `line 2: "1", "5"`}, "src=user"},
+		{edges, "post-id,user,at\n1,5,2024-01-01\n", clitest.ExitUsage, []string{byEnds}, "time=at"},
+		{edges, `{"who":1,"what":{"id":5}}`, clitest.ExitUsage, []string{`"what.id"`, `"5", "1"`}, "src=who"},
+		{edges, "user_id,post_id\nann,5\n", clitest.ExitUsage, []string{byEnds}, ""},
 		{edges, "src,dst\nann,5\n", clitest.ExitFailed, []string{"ids: string"}, ""},
 		{"edges", "src,type,dst,time,properties\nuser:1,like,note:2,86400000000,\n", 0, nil, "unit"},
 	} {
@@ -59,18 +57,6 @@ func TestImportErrorsGiveAdviceThatFits(t *testing.T) {
 	}
 }
 
-// offeredCommand returns the first command in a refusal that has all the given texts, or "".
-func offeredCommand(stderr string, texts ...string) string {
-	for line := range strings.Lines(stderr) {
-		command, found := strings.CutPrefix(line, "  liana ")
-		command = strings.TrimSuffix(command, "\n")
-		if found && !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(command, text) }) {
-			return command
-		}
-	}
-	return ""
-}
-
 // shapedFile has the shape of a file that someone has published.
 type shapedFile struct {
 	name, header string
@@ -78,9 +64,9 @@ type shapedFile struct {
 	row func(i int) (line, want string)
 	// ids and options are added to the vertex types and to the edge type.
 	ids, options string
-	// meaning lists the texts by which the user recognizes the right command, and adaptation is what they add to it.
-	meaning    []string
-	adaptation string
+	// flags describe the file, apart from the columns in ignored.
+	flags   string
+	ignored []string
 }
 
 func (f shapedFile) generate() (text string, want []string) {
@@ -115,7 +101,10 @@ var shapedFiles = []shapedFile{
 					4+i%9, i%24),
 				edgeIf(liked, "%d>%d@2019-10-28T%02d:55:10", 100+i, 5000+7*i, i%24)
 		},
-		meaning: []string{"src=uid,dst=item_id,time=real_time", "--where like=1"},
+		flags: "--columns src=uid,dst=item_id,time=real_time --where like=1",
+		ignored: []string{
+			"Unnamed: 0", "user_city", "author_id", "channel", "finish", "music_id", "seconds", "H", "date",
+		},
 	},
 	{
 		name:   "ratings with typed names",
@@ -124,8 +113,8 @@ var shapedFiles = []shapedFile{
 			return fmt.Sprintf("%d\t%d\t%d\t880000000", i%40, i, 1+i%5),
 				edgeIf(i%5 >= 3, "%d>%d@1997-11-20T04:26:40", i%40, i)
 		},
-		meaning:    []string{"--where rating:float=5"},
-		adaptation: " --where rating:float=4",
+		flags: "--columns src=user_id:token,dst=item_id:token,time_s=timestamp:float " +
+			"--where rating:float=5 --where rating:float=4",
 	},
 	{
 		name: "votes without a header",
@@ -133,7 +122,7 @@ var shapedFiles = []shapedFile{
 			return fmt.Sprintf("%d,%d,%d", 1-i%7/6*2, i/10, 1000+i), fmt.Sprintf("%d>%d", 1000+i, i/10)
 		},
 		options: ", labels: one",
-		meaning: []string{"--columns label,dst,src", "--label up=1,down=-1"},
+		flags:   "--columns label,dst,src --label up=1,down=-1",
 	},
 	{
 		name:   "likes, shares and comments",
@@ -145,7 +134,8 @@ var shapedFiles = []shapedFile{
 				edgeIf(i < 200, "U%03d>P%03d@2023-10-01T11:00:00", i, i%50)
 		},
 		ids:     ", ids: string",
-		meaning: []string{"--where interaction_type=LIKE", "--duplicates first"},
+		flags:   "--columns src=user_id,dst=post_id,time=timestamp --where interaction_type=LIKE --duplicates first",
+		ignored: []string{"platform", "content", "sentiment"},
 	},
 	{
 		name:   "followers",
@@ -155,13 +145,14 @@ var shapedFiles = []shapedFile{
 				fmt.Sprintf("fan%d>star%d@2014-04-29T18:00:00", i, 17000+i/5)
 		},
 		ids:     ", ids: string",
-		meaning: []string{"src=follower,dst=screen_name"},
+		flags:   "--columns src=follower,dst=screen_name,time=tweet_date",
+		ignored: []string{"id"},
 	},
 	{
-		name:    "friends",
-		header:  "personID\tfriendID\r\n",
-		row:     func(i int) (string, string) { return fmt.Sprintf("%d\t%d\r", i/9, i), fmt.Sprintf("%d>%d", i/9, i) },
-		meaning: []string{"src=personID,dst=friendID"},
+		name:   "friends",
+		header: "personID\tfriendID\r\n",
+		row:    func(i int) (string, string) { return fmt.Sprintf("%d\t%d\r", i/9, i), fmt.Sprintf("%d>%d", i/9, i) },
+		flags:  "--columns src=personID,dst=friendID",
 	},
 	{
 		name:   "ambiguities that hide each other",
@@ -170,8 +161,9 @@ var shapedFiles = []shapedFile{
 			return fmt.Sprintf("%dL,b'%d',%s,%d", i%200, i%50, []string{"thumbs up", "undo"}[i/200], 1500000000+i/200),
 				edgeIf(100 <= i && i < 200, "%d>%d@2017-07-14T02:40:00", i, i%50)
 		},
-		ids:     ", ids: string",
-		meaning: []string{"dst=what", "type=thumbs up", "--duplicates newest"},
+		ids: ", ids: string",
+		flags: `--columns "src=who's it,dst=what,time_s=ts" --where 'type=thumbs up' --duplicates newest ` +
+			`--id-wrapper '{id}L' --id-wrapper "b'{id}'"`,
 	},
 	{
 		name:   "type that is not an edge type",
@@ -179,7 +171,7 @@ var shapedFiles = []shapedFile{
 		row: func(i int) (string, string) {
 			return fmt.Sprintf("%d,7,%s", i, []string{"LIKE", "VIEW"}[i%2]), edgeIf(i%2 == 0, "%d>7", i)
 		},
-		meaning: []string{"--where type=LIKE"},
+		flags: "--columns src=user_id,dst=note_id --where type=LIKE",
 	},
 	{
 		name: "indentation",
@@ -187,43 +179,37 @@ var shapedFiles = []shapedFile{
 			id := strings.Repeat("a", i%20) + fmt.Sprint(i)
 			return "    " + id + ",7", id + ">7"
 		},
-		ids:     ", ids: string",
-		meaning: []string{"--id-wrapper '    {id}'"},
+		ids:   ", ids: string",
+		flags: "--id-wrapper '    {id}'",
 	},
 }
 
-// The first attempt has only the types. The second is a command from its error, which a shell has split.
-func TestFilesTakeTwoAttempts(t *testing.T) {
+func TestFilesAreRefusedUntilEveryColumnIsNamed(t *testing.T) {
 	t.Parallel()
 	for _, f := range shapedFiles {
 		t.Run(f.name, func(t *testing.T) {
 			addr := clitest.StartWithSchema(t, fmt.Sprintf("vertices: [{name: user%[1]s}, {name: note%[1]s}]\n"+
 				"edges: [{name: like, from: user, to: note%s}]", f.ids, f.options))
 			text, want := f.generate()
-			refused := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text))...)
-			refused.Expect(t, clitest.ExitFailed, "nothing was written")
-
-			for _, unwanted := range []string{"--header=false", "lpad"} {
-				if offeredCommand(refused.Stderr, unwanted) != "" {
-					t.Errorf("unwanted %q in:\n%s", unwanted, refused.Stderr)
-				}
+			file := clitest.WriteTempFile(t, text)
+			r := clitest.Run(clitest.ImportArgs(addr, file)...)
+			if r.Code == 0 || strings.Contains(r.Stderr, "liana import edges "+file) {
+				t.Errorf("got exit code %d, want a refusal without a command:\n%s", r.Code, r.Stderr)
 			}
 
-			// Every command can succeed, and not only the right one.
-			for line := range strings.Lines(refused.Stderr) {
-				if command := offeredCommand(line); command != "" {
-					clitest.RunVerbatim(commands.Config{}, shellWords(t, command+" --dry-run")...).Expect(t, 0)
-				}
+			run := func(ignored []string) clitest.Result {
+				flags := append(shellWords(t, f.flags), "--ignore-columns", strings.Join(ignored, ","))
+				return clitest.Run(clitest.ImportArgs(addr, file, flags...)...)
+			}
+			for i, name := range f.ignored {
+				run(slices.Delete(slices.Clone(f.ignored), i, i+1)).
+					Expect(t, clitest.ExitFailed, fmt.Sprintf("column %q: ", name))
 			}
 			if got := storedEdges(t, addr, "like"); got != "" {
-				t.Fatalf("the first attempt wrote %s", got)
+				t.Fatalf("a refused import wrote %s", got)
 			}
 
-			command := offeredCommand(refused.Stderr, f.meaning...)
-			if command == "" {
-				t.Fatalf("no command has %q:\n%s", f.meaning, refused.Stderr)
-			}
-			clitest.RunVerbatim(commands.Config{}, shellWords(t, command+f.adaptation)...).Expect(t, 0)
+			run(f.ignored).Expect(t, 0)
 			if got := storedEdges(t, addr, "like"); got != strings.Join(want, " ") {
 				t.Errorf("got %s\nwant %s", got, want)
 			}
@@ -239,7 +225,7 @@ func TestFilesTakeTwoAttempts(t *testing.T) {
 	}
 }
 
-func TestCounterFileTakesTwoAttempts(t *testing.T) {
+func TestCounterFileIsRefusedUntilEveryColumnIsNamed(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartWithSchema(t, "vertices: [{name: video, ids: string, metrics: [{name: views}]}]\n"+
 		"edges: [{name: link, from: video, to: video}]")
@@ -250,51 +236,79 @@ func TestCounterFileTakesTwoAttempts(t *testing.T) {
 	}
 	args := []string{"import", "counters", clitest.WriteTempFile(t, text), "--addr", addr, "--vertex-type", "video"}
 
-	refused := clitest.Run(append(args, "--metric", "views")...)
-	command := offeredCommand(refused.Stderr, "vertex_id=地址,value=播放数")
-	if command == "" {
-		t.Fatalf("the right command is missing:\n%s", refused.Stderr)
-	}
-	clitest.RunVerbatim(commands.Config{}, shellWords(t, command)...).Expect(t, 0)
-	want.check(t, command, clitest.MustRun(t, "export", "counters", "--addr", addr))
+	clitest.Run(append(args, "--metric", "views")...).Expect(t, clitest.ExitUsage, "vertex_id=NAME,value=NAME")
 
-	wantOutput(t, 0, "existing 100", append(args, "--columns", "vertex_id=地址,metric:views=播放数")...)
+	args = append(args, "--columns", "vertex_id=地址,metric:views=播放数")
+	clitest.Run(args...).Expect(t, clitest.ExitFailed, `column "1": "0", "1", "2", "3", "4", ...`, `column "得分": "0"`)
+	wantOutput(t, 0, "created 100", append(args, "--ignore-columns", "1,标题,作者,得分,投币数,点赞数")...)
+	want.check(t, "the import", clitest.MustRun(t, "export", "counters", "--addr", addr))
+
 	clitest.Run(append(args, "--columns", "vertex_id=地址,metric:views=播放数,metric:coins=投币数")...).
 		Expect(t, clitest.ExitUsage, "once for each")
 }
 
-func TestOfferedCommandKeepsFlagsAndReadsStandardInput(t *testing.T) {
+func TestDashDoesNotIgnoreColumnOfStandardInput(t *testing.T) {
 	t.Parallel()
 	_, addr := clitest.StartFake(t)
 	text := gzipText(t, "1;7;NULL\n2;7;x\n"+strings.Repeat("3;8;x\n", 100_000))
-	refused := clitest.RunWith(commands.Config{Stdin: strings.NewReader(text)},
-		clitest.ImportArgs(addr, "-", "--columns", "src,dst,-", "--null", "", "--delimiter", ";")...)
-
-	command := offeredCommand(refused.Stderr, "--where 3=NULL")
-	if command == "" {
-		t.Fatalf("the right command is missing:\n%s", refused.Stderr)
+	run := func(flags ...string) clitest.Result {
+		flags = append(flags, "--columns", "src,dst,-", "--null", "", "--delimiter", ";")
+		args := clitest.ImportArgs(addr, "-", flags...)
+		return clitest.RunWith(commands.Config{Stdin: strings.NewReader(text)}, args...)
 	}
-	clitest.RunVerbatim(commands.Config{Stdin: strings.NewReader(text)}, shellWords(t, command)...).Expect(t, 0)
+
+	run().Expect(t, clitest.ExitFailed, `column "3": "NULL", "x"`)
+	run("--where", "3=NULL", "--duplicates", "first").Expect(t, 0)
 	if got := storedEdges(t, addr, "like"); got != "1>7" {
 		t.Errorf("got %q, want 1>7", got)
 	}
 }
 
-func TestConditionDoesNotChangeOtherAmbiguities(t *testing.T) {
+// The values of a column never excuse it, and no flag but one that names it does.
+func TestOnlyItsNameAccountsForColumn(t *testing.T) {
+	t.Parallel()
+	f, addr := clitest.StartFake(t)
+	lateLine := strings.Repeat(`{"src":1,"dst":7,"meta":{"app":1}}`+strings.Repeat(" ", 3000)+"\n", 100)
+	for _, c := range []struct{ text, flags, column string }{
+		{"src,dst,x\n1,7,0\n2,7,0\n", "", "x"},
+		{"x,src,dst\n1,1,7\n2,2,7\n3,3,7\n", "", "x"},
+		{"src,dst,x\n1,7,2024-01-01\n2,7,2024-01-02\n", "--columns src=src,dst=dst", "x"},
+		{"src,dst,x\n1,7,10.0.0.1\n", "--policy skip --allow-damaged --duplicates first --id-wrapper none", "x"},
+		{"src,dst,x\n1,7,0\n", "--ignore-columns *,all,-,3", "x"},
+		{"src,dst,x\n1,7,0\n", "--columns src,dst,-", "x"},
+		{"src,dst,x\n1,7,0\n", "--columns src=src,dst=dst,label:=x", "x"},
+		{"src,dst,x,x.y\n1,7,0,0\n", "--ignore-columns x", "x.y"},
+		{"src,dst,liked,device\n1,7,true,web\n2,7,false,app\n", "--where liked=true", "device"},
+		{"1,7\n2,7,0\n", "--columns src,dst,- --delimiter , --policy skip", "3"},
+		{`{"src":1,"dst":7,"meta":{"app":1,"gone":true}}`, "--ignore-columns meta.app", "meta.gone"},
+		{lateLine + `{"src":2,"dst":7,"meta":{"gone":true}}`, "--ignore-columns meta.app", "meta.gone"},
+		{lateLine + `{"src":2,"dst":7,"gone":{"at":5}}`, "--ignore-columns meta", "gone"},
+	} {
+		args := clitest.ImportArgs(addr, clitest.WriteTempFile(t, c.text), strings.Fields(c.flags)...)
+		clitest.Run(args...).Expect(t, clitest.ExitFailed, fmt.Sprintf("column %q: ", c.column), "a filter or a label")
+
+		named := clitest.Run(append(args, "--dry-run", "--ignore-columns", c.column)...)
+		if strings.Contains(named.Stderr, "nothing was written") {
+			t.Errorf("%.80q is refused although %s is named:\n%s", c.text, c.column, named.Stderr)
+		}
+	}
+	if f.Size() != 0 {
+		t.Errorf("the refused imports wrote %d edges", f.Size())
+	}
+}
+
+func TestSampleValuesAreBounded(t *testing.T) {
 	t.Parallel()
 	_, addr := clitest.StartFake(t)
-	text := "src,dst,liked,city,device\n"
-	for i := range 200 { // Few cities remain among the likes, and only one device.
-		text += fmt.Sprintf("%d,7,%t,%d,%s\n", i, i%50 == 0, 1+i%100, []string{"web", "app"}[i%2])
+	text := "src,dst,text\n"
+	for i := range 1000 {
+		text += fmt.Sprintf("%d,7,\x1b%[1]d%s\n", i, strings.Repeat("x", 500))
 	}
 
-	ambiguousColumns := func(flags ...string) string {
-		r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text), flags...)...)
-		return strings.Join(regexp.MustCompile(`column "\w+":`).FindAllString(r.Stderr, -1), " ")
-	}
-	before, after := ambiguousColumns(), ambiguousColumns("--where", "liked=true")
-	if before != `column "liked": column "device":` || after != `column "device":` {
-		t.Errorf("got ambiguities about %s without the condition, and about %s with it", before, after)
+	r := clitest.Run(clitest.ImportArgs(addr, clitest.WriteTempFile(t, text))...)
+	r.Expect(t, clitest.ExitFailed, `column "text": "\x1b0xxx`, `xxx", ...`)
+	if len(r.Stderr) > 2000 {
+		t.Errorf("got an error of %d bytes:\n%s", len(r.Stderr), r.Stderr)
 	}
 }
 
