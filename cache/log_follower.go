@@ -154,7 +154,7 @@ func (f *LogFollower) readHead(ctx context.Context, shard *graph.ShardDescriptor
 		seen.Seek(previous.Through, previous.History)
 	}
 
-	head, err := f.logs.ReadChanges(ctx, graph.ChangesRequest{Shard: shard.Shard, After: graph.ChangesNow})
+	head, err := changelog.ReadHead(ctx, f.logs.ReadChanges, shard.Shard, seen.After)
 	if err != nil {
 		return nil, err
 	}

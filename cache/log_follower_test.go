@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/proto/clocktest"
 )
 
@@ -174,5 +175,52 @@ func TestFollowerRejectsShardThatWentBack(t *testing.T) {
 	snapshot.Apply(cachetest.Add(cachetest.Like(1), 2, 1))
 	if _, err := cache.Positions(t.Context(), follower, []graph.Slot{1}); err == nil || follower.Err() == nil {
 		t.Error("the error ended when the shard had caught up")
+	}
+}
+
+// laggingLogs reports the end of an earlier state of the shards, unless a tick makes it apply the later changes.
+type laggingLogs struct {
+	followedLogs
+	applied *cachetest.Model
+	deposed bool
+}
+
+func (l *laggingLogs) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	switch {
+	case req.Tick && l.deposed:
+		return nil, kv.ErrNotLeader
+	case req.After == graph.ChangesNow && !req.Tick:
+		return l.applied.ReadChanges(ctx, req)
+	}
+	return l.Model.ReadChanges(ctx, req)
+}
+
+func TestLogFollowerReportsOnlyRealLosses(t *testing.T) {
+	m := cachetest.NewModel(4)
+	earlier := m.StaleLeader()
+	m.Apply(cachetest.Add(cachetest.Like(3), 100, 1))
+	logs := &laggingLogs{followedLogs: followedLogs{Model: m, shards: m.Shards()}, applied: m}
+	f := cache.NewLogFollower(logs, 0)
+	poll := func() error {
+		return f.Poll(t.Context(), []graph.Slot{0}, func(graph.Slot, graph.Position, graph.Position) {})
+	}
+	if err := poll(); err != nil {
+		t.Fatal(err)
+	}
+
+	logs.applied = earlier
+	if err := poll(); err != nil || f.Err() != nil {
+		t.Fatalf("with a lagging leader: got %v and %v, want no errors", err, f.Err())
+	}
+
+	logs.deposed = true
+	if err := poll(); err == nil || f.Err() != nil {
+		t.Fatalf("with a deposed leader: got %v and %v, want only a failed poll", err, f.Err())
+	}
+
+	logs.deposed = false
+	logs.Model = earlier
+	if err := poll(); err == nil || f.Err() == nil {
+		t.Errorf("after a loss: got %v and %v, want two errors", err, f.Err())
 	}
 }

@@ -135,10 +135,10 @@ type ChangeRows struct {
 	// TrimmedTime is an upper bound on the commit time of the changes up to Trimmed, in Unix microseconds.
 	TrimmedTime int64
 	// Through is the last position that this response covers. Rows includes every requested
-	// change up to that number. It is less than the requested position only if the whole shard has not reached that.
+	// change up to that number. It is less than the requested position only if a leader has not reached that.
 	Through Position
 	// History has the timelines of the requested position and of all later ones. For ChangesNow, it has the earlier
-	// ones too. It is empty if a follower has not reached the requested position.
+	// ones too. It is empty if the replica has not reached the requested position.
 	History timeline.History
 	Rows    [][]byte // the first row may include changes before the requested position
 	// Time is the shard's clock in Unix microseconds. It is set only for ChangesNow. No change after

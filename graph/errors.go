@@ -119,12 +119,18 @@ func (e *DivergedError) Unwrap() error { return ErrDiverged }
 type TrimmedError struct {
 	Shard             uint32
 	Requested, Oldest Position // positions; changes after Oldest are available
+	// Recovered is set if the shard was recovered after the position Requested, so it may have lost earlier changes.
+	Recovered bool
 }
 
 func (e *TrimmedError) Error() string {
-	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log starts after position %d, "+
-		"because a bulk load "+
-		"added edges without logging them or because older changes expired; start again from a snapshot",
+	if e.Recovered {
+		return fmt.Sprintf("shard %d: cannot resume after position %d, because a promotion or `lianad recover log` "+
+			"may have lost changes; discard the data that was built from them, and start again from a snapshot",
+			e.Shard, e.Requested)
+	}
+	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log starts after position %d, because "+
+		"a bulk load added edges without logging them or because older changes expired; start again from a snapshot",
 		e.Shard, e.Requested, e.Oldest)
 }
 

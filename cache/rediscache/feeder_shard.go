@@ -151,31 +151,34 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 // checkHistory marks all slots for a reset if a header shows that the shard has lost changes. Even the entries of a
 // slot without such changes may have a lost position, and would then skip the changes up to that position.
 func (s *shardFeeder) checkHistory(ctx context.Context, b graph.ChangeBounds, indexes []int, headers []reply) error {
-	var head *changelog.Batch
+	var suspects []changelog.Cursor
+	var seen graph.Position
 	for j, r := range headers {
 		if r.err != nil || r.values[0] == nil || s.slots[indexes[j]].needsReset {
 			continue
 		}
 		h, err := layout.DecodeHeader(r.values[0])
-		if err != nil || !h.Timeline.Conflicts(h.Applied.Timeline(b.History)) {
-			continue
+		if err == nil && h.Timeline.Conflicts(h.Applied.Timeline(b.History)) {
+			at := changelog.Cursor{First: s.slot(indexes[j]), After: h.Applied, Timeline: h.Timeline}
+			suspects = append(suspects, at)
+			seen = max(seen, at.After)
 		}
+	}
+	if len(suspects) == 0 {
+		return nil
+	}
 
-		// The header may come from a later leader, so only a linearizable read can decide.
-		if head == nil {
-			head, err = s.log.ReadChanges(ctx, graph.ChangesRequest{Shard: s.shard, After: graph.ChangesNow})
-			if err != nil {
-				return err
-			}
-		}
+	// A header may also come from a later leader, or from the new owner of its slot.
+	head, err := changelog.ReadHead(ctx, s.log.ReadChanges, s.shard, seen)
+	if err != nil {
+		return err
+	}
 
-		at := changelog.Cursor{After: h.Applied, Timeline: h.Timeline}
-		if head.Owners.OfShard(s.shard).Owns(s.slot(indexes[j])) && at.Diverges(head) {
-			for i := range s.slots {
-				s.slots[i].known = false
-				s.slots[i].needsReset = true
-			}
-			return nil
+	own := head.Owners.OfShard(s.shard)
+	if slices.ContainsFunc(suspects, func(at changelog.Cursor) bool { return own.Owns(at.First) && at.Diverges(head) }) {
+		for i := range s.slots {
+			s.slots[i].known = false
+			s.slots[i].needsReset = true
 		}
 	}
 	return nil

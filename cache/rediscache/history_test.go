@@ -8,6 +8,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/timeline"
 )
 
@@ -83,5 +84,39 @@ func TestEntriesOfLostHistoryAreNotServed(t *testing.T) {
 	must(t, newFeeder(FeederConfig{}, redis, log).Sync(t.Context()))
 	if !isServed(1) || !isServed(2) {
 		t.Error("the cache has not recovered")
+	}
+}
+
+// laggingLog answers from an earlier state of a shard, until a tick makes it apply the later changes.
+type laggingLog struct {
+	*historyLog
+	committed *historyLog // nil if the leader is deposed
+}
+
+func (l *laggingLog) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	if req.Tick {
+		if l.committed == nil {
+			return nil, kv.ErrNotLeader
+		}
+		l.historyLog = l.committed
+	}
+	return l.historyLog.ReadChanges(ctx, req)
+}
+
+func TestFeederBehindItsHeadersResetsNothing(t *testing.T) {
+	redis := newModelRedis()
+	first := timeline.History("").Start(1, 0)
+	current := &historyLog{cachetest.NewModel(4), first.Start(2, 1)}
+	current.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
+	earlier := &historyLog{current.StaleLeader(), first}
+	current.Apply(cachetest.Add(cachetest.Like(1), 2, 1))
+	must(t, newFeeder(FeederConfig{}, redis, current).Sync(t.Context()))
+
+	for name, committed := range map[string]*historyLog{"lagging": current, "deposed": nil} {
+		feeder := newFeeder(FeederConfig{}, redis, &laggingLog{earlier, committed})
+		err := feeder.Sync(t.Context())
+		if resets := feeder.Stats().SlotResets.Load(); resets > 0 || (err == nil) != (committed != nil) {
+			t.Errorf("a %s leader has reset %d slots, and returned %v", name, resets, err)
+		}
 	}
 }

@@ -11,6 +11,7 @@
 //     [Cursor.Divide] and [Cursor.Locate] find the logs in which it continues.
 //   - The shard starts from an old copy of its disks, and lacks changes that the cursor has passed. The cursor
 //     returns a [graph.DivergedError], even if the shard has used the same positions again. See package timeline.
+//     A replica that is only behind or deposed never causes this error. See [ReadHead].
 //
 // Each reader stores its cursor in its own way, and decides how to recover from these errors.
 package changelog
@@ -48,11 +49,11 @@ func (c *Cursor) Seek(after graph.Position, h timeline.History) {
 	c.Timeline = after.Timeline(h)
 }
 
-// Diverges reports whether b proves that its shard lacks changes that the cursor has passed. A batch for
-// graph.ChangesNow must have been read after those changes, and with Tick if they may come from a follower.
+// Diverges reports whether b proves that its shard lacks changes that the cursor has passed. A batch that ends before
+// the cursor proves that only if ReadHead has confirmed the loss.
 func (c *Cursor) Diverges(b *Batch) bool {
 	if b.Through < c.After {
-		return b.Through < b.After // Otherwise, the log may continue after the batch.
+		return b.lost
 	}
 	return c.Timeline.Conflicts(c.After.Timeline(b.History))
 }
@@ -64,7 +65,12 @@ func (c *Cursor) Check(b *Batch) error {
 		return &graph.DivergedError{Shard: b.Shard, Position: c.After}
 	}
 	if b.Trimmed > c.After {
-		return &graph.TrimmedError{Shard: b.Shard, Requested: c.After, Oldest: b.Trimmed}
+		return &graph.TrimmedError{
+			Shard:     b.Shard,
+			Requested: c.After,
+			Oldest:    b.Trimmed,
+			Recovered: c.PrecedesRecovery(b),
+		}
 	}
 	return nil
 }
@@ -72,7 +78,7 @@ func (c *Cursor) Check(b *Batch) error {
 // PrecedesRecovery reports whether the shard that b comes from has been recovered since it was at the cursor's
 // position. The reader may then have seen changes that the shard has lost.
 func (c *Cursor) PrecedesRecovery(b *Batch) bool {
-	return c.After/codec.RecoveryGap < b.Through/codec.RecoveryGap
+	return c.After/codec.RecoveryGap < max(b.Through, b.Trimmed)/codec.RecoveryGap
 }
 
 // Advance moves the cursor to the end of b, but not beyond the position end. It returns the

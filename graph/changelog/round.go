@@ -137,7 +137,8 @@ func (r *Round) locate(c *Cursor) (shard uint32, end graph.Position, err error) 
 // skipGap moves c to the oldest retained change if it cannot continue. The archive then covers as many
 // backups as possible.
 func (r *Round) skipGap(c *Cursor) error {
-	if c.Diverges(&Batch{ChangeRows: r.head(c), After: graph.ChangesNow}) {
+	// Begin has read the head after a tick, as ReadHead would.
+	if c.Diverges(&Batch{ChangeRows: r.head(c), lost: r.head(c).Through < c.After}) {
 		c.Seek(0, "")
 		r.Gap = true
 		r.Diverged = true
@@ -193,12 +194,11 @@ func (r *Round) readBatch(ctx context.Context, c *Cursor) (rows [][]byte, err er
 		return nil, err
 	}
 
-	b := Batch{Shard: shard, After: c.After}
-	b.ChangeRows, err = r.source(ctx, graph.ChangesRequest{Shard: shard, After: c.After, Wait: pollInterval})
+	b, err := r.source.fetch(ctx, graph.ChangesRequest{Shard: shard, After: c.After, Wait: pollInterval})
 	if err != nil {
 		return nil, err
 	}
-	if _, _, err := c.Advance(&b, end); err != nil {
+	if _, _, err := c.Advance(b, end); err != nil {
 		return nil, err
 	}
 

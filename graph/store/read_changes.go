@@ -99,12 +99,8 @@ func (r *Reader) changeRows(
 		out.History = v.History
 		return out, nil
 	case req.After > v.Position && r.replicas.IsLeader(req.Shard):
-		// The reader is ahead of this leader. The shard may have lost changes, but the leader may also be deposed or
-		// behind a follower. A tick fails on a deposed leader, and makes a current one apply all committed changes.
-		now := graph.ChangesRequest{Shard: req.Shard, After: graph.ChangesNow, Tick: true}
-		out, err = r.changeRows(ctx, now, floor)
-		out.Through = min(out.Through, req.After)
-		return out, err
+		out.Through = v.Position // Package changelog finds out whether the shard has lost changes.
+		return out, nil
 	case req.After > v.Position:
 		return out, nil
 	}

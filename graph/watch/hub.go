@@ -101,13 +101,12 @@ func (h *Hub) head(ctx context.Context, shard uint32) (*changeBatch, error) {
 	return h.readBatch(ctx, graph.ChangesRequest{Shard: shard, After: graph.ChangesNow})
 }
 
-// verify returns a *graph.DivergedError unless the shards have all changes that a cursor has passed. A feed cannot
-// show that for a cursor that is ahead of it. verify waits for a shard that is unavailable.
+// verify returns an error if a shard may have lost changes that a cursor has passed. A feed cannot show that for a
+// cursor that is ahead of it. verify waits for a shard that is unavailable.
 func (h *Hub) verify(ctx context.Context, at changelog.Cursor) error {
-	tick := false
 	for at.First <= at.Last {
 		shard := h.meta.Owners().OfSlot(at.First).Shard
-		head, err := h.readBatch(ctx, graph.ChangesRequest{Shard: shard, After: graph.ChangesNow, Tick: tick})
+		head, err := changelog.ReadHead(ctx, h.readLog, shard, at.After)
 		if err != nil && !graph.CanRetryRead(err) {
 			return err
 		}
@@ -118,28 +117,34 @@ func (h *Hub) verify(ctx context.Context, at changelog.Cursor) error {
 			continue
 		}
 
-		// The cursor may come from a follower that has applied a change before its leader.
-		if head.Through < at.After && !tick {
-			tick = true
-			continue
-		}
-
-		if at.Diverges(head.Batch) {
+		switch {
+		case at.Diverges(head):
 			return fmt.Errorf("%w; either restore a backup to get them back, "+
-				"or discard the data that was built from them and start again without the token", at.Check(head.Batch))
+				"or discard the data that was built from them and start again without the token", at.Check(head))
+		case at.PrecedesRecovery(head):
+			return &graph.TrimmedError{Shard: shard, Requested: at.After, Oldest: head.Trimmed, Recovered: true}
 		}
 		at.First = head.Owners.OfShard(shard).Last + 1
 	}
 	return nil
 }
 
-// readBatch reads changes directly from a shard. It updates the node's slot owners.
-func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeBatch, error) {
+// readLog reads changes directly from a shard. It updates the node's slot owners.
+func (h *Hub) readLog(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
 	b, err := changelog.Read(ctx, h.read, req, changelog.OutgoingLists)
 	if err != nil {
 		return nil, err
 	}
 	h.meta.ObserveOwners(b.Owners)
+	return b, nil
+}
+
+// readBatch is like readLog, but also fills in the string IDs.
+func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeBatch, error) {
+	b, err := h.readLog(ctx, req)
+	if err != nil {
+		return nil, err
+	}
 	if err := h.ids.AnnotateChanges(ctx, b.Changes); err != nil {
 		return nil, err
 	}

@@ -100,30 +100,27 @@ func (a *attempt) loadCheckpoint(ctx context.Context) error {
 
 // planFromHead sets a.origin from the change log, and a.at to the result of plan.
 func (a *attempt) planFromHead(ctx context.Context) error {
-	head, err := a.head(ctx)
+	// A former leader may still be publishing. Only a head that is read after the checkpoint can show that the change
+	// log has lost changes.
+	own, err := a.checkpoints().Checkpoint(ctx, a.shard)
 	if err != nil {
 		return err
 	}
-	a.origin = head.Origin
-	a.at, err = plan(ctx, a.checkpoints(), a.cfg, a.shard, head, a.seen)
-	switch {
-	case a.at.ClusterID != a.cfg.ClusterID:
-		return err
-	case a.cfg.Epoch.After(a.at.Epoch) || a.at.cursor().PrecedesRecovery(head):
-		a.at, err = planRecovered(ctx, a.checkpoints(), a.at, head, a.cfg.Start)
-		return err
-	case a.at.Position <= head.Through:
+	var published graph.Position
+	if own != nil {
+		published = own.Position
+	}
+	head, err := changelog.ReadHead(ctx, a.readLog, a.shard, published)
+	if err != nil {
 		return err
 	}
 
-	// A former leader may have published newer changes since head was read. Only a head that is read
-	// after the checkpoint can show that the change log has lost them. Without the tick, changes that this
-	// node has not applied yet would look lost.
-	now := graph.ChangesRequest{Shard: a.shard, After: graph.ChangesNow, Tick: true}
-	if head, err = changelog.Read(ctx, a.cfg.Source.KeptChangeRows, now, changelog.OutgoingLists); err != nil {
-		return err
+	a.origin = head.Origin
+	a.at, err = plan(ctx, a.checkpoints(), a.cfg, own, head, a.seen)
+	if a.at.ClusterID == a.cfg.ClusterID && (a.cfg.Epoch.After(a.at.Epoch) || a.at.cursor().PrecedesRecovery(head)) {
+		a.at, err = planRecovered(ctx, a.checkpoints(), a.at, head, a.cfg.Start)
 	}
-	return checkContinues(a.at, head)
+	return err
 }
 
 func (a *attempt) checkpoints() epochReader {

@@ -80,7 +80,7 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 	if err != nil {
 		return err
 	}
-	if start == StartOldest && !hasWholeHistory(a.shard, head) { // The shard was split or trimmed in the meantime.
+	if start == StartOldest && !hasWholeHistory(head) { // The shard was split or trimmed in the meantime.
 		start = a.cfg.Start
 	}
 

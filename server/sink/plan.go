@@ -42,14 +42,12 @@ func (r epochReader) Checkpoint(ctx context.Context, shard uint32) (*Checkpoint,
 }
 
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
-// a new generation. seen is the last generation that the worker has published, or 0.
+// a new generation. own is the shard's stored checkpoint, or nil. seen is the last generation that the
+// worker has published, or 0.
 func plan(
-	ctx context.Context, r checkpointReader, cfg *Config, shard uint32, head *changelog.Batch, seen Generation,
+	ctx context.Context, r checkpointReader, cfg *Config, own *Checkpoint, head *changelog.Batch, seen Generation,
 ) (Checkpoint, error) {
-	own, err := r.Checkpoint(ctx, shard)
 	switch {
-	case err != nil:
-		return Checkpoint{}, err
 	case isLost(own, cfg.ClusterID, seen):
 	case own != nil && own.ClusterID == cfg.ClusterID:
 		err := checkContinues(*own, head)
@@ -76,7 +74,7 @@ func plan(
 		return Checkpoint{}, err
 	case first != nil && !first.Deleted && first.ClusterID != cfg.ClusterID:
 		return Checkpoint{}, errWrongCluster
-	case hasWholeHistory(shard, head):
+	case hasWholeHistory(head):
 		return Checkpoint{Start: StartOldest, Pending: true}, nil
 	}
 	return Checkpoint{Start: cfg.Start, Pending: true}, nil
@@ -93,8 +91,8 @@ func isLost(own *Checkpoint, clusterID string, seen Generation) bool {
 }
 
 // hasWholeHistory reports whether the change log alone can rebuild exactly the shard's current slots.
-func hasWholeHistory(shard uint32, head *changelog.Batch) bool {
-	own := head.Owners.OfShard(shard)
+func hasWholeHistory(head *changelog.Batch) bool {
+	own := head.Owners.OfShard(head.Shard)
 	isRecovered := new(changelog.Cursor).PrecedesRecovery(head)
 	return head.Trimmed == 0 && !isRecovered && own != nil && own.Version == 0
 }

@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"testing"
@@ -78,9 +79,16 @@ func TestPlan(t *testing.T) {
 			at(current, 7, 9, 50), nil,
 		},
 	} {
-		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own},
-			&Config{ClusterID: current, Start: StartSnapshot}, 1,
-			&changelog.Batch{ChangeRows: test.head, After: graph.ChangesNow}, 0)
+		read := func(context.Context, graph.ChangesRequest) (*changelog.Batch, error) {
+			return &changelog.Batch{ChangeRows: test.head, Shard: 1, After: graph.ChangesNow}, nil
+		}
+		head, err := changelog.ReadHead(t.Context(), read, 1, cmp.Or(test.own, new(Checkpoint)).Position)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		got, err := plan(t.Context(), checkpointMap{0: test.shard0},
+			&Config{ClusterID: current, Start: StartSnapshot}, test.own, head, 0)
 		wrongPlan := err == nil && test.err == nil && got != *test.want
 		if !errors.Is(err, test.err) || wrongPlan {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", test.name, got, err, test.want, test.err)

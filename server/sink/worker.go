@@ -166,6 +166,9 @@ func (w *worker) head(ctx context.Context) (*changelog.Batch, error) {
 
 // read returns the changes after a position. It waits briefly if there are none.
 func (w *worker) read(ctx context.Context, after graph.Position) (*changelog.Batch, error) {
-	req := graph.ChangesRequest{Shard: w.shard, After: after, Wait: changeWait}
+	return w.readLog(ctx, graph.ChangesRequest{Shard: w.shard, After: after, Wait: changeWait})
+}
+
+func (w *worker) readLog(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
 	return changelog.Read(ctx, w.cfg.Source.KeptChangeRows, req, changelog.OutgoingLists)
 }

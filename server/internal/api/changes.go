@@ -142,7 +142,8 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 	var trimmed *graph.TrimmedError
 	if errors.As(err, &trimmed) {
 		pairs = append(pairs, "shard", strconv.FormatUint(uint64(trimmed.Shard), 10),
-			"oldest_position", strconv.FormatUint(uint64(trimmed.Oldest), 10))
+			"oldest_position", strconv.FormatUint(uint64(trimmed.Oldest), 10),
+			"recovered", strconv.FormatBool(trimmed.Recovered))
 	}
 	return pairs
 }

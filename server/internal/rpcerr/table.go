@@ -161,9 +161,9 @@ var rules = []rule{
 	{graph.ErrSnapshotExpired, "BACKUP_SNAPSHOT_EXPIRED", codes.FailedPrecondition, never, hidden},
 	// A check, export or backup reached a replica that is catching up.
 	{graph.ErrReplicaBehind, "REPLICA_BEHIND", codes.Unavailable, later, short},
-	// The changes are no longer retained, or a bulk load left a gap in the change log. The metadata has `shard` and
-	// `oldest_position`, unless `complete_after` caused the error. Rebuild your copy of the data. See
-	// docs/changes.md.
+	// The changes are no longer retained, or a bulk load or a promotion left a gap in the change log. The metadata has
+	// `shard`, `oldest_position` and `recovered`, which is `true` if changes may have been lost, unless
+	// `complete_after` caused the error. Rebuild your copy of the data. See docs/changes.md.
 	{graph.ErrTrimmed, "CHANGES_TRIMMED", codes.OutOfRange, never, short},
 	// A type was renamed or dropped while the request was running.
 	{graph.ErrSchemaChanged, "SCHEMA_CHANGED", codes.Unavailable, soon, hidden},
