@@ -47,7 +47,7 @@ services:
     image: redis:7
     restart: unless-stopped
     command: >-
-      redis-server --save '' --appendonly no --maxmemory 256mb
+      redis-server --save '' --appendonly no --repl-diskless-load swapdb --maxmemory 256mb
       --maxmemory-policy volatile-lfu --lfu-log-factor 1 --maxmemory-samples 10
     healthcheck:
       test: [CMD, redis-cli, ping]

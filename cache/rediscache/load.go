@@ -87,6 +87,11 @@ func (s *shardLoad) fill(ctx context.Context) {
 		}
 
 		key := &s.reqs[i].Key
+		if r.outcome == corrupt { // A fill does not replace a value that seems to be as new.
+			_ = t.InvalidateSlot(ctx, key.Slot) // The next read of the entry tries again.
+			continue
+		}
+
 		name := layout.EntryKey(r.header.Nonce, key)
 		value := layout.EncodeEntry(&r.entry)
 		if !t.admission.shouldStore(key.Kind, len(value), t.cfg.Rand) {

@@ -17,7 +17,7 @@ const (
 	stale                 // the entry is too old; it is not reloaded, because the feeder will update it
 	uninitialized         // the slot has no header, so nothing can be stored
 	unavailable           // Redis could not be reached
-	corrupt               // the entry must be loaded from storage and written to Redis
+	corrupt               // the entry must be loaded from storage, and its slot must be invalidated
 	throttled             // the lookup was skipped because the batch exceeds cache.MaxLists
 	numOutcomes
 )

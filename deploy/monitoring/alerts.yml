@@ -362,7 +362,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'A cached entry differed from storage.'
-          description: 'Find the vertex in the log, invalidate it with liana cache invalidate, and report a bug.'
+          description: 'The node has discarded the entry, and its log names the vertex. Unless somebody has changed Redis by hand, report a bug.'
+      - alert: LianaCacheDiverged
+        expr: 'liana_cache_diverged > 0'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} bypasses its cache, because the cluster has lost changes that it has read.'
+          description: 'The cluster has probably returned to a disk snapshot. Follow recovery.md, and restart this node.'
       - alert: LianaCacheLag
         expr: 'liana_cache_lag_seconds > 60'
         for: 5m

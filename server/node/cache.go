@@ -132,7 +132,15 @@ func startCacheReader(ctx context.Context, n *instance, client redis.UniversalCl
 	})
 	n.cache.workers.Go(func() {
 		a.Auditor.Run(ctx, func(k cache.Key, err error) {
-			n.log.Error("cached entry differs from storage", "entry", k.String(), "slot", k.Slot, "error", err)
+			n.log.Error("cached entry differs from storage; discarding it",
+				"entry", k.String(), "slot", k.Slot, "error", err)
+
+			// A copy that remains is discarded when an audit finds it.
+			resp, err := a.Drop(ctx, k.Vertex)
+			if nodes := resp.GetUnreachableNodes(); err != nil || len(nodes) > 0 {
+				n.log.Warn("cannot discard every copy of a cached entry",
+					"entry", k.String(), "unreachable", nodes, "error", err)
+			}
 		})
 	})
 }

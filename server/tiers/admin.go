@@ -288,17 +288,20 @@ func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 }
 
 // Drop removes a vertex from the caches of all nodes. It starts with Redis, because gateways would
-// otherwise refill their in-memory caches from the stale Redis entries.
+// otherwise refill their in-memory caches from the stale Redis entries. It empties the in-memory caches even if Redis
+// fails, because they would keep serving their copies.
 func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
 	if err := a.checkReadsCache(); err != nil {
 		return nil, err
 	}
-	if err := a.Tier.InvalidateSlot(ctx, graph.SlotOf(v)); err != nil {
-		return nil, fmt.Errorf("%w: %w", backend.ErrCacheUnavailable, err)
-	}
+
+	redisErr := a.Tier.InvalidateSlot(ctx, graph.SlotOf(v))
 	unreachable := callAllNodes(ctx, a,
 		func(ctx context.Context, c peer.CacheAdmin) (*peerv1.InvalidateVertexResponse, error) {
 			return c.InvalidateVertex(ctx, &peerv1.InvalidateVertexRequest{VertexType: uint32(v.Type), VertexId: v.ID})
 		}, func(string, *peerv1.InvalidateVertexResponse) {})
+	if redisErr != nil {
+		return nil, fmt.Errorf("%w: %w", backend.ErrCacheUnavailable, redisErr)
+	}
 	return &pb.DropCachedResponse{UnreachableNodes: unreachable}, nil
 }

@@ -86,6 +86,14 @@ func (l *statList) addGatewayStats(admin *Admin) {
 	l.miss("memory", "stale", &h.Stale)
 	l.add("memory", "bytes", "Approximate size of the in-memory cache.", float64(admin.Memory.Bytes()))
 
+	diverged := 0.0
+	if admin.Follower.Err() != nil {
+		diverged = 1
+	}
+	l.add("reader", "diverged",
+		"1 if the node bypasses its cache until a restart, because the cluster has lost changes that it has read.",
+		diverged)
+
 	t := admin.Tier.Stats()
 	l.counter("redis", "hits_total", hitsHelp, &t.Hits)
 	l.miss("redis", "absent", &t.Absent)
