@@ -218,6 +218,9 @@ func (f *UndoFlags) Run(ctx context.Context, env *cli.Env, target *undo.Target) 
 		return data.Archive, nil
 	}
 
+	if err := env.History().Advance(ctx); err != nil {
+		return err
+	}
 	u, err := undo.Prepare(ctx, target, f.Options)
 	if err != nil {
 		return fmt.Errorf("nothing was recovered: %w", err)
@@ -245,6 +248,9 @@ func (f *UndoFlags) confirmAndApply(ctx context.Context, env *cli.Env, u *undo.U
 	}
 
 	summary, err := u.Apply(ctx)
+	if err == nil {
+		err = env.History().Advance(ctx)
+	}
 	if err != nil {
 		return fmt.Errorf("the undo is incomplete, and it is safe to repeat it: %w", err)
 	}

@@ -32,6 +32,8 @@ type Env struct {
 	StallTimeout time.Duration
 	// Yes is the value of --yes, which confirms a destructive command in advance.
 	Yes bool
+
+	history *History
 }
 
 // UseBulkMode configures the connection for a long transfer. It raises the default timeout so that
@@ -49,6 +51,14 @@ func (env *Env) UseBulkMode() {
 // FetchSchema returns the schema of the cluster.
 func (env *Env) FetchSchema(ctx context.Context) (*graph.Schema, error) {
 	return FetchSchema(ctx, env.Admin())
+}
+
+// History returns the History that all steps of the command share.
+func (env *Env) History() *History {
+	if env.history == nil {
+		env.history = &History{Changes: env.Changes(), Timeout: env.Conn.Timeout}
+	}
+	return env.history
 }
 
 // Activity returns a client for the Activity service.

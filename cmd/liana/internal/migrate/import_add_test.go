@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -170,6 +171,7 @@ func TestImportAddsOnceIfResponsesAreLost(t *testing.T) {
 	counters := &forgetfulCounters{CountersClient: lianav1.NewCountersClient(conn)}
 	target := datasource.Target{
 		Graph: lianav1.NewGraphClient(conn), Admin: lianav1.NewAdminClient(conn), Counters: counters,
+		History: &cli.History{Changes: lianav1.NewChangesClient(conn), Timeout: time.Minute},
 	}
 	opts := importer.Options{
 		BatchOptions: load.BatchOptions{BatchSize: 7, InFlight: 2}, Policy: "stop", Mode: "auto", Add: "old",

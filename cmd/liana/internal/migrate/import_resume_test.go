@@ -120,7 +120,7 @@ func TestImportDetectsNewCluster(t *testing.T) {
 		}
 		return nil
 	})
-	clitest.Run(args...).Expect(t, clitest.ExitFailed, "another cluster has taken over")
+	clitest.Run(args...).Expect(t, clitest.ExitFailed, "may have lost writes")
 	f.ClearBatchHook()
 	clitest.Run(args...).Expect(t, 0, "starting from the beginning")
 	if f.Size() != 300 {

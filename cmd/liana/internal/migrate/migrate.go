@@ -114,7 +114,7 @@ See "liana import edges --help" for the summary and for rejected rows.`,
 
 			return eachSource(env, sources, func(i int, s *migrationfile.Source) error {
 				err := importSource(cmd.Context(), env, s, flags)
-				if err != nil && !isFinding(err) && !flags.dryRun && i > 0 {
+				if err != nil && !isFinding(err) && !flags.dryRun && i > 0 && !errors.Is(err, cli.ErrHistoryChanged) {
 					env.Logf("to continue without the finished sources, add after the file: %s", namesOf(sources[i:]))
 				}
 				return err

@@ -62,13 +62,26 @@ type FakeServer struct {
 	hookMu sync.Mutex
 }
 
-// idleChangesServer reports a position, and no changes.
+// idleChangesServer reports no changes. Its resume token is the cluster's ID.
 type idleChangesServer struct {
 	lianav1.UnimplementedChangesServer
+	fake *FakeServer
 }
 
-func (idleChangesServer) Watch(_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
-	return s.Send(&lianav1.WatchResponse{ResumeToken: "now"})
+func (c idleChangesServer) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
+	c.fake.Mu.Lock()
+	token := c.fake.ClusterID
+	c.fake.Mu.Unlock()
+
+	if r.GetResumeToken() == "" || r.GetResumeToken() == token {
+		return s.Send(&lianav1.WatchResponse{ResumeToken: token})
+	}
+	st, err := status.New(codes.FailedPrecondition, "the token is from another cluster").
+		WithDetails(&errdetails.ErrorInfo{Domain: cli.ErrorDomain, Reason: "WRONG_CLUSTER"})
+	if err != nil {
+		return err
+	}
+	return st.Err()
 }
 
 // EdgeKey identifies an edge of a FakeServer.
@@ -104,7 +117,7 @@ func (f *FakeServer) Serve(t *testing.T) string {
 	lianav1.RegisterAdminServer(server, f)
 	toolsv1.RegisterActivityServer(server, f)
 	if f.Changes == nil {
-		f.Changes = idleChangesServer{}
+		f.Changes = idleChangesServer{fake: f}
 	}
 	lianav1.RegisterChangesServer(server, f.Changes)
 	lianav1.RegisterClusterServer(server, f)

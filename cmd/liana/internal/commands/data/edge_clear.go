@@ -53,6 +53,12 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 				return err
 			}
 
+			if wait {
+				env.History().EdgeTypes = []string{req.Type}
+				if err := env.History().Advance(cmd.Context()); err != nil {
+					return err
+				}
+			}
 			job, err := env.Graph().ClearEdges(cmd.Context(), req)
 			if err != nil {
 				return err

@@ -80,7 +80,8 @@ type jobReport struct {
 	// finalState is printed once the server has forgotten the job. The server's own state would mislead, because it
 	// is VERTEX_ACTIVE even after a deletion.
 	finalState string
-	// await delays the report until the job has finished.
+	// await delays the report until the job has finished. The command must have advanced its cli.History before it
+	// started the job.
 	await bool
 }
 
@@ -94,6 +95,13 @@ func (r jobReport) print(ctx context.Context, env *cli.Env, job *lianav1.VertexJ
 
 		job, err = env.Graph().GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: r.vertex, Type: r.clearedType})
 		if err != nil {
+			return err
+		}
+	}
+
+	// A job that the cluster has lost looks like one that has finished.
+	if r.await {
+		if err := env.History().Advance(ctx); err != nil {
 			return err
 		}
 	}

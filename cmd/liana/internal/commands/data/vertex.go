@@ -124,6 +124,11 @@ func (c vertexChange) runForOne(ctx context.Context, env *cli.Env, arg string, a
 		return err
 	}
 
+	if await {
+		if err := env.History().Advance(ctx); err != nil {
+			return err
+		}
+	}
 	job, err := c.start(ctx, env.Graph(), v, nil)
 	if err != nil {
 		return err

@@ -60,6 +60,9 @@ func (c vertexChange) runForSet(ctx context.Context, env *cli.Env, vertices []*l
 		return err
 	}
 
+	if err := env.History().Advance(ctx); err != nil {
+		return err
+	}
 	job := &setJob{
 		setSummary: setSummary{Vertices: len(vertices), Rejected: map[string]string{}, WithoutEdges: []string{}},
 		graph:      env.Graph(),
@@ -70,6 +73,11 @@ func (c vertexChange) runForSet(ctx context.Context, env *cli.Env, vertices []*l
 	if err != nil {
 		env.Logf("the jobs of at least %d of the %d vertices were accepted and continue; repeat the command to finish",
 			job.sent-len(job.Rejected), len(vertices))
+		return err
+	}
+
+	// A job that the cluster has lost looks like one that has finished.
+	if err := env.History().Advance(ctx); err != nil {
 		return err
 	}
 	return job.report(env, c)

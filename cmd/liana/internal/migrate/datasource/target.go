@@ -18,6 +18,7 @@ type Target struct {
 	Uploads  toolsv1.UploadsClient
 	Changes  lianav1.ChangesClient
 	Sink     lianav1.SinkClient
+	History  *cli.History
 	// Addr is the server address. It appears in commands that are suggested to the user.
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.
@@ -37,6 +38,7 @@ func NewTarget(env *cli.Env) Target {
 		Uploads:      env.Uploads(),
 		Changes:      env.Changes(),
 		Sink:         env.Sink(),
+		History:      env.History(),
 		StallTimeout: env.StallTimeout,
 	}
 }

@@ -224,7 +224,7 @@ func (r *importer) readBulk(ctx context.Context, session *upload.Session, batche
 		if err != nil {
 			return err
 		}
-		err = r.recordBatch(b, load.Result{Created: uint64(len(b.Mutations) - len(rejected)), Rejected: rejected})
+		err = r.recordBatch(ctx, b, load.Result{Created: uint64(len(b.Mutations) - len(rejected)), Rejected: rejected})
 		if err != nil {
 			return err
 		}

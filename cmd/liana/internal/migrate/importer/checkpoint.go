@@ -28,8 +28,8 @@ type checkpoint struct {
 	Mapping string `json:"mapping"`
 	// Add is the value of --add. The server's receipts, not the checkpoint, prevent a second addition.
 	Add string `json:"add,omitempty"`
-	// Cluster is the ID of the target cluster. An import into a different cluster starts from the beginning.
-	Cluster string `json:"cluster"`
+	// History proves that the cluster still has the rows before Bookmark. See cli.History.
+	History string `json:"history"`
 	// Bookmark is where to resume reading, in a format specific to the source. Nil means the start.
 	Bookmark json.RawMessage `json:"bookmark,omitempty"`
 	Counts   Counts          `json:"counts"`
@@ -50,8 +50,8 @@ func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
 		return "the column mapping has changed, or a flag that affects how rows are read"
 	case c.Add != now.Add:
 		return "--add has changed"
-	case c.Cluster != now.Cluster:
-		return "it belongs to another cluster"
+	case c.History == "":
+		return "it does not name the cluster's history"
 	}
 	return ""
 }

@@ -126,10 +126,6 @@ func Run(
 		r.progress.name = cmp.Or(opts.ProgressFile, info.ProgressFile)
 	}
 
-	node, err := target.Admin.GetStatus(ctx, new(lianav1.GetStatusRequest))
-	if err != nil {
-		return nil, err
-	}
 	if err := checkOutputPaths(info.Path, opts.RejectsFile, r.progress); err != nil {
 		return nil, err
 	}
@@ -140,12 +136,15 @@ func Run(
 	}
 	r.schema = first.Schema
 
-	if r.checkpoint, err = newCheckpoint(info, node.GetClusterId()); err != nil {
+	if err := target.History.Advance(ctx); err != nil {
+		return nil, err
+	}
+	if r.checkpoint, err = newCheckpoint(info); err != nil {
 		return nil, err
 	}
 	r.checkpoint.Add = opts.Add
 	if !opts.NoResume {
-		if err := r.resume(); err != nil {
+		if err := r.resume(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -160,7 +159,7 @@ func Run(
 		return nil, err
 	}
 
-	err = r.finish(r.loadRows(ctx, source, opts))
+	err = r.finish(ctx, r.loadRows(ctx, source, opts))
 	if err == nil && info.MustImportRows && r.counts.Read > 0 && r.counts.Rejected == r.counts.Read {
 		err = errors.New(
 			"nothing was imported, because every row was rejected; use --dry-run to see how the rows are read")
@@ -218,16 +217,13 @@ func (r *importer) loadRows(ctx context.Context, source datasource.Source, opts 
 		InFlight:   opts.InFlight,
 		Overwrite:  r.overwriteRule(opts.Duplicates),
 		Sequential: r.hasDegreeLimit,
-		OnBatch:    r.recordBatch,
+		OnBatch:    func(b *load.Batch, s load.Result) error { return r.recordBatch(ctx, b, s) },
 	})
 	if bad, ok := errors.AsType[*badRowError](err); ok && bad.Hidden != nil {
 		bad.Reason = r.nameHiddenVertex(ctx, bad.Hidden) + " is hidden; " +
 			"add --policy skip to omit the rows of hidden vertices and all other bad rows"
 	}
-	if err != nil {
-		return err
-	}
-	return r.checkSameCluster(ctx)
+	return err
 }
 
 // nameHiddenVertex returns the vertex because of which the server rejected m. It names both if it cannot tell.
@@ -305,12 +301,12 @@ func (r *importer) overwriteRule(duplicates string) func(context.Context, []*lia
 }
 
 // newCheckpoint returns the checkpoint of a new import. The source must have been prepared.
-func newCheckpoint(info datasource.Info, cluster string) (checkpoint, error) {
+func newCheckpoint(info datasource.Info) (checkpoint, error) {
 	settings, err := json.Marshal(info.Settings)
 	if err != nil {
 		return checkpoint{}, fmt.Errorf("encoding the import settings: %w", err)
 	}
-	return checkpoint{Source: info.Identity, Mapping: string(settings), Cluster: cluster}, nil
+	return checkpoint{Source: info.Identity, Mapping: string(settings)}, nil
 }
 
 // Preview converts the first rows of source as Run would. It reads the schema from target, but

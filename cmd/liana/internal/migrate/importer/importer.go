@@ -17,8 +17,10 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/graph"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
+
+// lastSaveTimeout limits how long a failed import waits for the cluster in order to save its last checkpoint.
+const lastSaveTimeout = 3 * time.Second
 
 // importer tracks the counts, checkpoints and rejected rows of one import.
 type importer struct {
@@ -42,19 +44,8 @@ type importer struct {
 	rejects     *csv.Writer // if nil, rejected rows go to stderr
 }
 
-// checkSameCluster returns an error if a new cluster has taken over the address during the import, for example
-// after a restore. The next run then starts from the beginning.
-func (r *importer) checkSameCluster(ctx context.Context) error {
-	node, err := r.target.Admin.GetStatus(ctx, new(lianav1.GetStatusRequest))
-	if err == nil && node.GetClusterId() != r.checkpoint.Cluster {
-		return errors.New("another cluster has taken over the address during the import, so rows may be missing; " +
-			"run the same command again")
-	}
-	return err
-}
-
 // resume loads the checkpoint of an earlier run, if it matches this import.
-func (r *importer) resume() error {
+func (r *importer) resume(ctx context.Context) error {
 	if r.progress.name == "" {
 		return nil
 	}
@@ -69,6 +60,14 @@ func (r *importer) resume() error {
 		reason = err.Error()
 	} else {
 		reason = earlier.mismatch(&r.checkpoint, r.source.Noun)
+	}
+	if reason == "" {
+		err := r.target.History.Verify(ctx, earlier.History)
+		if errors.Is(err, cli.ErrHistoryChanged) {
+			reason = "it belongs to another cluster, or a promotion or a disk snapshot may have lost its rows"
+		} else if err != nil {
+			return err
+		}
 	}
 	if reason != "" {
 		r.logf("ignoring %s: %s; starting from the beginning", r.progress.name, reason)
@@ -124,7 +123,7 @@ func (r *importer) openRejects(name string) error {
 }
 
 // recordBatch counts a completed batch and advances the checkpoint.
-func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
+func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result) error {
 	vanished := slices.Concat(b.Vanished, s.Vanished)
 	r.counts.Read += b.Rows - uint64(len(vanished))
 	b.AddWarning(load.ReasonVanished, uint64(len(vanished)))
@@ -172,7 +171,7 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 	}
 
 	if r.progress.due() {
-		return r.save()
+		return r.saveProgress(ctx)
 	}
 	return nil
 }
@@ -217,7 +216,17 @@ func (r *importer) writeRejected(bad load.RejectedRow) error {
 	return nil
 }
 
+// saveProgress saves the checkpoint, unless the cluster may have lost some of its rows.
+func (r *importer) saveProgress(ctx context.Context) error {
+	if err := r.target.History.Advance(ctx); err != nil {
+		return err
+	}
+	return r.save()
+}
+
+// save writes the checkpoint. The history must have advanced since the checkpoint did.
 func (r *importer) save() error {
+	r.checkpoint.History = r.target.History.Token()
 	if r.rejects != nil && !r.stopped {
 		r.rejects.Flush()
 		size, err := r.rejectsFile.Seek(0, io.SeekCurrent)
@@ -230,8 +239,18 @@ func (r *importer) save() error {
 }
 
 // finish closes the import's files, prints warnings, and returns the error to show to the user.
-func (r *importer) finish(err error) error {
+func (r *importer) finish(ctx context.Context, err error) error {
 	r.bar.Clear()
+
+	if err != nil { // The cause may be an interrupt, or a cluster that is down.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastSaveTimeout)
+		defer cancel()
+	}
+	historyErr := r.target.History.Advance(ctx)
+	if err == nil || errors.Is(historyErr, cli.ErrHistoryChanged) {
+		err = historyErr
+	}
 
 	imported := "all earlier rows were imported"
 	if r.stopped { // The server rejected the row, but applied the other rows that it had received.
@@ -248,6 +267,9 @@ func (r *importer) finish(err error) error {
 		}
 	}
 
+	if historyErr != nil {
+		r.progress = progressFile{} // The file keeps the last checkpoint that has a proof.
+	}
 	closeErr := r.closeFiles(err == nil)
 	r.printWarnings()
 	switch {

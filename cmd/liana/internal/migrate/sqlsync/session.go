@@ -97,7 +97,7 @@ func (w *worker) runSession(ctx context.Context, tables *tables) error {
 	}
 
 	err = s.follow(ctx)
-	if cli.ErrorInfo(err).GetReason() == "WRONG_CLUSTER" {
+	if cli.IsOtherHistory(err) {
 		return errOtherHistory // The position stays saved, so a restarted process also stops.
 	}
 	if !isPositionLost(err) {

@@ -3,7 +3,6 @@ package verify
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -11,12 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
-	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -70,10 +65,10 @@ func (v *verifier) repairBatch(ctx context.Context, batch []suspect) error {
 // repairEdges compares and repairs edges until they agree. It returns those for which it gives up.
 func (v *verifier) repairEdges(ctx context.Context, ids []edgeID) ([]edgeID, error) {
 	for attempt := 0; ; attempt++ {
-		position, err := v.changePosition(ctx)
-		if err != nil {
+		if err := v.target.History.Advance(ctx); err != nil {
 			return nil, err
 		}
+		position := v.target.History.Token()
 		mismatches, err := v.compareEdges(ctx, ids)
 		if err != nil {
 			return nil, err
@@ -95,31 +90,6 @@ func (v *verifier) repairEdges(ctx context.Context, ids []edgeID) ([]edgeID, err
 			return nil, err
 		}
 	}
-}
-
-// changePosition returns a resume token for the present end of the change logs.
-func (v *verifier) changePosition(ctx context.Context) (position string, _ error) {
-	errReceived := errors.New("the position has been received")
-	req := &lianav1.WatchRequest{Start: lianav1.WatchStart_WATCH_START_NOW}
-
-	// A stream has no retries of its own, and a repair must outlast the election of a leader.
-	policy := cli.RetryPolicy{
-		Retryable: func(err error) bool { return status.Code(err) == codes.Unavailable },
-		Timeout:   load.DefaultRetryTimeout,
-	}
-	err := policy.Do(ctx, func() error {
-		return cli.Receive(ctx, time.Minute, v.target.Changes.Watch, req, func(resp *lianav1.WatchResponse) error {
-			position = resp.GetResumeToken()
-			return errReceived
-		})
-	})
-	if err != nil && !errors.Is(err, errReceived) {
-		return "", err
-	}
-	if position == "" {
-		return "", errors.New("the server did not return the position of its change logs")
-	}
-	return position, nil
 }
 
 // writeRepairs sends the repairs of the edges that have not changed since a position.

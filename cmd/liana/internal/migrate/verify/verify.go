@@ -106,8 +106,15 @@ func Run(
 	if opts.Full {
 		compare = v.compareAll
 	}
-	err = compare(ctx)
-	return v.report, err
+
+	// The result holds only if the cluster still has the edges that were compared or repaired.
+	if err := target.History.Advance(ctx); err != nil {
+		return Report{}, err
+	}
+	if err := compare(ctx); err != nil {
+		return v.report, err
+	}
+	return v.report, target.History.Advance(ctx)
 }
 
 func newVerifier(
