@@ -116,9 +116,15 @@ func (r *Replica) unlessRestoring(v *view.View, err error) (*view.View, error) {
 	return v, err
 }
 
-// StopIfCorrupt stops the replica if err indicates corruption and the shard has a quorum without it. A replica
+// HandleFault stops the replica if err indicates corruption and the shard has a quorum without it. A replica
 // that has to keep running reports its fault, serves no reads as a follower, and is rebuilt once it can be spared.
-func (r *Replica) StopIfCorrupt(err error) (stopped bool) {
+//
+// A transient error always stops the replica, so that the node starts it again.
+func (r *Replica) HandleFault(err error) (stopped bool) {
 	group := r.Group()
+	if group != nil && shard.IsTransient(err) {
+		group.Fail(err)
+		return true
+	}
 	return group != nil && shard.IsCorrupt(err) && group.FailUnlessNeeded(err)
 }

@@ -163,7 +163,7 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 		OnOwnersChanged: s.cfg.Meta.ObserveOwners,
 		OnSchema:        s.cfg.Meta.ObserveSchema,
 		OnSplit:         func(id uint32) { s.children.add(childShard{id: id, campaign: r.Views.IsLeader()}) },
-		OnCorrupt:       r.StopIfCorrupt,
+		OnCorrupt:       r.HandleFault,
 		OnMismatch: func(err error) {
 			s.cfg.Logger.Warn("inverse edge did not match its forward edge; run `liana check --repair`", "error", err)
 		},

@@ -18,6 +18,7 @@ const (
 	stateJoining    = "joining"
 	stateCatchingUp = "catching up"
 	stateNoLeader   = "no leader"
+	stateStalled    = "disk stalled"
 	stateServing    = "serving"
 )
 
@@ -26,7 +27,7 @@ type Status struct {
 	ID                  uint32
 	FirstSlot, LastSlot uint16
 	// State is "serving", "catching up" (after a restart), "joining" (new and still being copied),
-	// "no leader", "starting" or "failed".
+	// "no leader", "disk stalled", "starting" or "failed".
 	State             string
 	Leader            bool
 	Applied           uint64
@@ -74,6 +75,8 @@ func (r *Replica) state() (string, error) {
 		// other nodes at once, so the whole cluster would become unready. Until the replica has joined,
 		// requests go to the replicas that have the data.
 		return stateJoining, nil
+	case group.Stalled():
+		return stateStalled, r.errorIfVoter(stateStalled)
 	case !group.HasLeader():
 		return stateNoLeader, r.errorIfVoter(stateNoLeader)
 	case !caughtUp:

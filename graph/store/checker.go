@@ -16,7 +16,7 @@ type checkHost struct {
 }
 
 func toCheckReplica(r *replica.Replica) *check.Replica {
-	c := &check.Replica{Views: r.Views, Outbox: r.Outbox, Acquire: r.AcquireForScan, Fail: r.StopIfCorrupt}
+	c := &check.Replica{Views: r.Views, Outbox: r.Outbox, Acquire: r.AcquireForScan, Fail: r.HandleFault}
 	if group := r.Group(); group != nil && r.Views.Fault() == nil && !shard.IsCorrupt(group.Fault()) {
 		c.Stopped = group.Fault()
 	}

@@ -54,7 +54,7 @@ type NodeConfig struct {
 	// (Dial is set). It must be at least Heartbeat. The default of 1 s tolerates GC and scheduler
 	// pauses. A leader whose process exits is replaced without waiting for this timeout.
 	PeerHeartbeat time.Duration
-	// OnFault is called once for each failed replica when it stops. It runs on a goroutine of that shard and
+	// OnFault is called once for each replica that fails. It runs on a goroutine of that shard and
 	// must not close the shard or the node.
 	OnFault func(shard uint32, err error)
 	// SpareDisk returns how many more bytes the node may use before its disk is low. It bounds the log entries that
@@ -87,9 +87,8 @@ type Limits struct {
 	// TransferBytes limits the combined rate of outgoing snapshots, in bytes per second. By
 	// default, the rate is unlimited.
 	TransferBytes int64
-	// StoreTimeout (default 10 s) limits how long a replica may take to persist log entries, a term
-	// or a vote. A slower write stops the replica with an error. The thresholds for detecting a slow
-	// disk are derived from this timeout.
+	// StoreTimeout (default 10 s) limits how long Close and Flush wait for a store call. The thresholds for
+	// detecting a slow or stalled disk are derived from it. No delay of a store call stops a replica.
 	StoreTimeout time.Duration
 }
 

@@ -56,6 +56,11 @@ func (n *Node) watchDisk() {
 		for _, s := range shards {
 			slowApply := s.checkApply()
 			switch {
+			case s.raft().Yields():
+				select {
+				case s.proposer.yield <- struct{}{}:
+				default:
+				}
 			case problem != "":
 				n.wg.Go(func() {
 					if s.transferBecause(problem, true) {
@@ -82,6 +87,9 @@ func (s *Shard) checkApply() string {
 	return problem
 }
 
+// Stalled reports whether the replica is waiting for a stalled write of log entries, a term or a vote.
+func (s *Shard) Stalled() bool { return s.fsm.timers.RaftStalled() }
+
 // DiskProblem describes why the disk is considered slow or stalled, or returns "" if the disk is healthy.
 func (n *Node) DiskProblem() string {
 	stall, _ := n.diskProblem.Load().(string)
@@ -102,7 +110,7 @@ func (s *Shard) transferBecause(problem string, stalled bool) bool {
 	now := s.node.disk.Now()
 	switch {
 	case stalled && (s.fsm.timers.Log.Running() || s.fsm.timers.Stable.Running()):
-		return false // Raft is blocked in a store call. The replica fails if that call times out.
+		return false // Raft is blocked in a store call. The replica yields if that call stalls.
 	case !stalled && transfers.last > 0 && now-transfers.last < int64(corruptCooldown*s.storeTimeout()):
 		return false
 	}

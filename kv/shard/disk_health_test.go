@@ -20,7 +20,7 @@ const (
 	// testStoreTimeout is for tests on the fake clock.
 	testStoreTimeout = time.Second
 	// realStoreTimeout is for tests that stall a store while it holds a lock, which would stop the fake clock.
-	// A replica fails for good if one sync of its vote exceeds the timeout, and a busy machine can take seconds.
+	// It is long because a sync on a busy machine can take seconds.
 	realStoreTimeout = 8 * time.Second
 )
 
@@ -101,17 +101,61 @@ func TestDiskStallTransfersIdleShards(t *testing.T) {
 			t.Fatal(err)
 		}
 		tc.waitForOtherLeader()
-		if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) {
-			t.Errorf("stalled proposal = %v, want ErrOutcomeUnknown", err)
-		}
 		if st := tc.nodes[0].shards[1].Status(); st.Fault != nil {
 			t.Errorf("the idle shard failed with %v after %d transfers", st.Fault, st.SlowDiskTransfers)
 		}
-		if fault := tc.nodes[0].shards[2].Fault(); fault == nil || !strings.Contains(fault.Error(), "timed out") {
-			t.Errorf("fault of the stalled shard = %v, want a timeout", fault)
-		}
 		log.set(func(l *faultyStore) { l.setWait = nil })
 		close(release)
+		if _, err := p.Wait(ctx(t)); err != nil {
+			t.Errorf("the stalled proposal returned %v", err)
+		}
+	})
+}
+
+func TestStalledLeaderYieldsAndReturns(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc, log, _ := newFaultyCluster(t, testStoreTimeout)
+		stalled, release := tc.nodes[0].shards[1], make(chan struct{})
+		log.set(func(l *faultyStore) { l.setWait = release })
+		stopLoad := startLoad(tc)
+		if _, err := stalled.Propose(ctx(t), []byte("c")); !errors.Is(err, errStalled) {
+			t.Errorf("a proposal in flight returned %v, want %v", err, errStalled)
+		}
+
+		tc.waitForOtherLeader()
+		time.Sleep(20 * testStoreTimeout)
+		stopLoad()
+		if _, err := stalled.Propose(ctx(t), []byte("c")); !errors.Is(err, kv.ErrNotLeader) {
+			t.Errorf("a later proposal returned %v, want ErrNotLeader", err)
+		}
+		if st := stalled.Status(); st.IsLeader || st.Age < 20*testStoreTimeout || st.Fault != nil {
+			t.Errorf("got IsLeader %t, age %v and fault %v; want a stale follower", st.IsLeader, st.Age, st.Fault)
+		}
+
+		close(release)
+		tc.waitForConvergence()
+		tc.makeFirstLeader()
+		tc.write("d")
+	})
+}
+
+// The stall ends before another voter is elected, so Raft reports no change of leadership.
+func TestSuspendedTermOpensAgain(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc, _, _ := newFaultyCluster(t, testStoreTimeout)
+		s := tc.nodes[0].shards[1]
+		before := s.Status()
+
+		s.proposer.yield <- struct{}{}
+		poll.Until(t, "the term to open again", func() bool {
+			st := s.Status()
+			return st.IsLeader && st.Applied > before.Applied
+		})
+		tc.write("b")
+		if term := s.Status().Term; term != before.Term {
+			t.Errorf("the term is %d, want %d", term, before.Term)
+		}
+		tc.waitForConvergence()
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 
@@ -56,6 +57,10 @@ func IsCorrupt(err error) bool {
 	}
 	return errors.Is(err, kv.ErrCorruption) && !errors.Is(err, snapshot.ErrUnknownRow)
 }
+
+// IsTransient reports whether err is a failed system call that has not revealed any damage, such as an I/O error,
+// a full disk or a lack of file descriptors. A replica that has failed with such an error may work after a restart.
+func IsTransient(err error) bool { return errors.As(err, new(syscall.Errno)) && !IsCorrupt(err) }
 
 // proposalError maps a Raft error to kv.ErrNotLeader if the entry was certainly not appended, and
 // to kv.ErrOutcomeUnknown otherwise.

@@ -3,6 +3,8 @@ package shard
 import (
 	"errors"
 	"fmt"
+	"os"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -46,11 +48,29 @@ func TestIsCorrupt(t *testing.T) {
 		{fmt.Errorf("shard 1: %w", ErrLogLost), true},
 		{snapshot.ErrUnknownRow, false},
 		{fmt.Errorf("%w: %w", kv.ErrReplicaFailed, kv.Corruptionf("row")), true},
-		{fmt.Errorf("storing log entries timed out after 10s"), false},
+		{fmt.Errorf("entry 7: %w", syscall.EIO), false},
 		{ErrForeignStore, false},
 	} {
 		if got := IsCorrupt(c.err); got != c.want {
 			t.Errorf("IsCorrupt(%v) = %v, want %v", c.err, got, c.want)
+		}
+	}
+}
+
+func TestIsTransient(t *testing.T) {
+	for _, c := range []struct {
+		err  error
+		want bool
+	}{
+		{nil, false},
+		{fmt.Errorf("stable store: %w", syscall.ENOSPC), true},
+		{fmt.Errorf("entry 7: %w", &os.PathError{Op: "open", Err: syscall.EMFILE}), true},
+		{kv.Corruptionf("missing table: %w", syscall.ENOENT), false},
+		{ErrDiverged, false},
+		{errors.New("bug in the state machine"), false},
+	} {
+		if got := IsTransient(c.err); got != c.want {
+			t.Errorf("IsTransient(%v) = %v, want %v", c.err, got, c.want)
 		}
 	}
 }

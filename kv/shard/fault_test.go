@@ -117,25 +117,28 @@ func TestFailedAppendStopsReplica(t *testing.T) {
 	r.add(2, "a")
 }
 
-func TestStalledAppendStopsReplica(t *testing.T) {
+func TestSoleVoterWaitsForAStalledAppend(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
-		r, log, faults := newFaultyNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 5 * time.Second })
-		wait := make(chan struct{})
-		log.set(func(f *faultyStore) { f.setWait = wait })
-		p, err := r.shards[2].ProposeAsync([]byte("a"), Client)
+		r, log, _ := newFaultyNode(t, nil)
+		s, release := r.shards[2], make(chan struct{})
+		log.set(func(f *faultyStore) { f.setWait = release })
+		p, err := s.ProposeAsync([]byte("a"), Client)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = p.Wait(ctx(t))
-		if !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "timed out") {
-			t.Errorf("in-flight command: unexpected error %v", err)
+
+		time.Sleep(time.Minute)
+		if err := s.ReadIndex(ctx(t)); err != nil || !s.Stalled() {
+			t.Errorf("during the stall, ReadIndex = %v and Stalled = %t; want nil and true", err, s.Stalled())
 		}
-		<-faults
-		if got := r.add(1, "a"); got != 1 {
-			t.Errorf("shard 1: %d", got)
+
+		close(release)
+		if _, err := p.Wait(ctx(t)); err != nil {
+			t.Errorf("the stalled command returned %v", err)
 		}
-		close(wait)
-		log.set(func(f *faultyStore) { f.setWait = nil })
+		if got := r.add(2, "a"); got != 2 {
+			t.Errorf("the counter is %d, want 2", got)
+		}
 	})
 }
 

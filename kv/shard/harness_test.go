@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -318,6 +319,7 @@ type faultyStore struct {
 	setErr   error         // returned by Commit
 	setWait  chan struct{} // if non-nil, Commit waits until it is closed
 	setDelay time.Duration // added to each Commit
+	waiting  atomic.Int64  // commits that wait for setWait
 }
 
 func (f *faultyStore) set(change func(f *faultyStore)) {
@@ -359,7 +361,9 @@ func (b *faultyBatch) Commit(d kv.Durability) error {
 		b.store.mu.Unlock()
 		time.Sleep(elapsed)
 		if wait != nil {
+			b.store.waiting.Add(1)
 			<-wait
+			b.store.waiting.Add(-1)
 		}
 		if err != nil {
 			return err

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Node owns the replicas of one process and the resources that they share.
@@ -44,7 +45,7 @@ type Node struct {
 
 	// replicaMu is held while a replica is created, started or destroyed. It is separate from mu
 	// because these operations wait for the disk, and heartbeat handling needs mu.
-	replicaMu sync.Mutex
+	replicaMu wait.Mutex
 	stored    replicaList
 
 	mu     sync.Mutex
@@ -175,6 +176,8 @@ func (n *Node) lookupReplica(shard uint32, replica string) (transport.Replica, e
 		return nil, errors.New("the dialed node runs another replica of the shard, not the requested replica ID")
 	case s.fault.getFatal() != nil:
 		return nil, errors.New("the replica has failed")
+	case s.raft().Yields(): // Requests would pile up for as long as the stall lasts.
+		return nil, errors.New("the disk of the replica is stalled")
 	default:
 		return s.raft(), nil
 	}

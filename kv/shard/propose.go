@@ -2,6 +2,7 @@ package shard
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -31,7 +32,8 @@ type proposer struct {
 	confirmClock func() bool
 	rewind       atomic.Bool // the next entry sets the log time back
 
-	notify chan bool // leadership changes from Raft
+	notify chan bool     // leadership changes from Raft
+	yield  chan struct{} // signals that Raft is blocked in a stalled write
 	opened chan openTermResult
 	stop   chan struct{}
 
@@ -43,8 +45,8 @@ type proposer struct {
 	termClock  *leaderClock // set when the leader proposes the term's first entry
 	retry      *time.Timer  // schedules another attempt to commit the term's first entry
 
-	// Both terms are 0 until the leader has applied the first entry of its term. They are written under
-	// lock and read concurrently. They differ only while the state machine is notified of the leadership.
+	// Both terms are 0 until the leader has applied the first entry of its term. They are written by
+	// run and read concurrently. They differ only while the state machine is notified of the leadership.
 	servingTerm atomic.Uint64 // term in which proposals and linearizable reads are accepted
 	openTerm    atomic.Uint64 // term in which the replica reports itself as the leader
 
@@ -112,6 +114,8 @@ func (p *proposer) run() {
 			} else {
 				p.locked(p.stepDown)
 			}
+		case <-p.yield:
+			p.suspendTerm()
 		case result := <-p.opened:
 			p.locked(func() { p.handleOpenTerm(result) })
 		case <-p.retry.C:
@@ -210,7 +214,28 @@ func (p *proposer) stepDown() {
 	p.leadership++
 	p.isLeader = false
 	p.termClock = nil
+	p.closeTerm()
+}
 
+// errStalled is the reason why a leader with a stalled disk gives up on its proposals.
+var errStalled = errors.New("the disk of the leader is stalled")
+
+// suspendTerm makes a leader act as a follower while Raft is blocked in a stalled write, because Raft would report
+// the loss of its leadership only afterward. suspendTerm must not take p.lock, whose holder may be waiting for Raft.
+func (p *proposer) suspendTerm() {
+	if p.openTerm.Load() == 0 {
+		return
+	}
+
+	p.closeTerm()
+	p.abandon(errStalled)
+
+	// This attempt waits for the write. It opens the term again if no other replica has been elected by then.
+	p.retry.Reset(openTermRetryDelay)
+}
+
+// closeTerm stops serving requests as the leader.
+func (p *proposer) closeTerm() {
 	p.openTerm.Store(0)
 	p.servingTerm.Store(0)
 

@@ -105,13 +105,7 @@ func TestReplicaCreationDoesNotBlockHeartbeats(t *testing.T) {
 		_, err := n.NewReplica(2)
 		made <- err
 	}()
-	poll.Until(t, "NewReplica to start", func() bool {
-		if n.replicaMu.TryLock() {
-			n.replicaMu.Unlock()
-			return false
-		}
-		return true
-	})
+	poll.Until(t, "NewReplica to block", func() bool { return state.waiting.Load() > 0 })
 	found := make(chan error, 1)
 	go func() {
 		_, err := n.lookupReplica(1, s.replica)

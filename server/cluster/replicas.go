@@ -165,7 +165,8 @@ func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 
 func setFault(rep *peerv1.Replica, err error) {
 	rep.Fault, _, _ = strings.Cut(err.Error(), "\n") // Omit the stack trace of a panic.
-	rep.Failed, rep.Corrupt = true, shard.IsCorrupt(err)
+	rep.Corrupt = shard.IsCorrupt(err)
+	rep.Failed = !shard.IsTransient(err) // The node starts such a replica again by itself.
 }
 
 func setStatus(rep *peerv1.Replica, g *shard.Shard) {

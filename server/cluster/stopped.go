@@ -10,7 +10,7 @@ import (
 )
 
 // stoppedVoter returns the report of one voter of a shard if all of them have failed, and otherwise nil. Such a shard
-// cannot recover by itself, because a failed replica never restarts, and only a leader can rebuild it.
+// cannot recover by itself, because such a replica never restarts, and only a leader can rebuild it.
 //
 // A majority of failed voters proves nothing, because they keep voting for one that works.
 func stoppedVoter(mp *catalog.Map, shard uint32, reports nodeReports) (voter *peerv1.Replica) {

@@ -123,11 +123,10 @@ const (
 	// its writes took 1 s, or 20 ms more than three times as long as those of another voter. The node then transfers
 	// its leaderships to voters with faster disks. The condition ends within a minute of the disk's recovery.
 	//
-	// The node also transfers its leaderships if a write stalls for 5 s. It stops a replica whose Raft log stalls
-	// for 10 s.
+	// If a write stalls for 5 s, the node leaves all its leaderships to the other voters. It resumes by itself when
+	// the write returns.
 	//
-	// Fix the disk, and restart the node if a replica has stopped. Otherwise the cluster replaces that replica
-	// after `cluster.dead_after`.
+	// Fix the disk. See docs/troubleshooting.md#a-disk-is-slow.
 	DiskSlow Condition = "disk_slow"
 
 	// ApplySlow means that a replica has been applying one log entry for 30 s. The node tries to transfer the
@@ -220,8 +219,8 @@ const (
 	// docs/troubleshooting.md#the-cluster-is-overloaded.
 	ReadsSlow Condition = "reads_slow"
 
-	// NotServing means that the node is starting or stopping, or one of its voters is catching up or has no
-	// leader. The node is not ready, except during a failover.
+	// NotServing means that the node is starting or stopping, or one of its voters is catching up, has no
+	// leader or waits for a stalled disk. The node is not ready, except during a failover.
 	//
 	// Wait for it to catch up. If the condition lasts, read the node's log.
 	NotServing Condition = "not_serving"

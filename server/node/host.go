@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/node/internal/storage"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -41,7 +42,13 @@ type Host struct {
 	// WrapRemote intercepts deliveries to other nodes. A network fault rarely reorders them, because they
 	// share a connection.
 	WrapRemote func(replica.Remote) replica.Remote
+	// WrapEngine intercepts the calls to the storage engines. Unlike FS, it can delay them on a fake clock,
+	// because it runs outside the locks of the engines.
+	WrapEngine func(Engine) Engine
 }
+
+// Engine is a storage engine of a node.
+type Engine = storage.Engine
 
 func (h Host) remote(r replica.Remote) replica.Remote {
 	if h.WrapRemote == nil {

@@ -16,6 +16,8 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster"
@@ -28,10 +30,13 @@ import (
 )
 
 // errRestart ends an instance that another one must replace.
-var errRestart = errors.New("the node must restart to change its epoch")
+var errRestart = errors.New("the node must restart its components")
+
+// restartInterval is the least time between two restarts after I/O errors, in case the error persists.
+const restartInterval = 20 * time.Second
 
 // instance holds the components of a node. They all belong to one epoch, so a node changes its epoch by
-// replacing its instance.
+// replacing its instance. It also does that to recover from an I/O error.
 type instance struct {
 	memory memory.Budget
 	files  fileBudget
@@ -46,6 +51,7 @@ type instance struct {
 	cancel     context.CancelCauseFunc
 	background sync.WaitGroup // goroutines that exit when the lifetime context is canceled
 	attached   atomic.Bool    // set once the sink and the cluster member may be used
+	restartAt  time.Time      // the earliest time at which an I/O error ends the instance
 
 	// Components, in the order in which they are opened.
 	server    *server.Server
@@ -87,6 +93,7 @@ func (n *instance) successor() *instance {
 	next.clock = n.clock // The cluster time must not fall back to a wall clock that may be wrong.
 	next.promotions = n.promotions
 	next.previous = n.discovery
+	next.restartAt = time.Now().Add(restartInterval)
 	return next
 }
 
@@ -150,6 +157,20 @@ func (n *instance) monitor() {
 			return
 		}
 	}
+}
+
+// onReplicaFault replaces the instance if a replica has failed without damage. The replica cannot continue, because
+// its state in memory may be incomplete. The next instance reloads the stored state and replays the log.
+func (n *instance) onReplicaFault(_ uint32, err error) {
+	if !shard.IsTransient(err) {
+		return
+	}
+
+	go func() {
+		if wait.Sleep(n.lifetime, time.Until(n.restartAt)) == nil {
+			n.cancel(fmt.Errorf("%w: %w", errRestart, err))
+		}
+	}()
 }
 
 // abort is like shutdown, but does not wait for slow requests.

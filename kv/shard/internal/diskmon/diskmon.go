@@ -16,8 +16,7 @@ import (
 // These constants define the thresholds for a stall, relative to the timeout for
 // store calls.
 const (
-	// A write counts as stalled after timeout/stallDivisor. At the full timeout, the replica that issued the
-	// write fails. Detecting the stall earlier gives the node's other shards time to transfer leadership.
+	// A write counts as stalled after timeout/stallDivisor.
 	stallDivisor = 2
 	// Applying Raft entries counts as stalled after applyFactor*timeout. Applying is mostly CPU work, so
 	// that is not evidence of a disk problem.
@@ -36,7 +35,7 @@ type Monitor struct {
 	paused      time.Duration // total length of process pauses
 }
 
-// New returns a Monitor. timeout is the longest that a store call may take.
+// New returns a Monitor. All thresholds are derived from timeout.
 func New(timeout time.Duration) *Monitor {
 	m := &Monitor{timeout: timeout, start: time.Now()}
 	m.Gauge.interval = m.CheckInterval()
@@ -48,7 +47,7 @@ func (m *Monitor) CheckInterval() time.Duration { return m.timeout / 10 }
 
 // Now returns a positive clock reading in nanoseconds. The clock excludes time during which the
 // process was paused, which it detects as a long gap between two calls to Now. Otherwise,
-// suspending the host would make store calls time out and replicas fail.
+// suspending the host would look like a stalled disk.
 func (m *Monitor) Now() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -83,6 +82,9 @@ type Timers struct {
 // DiskDelay returns Gauge.Reported for the replica's disk.
 func (r *Timers) DiskDelay() time.Duration { return r.Log.monitor.Gauge.Reported() }
 
+// RaftStalled reports whether the replica's Raft goroutine is blocked in a stalled write.
+func (r *Timers) RaftStalled() bool { return r.Log.stalled() || r.Stable.stalled() }
+
 // ApplyProblem describes a log entry that the replica has been applying for too long, or returns "". Time in
 // which the replica waits for a write to the store is left to Monitor.Check.
 func (r *Timers) ApplyProblem() string {
@@ -104,19 +106,20 @@ func (m *Monitor) NewTimers(shard uint32) *Timers {
 	return &Timers{
 		Log:    Timer{monitor: m, limit: limit, name: "storing log entries" + suffix, gauged: true},
 		Stable: Timer{monitor: m, limit: limit, name: "storing a term or vote" + suffix},
-		Commit: Timer{monitor: m, limit: limit, name: "writing the state after applying entries" + suffix, gauged: true},
-		Apply:  Timer{monitor: m, limit: applyFactor * m.timeout, name: "applying a log entry"},
+		Commit: Timer{
+			monitor: m, limit: limit, name: "writing the state after applying entries" + suffix, gauged: true,
+		},
+		Apply: Timer{monitor: m, limit: applyFactor * m.timeout, name: "applying a log entry"},
 	}
 }
 
 // Timer measures how long a store call has been running. Calls must not overlap.
 type Timer struct {
-	monitor  *Monitor
-	name     string
-	limit    time.Duration
-	gauged   bool         // whether Monitor.Gauge records the calls
-	start    atomic.Int64 // start of the current call, from Monitor.Now, or 0 between calls
-	watching atomic.Bool  // whether a check for a timeout is scheduled
+	monitor *Monitor
+	name    string
+	limit   time.Duration
+	gauged  bool         // whether Monitor.Gauge records the calls
+	start   atomic.Int64 // start of the current call, from Monitor.Now, or 0 between calls
 }
 
 // Start marks the start of a call.
@@ -132,31 +135,14 @@ func (t *Timer) Stop() {
 // Running reports whether a call is in progress.
 func (t *Timer) Running() bool { return t.start.Load() != 0 }
 
-// Do runs call and measures its duration. If call runs for longer than the store timeout, onTimeout
-// is called from another goroutine. All calls must pass an equivalent onTimeout.
-func (t *Timer) Do(call func() error, onTimeout func(error)) error {
-	t.Start()
-	defer t.Stop()
-	t.watch(onTimeout)
-	return call()
+func (t *Timer) stalled() bool {
+	start := t.start.Load()
+	return start != 0 && time.Duration(t.monitor.Now()-start) >= t.limit
 }
 
-// watch calls onTimeout if a storage call exceeds the store timeout. It checks periodically instead
-// of setting a deadline for each call. That is cheaper, and time during which the process was
-// suspended does not count.
-func (t *Timer) watch(onTimeout func(error)) {
-	if t.watching.Swap(true) {
-		return
-	}
-	time.AfterFunc(t.monitor.CheckInterval(), func() {
-		t.watching.Store(false)
-		now := t.monitor.Now()
-		switch start := t.start.Load(); {
-		case start == 0: // The next call resumes the checks.
-		case time.Duration(now-start) >= t.monitor.timeout:
-			onTimeout(fmt.Errorf("%s timed out after %v", t.name, t.monitor.timeout))
-		default:
-			t.watch(onTimeout)
-		}
-	})
+// Do runs call and measures its duration.
+func (t *Timer) Do(call func() error) error {
+	t.Start()
+	defer t.Stop()
+	return call()
 }

@@ -8,21 +8,22 @@ import (
 	"github.com/lianadb/liana/proto/clocktest"
 )
 
-func TestStalledCallTimesOut(t *testing.T) {
+func TestStallEndsWithItsCall(t *testing.T) {
 	clocktest.Run(t, func(t *testing.T) {
-		m := New(20 * time.Millisecond)
-		timers, timedOut := m.NewTimers(7), make(chan error)
-		err := timers.Stable.Do(func() error {
-			err := <-timedOut
-			if problem := m.Check(timers); !strings.Contains(problem, "of shard 7") {
+		m := New(time.Second)
+		timers := m.NewTimers(7)
+		_ = timers.Stable.Do(func() error {
+			for range 100 {
+				time.Sleep(m.CheckInterval())
+				m.Now()
+			}
+			problem := m.Check(timers)
+			if !timers.RaftStalled() || !strings.Contains(problem, "of shard 7") {
 				t.Errorf("Check = %q, want a stall of shard 7", problem)
 			}
-			return err
-		}, func(err error) { timedOut <- err })
-		if want := "storing a term or vote of shard 7 timed out after 20ms"; err.Error() != want {
-			t.Errorf("got %q, want %q", err, want)
-		}
-		if problem := m.Check(timers); problem != "" {
+			return nil
+		})
+		if problem := m.Check(timers); problem != "" || timers.RaftStalled() {
 			t.Errorf("Check after the call = %q, want no problem", problem)
 		}
 	})

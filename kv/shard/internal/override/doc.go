@@ -30,6 +30,7 @@
 //	Blocks writes on repeated failed transfers  Raft.CanTransferTo     TestRepeatedTransfer
 //	Reads a snapshot on its main goroutine      InstallSnapshot        TestSlowSnapshot
 //	Waits forever for snapshot data             stallReader            TestStalledSnapshot
+//	Keeps leading while its disk is stalled     waitWhileStalled       TestStalledLeader
 //
 // # Failover within two seconds
 //

@@ -15,10 +15,9 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 )
 
-// guard hides storage errors from hashicorp/raft. A storage call that fails or times out stops the
-// replica and never returns. Its goroutine blocks until shutdown and then exits through
-// runtime.Goexit, which runs hashicorp/raft's deferred cleanup. During startup, errors are returned
-// normally.
+// guard hides storage errors from hashicorp/raft. A storage call that fails stops the replica and never
+// returns. Its goroutine blocks until shutdown and then exits through runtime.Goexit, which runs
+// hashicorp/raft's deferred cleanup. During startup, errors are returned normally.
 //
 // Safety: after a failed append, hashicorp/raft continues with a last index that is not in its log.
 //
@@ -118,7 +117,7 @@ func (l guardedLog) StoreLogs(entries []*raft.Log) error {
 	}
 
 	l.guard.state.Prefetch(entries)
-	err := l.timer.Do(func() error { return l.Log.StoreLogs(entries) }, l.guard.state.Fail)
+	err := l.timer.Do(func() error { return l.Log.StoreLogs(entries) })
 	if err := l.guard.filter(err); err != nil {
 		return err
 	}
@@ -159,7 +158,7 @@ func (s guardedStable) filter(k []byte, err error) error {
 }
 
 func (s guardedStable) Set(k, v []byte) error {
-	return s.filter(k, s.timer.Do(func() error { return s.store.Set(s.key(k), v) }, s.guard.state.Fail))
+	return s.filter(k, s.timer.Do(func() error { return s.store.Set(s.key(k), v) }))
 }
 
 func (s guardedStable) Get(k []byte) ([]byte, error) {
@@ -168,7 +167,7 @@ func (s guardedStable) Get(k []byte) ([]byte, error) {
 }
 
 func (s guardedStable) SetUint64(k []byte, v uint64) error {
-	return s.filter(k, s.timer.Do(func() error { return s.store.SetUint64(s.key(k), v) }, s.guard.state.Fail))
+	return s.filter(k, s.timer.Do(func() error { return s.store.SetUint64(s.key(k), v) }))
 }
 
 func (s guardedStable) GetUint64(k []byte) (uint64, error) {

@@ -56,6 +56,7 @@ type fixture struct {
 	a, b, c, d *peer
 	grantVotes atomic.Bool
 
+	disk      *diskmon.Monitor
 	store     *failingStore
 	log       *raftlog.Log
 	stable    *hookedStable
@@ -79,7 +80,7 @@ func testMembers() raft.Configuration {
 func newFixture(t *testing.T) *fixture {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // Let the remaining timeouts expire.
 	f := &fixture{
-		t: t, store: &failingStore{Store: kvtest.NewMem(nil)},
+		t: t, disk: diskmon.New(time.Hour), store: &failingStore{Store: kvtest.NewMem(nil)},
 		stable: &hookedStable{StableStore: raft.NewInmemStore()}, snapshots: raft.NewInmemSnapshotStore(),
 	}
 	f.a, f.b, f.c, f.d = f.newPeer(idA), f.newPeer(idB), f.newPeer(idC), f.newPeer(idD)
@@ -138,7 +139,7 @@ func (f *fixture) start() {
 	}
 	f.r, err = Start(Config{
 		Shard: 1, Replica: idA, Timeout: testTimeout, Logger: slog.New(slog.DiscardHandler),
-		State: f.a.state, Log: f.log, Stable: f.stable, Timers: diskmon.New(time.Hour).NewTimers(1), Host: f.a.host,
+		State: f.a.state, Log: f.log, Stable: f.stable, Timers: f.disk.NewTimers(1), Host: f.a.host,
 		OpenTerm: func() uint64 { return 0 }, OnStored: func(int) {}, MaxInFlight: func() int { return 1 },
 		Interval: func() time.Duration { return f.interval },
 		Throttle: func(string) snapshot.Throttle { return snapshot.Throttle{} },
@@ -184,10 +185,11 @@ type peer struct {
 	state      *fakeState
 	overridden atomic.Pointer[Raft] // if set, handles the node's traffic instead of the script
 
-	dials     atomic.Int32
-	down      atomic.Bool // dials and writes to the peer fail
-	blackhole atomic.Bool // dials hang until they time out
-	hook      atomic.Pointer[func(req any) (resp any)]
+	dials      atomic.Int32
+	heartbeats atomic.Int64 // coalesced heartbeats received
+	down       atomic.Bool  // dials and writes to the peer fail
+	blackhole  atomic.Bool  // dials hang until they time out
+	hook       atomic.Pointer[func(req any) (resp any)]
 }
 
 func (f *fixture) newPeer(id string) *peer {
@@ -289,6 +291,7 @@ func (p *peer) ReceiveSnapshot(conn net.Conn) {
 }
 
 func (p *peer) HandleHeartbeat(hb transport.Heartbeat, _ time.Time, result chan<- transport.HeartbeatResult) {
+	p.heartbeats.Add(1)
 	result <- transport.HeartbeatResult{Term: hb.Term, Success: true}
 }
 
@@ -402,6 +405,7 @@ var errDisk = errors.New("disk failure")
 type failingStore struct {
 	kv.Store
 	failing atomic.Bool
+	delay   atomic.Int64 // added to each batch, in nanoseconds
 }
 
 func (s *failingStore) Get(dst, key []byte) ([]byte, error) {
@@ -412,6 +416,7 @@ func (s *failingStore) Get(dst, key []byte) ([]byte, error) {
 }
 
 func (s *failingStore) NewBatch() kv.Batch {
+	time.Sleep(time.Duration(s.delay.Load()))
 	if s.failing.Load() {
 		return failingBatch{s.Store.NewBatch()}
 	}

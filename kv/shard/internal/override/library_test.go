@@ -14,6 +14,7 @@ import (
 	metrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/hashicorp/raft"
 
+	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
 )
@@ -331,6 +332,30 @@ func TestStalledSnapshot(t *testing.T) {
 		go f.b.install(5, 2, 3*snapshot.StallTimeout)
 		time.Sleep(2 * snapshot.StallTimeout)
 		return returnsWithin(testTimeout, func() { f.c.preVote(3, 9) })
+	})
+}
+
+func TestStalledLeader(t *testing.T) {
+	type outcome struct{ heardDuringStall, heardAfterStall bool }
+	compare(t, "outcome", outcome{true, true}, outcome{false, true}, func(f *fixture) outcome {
+		f.disk = diskmon.New(4 * testTimeout)
+		f.startAsLeader()
+		var appends atomic.Int64
+		f.b.onAppend(func(*raft.AppendEntriesRequest) { appends.Add(1) })
+		hearsLeader := func() bool {
+			before := appends.Load() + f.b.heartbeats.Load()
+			time.Sleep(5 * testTimeout)
+			return appends.Load()+f.b.heartbeats.Load() > before
+		}
+
+		f.store.delay.Store(int64(12 * testTimeout))
+		f.lib.Apply([]byte("x"), 0)
+		time.Sleep(5 * testTimeout)
+		f.store.delay.Store(0)
+		during := hearsLeader()
+
+		time.Sleep(5 * testTimeout) // The leader may step down and be elected again.
+		return outcome{during, hearsLeader()}
 	})
 }
 

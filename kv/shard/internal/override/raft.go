@@ -126,7 +126,9 @@ func Start(cfg Config) (_ *Raft, err error) {
 
 	defer func() {
 		if p := recover(); p != nil { // The library panics if it cannot read its log or save its term.
-			err = fmt.Errorf("%v", p)
+			if err, _ = p.(error); err == nil {
+				err = fmt.Errorf("%v", p)
+			}
 		}
 		if err != nil {
 			_ = t.Close()
@@ -189,7 +191,7 @@ func (r *Raft) Status() transport.Status {
 	_, last := r.cfg.Log.Bounds()
 	applied := r.cfg.State.AppliedIndex() // This is the last index if a snapshot or split left the log empty.
 	last = max(last, applied)
-	if r.withdrawals.Load() > 0 {
+	if r.withdrawals.Load() > 0 || r.Yields() {
 		last = 0
 	}
 	return transport.Status{
@@ -207,6 +209,10 @@ func (r *Raft) Withdraw() (undo func()) {
 	r.withdrawals.Add(1)
 	return func() { r.withdrawals.Add(-1) }
 }
+
+// Yields reports whether the replica leaves its group to the other voters, because it is blocked in a stalled write.
+// Until the write returns, it sends no heartbeats and is withdrawn. State may still report it as the leader.
+func (r *Raft) Yields() bool { return r.transport.yields() }
 
 // Probe requests the status of other replicas. See transport.Prober.Probe.
 func (r *Raft) Probe(replicas ...string) <-chan transport.Status { return r.prober.Probe(replicas) }

@@ -6,7 +6,6 @@ import (
 	"io"
 	"path/filepath"
 	"reflect"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -15,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
 )
@@ -58,14 +58,24 @@ func TestFailedReadFailsReplicaAndNeverReturns(t *testing.T) {
 	})
 }
 
-func TestStalledVoteFailsReplica(t *testing.T) {
+func TestReplicaYieldsDuringAStalledVote(t *testing.T) {
 	run(t, func(f *fixture) {
+		f.disk = diskmon.New(time.Minute)
 		f.start()
-		f.stable.beforeSet = func(uint64) error { <-f.t.Context().Done(); return nil }
+		release := make(chan struct{})
+		f.stable.beforeSet = func(uint64) error { <-release; return nil }
 		f.b.vote(2, 1)
-		time.Sleep(2 * time.Hour)
-		if err := f.a.state.Fault(); !strings.Contains(fmt.Sprint(err), "storing a term or vote of shard 1 timed out") {
-			f.t.Errorf("fault = %v, want a timeout", err)
+		for range 100 {
+			time.Sleep(f.disk.CheckInterval())
+			f.disk.Now()
+		}
+		if last := f.r.Status().LastIndex; !f.r.Yields() || last != 0 {
+			f.t.Errorf("during the stall, Yields = %t and the last index is %d; want true and 0", f.r.Yields(), last)
+		}
+
+		close(release)
+		if granted := f.b.vote(3, 1); !granted || f.r.Yields() {
+			f.t.Errorf("after the stall, granted = %t and Yields = %t; want true and false", granted, f.r.Yields())
 		}
 	})
 }

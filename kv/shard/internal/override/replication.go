@@ -55,6 +55,10 @@ func (t *raftTransport) follower(target raft.ServerAddress) *follower {
 func (t *raftTransport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	if err := t.waitWhileStalled(); err != nil {
+		return err
+	}
+
 	if isHeartbeat(req) {
 		return t.sendHeartbeat(target, req, resp)
 	}
@@ -74,6 +78,26 @@ func (t *raftTransport) AppendEntries(
 			return err
 		}
 	}
+}
+
+// waitWhileStalled holds back a leader's heartbeats and appends while it yields to the other voters.
+//
+// Liveness: hashicorp/raft sends heartbeats even while its main goroutine is blocked in a store call. Such a leader
+// can neither commit entries nor transfer its leadership, and its heartbeats would prevent an election.
+func (t *raftTransport) waitWhileStalled() error {
+	for t.yields() {
+		if err := wait.Sleep(t.ctx, maxRetryDelay); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// yields implements Raft.Yields.
+func (t *raftTransport) yields() bool {
+	const minVoters = 3 // With fewer, every quorum includes the leader.
+	r := t.raft.Load()
+	return t.cfg.Timers.RaftStalled() && r != nil && len(voters(r)) >= minVoters
 }
 
 func (t *raftTransport) replicatesTo(id raft.ServerID, term uint64) bool {
