@@ -30,6 +30,7 @@ type Machine struct {
 
 	cluster     *Cluster
 	clockOffset atomic.Int64
+	diskState   atomic.Pointer[diskState]
 	process     atomic.Pointer[Process]
 }
 
@@ -43,7 +44,10 @@ func newMachine(c *Cluster, name string) *Machine {
 	for _, addr := range []*string{&cfg.GRPCAddr, &cfg.HTTPAddr, &cfg.RESPAddr, &cfg.PeerAddr} {
 		*addr = c.Network.freeAddr().String()
 	}
-	return &Machine{Name: name, Config: cfg, cluster: c}
+
+	m := &Machine{Name: name, Config: cfg, cluster: c}
+	m.SetDiskFault(DiskFault{})
+	return m
 }
 
 // SetClockOffset sets how far the wall clock is ahead of the true time. The offset takes effect at
@@ -99,6 +103,7 @@ func (m *Machine) Start() *Process {
 	}
 
 	cfg.DataDir, cfg.Host.FS = d.workDir, d.fs()
+	cfg.Host.WrapEngine = func(e node.Engine) node.Engine { return faultyEngine{e, m, p.exited} }
 	cfg.Host.Listen = p.endpoint.listen
 	cfg.Host.Dial = p.endpoint.dial
 	if m.WrapDial != nil {

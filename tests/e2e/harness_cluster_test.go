@@ -86,7 +86,7 @@ type faultController interface {
 func newFaultController(t *testing.T) faultController {
 	t.Helper()
 	if simulation != nil {
-		return simulatedFaults{t}
+		return &simulatedFaults{hosts: map[string]hostFaults{}}
 	}
 	proxy, err := newFaultProxy()
 	if err != nil {

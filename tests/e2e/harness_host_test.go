@@ -41,6 +41,7 @@ func faultyHost() node.Host {
 type faultInjector struct {
 	proxyAddr, name string
 	skew            atomic.Int64                  // wall clock offset in nanoseconds
+	diskDelay       atomic.Int64                  // in nanoseconds
 	diskReady       atomic.Pointer[chan struct{}] // closed unless the disk is stalled
 }
 
@@ -75,13 +76,14 @@ func (f *faultInjector) subscribe() error {
 }
 
 func (f *faultInjector) apply(line string) {
-	var skew int64
+	var skew, diskDelay int64
 	var stalled bool
-	if _, err := fmt.Sscanf(line, "%d %t", &skew, &stalled); err != nil {
+	if _, err := fmt.Sscanf(line, "%d %t %d", &skew, &stalled, &diskDelay); err != nil {
 		fmt.Fprintf(os.Stderr, "faults: invalid control message %q: %v\n", line, err)
 		os.Exit(exitFailed)
 	}
 	f.skew.Store(skew)
+	f.diskDelay.Store(diskDelay)
 	select {
 	case <-*f.diskReady.Load():
 		if stalled {
@@ -104,9 +106,10 @@ func (f *faultInjector) clock() clock.Source {
 	}
 }
 
-// write waits while the disk is stalled.
+// write waits while the disk is stalled or slow.
 func (f *faultInjector) write(string) error {
 	<-*f.diskReady.Load()
+	time.Sleep(time.Duration(f.diskDelay.Load()))
 	return nil
 }
 

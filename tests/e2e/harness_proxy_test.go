@@ -23,11 +23,14 @@ type linkFault struct {
 
 // hostFaults describes the clock and disk faults of a process.
 type hostFaults struct {
-	skew    time.Duration
-	stalled bool
+	skew      time.Duration
+	stalled   bool
+	diskDelay time.Duration // added to each write and sync
 }
 
-func (f hostFaults) line() string { return fmt.Sprintf("%d %t\n", int64(f.skew), f.stalled) }
+func (f hostFaults) line() string {
+	return fmt.Sprintf("%d %t %d\n", int64(f.skew), f.stalled, int64(f.diskDelay))
+}
 
 // faultProxy relays all connections between nodes and to Redis, and injects faults. A process
 // starts each connection with "dial <name> <address>", or with "control <name>" to receive its

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -24,8 +25,8 @@ import (
 var simulation *simtest.Cluster
 
 // simulate runs a test on a fake clock. The harness then starts simulated nodes instead of processes.
-// The test must connect to them with dialNode or newHTTPClient. It cannot pause a node, stall a disk or use
-// other programs. See package simtest.
+// The test must connect to them with dialNode or newHTTPClient. It cannot pause a node or use other
+// programs. See package simtest.
 func simulate(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	defer func() { simulation = nil }()
@@ -151,14 +152,17 @@ func (s *simulatedProcess) signal(signal syscall.Signal) error {
 }
 
 // simulatedFaults implements faultController for simulated nodes.
-type simulatedFaults struct{ t *testing.T }
+type simulatedFaults struct {
+	mu    sync.Mutex
+	hosts map[string]hostFaults
+}
 
-func (simulatedFaults) env(name string) []string { return []string{proxyNameEnv + "=" + name} }
-func (simulatedFaults) register(_, _ string)     {}
-func (simulatedFaults) heal()                    { simulation.Network.Heal() }
-func (simulatedFaults) reset(one, other string)  { simulation.Network.Reset(one, other) }
+func (*simulatedFaults) env(name string) []string { return []string{proxyNameEnv + "=" + name} }
+func (*simulatedFaults) register(_, _ string)     {}
+func (*simulatedFaults) heal()                    { simulation.Network.Heal() }
+func (*simulatedFaults) reset(one, other string)  { simulation.Network.Reset(one, other) }
 
-func (simulatedFaults) set(from, to string, f linkFault) {
+func (*simulatedFaults) set(from, to string, f linkFault) {
 	link := simtest.Link{
 		Blocked: f.blocked, Delay: f.delay, Rate: f.rate, DialBlocked: f.dialBlocked, PortBlocked: f.portBlocked,
 	}
@@ -168,11 +172,17 @@ func (simulatedFaults) set(from, to string, f linkFault) {
 	simulation.Network.SetLink(from, to, link)
 }
 
-func (s simulatedFaults) setHostFaults(name string, change func(*hostFaults)) {
-	var faults hostFaults
+func (s *simulatedFaults) setHostFaults(name string, change func(*hostFaults)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old := s.hosts[name]
+	faults := old
 	change(&faults)
-	if faults.stalled {
-		s.t.Error("cannot stall the disk of a simulated node")
+	s.hosts[name] = faults
+
+	m := simulation.Machine(name)
+	m.SetClockOffset(faults.skew)
+	if faults.stalled != old.stalled || faults.diskDelay != old.diskDelay { // Tests also call SetDiskFault directly.
+		m.SetDiskFault(simtest.DiskFault{Paused: faults.stalled, SyncDelay: faults.diskDelay})
 	}
-	simulation.Machine(name).SetClockOffset(faults.skew)
 }

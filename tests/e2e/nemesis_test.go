@@ -255,10 +255,10 @@ func skewClocks(tc *testCluster, rng *rand.Rand) {
 	}
 }
 
-// stallDisk temporarily blocks the disk writes of a random node.
+// stallDisk temporarily blocks the disk writes of a random node. The longer stalls cost it its leaderships.
 func stallDisk(tc *testCluster, rng *rand.Rand) {
 	i := rng.Intn(len(tc.nodes))
 	tc.stall(i, true)
-	sleepBetween(rng, 300, 4000)
+	sleepBetween(rng, 300, 12_000)
 	tc.stall(i, false)
 }

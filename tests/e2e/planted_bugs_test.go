@@ -49,6 +49,8 @@ func plantedBugs() []plantedBug {
 				"if $BUG { limits.replayBytes = 0 }; $OLD",
 			}},
 		},
+		bug("stalled disk stops a replica", "kv/shard/disk_health.go",
+			"slowApply := s.checkApply()", "if $BUG && s.Stalled() { s.Fail(context.DeadlineExceeded) }; $OLD"),
 		bug("no deduplication", "kv/dedupe/dedupe.go",
 			"Save(req Request, clk Clock, result []byte) {", "$OLD if $BUG { return }"),
 		bug("repeated outbox delivery", "graph/internal/state/delivery.go",

@@ -16,10 +16,11 @@ const wrongClockName = "wrong clock"
 // simulatedSystemFaults returns the faults of TestSimulation.
 func simulatedSystemFaults() []systemFault {
 	faults := slices.DeleteFunc(systemFaults(), func(f systemFault) bool {
-		// Pauses, stalls and the faults of Redis need processes. The fault "skew" can make most clocks wrong, but the
-		// simulation requires accurate times.
+		// Pauses and the faults of Redis need processes, and diskFaults replaces "stall". The fault "skew" can make
+		// most clocks wrong, but the simulation requires accurate times.
 		return slices.Contains([]string{"pause", "stall", "Redis faults", "skew"}, f.name)
 	})
+	faults = append(faults, diskFaults()...)
 	return append(faults,
 		systemFault{name: wrongClockName, inject: (*systemRun).runWithWrongClock},
 		systemFault{name: "lost responses", inject: (*systemRun).loseResponses},
