@@ -80,6 +80,8 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 				if err := c.set(ctx, t, row); err != nil {
 					return err
 				}
+			case current.GetExists() && current.GetExpireAt() == 0 && row.ExpireAt != 0:
+				t.Rejected = append(t.Rejected, row.rejected(reasonPermanent))
 			case current.GetExists() && current.GetValue() == row.Value:
 				t.Existing++
 			default:
@@ -146,6 +148,10 @@ func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) e
 	}
 	return nil
 }
+
+// reasonPermanent describes a counter that an increment cannot make equal to its source.
+const reasonPermanent = "the key has a TTL, but Liana's counter never expires; " +
+	"delete that counter and import again, and make the application give it an expiry"
 
 // ReasonVanished describes a key that Redis SCAN returned but that no longer exists.
 const ReasonVanished = "the key expired or was deleted before it was read"

@@ -804,6 +804,10 @@ func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
 	}
 }
 
+const viewsSchema = `
+vertices: [{name: user}, {name: note, metrics: [{name: views}]}]
+edges: [{name: like, from: user, to: note}]`
+
 func TestMetricDoesNotInheritTTLOfKey(t *testing.T) {
 	t.Parallel()
 	s := clitest.StartRedis(t)
@@ -813,7 +817,7 @@ func TestMetricDoesNotInheritTTLOfKey(t *testing.T) {
 		"keep": "note:1,views,,5, note:2,views,,6,",
 		"skip": "note:1,views,,5,",
 	} {
-		addr := clitest.StartWithSchema(t, "vertices: [{name: note, metrics: [{name: views}]}]")
+		addr := clitest.StartWithSchema(t, viewsSchema)
 		source := settings{"counter": "views:{note}=note:views", "expiring": expiring}
 		r := clitest.Run(redisArgs(t, "import", s, addr, source)...)
 		r.Expect(t, 0)
@@ -826,6 +830,24 @@ func TestMetricDoesNotInheritTTLOfKey(t *testing.T) {
 		if strings.Join(rows, " ") != want {
 			t.Errorf("expiring: %s: got %q, want %q", expiring, rows, want)
 		}
+	}
+}
+
+func TestImportDoesNotMakePermanentCounterExpire(t *testing.T) {
+	t.Parallel()
+	s := clitest.StartRedis(t)
+	s.Run("SET quota:1 3 EXAT 4533710400")
+	addr := clitest.StartWithSchema(t, viewsSchema)
+	clitest.MustRun(t, "counter", "incr", "--key", "quota:1", "--addr", addr)
+
+	args := redisArgs(t, "import", s, addr, settings{"counter": "quota:*"})
+	clitest.Run(args...).Expect(t, clitest.ExitFailed, "delete that counter")
+
+	clitest.MustRun(t, "counter", "delete", "--key", "quota:1", "--addr", addr)
+	clitest.Run(args...).Expect(t, 0)
+	got := clitest.Run("counter", "get", "--key", "quota:1", "--linearizable", "--addr", addr).Stdout
+	if !strings.Contains(got, "2113-09-01") {
+		t.Errorf("got %q, want the expiry of the key", got)
 	}
 }
 

@@ -1,4 +1,4 @@
-vertices: [{name: user}, {name: note}, {name: visitor}, {name: topic}]
+vertices: [{name: user}, {name: note, metrics: [{name: views}]}, {name: visitor}, {name: topic}]
 edges:
   - {name: seen, from: visitor, to: note, ttl: 30d}
   - {name: vote, from: user, to: note, labels: one, allowed_labels: [up, down]}
