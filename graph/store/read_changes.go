@@ -59,10 +59,6 @@ func (r *Reader) changeRows(
 		if err = rep.ReadIndex(ctx); err == nil && req.Tick {
 			err = rep.Tick(ctx)
 		}
-		// It is safe to repeat a tick, so return an error that makes the caller retry.
-		if errors.Is(err, kv.ErrOutcomeUnknown) && ctx.Err() == nil {
-			err = fmt.Errorf("shard %d has not confirmed a tick: %w", req.Shard, kv.ErrNotLeader)
-		}
 		if err != nil {
 			return graph.ChangeRows{}, r.replicas.WithLeaderHint(req.Shard, err)
 		}

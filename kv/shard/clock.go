@@ -82,5 +82,5 @@ func (s *Shard) LogAhead() time.Duration {
 func (s *Shard) RewindClock(ctx context.Context) error {
 	s.proposer.rewind.Store(true)
 	defer s.proposer.rewind.Store(false)
-	return s.Tick(ctx)
+	return s.tick(ctx)
 }

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -448,7 +449,18 @@ func (s *Shard) ProposeDeferred(d Deferred, maxBytes int) error {
 
 // Tick replicates an empty entry and waits until it is applied. The entry's timestamp advances the
 // shard's replicated clock, which triggers time-based work such as expiry.
+//
+// Reads call Tick, and repeating it is safe. It therefore returns the error of ctx or kv.ErrNotLeader
+// where a proposal would return kv.ErrOutcomeUnknown.
 func (s *Shard) Tick(ctx context.Context) error {
+	err := s.tick(ctx)
+	if errors.Is(err, kv.ErrOutcomeUnknown) {
+		return fmt.Errorf("shard %v has not confirmed a tick: %w", kv.ShardName(s.id), cmp.Or(ctx.Err(), kv.ErrNotLeader))
+	}
+	return err
+}
+
+func (s *Shard) tick(ctx context.Context) error {
 	p, err := s.queue.push(ctx, nil, System)
 	if err != nil {
 		return err

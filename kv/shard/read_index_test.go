@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"testing"
@@ -159,5 +160,24 @@ func TestLeaderServesAsSoonAsItsMachineKnows(t *testing.T) {
 	}
 	if got, err := p.Wait(ctx(t)); err != nil || got != int64(1) {
 		t.Errorf("Wait = %v, %v; want 1, nil", got, err)
+	}
+}
+
+// A read of an expired counter calls Tick. Its caller must not hear that a write may have been applied.
+func TestTickWithoutQuorumHasNoUnknownOutcome(t *testing.T) {
+	for timeout, want := range map[time.Duration]error{
+		time.Millisecond: context.DeadlineExceeded, time.Minute: kv.ErrNotLeader,
+	} {
+		withFakeClock(t, func(t *testing.T) {
+			tc := newCluster(t, 3, nil).bootstrap()
+			tc.makeFirstLeader()
+			tc.isolate(true, 1)
+
+			c, cancel := context.WithTimeout(context.Background(), timeout)
+			defer cancel()
+			if err := tc.nodes[0].shards[1].Tick(c); !errors.Is(err, want) || errors.Is(err, kv.ErrOutcomeUnknown) {
+				t.Errorf("Tick with a timeout of %v = %v, want %v", timeout, err, want)
+			}
+		})
 	}
 }
