@@ -93,9 +93,10 @@ func (s *Schema) SelectVariants(
 		Msg:   fmt.Sprintf("vertex type %q has no %s %q edges", s.VertexTypeName(owner), adjective, def.Name),
 	}
 	if len(def.Select(owner, opposite, 0)) > 0 {
-		// The remedy names neither IN nor OUT, because their meanings are swapped if the request used the
-		// edge type's inverse name.
 		err.Msg += "; use the opposite direction"
+		if dir == In && def.Inverse != "" { // No direction reverses an inverse name.
+			err.Msg += fmt.Sprintf(", and the name %q instead of %q", def.Name, def.Inverse)
+		}
 		err.Cause = WrongDirection
 	}
 	return nil, err

@@ -62,7 +62,7 @@ func TestClearEdges(t *testing.T) {
 	}
 	await(job, err)
 	expect("after clearing old likes", "1 3 0")
-	job, err = n.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: note, Type: "liked_by"})
+	job, err = n.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: note, Type: "liked_by", Direction: pb.Direction_IN})
 	add(userOf("dd"), "like", note, time.Now().Add(time.Second).UnixMicro())
 	await(job, err)
 	expect("after clearing the note", "0 1 0")

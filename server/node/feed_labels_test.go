@@ -80,7 +80,7 @@ type feedEdge struct {
 // list returns the selected edges of a vertex, newest first. window may be nil.
 func (m *feedModel) list(owner string, kind *pb.ListKind, window *pb.Window) (edges []feedEdge) {
 	for key, e := range m.edges {
-		if kind.Direction == pb.Direction_IN {
+		if kind.Direction == pb.Direction_IN && kind.Type != "liked_by" { // An inverse name has one direction.
 			key[0], key[2] = key[2], key[0]
 		}
 		inList := key[0] == owner && key[1] == kind.Type && strings.HasPrefix(key[2], kind.NeighborType)

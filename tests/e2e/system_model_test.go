@@ -62,7 +62,7 @@ func (l modelList) selector() *pb.ListKind {
 	case !l.in:
 		return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_OUT, NeighborType: l.kind.to, Label: label}
 	case l.id%3 == 1 && !l.kind.symmetric:
-		return &pb.ListKind{Type: l.kind.inverse(), Label: label}
+		return &pb.ListKind{Type: l.kind.inverse(), Direction: pb.Direction(l.id / 3 % 3), Label: label}
 	}
 	return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_IN, Label: label}
 }

@@ -212,8 +212,8 @@ func (c *systemClient) possibleConditions(m edgeMutation) (all []modelCondition)
 				continue
 			}
 			cond := &pb.Condition{Type: t.name, Reverse: reverse}
-			if !t.symmetric && c.rng.Intn(3) == 0 {
-				cond = &pb.Condition{Type: t.inverse(), Reverse: !reverse}
+			if !t.symmetric && reverse && c.rng.Intn(2) == 0 {
+				cond = &pb.Condition{Type: t.inverse(), Reverse: c.rng.Intn(2) == 0}
 			}
 			all = append(all, modelCondition{e, cond})
 		}

@@ -21,7 +21,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Selects the outgoing or incoming edges of a vertex.
+// Selects the outgoing or incoming edges of a vertex. The inverse name of an edge type always selects
+// the incoming edges, whatever the direction is.
 type Direction int32
 
 const (
@@ -499,7 +500,7 @@ func (x *Edge) GetExpireAt() int64 {
 // concurrent writes in opposite directions may both succeed, although each excludes the other.
 type Condition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of an edge type in the schema. An inverse name reverses the direction.
+	// The name of an edge type in the schema. An inverse name implies reverse.
 	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	// Check the edge from the write's destination to its source.
 	Reverse bool `protobuf:"varint,2,opt,name=reverse,proto3" json:"reverse,omitempty"`

@@ -456,7 +456,7 @@ func (x *UnhideVertexRequest) GetVertices() *VertexBatch {
 type ClearEdgesRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	// The name of an edge type in the schema. An inverse name reverses the direction.
+	// The name of an edge type in the schema. An inverse name selects the incoming edges.
 	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	// Deletes only the edges whose time is before this one, in microseconds since the Unix epoch. It

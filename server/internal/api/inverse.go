@@ -7,12 +7,13 @@ import (
 
 // decodeDirectedType resolves the edge type name in a read request. An edge type may have an
 // inverse name, such as "liked_by" for "like". Given an inverse name, decodeDirectedType returns
-// the underlying edge type and the opposite of dir.
+// the underlying edge type and graph.In, whatever dir is. People who write "the incoming liked_by
+// edges" state the direction twice, and do not mean to reverse it twice.
 func (sc schemaCodec) decodeDirectedType(
 	field, name string, dir graph.Direction,
 ) (*graph.EdgeTypeDef, graph.Direction, error) {
 	if def, ok := sc.EdgeTypeByInverse(name); ok {
-		return def, graph.In - dir, nil
+		return def, graph.In, nil
 	}
 	def, err := sc.decodeEdgeType(field, name)
 	return def, dir, err

@@ -217,7 +217,8 @@ func (sc schemaCodec) decodeConditions(def *graph.EdgeTypeDef, in []*pb.Conditio
 			return nil, &graph.InvalidError{
 				Field: field,
 				Limit: "an edge type between the vertex types of the write",
-				Msg: fmt.Sprintf("%q does not connect %s and %s in that direction; check the field reverse",
+				Msg: fmt.Sprintf("%q does not connect %s and %s in that direction; check the field reverse, "+
+					"which an inverse name implies",
 					c.GetType(), sc.VertexTypeName(def.From), sc.VertexTypeName(def.To)),
 				Cause: graph.WrongDirection,
 			}

@@ -35,7 +35,7 @@ vertices:
   - {name: user, ids: string, metrics: [{name: visits}]}
   - {name: note, metrics: [{name: views}]}
 edges:
-  - {name: like, from: user, to: [note, user], labels: one}
+  - {name: like, from: user, to: [note, user], labels: one, inverse: liked_by}
   - {name: friend, from: user, to: user, symmetric: true}
   - {name: follow, from: user, to: user, conflicts: {by_time: 7d}}
 `

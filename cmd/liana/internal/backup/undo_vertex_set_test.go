@@ -143,7 +143,7 @@ func TestClearOfPeriodAndItsUndo(t *testing.T) {
 	wantLikers("u1 u3")
 
 	// The second clear has a later end, but does not cover the edge that the first one has deleted.
-	s.Run("undo clear " + location + " note:1 like --in --yes --through " + firstEnd)
+	s.Run("undo clear " + location + " note:1 liked_by --yes --through " + firstEnd)
 	wantLikers("u1 u2 u3")
 }
 

@@ -68,6 +68,10 @@ func (t *Target) resolve(live *graph.Schema) error {
 		t.Until = forever
 	}
 
+	if def, ok := live.EdgeTypeByInverse(t.Type); ok && t.Kind == ClearedList {
+		t.Type, t.Dir = def.Name, graph.In
+	}
+
 	if t.Kind == ClearedList || t.Kind == DeletedEdges {
 		def, ok := live.EdgeType(t.Type)
 		if !ok {

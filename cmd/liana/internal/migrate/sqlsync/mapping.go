@@ -65,7 +65,7 @@ func (m *mapping) bindList(schema *graph.Schema, vertexType graph.VertexType, li
 
 	def, ok := schema.EdgeTypeByInverse(list.Type)
 	if ok {
-		dir = graph.In - dir
+		dir = graph.In
 	} else if def, ok = schema.EdgeType(list.Type); !ok {
 		return errors.New("the schema has no such edge type; see `liana schema get`")
 	}
