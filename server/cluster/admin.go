@@ -76,8 +76,13 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	for _, n := range mp.Nodes {
 		out.Nodes = append(out.Nodes, describeNode(mp, n, reports[n.ID]))
 	}
+	stopped := stoppedShards(mp, reports)
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
-		out.Shards = append(out.Shards, describeShard(s, groups[s.ID], reports))
+		described := describeShard(s, groups[s.ID], reports)
+		if err := stopped[s.ID]; err != nil {
+			described.Stopped = err.Error()
+		}
+		out.Shards = append(out.Shards, described)
 	}
 
 	return out, a.nodes.healthOf(mp, reports)
@@ -282,6 +287,9 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 		}
 		if res.Done {
 			return nil
+		}
+		if err := a.checkAllRun(mp); err != nil {
+			return err
 		}
 
 		_ = wait.Sleep(ctx, rebalancePollInterval)

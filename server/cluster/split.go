@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,6 +60,11 @@ func (a *admin) SplitShard(
 			return nil
 		}
 
+		// The error must not match graph.ErrShardStopped, which promises that nothing was changed.
+		if err := cmp.Or(a.catalog.stopped(id), a.catalog.stopped(catalogShard)); err != nil {
+			return rejectOperation(fmt.Errorf("the split has begun, but cannot continue: %v", err))
+		}
+
 		_ = wait.Sleep(ctx, splitPollInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -78,6 +84,10 @@ func (a *admin) startSplit(ctx context.Context, mp *catalog.Map, id uint32, at u
 	}
 	if child := mp.ShardOf(at); at > 0 && child != nil && child.First == at && s.Last == at-1 {
 		return catalog.Split{At: at, New: child.ID}, nil // The split has already finished.
+	}
+
+	if err := a.catalog.stopped(id); err != nil {
+		return catalog.Split{}, err
 	}
 
 	if at == 0 {

@@ -62,6 +62,16 @@ func checkNoneStopped(mp *catalog.Map, reports nodeReports) error {
 	return nil
 }
 
+// checkAllRun returns an error if the last background poll found that a shard or the catalog has stopped.
+func (a *admin) checkAllRun(mp *catalog.Map) error {
+	for _, s := range mp.Groups() {
+		if err := a.catalog.stopped(s.ID); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Stopped returns an error that matches graph.ErrShardStopped if the last background poll found that all voters of a
 // shard have failed.
 func (m *Member) Stopped(shard uint32) error {

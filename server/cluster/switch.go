@@ -14,6 +14,9 @@ import (
 // SwitchRegion implements backend.Cluster.
 func (a *admin) SwitchRegion(ctx context.Context, region string) error {
 	mp, status := a.clusterStatus(ctx)
+	if err := a.checkAllRun(mp); err != nil {
+		return err
+	}
 	if err := checkSwitch(mp, status, region); err != nil {
 		return rejectOperation(err)
 	}

@@ -29,6 +29,7 @@ var typedErrors = map[string]struct {
 	"API_KEY_INVALID":       {codes.Unauthenticated, "unauthorized"},
 	"FORBIDDEN":             {codes.PermissionDenied, "unauthorized"},
 	"SHARD_DOWN":            {codes.Unavailable, "unavailable"},
+	"DEADLINE_EXCEEDED":     {codes.DeadlineExceeded, "unavailable"},
 	"OUTCOME_UNKNOWN":       {codes.Unknown, "outcome_unknown"},
 	"INVERSE_PENDING":       {codes.Aborted, "inverse_pending"},
 	"WRONG_CLUSTER":         {codes.FailedPrecondition, "wrong_cluster"},

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -104,9 +103,8 @@ func testUnknownOutcome(sc *scenario) {
 			})
 			a.linearizable().want(u.read, u.effect)
 
-			// The deadline may pass during an attempt or between two, so the read has two valid errors.
-			e := proxied.within(300 * time.Millisecond).failure(u.read)
-			if e.Kind != "unavailable" && !strings.Contains(strings.ToLower(e.Error()), "deadline") {
+			// The deadline may pass during an attempt or between two. The type of the error must not depend on that.
+			if e := proxied.within(300 * time.Millisecond).failure(u.read); e.Kind != "unavailable" {
 				a.fatalf("a read without a reachable node failed with %v, want the kind unavailable", e)
 			}
 		})

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"google.golang.org/grpc/codes"
+
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/clustertest"
@@ -115,6 +118,43 @@ func testShardDownRetry(sc *scenario) {
 
 			n.rejections.Store(2)
 			a.wantError(a.edge(op, 0, "like", 0), "unavailable", "SHARD_DOWN")
+		}
+	})
+}
+
+// A stoppedNode answers every call with SHARD_STOPPED.
+type stoppedNode struct {
+	pb.UnimplementedGraphServer
+	attempts atomic.Int64
+}
+
+func (n *stoppedNode) answer() error {
+	n.attempts.Add(1)
+	return &client.Error{
+		Code: codes.Unavailable, Reason: "SHARD_STOPPED", Message: "a shard has stopped",
+		Metadata: map[string]string{"retryable": "false"},
+	}
+}
+
+func (n *stoppedNode) HasEdge(context.Context, *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
+	return nil, n.answer()
+}
+
+func (n *stoppedNode) ToggleEdge(context.Context, *pb.ToggleEdgeRequest) (*pb.ToggleEdgeResponse, error) {
+	return nil, n.answer()
+}
+
+// A stopped shard has the type of any other outage, but no client retries the call.
+func testShardStopped(sc *scenario) {
+	sc.each(func(a actor) {
+		n := &stoppedNode{}
+		a = a.connectTo(serveFakeNode(a, n))
+
+		for _, op := range []string{"has", "toggle"} {
+			a.wantError(a.edge(op, 0, "like", 0), "unavailable", "SHARD_STOPPED")
+			if got := n.attempts.Swap(0); got != 1 {
+				a.fatalf("%s: got %d attempts, want 1", op, got)
+			}
 		}
 	})
 }

@@ -77,6 +77,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "TypedErrors", testTypedErrors)
 		s.run(t, "SlowElection", testSlowElection)
 		s.run(t, "ShardDownRetry", testShardDownRetry)
+		s.run(t, "ShardStopped", testShardStopped)
 		s.run(t, "NewCluster", testNewCluster)
 	})
 	t.Run("Plain", func(t *testing.T) {

@@ -4,9 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
@@ -101,6 +105,33 @@ func TestStoppedShardIsNotReportedAsTemporary(t *testing.T) {
 	}
 }
 
+func TestRebalanceDoesNotWaitForStoppedShard(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startClusterWithReplication(t, 1, 1)
+		tc.node(0).addLikes(1, 1, 1)
+		tc.verifyConsistent()
+		tc.overwriteListEverywhere(graph.Vertex{Type: 1, ID: 1}, graph.Out, []byte("not a list"))
+		tc.waitForStable()
+		drained := tc.id(0)
+		expectStoppedShard(t, tc.node(0))
+
+		tc.join()
+		cluster := pb.NewClusterClient(tc.node(0).conn)
+		slowPoll.UntilSuccess(t, "the drain starts", func() error {
+			_, err := cluster.DrainNode(testCtx(t), &pb.DrainNodeRequest{Node: drained})
+			return err
+		})
+
+		stream, err := cluster.Rebalance(testCtx(t), &pb.RebalanceRequest{})
+		for err == nil {
+			_, err = stream.Recv()
+		}
+		if reason(err) != "SHARD_STOPPED" {
+			t.Errorf("the wait ended with %v, want SHARD_STOPPED", err)
+		}
+	})
+}
+
 func TestStoppedCatalogIsNotReportedAsTemporary(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		tc := startClusterWithReplication(t, 1, 1)
@@ -157,9 +188,26 @@ func expectStoppedShard(t *testing.T, d *daemon) {
 	}
 	errs["watch"] = err
 
+	cluster := pb.NewClusterClient(d.conn)
+	layout, err := cluster.GetCluster(testCtx(t), &pb.GetClusterRequest{})
+	i := slices.IndexFunc(layout.GetShards(), func(s *pb.ClusterShard) bool { return s.Stopped != "" })
+	if i < 0 {
+		t.Fatalf("no shard is described as stopped in %v (error: %v)", layout, err)
+	}
+
+	stopped := layout.Shards[i]
+	for _, at := range []uint32{0, stopped.LastSlot} {
+		split, err := cluster.SplitShard(testCtx(t), &pb.SplitShardRequest{Shard: stopped.Id, At: at})
+		if err == nil {
+			_, err = split.Recv()
+		}
+		errs[fmt.Sprint("split at ", at)] = err
+	}
+	_, errs["switch"] = cluster.SwitchRegion(testCtx(t), &pb.SwitchRegionRequest{Region: "west"})
+
 	for call, err := range errs {
 		reason, metadata := reasonOf(err)
-		if reason != "SHARD_STOPPED" || metadata["retryable"] != "false" ||
+		if reason != "SHARD_STOPPED" || status.Code(err) != codes.Unavailable || metadata["retryable"] != "false" ||
 			!strings.Contains(err.Error(), "is corrupt; restore a backup") {
 			t.Errorf("%s: got %v (%s), want SHARD_STOPPED and the remedy", call, err, reason)
 		}

@@ -44,8 +44,8 @@ var (
 	ErrVertexBusy = errors.New("the vertex has another job")
 	// ErrUnauthorized means that the API key is missing, is invalid or does not permit the call.
 	ErrUnauthorized = errors.New("unauthorized")
-	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended, that a
-	// shard is down, or that Config.MaxWaitingCalls calls were already waiting for it.
+	// ErrUnavailable means that the cluster was unreachable, overloaded or too slow until the retries ended,
+	// that a shard is down or has stopped, or that Config.MaxWaitingCalls calls were already waiting for it.
 	ErrUnavailable = errors.New("the cluster is unavailable")
 	// ErrWrongCluster means that a resume token is from another cluster, for example after a restore.
 	ErrWrongCluster = errors.New("the token is from another cluster")
@@ -130,7 +130,7 @@ func (e *Error) Is(target error) bool {
 	case ErrUnauthorized:
 		return e.Code == codes.Unauthenticated || e.Code == codes.PermissionDenied
 	case ErrUnavailable:
-		return e.temporary()
+		return e.unavailable()
 	case ErrWrongCluster:
 		return e.Reason == "WRONG_CLUSTER"
 	case ErrChangesTrimmed:
@@ -149,9 +149,20 @@ func asError(err error) (*Error, bool) {
 	return e, ok
 }
 
-// temporary reports whether the same request may succeed soon.
+// unavailable reports whether the cluster could not serve the call. A batch item has a reason, but no code.
+func (e *Error) unavailable() bool {
+	if e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded {
+		return true
+	}
+	return e.temporary() || e.Reason == "SHARD_STOPPED" || e.Reason == "DEADLINE_EXCEEDED"
+}
+
+// temporary reports whether the same request may succeed soon. The code decides only if the server has not.
 func (e *Error) temporary() bool {
-	return e.Code == codes.Unavailable || e.Metadata["retryable"] == "true"
+	if retryable, ok := e.Metadata["retryable"]; ok {
+		return retryable == "true"
+	}
+	return e.Code == codes.Unavailable
 }
 
 // conclusive reports whether e, which may be nil, shows that the cluster serves calls.

@@ -4,10 +4,10 @@ import {
   BatchError,
   InvalidArgumentError,
   InversePendingError,
+  isTemporary,
   LianaError,
   malformed,
   unavailable,
-  UnavailableError,
   WrongClusterError,
 } from "./errors";
 import type { WatchRequest, WatchResponse } from "./gen/liana/v1/changes";
@@ -116,7 +116,7 @@ export class Connection extends Pool {
           if (token && !discarded && unusableToken) {
             tracker?.discard(version);
             discarded = true;
-          } else if (!(error instanceof UnavailableError) || !(await this.awaitRetry(call, error))) {
+          } else if (!isTemporary(error) || !(await this.awaitRetry(call, error))) {
             throw call.failure(error);
           }
         }
@@ -261,7 +261,7 @@ export class Connection extends Pool {
           throw unavailable("the server ended the watch");
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
-          const resumable = error instanceof UnavailableError || error.reason === "SLOW_WATCHER";
+          const resumable = isTemporary(error) || error.reason === "SLOW_WATCHER";
           if (!resumable || !(await this.awaitRetry(call, error))) throw call.failure(error);
         }
       }

@@ -60,10 +60,13 @@ export class VertexInactiveError extends LianaError {}
 export class VertexBusyError extends LianaError {}
 /** The API key is missing, is invalid or does not permit the call. */
 export class UnauthorizedError extends LianaError {}
-/** The cluster was unreachable or overloaded until the retries ended, a shard is down, or too many calls waited. */
+/**
+ * The cluster was unreachable, overloaded or too slow, a shard is down, or too many calls waited. The call changed
+ * nothing. The reason SHARD_STOPPED means that an operator must act.
+ */
 export class UnavailableError extends LianaError {}
 /** The deadline passed while the call waited for a response or for a job. */
-export class TimeoutError extends LianaError {}
+export class TimeoutError extends UnavailableError {}
 /** The call's signal was aborted, or the client was closed. */
 export class AbortError extends LianaError {}
 /** A resume token is from another cluster, for example after a restore. */
@@ -108,6 +111,8 @@ const classByReason = new Map<string, typeof LianaError>([
   ["VERTEX_BUSY", VertexBusyError],
   ["WRONG_CLUSTER", WrongClusterError],
   ["CHANGES_TRIMMED", ChangesTrimmedError],
+  ["SHARD_STOPPED", UnavailableError], // A batch item has no code.
+  ["DEADLINE_EXCEEDED", TimeoutError],
 ]);
 
 const classByCode = new Map<status, typeof LianaError>([
@@ -124,6 +129,11 @@ export function newError(message: string, code: status, reason = "", metadata: R
   const retryable = metadata.retryable === "true" ? UnavailableError : undefined;
   const errorClass = classByReason.get(reason) ?? retryable ?? classByCode.get(code) ?? LianaError;
   return new errorClass(message, code, reason, metadata);
+}
+
+/** Reports whether the same request may succeed soon. The code decides only if the server has not. */
+export function isTemporary({ code, metadata }: LianaError): boolean {
+  return metadata.retryable === undefined ? code === status.UNAVAILABLE : metadata.retryable === "true";
 }
 
 export function invalid(field: string, problem: string): LianaError {

@@ -1,6 +1,6 @@
 import { status } from "@grpc/grpc-js";
 import type { Call } from "./call";
-import { InversePendingError, LianaError, OutcomeUnknownError, UnavailableError } from "./errors";
+import { InversePendingError, isTemporary, LianaError, OutcomeUnknownError } from "./errors";
 
 /** How far a write is known to have gotten. */
 const enum Progress {
@@ -32,7 +32,7 @@ const ambiguousCodes = [
 /** Reports whether repeating a write could give a better result than `error`. */
 export function canRetry(error: LianaError): boolean {
   if (error instanceof OutcomeUnknownError) return error.metadata.cause !== "call_expired";
-  return error instanceof UnavailableError || error instanceof InversePendingError;
+  return isTemporary(error) || error instanceof InversePendingError;
 }
 
 /** Accumulates the results of all attempts of a write or a batch item. */

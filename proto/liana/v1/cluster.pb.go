@@ -504,7 +504,10 @@ type ClusterShard struct {
 	// The first slot of the new shard during a split, otherwise 0.
 	SplittingAt uint32 `protobuf:"varint,10,opt,name=splitting_at,json=splittingAt,proto3" json:"splitting_at,omitempty"`
 	// The replicas that serve reads but do not vote.
-	ReadReplicas  []*ClusterReplica `protobuf:"bytes,11,rep,name=read_replicas,json=readReplicas,proto3" json:"read_replicas,omitempty"`
+	ReadReplicas []*ClusterReplica `protobuf:"bytes,11,rep,name=read_replicas,json=readReplicas,proto3" json:"read_replicas,omitempty"`
+	// If all voters have failed, the cause and the remedy. The shard then serves nothing, and its
+	// replicas cannot move, until an operator acts.
+	Stopped       string `protobuf:"bytes,12,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -614,6 +617,13 @@ func (x *ClusterShard) GetReadReplicas() []*ClusterReplica {
 		return x.ReadReplicas
 	}
 	return nil
+}
+
+func (x *ClusterShard) GetStopped() string {
+	if x != nil {
+		return x.Stopped
+	}
+	return ""
 }
 
 type ClusterReplica struct {
@@ -1735,7 +1745,7 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x0fclock_offset_ms\x18\f \x01(\x03H\x00R\rclockOffsetMs\x88\x01\x01\x12#\n" +
 	"\rread_replicas\x18\r \x01(\rR\freadReplicas\x12\x16\n" +
 	"\x06region\x18\x0e \x01(\tR\x06regionB\x12\n" +
-	"\x10_clock_offset_ms\"\x89\x03\n" +
+	"\x10_clock_offset_ms\"\xa3\x03\n" +
 	"\fClusterShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -1750,7 +1760,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x0esplitting_into\x18\t \x01(\rR\rsplittingInto\x12!\n" +
 	"\fsplitting_at\x18\n" +
 	" \x01(\rR\vsplittingAt\x12=\n" +
-	"\rread_replicas\x18\v \x03(\v2\x18.liana.v1.ClusterReplicaR\freadReplicas\"\x9d\x01\n" +
+	"\rread_replicas\x18\v \x03(\v2\x18.liana.v1.ClusterReplicaR\freadReplicas\x12\x18\n" +
+	"\astopped\x18\f \x01(\tR\astopped\"\x9d\x01\n" +
 	"\x0eClusterReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x14\n" +

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -79,8 +81,17 @@ func TestGoClientErrorsMatchTheTable(t *testing.T) {
 				t.Errorf("%s matches %q: got %v, want %v", e.Reason, target, got, want)
 			}
 		}
-		if got := errors.Is(received, client.ErrUnavailable); got != e.Retryable() {
-			t.Errorf("the client retries %s: got %v, want %v", e.Reason, got, e.Retryable())
+
+		timedOut := e.Code == codes.DeadlineExceeded
+		isOutage := e.Retryable() || e.Code == codes.Unavailable
+		if got, want := errors.Is(received, client.ErrUnavailable), isOutage || timedOut; got != want {
+			t.Errorf("%s matches ErrUnavailable: got %v, want %v", e.Reason, got, want)
+		}
+
+		// The error of a batch item has no code, so each client must name the outages that are not retryable.
+		received.Code = codes.Unknown
+		if isOutage && !errors.Is(received, client.ErrUnavailable) {
+			t.Errorf("a batch item with %s does not match ErrUnavailable; add the reason to every client", e.Reason)
 		}
 	}
 }

@@ -28,6 +28,11 @@ var errorSections = []struct {
 		rpcerr.Error.Retryable,
 	},
 	{
+		"Outages that a retry does not end",
+		"The request changed nothing. The clients report these errors as `Unavailable`, but do not retry them.",
+		func(e rpcerr.Error) bool { return e.Code == codes.Unavailable || e.Reason == "DEADLINE_EXCEEDED" },
+	},
+	{
 		"Writes that may have taken effect",
 		"These errors are not marked as retryable, because a second attempt could apply a write twice.",
 		func(e rpcerr.Error) bool {

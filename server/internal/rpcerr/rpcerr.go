@@ -143,6 +143,7 @@ var respPrefixes = map[string]string{
 	"CONNECTION_LOST":         resp.UnknownOutcome,
 	"DEADLINE_EXCEEDED":       "TIMEOUT",
 	"CANCELED":                "TIMEOUT",
+	"SHARD_STOPPED":           "REFUSED",
 	"DISK_FULL":               "MISCONF",
 	"NOT_READY":               "LOADING",
 	"API_KEY_MISSING":         "NOAUTH",

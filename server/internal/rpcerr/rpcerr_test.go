@@ -40,7 +40,7 @@ var expectedErrors = map[string]struct {
 	"graph.ErrNotFresh":            {graph.ErrNotFresh, codes.Unavailable, "TOKEN_NOT_REACHED", true},
 	"graph.ErrUnreachable":         {graph.ErrUnreachable, codes.Unavailable, "UNREACHABLE", true},
 	"graph.ErrShardDown":           {graph.ErrShardDown, codes.Unavailable, "SHARD_DOWN", true},
-	"graph.ErrShardStopped":        {graph.ErrShardStopped, codes.DataLoss, "SHARD_STOPPED", false},
+	"graph.ErrShardStopped":        {graph.ErrShardStopped, codes.Unavailable, "SHARD_STOPPED", false},
 	"graph.ErrPrimaryUnreachable":  {graph.ErrPrimaryUnreachable, codes.Unavailable, "NO_LEADER", true},
 	"graph.ErrConnectionLost":      {graph.ErrConnectionLost, codes.Unavailable, "CONNECTION_LOST", true},
 	"graph.ErrNoEdge":              {graph.ErrNoEdge, codes.NotFound, "EDGE_NOT_FOUND", false},

@@ -81,6 +81,9 @@ const (
 // write come first, because they also match their cause. For example, an unknown outcome must not be
 // reported as the timeout that caused it. The last rule applies to all other errors.
 //
+// Every error that means "the service is down, and nothing was changed" has the code Unavailable or is retryable,
+// so that it reaches one handler in each client. Only retryAfter decides whether a client retries it.
+//
 // An exceeded quota avoids ResourceExhausted, because proxies would retry the request and dashboards
 // would count it as overload.
 //
@@ -172,7 +175,7 @@ var rules = []rule{
 	{graph.ErrNotFresh, "TOKEN_NOT_REACHED", codes.Unavailable, soon, short},
 	// All voters of a shard have failed, for example because its only replica is corrupt. Nothing was changed. An
 	// operator must act, and may have to restore a backup. See docs/recovery.md.
-	{graph.ErrShardStopped, "SHARD_STOPPED", codes.DataLoss, never, long},
+	{graph.ErrShardStopped, "SHARD_STOPPED", codes.Unavailable, never, long},
 	// Most voters of a shard have not responded for 2.5 s, while other shards work. The node does not wait for that
 	// shard. An edge write also needs the shard of its destination, unless it has `wait: FORWARD`.
 	{graph.ErrShardDown, "SHARD_DOWN", codes.Unavailable, later, hidden},

@@ -104,7 +104,10 @@ class UnauthorizedError(LianaError):
 
 
 class UnavailableError(LianaError):
-    """The cluster was unreachable, overloaded or too slow, a shard is down, or too many calls were waiting."""
+    """The cluster was unreachable, overloaded or too slow, a shard is down, or too many calls were waiting.
+
+    The call changed nothing. The reason SHARD_STOPPED means that an operator must act.
+    """
 
 
 class WrongClusterError(LianaError):
@@ -148,6 +151,8 @@ _BY_REASON: dict[str, type[LianaError]] = {
     "VERTEX_BUSY": VertexBusyError,
     "WRONG_CLUSTER": WrongClusterError,
     "CHANGES_TRIMMED": ChangesTrimmedError,
+    "SHARD_STOPPED": UnavailableError,  # A batch item has no code.
+    "DEADLINE_EXCEEDED": UnavailableError,
 }
 _BY_CODE: dict[Code, type[LianaError]] = {
     Code.INVALID_ARGUMENT: InvalidError,
@@ -223,8 +228,10 @@ def from_call(call: Any) -> LianaError:
 
 
 def temporary(error: LianaError) -> bool:
-    """Reports whether the same request may succeed soon."""
-    return error.code is Code.UNAVAILABLE or error.metadata.get("retryable") == "true"
+    """Reports whether the same request may succeed soon. The code decides only if the server has not."""
+    if "retryable" in error.metadata:
+        return error.metadata["retryable"] == "true"
+    return error.code is Code.UNAVAILABLE
 
 
 def ambiguous(error: LianaError) -> bool:

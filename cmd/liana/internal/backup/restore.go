@@ -197,7 +197,10 @@ func (f *restoreFlags) upload(
 		return fmt.Errorf("the restore may or may not have been committed; `liana status` tells which: %w", err)
 	}
 
-	for u.WaitWhile(ctx, u.ActiveIn) != nil {
+	for err := u.WaitWhile(ctx, u.ActiveIn); err != nil; err = u.WaitWhile(ctx, u.ActiveIn) {
+		if cli.IsShardStopped(err) {
+			return fmt.Errorf("the restore has been committed, but cannot finish: %w", err)
+		}
 		if wait.Sleep(ctx, restoreRetryDelay) != nil {
 			return errors.New("stopped waiting; the cluster will complete the restore on its own")
 		}

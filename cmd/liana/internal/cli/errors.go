@@ -70,6 +70,14 @@ func ErrorInfo(err error) *errdetails.ErrorInfo {
 	return nil
 }
 
+// IsShardStopped reports whether err means that a shard serves nothing until an operator acts.
+func IsShardStopped(err error) bool { return ErrorInfo(err).GetReason() == "SHARD_STOPPED" }
+
+// IsTemporaryOutage reports whether err means that the cluster is unavailable, but may return by itself.
+func IsTemporaryOutage(err error) bool {
+	return status.Code(err) == codes.Unavailable && !IsShardStopped(err)
+}
+
 // Annotate prefixes the message of a gRPC error with text. It preserves the code and details.
 func Annotate(err error, text string) error {
 	proto := status.Convert(err).Proto()
@@ -118,8 +126,8 @@ func (env *Env) PrintError(err error) {
 // hint returns advice for errors whose message does not suggest a remedy for this program, or "".
 func (c *Conn) hint(st *status.Status, info *errdetails.ErrorInfo) string {
 	switch {
-	case st.Code() == codes.DeadlineExceeded:
-		return fmt.Sprintf("no response within %s; a write may still have been applied (use --timeout to wait longer)",
+	case st.Code() == codes.DeadlineExceeded: // A write that may have been applied fails with OUTCOME_UNKNOWN instead.
+		return fmt.Sprintf("no response within %s; use --timeout to wait longer, or find the cause with: liana status",
 			c.Timeout)
 	case info == nil:
 		return c.transportHint(st.Code(), st.Message())
@@ -161,7 +169,8 @@ func reasonHint(info *errdetails.ErrorInfo) string {
 	case reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
 		return "to continue the watch, use the same --progress-file, or --resume-token " + info.Metadata["resume_token"]
 	case reason == "INVALID_FIELD" && info.Metadata["cause"] == graph.WrongDirection:
-		return "add or remove --in; if the command has no such flag, add or remove the suffix in TYPE:in"
+		return "add or remove --in; if the command has no such flag, add or remove the suffix in TYPE:in\n" +
+			"an inverse name selects the incoming edges in either case"
 	case reason == "REQUEST_ID_REUSED":
 		return "use a new --request-id for each write; to retry one, use absolute times, " +
 			"because a time such as -1h changes with each run"

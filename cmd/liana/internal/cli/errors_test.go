@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 func TestHints(t *testing.T) {
@@ -40,5 +41,13 @@ func TestHintForFailedHandshakeStartsNoServer(t *testing.T) {
 		if got := new(Conn).transportHint(codes.Unavailable, prefix+cause); !strings.Contains(got, want) {
 			t.Errorf("%s: got the hint %q, want %q", cause, got, want)
 		}
+	}
+}
+
+// Only a read or an unsent write ends with this code. The client reports other writes as OUTCOME_UNKNOWN.
+func TestHintForATimeoutDoesNotMentionWrites(t *testing.T) {
+	hint := new(Conn).hint(status.New(codes.DeadlineExceeded, "too late"), nil)
+	if strings.Contains(hint, "write") || !strings.Contains(hint, "--timeout") {
+		t.Errorf("hint %q", hint)
 	}
 }

@@ -77,7 +77,7 @@ func (h *History) watch(ctx context.Context, token string) (first string, _ erro
 
 	policy := RetryPolicy{
 		Retryable: func(err error) bool {
-			return status.Code(err) == codes.Unavailable || status.Code(err) == codes.ResourceExhausted
+			return IsTemporaryOutage(err) || status.Code(err) == codes.ResourceExhausted
 		},
 		Timeout: h.Timeout,
 	}

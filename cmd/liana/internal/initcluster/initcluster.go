@@ -65,8 +65,8 @@ type notWritableError string
 func (e notWritableError) Error() string { return string(e) }
 
 func isTemporary(err error) bool {
-	code := status.Code(err)
-	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.As(err, new(notWritableError))
+	timedOut := status.Code(err) == codes.DeadlineExceeded
+	return cli.IsTemporaryOutage(err) || timedOut || errors.As(err, new(notWritableError))
 }
 
 func checkWritable(ctx context.Context, admin lianav1.AdminClient) error {

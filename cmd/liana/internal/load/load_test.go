@@ -279,6 +279,10 @@ func TestRowOfStoppedShardIsNeitherSkippedNorRetried(t *testing.T) {
 	if err == nil || isRetryable(err) || IsRejected(err) {
 		t.Errorf("got the error %v and the rows %v to resend, want an error that ends the load", err, resend)
 	}
+
+	if isRetryable(&client.Error{Code: codes.Unavailable, Reason: "SHARD_STOPPED"}) {
+		t.Error("a whole batch that fails with SHARD_STOPPED is retried")
+	}
 }
 
 // populatedClient records its last mutation, and reports that each edge exists already.

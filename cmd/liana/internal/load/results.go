@@ -30,7 +30,7 @@ func isRetryable(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.Unknown, codes.ResourceExhausted,
 		codes.Canceled:
-		return !IsRejected(err)
+		return !IsRejected(err) && !cli.IsShardStopped(err)
 	default:
 		return false
 	}

@@ -7,9 +7,6 @@ import (
 	"math"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
@@ -157,7 +154,7 @@ func (r *logReader) readRows(ctx context.Context, until int64, visit func(rows [
 	}
 
 	retry := cli.RetryPolicy{
-		Retryable: func(err error) bool { return status.Code(err) == codes.Unavailable },
+		Retryable: cli.IsTemporaryOutage,
 		Timeout:   stallTimeout,
 	}
 	for r.time < until {

@@ -197,6 +197,12 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 			return env.Out.Messagef(resp, "%s\n", message)
 		}
 
+		for _, s := range resp.GetShards() {
+			if s.GetStopped() != "" && (s.GetCatalog() || hasReplicaOn(s, node)) {
+				return fmt.Errorf("the replicas of node %s cannot move: %s", node, s.GetStopped())
+			}
+		}
+
 		remaining := uint64(replicasOn(resp, node))
 		total = max(total, remaining)
 		bar.Update(total-remaining, cli.Fraction(total-remaining, total))
@@ -212,12 +218,16 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 	n := 0
 	for _, s := range resp.GetShards() {
-		if s.GetMovingFrom() == node || slices.ContainsFunc(slices.Concat(s.GetReplicas(), s.GetReadReplicas()),
-			func(r *lianav1.ClusterReplica) bool { return r.GetNode() == node }) {
+		if hasReplicaOn(s, node) {
 			n++
 		}
 	}
 	return n
+}
+
+func hasReplicaOn(s *lianav1.ClusterShard, node string) bool {
+	isOnNode := func(r *lianav1.ClusterReplica) bool { return r.GetNode() == node }
+	return s.GetMovingFrom() == node || slices.ContainsFunc(slices.Concat(s.GetReplicas(), s.GetReadReplicas()), isOnNode)
 }
 
 func newClusterActivateCommand(env *cli.Env) *cobra.Command {

@@ -89,8 +89,7 @@ func awaitPromotion(
 	started := false
 	for deadline := time.Now().Add(promoteTimeout); time.Now().Before(deadline); {
 		resp, err := env.Cluster().PromoteRegion(ctx, req)
-		code := status.Code(err)
-		isRestarting := code == codes.Unavailable || code == codes.DeadlineExceeded
+		isRestarting := cli.IsTemporaryOutage(err) || status.Code(err) == codes.DeadlineExceeded
 
 		switch {
 		case started && isRestarting:

@@ -66,6 +66,11 @@ func awaitSwitch(ctx context.Context, env *cli.Env, region string) (*lianav1.Get
 		if shards == len(resp.GetShards()) {
 			return resp, nil
 		}
+		for _, s := range resp.GetShards() {
+			if s.GetStopped() != "" {
+				return nil, fmt.Errorf("the switch has begun, but cannot finish: %s", s.GetStopped())
+			}
+		}
 		bar.Update(uint64(shards), cli.Fraction(uint64(shards), uint64(len(resp.GetShards()))))
 
 		if voters > most {

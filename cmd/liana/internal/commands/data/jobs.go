@@ -18,7 +18,22 @@ import (
 
 const jobWaitHelp = "wait for the job to finish; TOTAL EDGES is the number of edges that it found when it started"
 
-const jobPollInterval = 200 * time.Millisecond
+const (
+	jobPollInterval = 200 * time.Millisecond
+	// shardCheckPolls is the number of polls of a job after which a command looks for a stopped shard.
+	shardCheckPolls = 25
+)
+
+// awaitNextPoll waits before poll n of a job, counting from 1. It returns an error if any shard has stopped,
+// because the job's own shard would keep reporting a job that cannot reach the other ends of its edges.
+func awaitNextPoll(ctx context.Context, graph lianav1.GraphClient, n int) error {
+	if n%shardCheckPolls == 0 {
+		if _, err := graph.ListJobs(ctx, new(lianav1.ListJobsRequest)); cli.IsShardStopped(err) {
+			return cli.Annotate(err, "the job has started, but may be unable to finish")
+		}
+	}
+	return wait.Sleep(ctx, jobPollInterval)
+}
 
 // NewJobsCommand returns the command "liana jobs".
 func NewJobsCommand(env *cli.Env) *cobra.Command {
@@ -88,8 +103,8 @@ type jobReport struct {
 // print prints the report. job is the latest status that the server has returned.
 func (r jobReport) print(ctx context.Context, env *cli.Env, job *lianav1.VertexJob) (err error) {
 	total := job.GetTotal()
-	for r.await && isJobRunning(job) {
-		if err := wait.Sleep(ctx, jobPollInterval); err != nil {
+	for n := 1; r.await && isJobRunning(job); n++ {
+		if err := awaitNextPoll(ctx, env.Graph(), n); err != nil {
 			return err
 		}
 

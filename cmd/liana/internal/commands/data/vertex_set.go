@@ -11,7 +11,6 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -146,8 +145,8 @@ func (j *setJob) record(batch []*lianav1.Vertex, started *lianav1.VertexJob) {
 
 // waitUntilAtMost polls the unfinished vertices until at most n remain.
 func (j *setJob) waitUntilAtMost(ctx context.Context, n int) error {
-	for len(j.unfinished) > n {
-		if err := wait.Sleep(ctx, jobPollInterval); err != nil {
+	for poll := 1; len(j.unfinished) > n; poll++ {
+		if err := awaitNextPoll(ctx, j.graph, poll); err != nil {
 			return err
 		}
 

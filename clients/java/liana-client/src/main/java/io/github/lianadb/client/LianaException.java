@@ -144,9 +144,8 @@ public class LianaException extends RuntimeException {
     }
 
     /**
-     * The cluster was unreachable, overloaded or too slow until the timeout, a shard is down, or too many calls were
-     * waiting.
-     * The call changed nothing.
+     * The cluster was unreachable, overloaded or too slow until the timeout, a shard is down or has stopped, or too
+     * many calls were waiting. The call changed nothing. The reason SHARD_STOPPED means that an operator must act.
      */
     public static final class Unavailable extends LianaException {
         private Unavailable(Details details) {
@@ -227,7 +226,7 @@ public class LianaException extends RuntimeException {
             case "VERTEX_BUSY" -> new VertexBusy(d);
             case "WRONG_CLUSTER" -> new WrongCluster(d);
             case "CHANGES_TRIMMED" -> new ChangesTrimmed(d);
-            case "DEADLINE_EXCEEDED" -> new Unavailable(d);
+            case "DEADLINE_EXCEEDED", "SHARD_STOPPED" -> new Unavailable(d); // A batch item has no code.
             default -> switch (d.code) {
                 case INVALID_ARGUMENT -> new Invalid(d);
                 case UNAUTHENTICATED, PERMISSION_DENIED -> new Unauthorized(d);
@@ -321,8 +320,9 @@ public class LianaException extends RuntimeException {
         return value.matches("\\d{1,19}") ? Long.parseUnsignedLong(value) : 0;
     }
 
-    /** Reports whether the same request may succeed soon. */
+    /** Reports whether the same request may succeed soon. The code decides only if the server has not. */
     boolean temporary() {
-        return code() == Code.UNAVAILABLE || "true".equals(metadata().get("retryable"));
+        String retryable = metadata().get("retryable");
+        return retryable == null ? code() == Code.UNAVAILABLE : retryable.equals("true");
     }
 }
