@@ -257,7 +257,7 @@ func (s *shardTest) testMoveDuringLookup() {
 	ctx, server := s.Context(), s.servers[0]
 	address, err := url.Parse(server.URL())
 	must(err)
-	db, err := sqltable.Open(ctx, address, mysqltest.Password, "", s.Logf)
+	db, err := sqltable.Open(ctx, address, mysqltest.Password, nil, s.Logf)
 	must(err)
 	defer db.Close()
 	set, err := sqltable.OpenSet(ctx, []*sqltable.Database{db},

@@ -18,6 +18,9 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/migrationfile"
 )
 
+const uuidHelp = `A UUID in a binary column, such as BINARY(16), stands for the string of Java's UUID.toString(). If the
+values do not show their format, write COLUMN:uuid, or COLUMN:swapped_uuid for UUID_TO_BIN(id, 1).`
+
 const migrateHelp = `Move edges and counters from MySQL, MariaDB, PostgreSQL or Redis to Liana, while the application
 runs. docs/migration.md has the steps. One file describes the sources:
 
@@ -28,7 +31,7 @@ runs. docs/migration.md has the steps. One file describes the sources:
       tables: 256
       sharded_by: user_id
       columns: src=user_id,dst=note_id,time=created_at
-      time_zone: '+08:00'
+      time_zone: Asia/Shanghai
       where: deleted_at IS NULL
       edge_type: like
       from: user
@@ -40,6 +43,8 @@ runs. docs/migration.md has the steps. One file describes the sources:
 A key outside sources applies to every source that does not have it. docs/import.md
 lists all keys. The password belongs in $` + datasource.PasswordEnv + ` or in the file that the key
 password_file names. Relative paths start at the current directory.
+
+` + uuidHelp + `
 
 Each step applies to all sources, or to those that are named after FILE.`
 

@@ -82,7 +82,7 @@ func newStory(t testing.TB, users, writers, nodes int) *story {
 	_, file, _ := strings.Cut(s.guide, "```yaml\n")
 	file, _, _ = strings.Cut(file, "```")
 	file = strings.NewReplacer("liana@db1", "app@"+s.app.likes.servers[0].Addr, "liana@db2",
-		"app@"+s.app.likes.servers[1].Addr, "liana@db3", "app@"+postgres.addr, "+08:00", "+00:00").Replace(file)
+		"app@"+s.app.likes.servers[1].Addr, "liana@db3", "app@"+postgres.addr, "Asia/Shanghai", "UTC").Replace(file)
 	if err := os.WriteFile(filepath.Join(s.dir, "migration.yaml"), []byte(file), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -35,6 +35,8 @@ written once it is free. The command waits while a derived counter or a bulk loa
 
 For a sharded table, give the URL of every server, a pattern in --table, and --shard-rule.
 
+` + uuidHelp + `
+
 The command runs until it is interrupted, and saves its position in the table liana_sync. It compares
 all rows on its first start, after a bulk load, and if Liana no longer has the changes that it missed.
 After a restore or a promotion, it stops until you add --full. A second process with the same flags

@@ -281,6 +281,7 @@ func TestSync(t *testing.T) {
 		"other columns": testSyncRefusesToChangeOtherColumns,
 		"locked rows":   testSyncPassesLockedRows,
 		"locked tables": testSyncPassesLockedTables,
+		"UUID keys":     testSyncUUIDKeys,
 	} {
 		tests[name+" in MySQL"] = func(c *syncCluster, db, _ syncDatabase) { test(c, db) }
 		tests[name+" in MariaDB"] = func(c *syncCluster, _, db syncDatabase) { test(c, db) }

@@ -48,7 +48,7 @@ type dataFile struct {
 func openDataFile(
 	name string, stdin io.Reader, opts FileOptions, kind recordKind, logf func(string, ...any),
 ) (*dataFile, error) {
-	zone, err := parseTimeZone(opts.TimeZone)
+	zone, err := parseTimeZone(opts.TimeZone, asFlags)
 	if err != nil {
 		return nil, err
 	}

@@ -87,6 +87,10 @@ func labelsColumn(m *lianav1.Mutation, field []byte) error {
 func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
 	parser := &timeParser{unit: unit, zone: m.zone}
 	return func(mutation *lianav1.Mutation, field []byte) (err error) {
+		// PostgreSQL writes this for "never". Without an expiry of its own, the edge would get that of its type.
+		if string(field) == "infinity" {
+			field = []byte("9999-12-31T00:00:00Z")
+		}
 		if isMissingTime(field) {
 			return nil
 		}

@@ -105,6 +105,11 @@ func (p *timeParser) parseDate(text string, layoutIndex int) (time.Time, bool) {
 		zone = time.UTC
 	}
 
+	if !strings.Contains(layout, "07") && !strings.Contains(layout, "MST") {
+		clock, err := time.Parse(layout, text)
+		return resolveLocalTime(clock, zone), err == nil
+	}
+
 	t, err := time.ParseInLocation(layout, text, zone)
 	if err != nil {
 		return time.Time{}, false
@@ -117,6 +122,26 @@ func (p *timeParser) parseDate(text string, layoutIndex int) (time.Time, bool) {
 	onlyAbbreviation := strings.Contains(layout, "MST") && !strings.Contains(layout, "-0700")
 	name, _ := t.Zone()
 	return t, !onlyAbbreviation || t.Location() == zone || name == "UTC" || name == "GMT"
+}
+
+// resolveLocalTime returns the moment at which the clocks of a zone show the same as clock does in UTC. If a change of
+// the offset repeats or skips that time, it has the offset before the change, as in Java's LocalDateTime.atZone.
+// Package time leaves that choice undefined.
+func resolveLocalTime(clock time.Time, zone *time.Location) time.Time {
+	before := offsetAt(clock.Add(-24*time.Hour), zone)
+	after := offsetAt(clock.Add(24*time.Hour), zone)
+
+	early, late := clock.Add(-before), clock.Add(-after)
+	if before != after && offsetAt(early, zone) != before && offsetAt(late, zone) == after {
+		return late
+	}
+	return early
+}
+
+// offsetAt returns the offset from UTC that a zone has at a moment.
+func offsetAt(t time.Time, zone *time.Location) time.Duration {
+	_, seconds := t.In(zone).Zone()
+	return time.Duration(seconds) * time.Second
 }
 
 // explain returns the reason that text is not a time.
@@ -174,17 +199,17 @@ func parseEpoch(field []byte, unit timeUnit) (int64, error) {
 }
 
 // parseTimeZone parses --time-zone, which is an IANA name or an offset. The default is UTC.
-func parseTimeZone(text string) (*time.Location, error) {
+func parseTimeZone(text string, s optionSyntax) (*time.Location, error) {
 	for _, layout := range []string{"-07:00", "-0700", "-07"} {
 		if t, err := time.Parse(layout, text); err == nil {
 			_, offset := t.Zone()
-			return time.FixedZone(text, offset), nil
+			return time.FixedZone(t.Format("-07:00"), offset), nil
 		}
 	}
 	zone, err := time.LoadLocation(text)
-	if err != nil {
-		return nil, cli.Usagef("--time-zone: want a name such as Europe/Berlin or an offset such as +05:30, got %q",
-			text)
+	if err != nil || zone == time.Local { // "Local" would depend on the machine that runs the command.
+		return nil, cli.Usagef("%s: want a name such as Europe/Berlin or an offset such as +05:30, got %q",
+			s.name("time-zone"), text)
 	}
 	return zone, nil
 }

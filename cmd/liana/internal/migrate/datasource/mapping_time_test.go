@@ -36,6 +36,10 @@ func TestTimeFormats(t *testing.T) {
 		{"time", "America/Los_Angeles", map[string]string{
 			"2022-02-03 04:05:06":          "2022-02-03T12:05:06Z",
 			"2022-07-03 04:05:06":          "2022-07-03T11:05:06Z",
+			"2022-03-13 02:30:00":          "2022-03-13T10:30:00Z", // skipped
+			"2022-03-13 03:30:00":          "2022-03-13T10:30:00Z",
+			"2022-11-06 01:30:00":          "2022-11-06T08:30:00Z", // repeated
+			"2022-11-06 02:00:00":          "2022-11-06T10:00:00Z",
 			"2022-07-03T04:05:06Z":         "2022-07-03T04:05:06Z",
 			"Thu Feb 03 04:05:06 PST 2022": "2022-02-03T12:05:06Z",
 		}},
@@ -47,7 +51,7 @@ func TestTimeFormats(t *testing.T) {
 		{"time_ms", "UTC", map[string]string{"1500000001250.5": "2017-07-14T02:40:01.2505Z"}},
 		{"time_ns", "UTC", map[string]string{"1500000001250000999": "2017-07-14T02:40:01.25Z"}},
 	} {
-		zone, err := parseTimeZone(c.zone)
+		zone, err := parseTimeZone(c.zone, asFlags)
 		if err != nil {
 			t.Fatal(err)
 		}

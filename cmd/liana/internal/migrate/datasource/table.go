@@ -100,6 +100,12 @@ func (o *TableOptions) Compile(now time.Time) error {
 	o.Mapping.syntax = asKeys
 	o.Mapping.unitAdvice = tableUnitAdvice
 
+	if o.TimeZone != "" {
+		if o.Mapping.zone, err = parseTimeZone(o.TimeZone, asKeys); err != nil {
+			return err
+		}
+	}
+
 	var roles []string
 	for _, pair := range o.Columns {
 		role, name, found := strings.Cut(pair, "=")
@@ -108,14 +114,17 @@ func (o *TableOptions) Compile(now time.Time) error {
 		}
 		roles = append(roles, role)
 
-		column := sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"}
-		column.IsExpiry = role == "expire_at"
+		isID := slices.Contains([]string{"src", "dst", "vertex_id"}, role)
+		column := sqltable.Column{Name: name, IsTime: isTimeRole(role) || strings.HasPrefix(role, "expire_at")}
+		if isID {
+			column = sqltable.IDColumn(name)
+		}
 		if role == "src" || role == "dst" {
 			column.Encodings = ids.encodings
 		}
 		o.sqlColumns = append(o.sqlColumns, column)
 
-		if name == o.ShardedBy && slices.Contains([]string{"src", "dst", "vertex_id"}, role) {
+		if isID && column.Name == o.ShardedBy {
 			o.shardedRole = role
 		}
 	}
@@ -147,6 +156,15 @@ func (o *TableOptions) Compile(now time.Time) error {
 	o.Mapping.defaultTime = o.defaultTime
 	o.Mapping.allowDamaged = o.AllowDamaged
 	return o.Mapping.compile(now)
+}
+
+// sessionZone returns the zone in which the server evaluates the condition, or nil for the server's own zone.
+func (o *TableOptions) sessionZone() *time.Location {
+	const maxMariaDBOffset = 13 * time.Hour
+	if zone := o.Mapping.zone; zone != nil && o.Where == "" && offsetAt(time.Now(), zone) > maxMariaDBOffset {
+		return time.UTC
+	}
+	return o.Mapping.zone
 }
 
 // tableSource is the union of the tables that match TableOptions.Table in one or more databases.
@@ -182,7 +200,7 @@ func OpenTable(
 			return nil, cli.Usagef("URL: %s%s is given twice; give the URL of each shard once", u.Host, u.Path)
 		}
 
-		database, err := sqltable.Open(ctx, u, password, opts.TimeZone, logf)
+		database, err := sqltable.Open(ctx, u, password, opts.sessionZone(), logf)
 		if err != nil {
 			return nil, err
 		}
@@ -247,7 +265,7 @@ func (s *tableSource) logSelection() {
 			t.Name(), strings.Join(t.KeyNames(), ", "))
 	}
 	if s.opts.TimeZone != "" && !slices.ContainsFunc(s.Tables, hasZonelessColumn) {
-		s.logf("warning: time_zone changes no imported time, because it applies only to dates without a zone")
+		s.logf("warning: no column has a date type without a zone, so time_zone applies only to text and to where")
 	}
 }
 
@@ -283,7 +301,8 @@ func (s *tableSource) zoneAmbiguities(ctx context.Context) ([]string, error) {
 			return nil, err
 		}
 		reason := fmt.Sprintf("the column %s has no time zone; add the zone in which the application writes it, as "+
-			"in time_zone: '+08:00'; that need not be the zone of the database (%s)", tables[i].Zoneless[0], zone)
+			"in time_zone: '+08:00' or time_zone: Europe/Berlin; that need not be the zone of the database (%s)",
+			tables[i].Zoneless[0], zone)
 		return []string{reason}, nil
 	}
 	return nil, nil
@@ -303,6 +322,7 @@ func (s *tableSource) Info() Info {
 	fileName := strings.NewReplacer("*", "_", "?", "_", "[", "_", "]", "_").Replace(opts.Table)
 	settings := []any{
 		&opts.Mapping, opts.Columns, opts.TimeZone, opts.DefaultTime, opts.Where, opts.KeyColumns, opts.IDWrappers,
+		s.Databases[0].Offset,
 	}
 	return Info{
 		Identity:          fmt.Sprint(s.Tables),
@@ -378,6 +398,7 @@ type tableRows struct {
 	page     []sqltable.Row
 	lastPage bool
 	text     bytes.Buffer
+	times    timeParser
 }
 
 func (r *tableRows) Next(ctx context.Context) (Row, error) {
@@ -409,7 +430,7 @@ func (r *tableRows) Next(ctx context.Context) (Row, error) {
 		out.Table = TableNumber(read.Table + 1)
 	}
 
-	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
+	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && r.isInvalidTime(read.Values[i]) {
 		read.Values[i] = []byte(cli.FormatTime(r.opts.defaultTime)) // A date does not depend on the column's unit.
 		out.Warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s",
 			r.opts.sqlColumns[i].Name, read.Values[i])
@@ -418,9 +439,15 @@ func (r *tableRows) Next(ctx context.Context) (Row, error) {
 	return out, nil
 }
 
-// isInvalidTime reports whether a decimal timestamp is NULL, zero or negative.
-func isInvalidTime(micros []byte) bool {
-	return len(micros) == 0 || string(micros) == "0" || micros[0] == '-'
+// isInvalidTime reports whether a time is missing, or not after the start of 1970.
+func (r *tableRows) isInvalidTime(field []byte) bool {
+	if isMissingTime(field) {
+		return true
+	}
+
+	r.times.unit, r.times.zone = timeUnits["time"], r.opts.Mapping.zone
+	micros, err := r.times.parse(field)
+	return err == nil && micros <= 0
 }
 
 // describe formats a row for the rejects file.

@@ -95,13 +95,17 @@ func (c *Config) parseColumns() (*layout, error) {
 			return nil, cli.Usagef("--columns: want ROLE=COLUMN, such as vertex_id=id, got %q", pair)
 		}
 
+		kind, name, _ := strings.Cut(pair[:split], ":")
 		column := sqltable.Column{Name: pair[split+1:]}
+		if kind == "vertex_id" {
+			column = sqltable.IDColumn(column.Name)
+		}
 		if seen[strings.ToLower(column.Name)] {
 			return nil, cli.Usagef("--columns: the column %s is given twice", column.Name)
 		}
 		seen[strings.ToLower(column.Name)] = true
 
-		switch kind, name, _ := strings.Cut(pair[:split], ":"); kind {
+		switch kind {
 		case "vertex_id":
 			ids = append(ids, column)
 		case "metric":
@@ -130,7 +134,7 @@ func (c *Config) parseColumns() (*layout, error) {
 func (c *Config) storedName(l *layout) string {
 	var names []string
 	for _, column := range l.columns {
-		names = append(names, column.Name)
+		names = append(names, column.Name+string(column.Format)) // Another format selects other rows.
 	}
 	return fmt.Sprintf("%.50s %s", c.Table, digest([]string{c.Table, c.Where}, names))
 }

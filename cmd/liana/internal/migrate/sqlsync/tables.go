@@ -29,7 +29,7 @@ func (w *worker) openTables(ctx context.Context) (_ *tables, err error) {
 
 	// All processes take the locks in the same order, so one of them gets all.
 	for _, u := range slices.SortedFunc(slices.Values(w.config.URLs), compareURLs) {
-		database, err := sqltable.Open(ctx, u, password, "", w.logf)
+		database, err := sqltable.Open(ctx, u, password, nil, w.logf)
 		if err != nil {
 			return nil, err
 		}

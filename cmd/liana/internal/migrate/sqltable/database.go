@@ -5,8 +5,10 @@
 // caller names. Each page is a separate query, so no locks or transactions are held, and a server
 // restart repeats only one page.
 //
-// A new row is missed if the scan has already passed its key; "liana migrate verify" finds such rows. The
-// server converts dates to timestamps, because it knows the time zone rules.
+// A new row is missed if the scan has already passed its key; "liana migrate verify" finds such rows.
+//
+// Rows hold values as a file would. A date without a zone is text that the caller converts, and an ID that is stored
+// as a binary UUID is the text of that UUID, in rows and in filters alike.
 package sqltable
 
 import (
@@ -27,15 +29,22 @@ const (
 	queryTimeout = time.Minute
 	// retryTimeout limits how long an unavailable server is retried.
 	retryTimeout = 2 * time.Minute
+	// offsetLayout formats an offset from UTC.
+	offsetLayout = "-07:00"
 )
 
 // Database is a connection pool that retries queries across server restarts.
 type Database struct {
 	// Address is "host:port/database".
 	Address string
+	// Offset is the offset from UTC that the sessions of MySQL were given, such as "+08:00", or "". The text of a
+	// TIMESTAMP in a Key depends on it.
+	Offset string
 
 	db *sql.DB
 	dialect
+	// zone is the argument of Open.
+	zone *time.Location
 	// logf receives notices for the user, such as retries.
 	logf func(format string, args ...any)
 }
@@ -48,10 +57,9 @@ type dialect interface {
 	placeholder(n int) string
 	// keyAfter returns the condition "key > values" and its arguments.
 	keyAfter(key []string, values []any) (condition string, args []any)
-	// toMicros returns an expression that converts a date column to microseconds since 1970, or to
-	// NULL or 0 for invalid dates. Other columns are unchanged. zoneless reports that the column
-	// type has no time zone.
-	toMicros(column, sqlType string, isExpiry bool) (expression string, zoneless bool)
+	// selectValue returns the expression that reads a column. It makes a date ISO 8601 text, which has an offset
+	// unless zoneless reports that the column type has no time zone.
+	selectValue(column, sqlType string) (expression string, zoneless bool)
 	// toText returns an expression that converts a column of any type to text.
 	toText(column, sqlType string) string
 	// argument converts a value that was read as text to a query argument that equals the stored
@@ -85,20 +93,23 @@ type dialect interface {
 }
 
 // Open connects to a URL such as mysql://app@db.example:3306/shop or
-// postgres://app@db.example/shop?sslmode=verify-full. timeZone applies to columns without a time
-// zone; if it is empty, the server's zone is used.
+// postgres://app@db.example/shop?sslmode=verify-full. zone applies to the dates and to NOW() in a condition or a
+// view. If it is nil, the server's zone does. The name of a fixed zone must be its offset, as in +08:00.
 func Open(
-	ctx context.Context, address *url.URL, password, timeZone string, logf func(string, ...any),
+	ctx context.Context, address *url.URL, password string, zone *time.Location, logf func(string, ...any),
 ) (*Database, error) {
-	d := &Database{Address: address.Host + address.Path, logf: logf}
+	d := &Database{Address: address.Host + address.Path, zone: zone, logf: logf}
 	var err error
 	switch address.Scheme {
 	case "mysql":
 		d.dialect = mysqlDialect{}
-		d.db, err = openMySQL(address, password, timeZone)
+		if zone != nil {
+			d.Offset = time.Now().In(zone).Format(offsetLayout)
+		}
+		d.db, err = openMySQL(address, password, d.Offset)
 	case "postgres", "postgresql":
 		d.dialect = postgresDialect{}
-		d.db, err = openPostgres(address, password, timeZone)
+		d.db, err = openPostgres(address, password, zone)
 	default:
 		return nil, fmt.Errorf("want a URL that begins with mysql:// or postgres://, got %q", address.Scheme+"://")
 	}
@@ -115,7 +126,7 @@ func Open(
 	return d, nil
 }
 
-// Zone returns the time zone that is assumed for date columns that do not store a time zone.
+// Zone describes the time zone of the session.
 func (d *Database) Zone(ctx context.Context) (string, error) {
 	return d.queryValue(ctx, d.timeZoneQuery())
 }
@@ -203,6 +214,10 @@ func (v *textValue) Scan(src any) error {
 		v.text = strconv.AppendFloat(nil, f, 'f', -1, 64)
 		return nil
 	}
+	if t, ok := src.(time.Time); ok { // The driver returns it in the zone of this machine.
+		src = t.UTC()
+	}
+
 	var text sql.Null[[]byte]
 	err := text.Scan(src)
 	v.text = text.V

@@ -2,6 +2,7 @@ package sqltable
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -44,7 +45,10 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 	}
 
 	var values []string
-	each := func(row [][]byte) error { values = append(values, string(row[0])); return nil }
+	each := func(row [][]byte) error {
+		values = append(values, string(t.ids[column].decode(row[0])))
+		return nil
+	}
 	statement := fmt.Sprintf("SELECT DISTINCT %s%s AND %s IS NOT NULL LIMIT %d",
 		t.db.bytewise(t.names[column], t.types[column]), t.from(where), t.names[column], limit)
 	if err := t.db.query(ctx, func() { values = nil }, each, statement, args...); err != nil {
@@ -98,11 +102,15 @@ func equalsAny(operand string, values []string) string {
 }
 
 // encodings returns the forms in which a column may store a Filter's value.
-func (t *Table) encodings(column int, value string) []string {
+func (t *Table) encodings(column int, value string) (stored []string) {
+	texts := []string{value}
 	if encodings := t.columns[column].Encodings; encodings != nil {
-		return encodings(value)
+		texts = encodings(value)
 	}
-	return []string{value}
+	for _, text := range texts {
+		stored = append(stored, t.ids[column].encode(text)...)
+	}
+	return stored
 }
 
 // lookupArguments returns a query argument for each encoding of a value that a column can hold. It fails if the
@@ -137,13 +145,15 @@ func (t *Table) Sample(ctx context.Context, limit int) ([]Row, error) {
 }
 
 // randomStart returns a random value for the first key column: a number between its minimum and
-// maximum, or a UUID for text types. It returns nil for other types.
+// maximum, a UUID for text types, or bytes for binary types. It returns nil for other types.
 func (t *Table) randomStart(ctx context.Context) (any, error) {
 	sqlType := strings.ToLower(t.keyTypes[0])
 	switch {
 	case strings.Contains(sqlType, "char"), sqlType == "text", sqlType == "uuid":
 		a, b := rand.Uint64(), rand.Uint64()
 		return fmt.Sprintf("%08x-%04x-%04x-%04x-%012x", uint32(a), uint16(a>>32), uint16(a>>48), uint16(b), b>>16), nil
+	case strings.Contains(sqlType, "binary"), sqlType == "bytea":
+		return binary.BigEndian.AppendUint64(nil, rand.Uint64()), nil
 	case !strings.Contains(sqlType, "int") && sqlType != "numeric":
 		return nil, nil
 	}

@@ -100,6 +100,17 @@ func (t *Table) useAllColumns(ctx context.Context) error {
 	return nil
 }
 
+// keyExpressions returns the SELECT expressions of a Key.
+func (t *Table) keyExpressions() []string {
+	expressions := slices.Clone(t.key)
+	for i, sqlType := range t.keyTypes {
+		if t.db.dialect == (mysqlDialect{}) && isNumbered(sqlType) {
+			expressions[i] += " + 0"
+		}
+	}
+	return expressions
+}
+
 // KeyNames returns the names of the columns by which the table is paginated.
 func (t *Table) KeyNames() []string { return t.keyNames }
 

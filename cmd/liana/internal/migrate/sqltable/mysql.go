@@ -17,7 +17,7 @@ import (
 // mysqlDialect supports MySQL and MariaDB.
 type mysqlDialect struct{}
 
-func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
+func openMySQL(address *url.URL, password, offset string) (*sql.DB, error) {
 	config := mysql.NewConfig()
 	config.User = address.User.Username()
 	config.Passwd = password
@@ -50,8 +50,8 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 
 	// A server's default limit would silently shorten the results of lookups.
 	config.Params = map[string]string{"sql_select_limit": "18446744073709551615"}
-	if timeZone != "" {
-		config.Params["time_zone"] = "'" + strings.ReplaceAll(timeZone, "'", "''") + "'"
+	if offset != "" {
+		config.Params["time_zone"] = "'" + offset + "'"
 	}
 
 	connector, err := mysql.NewConnector(config)
@@ -88,16 +88,23 @@ func (mysqlDialect) keyAfter(key []string, values []any) (string, []any) {
 	return strings.Join(alternatives, " OR "), args
 }
 
-// toMicros uses UNIX_TIMESTAMP, which interprets DATETIME values in the session's time zone. It returns NULL
-// or 0 for late dates, from 2038 on in MariaDB, so those are counted from the start of that year.
-func (mysqlDialect) toMicros(column, sqlType string, _ bool) (string, bool) {
+// selectValue reads a TIMESTAMP with UNIX_TIMESTAMP, which returns the stored moment in any session. A zero TIMESTAMP
+// becomes NULL.
+func (mysqlDialect) selectValue(column, sqlType string) (string, bool) {
 	switch sqlType {
-	case "DATETIME", "TIMESTAMP", "DATE":
-		return fmt.Sprintf(`IF(YEAR(%[1]s) >= 2038 AND COALESCE(UNIX_TIMESTAMP(%[1]s), 0) = 0,
-			2145916800000000 + TIMESTAMPDIFF(MICROSECOND, FROM_UNIXTIME(2145916800), %[1]s),
-			CAST(UNIX_TIMESTAMP(%[1]s) * 1000000 AS SIGNED))`, column), sqlType != "TIMESTAMP"
+	case "TIMESTAMP":
+		return "DATE_FORMAT(TIMESTAMPADD(MICROSECOND, NULLIF(UNIX_TIMESTAMP(" + column + "), 0) * 1000000, " +
+			"TIMESTAMP '1970-01-01 00:00:00'), '%Y-%m-%dT%H:%i:%s.%fZ')", false
+	case "BIT":
+		return column + " + 0", false
 	}
-	return column, false
+	return column, sqlType == "DATETIME" || sqlType == "DATE"
+}
+
+// isNumbered reports whether a key column is read and compared as a number. The index of an ENUM is in the order of
+// its members, but a comparison with text is alphabetical.
+func isNumbered(sqlType string) bool {
+	return strings.EqualFold(sqlType, "ENUM") || strings.EqualFold(sqlType, "BIT")
 }
 
 func (mysqlDialect) toText(column, sqlType string) string {
@@ -115,7 +122,7 @@ func (mysqlDialect) toText(column, sqlType string) string {
 func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {
 	sqlType = strings.ToUpper(sqlType)
 	switch {
-	case strings.HasSuffix(sqlType, "INT"):
+	case strings.HasSuffix(sqlType, "INT"), isNumbered(sqlType):
 		if len(value) > 0 && value[0] == '-' {
 			return strconv.ParseInt(string(value), 10, 64)
 		}
@@ -129,8 +136,8 @@ func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {
 	return nil, errInexactType
 }
 
-// lookupArgument is like argument, but also accepts TEXT and ENUM columns. Their sort order is
-// unsuitable for pagination, but a lookup needs only equality.
+// lookupArgument is like argument, but takes the name of a member of an ENUM, and also accepts TEXT columns. Their
+// sort order is unsuitable for pagination, but a lookup needs only equality.
 func (d mysqlDialect) lookupArgument(sqlType, value string) (any, error) {
 	if hasCollation(sqlType) {
 		return value, nil

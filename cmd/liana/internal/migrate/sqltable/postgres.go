@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -18,7 +19,7 @@ import (
 
 type postgresDialect struct{}
 
-func openPostgres(address *url.URL, password, timeZone string) (*sql.DB, error) {
+func openPostgres(address *url.URL, password string, zone *time.Location) (*sql.DB, error) {
 	config, err := pgx.ParseConfig(address.String())
 	if err != nil {
 		return nil, err
@@ -33,8 +34,8 @@ func openPostgres(address *url.URL, password, timeZone string) (*sql.DB, error) 
 	config.RuntimeParams["default_transaction_read_only"] = "on"
 	// A query then fails if a policy would hide some rows from it.
 	config.RuntimeParams["row_security"] = "off"
-	if timeZone != "" {
-		config.RuntimeParams["TimeZone"] = postgresZone(timeZone)
+	if zone != nil {
+		config.RuntimeParams["TimeZone"] = postgresZone(zone.String())
 	}
 	return stdlib.OpenDB(*config), nil
 }
@@ -72,22 +73,11 @@ func (d postgresDialect) keyAfter(key []string, values []any) (string, []any) {
 	return "(" + strings.Join(key, ", ") + ") > (" + strings.Join(placeholders, ", ") + ")", values
 }
 
-// toMicros returns a SQL expression that converts the column to Unix microseconds. Values without a
-// time zone use the session's time zone. Extreme dates are clamped, because one value that overflows
-// the conversion would fail the query for the whole page.
-func (postgresDialect) toMicros(column, sqlType string, isExpiry bool) (string, bool) {
-	infinity := "NULL"
-	if isExpiry { // Without an expiry of its own, the edge would get that of its type.
-		infinity = "253402214400000000" // 9999-12-31
-	}
-
-	switch sqlType {
-	case "TIMESTAMP", "TIMESTAMPTZ", "DATE":
-		return fmt.Sprintf(`CASE WHEN %[1]s = 'infinity' THEN %[2]s
-			WHEN %[1]s < '1900-01-01' THEN 0
-			WHEN %[1]s >= '10000-01-01' THEN 253402300800000000
-			ELSE (extract(epoch FROM %[1]s::timestamptz) * 1000000)::bigint END`, column, infinity),
-			sqlType != "TIMESTAMPTZ"
+// selectValue reads a date without a zone as JSON, which ignores the setting DateStyle. The driver would claim that
+// the date is in UTC.
+func (postgresDialect) selectValue(column, sqlType string) (string, bool) {
+	if sqlType == "TIMESTAMP" || sqlType == "DATE" {
+		return "to_json(" + column + ") #>> '{}'", true
 	}
 	return column, false
 }

@@ -76,6 +76,10 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 			s.add(t)
 		}
 	}
+
+	if err := s.chooseFormats(ctx); err != nil {
+		return nil, err
+	}
 	return s, nil
 }
 

@@ -17,11 +17,10 @@ var errInexactType = errors.New("the column type cannot be compared exactly")
 // Column is a column to read.
 type Column struct {
 	Name string
-	// IsTime, if true, causes dates in the column to be read as microseconds since 1970. Invalid
-	// dates, such as '0000-00-00', become 0 or NULL.
-	IsTime bool
-	// IsExpiry, if true, causes infinity to be read as a date in the year 9999 instead of NULL.
-	IsExpiry bool
+	// IsTime is true if the column holds a time, and IsID if it holds an ID that rows are looked up by.
+	IsTime, IsID bool
+	// Format is the format of an ID in a binary column. If it is empty, the values must show it.
+	Format IDFormat
 	// Encodings, if non-nil, returns all texts that the column may have for the value in a Filter.
 	Encodings func(value string) []string
 }
@@ -85,6 +84,8 @@ type Table struct {
 	definition string
 	// ignoresCase says for each requested column whether it treats different texts as equal.
 	ignoresCase []bool
+	// ids holds the conversion of each requested column.
+	ids []binaryIDs
 	// Zoneless lists the time columns whose type has no time zone.
 	Zoneless []string
 }
@@ -134,13 +135,26 @@ func (t *Table) locate(ctx context.Context) error {
 
 func (t *Table) readDefinition(ctx context.Context) error {
 	t.ignoresCase = make([]bool, len(t.columns))
+	t.ids = make([]binaryIDs, len(t.columns))
 	reset := func() { t.definition = fmt.Sprintf("%q %q %q", t.key, t.keyTypes, t.types) }
 	each := func(values [][]byte) error {
 		t.definition += fmt.Sprintf("%q", values)
+		name, sqlType := string(values[0]), string(values[1])
 		for i, column := range t.columns {
-			if strings.EqualFold(column.Name, string(values[0])) {
-				t.ignoresCase[i] = string(values[3]) == "1" || string(values[3]) == "true"
+			if !strings.EqualFold(column.Name, name) || !column.IsID {
+				continue
 			}
+
+			t.ignoresCase[i] = string(values[3]) == "1" || string(values[3]) == "true"
+			t.ids[i] = newBinaryIDs(column.Format, sqlType)
+			if column.Format != t.ids[i].format {
+				return fmt.Errorf("the format %s needs a binary column of at least %d bytes, but %s has the type %s; "+
+					"remove the format", column.Format, uuidBytes, name, sqlType)
+			}
+		}
+
+		if t.db.Offset != "" && strings.HasPrefix(sqlType, "timestamp") {
+			return t.checkConditionDates(name)
 		}
 		return nil
 	}
@@ -180,10 +194,14 @@ func (t *Table) isSelected() string {
 
 // selectList returns the expressions whose values newRow expects.
 func (t *Table) selectList() string {
-	return strings.Join(slices.Concat(t.key, t.expressions), ", ")
+	return strings.Join(slices.Concat(t.keyExpressions(), t.expressions), ", ")
 }
 
 func (t *Table) newRow(values [][]byte) Row {
+	for i, ids := range t.ids {
+		values[len(t.key)+i] = ids.decode(values[len(t.key)+i])
+	}
+
 	position := Position{Table: t.index, Key: values[:len(t.key):len(t.key)]}
 	end := len(t.key) + len(t.expressions)
 	return Row{Position: position, Values: values[len(t.key):end:end], Others: values[end:]}
@@ -245,13 +263,12 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) (err error) {
 	}
 
 	for i, column := range columns {
-		expression := t.names[i]
-		if column.IsTime {
-			var zoneless bool
-			expression, zoneless = t.db.toMicros(t.names[i], t.types[i], column.IsExpiry)
-			if zoneless {
-				t.Zoneless = append(t.Zoneless, column.Name)
-			}
+		expression, zoneless := t.db.selectValue(t.names[i], t.types[i])
+		if column.IsID && t.types[i] == "TIMESTAMP" { // A lookup must be able to pass the value back.
+			expression = t.names[i]
+		}
+		if column.IsTime && zoneless {
+			t.Zoneless = append(t.Zoneless, column.Name)
 		}
 		t.expressions = append(t.expressions, expression)
 	}
@@ -266,6 +283,9 @@ func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
 	args := []any(nil)
 	if after != nil {
 		key, err := t.arguments(after)
+		if err == nil {
+			err = t.checkKeyTimes(ctx, after)
+		}
 		if err == nil && t.uncheckedKey {
 			err = t.checkPageBoundary(ctx, key)
 		}
@@ -331,7 +351,11 @@ func (t *Table) IgnoresCase(column int) bool { return t.ignoresCase[column] }
 func (t *Table) Describe(key Key) string {
 	var parts []string
 	for i, value := range key {
-		parts = append(parts, t.keyNames[i]+"="+string(value))
+		format := "%s=%s"
+		if !isText(string(value)) {
+			format = "%s=0x%X"
+		}
+		parts = append(parts, fmt.Sprintf(format, t.keyNames[i], value))
 	}
 	return strings.Join(parts, " ")
 }

@@ -126,7 +126,7 @@ func (b batch) findStale(
 	if err != nil {
 		return nil, 0, err
 	}
-	rows, err := queryAll(ctx, tx, "SELECT "+strings.Join(t.names, ", ")+t.from(condition), args...)
+	rows, err := t.queryByID(ctx, tx, "SELECT "+strings.Join(t.names, ", ")+t.from(condition), args...)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -155,10 +155,10 @@ func (b batch) lockRows(ctx context.Context, tx *sql.Tx, other otherColumns, sta
 
 	query := t.checksumList(other) + t.from(condition) + " FOR UPDATE"
 	if !b.waits {
-		return queryAll(ctx, tx, "SELECT "+query+" SKIP LOCKED", args...)
+		return t.queryByID(ctx, tx, "SELECT "+query+" SKIP LOCKED", args...)
 	}
 
-	rows, err := queryAll(ctx, tx, selectBriefly+query, args...)
+	rows, err := t.queryByID(ctx, tx, selectBriefly+query, args...)
 	if IsLockTimeout(err) {
 		return nil, nil
 	}
@@ -219,6 +219,15 @@ type querier interface {
 
 // A record is a row of a query's result. The values are in the server's text format, and nil is NULL.
 type record = [][]byte
+
+// queryByID is like queryAll for a query whose first column is the ID, which it converts as in a Row.
+func (t *Table) queryByID(ctx context.Context, q querier, statement string, args ...any) ([]record, error) {
+	records, err := queryAll(ctx, q, statement, args...)
+	for _, r := range records {
+		r[0] = t.ids[0].decode(r[0])
+	}
+	return records, err
+}
 
 // queryAll returns the result of a query. Unlike Database.query, it does not retry.
 func queryAll(ctx context.Context, q querier, statement string, args ...any) (records []record, _ error) {

@@ -103,7 +103,7 @@ func (t *Table) checkUnchanged(
 		return err
 	}
 	statement := "SELECT " + t.checksumList(other) + " FROM " + t.qualifiedName() + " WHERE " + condition
-	rows, err := queryAll(ctx, tx, statement, args...)
+	rows, err := t.queryByID(ctx, tx, statement, args...)
 	if err != nil {
 		return err
 	}

@@ -74,6 +74,9 @@ func (w *Writer) route(ctx context.Context, ids []string) (map[string]*Table, er
 		for i, id := range part {
 			rows[i] = fmt.Sprintf("SELECT %d AS liana_index, %s AS %s", i, value, first.names[0])
 			args[i] = id
+			if first.ids[0].converts() { // The rule must see the value that the column holds.
+				args[i] = []byte(first.ids[0].encode(id)[0])
+			}
 		}
 
 		each := func(values [][]byte) error {
@@ -98,7 +101,7 @@ func (t *Table) hasIntegerID() bool { return strings.HasSuffix(t.types[0], "INT"
 // the row of another ID.
 func (t *Table) canHold(id string) bool {
 	arg, err := t.db.lookupArgument(t.types[0], id)
-	return err == nil && (!t.hasIntegerID() || fmt.Sprint(arg) == id)
+	return err == nil && len(t.ids[0].encode(id)) > 0 && (!t.hasIntegerID() || fmt.Sprint(arg) == id)
 }
 
 // checkRule returns an error unless route finds the first rows of each table where they are.
