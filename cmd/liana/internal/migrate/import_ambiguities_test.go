@@ -88,6 +88,13 @@ var ambiguityCases = []struct {
 		[][2]string{{"--where direction!=false --where user_id!=1 --duplicates first", ""}},
 		"3>502@2024-01-01T00:00:00",
 	},
+	{"kind and status", "user,note,kind,status,time\n1,9,article,like,2024-01-01\n1,9,comment,like,2024-02-01\n" +
+		"3,9,article,like,2024-02-01\n3,9,article,unlike,2024-03-01\n", false, [][2]string{
+		{"--where kind=article --where status=like", "also give it the role dst_type"},
+		{"--columns dst_type=kind", "list all roles"},
+		{"--where kind=article --where status=like --duplicates newest --to note=article " +
+			"--columns src=user,dst=note,time,dst_type=kind", ""},
+	}, "1>9@2024-01-01T00:00:00"},
 	{"vote without a time", "1,2,up,2024-01-01\n1,2,down,\n", false, [][2]string{
 		{"--columns src,dst,-,time --where 3=up --duplicates newest", "line 2 could cancel"},
 		{"--columns src,dst,-,time --where 3=up --duplicates first", ""},

@@ -131,6 +131,8 @@ func testOtherBinaryIDs(t *testing.T, db *databaseServer) {
 	}{
 		// The middle of this value looks like the version of a UUID.
 		{"swapped", "x'11efbaba4ccd780c95645b8c656024db'", ":swapped_uuid", "4ccd780c-baba-11ef-9564-5b8c656024db"},
+		{"swapped_v1", "x'1026baba6ccd780c95645b8c656024db'", ":swapped_uuid", "6ccd780c-baba-1026-9564-5b8c656024db"},
+		{"swapped_v4", "x'4026baba6ccd480c95645b8c656024db'", ":swapped_uuid", "6ccd480c-baba-4026-9564-5b8c656024db"},
 		{"hash", "x'c4ca4238a0b923820dcc509a6f75849b'", ":uuid", "c4ca4238-a0b9-2382-0dcc-509a6f75849b"},
 		{"text", "'sixteen_letters_'", "", "sixteen_letters_"},
 	} {

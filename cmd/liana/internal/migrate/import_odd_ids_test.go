@@ -60,6 +60,17 @@ func TestOddLoginsAreData(t *testing.T) {
 		})
 	}
 
+	t.Run("the word for NULL", func(t *testing.T) {
+		addr := clitest.StartWithSchema(t, loginSchema)
+		text, want := likesOf(slices.Concat(names, []string{"NULL"}))
+		args := clitest.ImportArgs(addr, clitest.WriteTempFile(t, text))
+		clitest.Run(args...).Expect(t, clitest.ExitFailed, "add --null ''")
+		clitest.Run(append(args, "--null", "")...).Expect(t, 0)
+		if got := storedEdges(t, addr, "like"); got != want {
+			t.Errorf("got %.500s\nwant %.500s", got, want)
+		}
+	})
+
 	t.Run("counters", func(t *testing.T) {
 		addr := clitest.StartWithSchema(t, loginSchema)
 		text, _ := likesOf(slices.Concat(oddLogins, names))

@@ -963,7 +963,7 @@ func testKindsInOneTable(t *testing.T, s *databaseServer) {
 
 	create("foot_1", "UNIQUE (u, n, kind)")
 	source := settings{"table": "foot_1"}
-	clitest.Run(args("import", source)...).Expect(t, 0)
+	clitest.Run(args("import", source)...).Expect(t, 0, "warning: the rows id=1 of", "if the second cancels it")
 	if got := storedEdges(t, addr, "like"); got != "1>7 3>8" {
 		t.Errorf("got the edges %q, want the favorite articles of users 1 and 3", got)
 	}

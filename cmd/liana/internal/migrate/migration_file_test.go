@@ -77,6 +77,7 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"import", head + "  a: {tables: 2.5}", "line 3: tables: want a whole number"},
 		{"import", head + "  a: {allow_1970: maybe}", "allow_1970: want true or false"},
 		{"import", head + "  a: {duplicates: newest}", "duplicates: want first or last"},
+		{"import", head + "  a: {table: t, columns: 'src=u,dst:=5'}", "read a view that has it as a column"},
 		{"import", head + "  a: {password_file: 's3://a/b'}", "password_file"},
 		{"import", head + "  a: {urls: [redis://a, redis://b]}", "want one URL for Redis"},
 		{"import", "score: ms\n" + head + "  a: " + valid, "line 1: score: the key has no effect on any source"},

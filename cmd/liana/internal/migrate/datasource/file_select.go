@@ -311,7 +311,9 @@ func (f *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (am
 	}
 
 	return append(ambiguities, conflict+"; "+independentRows+"; if a later row cancels an earlier one, "+
-		"as an unlike cancels a like, use --duplicates newest, which needs a time column"), err
+		"as an unlike cancels a like, use --duplicates newest, which needs a time column; that flag compares only "+
+		"the IDs, so if a column holds a kind of vertex, such as article or comment, also give it the role dst_type "+
+		"and add its value to --to, as in --to note=article"), err
 }
 
 // resolveDuplicates implements Info.resolveDuplicates. It sees only the start of standard input.

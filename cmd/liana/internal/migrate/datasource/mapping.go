@@ -100,7 +100,8 @@ func (m *Mapping) compile(now time.Time) error {
 	}
 
 	if times > 1 || !slices.Contains(names, "src") || !slices.Contains(names, "dst") {
-		return cli.Usagef("%s: want src and dst once each, and at most one time column; got %q", columns, m.Columns)
+		return cli.Usagef("%s: want src and dst once each, and at most one time column; got %q; "+
+			"list all roles, because none is then taken from a column's name", columns, m.Columns)
 	}
 	m.hasTime = times > 0
 

@@ -82,7 +82,8 @@ func (p *timeParser) parse(field []byte) (int64, error) {
 		return 0, fmt.Errorf("%q %s", text, floatDamage)
 	}
 	if p.zone == nil {
-		return 0, fmt.Errorf("%q is neither RFC 3339 nor a number of %s since 1970", text, p.unit.name)
+		return 0, fmt.Errorf("%q is neither RFC 3339 nor a number of %s since 1970; other dates need a time zone",
+			text, p.unit.name)
 	}
 
 	for i := range dateLayouts {

@@ -81,7 +81,8 @@ func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
 			return e, nil
 		}
 	}
-	return endpoint{}, rejectf("%s: destination type %q is not listed in %s",
+	return endpoint{}, rejectf("%s: destination type %q is not listed in %s; "+
+		"add it there as TYPE, or as TYPE=VALUE if the schema has another name for it",
 		role, typeCode, c.syntax.mention("to"))
 }
 
@@ -122,6 +123,9 @@ func (c *vertexColumns) apply(m *lianav1.Mutation, fields [][]byte) (err error) 
 
 // parseID parses a field that has the role src or dst. Its errors reject the row.
 func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, error) {
+	if field == nil && c.syntax == asFlags {
+		return "", rejectf("%s: must not be NULL; if the word NULL is an ID in delimited text, add --null ''", role)
+	}
 	if field == nil {
 		return "", rejectf("%s: must not be NULL", role)
 	}

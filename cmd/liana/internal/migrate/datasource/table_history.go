@@ -22,8 +22,8 @@ const (
 const historyRemedy = "if no row cancels another, add duplicates: first; if a later row cancels an earlier one, " +
 	"select only the latest row of each edge, with NOT EXISTS in the key where, or with a view"
 
-// findSuperseded implements Info.resolveDuplicates. It returns the historyAmbiguity of the sample, or else that of
-// all rows of some edges that have an excluded row in the sample.
+// findSuperseded implements Info.resolveDuplicates. It looks for an excluded version of an edge in the sample, and
+// then in all rows of some edges that have an excluded row in the sample.
 func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (ambiguities []string, err error) {
 	if duplicates != "" || s.opts.Where == "" {
 		return nil, nil
@@ -36,9 +36,6 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (am
 			return nil, err
 		}
 	}
-	if !s.rowsMayMove() && !slices.Contains(isDistinct, false) {
-		return nil, nil
-	}
 
 	var sample []sqltable.Row
 	for _, t := range s.Tables {
@@ -48,8 +45,17 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (am
 		}
 		sample = append(sample, rows...)
 	}
-	if ambiguity := s.historyAmbiguity(sample, isDistinct); ambiguity != "" {
-		return []string{ambiguity}, nil
+	if pair := s.findExcludedVersion(sample, isDistinct); pair != "" {
+		return []string{pair + "; " + historyRemedy}, nil
+	}
+
+	// A key cannot tell a kind of thing, such as a comment, from a kind of action, such as an unlike.
+	if pair := s.findExcludedVersion(sample, make([]bool, len(s.Tables))); pair != "" {
+		s.logf("warning: %s; the table's unique key shows that they are of different kinds, so the first is imported; "+
+			"if the second cancels it, as an unlike does, exclude the first with NOT EXISTS in the key where", pair)
+	}
+	if !s.rowsMayMove() && !slices.Contains(isDistinct, false) {
+		return nil, nil
 	}
 
 	limited, cancel := context.WithTimeout(ctx, historyTimeout)
@@ -63,8 +69,8 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (am
 		return []string{reason}, nil
 	}
 
-	if ambiguity := s.historyAmbiguity(rows, isDistinct); ambiguity != "" {
-		return []string{ambiguity}, nil
+	if pair := s.findExcludedVersion(rows, isDistinct); pair != "" {
+		return []string{pair + "; " + historyRemedy}, nil
 	}
 	return nil, nil
 }
@@ -99,10 +105,10 @@ func (s *tableSource) edgeColumns() (columns []int) {
 	return columns
 }
 
-// historyAmbiguity returns an ambiguity if an edge has a selected row, but the condition excludes its last one.
+// findExcludedVersion describes a selected row of an edge whose last row the condition excludes, or returns "".
 // The source may then be a history, in which that row takes back the earlier one. The rows of each edge must be
 // ordered by table and key.
-func (s *tableSource) historyAmbiguity(rows []sqltable.Row, isDistinct []bool) string {
+func (s *tableSource) findExcludedVersion(rows []sqltable.Row, isDistinct []bool) string {
 	columns := s.edgeColumns()
 	last := make(map[string]sqltable.Row)
 	for _, row := range slices.Backward(rows) {
@@ -117,8 +123,8 @@ func (s *tableSource) historyAmbiguity(rows []sqltable.Row, isDistinct []bool) s
 		}
 		isOtherKind := later.Table == row.Table && isDistinct[row.Table]
 		if later.Excluded && !row.Excluded && !isOtherKind {
-			return fmt.Sprintf("the rows %s and %s have the same IDs, but only the first satisfies the condition; %s",
-				s.describeRow(row), s.describeRow(later), historyRemedy)
+			return fmt.Sprintf("the rows %s and %s have the same IDs, but only the first satisfies the condition",
+				s.describeRow(row), s.describeRow(later))
 		}
 	}
 	return ""

@@ -159,10 +159,8 @@ func evidentFormat(column string, sample []string) (IDFormat, error) {
 		}
 
 		// UUID_TO_BIN moves the version to the start, and leaves in its place digits that may look like a version.
-		// Version 1 is followed by the first digits of a time, which are in this range from 1982 to 2082.
-		isSwappedTime := v >= "\x11\xc0" && v < "\x12\x30"
-		isSwappedRandom := v[0]>>4 == 4 && version != 4
-		if isSwappedTime || isSwappedRandom {
+		// Applications generate their keys with these three versions.
+		if first := v[0] >> 4; first == 1 || first == 4 || first == 7 {
 			swapped++
 		}
 	}
@@ -175,7 +173,7 @@ func evidentFormat(column string, sample []string) (IDFormat, error) {
 			"write %[1]s:uuid, %[1]s:swapped_uuid or %[1]s:bytes in the columns", column)
 	case !isUsual(opaque):
 		return formatBytes, nil
-	case isUsual(standard) && 2*swapped < len(sample):
+	case isUsual(standard) && !isUsual(swapped):
 		return formatUUID, nil
 	}
 	return "", fmt.Errorf("the values of the binary column %s, such as 0x%X, do not show which IDs they stand for; "+
