@@ -69,8 +69,8 @@ func (d *EdgeTypeDef) TooOldError() error {
 
 // SharedTimeMessage explains why a type with ManyLabels cannot select labels by time, and what to use instead.
 func (d *EdgeTypeDef) SharedTimeMessage() string {
-	return fmt.Sprintf("edge type %q has `labels: many`, so the labels of an edge share the time of the first one; "+
-		"to select a label in a period, give it an edge type of its own, or use a type with `labels: one`", d.Name)
+	return fmt.Sprintf("edge type %q has `labels: many`, so the labels of an edge share one time; "+
+		"to select a label in a period, give it an edge type of its own, or use `labels: one`", d.Name)
 }
 
 // IndexUnknownLabel returns the index of the first label of a write that is neither allowed nor among the

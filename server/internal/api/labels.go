@@ -28,8 +28,7 @@ func checkLabelWindow(def *graph.EdgeTypeDef, w graph.Window) error {
 	if w.IsAll() || def.Labels != graph.ManyLabels {
 		return nil
 	}
-	return graph.Invalidf("window", "a window without a label, or a label without a window",
-		"%s", def.SharedTimeMessage())
+	return graph.Invalidf("window", "a window or a label, but not both", "%s", def.SharedTimeMessage())
 }
 
 // setLabelCounts converts the result of a graph.LookupTopLabels.

@@ -153,8 +153,8 @@ func (c *Conn) transportHint(code codes.Code, message string) string {
 	case strings.Contains(message, "tls: "):
 		return "the server is running, but the TLS handshake failed; check --ca, --cert and the host name in --addr"
 	default:
-		return fmt.Sprintf("cannot reach a server at %s; check --addr, or start one with: lianad start --data-dir DIR",
-			c.Addr)
+		return fmt.Sprintf("cannot reach a server at %s; check --addr, and start the nodes with their usual settings\n"+
+			"for a new single node, run: lianad start --data-dir DIR", c.Addr)
 	}
 }
 

@@ -74,7 +74,7 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.receipt, "receipt", "",
 		"name of up to 64 bytes; a later increment of the counter with the same receipt fails")
 	cmd.Flags().DurationVar(&f.receiptTTL, "receipt-ttl", 0,
-		"how long the receipt lasts, such as 1h (default: forever)")
+		"how long the receipt lasts, such as 1h or 24h (default: forever)")
 	cmd.Flags().Var(&f.quota, "quota",
 		"quota as NAME=LIMIT/PERIOD: increments that pass user:42=5/1d can add at most 5 per day in total; "+
 			cli.QuotaZoneHelp)
