@@ -175,7 +175,8 @@ func (s *shardFeeder) checkHistory(ctx context.Context, b graph.ChangeBounds, in
 	}
 
 	own := head.Owners.OfShard(s.shard)
-	if slices.ContainsFunc(suspects, func(at changelog.Cursor) bool { return own.Owns(at.First) && at.Diverges(head) }) {
+	isLost := func(at changelog.Cursor) bool { return own.Owns(at.First) && at.Diverges(head) }
+	if slices.ContainsFunc(suspects, isLost) {
 		for i := range s.slots {
 			s.slots[i].known = false
 			s.slots[i].needsReset = true

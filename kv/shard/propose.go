@@ -1,7 +1,6 @@
 package shard
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -454,10 +453,15 @@ func (s *Shard) ProposeDeferred(d Deferred, maxBytes int) error {
 // where a proposal would return kv.ErrOutcomeUnknown.
 func (s *Shard) Tick(ctx context.Context) error {
 	err := s.tick(ctx)
-	if errors.Is(err, kv.ErrOutcomeUnknown) {
-		return fmt.Errorf("shard %v has not confirmed a tick: %w", kv.ShardName(s.id), cmp.Or(ctx.Err(), kv.ErrNotLeader))
+	if !errors.Is(err, kv.ErrOutcomeUnknown) {
+		return err
 	}
-	return err
+
+	cause := ctx.Err()
+	if cause == nil {
+		cause = kv.ErrNotLeader
+	}
+	return fmt.Errorf("shard %v has not confirmed a tick: %w", kv.ShardName(s.id), cause)
 }
 
 func (s *Shard) tick(ctx context.Context) error {

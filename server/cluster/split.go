@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,8 +60,10 @@ func (a *admin) SplitShard(
 		}
 
 		// The error must not match graph.ErrShardStopped, which promises that nothing was changed.
-		if err := cmp.Or(a.catalog.stopped(id), a.catalog.stopped(catalogShard)); err != nil {
-			return rejectOperation(fmt.Errorf("the split has begun, but cannot continue: %v", err))
+		for _, needed := range []uint32{id, catalogShard} {
+			if err := a.catalog.stopped(needed); err != nil {
+				return rejectOperation(fmt.Errorf("the split has begun, but cannot continue: %v", err))
+			}
 		}
 
 		_ = wait.Sleep(ctx, splitPollInterval)

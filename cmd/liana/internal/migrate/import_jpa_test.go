@@ -140,7 +140,8 @@ func testOtherBinaryIDs(t *testing.T, db *databaseServer) {
 		db.exec("root", "shop", "CREATE TABLE "+tc.name+" (u binary(16) PRIMARY KEY, n int)",
 			"INSERT INTO "+tc.name+" VALUES ("+tc.value+", 7)")
 		run := func(step, columns string, flags ...string) clitest.Result {
-			return clitest.Run(likesArgs(t, db, step, addr, settings{"table": tc.name, "columns": columns}, flags...)...)
+			source := settings{"table": tc.name, "columns": columns}
+			return clitest.Run(likesArgs(t, db, step, addr, source, flags...)...)
 		}
 
 		if tc.format != "" {

@@ -227,7 +227,8 @@ func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 
 func hasReplicaOn(s *lianav1.ClusterShard, node string) bool {
 	isOnNode := func(r *lianav1.ClusterReplica) bool { return r.GetNode() == node }
-	return s.GetMovingFrom() == node || slices.ContainsFunc(slices.Concat(s.GetReplicas(), s.GetReadReplicas()), isOnNode)
+	replicas := slices.Concat(s.GetReplicas(), s.GetReadReplicas())
+	return s.GetMovingFrom() == node || slices.ContainsFunc(replicas, isOnNode)
 }
 
 func newClusterActivateCommand(env *cli.Env) *cobra.Command {

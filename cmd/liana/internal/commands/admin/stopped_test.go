@@ -29,7 +29,9 @@ func (stoppedCluster) GetCluster(context.Context, *lianav1.GetClusterRequest) (*
 	return &lianav1.GetClusterResponse{
 		PrimaryRegion: "west",
 		Nodes:         []*lianav1.ClusterNode{{Id: "aaaa", State: "leaving"}},
-		Shards:        []*lianav1.ClusterShard{{Stopped: stoppedText, Replicas: []*lianav1.ClusterReplica{{Node: "aaaa"}}}},
+		Shards: []*lianav1.ClusterShard{
+			{Stopped: stoppedText, Replicas: []*lianav1.ClusterReplica{{Node: "aaaa"}}},
+		},
 	}, nil
 }
 

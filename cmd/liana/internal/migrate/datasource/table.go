@@ -113,7 +113,8 @@ func (o *TableOptions) Compile(now time.Time) error {
 			return cli.Usagef("columns: want ROLE=COLUMN, such as src=user_id, got %q", pair)
 		}
 		if _, _, isConstant := cutConstant(pair); isConstant {
-			return cli.Usagef("columns: only a file can have the constant %s; read a view that has it as a column", pair)
+			return cli.Usagef("columns: only a file can have the constant %s; read a view that has it as a column",
+				pair)
 		}
 		roles = append(roles, role)
 
