@@ -139,7 +139,8 @@ func (s *Shard) transferTo(ctx context.Context, target string) bool {
 		return false
 	}
 
-	if err := await(ctx, s.raft().TransferTo(target)); err != nil {
+	// Raft reports a timeout if a slow disk needs too long to store the term of the new leader.
+	if err := await(ctx, s.raft().TransferTo(target)); err != nil && s.raft().State() != raft.Follower {
 		s.logger.Warn("failed to transfer leadership", "to", target, "error", err)
 		return false
 	}

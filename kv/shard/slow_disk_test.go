@@ -257,9 +257,10 @@ func TestLeadershipSettlesUnderSaturation(t *testing.T) {
 			})
 		}
 
-		// Each node tries once per hold, and the holds last 1, 4 and 16 minutes.
+		// Each node tries once per hold, and the holds last 1, 4 and 16 minutes. The last node starts its third
+		// turn after about nine minutes.
 		term := dc.term()
-		dc.writeFor(8*time.Minute, 2*time.Second)
+		dc.writeFor(10*time.Minute, 2*time.Second)
 		if got := dc.term() - term; got > 9 {
 			t.Errorf("got %d elections, want at most 9", got)
 		}

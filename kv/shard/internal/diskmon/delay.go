@@ -126,7 +126,7 @@ func (g *Gauge) Hold() {
 	switch {
 	case now.Before(g.heldUntil): // The node has already transferred another shard.
 		return
-	case now.Before(g.heldUntil.Add(g.heldFor)):
+	case now.Before(g.heldUntil.Add(holdFactor * g.heldFor)): // The other nodes may have led in between.
 		g.heldFor = min(holdFactor*g.heldFor, maxHoldWindows*window)
 	default:
 		g.heldFor = window

@@ -32,3 +32,15 @@ func TestWaitingForACPUIsNotADiskDelay(t *testing.T) {
 		t.Errorf("Delay = %v, want 0", got)
 	}
 }
+
+// With three saturated nodes, a node leads again only after the holds of the other two.
+func TestHoldGrowsAfterALateRelapse(t *testing.T) {
+	g := Gauge{interval: time.Second}
+	g.Hold()
+	g.heldUntil = time.Now().Add(-2 * time.Minute)
+
+	g.Hold()
+	if g.heldFor != 4*time.Minute {
+		t.Errorf("the second hold lasts %v, want 4m", g.heldFor)
+	}
+}
