@@ -112,6 +112,9 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 	if err := checkWallClocks(mp, samples, callerTime); err != nil {
 		return nil, rejectOperation(err)
 	}
+	if err := checkNoneStopped(mp, reports); err != nil {
+		return nil, err
+	}
 	if shard, ok := leaderlessShard(mp, reports); ok {
 		return nil, rejectOperation(fmt.Errorf("shard %d has no leader; restore its quorum first", shard))
 	}

@@ -78,6 +78,8 @@ type failedReplica struct {
 	diverged bool
 	age      time.Duration // 0 if unknown
 	cause    string
+
+	leaderless bool // Only a leader can rebuild the replica.
 }
 
 // failedReplicas returns all failed replicas and the number of nodes that have a failed voter.
@@ -93,6 +95,7 @@ func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []fai
 				replicaLocation: replicaLocation{r.GetShard(), node},
 				replica:         r.GetReplica(),
 				learner:         groups[r.GetShard()].lacksVoter(r.GetReplica()),
+				leaderless:      groups[r.GetShard()].leader == "",
 				corrupt:         r.GetCorrupt(),
 				diverged:        r.GetDiverged(),
 				age:             time.Duration(r.GetAgeSeconds()) * time.Second,
@@ -128,6 +131,8 @@ func (r failedReplica) warning(remaining time.Duration, replaceable bool) string
 	switch {
 	case !replaceable:
 		action = "will not be rebuilt automatically"
+	case r.leaderless:
+		action = "cannot be rebuilt while its shard has no leader (see docs/recovery.md)"
 	case remaining > 0:
 		action = fmt.Sprintf("%s after %v", action, remaining.Round(time.Second))
 	}

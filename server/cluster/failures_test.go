@@ -12,10 +12,10 @@ import (
 // reportsWithFailures returns reports in which the replica of shard 7 has failed on the given
 // nodes.
 func reportsWithFailures(corrupt bool, nodes ...string) nodeReports {
-	out := nodeReports{
-		"well": {Replicas: []*peerv1.Replica{{Shard: 7, Replica: "well-1"}, {Shard: 8, Fault: "unhealthy disk"}}},
-	}
+	leader := &peerv1.Replica{Shard: 7, Replica: "well-1", Leader: true}
+	out := nodeReports{"well": {Replicas: []*peerv1.Replica{leader, {Shard: 8, Fault: "unhealthy disk"}}}}
 	for _, n := range nodes {
+		leader.Members = append(leader.Members, &peerv1.Member{Replica: n + "-1", Voter: true})
 		out[n] = &peerv1.GetReplicasResponse{Replicas: []*peerv1.Replica{
 			{Shard: 7, Replica: n + "-1", Failed: true, Corrupt: corrupt, Fault: "because"},
 			{Shard: 8, Replica: n + "-1"},
@@ -66,7 +66,6 @@ func TestFailedLearnerIsReplacedDespiteDeadNodeLimit(t *testing.T) {
 	const delay = time.Minute
 	reports := reportsWithFailures(false, "b")
 	member := &peerv1.Member{Replica: "b-1"}
-	reports["well"].Replicas[0].Leader = true
 	reports["well"].Replicas[0].Members = []*peerv1.Member{{Replica: "well-1", Voter: true}, member}
 	now := time.Now()
 	for _, member.Voter = range []bool{false, true} {
@@ -137,5 +136,15 @@ func TestDivergedReplicaIsNeverReplaced(t *testing.T) {
 		if countDue(due) > 0 || !strings.Contains(strings.Join(warnings, "\n"), "will not be rebuilt automatically") {
 			t.Errorf("%d replicas are due, with the warnings %q", countDue(due), warnings)
 		}
+	}
+}
+
+func TestNoRebuildIsPromisedWithoutALeader(t *testing.T) {
+	reports := reportsWithFailures(true, "b")
+	delete(reports, "well")
+
+	_, warnings := new(failureTracker).update(reports, raftGroups(reports), 0, 1, time.Minute, time.Now())
+	if !strings.Contains(strings.Join(warnings, "\n"), "cannot be rebuilt while its shard has no leader") {
+		t.Errorf("got the warnings %q", warnings)
 	}
 }

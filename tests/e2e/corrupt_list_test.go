@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -204,6 +205,12 @@ func expectStoppedShard(t *testing.T, d *daemon) {
 		errs[fmt.Sprint("split at ", at)] = err
 	}
 	_, errs["switch"] = cluster.SwitchRegion(testCtx(t), &pb.SwitchRegionRequest{Region: "west"})
+	_, errs["reset clock"] = cluster.ResetClock(testCtx(t), &pb.ResetClockRequest{CallerTime: time.Now().UnixMicro()})
+
+	_, err = cluster.PromoteRegion(testCtx(t), &pb.PromoteRegionRequest{Region: layout.PrimaryRegion})
+	if !strings.Contains(fmt.Sprint(err), "is corrupt; restore a backup") {
+		t.Errorf("promote: got %v, want the remedy for the stopped shard", err)
+	}
 
 	for call, err := range errs {
 		reason, metadata := reasonOf(err)

@@ -270,6 +270,12 @@ func (a *Agent) isPresumedLost(node string) bool {
 func (a *Agent) describeIntact(
 	overview *pb.GetClusterResponse, shardsToRepair int, region string, lost []string,
 ) (*pb.PromoteRegionResponse, error) {
+	for _, s := range overview.GetShards() {
+		if s.GetStopped() != "" {
+			return nil, rejectf("a promotion cannot help: %s", s.GetStopped())
+		}
+	}
+
 	if region != overview.GetPrimaryRegion() {
 		return nil, rejectf("the primary region %s is reachable, and every shard has a quorum; "+
 			"run `liana cluster switch %s`, which loses no write", overview.GetPrimaryRegion(), region)
