@@ -23,6 +23,7 @@ const stoppedText = "every replica of shard 0 has failed"
 type stoppedCluster struct {
 	lianav1.UnimplementedClusterServer
 	lianav1.UnimplementedGraphServer
+	lianav1.UnimplementedChangesServer
 }
 
 func (stoppedCluster) GetCluster(context.Context, *lianav1.GetClusterRequest) (*lianav1.GetClusterResponse, error) {
@@ -47,6 +48,10 @@ func (stoppedCluster) SwitchRegion(
 	context.Context, *lianav1.SwitchRegionRequest,
 ) (*lianav1.SwitchRegionResponse, error) {
 	return &lianav1.SwitchRegionResponse{}, nil
+}
+
+func (stoppedCluster) Watch(_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
+	return s.Send(&lianav1.WatchResponse{ResumeToken: "now"})
 }
 
 func (stoppedCluster) HideVertex(context.Context, *lianav1.HideVertexRequest) (*lianav1.VertexJob, error) {
@@ -75,6 +80,7 @@ func TestCommandsDoNotWaitForStoppedShard(t *testing.T) {
 	healthpb.RegisterHealthServer(server, health.NewServer())
 	lianav1.RegisterClusterServer(server, stoppedCluster{})
 	lianav1.RegisterGraphServer(server, stoppedCluster{})
+	lianav1.RegisterChangesServer(server, stoppedCluster{})
 
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) })

@@ -9,6 +9,7 @@ import io.github.lianadb.client.*;
 import java.lang.reflect.Array;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
+import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
@@ -82,6 +83,7 @@ class WriteOptionTest {
                 String.class, text,
                 long.class, 1L,
                 Instant.class, name.equals("deleteAt") ? Instant.now() : EXPIRY,
+                Duration.class, Duration.ofHours(1),
                 Quota.class, Quota.perDay("daily", 5),
                 Edge.Field[].class, new Edge.Field[] {Edge.Field.TIME}));
     }
@@ -93,8 +95,13 @@ class WriteOptionTest {
         session.mutateEdges(List.of(Mutation.add(edge), Mutation.add(Edge.of(edge.src(), "friend", edge.dst())),
                 Mutation.add(Edge.of(edge.dst(), "friend", edge.src()))));
 
-        Object options = Array.newInstance(optionType(write), 1);
+        boolean needsReceipt = factory.getName().equals("receiptTtl");
+        Object options = Array.newInstance(optionType(write), needsReceipt ? 2 : 1);
         Array.set(options, 0, newOption(factory));
+        if (needsReceipt) {
+            Array.set(options, 1, WriteOption.receipt("visitor"));
+        }
+
         Object item = write.getName().equals("mutateEdges") ? Mutation.add(edge) : Increment.of(counter, 1);
         Object result = invoke(write, session, Map.of(
                 Edge.class, edge,
