@@ -69,7 +69,7 @@ out. If the command fails after printing, keep the output and follow its instruc
 		Example: `  liana key create ops --role admin > new.key && mv new.key admin.key
   liana key create feed --role read
   liana key create backups --role backup > backup.key
-  liana key create importer --role write --edge-type like --requests-per-second 500`,
+  liana key create likes --role write --edge-type like --requests-per-second 500`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
