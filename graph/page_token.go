@@ -22,7 +22,6 @@ type PageCursor struct {
 }
 
 const (
-	cursorVersion    = 1
 	macSize          = 12
 	cursorHeaderSize = 1 + 8 + 8 + 8 + 2
 )
@@ -42,19 +41,32 @@ func queryFingerprint(q *ListQuery) uint64 {
 
 // Encode returns the signed page token for q.
 func (c PageCursor) Encode(key []byte, q *ListQuery) string {
+	return listTokens.Encode(key, queryFingerprint(q), c)
+}
+
+// A PageTokenKind encodes and parses the page tokens of one kind of query.
+type PageTokenKind struct {
+	// Version is the first byte of a token. It differs between kinds, so their tokens cannot be confused.
+	Version byte
+	// Fields names the fields that the fingerprint of a query covers, for error messages.
+	Fields string
+}
+
+var listTokens = PageTokenKind{
+	Version: 1,
+	Fields:  "vertex, edge type, neighbor type, direction, label, order or window",
+}
+
+// Encode returns a signed page token for the query that has the given fingerprint.
+func (k PageTokenKind) Encode(key []byte, fingerprint uint64, c PageCursor) string {
 	b := make([]byte, 0, 2*cursorHeaderSize+macSize)
-	b = append(b, cursorVersion)
-	b = binary.BigEndian.AppendUint64(b, queryFingerprint(q))
+	b = append(b, k.Version)
+	b = binary.BigEndian.AppendUint64(b, fingerprint)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
 	b = binary.BigEndian.AppendUint16(b, uint16(c.NeighborType))
 	b = append(b, c.Token.Encode()...)
-	return SignPageToken(key, b)
-}
-
-// SignPageToken appends a truncated HMAC-SHA256 to a token's body and returns the result as text.
-func SignPageToken(key, body []byte) string {
-	return base64.RawURLEncoding.EncodeToString(append(body, pageTokenMAC(key, body)...))
+	return base64.RawURLEncoding.EncodeToString(append(b, pageTokenMAC(key, b)...))
 }
 
 func pageTokenMAC(key, b []byte) []byte {
@@ -63,42 +75,26 @@ func pageTokenMAC(key, b []byte) []byte {
 	return h.Sum(nil)[:macSize]
 }
 
-// InvalidPageToken returns an *InvalidError for the page_token field.
-func InvalidPageToken(reason string) error {
+func invalidPageToken(reason string) error {
 	return Invalidf("page_token", "the next_page_token from the previous page of the same query", "%s", reason)
 }
 
-// VerifyPageToken checks the signature and version byte of a page token and returns its body, which
-// is at least headerSize bytes long.
-func VerifyPageToken(key []byte, text string, version byte, headerSize int) ([]byte, error) {
+// Parse verifies and decodes a page token for the query that has the given fingerprint.
+func (k PageTokenKind) Parse(key []byte, fingerprint uint64, text string) (*PageCursor, error) {
 	if len(text) > 2*maxTokenTextBytes {
-		return nil, InvalidPageToken("the page token is too long to have been issued by this cluster")
+		return nil, invalidPageToken("the page token is too long to have been issued by this cluster")
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || len(b) < headerSize+macSize || b[0] != version {
-		return nil, InvalidPageToken("the page token is malformed or truncated")
+	if err != nil || len(b) < cursorHeaderSize+macSize || b[0] != k.Version {
+		return nil, invalidPageToken("the page token is malformed or truncated")
 	}
 	body := b[:len(b)-macSize]
 	mac := b[len(b)-macSize:]
 	if !hmac.Equal(mac, pageTokenMAC(key, body)) {
-		return nil, InvalidPageToken("the page token was modified, truncated or issued by another cluster")
+		return nil, invalidPageToken("the page token was modified, truncated or issued by another cluster")
 	}
-	return body, nil
-}
-
-// ParsePageCursor verifies and decodes q.PageToken. It returns nil if there is none.
-func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
-	if q.PageToken == "" {
-		return nil, nil
-	}
-
-	body, err := VerifyPageToken(key, q.PageToken, cursorVersion, cursorHeaderSize)
-	if err != nil {
-		return nil, err
-	}
-	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
-		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, neighbor type, " +
-			"direction, label, order or window")
+	if binary.BigEndian.Uint64(body[1:]) != fingerprint {
+		return nil, invalidPageToken("the page token was issued for a different " + k.Fields)
 	}
 
 	first, err := ParseToken(string(body[cursorHeaderSize:]))
@@ -108,6 +104,14 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 		NeighborType: VertexType(binary.BigEndian.Uint16(body[25:])),
 		Token:        first,
 	}, err
+}
+
+// ParsePageCursor verifies and decodes q.PageToken. It returns nil if there is none.
+func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
+	if q.PageToken == "" {
+		return nil, nil
+	}
+	return listTokens.Parse(key, queryFingerprint(q), q.PageToken)
 }
 
 // PageStart validates and normalizes q and returns its cursor, which is nil for the first page.

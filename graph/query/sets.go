@@ -89,7 +89,7 @@ func Combine(
 
 	if from != nil {
 		c.firstToken = from.Token
-		c.from = &listEntry{neighbor: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
+		c.from = &listEntry{neighbor: graph.Vertex{Type: from.NeighborType, ID: from.ID}, time: from.Time}
 		// Later pages must be at least as fresh as the first.
 		c.ro.Token = graph.MergeTokens(ro.Token, from.Token)
 		c.addToken(c.ro.Token)
@@ -130,13 +130,13 @@ func (p *pageBuilder) finish(more bool) SetPage {
 	p.page.Token = graph.MergeTokens(p.tokens...)
 	if more {
 		first := cmp.Or(p.firstToken, p.page.Token)
-		next := setCursor{
-			Time:  p.from.time,
-			ID:    p.from.neighbor.ID,
-			Type:  p.from.neighbor.Type,
-			Token: first,
+		next := graph.PageCursor{
+			Time:         p.from.time,
+			ID:           p.from.neighbor.ID,
+			NeighborType: p.from.neighbor.Type,
+			Token:        first,
 		}
-		p.page.Next = next.Encode(p.meta.PageKey(), &p.q)
+		p.page.Next = encodeSetCursor(p.meta.PageKey(), &p.q, next)
 	}
 	return p.page
 }

@@ -7,22 +7,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// setCursor is the decoded page token of a set query. It is signed like a graph.PageCursor but has
-// a different version byte, so the two cannot be confused:
-//
-//	base64url( version [1] | query hash [8] | time [8] | ID [8] | vertex type [2]
-//	           | consistency token | MAC [12] )
-type setCursor struct {
-	Time  int64
-	ID    uint64
-	Type  graph.VertexType
-	Token *graph.Token
-}
-
-const (
-	setCursorVersion    = 3
-	setCursorHeaderSize = 1 + 8 + 8 + 8 + 2
-)
+var setTokens = graph.PageTokenKind{Version: 3, Fields: "operation, list or window"}
 
 // fingerprint hashes the fields of a query that must not change between pages.
 func (q *SetQuery) fingerprint() uint64 {
@@ -40,33 +25,15 @@ func (q *SetQuery) fingerprint() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-func (c setCursor) Encode(key []byte, q *SetQuery) string {
-	b := append(make([]byte, 0, 128), setCursorVersion)
-	b = binary.BigEndian.AppendUint64(b, q.fingerprint())
-	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
-	b = binary.BigEndian.AppendUint64(b, c.ID)
-	b = binary.BigEndian.AppendUint16(b, uint16(c.Type))
-	return graph.SignPageToken(key, append(b, c.Token.Encode()...))
+// encodeSetCursor returns the signed page token for q.
+func encodeSetCursor(key []byte, q *SetQuery, c graph.PageCursor) string {
+	return setTokens.Encode(key, q.fingerprint(), c)
 }
 
-func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
+// parseSetCursor verifies and decodes q.PageToken. It returns nil if there is none.
+func parseSetCursor(key []byte, q *SetQuery) (*graph.PageCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
-
-	body, err := graph.VerifyPageToken(key, q.PageToken, setCursorVersion, setCursorHeaderSize)
-	if err != nil {
-		return nil, err
-	}
-	if binary.BigEndian.Uint64(body[1:]) != q.fingerprint() {
-		return nil, graph.InvalidPageToken("the page token was issued for a different operation, list or window")
-	}
-
-	first, err := graph.ParseToken(string(body[setCursorHeaderSize:]))
-	return &setCursor{
-		Time:  int64(binary.BigEndian.Uint64(body[9:])),
-		ID:    binary.BigEndian.Uint64(body[17:]),
-		Type:  graph.VertexType(binary.BigEndian.Uint16(body[25:])),
-		Token: first,
-	}, err
+	return setTokens.Parse(key, q.fingerprint(), q.PageToken)
 }

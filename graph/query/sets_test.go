@@ -192,7 +192,7 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 	// A page token is valid only for the query that issued it.
 	q := query.SetQuery{Op: query.Intersect, A: a, B: a}
 	key := g.Nodes[0].Store.Meta().PageKey()
-	token := query.SetCursor{ID: 7}.Encode(key, &q)
+	token := query.EncodeSetCursor(key, &q, graph.PageCursor{ID: 7})
 	q.PageToken = token
 	if _, err := g.Routers[0].Combine(context.Background(), linearizable, q); err != nil {
 		t.Errorf("the query rejected its own token: %v", err)
@@ -212,7 +212,7 @@ func FuzzSetCursor(f *testing.F) {
 	q := query.SetQuery{
 		Op: query.Intersect, A: query.SetSide{Window: graph.AllTime()}, B: query.SetSide{Window: graph.AllTime()},
 	}
-	f.Add(query.SetCursor{Time: -1, ID: 9, Token: &graph.Token{}}.Encode(graphtest.PageKey, &q))
+	f.Add(query.EncodeSetCursor(graphtest.PageKey, &q, graph.PageCursor{Time: -1, ID: 9, Token: &graph.Token{}}))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
 		q := q
@@ -221,7 +221,7 @@ func FuzzSetCursor(f *testing.F) {
 		if err != nil || c == nil {
 			return
 		}
-		if again := c.Encode(graphtest.PageKey, &q); again != text {
+		if again := query.EncodeSetCursor(graphtest.PageKey, &q, *c); again != text {
 			t.Fatalf("%q decodes to %+v, which encodes to %q", text, *c, again)
 		}
 	})
