@@ -42,7 +42,7 @@ func derivedPartToProto(p check.DerivedPart) *peerv1.DerivedPart {
 
 func derivedPartFromProto(p *peerv1.DerivedPart) check.DerivedPart {
 	return check.DerivedPart{
-		Owner:  graph.Vertex{Type: graph.VertexType(p.GetVertexType()), ID: p.GetVertexId()},
+		Owner:  vertexFromProto(p),
 		Metric: graph.Metric(p.GetMetric()),
 		Sum:    p.GetSum(),
 		Value:  p.GetValue(),

@@ -71,7 +71,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 
 		marks, err := local.VertexStates(ctx, vs, body.GetVertexStates.GetWantMarks(), states)
 		result := &peerv1.GetVertexStatesResponse{
-			States: mapSlice(states, func(s graph.VertexState) byte { return byte(s) }),
+			States: convertAll[byte](states),
 			Marks: mapSlice(marks, func(m graph.ShardMarks) *peerv1.ShardMarks {
 				return &peerv1.ShardMarks{Shard: m.Shard, Filter: m.Filter}
 			}),
@@ -92,7 +92,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			Vertices:      mapSlice(jobs.Vertices, vertexJobToProto),
 			PurgedVersion: jobs.Purge.Version,
 			PurgeDone:     jobs.Purge.Done,
-			LoadingTypes:  mapSlice(jobs.Loading, func(t graph.EdgeType) uint32 { return uint32(t) }),
+			LoadingTypes:  convertAll[uint32](jobs.Loading),
 			Backfills: mapSlice(jobs.Backfills, func(b graph.Backfill) *peerv1.Backfill {
 				return &peerv1.Backfill{VertexType: uint32(b.Vertex), Metric: uint32(b.Metric), Done: b.Done}
 			}),
@@ -142,7 +142,7 @@ func (c *Client) LastChanges(
 ) (graph.ShardHead, error) {
 	req := &peerv1.LastChangesRequest{
 		Shard: shard,
-		Slots: mapSlice(slots, func(s graph.Slot) uint32 { return uint32(s) }),
+		Slots: convertAll[uint32](slots),
 	}
 	res, err := c.callUnbatched(ctx, false,
 		&peerv1.Request{
@@ -209,7 +209,7 @@ func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, 
 		Shard:    shard,
 		Vertices: mapSlice(jobs.GetVertices(), vertexJobFromProto),
 		Purge:    graph.PurgeProgress{Version: jobs.GetPurgedVersion(), Done: jobs.GetPurgeDone()},
-		Loading:  mapSlice(jobs.GetLoadingTypes(), func(t uint32) graph.EdgeType { return graph.EdgeType(t) }),
+		Loading:  convertAll[graph.EdgeType](jobs.GetLoadingTypes()),
 		Backfills: mapSlice(jobs.GetBackfills(), func(b *peerv1.Backfill) graph.Backfill {
 			return graph.Backfill{
 				Vertex: graph.VertexType(b.GetVertexType()),

@@ -168,9 +168,19 @@ func edgeToProto(e edgelist.Edge) *peerv1.Edge {
 	return &peerv1.Edge{Neighbor: e.Neighbor, Time: e.Time, Properties: e.Props}
 }
 
+// vertexFields provides the fields that encode a graph.Vertex, which several messages have.
+type vertexFields interface {
+	GetVertexType() uint32
+	GetVertexId() uint64
+}
+
+func vertexFromProto(m vertexFields) graph.Vertex {
+	return graph.Vertex{Type: graph.VertexType(m.GetVertexType()), ID: m.GetVertexId()}
+}
+
 func listKeyFromProto(l *peerv1.List) graph.ListKey {
 	return graph.ListKey{
-		Vertex: graph.Vertex{Type: graph.VertexType(l.GetVertexType()), ID: l.GetVertexId()},
+		Vertex: vertexFromProto(l),
 		Type:   graph.EdgeType(l.GetType()),
 		Dir:    graph.Direction(l.GetDirection()),
 	}
@@ -195,7 +205,7 @@ func windowToProto(w graph.Window) *peerv1.Window {
 
 func counterRefFromProto(c *peerv1.Counter) graph.CounterRef {
 	return graph.CounterRef{
-		Vertex: graph.Vertex{Type: graph.VertexType(c.GetVertexType()), ID: c.GetVertexId()},
+		Vertex: vertexFromProto(c),
 		Metric: graph.Metric(c.GetMetric()),
 		Key:    string(c.GetKey()),
 	}
@@ -279,7 +289,7 @@ func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 }
 
 // convertAll converts numbers, such as vertex types, to or from their protobuf representation.
-func convertAll[To, From ~uint16 | ~uint32 | ~uint64](numbers []From) []To {
+func convertAll[To, From ~uint8 | ~uint16 | ~uint32 | ~uint64](numbers []From) []To {
 	return mapSlice(numbers, func(n From) To { return To(n) })
 }
 
@@ -370,7 +380,7 @@ func vertexJobToProto(j graph.VertexJob) *peerv1.VertexJob {
 
 func vertexJobFromProto(j *peerv1.VertexJob) graph.VertexJob {
 	return graph.VertexJob{
-		Vertex:    graph.Vertex{Type: graph.VertexType(j.GetVertexType()), ID: j.GetVertexId()},
+		Vertex:    vertexFromProto(j),
 		State:     graph.VertexState(j.GetState()),
 		StartTime: j.GetStartTime(),
 		Total:     j.GetTotal(),
@@ -400,7 +410,7 @@ func fillRequestFromProto(w *peerv1.FillRequest) graph.FillRequest {
 	return graph.FillRequest{
 		Kind: graph.FillKind(w.GetKind()),
 		List: graph.ListKey{
-			Vertex: graph.Vertex{Type: graph.VertexType(w.GetVertexType()), ID: w.GetVertexId()},
+			Vertex: vertexFromProto(w),
 			Type:   graph.EdgeType(w.GetType()),
 			Dir:    graph.Direction(w.GetDirection()),
 		},

@@ -164,7 +164,7 @@ func jobRequestToProto(req graph.JobRequest) *peerv1.JobRequest {
 func jobRequestFromProto(r *peerv1.JobRequest) graph.JobRequest {
 	return graph.JobRequest{
 		Op:     graph.VertexOp(r.GetOp()),
-		Vertex: graph.Vertex{Type: graph.VertexType(r.GetVertexType()), ID: r.GetVertexId()},
+		Vertex: vertexFromProto(r),
 		Clear: graph.Clear{
 			Type:  graph.EdgeType(r.GetEdgeType()),
 			Dir:   graph.Direction(r.GetDirection()),
