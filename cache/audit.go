@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Auditor compares a sample of cached entries with storage. It detects wrong data that staleness
@@ -108,10 +109,8 @@ func (a *Auditor) Run(ctx context.Context, onMismatch func(Key, error)) {
 		if a.matchesInARow >= trustedMatches {
 			interval = trustedAuditInterval
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, interval) != nil {
 			return
-		case <-time.After(interval):
 		}
 	}
 }

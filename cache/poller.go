@@ -132,10 +132,7 @@ func (p *Poller) setMinPositions(states []slotState) {
 	}
 
 	if len(p.newSlots) > 0 {
-		select {
-		case p.wake <- struct{}{}:
-		default:
-		}
+		wait.Signal(p.wake)
 	}
 }
 

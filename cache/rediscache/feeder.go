@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Log gives a Feeder access to the change logs of the shards that this node leads.
@@ -131,18 +132,11 @@ func (f *Feeder) Lag() time.Duration {
 
 // Run calls Sync on every tick until ctx is done, and passes errors to onError.
 func (f *Feeder) Run(ctx context.Context, onError func(error)) {
-	tick := time.NewTicker(f.cfg.Tick)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	wait.Every(ctx.Done(), f.cfg.Tick, func() {
 		if err := f.Sync(ctx); err != nil && ctx.Err() == nil {
 			onError(err)
 		}
-	}
+	})
 }
 
 // Sync pushes all outstanding changes to Redis. Slots that fail are retried by the next call.

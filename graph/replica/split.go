@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -121,10 +122,7 @@ func (q *childQueue) add(c childShard) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.pending = append(q.pending, c)
-	select {
-	case q.added <- struct{}{}:
-	default:
-	}
+	wait.Signal(q.added)
 }
 
 func (q *childQueue) list() []childShard {

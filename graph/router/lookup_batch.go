@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // A lookupBatch makes one attempt for several calls. It is routed and hedged like a single call, and finishes each of
@@ -51,10 +52,7 @@ func (r *Router) newLookupBatch(q *batchQueue, preferLeader bool) *lookupBatch {
 
 // release lets b leave.
 func (b *lookupBatch) release() {
-	select {
-	case b.released <- struct{}{}:
-	default:
-	}
+	wait.Signal(b.released)
 }
 
 // readAll makes the attempt and finishes all calls.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // closedBit is set in gate.n once the gate is closed.
@@ -33,14 +35,7 @@ func (g *gate) enter() error {
 
 func (g *gate) leave() {
 	if g.n.Add(-1) == closedBit {
-		g.signal()
-	}
-}
-
-func (g *gate) signal() {
-	select {
-	case g.idle <- struct{}{}:
-	default:
+		wait.Signal(g.idle)
 	}
 }
 
@@ -58,7 +53,7 @@ func (g *gate) close(cause error) {
 		return
 	}
 	if g.n.Add(closedBit) == closedBit {
-		g.signal()
+		wait.Signal(g.idle)
 	}
 }
 
@@ -69,7 +64,7 @@ func (g *gate) wait(timeout time.Duration) error {
 	defer t.Stop()
 	select {
 	case <-g.idle:
-		g.signal() // Put the token back, so that a later wait also returns.
+		wait.Signal(g.idle) // Put the token back, so that a later wait also returns.
 		return nil
 	case <-t.C:
 		return fmt.Errorf("%d calls or iterators still open after %v", g.n.Load()-closedBit, timeout)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -117,18 +119,7 @@ type markingFS struct {
 
 func newMarkingFS(base vfs.FS, dir string, marks syncMarks, log *slog.Logger) *markingFS {
 	fs := &markingFS{FS: base, dir: dir, marks: marks, log: log, stop: make(chan struct{})}
-	fs.done.Go(func() {
-		tick := time.NewTicker(syncMarksInterval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				fs.sync()
-			case <-fs.stop:
-				return
-			}
-		}
-	})
+	fs.done.Go(func() { wait.Every(fs.stop, syncMarksInterval, fs.sync) })
 	return fs
 }
 

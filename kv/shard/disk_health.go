@@ -5,11 +5,11 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // corruptCooldown is the minimum time, in multiples of Limits.StoreTimeout, between leadership
@@ -28,16 +28,7 @@ type diskTransfers struct {
 // watchDisk transfers the leadership of all shards to other nodes while this node's disk is
 // stalled. It includes idle shards, because their next write would stall. It also watches for slow applies.
 func (n *Node) watchDisk() {
-	ticker := time.NewTicker(n.disk.CheckInterval())
-	defer ticker.Stop()
-
-	for {
-		select {
-		case <-ticker.C:
-		case <-n.stop:
-			return
-		}
-
+	wait.Every(n.stop, n.disk.CheckInterval(), func() {
 		shards := n.runningShards()
 		timers := make([]*diskmon.Timers, len(shards))
 		for i, s := range shards {
@@ -57,10 +48,7 @@ func (n *Node) watchDisk() {
 			slowApply := s.checkApply()
 			switch {
 			case s.raft().Yields():
-				select {
-				case s.proposer.yield <- struct{}{}:
-				default:
-				}
+				wait.Signal(s.proposer.yield)
 			case problem != "":
 				n.wg.Go(func() {
 					if s.transferBecause(problem, true) {
@@ -71,7 +59,7 @@ func (n *Node) watchDisk() {
 				n.wg.Go(func() { s.transferBecause(slowApply, true) })
 			}
 		}
-	}
+	})
 }
 
 // ApplyProblem describes a log entry that the replica has been applying for too long, or returns "".

@@ -3,6 +3,8 @@ package shard
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // pauseDetector detects that the process was suspended or starved of CPU. After a pause, a leader
@@ -21,17 +23,10 @@ func newPauseDetector(limit time.Duration) *pauseDetector {
 func (p *pauseDetector) now() int64 { return int64(time.Since(p.start)) }
 
 func (p *pauseDetector) run(stop <-chan struct{}) {
-	t := time.NewTicker(p.limit / 5)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-			p.lastPause()
-			p.lastTick.Store(p.now()) // Update lastTick after lastPause, which uses it to detect a gap.
-		case <-stop:
-			return
-		}
-	}
+	wait.Every(stop, p.limit/5, func() {
+		p.lastPause()
+		p.lastTick.Store(p.now()) // Update lastTick after lastPause, which uses it to detect a gap.
+	})
 }
 
 // lastPause returns the time at which the process last resumed after being suspended or starved of

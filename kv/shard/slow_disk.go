@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // A disk with a delay of Limits.StoreTimeout/slowEverywhereDivisor is reported even if no other disk is faster.
@@ -18,16 +19,7 @@ const slowEverywhereDivisor = 10
 // watchDelay compares the delay of this node's disk with those of the other voters. It transfers the leadership of
 // all shards while the disk is much slower. See diskmon.Gauge.
 func (n *Node) watchDelay() {
-	ticker := time.NewTicker(n.disk.CheckInterval())
-	defer ticker.Stop()
-
-	for {
-		select {
-		case <-ticker.C:
-		case <-n.stop:
-			return
-		}
-
+	wait.Every(n.stop, n.disk.CheckInterval(), func() {
 		suspect := n.disk.Gauge.Sample()
 		problem, hasFasterPeer := n.checkDelay()
 		switch previous, _ := n.delayProblem.Swap(problem).(string); {
@@ -47,7 +39,7 @@ func (n *Node) watchDelay() {
 		if suspect && len(n.peerVoters()) > 0 {
 			n.measureSync()
 		}
-	}
+	})
 }
 
 // checkDelay describes why the disk counts as slow, or returns "".

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/shard/internal/retention"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // minFlushInterval is the minimum time between the state store flushes that are forced when the
@@ -24,10 +25,7 @@ const maxReplayBytes = 32 << 20
 // truncated. It never blocks.
 func (n *Node) StateFlushed() {
 	n.flushes.Add(1)
-	select {
-	case n.wake <- struct{}{}:
-	default:
-	}
+	wait.Signal(n.wake)
 }
 
 // maintenanceInterval is how often the node closes unused connections and truncates log entries

@@ -1,5 +1,5 @@
-// Package wait provides waiting primitives that can be canceled: a sleep, a condition variable, and the
-// pauses that keep long scans from delaying client requests. It also has a mutex for long waits.
+// Package wait provides waiting primitives that can be canceled: a sleep, a periodic loop, a condition variable, and
+// the pauses that keep long scans from delaying client requests. It also has a mutex for long waits.
 package wait
 
 import (
@@ -42,4 +42,28 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	case <-time.After(d):
 	}
 	return ctx.Err()
+}
+
+// Signal makes a channel with a capacity of one ready, if it is not ready already. It never blocks.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Every calls f once per interval until stop is closed. The first call follows one interval. As with a time.Ticker,
+// a slow call makes Every skip ticks.
+func Every(stop <-chan struct{}, interval time.Duration, f func()) {
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+
+	for {
+		select {
+		case <-ticker.C:
+			f()
+		case <-stop:
+			return
+		}
+	}
 }

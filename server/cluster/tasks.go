@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // taskRunner runs a limited number of background tasks, at most one per shard. A failing task backs
@@ -122,10 +124,7 @@ func (r *taskRunner) release(t task, err error, now time.Time) {
 	}
 
 	// Wake the reconciler, so that the next step of a move does not wait for a whole round interval.
-	select {
-	case r.finished <- struct{}{}:
-	default:
-	}
+	wait.Signal(r.finished)
 }
 
 // blockedShards returns the shards that repeatedly failed to add a replica, with an explanation.

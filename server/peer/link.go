@@ -117,7 +117,7 @@ func (l *link) use(path Path) (err error) {
 		l.tasks.Go(func() {
 			for ; r.ctx.Err() == nil; _ = wait.Sleep(r.ctx, retryInterval) {
 				l.serveControl(r)
-				signal(r.suspected)
+				wait.Signal(r.suspected)
 			}
 		})
 		l.tasks.Go(func() { l.checkDirectPath(r) })
@@ -150,7 +150,7 @@ func (l *link) dial(ctx context.Context, r *route) (net.Conn, error) {
 		select {
 		case <-dialed:
 		default:
-			signal(r.suspected)
+			wait.Signal(r.suspected)
 		}
 	}
 	defer time.AfterFunc(slowDial, suspect).Stop()
@@ -254,9 +254,9 @@ func (l *link) checkDirectPath(r *route) {
 
 		switch {
 		case r.path.isDirect() && passed == 0:
-			signal(r.suspected)
+			wait.Signal(r.suspected)
 		case !r.path.isDirect() && passed >= pingsToRestore:
-			signal(r.directWorks)
+			wait.Signal(r.directWorks)
 		}
 	}
 }

@@ -115,7 +115,7 @@ func (l *liveness) probe(ctx context.Context, start time.Time) error {
 		case <-time.After(probeInterval):
 		}
 		if i == 0 {
-			signal(l.late)
+			wait.Signal(l.late)
 		}
 	}
 
@@ -124,14 +124,6 @@ func (l *liveness) probe(ctx context.Context, start time.Time) error {
 	l.record(start, false)
 	l.responsive.Load().end()
 	return <-result
-}
-
-// signal makes a channel with a capacity of one ready, if it is not ready already.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // failFastConn is a connection whose unary calls do not wait for an unresponsive node.

@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -63,17 +64,10 @@ func New(cfg Config) *Sink {
 
 // Run publishes changes until ctx is done.
 func (s *Sink) Run(ctx context.Context) {
-	tick := time.NewTicker(reconcileInterval)
-	defer tick.Stop()
 	defer s.wg.Wait()
-	for {
-		s.reconcile(ctx)
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
+
+	s.reconcile(ctx)
+	wait.Every(ctx.Done(), reconcileInterval, func() { s.reconcile(ctx) })
 }
 
 // reconcile starts a worker for each shard that this node leads, and stops the workers of all other shards.

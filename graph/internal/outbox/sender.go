@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // A Transport submits commands to shards. Its methods must not wait for replication.
@@ -108,10 +109,7 @@ func (s *Sender) schedule(stream *Stream, at time.Time) {
 	s.mu.Lock()
 	s.resumeAt[stream] = at
 	s.mu.Unlock()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	wait.Signal(s.wake)
 }
 
 // takeDue returns the streams to resume now, and the time until the next one is due.

@@ -84,10 +84,7 @@ func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
 		return graph.Ranking{Entries: res.Entries[:min(q.Limit, len(res.Entries))], Since: res.Since}, nil
 	}
 
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	wait.Signal(s.wake)
 	return graph.Ranking{}, fmt.Errorf("shard %d%s: %w", q.Shard.Shard, progress, graph.ErrRankingNotReady)
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Level describes how the free disk space compares with the reserve, the amount that should stay free.
@@ -58,18 +59,7 @@ func NewMonitorFunc(free func() (uint64, error), reserve uint64, log *slog.Logge
 func newMonitor(free func() (uint64, error), reserve uint64, interval time.Duration, log *slog.Logger) *Monitor {
 	m := &Monitor{reserve: reserve, free: free, log: log, stop: make(chan struct{})}
 	m.poll()
-	m.watcher.Go(func() {
-		tick := time.NewTicker(interval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				m.poll()
-			case <-m.stop:
-				return
-			}
-		}
-	})
+	m.watcher.Go(func() { wait.Every(m.stop, interval, m.poll) })
 	return m
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Progress prints progress messages to standard error. On a terminal, it also shows a status line.
@@ -52,25 +53,15 @@ func (p *Progress) Track(label string, done *atomic.Int64, total int64) (stop fu
 	}
 
 	quit := make(chan struct{})
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		tick := time.NewTicker(interval)
-		defer tick.Stop()
-		start := time.Now()
-		for {
-			select {
-			case <-quit:
-				return
-			case <-tick.C:
-				p.draw(label, done.Load(), total, time.Since(start))
-			}
-		}
-	}()
+	start := time.Now()
+	var drawing sync.WaitGroup
+	drawing.Go(func() {
+		wait.Every(quit, interval, func() { p.draw(label, done.Load(), total, time.Since(start)) })
+	})
 
 	return func() {
 		close(quit)
-		<-stopped
+		drawing.Wait()
 	}
 }
 

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Worker issues operations from one goroutine.
@@ -226,18 +228,10 @@ func (s *schedule) take(ctx context.Context, end time.Time, grace time.Duration)
 	s.next = due.Add(gap)
 	s.mu.Unlock()
 
-	wait := time.Until(due)
-	if wait <= 0 {
-		return due, true
+	if delay := time.Until(due); delay > 0 {
+		return due, wait.Sleep(ctx, delay) == nil
 	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return due, true
-	case <-ctx.Done():
-		return due, false
-	}
+	return due, true
 }
 
 // missed returns the number of operations that were due before end but never started.

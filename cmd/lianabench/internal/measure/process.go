@@ -7,11 +7,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/prometheus/procfs"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Usage is the resource usage of a process tree.
@@ -128,8 +131,9 @@ func cpuTime(proc procfs.Proc) time.Duration {
 
 // Sampler tracks the peak resident memory of a process tree.
 type Sampler struct {
-	quit, done chan struct{}
-	peak       atomic.Uint64
+	quit    chan struct{}
+	running sync.WaitGroup
+	peak    atomic.Uint64
 }
 
 // sampleInterval is the time between memory samples. It is long because sampling three nodes five
@@ -138,27 +142,19 @@ const sampleInterval = time.Second
 
 // StartSampler starts sampling pids and their descendants. The caller must call Stop.
 func StartSampler(pids ...int) *Sampler {
-	s := &Sampler{quit: make(chan struct{}), done: make(chan struct{})}
-	go func() {
-		defer close(s.done)
-		tick := time.NewTicker(sampleInterval)
-		defer tick.Stop()
-		for {
-			s.peak.Store(max(s.peak.Load(), UsageOf(pids...).Resident))
-			select {
-			case <-tick.C:
-			case <-s.quit:
-				return
-			}
-		}
-	}()
+	s := &Sampler{quit: make(chan struct{})}
+	sample := func() { s.peak.Store(max(s.peak.Load(), UsageOf(pids...).Resident)) }
+	s.running.Go(func() {
+		sample()
+		wait.Every(s.quit, sampleInterval, sample)
+	})
 	return s
 }
 
 // Stop stops sampling and returns the peak resident memory in bytes.
 func (s *Sampler) Stop() uint64 {
 	close(s.quit)
-	<-s.done
+	s.running.Wait()
 	return s.peak.Load()
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv/shard/internal/transport"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -91,10 +92,7 @@ func (p *sharedPipeline) AppendEntries(
 
 		p.responses <- f
 		p.inflight.Add(-1)
-		select {
-		case p.answered <- struct{}{}:
-		default:
-		}
+		wait.Signal(p.answered)
 	})
 }
 

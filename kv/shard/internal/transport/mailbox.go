@@ -3,6 +3,8 @@ package transport
 import (
 	"context"
 	"sync"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // mailbox is an unbounded queue from which one goroutine takes batches.
@@ -19,7 +21,7 @@ func (m *mailbox[T]) put(item T) {
 	m.mu.Lock()
 	m.items = append(m.items, item)
 	m.mu.Unlock()
-	m.signal()
+	wait.Signal(m.ready)
 }
 
 func (m *mailbox[T]) take(limit int) []T {
@@ -28,16 +30,9 @@ func (m *mailbox[T]) take(limit int) []T {
 	n := min(len(m.items), limit)
 	batch := m.items[:n:n]
 	if m.items = m.items[n:]; len(m.items) > 0 {
-		m.signal()
+		wait.Signal(m.ready)
 	}
 	return batch
-}
-
-func (m *mailbox[T]) signal() {
-	select {
-	case m.ready <- struct{}{}:
-	default:
-	}
 }
 
 // wait blocks until the mailbox is signaled. It returns false once ctx has ended.
