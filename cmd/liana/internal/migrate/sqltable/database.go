@@ -131,21 +131,23 @@ func (d *Database) Zone(ctx context.Context) (string, error) {
 	return d.queryValue(ctx, d.timeZoneQuery())
 }
 
-// queryValue runs a statement that returns a single value.
-func (d *Database) queryValue(ctx context.Context, statement string, args ...any) (text string, err error) {
-	each := func(values [][]byte) error { text = string(values[0]); return nil }
-	err = d.query(ctx, func() { text = "" }, each, statement, args...)
-	return text, err
+// queryValue runs a statement that returns a single value. The value is "" if there is no row.
+func (d *Database) queryValue(ctx context.Context, statement string, args ...any) (string, error) {
+	records, err := d.query(ctx, statement, args...)
+	if len(records) == 0 {
+		return "", err
+	}
+	return string(records[0][0]), nil
 }
 
 // Close closes all connections.
 func (d *Database) Close() error { return d.db.Close() }
 
-// query runs a statement and passes every row to a callback. A value is nil if and only if it is
-// NULL. A retry starts again at the first row, so reset is called before each attempt.
-func (d *Database) query(
-	ctx context.Context, reset func(), each func([][]byte) error, statement string, args ...any,
-) error {
+// record holds the values of one row of a result. A value is nil if and only if it is NULL.
+type record = [][]byte
+
+// query is like queryAll, but it retries while the server is unavailable.
+func (d *Database) query(ctx context.Context, statement string, args ...any) (records []record, _ error) {
 	policy := cli.RetryPolicy{
 		Retryable: d.isTransient,
 		Timeout:   retryTimeout,
@@ -153,25 +155,27 @@ func (d *Database) query(
 			d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)
 		},
 	}
-	return policy.Do(ctx, func() error {
-		reset()
-		return explainRowSecurity(queryEach(ctx, d.db, each, statement, args...))
+	err := policy.Do(ctx, func() (err error) {
+		records, err = queryAll(ctx, d.db, statement, args...)
+		return explainRowSecurity(err)
 	})
+	return records, err
 }
 
-func queryEach(ctx context.Context, q querier, each func([][]byte) error, statement string, args ...any) error {
+// queryAll runs a statement, and returns all of its rows or an error.
+func queryAll(ctx context.Context, q querier, statement string, args ...any) (records []record, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
 	rows, err := q.QueryContext(ctx, statement, args...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer rows.Close()
 
 	columns, err := rows.ColumnTypes()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	dest := make([]any, len(columns))
 	scanned := make([]textValue, len(columns))
@@ -182,18 +186,19 @@ func queryEach(ctx context.Context, q querier, each func([][]byte) error, statem
 
 	for rows.Next() {
 		if err := rows.Scan(dest...); err != nil {
-			return err
+			return nil, err
 		}
 
 		values := make([][]byte, len(columns))
 		for i := range values {
 			values[i] = scanned[i].text
 		}
-		if err := each(values); err != nil {
-			return err
-		}
+		records = append(records, values)
 	}
-	return rows.Err()
+	if err := rows.Err(); err != nil {
+		return nil, err
+	}
+	return records, nil
 }
 
 // textValue scans any value as text, and NULL as nil.

@@ -44,15 +44,16 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 		return nil, nil
 	}
 
-	var values []string
-	each := func(row [][]byte) error {
-		values = append(values, string(t.ids[column].decode(row[0])))
-		return nil
-	}
 	statement := fmt.Sprintf("SELECT DISTINCT %s%s AND %s IS NOT NULL LIMIT %d",
 		t.db.bytewise(t.names[column], t.types[column]), t.from(where), t.names[column], limit)
-	if err := t.db.query(ctx, func() { values = nil }, each, statement, args...); err != nil {
+	records, err := t.db.query(ctx, statement, args...)
+	if err != nil {
 		return nil, fmt.Errorf("reading table %s: %w", t.name, err)
+	}
+
+	var values []string
+	for _, r := range records {
+		values = append(values, string(t.ids[column].decode(r[0])))
 	}
 	return values, nil
 }

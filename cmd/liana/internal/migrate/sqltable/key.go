@@ -39,13 +39,17 @@ func (t *Table) chooseKey(ctx context.Context, names []string) (err error) {
 // findKey selects the key to paginate by: the first unique key whose columns are NOT NULL and
 // support exact comparison. With any other key, pagination could skip rows.
 func (t *Table) findKey(ctx context.Context) error {
+	records, err := t.db.query(ctx, t.db.uniqueKeysQuery(), t.schema, t.name)
+	if err != nil {
+		return err
+	}
+
 	type part struct{ name, kind string }
 	keys := make(map[string][]part)
 	var order []string
 	unusable := make(map[string]bool)
 
-	reset := func() { clear(keys); clear(unusable); order = nil }
-	each := func(v [][]byte) error {
+	for _, v := range records {
 		index := string(v[0])
 		if _, known := keys[index]; !known {
 			order = append(order, index)
@@ -57,10 +61,6 @@ func (t *Table) findKey(ctx context.Context) error {
 		if nullable || len(v[1]) == 0 || errors.Is(err, errInexactType) {
 			unusable[index] = true
 		}
-		return nil
-	}
-	if err := t.db.query(ctx, reset, each, t.db.uniqueKeysQuery(), t.schema, t.name); err != nil {
-		return err
 	}
 
 	for _, index := range order {

@@ -302,8 +302,12 @@ func (u *union) flush(ctx context.Context) error {
 		}
 	}
 
-	var found []Row
-	each := func(values [][]byte) (err error) {
+	records, err := u.first.db.query(ctx, statement, u.args...)
+	if err != nil {
+		return fmt.Errorf("looking up rows: %w", err)
+	}
+
+	for _, values := range records {
 		var row Row
 		switch u.kind {
 		case selectedRows:
@@ -314,15 +318,9 @@ func (u *union) flush(ctx context.Context) error {
 			row.Values = values[1:]
 		}
 
-		row.Table, err = strconv.Atoi(string(values[0]))
-		found = append(found, row)
-		return err
-	}
-	if err := u.first.db.query(ctx, func() { found = nil }, each, statement, u.args...); err != nil {
-		return fmt.Errorf("looking up rows: %w", err)
-	}
-
-	for _, row := range found {
+		if row.Table, err = strconv.Atoi(string(values[0])); err != nil {
+			return fmt.Errorf("looking up rows: %w", err)
+		}
 		u.rows[row.Table] = append(u.rows[row.Table], row)
 	}
 	*u = union{kind: u.kind, rows: u.rows}

@@ -187,13 +187,6 @@ func (mysqlDialect) isDenied(err error) bool {
 
 // isTransient matches server restarts, connection limits, lost connections and lock conflicts.
 func (mysqlDialect) isTransient(err error) bool {
-	var serverErr *mysql.MySQLError
-	if errors.As(err, &serverErr) {
-		switch serverErr.Number {
-		case 1040, 1053, 1077, 1152, 1158, 1159, 1160, 1161, 1203, 1205, 1213, 1317, 1927, 3169:
-			return true
-		}
-		return false
-	}
-	return errors.Is(err, driver.ErrBadConn) || errors.Is(err, mysql.ErrInvalidConn) || isConnectionError(err)
+	return hasErrorNumber(err, 1040, 1053, 1077, 1152, 1158, 1159, 1160, 1161, 1203, 1205, 1213, 1317, 1927, 3169) ||
+		errors.Is(err, driver.ErrBadConn) || errors.Is(err, mysql.ErrInvalidConn) || isConnectionError(err)
 }

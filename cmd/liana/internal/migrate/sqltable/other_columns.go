@@ -83,20 +83,20 @@ func (t *Table) mentions(column string) (found, byValue bool) {
 // and of columns that Selection.Where compares with given values. Rows that agree in the former are then different
 // kinds of things. A key with any other column, such as a time or a version, allows several versions of one thing.
 func (t *Table) IsUniqueBy(ctx context.Context, columns []int) (bool, error) {
+	records, err := t.db.query(ctx, t.db.uniqueKeysQuery(), t.schema, t.name)
+	if err != nil {
+		return false, fmt.Errorf("listing the keys of table %s: %w", t.name, err)
+	}
+
 	// Each map is indexed by the name of a key. A key without a requested column, such as a row number, says nothing.
 	hasRequested, hasOther := make(map[string]bool), make(map[string]bool)
-	reset := func() { clear(hasRequested); clear(hasOther) }
-	each := func(values [][]byte) error {
+	for _, values := range records {
 		key, name := string(values[0]), string(values[1])
 		if slices.ContainsFunc(columns, func(i int) bool { return strings.EqualFold(t.columns[i].Name, name) }) {
 			hasRequested[key] = true
 		} else if _, byValue := t.mentions(name); !byValue {
 			hasOther[key] = true
 		}
-		return nil
-	}
-	if err := t.db.query(ctx, reset, each, t.db.uniqueKeysQuery(), t.schema, t.name); err != nil {
-		return false, fmt.Errorf("listing the keys of table %s: %w", t.name, err)
 	}
 
 	for key := range hasRequested { // any order: one such key suffices
@@ -125,9 +125,13 @@ func (t *Table) ReadEnds(ctx context.Context, columns []OtherColumn, n int) ([]R
 		statement := fmt.Sprintf("SELECT %s FROM %s ORDER BY %s LIMIT %d",
 			list, t.qualifiedName(), strings.Join(order, ", "), n)
 
-		each := func(values [][]byte) error { rows = append(rows, t.newMarkedRow(values)); return nil }
-		if err := t.db.query(ctx, func() { rows = nil }, each, statement); err != nil {
+		records, err := t.db.query(ctx, statement)
+		if err != nil {
 			return nil, fmt.Errorf("reading table %s: %w", t.name, err)
+		}
+
+		for _, values := range records {
+			rows = append(rows, t.newMarkedRow(values))
 		}
 		return rows, nil
 	}

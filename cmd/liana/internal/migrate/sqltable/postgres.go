@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -177,13 +178,8 @@ func explainRowSecurity(err error) error {
 
 // isTransient matches server restarts, connection limits, lost connections and lock conflicts.
 func (postgresDialect) isTransient(err error) bool {
-	var serverErr *pgconn.PgError
-	if errors.As(err, &serverErr) {
-		switch serverErr.Code[:2] {
-		case "08", "53", "57", "40":
-			return true
-		}
-		return false
+	if serverErr, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return slices.Contains([]string{"08", "53", "57", "40"}, serverErr.Code[:2])
 	}
 	return isConnectionError(err)
 }

@@ -71,17 +71,15 @@ const mysqlParseError, mysqlAccessDenied = 1064, 1227
 
 // isMySQLReplica ignores read_only, which many replicas lack.
 func (d *Database) isMySQLReplica(ctx context.Context) (bool, error) {
-	var replica, isMariaDB bool
+
 	// Only MySQL executes the comment. A replica that shares its primary's storage sets innodb_read_only.
 	const variables = "SELECT @@innodb_read_only + 0 /*!50700 , @@server_uuid */"
-	err := d.query(ctx, func() {}, func(values [][]byte) error {
-		replica = string(values[0]) != "0"
-		isMariaDB = len(values) == 1
-		return nil
-	}, variables)
+	settings, err := d.query(ctx, variables)
 	if err != nil {
 		return false, err
 	}
+	isReadOnly := string(settings[0][0]) != "0"
+	isMariaDB := len(settings[0]) == 1
 
 	statement := "SHOW REPLICA STATUS"
 	privilege := "REPLICATION CLIENT"
@@ -90,16 +88,12 @@ func (d *Database) isMySQLReplica(ctx context.Context) (bool, error) {
 		privilege = "SLAVE MONITOR"
 	}
 
-	eachChannel := func([][]byte) error {
-		replica = true
-		return nil
-	}
-	err = d.query(ctx, func() {}, eachChannel, statement)
+	channels, err := d.query(ctx, statement)
 	if hasErrorNumber(err, mysqlParseError) { // MySQL is older than 8.0.22.
-		err = d.query(ctx, func() {}, eachChannel, "SHOW SLAVE STATUS")
+		channels, err = d.query(ctx, "SHOW SLAVE STATUS")
 	}
 	if hasErrorNumber(err, mysqlAccessDenied) {
 		return false, fmt.Errorf("the account needs GRANT %s ON *.*: %w", privilege, err)
 	}
-	return replica, err
+	return isReadOnly || len(channels) > 0, err
 }

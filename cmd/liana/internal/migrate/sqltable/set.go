@@ -101,17 +101,21 @@ func (d *Database) matchTables(ctx context.Context, pattern string) ([]string, e
 		pattern = "*." + pattern
 	}
 
+	records, err := d.query(ctx, statement)
+	if err != nil {
+		return nil, fmt.Errorf("listing the tables: %w", err)
+	}
+
 	var names []string
-	each := func(values [][]byte) error {
+	for _, values := range records {
 		name := string(values[0]) + "." + string(values[1])
 		matches, err := path.Match(pattern, name)
+		if err != nil {
+			return nil, fmt.Errorf("listing the tables: %w", err)
+		}
 		if matches {
 			names = append(names, name)
 		}
-		return err
-	}
-	if err := d.query(ctx, func() { names = nil }, each, statement); err != nil {
-		return nil, fmt.Errorf("listing the tables: %w", err)
 	}
 
 	slices.Sort(names)

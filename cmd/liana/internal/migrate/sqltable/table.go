@@ -119,26 +119,33 @@ func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
 
 // locate records the server and the schema to which the server resolves the table's name.
 func (t *Table) locate(ctx context.Context) error {
-	each := func(values [][]byte) error {
+	schema := sql.NullString{String: t.schema, Valid: t.schema != ""}
+	records, err := t.db.query(ctx, t.db.locationQuery(), schema, t.name)
+	if err != nil {
+		return err
+	}
+
+	for _, values := range records {
 		if string(values[2]) == "true" {
 			return errors.New("the server of a foreign table could hide rows with row-level security; " +
 				"give the URL of that server instead")
 		}
-
 		t.server = string(values[0])
 		t.schema = string(values[1])
-		return nil
 	}
-	schema := sql.NullString{String: t.schema, Valid: t.schema != ""}
-	return t.db.query(ctx, func() {}, each, t.db.locationQuery(), schema, t.name)
+	return nil
 }
 
 func (t *Table) readDefinition(ctx context.Context) error {
+	records, err := t.db.query(ctx, t.db.columnsQuery(), t.schema, t.name)
+	if err != nil {
+		return err
+	}
+
 	t.ignoresCase = make([]bool, len(t.columns))
 	t.ids = make([]binaryIDs, len(t.columns))
-	reset := func() { t.definition = fmt.Sprintf("%q %q %q", t.key, t.keyTypes, t.types) }
-	each := func(values [][]byte) error {
-		t.definition += fmt.Sprintf("%q", values)
+	t.definition = fmt.Sprintf("%q %q %q %q", t.key, t.keyTypes, t.types, records)
+	for _, values := range records {
 		name, sqlType := string(values[0]), string(values[1])
 		for i, column := range t.columns {
 			if !strings.EqualFold(column.Name, name) || !column.IsID {
@@ -154,11 +161,12 @@ func (t *Table) readDefinition(ctx context.Context) error {
 		}
 
 		if t.db.Offset != "" && strings.HasPrefix(sqlType, "timestamp") {
-			return t.checkConditionDates(name)
+			if err := t.checkConditionDates(name); err != nil {
+				return err
+			}
 		}
-		return nil
 	}
-	return t.db.query(ctx, reset, each, t.db.columnsQuery(), t.schema, t.name)
+	return nil
 }
 
 // Name returns "schema.name".
@@ -303,15 +311,14 @@ func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
 
 // read returns the selected rows that satisfy condition. tail is the SQL after the WHERE clause.
 func (t *Table) read(ctx context.Context, condition, tail string, args []any) ([]Row, error) {
-	var rows []Row
-	reset := func() { rows = rows[:0] }
-	each := func(values [][]byte) error {
-		rows = append(rows, t.newRow(values))
-		return nil
-	}
-	err := t.db.query(ctx, reset, each, "SELECT "+t.selectList()+t.from(condition)+tail, args...)
+	records, err := t.db.query(ctx, "SELECT "+t.selectList()+t.from(condition)+tail, args...)
 	if err != nil {
 		return nil, fmt.Errorf("reading table %s: %w", t.name, err)
+	}
+
+	var rows []Row
+	for _, values := range records {
+		rows = append(rows, t.newRow(values))
 	}
 	return rows, nil
 }

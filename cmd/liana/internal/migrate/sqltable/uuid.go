@@ -113,17 +113,18 @@ func (s *Set) chooseFormats(ctx context.Context) error {
 
 		sample := make(map[string]bool)
 		for _, t := range tables {
-			each := func(values [][]byte) error {
+			statement := fmt.Sprintf("SELECT %s%s LIMIT %d", t.names[i], t.from(""), uuidSampleRows)
+			records, err := t.db.query(ctx, statement)
+			if err != nil {
+				return fmt.Errorf("reading table %s: %w", t.name, err)
+			}
+
+			for _, values := range records {
 				if v := values[0]; t.ids[i].hasUUIDLength(v) {
 					sample[string(v[:uuidBytes])] = true
 				} else if v != nil {
 					sample[string(v)] = true
 				}
-				return nil
-			}
-			statement := fmt.Sprintf("SELECT %s%s LIMIT %d", t.names[i], t.from(""), uuidSampleRows)
-			if err := t.db.query(ctx, func() {}, each, statement); err != nil {
-				return fmt.Errorf("reading table %s: %w", t.name, err)
 			}
 		}
 

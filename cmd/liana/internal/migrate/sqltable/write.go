@@ -17,7 +17,7 @@ import (
 var ErrLocked = errors.New("another process writes to these tables")
 
 // These are MySQL's error numbers for a missing table and for invalid syntax.
-const mysqlNoSuchTable, mysqlSyntaxError = 1146, 1064
+const mysqlNoSuchTable = 1146
 
 // WriteOptions configure a Writer.
 type WriteOptions struct {
@@ -108,7 +108,7 @@ func (w *Writer) checkTable(ctx context.Context, t *Table) error {
 	}
 
 	err = t.db.prepare(ctx, "SELECT 1 FROM "+t.qualifiedName()+" FOR UPDATE SKIP LOCKED")
-	if hasErrorNumber(err, mysqlSyntaxError) {
+	if hasErrorNumber(err, mysqlParseError) {
 		return errors.New("the server cannot skip locked rows; use MySQL 8.0, MariaDB 10.6 or a later version")
 	}
 	return err

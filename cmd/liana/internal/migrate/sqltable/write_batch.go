@@ -217,23 +217,11 @@ type querier interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 }
 
-// A record is a row of a query's result. The values are in the server's text format, and nil is NULL.
-type record = [][]byte
-
 // queryByID is like queryAll for a query whose first column is the ID, which it converts as in a Row.
 func (t *Table) queryByID(ctx context.Context, q querier, statement string, args ...any) ([]record, error) {
 	records, err := queryAll(ctx, q, statement, args...)
 	for _, r := range records {
 		r[0] = t.ids[0].decode(r[0])
 	}
-	return records, err
-}
-
-// queryAll returns the result of a query. Unlike Database.query, it does not retry.
-func queryAll(ctx context.Context, q querier, statement string, args ...any) (records []record, _ error) {
-	err := queryEach(ctx, q, func(values [][]byte) error {
-		records = append(records, values)
-		return nil
-	}, statement, args...)
 	return records, err
 }

@@ -79,17 +79,20 @@ func (w *Writer) route(ctx context.Context, ids []string) (map[string]*Table, er
 			}
 		}
 
-		each := func(values [][]byte) error {
-			i, err := strconv.Atoi(string(values[0]))
-			if err != nil {
-				return err
-			}
-			tables[part[i]], err = w.tableNamed(string(values[1]))
-			return err
-		}
 		statement := "SELECT liana_index, " + w.rule() + " FROM (" + strings.Join(rows, " UNION ALL ") + ") liana_ids"
-		if err := first.db.query(ctx, func() {}, each, statement, args...); err != nil {
+		records, err := first.db.query(ctx, statement, args...)
+		if err != nil {
 			return nil, fmt.Errorf("applying --shard-rule to the column %s: %w", first.names[0], err)
+		}
+
+		for _, values := range records {
+			i, err := strconv.Atoi(string(values[0]))
+			if err == nil {
+				tables[part[i]], err = w.tableNamed(string(values[1]))
+			}
+			if err != nil {
+				return nil, fmt.Errorf("applying --shard-rule to the column %s: %w", first.names[0], err)
+			}
 		}
 	}
 	return tables, nil
