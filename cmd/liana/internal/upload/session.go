@@ -43,12 +43,12 @@ type Options struct {
 
 // A Session is one run of a bulk load. Call Add for all rows, and then Upload, Commit and Wait.
 type Session struct {
-	opts     Options
-	upload   Upload
-	load     *toolsv1.BeginLoadResponse
-	rows     *converter
-	builder  *bulk.Builder
-	hasParts bool
+	opts    Options
+	upload  Upload
+	load    *toolsv1.BeginLoadResponse
+	rows    *converter
+	builder *bulk.Builder
+
 	// triedCommit is true once Commit has been called.
 	triedCommit bool
 }
@@ -84,7 +84,6 @@ func (s *Session) begin(ctx context.Context) error {
 		return err
 	}
 	s.load, s.upload = load, Upload{s.opts.Client, load.GetUpload()}
-	s.hasParts = slices.ContainsFunc(load.GetShards(), func(sh *toolsv1.UploadShard) bool { return sh.GetParts() > 0 })
 	return nil
 }
 
@@ -92,7 +91,9 @@ func (s *Session) begin(ctx context.Context) error {
 func (s *Session) Close() { s.builder.Close() }
 
 // HasParts reports whether an earlier run has uploaded anything.
-func (s *Session) HasParts() bool { return s.hasParts }
+func (s *Session) HasParts() bool {
+	return slices.ContainsFunc(s.load.GetShards(), func(sh *toolsv1.UploadShard) bool { return sh.GetParts() > 0 })
+}
 
 // Restart discards the data that earlier runs have uploaded.
 func (s *Session) Restart(ctx context.Context) error {

@@ -223,7 +223,7 @@ func PrepareImport(
 	case duplicates != "" && !slices.Contains(info.duplicates, duplicates):
 		return Inspection{}, cli.Usagef("--duplicates: for this source, want one of %s; got %q",
 			strings.Join(info.duplicates, ", "), duplicates)
-	case add && info.ReadCounters == nil:
+	case add && !info.HasCounters:
 		return Inspection{}, cli.Usagef("--add: applies only to counters, but the source has none")
 	case add && info.addConflict != "":
 		return Inspection{}, cli.Usagef("--add: %s", info.addConflict)

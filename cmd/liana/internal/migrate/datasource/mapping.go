@@ -90,9 +90,6 @@ func (m *Mapping) compile(now time.Time) error {
 		}
 
 		column := m.parserFor(name)
-		if strings.HasPrefix(name, "time") {
-			column = rejectNull(name, column)
-		}
 		if column == nil {
 			return cli.Usagef("%s: want roles such as %s; got %q", columns, roles, name)
 		}
@@ -140,19 +137,6 @@ func (m *Mapping) parserFor(name string) columnParser {
 	return nil
 }
 
-// rejectNull wraps c so that it rejects SQL NULL values.
-func rejectNull(name string, c columnParser) columnParser {
-	if c == nil {
-		return nil
-	}
-	return func(m *lianav1.Mutation, field []byte) error {
-		if field == nil {
-			return rejectf("%s: must not be NULL", name)
-		}
-		return c(m, field)
-	}
-}
-
 func (m *Mapping) checkSourceType(_ *lianav1.Mutation, field []byte) error {
 	if string(field) != m.From {
 		return rejectf("src_type: want %s, got %q", m.From, field)
@@ -164,6 +148,10 @@ func (m *Mapping) checkSourceType(_ *lianav1.Mutation, field []byte) error {
 func (m *Mapping) timeColumn(name string, unit timeUnit) columnParser {
 	parser := &timeParser{unit: unit, zone: m.zone}
 	return func(mutation *lianav1.Mutation, field []byte) error {
+		if field == nil {
+			return rejectf("%s: must not be NULL", name)
+		}
+
 		micros, err := parser.parse(field)
 		if err != nil {
 			return rejectf("%s: %v", name, err)

@@ -147,7 +147,6 @@ type redisSource struct {
 	client  *rediskeys.Client
 	opts    *RedisOptions
 	address string
-	logf    func(string, ...any)
 }
 
 // OpenRedis connects to the Redis server or cluster at a redis:// or rediss:// URL. The options
@@ -161,7 +160,7 @@ func OpenRedis(ctx context.Context, address string, opts *RedisOptions, logf fun
 	if err != nil {
 		return nil, err
 	}
-	return &redisSource{client: source, opts: opts, address: u.Host + u.Path, logf: logf}, nil
+	return &redisSource{client: source, opts: opts, address: u.Host + u.Path}, nil
 }
 
 func (s *redisSource) Close() error { return s.client.Close() }
@@ -206,9 +205,6 @@ func (s *redisSource) Info() Info {
 		}
 	}
 
-	if !opts.Contents().HasCounters() {
-		info.addConflict = "applies only to counters, but the source has none"
-	}
 	return info
 }
 

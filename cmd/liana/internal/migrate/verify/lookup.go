@@ -136,16 +136,8 @@ func (v *verifier) getEdges(ctx context.Context, ids []edgeID) (map[edgeID]*lian
 func (v *verifier) getEdgesOfType(
 	ctx context.Context, m comparedType, ids []edgeID, stored map[edgeID]*lianav1.Edge,
 ) error {
-	req := &lianav1.HasEdgesRequest{
-		Type:           m.name,
-		DstType:        m.to,
-		IncludeDetails: true,
-		Consistency:    &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
-	}
-	for _, id := range ids {
-		req.SrcIds = append(req.SrcIds, id.src)
-		req.DstIds = append(req.DstIds, id.dst)
-	}
+	req := m.hasEdgesRequest(ids)
+	req.IncludeDetails = true
 
 	resp, err := v.target.Graph.HasEdges(ctx, req)
 	details := resp.GetDetails()
@@ -172,4 +164,18 @@ func (v *verifier) getEdgesOfType(
 		}
 	}
 	return err
+}
+
+// hasEdgesRequest returns a linearizable request for edges of the type.
+func (t comparedType) hasEdgesRequest(ids []edgeID) *lianav1.HasEdgesRequest {
+	req := &lianav1.HasEdgesRequest{
+		Type:        t.name,
+		DstType:     t.to,
+		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+	}
+	for _, id := range ids {
+		req.SrcIds = append(req.SrcIds, id.src)
+		req.DstIds = append(req.DstIds, id.dst)
+	}
+	return req
 }

@@ -221,17 +221,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 
 	count := len(edges)
 	for part := range slices.Chunk(edges, lookupBatch) {
-		request := &lianav1.HasEdgesRequest{
-			Type:        v.types[l.typeIndex].name,
-			DstType:     v.types[l.typeIndex].to,
-			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
-		}
-		for _, e := range part {
-			request.SrcIds = append(request.SrcIds, e.src)
-			request.DstIds = append(request.DstIds, e.dst)
-		}
-
-		response, err := v.target.Graph.HasEdges(ctx, request)
+		response, err := v.target.Graph.HasEdges(ctx, v.types[l.typeIndex].hasEdgesRequest(part))
 		if err != nil {
 			return 0, err
 		}
