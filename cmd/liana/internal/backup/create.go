@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -203,19 +204,18 @@ func (bw *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	}
 
 	keepAliveCtx, stop := context.WithCancel(ctx)
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
+	var keepAlive sync.WaitGroup
+	keepAlive.Go(func() {
 		for keepAliveCtx.Err() == nil {
 			// A failed keepalive is harmless if a later one succeeds.
 			_, _ = bw.client.RenewBackupLease(keepAliveCtx, &toolsv1.RenewBackupLeaseRequest{Backup: start.GetBackup()})
 			_ = wait.Sleep(keepAliveCtx, keepAliveInterval)
 		}
-	}()
+	})
 
 	defer func() {
 		stop()
-		<-stopped
+		keepAlive.Wait()
 		_, _ = bw.client.RenewBackupLease(context.WithoutCancel(ctx),
 			&toolsv1.RenewBackupLeaseRequest{Backup: start.GetBackup(), Done: true})
 	}()

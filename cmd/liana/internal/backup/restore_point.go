@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/backup/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
@@ -182,7 +183,7 @@ func findRestorePoint(
 				name, cli.FormatTime(p.chain.Until(p.time).End()))
 		default:
 			p.chain = p.chain.Until(p.time)
-			return p, checkLevel("backup "+name, p.FeatureLevel)
+			return p, archiver.CheckLevel("backup "+name, p.FeatureLevel)
 		}
 	}
 

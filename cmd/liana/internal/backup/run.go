@@ -104,7 +104,7 @@ func (o *backupRunOptions) run(cmd *cobra.Command, env *cli.Env, location string
 			return m, err
 		},
 		Verify: func(ctx context.Context, repo *backup.Repository, m *backup.Manifest) error {
-			if err := checkLevel("backup "+m.Name, m.FeatureLevel); err != nil {
+			if err := archiver.CheckLevel("backup "+m.Name, m.FeatureLevel); err != nil {
 				return err
 			}
 			unpacked, err := unpackBackup(ctx, env, repo, RestorePoint{Manifest: m}, o.tempDir)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/backup/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/backup/scratchstore"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
@@ -41,7 +42,7 @@ func (a *UnpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.
 
 	env.Logf("replaying %s of the archive", cli.Plural(len(p.chain), "segment"))
 	return a.Replay(ctx, p.time, 0, func(add func(row []byte) error) error {
-		return readChain(ctx, env, repo, p.chain, func(s *backup.Segment) (err error) {
+		return archiver.ReadChain(ctx, env.Console, repo, p.chain, func(s *backup.Segment) (err error) {
 			for i := 0; i < len(s.Rows) && err == nil; i++ {
 				err = add(s.Rows[i])
 			}

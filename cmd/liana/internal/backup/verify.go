@@ -10,7 +10,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/backup/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 )
@@ -112,37 +111,10 @@ func loadBackup(ctx context.Context, repo *backup.Repository, name string) (*bac
 	if err != nil {
 		return nil, err
 	}
-	if err := checkLevel("backup "+name, m.FeatureLevel); err != nil {
+	if err := archiver.CheckLevel("backup "+name, m.FeatureLevel); err != nil {
 		return nil, err
 	}
 	return m, nil
-}
-
-func checkLevel(what string, level uint32) error {
-	if level > graph.CurrentFeatureLevel {
-		return fmt.Errorf("%s requires feature level %d, but this binary supports level %d; upgrade liana",
-			what, level, graph.CurrentFeatureLevel)
-	}
-	return nil
-}
-
-// readChain passes each segment of a chain to visit, and shows the progress.
-func readChain(
-	ctx context.Context, env *cli.Env, repo *backup.Repository, chain backup.Chain, visit func(*backup.Segment) error,
-) error {
-	bar := env.NewProgress("segments")
-	done := uint64(0)
-	defer bar.Clear()
-
-	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
-		if err := checkLevel("the change archive", s.FeatureLevel); err != nil {
-			return err
-		}
-
-		done++
-		bar.Update(done, cli.Fraction(done, uint64(len(chain))))
-		return visit(s)
-	})
 }
 
 // verifyArchive verifies the checksums of the segments that follow a backup, and returns those segments.
@@ -163,7 +135,7 @@ func verifyArchive(
 				"copy it to the location, or create a new backup", c[0].Parent, cli.FormatTime(c[0].Time))
 		}
 	}
-	return chain, readChain(ctx, env, repo, chain, func(*backup.Segment) error { return nil })
+	return chain, archiver.ReadChain(ctx, env.Console, repo, chain, func(*backup.Segment) error { return nil })
 }
 
 // blockReader reads the blocks of a backup and shows the progress.

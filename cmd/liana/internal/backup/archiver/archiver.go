@@ -93,14 +93,9 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 		}
 	}
 
-	req := &toolsv1.ReadChangeLogsRequest{DelayMs: uint32(delay.Milliseconds())}
-	for _, p := range a.last.End {
-		req.Positions = append(req.Positions, &toolsv1.ChangeLogPosition{
-			FirstSlot: uint32(p.FirstSlot),
-			LastSlot:  uint32(p.LastSlot),
-			Position:  p.Position,
-			Timeline:  uint32(p.Timeline()),
-		})
+	req := &toolsv1.ReadChangeLogsRequest{
+		Positions: PositionsToProto(a.last.End),
+		DelayMs:   uint32(delay.Milliseconds()),
 	}
 
 	var s backup.Segment

@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/backup/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
@@ -56,8 +57,8 @@ type base struct {
 }
 
 func openBase(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (*base, error) {
-	if err := checkLevel(m.FeatureLevel); err != nil {
-		return nil, fmt.Errorf("backup %s: %w", m.Name, err)
+	if err := archiver.CheckLevel("backup "+m.Name, m.FeatureLevel); err != nil {
+		return nil, err
 	}
 
 	var shards []restore.Shard
@@ -89,14 +90,6 @@ func (b *base) has(c *restore.Change) bool {
 	return c.Kind != restore.SchemaChanged && c.Position <= b.rows.ShardOf(c.Slot).Position
 }
 
-func checkLevel(level uint32) error {
-	if level > graph.CurrentFeatureLevel {
-		return fmt.Errorf("the data requires feature level %d, but this binary supports level %d; upgrade liana",
-			level, graph.CurrentFeatureLevel)
-	}
-	return nil
-}
-
 // A logReader reads every change after a backup, first from the archive and then from the change logs of the
 // cluster. The cluster continues at the exact positions where the archive ends, or reports a gap.
 type logReader struct {
@@ -111,20 +104,7 @@ type logReader struct {
 }
 
 func newLogReader(opts *Options, b *base) *logReader {
-	r := &logReader{opts: opts, base: b, time: b.Time()}
-	for _, p := range b.Positions() {
-		r.addPosition(p)
-	}
-	return r
-}
-
-func (r *logReader) addPosition(p backup.LogPosition) {
-	r.positions = append(r.positions, &toolsv1.ChangeLogPosition{
-		FirstSlot: uint32(p.FirstSlot),
-		LastSlot:  uint32(p.LastSlot),
-		Position:  p.Position,
-		Timeline:  uint32(p.Timeline()),
-	})
+	return &logReader{opts: opts, base: b, positions: archiver.PositionsToProto(b.Positions()), time: b.Time()}
 }
 
 // read is like readRows, but calls fn once for each change that the backup lacks. The changes of a slot arrive
@@ -222,8 +202,13 @@ func (r *logReader) readArchive(
 	var visitErr error
 	chain, err := find(ctx, chains, until)
 	if err == nil {
-		err = r.readSegments(ctx, chain, func(rows [][]byte) error {
-			visitErr = visit(rows)
+		err = archiver.ReadChain(ctx, r.opts.Console, r.opts.Repo, chain, func(s *backup.Segment) error {
+			r.positions = archiver.PositionsToProto(s.End)
+			if !s.More {
+				r.time = max(r.time, s.Time)
+			}
+
+			visitErr = visit(s.Rows)
 			return visitErr
 		})
 	}
@@ -233,29 +218,6 @@ func (r *logReader) readArchive(
 		return nil
 	}
 	return err
-}
-
-func (r *logReader) readSegments(ctx context.Context, chain backup.Chain, visit func(rows [][]byte) error) error {
-	bar := r.opts.Console.NewProgress("segments")
-	defer bar.Clear()
-
-	done := uint64(0)
-	return r.opts.Repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
-		if err := checkLevel(s.FeatureLevel); err != nil {
-			return fmt.Errorf("change archive: %w", err)
-		}
-		done++
-		bar.Update(done, cli.Fraction(done, uint64(len(chain))))
-
-		r.positions = nil
-		for _, p := range s.End {
-			r.addPosition(p)
-		}
-		if !s.More {
-			r.time = max(r.time, s.Time)
-		}
-		return visit(s.Rows)
-	})
 }
 
 // readCluster reads one round of the cluster's change logs. See changelog.Round.
@@ -272,7 +234,7 @@ func (r *logReader) readCluster(ctx context.Context, visit func(rows [][]byte) e
 				return fmt.Errorf("%w after %s, so it is unknown what has been changed or erased since; "+
 					"undo cannot reach a mistake before a gap (see `liana backup list`)", errGap, cli.FormatTime(end))
 			}
-			if err := checkLevel(resp.Level); err != nil {
+			if err := archiver.CheckLevel("the data", resp.Level); err != nil {
 				return err
 			}
 

@@ -128,13 +128,7 @@ func (p *pass) recoverEdges(ctx context.Context, edges []*lostEdge) error {
 	return errors.New("the undo cannot keep up with the cluster's changes; repeat it when the load is lower")
 }
 
-func (p *pass) showProgress() {
-	if p.total == 0 {
-		p.bar.Update(p.done, -1)
-		return
-	}
-	p.bar.Update(p.done, cli.Fraction(p.done, p.total))
-}
+func (p *pass) showProgress() { p.bar.Update(p.done, cli.Fraction(p.done, p.total)) }
 
 // admit reports whether to add e, and sets its time. Otherwise it counts e as skipped or rejected.
 func (p *pass) admit(e *lostEdge) bool {

@@ -1,0 +1,53 @@
+package archiver
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/backup"
+	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
+)
+
+// CheckLevel returns an error if this binary cannot read data of the given feature level. what names the data.
+func CheckLevel(what string, level uint32) error {
+	if level > graph.CurrentFeatureLevel {
+		return fmt.Errorf("%s requires feature level %d, but this binary supports level %d; upgrade liana",
+			what, level, graph.CurrentFeatureLevel)
+	}
+	return nil
+}
+
+// ReadChain passes each segment of a chain to visit, and shows the progress.
+func ReadChain(
+	ctx context.Context, console cli.Console, repo *backup.Repository, chain backup.Chain,
+	visit func(*backup.Segment) error,
+) error {
+	bar := console.NewProgress("segments")
+	defer bar.Clear()
+
+	done := uint64(0)
+	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
+		if err := CheckLevel("the change archive", s.FeatureLevel); err != nil {
+			return err
+		}
+
+		done++
+		bar.Update(done, cli.Fraction(done, uint64(len(chain))))
+		return visit(s)
+	})
+}
+
+// PositionsToProto returns the positions from which a call of ReadChangeLogs continues a backup or a segment.
+func PositionsToProto(positions []backup.LogPosition) (out []*toolsv1.ChangeLogPosition) {
+	for _, p := range positions {
+		out = append(out, &toolsv1.ChangeLogPosition{
+			FirstSlot: uint32(p.FirstSlot),
+			LastSlot:  uint32(p.LastSlot),
+			Position:  p.Position,
+			Timeline:  uint32(p.Timeline()),
+		})
+	}
+	return out
+}
