@@ -208,9 +208,6 @@ func (p *Pool) Close() error {
 // positiveShare returns the fraction of lookups and writes that found or changed an edge. It
 // returns 0 if p is nil.
 func (p *Pool) positiveShare() float64 {
-	if p == nil {
-		return 0
-	}
 	positive := int64(0)
 	total := int64(0)
 	for _, caller := range p.callers {

@@ -104,7 +104,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	h.addWarnings(&result)
 
 	for _, e := range c.Entries {
-		if e.Mix != nil && slices.Contains([]string{"example", "app", "counters"}, e.Mix.Name) {
+		if slices.Contains([]string{"example", "app", "counters"}, e.Mix.Name) {
 			if err := e.Verify(ctx); err != nil {
 				return err
 			}
@@ -118,12 +118,9 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 	if err := e.System.prepare(ctx); err != nil {
 		return err
 	}
-	if e.Callers == 0 {
-		return nil
-	}
 
 	// Besides checking the load, this waits until Liana has computed the totals and the ranking.
-	if e.Mix != nil && e.Mix.IsExample() {
+	if e.Mix.IsExample() {
 		if err := e.Verify(ctx); err != nil {
 			return err
 		}
@@ -135,7 +132,7 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 	}
 
 	trial := min(c.Load.Duration/10, time.Second)
-	hasData := e.Mix == nil || e.Mix.Graph != nil
+	hasData := e.Mix.Graph != nil
 	if hasData && c.Load.Warmup > 0 { // Without a warm-up, the first round measures a start.
 		load := measure.Load{Duration: 5 * trial, Count: c.Load.Count}
 		if _, err := measure.Run(ctx, load, e.Pool.Workers); err != nil {
@@ -179,13 +176,6 @@ func (s *System) prepare(ctx context.Context) error {
 	return nil
 }
 
-// run applies the load, and also returns the client's CPU time.
-func (e *Entry) run(ctx context.Context, load measure.Load) (*measure.Result, time.Duration, error) {
-	before := measure.SelfCPU()
-	r, err := measure.Run(ctx, load, e.Pool.Workers)
-	return r, measure.SelfCPU() - before, err
-}
-
 // runRound runs one benchmark round against the system of e and accumulates the results.
 func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round int) error {
 	if err := e.System.prepare(ctx); err != nil {
@@ -217,7 +207,9 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	stop := h.Progress.Track(label, &live, 0)
 	finishProfile := h.profileRound(ctx, c, e, round)
 	before := measure.UsageOf(e.System.PIDs()...).CPU
-	r, client, err := e.run(ctx, load)
+	clientBefore := measure.SelfCPU()
+	r, err := measure.Run(ctx, load, e.Pool.Workers)
+	client := measure.SelfCPU() - clientBefore
 	stop()
 	if err := errors.Join(err, stopEvicting(), finishProfile()); err != nil {
 		return err
@@ -248,25 +240,16 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	return nil
 }
 
-// pairs returns the entries to compare: each one with every later one.
-func (c *Comparison) pairs() (pairs [][2]*Entry) {
-	for i, e := range c.Entries {
-		for _, other := range c.Entries[i+1:] {
-			pairs = append(pairs, [2]*Entry{e, other})
-		}
-	}
-	return pairs
-}
-
 func (c *Comparison) result() report.Comparison {
 	out := report.Comparison{Name: c.Name, Description: c.Description, Unit: c.Unit, Rounds: c.Rounds}
-	for _, pair := range c.pairs() {
-		a, b := pair[0], pair[1]
-		out.Ratios = append(out.Ratios, report.Ratio{
-			Name:      a.Label + " / " + b.Label,
-			Rate:      measure.RatioOf(a.rates, b.rates),
-			ServerCPU: measure.RatioOf(a.serverCPU, b.serverCPU),
-		})
+	for i, a := range c.Entries {
+		for _, b := range c.Entries[i+1:] {
+			out.Ratios = append(out.Ratios, report.Ratio{
+				Name:      a.Label + " / " + b.Label,
+				Rate:      measure.RatioOf(a.rates, b.rates),
+				ServerCPU: measure.RatioOf(a.serverCPU, b.serverCPU),
+			})
+		}
 	}
 
 	for _, e := range c.Entries {

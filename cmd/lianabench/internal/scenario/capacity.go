@@ -130,23 +130,18 @@ func (c *capacityConfig) measure(ctx context.Context, r *capacityRun) error {
 	}
 
 	counts := make([]uint32, mix.Notes)
-	s, err := r.load(ctx, "liana", mix.StreamLikes(counts))
+	s, err := r.load(ctx, mix.StreamLikes(counts))
 	if err != nil {
 		return err
 	}
 	r.record(s, "peak memory during the load", "MiB", float64(s.PeakMemory()>>20))
 
-	loaded := sampleCounts(mix, counts)
-	written := &sample{lists: map[target.List]map[uint64]expectedEdge{}}
-	for list := range loaded {
-		written.lists[list] = map[uint64]expectedEdge{}
-	}
+	expected := sampleCounts(mix, counts)
 
 	// A batch does not say which of its likes are new. The likes that make the node build its filters
 	// therefore avoid the sample.
 	err = r.h.AwaitFilters(ctx, s, mix, func(e workload.Edge) bool {
-		return written.lists[target.List{Vertex: e.Src}] != nil ||
-			written.lists[target.List{Vertex: e.Dst, In: true}] != nil
+		return expected[target.List{Vertex: e.Src}] != nil || expected[target.List{Vertex: e.Dst, In: true}] != nil
 	})
 	if err != nil {
 		return err
@@ -161,7 +156,7 @@ func (c *capacityConfig) measure(ctx context.Context, r *capacityRun) error {
 	for _, e := range []*harness.Entry{{Mix: mix.FeedPages(), Callers: 32}, {Mix: mix, Callers: 64}} {
 		e.Label = s.Name()
 		e.System = s
-		if e.Pool, err = harness.NewPool(ctx, recordingServer{s, written}, e.Mix, e.Callers, 0, 0); err != nil {
+		if e.Pool, err = harness.NewPool(ctx, recordingServer{s, expected}, e.Mix, e.Callers, 0, 0); err != nil {
 			return err
 		}
 
@@ -179,51 +174,47 @@ func (c *capacityConfig) measure(ctx context.Context, r *capacityRun) error {
 	}
 	r.record(s, "peak memory", "MiB", float64(s.PeakMemory()>>20))
 
-	if err := r.measureRestart(ctx, s, written, mix); err != nil {
+	if err := r.measureRestart(ctx, s, expected, mix); err != nil {
 		return err
 	}
 
-	if err := verifyCounts(ctx, s, loaded, written); err != nil {
+	if err := verifyCounts(ctx, s, expected); err != nil {
 		return err
 	}
-	r.record(s, "verified", "counts", float64(len(loaded)))
+	r.record(s, "verified", "counts", float64(len(expected)))
 	return nil
 }
 
 // sampleCounts returns the loaded likes of some users and notes. The notes are spread over a
 // logarithmic scale of popularity. counts holds the likes of each note by rank.
-func sampleCounts(mix *workload.Mix, counts []uint32) map[target.List]int {
+func sampleCounts(mix *workload.Mix, counts []uint32) sample {
 	const draws = 2000
 	users := mix.IDs.Space(mix.Users)
 	notes := mix.IDs.Space(mix.Notes)
-	loaded := map[target.List]int{}
+	loaded := sample{}
 	for i := range draws {
 		note := int(math.Pow(float64(mix.Notes), float64(i)/draws)) - 1
-		loaded[target.List{Vertex: notes.ID(note), In: true}] = int(counts[note])
-		loaded[target.List{Vertex: users.ID(i * mix.Users / draws)}] = workload.LikesPerUser
+		loaded.track(target.List{Vertex: notes.ID(note), In: true}, int64(counts[note]))
+		loaded.track(target.List{Vertex: users.ID(i * mix.Users / draws)}, workload.LikesPerUser)
 	}
 	return loaded
 }
 
 // verifyCounts checks that each list has its loaded likes and those that were written later.
-func verifyCounts(ctx context.Context, s target.Server, loaded map[target.List]int, written *sample) error {
+func verifyCounts(ctx context.Context, s target.Server, expected sample) error {
 	session, err := s.Session(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = session.Close() }()
 
-	for list, want := range loaded {
-		for _, e := range written.lists[list] {
-			want += e.balance
-		}
-
+	for list, want := range expected {
 		var got [1]uint64
 		if err := session.CountEdges(ctx, list.In, []uint64{list.Vertex}, got[:]); err != nil {
 			return err
 		}
-		if err := checkCount(got[0], want); err != nil {
-			return fmt.Errorf("list %+v: %w", list, err)
+		if int64(got[0]) != want.Load() {
+			return fmt.Errorf("list %+v: the server counted %d edges, want %d", list, got[0], want.Load())
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ const restartTimeout = 10 * time.Minute
 // measureRestart kills s after an acknowledged write, and measures the time until that write is
 // readable again.
 func (r *capacityRun) measureRestart(
-	ctx context.Context, s *harness.System, expected *sample, mix *workload.Mix,
+	ctx context.Context, s *harness.System, expected sample, mix *workload.Mix,
 ) error {
 	session, err := recordingServer{s, expected}.Session(ctx)
 	if err != nil {
@@ -69,18 +69,10 @@ func (r *capacityRun) record(s *harness.System, metric, unit string, value float
 	r.h.Record(fmt.Sprintf("%s, %s: %s", s.Name(), r.name, metric), unit, value)
 }
 
-func (r *capacityRun) recordDisk(s *harness.System, when string) error {
-	size, err := target.DirBytes(s.Dir)
-	if err == nil {
-		r.record(s, "data directory "+when, "bytes per like, including logs", float64(size)/float64(r.likes))
-	}
-	return err
-}
-
-// load starts the named system and streams the likes to its bulk loader, which avoids a large
+// load starts Liana and streams the likes to its bulk loader, which avoids a large
 // temporary file. The load time therefore includes formatting the likes as CSV.
-func (r *capacityRun) load(ctx context.Context, name string, likes workload.Source) (*harness.System, error) {
-	s, err := r.h.Start(ctx, name)
+func (r *capacityRun) load(ctx context.Context, likes workload.Source) (*harness.System, error) {
+	s, err := r.h.Start(ctx, "liana")
 	if err != nil {
 		return nil, err
 	}
@@ -89,5 +81,10 @@ func (r *capacityRun) load(ctx context.Context, name string, likes workload.Sour
 		return nil, err
 	}
 	r.record(s, "load time", "seconds", elapsed.Seconds())
-	return s, r.recordDisk(s, "after the load")
+
+	size, err := target.DirBytes(s.Dir)
+	if err == nil {
+		r.record(s, "data directory after the load", "bytes per like, including logs", float64(size)/float64(r.likes))
+	}
+	return s, err
 }

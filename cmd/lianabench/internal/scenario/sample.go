@@ -2,50 +2,35 @@ package scenario
 
 import (
 	"context"
-	"fmt"
-	"sync"
+	"sync/atomic"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// sample holds the expected contents of some edge lists, so that a benchmark can verify a data set
+// sample holds the expected counts of some edge lists, so that a benchmark can verify a data set
 // that is too large to read back completely.
-type sample struct {
-	lists map[target.List]map[uint64]expectedEdge // the edges of each list, by the ID of the other vertex
-	mu    sync.Mutex                              // guards the inner maps
-}
+type sample map[target.List]*atomic.Int64
 
-type expectedEdge struct {
-	// balance is the number of times that the edge was added minus the number of times that it was
-	// deleted. Unlike a flag, it does not depend on the order in which concurrent writes return.
-	balance int
+// track adds a list with its initial count. It must not be called once writes have started.
+func (s sample) track(l target.List, count int64) {
+	s[l] = new(atomic.Int64)
+	s[l].Store(count)
 }
 
 // record notes that a like was added (delta 1) or deleted (delta -1).
-func (s *sample) record(e workload.Edge, delta int) {
-	update := func(l target.List, neighbor uint64) {
-		if edges := s.lists[l]; edges != nil {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			edges[neighbor] = expectedEdge{balance: edges[neighbor].balance + delta}
+func (s sample) record(e workload.Edge, delta int64) {
+	for _, l := range []target.List{{Vertex: e.Src}, {Vertex: e.Dst, In: true}} {
+		if count := s[l]; count != nil {
+			count.Add(delta)
 		}
 	}
-	update(target.List{Vertex: e.Src}, e.Dst)
-	update(target.List{Vertex: e.Dst, In: true}, e.Src)
-}
-
-func checkCount(got uint64, want int) error {
-	if got != uint64(want) {
-		return fmt.Errorf("the server counted %d edges, want %d", got, want)
-	}
-	return nil
 }
 
 // recordingServer opens sessions that record their acknowledged adds and deletes in a sample.
 type recordingServer struct {
 	target.Server
-	sample *sample
+	sample sample
 }
 
 func (s recordingServer) Session(ctx context.Context) (target.Session, error) {
@@ -55,7 +40,7 @@ func (s recordingServer) Session(ctx context.Context) (target.Session, error) {
 
 type recordingSession struct {
 	target.Session
-	sample *sample
+	sample sample
 }
 
 func (s recordingSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {

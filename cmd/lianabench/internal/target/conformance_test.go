@@ -264,7 +264,7 @@ func testCrashRecovery(t *testing.T, s Server) {
 }
 
 func TestProcessesAreStopped(t *testing.T) {
-	p, err := startProcess("/bin/sh", []string{"-c", "trap '' TERM; echo hello; sleep 60"}, nil, nil)
+	p, err := startProcess("/bin/sh", []string{"-c", "trap '' TERM; echo hello; sleep 60"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -153,7 +153,7 @@ func (m *mysqlServer) Restart(ctx context.Context) (err error) {
 
 	args := m.args("--bind-address=127.0.0.1", "--port="+port, "--socket=", "--mysqlx=off", "--max-connections=300",
 		"--local-infile=on", "--secure-file-priv=NULL", "--innodb-buffer-pool-load-at-startup=off")
-	if m.proc, err = startProcess(m.binary, args, nil, nil); err != nil {
+	if m.proc, err = startProcess(m.binary, args, nil); err != nil {
 		return err
 	}
 

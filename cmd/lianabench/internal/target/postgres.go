@@ -133,7 +133,7 @@ func (p *postgresServer) initDataDir(ctx context.Context, dir, program string, a
 		}
 	}
 
-	proc, err := startProcess(filepath.Join(p.bin, program), append(args, "-D", dir, "-U", "bench"), p.account, nil)
+	proc, err := startProcess(filepath.Join(p.bin, program), append(args, "-D", dir, "-U", "bench"), p.account)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (p *postgresServer) start(dir string, port int) (*process, error) {
 	if p.loadOnly { // The load then bypasses the WAL.
 		args = append(args, "-c", "wal_level=minimal", "-c", "max_wal_senders=0")
 	}
-	return startProcess(filepath.Join(p.bin, "postgres"), args, p.account, nil)
+	return startProcess(filepath.Join(p.bin, "postgres"), args, p.account)
 }
 
 // Prepare runs VACUUM ANALYZE. If the server is replicated, it then waits until two synchronous

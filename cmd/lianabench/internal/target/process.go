@@ -23,13 +23,13 @@ type process struct {
 	out    *tailBuffer
 }
 
-// startProcess starts a command and keeps the end of its output for error messages. If stdout is
-// non-nil, the command's standard output is also copied there.
-func startProcess(path string, args []string, account *syscall.Credential, stdout io.Writer) (*process, error) {
-	return startCommand(exec.Command(path, args...), account, stdout)
+// startProcess starts a command and keeps the end of its output for error messages.
+func startProcess(path string, args []string, account *syscall.Credential) (*process, error) {
+	return startCommand(exec.Command(path, args...), account, nil)
 }
 
-// startCommand is like startProcess, for a command that needs more settings, such as its input.
+// startCommand is like startProcess, but also copies the command's output to stdout and to cmd.Stderr,
+// where they are not nil.
 func startCommand(cmd *exec.Cmd, account *syscall.Credential, stdout io.Writer) (*process, error) {
 	p := &process{cmd: cmd, exited: make(chan struct{}), out: &tailBuffer{}}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}
@@ -40,9 +40,7 @@ func startCommand(cmd *exec.Cmd, account *syscall.Credential, stdout io.Writer) 
 	} else {
 		p.cmd.Stderr = io.MultiWriter(p.out, p.cmd.Stderr)
 	}
-	if p.cmd.Stdout == nil {
-		p.cmd.Stdout = p.out
-	}
+	p.cmd.Stdout = p.out
 	if stdout != nil {
 		p.cmd.Stdout = io.MultiWriter(p.out, stdout)
 	}

@@ -87,7 +87,7 @@ func (r *redisServer) Restart(ctx context.Context) error {
 	port := freeport.Port()
 	r.addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 	var err error
-	if r.proc, err = startProcess(r.binary, r.args(port), nil, nil); err != nil {
+	if r.proc, err = startProcess(r.binary, r.args(port), nil); err != nil {
 		return err
 	}
 	if err := r.waitForListener(ctx); err != nil {

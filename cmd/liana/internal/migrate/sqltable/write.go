@@ -16,7 +16,7 @@ import (
 // ErrLocked means that another Writer with the same name is open.
 var ErrLocked = errors.New("another process writes to these tables")
 
-// These are MySQL's error numbers for a missing table and for invalid syntax.
+// mysqlNoSuchTable is MySQL's error number for a missing table.
 const mysqlNoSuchTable = 1146
 
 // WriteOptions configure a Writer.
