@@ -231,7 +231,7 @@ func (w *Writer) writePages(o Order, sep Key, nums []uint32, parts []table) ([]r
 		if i > 0 {
 			sep = part.keyAt(o, 0)
 		}
-		if _, err := w.rewrite(w.pageID(o, num), part); err != nil {
+		if err := w.rewrite(w.pageID(o, num), part); err != nil {
 			return nil, err
 		}
 		children = append(children, row{id: sep.ID, time: sep.Time, child: num, count: part.edgeCount()})

@@ -305,10 +305,10 @@ func (w *Writer) track(id PageID, s *pageState) {
 }
 
 // rewrite replaces the content of a tree page with rows.
-func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
+func (w *Writer) rewrite(id PageID, rows *table) error {
 	p, err := w.encode(0, rows, nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	s := w.pages[id.pack()]
 	if s == nil {
@@ -321,7 +321,7 @@ func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
 	s.needsPut = true
 	s.removed = false
 	w.changed = append(w.changed, id)
-	return p, nil
+	return nil
 }
 
 // encode builds a fully compacted page from rows. tree is nil unless the page is the head of a tree.

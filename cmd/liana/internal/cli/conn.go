@@ -84,7 +84,7 @@ func (c *Conn) dial() (*client.Conn, error) {
 	if cfg.APIKey, err = c.Key(); err != nil {
 		return nil, err
 	}
-	if cfg.TLS, err = c.TLS.Config("--", "LIANA_"); err != nil {
+	if cfg.TLS, err = c.TLS.Config(); err != nil {
 		return nil, err
 	}
 

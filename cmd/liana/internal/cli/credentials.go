@@ -42,15 +42,15 @@ type TLSOptions struct {
 	CAFile, CertFile, KeyFile string
 }
 
-// Config returns the TLS configuration, or nil if TLS is disabled. flag and env are the prefixes of the
-// flags and of the environment variables that provide their defaults, such as "--" and "LIANA_".
-func (o *TLSOptions) Config(flag, env string) (*tls.Config, error) {
-	ca := cmp.Or(o.CAFile, os.Getenv(env+"CA"))
-	cert := cmp.Or(o.CertFile, os.Getenv(env+"CERT"))
-	certKey := cmp.Or(o.KeyFile, os.Getenv(env+"CERT_KEY"))
+// Config returns the TLS configuration, or nil if TLS is disabled. Environment variables provide the
+// defaults of the options.
+func (o *TLSOptions) Config() (*tls.Config, error) {
+	ca := cmp.Or(o.CAFile, os.Getenv("LIANA_CA"))
+	cert := cmp.Or(o.CertFile, os.Getenv("LIANA_CERT"))
+	certKey := cmp.Or(o.KeyFile, os.Getenv("LIANA_CERT_KEY"))
 
 	if o.KeyFile != "" && cert == "" {
-		return nil, Usagef("%[1]scert-key requires %[1]scert", flag)
+		return nil, Usagef("--cert-key requires --cert")
 	}
 	if !o.Enabled && ca == "" && cert == "" {
 		return nil, nil
@@ -60,7 +60,7 @@ func (o *TLSOptions) Config(flag, env string) (*tls.Config, error) {
 	if ca != "" {
 		roots, err := auth.LoadCertPool(ca)
 		if err != nil {
-			return nil, Usagef("%sca: %v", flag, err)
+			return nil, Usagef("--ca: %v", err)
 		}
 		conf.RootCAs = roots
 	}
@@ -68,7 +68,7 @@ func (o *TLSOptions) Config(flag, env string) (*tls.Config, error) {
 	if cert != "" {
 		pair, err := tls.LoadX509KeyPair(cert, certKey)
 		if err != nil {
-			return nil, Usagef("%[1]scert, %[1]scert-key: %[2]v", flag, err)
+			return nil, Usagef("--cert, --cert-key: %v", err)
 		}
 		conf.Certificates = []tls.Certificate{pair}
 	}

@@ -21,7 +21,7 @@ func NewSyncCommand(env *cli.Env) *cobra.Command {
 
 func newSyncMySQLCommand(env *cli.Env) *cobra.Command {
 	var credentials datasource.Credentials
-	config := &sqlsync.Config{Password: func() (string, error) { return credentials.Password(datasource.PasswordEnv) }}
+	config := &sqlsync.Config{Password: credentials.Password}
 	cmd := &cobra.Command{
 		Use:   "mysql URL...",
 		Short: "Keep count columns in MySQL or MariaDB equal to Liana",

@@ -53,14 +53,14 @@ func (c *Credentials) ParseURL(scheme, text string) (u *url.URL, password string
 			"and write any other @ after the host as %%40", PasswordEnv)
 	}
 
-	password, err = c.Password(PasswordEnv)
+	password, err = c.Password()
 	return u, password, err
 }
 
-// Password reads PasswordFile if it is set, and otherwise the named environment variable.
-func (c *Credentials) Password(env string) (string, error) {
+// Password reads PasswordFile if it is set, and otherwise the environment variable PasswordEnv.
+func (c *Credentials) Password() (string, error) {
 	if c.PasswordFile == "" {
-		return os.Getenv(env), nil
+		return os.Getenv(PasswordEnv), nil
 	}
 	secret, err := os.ReadFile(c.PasswordFile)
 	if err != nil {

@@ -52,7 +52,7 @@ func (d *Deployment) newMonitor(o InstallOptions) (*monitor, error) {
 		TLS:     cli.TLSOptions{CAFile: d.path("ca.pem")},
 	}
 
-	tlsConfig, err := conn.TLS.Config("--", "LIANA_")
+	tlsConfig, err := conn.TLS.Config()
 	if err != nil {
 		return nil, err
 	}
