@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -185,9 +186,7 @@ func NormalizeListQuery(q *ListQuery) error {
 		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for the default of %d", MaxPageSize, DefaultPageSize),
 			"got %d", q.PageSize)
 	}
-	if q.PageSize == 0 {
-		q.PageSize = DefaultPageSize
-	}
+	q.PageSize = cmp.Or(q.PageSize, DefaultPageSize)
 	if q.Skip > 0 && q.PageToken != "" {
 		return Invalidf("skip", "0 if page_token is set", "got %d", q.Skip)
 	}

@@ -1,6 +1,7 @@
 package rediscache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,15 +52,9 @@ type FeederConfig struct {
 }
 
 func (c *FeederConfig) setDefaults() {
-	if c.Tick == 0 {
-		c.Tick = 250 * time.Millisecond
-	}
-	if c.IdleAdvanceInterval == 0 {
-		c.IdleAdvanceInterval = time.Minute
-	}
-	if c.Timeout == 0 {
-		c.Timeout = 500 * time.Millisecond
-	}
+	c.Tick = cmp.Or(c.Tick, 250*time.Millisecond)
+	c.IdleAdvanceInterval = cmp.Or(c.IdleAdvanceInterval, time.Minute)
+	c.Timeout = cmp.Or(c.Timeout, 500*time.Millisecond)
 	if c.Rand == nil {
 		c.Rand = rand.Uint64
 	}

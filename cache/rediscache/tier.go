@@ -1,6 +1,7 @@
 package rediscache
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"sync/atomic"
@@ -40,15 +41,9 @@ type TierConfig struct {
 }
 
 func (c *TierConfig) setDefaults() {
-	if c.TTL == 0 {
-		c.TTL = time.Hour
-	}
-	if c.Timeout == 0 {
-		c.Timeout = 100 * time.Millisecond
-	}
-	if c.LoadTimeout == 0 {
-		c.LoadTimeout = 500 * time.Millisecond
-	}
+	c.TTL = cmp.Or(c.TTL, time.Hour)
+	c.Timeout = cmp.Or(c.Timeout, 100*time.Millisecond)
+	c.LoadTimeout = cmp.Or(c.LoadTimeout, 500*time.Millisecond)
 	if c.ShardOf == nil {
 		c.ShardOf = func(graph.Slot) uint32 { return 0 }
 	}

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -90,12 +91,8 @@ type Router struct {
 
 // New returns a router.
 func New(cfg Config) *Router {
-	if cfg.Timeout == 0 {
-		cfg.Timeout = graph.LeaderTimeout
-	}
-	if cfg.StateCheckTimeout == 0 {
-		cfg.StateCheckTimeout = stateCheckTimeout
-	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, graph.LeaderTimeout)
+	cfg.StateCheckTimeout = cmp.Or(cfg.StateCheckTimeout, stateCheckTimeout)
 	if cfg.Stopped == nil {
 		cfg.Stopped = func(uint32) error { return nil }
 	}

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sort"
@@ -64,9 +65,7 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 		return h.decode(ctx, &q, emit)
 	}
 
-	if q.Heartbeat == 0 {
-		q.Heartbeat = DefaultHeartbeat
-	}
+	q.Heartbeat = cmp.Or(q.Heartbeat, DefaultHeartbeat)
 	if q.Heartbeat < 100*time.Millisecond || q.Heartbeat > time.Minute {
 		return graph.Invalidf("heartbeat", "100 ms to 1 min", "got %v", q.Heartbeat)
 	}

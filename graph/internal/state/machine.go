@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -117,9 +118,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.Memory == nil {
 		cfg.Memory = NewMemory(0)
 	}
-	if cfg.MaxFeatureLevel == 0 {
-		cfg.MaxFeatureLevel = graph.CurrentFeatureLevel
-	}
+	cfg.MaxFeatureLevel = cmp.Or(cfg.MaxFeatureLevel, graph.CurrentFeatureLevel)
 
 	store := writebehind.New(cfg.Store, graph.Merger())
 	cfg.Store = store

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -166,9 +167,7 @@ const maxPageOverhead = 4<<20 - 3*graph.MaxPageBytes - 64<<10
 // pageSize validates the requested number of edges per page, and reduces it if the response might
 // not fit in a gRPC message. overhead is the maximum encoded size of one edge without properties.
 func pageSize(requested int32, overhead int) (int, error) {
-	if requested == 0 {
-		requested = graph.DefaultPageSize
-	}
+	requested = cmp.Or(requested, graph.DefaultPageSize)
 	if requested < 0 || requested > graph.MaxPageSize {
 		return 0, graph.Invalidf("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize),
 			"%d is out of range", requested)

@@ -19,15 +19,21 @@ func (s *System) events(ctx context.Context) (report.Events, error) {
 	usage := measure.UsageOf(s.PIDs()...)
 	total := report.Events{DiskRead: float64(usage.DiskRead), DiskWritten: float64(usage.DiskWritten)}
 	for _, node := range target.StorageNodes(s.Server) {
-		stores, err := target.StoreMetrics(ctx, node)
+		sums, err := target.SumMetrics(ctx, node, []string{
+			`liana_store_block_cache_hits_total{store="state"}`,
+			`liana_store_block_cache_misses_total{store="state"}`,
+			`liana_store_flushed_bytes_total{store="state"}`,
+			`liana_store_compacted_bytes_total{store="state"}`,
+		})
 		if err != nil {
 			return total, err
 		}
-		state := stores["state"]
-		total.Blocks += state["block_cache_hits_total"] + state["block_cache_misses_total"]
-		total.FileBlocks += state["block_cache_misses_total"]
-		total.Flushed += state["flushed_bytes_total"]
-		total.Compacted += state["compacted_bytes_total"]
+
+		hits, misses, flushed, compacted := sums[0], sums[1], sums[2], sums[3]
+		total.Blocks += hits + misses
+		total.FileBlocks += misses
+		total.Flushed += flushed
+		total.Compacted += compacted
 	}
 	return total, nil
 }

@@ -1,7 +1,7 @@
 package measure
 
 import (
-	"sort"
+	"slices"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
@@ -115,7 +115,7 @@ func SpreadOf(values []float64) Spread {
 		return Spread{}
 	}
 	v := append([]float64(nil), values...)
-	sort.Float64s(v)
+	slices.Sort(v)
 	mid := len(v) / 2
 	median := v[mid]
 	if len(v)%2 == 0 {

@@ -220,15 +220,9 @@ func (c *runConfig) setDefaultSizes() {
 	if c.likes > 0 {
 		c.users = (c.likes + workload.LikesPerUser - 1) / workload.LikesPerUser
 	}
-	if c.users == 0 {
-		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000}[c.mixes[0]]
-	}
-	if c.users == 0 {
-		c.users = 1_000_000
-	}
-	if c.notes == 0 {
-		c.notes = 1_000_000
-	}
+	usersByMix := map[string]int{"has": 8000, "count": 8000, "feed": 100_000}
+	c.users = cmp.Or(c.users, usersByMix[c.mixes[0]], 1_000_000)
+	c.notes = cmp.Or(c.notes, 1_000_000)
 }
 
 // run starts and preloads the systems, and compares them under the selected workload.

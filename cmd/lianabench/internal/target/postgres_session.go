@@ -89,22 +89,16 @@ func (s *postgresSession) indexBatch(ids []uint64) []int64 {
 
 func (s *postgresSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
 	clear(exists)
-	args := s.indexBatch(dsts)
-	rows, err := s.server.pool.Query(ctx, sqlHas, int64(src), args)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	for rows.Next() {
-		var id int64
-		if err := rows.Scan(&id); err != nil {
-			return err
-		}
+
+	var id int64
+	rows, _ := s.server.pool.Query(ctx, sqlHas, int64(src), s.indexBatch(dsts)) // ForEachRow returns the error.
+	_, err := pgx.ForEachRow(rows, []any{&id}, func() error {
 		for _, i := range s.index[uint64(id)] {
 			exists[i] = true
 		}
-	}
-	return rows.Err()
+		return nil
+	})
+	return err
 }
 
 func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
@@ -114,23 +108,16 @@ func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64,
 	if in {
 		statement = sqlCountIn
 	}
-	args := s.indexBatch(ids)
-	rows, err := s.server.pool.Query(ctx, statement, args)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
 
-	for rows.Next() {
-		var id, n int64
-		if err := rows.Scan(&id, &n); err != nil {
-			return err
-		}
+	var id, n int64
+	rows, _ := s.server.pool.Query(ctx, statement, s.indexBatch(ids)) // ForEachRow returns the error.
+	_, err := pgx.ForEachRow(rows, []any{&id, &n}, func() error {
 		for _, i := range s.index[uint64(id)] {
 			counts[i] = uint64(n)
 		}
-	}
-	return rows.Err()
+		return nil
+	})
+	return err
 }
 
 func (s *postgresSession) ListNewest(
@@ -140,21 +127,15 @@ func (s *postgresSession) ListNewest(
 	if l.In {
 		statement = sqlListIn
 	}
-	rows, err := s.server.pool.Query(ctx, statement, int64(l.Vertex), skip, limit)
-	if err != nil {
-		return page, err
-	}
-	defer rows.Close()
 
-	for rows.Next() {
-		var id int64
-		var at time.Time
-		if err := rows.Scan(&id, &at); err != nil {
-			return page, err
-		}
+	var id int64
+	var at time.Time
+	rows, _ := s.server.pool.Query(ctx, statement, int64(l.Vertex), skip, limit) // ForEachRow returns the error.
+	_, err := pgx.ForEachRow(rows, []any{&id, &at}, func() error {
 		page = append(page, Neighbor{ID: uint64(id), Time: at.UnixMicro()})
-	}
-	return page, rows.Err()
+		return nil
+	})
+	return page, err
 }
 
 func (s *postgresSession) OwnLikes(ctx context.Context, user uint64, limit int, page []Neighbor) ([]Neighbor, error) {

@@ -110,15 +110,10 @@ func (r *redisServer) waitForListener(ctx context.Context) error {
 	})
 }
 
-func (r *redisServer) loadScripts(ctx context.Context) error {
-	c, err := dialRESP(ctx, r.addr)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = c.Close() }()
+func (r *redisServer) loadScripts(ctx context.Context) (err error) {
 	add, del := r.mode.scripts()
 	for text, sha := range map[string]*string{add: &r.script.add, del: &r.script.del, luaReact: &r.script.react} {
-		if *sha, err = c.call(ctx, "SCRIPT", "LOAD", text); err != nil {
+		if *sha, err = r.client.Do(ctx, r.client.B().ScriptLoad().Script(text).Build()).ToString(); err != nil {
 			return fmt.Errorf("load a Lua script into Redis: %w", err)
 		}
 	}

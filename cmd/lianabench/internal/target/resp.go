@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"strconv"
 )
@@ -19,11 +18,6 @@ type respConn struct {
 	out      []byte
 	commands int // number of commands in out
 }
-
-// respError is an error reply from the server.
-type respError string
-
-func (e respError) Error() string { return "redis: " + string(e) }
 
 func dialRESP(ctx context.Context, addr string) (*respConn, error) {
 	var d net.Dialer
@@ -127,7 +121,7 @@ func (c *respConn) readLine() (byte, []byte, error) {
 	kind := l[0]
 	rest := l[1 : len(l)-2]
 	if kind == '-' {
-		return 0, nil, respError(rest)
+		return 0, nil, fmt.Errorf("redis: %s", rest)
 	}
 	return kind, rest, nil
 }
@@ -183,55 +177,5 @@ func (c *respConn) pipeline(ctx context.Context, n int, appendCommand func(int),
 	return nil
 }
 
-// readString reads a simple or bulk string.
-func (c *respConn) readString() (string, error) {
-	kind, rest, err := c.readLine()
-	if err != nil {
-		return "", err
-	}
-	if kind != '$' {
-		return string(rest), nil
-	}
-
-	n, err := parseInt(rest)
-	if err != nil {
-		return "", err
-	}
-	if n < 0 {
-		return "", nil
-	}
-
-	body := make([]byte, n+2)
-	if _, err := io.ReadFull(c.in, body); err != nil {
-		return "", err
-	}
-	return string(body[:n]), nil
-}
-
-// call sends one command of string arguments and returns its text reply.
-func (c *respConn) call(ctx context.Context, args ...string) (string, error) {
-	c.appendCommand(args)
-	if err := c.send(ctx); err != nil {
-		return "", err
-	}
-	return c.readString()
-}
-
-// parseInt parses a decimal integer without allocating.
-func parseInt(b []byte) (int64, error) {
-	neg := len(b) > 0 && b[0] == '-'
-	if neg {
-		b = b[1:]
-	}
-	v := int64(0)
-	for _, d := range b {
-		if d < '0' || d > '9' {
-			return 0, fmt.Errorf("redis: %q is not an integer", b)
-		}
-		v = v*10 + int64(d-'0')
-	}
-	if neg {
-		return -v, nil
-	}
-	return v, nil
-}
+// parseInt parses a decimal integer. The conversion of so short a slice does not allocate.
+func parseInt(b []byte) (int64, error) { return strconv.ParseInt(string(b), 10, 64) }

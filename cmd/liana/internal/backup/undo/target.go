@@ -1,6 +1,7 @@
 package undo
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -64,9 +65,7 @@ func (t *Target) String() string {
 
 // resolve looks up the target's names in the live schema.
 func (t *Target) resolve(live *graph.Schema) error {
-	if t.Until == 0 {
-		t.Until = forever
-	}
+	t.Until = cmp.Or(t.Until, forever)
 
 	if def, ok := live.EdgeTypeByInverse(t.Type); ok && t.Kind == ClearedList {
 		t.Type, t.Dir = def.Name, graph.In

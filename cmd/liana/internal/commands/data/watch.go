@@ -242,10 +242,7 @@ func (f *watchFlags) save(words ...string) error {
 	if f.progressFile == "" {
 		return nil
 	}
-	return cli.WriteFileAtomic(f.progressFile, func(w io.Writer) error {
-		_, err := fmt.Fprintln(w, strings.Join(words, " "))
-		return err
-	})
+	return cli.ReplaceFile(f.progressFile, []byte(strings.Join(words, " ")+"\n"), 0o644)
 }
 
 // printSnapshot prints all existing edges that match the filters.
