@@ -82,15 +82,9 @@ func (l *layout) fillIndirectly(to int) bool {
 // preferring a lower rank. The second node is a fallback in case the first already has a replica of
 // the shard being moved.
 func (l *layout) bestPerZone(rank func(*nodeLoad) int, fits func(*nodeLoad) bool) []int {
-	var all, best []int
-	for i := range l.nodes {
-		if c := &l.nodes[i]; c.available && fits(c) {
-			all = append(all, i)
-		}
-	}
-	slices.SortStableFunc(all, func(a, b int) int { return cmp.Compare(rank(&l.nodes[a]), rank(&l.nodes[b])) })
+	var best []int
 	taken := make([]int, len(l.zones))
-	for _, i := range all {
+	for _, i := range l.rankNodes(rank, fits) {
 		if z := l.nodes[i].zone; taken[z] < 2 {
 			taken[z]++
 			best = append(best, i)
@@ -145,14 +139,18 @@ func (l *layout) tryNodes(rank func(*nodeLoad) int, fits func(*nodeLoad) bool, t
 		return first >= 0
 	}
 
-	var rest []int
+	return slices.ContainsFunc(l.rankNodes(rank, fits), func(i int) bool { return i != first && try(i) })
+}
+
+// rankNodes returns the available nodes that satisfy the fits predicate, lowest rank first.
+func (l *layout) rankNodes(rank func(*nodeLoad) int, fits func(*nodeLoad) bool) (nodes []int) {
 	for i := range l.nodes {
-		if c := &l.nodes[i]; i != first && c.available && fits(c) {
-			rest = append(rest, i)
+		if c := &l.nodes[i]; c.available && fits(c) {
+			nodes = append(nodes, i)
 		}
 	}
-	slices.SortStableFunc(rest, func(a, b int) int { return cmp.Compare(rank(&l.nodes[a]), rank(&l.nodes[b])) })
-	return slices.ContainsFunc(rest, try)
+	slices.SortStableFunc(nodes, func(a, b int) int { return cmp.Compare(rank(&l.nodes[a]), rank(&l.nodes[b])) })
+	return nodes
 }
 
 // moveOne plans the move of one replica between two nodes, if possible.

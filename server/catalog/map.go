@@ -307,12 +307,8 @@ func SlotRange(i, n int) (first, last uint16) {
 	return uint16((i*kv.NumSlots + n - 1) / n), uint16(((i+1)*kv.NumSlots+n-1)/n - 1)
 }
 
-// replicaNumber is the inverse of ReplicaID.
-func replicaNumber(node, id string) (uint64, bool) {
+// isReplicaID reports whether id is a result of ReplicaID for node.
+func isReplicaID(node, id string) bool {
 	digits, ok := strings.CutPrefix(id, node+"-")
-	if !ok || len(digits) != 16 || strings.ToLower(digits) != digits {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(digits, 16, 64)
-	return n, err == nil
+	return ok && len(digits) == 16 && strings.Trim(digits, "0123456789abcdef") == ""
 }

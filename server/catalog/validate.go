@@ -218,7 +218,7 @@ func (m *Map) validateReplicaNode(shard uint32, node, id string) error {
 	case id == "":
 		return nil
 	}
-	if _, ok := replicaNumber(node, id); !ok {
+	if !isReplicaID(node, id) {
 		return fmt.Errorf("%s: replica ID %q is not valid for node %s", ShardName(shard), id, node)
 	}
 	return nil
