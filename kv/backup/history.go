@@ -78,20 +78,13 @@ type Tips []Tip
 
 // Tips returns the tips of all readable backups and chains.
 func (r *Repository) Tips(ctx context.Context) (Tips, error) {
-	names, err := r.Names(ctx)
+	backups, err := r.readableBackups(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	var tips Tips
-	for _, name := range names {
-		m, err := r.Load(ctx, name)
-		if IsDamage(err) || errors.Is(err, ErrFormat) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
+	for _, m := range backups {
 		tips = append(tips, m.tip())
 	}
 

@@ -156,22 +156,15 @@ func (m *Manifest) Positions() []LogPosition {
 
 // Follows reports whether the backup has all changes up to the given positions.
 func (m *Manifest) Follows(positions []LogPosition) bool {
-	behind, _ := m.compare(positions)
-	return !behind
+	return !anyOverlap(m.Positions(), positions, isBefore)
 }
 
-// compare reports whether the backup is behind the given positions in any slot, and whether it is ahead in any.
-func (m *Manifest) compare(positions []LogPosition) (behind, ahead bool) {
-	for _, s := range m.Shards {
-		for _, p := range positions {
-			if p.FirstSlot <= s.LastSlot && s.FirstSlot <= p.LastSlot {
-				behind = behind || s.Position < p.Position
-				ahead = ahead || s.Position > p.Position
-			}
-		}
-	}
-	return behind, ahead
+// exceeds reports whether the backup is ahead of the given positions in any slot.
+func (m *Manifest) exceeds(positions []LogPosition) bool {
+	return anyOverlap(positions, m.Positions(), isBefore)
 }
+
+func isBefore(a, b LogPosition) bool { return a.Position < b.Position }
 
 // Size returns the total rows, uncompressed bytes and stored bytes. A block that appears several
 // times in the backup is counted each time.

@@ -3,8 +3,6 @@ package backup
 import (
 	"context"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // slotPositions holds for each slot the position up to which changes have been read. The zero value is at
@@ -21,15 +19,16 @@ func (s *slotPositions) at(slot int) uint64 {
 	return s.bySlot[slot]
 }
 
-// compare reports whether s is behind the given positions in any slot, and whether it is ahead in any.
-func (s *slotPositions) compare(positions []LogPosition) (behind, ahead bool) {
+// isBehind reports whether s is behind the given positions in any slot.
+func (s *slotPositions) isBehind(positions []LogPosition) bool {
 	for _, p := range positions {
 		for slot := int(p.FirstSlot); slot <= int(p.LastSlot); slot++ {
-			behind = behind || s.at(slot) < p.Position
-			ahead = ahead || s.at(slot) > p.Position
+			if s.at(slot) < p.Position {
+				return true
+			}
 		}
 	}
-	return behind, ahead
+	return false
 }
 
 // advance raises s to the given positions. It lowers no slot.
@@ -113,14 +112,15 @@ func (s *salvager) follow(ctx context.Context, c Chain) error {
 			return nil
 		}
 
-		segments, err := s.readIntact(ctx, batch)
+		segments, err := s.repo.readConcurrently(ctx, batch, true)
 		if err != nil {
 			return err
 		}
 
 		for i, segment := range segments {
 			if segment != nil {
-				if s.chain.End() >= s.until || !s.connectsTo(segment) {
+				followsGap := s.reached.isBehind(segment.Start)
+				if s.chain.End() >= s.until || followsGap {
 					return nil
 				}
 				s.add(segment)
@@ -131,36 +131,11 @@ func (s *salvager) follow(ctx context.Context, c Chain) error {
 	return nil
 }
 
-// connectsTo reports whether no change is missing before a segment.
-func (s *salvager) connectsTo(segment *Segment) bool {
-	behind, _ := s.reached.compare(segment.Start)
-	return !behind
-}
-
-// readIntact reads segments concurrently. The result has nil for each one that is damaged.
-func (s *salvager) readIntact(ctx context.Context, batch Chain) ([]*Segment, error) {
-	segments := make([]*Segment, len(batch))
-	var reads errgroup.Group
-	for i := range batch {
-		reads.Go(func() (err error) {
-			if segments[i], err = s.repo.ReadSegment(ctx, batch[i]); IsDamage(err) {
-				return nil
-			}
-			return err
-		})
-	}
-
-	if err := reads.Wait(); err != nil {
-		return nil, err
-	}
-	return segments, ctx.Err()
-}
-
 // add appends a segment if it has new changes, or shows that there are none up to a later time.
 func (s *salvager) add(segment *Segment) {
-	hasNewChanges, _ := s.reached.compare(segment.End)
+	hasNewChanges := s.reached.isBehind(segment.End)
 	// A later segment that lacks changes of the backup is from before a clock reset.
-	_, endsBeforeBackup := s.backup.compare(segment.End)
+	endsBeforeBackup := s.backup.exceeds(segment.End)
 	isLater := !segment.More && !endsBeforeBackup && segment.Time > s.chain.End()
 
 	if hasNewChanges || isLater {
@@ -176,6 +151,5 @@ func (r *Repository) Reaches(ctx context.Context, c Chain, m *Manifest) (bool, e
 	if err != nil {
 		return false, err
 	}
-	_, ahead := m.compare(last.End)
-	return !ahead, nil
+	return !m.exceeds(last.End), nil
 }

@@ -152,16 +152,7 @@ func (r *Repository) ReadSegment(ctx context.Context, info SegmentInfo) (s *Segm
 // ReadSegments calls visit with each segment of a chain, in order.
 func (r *Repository) ReadSegments(ctx context.Context, chain Chain, visit func(*Segment) error) error {
 	for batch := range slices.Chunk(chain, concurrency) {
-		segments := make([]*Segment, len(batch))
-		var reads errgroup.Group
-		for i := range batch {
-			reads.Go(func() (err error) {
-				segments[i], err = r.ReadSegment(ctx, batch[i])
-				return err
-			})
-		}
-
-		err := reads.Wait()
+		segments, err := r.readConcurrently(ctx, batch, false)
 		for i := 0; i < len(batch) && err == nil; i++ {
 			if err = ctx.Err(); err == nil {
 				err = visit(segments[i])
@@ -172,4 +163,23 @@ func (r *Repository) ReadSegments(ctx context.Context, chain Chain, visit func(*
 		}
 	}
 	return nil
+}
+
+// readConcurrently reads a batch of segments. If skipDamaged is set, the result has nil for each one that is damaged.
+func (r *Repository) readConcurrently(ctx context.Context, batch Chain, skipDamaged bool) ([]*Segment, error) {
+	segments := make([]*Segment, len(batch))
+	var reads errgroup.Group
+	for i := range batch {
+		reads.Go(func() (err error) {
+			if segments[i], err = r.ReadSegment(ctx, batch[i]); skipDamaged && IsDamage(err) {
+				return nil
+			}
+			return err
+		})
+	}
+
+	if err := reads.Wait(); err != nil {
+		return nil, err
+	}
+	return segments, ctx.Err()
 }

@@ -8,14 +8,26 @@ import (
 )
 
 // NewestBackups returns the newest intact backup of each cluster, starting with the newest.
-func (r *Repository) NewestBackups(ctx context.Context) (backups []*Manifest, _ error) {
+func (r *Repository) NewestBackups(ctx context.Context) (newest []*Manifest, _ error) {
+	backups, err := r.readableBackups(ctx)
+	seen := map[string]bool{}
+	for _, m := range slices.Backward(backups) {
+		if !seen[m.ClusterID] {
+			seen[m.ClusterID] = true
+			newest = append(newest, m)
+		}
+	}
+	return newest, err
+}
+
+// readableBackups returns the backups whose manifests this version can read, starting with the oldest.
+func (r *Repository) readableBackups(ctx context.Context) (backups []*Manifest, _ error) {
 	names, err := r.Names(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	seen := map[string]bool{}
-	for _, name := range slices.Backward(names) {
+	for _, name := range names {
 		m, err := r.Load(ctx, name)
 		if IsDamage(err) || errors.Is(err, ErrFormat) {
 			continue // It cannot be restored.
@@ -23,11 +35,7 @@ func (r *Repository) NewestBackups(ctx context.Context) (backups []*Manifest, _ 
 		if err != nil {
 			return nil, err
 		}
-
-		if !seen[m.ClusterID] {
-			seen[m.ClusterID] = true
-			backups = append(backups, m)
-		}
+		backups = append(backups, m)
 	}
 	return backups, nil
 }
