@@ -16,12 +16,9 @@ import (
 func (h *Harness) PrepareCluster(ctx context.Context, nodes int, o target.LianaOptions, d Dataset) (string, error) {
 	base := fmt.Sprintf("cluster-%d-%s-shards-%d-read-replicas-%s-hidden-%d",
 		nodes, d.Name, o.Shards, cmp.Or(o.ReadReplicas, "auto"), h.Config.HiddenUsers)
-	store := filepath.Join(cmp.Or(h.Config.StoreDir, h.Dir), base)
-	if _, err := os.Stat(store); !errors.Is(err, fs.ErrNotExist) {
+	store, exists, err := h.findStore(base)
+	if exists || err != nil {
 		return store, err
-	}
-	if err := os.MkdirAll(filepath.Dir(store), 0o755); err != nil {
-		return "", err
 	}
 
 	dir, err := h.NewDir(base)

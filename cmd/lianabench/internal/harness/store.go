@@ -119,12 +119,9 @@ func (h *Harness) PrepareStore(ctx context.Context, name string, d Dataset) (str
 
 	base := fmt.Sprintf("%s-%s-shards-%d-age-%d-hidden-%d",
 		kind, d.Name, h.Config.Liana.Shards, d.Age, h.Config.HiddenUsers)
-	store := filepath.Join(cmp.Or(h.Config.StoreDir, h.Dir), base)
-	if _, err := os.Stat(store); !errors.Is(err, fs.ErrNotExist) {
+	store, exists, err := h.findStore(base)
+	if exists || err != nil {
 		return store, err
-	}
-	if err := os.MkdirAll(filepath.Dir(store), 0o755); err != nil {
-		return "", err
 	}
 
 	// The loading node gets the default memory, because the limit that is measured would only slow it.
@@ -140,6 +137,15 @@ func (h *Harness) PrepareStore(ctx context.Context, name string, d Dataset) (str
 	}
 	defer delete(h.systems, s.Name())
 	return store, errors.Join(os.Rename(filepath.Join(s.Dir, "data"), store), h.Stop(s))
+}
+
+// findStore returns the path of a saved store, and whether it exists. If not, it creates the parent directory.
+func (h *Harness) findStore(name string) (path string, exists bool, err error) {
+	path = filepath.Join(cmp.Or(h.Config.StoreDir, h.Dir), name)
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		return path, err == nil, err
+	}
+	return path, false, os.MkdirAll(filepath.Dir(path), 0o755)
 }
 
 // buildStore starts a system and gives it the data d. An aged store starts as a clone of the unaged one.

@@ -41,8 +41,11 @@ type Metrics struct{ node, text string }
 
 // ReadMetrics returns the current metrics of a Liana node.
 func ReadMetrics(ctx context.Context, node Server) (Metrics, error) {
-	text, err := node.(*lianaServer).metrics(ctx)
-	return Metrics{node.Name(), text}, err
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+
+	text, err := node.(*lianaServer).get(ctx, "/metrics")
+	return Metrics{node.Name(), string(text)}, err
 }
 
 // SumMetrics calls ReadMetrics and then Metrics.Sums.
@@ -54,15 +57,12 @@ func SumMetrics(ctx context.Context, node Server, prefixes []string) ([]float64,
 	return m.Sums(prefixes)
 }
 
-// Has reports whether any series starts with prefix.
-func (m Metrics) Has(prefix string) bool { return strings.Contains(m.text, "\n"+prefix) }
-
 // Sums returns, for each prefix, the sum of the series that start with it. A prefix that matches no series
 // is an error, so a renamed metric cannot be reported as 0.
 func (m Metrics) Sums(prefixes []string) ([]float64, error) {
 	sums := make([]float64, len(prefixes))
 	for i, prefix := range prefixes {
-		if !m.Has(prefix) {
+		if !strings.Contains(m.text, "\n"+prefix) {
 			return nil, fmt.Errorf("%s does not report the metric %s", m.node, prefix)
 		}
 		for line := range strings.SplitSeq(m.text, "\n") {
@@ -77,13 +77,6 @@ func (m Metrics) Sums(prefixes []string) ([]float64, error) {
 		}
 	}
 	return sums, nil
-}
-
-func (s *lianaServer) metrics(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	body, err := s.get(ctx, "/metrics")
-	return string(body), err
 }
 
 func (s *lianaServer) get(ctx context.Context, path string) ([]byte, error) {

@@ -159,8 +159,8 @@ func (m *mysqlServer) Restart(ctx context.Context) (err error) {
 
 	m.db = sql.OpenDB(connector)
 	err = Poll(ctx, 50*time.Millisecond, startTimeout, func(ctx context.Context) error {
-		if m.proc.hasExited() {
-			return backoff.Permanent(fmt.Errorf("mysqld exited: %s", m.proc.out))
+		if err := m.proc.checkRunning("mysqld"); err != nil {
+			return backoff.Permanent(err)
 		}
 		return m.db.PingContext(ctx)
 	})

@@ -247,8 +247,8 @@ func (p *postgresServer) url() string {
 
 func (p *postgresServer) execWhenReady(ctx context.Context, statements string) error {
 	return Poll(ctx, 20*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
-		if p.proc.hasExited() {
-			return backoff.Permanent(fmt.Errorf("postgres exited: %s", p.proc.out))
+		if err := p.proc.checkRunning("postgres"); err != nil {
+			return backoff.Permanent(err)
 		}
 		conn, err := p.connect(ctx)
 		if err != nil {

@@ -126,10 +126,7 @@ type postgresExample struct{ *postgresSession }
 
 func (s postgresExample) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
 	clear(page)
-	ids := make([]int64, len(notes))
-	for i, id := range notes {
-		ids[i] = int64(id)
-	}
+	ids := bigints(notes)
 
 	rows, err := s.server.pool.Query(ctx, sqlExampleFeed, int64(viewer), ids)
 	if err != nil {

@@ -79,10 +79,17 @@ func (s *postgresSession) AddEdges(ctx context.Context, edges []workload.Edge) (
 // converted to int64 for use as a query argument.
 func (s *postgresSession) indexBatch(ids []uint64) []int64 {
 	clear(s.index)
+	for i, id := range ids {
+		s.index[id] = append(s.index[id], i)
+	}
+	return bigints(ids)
+}
+
+// bigints converts IDs for use as a query argument.
+func bigints(ids []uint64) []int64 {
 	args := make([]int64, len(ids))
 	for i, id := range ids {
 		args[i] = int64(id)
-		s.index[id] = append(s.index[id], i)
 	}
 	return args
 }
@@ -145,10 +152,7 @@ func (s *postgresSession) OwnLikes(ctx context.Context, user uint64, limit int, 
 func (s *postgresSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
 	clear(page)
 
-	ids := make([]int64, len(notes))
-	for i, id := range notes {
-		ids[i] = int64(id)
-	}
+	ids := bigints(notes)
 
 	var id, likes, favorites, views int64
 	rows, _ := s.server.pool.Query(ctx, sqlFeed, int64(viewer), ids) // ForEachRow returns the error.

@@ -99,8 +99,8 @@ func (r *redisServer) Restart(ctx context.Context) error {
 // waitForListener waits until Redis accepts connections. It may still be loading data.
 func (r *redisServer) waitForListener(ctx context.Context) error {
 	return Poll(ctx, 5*time.Millisecond, startTimeout, func(ctx context.Context) error {
-		if r.proc.hasExited() {
-			return backoff.Permanent(fmt.Errorf("%s exited: %s", r.binary, r.proc.out))
+		if err := r.proc.checkRunning(r.binary); err != nil {
+			return backoff.Permanent(err)
 		}
 		c, err := dialRESP(ctx, r.addr)
 		if err != nil {
