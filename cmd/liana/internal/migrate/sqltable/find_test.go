@@ -7,6 +7,7 @@ import (
 
 func find(t *testing.T, table *Table, filter Filter) ([]Row, error) {
 	table.columns = make([]Column, len(table.names))
+	table.ids = make([]binaryIDs, len(table.names))
 	set := &Set{Databases: []*Database{table.db}, Tables: []*Table{table}}
 	return set.Find(t.Context(), []Lookup{{Filter: filter}})
 }
