@@ -117,10 +117,12 @@ func TestStalledLeaderYieldsAndReturns(t *testing.T) {
 		tc, log, _ := newFaultyCluster(t, testStoreTimeout)
 		stalled, release := tc.nodes[0].shards[1], make(chan struct{})
 		log.set(func(l *faultyStore) { l.setWait = release })
-		stopLoad := startLoad(tc)
+
+		// The load starts afterward, because a proposal that is still queued behind others fails with ErrNotLeader.
 		if _, err := stalled.Propose(ctx(t), []byte("c")); !errors.Is(err, errStalled) {
 			t.Errorf("a proposal in flight returned %v, want %v", err, errStalled)
 		}
+		stopLoad := startLoad(tc)
 
 		tc.waitForOtherLeader()
 		time.Sleep(20 * testStoreTimeout)
