@@ -85,7 +85,7 @@ func (r *importer) resume(ctx context.Context) error {
 
 func (r *importer) logf(format string, args ...any) {
 	r.bar.Clear()
-	fmt.Fprintf(r.console.Stderr, format+"\n", args...)
+	r.console.Logf(format, args...)
 }
 
 // openRejects opens the --rejects file and truncates it to the size recorded in the checkpoint,
