@@ -45,7 +45,7 @@ func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
 // cached finds the vertex of a string ID in the cache.
 func (b *Batch) cached(id graph.StringID) (graph.Vertex, bool) {
 	v, found, _ := id.Probe(func(candidate graph.Vertex) (string, error) {
-		return b.dict.texts.get(candidate, id.Text), nil
+		return b.dict.cachedText(candidate, id.Text), nil
 	})
 	return v, found
 }
@@ -70,7 +70,7 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 		switch v := (graph.Vertex{Type: m.id.Type, ID: internal[i]}); {
 		case !v.IsPlaceholder():
 			b.internal[m.index], changed = v.ID, true
-			b.dict.texts.put(v, m.id.Text)
+			b.dict.cache.PutStringID(v, m.id.Text)
 		case m.create:
 			return false, graph.Invalidf("id", fmt.Sprintf("%d IDs with the same hash", graph.MaxProbes),
 				"the hash of %.64q collides with too many other IDs; use a different ID", m.id.Text)

@@ -1,7 +1,6 @@
 package dictionary
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -30,8 +30,8 @@ type Store interface {
 
 // Config configures a Dictionary.
 type Config struct {
-	// CacheBytes limits the memory for recently used IDs. The default is 64 MiB.
-	CacheBytes int64
+	// Cache keeps recently used IDs beside the node's other data. If it is nil, the dictionary has 64 MiB of its own.
+	Cache *pagecache.Cache
 	// Hash, if non-nil, replaces SHA-256. It must be the same on all nodes and must never change.
 	Hash func(t graph.VertexType, text string) uint64
 }
@@ -41,8 +41,8 @@ type Dictionary struct {
 	store Store
 	meta  *graph.Metadata
 	hash  func(graph.VertexType, string) uint64
-	// texts serves both directions, because the hash of a string determines its candidate vertices.
-	texts *cache
+	// cache serves both directions, because the hash of a string determines its candidate vertices.
+	cache *pagecache.Cache
 }
 
 // New returns a Dictionary. Its cache takes memory only as IDs are used.
@@ -50,7 +50,19 @@ func New(cfg Config, meta *graph.Metadata, store Store) *Dictionary {
 	if cfg.Hash == nil {
 		cfg.Hash = hashSHA256
 	}
-	return &Dictionary{store: store, meta: meta, hash: cfg.Hash, texts: newCache(cmp.Or(cfg.CacheBytes, 64<<20))}
+	if cfg.Cache == nil {
+		cfg.Cache = pagecache.New(64 << 20)
+	}
+	return &Dictionary{store: store, meta: meta, hash: cfg.Hash, cache: cfg.Cache}
+}
+
+// cachedText returns the string ID of v, or "" if it is not cached. It does not allocate if the result equals expected.
+func (d *Dictionary) cachedText(v graph.Vertex, expected string) string {
+	var buf [graph.MaxStringID]byte
+	if text := d.cache.GetStringID(buf[:0], v); string(text) != expected {
+		return string(text)
+	}
+	return expected
 }
 
 // hashSHA256 hashes a string ID. The hash is cryptographic, so that an attacker cannot craft
@@ -79,7 +91,7 @@ const standbyDelay = 50 * time.Millisecond
 func (d *Dictionary) Strings(ctx context.Context, vertices []graph.Vertex) ([]string, error) {
 	texts := make([]string, len(vertices))
 	for i, v := range vertices {
-		texts[i] = d.texts.get(v, "")
+		texts[i] = d.cachedText(v, "")
 	}
 
 	// A string ID never changes, so a copy of any age can supply it. Only the leader can confirm that it is missing.
@@ -102,7 +114,7 @@ func (d *Dictionary) Strings(ctx context.Context, vertices []graph.Vertex) ([]st
 			}
 			for i, text := range found {
 				if text != "" {
-					d.texts.put(part[i], text)
+					d.cache.PutStringID(part[i], text)
 				}
 			}
 			return found, nil

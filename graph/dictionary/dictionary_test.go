@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/pagecache"
 )
 
 // laggingStore has an empty follower, so only linearizable reads find its rows.
@@ -129,16 +130,16 @@ func TestInternalIDsAreStable(t *testing.T) {
 
 func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 	const capacity = 5000
-	c := newCache(capacity * 35)
+	d := New(Config{Cache: pagecache.New(capacity * 66)}, nil, nil)
 	for i := range uint64(10 * capacity) {
-		c.put(graph.Vertex{ID: i}, "a")
-		if c.get(graph.Vertex{}, "") != "a" {
+		d.cache.PutStringID(graph.Vertex{ID: i}, "a")
+		if d.cachedText(graph.Vertex{}, "") != "a" {
 			t.Fatalf("entry %d evicted the hot entry", i)
 		}
 	}
 	n := 0
 	for i := range uint64(10 * capacity) {
-		n += len(c.get(graph.Vertex{ID: i}, "a"))
+		n += len(d.cachedText(graph.Vertex{ID: i}, "a"))
 	}
 	if n > capacity {
 		t.Errorf("the cache has %d entries, want at most %d", n, capacity)
@@ -147,19 +148,21 @@ func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 
 func TestCacheReturnsTheLatestStringOrNothing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	c, model := newCache(512<<10), map[graph.Vertex]string{}
-	vertex := func() graph.Vertex { return graph.Vertex{Type: graph.VertexType(rng.IntN(2)), ID: rng.Uint64N(2000)} }
+	d, model := New(Config{Cache: pagecache.New(2 << 20)}, nil, nil), map[graph.Vertex]string{}
+	vertex := func() graph.Vertex { return graph.Vertex{Type: graph.VertexType(rng.IntN(2)), ID: rng.Uint64N(8000)} }
 	for i := range 50_000 {
 		v := vertex()
 		if model[v] == "" || rng.IntN(100) == 0 {
 			model[v] = fmt.Sprintf("%0*d", rng.IntN(graph.MaxStringID+1), i)
 		}
-		c.put(v, model[v])
-		if got := c.get(v, model[v]); got != model[v] {
+		for range 3 { // A full cache admits a string when it is used again.
+			d.cache.PutStringID(v, model[v])
+		}
+		if got := d.cachedText(v, model[v]); got != model[v] {
 			t.Fatalf("step %d: got %q directly after adding %q", i, got, model[v])
 		}
 		v = vertex()
-		if got := c.get(v, "other"); got != "" && got != model[v] {
+		if got := d.cachedText(v, "other"); got != "" && got != model[v] {
 			t.Fatalf("step %d: got %q for vertex %v, want %q", i, got, v, model[v])
 		}
 	}

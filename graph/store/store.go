@@ -38,7 +38,7 @@ type Config struct {
 	Schema *graph.Schema
 	// PageKey signs page tokens. It must have at least 16 bytes.
 	PageKey []byte
-	// CacheBytes limits the cache of pages, including the edge filters. The default is 128 MiB.
+	// CacheBytes limits the cache of pages, counts and rows, including the edge filters. The default is 128 MiB.
 	CacheBytes int
 	// WriteBufferBytes limits the memory for changes that are not yet in Store. The default is 32 MiB.
 	WriteBufferBytes int

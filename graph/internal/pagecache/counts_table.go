@@ -35,10 +35,16 @@ type countsTable struct {
 	width    int32 // words per record
 	capacity int32 // records
 
+	// since is a Version after which the table has recorded every change of the scanned vertices. While changesLeft is
+	// positive, that holds for all vertices.
+	since atomic.Uint64
+
 	large []largeCount // a second hash table, for the counts of the fields with codeLarge
 
-	// Only writers use these fields. scansLeft is the number of further scans that the table may request.
-	used, largeUsed, scansLeft int
+	// Only writers use these fields.
+	used, largeUsed int
+	scansLeft       int32 // further scans that the table may request
+	changesLeft     int32 // further records that writes may add for a scan; see expectScan
 }
 
 // largeCount is unused if key is 0. Otherwise key is a result of largeKey.
@@ -66,7 +72,7 @@ const (
 
 	wordBytes       = 8
 	largeCountBytes = 16
-	tableBytes      = 112
+	tableBytes      = 128
 )
 
 // newCountsTable returns an empty table with room for at least the given numbers of records and large counts.
@@ -201,9 +207,25 @@ func (t *countsTable) count(v vertexRecord, field int) uint64 {
 }
 
 // covers reports whether writes must keep a count of a vertex up to date in t.
-func (t *countsTable) covers(v graph.Vertex, field int) bool {
-	found := t.find(v)
-	return field < int(t.fields) && (found.scanned || found.record != nil)
+func (t *countsTable) covers(v vertexRecord, field int) bool {
+	return field < int(t.fields) && (v.scanned || v.record != nil)
+}
+
+// expectScan makes writes record the changes of all vertices for a while, because a scan does not see the changes that
+// are missing from its snapshot. changed is the version of the slot's last change.
+func (t *countsTable) expectScan(changed Version) {
+	// This is several times as many vertices as a busy slot changes during one batch.
+	const changesPerMiss = 32
+
+	if t.changesLeft == 0 {
+		t.since.Store(uint64(changed))
+	}
+	t.changesLeft = changesPerMiss
+}
+
+// acceptsScan reports whether t has recorded all changes that a snapshot of the given version lacks.
+func (t *countsTable) acceptsScan(batch Version) bool {
+	return t != nil && t.changesLeft > 0 && Visible(Version(t.since.Load()), batch)
 }
 
 func largeKey(tag uint64, field int) uint64 { return tag*maxFields + uint64(field) + 1 }
@@ -298,6 +320,8 @@ func (t *countsTable) copyRecords(records []countsRecord, fields int, needLarge 
 
 	c := newCountsTable(t.seed, fields, len(records), large)
 	c.scansLeft = t.scansLeft
+	c.changesLeft = t.changesLeft
+	c.since.Store(t.since.Load())
 	c.scanned.Store(t.scanned.Load())
 	c.version.Store(t.version.Load())
 
@@ -317,6 +341,7 @@ func (t *countsTable) copyRecords(records []countsRecord, fields int, needLarge 
 func (t *countsTable) widened(fields int) *countsTable {
 	c := t.copyRecords(t.records(), fields, false)
 	c.scanned.Store(0)
+	c.changesLeft = 0
 	return c
 }
 
@@ -330,6 +355,7 @@ func (t *countsTable) evicted() *countsTable {
 
 	c := t.copyRecords(kept, int(t.fields), false)
 	c.scanned.Store(0)
+	c.changesLeft = 0
 	c.scansLeft = 0
 	return c
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/prefetch"
-	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/dedupe"
@@ -27,9 +26,6 @@ type Config struct {
 	Seed uint64
 	// Memory, if non-nil, replaces the default memory limits.
 	Memory *Memory
-	// RowCache caches stored counters and string IDs. All replicas on a node share it. If it is nil, the machine
-	// gets a small one of its own.
-	RowCache *rowcache.Cache
 	// Activity, if non-nil, collects read and write statistics. All replicas on a node share it.
 	Activity *view.Activity
 	// Replay prepares the Machine for Machine.Replay. It must not be set for a replica.
@@ -109,9 +105,6 @@ type batchState struct {
 // Open loads a shard's state and makes it visible to readers. A shard with no stored state stays
 // uninitialized until it applies CmdInit.
 func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
-	if cfg.RowCache == nil {
-		cfg.RowCache = rowcache.New(defaultRowCacheBytes)
-	}
 	if cfg.Activity == nil {
 		cfg.Activity = new(view.Activity)
 	}
@@ -130,7 +123,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 		outbox: noOutbox{},
 		work:   workBudget{limit: entryWork, owners: stepOwners},
 	}
-	m.views = view.NewPublisher(cfg.ID, cache, cfg.RowCache, cfg.Activity, cfg.OnCorrupt)
+	m.views = view.NewPublisher(cfg.ID, cache, cfg.Activity, cfg.OnCorrupt)
 	m.prefetcher = prefetch.New(m.views)
 	if err := m.load(dedupe.Clock{}); err != nil {
 		m.lists.filter.Close()

@@ -7,10 +7,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/edgefilter"
 )
 
-const (
-	defaultMemoryBytes   = 32 << 20
-	defaultRowCacheBytes = 4 << 20
-)
+const defaultMemoryBytes = 32 << 20
 
 // Memory is the budget for changes that are not yet in the store, which the state machines of a node
 // share. It also coordinates their edge filters. It is safe for concurrent use.

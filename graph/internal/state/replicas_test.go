@@ -12,7 +12,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/pagecache"
-	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
@@ -74,7 +73,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 	want := s.dumpAll()
 	for range 2 {
 		r := replica{
-			jobCluster: newJobCluster(t, numShards), rng: rng, rowCacheBytes: rng.Intn(100 << 10),
+			jobCluster: newJobCluster(t, numShards), rng: rng, cacheBytes: 1 << (10 + rng.Intn(20)),
 			unwritten: map[uint32][]*appliedEntry{},
 		}
 		r.workLimit = s.workLimit
@@ -108,9 +107,9 @@ func (tc *testCluster) dumpAll() (out string) {
 // replica replays recorded logs with random batch boundaries and crashes.
 type replica struct {
 	*jobCluster
-	rng           *rand.Rand
-	rowCacheBytes int                        // capacity of the counter row cache
-	unwritten     map[uint32][]*appliedEntry // entries since the last commit, by shard
+	rng        *rand.Rand
+	cacheBytes int
+	unwritten  map[uint32][]*appliedEntry // entries since the last commit, by shard
 }
 
 func (r *replica) restart(id uint32) {
@@ -118,9 +117,7 @@ func (r *replica) restart(id uint32) {
 	if m := r.machines[id]; m != nil {
 		m.Close()
 	}
-	m, err := state.Open(state.Config{
-		ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), RowCache: rowcache.New(r.rowCacheBytes),
-	}, pagecache.New(1<<20))
+	m, err := state.Open(state.Config{ID: id, Store: r.store, Lists: edgelist.DefaultOptions()}, pagecache.New(r.cacheBytes))
 	graphtest.Must(r.t, err)
 	r.machines[id] = m
 	r.configurePages(m)

@@ -32,9 +32,8 @@ type Budget struct {
 	Total Size // never Auto
 
 	State, Log  Engine
-	PageCache   int64 // edge list pages, counts and edge filters
+	PageCache   int64 // edge list pages, counts, counters, string IDs and edge filters
 	WriteBuffer int64 // changed pages that are not yet in the state store
-	Dictionary  int64 // string IDs
 	ReadCache   int64 // in-process cache in front of Redis
 
 	// GoLimit is the soft memory limit of the Go runtime.
@@ -67,8 +66,7 @@ func NewBudget(s Settings) Budget {
 	// block in Pebble's cache also holds many neighboring lists. It lends part of its share to the
 	// edge filters when they need it.
 	b.State.BlockCache = rest * 21 / 100
-	b.PageCache = rest * 72 / 100
-	b.Dictionary = rest * 7 / 100
+	b.PageCache = rest - b.State.BlockCache
 
 	b.GoLimit = usable
 	if pebblekv.OffHeap {

@@ -47,9 +47,9 @@ func TestBudgetLeavesRoomForGarbage(t *testing.T) {
 	for total := Min; total <= Max; total *= 2 {
 		for _, percent := range []int{0, MaxReadCachePercent} {
 			b := NewBudget(Settings{Total: total, ReadCachePercent: percent, RaftLogBytes: 256 << 20})
-			heap := b.WriteBuffer + b.PageCache + b.Dictionary + b.ReadCache
+			heap := b.WriteBuffer + b.PageCache + b.ReadCache
 			all := heap + b.State.bytes() + b.Log.bytes()
-			smallest := min(b.PageCache, b.Dictionary, b.State.BlockCache, b.State.Memtable, b.Log.Memtable)
+			smallest := min(b.PageCache, b.State.BlockCache, b.State.Memtable, b.Log.Memtable)
 			if all > int64(total)*6/10 || all < int64(total)*4/10 || heap > b.GoLimit*2/3 ||
 				b.GoLimit >= int64(total) || smallest < 512<<10 {
 				t.Errorf("unbalanced budget with a read cache of %d%%: %+v", percent, b)
