@@ -38,6 +38,7 @@ type Host struct {
 	DialKafka    peer.DialFunc
 	DiskFree     func(dir string) (bytes uint64, err error)
 	Lists        edgelist.Options                           // page sizes of edge lists
+	CacheBytes   int64                                      // replaces the page cache's share of the memory
 	StringIDHash func(t graph.VertexType, id string) uint64 // forces hash collisions
 	// WrapRemote intercepts deliveries to other nodes. A network fault rarely reorders them, because they
 	// share a connection.

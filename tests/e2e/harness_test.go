@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -50,6 +51,9 @@ const daemonEnv = "LIANAD_TEST_AS_DAEMON"
 // smallPagesEnv makes a process under test split even short edge lists into trees.
 const smallPagesEnv = "LIANAD_TEST_SMALL_PAGES"
 
+// cacheBytesEnv sets the size of the page cache of a process under test.
+const cacheBytesEnv = "LIANAD_TEST_CACHE_BYTES"
+
 func TestMain(m *testing.M) {
 	if os.Getenv(daemonEnv) != "" {
 		h := faultyHost()
@@ -69,6 +73,7 @@ func configureHost(h *node.Host, getenv func(string) string) {
 		h.Lists = edgelist.DefaultOptions()
 		h.Lists.SplitEntries, h.Lists.MaxChildren, h.Lists.MaxDeltas = 4, 4, 2
 	}
+	h.CacheBytes, _ = strconv.ParseInt(getenv(cacheBytesEnv), 10, 64)
 	h.Version = "devel"
 }
 

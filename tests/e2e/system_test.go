@@ -162,6 +162,9 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	t.Setenv(powerCutsEnv, "1")
 	// Small pages turn short lists into trees with short tails. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
+	if os.Getenv(cacheBytesEnv) == "" { // Two seeds in three have a cache that is too small for their data.
+		t.Setenv(cacheBytesEnv, [...]string{"", "16384", "131072"}[uint64(seed)%3])
+	}
 	storage := drawFrom(s.rng, "", smallRaftLog)
 	if config.shortLog { // The default log would hold all changes of a run, whether or not they are unread.
 		storage = strings.TrimPrefix(fmt.Sprint(storage, ", change_log_entries: ", shortLogEntries), ", ")
@@ -179,7 +182,8 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 		fmt.Sprint("--spread-leaders=", seed%2 == 0),
 		"--read-replicas", readReplicas,
 	}
-	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
+	t.Logf("%+v, small pages: %t, cache bytes: %q, storage: {%s}",
+		config, os.Getenv(smallPagesEnv) != "", os.Getenv(cacheBytesEnv), storage)
 	s.cache = &redisFaultEnv{}
 	switch {
 	case config.realRedis != nil:
