@@ -12,6 +12,10 @@ MIGRATE_PKG := ./cmd/liana/internal/migrate
 bench-columns: ## Compare the server's CPU time for each kind of column of a feed page (LIANA_ROUNDS)
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkFeedColumns$$' -benchtime 1x -timeout 0 $(E2E_PKG)
 
+.PHONY: bench-pages
+bench-pages: ## Compare the feed pages that a node serves on one core and on two
+	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkPages$$' -cpu 1,2 ./server/node
+
 .PHONY: bench-tables
 bench-tables: ## Compare what the recheck of a difference costs MySQL with 1 and 256 tables
 	@.ci/deps
