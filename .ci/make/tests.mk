@@ -16,7 +16,7 @@ UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS) $(CONTAINER_PKG),$(ALL_PKGS))
 # test-race covers the concurrent core. test-long runs all other packages with the race detector.
 RACE_PKGS := ./graph/store ./server ./server/node ./kv/shard/... ./kv/pebblekv ./kv/writebehind ./graph/router \
   ./graph/watch ./cache ./server/peer ./tests/conformance/goclient $(PROTO)/callmux $(PROTO)/clocktest \
-  $(GO_CLIENT)/client
+  $(GO_CLIENT)/client ./kv/stripe ./server/internal/capacity
 
 # The tests in cmd are not saved, because some of their directories have the same names as those of the server.
 .PHONY: test-units
