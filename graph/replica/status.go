@@ -94,7 +94,7 @@ func (r *Replica) errorIfVoter(state string) error {
 }
 
 func (r *Replica) status() Status {
-	st := Status{ID: r.ID, Reads: r.Views.Reads.Load(), ExpiryLag: r.ExpiryLag()}
+	st := Status{ID: r.ID, Reads: uint64(r.Views.Reads.Load()), ExpiryLag: r.ExpiryLag()}
 	var err error
 	if st.State, err = r.state(); st.State == stateFailed {
 		st.Fault = err.Error()

@@ -27,7 +27,7 @@ type heldView struct {
 }
 
 func (h heldView) release() {
-	h.Publisher().Reads.Add(h.reads)
+	h.Publisher().Reads.Add(int64(h.reads))
 	h.Release()
 }
 

@@ -27,7 +27,7 @@ func (p *Publisher) Acquire() (*View, error) {
 		if v == nil {
 			return nil, kv.ErrStopped
 		}
-		if tryRef(&v.refs) {
+		if v.refs.TryAcquire() {
 			return v, nil
 		}
 	}
