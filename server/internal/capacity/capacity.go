@@ -13,6 +13,10 @@
 // Packet Switches" (1998).
 //
 // Fractions are rounded down, so a limit below eight has no reserve. Acquiring and releasing take no lock.
+//
+// Neither rule can reject a request while at most half of a limit is in use. In that range, each core keeps a few
+// released units for its next requests, so a short call writes no memory that other cores use. These spare units
+// stay subtracted from the limit, which is therefore never exceeded. They are returned before the rules are applied.
 package capacity
 
 import (
@@ -24,6 +28,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/kv/stripe"
 )
 
 // ErrExhausted rejects a request that does not fit in its holder's share of a limit.
@@ -45,6 +51,9 @@ const (
 	applicationDivisor = 8
 	writeDivisor       = 4
 	operatorDivisor    = 2
+
+	// maxSpare limits the released units that one core keeps.
+	maxSpare = 32
 
 	// exhaustedFor is how long a limit counts as exhausted after a rejection. Short calls reach a limit only
 	// for moments, which a status request would otherwise miss.
@@ -78,15 +87,15 @@ type Limit struct {
 	size          int64
 	holdings      sync.Map // Holder to *holding
 
-	_            [64]byte // keeps the counters out of the cache line that every request reads
-	used         atomic.Int64
+	spare        stripe.Counter // units that were released but are still part of taken
+	taken        atomic.Int64
 	rejected     atomic.Uint64
 	lastRejected atomic.Pointer[time.Time]
 }
 
 // A holding has two counters because an application may share its key with the operators, as all clients do
 // in a cluster without keys.
-type holding struct{ application, other atomic.Int64 }
+type holding struct{ application, other stripe.Counter }
 
 func (h *holding) total() int64 { return h.application.Load() + h.other.Load() }
 
@@ -101,7 +110,7 @@ func NewLimit(name, setting string, size int) *Limit {
 }
 
 // Used returns the amount that all holders have acquired.
-func (l *Limit) Used() int64 { return l.used.Load() }
+func (l *Limit) Used() int64 { return max(l.taken.Load()-l.spare.Load(), 0) }
 
 // Share returns the part of the limit that h may use for requests of class c.
 func (l *Limit) Share(h Holder, c Class) Share {
@@ -147,7 +156,7 @@ func (l *Limit) fits(c Class, used, held, n int64) bool {
 // A Share is one holder's access to a limit.
 type Share struct {
 	limit *Limit
-	held  *atomic.Int64
+	held  *stripe.Counter
 	class Class
 }
 
@@ -158,34 +167,59 @@ func (s Share) Acquire(n int64) error { return s.Grow(0, n) }
 // Grow is like Acquire for a request that already has some units. It succeeds if one Acquire of the sum
 // would have succeeded.
 func (s Share) Grow(has, n int64) error {
-	l := s.limit
-
-	// A rejected request never counts, even briefly, because it could cause the rejection of another.
-	for used := l.used.Load(); l.fits(s.class, used-has, s.held.Load()-has, has+n); used = l.used.Load() {
-		if l.used.CompareAndSwap(used, used+n) {
-			s.held.Add(n)
-			return nil
-		}
+	if s.take(has, n) {
+		s.held.Add(n)
+		return nil
 	}
 
+	l := s.limit
 	l.rejected.Add(1)
 	l.lastRejected.Store(new(time.Now()))
 	return fmt.Errorf("%w: %v", ErrExhausted, l.Usage())
 }
 
+// take subtracts n units from the limit if they fit.
+func (s Share) take(has, n int64) bool {
+	l := s.limit
+
+	// A rejected request never counts, even briefly, because it could cause the rejection of another.
+	for {
+		taken := l.taken.Load()
+		if taken+n <= l.size/2 {
+			if l.spare.TryAdd(-n, maxSpare) {
+				return true
+			}
+		} else if spare := l.spare.Take(); spare > 0 {
+			l.taken.Add(-spare)
+			continue
+		} else if !l.fits(s.class, taken-has, s.held.Load()-has, has+n) {
+			return false
+		}
+
+		if l.taken.CompareAndSwap(taken, taken+n) {
+			return true
+		}
+	}
+}
+
 // HasRoom reports whether Acquire would succeed.
 func (s Share) HasRoom(n int64) bool {
-	return s.limit.fits(s.class, s.limit.used.Load(), s.held.Load(), n)
+	return s.limit.fits(s.class, s.limit.Used(), s.held.Load(), n)
 }
 
 // Force takes n units even if they do not fit. The caller must release them.
 func (s Share) Force(n int64) {
-	s.limit.used.Add(n)
+	s.limit.taken.Add(n)
 	s.held.Add(n)
 }
 
 // Release gives back n units.
-func (s Share) Release(n int64) { s.Force(-n) }
+func (s Share) Release(n int64) {
+	s.held.Add(-n)
+	if l := s.limit; l.taken.Load() > l.size/2 || !l.spare.TryAdd(n, maxSpare) {
+		l.taken.Add(-n)
+	}
+}
 
 // Exhausted reports whether the limit has just rejected a request, or would reject the next request of an
 // application that already holds a part of it.
@@ -194,7 +228,7 @@ func (l *Limit) Exhausted() bool {
 		return true
 	}
 
-	used := l.used.Load()
+	used := l.Used()
 	for _, h := range l.holdings.Range {
 		if held := h.(*holding).application.Load(); held > 0 && !l.fits(Read, used, held, 1) {
 			return true
@@ -217,7 +251,7 @@ func (l *Limit) Usage() Usage {
 		Name:     l.name,
 		Setting:  l.setting,
 		Size:     l.size,
-		Used:     l.used.Load(),
+		Used:     l.Used(),
 		Rejected: l.rejected.Load(),
 		Holders:  map[string]int64{},
 	}

@@ -2,7 +2,12 @@ package capacity
 
 import (
 	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -77,6 +82,98 @@ func TestExhaustedLimitNamesItsHolders(t *testing.T) {
 			t.Errorf("after the release: exhausted = %v, usage = %#v", l.Exhausted(), u)
 		}
 	})
+}
+
+func TestShortRequestsDoNotWriteTheSharedCount(t *testing.T) {
+	l := NewLimit("calls", "max_calls", 8192)
+	s := l.Share(Group("a"), Read)
+
+	writes, last := 0, int64(0)
+	countWrite := func() {
+		if taken := l.taken.Load(); taken != last {
+			writes++
+			last = taken
+		}
+	}
+	for range 10_000 {
+		if err := s.Acquire(1); err != nil {
+			t.Fatal(err)
+		}
+		countWrite()
+		s.Release(1)
+		countWrite()
+	}
+
+	// The first request on each core takes a unit, and so may one whose goroutine moves to another core.
+	if writes > 1000 || l.Used() != 0 {
+		t.Errorf("got %d writes and %d units in use, want few writes and no units", writes, l.Used())
+	}
+}
+
+// The model is the pair of rules, applied to exact counts.
+func TestSpareUnitsChangeNoDecision(t *testing.T) {
+	const size = 64
+	l := NewLimit("calls", "max_calls", size)
+	rng := rand.New(rand.NewPCG(1, 2))
+	classes := []Class{Write, Read, Operator, Unshared}
+
+	var used int64
+	held := make([]int64, len(classes))
+	for step := range 100_000 {
+		i := rng.IntN(len(classes))
+		s := l.Share(Group(fmt.Sprint(i)), classes[i])
+
+		if rng.IntN(2) == 0 {
+			n := rng.Int64N(held[i] + 1)
+			s.Release(n)
+			held[i] -= n
+			used -= n
+			continue
+		}
+
+		n := 1 + rng.Int64N(1+rng.Int64N(size))
+		want := l.fits(classes[i], used, held[i], n)
+		hasRoom := s.HasRoom(n)
+		if got := s.Acquire(n) == nil; got != want || hasRoom != want {
+			t.Fatalf("step %d: acquired = %v, HasRoom = %v, want %v", step, got, hasRoom, want)
+		}
+		if want {
+			held[i] += n
+			used += n
+		}
+		if l.Used() != used {
+			t.Fatalf("step %d: got %d units in use, want %d", step, l.Used(), used)
+		}
+	}
+}
+
+func TestConcurrentRequestsStayWithinTheLimit(t *testing.T) {
+	const size = 4
+	l := NewLimit("calls", "max_calls", size)
+	s := l.Share(Group("a"), Unshared)
+
+	var running atomic.Int64
+	var callers sync.WaitGroup
+	for range 2 * size {
+		callers.Go(func() {
+			for range 5000 {
+				if s.Acquire(1) != nil {
+					continue
+				}
+				if n := running.Add(1); n > size {
+					t.Errorf("%d requests are running, want at most %d", n, size)
+				}
+				runtime.Gosched()
+				running.Add(-1)
+				s.Release(1)
+			}
+		})
+	}
+	callers.Wait()
+
+	if n, _ := fill(s); n != size {
+		t.Errorf("acquired %d units afterward, want %d", n, size)
+	}
 }
 
 type revoked struct{ Group }
