@@ -6,8 +6,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/kv/wait"
@@ -79,8 +77,7 @@ func (c *interceptor) sample(now time.Time) activity.Sample {
 	m := c.metrics
 	out := activity.Sample{At: now, CPU: processCPUTime(), ExtraWrites: m.extraWrites.Load()}
 	for _, name := range m.names {
-		mm := m.methods[name]
-		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Calls: readCallStats(mm.seconds)}
+		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Calls: m.methods[name].totals().CallStats}
 		switch c.methods[name].class {
 		case pb.MethodPolicy_QUERY:
 			method.Kind = activity.Read
@@ -90,32 +87,10 @@ func (c *interceptor) sample(now time.Time) activity.Sample {
 			method.Kind = activity.Other
 		}
 
-		for _, code := range serverErrorCodes {
-			method.Calls.Failed += uint64(readMetric(mm.byCode[code]).GetCounter().GetValue())
-		}
 		out.Methods = append(out.Methods, method)
 	}
 
-	out.RESP = readCallStats(m.respSeconds)
-	return out
-}
-
-// readCallStats converts a Prometheus histogram with the buckets of activity.LatencyBounds to CallStats.
-func readCallStats(h prometheus.Observer) (c activity.CallStats) {
-	d := readMetric(h.(prometheus.Metric)).GetHistogram()
-	c.Count = d.GetSampleCount()
-	below := uint64(0)
-	for i, b := range d.GetBucket() {
-		c.Latencies[i] = b.GetCumulativeCount() - below
-		below = b.GetCumulativeCount()
-	}
-	c.Latencies[len(d.GetBucket())] = c.Count - below
-	return c
-}
-
-func readMetric(m prometheus.Metric) *dto.Metric {
-	out := new(dto.Metric)
-	_ = m.Write(out) // Write never fails for counters and histograms.
+	out.RESP = m.respBatches.totals().CallStats
 	return out
 }
 

@@ -1,7 +1,9 @@
 package server
 
 import (
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -9,29 +11,84 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"google.golang.org/grpc/codes"
 
+	"github.com/lianadb/liana/kv/stripe"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/activity"
 )
 
 // callMetrics holds the request metrics. The series of each method are created in advance, so
-// recording a call needs only one map lookup.
+// recording a call needs only one map lookup. Whatever a call updates is striped, because all cores would otherwise
+// contend for the series of the busiest method.
 type callMetrics struct {
-	total    *prometheus.CounterVec
-	seconds  *prometheus.HistogramVec
-	outcomes [outcomeCount]prometheus.Counter
+	outcomes [outcomeCount]stripe.Counter
 	panics   prometheus.Counter
 	frames   prometheus.Counter
 	// extraWrites is activity.Sample.ExtraWrites.
 	extraWrites atomic.Uint64
-	// respSeconds measures command batches on the Redis-protocol port.
-	respSeconds prometheus.Histogram
-	methods     map[string]*methodMetrics
+	// respBatches measures command batches on the Redis-protocol port.
+	respBatches callSeries
+	methods     map[string]*callSeries
 	names       []string // keys of methods, in insertion order
 }
 
-type methodMetrics struct {
-	byCode  [codes.Unauthenticated + 1]prometheus.Counter
-	seconds prometheus.Observer
+// callSeries counts calls by their status code and by their latency.
+type callSeries [stripe.Count]struct {
+	_  stripe.Padding
+	mu sync.Mutex
+	callTotals
+}
+
+type callTotals struct {
+	activity.CallStats
+	byCode  [codes.Unauthenticated + 1]uint64
+	seconds float64
+}
+
+var latencyBounds = activity.LatencyBounds() // 50 µs to 6.6 s
+
+func (c *callSeries) observe(code codes.Code, elapsed time.Duration) {
+	seconds := elapsed.Seconds()
+	bucket, _ := slices.BinarySearch(latencyBounds, seconds)
+
+	s := &c[stripe.Index()]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.Count++
+	s.Latencies[bucket]++
+	s.seconds += seconds
+	if int(code) < len(s.byCode) {
+		s.byCode[code]++
+	}
+}
+
+func (c *callSeries) totals() (t callTotals) {
+	for i := range c {
+		s := &c[i]
+		s.mu.Lock()
+		t.Add(&s.CallStats)
+		t.seconds += s.seconds
+		for code, n := range s.byCode {
+			t.byCode[code] += n
+		}
+		s.mu.Unlock()
+	}
+
+	for _, code := range serverErrorCodes {
+		t.Failed += t.byCode[code]
+	}
+	return t
+}
+
+// histogram returns the latencies of the calls.
+func (t *callTotals) histogram(name, help string, labels prometheus.Labels) prometheus.Metric {
+	buckets := map[float64]uint64{}
+	var calls uint64
+	for i, bound := range latencyBounds {
+		calls += t.Latencies[i]
+		buckets[bound] = calls
+	}
+	return prometheus.MustNewConstHistogram(prometheus.NewDesc(name, help, nil, labels), t.Count, t.seconds, buckets)
 }
 
 // outcomeCount is the number of values of pb.Outcome.
@@ -42,15 +99,6 @@ const otherMethods = "other"
 
 func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 	m := &callMetrics{
-		total: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "liana_grpc_calls_total",
-			Help: "Completed gRPC and JSON calls. Codes such as NotFound do not indicate a server problem.",
-		}, []string{"method", "code"}),
-		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name:    "liana_grpc_call_seconds",
-			Help:    "Latency of gRPC and JSON calls. For a stream, its lifetime.",
-			Buckets: activity.LatencyBounds(), // 50 µs to 6.6 s
-		}, []string{"method"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "liana_grpc_panics_total",
 			Help: "Calls whose handler panicked. The log contains the stack trace.",
@@ -60,49 +108,54 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 			Help: "Messages of multiplexed calls received from clients. " +
 				"The more calls share a message, the less CPU time a call takes.",
 		}),
-		respSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name:    "liana_resp_batch_seconds",
-			Help:    "Latency of Redis command batches.",
-			Buckets: activity.LatencyBounds(),
-		}),
-		methods: map[string]*methodMetrics{},
+		methods: map[string]*callSeries{},
 	}
 
-	outcomes := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "liana_mutations_total",
-		Help: "Edge mutations by outcome.",
-	}, []string{"outcome"})
-	for n, name := range pb.Outcome_name {
-		if n != 0 {
-			m.outcomes[n] = outcomes.WithLabelValues(strings.ToLower(name))
-		}
-	}
-
-	reg.MustRegister(m.total, m.seconds, m.panics, m.frames, m.respSeconds, outcomes)
 	m.addMethod(otherMethods)
+	reg.MustRegister(m.panics, m.frames, m)
 	return m
 }
 
-// addMethod creates the series for a method of the form "/package.Service/Method".
+// addMethod creates the series for a method of the form "/package.Service/Method". It must precede the first scrape.
 func (m *callMetrics) addMethod(fullMethod string) {
-	name := strings.TrimPrefix(fullMethod, "/")
-	mm := &methodMetrics{seconds: m.seconds.WithLabelValues(name)}
-	for c := range mm.byCode {
-		mm.byCode[c] = m.total.WithLabelValues(name, codes.Code(c).String())
-	}
-	m.methods[fullMethod] = mm
+	m.methods[fullMethod] = new(callSeries)
 	m.names = append(m.names, fullMethod)
 }
 
+// Describe sends nothing, which makes this an unchecked collector.
+func (*callMetrics) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (m *callMetrics) Collect(ch chan<- prometheus.Metric) {
+	calls := prometheus.NewDesc("liana_grpc_calls_total",
+		"Completed gRPC and JSON calls. Codes such as NotFound do not indicate a server problem.",
+		[]string{"method", "code"}, nil)
+	for _, fullMethod := range m.names {
+		name := strings.TrimPrefix(fullMethod, "/")
+		t := m.methods[fullMethod].totals()
+		for code, n := range t.byCode {
+			ch <- prometheus.MustNewConstMetric(calls, prometheus.CounterValue, float64(n),
+				name, codes.Code(code).String())
+		}
+		ch <- t.histogram("liana_grpc_call_seconds", "Latency of gRPC and JSON calls. For a stream, its lifetime.",
+			prometheus.Labels{"method": name})
+	}
+
+	batches := m.respBatches.totals()
+	ch <- batches.histogram("liana_resp_batch_seconds", "Latency of Redis command batches.", nil)
+
+	for o := pb.Outcome(1); o < outcomeCount; o++ {
+		emitter{ch}.counter("liana_mutations_total", "Edge mutations by outcome.", float64(m.outcomes[o].Load()),
+			"outcome", strings.ToLower(o.String()))
+	}
+}
+
 func (m *callMetrics) observe(fullMethod string, code codes.Code, elapsed time.Duration) {
-	mm, ok := m.methods[fullMethod]
+	series, ok := m.methods[fullMethod]
 	if !ok {
-		mm = m.methods[otherMethods]
+		series = m.methods[otherMethods]
 	}
-	if int(code) < len(mm.byCode) {
-		mm.byCode[code].Inc()
-	}
-	mm.seconds.Observe(elapsed.Seconds())
+	series.observe(code, elapsed)
 }
 
 // observeBatch counts the writes of a batch, given its response. It ignores all other responses.
@@ -119,16 +172,10 @@ func (m *callMetrics) observeBatch(resp any) {
 	}
 }
 
-// CountOutcomes implements api.Metrics. It updates each shared counter once per batch.
+// CountOutcomes implements api.Metrics.
 func (m *callMetrics) CountOutcomes(outcomes []pb.Outcome) {
-	var n [outcomeCount]int
 	for _, o := range outcomes {
-		n[o]++
-	}
-	for o, k := range n {
-		if k > 0 && m.outcomes[o] != nil {
-			m.outcomes[o].Add(float64(k))
-		}
+		m.outcomes[o].Add(1)
 	}
 }
 

@@ -47,7 +47,7 @@ func TestMultiplexedCallsAreAuthorizedAndMeasured(t *testing.T) {
 	k.revoke(t, r.Server, "writer")
 	wantDeclined("revoked", writer)
 
-	if n := readCallStats(r.interceptor.metrics.methods[pb.Graph_HasEdge_FullMethodName].seconds).Count; n != 3 {
+	if n := r.interceptor.metrics.methods[pb.Graph_HasEdge_FullMethodName].totals().Count; n != 3 {
 		t.Errorf("the metrics count %d reads, want 3", n)
 	}
 	stream, err := pb.NewMultiplexerClient(r.conn).Multiplex(ctx)

@@ -57,7 +57,7 @@ func (c *interceptor) traceRESPBatch(
 	return ctx, func(commands int) {
 		endSpan()
 		elapsed := time.Since(start)
-		c.metrics.respSeconds.Observe(elapsed.Seconds())
+		c.metrics.respBatches.observe(codes.OK, elapsed)
 		c.logSlow("resp "+first, caller, from.String, elapsed, trace, "commands", commands)
 	}
 }

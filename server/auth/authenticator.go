@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/time/rate"
+
+	"github.com/lianadb/liana/kv/stripe"
 )
 
 // These errors reject a request. They may be wrapped; use errors.Is.
@@ -139,7 +141,7 @@ func (a *Authenticator) Usage() map[string]Usage {
 	usage := map[string]Usage{}
 	for _, c := range callers {
 		if c != nil {
-			usage[c.String()] = Usage{RateLimited: c.rateLimited.Load(), Requests: c.requests.Load()}
+			usage[c.String()] = Usage{RateLimited: c.rateLimited.Load(), Requests: uint64(c.requests.Load())}
 		}
 	}
 	return usage
@@ -175,8 +177,8 @@ type Caller struct {
 	limiter *rate.Limiter // nil if the key has no rate limit
 	revoked atomic.Bool
 
-	_                     [64]byte // keeps the counters out of the cache line that every request reads
-	requests, rateLimited atomic.Uint64
+	requests    stripe.Counter
+	rateLimited atomic.Uint64
 }
 
 func newCaller(k Key) *Caller {

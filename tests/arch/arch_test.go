@@ -94,7 +94,6 @@ var owners = []owner{
 		[]string{"server/...", "cmd/liana/internal/migrate/sqlsync"},
 		[]string{"tests/e2e"},
 	},
-	{"github.com/prometheus/client_model", []string{"server/..."}, nil},
 	{"github.com/prometheus/common", []string{"server/..."}, nil},
 	{
 		"google.golang.org/grpc",

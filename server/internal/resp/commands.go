@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/lianadb/liana/kv/stripe"
 	"github.com/lianadb/liana/server/auth"
 )
 
@@ -15,7 +16,8 @@ type command struct {
 	noAuth    bool // allowed before authentication
 	role      auth.Role
 
-	calls, errors atomic.Uint64
+	calls  stripe.Counter
+	errors atomic.Uint64
 }
 
 func matchesArity(arity, n int) bool {

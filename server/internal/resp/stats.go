@@ -57,7 +57,7 @@ func (s *Server) Stats() Stats {
 	s.mu.Unlock()
 
 	for _, c := range append(slices.Clone(s.commands.all), s.commands.unknown) {
-		st.Commands = append(st.Commands, CommandStats{c.name, c.calls.Load(), c.errors.Load()})
+		st.Commands = append(st.Commands, CommandStats{c.name, uint64(c.calls.Load()), c.errors.Load()})
 	}
 	return st
 }
