@@ -65,7 +65,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.StringVar(&c.ProfileDir, "profile-dir", "",
 		"directory for a CPU profile of each Liana system in the last round of each comparison")
 	f.IntVar(&c.HiddenUsers, "hidden-users", 1000, "number of hidden users in each Liana system")
-	f.IntVar(&c.PoolSize, "pool", 0, "connections to the other databases (0: the fastest number in repeated trials)")
+	f.IntVar(&c.PoolSize, "pool", 0, "connections to PostgreSQL and MySQL (0: the fastest number in repeated trials)")
 }
 
 // defaultLianad returns the lianad binary next to this executable. If there is none, as under "go

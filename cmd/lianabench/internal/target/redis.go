@@ -1,10 +1,8 @@
 package target
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"math/bits"
 	"net"
 	"os/exec"
 	"strconv"
@@ -39,9 +37,6 @@ type redisServer struct {
 	proc    *process
 	script  redisScripts
 	client  rueidis.Client
-	conns   int // size of the pool of the client
-
-	flushDelay time.Duration
 }
 
 // redisScripts holds the SHA-1 hashes of the loaded scripts.
@@ -93,7 +88,7 @@ func (r *redisServer) Restart(ctx context.Context) error {
 	if err := r.waitForListener(ctx); err != nil {
 		return err
 	}
-	return r.SetPoolSize(1)
+	return r.connect()
 }
 
 // waitForListener waits until Redis accepts connections. It may still be loading data.
@@ -139,8 +134,7 @@ func (r *redisServer) Settings() []string {
 	} else if r.mode.mix == "example" {
 		layout += ", a hash of edges per user, a total per author, and a sorted set for the ranking"
 	}
-	layout += fmt.Sprintf("; one script per like; rueidis with a pool of %d and a flush delay of %v",
-		r.conns, r.flushDelay)
+	layout += "; one script per like; rueidis with one connection"
 	return []string{r.version, durability, layout}
 }
 
@@ -157,19 +151,14 @@ func (r *redisServer) Stop() error {
 	return r.proc.stop(syscall.SIGTERM, 20*time.Second)
 }
 
-// PoolSizes implements Pooler.
-func (r *redisServer) PoolSizes() []int { return []int{1, 2, 4} }
-
-// SetPoolSize implements Pooler. The client combines concurrent commands into pipelines on up to eight
-// connections, much like Liana's Go client. A connection for each call would cost Redis more CPU time.
-func (r *redisServer) SetPoolSize(n int) error {
-	n = min(n, 8)
+// connect replaces the client. It combines concurrent commands into pipelines on one connection, much like Liana's
+// Go client. More connections make the pipelines shorter, which costs Redis's only thread more time.
+func (r *redisServer) connect() error {
 	client, err := rueidis.NewClient(rueidis.ClientOption{
 		InitAddress:       []string{r.addr},
 		ForceSingleClient: true,
 		DisableCache:      true,
-		PipelineMultiplex: cmp.Or(bits.Len(uint(n))-1, -1),
-		MaxFlushDelay:     r.flushDelay,
+		PipelineMultiplex: -1,
 	})
 	if err != nil {
 		return err
@@ -179,14 +168,7 @@ func (r *redisServer) SetPoolSize(n int) error {
 		r.client.Close()
 	}
 	r.client = client
-	r.conns = n
 	return nil
-}
-
-// SetFlushDelay implements FlushDelayer.
-func (r *redisServer) SetFlushDelay(d time.Duration) error {
-	r.flushDelay = d
-	return r.SetPoolSize(r.conns)
 }
 
 func (r *redisServer) Session(ctx context.Context) (Session, error) {

@@ -81,12 +81,6 @@ type Pooler interface {
 	SetPoolSize(n int) error
 }
 
-// FlushDelayer is implemented by servers whose client can wait for more calls before it sends a pipeline.
-type FlushDelayer interface {
-	// SetFlushDelay replaces the connections. No session may be in a call.
-	SetFlushDelay(d time.Duration) error
-}
-
 // List identifies the likers of a note if In is true, and the likes of a user otherwise.
 type List struct {
 	Vertex uint64
