@@ -64,11 +64,11 @@ func feed(r *http.Request, s *client.Session, me client.Vertex) (any, error) {
 	for i, d := range data {
 		page[i] = object{
 			"id":        d.Vertex.ID,
-			"likes":     d.Counts[0],
-			"favorites": d.Counts[1],
-			"views":     d.Metrics[0],
-			"liked":     d.ViewerEdges[0].Exists,
-			"favorited": d.ViewerEdges[1].Exists,
+			"likes":     d.Count(0),
+			"favorites": d.Count(1),
+			"views":     d.Metric(0),
+			"liked":     d.ViewerHas(0),
+			"favorited": d.ViewerHas(1),
 		}
 	}
 	return page, err

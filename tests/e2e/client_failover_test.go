@@ -57,7 +57,7 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 		if err != nil {
 			return fmt.Errorf("session read: %w", err)
 		}
-		got := [3]any{page[0].Counts[0], page[0].Metrics[0], page[0].ViewerEdges[0].Exists}
+		got := [3]any{page[0].Count(0), page[0].Metric(0), page[0].ViewerHas(0)}
 		return wantResult("session read", got, [3]any{u.toggles % 2, u.views, u.liked}, nil)
 	case 3:
 		r, err := u.session.AddEdge(ctx, u.nextFollow())

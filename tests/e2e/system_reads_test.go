@@ -407,7 +407,11 @@ func (c *systemClient) getVertices() error {
 			own := e.lists()[0].edge(vertex)
 			err = v.checkExists(own, resp.ViewerEdges[0].Exists[i])
 			if req.IncludeDetails {
-				edge, allowed := resp.ViewerEdges[0].DetailsAt(i), v.edgeValues(own.lists()[0], own.destination(), nil)
+				var edge *pb.EdgeDetails
+				if resp.ViewerEdges[0].Exists[i] {
+					edge = resp.ViewerEdges[0].DetailsByRow()[i]
+				}
+				allowed := v.edgeValues(own.lists()[0], own.destination(), nil)
 				err = errors.Join(err, checkOneOf(own, edgeValueOf(edge), allowed...))
 			}
 			for j, l := range lists {

@@ -34,7 +34,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	for _, item := range feed {
-		fmt.Println(item.Vertex, "likes:", item.Counts[0], "liked:", item.ViewerEdges[0].Exists)
+		fmt.Println(item.Vertex, "likes:", item.Count(0), "liked:", item.ViewerHas(0))
 	}
 	for like, err := range session.Edges(ctx, user.Out("like"), client.NewestFirst) {
 		if err != nil {
@@ -84,7 +84,7 @@ func ExampleClient_GetVertices() {
 		log.Fatal(err)
 	}
 	for _, note := range page {
-		fmt.Println(note.Vertex.ID, "likes:", note.Counts[0], "liked:", note.ViewerEdges[0].Exists)
+		fmt.Println(note.Vertex.ID, "likes:", note.Count(0), "liked:", note.ViewerHas(0))
 	}
 	// Output:
 	// 101 likes: 1 liked: true

@@ -325,20 +325,64 @@ type VertexQuery struct {
 	NewestNeighbors []ListTop
 }
 
-// VertexData holds the data of one vertex. Each slice is parallel to the VertexQuery field of the
-// same name.
+// VertexData is the data of one vertex. The argument of each method is an index into a field of the VertexQuery, and
+// the method panics if it is out of range.
+//
+// A VertexData is a view of the response, so it keeps the data of all requested vertices in memory. It is safe for
+// concurrent use.
 type VertexData struct {
-	Vertex          Vertex
-	Counts          []int64
-	Metrics         []int64
-	ViewerEdges     []ViewerEdge
-	TopLabels       []LabelCounts
-	NewestNeighbors [][]Vertex // newest first
+	Vertex Vertex
+
+	// columns is a valid response with two changes. It has the ViewerEdges even of an anonymous viewer, and their
+	// Details are indexed by row.
+	columns *pb.GetVerticesResponse
+	row     int
 }
 
-// ViewerEdge describes an edge from VertexQuery.Viewer to a requested vertex.
-type ViewerEdge struct {
-	Exists     bool
+// Count returns the number of edges in the list Counts[i].
+func (d VertexData) Count(i int) int64 { return d.columns.Counts[i].Values[d.row] }
+
+// Metric returns the value of Metrics[i].
+func (d VertexData) Metric(i int) int64 { return d.columns.Metrics[i].Values[d.row] }
+
+// ViewerHas reports whether the viewer has an edge of the type ViewerEdges[i] to the vertex.
+func (d VertexData) ViewerHas(i int) bool { return d.columns.ViewerEdges[i].Exists[d.row] }
+
+// ViewerEdge returns the details of the viewer's edge of the type ViewerEdges[i]. They are zero if there is no such
+// edge, or if the query did not set IncludeDetails.
+func (d VertexData) ViewerEdge(i int) EdgeDetails {
+	rows := d.columns.ViewerEdges[i].Details
+	if len(rows) == 0 || rows[d.row] == nil {
+		return EdgeDetails{}
+	}
+
+	e := rows[d.row]
+	return EdgeDetails{fromMicros(e.Time), e.Properties, e.Labels, fromMicros(e.ExpireAt)}
+}
+
+// TopLabels iterates over the labels that TopLabels[i] selects, and their counts. They are ordered by descending
+// count, and then by label.
+func (d VertexData) TopLabels(i int) iter.Seq2[string, int64] {
+	c := d.columns.TopLabels[i]
+	return func(yield func(string, int64) bool) {
+		for j := c.Offsets[d.row]; j < c.Offsets[d.row+1]; j++ {
+			if !yield(c.Labels[c.LabelIndexes[j]], int64(c.Counts[j])) {
+				return
+			}
+		}
+	}
+}
+
+// OtherLabels returns the sum of the counts of the labels that TopLabels(i) omits.
+func (d VertexData) OtherLabels(i int) int64 { return int64(d.columns.TopLabels[i].Other[d.row]) }
+
+// NewestNeighbors returns the vertices that NewestNeighbors[i] selects, newest first.
+func (d VertexData) NewestNeighbors(i int) []Vertex {
+	return convert(d.columns.NewestNeighbors[i].Values[d.row].Vertices, fromVertex)
+}
+
+// EdgeDetails holds the fields of an [Edge] other than its type and vertices.
+type EdgeDetails struct {
 	Time       time.Time
 	Properties map[string]string
 	Labels     []string
@@ -371,75 +415,19 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		return nil, errMalformed
 	}
 
-	return fromColumns(vertices, &q, resp), nil
-}
+	for _, column := range resp.ViewerEdges {
+		column.Details = column.DetailsByRow()
+	}
+	if req.Viewer == nil {
+		none := &pb.ViewerEdgeColumn{Exists: make([]bool, len(vertices))}
+		resp.ViewerEdges = slices.Repeat([]*pb.ViewerEdgeColumn{none}, len(q.ViewerEdges))
+	}
 
-// fromColumns converts a valid response to rows. The rows share their arrays, so the number of allocations does not
-// grow with the page, unless it has neighbors.
-func fromColumns(vertices []Vertex, q *VertexQuery, resp *pb.GetVerticesResponse) []VertexData {
-	nc := len(q.Counts)
-	nv := len(q.Counts) + len(q.Metrics)
-	ne := len(q.ViewerEdges)
 	data := make([]VertexData, len(vertices))
-	values := make([]int64, len(data)*nv)
-	edges := make([]ViewerEdge, len(data)*ne)
-
-	for i := range data {
-		d := &data[i]
-		row := values[i*nv:][:nv:nv]
-		d.Vertex = vertices[i]
-		d.Counts = row[:nc:nc]
-		d.Metrics = row[nc:]
-		d.ViewerEdges = edges[i*ne:][:ne:ne]
-
-		for j, column := range resp.Counts {
-			d.Counts[j] = column.Values[i]
-		}
-		for j, column := range resp.Metrics {
-			d.Metrics[j] = column.Values[i]
-		}
-
-		for j, column := range resp.ViewerEdges {
-			e := &d.ViewerEdges[j]
-			e.Exists = column.Exists[i]
-			if e.Exists && q.IncludeDetails {
-				details := column.DetailsAt(i)
-				e.Time = fromMicros(details.Time)
-				e.Properties = details.Properties
-				e.Labels = details.Labels
-				e.ExpireAt = fromMicros(details.ExpireAt)
-			}
-		}
-
-		for _, column := range resp.NewestNeighbors {
-			d.NewestNeighbors = append(d.NewestNeighbors, convert(column.Values[i].Vertices, fromVertex))
-		}
+	for i, v := range vertices {
+		data[i] = VertexData{Vertex: v, columns: resp, row: i}
 	}
-
-	if len(resp.TopLabels) > 0 {
-		setTopLabels(data, resp.TopLabels)
-	}
-	return data
-}
-
-func setTopLabels(data []VertexData, columns []*pb.LabelsColumn) {
-	n := len(columns)
-	cells := make([]LabelCounts, len(data)*n)
-	for i := range data {
-		data[i].TopLabels = cells[i*n:][:n:n]
-	}
-
-	for j, column := range columns {
-		counts := make([]LabelCount, len(column.Counts))
-		for k, count := range column.Counts {
-			counts[k] = LabelCount{column.Labels[column.LabelIndexes[k]], int64(count)}
-		}
-
-		for i := range data {
-			top := slices.Clip(counts[column.Offsets[i]:column.Offsets[i+1]])
-			data[i].TopLabels[j] = LabelCounts{top, int64(column.Other[i])}
-		}
-	}
+	return data, nil
 }
 
 // Ranking holds the top of a ranking that the schema declares.

@@ -57,13 +57,22 @@ func (c *ViewerEdgeColumn) hasRows(n int, withDetails bool) bool {
 	return len(c.Exists) == n && len(c.Details) == details
 }
 
-// DetailsAt returns the details of the edge to vertex i, or nil if there is no such edge. c must be a valid column
-// with details.
-func (c *ViewerEdgeColumn) DetailsAt(i int) *EdgeDetails {
-	if !c.Exists[i] {
+// DetailsByRow returns one element per vertex: the details of the edge to it, or nil if there is no such edge. c must
+// be a valid column. If it has no details, the result is empty.
+func (c *ViewerEdgeColumn) DetailsByRow() []*EdgeDetails {
+	if len(c.Details) == 0 {
 		return nil
 	}
-	return c.Details[countTrue(c.Exists[:i])]
+
+	rows := make([]*EdgeDetails, len(c.Exists))
+	next := 0
+	for i, exists := range c.Exists {
+		if exists {
+			rows[i] = c.Details[next]
+			next++
+		}
+	}
+	return rows
 }
 
 func countTrue(values []bool) (n int) {

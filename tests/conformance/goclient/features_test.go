@@ -69,9 +69,16 @@ func testLabelReads(t *testing.T, s *client.Session) {
 		},
 		Viewer: client.V("user", "0"), ViewerEdges: []string{"reaction"}, IncludeDetails: true,
 	}))
-	want(t, "[{[] 0}] [[] []]", page[0].TopLabels, page[0].NewestNeighbors)
-	want(t, "[{[{fire 2} {heart 1}] 1}] [[user:2 user:1] [user:0]] [fire heart] "+expiry.String(),
-		page[1].TopLabels, page[1].NewestNeighbors, page[1].ViewerEdges[0].Labels, page[1].ViewerEdges[0].ExpireAt)
+	show := func(d client.VertexData) string {
+		var top []client.LabelCount
+		for label, count := range d.TopLabels(0) {
+			top = append(top, client.LabelCount{Label: label, Count: count})
+		}
+		return fmt.Sprint(top, d.OtherLabels(0), d.NewestNeighbors(0), d.NewestNeighbors(1), d.ViewerEdge(0).Labels)
+	}
+	want(t, "[] 0 [] [] []", show(page[0]))
+	want(t, "[{fire 2} {heart 1}] 1 [user:2 user:1] [user:0] [fire heart]", show(page[1]))
+	want(t, expiry.String(), page[1].ViewerEdge(0).ExpireAt)
 }
 
 func testClearAndExpire(t *testing.T, c *client.Client) {

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
@@ -33,9 +34,12 @@ edges: [{name: like, from: user, to: tag}]`)).Session("")
 				Counts: []client.ListKind{client.In("like")}, Metrics: []string{"views"},
 				Viewer: me, ViewerEdges: []string{"like"}, IncludeDetails: true,
 			}))
-		want(t, "{tag:8 [0] [0] [{false "+never+" map[] [] "+never+"}] [] []}", data[0])
-		want(t, "{tag:7 [1] [1] [{true 2001-09-09 01:46:40 +0000 UTC map[emoji:heart] [] "+never+"}] [] []}", data[1])
-		want(t, "tag:"+id+" ["+strconv.Itoa(i+1)+"]", data[2].Vertex, data[2].Metrics)
+		show := func(d client.VertexData) string {
+			return fmt.Sprint(d.Vertex, d.Count(0), d.Metric(0), d.ViewerHas(0), d.ViewerEdge(0))
+		}
+		want(t, "tag:8 0 0 false {"+never+" map[] [] "+never+"}", show(data[0]))
+		want(t, "tag:7 1 1 true {2001-09-09 01:46:40 +0000 UTC map[emoji:heart] [] "+never+"}", show(data[1]))
+		want(t, "tag:"+id+" "+strconv.Itoa(i+1), data[2].Vertex, data[2].Metric(0))
 	}
 }
 

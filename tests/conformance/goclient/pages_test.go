@@ -33,8 +33,8 @@ func TestFeedPage(t *testing.T) {
 
 		var rows []string
 		for _, note := range page {
-			liked, favorited := note.ViewerEdges[0].Exists, note.ViewerEdges[1].Exists
-			rows = append(rows, fmt.Sprint(note.Counts, note.Metrics, liked, favorited))
+			counts, metrics := []int64{note.Count(0), note.Count(1)}, []int64{note.Metric(0)}
+			rows = append(rows, fmt.Sprint(counts, metrics, note.ViewerHas(0), note.ViewerHas(1)))
 		}
 		return fmt.Sprint(rows)
 	}

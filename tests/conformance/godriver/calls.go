@@ -185,9 +185,9 @@ func feed(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	var resp protocol.Response
 	var exists []bool
 	for _, row := range rows {
-		resp.Counts = append(resp.Counts, decimal(row.Counts[0]))
-		resp.Metrics = append(resp.Metrics, decimal(row.Metrics[0]))
-		exists = append(exists, row.ViewerEdges[0].Exists)
+		resp.Counts = append(resp.Counts, decimal(row.Count(0)))
+		resp.Metrics = append(resp.Metrics, decimal(row.Metric(0)))
+		exists = append(exists, row.ViewerHas(0))
 	}
 	resp.Exists = exists
 	return resp, err

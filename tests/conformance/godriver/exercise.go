@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"maps"
 	"reflect"
 	"time"
 
@@ -139,7 +140,7 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		x.add(x.c.TopLabels(ctx, x.list, 1))
 	case "getVertices":
 		kind := client.ListKind{Type: "follow", Incoming: true, NeighborType: "user", Label: "close"}
-		x.add(x.c.GetVertices(ctx, []client.Vertex{x.vertex}, client.VertexQuery{
+		data, err := x.c.GetVertices(ctx, []client.Vertex{x.vertex}, client.VertexQuery{
 			Counts:          []client.ListKind{kind},
 			Metrics:         []string{"views"},
 			Viewer:          x.vertex,
@@ -147,7 +148,12 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 			IncludeDetails:  true,
 			TopLabels:       []client.ListTop{kind.Top(1)},
 			NewestNeighbors: []client.ListTop{kind.Top(1)},
-		}))
+		})
+		x.add(err)
+		for _, d := range data {
+			x.add(d.Vertex, d.Count(0), d.Metric(0), d.ViewerHas(0), d.ViewerEdge(0))
+			x.add(maps.Collect(d.TopLabels(0)), d.OtherLabels(0), d.NewestNeighbors(0))
+		}
 	case "getRanking":
 		x.add(x.c.GetRanking(ctx, "top", 1))
 	}

@@ -47,10 +47,10 @@ func (s *lianaSession) Feed(ctx context.Context, viewer uint64, notes []uint64, 
 	})
 	for i, d := range data {
 		page[i] = workload.Note{
-			Likes:     d.Counts[0],
-			Favorites: d.Counts[1],
-			Views:     d.Metrics[0],
-			Liked:     d.ViewerEdges[0].Exists,
+			Likes:     d.Count(0),
+			Favorites: d.Count(1),
+			Views:     d.Metric(0),
+			Liked:     d.ViewerHas(0),
 		}
 	}
 	return err

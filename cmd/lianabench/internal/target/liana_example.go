@@ -99,20 +99,19 @@ func (l *lianaExample) Feed(ctx context.Context, viewer uint64, notes []uint64, 
 		return err
 	}
 
-	for i := range data {
-		d := &data[i]
+	for i, d := range data {
 		page[i] = workload.Note{
-			Likes:     d.Counts[0],
-			Favorites: d.Counts[1],
-			Views:     d.Metrics[0],
-			Claps:     d.Metrics[1],
-			Liked:     d.ViewerEdges[0].Exists,
-			Favorited: d.ViewerEdges[1].Exists,
+			Likes:     d.Count(0),
+			Favorites: d.Count(1),
+			Views:     d.Metric(0),
+			Claps:     d.Metric(1),
+			Liked:     d.ViewerHas(0),
+			Favorited: d.ViewerHas(1),
 		}
-		for _, top := range d.TopLabels[0].Top {
-			page[i].Reactions[slices.Index(l.labels, top.Label)] = top.Count
+		for label, count := range d.TopLabels(0) {
+			page[i].Reactions[slices.Index(l.labels, label)] = count
 		}
-		for _, label := range d.ViewerEdges[2].Labels {
+		for _, label := range d.ViewerEdge(2).Labels {
 			page[i].OwnReactions |= 1 << slices.Index(l.labels, label)
 		}
 	}

@@ -65,7 +65,7 @@ func (r StoreReader) Notes(ctx context.Context, ids []uint64) ([]workload.Note, 
 	})
 	notes := make([]workload.Note, len(data))
 	for i, d := range data {
-		notes[i] = workload.Note{Likes: d.Counts[0], Favorites: d.Counts[1], Views: d.Metrics[0]}
+		notes[i] = workload.Note{Likes: d.Count(0), Favorites: d.Count(1), Views: d.Metric(0)}
 	}
 	return notes, err
 }

@@ -223,8 +223,10 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 	}
 
 	details := make([]detailColumns, len(f.has))
+	edges := make([][]*lianav1.EdgeDetails, len(f.has))
 	for j, name := range f.has {
 		header = append(header, "has "+name)
+		edges[j] = resp.ViewerEdges[j].DetailsByRow()
 		for _, e := range resp.ViewerEdges[j].Details {
 			details[j].include(e)
 		}
@@ -255,7 +257,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 			fmt.Fprintf(w, "\t%s", cli.YesNo(c.Exists[i]))
 			switch {
 			case f.details && c.Exists[i]:
-				fmt.Fprintf(w, "\t%s", details[j].row(c.DetailsAt(i)))
+				fmt.Fprintf(w, "\t%s", details[j].row(edges[j][i]))
 			case f.details:
 				fmt.Fprintf(w, "\t%s", details[j].join("-", "-", "-", "-"))
 			}
