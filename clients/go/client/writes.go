@@ -156,6 +156,10 @@ func edgeOptions(opts []WriteOption, supported ...string) (writeOptions, error) 
 
 // applyOptions accepts WithRequestID and the supported options.
 func applyOptions(opts []WriteOption, supported ...string) (writeOptions, error) {
+	if len(opts) == 0 {
+		return writeOptions{}, nil // This avoids the allocation of o.
+	}
+
 	var o writeOptions
 	for _, opt := range opts {
 		if opt.apply == nil {

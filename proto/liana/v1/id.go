@@ -26,9 +26,19 @@ func FormatIDs(ids []uint64) []string {
 // IntID is the inverse of FormatID. If id is not a decimal integer, it returns math.MaxUint64, which
 // is not a valid vertex ID.
 func IntID(id string) uint64 {
-	n, err := strconv.ParseUint(id, 10, 64)
-	if err != nil {
+	if id == "" {
 		return math.MaxUint64
+	}
+
+	// This loop is faster than strconv.ParseUint, which also allocates an error for every string ID.
+	var n uint64
+	for i, c := range []byte(id) {
+		digit := uint64(c - '0')
+		overflows := i >= 19 && n > (math.MaxUint64-digit)/10 // Any 19 digits fit.
+		if digit > 9 || overflows {
+			return math.MaxUint64
+		}
+		n = n*10 + digit
 	}
 	return n
 }
