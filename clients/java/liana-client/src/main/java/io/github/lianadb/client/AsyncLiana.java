@@ -185,8 +185,7 @@ public class AsyncLiana {
         } else {
             request.setViewer(viewer.toProto());
         }
-        return start(GraphGrpc.getGetVerticesMethod(), request.build(),
-                r -> Protos.list(rows.size(), i -> new FeedItem(query, r, viewer, rows.get(i), i)));
+        return start(GraphGrpc.getGetVerticesMethod(), request.build(), r -> FeedItem.fromPage(query, r, viewer, rows));
     }
 
     public CompletableFuture<Ranking> getRanking(String name, int limit) {

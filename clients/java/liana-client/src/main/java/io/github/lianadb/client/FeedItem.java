@@ -1,24 +1,46 @@
 package io.github.lianadb.client;
 
 import io.github.lianadb.liana.v1.GetVerticesResponse;
+import io.github.lianadb.liana.v1.ViewerEdgeColumn;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
-import java.util.stream.IntStream;
 
 /** The data of one vertex of a feed page. Asking for a value that the query lacks throws IllegalArgumentException. */
 public final class FeedItem {
     private final FeedQuery query;
     private final GetVerticesResponse page;
+    private final List<int[]> detailIndexes; // of each of the page's viewer edge columns
     private final Vertex viewer;
     private final Vertex vertex;
     private final int row;
 
-    FeedItem(FeedQuery query, GetVerticesResponse page, Vertex viewer, Vertex vertex, int row) {
+    private FeedItem(FeedQuery query, GetVerticesResponse page, List<int[]> detailIndexes, Vertex viewer, Vertex vertex,
+            int row) {
         this.query = query;
         this.page = page;
+        this.detailIndexes = detailIndexes;
         this.viewer = viewer;
         this.vertex = vertex;
         this.row = row;
+    }
+
+    /** Returns one item per vertex. The items are views of the page's columns. */
+    static List<FeedItem> fromPage(FeedQuery query, GetVerticesResponse page, Vertex viewer, List<Vertex> vertices) {
+        var indexes = new ArrayList<int[]>();
+        if (query.request.getIncludeDetails()) {
+            page.getViewerEdgesList().forEach(column -> indexes.add(detailIndexes(column)));
+        }
+        return Protos.list(vertices.size(), row -> new FeedItem(query, page, indexes, viewer, vertices.get(row), row));
+    }
+
+    /** Returns the position of each row's details. The column has details only for the edges that exist. */
+    private static int[] detailIndexes(ViewerEdgeColumn column) {
+        int[] indexes = new int[column.getExistsCount()];
+        for (int row = 1; row < indexes.length; row++) {
+            indexes[row] = indexes[row - 1] + (column.getExists(row - 1) ? 1 : 0);
+        }
+        return indexes;
     }
 
     /** Builds an item for a unit test. It has the values that the query selects, which are zero or empty at first. */
@@ -52,9 +74,8 @@ public final class FeedItem {
             return Optional.empty();
         }
 
-        // The column has details only for the edges that exist.
-        var column = page.getViewerEdges(query.request.getViewerEdgesList().indexOf(edgeType));
-        var details = column.getDetails((int) IntStream.range(0, row).filter(column::getExists).count());
+        int column = query.request.getViewerEdgesList().indexOf(edgeType);
+        var details = page.getViewerEdges(column).getDetails(detailIndexes.get(column)[row]);
         return Optional.of(new Edge(viewer, edgeType, vertex, Protos.instant(details.getTime()),
                 details.getLabelsList(), details.getPropertiesMap(), Protos.instant(details.getExpireAt())));
     }
@@ -139,7 +160,7 @@ public final class FeedItem {
         }
 
         public FeedItem build() {
-            return new FeedItem(query, page.build(), viewer, vertex, 0);
+            return fromPage(query, page.build(), viewer, List.of(vertex)).get(0);
         }
     }
 }

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import io.github.lianadb.liana.v1.GetVerticesResponse;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
@@ -42,6 +43,23 @@ class FeedItemTest {
         assertFalse(item.viewerHas("like"));
         assertEquals(new LabelCounts(Map.of(), 0), item.topLabels(LIKES));
         assertEquals(List.of(), item.newestNeighbors(LIKES));
+    }
+
+    @Test
+    void eachItemOfAPageHasItsOwnEdge() {
+        var page = GetVerticesResponse.newBuilder();
+        var likes = page.addViewerEdgesBuilder().addAllExists(List.of(true, false, true, true));
+        List.of("a", "b", "c").forEach(label -> likes.addDetailsBuilder().addLabels(label));
+        page.addViewerEdgesBuilder().addAllExists(List.of(false, false, true, false))
+                .addDetailsBuilder().addLabels("d");
+
+        List<FeedItem> items = FeedItem.fromPage(QUERY, page.build(), USER, List.of(NOTE, NOTE, NOTE, NOTE));
+        assertEquals(List.of("a", "", "b", "c"), Protos.map(items, item -> label(item, "like")));
+        assertEquals(List.of("", "", "d", ""), Protos.map(items, item -> label(item, "reaction")));
+    }
+
+    private static String label(FeedItem item, String edgeType) {
+        return item.viewerEdge(edgeType).map(edge -> edge.labels().get(0)).orElse("");
     }
 
     @Test
