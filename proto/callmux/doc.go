@@ -8,9 +8,10 @@
 // plain unary call. Connection errors, authentication errors and back pressure therefore come from
 // gRPC, as they do without this package.
 //
-// A [Client] talks to one server. Its first call opens a stream, which all later calls share. The server
-// ends a stream after 30 to 40 seconds without a new call, and at the age of [ServerConfig.MaxAge]. The
-// next call then opens another one.
+// A [Client] talks to one server. Its first call opens a stream, which later calls share. A stream is
+// full with 512 calls in flight. Each call uses the first stream that has room. If there is none, the call
+// is declined, and the client opens another stream unless it has four. The server ends a stream after 30 to
+// 40 seconds without a new call, and at the age of [ServerConfig.MaxAge].
 //
 // # Protocol
 //

@@ -43,7 +43,7 @@ type Config struct {
 	// is then not retried if it may already have been applied. WithRequestID still works.
 	DisableWriterIDs bool
 	// DisableMultiplexing sends every call as a plain unary gRPC call. By default, a client sends small
-	// edge and counter calls on one stream per node, which needs much less CPU. Set it if a proxy must see
+	// edge and counter calls on shared streams, which needs much less CPU. Set it if a proxy must see
 	// each call.
 	DisableMultiplexing bool
 	// OnRetry, if non-nil, receives the cause of each retry. It runs in the goroutine that makes the

@@ -5,7 +5,7 @@
 //
 // # Multiplexing
 //
-// A client sends concurrent edge and counter calls together on one stream per node. A call waits only for
+// A client sends concurrent edge and counter calls together on shared streams. A call waits only for
 // goroutines that have just received a response and are about to run, and never for a timer. Each call
 // keeps its own deadline and error. Requests above 32 KiB and calls with gRPC metadata or call options
 // use plain unary gRPC. See Config.DisableMultiplexing.
