@@ -229,7 +229,7 @@ def test_asyncio_multiplexing(liana_server: Server, monkeypatch: pytest.MonkeyPa
         while True:
             unary_calls.clear()
             await asyncio.gather(*(client.get_counter(key="k") for _ in range(8)))
-            multiplexer = client._transport.pool._nodes[0].multiplexer
+            multiplexer = next(iter(client._transport.pool._nodes[0].multiplexers), None)
             if not unary_calls and isinstance(multiplexer, Multiplexer):
                 return multiplexer
 
@@ -276,9 +276,43 @@ def test_asyncio_multiplexing(liana_server: Server, monkeypatch: pytest.MonkeyPa
     async def disable() -> None:
         async with lianadb.AsyncClient(liana_server.addr, multiplex=False) as plain:
             await asyncio.gather(*(plain.get_counter(key="k") for _ in range(16)))
-            assert plain._transport.pool._nodes[0].multiplexer is None
+            assert not plain._transport.pool._nodes[0].multiplexers
 
     asyncio.run(disable())
+
+
+def test_asyncio_opens_more_streams_when_full(liana_server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lianadb._mux.MAX_CALLS", 4)
+    monkeypatch.setattr("lianadb._transport.REOPEN_SECONDS", 0)
+
+    async def scenario() -> None:
+        async with lianadb.AsyncClient(liana_server.addr) as client:
+            await client.get_counter(key="streams")
+            node, calls = client._transport.pool._nodes[0], 0
+
+            async def burst() -> None:
+                nonlocal calls
+                calls += 32
+                await asyncio.gather(*(client.incr_by(key="streams") for _ in range(32)))
+
+            while len(node.multiplexers) < 4:
+                await burst()
+            for _ in range(10):
+                await burst()
+            broken, *others = node.multiplexers
+            assert len(others) == 3
+
+            assert isinstance(broken, Multiplexer)
+            broken._call.cancel()
+            while broken in node.multiplexers or len(node.multiplexers) < 4:
+                await burst()
+            assert node.multiplexers[:3] == others
+            assert await client.linearizable().get_counter(key="streams") == calls
+
+        while node.multiplexers:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+    asyncio.run(asyncio.wait_for(scenario(), 30))
 
 
 def test_server_reports_failures_and_cleans_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -73,11 +73,15 @@ export class MultiplexedStream {
     this.#rpc.on("end", () => this.#break("the server ended it"));
   }
 
+  get full(): boolean {
+    return this.#attempts.size >= maxCalls;
+  }
+
   /** Queues a request. It returns false if the request needs a unary call instead. */
   send(attempt: Attempt): boolean {
     const { call, path, request } = attempt;
-    const full = this.#attempts.size >= maxCalls || this.#rpc.writableNeedDrain;
-    if (!this.#ready || this.draining || full || request.length > maxRequestBytes) return false;
+    const busy = this.full || this.#rpc.writableNeedDrain;
+    if (!this.#ready || this.draining || busy || request.length > maxRequestBytes) return false;
     const id = ++this.#lastId;
     this.#attempts.set(id, attempt);
     call.interrupt = (error) => {

@@ -34,9 +34,12 @@ const probesPerBurst = 3;
 const burstTicks = 8;
 /** The interval between attempts to open a stream limits the cost of a server that rejects them. */
 const reopenMs = 250;
+/** With this many streams, one client can fill half of the multiplexed calls that a server allows. */
+const maxStreams = 4;
 
 const serialize = (bytes: Uint8Array) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 const deserialize = (bytes: Buffer): Uint8Array => bytes;
+const hasRoom = (stream: MultiplexedStream) => !stream.draining && !stream.full;
 
 /** The channel to one IP address and port. */
 export class Node implements Member {
@@ -56,7 +59,8 @@ export class Node implements Member {
   #client: Client;
   /** The number of consecutive ticks on which a call or a probe was overdue. */
   #overdueTicks = 0;
-  #stream: MultiplexedStream | undefined;
+  /** A call uses the first stream that has room, so the later ones become idle when they are not needed. */
+  #streams: MultiplexedStream[] = [];
   /** Whether the node has had a call since the client was idle. A stream for a single call would be wasted. */
   #used = false;
   #nextOpen = 0;
@@ -130,7 +134,7 @@ export class Node implements Member {
     });
   }
 
-  /** Looks for a paused node behind a proxy, and moves the stream away from it. It runs on each monitor tick. */
+  /** Looks for a paused node behind a proxy, and moves the streams away from it. It runs on each monitor tick. */
   checkProxy(hasOverdueCall: boolean): void {
     this.probes.tick();
     const overdue = hasOverdueCall || this.probes.overdue;
@@ -139,10 +143,12 @@ export class Node implements Member {
     if (overdue && burstIsDue && this.connected) {
       for (let i = 0; i < probesPerBurst; i++) this.#sendProbe();
     }
-    this.#stream?.tick();
-    if (this.#stream?.stuck && this.probes.partlyDown) {
-      this.#stream.drain();
-      this.#openStream();
+    for (const stream of this.#streams) {
+      stream.tick();
+      if (stream.stuck && this.probes.partlyDown) {
+        stream.drain();
+        this.#openStream();
+      }
     }
   }
 
@@ -162,9 +168,9 @@ export class Node implements Member {
   }
 
   send(attempt: Attempt): void {
-    if (this.#stream?.send(attempt)) return;
-    const hasStream = this.#stream?.draining === false;
-    if (!hasStream && this.#used && this.#options.multiplexing) this.#openStream();
+    const stream = this.#streams.find(hasRoom);
+    if (stream?.send(attempt)) return;
+    if (!stream && this.#used && this.#options.multiplexing) this.#openStream();
     this.#used = true;
     this.sendUnary(attempt);
   }
@@ -172,8 +178,10 @@ export class Node implements Member {
   #openStream(): void {
     const now = performance.now();
     if (this.health !== Health.Serving || now < this.#nextOpen) return;
+    const open = this.#streams.filter((stream) => !stream.draining);
+    if (open.length >= maxStreams || open.some(hasRoom)) return;
     this.#nextOpen = now + reopenMs;
-    this.#stream = new MultiplexedStream(this, this.#client, this.#options.metadata);
+    this.#streams = [...open, new MultiplexedStream(this, this.#client, this.#options.metadata)];
   }
 
   sendUnary({ call, path, request, resolve, reject }: Attempt): void {
@@ -230,14 +238,13 @@ export class Node implements Member {
     return error;
   }
 
-  endStream(): void {
-    this.#stream?.drain();
-    this.#stream = undefined;
+  endStreams(): void {
+    for (const stream of this.#streams.splice(0)) stream.drain();
     this.#used = false;
   }
 
   close(): void {
-    this.endStream();
+    this.endStreams();
     this.probes.clear();
     this.#witness.reset();
     this.#client.close();

@@ -23,7 +23,7 @@ export interface ClientOptions {
   readonly allowInsecureApiKey?: boolean | undefined;
   /** The default time limit of a call with its retries, up to 300,000. The default is 30,000. */
   readonly timeoutMs?: number | undefined;
-  /** Set it to false if a proxy must see each call. By default, a client sends calls on one stream per node. */
+  /** Set it to false if a proxy must see each call. By default, a client sends calls on shared streams. */
   readonly multiplexing?: boolean | undefined;
   /**
    * How many calls may wait once the cluster has answered none for a second. Further calls fail at once with an
@@ -258,7 +258,7 @@ export class Pool {
     if (this.#calls.size === 0 && ++this.#idleTicks > idleAfterTicks) {
       clearInterval(this.#monitor);
       this.#monitor = undefined;
-      for (const node of nodes) node.endStream();
+      for (const node of nodes) node.endStreams();
       return;
     }
 
@@ -309,7 +309,7 @@ export class Pool {
 
       const inUse = node.health !== Health.Down || busy.has(node);
       if (inUse && node.silentTicks >= probeAfterTicks) probeAll = true;
-      if (node.health !== Health.Serving) node.endStream();
+      if (node.health !== Health.Serving) node.endStreams();
     }
 
     for (const node of nodes) {
@@ -333,7 +333,7 @@ export class Pool {
 
   /** Interrupts the attempts on a node, so that they are retried on another. */
   #evict(node: Node, problem: string): void {
-    node.endStream();
+    node.endStreams();
     for (const call of this.#calls) {
       if (call.node === node) call.interrupt?.(unavailable(`the node ${node.ip}:${node.port} ${problem}`));
     }

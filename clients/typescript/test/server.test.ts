@@ -170,6 +170,33 @@ test("a busy client multiplexes small calls and sends large ones separately", as
   await assert.rejects(session.batchIncrBy(oversized), liana.InvalidArgumentError);
 });
 
+test("a client opens up to four streams when they are full, and replaces a broken one", async (t) => {
+  const opened = t.mock.method(GrpcClient.prototype, "makeBidiStreamRequest");
+  const client = new liana.Client({ addresses: [server.address], maxWaitingCalls: 10_000 });
+  t.after(() => client.close());
+  let calls = 0;
+  const burst = (size: number) => {
+    calls += size;
+    return Promise.all(Array.from({ length: size }, () => client.incrBy({ key: "streams" }, 1)));
+  };
+  const growTo = async (streams: number) => {
+    for (let round = 0; opened.mock.callCount() < streams; round++) {
+      assert.ok(round < 50, `the client has opened ${opened.mock.callCount()} streams, want ${streams}`);
+      await burst(512 * Math.min(opened.mock.callCount(), 3) + 50);
+    }
+  };
+
+  await growTo(4);
+  for (const end = performance.now() + 600; performance.now() < end;) await burst(2100);
+  assert.equal(opened.mock.callCount(), 4);
+
+  const interrupted = burst(1000);
+  opened.mock.calls[0]?.result?.cancel();
+  await interrupted;
+  await growTo(5);
+  assert.equal(await client.getCounter({ key: "streams" }, { linearizable: true }), BigInt(calls));
+});
+
 test("multiplexing can be turned off", async (t) => {
   const streams = t.mock.method(GrpcClient.prototype, "makeBidiStreamRequest");
   const client = new liana.Client({ addresses: [server.address], multiplexing: false });

@@ -882,7 +882,7 @@ class Client(_BaseClient):
 class AsyncClient(_BaseClient):
     """An asyncio client with the methods and arguments of Client. It is not bound to an event loop.
 
-    The client sends concurrent calls together on one stream per node. Set `multiplex` to false if a proxy
+    The client sends concurrent calls together on shared streams. Set `multiplex` to false if a proxy
     must see each call. If a task is canceled during a write, the outcome of the write is unknown.
     """
 

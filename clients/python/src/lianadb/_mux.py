@@ -64,16 +64,19 @@ class Multiplexer:
         self._call: Any = None
         self._canceled = False
 
-        node.multiplexer = self
+        node.multiplexers.append(self)
         if node.partly_down_until:
             loop.call_later(READY_SECONDS, self._cancel_if_unused)
         threading.Thread(target=self._read_frames, name="liana-multiplexer", daemon=True).start()
+
+    def full(self) -> bool:
+        return len(self._pending) >= MAX_CALLS
 
     def send(self, path: bytes, request: bytes, deadline: float, traceparent: str) -> asyncio.Future[Result] | None:
         """Queues a call. It returns None if the call needs a gRPC call of its own."""
         micros = int((deadline - time.monotonic()) * 1e6)
         size = len(request)
-        if not self.ready or size > MAX_REQUEST_BYTES or len(self._pending) >= MAX_CALLS or not 0 < micros < 1 << 32:
+        if not self.ready or size > MAX_REQUEST_BYTES or self.full() or not 0 < micros < 1 << 32:
             return None
 
         if not self._unsent:
@@ -136,8 +139,8 @@ class Multiplexer:
 
     def _detach(self) -> None:
         self.ready = False
-        if self._node.multiplexer is self:
-            self._node.multiplexer = None
+        with contextlib.suppress(ValueError):
+            self._node.multiplexers.remove(self)
 
     def _drain(self) -> None:
         """Stops accepting calls. The server then answers the remaining ones and ends the stream."""
@@ -165,7 +168,7 @@ class Multiplexer:
                     raise DecodeError("a record is truncated or has an unknown kind")
 
                 if kind == _READY:
-                    self.ready = self._node.multiplexer is self
+                    self.ready = self in self._node.multiplexers
                 elif kind == _END:
                     self._finish(None)
                 elif call := self._pending.pop(call_id, None):

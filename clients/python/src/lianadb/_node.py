@@ -59,6 +59,8 @@ class CallStream(Protocol):
 
     loop: asyncio.AbstractEventLoop
 
+    def full(self) -> bool: ...
+
     def send(self, path: bytes, request: bytes, deadline: float, traceparent: str) -> asyncio.Future[Result] | None: ...
 
 
@@ -97,7 +99,7 @@ class Node(Member):
         self.address = address
         self.metadata = metadata
         self.calls: set[object] = set()  # the calls and streams in flight
-        self.multiplexer: CallStream | None = None
+        self.multiplexers: list[CallStream] = []  # Other threads may remove elements.
         self.next_open = float("-inf")  # the earliest time at which another multiplexer may start
         self.heard = False  # The node has responded since the last tick.
         self.suspect = False  # The node's health may have changed.

@@ -27,6 +27,7 @@ Steps = Generator[Any, Any, T]
 
 # The interval between attempts to open a stream limits the cost of a server that rejects them.
 REOPEN_SECONDS = 0.25
+MAX_STREAMS = 4  # One client can thus fill half of the multiplexed calls that a server allows.
 
 
 def _channel_closed() -> LianaError:
@@ -254,12 +255,15 @@ class AsyncTransport(Transport):
     def _send_multiplexed(
         self, loop: asyncio.AbstractEventLoop, node: Node, path: bytes, request: bytes, deadline: float, trace: str
     ) -> asyncio.Future[Result] | None:
-        """Queues a call on the node's stream. If there is no stream, it opens one for later calls."""
-        mux = node.multiplexer
-        if mux:
-            return mux.send(path, request, deadline, trace) if mux.loop is loop else None
+        """Queues a call on the node's first stream that has room. If there is none, it opens one for later calls."""
+        for mux in node.multiplexers:
+            if mux.loop is not loop:
+                return None
+            if not mux.full():
+                return mux.send(path, request, deadline, trace)
+
         now = time.monotonic()
-        if node.up and now >= node.next_open:
+        if node.up and len(node.multiplexers) < MAX_STREAMS and now >= node.next_open:
             node.next_open = now + REOPEN_SECONDS
             Multiplexer(node, loop)
         return None

@@ -151,7 +151,7 @@ public class LianaClient extends Liana implements AutoCloseable {
             return this;
         }
 
-        /** By default, the client sends calls together on one stream. Disable it if a proxy must see each call. */
+        /** By default, the client sends calls on shared streams. Disable it if a proxy must see each call. */
         public Builder multiplexing(boolean enabled) {
             multiplexing = enabled;
             return this;

@@ -59,11 +59,15 @@ final class Mux extends ClientCall.Listener<CallFrame> {
         return draining;
     }
 
+    boolean full() {
+        return inFlight.size() >= MAX_CALLS;
+    }
+
     /** Queues a call, or returns false if it needs a gRPC call of its own. */
     boolean offer(Attempt attempt) {
         Call<?, ?> call = attempt.call;
         int size = call.request.getSerializedSize();
-        if (!ready || draining || size > MAX_REQUEST_BYTES || inFlight.size() >= MAX_CALLS || !stream.isReady()) {
+        if (!ready || draining || size > MAX_REQUEST_BYTES || full() || !stream.isReady()) {
             return false;
         }
 

@@ -49,6 +49,8 @@ final class Node extends Balancer.Member {
     private static final int SERVING = 1;
     /** The interval between attempts to open a stream limits the cost of a server that rejects them. */
     private static final long REOPEN_NANOS = 250_000_000;
+    /** With this many streams, one client can fill half of the multiplexed calls that a server allows. */
+    private static final int MAX_STREAMS = 4;
     private static final int CONNECT_TICKS = 40;
     private static final int WITNESS_TICKS = 3 * Cluster.TICKS_PER_SECOND;
     private static final int PARTLY_DOWN_TICKS = 60 * Cluster.TICKS_PER_SECOND;
@@ -71,7 +73,7 @@ final class Node extends Balancer.Member {
     private final Cluster cluster;
     private final String authority;
     private ManagedChannel channel;
-    private Mux mux;
+    private final List<Mux> streams = new ArrayList<>(); // oldest first
     private long nextOpen = System.nanoTime();
     private final List<Probe> probes = new ArrayList<>(); // those in flight, oldest first
     private Witness witness;
@@ -115,7 +117,8 @@ final class Node extends Balancer.Member {
 
     void send(Attempt attempt) {
         if (cluster.multiplexing && attempt.call.rpc.method().getType() == MethodDescriptor.MethodType.UNARY) {
-            if (mux == null || mux.draining()) {
+            Mux mux = streamWithRoom();
+            if (mux == null) {
                 openStream(attempt.start);
             } else if (mux.offer(attempt)) {
                 return;
@@ -124,10 +127,21 @@ final class Node extends Balancer.Member {
         sendUnary(attempt);
     }
 
+    /** The fixed order keeps the frames large, and lets the later streams become idle when they are not needed. */
+    private Mux streamWithRoom() {
+        for (Mux mux : streams) {
+            if (!mux.draining() && !mux.full()) {
+                return mux;
+            }
+        }
+        return null;
+    }
+
     private void openStream(long now) {
-        if (state == State.SERVING && now - nextOpen >= 0) {
+        streams.removeIf(Mux::draining);
+        if (state == State.SERVING && streams.size() < MAX_STREAMS && now - nextOpen >= 0) {
             nextOpen = now + REOPEN_NANOS;
-            mux = new Mux(this, cluster.loop);
+            streams.add(new Mux(this, cluster.loop));
         }
     }
 
@@ -225,18 +239,16 @@ final class Node extends Balancer.Member {
         }
     }
 
-    /** Closes the stream of a node that is not serving, and checks such a node or one whose check is due. */
+    /** Closes the streams of a node that is not serving, and checks such a node or one whose check is due. */
     void tick(boolean checkDue) {
-        if (mux != null && state != State.SERVING) {
-            mux.drain();
-            mux = null;
+        if (state != State.SERVING) {
+            List.copyOf(streams).forEach(Mux::drain);
+            streams.clear();
         }
 
         probeTicks++;
         detectPartialFailure();
-        if (mux != null) {
-            mux.tick();
-        }
+        List.copyOf(streams).forEach(Mux::tick);
         if (witness != null) {
             witness.ticks++;
         }
@@ -274,7 +286,7 @@ final class Node extends Balancer.Member {
         silentTicks = 0;
         state = State.UNREACHABLE;
         detail = reason;
-        mux = null;
+        streams.clear();
         probes.clear();
         probe();
     }

@@ -15,7 +15,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param timeout The time limit of a call, including its retries. Allow 5 seconds or more for a leader election.
  * @param apiKey The API key. It requires TLS or loopback addresses.
  * @param allowInsecureApiKey Whether the API key may be sent in clear text to any address.
- * @param multiplexing Whether the client sends calls together on one stream.
+ * @param multiplexing Whether the client sends calls together on shared streams.
  * @param maxWaitingCalls The number of calls that may wait while the cluster is down. Further calls fail. The default
  *     is two thirds of server.tomcat.threads.max if that is set, and otherwise that of the client.
  * @param sessionHeader The HTTP header that carries the token of a session instead of the cookie.
