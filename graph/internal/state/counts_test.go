@@ -103,7 +103,8 @@ func (cm *countsModel) randomChange(rng *rand.Rand, note uint64, metrics int) []
 	defer func() { cm.notes[note] = c }()
 
 	if rng.Intn(2) == 0 {
-		mu := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(rng.Intn(12)), Dst: note}
+		// Some notes have only one user, so their lists often become empty before they are stored.
+		mu := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(rng.Intn(int(1 + note%3*5))), Dst: note}
 		if rng.Intn(3) == 0 {
 			mu.Op = graph.OpDelete
 		}
@@ -170,6 +171,7 @@ func runCountsModel(t *testing.T, rng *rand.Rand, cacheBytes int) {
 	notes, metrics := notesOfOneSlot(300), noteMetrics
 	pick := func() uint64 { return notes[rng.Intn(1+rng.Intn(len(notes)))] }
 
+	written := pick()
 	var readers sync.WaitGroup
 	var held []func() // the reads of views that have become old
 	steps := testscale.LowerForShort(4000, 1500)
@@ -188,7 +190,9 @@ func runCountsModel(t *testing.T, rng *rand.Rand, cacheBytes int) {
 			cmds = append(cmds, nextPurgeStep(t, m))
 		}
 
-		written := pick()
+		if rng.Intn(2) == 0 {
+			written = pick()
+		}
 		for range 1 + rng.Intn(3) {
 			cmds = append(cmds, model.randomChange(rng, []uint64{written, pick()}[rng.Intn(2)], metrics))
 		}
