@@ -390,7 +390,7 @@ type EdgeDetails struct {
 }
 
 // GetVertices returns the data that q selects for up to 1,000 vertices in one call, for example to
-// render a feed.
+// render a feed. A call may read 10,000 values, and may ask for 10,000 top labels and newest neighbors.
 func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQuery) ([]VertexData, error) {
 	req := &pb.GetVerticesRequest{
 		Vertices:        vertexBatch(vertices),
