@@ -64,9 +64,10 @@ func NewBudget(s Settings) Budget {
 	rest -= b.State.bytes() + b.Log.bytes() + b.WriteBuffer
 	// The page cache gets the largest share. It holds only lists that were requested, whereas a
 	// block in Pebble's cache also holds many neighboring lists. It lends part of its share to the
-	// edge filters when they need it.
+	// edge filters when they need it. Any one kind of data can fill it, so a full page cache is common. The
+	// last 7% are therefore left for garbage.
 	b.State.BlockCache = rest * 21 / 100
-	b.PageCache = rest - b.State.BlockCache
+	b.PageCache = rest * 72 / 100
 
 	b.GoLimit = usable
 	if pebblekv.OffHeap {
