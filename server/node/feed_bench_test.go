@@ -44,12 +44,12 @@ const (
 	notesPerPage  = 20
 	pagesPerFrame = 16
 
-	viewsInterval = 10 * time.Millisecond
+	viewsInterval = 20 * time.Millisecond // for each core
 	viewsPerBatch = 50
 )
 
-// BenchmarkPages measures how the feed pages of the Spring example scale with the cores of one node, while 5,000
-// views per second keep the shard's counters unwritten. The readers send encoded frames and do not decode the
+// BenchmarkPages measures how the feed pages of the Spring example scale with the cores of one node, while 2,500
+// views per second and core keep the shard's counters unwritten. The readers send encoded frames and do not decode the
 // responses, so nearly all of the time is the server's. Each round runs once for each value of -cpu:
 //
 //	go test ./server/node -run '^$' -bench Pages -cpu 1,2
@@ -128,13 +128,15 @@ func measurePages(b *testing.B, n feedNode, frames [][]byte) float64 {
 }
 
 // countViews increments the views of popular notes until ctx ends, and returns their number. It keeps to its schedule
-// even if the node is slow to respond, so its cost does not depend on the number of cores.
+// even if the node is slow to respond, so it takes the same share of each core. A rate that did not grow with the cores
+// would inflate the speedup.
 func countViews(ctx context.Context, b *testing.B, n feedNode) (views int) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	var calls sync.WaitGroup
 	defer calls.Wait()
 
-	for due := time.Now(); wait.Sleep(ctx, time.Until(due)) == nil; due = due.Add(viewsInterval) {
+	interval := viewsInterval / time.Duration(runtime.GOMAXPROCS(0))
+	for due := time.Now(); wait.Sleep(ctx, time.Until(due)) == nil; due = due.Add(interval) {
 		req := &pb.BatchIncrByRequest{}
 		for range viewsPerBatch {
 			req.Increments = append(req.Increments, noteIncrement(popularNote(rng), "views"))
