@@ -1,6 +1,7 @@
 package pagecache
 
 import (
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -11,16 +12,21 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
+// rowKeyOf returns a storage key of 12 bytes, which starts with its slot.
+func rowKeyOf(i uint64) []byte {
+	return fmt.Appendf(binary.BigEndian.AppendUint16(nil, uint16(i%500)), "%010d", i)
+}
+
 // Readers of old and current snapshots share a cache while batches are written, rows are evicted and
 // the shard's state is replaced.
-func TestRowsMatchTheirSnapshots(t *testing.T) {
+func TestRowsMatchTheirViews(t *testing.T) {
 	type snapshot struct {
 		version Version
 		rows    map[string]string
 	}
 	const maxBytes = 96 << 10
 	c, r := New(maxBytes), rand.New(rand.NewPCG(1, 1))
-	randomKey := func() []byte { return fmt.Append(nil, r.IntN(1500)) }
+	randomKey := func() []byte { return rowKeyOf(r.Uint64N(1500)) }
 	var latest atomic.Uint64
 	var snapshots []snapshot
 	hits := 0
@@ -42,7 +48,7 @@ func TestRowsMatchTheirSnapshots(t *testing.T) {
 			want := s.rows[string(key)]
 			switch got, known := c.GetRow(nil, key, s.version); {
 			case !known:
-				c.FillRow(key, []byte(want), s.version, &latest)
+				c.FillRow(key, []byte(want), s.version)
 			case string(got) != want:
 				t.Fatalf("batch %d: row %s = %q, want %q", batch, key, got, want)
 			default:
@@ -69,9 +75,9 @@ func TestRowsMayUseTheWholeCache(t *testing.T) {
 	for range 8 {
 		misses = 0
 		for i := range rows {
-			key := fmt.Appendf(nil, "%012d", i)
+			key := rowKeyOf(uint64(i))
 			if _, known := c.GetRow(nil, key, 0); !known {
-				c.FillRow(key, make([]byte, 11), 0, latest)
+				c.FillRow(key, make([]byte, 11), 0)
 				misses++
 			}
 		}
@@ -84,7 +90,7 @@ func TestRowsMayUseTheWholeCache(t *testing.T) {
 func TestUniqueKeysDoNotEvictPagesThatAreReadOften(t *testing.T) {
 	testscale.SkipRace(t, "the test has one goroutine")
 	latest := new(atomic.Uint64)
-	receipt := func(c *Cache, i uint64) { c.FillRow(fmt.Appendf(nil, "receipt %d", i), nil, 0, latest) }
+	receipt := func(c *Cache, i uint64) { c.FillRow(rowKeyOf(i), nil, 0) }
 	stringID := func(c *Cache, i uint64) { c.PutStringID(graph.Vertex{ID: i}, fmt.Sprint("user ", i)) }
 
 	// The cache has room for about 60,000 entries.
@@ -126,8 +132,8 @@ func TestUniqueKeysDoNotEvictPagesThatAreReadOften(t *testing.T) {
 }
 
 func TestRowThatIsTooLargeReplacesItsCachedCopy(t *testing.T) {
-	c, key := New(1<<20), []byte("key")
-	c.FillRow(key, []byte("small"), 0, new(atomic.Uint64))
+	c, key := New(1<<20), rowKeyOf(1)
+	c.FillRow(key, []byte("small"), 0)
 	c.ReplaceRow(key, make([]byte, chunkBytes), 1)
 	if row, known := c.GetRow(nil, key, 1); known {
 		t.Errorf("the cache returned a row of %d bytes", len(row))

@@ -72,6 +72,7 @@ func applyUnwritten(t *testing.T, m *state.Machine, cmds ...[]byte) {
 type noteCounts struct {
 	likes   uint64
 	metrics [noteMetrics]counter.Counter
+	keyed   int64 // the counter whose key is the note's ID; only its row is cached
 }
 
 func readNote(v *view.View, note uint64) (c noteCounts, err error) {
@@ -81,6 +82,12 @@ func readNote(v *view.View, note uint64) (c noteCounts, err error) {
 			c.metrics[i], err = v.Counter(&ref)
 		}
 	}
+	if err != nil {
+		return c, err
+	}
+
+	keyed, err := v.Counter(&graph.CounterRef{Key: fmt.Sprint(note)})
+	c.keyed = keyed.Value
 	return c, err
 }
 
@@ -101,6 +108,12 @@ type countsModel struct {
 func (cm *countsModel) randomChange(rng *rand.Rand, note uint64, metrics int) []byte {
 	c := cm.notes[note]
 	defer func() { cm.notes[note] = c }()
+
+	if rng.Intn(5) == 0 {
+		c.keyed++
+		ref := graph.CounterRef{Key: fmt.Sprint(note)}
+		return graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 1})
+	}
 
 	if rng.Intn(2) == 0 {
 		// Some notes have only one user, so their lists often become empty before they are stored.
@@ -252,7 +265,8 @@ func TestCachedCountNeedsNothingButTheCache(t *testing.T) {
 	// The first like is added blindly, and the unlike opens the list.
 	applyUnwritten(t, m, likeNote(1, note), likeNote(2, note), likeNote(3, note), viewNote(note))
 	applyUnwritten(t, m, graphtest.MutateCommand(graph.Mutation{Op: graph.OpDelete, Type: 1, Src: 1, Dst: note}))
-	applyUnwritten(t, m, viewNote(note))
+	keyed := graph.CounterEdit{Counter: graph.CounterRef{Key: fmt.Sprint(note)}, Kind: counter.Add, Value: 3}
+	applyUnwritten(t, m, viewNote(note), graphtest.EditCommand("", keyed))
 
 	// A reader that searched the unwritten changes under their locks would now miss them. One that read the store
 	// would panic.
@@ -261,7 +275,8 @@ func TestCachedCountNeedsNothingButTheCache(t *testing.T) {
 	defer func() { v.Snapshot = snapshot }()
 	v.Snapshot, v.Overlay, v.Unwritten = nil, nil, nil
 
-	checkNote(t, v, note, noteCounts{likes: 2, metrics: [noteMetrics]counter.Counter{{Exists: true, Value: 2}}})
+	views := counter.Counter{Exists: true, Value: 2}
+	checkNote(t, v, note, noteCounts{likes: 2, metrics: [noteMetrics]counter.Counter{views}, keyed: 3})
 }
 
 func TestIncrementReadsThePackedCounts(t *testing.T) {
