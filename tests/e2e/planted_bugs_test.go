@@ -110,7 +110,7 @@ func plantedBugs() []plantedBug {
 		bug("window count ignores the tail", "edgelist/list.go",
 			"upto := l.head.tree.count", "if $BUG { inHead = 0 }; $OLD"),
 		bug("increment misreads a packed count", "graph/internal/view/counters.go",
-			"values[metricField(m)] = int64(n - 1)", "if $BUG { n++ }; $OLD"),
+			"_, values[metricField(m)] = unpackMetric(n)", "if $BUG { n++ }; $OLD"),
 		bug("packed count misses a blind add", "graph/internal/state/lists.go",
 			"ls.cache.AddEdge(head, version)", "if $BUG { continue }; $OLD"),
 		bug("RESP drops the delta of a metric", "server/internal/resp/cmd_hash.go",

@@ -28,12 +28,15 @@ type countsTable struct {
 	// has no record means that nothing is stored.
 	scanned atomic.Uint64
 	// version is that of the newest count. To save memory, the counts have no versions of their own.
-	version  atomic.Uint64
-	seed     uint64
-	words    []atomic.Uint64
-	fields   int32 // per record
-	width    int32 // words per record
-	capacity int32 // records
+	version atomic.Uint64
+	// listVersion is like version, but ignores the changes of metrics. Those are the most frequent, and the other
+	// counts are the costlier ones for an older view to compute.
+	listVersion atomic.Uint64
+	seed        uint64
+	words       []atomic.Uint64
+	fields      int32 // per record
+	width       int32 // words per record
+	capacity    int32 // records
 
 	// since is a Version after which the table has recorded every change of the scanned vertices. While changesLeft is
 	// positive, that holds for all vertices.
@@ -98,15 +101,26 @@ func (t *countsTable) bytes() int {
 	return tableBytes + len(t.words)*wordBytes + len(t.large)*largeCountBytes
 }
 
-// visible reports whether t exists and a reader with the given version may use what it has loaded from t.
+// visible reports whether t exists and a reader with the given version may use all of its counts.
 func (t *countsTable) visible(version Version) bool {
 	return t != nil && Visible(Version(t.version.Load()), version)
 }
 
+// versionOf returns the version that covers a kind of count.
+func (t *countsTable) versionOf(kind uint64) Version {
+	if _, isMetric := metricOf(kind); isMetric {
+		return Version(t.version.Load())
+	}
+	return Version(t.listVersion.Load())
+}
+
 // advance sets the version before a count is stored.
-func (t *countsTable) advance(version Version) {
+func (t *countsTable) advance(version Version, onlyMetrics bool) {
 	AssertForward(Version(t.version.Load()), version)
 	t.version.Store(uint64(version))
+	if !onlyMetrics {
+		t.listVersion.Store(uint64(version))
+	}
 }
 
 // A countsRecord is the words of one vertex in a countsTable.
@@ -324,6 +338,7 @@ func (t *countsTable) copyRecords(records []countsRecord, fields int, needLarge 
 	c.since.Store(t.since.Load())
 	c.scanned.Store(t.scanned.Load())
 	c.version.Store(t.version.Load())
+	c.listVersion.Store(t.listVersion.Load())
 
 	for _, r := range records {
 		copied := c.insert(r.tag())
