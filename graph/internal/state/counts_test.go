@@ -132,7 +132,8 @@ func (cm *countsModel) randomChange(rng *rand.Rand, note uint64, metrics int) []
 	field := rng.Intn(metrics)
 	edit := graph.CounterEdit{Counter: metricOfNote(note, graph.Metric(field+1))}
 	edit.Value = [...]int64{0, 1, 1, 1, -2, 1 << 21, 1 << 40}[rng.Intn(7)]
-	switch metric := &c.metrics[field]; rng.Intn(10) {
+	metric := &c.metrics[field]
+	switch rng.Intn(10) {
 	case 0:
 		edit.Kind = counter.Remove
 		*metric = counter.Counter{}

@@ -117,7 +117,8 @@ func (r *replica) restart(id uint32) {
 	if m := r.machines[id]; m != nil {
 		m.Close()
 	}
-	m, err := state.Open(state.Config{ID: id, Store: r.store, Lists: edgelist.DefaultOptions()}, pagecache.New(r.cacheBytes))
+	cfg := state.Config{ID: id, Store: r.store, Lists: edgelist.DefaultOptions()}
+	m, err := state.Open(cfg, pagecache.New(r.cacheBytes))
 	graphtest.Must(r.t, err)
 	r.machines[id] = m
 	r.configurePages(m)
