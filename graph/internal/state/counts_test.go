@@ -320,3 +320,21 @@ func TestIncrementReadsThePackedCounts(t *testing.T) {
 		t.Errorf("the increment has changed another field of its row to %+v, %v", c, err)
 	}
 }
+
+// A replica continues with its unwritten changes if it cannot install a snapshot.
+func TestCountsSurviveAFailedReplacement(t *testing.T) {
+	m, notes := openWithCache(t, 1<<30), notesOfOneSlot(3)
+	applyUnwritten(t, m, likeNote(1, notes[1]), viewNote(notes[1]))
+	m.BeforeReplace()
+
+	_, err := graphtest.ApplyCommands(m, 1, likeNote(1, notes[2]+1))
+	graphtest.Must(t, err)
+	if !m.PublishUnwritten(0) {
+		graphtest.Commit(t, m)
+	}
+
+	// The first read scans the slot.
+	checkNote(t, m.Views().Peek(), notes[0], noteCounts{})
+	viewed := [noteMetrics]counter.Counter{{Exists: true, Value: 1}}
+	checkNote(t, m.Views().Peek(), notes[1], noteCounts{likes: 1, metrics: viewed})
+}

@@ -424,7 +424,13 @@ func (m *Machine) ValidateKey(key []byte) error {
 }
 
 // BeforeReplace implements kv.ReplaceObserver.
-func (m *Machine) BeforeReplace() { m.views.Invalidate() }
+func (m *Machine) BeforeReplace() {
+	m.views.Invalidate()
+
+	// If the replacement fails, the machine continues with its unwritten changes. The packed counts have just forgotten
+	// those, so they must be written before the next view.
+	m.batch.deferrable = false
+}
 
 // Restore implements kv.StateMachine.
 func (m *Machine) Restore() error {
