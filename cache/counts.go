@@ -182,6 +182,21 @@ func (c Counts) field(i int) Field {
 	return fieldAt(c[at:])
 }
 
+// Lookup sets the result of a graph.LookupCounter, LookupCount or LookupTopLabels, and appends its encoded labels to
+// *labels. It returns false if the entry lacks the value, for example because the metric is newer than the entry.
+func (c Counts) Lookup(q *graph.Lookup, result *graph.LookupResult, labels *[]byte) (known bool) {
+	*result = graph.LookupResult{}
+	switch q.Kind {
+	case graph.LookupCounter:
+		result.Value, result.Found, known = c.metric(q.Metric)
+	case graph.LookupCount:
+		result.Value, known = c.count(CountField(q.List), q.Key)
+	default:
+		known = c.topLabels(CountField(q.List), int(q.Limit), result, labels)
+	}
+	return known
+}
+
 // metric returns the result of a graph.LookupCounter.
 func (c Counts) metric(m graph.Metric) (value int64, found, known bool) {
 	f := c.field(MetricField(m))

@@ -11,5 +11,8 @@
 //
 //	Reader -> Auditor -> MemoryTier -> rediscache.Tier -> SingleFlight -> Storage
 //
+// Package countcopy serves counts before a read reaches the Reader, with or without Redis. It shares the [Poller] and
+// the [LogFollower], and takes the packed counts that pass from Redis to the MemoryTier.
+//
 // No lock in this package is held while acquiring another lock or calling a Source.
 package cache

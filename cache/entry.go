@@ -89,6 +89,8 @@ type Entry struct {
 	Data   []byte
 	Kind   Kind
 	Origin Origin
+	// IsCopied is set if the entry has just become a copy of counts, so that no tier needs to keep it.
+	IsCopied bool
 }
 
 // IsZero reports whether e holds no data.

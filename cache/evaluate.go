@@ -48,7 +48,6 @@ func (b *batch) record(entry, result int, known bool) {
 // evaluateCounts reads a metric, a count or the top labels of each vertex.
 func (b *batch) evaluateCounts(q *query) {
 	column := q.column
-	field := CountField(column.List)
 
 	// The top labels of all rows share one buffer, which saves an allocation per row.
 	var labels []byte
@@ -57,25 +56,11 @@ func (b *batch) evaluateCounts(q *query) {
 	}
 
 	results := b.results[q.result:][:len(q.ids)]
-	clear(results)
 	for i := range results {
-		if !b.hasEntry(q.entry+i, 1) {
-			continue
+		if b.hasEntry(q.entry+i, 1) {
+			known := Counts(b.entries[q.entry+i].Data).Lookup(column, &results[i], &labels)
+			b.record(q.entry+i, q.result+i, known)
 		}
-
-		// An entry may lack the value, for example if the metric is newer in the schema than the entry.
-		counts := Counts(b.entries[q.entry+i].Data)
-		result := &results[i]
-		var known bool
-		switch column.Kind {
-		case graph.LookupCounter:
-			result.Value, result.Found, known = counts.metric(column.Metric)
-		case graph.LookupCount:
-			result.Value, known = counts.count(field, column.Key)
-		default:
-			known = counts.topLabels(field, int(column.Limit), result, &labels)
-		}
-		b.record(q.entry+i, q.result+i, known)
 	}
 }
 

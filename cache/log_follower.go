@@ -25,10 +25,28 @@ type Logs interface {
 	ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error)
 }
 
+// A LogObserver learns what a LogFollower reads. Its methods may be called concurrently.
+type LogObserver interface {
+	// Changed reports a change of a vertex, which LastChangeOf already includes.
+	Changed(v graph.Vertex)
+	// Skipped reports that any vertex of a slot may have changed, which LastChangeOf already includes.
+	Skipped(slot graph.Slot)
+	// Followed ends a round. The next round of the shard begins only after it has returned.
+	Followed(ctx context.Context, round Round) error
+}
+
+// A Round states that a LogObserver has been told of all changes of a range of slots up to a position.
+type Round struct {
+	First, Last graph.Slot
+	Through     graph.Position
+	History     timeline.History // of the shard when the round began
+	Began       time.Time        // Through covers all writes that were acknowledged before this time
+}
+
 const (
-	// maxFollowedChanges limits the changes of all shards that one poll reads. A gateway's work therefore does not
-	// grow with the size of the cluster, or with an import.
-	maxFollowedChanges = 4 * graph.NumSlots
+	// changesPerSlot limits the changes that one poll reads, on average over the slots of all shards. A node's work
+	// therefore does not grow with the size of the cluster, or with an import.
+	changesPerSlot = 32
 	// replicaWait is how long a replica may take to reach the position that its leader has reported.
 	replicaWait = 50 * time.Millisecond
 )
@@ -43,13 +61,17 @@ var (
 // A LogFollower answers polls from the change logs, and so learns which vertices have changed. A write then makes only
 // the entries of its own vertices stale, and not all those of their slots.
 //
-// It asks a leader for the positions of slots only to skip a part of the log: at the start, after a split or a trim,
-// and if there are too many changes.
+// It skips a part of a log only if that has been trimmed or has too many changes. If it cannot read the log for
+// another reason, it answers the poll with the positions of slots, and continues in the next one.
 //
 // All its positions only rise, and a slot's through rises last. Polls may thus overlap, and readers take no lock.
 type LogFollower struct {
-	logs  Logs
-	slots [graph.NumSlots]followedSlot
+	logs     Logs
+	observer LogObserver
+	stats    FollowerStats
+
+	slots   [graph.NumSlots]followedSlot
+	inRound [graph.MaxShards]atomic.Bool
 	// diverged is never cleared, because the entries in memory and the positions above belong to the lost history.
 	diverged atomic.Bool
 
@@ -57,6 +79,19 @@ type LogFollower struct {
 	changed  []atomicPosition
 	hashBits int
 }
+
+// FollowerStats counts the work of a LogFollower.
+type FollowerStats struct {
+	Polls   atomic.Uint64 // of one shard each
+	Changes atomic.Uint64 // that were read
+	Skips   atomic.Uint64 // polls that skipped a part of a log
+}
+
+type noObserver struct{}
+
+func (noObserver) Changed(graph.Vertex)                  {}
+func (noObserver) Skipped(graph.Slot)                    {}
+func (noObserver) Followed(context.Context, Round) error { return nil }
 
 type followedSlot struct {
 	through atomicPosition                  // the other positions account for all changes up to this one
@@ -79,7 +114,26 @@ func (p *atomicPosition) raise(to graph.Position) {
 func NewLogFollower(logs Logs, maxBytes int) *LogFollower {
 	const positionBytes = 8
 	hashBits := bits.Len(uint(maxBytes/positionBytes/graph.NumSlots)|1) - 1
-	return &LogFollower{logs: logs, changed: make([]atomicPosition, graph.NumSlots<<hashBits), hashBits: hashBits}
+	return &LogFollower{
+		logs:     logs,
+		observer: noObserver{},
+		changed:  make([]atomicPosition, graph.NumSlots<<hashBits),
+		hashBits: hashBits,
+	}
+}
+
+// SetObserver sets the only observer. It must be called before the first poll.
+func (f *LogFollower) SetObserver(o LogObserver) { f.observer = o }
+
+// Stats returns the follower's counters.
+func (f *LogFollower) Stats() *FollowerStats { return &f.stats }
+
+// LastChange returns a position at or after the last change of a slot that f knows of.
+func (f *LogFollower) LastChange(slot graph.Slot) graph.Position { return f.slots[slot].last.load() }
+
+// LastChangeOf is like LastChange for one vertex of the slot.
+func (f *LogFollower) LastChangeOf(slot graph.Slot, v graph.Vertex) graph.Position {
+	return max(f.slots[slot].skipped.load(), f.cell(slot, v).load())
 }
 
 func (f *LogFollower) cell(slot graph.Slot, v graph.Vertex) *atomicPosition {
@@ -93,9 +147,8 @@ func (f *LogFollower) unchanged(k *Key) (since, through graph.Position) {
 		return 0, 0
 	}
 
-	s := &f.slots[k.Slot]
-	through = s.through.load()
-	return max(s.skipped.load(), f.cell(k.Slot, k.Vertex).load()), through
+	through = f.slots[k.Slot].through.load()
+	return f.LastChangeOf(k.Slot, k.Vertex), through
 }
 
 // TimelineAt returns the timeline of a position according to a recent poll of the slot.
@@ -119,11 +172,18 @@ func (f *LogFollower) Err() error {
 // It ignores the changes of data that is never cached.
 func (f *LogFollower) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
 	shards := f.logs.Shards()
+
+	// The shards share one allowance, so that a busy one can use what the others leave.
+	var allowance atomic.Int64
+	for _, shard := range shards {
+		allowance.Add(int64(shard.Last-shard.First+1) * changesPerSlot)
+	}
+
 	errs := make([]error, len(shards))
 	var polls sync.WaitGroup
 	for i, shard := range shards {
 		if slices.ContainsFunc(slots, shard.Owns) {
-			polls.Go(func() { errs[i] = f.pollShard(ctx, &shard, emit) })
+			polls.Go(func() { errs[i] = f.pollShard(ctx, &shard, &allowance, emit) })
 		}
 	}
 
@@ -131,20 +191,62 @@ func (f *LogFollower) Poll(ctx context.Context, slots []graph.Slot, emit PollFun
 	return errors.Join(errs...)
 }
 
-func (f *LogFollower) pollShard(ctx context.Context, shard *graph.ShardDescriptor, emit PollFunc) error {
+func (f *LogFollower) pollShard(
+	ctx context.Context, shard *graph.ShardDescriptor, allowance *atomic.Int64, emit PollFunc,
+) error {
+	f.stats.Polls.Add(1)
+	round := Round{First: shard.First, Last: shard.Last, Began: time.Now()}
 	head, err := f.readHead(ctx, shard)
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", shard.Shard, err)
 	}
-	if err := f.readLog(ctx, shard, head); err != nil {
-		return f.skipLog(ctx, shard, emit)
+
+	// If rounds overlapped, a busy vertex would change again before the observer had finished with it.
+	if !f.inRound[shard.Shard].CompareAndSwap(false, true) {
+		return f.logs.Poll(ctx, slotsOf(shard), emit)
+	}
+	defer f.inRound[shard.Shard].Store(false)
+
+	var trimmed *graph.TrimmedError
+	err = f.readLog(ctx, shard, head, allowance)
+	switch {
+	case err == nil:
+		for slot := shard.First; slot <= shard.Last; slot++ {
+			through := f.slots[slot].through.load()
+			emit(slot, f.slots[slot].last.load(), through)
+		}
+
+	case errors.Is(err, errTooManyChanges) || errors.As(err, &trimmed):
+		if err := f.skipLog(ctx, shard, emit); err != nil {
+			return err
+		}
+
+	default:
+		return f.logs.Poll(ctx, slotsOf(shard), emit)
 	}
 
-	for slot := shard.First; slot <= shard.Last; slot++ {
-		through := f.slots[slot].through.load()
-		emit(slot, f.slots[slot].last.load(), through)
+	round.Through = f.through(shard)
+	round.History = head.History
+	if round.Through < head.Through {
+		return nil // A leader has not reported all slots.
 	}
-	return nil
+	return f.observer.Followed(ctx, round)
+}
+
+func slotsOf(shard *graph.ShardDescriptor) (slots []graph.Slot) {
+	for slot := shard.First; slot <= shard.Last; slot++ {
+		slots = append(slots, slot)
+	}
+	return slots
+}
+
+// through returns the position up to which f has accounted for the changes of all slots of a shard.
+func (f *LogFollower) through(shard *graph.ShardDescriptor) graph.Position {
+	through := graph.Position(changelog.NoEnd)
+	for slot := shard.First; slot <= shard.Last; slot++ {
+		through = min(through, f.slots[slot].through.load())
+	}
+	return through
 }
 
 // readHead returns the end of a shard's log. It checks that the log continues that of the previous poll.
@@ -169,32 +271,45 @@ func (f *LogFollower) readHead(ctx context.Context, shard *graph.ShardDescriptor
 	return head, f.Err()
 }
 
-// readLog records all changes of a shard's slots up to head.
-func (f *LogFollower) readLog(ctx context.Context, shard *graph.ShardDescriptor, head *changelog.Batch) error {
-	cursor := changelog.Cursor{First: shard.First, Last: shard.Last, After: changelog.NoEnd}
-	for slot := shard.First; slot <= shard.Last; slot++ {
-		cursor.After = min(cursor.After, f.slots[slot].through.load())
+// readLog records all changes of a shard's slots up to head, and subtracts their number from the allowance.
+func (f *LogFollower) readLog(
+	ctx context.Context, shard *graph.ShardDescriptor, head *changelog.Batch, allowance *atomic.Int64,
+) error {
+	if own := head.Owners.OfShard(shard.Shard); !own.Owns(shard.First) || !own.Owns(shard.Last) {
+		return changelog.ErrSplit
 	}
 
-	own := head.Owners.OfShard(shard.Shard)
-	limit := graph.Position(shard.Last-shard.First+1) * maxFollowedChanges / graph.NumSlots
-	switch {
-	case !own.Owns(shard.First) || !own.Owns(shard.Last):
-		return changelog.ErrSplit
-	case head.Through > cursor.After+limit:
+	cursor := changelog.Cursor{First: shard.First, Last: shard.Last, After: f.through(shard)}
+	if unread := int64(head.Through - cursor.After); unread > 0 && !take(allowance, unread) {
 		return errTooManyChanges
 	}
 
 	for cursor.After < head.Through {
-		if err := f.readBatch(ctx, shard.Shard, &cursor); err != nil {
+		// The changes from before a split are in the log of the parent shard.
+		source, end := shard.Shard, graph.Position(changelog.NoEnd)
+		if head.Origin != nil && cursor.After < head.Origin.Base {
+			source, end = head.Origin.Parent, head.Origin.Base
+		}
+
+		if err := f.readBatch(ctx, source, end, &cursor); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readBatch advances the cursor, and records the changes that it passes.
-func (f *LogFollower) readBatch(ctx context.Context, shard uint32, cursor *changelog.Cursor) error {
+// take subtracts n from the allowance, unless less than that is left.
+func take(allowance *atomic.Int64, n int64) bool {
+	for left := allowance.Load(); left >= n; left = allowance.Load() {
+		if allowance.CompareAndSwap(left, left-n) {
+			return true
+		}
+	}
+	return false
+}
+
+// readBatch advances the cursor toward end, and records the changes that it passes.
+func (f *LogFollower) readBatch(ctx context.Context, shard uint32, end graph.Position, cursor *changelog.Cursor) error {
 	// A hung replica must leave time to ask the leader instead.
 	ctx, cancel := context.WithTimeout(ctx, 4*replicaWait)
 	defer cancel()
@@ -203,7 +318,7 @@ func (f *LogFollower) readBatch(ctx context.Context, shard uint32, cursor *chang
 	if err != nil {
 		return err
 	}
-	from, to, err := cursor.Advance(b, changelog.NoEnd)
+	from, to, err := cursor.Advance(b, end)
 	if err != nil {
 		return err
 	}
@@ -211,17 +326,10 @@ func (f *LogFollower) readBatch(ctx context.Context, shard uint32, cursor *chang
 		return errReplicaBehind
 	}
 
+	f.stats.Changes.Add(uint64(to - from))
 	for i := from; i < to; i++ {
-		c := &b.Changes[i]
-		if !cursor.Covers(c.Slot) || c.Counter.Key != "" {
-			continue
-		}
-
-		f.slots[c.Slot].last.raise(c.Position)
-		if InvalidatesSlot(*c) {
-			f.slots[c.Slot].skipped.raise(c.Position)
-		} else {
-			f.cell(c.Slot, c.List.Vertex).raise(c.Position)
+		if c := &b.Changes[i]; cursor.Covers(c.Slot) && c.Counter.Key == "" {
+			f.record(c)
 		}
 	}
 
@@ -231,19 +339,33 @@ func (f *LogFollower) readBatch(ctx context.Context, shard uint32, cursor *chang
 	return nil
 }
 
+// record notes a change, and then reports it to the observer.
+func (f *LogFollower) record(c *graph.Change) {
+	s := &f.slots[c.Slot]
+	s.last.raise(c.Position)
+
+	switch {
+	case c.Kind == graph.SlotsMoved: // A split changes no data.
+	case InvalidatesSlot(*c):
+		s.skipped.raise(c.Position)
+		f.observer.Skipped(c.Slot)
+	default:
+		f.cell(c.Slot, c.List.Vertex).raise(c.Position)
+		f.observer.Changed(c.List.Vertex)
+	}
+}
+
 // skipLog moves to the end of a shard's log without reading it. All entries of the slots that have changed meanwhile
 // become stale.
 func (f *LogFollower) skipLog(ctx context.Context, shard *graph.ShardDescriptor, emit PollFunc) error {
-	var slots []graph.Slot
-	for slot := shard.First; slot <= shard.Last; slot++ {
-		slots = append(slots, slot)
-	}
+	f.stats.Skips.Add(1)
 
-	return f.logs.Poll(ctx, slots, func(slot graph.Slot, at, head graph.Position) {
+	return f.logs.Poll(ctx, slotsOf(shard), func(slot graph.Slot, at, head graph.Position) {
 		s := &f.slots[slot]
 		if at > s.through.load() {
 			s.last.raise(at)
 			s.skipped.raise(at)
+			f.observer.Skipped(slot)
 		}
 		s.through.raise(head)
 		emit(slot, at, head)

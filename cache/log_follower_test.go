@@ -71,7 +71,7 @@ func TestWriteMakesOnlyItsVertexStale(t *testing.T) {
 			like(l)
 		}, vertices / slots, 1},
 		{"import", func(l *followedLogs) {
-			for neighbor := range uint64(100) {
+			for neighbor := range uint64(200) {
 				l.Apply(cachetest.Add(cachetest.Like(3), neighbor, 1))
 			}
 		}, vertices / slots, 1},

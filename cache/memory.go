@@ -17,6 +17,9 @@ import (
 
 // MemoryTier caches recently read entries in process memory, where the garbage collector need not scan them. It adds
 // no staleness because, like every cache tier, it serves only entries that include all changes up to Request.Min.
+//
+// It holds lists and bitmaps. It keeps packed counts only if package countcopy has no use for them, as for a read of
+// labels that the schema does not declare.
 type MemoryTier struct {
 	next   Source
 	top    *TopK
@@ -120,7 +123,7 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 	err := m.next.Load(ctx, misses.reqs, misses.got)
 	for j, i := range misses.indexes {
 		got[i] = misses.got[j]
-		if !got[i].IsZero() {
+		if !got[i].IsZero() && !got[i].IsCopied {
 			m.put(&reqs[i].Key, misses.generations[j], &got[i], now)
 		}
 	}

@@ -62,6 +62,12 @@ func NewPoller(bound time.Duration) *Poller {
 // the first read, and f must answer the polls.
 func (p *Poller) UseFollower(f *LogFollower) { p.follower = f }
 
+// Bound returns the staleness bound.
+func (p *Poller) Bound() time.Duration { return p.bound }
+
+// MarkRead keeps a slot polled, for a read that needs no position from the Poller.
+func (p *Poller) MarkRead(slot graph.Slot) { p.setMinPositions([]slotState{{slot: slot}}) }
+
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
 func (p *Poller) record(slot graph.Slot, sentAt time.Time, at, head graph.Position) {
 	sent := p.toMono(sentAt)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/topk"
 )
 
@@ -53,11 +54,24 @@ func NewTopK(size int) *TopK {
 	}
 }
 
-// touch records a read of each requested key, or of a sample of them if the last second had many reads.
+// touch records a read of each requested key.
 func (t *TopK) touch(reqs []Request) {
+	t.sample(len(reqs), func(i int) Key { return reqs[i].Key })
+}
+
+// TouchCounts records a read of the counts of each of the given vertices.
+func (t *TopK) TouchCounts(vertexType graph.VertexType, ids []uint64) {
+	t.sample(len(ids), func(i int) Key {
+		v := graph.Vertex{Type: vertexType, ID: ids[i]}
+		return CountsKey(graph.SlotOf(v), v)
+	})
+}
+
+// sample records n reads, or a sample of them if the last second had many reads.
+func (t *TopK) sample(n int, keyOf func(i int) Key) {
 	interval := max(t.interval.Load(), 1)
 	first := rand.Uint64N(interval)
-	if first >= uint64(len(reqs)) {
+	if first >= uint64(n) {
 		return
 	}
 
@@ -65,9 +79,10 @@ func (t *TopK) touch(reqs []Request) {
 	defer t.mu.Unlock()
 
 	t.decay()
-	for i := first; i < uint64(len(reqs)); i += interval {
-		addReads(t.recent, &reqs[i].Key, interval)
-		addReads(t.hotSet, &reqs[i].Key, interval)
+	for i := first; i < uint64(n); i += interval {
+		key := keyOf(int(i))
+		addReads(t.recent, &key, interval)
+		addReads(t.hotSet, &key, interval)
 		t.reads += interval
 		t.samples++
 	}

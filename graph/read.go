@@ -48,6 +48,12 @@ type ReadVersion struct {
 	Changed Position // the value reflects no change to its slot after this position
 }
 
+// A VersionedRow holds the results of several columns for one vertex.
+type VersionedRow struct {
+	Results []LookupResult
+	Version ReadVersion
+}
+
 // ReadStats counts what a router has done with reads. A read is the part of a call that goes to one node.
 type ReadStats struct {
 	Merged       uint64 // calls that joined the batch of another call

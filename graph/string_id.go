@@ -48,7 +48,7 @@ func (s StringID) Slot() Slot { return Slot(s.Hash >> 52) }
 // the vertex is free. The order of candidates is part of the storage format.
 func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found bool, err error) {
 	for i := range uint64(MaxProbes) {
-		v = vertexWithHash(s.Type, s.Hash&^probeMask|(s.Hash&probeMask+i)%probeMask)
+		v = VertexWithHash(s.Type, s.Hash&^probeMask|(s.Hash&probeMask+i)%probeMask)
 		text, err := assigned(v)
 		if err != nil {
 			return v, text != "", err
@@ -66,20 +66,20 @@ func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found 
 func (s StringID) Placeholder() Vertex {
 	// Mix in a checksum, so that two strings with the same hash get different placeholders. Otherwise
 	// an edge between them would look like a self-loop.
-	return vertexWithHash(s.Type, s.Hash^uint64(crc32.ChecksumIEEE([]byte(s.Text)))<<16|probeMask)
+	return VertexWithHash(s.Type, s.Hash^uint64(crc32.ChecksumIEEE([]byte(s.Text)))<<16|probeMask)
 }
 
 // IsPlaceholder reports whether v is a stand-in for a string ID that has no internal ID. The type
 // of v must use string IDs.
 func (v Vertex) IsPlaceholder() bool { return v.Hash()&probeMask == probeMask }
 
-// vertexWithHash is the inverse of Vertex.hash.
-func vertexWithHash(t VertexType, hash uint64) Vertex {
+// VertexWithHash is the inverse of Vertex.Hash.
+func VertexWithHash(t VertexType, hash uint64) Vertex {
 	x := (hash ^ hash>>31 ^ hash>>62) * 0x319642b2d24d8ec3
 	x = (x ^ x>>27 ^ x>>54) * 0x96de1b173f119089
 	id := (x ^ x>>30 ^ x>>60) - uint64(t)*typeStride
 	if id > MaxID {
-		return vertexWithHash(t, hash^(probeMask+1))
+		return VertexWithHash(t, hash^(probeMask+1))
 	}
 	return Vertex{Type: t, ID: id}
 }

@@ -244,8 +244,8 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.",
 		float64(a.Cluster.LastBackup()))
 
-	if a.Cache != nil {
-		for _, f := range a.Cache.LocalStats() {
+	if a.CacheStats != nil {
+		for _, f := range a.CacheStats() {
 			emit.cache(f)
 		}
 	}

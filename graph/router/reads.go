@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -54,9 +55,10 @@ type Service interface {
 func (r *Router) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	// A node with a fresh replica of every shard passes the columns on whole, and never splits them into rows.
+	// A node with a fresh replica of all the data passes the columns on whole, and never splits them into rows.
 	var token *graph.Token
-	done, localErr := r.tryLocally(ctx, ro, func(ctx context.Context) (err error) {
+	isLocal := func() bool { return r.hasEdgesOf(qs) }
+	done, localErr := r.tryLocally(ctx, ro, isLocal, func(ctx context.Context) (err error) {
 		token, err = r.cfg.Local.Lookup(ctx, ro, qs, w, results)
 		return err
 	})
@@ -66,15 +68,88 @@ func (r *Router) Lookup(
 	return r.routeLookups(ctx, ro, qs, w, results, localErr)
 }
 
-// tryLocally calls read if this node can probably serve every shard, which saves the routing. If done is false, the
-// caller must route the read, and err is its readCall.localErr.
+// hasEdgesOf reports whether all lookups read the edges of lists that this node can probably serve. That is what
+// remains of a feed page whose counts have copies.
+func (r *Router) hasEdgesOf(qs []graph.Lookup) bool {
+	for i := range qs {
+		q := &qs[i]
+		isChecked := i > 0 && q.List.Vertex == qs[i-1].List.Vertex
+		if !q.ReadsEdges() || !isChecked && !r.servesVertex(q.List.Vertex) {
+			return false
+		}
+	}
+	return true
+}
+
+func (r *Router) servesVertex(v graph.Vertex) bool {
+	return r.servesShard(r.meta.ShardOf(graph.SlotOf(v)))
+}
+
+// LookupVertices reads the same columns for each of the given vertex IDs. The columns have no IDs of their own. Each
+// row comes from a replica that has reached the position after(slot).
+func (r *Router) LookupVertices(
+	ctx context.Context, columns []graph.Lookup, ids []uint64, after func(graph.Slot) graph.Position,
+) ([]graph.VersionedRow, error) {
+	vertexType := columns[0].List.Vertex.Type
+	call := readCall[uint64, graph.VersionedRow]{
+		router:  r,
+		items:   ids,
+		results: make([]graph.VersionedRow, len(ids)),
+		slotOf:  func(id *uint64) graph.Slot { return graph.SlotOf(graph.Vertex{Type: vertexType, ID: *id}) },
+		read: func(
+			ctx context.Context, s Service, _ graph.ReadOptions, ids []uint64, rows []graph.VersionedRow,
+		) (*graph.Token, error) {
+			return nil, lookupVertices(ctx, s, columns, ids, after, rows)
+		},
+	}
+
+	_, err := call.run(ctx)
+	return call.results, err
+}
+
+// lookupVertices is one request of LookupVertices.
+func lookupVertices(
+	ctx context.Context, s Service, columns []graph.Lookup, ids []uint64, after func(graph.Slot) graph.Position,
+	rows []graph.VersionedRow,
+) error {
+	columns = slices.Clone(columns)
+	for i := range columns {
+		columns[i].IDs = ids
+	}
+	slots := make([]graph.Slot, len(ids))
+	for i, id := range ids {
+		slots[i] = graph.SlotOf(graph.Vertex{Type: columns[0].List.Vertex.Type, ID: id})
+	}
+
+	byColumn := make([]graph.LookupResult, len(columns)*len(ids))
+	versions := make([]graph.ReadVersion, len(ids))
+	if err := s.LookupVersioned(ctx, columns, slots, byColumn, versions); err != nil {
+		return err
+	}
+
+	byRow := make([]graph.LookupResult, 0, len(byColumn))
+	for i, version := range versions {
+		if version.Applied < after(slots[i]) {
+			return errBehindToken
+		}
+
+		for column := range columns {
+			byRow = append(byRow, byColumn[column*len(ids)+i])
+		}
+		rows[i] = graph.VersionedRow{Results: byRow[i*len(columns):], Version: version}
+	}
+	return nil
+}
+
+// tryLocally calls read if this node can probably serve it alone, which saves the routing. isLocal decides that if the
+// node lacks a shard. If done is false, the caller must route the read, and err is its readCall.localErr.
 func (r *Router) tryLocally(
-	ctx context.Context, ro graph.ReadOptions, read func(context.Context) error,
+	ctx context.Context, ro graph.ReadOptions, isLocal func() bool, read func(context.Context) error,
 ) (done bool, err error) {
 	// A follower cannot serve a linearizable read, so such a read stays here only if this node leads every shard.
 	kind := readKind(ro)
 	leads := r.leadsAllShards()
-	if !leads && (kind != kindLocalRead || !r.servesAllShards()) {
+	if !leads && (kind != kindLocalRead || !r.ServesAllShards() && !isLocal()) {
 		return false, nil
 	}
 
@@ -105,7 +180,8 @@ func (r *Router) ListEdges(
 		return page, err
 	}
 
-	done, localErr := r.tryLocally(ctx, ro, func(ctx context.Context) (err error) {
+	isLocal := func() bool { return r.servesVertex(l.Vertex) }
+	done, localErr := r.tryLocally(ctx, ro, isLocal, func(ctx context.Context) (err error) {
 		page, err = r.cfg.Local.ListEdges(ctx, ro, q)
 		return err
 	})

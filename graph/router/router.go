@@ -164,8 +164,8 @@ func (r *Router) allShards(recent *recentAnswer, has func(shard uint32) bool) bo
 // leadsAllShards reports whether every request can probably be served locally without routing.
 func (r *Router) leadsAllShards() bool { return r.allShards(&r.leadsAll, r.cfg.Local.IsLeader) }
 
-// servesAllShards reports whether the first attempt of every local read should go to this node.
-func (r *Router) servesAllShards() bool { return r.allShards(&r.servesAll, r.servesShard) }
+// ServesAllShards reports whether the first attempt of every local read should go to this node.
+func (r *Router) ServesAllShards() bool { return r.allShards(&r.servesAll, r.servesShard) }
 
 func (r *Router) servesShard(shard uint32) bool {
 	return r.cfg.Local.IsLeader(shard) || r.cfg.Local.CanServeStale(shard)

@@ -2,15 +2,21 @@ package node
 
 import (
 	"context"
+	"errors"
 	"io"
+	"math"
 	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/countcopy"
 	"github.com/lianadb/liana/cache/rediscache"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/peer"
 	"github.com/lianadb/liana/server/tiers"
 )
@@ -27,31 +33,25 @@ const (
 	feedsPerStaleness = 4
 )
 
-// cacheStack holds this node's cache components. A gateway reads through its in-process cache and
-// Redis, and a storage node pushes its changes to Redis.
+var errWrongCopy = errors.New("the node's copy has other counts than storage")
+
+// cacheStack holds this node's cache components. A gateway reads through its copies of counts, and through Redis if
+// that is configured. A storage node pushes its changes to Redis.
 type cacheStack struct {
-	reader  *tiers.Reader // nil unless the node is a gateway
+	reader  server.DataBackend // serves the requests of clients
 	admin   tiers.Admin
 	clients []io.Closer // Redis clients; newRedisClient explains the type
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 }
 
-// openCache starts the cache if Redis is configured, even if Redis is unreachable. The in-process
-// cache is never used without Redis, because each miss would then load a whole cache entry from
-// storage instead of only the requested value.
+func (c *cacheStack) usesRedis() bool { return len(c.clients) > 0 }
+
+// openCache starts the caches, even if Redis is unreachable.
 func (n *instance) openCache() error {
-	if n.cfg.Redis.Addrs == "" {
-		return nil
-	}
-
-	opts, err := redisOptions(n.cfg.Redis, "redis", n.cfg.Host)
-	if err != nil {
-		return err
-	}
-
 	ctx, cancel := context.WithCancel(context.Background())
 	c := &cacheStack{
+		reader: n.router,
 		cancel: cancel,
 		admin: tiers.Admin{
 			Graph:      n.graph,
@@ -63,10 +63,23 @@ func (n *instance) openCache() error {
 	}
 	n.cache = c
 
-	if n.cfg.Cluster.HasRole(RoleGateway) {
+	isGateway := n.cfg.Cluster.HasRole(RoleGateway)
+	if n.cfg.Redis.Addrs == "" {
+		if isGateway {
+			n.startCachedReads(ctx, nil)
+		}
+		return nil
+	}
+
+	opts, err := redisOptions(n.cfg.Redis, "redis", n.cfg.Host)
+	if err != nil {
+		return err
+	}
+
+	if isGateway {
 		client := newRedisClient(rediscache.ReaderOptions(opts))
 		c.clients = append(c.clients, client)
-		startCacheReader(ctx, n, client)
+		n.startCachedReads(ctx, client)
 	}
 
 	if n.cfg.Cluster.HasRole(RoleStorage) {
@@ -89,75 +102,130 @@ func (n *instance) openCache() error {
 	return nil
 }
 
-// startCacheReader builds the cached read path: storage, Redis in front of it, and the in-process
-// cache in front of Redis.
-func startCacheReader(ctx context.Context, n *instance, client redis.UniversalClient) {
-	cfg := n.cfg.Cache
-	a := &n.cache.admin
+// startCachedReads builds the read path of a gateway. The copies of counts come first. Unless client is nil, the lists
+// in memory and Redis follow. One follower of the change logs tells all of them what has changed.
+func (n *instance) startCachedReads(ctx context.Context, client redis.UniversalClient) {
+	c, a := n.cache, &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
-	followerBytes := int(min(n.memory.ReadCache/followerShare, maxFollowerBytes))
-	a.Follower = cache.NewLogFollower(a.Storage, followerBytes)
+	a.Follower = cache.NewLogFollower(a.Storage, n.followerBytes())
+	poller := cache.NewPoller(n.cfg.Cache.Staleness)
+	poller.UseFollower(a.Follower)
 
-	a.Tier = rediscache.NewTier(rediscache.TierConfig{
+	cfg := countcopy.Config{
+		Storage:   n.router,
+		Poller:    poller,
+		Follower:  a.Follower,
+		Peers:     a.CopyListers,
+		Reserve:   n.graph.Replicas.PageCache().Reserve,
+		MaxCopies: n.cfg.Cache.MaxCountCopies,
+	}
+	if cfg.MaxCopies == noCopyLimit {
+		cfg.MaxCopies = math.MaxInt
+	}
+
+	if client != nil {
+		a.Tier = n.newRedisTier(client)
+		cfg.Redis = tiers.Traced("redis", a.Tier)
+		cfg.HotKeys = n.startHotKeys(ctx)
+	}
+	a.Copies = countcopy.New(cfg)
+	if client != nil {
+		n.startRedisReader(ctx, poller, cfg.HotKeys)
+	}
+	c.reader = &copiedBackend{DataBackend: c.reader, router: n.router, copies: a.Copies, usesRedis: client != nil}
+
+	c.workers.Go(func() {
+		poller.Run(ctx, a.Follower,
+			warnFunc(n.log, "cannot follow the change logs; reads of their shards bypass the cache"))
+	})
+	c.workers.Go(func() {
+		a.Copies.Run(ctx, func(v graph.Vertex) {
+			n.discardWrongEntry(ctx, cache.CountsKey(graph.SlotOf(v), v), errWrongCopy)
+		})
+	})
+}
+
+// followerBytes returns the memory with which the log follower tells the vertices of a slot apart.
+func (n *instance) followerBytes() int {
+	return int(min(n.memory.ReadCache/followerShare, maxFollowerBytes))
+}
+
+func (n *instance) newRedisTier(client redis.UniversalClient) *rediscache.Tier {
+	a := &n.cache.admin
+	return rediscache.NewTier(rediscache.TierConfig{
 		Cluster:       consistency.TagOf(n.dir.Identity().ClusterID),
 		Epoch:         n.dir.Identity().Epoch,
-		TTL:           cfg.TTL,
-		Timeout:       cfg.RedisTimeout,
+		TTL:           n.cfg.Cache.TTL,
+		Timeout:       n.cfg.Cache.RedisTimeout,
 		LoadTimeout:   cacheLoadTimeout,
 		ShardOf:       n.router.Meta().ShardOf,
 		TimelineAt:    a.Follower.TimelineAt,
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
 	}, client, cache.NewSingleFlight(a.Storage))
+}
 
+// startHotKeys returns the detector of hot keys, which it saves regularly.
+func (n *instance) startHotKeys(ctx context.Context) *cache.TopK {
 	hotKeys := cache.NewTopK(trackedKeys)
-	if !n.dir.IsInMemory() {
-		hotSet := &tiers.HotSetFile{Path: n.dir.HotSetPath(), Keys: hotKeys}
-		if err := hotSet.Load(); err != nil {
-			n.log.Warn("cannot load the saved hot cache keys; starting without them", "error", err)
-		}
-		n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
+	if n.dir.IsInMemory() {
+		return hotKeys
 	}
 
-	poller := cache.NewPoller(cfg.Staleness)
-	poller.UseFollower(a.Follower)
+	hotSet := &tiers.HotSetFile{Path: n.dir.HotSetPath(), Keys: hotKeys}
+	if err := hotSet.Load(); err != nil {
+		n.log.Warn("cannot load the saved hot cache keys; starting without them", "error", err)
+	}
+	n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
+	return hotKeys
+}
 
-	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, int(n.memory.ReadCache)-followerBytes)
+// startRedisReader stacks the tiers that serve what the copies of counts do not.
+func (n *instance) startRedisReader(ctx context.Context, poller *cache.Poller, hotKeys *cache.TopK) {
+	a := &n.cache.admin
+	a.Memory = cache.NewMemoryTier(a.Copies, hotKeys, int(n.memory.ReadCache)-n.followerBytes())
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)
 	n.cache.reader = tiers.NewReader(n.router, a.Reader)
 
 	n.cache.workers.Go(func() {
-		poller.Run(ctx, a.Follower,
-			warnFunc(n.log, "cannot poll shard leaders; reads of their shards bypass the cache"))
-	})
-	n.cache.workers.Go(func() {
-		a.Auditor.Run(ctx, func(k cache.Key, err error) {
-			n.log.Error("cached entry differs from storage; discarding it",
-				"entry", k.String(), "slot", k.Slot, "error", err)
-
-			// A copy that remains is discarded when an audit finds it.
-			resp, err := a.Drop(ctx, k.Vertex)
-			if nodes := resp.GetUnreachableNodes(); err != nil || len(nodes) > 0 {
-				n.log.Warn("cannot discard every copy of a cached entry",
-					"entry", k.String(), "unreachable", nodes, "error", err)
-			}
-		})
+		a.Auditor.Run(ctx, func(k cache.Key, err error) { n.discardWrongEntry(ctx, k, err) })
 	})
 }
 
-// peerService returns the handler of cache requests from other nodes, or nil if c is nil.
-func (c *cacheStack) peerService() peer.CacheAdmin {
-	if c == nil {
-		return nil
+// discardWrongEntry reports an entry that an audit has found to be wrong. If the entry may have come from Redis, it
+// removes it there and on all nodes.
+func (n *instance) discardWrongEntry(ctx context.Context, k cache.Key, mismatch error) {
+	n.log.Error("cached entry differs from storage; discarding it",
+		"entry", k.String(), "slot", k.Slot, "error", mismatch)
+	if n.cache.admin.Tier == nil {
+		return
 	}
-	return c.admin.Local()
+
+	// A copy that remains is discarded when an audit finds it.
+	resp, err := n.cache.admin.Drop(ctx, k.Vertex)
+	if nodes := resp.GetUnreachableNodes(); err != nil || len(nodes) > 0 {
+		n.log.Warn("cannot discard every copy of a cached entry",
+			"entry", k.String(), "unreachable", nodes, "error", err)
+	}
 }
 
-func (c *cacheStack) warnings() []string {
-	if c == nil {
-		return nil
+// copiedBackend serves lookups from the copies of counts.
+type copiedBackend struct {
+	server.DataBackend
+	router    *router.Router
+	copies    *countcopy.Copies
+	usesRedis bool
+}
+
+// Lookup implements server.DataBackend. A node that has all shards needs copies only in front of Redis. A standby
+// region keeps none, because it would have to poll the leaders in another region.
+func (b *copiedBackend) Lookup(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
+	if !b.usesRedis && b.router.ServesAllShards() || b.router.IsStandby() {
+		return b.DataBackend.Lookup(ctx, ro, qs, w, results)
 	}
-	return c.admin.Warnings()
+	return b.copies.Lookup(ctx, b.DataBackend, ro, qs, w, results)
 }
 
 // close stops the workers and disconnects from Redis. Reads that are still running miss the cache.

@@ -198,8 +198,11 @@ type StorageConfig struct {
 type CacheConfig struct {
 	// Staleness is the maximum age of a cached result, from `100ms` to `1m`. Use the same value on all nodes.
 	Staleness time.Duration `yaml:"staleness"`
-	// MemoryPercent is the share of `memory` for the in-process cache in front of Redis, up to 30. 0 disables that
-	// cache. -1 means 30 on a gateway without storage, and 6 on a node with both roles.
+	// MaxCountCopies limits the vertices whose counts a node copies, which it does if it lacks some shards or uses
+	// Redis. 0 disables the copies. -1 allows as many as fit in `memory`.
+	MaxCountCopies int `yaml:"max_count_copies"`
+	// MemoryPercent is the share of `memory` for the lists that a node keeps from Redis, up to 30. 0 keeps none.
+	// -1 means 30 on a gateway without storage, and 6 on a node with both roles.
 	MemoryPercent int `yaml:"memory_percent"`
 	// TTL is the lifetime of an entry in Redis, from `1m` to `720h`. It does not affect freshness.
 	TTL time.Duration `yaml:"ttl"`
@@ -239,10 +242,11 @@ func DefaultConfig() Config {
 			JobEdgesPerSecond:    5_000,
 		},
 		Cache: CacheConfig{
-			Staleness:     time.Second,
-			MemoryPercent: autoMemoryPercent,
-			TTL:           time.Hour,
-			RedisTimeout:  100 * time.Millisecond,
+			Staleness:      time.Second,
+			MaxCountCopies: noCopyLimit,
+			MemoryPercent:  autoMemoryPercent,
+			TTL:            time.Hour,
+			RedisTimeout:   100 * time.Millisecond,
 		},
 		Sink: SinkConfig{Start: "snapshot", Kafka: KafkaConfig{Topic: defaultKafkaTopic}, Stream: "liana:changes"},
 	}
@@ -256,10 +260,13 @@ func (c Config) MemoryBudget() memory.Budget {
 		Total:            c.Memory,
 		ReadCachePercent: c.readCachePercent(),
 		RaftLogBytes:     c.Storage.RaftLogBytes,
+		HasNoReplicas:    !c.Cluster.HasRole(RoleStorage),
 	})
 }
 
 const (
+	// noCopyLimit is the value of CacheConfig.MaxCountCopies with which only the memory limits the copies.
+	noCopyLimit = -1
 	// autoMemoryPercent is the value of CacheConfig.MemoryPercent that chooses the share by the node's roles.
 	autoMemoryPercent = -1
 	// storageMemoryPercent is that share on a node whose store needs memory too.

@@ -66,7 +66,7 @@ type instance struct {
 	member    *cluster.Member
 	graph     *store.Store
 	router    *router.Router
-	cache     *cacheStack // nil if disabled
+	cache     *cacheStack
 	sink      *changeSink // nil if disabled
 	reclaimer *reclaim.Reclaimer
 }

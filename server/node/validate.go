@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -112,6 +113,7 @@ func (c StorageConfig) validate() error {
 func (c CacheConfig) validate() error {
 	return errors.Join(
 		checkRange("cache.staleness", c.Staleness, 100*time.Millisecond, time.Minute),
+		checkRange("cache.max_count_copies", c.MaxCountCopies, noCopyLimit, math.MaxInt32),
 		checkRange("cache.memory_percent", c.MemoryPercent, autoMemoryPercent, memory.MaxReadCachePercent),
 		checkRange("cache.ttl", c.TTL, time.Minute, 30*24*time.Hour),
 		checkRange("cache.redis_timeout", c.RedisTimeout, time.Millisecond, cacheLoadTimeout/2),

@@ -11,6 +11,7 @@ type CacheAdmin interface {
 	HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error)
 	CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error)
 	InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error)
+	ListCopies(ctx context.Context, req *peerv1.ListCopiesRequest) (*peerv1.ListCopiesResponse, error)
 }
 
 var _ CacheAdmin = (*Client)(nil)
@@ -46,6 +47,15 @@ func (c *cacheServer) InvalidateVertex(
 	return c.admin.InvalidateVertex(ctx, req)
 }
 
+func (c *cacheServer) ListCopies(
+	ctx context.Context, req *peerv1.ListCopiesRequest,
+) (*peerv1.ListCopiesResponse, error) {
+	if c.admin == nil {
+		return &peerv1.ListCopiesResponse{}, nil
+	}
+	return c.admin.ListCopies(ctx, req)
+}
+
 // HotKeys implements CacheAdmin.
 func (c *Client) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
 	return callUnary(ctx, c, false, c.cache.HotKeys, req)
@@ -61,4 +71,9 @@ func (c *Client) InvalidateVertex(
 	ctx context.Context, req *peerv1.InvalidateVertexRequest,
 ) (*peerv1.InvalidateVertexResponse, error) {
 	return callUnary(ctx, c, false, c.cache.InvalidateVertex, req)
+}
+
+// ListCopies implements CacheAdmin.
+func (c *Client) ListCopies(ctx context.Context, req *peerv1.ListCopiesRequest) (*peerv1.ListCopiesResponse, error) {
+	return callUnary(ctx, c, false, c.cache.ListCopies, req)
 }

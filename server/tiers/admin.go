@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/countcopy"
 	"github.com/lianadb/liana/cache/rediscache"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
@@ -25,12 +27,14 @@ type Admin struct {
 	Graph      *store.Store
 	Dictionary *dictionary.Dictionary
 	// These fields are nil unless the node is a gateway.
-	Reader   *cache.Reader
-	Memory   *cache.MemoryTier
-	Auditor  *cache.Auditor
-	Tier     *rediscache.Tier
 	Storage  *Storage
 	Follower *cache.LogFollower
+	Copies   *countcopy.Copies
+	// These fields are nil unless the node is a gateway with Redis.
+	Reader  *cache.Reader
+	Memory  *cache.MemoryTier
+	Auditor *cache.Auditor
+	Tier    *rediscache.Tier
 	// Feeder pushes changes to the Redis cache. It is nil unless the node has the storage role.
 	Feeder *rediscache.Feeder
 
@@ -77,11 +81,37 @@ func (s *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*p
 func (s *peerService) InvalidateVertex(
 	_ context.Context, req *peerv1.InvalidateVertexRequest,
 ) (*peerv1.InvalidateVertexResponse, error) {
+	slot := graph.SlotOf(graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()})
 	if s.admin.Memory != nil {
-		v := graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()}
-		s.admin.Memory.InvalidateSlot(graph.SlotOf(v))
+		s.admin.Memory.InvalidateSlot(slot)
+	}
+	if s.admin.Copies != nil {
+		s.admin.Copies.Discard(slot)
 	}
 	return &peerv1.InvalidateVertexResponse{}, nil
+}
+
+// ListCopies implements peer.CacheAdmin.
+func (s *peerService) ListCopies(_ context.Context, req *peerv1.ListCopiesRequest) (*peerv1.ListCopiesResponse, error) {
+	if s.admin.Copies == nil {
+		return &peerv1.ListCopiesResponse{}, nil
+	}
+
+	ids, next := s.admin.Copies.List(req.GetShape(), int(req.GetCursor()))
+	return &peerv1.ListCopiesResponse{VertexIds: ids, Cursor: uint32(next)}, nil
+}
+
+// CopyListers returns a countcopy.ListFunc for each of the other nodes, in random order.
+func (a *Admin) CopyListers() (listers []countcopy.ListFunc) {
+	for _, node := range a.Peers() { // any order: shuffled below
+		listers = append(listers, func(ctx context.Context, shape string, cursor int) ([]uint64, int, error) {
+			resp, err := node.ListCopies(ctx, &peerv1.ListCopiesRequest{Shape: shape, Cursor: uint32(cursor)})
+			return resp.GetVertexIds(), int(resp.GetCursor()), err
+		})
+	}
+
+	rand.Shuffle(len(listers), func(i, j int) { listers[i], listers[j] = listers[j], listers[i] })
+	return listers
 }
 
 func hotKeysToProto(keys []cache.HotKey) *peerv1.HotKeysResponse {

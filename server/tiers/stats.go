@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/countcopy"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
@@ -11,7 +12,11 @@ import (
 func (admin *Admin) LocalStats() []backend.CacheStat {
 	var f statList
 	if admin.Reader != nil {
-		f.addGatewayStats(admin)
+		f.addRedisReaderStats(admin)
+	}
+	if admin.Copies != nil {
+		f.addCopyStats(admin.Copies)
+		f.addFollowerStats(admin.Follower)
 	}
 
 	if admin.Feeder != nil {
@@ -43,12 +48,12 @@ func (l *statList) add(tier, name, help string, v float64) {
 	*l = append(*l, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: v})
 }
 
-func (l *statList) miss(tier, reason string, v *atomic.Uint64) {
+func (l *statList) miss(tier, reason string, n uint64) {
 	*l = append(*l, backend.CacheStat{
 		Tier:   tier,
 		Name:   "misses_total",
 		Reason: reason,
-		Value:  float64(v.Load()),
+		Value:  float64(n),
 		Help:   missesHelp,
 	})
 }
@@ -57,24 +62,64 @@ func (l *statList) miss(tier, reason string, v *atomic.Uint64) {
 const (
 	hitsHelp     = "Cache hits by tier."
 	pagesHelp    = "Feed pages and other batches of lookups, by the slowest tier that they needed."
+	bytesHelp    = "Approximate size of the in-memory cache."
 	breakersHelp = "Redis servers whose circuit breaker is open."
 	missesHelp   = "Cache misses. The reason is absent if the entry was never loaded, expired or was evicted; " +
 		"stale if it is older than the read allows; not_covered if the query needs data that is not cached; " +
 		"freshness_unknown if the node cannot tell whether it is recent enough; " +
 		"uninitialized if the shard's leader has not prepared the slot in this Redis; " +
 		"unavailable if Redis failed or timed out; or corrupt if the value could not be decoded."
+
+	auditMatchesHelp    = "Sampled cache entries that matched storage."
+	auditMismatchesHelp = "Sampled cache entries that did not match storage, " +
+		"because of a bug or a manual change in Redis."
+	auditsSkippedHelp = "Sampled cache entries not compared because their slot had changed or storage was unavailable."
 )
 
-func (l *statList) addGatewayStats(admin *Admin) {
+func (l *statList) addCopyStats(copies *countcopy.Copies) {
+	s := copies.Stats()
+	l.add("copies", "hits_total", hitsHelp, float64(s.Hits.Load()))
+	l.add("copies", "pages_total", pagesHelp, float64(s.Pages.Load()))
+	l.miss("copies", "absent", uint64(s.Absent.Load()))
+	l.miss("copies", "stale", uint64(s.Stale.Load()))
+	l.counter("copies", "refreshes_total", "Copies of counts that were read again after a change.", &s.Refreshes)
+
+	vertices, bytes := copies.Size()
+	l.add("copies", "vertices", "Vertices whose counts have copies, once for each set of columns.", float64(vertices))
+	l.add("copies", "bytes", bytesHelp, float64(bytes))
+
+	l.counter("copies", "audit_matches_total", auditMatchesHelp, &s.AuditMatches)
+	l.counter("copies", "audit_mismatches_total", auditMismatchesHelp, &s.AuditMismatches)
+	l.counter("copies", "audits_skipped_total", auditsSkippedHelp, &s.AuditsSkipped)
+}
+
+func (l *statList) addFollowerStats(follower *cache.LogFollower) {
+	s := follower.Stats()
+	l.counter("reader", "polls_total", "Requests for the end of a shard's change log.", &s.Polls)
+	l.counter("reader", "followed_changes_total", "Changes that this node has read from the change logs.", &s.Changes)
+	l.counter("reader", "log_skips_total",
+		"Times this node skipped a part of a change log, and so discarded what it had cached of the changed slots.",
+		&s.Skips)
+
+	diverged := 0.0
+	if follower.Err() != nil {
+		diverged = 1
+	}
+	l.add("reader", "diverged",
+		"1 if the node bypasses its cache until a restart, because the cluster has lost changes that it has read.",
+		diverged)
+}
+
+func (l *statList) addRedisReaderStats(admin *Admin) {
 	r := admin.Reader.Stats()
 	l.counter("reader", "hits_total", hitsHelp, &r.Hits)
 	l.add("reader", "storage_reads_total", "Queries that needed storage, including those that loaded an entry.",
 		float64(r.Loads.Load()+r.StorageReads.Load()))
 	l.counter("reader", "linearizable_reads_total",
 		"Queries that bypassed the cache because they must be linearizable.", &r.Linearizable)
-	l.miss("reader", "absent", &r.Loads)
-	l.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
-	l.miss("reader", "not_covered", &r.NotCovered)
+	l.miss("reader", "absent", r.Loads.Load())
+	l.miss("reader", "freshness_unknown", r.FreshnessUnknown.Load())
+	l.miss("reader", "not_covered", r.NotCovered.Load())
 
 	l.counter("memory", "pages_total", pagesHelp, &r.Pages[cache.FromMemory])
 	l.counter("redis", "pages_total", pagesHelp, &r.Pages[cache.FromRedis])
@@ -82,25 +127,17 @@ func (l *statList) addGatewayStats(admin *Admin) {
 
 	h := admin.Memory.Stats()
 	l.counter("memory", "hits_total", hitsHelp, &h.Hits)
-	l.miss("memory", "absent", &h.Absent)
-	l.miss("memory", "stale", &h.Stale)
-	l.add("memory", "bytes", "Approximate size of the in-memory cache.", float64(admin.Memory.Bytes()))
-
-	diverged := 0.0
-	if admin.Follower.Err() != nil {
-		diverged = 1
-	}
-	l.add("reader", "diverged",
-		"1 if the node bypasses its cache until a restart, because the cluster has lost changes that it has read.",
-		diverged)
+	l.miss("memory", "absent", h.Absent.Load())
+	l.miss("memory", "stale", h.Stale.Load())
+	l.add("memory", "bytes", bytesHelp, float64(admin.Memory.Bytes()))
 
 	t := admin.Tier.Stats()
 	l.counter("redis", "hits_total", hitsHelp, &t.Hits)
-	l.miss("redis", "absent", &t.Absent)
-	l.miss("redis", "stale", &t.Stale)
-	l.miss("redis", "uninitialized", &t.Uninitialized)
-	l.miss("redis", "unavailable", &t.Unavailable)
-	l.miss("redis", "corrupt", &t.Corrupt)
+	l.miss("redis", "absent", t.Absent.Load())
+	l.miss("redis", "stale", t.Stale.Load())
+	l.miss("redis", "uninitialized", t.Uninitialized.Load())
+	l.miss("redis", "unavailable", t.Unavailable.Load())
+	l.miss("redis", "corrupt", t.Corrupt.Load())
 	l.counter("redis", "fills_total", "Entries stored in Redis.", &t.Fills)
 	l.counter("redis", "fills_rejected_total",
 		"Entries not stored in Redis because they may have become stale while being loaded.", &t.FillsRejected)
@@ -109,12 +146,9 @@ func (l *statList) addGatewayStats(admin *Admin) {
 	l.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
 
 	a := admin.Auditor.Stats()
-	l.counter("audit", "audit_matches_total", "Sampled cache entries that matched storage.", &a.Matches)
-	l.counter("audit", "audit_mismatches_total",
-		"Sampled cache entries that did not match storage, because of a bug or a manual change in Redis.",
-		&a.Mismatches)
-	l.counter("audit", "audits_skipped_total",
-		"Sampled cache entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
+	l.counter("audit", "audit_matches_total", auditMatchesHelp, &a.Matches)
+	l.counter("audit", "audit_mismatches_total", auditMismatchesHelp, &a.Mismatches)
+	l.counter("audit", "audits_skipped_total", auditsSkippedHelp, &a.Skipped)
 	l.counter("audit", "audits_total", "Entries sampled for comparison with storage.", &a.Samples)
 	l.add("audit", "audit_staleness_seconds_total",
 		"Maximum possible staleness of each sampled cache entry, summed over all samples. "+

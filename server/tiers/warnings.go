@@ -17,6 +17,12 @@ func (a *Admin) Warnings() (out []string) {
 	if a.Follower != nil && a.Follower.Err() != nil {
 		out = append(out, fmt.Sprintf("node %s: %v", a.Self, a.Follower.Err()))
 	}
+	if a.Copies != nil && a.Copies.LacksMemory() {
+		vertices, _ := a.Copies.Size()
+		out = append(out, fmt.Sprintf("node %s: the counts that clients read do not fit in memory, "+
+			"which holds those of %d vertices, so pages wait for other nodes; "+
+			"raise --memory, or cache.max_count_copies if it is set", a.Self, vertices))
+	}
 	if a.Tier != nil {
 		if n := a.Tier.OpenBreakers(); n > 0 {
 			out = append(out, fmt.Sprintf("node %s: cannot read from %s; reads fall back to storage",

@@ -446,6 +446,113 @@ func (*InvalidateVertexResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_cache_proto_rawDescGZIP(), []int{7}
 }
 
+type ListCopiesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Identifies the vertex type and the counts.
+	Shape string `protobuf:"bytes,1,opt,name=shape,proto3" json:"shape,omitempty"`
+	// 0, or the cursor of the previous response.
+	Cursor        uint32 `protobuf:"varint,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesRequest) Reset() {
+	*x = ListCopiesRequest{}
+	mi := &file_peer_v1_cache_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesRequest) ProtoMessage() {}
+
+func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_cache_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
+func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_cache_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ListCopiesRequest) GetShape() string {
+	if x != nil {
+		return x.Shape
+	}
+	return ""
+}
+
+func (x *ListCopiesRequest) GetCursor() uint32 {
+	if x != nil {
+		return x.Cursor
+	}
+	return 0
+}
+
+type ListCopiesResponse struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	VertexIds []uint64               `protobuf:"fixed64,1,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
+	// 0 if there are no more vertices.
+	Cursor        uint32 `protobuf:"varint,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesResponse) Reset() {
+	*x = ListCopiesResponse{}
+	mi := &file_peer_v1_cache_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesResponse) ProtoMessage() {}
+
+func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_cache_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
+func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
+	return file_peer_v1_cache_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ListCopiesResponse) GetVertexIds() []uint64 {
+	if x != nil {
+		return x.VertexIds
+	}
+	return nil
+}
+
+func (x *ListCopiesResponse) GetCursor() uint32 {
+	if x != nil {
+		return x.Cursor
+	}
+	return 0
+}
+
 var File_peer_v1_cache_proto protoreflect.FileDescriptor
 
 const file_peer_v1_cache_proto_rawDesc = "" +
@@ -477,12 +584,21 @@ const file_peer_v1_cache_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
 	"\tvertex_id\x18\x02 \x01(\x04R\bvertexId\"\x1a\n" +
-	"\x18InvalidateVertexResponse2\xe5\x01\n" +
+	"\x18InvalidateVertexResponse\"A\n" +
+	"\x11ListCopiesRequest\x12\x14\n" +
+	"\x05shape\x18\x01 \x01(\tR\x05shape\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\rR\x06cursor\"K\n" +
+	"\x12ListCopiesResponse\x12\x1d\n" +
+	"\n" +
+	"vertex_ids\x18\x01 \x03(\x06R\tvertexIds\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\rR\x06cursor2\xac\x02\n" +
 	"\x05Cache\x12<\n" +
 	"\aHotKeys\x12\x17.peer.v1.HotKeysRequest\x1a\x18.peer.v1.HotKeysResponse\x12E\n" +
 	"\n" +
 	"CacheStats\x12\x1a.peer.v1.CacheStatsRequest\x1a\x1b.peer.v1.CacheStatsResponse\x12W\n" +
-	"\x10InvalidateVertex\x12 .peer.v1.InvalidateVertexRequest\x1a!.peer.v1.InvalidateVertexResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
+	"\x10InvalidateVertex\x12 .peer.v1.InvalidateVertexRequest\x1a!.peer.v1.InvalidateVertexResponse\x12E\n" +
+	"\n" +
+	"ListCopies\x12\x1a.peer.v1.ListCopiesRequest\x1a\x1b.peer.v1.ListCopiesResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
 
 var (
 	file_peer_v1_cache_proto_rawDescOnce sync.Once
@@ -496,7 +612,7 @@ func file_peer_v1_cache_proto_rawDescGZIP() []byte {
 	return file_peer_v1_cache_proto_rawDescData
 }
 
-var file_peer_v1_cache_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_peer_v1_cache_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_peer_v1_cache_proto_goTypes = []any{
 	(*HotKeysRequest)(nil),           // 0: peer.v1.HotKeysRequest
 	(*HotKeysResponse)(nil),          // 1: peer.v1.HotKeysResponse
@@ -506,6 +622,8 @@ var file_peer_v1_cache_proto_goTypes = []any{
 	(*CacheStat)(nil),                // 5: peer.v1.CacheStat
 	(*InvalidateVertexRequest)(nil),  // 6: peer.v1.InvalidateVertexRequest
 	(*InvalidateVertexResponse)(nil), // 7: peer.v1.InvalidateVertexResponse
+	(*ListCopiesRequest)(nil),        // 8: peer.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),       // 9: peer.v1.ListCopiesResponse
 }
 var file_peer_v1_cache_proto_depIdxs = []int32{
 	2, // 0: peer.v1.HotKeysResponse.keys:type_name -> peer.v1.HotKey
@@ -513,11 +631,13 @@ var file_peer_v1_cache_proto_depIdxs = []int32{
 	0, // 2: peer.v1.Cache.HotKeys:input_type -> peer.v1.HotKeysRequest
 	3, // 3: peer.v1.Cache.CacheStats:input_type -> peer.v1.CacheStatsRequest
 	6, // 4: peer.v1.Cache.InvalidateVertex:input_type -> peer.v1.InvalidateVertexRequest
-	1, // 5: peer.v1.Cache.HotKeys:output_type -> peer.v1.HotKeysResponse
-	4, // 6: peer.v1.Cache.CacheStats:output_type -> peer.v1.CacheStatsResponse
-	7, // 7: peer.v1.Cache.InvalidateVertex:output_type -> peer.v1.InvalidateVertexResponse
-	5, // [5:8] is the sub-list for method output_type
-	2, // [2:5] is the sub-list for method input_type
+	8, // 5: peer.v1.Cache.ListCopies:input_type -> peer.v1.ListCopiesRequest
+	1, // 6: peer.v1.Cache.HotKeys:output_type -> peer.v1.HotKeysResponse
+	4, // 7: peer.v1.Cache.CacheStats:output_type -> peer.v1.CacheStatsResponse
+	7, // 8: peer.v1.Cache.InvalidateVertex:output_type -> peer.v1.InvalidateVertexResponse
+	9, // 9: peer.v1.Cache.ListCopies:output_type -> peer.v1.ListCopiesResponse
+	6, // [6:10] is the sub-list for method output_type
+	2, // [2:6] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
 	2, // [2:2] is the sub-list for extension extendee
 	0, // [0:2] is the sub-list for field type_name
@@ -534,7 +654,7 @@ func file_peer_v1_cache_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_cache_proto_rawDesc), len(file_peer_v1_cache_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const (
 	Cache_HotKeys_FullMethodName          = "/peer.v1.Cache/HotKeys"
 	Cache_CacheStats_FullMethodName       = "/peer.v1.Cache/CacheStats"
 	Cache_InvalidateVertex_FullMethodName = "/peer.v1.Cache/InvalidateVertex"
+	Cache_ListCopies_FullMethodName       = "/peer.v1.Cache/ListCopies"
 )
 
 // CacheClient is the client API for Cache service.
@@ -36,6 +37,8 @@ type CacheClient interface {
 	CacheStats(ctx context.Context, in *CacheStatsRequest, opts ...grpc.CallOption) (*CacheStatsResponse, error)
 	// Removes a vertex from the in-process cache.
 	InvalidateVertex(ctx context.Context, in *InvalidateVertexRequest, opts ...grpc.CallOption) (*InvalidateVertexResponse, error)
+	// Returns some of the vertices whose counts the node has copied, so that the caller can copy them too.
+	ListCopies(ctx context.Context, in *ListCopiesRequest, opts ...grpc.CallOption) (*ListCopiesResponse, error)
 }
 
 type cacheClient struct {
@@ -76,6 +79,16 @@ func (c *cacheClient) InvalidateVertex(ctx context.Context, in *InvalidateVertex
 	return out, nil
 }
 
+func (c *cacheClient) ListCopies(ctx context.Context, in *ListCopiesRequest, opts ...grpc.CallOption) (*ListCopiesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListCopiesResponse)
+	err := c.cc.Invoke(ctx, Cache_ListCopies_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // CacheServer is the server API for Cache service.
 // All implementations must embed UnimplementedCacheServer
 // for forward compatibility.
@@ -88,6 +101,8 @@ type CacheServer interface {
 	CacheStats(context.Context, *CacheStatsRequest) (*CacheStatsResponse, error)
 	// Removes a vertex from the in-process cache.
 	InvalidateVertex(context.Context, *InvalidateVertexRequest) (*InvalidateVertexResponse, error)
+	// Returns some of the vertices whose counts the node has copied, so that the caller can copy them too.
+	ListCopies(context.Context, *ListCopiesRequest) (*ListCopiesResponse, error)
 	mustEmbedUnimplementedCacheServer()
 }
 
@@ -106,6 +121,9 @@ func (UnimplementedCacheServer) CacheStats(context.Context, *CacheStatsRequest) 
 }
 func (UnimplementedCacheServer) InvalidateVertex(context.Context, *InvalidateVertexRequest) (*InvalidateVertexResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method InvalidateVertex not implemented")
+}
+func (UnimplementedCacheServer) ListCopies(context.Context, *ListCopiesRequest) (*ListCopiesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListCopies not implemented")
 }
 func (UnimplementedCacheServer) mustEmbedUnimplementedCacheServer() {}
 func (UnimplementedCacheServer) testEmbeddedByValue()               {}
@@ -182,6 +200,24 @@ func _Cache_InvalidateVertex_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cache_ListCopies_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListCopiesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CacheServer).ListCopies(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cache_ListCopies_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CacheServer).ListCopies(ctx, req.(*ListCopiesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cache_ServiceDesc is the grpc.ServiceDesc for Cache service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -200,6 +236,10 @@ var Cache_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "InvalidateVertex",
 			Handler:    _Cache_InvalidateVertex_Handler,
+		},
+		{
+			MethodName: "ListCopies",
+			Handler:    _Cache_ListCopies_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

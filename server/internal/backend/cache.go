@@ -11,8 +11,6 @@ import (
 // Cache inspects and manages the read caches of all gateways, which are the nodes that serve
 // clients.
 type Cache interface {
-	// LocalStats returns the cache statistics of this node.
-	LocalStats() []CacheStat
 	// HotKeys returns the n most frequently read keys across all gateways.
 	HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error)
 	// Warm loads the n hottest entries into Redis.

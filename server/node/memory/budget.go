@@ -25,6 +25,8 @@ type Settings struct {
 	ReadCachePercent int
 	// RaftLogBytes is the size of the Raft logs that forces a flush of the state store.
 	RaftLogBytes int64
+	// HasNoReplicas is set for a gateway without storage, whose stores stay empty.
+	HasNoReplicas bool
 }
 
 // Budget holds the size of each consumer of memory, in bytes.
@@ -32,7 +34,7 @@ type Budget struct {
 	Total Size // never Auto
 
 	State, Log  Engine
-	PageCache   int64 // edge list pages, counts, counters, string IDs and edge filters
+	PageCache   int64 // edge list pages, counts and their copies, counters, string IDs and edge filters
 	WriteBuffer int64 // changed pages that are not yet in the state store
 	ReadCache   int64 // in-process cache in front of Redis
 
@@ -68,6 +70,9 @@ func NewBudget(s Settings) Budget {
 	// last 7% are therefore left for garbage.
 	b.State.BlockCache = rest * 21 / 100
 	b.PageCache = rest * 72 / 100
+	if s.HasNoReplicas {
+		b.PageCache += b.State.bytes() + b.WriteBuffer
+	}
 
 	b.GoLimit = usable
 	if pebblekv.OffHeap {

@@ -1,0 +1,191 @@
+package countcopy
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/stripe"
+)
+
+const (
+	// maxTables limits the shapes that have copies. Each change is looked up in every table of its vertex type.
+	maxTables = 32
+	// maxWanted limits the vertices that wait for their first load.
+	maxWanted = 1 << 15
+)
+
+// Storage reads counts from the replicas of their shards.
+type Storage interface {
+	Meta() *graph.Metadata
+	// LookupVertices reads the columns for each of the IDs, from replicas that have reached after(slot).
+	LookupVertices(
+		ctx context.Context, columns []graph.Lookup, ids []uint64, after func(graph.Slot) graph.Position,
+	) ([]graph.VersionedRow, error)
+}
+
+// A Reader serves lookups. The router's Lookup describes the arguments.
+type Reader interface {
+	Lookup(
+		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+	) (*graph.Token, error)
+}
+
+// Config configures Copies.
+type Config struct {
+	Storage Storage
+	// Poller schedules the rounds of Follower, and has the staleness bound.
+	Poller   *cache.Poller
+	Follower *cache.LogFollower
+
+	// Redis, if non-nil, provides the packed counts from which most copies are made. See Copies.Load.
+	Redis cache.Source
+	// HotKeys, if non-nil, counts the reads that copies serve.
+	HotKeys *cache.TopK
+	// Peers returns the other nodes, in the order in which to ask them for the vertices that they have copied.
+	Peers func() []ListFunc
+
+	// Reserve takes memory from the node's budget, unless it returns false. A negative size gives memory back.
+	Reserve func(bytes int) bool
+	// MaxCopies limits the number of copies.
+	MaxCopies int
+}
+
+// Stats counts the events of Copies. Except for Pages, the unit is a vertex.
+type Stats struct {
+	Hits      stripe.Counter
+	Absent    stripe.Counter // the vertex had no copy
+	Stale     stripe.Counter // the copy was older than the staleness bound or the token allows
+	Pages     stripe.Counter // reads that needed no other tier
+	Refreshes atomic.Uint64  // copies that were read again after a change
+
+	AuditMatches, AuditMismatches, AuditsSkipped atomic.Uint64
+}
+
+// Copies serves counts from memory. It is safe for concurrent use.
+type Copies struct {
+	cfg    Config
+	meta   *graph.Metadata
+	budget budget
+	stats  Stats
+	reads  sync.Pool // holds *read
+
+	mu     sync.Mutex // serializes the changes of tables
+	tables atomic.Pointer[tableSet]
+
+	progress [graph.NumSlots]atomic.Pointer[progress] // nil until the first round
+	// changed holds, for each slot, a position after which no change is in any of its copies. A copy can be ahead of
+	// the progress, and the token of a read must cover all that it has seen.
+	changed [graph.NumSlots]atomic.Uint64
+
+	wanted        chan wantedCopy
+	newTables     chan *table
+	invalidations atomic.Uint64 // calls of Discard
+	lacksMemory   atomic.Bool
+}
+
+// A tableSet is an immutable list of tables that fit a schema.
+type tableSet struct {
+	schema *graph.Schema
+	tables []*table
+}
+
+// A wantedCopy is a vertex that a read has not found in a table.
+type wantedCopy struct {
+	table *table
+	id    uint64
+}
+
+// New returns Copies that observe cfg.Follower. They need Run, and the Poller must run too.
+func New(cfg Config) *Copies {
+	c := &Copies{
+		cfg:       cfg,
+		meta:      cfg.Storage.Meta(),
+		budget:    budget{reserve: cfg.Reserve, maxCopies: int64(cfg.MaxCopies)},
+		reads:     sync.Pool{New: func() any { return new(read) }},
+		wanted:    make(chan wantedCopy, maxWanted),
+		newTables: make(chan *table, maxTables),
+	}
+	c.tables.Store(new(tableSet))
+	cfg.Follower.SetObserver(c)
+	return c
+}
+
+// Stats returns the counters.
+func (c *Copies) Stats() *Stats { return &c.stats }
+
+// Size returns the number of copies, and their memory in bytes.
+func (c *Copies) Size() (copies, bytes int64) { return c.budget.copies.Load(), c.budget.bytes.Load() }
+
+// Run loads, audits and evicts copies until ctx is done. It calls onMismatch for a copy that differs from storage,
+// after it has discarded that copy.
+func (c *Copies) Run(ctx context.Context, onMismatch func(graph.Vertex)) {
+	var workers sync.WaitGroup
+	workers.Go(func() { c.loadWanted(ctx) })
+	workers.Go(func() { c.fillNewTables(ctx) })
+	workers.Go(func() { c.runAudits(ctx, onMismatch) })
+	workers.Go(func() { c.runSweeps(ctx) })
+	workers.Wait()
+}
+
+// currentTables returns all tables. After a change of the schema, it first removes those that no longer fit.
+func (c *Copies) currentTables() []*table {
+	if set := c.tables.Load(); set.schema == c.meta.Schema() {
+		return set.tables
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	schema := c.meta.Schema()
+	c.removeTables(schema, func(t *table) bool { return !t.fits(schema) })
+	return c.tables.Load().tables
+}
+
+// removeTables removes the selected tables. The others must fit schema. It requires c.mu.
+func (c *Copies) removeTables(schema *graph.Schema, selects func(*table) bool) {
+	var kept []*table
+	for _, t := range c.tables.Load().tables {
+		if selects(t) {
+			t.remove()
+		} else {
+			kept = append(kept, t)
+		}
+	}
+	c.tables.Store(&tableSet{schema, kept})
+}
+
+// findTable returns the table with the given columns, or nil.
+func findTable(tables []*table, columns []graph.Lookup) *table {
+	for _, t := range tables {
+		if t.hasColumns(columns) {
+			return t
+		}
+	}
+	return nil
+}
+
+// addTable creates the table with the given columns, unless it exists or there are too many.
+func (c *Copies) addTable(columns []graph.Lookup) {
+	if len(c.currentTables()) == maxTables {
+		return
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	set := c.tables.Load()
+	t := newTable(set.schema, columns, &c.budget)
+	if len(set.tables) == maxTables || findTable(set.tables, columns) != nil || !t.fits(set.schema) {
+		return
+	}
+	c.tables.Store(&tableSet{set.schema, append(slices.Clip(set.tables), t)})
+
+	select {
+	case c.newTables <- t:
+	default: // Reads fill the table instead.
+	}
+}

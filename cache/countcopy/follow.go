@@ -1,0 +1,138 @@
+package countcopy
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
+)
+
+var errOvertaken = errors.New("a count has changed again while it was being read")
+
+// A progress states that all copies in a range of slots include the changes of a round.
+type progress struct {
+	cache.Round
+	// isRead is set by the first read that relies on the progress. That read asks for further rounds.
+	isRead atomic.Bool
+}
+
+// progressSince returns the progress of a slot, or nil if its round began before oldest. It also keeps the slot's shard
+// followed.
+func (c *Copies) progressSince(slot graph.Slot, oldest time.Time) *progress {
+	p := c.progress[slot].Load()
+	if p == nil || p.Began.Before(oldest) {
+		c.cfg.Poller.MarkRead(slot)
+		return nil
+	}
+
+	if !p.isRead.Load() {
+		p.isRead.Store(true)
+		c.cfg.Poller.MarkRead(slot)
+	}
+	return p
+}
+
+// Changed implements cache.LogObserver.
+func (c *Copies) Changed(v graph.Vertex) {
+	for _, t := range c.tables.Load().tables {
+		if t.vertexType == v.Type {
+			t.markDirty(v)
+		}
+	}
+}
+
+// Skipped implements cache.LogObserver. It also drops the copies of the other slots in the same partition.
+func (c *Copies) Skipped(slot graph.Slot) {
+	for _, t := range c.tables.Load().tables {
+		t.drop(int(slot / slotsPerPartition))
+	}
+}
+
+// Discard drops the copies of a slot because they may be wrong, including those that are arriving from Redis.
+func (c *Copies) Discard(slot graph.Slot) {
+	c.invalidations.Add(1)
+	c.Skipped(slot)
+}
+
+// Followed implements cache.LogObserver. After a failure, the copies remain dirty and their progress grows old.
+func (c *Copies) Followed(ctx context.Context, round cache.Round) error {
+	c.dropUnconfirmed(&round)
+
+	for _, t := range c.currentTables() {
+		ids := t.dirtyIDs(round.First, round.Last)
+		c.stats.Refreshes.Add(uint64(len(ids)))
+		if err := c.load(ctx, t, ids); err != nil {
+			return err
+		}
+	}
+
+	p := &progress{Round: round}
+	for slot := round.First; slot <= round.Last; slot++ {
+		c.progress[slot].Store(p)
+	}
+	return nil
+}
+
+// dropUnconfirmed drops the copies with changes from after the previous round, if an election has come before those
+// changes in the log. The shard may have started from a disk snapshot, and given their positions to other changes. The
+// follower cannot notice that, because it has not read them.
+func (c *Copies) dropUnconfirmed(round *cache.Round) {
+	for slot := round.First; slot <= round.Last; slot++ {
+		p := c.progress[slot].Load()
+		if p == nil || p.History == round.History {
+			continue
+		}
+
+		changed := graph.Position(c.changed[slot].Load())
+		if changed > p.Through && changed.Timeline(p.History) != changed.Timeline(round.History) {
+			c.Skipped(slot)
+		}
+	}
+}
+
+// load reads the counts of vertices from storage, and stores them. Even after errOvertaken, it has stored the others.
+func (c *Copies) load(ctx context.Context, t *table, ids []uint64) error {
+	var overtaken error
+	var record []uint32
+	for batch := range slices.Chunk(ids, max(maxBatchRows/len(t.columns), 1)) {
+		rows, err := c.cfg.Storage.LookupVertices(ctx, t.lookups(), batch, c.cfg.Follower.LastChange)
+		if err != nil {
+			return err
+		}
+
+		for i, row := range rows {
+			record = t.encode(record, row.Results)
+			if !c.store(t, batch[i], record, row.Version, c.invalidations.Load()) {
+				overtaken = errOvertaken
+			}
+		}
+	}
+	return overtaken
+}
+
+// store stores the counts of a vertex, and reports whether they were current. They are not if the vertex has changed
+// since their version, or if Discard has been called since the number of invalidations was taken.
+func (c *Copies) store(t *table, id uint64, record []uint32, version graph.ReadVersion, invalidations uint64) bool {
+	v := t.vertex(id)
+	slot := graph.SlotOf(v)
+	if c.progress[slot].Load() == nil {
+		return false // The slot has no history yet with which dropUnconfirmed could compare.
+	}
+
+	return t.store(id, record, func() bool {
+		if version.Applied < c.cfg.Follower.LastChangeOf(slot, v) || invalidations != c.invalidations.Load() {
+			return false
+		}
+
+		// The position rises before the record is stored, so that no token lacks a change that its read has seen.
+		changed := &c.changed[slot]
+		for old := changed.Load(); old < uint64(version.Changed); old = changed.Load() {
+			changed.CompareAndSwap(old, uint64(version.Changed))
+		}
+		return true
+	})
+}

@@ -1,0 +1,75 @@
+package countcopy
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/kv/wait"
+)
+
+const (
+	// checkInterval is the period over which LacksMemory is decided.
+	checkInterval = 10 * time.Second
+	// maxMissOneIn is the share of the vertices that may lack a copy. With one in 100, a fifth of the pages do.
+	maxMissOneIn = 100
+
+	// While the copies are full, a sweep evicts one in fullEvictOneIn of them after each fullSweepInterval.
+	fullSweepInterval = time.Minute
+	fullEvictOneIn    = 8
+	// Otherwise, a sweep evicts all copies that were not read for idleSweepInterval.
+	idleSweepInterval = time.Hour
+)
+
+// LacksMemory reports whether the copies were full during the last check, and many reads found none.
+func (c *Copies) LacksMemory() bool { return c.lacksMemory.Load() }
+
+// runSweeps evicts copies, and decides LacksMemory, until ctx is done.
+func (c *Copies) runSweeps(ctx context.Context) {
+	var hitsBefore, absentBefore int64
+	lastSweep := time.Now()
+
+	for wait.Sleep(ctx, checkInterval) == nil {
+		isFull := c.budget.isFull.Load()
+		hits, absent := c.stats.Hits.Load(), c.stats.Absent.Load()
+		c.lacksMemory.Store(isFull && (absent-absentBefore)*maxMissOneIn > hits-hitsBefore)
+		hitsBefore, absentBefore = hits, absent
+
+		age := time.Since(lastSweep)
+		switch {
+		case age >= idleSweepInterval:
+			c.sweep(1)
+			lastSweep = time.Now()
+		case age >= fullSweepInterval && isFull:
+			c.sweep(fullEvictOneIn)
+			lastSweep = time.Now()
+		}
+
+		c.makeRoomForTable()
+	}
+}
+
+// sweep evicts copies that nobody has read since the previous sweep, but at most one in oneIn of all.
+func (c *Copies) sweep(oneIn int) {
+	for _, t := range c.currentTables() {
+		for i := range numPartitions {
+			t.sweep(i, oneIn)
+		}
+	}
+	c.budget.isFull.Store(false)
+}
+
+// makeRoomForTable removes the smallest table if there are maxTables. Shapes that were read only once thus cannot keep
+// a popular one out.
+func (c *Copies) makeRoomForTable() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	set := c.tables.Load()
+	if len(set.tables) < maxTables {
+		return
+	}
+
+	smallest := slices.MinFunc(set.tables, func(a, b *table) int { return a.cells() - b.cells() })
+	c.removeTables(set.schema, func(t *table) bool { return t == smallest })
+}
