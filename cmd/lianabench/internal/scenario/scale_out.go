@@ -60,6 +60,7 @@ Layouts:
 Suffixes of a layout:
   +baseline  it runs the lianad in --baseline
   +small     it has the small store, and is compared with alone+small
+  +tenth     each node keeps copies of the counts of a tenth of the active notes
 
 Stores:
   small          240,000 likes of 10,000 users on 50,000 notes

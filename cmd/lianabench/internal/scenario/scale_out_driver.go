@@ -22,9 +22,6 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 )
 
-// scaleOutSettings shorten the creation of a cluster, and keep the scrub out of the rounds.
-const scaleOutSettings = "cluster: {max_concurrent_moves: 16, scrub_interval: 0s}"
-
 // A driver runs the servers and callers of one layout in a driverProcess. Its times are those of the slow clock.
 type driver struct {
 	config   *scaleOutConfig
@@ -45,7 +42,7 @@ func (c *scaleOutConfig) runDriver(ctx context.Context, h *harness.Harness, ids 
 	if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
 		return err
 	}
-	if err := h.ConfigureLiana(scaleOutSettings); err != nil {
+	if err := h.ConfigureLiana(c.settingsOf(c.drive)); err != nil {
 		return err
 	}
 
@@ -108,6 +105,11 @@ func (d *driver) start(ctx context.Context, ids workload.IDs) error {
 		if d.mix, err = workload.NewMix("write", d.config.Seed, writers, d.mix.Notes, ids); err != nil {
 			return err
 		}
+	}
+
+	// At the real speed, the heartbeats of many more than twelve nodes would occupy the whole machine.
+	if err := d.group.Run(max(1, d.layout.nodes/12)); err != nil {
+		return err
 	}
 
 	o := d.layout.options
@@ -187,21 +189,24 @@ func (d *driver) warmUp(ctx context.Context) error {
 	return nil
 }
 
-// fillCaches reads every active note and user once into Redis or, without Redis, into each storage node.
+// fillCaches reads every active note and user once into Redis or, without Redis, into each storage node. If the
+// data is divided, each node reads all notes, so that it has copies of their counts, but only a part of the users.
 func (d *driver) fillCaches(ctx context.Context) error {
 	if !isService(d.config.mix) {
 		return nil
 	}
 
 	const callers = 32
-	sweep, calls := d.mix.Sweep()
+	parts := max(1, d.layout.options.Shards)
 	for _, cluster := range d.clusters {
 		servers := target.StorageNodes(cluster)
 		if d.layout.options.Cached {
 			servers = []target.Server{cluster}
 		}
 
-		for _, s := range servers {
+		// The client of a single node cannot route a page to another one.
+		for i, s := range servers {
+			sweep, calls := d.mix.SweepPart(i%parts, parts)
 			pool, err := harness.NewPool(ctx, s, sweep, callers, 0, 0)
 			if err != nil {
 				return err

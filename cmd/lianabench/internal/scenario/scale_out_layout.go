@@ -42,14 +42,14 @@ func (l *layout) servingNodes() int { return cmp.Or(l.gateways, l.nodes) }
 
 // parseLayout returns the layout with a name such as "gateways-4+baseline".
 func (c *scaleOutConfig) parseLayout(name string) (*layout, error) {
-	const syntax = `^(?:(alone|control|cached)|(gateways|copies|divided)-([1-9]\d?))(?:\+baseline|\+small)*$`
+	const syntax = `^(?:(alone|control|cached)|(gateways|copies|divided)-([1-9]\d?))(?:\+baseline|\+small|\+tenth)*$`
 	match := regexp.MustCompile(syntax).FindStringSubmatch(name)
 	if match == nil {
 		return nil, fmt.Errorf("unknown layout %q; --help lists the layouts", name)
 	}
 	n, _ := strconv.Atoi(match[3]) // Only the layouts that have a number use it.
 
-	l := &layout{clusters: 1, nodes: 3, store: c.store, options: c.Liana}
+	l := &layout{clusters: 1, nodes: 3, store: c.storeOf(name), options: c.Liana}
 	l.options.Mix = c.mix
 	switch match[1] + match[2] {
 	case "control":
@@ -68,9 +68,6 @@ func (c *scaleOutConfig) parseLayout(name string) (*layout, error) {
 		return nil, fmt.Errorf("the number of nodes in %s is not a multiple of 3", name)
 	}
 
-	if target.HasOption(name, "small") {
-		l.store = "small"
-	}
 	if target.HasOption(name, "baseline") {
 		if c.Baseline == "" {
 			return nil, fmt.Errorf("%s needs --baseline, the directory of the other build", name)
@@ -78,6 +75,25 @@ func (c *scaleOutConfig) parseLayout(name string) (*layout, error) {
 		l.options.Binary = filepath.Join(c.Baseline, "lianad")
 	}
 	return l, nil
+}
+
+// storeOf returns the name of the named layout's store.
+func (c *scaleOutConfig) storeOf(name string) string {
+	if target.HasOption(name, "small") {
+		return "small"
+	}
+	return c.store
+}
+
+// settingsOf returns the configuration file of the named layout's nodes.
+func (c *scaleOutConfig) settingsOf(name string) string {
+	// These settings shorten the creation of a cluster, and keep the scrub out of the rounds.
+	settings := "cluster: {max_concurrent_moves: 16, scrub_interval: 0s}\n"
+	if target.HasOption(name, "tenth") {
+		activeNotes := storeShapes()[c.storeOf(name)].activeUsers * notesPerUser
+		settings += fmt.Sprintf("cache: {max_count_copies: %d}\n", activeNotes/10)
+	}
+	return settings
 }
 
 // referenceOf returns the name of the layout with which the named one is compared.

@@ -30,6 +30,8 @@ const (
 	// cacheSettleTime replaces it if there is a cache. Writes make entries stale only after the staleness bound, so
 	// the first second has too many hits in memory.
 	cacheSettleTime = 2 * time.Second
+	// dividedSettleTime replaces it if the data is divided. It lets each node refresh its copies under the quotas.
+	dividedSettleTime = 500 * time.Millisecond
 )
 
 // eventMetrics returns the prefix of the series that count each event.
@@ -48,6 +50,12 @@ func eventMetrics() map[string]string {
 		"Redis unavailable": `liana_cache_misses_total{reason="unavailable"`,
 		"freshness unknown": `liana_cache_misses_total{reason="freshness_unknown"`,
 		"not covered":       `liana_cache_misses_total{reason="not_covered"`,
+		"copy hits":         `liana_cache_hits_total{tier="copies"`,
+		"absent in copies":  `liana_cache_misses_total{reason="absent",tier="copies"`,
+		"stale in copies":   `liana_cache_misses_total{reason="stale",tier="copies"`,
+		"followed changes":  "liana_cache_followed_changes_total",
+		"refreshed copies":  "liana_cache_refreshes_total",
+		"change log polls":  "liana_cache_polls_total",
 		"Redis commands":    "total_commands_processed", // This includes the commands that scripts call.
 		"Redis round trips": "total_writes_processed",
 		"uncached lookups":  "liana_cache_storage_reads_total",
@@ -72,8 +80,11 @@ func (d *driver) measure(ctx context.Context) error {
 		}
 	}
 
-	// Writes alone have no hits, and a longer time would give the cached layout a larger store than the others.
 	settle := settleTime
+	if d.layout.options.Shards > 1 {
+		settle = dividedSettleTime
+	}
+	// Writes alone have no hits, and a longer time would give the cached layout a larger store than the others.
 	if d.layout.options.Cached && d.config.mix != "write" {
 		settle = cacheSettleTime
 	}

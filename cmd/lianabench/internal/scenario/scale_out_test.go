@@ -43,6 +43,22 @@ func TestLayoutNamesSelectServers(t *testing.T) {
 	}
 }
 
+func TestTenthLimitsCopiesByActiveNotes(t *testing.T) {
+	c := scaleOutConfig{store: "beyond-memory"}
+	for name, want := range map[string]string{
+		"divided-12":             "",
+		"divided-12+tenth":       "{max_count_copies: 50000}\n",
+		"divided-12+small+tenth": "{max_count_copies: 5000}\n",
+	} {
+		if _, err := c.parseLayout(name); err != nil {
+			t.Error(err)
+		}
+		if _, got, _ := strings.Cut(c.settingsOf(name), "cache: "); got != want {
+			t.Errorf("%s: got the cache settings %q, want %q", name, got, want)
+		}
+	}
+}
+
 func TestScaleOutRejectsInvalidLayouts(t *testing.T) {
 	for layouts, want := range map[string]string{
 		"alone,gateways":       "unknown layout",
