@@ -11,6 +11,10 @@ SIMULATION_TEST = $(RARE_GC) $(PLAIN) $(GOTEST) $(TEST_BUILD) -count 1 -timeout 
 test-simulation: ## Check the whole-system model through many faults on a fake clock (FAULTS, LIANA_SEED)
 	LIANA_LONG=1 LIANA_FAULTS=$(FAULTS) $(SIMULATION_TEST) -run '^TestSimulation$$' $(TEST_FLAGS) $(E2E_PKG)
 
+.PHONY: test-divided-simulation
+test-divided-simulation: ## Check feed pages on nodes that divide the data, through many faults (FAULTS, LIANA_SEED)
+	LIANA_FAULTS=$(FAULTS) $(SIMULATION_TEST) -run '^TestDividedSimulation$$' $(TEST_FLAGS) $(E2E_PKG)
+
 .PHONY: test-region-simulation
 test-region-simulation: ## Check two regions through faults, switches and promotions (FAULTS, LIANA_SEED)
 	LIANA_FAULTS=$(FAULTS) $(SIMULATION_TEST) -run '^TestRegionSimulation$$' $(TEST_FLAGS) $(E2E_PKG)
@@ -53,6 +57,7 @@ large/%_test.go:
 
 long-model:
 	@LIANA_SOAK=$(SOAK) $(MAKE) -j 2 test-simulation test-whole-system
+long-divided: test-divided-simulation
 long-regions: test-region-simulation
 long-planted-bugs: test-planted-bugs
 # Some of these tests measure the speed of a server, so they run one package at a time.

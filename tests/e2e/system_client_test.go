@@ -57,6 +57,9 @@ func (c *systemClient) logf(format string, args ...any) {
 
 // call retries a request on random nodes, using gRPC, JSON or the Go client.
 func (c *systemClient) call(do nodeCall) error {
+	if c.s.config.divided && c.rng.Intn(2) == 0 { // Only the Go client routes its calls.
+		return c.callVia("Go client", do)
+	}
 	return c.callVia(drawFrom(c.rng, "gRPC", "gRPC", "JSON", "Go client"), do)
 }
 

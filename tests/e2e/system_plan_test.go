@@ -17,6 +17,7 @@ import (
 type systemConfig struct {
 	cluster bool // three nodes instead of one
 	cache   bool
+	divided bool // the cluster has dividedNodes storage nodes, and each lacks some shards
 	// A simulation has these only if its procedure needs them.
 	sink     bool
 	shortLog bool // change logs are short, and disks can be filled

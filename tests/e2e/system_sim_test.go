@@ -207,6 +207,7 @@ func adminRounds(seed int64, faults *faultDeck) []systemRound {
 type faultDeck struct {
 	rng    *rand.Rand
 	config systemConfig
+	extra  []systemFault // are drawn in addition to simulatedSystemFaults
 	unused []systemFault
 }
 
@@ -215,7 +216,7 @@ func (d *faultDeck) draw(n int, excluded ...string) systemFault {
 	var faults []systemFault
 	for len(faults) < n {
 		if len(d.unused) == 0 {
-			d.unused = shuffledCopy(d.rng, simulatedSystemFaults())
+			d.unused = shuffledCopy(d.rng, append(simulatedSystemFaults(), d.extra...))
 		}
 
 		f := d.unused[0]

@@ -103,6 +103,7 @@ const (
 type systemRun struct {
 	t       *testing.T
 	rng     *rand.Rand // used by the test's goroutine only
+	config  systemConfig
 	rounds  []systemRound
 	ctx     context.Context
 	abort   context.CancelCauseFunc // ends the run with its first failure
@@ -154,7 +155,7 @@ func newSystemRun(t *testing.T, seed int64) *systemRun {
 
 func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemRound) *systemRun {
 	s := newSystemRun(t, seed)
-	s.rounds = rounds
+	s.config, s.rounds = config, rounds
 
 	if simulation != nil { // Each ranking scans all slots after every crash.
 		s.schema.onlyRanking = drawFrom(s.rng, s.schema.rankings()...).name
@@ -174,6 +175,9 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	// Some seeds start with read replicas, and the others get them when a node joins. A number selects other rules.
 	hasFourthNode := [...]bool{true, true, false, false, true}[uint64(seed)%5]
 	readReplicas := [...]string{"4", "auto", "auto", "auto", "auto"}[uint64(seed)%5]
+	if config.divided {
+		hasFourthNode, readReplicas = false, "0"
+	}
 	// The faults must also make RESP commands time out, so the nodes keep the default of that deadline.
 	args := []string{
 		"--config",
@@ -199,6 +203,9 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 		nodes = 3
 	}
 	s.cluster = startClusterWithReplication(t, nodes, nodes, args...)
+	if config.divided {
+		s.divideData()
+	}
 	if config.cluster && hasFourthNode { // Each node then has three voters and one read replica.
 		s.cluster.join()
 		s.cluster.waitForReadReplicas(1)
@@ -351,11 +358,15 @@ func (s *systemRun) runClients(rng *rand.Rand, writes []clientOp, more func(step
 	wg.Wait()
 }
 
-// runStep runs a write and two reads.
+// runStep runs a write and two reads. If the data is divided, it also writes to a feed and reads a page of it.
 func (s *systemRun) runStep(c *systemClient, rng *rand.Rand, writes []clientOp) {
 	defer s.holdOperating(1)()
 	s.count("step")
-	for _, table := range [][]clientOp{writes, systemReads(), systemReads()} {
+	tables := [][]clientOp{writes, systemReads(), systemReads()}
+	if s.config.divided {
+		tables = append(tables, feedWrites(), feedReads())
+	}
+	for _, table := range tables {
 		var weighted []clientOp
 		for _, op := range table {
 			weighted = append(weighted, slices.Repeat([]clientOp{op}, op.weight)...)
