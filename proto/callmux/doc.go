@@ -41,4 +41,7 @@
 // If a stream breaks before the end record, the outcome of its remaining calls is unknown. All calls
 // share the metadata of the stream, including its credentials. The server breaks a stream if the client
 // stops reading for 30 seconds.
+//
+// Besides its records, a frame from the server can hold an announcement; see [Server.Announce]. A frame with
+// an announcement may have no records.
 package callmux

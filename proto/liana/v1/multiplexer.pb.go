@@ -25,7 +25,10 @@ const (
 type CallFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whole records in the format that the Go package proto/callmux documents.
-	Records       []byte `protobuf:"bytes,1,opt,name=records,proto3" json:"records,omitempty"`
+	Records []byte `protobuf:"bytes,1,opt,name=records,proto3" json:"records,omitempty"`
+	// A storage node sets this field in its first frame, and again whenever the announcement changes. Such a
+	// later frame may have no records.
+	Announcement  *Announcement `protobuf:"bytes,2,opt,name=announcement,proto3" json:"announcement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -67,13 +70,207 @@ func (x *CallFrame) GetRecords() []byte {
 	return nil
 }
 
+func (x *CallFrame) GetAnnouncement() *Announcement {
+	if x != nil {
+		return x.Announcement
+	}
+	return nil
+}
+
+// Names the slots that a node can read without asking another node. A read of a vertex's lists is cheapest
+// on a node that announces the vertex's slot. Every node accepts every read, so a client may ignore this.
+type Announcement struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The slots, in ascending order. No two ranges overlap or adjoin.
+	Slots []*SlotRange `protobuf:"bytes,1,rep,name=slots,proto3" json:"slots,omitempty"`
+	// The hash function of each vertex type in the schema.
+	VertexTypes   []*VertexTypeHash `protobuf:"bytes,2,rep,name=vertex_types,json=vertexTypes,proto3" json:"vertex_types,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Announcement) Reset() {
+	*x = Announcement{}
+	mi := &file_liana_v1_multiplexer_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Announcement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Announcement) ProtoMessage() {}
+
+func (x *Announcement) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_multiplexer_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Announcement.ProtoReflect.Descriptor instead.
+func (*Announcement) Descriptor() ([]byte, []int) {
+	return file_liana_v1_multiplexer_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Announcement) GetSlots() []*SlotRange {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
+}
+
+func (x *Announcement) GetVertexTypes() []*VertexTypeHash {
+	if x != nil {
+		return x.VertexTypes
+	}
+	return nil
+}
+
+// An inclusive range of the slots from 0 to 4095.
+type SlotRange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lowest slot in the range.
+	First uint32 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	// The highest slot in the range.
+	Last          uint32 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SlotRange) Reset() {
+	*x = SlotRange{}
+	mi := &file_liana_v1_multiplexer_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlotRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlotRange) ProtoMessage() {}
+
+func (x *SlotRange) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_multiplexer_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlotRange.ProtoReflect.Descriptor instead.
+func (*SlotRange) Descriptor() ([]byte, []int) {
+	return file_liana_v1_multiplexer_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SlotRange) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *SlotRange) GetLast() uint32 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+// Defines the slots of the vertices of one type. See "Slots" in clients/README.md.
+type VertexTypeHash struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the vertex type.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The seed of the hash function, as in WriteHint.
+	Seed uint64 `protobuf:"fixed64,2,opt,name=seed,proto3" json:"seed,omitempty"`
+	// True if the type has string IDs.
+	StringIds     bool `protobuf:"varint,3,opt,name=string_ids,json=stringIds,proto3" json:"string_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VertexTypeHash) Reset() {
+	*x = VertexTypeHash{}
+	mi := &file_liana_v1_multiplexer_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VertexTypeHash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VertexTypeHash) ProtoMessage() {}
+
+func (x *VertexTypeHash) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_multiplexer_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VertexTypeHash.ProtoReflect.Descriptor instead.
+func (*VertexTypeHash) Descriptor() ([]byte, []int) {
+	return file_liana_v1_multiplexer_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *VertexTypeHash) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VertexTypeHash) GetSeed() uint64 {
+	if x != nil {
+		return x.Seed
+	}
+	return 0
+}
+
+func (x *VertexTypeHash) GetStringIds() bool {
+	if x != nil {
+		return x.StringIds
+	}
+	return false
+}
+
 var File_liana_v1_multiplexer_proto protoreflect.FileDescriptor
 
 const file_liana_v1_multiplexer_proto_rawDesc = "" +
 	"\n" +
-	"\x1aliana/v1/multiplexer.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"%\n" +
+	"\x1aliana/v1/multiplexer.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"a\n" +
 	"\tCallFrame\x12\x18\n" +
-	"\arecords\x18\x01 \x01(\fR\arecords2R\n" +
+	"\arecords\x18\x01 \x01(\fR\arecords\x12:\n" +
+	"\fannouncement\x18\x02 \x01(\v2\x16.liana.v1.AnnouncementR\fannouncement\"v\n" +
+	"\fAnnouncement\x12)\n" +
+	"\x05slots\x18\x01 \x03(\v2\x13.liana.v1.SlotRangeR\x05slots\x12;\n" +
+	"\fvertex_types\x18\x02 \x03(\v2\x18.liana.v1.VertexTypeHashR\vvertexTypes\"5\n" +
+	"\tSlotRange\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\rR\x04last\"W\n" +
+	"\x0eVertexTypeHash\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04seed\x18\x02 \x01(\x06R\x04seed\x12\x1d\n" +
+	"\n" +
+	"string_ids\x18\x03 \x01(\bR\tstringIds2R\n" +
 	"\vMultiplexer\x12C\n" +
 	"\tMultiplex\x12\x13.liana.v1.CallFrame\x1a\x13.liana.v1.CallFrame\"\b\u0083\x1c\x04\b\x01\x10\x05(\x010\x01Ba\n" +
 	"\x1aio.github.lianadb.liana.v1B\x10MultiplexerProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
@@ -90,18 +287,24 @@ func file_liana_v1_multiplexer_proto_rawDescGZIP() []byte {
 	return file_liana_v1_multiplexer_proto_rawDescData
 }
 
-var file_liana_v1_multiplexer_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_liana_v1_multiplexer_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_liana_v1_multiplexer_proto_goTypes = []any{
-	(*CallFrame)(nil), // 0: liana.v1.CallFrame
+	(*CallFrame)(nil),      // 0: liana.v1.CallFrame
+	(*Announcement)(nil),   // 1: liana.v1.Announcement
+	(*SlotRange)(nil),      // 2: liana.v1.SlotRange
+	(*VertexTypeHash)(nil), // 3: liana.v1.VertexTypeHash
 }
 var file_liana_v1_multiplexer_proto_depIdxs = []int32{
-	0, // 0: liana.v1.Multiplexer.Multiplex:input_type -> liana.v1.CallFrame
-	0, // 1: liana.v1.Multiplexer.Multiplex:output_type -> liana.v1.CallFrame
-	1, // [1:2] is the sub-list for method output_type
-	0, // [0:1] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	1, // 0: liana.v1.CallFrame.announcement:type_name -> liana.v1.Announcement
+	2, // 1: liana.v1.Announcement.slots:type_name -> liana.v1.SlotRange
+	3, // 2: liana.v1.Announcement.vertex_types:type_name -> liana.v1.VertexTypeHash
+	0, // 3: liana.v1.Multiplexer.Multiplex:input_type -> liana.v1.CallFrame
+	0, // 4: liana.v1.Multiplexer.Multiplex:output_type -> liana.v1.CallFrame
+	4, // [4:5] is the sub-list for method output_type
+	3, // [3:4] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_multiplexer_proto_init() }
@@ -116,7 +319,7 @@ func file_liana_v1_multiplexer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_multiplexer_proto_rawDesc), len(file_liana_v1_multiplexer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   1,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

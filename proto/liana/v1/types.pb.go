@@ -1041,9 +1041,12 @@ type WriteHint struct {
 	// The range of slots, inclusive. The range from 0 to 4095 covers every write.
 	FirstSlot uint32 `protobuf:"varint,1,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
 	LastSlot  uint32 `protobuf:"varint,2,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	// If the range does not cover all slots, the seed for the source IDs of the request's edge type. The
-	// slot of a write is the top 12 bits of the SplitMix64 finalizer of the sum of ID and seed.
-	Seed          uint64 `protobuf:"fixed64,3,opt,name=seed,proto3" json:"seed,omitempty"`
+	// If the range does not cover all slots, the seed for the ID of the edge's source or the counter's vertex.
+	// The slot of an integer ID is the top 12 bits of the SplitMix64 finalizer of the sum of ID and seed.
+	Seed uint64 `protobuf:"fixed64,3,opt,name=seed,proto3" json:"seed,omitempty"`
+	// True if that vertex has a string ID. Its slot is then the top 12 bits of the SHA-256 hash of the seed, as
+	// two big-endian bytes, followed by the ID.
+	StringIds     bool `protobuf:"varint,4,opt,name=string_ids,json=stringIds,proto3" json:"string_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1097,6 +1100,13 @@ func (x *WriteHint) GetSeed() uint64 {
 		return x.Seed
 	}
 	return 0
+}
+
+func (x *WriteHint) GetStringIds() bool {
+	if x != nil {
+		return x.StringIds
+	}
+	return false
 }
 
 // Identifies a write or batch, so that a retry returns the original result and is not applied again.
@@ -1235,12 +1245,14 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"[\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"z\n" +
 	"\tWriteHint\x12\x1d\n" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
 	"\tlast_slot\x18\x02 \x01(\rR\blastSlot\x12\x12\n" +
-	"\x04seed\x18\x03 \x01(\x06R\x04seed\"w\n" +
+	"\x04seed\x18\x03 \x01(\x06R\x04seed\x12\x1d\n" +
+	"\n" +
+	"string_ids\x18\x04 \x01(\bR\tstringIds\"w\n" +
 	"\n" +
 	"WriterCall\x12\x17\n" +
 	"\aid_high\x18\x01 \x01(\x06R\x06idHigh\x12\x15\n" +
