@@ -25,8 +25,8 @@ import (
 // fail with an [*Error]. A Conn is safe for concurrent use.
 //
 // Calls to the Graph, Counters and Changes services are balanced over the nodes that are ready, or over all
-// nodes if none is. Writes prefer the node that leads their shard. The administrative services use the first
-// reachable node, even if it is not ready.
+// nodes if none is. Writes prefer the node that leads their shard, and reads of one vertex's lists prefer the
+// replicas of its shard. The administrative services use the first reachable node, even if it is not ready.
 //
 // A Watch stream resumes automatically after a failure. Other read-only streams are retried only if
 // they fail before their first response. The remaining streams, such as Rebalance, are
@@ -198,7 +198,7 @@ func (c *call) pickAndInvoke(ctx context.Context, leader string, req, reply any)
 		return c.invoke(ctx, c.node, req, reply)
 	}
 	var alone bool
-	c.node, alone = nodes.pickRead(c.node, now)
+	c.node, alone = nodes.pickRead(listOwner(req), c.node, now)
 	if alone || !c.canHedge() {
 		return c.invoke(ctx, c.node, req, reply)
 	}

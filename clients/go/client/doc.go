@@ -26,6 +26,13 @@
 // that shard to this node, which saves a forward. It balances them again after a response without the
 // hint or a temporary error. List all storage nodes in Config.Addrs to benefit from this.
 //
+// # Read routing
+//
+// Storage nodes announce which slots they serve. If the data is divided among them, the client sends a feed
+// page to a replica of its viewer's shard. It routes ListEdges, HasEdge and GetEdge in the same way. Hedges and
+// retries use the other replicas. Any node can serve any read, so an outdated announcement fails no call.
+// Announcements arrive on the multiplexed stream, so a client that does not multiplex does not route reads.
+//
 // # Failover
 //
 // Calls are balanced over the nodes that are ready. If a node stops responding while another one

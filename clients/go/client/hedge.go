@@ -117,7 +117,7 @@ func (c *call) invokeHedged(ctx context.Context, start time.Time, req, reply any
 
 // hedge sends a read to a node other than c.node if the budget allows it, and reports whether it succeeded.
 func (c *call) hedge(ctx context.Context, req, reply any) bool {
-	other := c.conn.ready.nodes.pickHedge(c.node, &c.conn.hedges, time.Now())
+	other := c.conn.ready.nodes.pickHedge(listOwner(req), c.node, &c.conn.hedges, time.Now())
 	if other == nil {
 		return false
 	}

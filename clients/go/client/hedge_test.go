@@ -136,7 +136,7 @@ func TestHedgeWithoutASecondNodeCostsNothing(t *testing.T) {
 	var nodes nodeSet
 	var budget hedgeBudget
 	nodes.setReady([]string{"a"})
-	if got := nodes.pickHedge(nodes.ready[0], &budget, time.Now()); got != nil || budget.debt != 0 {
+	if got := nodes.pickHedge(nil, nodes.ready.nodes[0], &budget, time.Now()); got != nil || budget.debt != 0 {
 		t.Errorf("got node %v and a debt of %d, want neither", got, budget.debt)
 	}
 }

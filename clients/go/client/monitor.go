@@ -32,6 +32,9 @@ func (c *Conn) monitor(ctx context.Context) {
 	for sleep(ctx, monitorTick) == nil {
 		c.checkChannel(ctx, c.ready)
 		c.checkChannel(ctx, c.all)
+		if c.ready.idleTicks.Load() < idleAfterTicks {
+			c.ready.nodes.openStreams()
+		}
 		c.attempts.tick()
 		c.limit.tick()
 	}

@@ -28,7 +28,7 @@ func TestReadsEvenOutTheLoadOfWrites(t *testing.T) {
 			if i%20 == 0 {
 				s.pickWrite(string(tc.leaders[i/20%len(tc.leaders)]), nil, now)
 			}
-			n, _ := s.pickRead(nil, now)
+			n, _ := s.pickRead(nil, nil, now)
 			if n.addr == "a" {
 				reads++
 			}
@@ -46,10 +46,10 @@ func TestReadsEvenOutTheLoadOfWrites(t *testing.T) {
 func TestAtMostHalfOfTheNodesAreAvoided(t *testing.T) {
 	s, now := newNodeSet("abcd"), time.Now()
 	for i, want := range []int{3, 2, 4, 4} {
-		s.avoid(s.ready[i], now)
+		s.avoid(s.ready.nodes[i], now)
 		used := map[*node]bool{}
 		for range 8 * streakCalls {
-			n, _ := s.pickRead(nil, now)
+			n, _ := s.pickRead(nil, nil, now)
 			used[n] = true
 		}
 		if len(used) != want {

@@ -8,15 +8,10 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-const (
-	slotBits = 12
-	lastSlot = 1<<slotBits - 1
-)
-
 // routeTable remembers which nodes have sent a pb.WriteHint for which slots. A hint contains no address and
 // applies to the connection that carried it, so a server cannot direct the client anywhere else.
 type routeTable struct {
-	seeds  sync.Map                // edge type name to WriteHint.Seed
+	hashes sync.Map                // from writeKind to slotHash
 	mu     sync.Mutex              // serializes changes of routes
 	routes atomic.Pointer[[]route] // disjoint; copied on write
 }
@@ -30,27 +25,31 @@ type route struct {
 // hinted is a response that can have a hint.
 type hinted interface{ GetHint() *pb.WriteHint }
 
-// source returns the edge type and source ID of a request that writes a single edge.
-func source(req any) (edgeType, id string) {
+// A writeKind names writes whose slots have the same hash function. At most one of its fields is set.
+type writeKind struct{ edgeType, counterVertexType string }
+
+// source returns the kind of a request that writes a single edge or increments a metric, and the ID that
+// determines its slot. For other requests, it returns the zero kind.
+func source(req any) (kind writeKind, id string) {
 	switch req := req.(type) {
 	case interface{ GetEdge() *pb.Edge }:
-		return req.GetEdge().GetType(), req.GetEdge().GetSrc().GetId()
+		return writeKind{edgeType: req.GetEdge().GetType()}, req.GetEdge().GetSrc().GetId()
 	case *pb.DeleteEdgeRequest:
-		return req.GetType(), req.GetSrc().GetId()
+		return writeKind{edgeType: req.GetType()}, req.GetSrc().GetId()
+	case *pb.IncrByRequest:
+		v := req.GetIncrement().GetCounter().GetVertex()
+		return writeKind{counterVertexType: v.GetType()}, v.GetId()
 	}
-	return "", ""
+	return writeKind{}, ""
 }
 
 // find returns the route for a write, or the zero route. If the slot of the write is unknown, only a route
 // for all slots applies.
 func (t *routeTable) find(req any) route {
 	first, last := uint32(0), uint32(lastSlot)
-	edgeType, id := source(req)
-	if seed, ok := t.seeds.Load(edgeType); ok {
-		x := pb.IntID(id) + seed.(uint64)
-		x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-		x = (x ^ x>>27) * 0x94d049bb133111eb
-		first = uint32(x >> (64 - slotBits)) // The last step of SplitMix64 does not change these bits.
+	kind, id := source(req)
+	if hash, ok := t.hashes.Load(kind); ok {
+		first = hash.(slotHash).slot(id)
 		last = first
 	}
 	for _, r := range *t.routes.Load() {
@@ -80,8 +79,8 @@ func (t *routeTable) update(req any, used route, node string, hint *pb.WriteHint
 	})
 	if hint != nil {
 		routes = append(routes, next)
-		if edgeType, _ := source(req); edgeType != "" && next.last-next.first < lastSlot {
-			t.seeds.Store(edgeType, hint.Seed)
+		if kind, _ := source(req); kind != (writeKind{}) && next.last-next.first < lastSlot {
+			t.hashes.Store(kind, slotHash{hint.Seed, hint.StringIds})
 		}
 	}
 
