@@ -201,7 +201,7 @@ func (p *preparedEdit) Finish() (any, error) {
 		Changed: r.Changed,
 		Quota:   encodeQuotaStatus(r.Quota),
 		Token:   token,
-		Hint:    p.service.hints.forAll(),
+		Hint:    p.service.hints.forCounter(&e.Counter),
 	}, nil
 }
 
