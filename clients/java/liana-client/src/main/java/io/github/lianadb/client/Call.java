@@ -156,7 +156,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
 
         Node leader = rpc.hint() == null ? null : cluster.routes.leader(original);
-        Node node = cluster.pick(this, !rpc.write(), leader, failedNode);
+        Node node = cluster.pick(this, original, !rpc.write(), leader, failedNode);
         if (node == null) {
             return;
         }
@@ -199,7 +199,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     }
 
     private void sendHedge() {
-        Node other = cluster.pickForHedge(current.node);
+        Node other = cluster.pickForHedge(original, current.node);
         if (other != null) {
             hedge = new Attempt(this, other);
             send(hedge);

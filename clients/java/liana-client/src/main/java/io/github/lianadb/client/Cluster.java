@@ -3,8 +3,10 @@ package io.github.lianadb.client;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import com.google.protobuf.Message;
 import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.client.NodeHealth.State;
+import io.github.lianadb.liana.v1.Announcement;
 import io.github.lianadb.liana.v1.WriterCall;
 import io.grpc.ChannelCredentials;
 import io.grpc.InsecureChannelCredentials;
@@ -259,16 +261,16 @@ final class Cluster {
     }
 
     /** Returns the node for an attempt. If none is reachable, it returns null and retries the task when one is. */
-    Node pick(Task task, boolean read, Node leader, Node failed) {
+    Node pick(Task task, Message request, boolean read, Node leader, Node failed) {
         if (leader != null && leader.is(State.SERVING)) {
             balancer.countWrite(leader);
             return leader;
         }
         long now = System.nanoTime();
-        Node node = balancer.pick(read, n -> n.is(State.SERVING), failed, now);
+        Node node = balancer.pick(request, read, n -> n.is(State.SERVING), failed, now);
         if (node == null) {
             // A node that is not serving may still serve some shards, or can at least return a more specific error.
-            node = balancer.pick(read, n -> n.is(State.NOT_SERVING), failed, now);
+            node = balancer.pick(request, read, n -> n.is(State.NOT_SERVING), failed, now);
         }
         if (node == null) {
             waiting.add(task);
@@ -281,16 +283,20 @@ final class Cluster {
     }
 
     /** Returns another node for a slow read, or null if there is none or the budget is used up. */
-    Node pickForHedge(Node slow) {
+    Node pickForHedge(Message request, Node slow) {
         Predicate<Node> usable = n -> n != slow && n.is(State.SERVING);
         if (nodes.stream().noneMatch(usable) || !hedging.spend()) {
             return null;
         }
-        return balancer.pick(true, usable, null, System.nanoTime());
+        return balancer.pick(request, true, usable, null, System.nanoTime());
     }
 
     void avoid(Node slow) {
         balancer.avoid(slow, System.nanoTime());
+    }
+
+    void setAnnouncement(Node node, Announcement announcement) {
+        balancer.setAnnouncement(node, announcement);
     }
 
     void wakeWaiting() {
@@ -391,6 +397,7 @@ final class Cluster {
             // A random order keeps clients from visiting the nodes in step.
             nodes.add(ThreadLocalRandom.current().nextInt(nodes.size() + 1), node);
         }
+        balancer.regroup();
     }
 
     private void tick() {
@@ -431,6 +438,11 @@ final class Cluster {
         boolean newSecond = ticks % TICKS_PER_SECOND == 0;
         for (Node n : nodes) {
             n.tick(anySilent || busy && newSecond);
+        }
+
+        // A node without slots may get no calls, and the client would never learn that it has gained some.
+        if (busy && balancer.routesReads()) {
+            nodes.forEach(Node::keepStreamOpen);
         }
 
         List.copyOf(tasks).forEach(Task::tick);

@@ -149,6 +149,9 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     public void onMessage(CallFrame message) {
         node.received = true;
         silentTicks = 0;
+        if (message.hasAnnouncement()) {
+            node.onAnnouncement(message.getAnnouncement());
+        }
 
         var records = ByteBuffer.wrap(message.getRecords().toByteArray()).order(ByteOrder.LITTLE_ENDIAN);
         // If this method throws because a record is malformed, gRPC cancels the stream and calls onClose.

@@ -5,6 +5,7 @@ import com.google.protobuf.Empty;
 import com.google.protobuf.Int32Value;
 import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.client.NodeHealth.State;
+import io.github.lianadb.liana.v1.Announcement;
 import io.grpc.CallOptions;
 import io.grpc.Channel;
 import io.grpc.ClientCall;
@@ -125,6 +126,17 @@ final class Node extends Balancer.Member {
             }
         }
         sendUnary(attempt);
+    }
+
+    /** Opens a stream unless one has room, so that the node can send announcements. */
+    void keepStreamOpen() {
+        if (streamWithRoom() == null) {
+            openStream(System.nanoTime());
+        }
+    }
+
+    void onAnnouncement(Announcement latest) {
+        cluster.setAnnouncement(this, latest);
     }
 
     /** The fixed order keeps the frames large, and lets the later streams become idle when they are not needed. */

@@ -4,6 +4,7 @@ import com.google.protobuf.Message;
 import io.github.lianadb.liana.v1.AddEdgeRequest;
 import io.github.lianadb.liana.v1.DeleteEdgeRequest;
 import io.github.lianadb.liana.v1.Edge;
+import io.github.lianadb.liana.v1.IncrByRequest;
 import io.github.lianadb.liana.v1.ToggleEdgeRequest;
 import io.github.lianadb.liana.v1.UpdateEdgeRequest;
 import io.github.lianadb.liana.v1.WriteHint;
@@ -17,8 +18,7 @@ import java.util.Map;
  * state belongs to the I/O thread.
  */
 final class RouteTable {
-    private static final int SLOT_BITS = 12;
-    private static final Slots ALL_SLOTS = new Slots(0, (1 << SLOT_BITS) - 1);
+    private static final Slots ALL_SLOTS = new Slots(0, SlotHash.LAST_SLOT);
 
     /** An inclusive range. */
     private record Slots(int first, int last) {
@@ -33,8 +33,14 @@ final class RouteTable {
 
     private record Route(Slots slots, Node node) {}
 
+    /** Names writes whose slots have the same hash function. The type is a counter's vertex type or an edge type. */
+    private record Kind(boolean counter, String type) {}
+
+    /** Holds the ID that determines the slot of a write. */
+    private record Source(Kind kind, String id) {}
+
     private final List<Route> routes = new ArrayList<>(); // They are disjoint.
-    private final Map<String, Long> seeds = new HashMap<>(); // by edge type
+    private final Map<Kind, SlotHash> hashes = new HashMap<>();
 
     /** Returns the node that leads the shard of a write, or null if that is unknown. */
     Node leader(Message request) {
@@ -44,9 +50,9 @@ final class RouteTable {
     /** Records the hint with which a node responded to a write. */
     void learn(Message request, Node node, WriteHint hint) {
         var slots = new Slots(hint.getFirstSlot(), hint.getLastSlot());
-        Edge edge = edgeOf(request);
-        if (edge != null && !slots.contains(ALL_SLOTS)) {
-            seeds.put(edge.getType(), hint.getSeed());
+        Source source = sourceOf(request);
+        if (source != null && !slots.contains(ALL_SLOTS)) {
+            hashes.put(source.kind, new SlotHash(hint.getSeed(), hint.getStringIds()));
         }
         if (leader(slots) != node) {
             routes.removeIf(route -> route.slots.overlaps(slots));
@@ -71,34 +77,30 @@ final class RouteTable {
 
     /** Returns the slot of a write, or all slots if it is unknown. */
     private Slots slotsOf(Message request) {
-        Edge edge = edgeOf(request);
-        Long seed = edge == null ? null : seeds.get(edge.getType());
-        if (seed == null) {
-            return ALL_SLOTS;
-        }
-        long x;
-        try {
-            x = Long.parseUnsignedLong(edge.getSrc().getId()) + seed;
-        } catch (NumberFormatException e) {
-            return ALL_SLOTS; // The server reports the invalid ID.
-        }
-        x = (x ^ x >>> 30) * 0xbf58476d1ce4e5b9L;
-        x = (x ^ x >>> 27) * 0x94d049bb133111ebL;
-        int slot = (int) (x >>> (Long.SIZE - SLOT_BITS));
-        return new Slots(slot, slot);
+        Source source = sourceOf(request);
+        SlotHash hash = source == null ? null : hashes.get(source.kind);
+        int slot = hash == null ? SlotHash.NO_SLOT : hash.slot(source.id);
+        return slot == SlotHash.NO_SLOT ? ALL_SLOTS : new Slots(slot, slot);
     }
 
-    /** Returns an edge with the type and source of a request that writes a single edge, and otherwise null. */
-    private static Edge edgeOf(Message request) {
+    /** Returns the source of a request that writes a single edge or increments a metric, and otherwise null. */
+    private static Source sourceOf(Message request) {
         if (request instanceof AddEdgeRequest add) {
-            return add.getEdge();
+            return sourceOf(add.getEdge());
         } else if (request instanceof UpdateEdgeRequest update) {
-            return update.getEdge();
+            return sourceOf(update.getEdge());
         } else if (request instanceof ToggleEdgeRequest toggle) {
-            return toggle.getEdge();
+            return sourceOf(toggle.getEdge());
         } else if (request instanceof DeleteEdgeRequest delete) {
-            return Edge.newBuilder().setType(delete.getType()).setSrc(delete.getSrc()).build();
+            return new Source(new Kind(false, delete.getType()), delete.getSrc().getId());
+        } else if (request instanceof IncrByRequest incr && incr.getIncrement().getCounter().hasVertex()) {
+            var vertex = incr.getIncrement().getCounter().getVertex();
+            return new Source(new Kind(true, vertex.getType()), vertex.getId());
         }
         return null;
+    }
+
+    private static Source sourceOf(Edge edge) {
+        return new Source(new Kind(false, edge.getType()), edge.getSrc().getId());
     }
 }

@@ -100,7 +100,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
 
     @Override
     public void attempt() {
-        Node next = ended ? null : cluster.pick(this, false, null, node);
+        Node next = ended ? null : cluster.pick(this, null, false, null, node);
         if (next == null) {
             return;
         }

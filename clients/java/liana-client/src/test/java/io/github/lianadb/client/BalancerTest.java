@@ -16,7 +16,7 @@ class BalancerTest {
     private long now = System.nanoTime();
 
     private Member read() {
-        return balancer.pick(true, node -> true, null, now);
+        return balancer.pick(null, true, node -> true, null, now);
     }
 
     private long nodesInUse() {
@@ -55,7 +55,7 @@ class BalancerTest {
     @Test
     void aRetryPrefersAnotherNode() {
         Member failed = read();
-        assertNotSame(failed, balancer.pick(true, node -> true, failed, now));
-        assertSame(failed, balancer.pick(true, node -> node == failed, failed, now));
+        assertNotSame(failed, balancer.pick(null, true, node -> true, failed, now));
+        assertSame(failed, balancer.pick(null, true, node -> node == failed, failed, now));
     }
 }
