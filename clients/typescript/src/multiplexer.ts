@@ -127,7 +127,7 @@ export class MultiplexedStream {
 
   readonly #flush = (): void => {
     if (this.#frameBytes > 0 && !this.#closed) {
-      this.#rpc.write({ records: Buffer.from(this.#frame.subarray(0, this.#frameBytes)) });
+      this.#rpc.write({ records: Buffer.from(this.#frame.subarray(0, this.#frameBytes)), announcement: undefined });
     }
     this.#frameBytes = 0;
   };
