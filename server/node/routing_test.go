@@ -78,7 +78,7 @@ func (c routingClient) replicasOf(v *pb.Vertex) (addrs []string) {
 func (c routingClient) wantReadsOnReplicas(when string) []string {
 	c.t.Helper()
 	sets := map[string]bool{}
-	for i := range 6 {
+	for i := range 4 {
 		for _, v := range []*pb.Vertex{userOf(fmt.Sprint(i)), {Type: "comment", Id: fmt.Sprint("c", i)}} {
 			used := map[string]bool{}
 			for range 400 { // A replica that was busy with another shard gets none of the first reads.

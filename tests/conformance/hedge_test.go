@@ -40,16 +40,27 @@ func startStallingNode(a actor) *stallingNode {
 
 // serveFakeNode serves unary and multiplexed calls until the test ends.
 func serveFakeNode(a actor, n pb.GraphServer) (addr string) {
+	addr, _ = serveAnnouncingNode(a, n)
+	return addr
+}
+
+// serveAnnouncingNode is like serveFakeNode, but also returns the multiplexer. It serves the Counters service too
+// if n implements it.
+func serveAnnouncingNode(a actor, n pb.GraphServer) (addr string, mux *callmux.Server) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	a.check(err)
 	server, mux := grpc.NewServer(), callmux.NewServer(callmux.ServerConfig{})
 	pb.RegisterGraphServer(server, n)
 	pb.RegisterGraphServer(mux, n)
+	if counters, ok := n.(pb.CountersServer); ok {
+		pb.RegisterCountersServer(server, counters)
+		pb.RegisterCountersServer(mux, counters)
+	}
 	pb.RegisterMultiplexerServer(server, mux)
 	healthpb.RegisterHealthServer(server, health.NewServer())
 	go func() { _ = server.Serve(listener) }()
 	a.t.Cleanup(server.Stop)
-	return listener.Addr().String()
+	return listener.Addr().String(), mux
 }
 
 // Another node answers the reads that a slow node holds, and the slow node is used again when it recovers.

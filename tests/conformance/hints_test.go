@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -18,15 +19,26 @@ type hintingCluster struct {
 
 type hintingNode struct {
 	pb.UnimplementedGraphServer
+	pb.UnimplementedCountersServer
 	cluster *hintingCluster
 	index   uint32
 }
 
-func (n hintingNode) hint(edgeType string, src *pb.Vertex) *pb.WriteHint {
-	// Each edge type of the test gets another source type, and therefore another seed.
-	v := graph.Vertex{Type: graph.VertexType(len(edgeType)), ID: pb.IntID(src.Id)}
+var stringIDs = dictionary.New(dictionary.Config{}, nil, nil)
+
+// slotOf returns the slot of a vertex and the seed of its type, which has the number t. Only tags have string IDs.
+func slotOf(t graph.VertexType, v *pb.Vertex) (slot uint32, seed uint64) {
+	if v.Type == "tag" {
+		return uint32(stringIDs.StringID(t, v.Id).Slot()), uint64(t)
+	}
+	return uint32(graph.SlotOf(graph.Vertex{Type: t, ID: pb.IntID(v.Id)})), t.HashSeed()
+}
+
+func (n hintingNode) hint(kind string, src *pb.Vertex) *pb.WriteHint {
+	// Each kind of write in the test gets another source type, and therefore another seed.
+	slot, seed := slotOf(graph.VertexType(len(kind)), src)
 	size := graph.NumSlots / n.cluster.shards.Load()
-	shard := uint32(graph.SlotOf(v)) / size
+	shard := slot / size
 	if (n.cluster.firstLeader.Load()+shard)%hintingNodes != n.index {
 		n.cluster.forwarded.Add(1)
 		return nil
@@ -34,7 +46,8 @@ func (n hintingNode) hint(edgeType string, src *pb.Vertex) *pb.WriteHint {
 	if size == graph.NumSlots {
 		return &pb.WriteHint{LastSlot: size - 1}
 	}
-	return &pb.WriteHint{FirstSlot: shard * size, LastSlot: (shard+1)*size - 1, Seed: v.Type.HashSeed()}
+	first := shard * size
+	return &pb.WriteHint{FirstSlot: first, LastSlot: first + size - 1, Seed: seed, StringIds: src.Type == "tag"}
 }
 
 func (n hintingNode) AddEdge(_ context.Context, req *pb.AddEdgeRequest) (*pb.AddEdgeResponse, error) {
@@ -49,7 +62,13 @@ func (n hintingNode) DeleteEdge(_ context.Context, req *pb.DeleteEdgeRequest) (*
 	return &pb.DeleteEdgeResponse{Hint: n.hint(req.Type, req.Src)}, nil
 }
 
-// A client sends each edge write to the leader of its shard, also after shards have split and leaders have moved.
+func (n hintingNode) IncrBy(_ context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
+	v := req.Increment.Counter.Vertex
+	return &pb.IncrByResponse{Hint: n.hint("counter of "+v.Type, v)}, nil
+}
+
+// A client sends each edge write and increment to the leader of its shard, also after shards have split and leaders
+// have moved.
 func testWriteHints(sc *scenario) {
 	sc.each(func(a actor) {
 		cluster := &hintingCluster{}
@@ -68,6 +87,10 @@ func testWriteHints(sc *scenario) {
 					writes++
 					src := "user:" + pb.FormatID(graph.Mix64(writes)) // The IDs use all 64 bits.
 					a.call(request{Op: ops[i%len(ops)], Src: src, Type: edgeTypes[i%len(edgeTypes)], Dst: "note:1"})
+
+					tag := "tag:é" + pb.FormatID(writes)
+					a.call(request{Op: ops[i%len(ops)], Src: tag, Type: "related", Dst: "note:1"})
+					a.call(request{Op: "incr", Vertex: []string{src, tag}[i%2], Metric: "views", Delta: "1"})
 				}
 				return cluster.forwarded.Swap(0) == 0
 			})

@@ -79,6 +79,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "ShardDownRetry", testShardDownRetry)
 		s.run(t, "ShardStopped", testShardStopped)
 		s.run(t, "NewCluster", testNewCluster)
+		s.run(t, "ReadRouting", testReadRouting)
 	})
 	t.Run("Plain", func(t *testing.T) {
 		traces := startCollector(t)
