@@ -69,7 +69,8 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 // addStats aggregates the stats of all nodes.
 func (p *cachesPage) addStats(nodes []*pb.NodeCacheStats) {
 	p.Tiers = []tier{
-		{Name: "reader", Description: "queries served by any cache tier"},
+		{Name: "copies", Description: "counts of vertices in gateway memory"},
+		{Name: "reader", Description: "other queries served by any cache tier"},
 		{Name: "memory", Description: "hot entries in gateway memory"},
 		{Name: "redis", Description: "entries in Redis"},
 	}
@@ -86,9 +87,9 @@ func (p *cachesPage) addStats(nodes []*pb.NodeCacheStats) {
 				ages += stat.GetValue()
 			case "audit audits_total":
 				samples += stat.GetValue()
-			case "audit audit_matches_total":
+			case "audit audit_matches_total", "copies audit_matches_total":
 				p.Audited += stat.GetValue()
-			case "audit audit_mismatches_total":
+			case "audit audit_mismatches_total", "copies audit_mismatches_total":
 				p.Audited += stat.GetValue()
 				p.Mismatches += stat.GetValue()
 			case "feeder lag_seconds":
