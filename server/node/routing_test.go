@@ -129,7 +129,8 @@ func TestOnlyTheLeaderSendsAHintForAnIncrement(t *testing.T) {
 	simulate(t, func(t *testing.T, c *simCluster) {
 		nodes := c.startVoters(nil)
 		schema := checked(graph.ParseSchema([]byte(feedSchema)))(t)
-		for _, v := range []*pb.Vertex{noteOf("1"), noteOf("2"), {Type: "comment", Id: "a"}, {Type: "comment", Id: "7"}} {
+		vertices := []*pb.Vertex{noteOf("1"), noteOf("2"), {Type: "comment", Id: "a"}, {Type: "comment", Id: "7"}}
+		for _, v := range vertices {
 			req := &pb.IncrByRequest{
 				Increment: &pb.Increment{Counter: &pb.CounterRef{Vertex: v, Metric: "views"}, Delta: 1},
 			}
