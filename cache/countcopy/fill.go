@@ -145,14 +145,13 @@ func (c *Copies) fillFrom(ctx context.Context, t *table, list ListFunc) (filled 
 		listCtx, cancel := context.WithTimeout(ctx, loadTimeout)
 		ids, next, err := list(listCtx, t.shape, cursor)
 		cancel()
-		if err != nil {
+		if err != nil || len(ids) == 0 && cursor == 0 {
 			return false
 		}
 
 		c.fill(ctx, t, ids)
-
 		if next <= cursor {
-			return cursor > 0 || len(ids) > 0
+			break
 		}
 		cursor = next
 	}
@@ -161,12 +160,13 @@ func (c *Copies) fillFrom(ctx context.Context, t *table, list ListFunc) (filled 
 
 // fill loads vertices, from Redis if it has them. It leaves out the shards that do not respond.
 func (c *Copies) fill(ctx context.Context, t *table, ids []uint64) {
-	isUnfollowed := func(id uint64) bool {
-		return c.progressSince(graph.SlotOf(t.vertex(id)), time.Now().Add(-c.cfg.Poller.Bound())) == nil
-	}
+	isUnfollowed := func(id uint64) bool { return !c.isFollowed(t.vertex(id)) }
 
-	// The first check starts the rounds of the shards that this node has not read yet.
-	if followed := slices.DeleteFunc(slices.Clone(ids), isUnfollowed); len(followed) < len(ids) {
+	// This node may not have read some of the shards yet, so their first rounds need time.
+	for _, shard := range c.meta.Owners() {
+		c.cfg.Poller.MarkRead(shard.First)
+	}
+	if slices.ContainsFunc(ids, isUnfollowed) {
 		_ = wait.Sleep(ctx, c.cfg.Poller.Bound()/2)
 	}
 

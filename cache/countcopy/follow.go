@@ -20,6 +20,12 @@ type progress struct {
 	isRead atomic.Bool
 }
 
+// isFollowed reports whether the progress of a vertex is within the staleness bound.
+func (c *Copies) isFollowed(v graph.Vertex) bool {
+	p := c.progress[graph.SlotOf(v)].Load()
+	return p != nil && time.Since(p.Began) <= c.cfg.Poller.Bound()
+}
+
 // progressSince returns the progress of a slot, or nil if its round began before oldest. It also keeps the slot's shard
 // followed.
 func (c *Copies) progressSince(slot graph.Slot, oldest time.Time) *progress {
