@@ -113,3 +113,23 @@ func (s *systemRun) divideData() {
 		s.t.Fatal(err)
 	}
 }
+
+// checkCopiesServe requires that copies of counts serve feed pages if the data is divided. Otherwise the checks of the
+// pages would say nothing about the copies.
+func (s *systemRun) checkCopiesServe() error {
+	const hits = `liana_cache_hits_total{tier="copies"`
+	if !s.config.divided {
+		return nil
+	}
+
+	before := s.cluster.sumSamples(hits)
+	for _, c := range s.clients {
+		if err := c.browseFeed(); err != nil {
+			return fmt.Errorf("%s: %w", c.name, err)
+		}
+	}
+
+	total := s.cluster.sumSamples(hits)
+	s.t.Logf("copies have served %v lookups since the nodes last started", total)
+	return checkOneOf("copies serve a feed", total > before, true)
+}

@@ -79,6 +79,9 @@ func simulateRounds(t *testing.T, seed int64, config systemConfig, rounds []syst
 		if err := s.checkRemoteReads(); err != nil {
 			t.Fatal(violationPrefix, s.abortOn(err))
 		}
+		if err := s.checkCopiesServe(); err != nil {
+			t.Fatal(violationPrefix, s.abortOn(err))
+		}
 		if err := s.checkHealth(s.rng); err != nil {
 			t.Fatal(violationPrefix, s.abortOn(err))
 		}
