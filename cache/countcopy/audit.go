@@ -32,7 +32,10 @@ func (c *Copies) runAudits(ctx context.Context, onMismatch func(graph.Vertex)) {
 			ids = t.appendIDs(nil, (first+n)%numPartitions, auditedCopies)
 		}
 
-		c.audit(ctx, t, slices.DeleteFunc(ids, func(id uint64) bool { return !c.isFollowed(t.vertex(id)) }), onMismatch)
+		ids = slices.DeleteFunc(ids, func(id uint64) bool { return !c.isFollowed(t.vertex(id)) })
+		if len(ids) > 0 {
+			c.audit(ctx, t, ids, onMismatch)
+		}
 	}
 }
 

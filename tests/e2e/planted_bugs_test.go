@@ -29,6 +29,8 @@ type plantedBug struct {
 	procedure string
 	// needsRegions is true if TestRegionSimulation must catch the bug instead.
 	needsRegions bool
+	// needsDividedData is true if TestDividedSimulation must catch the bug instead.
+	needsDividedData bool
 	// firstSeed is the seed with which the search starts. The default is 1.
 	firstSeed int
 }
@@ -38,6 +40,15 @@ func plantedBugs() []plantedBug {
 		return plantedBug{name: name, edits: []sourceEdit{{file, old, new}}}
 	}
 	return append(regionBugs(), []plantedBug{
+		{name: "copy ignores its token", needsDividedData: true, edits: []sourceEdit{{
+			"cache/countcopy/read.go", "r.session.Requirement(slot, slot).MetAt(row.progress.Through)", "($OLD || $BUG)",
+		}}},
+		{name: "copy ignores the staleness bound", needsDividedData: true, edits: []sourceEdit{
+			{"cache/countcopy/follow.go", "p.Began.Before(oldest)", "$OLD && !$BUG"},
+		}},
+		{name: "copy is not refreshed", needsDividedData: true, edits: []sourceEdit{
+			{"cache/countcopy/follow.go", "t.markDirty(v)", "if $BUG { continue }; $OLD"},
+		}},
 		bug("unsynced log", "kv/shard/internal/raftlog/committer.go",
 			"return b.Commit(kv.Sync)", "if $BUG { return b.Commit(kv.NoSync) }; $OLD"),
 		{
@@ -233,6 +244,9 @@ func TestPlantedBugsAreCaught(t *testing.T) {
 			test := "TestSimulation"
 			if bug.needsRegions {
 				test = "TestRegionSimulation"
+			}
+			if bug.needsDividedData {
+				test = "TestDividedSimulation"
 			}
 
 			start := time.Now()
