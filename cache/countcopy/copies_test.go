@@ -160,12 +160,13 @@ func firstNotes(n int) (ids []uint64) {
 type gateway struct {
 	*Copies
 	cluster    *cluster
+	started    time.Time
 	reserved   atomic.Int64
 	mismatches atomic.Int64
 }
 
 func (c *cluster) newGateway(configure ...func(*Config)) *gateway {
-	g := &gateway{cluster: c}
+	g := &gateway{cluster: c, started: time.Now()}
 	cfg := Config{
 		Storage:   c,
 		Poller:    cache.NewPoller(bound),
@@ -221,11 +222,13 @@ func (g *gateway) check(token *graph.Token, qs []graph.Lookup) (misses int) {
 }
 
 // warm reads qs until the copies have had time to load. The reads create a table, start the rounds and queue the rows.
+// It returns between two rounds, so that the next write does not race with one.
 func (g *gateway) warm(qs []graph.Lookup) {
 	for range 3 {
 		g.read(graph.ReadOptions{}, qs)
 		time.Sleep(round)
 	}
+	time.Sleep(round - time.Since(g.started)%round + round/4)
 }
 
 func (g *gateway) expectMisses(want int, token *graph.Token, qs []graph.Lookup) {
@@ -356,6 +359,9 @@ func TestLateLoadIsRejected(t *testing.T) {
 		time.Sleep(bound)
 
 		g.expectMisses(1, nil, qs)
+		if g.mismatches.Load() != 0 {
+			c.t.Error("the late load was stored, and only the audit has removed it")
+		}
 	})
 }
 
