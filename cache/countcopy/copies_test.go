@@ -347,14 +347,13 @@ func TestHungShardAffectsOnlyItsCopies(t *testing.T) {
 func TestLateLoadIsRejected(t *testing.T) {
 	run(t, func(c *cluster) {
 		g, qs := c.newGateway(), viewsPage(1)
-		g.read(graph.ReadOptions{}, qs)
+		g.warm(viewsPage(firstNotes(40)[2:]...))
 
 		// The follower passes a change while the load that lacks it is on its way.
 		c.afterLoad.Store(new(func() {
 			c.addViews(1, 1)
 			time.Sleep(2 * round)
 		}))
-		time.Sleep(round)
 		g.read(graph.ReadOptions{}, qs)
 		time.Sleep(bound)
 
