@@ -233,7 +233,8 @@ func (v modelView) checkFeedPage(ctx context.Context, d *daemon, page feedPage) 
 	}
 
 	req := &pb.GetVerticesRequest{
-		Viewer: page.viewer.ref(), ViewerEdges: []string{"like"}, Metrics: []string{"views"}, Consistency: v.consistency,
+		Viewer: page.viewer.ref(), ViewerEdges: []string{"like"}, Metrics: []string{"views"},
+		Consistency: v.consistency,
 	}
 	for _, l := range lists {
 		req.Counts = append(req.Counts, l.selector())

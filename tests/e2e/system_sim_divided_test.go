@@ -35,7 +35,9 @@ func dividedPlan(seed int64) (systemConfig, []systemRound) {
 	config := systemConfig{cluster: true, divided: true, cache: seed/2%2 != 0}
 	faults := faultDeck{rng: rng, config: config, extra: dividedFaults()}
 
-	ops := slices.DeleteFunc(systemAdminOps(), func(op adminOp) bool { return op.usesCLI || !config.provides(op.needs) })
+	ops := slices.DeleteFunc(systemAdminOps(), func(op adminOp) bool {
+		return op.usesCLI || !config.provides(op.needs)
+	})
 	names := []string{drawFrom(rng, "extend the schema", "rename and drop"), drawFrom(rng, "split", "drain")}
 	faultsPerRound := 3 // The default seed must be short.
 	if seed != 0 {

@@ -90,7 +90,8 @@ func (f systemFault) isTimedLinkFault() bool {
 
 // changesLinks reports whether f heals the network when it ends, which would also end another network fault.
 func (f systemFault) changesLinks() bool {
-	return f.isTimedLinkFault() || slices.Contains([]string{"blocked node", "broken link", "split", silentNodeName}, f.name)
+	others := []string{"blocked node", "broken link", "split", silentNodeName}
+	return f.isTimedLinkFault() || slices.Contains(others, f.name)
 }
 
 // recordFault counts a fault and adds its start to the history. The returned function adds its end.

@@ -101,7 +101,8 @@ func (m *Mix) SweepPart(part, parts int) (sweep *Mix, calls int) {
 	sweep = new(*m)
 	sweep.next = func(s *Stream, op *Op) {
 		i := s.count*s.callers + s.caller
-		op.Kind, op.Vertex, op.IDs = Feed, s.userID((part*users+i)%m.Users), append(op.IDs, s.noteID(i*PageSize%m.Notes))
+		op.Kind, op.Vertex = Feed, s.userID((part*users+i)%m.Users)
+		op.IDs = append(op.IDs, s.noteID(i*PageSize%m.Notes))
 		for note := i*PageSize + 1; note < min((i+1)*PageSize, m.Notes); note++ {
 			op.IDs = append(op.IDs, s.noteID(note))
 		}
