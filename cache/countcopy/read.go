@@ -133,6 +133,13 @@ func (c *Copies) readRecords(r *read, t *table, ids []uint64) {
 		r.rows[i] = row{hash: hash, progress: c.progressSince(graph.SlotOfHash(hash), oldest)}
 	}
 
+	// Most records are not in the CPU's cache. In a short loop, the CPU waits for many of them at once.
+	for i := range r.rows {
+		if records := t.records[partitionOf(r.rows[i].hash)].Load(); records != nil {
+			records.prefetch(r.rows[i].hash)
+		}
+	}
+
 	absent := 0
 	for i := range r.rows {
 		row := &r.rows[i]

@@ -51,6 +51,13 @@ func (r *records) firstCell(hash uint64) int {
 	return int(cell)
 }
 
+// prefetch brings the memory where a hash probably is into the CPU's cache.
+func (r *records) prefetch(hash uint64) {
+	cell := r.firstCell(hash)
+	r.keys[cell].Load()
+	r.words[cell*r.width].Load()
+}
+
 // find returns the cell of a hash, or else the free cell for it.
 func (r *records) find(hash uint64) (cell int, found bool) {
 	for cell = r.firstCell(hash); ; cell++ {
