@@ -26,8 +26,8 @@ public final class LikeService {
     private static final int NOTES = 4800;
     private static final int LIKES_PER_USER = 24;
     private static final int PAGE_SIZE = 20;
-    private static final Duration WARMUP = Duration.ofSeconds(20);
-    private static final Duration MEASUREMENT = Duration.ofSeconds(10);
+    private static final Duration WARMUP = Duration.ofSeconds(40);
+    private static final Duration MEASUREMENT = Duration.ofSeconds(24);
     private static final FeedQuery FEED = FeedQuery.builder()
             .count(ListKind.in("like")).count(ListKind.in("favorite")).metric("views").viewerEdge("like").build();
 
@@ -80,6 +80,12 @@ public final class LikeService {
 
     /** Adds the initial likes. Like a returning user, each session then has the token of an old write. */
     private void load(LianaClient client) {
+        // Each note gets a view from its author. A page must ask a leader about a string ID that was never written.
+        for (int i = 0; i < NOTES; i += PAGE_SIZE) {
+            notes.subList(i, i + PAGE_SIZE).stream().map(note -> client.async().incrBy(note.metric("views"), 1))
+                    .toList().forEach(CompletableFuture::join);
+        }
+
         var stored = new Zipf(NOTES, 0.9);
         var batch = new ArrayList<Mutation>();
         for (Vertex user : users) {
