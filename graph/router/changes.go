@@ -32,13 +32,10 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 
 	for {
 		node := r.chooseNode(req.Shard, retries.attempt, kind)
-		var s Service
-		if s, err = r.readService(node); err == nil {
-			err = runAttempt(ctx, kind, func(ctx context.Context) (err error) {
-				rows, err = s.ChangeRows(ctx, req)
-				return err
-			})
-		}
+		err = r.readFrom(ctx, node, func(ctx context.Context, s Service) (err error) {
+			rows, err = s.ChangeRows(ctx, req)
+			return err
+		})
 
 		if err != nil || kind == kindLeaderRead {
 			r.observeResponse(req.Shard, node, err)
@@ -100,7 +97,11 @@ func (r *Router) lastChangesOf(
 	for {
 		node := r.chooseNode(id, retries.attempt, readKind(ro))
 		positions := make([]graph.Position, len(slots))
-		head, err := r.lastChangesAt(ctx, node, ro, id, slots, positions)
+		var head graph.ShardHead
+		err := r.readFrom(ctx, node, func(ctx context.Context, s Service) (err error) {
+			head, err = s.LastChanges(ctx, ro, id, slots, positions)
+			return err
+		})
 		if err != nil || ro.Level == graph.Linearizable { // Otherwise a follower may have responded.
 			r.observeResponse(id, node, err)
 		}
@@ -124,20 +125,6 @@ func (r *Router) lastChangesOf(
 			}
 		}
 	}
-}
-
-func (r *Router) lastChangesAt(
-	ctx context.Context, node string, ro graph.ReadOptions, id uint32, slots []graph.Slot, positions []graph.Position,
-) (head graph.ShardHead, err error) {
-	s, err := r.readService(node)
-	if err != nil {
-		return head, err
-	}
-	err = runAttempt(ctx, kindLeaderRead, func(ctx context.Context) (err error) {
-		head, err = s.LastChanges(ctx, ro, id, slots, positions)
-		return err
-	})
-	return head, err
 }
 
 // Watch streams the committed changes of all shards to emit. See [watch.Hub.Watch].

@@ -15,9 +15,7 @@ func (r *Router) Dictionary() *dictionary.Dictionary { return r.dictionary }
 type dictionaryStore struct{ router *Router }
 
 func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
-	local := d.router.cfg.Local
-	shard := d.router.meta.ShardOf(slot)
-	return local.IsLeader(shard) || local.CanServeStale(shard)
+	return d.router.servesShard(d.router.meta.ShardOf(slot))
 }
 
 func (d dictionaryStore) IsStandby() bool { return d.router.IsStandby() }

@@ -118,13 +118,10 @@ func (r *Router) shardRanking(
 			}
 		}
 
-		s, err := r.readService(node)
-		if err == nil {
-			err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) (err error) {
-				part, err = s.ShardRanking(ctx, q)
-				return err
-			})
-		}
+		err := r.readFrom(ctx, node, func(ctx context.Context, s Service) (err error) {
+			part, err = s.ShardRanking(ctx, q)
+			return err
+		})
 
 		switch {
 		case errors.Is(err, graph.ErrRankingNotReady):

@@ -102,11 +102,8 @@ func (c *readCall[I, R]) policy(attempt int) readPolicy[I, R] {
 func (c *readCall[I, R]) execute(ctx context.Context, req *readRequest[R], opts graph.ReadOptions, items []I) {
 	// The request gets its own results, because it may race with a hedge for the same items.
 	req.results = make([]R, len(items))
-	req.err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) error {
-		s, err := c.router.readService(req.node)
-		if err == nil {
-			req.token, err = c.read(ctx, s, opts, items, req.results)
-		}
+	req.err = c.router.readFrom(ctx, req.node, func(ctx context.Context, s Service) (err error) {
+		req.token, err = c.read(ctx, s, opts, items, req.results)
 		return err
 	})
 }

@@ -77,12 +77,17 @@ func (r *Router) chooseInRegion(shard uint32, turn int) string {
 	return nodes[(first+turn)%len(nodes)]
 }
 
-// readService is like service, but counts the request if it leaves the region.
-func (r *Router) readService(node string) (Service, error) {
+// readFrom makes one attempt of a read on a node. It counts the request if it leaves the region.
+func (r *Router) readFrom(ctx context.Context, node string, read func(context.Context, Service) error) error {
 	if node != r.cfg.Self && r.cfg.Regions.IsRemote(node) {
 		r.readCounters.crossRegion.Add(1)
 	}
-	return r.service(node)
+
+	s, err := r.service(node)
+	if err != nil {
+		return err
+	}
+	return runAttempt(ctx, kindLocalRead, func(ctx context.Context) error { return read(ctx, s) })
 }
 
 // retryRead waits for the next attempt of a read that has failed with err. If there is none, it returns the error
