@@ -254,30 +254,21 @@ func (r *Router) startSpan(ctx context.Context, node string) (context.Context, c
 	return calltrace.Start(ctx, node)
 }
 
-// routeOne sends a request to the leader of the shard that owns slot and retries it as needed.
-func (r *Router) routeOne(
-	ctx context.Context, slot graph.Slot, kind requestKind, call func(context.Context, Service) error,
-) error {
-	permit, err := r.admit(ctx, kind, 1, true)
-	if err != nil {
-		return err
-	}
-	defer permit.Release()
-
+// readFromLeader sends a read to the leader of the shard that owns slot and retries it as needed.
+func (r *Router) readFromLeader(ctx context.Context, slot graph.Slot, call func(context.Context, Service) error) error {
 	retries := newRetrier(r.cfg.Timeout)
 	for {
 		id := r.meta.ShardOf(slot)
-		node := r.chooseNode(id, retries.attempt, kind)
+		node := r.chooseNode(id, retries.attempt, kindLeaderRead)
 		s, err := r.service(node)
 		if err == nil {
 			inner, step := r.startSpan(ctx, node)
-			err = runAttempt(inner, kind, func(ctx context.Context) error { return call(ctx, s) })
+			err = runAttempt(inner, kindLeaderRead, func(ctx context.Context) error { return call(ctx, s) })
 			step.End()
 		}
-		permit.Release() // Do not hold an admission permit while retries wait for a leader.
 
 		r.observeResponse(id, node, err)
-		if !canRetry(err, kind) {
+		if !graph.CanRetryRead(err) {
 			return err
 		}
 		if err := r.outage(slot); err != nil {
