@@ -16,46 +16,6 @@ type CacheAdmin interface {
 
 var _ CacheAdmin = (*Client)(nil)
 
-// cacheServer implements the Cache service. A node without a cache returns empty responses.
-type cacheServer struct {
-	peerv1.UnimplementedCacheServer
-	admin CacheAdmin
-}
-
-func (c *cacheServer) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
-	if c.admin == nil {
-		return &peerv1.HotKeysResponse{}, nil
-	}
-	return c.admin.HotKeys(ctx, req)
-}
-
-func (c *cacheServer) CacheStats(
-	ctx context.Context, req *peerv1.CacheStatsRequest,
-) (*peerv1.CacheStatsResponse, error) {
-	if c.admin == nil {
-		return &peerv1.CacheStatsResponse{}, nil
-	}
-	return c.admin.CacheStats(ctx, req)
-}
-
-func (c *cacheServer) InvalidateVertex(
-	ctx context.Context, req *peerv1.InvalidateVertexRequest,
-) (*peerv1.InvalidateVertexResponse, error) {
-	if c.admin == nil {
-		return &peerv1.InvalidateVertexResponse{}, nil
-	}
-	return c.admin.InvalidateVertex(ctx, req)
-}
-
-func (c *cacheServer) ListCopies(
-	ctx context.Context, req *peerv1.ListCopiesRequest,
-) (*peerv1.ListCopiesResponse, error) {
-	if c.admin == nil {
-		return &peerv1.ListCopiesResponse{}, nil
-	}
-	return c.admin.ListCopies(ctx, req)
-}
-
 // HotKeys implements CacheAdmin.
 func (c *Client) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
 	return callUnary(ctx, c, false, c.cache.HotKeys, req)

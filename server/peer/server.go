@@ -81,7 +81,8 @@ type Services struct {
 	Cluster peerv1.ClusterServer
 	// Promotion, if non-nil, recovers the cluster from a lost quorum.
 	Promotion peerv1.PromotionServer
-	Cache     CacheAdmin // nil if the node has no cache
+	// Cache, if non-nil, inspects and invalidates this node's caches.
+	Cache peerv1.CacheServer
 	// Activity, if non-nil, reports this node's current load.
 	Activity toolsv1.ActivityServer
 	// Sink, if non-nil, controls the publishing of the shards that this node leads.
@@ -156,10 +157,12 @@ func (p *Server) Serve(s Services) {
 
 	peerv1.RegisterCheckServer(p.grpc, &checkServer{local: s.Local})
 	peerv1.RegisterBackupServer(p.grpc, &backupServer{local: s.Local})
-	peerv1.RegisterCacheServer(p.grpc, &cacheServer{admin: s.Cache})
 	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.running.Done()})
 	if s.Promotion != nil {
 		peerv1.RegisterPromotionServer(p.grpc, s.Promotion)
+	}
+	if s.Cache != nil {
+		peerv1.RegisterCacheServer(p.grpc, s.Cache)
 	}
 	if s.Activity != nil {
 		toolsv1.RegisterActivityServer(p.grpc, s.Activity)

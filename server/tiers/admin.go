@@ -46,16 +46,16 @@ type Admin struct {
 	Peers func() map[string]peer.CacheAdmin
 }
 
-var (
-	_ peer.CacheAdmin = (*peerService)(nil)
-	_ backend.Cache   = (*Admin)(nil)
-)
+var _ backend.Cache = (*Admin)(nil)
 
 // peerService handles requests for this node's caches only.
-type peerService struct{ admin *Admin }
+type peerService struct {
+	peerv1.UnimplementedCacheServer
+	admin *Admin
+}
 
 // Local returns the handler for cache requests from other nodes.
-func (a *Admin) Local() peer.CacheAdmin { return &peerService{a} }
+func (a *Admin) Local() peerv1.CacheServer { return &peerService{admin: a} }
 
 // HotKeys implements peer.CacheAdmin.
 func (s *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
