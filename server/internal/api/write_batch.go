@@ -25,18 +25,41 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 		return nil, err
 	}
 
-	b, err := s.mutateBatch(ctx, req, id)
+	wait, err := decodeWait(req.GetWait())
 	if err != nil {
 		return nil, err
 	}
-	return &pb.MutateEdgesResponse{
-		Outcomes:       b.outcomes,
-		Errors:         b.errors,
-		Token:          session.extend(ctx, b.token),
+	if len(req.GetMutations()) == 0 {
+		return &pb.MutateEdgesResponse{Token: session.extend(ctx, nil), Hint: s.hints.forAll()}, nil
+	}
+
+	results, token, err := s.mutateBatch(ctx, req, id, wait)
+	if err != nil {
+		return nil, err
+	}
+
+	resp := &pb.MutateEdgesResponse{
+		Outcomes:       make([]pb.Outcome, len(results)),
+		Token:          session.extend(ctx, token),
 		Hint:           s.hints.forAll(),
-		PreviousLabels: b.previousLabels(),
-		Quotas:         b.quotas(),
-	}, nil
+		PreviousLabels: map[uint32]string{},
+		Quotas:         map[uint32]*pb.QuotaStatus{},
+	}
+	for i, r := range results {
+		resp.Outcomes[i] = encodeOutcome(r.Outcome)
+		if r.Err != nil {
+			resp.Errors = append(resp.Errors, reportItemError(ctx, s.log, i, r.Err))
+		}
+		if r.PreviousLabel != "" {
+			resp.PreviousLabels[uint32(i)] = r.PreviousLabel
+		}
+		if status := encodeQuotaStatus(r.Quota); status != nil {
+			resp.Quotas[uint32(i)] = status
+		}
+	}
+
+	s.metrics.CountOutcomes(resp.Outcomes)
+	return resp, nil
 }
 
 func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
@@ -51,39 +74,6 @@ func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
 		}
 	}
 	return nil
-}
-
-type batchResult struct {
-	outcomes []pb.Outcome
-	errors   []*pb.ItemError
-	token    *graph.Token
-	results  []graph.MutationResult
-}
-
-// previousLabels returns the previous labels of the mutations that have one, by index.
-func (b *batchResult) previousLabels() (labels map[uint32]string) {
-	for i := range b.results {
-		if label := b.results[i].PreviousLabel; label != "" {
-			if labels == nil {
-				labels = map[uint32]string{}
-			}
-			labels[uint32(i)] = label
-		}
-	}
-	return labels
-}
-
-// quotas is like previousLabels for the status of the mutations' quotas.
-func (b *batchResult) quotas() (quotas map[uint32]*pb.QuotaStatus) {
-	for i := range b.results {
-		if status := encodeQuotaStatus(b.results[i].Quota); status != nil {
-			if quotas == nil {
-				quotas = map[uint32]*pb.QuotaStatus{}
-			}
-			quotas[uint32(i)] = status
-		}
-	}
-	return quotas
 }
 
 // withCause is a request that can state the cause of its changes.
@@ -106,15 +96,10 @@ func decodeCause(req withCause) (graph.Cause, error) {
 
 // mutateBatch applies a batch. An error means that no mutation was applied.
 func (s *graphService) mutateBatch(
-	ctx context.Context, req *pb.MutateEdgesRequest, id graph.WriteID,
-) (batchResult, error) {
-	w, err := decodeWait(req.GetWait())
-	if err != nil || len(req.GetMutations()) == 0 {
-		return batchResult{}, err
-	}
-
+	ctx context.Context, req *pb.MutateEdgesRequest, id graph.WriteID, wait graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
 	var ms []graph.Mutation
-	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		ms, err = decodeMutations(sc, req.GetMutations(), id, req.GetAllowOld())
 		if err != nil {
 			return err
@@ -124,29 +109,19 @@ func (s *graphService) mutateBatch(
 		return md.NormalizeMutations(md.Schema(), ms)
 	})
 	if err != nil {
-		return batchResult{}, err
+		return nil, nil, err
 	}
 
-	results, token, err := s.backend.Mutate(ctx, ms, w)
-	if err == nil && !slices.ContainsFunc(results, func(r graph.MutationResult) bool {
-		return !errors.Is(r.Err, graph.ErrSchemaChanged)
-	}) {
-		err = graph.ErrSchemaChanged // No mutation was applied, so the whole batch can be repeated.
-	}
+	results, token, err := s.backend.Mutate(ctx, ms, wait)
 	if err != nil {
-		return batchResult{}, err
+		return nil, nil, err
 	}
 
-	a := batchResult{outcomes: make([]pb.Outcome, len(results)), token: token, results: results}
-	for i, r := range results {
-		a.outcomes[i] = encodeOutcome(r.Outcome)
-		if r.Err != nil {
-			a.errors = append(a.errors, reportItemError(ctx, s.log, i, r.Err))
-		}
+	usedCurrentSchema := func(r graph.MutationResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }
+	if !slices.ContainsFunc(results, usedCurrentSchema) {
+		return nil, nil, graph.ErrSchemaChanged // No mutation was applied, so the whole batch can be repeated.
 	}
-
-	s.metrics.CountOutcomes(a.outcomes)
-	return a, nil
+	return results, token, nil
 }
 
 // reportItemError passes the error of a batch's item to rpcerr.Report, and encodes it for the response.
