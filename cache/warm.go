@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 
 	"github.com/lianadb/liana/graph"
@@ -29,16 +30,12 @@ func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[gr
 // Warm loads keys into tier in order and returns the number of entries that are now cached. It
 // skips keys whose shard has no leader and entries that the tier declines to cache.
 func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm int, err error) {
-	slots := make([]graph.Slot, 0, len(keys))
-	seen := map[graph.Slot]bool{}
-	for i := range keys {
-		if s := keys[i].Slot; !seen[s] {
-			seen[s] = true
-			slots = append(slots, s)
-		}
+	slots := map[graph.Slot]bool{}
+	for _, k := range keys {
+		slots[k.Slot] = true
 	}
 
-	at, err := Positions(ctx, leaders, slots)
+	at, err := Positions(ctx, leaders, slices.Sorted(maps.Keys(slots)))
 	if err != nil {
 		return 0, err
 	}
@@ -50,10 +47,9 @@ func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm i
 		}
 	}
 
-	for len(reqs) > 0 {
-		n := min(warmBatch, len(reqs))
-		got := make([]Entry, n)
-		if err := tier.Load(ctx, reqs[:n], got); err != nil {
+	for batch := range slices.Chunk(reqs, warmBatch) {
+		got := make([]Entry, len(batch))
+		if err := tier.Load(ctx, batch, got); err != nil {
 			return warm, err
 		}
 
@@ -62,7 +58,6 @@ func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm i
 				warm++
 			}
 		}
-		reqs = reqs[n:]
 	}
 
 	return warm, nil
