@@ -129,13 +129,7 @@ func expireConditions(words [][]byte) (cond counter.Condition, errText string) {
 }
 
 func planPersist(p *planner, args [][]byte) {
-	ref, errText := p.stringKey(args[1])
-	if errText != "" {
-		p.fail(errText)
-		return
-	}
-	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Expire, If: counter.IfExpiring})
-	p.addReply(replyApplied)
+	p.singleEdit(args[1], graph.CounterEdit{Kind: counter.Expire, If: counter.IfExpiring}, replyApplied)
 }
 
 func planTTL(p *planner, args [][]byte)         { p.readExpiry(args, replyTTL) }

@@ -31,13 +31,7 @@ func planDecrBy(p *planner, args [][]byte) {
 }
 
 func (p *planner) incr(name []byte, delta int64) {
-	ref, errText := p.stringKey(name)
-	if errText != "" {
-		p.fail(errText)
-		return
-	}
-	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: delta})
-	p.addReply(replyValue)
+	p.singleEdit(name, graph.CounterEdit{Kind: counter.Add, Value: delta}, replyValue)
 }
 
 func replyValue(c *conn, _ *pendingReply, res []graph.EditResult) { c.w.int(res[0].Value) }
@@ -51,18 +45,22 @@ func replyOldValue(c *conn, _ *pendingReply, res []graph.EditResult) {
 	c.w.bulkInt(res[0].Before.Value)
 }
 
-func planGet(p *planner, args [][]byte) { p.singleEdit(args[1], counter.Read, replyOldValue) }
+func planGet(p *planner, args [][]byte) {
+	p.singleEdit(args[1], graph.CounterEdit{Kind: counter.Read}, replyOldValue)
+}
 
-func planGetDel(p *planner, args [][]byte) { p.singleEdit(args[1], counter.Remove, replyOldValue) }
+func planGetDel(p *planner, args [][]byte) {
+	p.singleEdit(args[1], graph.CounterEdit{Kind: counter.Remove}, replyOldValue)
+}
 
-// singleEdit adds one edit and its reply to the batch, for a command whose only argument is a key.
-func (p *planner) singleEdit(name []byte, kind counter.EditKind, reply replyFunc) {
-	ref, errText := p.stringKey(name)
-	if errText != "" {
+// singleEdit adds the edit e of a string key to the batch, along with the command's reply.
+func (p *planner) singleEdit(name []byte, e graph.CounterEdit, reply replyFunc) {
+	var errText string
+	if e.Counter, errText = p.stringKey(name); errText != "" {
 		p.fail(errText)
 		return
 	}
-	p.batch.addEdit(graph.CounterEdit{Counter: ref, Kind: kind})
+	p.batch.addEdit(e)
 	p.addReply(reply)
 }
 
