@@ -38,7 +38,14 @@ func RouterMetrics(router RouterStats) prometheus.CollectorFunc {
 
 // PeerMetrics returns a collector of the requests from other nodes. calls returns their number by kind.
 func PeerMetrics(calls func() map[string]uint64) prometheus.CollectorFunc {
-	return func(ch chan<- prometheus.Metric) { emitter{ch}.peerCalls(calls()) }
+	return func(ch chan<- prometheus.Metric) {
+		for kind, n := range calls() { // any order: the registry sorts metrics
+			emitter{ch}.counter("liana_peer_calls_total",
+				"Requests received from other nodes: a forwarded read or write, a delivery of inverse edges, "+
+					"or a control request such as a read of the change log.",
+				float64(n), "kind", kind)
+		}
+	}
 }
 
 func (e emitter) archiveRange(start, end int64) {
@@ -63,15 +70,6 @@ func (e emitter) reads(s graph.ReadStats) {
 		float64(s.Behind))
 	e.counter("liana_reads_cross_region_total", "Read requests that were sent to another region.",
 		float64(s.CrossRegion))
-}
-
-func (e emitter) peerCalls(byKind map[string]uint64) {
-	for kind, n := range byKind { // any order: the registry sorts metrics
-		e.counter("liana_peer_calls_total",
-			"Requests received from other nodes: a forwarded read or write, a delivery of inverse edges, "+
-				"or a control request such as a read of the change log.",
-			float64(n), "kind", kind)
-	}
 }
 
 func (e emitter) autoSplits(s backend.AutoSplitStats) {

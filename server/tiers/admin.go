@@ -38,7 +38,7 @@ type Admin struct {
 	// Feeder pushes changes to the Redis cache. It is nil unless the node has the storage role.
 	Feeder *rediscache.Feeder
 
-	// IsStandby, if non-nil, reports whether this node is outside the primary region.
+	// IsStandby reports whether this node is outside the primary region.
 	IsStandby func() bool
 
 	Self string // this node's ID
@@ -238,12 +238,10 @@ const (
 	warmRetryDelay = 500 * time.Millisecond
 )
 
-func (a *Admin) isStandby() bool { return a.IsStandby != nil && a.IsStandby() }
-
 // checkReadsCache returns an error unless this node reads through the cache.
 func (a *Admin) checkReadsCache() error {
 	switch {
-	case a.isStandby():
+	case a.IsStandby():
 		return fmt.Errorf("a standby region reads without the cache; "+
 			"send the request to a gateway in the primary region%.0w", backend.ErrCacheDisabled)
 	case a.Tier == nil:

@@ -10,7 +10,7 @@ const lagWarningThreshold = 5 * time.Second
 // Warnings describes this node's cache problems. Such problems increase the load on storage but do
 // not affect correctness.
 func (a *Admin) Warnings() (out []string) {
-	if a.isStandby() {
+	if a.IsStandby() {
 		return nil // A breaker can stay open, because a standby sends nothing to Redis.
 	}
 
