@@ -199,8 +199,7 @@ func (enc *encoder) encodePage(
 	owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page graph.ListPage,
 ) ([]*pb.Edge, error) {
 	neighborType := def.NeighborType(dir)
-	edges := make([]*pb.Edge, len(page.Edges))
-	messages := make([]pb.Edge, len(page.Edges))
+	edges := newMessages[pb.Edge](len(page.Edges))
 	neighbors := make([]pb.Vertex, len(page.Edges))
 	for i, e := range page.Edges {
 		if len(page.NeighborTypes) > 0 {
@@ -208,14 +207,13 @@ func (enc *encoder) encodePage(
 		}
 		enc.setVertex(&neighbors[i], graph.Vertex{Type: neighborType, ID: e.Neighbor})
 
-		m := &messages[i]
+		m := edges[i]
 		m.Src, m.Dst = owner, &neighbors[i]
 		if dir == graph.In {
 			m.Src, m.Dst = m.Dst, m.Src
 		}
 		m.Type = def.Name
 		m.Time = e.Time
-		edges[i] = m
 		if err := setAttributes(m, e.Props); err != nil {
 			return nil, err
 		}

@@ -40,14 +40,12 @@ func (s *graphService) GetRanking(ctx context.Context, req *pb.GetRankingRequest
 	}
 
 	n := len(ranking.Entries)
-	resp := &pb.GetRankingResponse{Since: ranking.Since, Entries: make([]*pb.RankedVertex, n)}
+	resp := &pb.GetRankingResponse{Since: ranking.Since, Entries: newMessages[pb.RankedVertex](n)}
 	enc := s.ids.encoder(sc, n)
-	entries := make([]pb.RankedVertex, n)
 	vertices := make([]pb.Vertex, n)
 	for i, v := range ranking.Entries {
-		entries[i].Vertex = enc.setVertex(&vertices[i], graph.Vertex{Type: def.Vertex, ID: v.ID})
-		entries[i].Count = v.Count
-		resp.Entries[i] = &entries[i]
+		resp.Entries[i].Vertex = enc.setVertex(&vertices[i], graph.Vertex{Type: def.Vertex, ID: v.ID})
+		resp.Entries[i].Count = v.Count
 	}
 	return resp, enc.flush(ctx)
 }

@@ -96,11 +96,10 @@ func (sc schemaCodec) fittingMembers(ms []query.SetMember, size int) int {
 }
 
 func (enc *encoder) encodeMembers(ms []query.SetMember) []*pb.SetMember {
-	out := make([]*pb.SetMember, len(ms))
-	messages := make([]pb.SetMember, len(ms))
+	out := newMessages[pb.SetMember](len(ms))
 	times := make([]int64, 0, 2*len(ms))
 	for i, x := range ms {
-		m := &messages[i]
+		m := out[i]
 		m.Type = enc.VertexTypeName(x.Type)
 		enc.setID(&m.Id, graph.Vertex{Type: x.Type, ID: x.ID})
 
@@ -112,7 +111,6 @@ func (enc *encoder) encodeMembers(ms []query.SetMember) []*pb.SetMember {
 			times = append(times, x.TimeB)
 			m.BTime = &times[len(times)-1]
 		}
-		out[i] = m
 	}
 	return out
 }

@@ -72,17 +72,12 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 }
 
 func (enc *encoder) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
-	out := make([]*pb.ReachedVertex, len(rs))
-	messages := make([]pb.ReachedVertex, len(rs))
+	out := newMessages[pb.ReachedVertex](len(rs))
 	ends := make([]pb.Vertex, 2*len(rs))
 	for i, r := range rs {
-		x := enc.setVertex(&ends[2*i], r.Vertex)
-		from := enc.setVertex(&ends[2*i+1], r.From)
-		m := &messages[i]
-		m.Vertex = x
-		m.Depth = uint32(r.Depth)
-		m.From = from
-		out[i] = m
+		out[i].Vertex = enc.setVertex(&ends[2*i], r.Vertex)
+		out[i].From = enc.setVertex(&ends[2*i+1], r.From)
+		out[i].Depth = uint32(r.Depth)
 	}
 	return out
 }
