@@ -18,16 +18,7 @@ func (s sample) track(l target.List, count int64) {
 	s[l].Store(count)
 }
 
-// record notes that a like was added (delta 1) or deleted (delta -1).
-func (s sample) record(e workload.Edge, delta int64) {
-	for _, l := range []target.List{{Vertex: e.Src}, {Vertex: e.Dst, In: true}} {
-		if count := s[l]; count != nil {
-			count.Add(delta)
-		}
-	}
-}
-
-// recordingServer opens sessions that record their acknowledged adds and deletes in a sample.
+// recordingServer opens sessions that record their acknowledged adds in a sample.
 type recordingServer struct {
 	target.Server
 	sample sample
@@ -45,16 +36,10 @@ type recordingSession struct {
 
 func (s recordingSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
 	changed, err := s.Session.AddEdge(ctx, e)
-	if changed {
-		s.sample.record(e, 1)
-	}
-	return changed, err
-}
-
-func (s recordingSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	changed, err := s.Session.DeleteEdge(ctx, e)
-	if changed {
-		s.sample.record(e, -1)
+	for _, l := range []target.List{{Vertex: e.Src}, {Vertex: e.Dst, In: true}} {
+		if count := s.sample[l]; changed && count != nil {
+			count.Add(1)
+		}
 	}
 	return changed, err
 }
