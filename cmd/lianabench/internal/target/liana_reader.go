@@ -25,36 +25,21 @@ func (r StoreReader) HasLikes(ctx context.Context, edges []workload.Edge) ([]boo
 
 // Likers returns all users in a note's list.
 func (r StoreReader) Likers(ctx context.Context, note uint64) ([]uint64, error) {
-	req := &lianav1.ListEdgesRequest{
-		Vertex:      idFormat{}.note(note),
-		Type:        likeType,
-		Direction:   lianav1.Direction_IN,
-		PageSize:    10_000,
-		AllowPacked: true,
-		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
-	}
+	list := client.List{Vertex: vertex(noteType, note), Type: likeType, Incoming: true}
 
 	var users []uint64
-	for {
-		page, err := lianav1.NewGraphClient(r.Client.Conn()).ListEdges(ctx, req)
+	for e, err := range r.Client.Linearizable().Edges(ctx, list, client.NewestFirst) {
 		if err != nil {
 			return nil, err
 		}
 
-		users = append(users, page.GetPacked().GetNeighborIds()...)
-		for _, e := range page.GetEdges() {
-			user, err := idFormat{}.parse(e.GetSrc().GetId())
-			if err != nil {
-				return nil, err
-			}
-			users = append(users, user)
+		user, err := idFormat{}.parse(e.Src.ID)
+		if err != nil {
+			return nil, err
 		}
-
-		req.PageToken = page.GetNextPageToken()
-		if req.PageToken == "" {
-			return users, nil
-		}
+		users = append(users, user)
 	}
+	return users, nil
 }
 
 // Notes returns the likes, favorites and views of each note.
