@@ -3,6 +3,8 @@ package report
 import (
 	"fmt"
 	"math"
+
+	"github.com/dustin/go-humanize"
 )
 
 // Number formats v with thousands separators and up to two decimal places.
@@ -16,16 +18,7 @@ func Number(v float64) string {
 		return fmt.Sprintf("%.1f", v)
 	}
 
-	digits := fmt.Sprintf("%.0f", math.Abs(v))
-	out := ""
-	for len(digits) > 3 {
-		out = "," + digits[len(digits)-3:] + out
-		digits = digits[:len(digits)-3]
-	}
-	if v < 0 {
-		digits = "-" + digits
-	}
-	return digits + out
+	return humanize.Commaf(math.RoundToEven(v))
 }
 
 // Micros formats a number of microseconds as µs, ms or s. Zero is shown as a dash.
