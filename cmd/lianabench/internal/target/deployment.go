@@ -133,8 +133,9 @@ func (d *Deployment) BackupDir() string { return filepath.Join(d.dir, "backups")
 func (d *Deployment) StartBackups() (err error) {
 	cmd := d.command(context.Background(), "backup", "run", d.BackupDir())
 	log := d.opts.log(BackupService)
+	cmd.Stdout = log
 	cmd.Stderr = log
-	if d.backup, err = startCommand(cmd, nil, log); err != nil {
+	if d.backup, err = startCommand(cmd, nil); err != nil {
 		return err
 	}
 	d.mu.Lock()

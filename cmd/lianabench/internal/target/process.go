@@ -2,6 +2,7 @@ package target
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -25,25 +26,18 @@ type process struct {
 
 // startProcess starts a command and keeps the end of its output for error messages.
 func startProcess(path string, args []string, account *syscall.Credential) (*process, error) {
-	return startCommand(exec.Command(path, args...), account, nil)
+	return startCommand(exec.Command(path, args...), account)
 }
 
-// startCommand is like startProcess, but also copies the command's output to stdout and to cmd.Stderr,
+// startCommand is like startProcess, but also copies the command's output to cmd.Stdout and cmd.Stderr,
 // where they are not nil.
-func startCommand(cmd *exec.Cmd, account *syscall.Credential, stdout io.Writer) (*process, error) {
+func startCommand(cmd *exec.Cmd, account *syscall.Credential) (*process, error) {
 	p := &process{cmd: cmd, exited: make(chan struct{}), out: &tailBuffer{}}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}
 	p.cmd.Dir = "/"
 
-	if p.cmd.Stderr == nil {
-		p.cmd.Stderr = p.out
-	} else {
-		p.cmd.Stderr = io.MultiWriter(p.out, p.cmd.Stderr)
-	}
-	p.cmd.Stdout = p.out
-	if stdout != nil {
-		p.cmd.Stdout = io.MultiWriter(p.out, stdout)
-	}
+	p.cmd.Stdout = io.MultiWriter(p.out, cmp.Or(cmd.Stdout, io.Discard))
+	p.cmd.Stderr = io.MultiWriter(p.out, cmp.Or(cmd.Stderr, io.Discard))
 
 	if err := p.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("run %s: %w", cmd.Path, err)
