@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
@@ -99,21 +97,14 @@ func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges work
 		func(ctx context.Context, csv io.Reader) error { return s.importEdges(ctx, edgeType, columns, csv) })
 }
 
-// importEdges runs "liana import edges". The liana binary must be in the same directory as lianad.
+// importEdges runs "liana import edges".
 func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string, csv io.Reader) error {
-	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.opts.Binary), "liana"), "import", "edges", "-",
-		"--addr", s.addr, "--edge-type", edgeType, "--from", userType, "--to", noteType, "--columns", columns,
-		"--mode", "bulk", "--yes", "--timeout", "10m")
-	out := &tailBuffer{}
+	cmd := s.command(ctx, "import", "edges", "-", "--edge-type", edgeType, "--from", userType, "--to", noteType,
+		"--columns", columns, "--mode", "bulk", "--yes", "--timeout", "10m")
 	cmd.Stdin = csv
-	cmd.Stdout = out
-	cmd.Stderr = out
-	cmd.Dir, cmd.Env = s.dir, append(cmd.Environ(), "TMPDIR="+s.dir)
-	if s.opts.tls != nil {
-		cmd.Env = append(cmd.Env, "LIANA_CA="+s.opts.caFile, "LIANA_KEY="+s.opts.apiKey)
-	}
+	cmd.Dir = s.dir
 
-	if err := cmd.Run(); err != nil {
+	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("liana import failed: %w: %s", err, out)
 	}
 	return nil

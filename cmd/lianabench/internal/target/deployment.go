@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -156,12 +155,6 @@ func (d *Deployment) RunCLI(ctx context.Context, args ...string) (string, error)
 		return "", fmt.Errorf("liana %s: %w: %s", args[0], err, tail)
 	}
 	return stdout.String(), nil
-}
-
-func (d *Deployment) command(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(d.opts.Binary), "liana"), args...)
-	cmd.Env = append(cmd.Environ(), "LIANA_ADDR="+d.addr, "TMPDIR="+d.dir)
-	return cmd
 }
 
 // CheckRunning returns an error if a node, Redis or the backup service has exited.
