@@ -1,20 +1,19 @@
 package target
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
+	"context"
 	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
+	"errors"
 	"fmt"
-	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/lianadb/liana/server/auth"
 )
 
 // credentials holds what the clients of a system need to connect. The zero value selects plain text.
@@ -25,20 +24,25 @@ type credentials struct {
 }
 
 // secure enables TLS for clients, mutual TLS between nodes, and an API key. It writes their files to dir.
-func (o *LianaOptions) secure(dir string) error {
-	cert, key, err := newCertificate()
+func (o *LianaOptions) secure(ctx context.Context, dir string) error {
+	// All nodes share one certificate, because they have the same IP address.
+	tlsDir := filepath.Join(dir, "tls")
+	out, err := exec.CommandContext(ctx, o.cli(), "deploy", "issue", tlsDir, "127.0.0.1").CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("create a certificate: %w", err)
+		return fmt.Errorf("create a certificate: %w: %s", err, out)
 	}
 
-	certFile := filepath.Join(dir, "node.crt")
-	keyFile := filepath.Join(dir, "node.key")
+	caFile := filepath.Join(tlsDir, "ca.pem")
+	certFile := filepath.Join(tlsDir, "certs", "127.0.0.1.pem")
+	keyFile := filepath.Join(tlsDir, "certs", "127.0.0.1.key")
 	apiKeyFile := filepath.Join(dir, "api.key")
 	configFile := filepath.Join(dir, "liana.yaml")
 
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(cert)
-	o.credentials = credentials{tls: &tls.Config{RootCAs: roots}, caFile: certFile, apiKey: rand.Text() + rand.Text()}
+	roots, err := auth.LoadCertPool(caFile)
+	if err != nil {
+		return err
+	}
+	o.credentials = credentials{tls: &tls.Config{RootCAs: roots}, caFile: caFile, apiKey: rand.Text() + rand.Text()}
 
 	// A node reads only the last configuration file, so the new one must include the existing settings.
 	sections := map[string]map[string]any{"cluster": {}}
@@ -53,7 +57,7 @@ func (o *LianaOptions) secure(dir string) error {
 	}
 
 	sections["tls"] = map[string]any{"cert": certFile, "key": keyFile}
-	sections["cluster"]["tls"] = map[string]any{"cert": certFile, "key": keyFile, "ca": certFile}
+	sections["cluster"]["tls"] = map[string]any{"cert": certFile, "key": keyFile, "ca": caFile}
 	sections["auth"] = map[string]any{"admin_key_file": apiKeyFile}
 	config, err := yaml.Marshal(sections)
 	if err != nil {
@@ -61,41 +65,5 @@ func (o *LianaOptions) secure(dir string) error {
 	}
 	o.Args = append(slices.Clone(o.Args), "--config", configFile)
 
-	files := map[string][]byte{certFile: cert, keyFile: key, apiKeyFile: []byte(o.apiKey), configFile: config}
-	for path, contents := range files {
-		if err := os.WriteFile(path, contents, 0o600); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// newCertificate returns a certificate for all nodes and its key, in the PEM format. It is its own authority,
-// because the length of the chain affects only handshakes.
-func newCertificate() (cert, key []byte, err error) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, nil, err
-	}
-	if key, err = x509.MarshalPKCS8PrivateKey(private); err != nil {
-		return nil, nil, err
-	}
-
-	template := &x509.Certificate{
-		DNSNames:              []string{"liana-node"},
-		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore:             time.Now().Add(-time.Hour),
-		NotAfter:              time.Now().AddDate(1, 0, 0),
-		IsCA:                  true,
-		BasicConstraintsValid: true,
-		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
-		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
-	if cert, err = x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private); err != nil {
-		return nil, nil, err
-	}
-
-	cert = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert})
-	key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
-	return cert, key, nil
+	return errors.Join(os.WriteFile(apiKeyFile, []byte(o.apiKey), 0o600), os.WriteFile(configFile, config, 0o600))
 }

@@ -169,7 +169,7 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
 	}
 	if HasOption(name, "tls") {
-		if err := o.Liana.secure(dir); err != nil {
+		if err := o.Liana.secure(ctx, dir); err != nil {
 			return nil, fmt.Errorf("start %s: %w", name, err)
 		}
 	}
