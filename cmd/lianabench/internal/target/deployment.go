@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
@@ -169,16 +171,24 @@ func (d *Deployment) CheckRunning() error {
 	return errors.Join(errs...)
 }
 
-// Revive restarts a killed node, and waits until it has caught up with the others.
+// Revive restarts a killed node, and waits until it passes the probe for rollouts, which shows that it has caught up.
 func (d *Deployment) Revive(ctx context.Context, node int, timeout time.Duration) error {
-	if err := d.RestartNode(ctx, node); err != nil {
+	n := d.nodes[node]
+	if err := n.Restart(ctx); err != nil {
 		return err
 	}
-	n := d.nodes[node]
+
 	d.mu.Lock()
 	d.components[node].PID = n.proc.pid()
 	d.mu.Unlock()
-	return d.AwaitCaughtUp(ctx, node, timeout)
+
+	return Poll(ctx, 200*time.Millisecond, timeout, func(ctx context.Context) error {
+		if err := n.proc.checkRunning(n.name); err != nil {
+			return backoff.Permanent(err)
+		}
+		_, err := n.get(ctx, "/readyz?caught_up")
+		return err
+	})
 }
 
 // Stop ends all processes. It saves the ends of the logs of Redis and Kafka.

@@ -51,7 +51,7 @@ func startCluster(
 
 	var peers []string
 	for range nodes {
-		peers = append(peers, fmt.Sprintf("127.0.0.1:%d", freeport.Port()))
+		peers = append(peers, freeport.Addr())
 	}
 
 	if o.Cached {
@@ -199,9 +199,6 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 // CrashNode kills a node with SIGKILL.
 func (c *Cluster) CrashNode(node int) error { return c.nodes[node].Crash() }
 
-// RestartNode restarts a node with its existing data and peer address.
-func (c *Cluster) RestartNode(ctx context.Context, node int) error { return c.nodes[node].Restart(ctx) }
-
 func (c *Cluster) Settings() []string {
 	return append([]string{fmt.Sprintf("%d nodes", len(c.nodes)), c.layout}, c.nodes[0].Settings()[1:]...)
 }
@@ -216,7 +213,7 @@ func (c *Cluster) PIDs() []int {
 }
 
 func (c *Cluster) Crash() error {
-	return c.forEachNode(func(n *lianaServer) error { return n.Crash() })
+	return c.forEachNode((*lianaServer).Crash)
 }
 
 func (c *Cluster) Restart(ctx context.Context) error {

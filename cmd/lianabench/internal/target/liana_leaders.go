@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
-
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/peer"
@@ -103,16 +101,4 @@ func (s *lianaServer) transferLeadership(ctx context.Context, shard uint32, repl
 		Replica: replica,
 	})
 	return errors.Join(err, conn.Close())
-}
-
-// AwaitCaughtUp waits until a restarted node passes the probe for rollouts.
-func (c *Cluster) AwaitCaughtUp(ctx context.Context, node int, timeout time.Duration) error {
-	n := c.nodes[node]
-	return Poll(ctx, 200*time.Millisecond, timeout, func(ctx context.Context) error {
-		if err := n.proc.checkRunning(n.name); err != nil {
-			return backoff.Permanent(err)
-		}
-		_, err := n.get(ctx, "/readyz?caught_up")
-		return err
-	})
 }

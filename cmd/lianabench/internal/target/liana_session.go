@@ -47,17 +47,9 @@ func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lian
 // Close does nothing, because all sessions share the client.
 func (s *lianaSession) Close() error { return nil }
 
-func (s *lianaSession) edge(e workload.Edge) *lianav1.Edge {
-	return &lianav1.Edge{
-		Src:  s.ids.user(e.Src),
-		Type: likeType,
-		Dst:  s.ids.note(e.Dst),
-		Time: e.Time,
-	}
-}
-
 func (s *lianaSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	r, err := s.graph.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: s.edge(e)})
+	edge := &lianav1.Edge{Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst), Time: e.Time}
+	r, err := s.graph.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: edge})
 	return r.GetChanged(), err
 }
 

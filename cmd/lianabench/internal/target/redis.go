@@ -164,9 +164,6 @@ func (r *redisServer) connect() error {
 		return err
 	}
 
-	if r.client != nil {
-		r.client.Close()
-	}
 	r.client = client
 	return nil
 }

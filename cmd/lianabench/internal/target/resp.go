@@ -33,20 +33,18 @@ func (c *respConn) Close() error { return c.conn.Close() }
 // startCommand buffers the header of a command. The caller must then append n arguments.
 func (c *respConn) startCommand(n int) {
 	c.commands++
-	c.out = append(c.out, '*')
+	c.appendHeader('*', n)
+}
+
+// appendHeader appends the line that gives the length of an array ('*') or of a string ('$').
+func (c *respConn) appendHeader(kind byte, n int) {
+	c.out = append(c.out, kind)
 	c.out = strconv.AppendInt(c.out, int64(n), 10)
 	c.out = append(c.out, '\r', '\n')
 }
 
-func (c *respConn) appendCommand(args []string) {
-	c.startCommand(len(args))
-	for _, a := range args {
-		c.appendString(a)
-	}
-}
-
 func (c *respConn) appendString(s string) {
-	c.appendLength(len(s))
+	c.appendHeader('$', len(s))
 	c.out = append(c.out, s...)
 	c.out = append(c.out, '\r', '\n')
 }
@@ -57,15 +55,9 @@ func (c *respConn) appendUint(v uint64) { c.appendKey("", v) }
 func (c *respConn) appendKey(prefix string, v uint64) {
 	var digits [20]byte
 	d := strconv.AppendUint(digits[:0], v, 10)
-	c.appendLength(len(prefix) + len(d))
+	c.appendHeader('$', len(prefix)+len(d))
 	c.out = append(c.out, prefix...)
 	c.out = append(c.out, d...)
-	c.out = append(c.out, '\r', '\n')
-}
-
-func (c *respConn) appendLength(n int) {
-	c.out = append(c.out, '$')
-	c.out = strconv.AppendInt(c.out, int64(n), 10)
 	c.out = append(c.out, '\r', '\n')
 }
 
@@ -83,7 +75,10 @@ func (c *respConn) send(ctx context.Context) error {
 
 // queue buffers a command of a bulk load. The load must end with flush.
 func (c *respConn) queue(ctx context.Context, args ...string) error {
-	c.appendCommand(args)
+	c.startCommand(len(args))
+	for _, a := range args {
+		c.appendString(a)
+	}
 	return c.flushIfFull(ctx)
 }
 
