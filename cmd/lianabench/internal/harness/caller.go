@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
@@ -163,12 +164,7 @@ func (c *caller) recordWrite(changed bool, err error) error {
 }
 
 // resize returns a slice of length n, reusing s if it has enough capacity.
-func resize[T any](s []T, n int) []T {
-	if cap(s) < n {
-		return make([]T, n)
-	}
-	return s[:n]
-}
+func resize[T any](s []T, n int) []T { return slices.Grow(s[:0], n)[:n] }
 
 // Pool is a set of workers that send requests to one system. In each benchmark round, a worker
 // continues its sequence of operations, so that it does not repeat the writes of earlier rounds.

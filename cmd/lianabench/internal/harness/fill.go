@@ -93,9 +93,7 @@ func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error
 		return nil
 	}
 
-	n, elapsed, err := h.Fill(ctx, s, m.Graph.Edges(), func(emit func(workload.Edge) error) error {
-		return m.Graph.Load(m.IDs, emit)
-	})
+	n, elapsed, err := h.Fill(ctx, s, m.Graph.Edges(), m.Likes)
 	if err != nil {
 		return err
 	}

@@ -13,10 +13,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -166,15 +166,6 @@ func (h *Harness) RunSteps(ctx context.Context, steps []Step) error {
 // StartSampling starts sampling the memory of the system's current processes.
 func (s *System) StartSampling() { s.sampler = measure.StartSampler(s.PIDs()...) }
 
-func (s *System) stopSampling() uint64 {
-	if s.sampler == nil {
-		return 0
-	}
-	peak := s.sampler.Stop()
-	s.sampler = nil
-	return peak
-}
-
 // PeakMemory returns the peak resident memory since StartSampling, in bytes.
 func (s *System) PeakMemory() uint64 {
 	if s.sampler == nil {
@@ -185,8 +176,13 @@ func (s *System) PeakMemory() uint64 {
 
 // RecordPeakMemory stops sampling s and adds its peak memory to the report.
 func (h *Harness) RecordPeakMemory(s *System) {
+	if s.sampler == nil {
+		return
+	}
+
 	system := h.systems[s.Name()]
-	system.PeakResident = max(system.PeakResident, s.stopSampling())
+	system.PeakResident = max(system.PeakResident, s.sampler.Stop())
+	s.sampler = nil
 }
 
 // Stop stops a system and removes its data.
@@ -210,11 +206,9 @@ func (h *Harness) close() error {
 // writeReport completes the report and writes it in the configured format.
 func (h *Harness) writeReport(out io.Writer) error {
 	h.Report.Seconds = time.Since(h.Report.Started).Seconds()
-	h.Report.Systems = nil
-	for _, s := range h.systems {
-		h.Report.Systems = append(h.Report.Systems, *s)
+	for _, name := range slices.Sorted(maps.Keys(h.systems)) {
+		h.Report.Systems = append(h.Report.Systems, *h.systems[name])
 	}
-	sort.Slice(h.Report.Systems, func(i, j int) bool { return h.Report.Systems[i].Name < h.Report.Systems[j].Name })
 	if h.Config.Output == "json" {
 		return h.Report.WriteJSON(out)
 	}

@@ -25,22 +25,14 @@ func (h *Harness) tune(ctx context.Context, c *Comparison, e *Entry) error {
 	for i := range sizes {
 		sizes[i] = min(sizes[i], e.Callers)
 	}
-	return tuner{h, c, e}.chooseFastest(ctx, pooler, slices.Compact(sizes))
-}
-
-// tuner runs the trials of one entry.
-type tuner struct {
-	harness    *Harness
-	comparison *Comparison
-	entry      *Entry
+	return h.chooseFastest(ctx, c, e, pooler, slices.Compact(sizes))
 }
 
 // trials is the number of times that each pool size is tried.
 const trials = 5
 
-// trialLoad returns the load of one trial.
-func (t tuner) trialLoad() measure.Load {
-	measured := t.comparison.Load
+// trialLoad returns the load of one trial, given that of a round.
+func trialLoad(measured measure.Load) measure.Load {
 	duration := min(measured.Duration/10, time.Second)
 	if measured.Count > 0 { // The trials of a size share a tenth of a round's calls.
 		const parts = 10 * trials
@@ -56,19 +48,19 @@ func (t tuner) trialLoad() measure.Load {
 
 // chooseFastest applies the pool size that has the highest median throughput. The sizes take turns, so neither a
 // stall nor a drift in the machine's speed can select a slow one.
-func (t tuner) chooseFastest(ctx context.Context, pooler target.Pooler, sizes []int) error {
+func (h *Harness) chooseFastest(ctx context.Context, c *Comparison, e *Entry, pooler target.Pooler, sizes []int) error {
 	rates := make([][]float64, len(sizes))
 	for range trials {
 		for i, size := range sizes {
 			if err := pooler.SetPoolSize(size); err != nil {
 				return err
 			}
-			r, err := measure.Run(ctx, t.trialLoad(), t.entry.Pool.Workers)
+			r, err := measure.Run(ctx, trialLoad(c.Load), e.Pool.Workers)
 			if err != nil {
 				return err
 			}
 
-			t.entry.issued += r.Issued
+			e.issued += r.Issued
 			rates[i] = append(rates[i], r.Rate())
 		}
 	}
@@ -76,8 +68,7 @@ func (t tuner) chooseFastest(ctx context.Context, pooler target.Pooler, sizes []
 	medians := make([]float64, len(sizes))
 	for i, size := range sizes {
 		medians[i] = measure.SpreadOf(rates[i]).Median
-		t.harness.Progress.Logf("%s · pool of %d: %s %s/s",
-			t.entry.Label, size, report.Number(medians[i]), t.comparison.Unit)
+		h.Progress.Logf("%s · pool of %d: %s %s/s", e.Label, size, report.Number(medians[i]), c.Unit)
 	}
 	return pooler.SetPoolSize(sizes[slices.Index(medians, slices.Max(medians))])
 }

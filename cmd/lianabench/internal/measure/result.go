@@ -114,8 +114,7 @@ func SpreadOf(values []float64) Spread {
 	if len(values) == 0 {
 		return Spread{}
 	}
-	v := append([]float64(nil), values...)
-	slices.Sort(v)
+	v := slices.Sorted(slices.Values(values))
 	mid := len(v) / 2
 	median := v[mid]
 	if len(v)%2 == 0 {

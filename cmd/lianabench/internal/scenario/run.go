@@ -275,8 +275,10 @@ func (c *runConfig) runMix(
 	}
 
 	if index == 0 {
-		if err := c.startAll(ctx, h, mix, systems); err != nil {
-			return err
+		for i, name := range c.Targets {
+			if systems[i], err = c.start(ctx, h, name, mix); err != nil {
+				return err
+			}
 		}
 	}
 
@@ -321,26 +323,6 @@ func (c *runConfig) isLoaded(name string) bool {
 	return c.likes > 0 && !target.HasOption(name, "empty")
 }
 
-// startAll starts the targets with their initial data.
-func (c *runConfig) startAll(
-	ctx context.Context, h *harness.Harness, mix *workload.Mix, systems []*harness.System,
-) (err error) {
-	for i, name := range c.Targets {
-		if systems[i], err = c.start(ctx, h, name, mix); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (c *runConfig) dataset(name string, mix *workload.Mix) harness.Dataset {
-	d := datasetOf(mix)
-	if !target.HasOption(name, "unaged") {
-		d.Age = c.age
-	}
-	return d
-}
-
 func (c *runConfig) start(
 	ctx context.Context, h *harness.Harness, name string, mix *workload.Mix,
 ) (*harness.System, error) {
@@ -362,7 +344,12 @@ func (c *runConfig) start(
 		return isCold(other) && target.StoreKind(other) == target.StoreKind(name)
 	})
 
-	s, err := h.StartLoaded(ctx, name, c.dataset(name, mix), cold || !evicted)
+	d := datasetOf(mix)
+	if !target.HasOption(name, "unaged") {
+		d.Age = c.age
+	}
+
+	s, err := h.StartLoaded(ctx, name, d, cold || !evicted)
 	if err != nil {
 		return s, err
 	}

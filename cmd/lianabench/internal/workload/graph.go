@@ -15,8 +15,7 @@ type Graph struct {
 // distribution. Unlike LinkBench, it picks the liked notes from a Zipf distribution (exponent 0.9),
 // because likes concentrate on popular notes.
 func NewLinkBenchGraph(seed uint64, users, notes int) *Graph {
-	degree := LinearCDF(linkBenchOutDegree())
-	return newGraph(seed, users, notes, func(rng *rand.Rand) int { return degree.Draw(rng) })
+	return newGraph(seed, users, notes, LinearCDF(linkBenchOutDegree()).Draw)
 }
 
 // NewUniformGraph returns a graph in which every user has the same number of likes.

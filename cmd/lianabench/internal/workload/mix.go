@@ -67,7 +67,19 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 			"and fewer than 2^31 of each", name, users, notes)
 	}
 
-	m := newMix(name, seed, users, notes, ids)
+	m := &Mix{
+		Name:    name,
+		Users:   users,
+		Notes:   notes,
+		IDs:     ids,
+		Seed:    seed,
+		userIDs: ids.Space(users),
+		noteIDs: ids.Space(notes),
+		popular: NewZipf(notes, notePopularity),
+		readers: NewZipf(users, linkReadShape),
+		writers: NewZipf(users, linkWriteShape),
+	}
+
 	switch name {
 	case "example":
 		m.setExample()
@@ -91,32 +103,14 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		m.Graph = NewUniformGraph(seed, users, notes, hasDegree)
 		m.next = (*Stream).nextCount
 	case "feed":
-		m.setFeed(NewLinkBenchGraph(seed, users, notes))
+		m.Graph = NewLinkBenchGraph(seed, users, notes)
+		m.shares = feedShares()
+		m.batch = GeometricCDF(feedBatch())
+		m.next = (*Stream).nextFeed
 	default:
 		return nil, fmt.Errorf("unknown mix %q (allowed: %v)", name, Names())
 	}
 	return m, nil
-}
-
-func newMix(name string, seed uint64, users, notes int, ids IDs) *Mix {
-	return &Mix{
-		Name:    name,
-		Users:   users,
-		Notes:   notes,
-		IDs:     ids,
-		Seed:    seed,
-		userIDs: ids.Space(users),
-		noteIDs: ids.Space(notes),
-		popular: NewZipf(notes, notePopularity),
-		readers: NewZipf(users, linkReadShape),
-		writers: NewZipf(users, linkWriteShape),
-	}
-}
-
-// setFeed configures m to generate the "feed" workload on the graph g.
-func (m *Mix) setFeed(g *Graph) {
-	m.Graph, m.shares, m.batch = g, feedShares(), GeometricCDF(feedBatch())
-	m.next = (*Stream).nextFeed
 }
 
 // Stream generates the operations of one benchmark client. It is not safe for concurrent use.
