@@ -10,6 +10,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
@@ -161,16 +162,16 @@ func (r *run) checkWrites(ctx context.Context) (string, error) {
 	if t.changes == 0 {
 		return "", errors.New("no acknowledged write changed an edge, so there is nothing to verify")
 	}
-	matches, err := r.compare(ctx, target.StoreReader{Client: r.deployment.Client()})
+	matches, err := r.compare(ctx, r.deployment.Client())
 	return fmt.Sprintf("none of %d acknowledged writes is lost, and %d others are uncertain; %s",
 		t.acknowledged, t.uncertain, matches), err
 }
 
 // compare compares a copy of the data with the ledger, and describes what it has compared.
-func (r *run) compare(ctx context.Context, s store) (string, error) {
+func (r *run) compare(ctx context.Context, c *client.Client) (string, error) {
 	detail := fmt.Sprintf("%d edges match in both directions, as do the counts of all %d notes, with %d users hidden",
 		len(r.ledger.edges), r.mix.Notes, len(r.ledger.hiddenUsers()))
-	return detail, verifyStore(ctx, s, r.mix, r.ledger)
+	return detail, verifyStore(ctx, target.StoreReader{Client: c}, r.mix, r.ledger)
 }
 
 func (r *run) checkSink(ctx context.Context) (string, error) {

@@ -114,7 +114,7 @@ func (r *run) checkPromoted(ctx context.Context) (string, error) {
 
 	c, addr := r.deployment.StandbyClient()
 	clean, checkErr := r.checkCluster(ctx, "--addr", addr)
-	matches, err := r.compare(ctx, target.StoreReader{Client: c})
+	matches, err := r.compare(ctx, c)
 	return fmt.Sprintf("%s; %s", clean, matches), errors.Join(checkErr, err)
 }
 
@@ -128,7 +128,7 @@ func (r *run) checkRestore(ctx context.Context) (string, error) {
 
 	// The archive covers the load, but the backup service died with the primary region during the last burst.
 	r.ledger.allowLossAfter(r.end)
-	matches, err := r.compare(ctx, target.StoreReader{Client: c})
+	matches, err := r.compare(ctx, c)
 	if err != nil {
 		return "", err
 	}
@@ -136,7 +136,7 @@ func (r *run) checkRestore(ctx context.Context) (string, error) {
 	if err := r.moderator.toggleAll(ctx, c, r.ledger.hiddenUsers()); err != nil {
 		return "", err
 	}
-	if _, err := r.compare(ctx, target.StoreReader{Client: c}); err != nil {
+	if _, err := r.compare(ctx, c); err != nil {
 		return "", fmt.Errorf("after all users were unhidden: %w", err)
 	}
 	return fmt.Sprintf("in a new cluster, %s, and again after those were unhidden", matches), nil

@@ -268,25 +268,21 @@ func (r *run) saveProfiles(ctx context.Context, sample int) {
 	defer cancel()
 	node := r.deployment.Components()[survivor]
 	for _, kind := range []string{"heap", "goroutine"} {
-		r.save(fmt.Sprintf("%s-%s-%d.prof", node.Name, kind, sample), func() ([]byte, error) {
-			return target.Profile(ctx, node.Node, kind)
-		})
+		profile, err := target.Profile(ctx, node.Node, kind)
+		r.save(fmt.Sprintf("%s-%s-%d.prof", node.Name, kind, sample), profile, err)
 	}
 }
 
 // saveReport saves the results so far, so that they outlive a benchmark that is killed.
 func (r *run) saveReport() {
 	r.h.Report.Seconds = time.Since(r.h.Report.Started).Seconds()
-	r.save("report.json", func() ([]byte, error) {
-		var text bytes.Buffer
-		err := r.h.Report.WriteJSON(&text)
-		return text.Bytes(), err
-	})
+	var text bytes.Buffer
+	err := r.h.Report.WriteJSON(&text)
+	r.save("report.json", text.Bytes(), err)
 }
 
 // save writes a file next to the logs. A failure is only logged, because the run does not need the file.
-func (r *run) save(name string, contents func() ([]byte, error)) {
-	data, err := contents()
+func (r *run) save(name string, data []byte, err error) {
 	if err == nil {
 		err = os.WriteFile(filepath.Join(r.h.Config.Liana.LogDir, name), data, 0o644)
 	}
