@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 )
 
 // MaxRecordBytes is the maximum size of a record in an input file. It bounds memory use.
@@ -84,8 +85,8 @@ func (l *lineReader) read() (text []byte, tooLong bool, err error) {
 
 // unread pushes lines back, to be read again in order. The caller must clone the lines first.
 func (l *lineReader) unread(lines []line) {
-	for i := len(lines) - 1; i >= 0; i-- {
-		l.pushedBack = append(l.pushedBack, lines[i])
+	for _, next := range slices.Backward(lines) {
+		l.pushedBack = append(l.pushedBack, next)
 	}
 }
 

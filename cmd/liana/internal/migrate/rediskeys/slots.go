@@ -1,6 +1,7 @@
 package rediskeys
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,12 +138,7 @@ func newSlotMap(owners *[slotCount]string) slotMap {
 }
 
 func (m slotMap) owner(slot int) string {
-	i, _ := slices.BinarySearchFunc(m, slot, func(r slotRange, slot int) int {
-		if r.Last < slot {
-			return -1
-		}
-		return 0
-	})
+	i, _ := slices.BinarySearchFunc(m, slot, func(r slotRange, slot int) int { return cmp.Compare(r.Last, slot) })
 	if i >= len(m) {
 		return ""
 	}

@@ -160,8 +160,7 @@ func (m *monitor) waitForNodes(ctx context.Context, hosts []string) (empty bool,
 
 func (m *monitor) createCluster(ctx context.Context) error {
 	m.Logf("creating the cluster")
-	onWait := func(reason string) { m.Logf("waiting: %s", reason) }
-	err := initcluster.Run(ctx, m.conn, initcluster.Options{Wait: m.Wait, OnWait: onWait})
+	err := initcluster.Run(ctx, m.conn, initcluster.Options{Wait: m.Wait, OnWait: m.LogWait})
 	if err != nil && !initcluster.IsExists(err) {
 		return fmt.Errorf(`cannot create the cluster; repeat that step with "liana cluster init": %w`, err)
 	}
