@@ -70,29 +70,27 @@ func (p *planner) expiryTime(unit string, n int64) (at int64, errText string) {
 	return max(at+n*unitMicros, 1), ""
 }
 
-func planExpire(p *planner, args [][]byte)    { p.expire(args, "EX") }
-func planPExpire(p *planner, args [][]byte)   { p.expire(args, "PX") }
-func planExpireAt(p *planner, args [][]byte)  { p.expire(args, "EXAT") }
-func planPExpireAt(p *planner, args [][]byte) { p.expire(args, "PXAT") }
+// planExpire handles [P]EXPIRE[AT] key n [NX|XX|GT|LT]. unit is the option of SET that gives n the same meaning.
+func planExpire(unit string) planFunc {
+	return func(p *planner, args [][]byte) {
+		cond, errText := expireConditions(args[3:])
+		n, ok := parseInt64(args[2])
+		if errText == "" && !ok {
+			errText = errInteger
+		}
+		at, timeErr := p.expiryTime(unit, n)
+		k, keyErr := p.parseKey(args[1])
+		if errText = cmp.Or(errText, timeErr, keyErr); errText != "" {
+			p.fail(errText)
+			return
+		}
 
-// expire handles [P]EXPIRE[AT] key n [NX|XX|GT|LT].
-func (p *planner) expire(args [][]byte, unit string) {
-	cond, errText := expireConditions(args[3:])
-	n, ok := parseInt64(args[2])
-	if errText == "" && !ok {
-		errText = errInteger
+		p.batch.addEdit(graph.CounterEdit{Counter: k.ref, Kind: counter.Expire, If: cond, ExpireAt: at})
+		if k.isVertex {
+			p.editMetrics(k.vertex, counter.Read, true)
+		}
+		p.addReply(replyExpire)
 	}
-	at, timeErr := p.expiryTime(unit, n)
-	k, keyErr := p.parseKey(args[1])
-	if errText = cmp.Or(errText, timeErr, keyErr); errText != "" {
-		p.fail(errText)
-		return
-	}
-	p.batch.addEdit(graph.CounterEdit{Counter: k.ref, Kind: counter.Expire, If: cond, ExpireAt: at})
-	if k.isVertex {
-		p.editMetrics(k.vertex, counter.Read, true)
-	}
-	p.addReply(replyExpire)
 }
 
 func replyExpire(c *conn, s *pendingReply, res []graph.EditResult) {
@@ -132,19 +130,24 @@ func planPersist(p *planner, args [][]byte) {
 	p.singleEdit(args[1], graph.CounterEdit{Kind: counter.Expire, If: counter.IfExpiring}, replyApplied)
 }
 
-func planTTL(p *planner, args [][]byte)         { p.readExpiry(args, replyTTL) }
-func planPTTL(p *planner, args [][]byte)        { p.readExpiry(args, replyPTTL) }
-func planExpireTime(p *planner, args [][]byte)  { p.readExpiry(args, replyExpireTime) }
-func planPExpireTime(p *planner, args [][]byte) { p.readExpiry(args, replyPExpireTime) }
+// planTTL handles [P]TTL and [P]EXPIRETIME. unit is the option of SET that would accept the reply.
+func planTTL(unit string) planFunc {
+	unitMicros, fromNow := parseUnit(unit)
+	reply := func(c *conn, s *pendingReply, res []graph.EditResult) { writeTTL(c, res, s.n, unitMicros) }
 
-func (p *planner) readExpiry(args [][]byte, reply replyFunc) {
-	k, errText := p.parseKey(args[1])
-	if errText != "" {
-		p.fail(errText)
-		return
+	return func(p *planner, args [][]byte) {
+		k, errText := p.parseKey(args[1])
+		if errText != "" {
+			p.fail(errText)
+			return
+		}
+
+		p.readKey(k)
+		s := p.addReply(reply)
+		if fromNow {
+			s.n = p.now
+		}
 	}
-	p.readKey(k)
-	p.addReply(reply).n = p.now
 }
 
 // Redis uses these TTL values for a missing key and for a key without an expiry.
@@ -152,18 +155,6 @@ const (
 	ttlAbsent   = -2
 	ttlNoExpiry = -1
 )
-
-func replyTTL(c *conn, s *pendingReply, res []graph.EditResult) {
-	writeTTL(c, res, s.n, 1_000_000)
-}
-
-func replyPTTL(c *conn, s *pendingReply, res []graph.EditResult) { writeTTL(c, res, s.n, 1000) }
-
-func replyExpireTime(c *conn, _ *pendingReply, res []graph.EditResult) {
-	writeTTL(c, res, 0, 1_000_000)
-}
-
-func replyPExpireTime(c *conn, _ *pendingReply, res []graph.EditResult) { writeTTL(c, res, 0, 1000) }
 
 // writeTTL replies with a key's expiry time minus since, in units of unitMicros microseconds. Like
 // Redis, it rounds a result in seconds to the nearest second.

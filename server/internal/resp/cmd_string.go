@@ -132,17 +132,17 @@ func replyApplied(c *conn, _ *pendingReply, res []graph.EditResult) {
 	c.w.boolInt(res[0].Outcome == counter.Applied)
 }
 
-func planSetEX(p *planner, args [][]byte)  { p.setWithTTL(args, "EX") }
-func planPSetEX(p *planner, args [][]byte) { p.setWithTTL(args, "PX") }
-
-func (p *planner) setWithTTL(args [][]byte, unit string) {
-	at, errText := p.parseExpiry(unit, args[2])
-	if errText != "" {
-		p.fail(errText)
-		return
-	}
-	if p.put(args[1], args[3], graph.CounterEdit{ExpireAt: at}) {
-		p.addReply(replyOK)
+// planSetEX handles [P]SETEX key n value. unit is the option of SET that gives n the same meaning.
+func planSetEX(unit string) planFunc {
+	return func(p *planner, args [][]byte) {
+		at, errText := p.parseExpiry(unit, args[2])
+		if errText != "" {
+			p.fail(errText)
+			return
+		}
+		if p.put(args[1], args[3], graph.CounterEdit{ExpireAt: at}) {
+			p.addReply(replyOK)
+		}
 	}
 }
 

@@ -30,13 +30,16 @@ func matchesArity(arity, n int) bool {
 // maxCommandNameLen is an upper bound on the length of a command name.
 const maxCommandNameLen = 16
 
+// planFunc adds the edits and the reply of one command to the batch. args includes the name of the command.
+type planFunc func(p *planner, args [][]byte)
+
 // commandSpec defines a command. Arity, flags and key positions are as in Redis's COMMAND reply.
 type commandSpec struct {
 	name                       string // lowercase
 	arity                      int    // includes the name; -n means at least n
 	flags                      string
 	firstKey, lastKey, keyStep int
-	plan                       func(p *planner, args [][]byte)
+	plan                       planFunc
 	summary                    string
 }
 
@@ -50,8 +53,8 @@ func commandSpecs() []commandSpec {
 		{"get", 2, "readonly fast", 1, 1, 1, planGet, "Returns a counter"},
 		{"set", -3, "write denyoom", 1, 1, 1, planSet, "Sets a counter"},
 		{"setnx", 3, "write denyoom fast", 1, 1, 1, planSetNX, "Sets a counter if it does not exist"},
-		{"setex", 4, "write denyoom", 1, 1, 1, planSetEX, "Sets a counter with a TTL in seconds"},
-		{"psetex", 4, "write denyoom", 1, 1, 1, planPSetEX, "Sets a counter with a TTL in milliseconds"},
+		{"setex", 4, "write denyoom", 1, 1, 1, planSetEX("EX"), "Sets a counter with a TTL in seconds"},
+		{"psetex", 4, "write denyoom", 1, 1, 1, planSetEX("PX"), "Sets a counter with a TTL in milliseconds"},
 		{"getset", 3, "write denyoom fast", 1, 1, 1, planGetSet, "Sets a counter and returns its previous value"},
 		{"getdel", 2, "write fast", 1, 1, 1, planGetDel, "Returns and deletes a counter"},
 		{"getex", -2, "write fast", 1, 1, 1, planGetEX, "Returns a counter and sets its expiry"},
@@ -64,15 +67,15 @@ func commandSpecs() []commandSpec {
 		{"touch", -2, "readonly fast", 1, -1, 1, planExists, "Counts how many of the keys exist"},
 		{"type", 2, "readonly fast", 1, 1, 1, planType, "Returns the type of a key"},
 
-		{"expire", -3, "write fast", 1, 1, 1, planExpire, "Sets the expiry of a key in seconds"},
-		{"pexpire", -3, "write fast", 1, 1, 1, planPExpire, "Sets the expiry of a key in milliseconds"},
-		{"expireat", -3, "write fast", 1, 1, 1, planExpireAt, "Sets the expiry of a key as a Unix time"},
-		{"pexpireat", -3, "write fast", 1, 1, 1, planPExpireAt, "Sets the expiry as a Unix time in milliseconds"},
+		{"expire", -3, "write fast", 1, 1, 1, planExpire("EX"), "Sets the expiry of a key in seconds"},
+		{"pexpire", -3, "write fast", 1, 1, 1, planExpire("PX"), "Sets the expiry of a key in milliseconds"},
+		{"expireat", -3, "write fast", 1, 1, 1, planExpire("EXAT"), "Sets the expiry of a key as a Unix time"},
+		{"pexpireat", -3, "write fast", 1, 1, 1, planExpire("PXAT"), "Sets the expiry as a Unix time in milliseconds"},
 		{"persist", 2, "write fast", 1, 1, 1, planPersist, "Removes the expiry of a key"},
-		{"ttl", 2, "readonly fast", 1, 1, 1, planTTL, "Returns the TTL in seconds"},
-		{"pttl", 2, "readonly fast", 1, 1, 1, planPTTL, "Returns the TTL in milliseconds"},
-		{"expiretime", 2, "readonly fast", 1, 1, 1, planExpireTime, "Returns the expiry as a Unix time"},
-		{"pexpiretime", 2, "readonly fast", 1, 1, 1, planPExpireTime, "Returns the expiry in Unix milliseconds"},
+		{"ttl", 2, "readonly fast", 1, 1, 1, planTTL("EX"), "Returns the TTL in seconds"},
+		{"pttl", 2, "readonly fast", 1, 1, 1, planTTL("PX"), "Returns the TTL in milliseconds"},
+		{"expiretime", 2, "readonly fast", 1, 1, 1, planTTL("EXAT"), "Returns the expiry as a Unix time"},
+		{"pexpiretime", 2, "readonly fast", 1, 1, 1, planTTL("PXAT"), "Returns the expiry in Unix milliseconds"},
 
 		{"hincrby", 4, "write denyoom fast", 1, 1, 1, planHIncrBy, "Increments a metric of a vertex"},
 		{"hget", 3, "readonly fast", 1, 1, 1, planHGet, "Returns a metric of a vertex"},
