@@ -45,15 +45,7 @@ func (c *conn) countKeys(s *pendingReply, res []graph.EditResult, match func(*gr
 	return n
 }
 
-func planType(p *planner, args [][]byte) {
-	k, errText := p.parseKey(args[1])
-	if errText != "" {
-		p.fail(errText)
-		return
-	}
-	p.readKey(k)
-	p.addReply(replyType)
-}
+func planType(p *planner, args [][]byte) { p.editKeys(args[1:], counter.Read, replyType) }
 
 func replyType(c *conn, _ *pendingReply, res []graph.EditResult) {
 	switch {

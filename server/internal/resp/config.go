@@ -43,35 +43,22 @@ func Defaults() Config {
 }
 
 // minCommandBytes is the smallest valid MaxCommandBytes. It leaves room for ordinary commands.
-const (
-	minCommandBytes = 4 << 10
-)
+const minCommandBytes = 4 << 10
 
 // Validate returns an error that names each invalid field by its YAML key.
 func (c Config) Validate() error {
-	var errs []error
-	checkMin := func(field string, got, want int) {
-		if got < want {
-			errs = append(errs, fmt.Errorf("resp.%s: %d is out of range (allowed: %d or more)", field, got, want))
-		}
+	return errors.Join(
+		checkMin("max_connections", c.MaxConnections, 1),
+		checkMin("max_command_bytes", c.MaxCommandBytes, minCommandBytes),
+		checkMin("max_buffer_bytes", c.MaxBufferBytes, 2*c.MaxCommandBytes),
+		checkMin("idle_timeout", c.IdleTimeout, 0),
+		checkMin("request_timeout", c.RequestTimeout, 10*time.Millisecond),
+	)
+}
+
+func checkMin[T int | time.Duration](field string, value, lowest T) error {
+	if value < lowest {
+		return fmt.Errorf("resp.%s: %v is out of range (allowed: %v or more)", field, value, lowest)
 	}
-
-	checkMin("max_connections", c.MaxConnections, 1)
-	checkMin("max_command_bytes", c.MaxCommandBytes, minCommandBytes)
-	checkMin("max_buffer_bytes", c.MaxBufferBytes, 2*c.MaxCommandBytes)
-
-	for _, d := range []struct {
-		field string
-		got   time.Duration
-		min   time.Duration
-	}{
-		{"idle_timeout", c.IdleTimeout, 0},
-		{"request_timeout", c.RequestTimeout, 10 * time.Millisecond},
-	} {
-		if d.got < d.min {
-			errs = append(errs, fmt.Errorf("resp.%s: %v is out of range (allowed: %v or more)", d.field, d.got, d.min))
-		}
-	}
-
-	return errors.Join(errs...)
+	return nil
 }

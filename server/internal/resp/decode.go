@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"encoding/hex"
 	"fmt"
 	"strings"
 )
@@ -283,7 +284,7 @@ func parseWord(line []byte) (word []byte, n int, ok bool) {
 		case quote == 0:
 			word = append(word, c)
 		case c == '\\' && quote == '"' && i+3 < len(line) && line[i+1] == 'x' && isHex(line[i+2]) && isHex(line[i+3]):
-			word = append(word, unhex(line[i+2])<<4|unhex(line[i+3]))
+			word, _ = hex.AppendDecode(word, line[i+2:i+4]) // Both digits are valid.
 			i += 3
 		case c == '\\' && quote == '"' && i+1 < len(line):
 			i++
@@ -312,13 +313,6 @@ func unescape(c byte) byte {
 }
 
 func isHex(c byte) bool { return strings.IndexByte("0123456789abcdefABCDEF", c) >= 0 }
-
-func unhex(c byte) byte {
-	if c <= '9' {
-		return c - '0'
-	}
-	return c | 0x20 - 'a' + 10
-}
 
 // parseInt64 accepts only canonical integers, as Redis does: no plus sign, leading zeros or "-0".
 func parseInt64(b []byte) (int64, bool) {
