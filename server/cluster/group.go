@@ -57,6 +57,11 @@ const (
 	changeBlocked                   // the next change would lose quorum
 )
 
+// changeFor returns a change that concerns the member m.
+func (g raftGroup) changeFor(m raftMember, kind changeKind) change {
+	return change{kind: kind, shard: g.id, node: m.node, replica: m.replica}
+}
+
 // maxPromotionLag is how many entries a learner may be behind when it becomes a voter.
 const maxPromotionLag = 1000
 
@@ -106,7 +111,7 @@ func (g raftGroup) addMissing(want []string, alive func(string) bool) (change, b
 		case ok && m.caughtUp():
 			return change{kind: changePromote, shard: g.id, node: node, replica: m.replica, second: partner}, true
 		case ok:
-			return change{kind: changeWait, shard: g.id, node: node, replica: m.replica}, true
+			return g.changeFor(m, changeWait), true
 		case missing == "":
 			missing = node
 		}
@@ -141,35 +146,34 @@ func (g raftGroup) removeSurplus(want []string, move *catalog.Move, alive func(s
 		return change{kind: changeNone, shard: g.id}
 	}
 
-	slices.SortStableFunc(surplus, func(a, b raftMember) int {
+	m := slices.MinFunc(surplus, func(a, b raftMember) int {
 		return cmp.Compare(g.removalRank(a, alive), g.removalRank(b, alive))
 	})
-	m := surplus[0]
 
 	// A leader that removed itself would leave the shard without one until an election. After a transfer, a later round
 	// removes it as a follower.
 	if m.node == g.leader {
-		fallback := change{kind: changeBlocked, shard: g.id, node: m.node, replica: m.replica}
+		fallback := g.changeFor(m, changeBlocked)
 		for _, to := range g.members {
 			switch {
 			case to.node == g.leader || !slices.Contains(want, to.node) || !alive(to.node):
 			case to.canLead():
-				return change{kind: changeTransferLeader, shard: g.id, node: to.node, replica: to.replica}
+				return g.changeFor(to, changeTransferLeader)
 			case to.voter && !to.failed:
-				fallback = change{kind: changeWait, shard: g.id, node: to.node, replica: to.replica}
+				fallback = g.changeFor(to, changeWait)
 			}
 		}
 		return fallback
 	}
 
 	if m.voter && !g.hasQuorumWithout(m.replica, alive) {
-		return change{kind: changeBlocked, shard: g.id, node: m.node, replica: m.replica}
+		return g.changeFor(m, changeBlocked)
 	}
 
 	if m.voter && move.Demotes(m.node) {
-		return change{kind: changeDemote, shard: g.id, node: m.node, replica: m.replica}
+		return g.changeFor(m, changeDemote)
 	}
-	return change{kind: changeRemove, shard: g.id, node: m.node, replica: m.replica}
+	return g.changeFor(m, changeRemove)
 }
 
 func (g raftGroup) removalRank(m raftMember, alive func(string) bool) int {

@@ -159,7 +159,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 		// A lost member goes first, because nextChange would wait forever for a lost learner to catch up. If the map
 		// still wants a replica on that node, a later round adds a new one.
 		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
-			c = change{kind: changeRemove, shard: s.ID, node: m.node, replica: m.replica}
+			c = group.changeFor(m, changeRemove)
 		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
 			c.kind = changeWait // The failed replica must be destroyed first.
 		}
@@ -228,17 +228,17 @@ func (l *reconciler) initializeCluster(ctx context.Context) {
 // schedule starts a Raft membership change in the background. If the membership is already correct,
 // it instead marks any pending replica move as complete in the cluster map.
 func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.Shard, group raftGroup, c change) {
-	switch {
-	case c.kind == changeWait:
+	switch c.kind {
+	case changeWait:
 		return
-	case c.kind == changeNone:
+	case changeNone:
 		if group.leader == "" {
 			return
 		}
 		if c.edit = moveCompletionEdit(s, group); c.edit == nil {
 			return
 		}
-	case c.kind == changeBlocked:
+	case changeBlocked:
 		l.log.Warn("cannot remove a replica without losing quorum", shardAttr(c.shard), "replica", c.replica)
 		return
 	}
@@ -275,6 +275,10 @@ func describeFinishedMove(s *catalog.Shard) string {
 func (l *reconciler) execute(ctx context.Context, version uint64, c change, leader string) error {
 	l.log.Info("changing shard membership", shardAttr(c.shard), "change", c.String())
 
+	askLeader := func(kind peerv1.ChangeMembersRequest_Change, replica string) error {
+		return l.nodes.change(ctx, leader, c.shard, kind, replica)
+	}
+
 	switch c.kind {
 	case changeNone:
 		return l.catalog.edit(ctx, version, c.edit)
@@ -285,10 +289,9 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 		}
 
 		// If this call fails, the new replica stays on its node, and the next attempt gets the same ID from prepare.
-		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER, replica)
+		return askLeader(peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER, replica)
 	case changePromote:
-		err := l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica)
-		if err != nil {
+		if err := askLeader(peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica); err != nil {
 			return err
 		}
 		if c.second == "" {
@@ -296,13 +299,13 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 		}
 
 		// The group now has two voters and needs both, so the second promotion does not wait for another round.
-		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
+		return askLeader(peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
 	case changeTransferLeader:
-		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP, c.replica)
+		return askLeader(peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP, c.replica)
 	case changeDemote:
-		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_DEMOTE, c.replica)
+		return askLeader(peerv1.ChangeMembersRequest_CHANGE_DEMOTE, c.replica)
 	case changeRemove:
-		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_REMOVE, c.replica)
+		return askLeader(peerv1.ChangeMembersRequest_CHANGE_REMOVE, c.replica)
 	}
 	return fmt.Errorf("unexpected change kind %d", c.kind)
 }
@@ -373,7 +376,7 @@ func (l *reconciler) balanceLeaders(
 			faultOf(reports[node], id) != "" {
 			continue
 		}
-		l.schedule(ctx, mp, s, group, change{kind: changeTransferLeader, shard: id, node: node, replica: m.replica})
+		l.schedule(ctx, mp, s, group, group.changeFor(m, changeTransferLeader))
 		if !status.LowDisk[group.leader] && !status.WrongClock[group.leader] {
 			return
 		}
@@ -389,8 +392,7 @@ func (l *reconciler) resignIfClockIsWrong(
 	}
 	for _, m := range group.members {
 		if m.canLead() && !status.WrongClock[m.node] && !status.Faulty[m.node] {
-			transfer := change{kind: changeTransferLeader, shard: catalogShard, node: m.node, replica: m.replica}
-			l.schedule(ctx, mp, &mp.Catalog, group, transfer)
+			l.schedule(ctx, mp, &mp.Catalog, group, group.changeFor(m, changeTransferLeader))
 			return
 		}
 	}
