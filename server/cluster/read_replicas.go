@@ -33,7 +33,7 @@ func readReplicaAdditions(s *catalog.Shard, group raftGroup, reports nodeReports
 	for _, node := range s.ReadReplicas {
 		m, isMember := group.memberOn(node)
 		switch {
-		case reports[node] == nil, hasFailedReplica(reports[node], s.ID):
+		case reports[node] == nil, replicaOf(reports[node], s.ID).GetFailed():
 		case isMember && m.empty:
 			copying++
 		case !isMember && replicaOf(reports[node], s.ID).GetApplied() == 0: // See mayJoin.

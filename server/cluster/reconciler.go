@@ -160,7 +160,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 		// still wants a replica on that node, a later round adds a new one.
 		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
 			c = group.changeFor(m, changeRemove)
-		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
+		} else if c.kind == changeAddLearner && replicaOf(reports[c.node], s.ID).GetFailed() {
 			c.kind = changeWait // The failed replica must be destroyed first.
 		}
 

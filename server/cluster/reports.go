@@ -111,10 +111,8 @@ func raftGroups(reports nodeReports) map[uint32]raftGroup {
 // lagOf returns how many log entries a replica is behind the leader. If the replica has not
 // reported its status, the result is large enough to prevent its promotion to voter.
 func lagOf(reports nodeReports, leader *peerv1.Replica, replica string) uint64 {
-	for _, r := range reports[kv.NodeOf(replica)].GetReplicas() {
-		if r.GetShard() == leader.GetShard() && r.GetReplica() == replica {
-			return leader.GetApplied() - min(leader.GetApplied(), r.GetApplied())
-		}
+	if r := replicaOf(reports[kv.NodeOf(replica)], leader.GetShard()); r != nil && r.GetReplica() == replica {
+		return leader.GetApplied() - min(leader.GetApplied(), r.GetApplied())
 	}
 	return leader.GetApplied() + maxPromotionLag + 1
 }
@@ -172,7 +170,8 @@ func loadOf(rep *peerv1.GetReplicasResponse, id uint32) *peerv1.ShardLoad {
 	return replicaOf(rep, id).GetLoad()
 }
 
-// replicaOf returns the status of a node's replica of a shard, or nil if it reported none.
+// replicaOf returns the status of a node's replica of a shard, or nil if it reported none. A node has
+// at most one replica of each shard.
 func replicaOf(rep *peerv1.GetReplicasResponse, id uint32) *peerv1.Replica {
 	for _, r := range rep.GetReplicas() {
 		if r.GetShard() == id {
@@ -185,19 +184,13 @@ func replicaOf(rep *peerv1.GetReplicasResponse, id uint32) *peerv1.Replica {
 // hasReplica reports whether a node's status report includes the given replica. A node reports an
 // empty replica ID if it cannot read the stored one, and that counts as a match.
 func hasReplica(rep *peerv1.GetReplicasResponse, id uint32, replica string) bool {
-	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool {
-		return r.GetShard() == id && (r.GetReplica() == replica || r.GetReplica() == "")
-	})
-}
-
-func hasFailedReplica(rep *peerv1.GetReplicasResponse, id uint32) bool {
-	return slices.ContainsFunc(rep.GetReplicas(),
-		func(r *peerv1.Replica) bool { return r.GetShard() == id && r.GetFailed() })
+	r := replicaOf(rep, id)
+	return r != nil && (r.GetReplica() == replica || r.GetReplica() == "")
 }
 
 func isReplicaFailed(reports nodeReports, id uint32, replica string) bool {
 	rep := reports[kv.NodeOf(replica)]
-	return hasFailedReplica(rep, id) && hasReplica(rep, id, replica)
+	return replicaOf(rep, id).GetFailed() && hasReplica(rep, id, replica)
 }
 
 // fullyReplicated reports whether every shard has its desired number of voters.

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/lianadb/liana/graph"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -15,15 +14,14 @@ import (
 // A majority of failed voters proves nothing, because they keep voting for one that works.
 func stoppedVoter(mp *catalog.Map, shard uint32, reports nodeReports) (voter *peerv1.Replica) {
 	for _, node := range replicaNodes(mp, shard) {
-		replicas := reports[node].GetReplicas()
-		i := slices.IndexFunc(replicas, func(r *peerv1.Replica) bool { return r.GetShard() == shard && r.GetFailed() })
-		if i < 0 {
+		r := replicaOf(reports[node], shard)
+		if !r.GetFailed() {
 			return nil
 		}
 
 		// Prefer a voter whose data is intact, because the shard then needs no restore.
 		if voter == nil || voter.GetCorrupt() {
-			voter = replicas[i]
+			voter = r
 		}
 	}
 	return voter
