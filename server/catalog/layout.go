@@ -170,13 +170,13 @@ func (l *layout) addShard(s *Shard, index map[string]int) {
 	p.allReachable = p.live == len(s.Replicas)
 	if len(s.Replicas) > 0 && p.live < quorum(len(s.Replicas)) {
 		p.busy = true
-		l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: lostQuorumMessage(s, l.status)})
+		l.reportStuck(s, lostQuorumMessage(s, l.status))
 	}
 
 	reason, blocked := l.status.Blocked[s.ID]
 	if blocked {
 		p.busy = true
-		l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: ShardName(s.ID) + ": " + reason})
+		l.reportStuck(s, ShardName(s.ID)+": "+reason)
 	}
 
 	if s.Moving != nil {

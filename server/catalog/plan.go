@@ -90,13 +90,10 @@ func (l *layout) grow(k int) {
 	first := len(l.plan.Steps)
 	for len(p.nodes) < l.targetReplicas(len(p.nodes)) {
 		if n := len(p.nodes); n%2 == 1 && n+1 < l.targetReplicas(n) && l.countTargets(p) < 2 {
-			l.plan.Stuck = append(l.plan.Stuck, StuckShard{
-				Shard: p.shard.ID,
-				Message: fmt.Sprintf(
-					"%s stays at %d of %d replicas until two more nodes are available, "+
-						"because adding one would not improve fault tolerance",
-					ShardName(p.shard.ID), n, l.targetReplicas(n)),
-			})
+			l.reportStuck(p.shard, fmt.Sprintf(
+				"%s stays at %d of %d replicas until two more nodes are available, "+
+					"because adding one would not improve fault tolerance",
+				ShardName(p.shard.ID), n, l.targetReplicas(n)))
 			return
 		}
 
@@ -170,13 +167,14 @@ func (l *layout) moveOff(k, from int, reason Reason) bool {
 
 func (l *layout) reportNoTarget(k int) {
 	s := l.shards[k].shard
-	l.plan.Stuck = append(l.plan.Stuck, StuckShard{
-		Shard: s.ID,
-		Message: fmt.Sprintf(
-			"%s: no node can take a replica: each of the %d active storage nodes%s already has one or is unreachable. "+
-				"Add a storage node, or lower the replication factor",
-			ShardName(s.ID), l.eligibleNodes, inRegion(l.primaryRegion)),
-	})
+	l.reportStuck(s, fmt.Sprintf(
+		"%s: no node can take a replica: each of the %d active storage nodes%s already has one or is unreachable. "+
+			"Add a storage node, or lower the replication factor",
+		ShardName(s.ID), l.eligibleNodes, inRegion(l.primaryRegion)))
+}
+
+func (l *layout) reportStuck(s *Shard, message string) {
+	l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: message})
 }
 
 // ShardName returns "shard N" or "the catalog", for use in messages.

@@ -20,9 +20,8 @@ type Limits struct {
 // respects the limits, and omits steps that would lose quorum at any point.
 func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []Step {
 	shards := make(map[uint32]*Shard, len(m.Shards)+1)
-	shards[CatalogShard] = &m.Catalog
-	for i := range m.Shards {
-		shards[m.Shards[i].ID] = &m.Shards[i]
+	for _, s := range m.Groups() {
+		shards[s.ID] = s
 	}
 
 	// Moves that are already in progress count toward the limits.
@@ -131,7 +130,7 @@ func CheckDrain(m *Map, node string, status ClusterStatus) error {
 	if err := checkCapacity(m, node, status, "drained"); err != nil {
 		return err
 	}
-	return checkQuorums(m, node, status, false)
+	return checkQuorums(m, node, status, "drained")
 }
 
 // CheckRemoval returns nil if a node can be removed. A node with no replicas can be removed. So can
@@ -157,7 +156,7 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 			node, shardNames(shards), node, node)
 	}
 
-	if err := checkQuorums(m, node, status, true); err != nil {
+	if err := checkQuorums(m, node, status, "removed"); err != nil {
 		return err
 	}
 	return checkCapacity(m, node, status, "removed")
@@ -165,16 +164,8 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 
 // shardsOn returns the shards that have a replica of any kind on a node or are moving one there.
 func shardsOn(m *Map, node string) []*Shard {
-	var shards []*Shard
-	for i := range m.Shards {
-		if s := &m.Shards[i]; s.HasVoter(node) || s.HasReadReplica(node) {
-			shards = append(shards, s)
-		}
-	}
-	if s := &m.Catalog; s.HasVoter(node) || s.HasReadReplica(node) {
-		shards = append(shards, s)
-	}
-	return shards
+	groups := append(m.Groups()[1:], &m.Catalog) // Messages name the catalog last.
+	return slices.DeleteFunc(groups, func(s *Shard) bool { return !s.HasVoter(node) && !s.HasReadReplica(node) })
 }
 
 // votersOn is like shardsOn, but ignores read replicas, which need no replacement.
@@ -210,16 +201,11 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 		max(1, eligible-(eligible+1)%2))
 }
 
-// checkQuorums returns an error if any shard with a voter on the node lacks quorum. If removing
-// is true, that replica does not count toward the quorum.
-func checkQuorums(m *Map, node string, status ClusterStatus, removing bool) error {
+// checkQuorums returns an error if any shard with a voter on the node lacks quorum.
+func checkQuorums(m *Map, node string, status ClusterStatus, action string) error {
 	var lost []*Shard
 	for _, s := range votersOn(m, node) {
-		live := reachableReplicas(s, status)
-		if removing && s.ReplicaIndex(node) >= 0 && status.isReachable(node) {
-			live--
-		}
-		if live < quorum(len(s.Replicas)) {
+		if reachableReplicas(s, status) < quorum(len(s.Replicas)) {
 			lost = append(lost, s)
 		}
 	}
@@ -228,10 +214,6 @@ func checkQuorums(m *Map, node string, status ClusterStatus, removing bool) erro
 		return nil
 	}
 
-	action := "drained"
-	if removing {
-		action = "removed"
-	}
 	return fmt.Errorf("%w: node %s cannot be %s: %s",
 		ErrRejected, node, action, lostQuorumMessage(lost[0], status)+moreShardsSuffix(len(lost)-1))
 }
