@@ -401,9 +401,9 @@ func (w *state) checkSplit(s *Shard, v Split) error {
 		return rejectf("shard %d has slots %d to %d and cannot be split at slot %d: both parts need at least one slot",
 			s.ID, s.First, s.Last, v.At)
 	}
-	for i := range w.m.Shards {
-		if o := w.m.Shards[i].Splitting; o != nil && o.New == v.New && w.m.Shards[i].ID != s.ID {
-			return rejectf("the split of shard %d has already reserved shard ID %d", w.m.Shards[i].ID, v.New)
+	for _, other := range w.m.Shards {
+		if other.Splitting != nil && other.Splitting.New == v.New && other.ID != s.ID {
+			return rejectf("the split of shard %d has already reserved shard ID %d", other.ID, v.New)
 		}
 	}
 	return nil

@@ -58,8 +58,7 @@ type leadership struct {
 func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
 	b := &leaderBalancer{shared: map[string]int{}}
 	index := make(map[string]int)
-	for i := range m.Nodes {
-		n := &m.Nodes[i]
+	for _, n := range m.Nodes {
 		if n.Storage && n.State == Active && status.isReachable(n.ID) && !m.isStandbyRegion(n.Region) {
 			index[n.ID] = len(b.nodes)
 			b.nodes = append(b.nodes, candidate{id: n.ID})

@@ -128,8 +128,8 @@ func (n *Node) IsDraining() bool { return n.State == Draining || n.State == Leav
 // LowestLevel returns the lowest feature level among the nodes that are not removed.
 func (m *Map) LowestLevel() uint32 {
 	lowest := uint32(MaxLevel)
-	for i := range m.Nodes {
-		if n := &m.Nodes[i]; n.State != Removed {
+	for _, n := range m.Nodes {
+		if n.State != Removed {
 			lowest = min(lowest, n.Level)
 		}
 	}
@@ -198,8 +198,7 @@ type Split struct {
 // splits in progress.
 func (m *Map) NextShardID() uint32 {
 	next := uint32(0)
-	for i := range m.Shards {
-		s := &m.Shards[i]
+	for _, s := range m.Shards {
 		next = max(next, s.ID+1)
 		if s.Splitting != nil {
 			next = max(next, s.Splitting.New+1)

@@ -292,9 +292,8 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 			return err
 		}
 
-		_ = wait.Sleep(ctx, rebalancePollInterval)
-		if ctx.Err() != nil {
-			return ctx.Err()
+		if err := wait.Sleep(ctx, rebalancePollInterval); err != nil {
+			return err
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -30,9 +31,7 @@ func (t *failureTracker) update(
 	failed, nodes := failedReplicas(reports, groups)
 	since := map[string]time.Time{}
 	for _, s := range failed {
-		if since[s.replica] = t.since[s.replica]; since[s.replica].IsZero() {
-			since[s.replica] = now
-		}
+		since[s.replica] = cmp.Or(t.since[s.replica], now)
 	}
 	t.since = since
 

@@ -24,8 +24,7 @@ func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup,
 		Promotable:  promotableReplicas(groups),
 	}
 
-	for i := range mp.Nodes {
-		n := &mp.Nodes[i]
+	for _, n := range mp.Nodes {
 		downtime := l.unreachableFor(n.ID, now)
 		status.Unreachable[n.ID] = downtime > livenessTimeout
 		status.Dead[n.ID] = downtime > l.deadAfter
@@ -75,8 +74,7 @@ func (l *reconciler) gatewayEdits(mp *catalog.Map, now time.Time) (edits []catal
 // nodesToReplace returns the dead nodes that the cluster map still lists as active members with voters.
 func nodesToReplace(mp *catalog.Map, status catalog.ClusterStatus) []string {
 	var out []string
-	for i := range mp.Nodes {
-		n := &mp.Nodes[i]
+	for _, n := range mp.Nodes {
 		if status.Dead[n.ID] && n.State == catalog.Active && mp.HasVoter(n.ID) {
 			out = append(out, n.ID)
 		}
@@ -91,8 +89,8 @@ func maxDead(mp *catalog.Map, configured int) int {
 		return configured
 	}
 	storage := 0
-	for i := range mp.Nodes {
-		if n := &mp.Nodes[i]; n.Storage && n.State != catalog.Removed && !mp.IsStandby(n.ID) {
+	for _, n := range mp.Nodes {
+		if n.Storage && n.State != catalog.Removed && !mp.IsStandby(n.ID) {
 			storage++
 		}
 	}
@@ -124,8 +122,8 @@ func (l *reconciler) levelEdits(mp *catalog.Map, now time.Time) []catalog.Edit {
 
 // maintenanceEdits returns the cluster map edits that remove the departing nodes that have no replicas.
 func maintenanceEdits(mp *catalog.Map) (edits []catalog.Edit) {
-	for i := range mp.Nodes {
-		if n := &mp.Nodes[i]; n.State == catalog.Leaving && !hasReplicas(mp, n.ID) {
+	for _, n := range mp.Nodes {
+		if n.State == catalog.Leaving && !hasReplicas(mp, n.ID) {
 			edits = append(edits, catalog.NewSetNodeState(n.ID, catalog.Removed))
 		}
 	}

@@ -195,9 +195,8 @@ func isReplicaFailed(reports nodeReports, id uint32, replica string) bool {
 
 // fullyReplicated reports whether every shard has its desired number of voters.
 func fullyReplicated(mp *catalog.Map, groups map[uint32]raftGroup) bool {
-	for i := range mp.Shards {
-		s := &mp.Shards[i]
-		if g, ok := groups[s.ID]; !ok || g.voters() < len(desiredNodes(s)) {
+	for _, s := range mp.Shards {
+		if g, ok := groups[s.ID]; !ok || g.voters() < len(desiredNodes(&s)) {
 			return false
 		}
 	}

@@ -66,9 +66,8 @@ func (a *admin) SplitShard(
 			}
 		}
 
-		_ = wait.Sleep(ctx, splitPollInterval)
-		if ctx.Err() != nil {
-			return ctx.Err()
+		if err := wait.Sleep(ctx, splitPollInterval); err != nil {
+			return err
 		}
 	}
 }

@@ -26,8 +26,7 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 		planned += fmt.Sprintf(", but only if at most cluster.max_dead_nodes (%d) are still down", limit)
 	}
 
-	for i := range mp.Nodes {
-		n := &mp.Nodes[i]
+	for _, n := range mp.Nodes {
 		downtime := l.unreachableFor(n.ID, now).Round(time.Second)
 		switch {
 		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !mp.HasVoter(n.ID):
