@@ -123,28 +123,32 @@ func summarizeRequest(schema *graph.Schema, req any) string {
 	}
 
 	var parts []string
+	add := func(f protoreflect.FieldDescriptor, value any) {
+		parts = append(parts, fmt.Sprintf("%s=%v", f.Name(), value))
+	}
+	quote := func(v protoreflect.Value) string { return strconv.Quote(rpcerr.Truncate(v.String(), maxLoggedString)) }
+
 	r := m.ProtoReflect()
 	for i := range r.Descriptor().Fields().Len() {
 		f := r.Descriptor().Fields().Get(i)
-		switch {
+		switch v := r.Get(f); {
 		case !r.Has(f):
 		case proto.GetExtension(f.Options(), pb.E_Redact).(bool):
-			parts = append(parts, string(f.Name())+"=(secret)")
+			add(f, "(secret)")
 		case f.IsList() && f.Kind() == protoreflect.StringKind:
-			for j := range min(r.Get(f).List().Len(), 8) {
-				parts = append(parts, fmt.Sprintf("%s=%q",
-					f.Name(), rpcerr.Truncate(r.Get(f).List().Get(j).String(), maxLoggedString)))
+			for j := range min(v.List().Len(), 8) {
+				add(f, quote(v.List().Get(j)))
 			}
 		case f.IsList(), f.IsMap(), f.Kind() == protoreflect.BytesKind:
-			parts = append(parts, string(f.Name())+"=(…)")
+			add(f, "(…)")
 		case f.Message() != nil:
-			parts = append(parts, string(f.Name())+"="+summarizeMessage(schema, r.Get(f).Message().Interface()))
-		case f.Enum() != nil && f.Enum().Values().ByNumber(r.Get(f).Enum()) != nil:
-			parts = append(parts, fmt.Sprintf("%s=%s", f.Name(), f.Enum().Values().ByNumber(r.Get(f).Enum()).Name()))
+			add(f, summarizeMessage(schema, v.Message().Interface()))
+		case f.Enum() != nil && f.Enum().Values().ByNumber(v.Enum()) != nil:
+			add(f, f.Enum().Values().ByNumber(v.Enum()).Name())
 		case f.Kind() == protoreflect.StringKind:
-			parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), rpcerr.Truncate(r.Get(f).String(), maxLoggedString)))
+			add(f, quote(v))
 		default:
-			parts = append(parts, fmt.Sprintf("%s=%v", f.Name(), r.Get(f)))
+			add(f, v)
 		}
 	}
 

@@ -109,13 +109,7 @@ func (c *interceptor) unary(
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.handlerTimeout(requested))
 	defer cancel()
-	return c.serveCall(ctx, req, info, handle)
-}
 
-// serveCall runs a unary call from start to end. ctx must already have the handler's deadline.
-func (c *interceptor) serveCall(
-	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
-) (any, error) {
 	var call unaryCall
 	call.begin(ctx, c, info.FullMethod, req, handle)
 	return call.serve()
