@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/lianadb/liana/kv/wire"
@@ -220,11 +221,8 @@ func (p *Pool) relay(ctx context.Context, conn net.Conn, target string) {
 	}
 
 	respond(conn, nil) // If this fails, so do the copies.
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		pipe(conn, onward)
-	}()
+	var wg sync.WaitGroup
+	wg.Go(func() { pipe(conn, onward) })
 	pipe(onward, conn)
-	<-done
+	wg.Wait()
 }

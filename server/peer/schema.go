@@ -52,10 +52,7 @@ func (c *Client) exchangeSchema(
 
 // checkSchema rejects a forwarded client request whose type IDs may mean something else in schema.
 func checkSchema(schema *graph.Schema, req *peerv1.Request) error {
-	switch {
-	case req.GetClass() == peerv1.Request_CONTROL || req.GetDeliver() != nil:
-		return nil
-	case req.GetClass() == peerv1.Request_WRITE:
+	if req.GetClass() == peerv1.Request_WRITE && req.GetDeliver() == nil {
 		return schema.CheckVersion(req.GetSchemaVersion())
 	}
 	return nil // The sender of a read discards the result itself if its names have changed.

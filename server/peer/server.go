@@ -157,7 +157,7 @@ func (p *Server) Serve(s Services) {
 
 	peerv1.RegisterCheckServer(p.grpc, &checkServer{local: s.Local})
 	peerv1.RegisterBackupServer(p.grpc, &backupServer{local: s.Local})
-	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.running.Done()})
+	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.running})
 	if s.Promotion != nil {
 		peerv1.RegisterPromotionServer(p.grpc, s.Promotion)
 	}
@@ -277,19 +277,13 @@ func (p *Server) Stop() {
 // themselves and would otherwise delay every shutdown.
 type stoppableClusterServer struct {
 	peerv1.ClusterServer
-	stop <-chan struct{}
+	running context.Context // see Server.running
 }
 
 func (s *stoppableClusterServer) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
-	go func() {
-		defer cancel()
-		select {
-		case <-s.stop:
-		case <-ctx.Done():
-		}
-	}()
+	defer context.AfterFunc(s.running, cancel)()
 	return s.ClusterServer.WatchMap(req, &watchStream{stream, ctx})
 }
 
