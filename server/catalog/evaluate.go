@@ -274,31 +274,22 @@ func moveInProgressError(s *Shard) error {
 }
 
 func (w *state) setReplicaID(s Shard, c *catalogv1.SetReplicaID) (change, error) {
-	name := func(old string) error {
-		if old != "" && old != c.Id {
-			return rejectf("the replica of %s on node %s already has ID %s, not %q",
-				ShardName(s.ID), c.Node, old, c.Id)
-		}
-		return nil
-	}
-
-	var err error
+	var id *string
 	switch i := s.ReplicaIndex(c.Node); {
 	case i >= 0:
-		err = name(s.Replicas[i].ID)
-		s.Replicas[i].ID = c.Id
+		id = &s.Replicas[i].ID
 	case s.Moving != nil && s.Moving.To == c.Node:
-		err = name(s.Moving.ID)
-		named := *s.Moving
-		named.ID = c.Id
-		s.Moving = &named
+		s.Moving = new(*s.Moving) // The current map shares the move.
+		id = &s.Moving.ID
 	default:
-		err = fmt.Errorf("the replica of %s on node %q is %w", ShardName(s.ID), c.Node, ErrNotFound)
-	}
-	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("the replica of %s on node %q is %w", ShardName(s.ID), c.Node, ErrNotFound)
 	}
 
+	if *id != "" && *id != c.Id {
+		return nil, rejectf("the replica of %s on node %s already has ID %s, not %q",
+			ShardName(s.ID), c.Node, *id, c.Id)
+	}
+	*id = c.Id
 	return w.shardChange(s)
 }
 

@@ -320,10 +320,9 @@ func (l *layout) shares(total, shards int) []share {
 
 // band returns the range of per-node counts that is considered balanced when n nodes share the given total.
 func band(total, n int) (lo, hi int) {
-	down := func(a, b int) int { return a / b }
-	up := func(a, b int) int { return (a + b - 1) / b }
-	lo = min(down(total, n), up(total*(100-balancePercent), n*100))
-	hi = max(up(total, n), down(total*(100+balancePercent), n*100))
+	divideUp := func(a, b int) int { return (a + b - 1) / b }
+	lo = min(total/n, divideUp(total*(100-balancePercent), n*100))
+	hi = max(divideUp(total, n), total*(100+balancePercent)/(n*100))
 	return lo, hi
 }
 
