@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -174,37 +175,32 @@ func (s *Set) entries() []entry {
 
 func (r *Replica) health(slowDisk string) graph.ReplicaHealth {
 	state, err := r.state()
-	return graph.ReplicaHealth{
-		Shard:             r.ID,
-		NonVoter:          r.IsNonVoter(),
-		NotServing:        err,
-		Failed:            state == stateFailed,
-		KeptForQuorum:     r.keptForQuorum(),
-		LostLeader:        r.lostLeaderRecently(state),
-		SlowDisk:          slowDisk,
-		SlowApply:         r.applyProblem(),
-		Stuck:             r.Outbox.Stuck(),
-		BulkLoad:          r.describeBulkLoad(),
-		ExhaustedJobShare: r.exhaustedJobShare(),
-		ExpiryLag:         r.ExpiryLag(),
-		LogAhead:          r.LogAhead(),
-		HoldUsage:         r.holdUsage(),
-		NeedsRepair:       r.needsRepair(),
-		Mismatches:        r.Views.UncheckedMismatches(),
+	h := graph.ReplicaHealth{
+		Shard:       r.ID,
+		NonVoter:    r.IsNonVoter(),
+		NotServing:  err,
+		Failed:      state == stateFailed,
+		LostLeader:  r.lostLeaderRecently(state),
+		SlowDisk:    slowDisk,
+		Stuck:       r.Outbox.Stuck(),
+		ExpiryLag:   r.ExpiryLag(),
+		LogAhead:    r.LogAhead(),
+		NeedsRepair: r.needsRepair(),
+		Mismatches:  r.Views.UncheckedMismatches(),
 	}
-}
 
-func (r *Replica) exhaustedJobShare() string {
+	if group := r.Group(); group != nil {
+		h.KeptForQuorum = r.Views.Fault() != nil && group.Fault() == nil
+		h.SlowApply = group.ApplyProblem()
+	}
+
+	// Only the leader reports the state of the shard, because a follower may be behind.
 	if v := r.Views.Peek(); v != nil && r.Views.IsLeader() {
-		return v.ExhaustedJobShare()
+		h.BulkLoad = describeBulkLoad(v)
+		h.ExhaustedJobShare = v.ExhaustedJobShare()
+		h.HoldUsage = v.ChangeLogSize().HoldUsage
 	}
-	return ""
-}
-
-// keptForQuorum returns graph.ReplicaHealth.KeptForQuorum.
-func (r *Replica) keptForQuorum() bool {
-	group := r.Group()
-	return r.Views.Fault() != nil && group != nil && group.Fault() == nil
+	return h
 }
 
 // NeedsRepair returns graph.ReplicaHealth.NeedsRepair for the local replica of a shard, or false if there is none.
@@ -216,20 +212,6 @@ func (s *Set) NeedsRepair(id uint32) bool {
 func (r *Replica) needsRepair() bool {
 	v := r.Views.Peek()
 	return v != nil && v.Recoveries.NeedsRepair()
-}
-
-func (r *Replica) holdUsage() float64 {
-	if v := r.Views.Peek(); v != nil && r.Views.IsLeader() {
-		return v.ChangeLogSize().HoldUsage
-	}
-	return 0
-}
-
-func (r *Replica) applyProblem() string {
-	if group := r.Group(); group != nil {
-		return group.ApplyProblem()
-	}
-	return ""
 }
 
 // ExpiryLag returns how far the deletion of expired edges is behind schedule. It is 0 on a follower.
@@ -266,11 +248,9 @@ func (r *Replica) lostLeaderRecently(state string) bool {
 	return state == stateNoLeader && last != nil && time.Since(*last) < failoverTime
 }
 
-// describeBulkLoad returns graph.ReplicaHealth.BulkLoad. Followers report nothing, because they may
-// be behind.
-func (r *Replica) describeBulkLoad() string {
-	v := r.Views.Peek()
-	if v == nil || !v.Load.InProgress() || !r.Views.IsLeader() {
+// describeBulkLoad returns graph.ReplicaHealth.BulkLoad.
+func describeBulkLoad(v *view.View) string {
+	if !v.Load.InProgress() {
 		return ""
 	}
 	subject := "a dropped edge type"
