@@ -136,7 +136,7 @@ func (f *Feeder) Run(ctx context.Context, onError func(error)) {
 
 // Sync pushes all outstanding changes to Redis. Slots that fail are retried by the next call.
 func (f *Feeder) Sync(ctx context.Context) error {
-	leading := map[uint32]bool{}
+	leading := map[uint32]*shardFeeder{}
 	var errs []error
 	for _, sh := range f.log.LeaderShards() {
 		start := time.Now()
@@ -144,7 +144,6 @@ func (f *Feeder) Sync(ctx context.Context) error {
 		if err != nil || b.Descriptor == nil {
 			continue // The replica is starting or being removed.
 		}
-		leading[sh.Shard] = true
 
 		s := f.shards[sh.Shard]
 		// Start over after a split. The slot headers in Redis hold the progress.
@@ -161,20 +160,17 @@ func (f *Feeder) Sync(ctx context.Context) error {
 				slots:    make([]slotState, last-first+1),
 				syncedAt: start,
 			}
-			f.shards[sh.Shard] = s
 		}
+		leading[sh.Shard] = s
 
 		if err := s.sync(ctx, b, start); err != nil {
 			errs = append(errs, fmt.Errorf("apply changes of shard %d to the Redis cache: %w", sh.Shard, err))
 		}
 	}
 
-	// Another leader will move the slot headers, so this state would be out of date if the shard came back.
-	for id := range f.shards { // any order: only deletes
-		if !leading[id] {
-			delete(f.shards, id)
-		}
-	}
+	// Drop the state of the other shards. Another leader will move their slot headers, so the state would be out
+	// of date if a shard came back.
+	f.shards = leading
 
 	f.syncedAt.Store(f.oldestSyncTime())
 	if len(errs) > 0 {
