@@ -45,10 +45,7 @@ func (b *outboxBarrier) advance(ctx context.Context) {
 	if b.finished == b.wanted || start.Before(b.pausedUntil) {
 		return
 	}
-	failedToStart := false
-	if b.started == b.finished {
-		failedToStart = !b.startRound(ctx)
-	}
+	failedToStart := b.started == b.finished && !b.startRound(ctx)
 	// A shard that responds causes no pause. Otherwise one slow response would delay every job's end.
 	if failedToStart || b.poll(ctx) != nil {
 		now := b.now()

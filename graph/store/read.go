@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
@@ -24,7 +25,7 @@ type Reader struct {
 	rankings         *ranking.Service
 	tokenWaitTimeout time.Duration
 	maxStaleness     time.Duration
-	txns             readTxnPool
+	txns             sync.Pool // of *readTxn, so that a read does not allocate its buffers
 }
 
 // forEachList opens each list and passes it to the callback. It returns one consistency token that

@@ -62,15 +62,10 @@ func (s *heldViews) add(v *view.View, meetsTokens bool) {
 // release removes and releases the view of a shard, which must be in the set. The read may have used
 // the view, so release validates it first and keeps the error for validate.
 func (s *heldViews) release(id uint32) {
-	h := s.remove(id)
+	i := int(s.index[id]) - 1
+	h := s.list[i]
 	s.releasedErr = errors.Join(s.releasedErr, h.Validate())
 	h.release()
-}
-
-// remove takes the view of a shard out of the set and returns it.
-func (s *heldViews) remove(id uint32) heldView {
-	i := int(s.index[id]) - 1
-	removed := s.list[i]
 	s.index[id] = 0
 
 	// Fill the gap with the last view, so that no other view moves.
@@ -81,8 +76,6 @@ func (s *heldViews) remove(id uint32) heldView {
 		s.index[moved.Shard] = uint16(i + 1)
 	}
 	s.list = slices.Delete(s.list, last, last+1)
-
-	return removed
 }
 
 // validate returns an error if a replica's state was replaced while the set held a view of it.
