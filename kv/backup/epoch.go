@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/epoch"
 )
 
@@ -48,7 +46,7 @@ func (r *Repository) lastBackupEpoch(ctx context.Context, clusterID string) (epo
 	for _, name := range slices.Backward(names) {
 		m, err := r.Load(ctx, name)
 		switch {
-		case errors.Is(err, kv.ErrCorruption), errors.Is(err, ErrFormat), errors.Is(err, fs.ErrNotExist):
+		case IsDamage(err), errors.Is(err, ErrFormat):
 		case err != nil:
 			return epoch.Epoch{}, err
 		case m.ClusterID == clusterID:

@@ -3,9 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
-	"path"
 	"regexp"
-	"slices"
 )
 
 // keysDir has a file with the hashed API keys of each cluster. The files belong to no backup and are never pruned,
@@ -16,18 +14,10 @@ var keysName = regexp.MustCompile(`^` + keysDir + `/[\w-]+$`)
 
 // ClustersWithKeys returns the sorted IDs of the clusters for which WriteKeys has stored a file.
 func (r *Repository) ClustersWithKeys(ctx context.Context) ([]string, error) {
-	var ids []string
-	err := r.storage.List(ctx, keysDir, false, func(name string, _ int64) error {
-		if keysName.MatchString(name) {
-			ids = append(ids, path.Base(name))
-		}
-		return nil
-	})
+	ids, err := r.baseNames(ctx, keysDir, keysName.MatchString)
 	if err != nil {
 		return nil, fmt.Errorf("listing the API keys in %s: %w", r.location, err)
 	}
-
-	slices.Sort(ids)
 	return ids, nil
 }
 

@@ -96,7 +96,7 @@ func (m *Manifest) encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := append(append(append([]byte(nil), manifestMagic...), manifestFormat), text...)
+	b := append(append([]byte(manifestMagic), manifestFormat), text...)
 	sum := sha256.Sum256(b)
 	return append(b, sum[:]...), nil
 }

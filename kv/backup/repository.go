@@ -101,7 +101,7 @@ func (r *Repository) Put(ctx context.Context, content []byte) (stored int64, add
 	if err == nil && r.matchesDigest(file, digest) {
 		return int64(len(file)), false, nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, kv.ErrCorruption) {
+	if err != nil && !IsDamage(err) {
 		// The file may be intact, and a new copy could differ from the size in older manifests.
 		return 0, false, err
 	}
@@ -202,10 +202,15 @@ func (r *Repository) writeManifest(ctx context.Context, m *Manifest) error {
 
 // Names returns the names of the backups, oldest first.
 func (r *Repository) Names(ctx context.Context) ([]string, error) {
+	return r.baseNames(ctx, "", isManifestName)
+}
+
+// baseNames returns the sorted base names of the files in dir whose full names match.
+func (r *Repository) baseNames(ctx context.Context, dir string, matches func(name string) bool) ([]string, error) {
 	var names []string
-	err := r.storage.List(ctx, "", false, func(name string, _ int64) error {
-		if isManifestName(name) {
-			names = append(names, name)
+	err := r.storage.List(ctx, dir, false, func(name string, _ int64) error {
+		if matches(name) {
+			names = append(names, path.Base(name))
 		}
 		return nil
 	})
