@@ -199,7 +199,7 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 		}
 
 		from = lastEdge(edges)
-		budget = budget - len(edges)
+		budget -= len(edges)
 		if !more || budget == 0 || from == nil || m.full(indexes) {
 			for _, j := range indexes {
 				m.results[j].More = m.results[j].More || more

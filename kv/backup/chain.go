@@ -193,8 +193,8 @@ func (r *Repository) pruneSegments(
 	removals.SetLimit(concurrency)
 	err = r.listSegments(ctx, func(name string, size int64, s SegmentInfo) {
 		if s.Time < keepFrom[s.ClusterID] {
-			p.Segments = p.Segments + 1
-			p.Bytes = p.Bytes + size
+			p.Segments++
+			p.Bytes += size
 			removals.Go(func() error { return r.storage.Remove(ctx, name) })
 		}
 	})

@@ -92,11 +92,11 @@ func (w *ShardWriter) Flush(ctx context.Context) error {
 
 	s := w.shard
 	s.Index = append(s.Index, index)
-	s.StoredBytes = s.StoredBytes + index.StoredBytes
+	s.StoredBytes += index.StoredBytes
 	for _, b := range entries {
-		s.Rows = s.Rows + uint64(b.Rows)
-		s.Bytes = s.Bytes + uint64(b.Bytes)
-		s.StoredBytes = s.StoredBytes + b.StoredBytes
+		s.Rows += uint64(b.Rows)
+		s.Bytes += uint64(b.Bytes)
+		s.StoredBytes += b.StoredBytes
 	}
 
 	return nil

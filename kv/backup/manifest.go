@@ -170,9 +170,9 @@ func isBefore(a, b LogPosition) bool { return a.Position < b.Position }
 // times in the backup is counted each time.
 func (m *Manifest) Size() (rows, size uint64, stored int64) {
 	for _, s := range m.Shards {
-		rows = rows + s.Rows
-		size = size + s.Bytes
-		stored = stored + s.StoredBytes
+		rows += s.Rows
+		size += s.Bytes
+		stored += s.StoredBytes
 	}
 	return rows, size, stored
 }

@@ -90,8 +90,8 @@ func (r *Repository) prune(
 	removals.SetLimit(concurrency)
 	err = v.each(func(b blockState) error {
 		if !b.has[kindReference] && !b.has[kindRequirement] {
-			p.Blocks = p.Blocks + 1
-			p.Bytes = p.Bytes + b.size[kindFile]
+			p.Blocks++
+			p.Bytes += b.size[kindFile]
 			removals.Go(func() error { return r.storage.Remove(ctx, blockName(b.digest)) })
 		}
 		return ctx.Err()

@@ -60,8 +60,8 @@ func (s *Store) flushIfLarge() {
 	threshold := max(min(total/deletedDivisor, s.options.MemTableSize), minDeletedBytes)
 
 	d.mu.Lock()
-	d.count = d.count + len(spans)
-	d.bytes = d.bytes + deleted
+	d.count += len(spans)
+	d.bytes += deleted
 	large := d.count >= maxRangeDeletions || d.bytes >= threshold
 	if large {
 		d.count = 0
