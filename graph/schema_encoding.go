@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"math"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -179,10 +178,10 @@ func (s *Schema) doc() schemaDoc {
 
 func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 	md := metricDoc{Name: m.Name, ID: uint32(m.ID)}
-	if m.Min != math.MinInt64 {
+	if m.HasMin() {
 		md.Min = &m.Min
 	}
-	if m.Max != math.MaxInt64 {
+	if m.HasMax() {
 		md.Max = &m.Max
 	}
 	for _, d := range s.derived {

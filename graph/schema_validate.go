@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"sort"
 )
@@ -111,11 +112,11 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 		return err
 	}
 	if s.vertexByName[v.Name] != nil || s.vertexByID[VertexType(v.ID)] != nil {
-		return fmt.Errorf("%w: %s: the name or id %d is already in use by another vertex type; both must be unique",
-			ErrSchema, path, v.ID)
+		return schemaErrorf("%s: the name or id %d is already in use by another vertex type; both must be unique",
+			path, v.ID)
 	}
 	if v.IDs != "" && v.IDs != "integer" && v.IDs != "string" {
-		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: integer, string)", ErrSchema, path, v.IDs)
+		return schemaErrorf("%s.ids: unknown value %q (allowed: integer, string)", path, v.IDs)
 	}
 
 	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, StringIDs: v.IDs == "string"}
@@ -139,12 +140,12 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 		return nil, err
 	}
 	if m.ID > maxMetrics {
-		return nil, fmt.Errorf("%w: %s.id: %d is out of range (allowed: 1 to %d)", ErrSchema, path, m.ID, maxMetrics)
+		return nil, schemaErrorf("%s.id: %d is out of range (allowed: 1 to %d)", path, m.ID, maxMetrics)
 	}
 	for _, o := range d.Metrics {
 		if o.Name == m.Name || o.ID == Metric(m.ID) {
-			return nil, fmt.Errorf("%w: %s: the name or id %d is already in use by another metric of this vertex "+
-				"type; both must be unique", ErrSchema, path, m.ID)
+			return nil, schemaErrorf("%s: the name or id %d is already in use by another metric of this vertex "+
+				"type; both must be unique", path, m.ID)
 		}
 	}
 
@@ -157,11 +158,10 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 	}
 
 	if md.Derived && (m.Min != nil || m.Max != nil) {
-		return nil, fmt.Errorf("%w: %s: a derived metric cannot have min or max", ErrSchema, path)
+		return nil, schemaErrorf("%s: a derived metric cannot have min or max", path)
 	}
 	if md.Min > 0 || md.Max < 0 {
-		return nil, fmt.Errorf("%w: %s: min must be at most 0 and max at least 0, because counters start at 0",
-			ErrSchema, path)
+		return nil, schemaErrorf("%s: min must be at most 0 and max at least 0, because counters start at 0", path)
 	}
 	return md, nil
 }
@@ -250,12 +250,11 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	over := s.edgeByName[m.Derived.Over]
 	switch {
 	case sum == nil || over == nil:
-		return fmt.Errorf(`%w: %s: "sum" and "over" must name edge types that are declared under edges`,
-			ErrSchema, path)
+		return schemaErrorf(`%s: "sum" and "over" must name edge types that are declared under edges`, path)
 	case sum.Symmetric || over.Symmetric:
-		return fmt.Errorf(`%w: %s: "sum" and "over" must not be symmetric edge types`, ErrSchema, path)
+		return schemaErrorf(`%s: "sum" and "over" must not be symmetric edge types`, path)
 	case sum == over:
-		return fmt.Errorf(`%w: %s: "sum" and "over" must be different edge types`, ErrSchema, path)
+		return schemaErrorf(`%s: "sum" and "over" must be different edge types`, path)
 	}
 
 	if err := m.Derived.Weights.validate(path+".weights", sum); err != nil {
@@ -286,18 +285,12 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	return nil
 }
 
+var validName = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)
+
 func validateName(path, name string) error {
-	ok := len(name) > 0 && len(name) <= maxNameSize && name[0] >= 'a' && name[0] <= 'z'
-	for _, c := range []byte(name) {
-		isLetter := c >= 'a' && c <= 'z'
-		isDigit := c >= '0' && c <= '9'
-		if !isLetter && !isDigit && c != '_' {
-			ok = false
-		}
-	}
-	if !ok {
-		return fmt.Errorf("%w: %s: must start with a letter and consist of at most %d characters from a-z, 0-9 and _",
-			ErrSchema, path, maxNameSize)
+	if len(name) > maxNameSize || !validName.MatchString(name) {
+		return schemaErrorf("%s: must start with a letter and consist of at most %d characters from a-z, 0-9 and _",
+			path, maxNameSize)
 	}
 	return nil
 }
@@ -307,7 +300,7 @@ func validateNameAndID(path, name string, id uint32) error {
 		return err
 	}
 	if id == 0 || id > MaxTypeID {
-		return fmt.Errorf("%w: %s.id: %d is out of range (allowed: 1 to %d)", ErrSchema, path, id, MaxTypeID)
+		return schemaErrorf("%s.id: %d is out of range (allowed: 1 to %d)", path, id, MaxTypeID)
 	}
 	return nil
 }
