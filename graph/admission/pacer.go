@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -48,12 +50,8 @@ func (p *Pacer) Wait(ctx context.Context, size int) {
 	p.mu.Unlock()
 
 	// Jitter keeps clients that were rejected together from retrying at the same time.
-	timer := time.NewTimer(delay - rand.N(delay)/4)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	_ = wait.Sleep(ctx, delay-rand.N(delay)/4)
+
 	p.mu.Lock()
 	p.delayed--
 	p.mu.Unlock()

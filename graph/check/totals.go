@@ -49,7 +49,7 @@ func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
 
 	if v.Lineage != nil {
 		f := c.family(v.Lineage)
-		f.slots += int(v.Descriptor.Last-v.Descriptor.First) + 1
+		f.slots += ownedSlots(v)
 		f.deltas.add(counted, 1)
 		f.deltas.add(v.Totals, -1)
 		f.deltas.add(v.Lineage.Base, 1)

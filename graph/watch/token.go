@@ -98,12 +98,8 @@ func RequireUnchanged(ms []graph.Mutation, token string, schema *graph.Schema, c
 
 	for i, m := range ms {
 		def, _ := schema.EdgeTypeByID(m.Type)
-		src := m.Src
-		if def.Symmetric {
-			src = min(m.Src, m.Dst)
-		}
-
-		slot := graph.SlotOf(def.ForwardList(src).Vertex)
+		list, _ := def.Locate(m.Src, m.Dst)
+		slot := graph.SlotOf(list.Vertex)
 		at := sort.Search(len(cursors), func(j int) bool { return cursors[j].Last >= slot })
 		ms[i].UnchangedFrom = cursors[at].After + 1
 	}
