@@ -60,8 +60,8 @@ type suspect struct {
 	stable int // consecutive rechecks that have seen the same mismatch, although pending deliveries had arrived
 }
 
-// suspectsOf returns a suspect for each edge whose type has not been dropped.
-func (c *Comparison) suspectsOf(names []graph.EdgeName) ([]suspect, error) {
+// observeSuspects returns a suspect with the current states for each edge whose type has not been dropped.
+func (c *Comparison) observeSuspects(ctx context.Context, names []graph.EdgeName) ([]suspect, error) {
 	var edges []suspect
 	for _, name := range names {
 		if c.Schema.EdgeTypeDropped(name.Type) {
@@ -74,7 +74,9 @@ func (c *Comparison) suspectsOf(names []graph.EdgeName) ([]suspect, error) {
 		}
 		edges = append(edges, suspect{name: name, at: at})
 	}
-	return edges, nil
+
+	_, err := c.observe(ctx, edges)
+	return edges, err
 }
 
 // CheckEdges compares all forward edges with their inverse edges. Its memory does not depend on their number.
@@ -109,11 +111,8 @@ func (c *Comparison) checkEntries(ctx context.Context, entries []Entry) error {
 		isForward[e.EdgeName] = isForward[e.EdgeName] || e.Forward
 	}
 
-	edges, err := c.suspectsOf(names)
+	edges, err := c.observeSuspects(ctx, names)
 	if err != nil {
-		return err
-	}
-	if _, err := c.observe(ctx, edges); err != nil {
 		return err
 	}
 

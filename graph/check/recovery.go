@@ -191,11 +191,8 @@ func (c *Comparison) findWrongEdges(ctx context.Context, edges map[graph.EdgeNam
 	}
 
 	for batch := range slices.Chunk(names, suspectBatchSize) {
-		suspects, err := c.suspectsOf(batch)
+		suspects, err := c.observeSuspects(ctx, batch)
 		if err != nil {
-			return nil, err
-		}
-		if _, err := c.observe(ctx, suspects); err != nil {
 			return nil, err
 		}
 
