@@ -75,26 +75,26 @@ func (x *exporter) readValues(key []byte) error {
 		return nil
 	}
 
-	head, err := x.rows.Value()
-	if err != nil {
-		return fmt.Errorf("list %v: %w", l, err)
-	}
-	length, err := edgelist.DecodeCount(head)
-	if err != nil {
-		return fmt.Errorf("list %v: %w", l, err)
-	}
-
-	x.out.Values = append(x.out.Values, ExportedValue{ID: l.Vertex.ID, Type: l.Type, Dir: l.Dir, Value: int64(length)})
-	x.size += 32
-
-	if err := x.readLabelCounts(l); err != nil {
+	if err := x.readLengths(l); err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
 	}
 	return nil
 }
 
-// readLabelCounts exports the selected counts by label of list l, whose head must be the current row.
-func (x *exporter) readLabelCounts(l graph.ListKey) (err error) {
+// readLengths exports the length and the selected counts by label of list l, whose head must be the current row.
+func (x *exporter) readLengths(l graph.ListKey) error {
+	head, err := x.rows.Value()
+	if err != nil {
+		return err
+	}
+	length, err := edgelist.DecodeCount(head)
+	if err != nil {
+		return err
+	}
+
+	x.out.Values = append(x.out.Values, ExportedValue{ID: l.Vertex.ID, Type: l.Type, Dir: l.Dir, Value: int64(length)})
+	x.size += 32
+
 	var list *edgelist.List
 	for _, v := range x.q.Labeled {
 		if v.Type != l.Type || v.Dir != l.Dir {
