@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -23,7 +22,6 @@ type readState struct {
 	pages        []Page // replaces results for lookups of kind lookupPage
 	allowInverse bool   // existence checks may use lists of incoming edges
 
-	token      *graph.Token       // covers the entries that have served rows; nil if there are none
 	origin     Origin             // the slowest tier that has served a row
 	served     [numOrigins]uint64 // rows, by the origin of their entries
 	bypassed   uint64             // rows whose slot only storage may serve
@@ -32,12 +30,9 @@ type readState struct {
 
 // scratch holds buffers that are reused between reads. Tiers must not retain them.
 type scratch struct {
-	joiner  graph.RowJoiner
-	columns []graph.Lookup
-	done    []bool // whether each result has been set
+	PartialRead
 	queries []query
 	retries []query
-	seen    graph.Token
 
 	// These slices have an element for each entry that the queries need.
 	reqs    []Request
@@ -73,8 +68,7 @@ type slotState struct {
 func (r *Reader) newBatch(lookups []graph.Lookup, w graph.Window, results []graph.LookupResult) *batch {
 	b := r.batches.Get().(*batch)
 	b.readState = readState{reader: r, window: w, results: results}
-	b.columns = b.joiner.Join(lookups)
-	b.done = append(b.done[:0], make([]bool, graph.CountRows(lookups))...)
+	b.Start(lookups)
 	return b
 }
 
@@ -82,7 +76,7 @@ func (r *Reader) newBatch(lookups []graph.Lookup, w graph.Window, results []grap
 func (b *batch) release() {
 	r := b.reader
 	clear(b.entries)
-	b.joiner.Clear()
+	b.Clear()
 	b.readState = readState{}
 	b.reqs, b.slots, b.entries = b.reqs[:0], b.slots[:0], b.entries[:0]
 	b.queries, b.retries = b.queries[:0], b.retries[:0]
@@ -97,25 +91,30 @@ func (b *batch) read(ctx context.Context, session *graph.Token) (misses int) {
 	if err := b.run(ctx, b.queries, session); err == nil && len(b.retries) > 0 {
 		_ = b.run(ctx, b.retries, session)
 	}
-	b.token = b.buildToken(session)
+
+	for i := range b.slots {
+		if b.slots[i].hit {
+			b.Observe(session, b.slots[i].slot, b.entries[i].At)
+		}
+	}
 
 	// All reads share these counters, so a read without misses updates only one.
 	hits := b.served[FromMemory] + b.served[FromRedis]
 	stats := &b.reader.stats
 	stats.Hits.Add(hits)
-	if int(hits) < len(b.done) {
+	if int(hits) < len(b.Done) {
 		stats.Loads.Add(b.served[FromStorage])
 		stats.FreshnessUnknown.Add(b.bypassed)
 		stats.NotCovered.Add(b.notCovered)
 	}
-	return len(b.done) - int(hits+b.served[FromStorage])
+	return len(b.Done) - int(hits+b.served[FromStorage])
 }
 
 // plan sets b.queries.
 func (b *batch) plan() {
 	result := 0
-	for i := range b.columns {
-		column := &b.columns[i]
+	for i := range b.Columns {
+		column := &b.Columns[i]
 		q := query{column: column, ids: column.IDs, kind: b.kindOf(column), result: result}
 		result += len(column.IDs)
 
@@ -279,79 +278,4 @@ func (b *batch) load(ctx context.Context, first int, session *graph.Token) (err 
 		}
 	}
 	return err
-}
-
-// buildToken returns a token for the entries that have served rows, or nil if there are none. Like storage, it lets
-// the token overflow as soon as the session would ignore its positions, as it does for a typical feed page.
-func (b *batch) buildToken(session *graph.Token) *graph.Token {
-	maxSlots := graph.MaxTokenSlots
-	if session != nil && len(session.Pending) == 0 {
-		maxSlots = graph.SessionSlots
-	}
-
-	// The positions are collected in a reused buffer, because most pages overflow and need no copy.
-	b.seen = graph.Token{Seen: b.seen.Seen[:0]}
-	for i := range b.slots {
-		if b.slots[i].hit {
-			b.seen.Observe(b.slots[i].slot, b.entries[i].At)
-		}
-		if b.seen.Overflow || len(b.seen.Seen) > maxSlots {
-			return &graph.Token{Overflow: true}
-		}
-	}
-
-	if len(b.seen.Seen) == 0 {
-		return nil
-	}
-	return &graph.Token{Seen: slices.Clone(b.seen.Seen)}
-}
-
-// readFromStorage sends the rows that the cache could not serve to storage. lookups is the whole batch, and misses is
-// the number of those rows.
-func (b *batch) readFromStorage(
-	ctx context.Context, ro graph.ReadOptions, lookups []graph.Lookup, misses int,
-) (*graph.Token, error) {
-	b.reader.stats.StorageReads.Add(uint64(misses))
-
-	// If the cache has served no row, storage can write directly to the caller's results.
-	if b.token == nil {
-		return b.reader.storage.Lookup(ctx, ro, lookups, b.window, b.results)
-	}
-
-	results := make([]graph.LookupResult, misses)
-	t, err := b.reader.storage.Lookup(ctx, ro, b.missingColumns(misses), b.window, results)
-	if err != nil {
-		return nil, err
-	}
-
-	// Storage returns the missing rows in their original order.
-	for i, done := range b.done {
-		if !done {
-			b.results[i] = results[0]
-			results = results[1:]
-		}
-	}
-	b.token.Merge(t)
-	return b.token, nil
-}
-
-// missingColumns returns the columns of the batch without the rows that the cache has served.
-func (b *batch) missingColumns(misses int) (columns []graph.Lookup) {
-	ids := make([]uint64, 0, misses)
-	done := b.done
-	for _, column := range b.columns {
-		first := len(ids)
-		for i, id := range column.IDs {
-			if !done[i] {
-				ids = append(ids, id)
-			}
-		}
-		done = done[len(column.IDs):]
-
-		if len(ids) > first {
-			column.IDs = ids[first:]
-			columns = append(columns, column)
-		}
-	}
-	return columns
 }

@@ -42,7 +42,7 @@ func (b *batch) record(entry, result int, known bool) {
 	b.served[origin]++
 	b.origin = max(b.origin, origin)
 	b.slots[entry].hit = true
-	b.done[result] = true
+	b.Done[result] = true
 }
 
 // evaluateCounts reads a metric, a count or the top labels of each vertex.
@@ -136,7 +136,7 @@ func (b *batch) considerBitmaps(q *query) {
 
 	for i, id := range q.ids {
 		b.reader.hints.observeEdge(KindNewestEdges, e, BitmapKey(b.slots[q.entry].slot, q.column.List, id))
-		if !b.done[q.result+i] {
+		if !b.Done[q.result+i] {
 			b.retries = append(b.retries, q.row(i, KindBitmap))
 		}
 	}

@@ -55,11 +55,12 @@ func (r *Reader) Lookup(
 	// A miss does not discard the hits. Storage reads only the remaining rows.
 	if misses := b.read(ctx, ro.Token); misses > 0 {
 		r.stats.Pages[FromStorage].Add(1)
-		return b.readFromStorage(ctx, ro, lookups, misses)
+		r.stats.StorageReads.Add(uint64(misses))
+		return b.Finish(ctx, r.storage, ro, lookups, w, results)
 	}
 
 	r.stats.Pages[b.origin].Add(1)
-	return b.token, nil
+	return b.Token(), nil
 }
 
 // A Page is a query for a page of a list, and its result.
@@ -91,7 +92,7 @@ func (r *Reader) ReadPages(ctx context.Context, ro graph.ReadOptions, pages []Pa
 		r.stats.StorageReads.Add(1)
 		return nil, false
 	}
-	return b.token, true
+	return b.Token(), true
 }
 
 // lookupPage is the kind of the lookups that stand for pages in a batch. No graph.LookupKind is zero.
@@ -108,7 +109,7 @@ func (r *Reader) MayContain(
 	b := r.newBatch(lookups, graph.AllTime(), results)
 	defer b.release()
 
-	if !r.bypasses(ro, len(b.done)) {
+	if !r.bypasses(ro, len(b.Done)) {
 		b.allowInverse = true
 		b.read(ctx, ro.Token)
 	}
@@ -116,14 +117,14 @@ func (r *Reader) MayContain(
 	// The list may contain any neighbor that the cache could not check. The caller reads all candidates from
 	// storage.
 	var remaining uint64
-	for i, done := range b.done {
+	for i, done := range b.Done {
 		results[i].Found = results[i].Found || !done
 		if results[i].Found {
 			remaining++
 		}
 	}
 	r.stats.StorageReads.Add(remaining)
-	return b.token
+	return b.Token()
 }
 
 // bypasses reports whether a read must be linearizable, and if so counts its queries. A token that has overflowed

@@ -30,10 +30,9 @@ type Storage interface {
 	// For a Bitmap with fewer than MinBitmapEdges edges, Load must leave the entry zero.
 	Source
 	Leaders
-	// Lookup executes the lookups that the cache cannot serve, and returns a token for what it read.
-	Lookup(
-		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
-	) (*graph.Token, error)
+	// LookupReader executes the lookups that the cache cannot serve.
+	LookupReader
+
 	// SlotOf returns the slot of a vertex.
 	SlotOf(v graph.Vertex) graph.Slot
 }

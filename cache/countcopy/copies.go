@@ -27,13 +27,6 @@ type Storage interface {
 	) ([]graph.VersionedRow, error)
 }
 
-// A Reader serves lookups. The router's Lookup describes the arguments.
-type Reader interface {
-	Lookup(
-		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
-	) (*graph.Token, error)
-}
-
 // Config configures Copies.
 type Config struct {
 	Storage Storage
