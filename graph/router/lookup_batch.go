@@ -107,16 +107,7 @@ func (b *lookupBatch) readVersioned(
 	b.requests = append(b.requests, req)
 	b.mu.Unlock()
 
-	req.join(items, results)
-	versions := make([]graph.ReadVersion, len(items))
-	if err := s.LookupVersioned(ctx, req.columns, req.slots, req.values, versions); err != nil {
-		return nil, err
-	}
-
-	for i, version := range versions {
-		results[i].version = version
-	}
-	return nil, nil
+	return nil, req.readVersioned(ctx, s, items, results)
 }
 
 func (b *lookupBatch) isFresh(i int, result *vertexResult) bool {

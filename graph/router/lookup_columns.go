@@ -1,6 +1,10 @@
 package router
 
-import "github.com/lianadb/liana/graph"
+import (
+	"context"
+
+	"github.com/lianadb/liana/graph"
+)
 
 // A vertexLookup is the unit in which lookups are routed. It is either the row of one vertex in several columns, or
 // a whole column of a single slot, such as the edges of a viewer. A feed page with 20 notes and one column of
@@ -21,7 +25,7 @@ type vertexLookup struct {
 type vertexResult struct {
 	values  []graph.LookupResult
 	stride  int
-	version graph.ReadVersion // set only in a batch
+	version graph.ReadVersion // set only by readVersioned
 }
 
 func vertexSlot(v *vertexLookup) graph.Slot { return v.slot }
@@ -136,6 +140,22 @@ func (c *columnRequest) join(items []vertexLookup, results []vertexResult) {
 		}
 		values = values[rows*first.size():]
 	}
+}
+
+// readVersioned reads items, and the versions of their slots, from one node. The results point into c.
+func (c *columnRequest) readVersioned(
+	ctx context.Context, s Service, items []vertexLookup, results []vertexResult,
+) error {
+	c.join(items, results)
+	versions := make([]graph.ReadVersion, len(items))
+	if err := s.LookupVersioned(ctx, c.columns, c.slots, c.values, versions); err != nil {
+		return err
+	}
+
+	for i, version := range versions {
+		results[i].version = version
+	}
+	return nil
 }
 
 // resize returns n zero values. It reuses the memory of s if that is large enough.

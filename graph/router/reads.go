@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -90,55 +89,43 @@ func (r *Router) servesVertex(v graph.Vertex) bool {
 func (r *Router) LookupVertices(
 	ctx context.Context, columns []graph.Lookup, ids []uint64, after func(graph.Slot) graph.Position,
 ) ([]graph.VersionedRow, error) {
-	vertexType := columns[0].List.Vertex.Type
-	call := readCall[uint64, graph.VersionedRow]{
+	items := make([]vertexLookup, len(ids))
+	for i, id := range ids {
+		slot := graph.SlotOf(graph.Vertex{Type: columns[0].List.Vertex.Type, ID: id})
+		items[i] = vertexLookup{columns: columns, id: id, slot: slot, stride: 1}
+	}
+
+	call := readCall[vertexLookup, vertexResult]{
 		router:  r,
-		items:   ids,
-		results: make([]graph.VersionedRow, len(ids)),
-		slotOf:  func(id *uint64) graph.Slot { return graph.SlotOf(graph.Vertex{Type: vertexType, ID: *id}) },
+		items:   items,
+		results: make([]vertexResult, len(items)),
+		slotOf:  vertexSlot,
 		read: func(
-			ctx context.Context, s Service, _ graph.ReadOptions, ids []uint64, rows []graph.VersionedRow,
+			ctx context.Context, s Service, _ graph.ReadOptions, items []vertexLookup, results []vertexResult,
 		) (*graph.Token, error) {
-			return nil, lookupVertices(ctx, s, columns, ids, after, rows)
+			var req columnRequest
+			if err := req.readVersioned(ctx, s, items, results); err != nil {
+				return nil, err
+			}
+
+			for i := range items {
+				if results[i].version.Applied < after(items[i].slot) {
+					return nil, errBehindToken
+				}
+			}
+			return nil, nil
 		},
 	}
-
-	_, err := call.run(ctx)
-	return call.results, err
-}
-
-// lookupVertices is one request of LookupVertices.
-func lookupVertices(
-	ctx context.Context, s Service, columns []graph.Lookup, ids []uint64, after func(graph.Slot) graph.Position,
-	rows []graph.VersionedRow,
-) error {
-	columns = slices.Clone(columns)
-	for i := range columns {
-		columns[i].IDs = ids
-	}
-	slots := make([]graph.Slot, len(ids))
-	for i, id := range ids {
-		slots[i] = graph.SlotOf(graph.Vertex{Type: columns[0].List.Vertex.Type, ID: id})
+	if _, err := call.run(ctx); err != nil {
+		return nil, err
 	}
 
-	byColumn := make([]graph.LookupResult, len(columns)*len(ids))
-	versions := make([]graph.ReadVersion, len(ids))
-	if err := s.LookupVersioned(ctx, columns, slots, byColumn, versions); err != nil {
-		return err
+	rows := make([]graph.VersionedRow, len(items))
+	for i, result := range call.results {
+		rows[i] = graph.VersionedRow{Results: make([]graph.LookupResult, len(columns)), Version: result.version}
+		items[i].store(rows[i].Results, &result)
 	}
-
-	byRow := make([]graph.LookupResult, 0, len(byColumn))
-	for i, version := range versions {
-		if version.Applied < after(slots[i]) {
-			return errBehindToken
-		}
-
-		for column := range columns {
-			byRow = append(byRow, byColumn[column*len(ids)+i])
-		}
-		rows[i] = graph.VersionedRow{Results: byRow[i*len(columns):], Version: version}
-	}
-	return nil
+	return rows, nil
 }
 
 // tryLocally calls read if this node can probably serve it alone, which saves the routing. isLocal decides that if the
