@@ -127,10 +127,9 @@ func (r *Reader) MayContain(
 	return b.Token()
 }
 
-// bypasses reports whether a read must be linearizable, and if so counts its queries. A token that has overflowed
-// no longer has the positions against which an entry could be checked.
+// bypasses reports whether a read must be linearizable, and if so counts its queries.
 func (r *Reader) bypasses(ro graph.ReadOptions, queries int) bool {
-	if ro.Level != graph.Linearizable && (ro.Token == nil || !ro.Token.Overflow) {
+	if !ro.NeedsLeader() {
 		return false
 	}
 	r.stats.Linearizable.Add(uint64(queries))

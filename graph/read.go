@@ -26,6 +26,12 @@ type ReadOptions struct {
 	MaxStaleness time.Duration
 }
 
+// NeedsLeader reports whether neither a follower nor a cache can serve the read. A token that has overflowed no longer
+// has the positions against which their data could be checked.
+func (ro *ReadOptions) NeedsLeader() bool {
+	return ro.Level == Linearizable || ro.Token != nil && ro.Token.Overflow
+}
+
 const (
 	// minMaxStaleness is the lowest ReadOptions.MaxStaleness. A default read can already be this old.
 	minMaxStaleness = time.Second

@@ -35,9 +35,8 @@ func (c *Copies) Lookup(
 	ctx context.Context, next cache.LookupReader, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window,
 	results []graph.LookupResult,
 ) (*graph.Token, error) {
-	needsLeader := ro.Level == graph.Linearizable || ro.PreferLeader || ro.Token != nil && ro.Token.Overflow
 	isTooOld := ro.MaxStaleness > 0 && ro.MaxStaleness < c.cfg.Poller.Bound()
-	if needsLeader || isTooOld || !w.IsAll() || c.cfg.MaxCopies == 0 {
+	if ro.NeedsLeader() || ro.PreferLeader || isTooOld || !w.IsAll() || c.cfg.MaxCopies == 0 {
 		return next.Lookup(ctx, ro, qs, w, results)
 	}
 

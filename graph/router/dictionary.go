@@ -15,7 +15,7 @@ func (r *Router) Dictionary() *dictionary.Dictionary { return r.dictionary }
 type dictionaryStore struct{ router *Router }
 
 func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
-	return d.router.servesShard(d.router.meta.ShardOf(slot))
+	return d.router.ServesShard(d.router.meta.ShardOf(slot))
 }
 
 func (d dictionaryStore) IsStandby() bool { return d.router.IsStandby() }

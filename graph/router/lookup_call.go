@@ -65,7 +65,7 @@ func (r *Router) routeLookups(
 	}
 
 	// A batch serves several callers, so it has no time window, consistency level or trace of its own.
-	if w.IsAll() && !c.needsLeader() && !calltrace.IsSampled(ctx) && c.prepareForBatch(columns) {
+	if w.IsAll() && !c.opts.NeedsLeader() && !calltrace.IsSampled(ctx) && c.prepareForBatch(columns) {
 		c.readBatched = c.joinBatch
 	}
 
@@ -132,7 +132,7 @@ func (c *lookupCall) joinBatch(ctx context.Context, attempt int, indexes []int) 
 
 	// A call that stays on this node has no request to share. If a replica is behind its token, however, the versions
 	// of a batch show which few items need the leader.
-	isRemote := func(i int) bool { return !r.servesShard(r.meta.ShardOf(c.slotAt(i))) }
+	isRemote := func(i int) bool { return !r.ServesShard(r.meta.ShardOf(c.slotAt(i))) }
 	if attempt == 0 && !errors.Is(c.localErr, graph.ErrNotFresh) && !slices.ContainsFunc(indexes, isRemote) {
 		return indexes, nil, nil
 	}

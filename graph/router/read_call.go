@@ -110,14 +110,6 @@ func (c *readCall[I, R]) execute(ctx context.Context, req *readRequest[R], opts 
 
 func (c *readCall[I, R]) slotAt(i int) graph.Slot { return c.slotOf(&c.items[i]) }
 
-// needsLeader reports whether no follower can serve the call.
-func (c *readCall[I, R]) needsLeader() bool {
-	if c.opts.Level == graph.Linearizable {
-		return true
-	}
-	return c.opts.Token != nil && c.opts.Token.Overflow
-}
-
 // rateNode records how another node has answered req. A success updates the node's mean latency and the
 // hedge budget. A failure makes reads avoid the node, unless it was only behind or the call needs the leader.
 func (c *readCall[I, R]) rateNode(req *readRequest[R]) {
@@ -128,14 +120,14 @@ func (c *readCall[I, R]) rateNode(req *readRequest[R]) {
 		if req.hedgeOf == nil {
 			c.router.hedges.earn(len(req.indexes))
 		}
-	case graph.CanRetryRead(req.err) && !behind && !c.needsLeader():
+	case graph.CanRetryRead(req.err) && !behind && !c.opts.NeedsLeader():
 		c.router.avoid(req.remote)
 	}
 }
 
 // observe updates the cached leaders and slot owners from the result of a request.
 func (c *readCall[I, R]) observe(req *readRequest[R]) {
-	if req.err == nil && !c.needsLeader() {
+	if req.err == nil && !c.opts.NeedsLeader() {
 		return // A follower may have responded.
 	}
 

@@ -18,7 +18,7 @@ type readPolicy[I, R any] struct {
 // triesFollowers reports whether the attempt prefers fresh followers on other nodes to their leaders.
 func (p *readPolicy[I, R]) triesFollowers() bool {
 	switch {
-	case p.call.needsLeader() || p.isCutOff:
+	case p.call.opts.NeedsLeader() || p.isCutOff:
 		return false
 	case p.isStandby:
 		return p.attempt < standbyAttempts
@@ -41,7 +41,7 @@ func (p *readPolicy[I, R]) chooseNode(shard uint32) string {
 	switch {
 	case p.triesFollowers():
 		return r.chooseReplica(shard)
-	case p.call.needsLeader():
+	case p.call.opts.NeedsLeader():
 		return r.chooseNode(shard, p.attempt, kindLeaderRead)
 	case p.triesReadReplicas(shard):
 		if node := r.chooseReadReplica(shard, p.attempt); node != "" {
@@ -72,7 +72,7 @@ func (p *readPolicy[I, R]) optionsFor(req *readRequest[R]) graph.ReadOptions {
 
 // mayHedge reports whether the attempt sends slow requests to a second node.
 func (p *readPolicy[I, R]) mayHedge() bool {
-	return p.isFast() && !p.call.needsLeader()
+	return p.isFast() && !p.call.opts.NeedsLeader()
 }
 
 // hedgeWins reports whether the attempt should stop waiting for the request that req duplicates. If a

@@ -81,7 +81,7 @@ func (r *Router) hasEdgesOf(qs []graph.Lookup) bool {
 }
 
 func (r *Router) servesVertex(v graph.Vertex) bool {
-	return r.servesShard(r.meta.ShardOf(graph.SlotOf(v)))
+	return r.ServesShard(r.meta.ShardOf(graph.SlotOf(v)))
 }
 
 // LookupVertices reads the same columns for each of the given vertex IDs. The columns have no IDs of their own. Each

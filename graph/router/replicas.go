@@ -47,7 +47,7 @@ type replicaChoice struct {
 
 // chooseReplica returns the node for the first attempt of a read that any fresh replica can serve.
 func (r *Router) chooseReplica(shard uint32) string {
-	if r.servesShard(shard) {
+	if r.ServesShard(shard) {
 		return r.cfg.Self
 	}
 

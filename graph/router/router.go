@@ -165,9 +165,10 @@ func (r *Router) allShards(recent *recentAnswer, has func(shard uint32) bool) bo
 func (r *Router) leadsAllShards() bool { return r.allShards(&r.leadsAll, r.cfg.Local.IsLeader) }
 
 // ServesAllShards reports whether the first attempt of every local read should go to this node.
-func (r *Router) ServesAllShards() bool { return r.allShards(&r.servesAll, r.servesShard) }
+func (r *Router) ServesAllShards() bool { return r.allShards(&r.servesAll, r.ServesShard) }
 
-func (r *Router) servesShard(shard uint32) bool {
+// ServesShard reports whether a replica on this node can probably serve the reads of a shard.
+func (r *Router) ServesShard(shard uint32) bool {
 	return r.cfg.Local.IsLeader(shard) || r.cfg.Local.CanServeStale(shard)
 }
 
