@@ -44,7 +44,7 @@ func (c *Copies) audit(ctx context.Context, t *table, ids []uint64, onMismatch f
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
 
-	rows, err := c.cfg.Storage.LookupVertices(ctx, t.lookups(), ids, c.cfg.Follower.LastChange)
+	rows, err := c.cfg.Storage.LookupVertices(ctx, t.lookups, ids, c.cfg.Follower.LastChange)
 	if err != nil {
 		c.stats.AuditsSkipped.Add(uint64(len(ids)))
 		return

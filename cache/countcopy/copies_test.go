@@ -586,8 +586,12 @@ func TestRareShapesCannotKeepOthersOut(t *testing.T) {
 }
 
 func TestReadersSeeWholeRecordsWhileTableChanges(t *testing.T) {
+	schema, err := graph.ParseSchema([]byte(testSchema))
+	must(t, err)
+
 	b := &budget{reserve: func(int) bool { return true }, maxCopies: math.MaxInt64}
-	tab := &table{vertexType: noteType, width: 3, budget: b}
+	likes := page()[1]
+	tab := newTable(schema, []graph.Lookup{likes, likes, likes}, b)
 	always := func() bool { return true }
 	tab.store(0, []uint32{0, 0, 0}, always)
 

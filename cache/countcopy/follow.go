@@ -105,7 +105,7 @@ func (c *Copies) load(ctx context.Context, t *table, ids []uint64) error {
 	var overtaken error
 	var record []uint32
 	for batch := range slices.Chunk(ids, max(maxBatchRows/len(t.columns), 1)) {
-		rows, err := c.cfg.Storage.LookupVertices(ctx, t.lookups(), batch, c.cfg.Follower.LastChange)
+		rows, err := c.cfg.Storage.LookupVertices(ctx, t.lookups, batch, c.cfg.Follower.LastChange)
 		if err != nil {
 			return err
 		}

@@ -110,9 +110,8 @@ func (c *Copies) readRecords(r *read, t *table, ids []uint64) {
 
 	// Most records are not in the CPU's cache. In a short loop, the CPU waits for many of them at once.
 	for i := range r.rows {
-		if records := t.records[partitionOf(r.rows[i].hash)].Load(); records != nil {
-			records.prefetch(r.rows[i].hash)
-		}
+		hash := r.rows[i].hash
+		t.records[partitionOf(hash)].Load().prefetch(hash)
 	}
 
 	absent := 0

@@ -27,8 +27,9 @@ type records struct {
 	count int // used only by writers
 }
 
-// cellsFor returns the size of a table that has room for n records, and for an eighth more.
-func cellsFor(n int) int { return n*9/7 + 8 }
+// cellsFor returns the size of a table that has room for n records, and for about an eighth more. One cell is always
+// free, and ends every search.
+func cellsFor(n int) int { return (n*9+6)/7 + 1 }
 
 // cellBytes returns the memory of a cell with a record of the given width.
 func cellBytes(width int) int { return 8 + 4*width }

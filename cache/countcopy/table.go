@@ -22,19 +22,20 @@ const (
 type table struct {
 	vertexType graph.VertexType
 	columns    []column
-	width      int    // words per record
-	shape      string // identifies the columns, on every node
+	lookups    []graph.Lookup // of the columns
+	width      int            // words per record
+	shape      string         // identifies the columns, on every node
 	budget     *budget
+	removed    atomic.Bool // the table is no longer followed, so it must take no more memory
 
-	records    [numPartitions]atomic.Pointer[records] // nil if the partition is empty
+	records    [numPartitions]atomic.Pointer[records] // never nil
 	partitions [numPartitions]partition
 }
 
 // A partition has the state that only writers use.
 type partition struct {
-	mu      sync.Mutex
-	dirty   map[uint64]struct{} // the IDs of the vertices that have changed since their records were stored
-	removed bool                // the table is no longer followed, so it must take no more memory
+	mu    sync.Mutex
+	dirty map[uint64]struct{} // the IDs of the vertices that have changed since their records were stored
 }
 
 // A budget limits all tables together.
@@ -53,9 +54,16 @@ func newTable(s *graph.Schema, lookups []graph.Lookup, b *budget) *table {
 		q.IDs, q.List.Vertex.ID = nil, 0
 		col := column{lookup: q, labels: declaredLabels(s, &q), offset: t.width}
 		t.columns = append(t.columns, col)
+		t.lookups = append(t.lookups, q)
 		t.width += col.width()
 		t.shape += fmt.Sprintf("%d %d %d %d %d %d %q;",
 			q.Kind, t.vertexType, q.List.Type, q.List.Dir, q.Metric, q.Limit, q.Key)
+	}
+
+	// Empty records are full, so nothing is ever inserted into them. The budget does not count them.
+	empty := newRecords(cellsFor(0), t.width)
+	for i := range t.records {
+		t.records[i].Store(empty)
 	}
 	return t
 }
@@ -66,7 +74,7 @@ func (t *table) hasColumns(lookups []graph.Lookup) bool {
 		return false
 	}
 	for i := range lookups {
-		if !t.columns[i].lookup.SameColumn(&lookups[i]) {
+		if !t.lookups[i].SameColumn(&lookups[i]) {
 			return false
 		}
 	}
@@ -78,21 +86,10 @@ func (t *table) fits(s *graph.Schema) bool {
 	return !slices.ContainsFunc(t.columns, func(c column) bool { return !c.fits(s) })
 }
 
-// lookups returns the lookups of all columns.
-func (t *table) lookups() []graph.Lookup {
-	lookups := make([]graph.Lookup, len(t.columns))
-	for i := range lookups {
-		lookups[i] = t.columns[i].lookup
-	}
-	return lookups
-}
-
 // cells returns the size of all partitions.
 func (t *table) cells() (n int) {
 	for i := range t.records {
-		if r := t.records[i].Load(); r != nil {
-			n += len(r.keys)
-		}
+		n += len(t.records[i].Load().keys)
 	}
 	return n
 }
@@ -104,15 +101,10 @@ func partitionOf(hash uint64) int { return int(hash >> (64 - partitionBits)) }
 // find returns the records and the cell that hold a hash, or nil.
 func (t *table) find(hash uint64) (*records, int) {
 	r := t.records[partitionOf(hash)].Load()
-	if r == nil {
-		return nil, 0
+	if cell, found := r.find(hash); found {
+		return r, cell
 	}
-
-	cell, found := r.find(hash)
-	if !found {
-		return nil, 0
-	}
-	return r, cell
+	return nil, 0
 }
 
 // has reports whether a vertex has a copy.
@@ -153,15 +145,12 @@ func (t *table) store(id uint64, record []uint32, isCurrent func() bool) bool {
 	if !isCurrent() {
 		return false
 	}
+	delete(p.dirty, id)
 
-	if r, cell := t.find(hash); r != nil {
+	switch r, cell := t.find(hash); {
+	case r != nil:
 		r.overwrite(cell, record)
-		delete(p.dirty, id)
-		return true
-	}
-
-	switch {
-	case p.removed:
+	case t.removed.Load():
 	case t.makeRoom(i):
 		t.records[i].Load().insert(hash&hashMask|usedFlag|readFlag, record)
 		t.budget.copies.Add(1)
@@ -177,38 +166,26 @@ func (t *table) makeRoom(i int) bool {
 		return false
 	}
 
-	old := t.records[i].Load()
-	if old == nil {
-		return t.replace(i, newRecords(cellsFor(0), t.width))
-	}
-	if !old.isFull() {
-		return true
-	}
-
-	larger := newRecords(cellsFor(old.count), t.width)
-	for key, record := range old.all {
-		larger.insert(key, record)
-	}
-	return t.replace(i, larger)
+	r := t.records[i].Load()
+	return !r.isFull() || t.rebuild(i, r, cellsFor(r.count+1))
 }
 
-// replace sets the records of partition i, unless they need more memory than is left. It requires the lock.
-func (t *table) replace(i int, r *records) bool {
-	var cells, copies int
-	if r != nil {
-		cells, copies = len(r.keys), r.count
-	}
-	if old := t.records[i].Load(); old != nil {
-		cells, copies = cells-len(old.keys), copies-old.count
-	}
-
-	bytes := cells * cellBytes(t.width)
+// rebuild gives partition i the given number of cells, and the records of source. It returns false and does nothing if
+// that needs more memory than is left. It requires the lock.
+func (t *table) rebuild(i int, source *records, cells int) bool {
+	old := t.records[i].Load()
+	bytes := (cells - len(old.keys)) * cellBytes(t.width)
 	if !t.budget.reserve(bytes) {
 		return false
 	}
 
+	r := newRecords(cells, t.width)
+	for key, record := range source.all {
+		r.insert(key, record)
+	}
+
 	t.budget.bytes.Add(int64(bytes))
-	t.budget.copies.Add(int64(copies))
+	t.budget.copies.Add(int64(r.count - old.count))
 	t.records[i].Store(r)
 	return true
 }
@@ -250,10 +227,6 @@ func (t *table) dirtyIDs(first, last graph.Slot) (ids []uint64) {
 // appendIDs appends up to limit vertices of partition i, from a random place on.
 func (t *table) appendIDs(ids []uint64, i, limit int) []uint64 {
 	r := t.records[i].Load()
-	if r == nil {
-		return ids
-	}
-
 	limit += len(ids)
 	first := rand.IntN(len(r.keys))
 	for n := 0; n < len(r.keys) && len(ids) < limit; n++ {
@@ -276,17 +249,13 @@ func (t *table) drop(i int) {
 	defer p.mu.Unlock()
 
 	p.dirty = nil
-	t.replace(i, nil)
+	t.rebuild(i, new(records), cellsFor(0))
 }
 
 // remove frees the table for good.
 func (t *table) remove() {
+	t.removed.Store(true)
 	for i := range t.partitions {
-		p := &t.partitions[i]
-		p.mu.Lock()
-		p.removed = true
-		p.mu.Unlock()
-
 		t.drop(i)
 	}
 }
@@ -298,32 +267,19 @@ func (t *table) sweep(i, oneIn int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	// A reader may set a flag at any time, so the number of survivors is known only after they have been collected.
 	old := t.records[i].Load()
-	if old == nil {
-		return
-	}
-
-	// A reader may set a flag at any time, so the victims are chosen before the successor gets its size.
-	victims := map[uint64]bool{}
-	for key := range old.all {
-		if key&readFlag == 0 && len(victims)*oneIn < old.count {
-			victims[key&hashMask] = true
-			delete(p.dirty, t.idOf(i, key))
-		}
-	}
-
-	remaining := old.count - len(victims)
-	if remaining == 0 {
-		t.replace(i, nil)
-		return
-	}
-
-	// The successor is never larger, so the budget cannot refuse it.
-	kept := newRecords(min(cellsFor(remaining), len(old.keys)), t.width)
+	kept := newRecords(len(old.keys), t.width)
+	evicted := 0
 	for key, record := range old.all {
-		if !victims[key&hashMask] {
+		if key&readFlag == 0 && evicted*oneIn < old.count {
+			evicted++
+			delete(p.dirty, t.idOf(i, key))
+		} else {
 			kept.insert(key&^readFlag, record)
 		}
 	}
-	t.replace(i, kept)
+
+	// The successor is never larger, so the budget cannot refuse it.
+	t.rebuild(i, kept, min(cellsFor(kept.count), len(old.keys)))
 }
