@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -36,21 +37,20 @@ type Poller struct {
 	start    time.Time
 	follower *LogFollower // nil if it is unknown which vertices of a slot have changed
 
-	mu    sync.Mutex
-	slots [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
+	mu sync.Mutex
 	// newSlots holds the slots that were idle when they were read, until they are polled. wake triggers that poll.
 	newSlots []graph.Slot
 	wake     chan struct{}
+	slots    [graph.NumSlots]slotPolls
 }
-
-const slotsPerBlock = 64
 
 // slotPolls holds the recent poll results for a slot. The fields used on the read path come first
 // so that they share a CPU cache line.
 type slotPolls struct {
 	lastRead monoTime // approximate time of the slot's last read, or 0 if never read
 	n        int
-	history  [maxPollHistory]poll // the first n are valid, ordered by send time
+	// The first n polls are valid, and are ordered by send time. The last element is room for an insertion.
+	history [maxPollHistory + 1]poll
 }
 
 // NewPoller returns a Poller with the given staleness bound.
@@ -75,32 +75,17 @@ func (p *Poller) record(slot graph.Slot, sentAt time.Time, at, head graph.Positi
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	s := p.slot(slot)
+	s := &p.slots[slot]
 	i := s.n
 	for i > 0 && s.history[i-1].sent > sent {
 		i--
 	}
 
-	if s.n == maxPollHistory {
-		if i == 0 {
-			return
-		}
-		copy(s.history[:], s.history[1:])
-		s.n = s.n - 1
-		i = i - 1
+	polls := slices.Insert(s.history[:s.n], i, poll{sent, at, head})
+	if len(polls) > maxPollHistory {
+		polls = polls[1:]
 	}
-
-	copy(s.history[i+1:s.n+1], s.history[i:s.n])
-	s.history[i] = poll{sent, at, head}
-	s.n++
-}
-
-func (p *Poller) slot(slot graph.Slot) *slotPolls {
-	block := &p.slots[slot/slotsPerBlock]
-	if *block == nil {
-		*block = new([slotsPerBlock]slotPolls)
-	}
-	return &(*block)[slot%slotsPerBlock]
+	s.n = copy(s.history[:], polls)
 }
 
 // setMinPositions sets, for each slot, the oldest change log position at which a cache entry is
@@ -113,7 +98,7 @@ func (p *Poller) setMinPositions(states []slotState) {
 	now := p.now()
 	for i := range states {
 		state := &states[i]
-		s := p.slot(state.slot)
+		s := &p.slots[state.slot]
 		polled := p.isActive(s, now) // Check first: minPosition marks the slot as active.
 
 		at, ok := s.minPosition(now, monoTime(p.bound))
@@ -179,7 +164,7 @@ func (s *slotPolls) positionAtFloor(floor graph.Position) (graph.Position, bool)
 func (p *Poller) maxStaleness(slot graph.Slot, at graph.Position) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := p.slot(slot)
+	s := &p.slots[slot]
 	now := p.now()
 	for i := s.n - 1; i >= 0; i-- {
 		if at >= s.history[i].at {
@@ -212,11 +197,9 @@ func (p *Poller) slotsToPoll() []graph.Slot {
 	p.newSlots = nil
 	var slots []graph.Slot
 	now := p.now()
-	for i, block := range p.slots {
-		for j := 0; block != nil && j < slotsPerBlock; j++ {
-			if p.isActive(&block[j], now) {
-				slots = append(slots, graph.Slot(i*slotsPerBlock+j))
-			}
+	for slot := range graph.Slot(graph.NumSlots) {
+		if p.isActive(&p.slots[slot], now) {
+			slots = append(slots, slot)
 		}
 	}
 
