@@ -36,12 +36,17 @@ type AuditSource interface {
 	Leaders
 }
 
-// AuditStats counts audited samples by result.
-type AuditStats struct {
+// AuditResults counts audited samples by result.
+type AuditResults struct {
 	Matches    atomic.Uint64
 	Mismatches atomic.Uint64
 	Skipped    atomic.Uint64 // samples whose slot changed or could not be read from storage
-	Samples    atomic.Uint64
+}
+
+// AuditStats counts the work of an Auditor.
+type AuditStats struct {
+	AuditResults
+	Samples atomic.Uint64
 	// StalenessSum adds up, in nanoseconds, an upper bound on how stale each sampled entry was.
 	StalenessSum atomic.Uint64
 }

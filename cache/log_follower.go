@@ -76,7 +76,7 @@ type LogFollower struct {
 	diverged atomic.Bool
 
 	// changed holds the position of the last change that was read, by slot and hash of the vertex.
-	changed  []atomicPosition
+	changed  []AtomicPosition
 	hashBits int
 }
 
@@ -94,18 +94,21 @@ func (noObserver) Skipped(graph.Slot)                    {}
 func (noObserver) Followed(context.Context, Round) error { return nil }
 
 type followedSlot struct {
-	through atomicPosition                  // the other positions account for all changes up to this one
-	last    atomicPosition                  // at or after the last change
-	skipped atomicPosition                  // at or after the last change whose vertices are unknown
+	through AtomicPosition                  // the other positions account for all changes up to this one
+	last    AtomicPosition                  // at or after the last change
+	skipped AtomicPosition                  // at or after the last change whose vertices are unknown
 	head    atomic.Pointer[changelog.Batch] // the result of a recent read at graph.ChangesNow, or nil
 }
 
-type atomicPosition struct{ value atomic.Uint64 }
+// An AtomicPosition is a position that only rises. It is safe for concurrent use.
+type AtomicPosition struct{ value atomic.Uint64 }
 
-func (p *atomicPosition) load() graph.Position { return graph.Position(p.value.Load()) }
+// Load returns the position.
+func (p *AtomicPosition) Load() graph.Position { return graph.Position(p.value.Load()) }
 
-func (p *atomicPosition) raise(to graph.Position) {
-	for old := p.load(); old < to; old = p.load() {
+// Raise sets the position, unless it is already higher.
+func (p *AtomicPosition) Raise(to graph.Position) {
+	for old := p.Load(); old < to; old = p.Load() {
 		p.value.CompareAndSwap(uint64(old), uint64(to))
 	}
 }
@@ -117,7 +120,7 @@ func NewLogFollower(logs Logs, maxBytes int) *LogFollower {
 	return &LogFollower{
 		logs:     logs,
 		observer: noObserver{},
-		changed:  make([]atomicPosition, graph.NumSlots<<hashBits),
+		changed:  make([]AtomicPosition, graph.NumSlots<<hashBits),
 		hashBits: hashBits,
 	}
 }
@@ -129,14 +132,14 @@ func (f *LogFollower) SetObserver(o LogObserver) { f.observer = o }
 func (f *LogFollower) Stats() *FollowerStats { return &f.stats }
 
 // LastChange returns a position at or after the last change of a slot that f knows of.
-func (f *LogFollower) LastChange(slot graph.Slot) graph.Position { return f.slots[slot].last.load() }
+func (f *LogFollower) LastChange(slot graph.Slot) graph.Position { return f.slots[slot].last.Load() }
 
 // LastChangeOf is like LastChange for one vertex of the slot.
 func (f *LogFollower) LastChangeOf(slot graph.Slot, v graph.Vertex) graph.Position {
-	return max(f.slots[slot].skipped.load(), f.cell(slot, v).load())
+	return max(f.slots[slot].skipped.Load(), f.cell(slot, v).Load())
 }
 
-func (f *LogFollower) cell(slot graph.Slot, v graph.Vertex) *atomicPosition {
+func (f *LogFollower) cell(slot graph.Slot, v graph.Vertex) *AtomicPosition {
 	hash := (v.ID + uint64(v.Type)<<32) * fibonacciMultiplier
 	return &f.changed[uint64(slot)<<f.hashBits|hash>>(64-f.hashBits)]
 }
@@ -147,7 +150,7 @@ func (f *LogFollower) unchanged(k *Key) (since, through graph.Position) {
 		return 0, 0
 	}
 
-	through = f.slots[k.Slot].through.load()
+	through = f.slots[k.Slot].through.Load()
 	return f.LastChangeOf(k.Slot, k.Vertex), through
 }
 
@@ -212,8 +215,8 @@ func (f *LogFollower) pollShard(
 	switch {
 	case err == nil:
 		for slot := shard.First; slot <= shard.Last; slot++ {
-			through := f.slots[slot].through.load()
-			emit(slot, f.slots[slot].last.load(), through)
+			through := f.slots[slot].through.Load()
+			emit(slot, f.slots[slot].last.Load(), through)
 		}
 
 	case errors.Is(err, errTooManyChanges) || errors.As(err, &trimmed):
@@ -244,7 +247,7 @@ func slotsOf(shard *graph.ShardDescriptor) (slots []graph.Slot) {
 func (f *LogFollower) through(shard *graph.ShardDescriptor) graph.Position {
 	through := graph.Position(changelog.NoEnd)
 	for slot := shard.First; slot <= shard.Last; slot++ {
-		through = min(through, f.slots[slot].through.load())
+		through = min(through, f.slots[slot].through.Load())
 	}
 	return through
 }
@@ -334,7 +337,7 @@ func (f *LogFollower) readBatch(ctx context.Context, shard uint32, end graph.Pos
 	}
 
 	for slot := cursor.First; slot <= cursor.Last; slot++ {
-		f.slots[slot].through.raise(cursor.After)
+		f.slots[slot].through.Raise(cursor.After)
 	}
 	return nil
 }
@@ -342,15 +345,15 @@ func (f *LogFollower) readBatch(ctx context.Context, shard uint32, end graph.Pos
 // record notes a change, and then reports it to the observer.
 func (f *LogFollower) record(c *graph.Change) {
 	s := &f.slots[c.Slot]
-	s.last.raise(c.Position)
+	s.last.Raise(c.Position)
 
 	switch {
 	case c.Kind == graph.SlotsMoved: // A split changes no data.
 	case InvalidatesSlot(*c):
-		s.skipped.raise(c.Position)
+		s.skipped.Raise(c.Position)
 		f.observer.Skipped(c.Slot)
 	default:
-		f.cell(c.Slot, c.List.Vertex).raise(c.Position)
+		f.cell(c.Slot, c.List.Vertex).Raise(c.Position)
 		f.observer.Changed(c.List.Vertex)
 	}
 }
@@ -362,12 +365,12 @@ func (f *LogFollower) skipLog(ctx context.Context, shard *graph.ShardDescriptor,
 
 	return f.logs.Poll(ctx, slotsOf(shard), func(slot graph.Slot, at, head graph.Position) {
 		s := &f.slots[slot]
-		if at > s.through.load() {
-			s.last.raise(at)
-			s.skipped.raise(at)
+		if at > s.through.Load() {
+			s.last.Raise(at)
+			s.skipped.Raise(at)
 			f.observer.Skipped(slot)
 		}
-		s.through.raise(head)
+		s.through.Raise(head)
 		emit(slot, at, head)
 	})
 }

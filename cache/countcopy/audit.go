@@ -46,7 +46,7 @@ func (c *Copies) audit(ctx context.Context, t *table, ids []uint64, onMismatch f
 
 	rows, err := c.cfg.Storage.LookupVertices(ctx, t.lookups, ids, c.cfg.Follower.LastChange)
 	if err != nil {
-		c.stats.AuditsSkipped.Add(uint64(len(ids)))
+		c.stats.Audit.Skipped.Add(uint64(len(ids)))
 		return
 	}
 
@@ -59,14 +59,14 @@ func (c *Copies) audit(ctx context.Context, t *table, ids []uint64, onMismatch f
 		hasCopy := records != nil && records.read(cell, record)
 
 		// Storage keeps no old versions, so both sides must have the changes up to the progress, and no others.
-		latest := max(row.Version.Changed, graph.Position(c.changed[slot].Load()))
+		latest := max(row.Version.Changed, c.changed[slot].Load())
 		switch {
 		case !hasCopy || latest > through || row.Version.Applied < c.cfg.Follower.LastChange(slot):
-			c.stats.AuditsSkipped.Add(1)
+			c.stats.Audit.Skipped.Add(1)
 		case slices.Equal(record, t.encode(nil, row.Results)):
-			c.stats.AuditMatches.Add(1)
+			c.stats.Audit.Matches.Add(1)
 		default:
-			c.stats.AuditMismatches.Add(1)
+			c.stats.Audit.Mismatches.Add(1)
 			c.Discard(slot)
 			onMismatch(v)
 			return

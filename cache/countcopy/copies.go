@@ -55,7 +55,7 @@ type Stats struct {
 	Pages     stripe.Counter // reads that needed no other tier
 	Refreshes atomic.Uint64  // copies that were read again after a change
 
-	AuditMatches, AuditMismatches, AuditsSkipped atomic.Uint64
+	Audit cache.AuditResults
 }
 
 // Copies serves counts from memory. It is safe for concurrent use.
@@ -72,7 +72,7 @@ type Copies struct {
 	progress [graph.NumSlots]atomic.Pointer[progress] // nil until the first round
 	// changed holds, for each slot, a position after which no change is in any of its copies. A copy can be ahead of
 	// the progress, and the token of a read must cover all that it has seen.
-	changed [graph.NumSlots]atomic.Uint64
+	changed [graph.NumSlots]cache.AtomicPosition
 
 	wanted        chan wantedCopy
 	newTables     chan *table

@@ -263,8 +263,8 @@ func TestCopiesFollowRandomWritesAndSplits(t *testing.T) {
 			g.expectMisses(0, nil, qs)
 		}
 
-		if g.mismatches.Load() != 0 || g.stats.AuditMatches.Load() == 0 {
-			c.t.Errorf("the audit found %d mismatches and %d matches", g.mismatches.Load(), g.stats.AuditMatches.Load())
+		if g.mismatches.Load() != 0 || g.stats.Audit.Matches.Load() == 0 {
+			c.t.Errorf("the audit found %d mismatches and %d matches", g.mismatches.Load(), g.stats.Audit.Matches.Load())
 		}
 	})
 }
@@ -431,7 +431,7 @@ func TestElectionDropsOnlyUnconfirmedCopies(t *testing.T) {
 		g.warm(viewsPage(1))
 		slot := graph.SlotOf(note(1))
 		p := g.progress[slot].Load()
-		g.changed[slot].Store(uint64(p.Through + 5))
+		g.changed[slot].Raise(p.Through + 5)
 
 		afterElectionAt := func(base graph.Position) (copies int64) {
 			next := p.Round

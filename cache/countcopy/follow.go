@@ -93,7 +93,7 @@ func (c *Copies) dropUnconfirmed(round *cache.Round) {
 			continue
 		}
 
-		changed := graph.Position(c.changed[slot].Load())
+		changed := c.changed[slot].Load()
 		if changed > p.Through && changed.Timeline(p.History) != changed.Timeline(round.History) {
 			c.Skipped(slot)
 		}
@@ -135,10 +135,7 @@ func (c *Copies) store(t *table, id uint64, record []uint32, version graph.ReadV
 		}
 
 		// The position rises before the record is stored, so that no token lacks a change that its read has seen.
-		changed := &c.changed[slot]
-		for old := changed.Load(); old < uint64(version.Changed); old = changed.Load() {
-			changed.CompareAndSwap(old, uint64(version.Changed))
-		}
+		c.changed[slot].Raise(version.Changed)
 		return true
 	})
 }

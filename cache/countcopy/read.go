@@ -133,7 +133,7 @@ func (c *Copies) readRecords(r *read, t *table, ids []uint64) {
 		if isFresh && records.read(cell, record) {
 			row.record = record
 			r.hits = append(r.hits, ids[i])
-			r.Observe(r.session, slot, graph.Position(c.changed[slot].Load()))
+			r.Observe(r.session, slot, c.changed[slot].Load())
 		}
 	}
 

@@ -41,7 +41,7 @@ func (admin *Admin) LocalStats() []backend.CacheStat {
 type statList []backend.CacheStat
 
 func (l *statList) counter(tier, name, help string, v *atomic.Uint64) {
-	*l = append(*l, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: float64(v.Load())})
+	l.add(tier, name, help, float64(v.Load()))
 }
 
 func (l *statList) add(tier, name, help string, v float64) {
@@ -69,12 +69,16 @@ const (
 		"freshness_unknown if the node cannot tell whether it is recent enough; " +
 		"uninitialized if the shard's leader has not prepared the slot in this Redis; " +
 		"unavailable if Redis failed or timed out; or corrupt if the value could not be decoded."
-
-	auditMatchesHelp    = "Sampled cache entries that matched storage."
-	auditMismatchesHelp = "Sampled cache entries that did not match storage, " +
-		"because of a bug or a manual change in Redis."
-	auditsSkippedHelp = "Sampled cache entries not compared because their slot had changed or storage was unavailable."
 )
+
+func (l *statList) addAuditResults(tier string, r *cache.AuditResults) {
+	l.counter(tier, "audit_matches_total", "Sampled cache entries that matched storage.", &r.Matches)
+	l.counter(tier, "audit_mismatches_total",
+		"Sampled cache entries that did not match storage, because of a bug or a manual change in Redis.",
+		&r.Mismatches)
+	l.counter(tier, "audits_skipped_total",
+		"Sampled cache entries not compared because their slot had changed or storage was unavailable.", &r.Skipped)
+}
 
 func (l *statList) addCopyStats(copies *countcopy.Copies) {
 	s := copies.Stats()
@@ -88,9 +92,7 @@ func (l *statList) addCopyStats(copies *countcopy.Copies) {
 	l.add("copies", "vertices", "Vertices whose counts have copies, once for each set of columns.", float64(vertices))
 	l.add("copies", "bytes", bytesHelp, float64(bytes))
 
-	l.counter("copies", "audit_matches_total", auditMatchesHelp, &s.AuditMatches)
-	l.counter("copies", "audit_mismatches_total", auditMismatchesHelp, &s.AuditMismatches)
-	l.counter("copies", "audits_skipped_total", auditsSkippedHelp, &s.AuditsSkipped)
+	l.addAuditResults("copies", &s.Audit)
 }
 
 func (l *statList) addFollowerStats(follower *cache.LogFollower) {
@@ -146,9 +148,7 @@ func (l *statList) addRedisReaderStats(admin *Admin) {
 	l.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
 
 	a := admin.Auditor.Stats()
-	l.counter("audit", "audit_matches_total", auditMatchesHelp, &a.Matches)
-	l.counter("audit", "audit_mismatches_total", auditMismatchesHelp, &a.Mismatches)
-	l.counter("audit", "audits_skipped_total", auditsSkippedHelp, &a.Skipped)
+	l.addAuditResults("audit", &a.AuditResults)
 	l.counter("audit", "audits_total", "Entries sampled for comparison with storage.", &a.Samples)
 	l.add("audit", "audit_staleness_seconds_total",
 		"Maximum possible staleness of each sampled cache entry, summed over all samples. "+
