@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/router"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/peer"
 	"github.com/lianadb/liana/server/tiers"
@@ -58,7 +59,7 @@ func (n *instance) openCache() error {
 			Dictionary: n.router.Dictionary(),
 			IsStandby:  n.router.IsStandby,
 			Self:       n.dir.Identity().NodeID,
-			Peers:      peerClients(n.discovery, func(c *peer.Client) peer.CacheAdmin { return c }),
+			Peers:      peerClients(n.discovery, func(c *peer.Client) peerv1.CacheClient { return c.Cache }),
 		},
 	}
 	n.cache = c

@@ -25,12 +25,13 @@ type Client struct {
 	calls   peerv1.CallsClient
 	cluster peerv1.ClusterClient
 	check   peerv1.CheckClient
-	cache   peerv1.CacheClient
 	// Activity queries the remote node's current load. Unlike the methods of Client, it returns raw
 	// gRPC status errors.
 	Activity toolsv1.ActivityClient
 	// Sink controls the remote node's sink. It also returns raw gRPC status errors.
-	Sink     pb.SinkClient
+	Sink pb.SinkClient
+	// Cache inspects and invalidates the remote node's caches. It also returns raw gRPC status errors.
+	Cache    peerv1.CacheClient
 	backup   peerv1.BackupClient
 	liveness *liveness
 	meta     *atomic.Pointer[graph.Metadata] // nil if the client is not in a pool
@@ -51,7 +52,7 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 		liveness: live,
 		calls:    peerv1.NewCallsClient(direct),
 		cluster:  peerv1.NewClusterClient(direct),
-		cache:    peerv1.NewCacheClient(direct),
+		Cache:    peerv1.NewCacheClient(direct),
 		Activity: toolsv1.NewActivityClient(direct),
 		Sink:     pb.NewSinkClient(direct),
 		// Consistency checks and backups are expensive to repeat, so their RPCs are not canceled when

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/countcopy"
 	"github.com/lianadb/liana/cache/rediscache"
@@ -18,7 +20,6 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/internal/backend"
-	"github.com/lianadb/liana/server/peer"
 )
 
 // Admin implements the cache administration API. It sends each request to all nodes and lists those
@@ -43,7 +44,7 @@ type Admin struct {
 
 	Self string // this node's ID
 	// Peers returns a new map of clients for the other nodes, keyed by node ID.
-	Peers func() map[string]peer.CacheAdmin
+	Peers func() map[string]peerv1.CacheClient
 }
 
 var _ backend.Cache = (*Admin)(nil)
@@ -57,7 +58,7 @@ type peerService struct {
 // Local returns the handler for cache requests from other nodes.
 func (a *Admin) Local() peerv1.CacheServer { return &peerService{admin: a} }
 
-// HotKeys implements peer.CacheAdmin.
+// HotKeys implements peerv1.CacheServer.
 func (s *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
 	switch {
 	case s.admin.Memory == nil:
@@ -68,7 +69,7 @@ func (s *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*p
 	return hotKeysToProto(s.admin.Memory.Top(int(req.GetLimit()))), nil
 }
 
-// CacheStats implements peer.CacheAdmin.
+// CacheStats implements peerv1.CacheServer.
 func (s *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
 	out := &peerv1.CacheStatsResponse{}
 	for _, f := range s.admin.LocalStats() {
@@ -77,7 +78,7 @@ func (s *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*p
 	return out, nil
 }
 
-// InvalidateVertex implements peer.CacheAdmin.
+// InvalidateVertex implements peerv1.CacheServer.
 func (s *peerService) InvalidateVertex(
 	_ context.Context, req *peerv1.InvalidateVertexRequest,
 ) (*peerv1.InvalidateVertexResponse, error) {
@@ -91,7 +92,7 @@ func (s *peerService) InvalidateVertex(
 	return &peerv1.InvalidateVertexResponse{}, nil
 }
 
-// ListCopies implements peer.CacheAdmin.
+// ListCopies implements peerv1.CacheServer.
 func (s *peerService) ListCopies(_ context.Context, req *peerv1.ListCopiesRequest) (*peerv1.ListCopiesResponse, error) {
 	if s.admin.Copies == nil {
 		return &peerv1.ListCopiesResponse{}, nil
@@ -146,26 +147,34 @@ func keyFromProto(k *peerv1.HotKey) cache.Key {
 	}
 }
 
-// callAllNodes calls every node concurrently, including this one.
-func callAllNodes[R any](
-	ctx context.Context, a *Admin, call func(context.Context, peer.CacheAdmin) (R, error),
-	collect func(node string, r R),
+// callAllNodes sends a request to all nodes concurrently. local serves it on this node, and remote is the same method
+// of the client for another node.
+func callAllNodes[Req, Res any](
+	ctx context.Context, a *Admin, req Req,
+	local func(context.Context, Req) (Res, error),
+	remote func(peerv1.CacheClient, context.Context, Req, ...grpc.CallOption) (Res, error),
+	collect func(node string, r Res),
 ) (unreachable []string) {
 	nodes := a.Peers()
-	nodes[a.Self] = a.Local()
-	return backend.FanOut(ctx, nodes, call, collect)
+	nodes[a.Self] = nil
+
+	return backend.FanOut(ctx, nodes, func(ctx context.Context, node peerv1.CacheClient) (Res, error) {
+		if node == nil {
+			return local(ctx, req)
+		}
+		return remote(node, ctx, req)
+	}, collect)
 }
 
 // hottest returns the most frequently read keys across all gateways in descending order.
 func (a *Admin) hottest(ctx context.Context, req *peerv1.HotKeysRequest) (top []cache.HotKey, unreachable []string) {
 	counts := map[cache.Key]uint64{}
-	unreachable = callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.HotKeysResponse, error) {
-		return c.HotKeys(ctx, req)
-	}, func(_ string, r *peerv1.HotKeysResponse) {
-		for _, k := range r.GetKeys() {
-			counts[keyFromProto(k)] += k.GetAccesses()
-		}
-	})
+	unreachable = callAllNodes(ctx, a, req, a.Local().HotKeys, peerv1.CacheClient.HotKeys,
+		func(_ string, r *peerv1.HotKeysResponse) {
+			for _, k := range r.GetKeys() {
+				counts[keyFromProto(k)] += k.GetAccesses()
+			}
+		})
 	for k, t := range counts { // any order: sorted below
 		if isLoadable(a.Graph.Meta().Schema(), k) {
 			top = append(top, cache.HotKey{Key: k, Count: t})
@@ -295,10 +304,9 @@ func isLoadable(s *graph.Schema, k cache.Key) bool {
 // Stats implements backend.Cache.
 func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	out := &pb.GetCacheStatsResponse{}
-	out.UnreachableNodes = callAllNodes(ctx, a,
-		func(ctx context.Context, c peer.CacheAdmin) (*peerv1.CacheStatsResponse, error) {
-			return c.CacheStats(ctx, &peerv1.CacheStatsRequest{})
-		}, func(node string, r *peerv1.CacheStatsResponse) {
+	req := &peerv1.CacheStatsRequest{}
+	out.UnreachableNodes = callAllNodes(ctx, a, req, a.Local().CacheStats, peerv1.CacheClient.CacheStats,
+		func(node string, r *peerv1.CacheStatsResponse) {
 			n := &pb.NodeCacheStats{Node: node}
 			for _, f := range r.GetStats() {
 				n.Stats = append(n.Stats, &pb.CacheStat{
@@ -324,10 +332,9 @@ func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedRespons
 	}
 
 	redisErr := a.Tier.InvalidateSlot(ctx, graph.SlotOf(v))
-	unreachable := callAllNodes(ctx, a,
-		func(ctx context.Context, c peer.CacheAdmin) (*peerv1.InvalidateVertexResponse, error) {
-			return c.InvalidateVertex(ctx, &peerv1.InvalidateVertexRequest{VertexType: uint32(v.Type), VertexId: v.ID})
-		}, func(string, *peerv1.InvalidateVertexResponse) {})
+	req := &peerv1.InvalidateVertexRequest{VertexType: uint32(v.Type), VertexId: v.ID}
+	unreachable := callAllNodes(ctx, a, req, a.Local().InvalidateVertex, peerv1.CacheClient.InvalidateVertex,
+		func(string, *peerv1.InvalidateVertexResponse) {})
 	if redisErr != nil {
 		return nil, fmt.Errorf("%w: %w", backend.ErrCacheUnavailable, redisErr)
 	}
