@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/kv/timeline"
@@ -177,16 +179,17 @@ func (f *LogFollower) Poll(ctx context.Context, slots []graph.Slot, emit PollFun
 	shards := f.logs.Shards()
 
 	// The shards share one allowance, so that a busy one can use what the others leave.
-	var allowance atomic.Int64
+	var numSlots int64
 	for _, shard := range shards {
-		allowance.Add(int64(shard.Last-shard.First+1) * changesPerSlot)
+		numSlots += int64(shard.Last - shard.First + 1)
 	}
+	allowance := semaphore.NewWeighted(numSlots * changesPerSlot)
 
 	errs := make([]error, len(shards))
 	var polls sync.WaitGroup
 	for i, shard := range shards {
 		if slices.ContainsFunc(slots, shard.Owns) {
-			polls.Go(func() { errs[i] = f.pollShard(ctx, &shard, &allowance, emit) })
+			polls.Go(func() { errs[i] = f.pollShard(ctx, &shard, allowance, emit) })
 		}
 	}
 
@@ -195,7 +198,7 @@ func (f *LogFollower) Poll(ctx context.Context, slots []graph.Slot, emit PollFun
 }
 
 func (f *LogFollower) pollShard(
-	ctx context.Context, shard *graph.ShardDescriptor, allowance *atomic.Int64, emit PollFunc,
+	ctx context.Context, shard *graph.ShardDescriptor, allowance *semaphore.Weighted, emit PollFunc,
 ) error {
 	f.stats.Polls.Add(1)
 	round := Round{First: shard.First, Last: shard.Last, Began: time.Now()}
@@ -276,14 +279,14 @@ func (f *LogFollower) readHead(ctx context.Context, shard *graph.ShardDescriptor
 
 // readLog records all changes of a shard's slots up to head, and subtracts their number from the allowance.
 func (f *LogFollower) readLog(
-	ctx context.Context, shard *graph.ShardDescriptor, head *changelog.Batch, allowance *atomic.Int64,
+	ctx context.Context, shard *graph.ShardDescriptor, head *changelog.Batch, allowance *semaphore.Weighted,
 ) error {
 	if own := head.Owners.OfShard(shard.Shard); !own.Owns(shard.First) || !own.Owns(shard.Last) {
 		return changelog.ErrSplit
 	}
 
 	cursor := changelog.Cursor{First: shard.First, Last: shard.Last, After: f.through(shard)}
-	if unread := int64(head.Through - cursor.After); unread > 0 && !take(allowance, unread) {
+	if unread := int64(head.Through - cursor.After); unread > 0 && !allowance.TryAcquire(unread) {
 		return errTooManyChanges
 	}
 
@@ -299,16 +302,6 @@ func (f *LogFollower) readLog(
 		}
 	}
 	return nil
-}
-
-// take subtracts n from the allowance, unless less than that is left.
-func take(allowance *atomic.Int64, n int64) bool {
-	for left := allowance.Load(); left >= n; left = allowance.Load() {
-		if allowance.CompareAndSwap(left, left-n) {
-			return true
-		}
-	}
-	return false
 }
 
 // readBatch advances the cursor toward end, and records the changes that it passes.
