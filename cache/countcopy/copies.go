@@ -129,26 +129,25 @@ func (c *Copies) currentTables() []*table {
 	if set := c.tables.Load(); set.schema == c.meta.Schema() {
 		return set.tables
 	}
+	return c.pruneTables(nil)
+}
 
+// pruneTables removes victim, which may be nil, and the tables that no longer fit the schema. It returns the others.
+func (c *Copies) pruneTables(victim *table) (kept []*table) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	schema := c.meta.Schema()
-	c.removeTables(schema, func(t *table) bool { return !t.fits(schema) })
-	return c.tables.Load().tables
-}
-
-// removeTables removes the selected tables. The others must fit schema. It requires c.mu.
-func (c *Copies) removeTables(schema *graph.Schema, selects func(*table) bool) {
-	var kept []*table
 	for _, t := range c.tables.Load().tables {
-		if selects(t) {
+		if t == victim || !t.fits(schema) {
 			t.remove()
 		} else {
 			kept = append(kept, t)
 		}
 	}
+
 	c.tables.Store(&tableSet{schema, kept})
+	return kept
 }
 
 // findTable returns the table with the given columns, or nil.

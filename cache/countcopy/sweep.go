@@ -62,14 +62,7 @@ func (c *Copies) sweep(oneIn int) {
 // makeRoomForTable removes the smallest table if there are maxTables. Shapes that were read only once thus cannot keep
 // a popular one out.
 func (c *Copies) makeRoomForTable() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	set := c.tables.Load()
-	if len(set.tables) < maxTables {
-		return
+	if tables := c.currentTables(); len(tables) == maxTables {
+		c.pruneTables(slices.MinFunc(tables, func(a, b *table) int { return a.cells() - b.cells() }))
 	}
-
-	smallest := slices.MinFunc(set.tables, func(a, b *table) int { return a.cells() - b.cells() })
-	c.removeTables(set.schema, func(t *table) bool { return t == smallest })
 }
