@@ -50,8 +50,8 @@ type Config struct {
 // Stats counts the events of Copies. Except for Pages, the unit is a vertex.
 type Stats struct {
 	Hits      stripe.Counter
-	Absent    stripe.Counter // the vertex had no copy
-	Stale     stripe.Counter // the copy was older than the staleness bound or the token allows
+	Absent    atomic.Uint64  // the vertex had no copy
+	Stale     atomic.Uint64  // the copy was older than the staleness bound or the token allows
 	Pages     stripe.Counter // reads that needed no other tier
 	Refreshes atomic.Uint64  // copies that were read again after a change
 

@@ -139,8 +139,8 @@ func (c *Copies) readRecords(r *read, t *table, ids []uint64) {
 
 	c.stats.Hits.Add(int64(len(r.hits)))
 	if misses := len(ids) - len(r.hits); misses > 0 {
-		c.stats.Absent.Add(int64(absent))
-		c.stats.Stale.Add(int64(misses - absent))
+		c.stats.Absent.Add(uint64(absent))
+		c.stats.Stale.Add(uint64(misses - absent))
 	}
 	if c.cfg.HotKeys != nil {
 		c.cfg.HotKeys.TouchCounts(t.vertexType, r.hits)

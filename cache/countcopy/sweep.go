@@ -31,7 +31,7 @@ func (c *Copies) runSweeps(ctx context.Context) {
 
 	for wait.Sleep(ctx, checkInterval) == nil {
 		isFull := c.budget.isFull.Load()
-		hits, absent := c.stats.Hits.Load(), c.stats.Absent.Load()
+		hits, absent := c.stats.Hits.Load(), int64(c.stats.Absent.Load())
 		c.lacksMemory.Store(isFull && (absent-absentBefore)*maxMissOneIn > hits-hitsBefore)
 		hitsBefore, absentBefore = hits, absent
 

@@ -48,12 +48,12 @@ func (l *statList) add(tier, name, help string, v float64) {
 	*l = append(*l, backend.CacheStat{Tier: tier, Name: name, Help: help, Value: v})
 }
 
-func (l *statList) miss(tier, reason string, n uint64) {
+func (l *statList) miss(tier, reason string, v *atomic.Uint64) {
 	*l = append(*l, backend.CacheStat{
 		Tier:   tier,
 		Name:   "misses_total",
 		Reason: reason,
-		Value:  float64(n),
+		Value:  float64(v.Load()),
 		Help:   missesHelp,
 	})
 }
@@ -84,8 +84,8 @@ func (l *statList) addCopyStats(copies *countcopy.Copies) {
 	s := copies.Stats()
 	l.add("copies", "hits_total", hitsHelp, float64(s.Hits.Load()))
 	l.add("copies", "pages_total", pagesHelp, float64(s.Pages.Load()))
-	l.miss("copies", "absent", uint64(s.Absent.Load()))
-	l.miss("copies", "stale", uint64(s.Stale.Load()))
+	l.miss("copies", "absent", &s.Absent)
+	l.miss("copies", "stale", &s.Stale)
 	l.counter("copies", "refreshes_total", "Copies of counts that were read again after a change.", &s.Refreshes)
 
 	vertices, bytes := copies.Size()
@@ -119,9 +119,9 @@ func (l *statList) addRedisReaderStats(admin *Admin) {
 		float64(r.Loads.Load()+r.StorageReads.Load()))
 	l.counter("reader", "linearizable_reads_total",
 		"Queries that bypassed the cache because they must be linearizable.", &r.Linearizable)
-	l.miss("reader", "absent", r.Loads.Load())
-	l.miss("reader", "freshness_unknown", r.FreshnessUnknown.Load())
-	l.miss("reader", "not_covered", r.NotCovered.Load())
+	l.miss("reader", "absent", &r.Loads)
+	l.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
+	l.miss("reader", "not_covered", &r.NotCovered)
 
 	l.counter("memory", "pages_total", pagesHelp, &r.Pages[cache.FromMemory])
 	l.counter("redis", "pages_total", pagesHelp, &r.Pages[cache.FromRedis])
@@ -129,17 +129,17 @@ func (l *statList) addRedisReaderStats(admin *Admin) {
 
 	h := admin.Memory.Stats()
 	l.counter("memory", "hits_total", hitsHelp, &h.Hits)
-	l.miss("memory", "absent", h.Absent.Load())
-	l.miss("memory", "stale", h.Stale.Load())
+	l.miss("memory", "absent", &h.Absent)
+	l.miss("memory", "stale", &h.Stale)
 	l.add("memory", "bytes", bytesHelp, float64(admin.Memory.Bytes()))
 
 	t := admin.Tier.Stats()
 	l.counter("redis", "hits_total", hitsHelp, &t.Hits)
-	l.miss("redis", "absent", t.Absent.Load())
-	l.miss("redis", "stale", t.Stale.Load())
-	l.miss("redis", "uninitialized", t.Uninitialized.Load())
-	l.miss("redis", "unavailable", t.Unavailable.Load())
-	l.miss("redis", "corrupt", t.Corrupt.Load())
+	l.miss("redis", "absent", &t.Absent)
+	l.miss("redis", "stale", &t.Stale)
+	l.miss("redis", "uninitialized", &t.Uninitialized)
+	l.miss("redis", "unavailable", &t.Unavailable)
+	l.miss("redis", "corrupt", &t.Corrupt)
 	l.counter("redis", "fills_total", "Entries stored in Redis.", &t.Fills)
 	l.counter("redis", "fills_rejected_total",
 		"Entries not stored in Redis because they may have become stale while being loaded.", &t.FillsRejected)
