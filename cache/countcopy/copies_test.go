@@ -263,8 +263,8 @@ func TestCopiesFollowRandomWritesAndSplits(t *testing.T) {
 			g.expectMisses(0, nil, qs)
 		}
 
-		if g.mismatches.Load() != 0 || g.stats.Audit.Matches.Load() == 0 {
-			c.t.Errorf("the audit found %d mismatches and %d matches", g.mismatches.Load(), g.stats.Audit.Matches.Load())
+		if matches := g.stats.Audit.Matches.Load(); g.mismatches.Load() != 0 || matches == 0 {
+			c.t.Errorf("the audit found %d mismatches and %d matches", g.mismatches.Load(), matches)
 		}
 	})
 }
