@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/stripe"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -75,7 +76,7 @@ type Copies struct {
 	changed [graph.NumSlots]cache.AtomicPosition
 
 	wanted        chan wantedCopy
-	newTables     chan *table
+	needsFill     chan struct{} // a table is new, or has lost copies
 	invalidations atomic.Uint64 // calls of Discard
 	lacksMemory   atomic.Bool
 }
@@ -100,7 +101,7 @@ func New(cfg Config) *Copies {
 		budget:    budget{reserve: cfg.Reserve, maxCopies: int64(cfg.MaxCopies)},
 		reads:     sync.Pool{New: func() any { return new(read) }},
 		wanted:    make(chan wantedCopy, maxWanted),
-		newTables: make(chan *table, maxTables),
+		needsFill: make(chan struct{}, 1),
 	}
 	c.tables.Store(new(tableSet))
 	cfg.Follower.SetObserver(c)
@@ -118,7 +119,7 @@ func (c *Copies) Size() (copies, bytes int64) { return c.budget.copies.Load(), c
 func (c *Copies) Run(ctx context.Context, onMismatch func(graph.Vertex)) {
 	var workers sync.WaitGroup
 	workers.Go(func() { c.loadWanted(ctx) })
-	workers.Go(func() { c.fillNewTables(ctx) })
+	workers.Go(func() { c.runFills(ctx) })
 	workers.Go(func() { c.runAudits(ctx, onMismatch) })
 	workers.Go(func() { c.runSweeps(ctx) })
 	workers.Wait()
@@ -160,24 +161,25 @@ func findTable(tables []*table, columns []graph.Lookup) *table {
 	return nil
 }
 
-// addTable creates the table with the given columns, unless it exists or there are too many.
-func (c *Copies) addTable(columns []graph.Lookup) {
-	if len(c.currentTables()) == maxTables {
-		return
+// tableFor returns the table with the given columns, which it creates if necessary. It returns nil if there are no
+// columns, or too many tables.
+func (c *Copies) tableFor(columns []graph.Lookup) *table {
+	tables := c.currentTables()
+	if t := findTable(tables, columns); t != nil || len(columns) == 0 || len(tables) == maxTables {
+		return t
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	// This read does without copies if the tables or the schema have changed meanwhile.
 	set := c.tables.Load()
 	t := newTable(set.schema, columns, &c.budget)
-	if len(set.tables) == maxTables || findTable(set.tables, columns) != nil || !t.fits(set.schema) {
-		return
+	if !slices.Equal(set.tables, tables) || !t.fits(set.schema) {
+		return nil
 	}
-	c.tables.Store(&tableSet{set.schema, append(slices.Clip(set.tables), t)})
 
-	select {
-	case c.newTables <- t:
-	default: // Reads fill the table instead.
-	}
+	c.tables.Store(&tableSet{set.schema, append(slices.Clip(tables), t)})
+	wait.Signal(c.needsFill)
+	return t
 }

@@ -3,6 +3,7 @@ package countcopy
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/lianadb/liana/cache"
@@ -20,17 +21,19 @@ const (
 
 	// maxListedIDs is the number of IDs at which List stops, and the most that it returns of one partition.
 	maxListedIDs = 1 << 16
-	// maxAskedPeers limits the nodes that are asked for the vertices of a new table.
-	maxAskedPeers = 8
+	// maxAskedPeers limits the nodes that a fill asks for their vertices.
+	maxAskedPeers = 4
+	// minFillInterval is the pause after a fill.
+	minFillInterval = 10 * time.Second
 )
 
-// want queues the vertices that still have no copy. Those that find no room are queued again by their next read.
+// want queues the vertices that had no copy. Those that find no room are queued again by their next read.
 func (c *Copies) want(copies []wantedCopy) {
-	for _, w := range copies {
-		if c.budget.isFull.Load() || w.table.has(w.id) {
-			continue
-		}
+	if c.budget.isFull.Load() {
+		return
+	}
 
+	for _, w := range copies {
 		select {
 		case c.wanted <- w:
 		default:
@@ -69,7 +72,20 @@ func (c *Copies) loadAbsent(ctx context.Context, t *table, ids []uint64) {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
 
-	_ = c.load(ctx, t, slices.DeleteFunc(ids, t.has))
+	// Each shard gets its own requests, so that one that fails cannot keep the copies of the others out.
+	byShard := map[uint32][]uint64{}
+	for _, id := range ids {
+		if v := t.vertex(id); !t.has(id) && c.isFollowed(v) {
+			shard := c.meta.ShardOf(graph.SlotOf(v))
+			byShard[shard] = append(byShard[shard], id)
+		}
+	}
+
+	var loads sync.WaitGroup
+	for _, ids := range byShard { // any order: the shards are independent
+		loads.Go(func() { _ = c.load(ctx, t, ids) })
+	}
+	loads.Wait()
 }
 
 // Load implements cache.Source for the reads that miss the copies. It gets the entries from Config.Redis, and makes
@@ -120,58 +136,60 @@ func (c *Copies) List(shape string, cursor int) (ids []uint64, next int) {
 	return ids, next
 }
 
-// fillNewTables gives each new table the vertices that another node has in it. Reads alone would take long to find the
-// many vertices that are rarely read, and most pages have one of those.
-func (c *Copies) fillNewTables(ctx context.Context) {
+// runFills gives the tables the vertices that other nodes have in theirs, whenever a table is new or has lost copies.
+// Reads alone would take long to find the many vertices that are rarely read, and most pages have one of those.
+func (c *Copies) runFills(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-c.needsFill:
+		}
 
-		case t := <-c.newTables:
-			peers := c.cfg.Peers()
-			for _, list := range peers[:min(len(peers), maxAskedPeers)] {
-				if c.fillFrom(ctx, t, list) {
-					break
-				}
+		// One node is not enough, because it may have just started too.
+		peers := c.cfg.Peers()
+		for _, list := range peers[:min(len(peers), maxAskedPeers)] {
+			for _, t := range c.currentTables() {
+				c.fillFrom(ctx, t, list)
 			}
 		}
+
+		// An import can drop copies in every round.
+		_ = wait.Sleep(ctx, minFillInterval)
 	}
 }
 
-// fillFrom loads the vertices that one node lists. It returns false if that node has none, or has failed.
-func (c *Copies) fillFrom(ctx context.Context, t *table, list ListFunc) (filled bool) {
+// fillFrom loads the vertices that one node lists.
+func (c *Copies) fillFrom(ctx context.Context, t *table, list ListFunc) {
 	for cursor := 0; !c.budget.isFull.Load(); {
 		listCtx, cancel := context.WithTimeout(ctx, loadTimeout)
 		ids, next, err := list(listCtx, t.shape, cursor)
 		cancel()
-		if err != nil || len(ids) == 0 && cursor == 0 {
-			return false
+		if err != nil {
+			return
 		}
 
-		c.fill(ctx, t, ids)
+		c.fill(ctx, t, slices.DeleteFunc(ids, t.has))
 		if next <= cursor {
-			break
+			return
 		}
 		cursor = next
 	}
-	return true
 }
 
-// fill loads vertices, from Redis if it has them. It leaves out the shards that do not respond.
+// fill loads vertices, from Redis if it has them.
 func (c *Copies) fill(ctx context.Context, t *table, ids []uint64) {
-	isUnfollowed := func(id uint64) bool { return !c.isFollowed(t.vertex(id)) }
+	if len(ids) == 0 {
+		return
+	}
 
 	// This node may not have read some of the shards yet, so their first rounds need time.
 	for _, shard := range c.meta.Owners() {
 		c.cfg.Poller.MarkRead(shard.First)
 	}
-	if slices.ContainsFunc(ids, isUnfollowed) {
-		_ = wait.Sleep(ctx, c.cfg.Poller.Bound()/2)
-	}
+	_ = wait.Sleep(ctx, c.cfg.Poller.Bound()/4)
 
 	for batch := range slices.Chunk(ids, cache.MaxLoads) {
-		batch = slices.DeleteFunc(batch, isUnfollowed)
 		if c.cfg.Redis != nil {
 			c.loadFromRedis(ctx, t, batch)
 		}

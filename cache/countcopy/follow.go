@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 var errOvertaken = errors.New("a count has changed again while it was being read")
@@ -56,6 +57,9 @@ func (c *Copies) Skipped(slot graph.Slot) {
 	for _, t := range c.tables.Load().tables {
 		t.drop(int(slot / slotsPerPartition))
 	}
+
+	c.budget.isFull.Store(false)
+	wait.Signal(c.needsFill)
 }
 
 // Discard drops the copies of a slot because they may be wrong, including those that are arriving from Redis.

@@ -20,8 +20,7 @@ type read struct {
 	records []uint32
 	hits    []uint64
 
-	wanted    []wantedCopy
-	newShapes [][]graph.Lookup
+	wanted []wantedCopy
 }
 
 type row struct {
@@ -55,9 +54,6 @@ func (c *Copies) Lookup(
 	}
 
 	// The next tier has now validated the columns and the IDs.
-	for _, columns := range r.newShapes {
-		c.addTable(columns)
-	}
 	c.want(r.wanted)
 	return token, nil
 }
@@ -67,14 +63,13 @@ func (c *Copies) release(r *read) {
 	r.session, r.results = nil, nil
 
 	clear(r.wanted)
-	r.wanted, r.newShapes = r.wanted[:0], nil
+	r.wanted = r.wanted[:0]
 	c.reads.Put(r)
 }
 
 // readCopies sets the results that copies can serve.
 func (c *Copies) readCopies(r *read) {
-	schema, tables := c.meta.Schema(), c.currentTables()
-
+	schema := c.meta.Schema()
 	columns := r.Columns
 	for first := 0; len(columns) > 0; {
 		n := 0
@@ -82,11 +77,9 @@ func (c *Copies) readCopies(r *read) {
 			n++
 		}
 
-		if t := findTable(tables, columns[:n]); t != nil {
+		if t := c.tableFor(columns[:n]); t != nil {
 			c.readRecords(r, t, columns[0].IDs)
 			r.decodeRecords(t, first)
-		} else if n > 0 {
-			r.newShapes = append(r.newShapes, columns[:n])
 		}
 
 		n = max(n, 1) // A column that cannot have copies is left to the next tier.
@@ -120,9 +113,7 @@ func (c *Copies) readRecords(r *read, t *table, ids []uint64) {
 		records, cell := t.find(row.hash)
 		if records == nil {
 			absent++
-			if row.progress != nil { // The loads of other shards must not wait for one that does not respond.
-				r.wanted = append(r.wanted, wantedCopy{t, ids[i]})
-			}
+			r.wanted = append(r.wanted, wantedCopy{t, ids[i]})
 			continue
 		}
 		records.markRead(cell)

@@ -147,7 +147,8 @@ func (t *table) store(id uint64, record []uint32, isCurrent func() bool) bool {
 	}
 	delete(p.dirty, id)
 
-	switch r, cell := t.find(hash); {
+	r, cell := t.find(hash)
+	switch {
 	case r != nil:
 		r.overwrite(cell, record)
 	case t.removed.Load():
