@@ -189,15 +189,14 @@ func (d *driver) warmUp(ctx context.Context) error {
 	return nil
 }
 
-// fillCaches reads every active note and user once into Redis or, without Redis, into each storage node. If the
-// data is divided, each node reads all notes, so that it has copies of their counts, but only a part of the users.
+// fillCaches reads every active note and user once into Redis or, without Redis, into each storage node.
 func (d *driver) fillCaches(ctx context.Context) error {
 	if !isService(d.config.mix) {
 		return nil
 	}
 
 	const callers = 32
-	parts := max(1, d.layout.options.Shards)
+	sweep, calls := d.mix.Sweep()
 	for _, cluster := range d.clusters {
 		servers := target.StorageNodes(cluster)
 		if d.layout.options.Cached {
@@ -205,8 +204,7 @@ func (d *driver) fillCaches(ctx context.Context) error {
 		}
 
 		// The client of a single node cannot route a page to another one.
-		for i, s := range servers {
-			sweep, calls := d.mix.SweepPart(i%parts, parts)
+		for _, s := range servers {
 			pool, err := harness.NewPool(ctx, s, sweep, callers, 0, 0)
 			if err != nil {
 				return err

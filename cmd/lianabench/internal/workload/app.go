@@ -91,23 +91,29 @@ func (s *Stream) nextApp(op *Op) {
 	}
 }
 
-// Sweep returns a read-only workload that fills a cache for the "app" workload m, and the number of
-// calls in which it reads all notes and all users. It starts with the most popular ones.
-func (m *Mix) Sweep() (sweep *Mix, calls int) { return m.SweepPart(0, 1) }
+// Sweep returns a read-only workload that fills a cache for the service m, and the number of calls in which it reads
+// all notes, all users and the totals of any authors. It starts with the most popular ones.
+func (m *Mix) Sweep() (sweep *Mix, calls int) {
+	pages := max(m.Users, (m.Notes+PageSize-1)/PageSize)
+	calls = pages
+	if m.IsExample() {
+		calls += m.Notes / notesPerAuthor
+	}
 
-// SweepPart is like Sweep, but divides the users into parts, and reads those of one part. It still reads all notes.
-func (m *Mix) SweepPart(part, parts int) (sweep *Mix, calls int) {
-	users := (m.Users + parts - 1) / parts
 	sweep = new(*m)
 	sweep.next = func(s *Stream, op *Op) {
 		i := s.count*s.callers + s.caller
-		op.Kind, op.Vertex = Feed, s.userID((part*users+i)%m.Users)
-		op.IDs = append(op.IDs, s.noteID(i*PageSize%m.Notes))
+		if i >= pages && i < calls {
+			op.Kind, op.Vertex = AuthorTotal, m.authorOf(i-pages)
+			return
+		}
+
+		op.Kind, op.Vertex, op.IDs = Feed, s.userID(i%m.Users), append(op.IDs, s.noteID(i*PageSize%m.Notes))
 		for note := i*PageSize + 1; note < min((i+1)*PageSize, m.Notes); note++ {
 			op.IDs = append(op.IDs, s.noteID(note))
 		}
 	}
-	return sweep, max(users, (m.Notes+PageSize-1)/PageSize)
+	return sweep, calls
 }
 
 // Active returns a workload with the calls of the service m, but only for its most popular users and notes. Their

@@ -317,34 +317,6 @@ func TestSweepReadsAllUsersAndNotes(t *testing.T) {
 	}
 }
 
-func TestEachPartOfSweepReadsAllNotes(t *testing.T) {
-	const parts = 4
-	m, err := NewMix("app", 1, 501, 1010, mustIDs(t, "scattered"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	users := map[uint64]bool{}
-	for part := range parts {
-		sweep, calls := m.SweepPart(part, parts)
-		stream, notes := sweep.Stream(0, 1, 0), m.InitialNotes()
-		for range calls {
-			var op Op
-			stream.Next(&op)
-			users[op.Vertex] = true
-			for _, id := range op.IDs {
-				delete(notes, id)
-			}
-		}
-		if calls > m.Users/parts+1 || len(notes) > 0 {
-			t.Errorf("part %d missed %d notes in %d calls", part, len(notes), calls)
-		}
-	}
-	if len(users) != m.Users {
-		t.Errorf("the parts read %d users, want %d", len(users), m.Users)
-	}
-}
-
 func TestStreamLikesEqualsTheGraph(t *testing.T) {
 	m, err := NewMix("app", 1, 50, 200, IDs{})
 	if err != nil {
