@@ -12,8 +12,6 @@ import (
 )
 
 const (
-	// maxBatchRows limits the counts per request to storage, so that it does not delay the reads of clients for long.
-	maxBatchRows = 4096
 	// batchDelay is how long wanted copies wait for others, with which they share a request.
 	batchDelay = 50 * time.Millisecond
 	// loadTimeout limits a request of the background work.

@@ -108,7 +108,7 @@ func (c *Copies) dropUnconfirmed(round *cache.Round) {
 func (c *Copies) load(ctx context.Context, t *table, ids []uint64) error {
 	var overtaken error
 	var record []uint32
-	for batch := range slices.Chunk(ids, max(maxBatchRows/len(t.columns), 1)) {
+	for batch := range slices.Chunk(ids, graph.MaxBatch/len(t.columns)) {
 		rows, err := c.cfg.Storage.LookupVertices(ctx, t.lookups, batch, c.cfg.Follower.LastChange)
 		if err != nil {
 			return err

@@ -104,7 +104,7 @@ func (m *Mix) Sweep() (sweep *Mix, calls int) {
 	sweep.next = func(s *Stream, op *Op) {
 		i := s.count*s.callers + s.caller
 		if i >= pages && i < calls {
-			op.Kind, op.Vertex = AuthorTotal, m.authorOf(i-pages)
+			op.Kind, op.Edge.Src = AuthorTotal, m.authorOf(i-pages)
 			return
 		}
 
