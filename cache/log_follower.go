@@ -29,8 +29,8 @@ type Logs interface {
 
 // A LogObserver learns what a LogFollower reads. Its methods may be called concurrently.
 type LogObserver interface {
-	// Changed reports a change of a vertex, which LastChangeOf already includes.
-	Changed(v graph.Vertex)
+	// Changed reports a change of a vertex, which LastChangeOf already includes. It can report a change again.
+	Changed(c *graph.Change)
 	// Skipped reports that any vertex of a slot may have changed, which LastChangeOf already includes.
 	Skipped(slot graph.Slot)
 	// Followed ends a round. The next round of the shard begins only after it has returned.
@@ -91,7 +91,7 @@ type FollowerStats struct {
 
 type noObserver struct{}
 
-func (noObserver) Changed(graph.Vertex)                  {}
+func (noObserver) Changed(*graph.Change)                 {}
 func (noObserver) Skipped(graph.Slot)                    {}
 func (noObserver) Followed(context.Context, Round) error { return nil }
 
@@ -347,7 +347,7 @@ func (f *LogFollower) record(c *graph.Change) {
 		f.observer.Skipped(c.Slot)
 	default:
 		f.cell(c.Slot, c.List.Vertex).Raise(c.Position)
-		f.observer.Changed(c.List.Vertex)
+		f.observer.Changed(c)
 	}
 }
 

@@ -71,11 +71,8 @@ func (c *column) width() int {
 func (c *column) encode(record []uint32, r *graph.LookupResult) {
 	words := record[c.offset:][:c.width()]
 	if c.lookup.Kind == graph.LookupCounter {
-		field := cache.Absent
-		if r.Found {
-			field = cache.FieldOf(r.Value)
-		}
-		words[0], words[1] = uint32(field>>32), uint32(field)
+		metric := encodeMetric(r.Value, r.Found)
+		copy(words, metric[:])
 		return
 	}
 
@@ -84,6 +81,14 @@ func (c *column) encode(record []uint32, r *graph.LookupResult) {
 	if c.lookup.Kind == graph.LookupTopLabels && !c.encodeLabels(words[1:], r) {
 		words[0] = unknown
 	}
+}
+
+func encodeMetric(value int64, exists bool) [2]uint32 {
+	field := cache.Absent
+	if exists {
+		field = cache.FieldOf(value)
+	}
+	return [2]uint32{uint32(field >> 32), uint32(field)}
 }
 
 // encodeLabels returns false if the list has a label that is no longer declared, or if a count is too large.

@@ -74,6 +74,8 @@ type Copies struct {
 	// changed holds, for each slot, a position after which no change is in any of its copies. A copy can be ahead of
 	// the progress, and the token of a read must cover all that it has seen.
 	changed [graph.NumSlots]cache.AtomicPosition
+	// loaded is like changed, but only for the changes that did not come from the follower.
+	loaded [graph.NumSlots]cache.AtomicPosition
 
 	wanted        chan wantedCopy
 	needsFill     chan struct{} // a table is new, or has lost copies

@@ -364,13 +364,39 @@ func TestLateLoadIsRejected(t *testing.T) {
 	})
 }
 
+func TestRepeatedChangeDoesNotUndoLaterOne(t *testing.T) {
+	run(t, func(c *cluster) {
+		g, qs := c.newGateway(), viewsPage(1)
+		g.warm(qs)
+		slot := graph.SlotOf(note(1))
+
+		c.addViews(1, 1)
+		time.Sleep(round)
+		first := graph.Change{
+			Kind: graph.CounterChanged, Slot: slot, Position: g.cfg.Follower.LastChange(slot), Value: 1,
+			List: graph.ListKey{Vertex: note(1)}, Counter: graph.CounterRef{Vertex: note(1), Metric: 1},
+		}
+
+		c.addViews(1, 1)
+		time.Sleep(round)
+		g.Changed(&first)
+		g.expectMisses(0, nil, qs)
+
+		_, err := storetest.DeleteCounter(c.t.Context(), c.Router, first.Counter)
+		must(c.t, err)
+		time.Sleep(round)
+		g.expectMisses(0, nil, qs)
+	})
+}
+
 func TestRefreshFollowsWhatChanged(t *testing.T) {
 	run(t, func(c *cluster) {
 		g, qs := c.newGateway(), page(firstNotes(1000)...)
 		g.warm(qs)
 
-		c.addViews(5, 1)
-		c.addViews(5000, 1)
+		c.react(1, 5, "up")
+		c.react(1, 5000, "up")
+		c.addViews(6, 1)
 		time.Sleep(2 * round)
 		if got := g.stats.Refreshes.Load(); got != 1 {
 			c.t.Errorf("got %d refreshes, want 1", got)
@@ -431,7 +457,7 @@ func TestElectionDropsOnlyUnconfirmedCopies(t *testing.T) {
 		g.warm(viewsPage(1))
 		slot := graph.SlotOf(note(1))
 		p := g.progress[slot].Load()
-		g.changed[slot].Raise(p.Through + 5)
+		g.loaded[slot].Raise(p.Through + 5)
 
 		afterElectionAt := func(base graph.Position) (copies int64) {
 			next := p.Round

@@ -10,19 +10,21 @@
 // A [cache.LogFollower] reads the change log of each shard whose counts were read recently. In each round:
 //
 //  1. The follower asks the leader for the end of the log, and reads the log up to there.
-//  2. Each change of a vertex that has a copy marks that copy as dirty.
+//  2. The change of a metric has the new value, which replaces that in the copy. Any other change of a vertex marks
+//     its copy as dirty.
 //  3. The dirty copies are read again from a replica that has all those changes.
 //  4. The shard's progress is published: the position in the log, and the time of step 1.
 //
 // The central invariant is that every copy includes all changes up to the progress of its slot. A read uses a copy only
-// if that progress is within the staleness bound and satisfies its token. No rule applies a change to a copy, so
-// labels, hidden vertices and expired edges need no code here.
+// if that progress is within the staleness bound and satisfies its token. No rule applies the change of an edge,
+// so labels, hidden vertices and expired edges need no code here.
 //
 // Counts can arrive late and in any order, from a refresh, a load or Redis. One rule covers all of these: counts are
 // stored only if the follower knows of no later change of their vertex. The follower records a change before it looks
-// for copies, and both sides hold the partition's lock. A change thus either rejects the counts or marks them as dirty.
+// for copies, and both sides hold the partition's lock. A change thus either rejects the counts or finds their copy.
 //
-// If the follower skips a part of the log, the copies of the slots that have changed are dropped.
+// If the follower skips a part of the log, the copies of the slots that have changed are dropped. A node whose
+// tables are new or have lost copies asks a few other nodes which vertices they have, and loads those in bulk.
 //
 // # Memory
 //

@@ -44,10 +44,12 @@ func (c *Copies) progressSince(slot graph.Slot, oldest time.Time) *progress {
 }
 
 // Changed implements cache.LogObserver.
-func (c *Copies) Changed(v graph.Vertex) {
+func (c *Copies) Changed(change *graph.Change) {
+	c.changed[change.Slot].Raise(change.Position)
+
 	for _, t := range c.tables.Load().tables {
-		if t.vertexType == v.Type {
-			t.markDirty(v)
+		if t.vertexType == change.List.Vertex.Type {
+			t.apply(change, c.cfg.Follower)
 		}
 	}
 }
@@ -97,8 +99,8 @@ func (c *Copies) dropUnconfirmed(round *cache.Round) {
 			continue
 		}
 
-		changed := c.changed[slot].Load()
-		if changed > p.Through && changed.Timeline(p.History) != changed.Timeline(round.History) {
+		loaded := c.loaded[slot].Load()
+		if loaded > p.Through && loaded.Timeline(p.History) != loaded.Timeline(round.History) {
 			c.Skipped(slot)
 		}
 	}
@@ -140,6 +142,7 @@ func (c *Copies) store(t *table, id uint64, record []uint32, version graph.ReadV
 
 		// The position rises before the record is stored, so that no token lacks a change that its read has seen.
 		c.changed[slot].Raise(version.Changed)
+		c.loaded[slot].Raise(version.Changed)
 		return true
 	})
 }

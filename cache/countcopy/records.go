@@ -97,24 +97,24 @@ func (r *records) read(cell int, record []uint32) bool {
 	return false
 }
 
-// overwrite replaces the record of a cell.
-func (r *records) overwrite(cell int, record []uint32) {
+// overwrite replaces the words of a cell's record from an offset on.
+func (r *records) overwrite(cell, offset int, words []uint32) {
 	r.sequence.Add(1)
-	r.setWords(cell, record)
+	r.setWords(cell*r.width+offset, words)
 	r.sequence.Add(1)
 }
 
 // insert adds a record, which must be absent. The key is stored last, so that no reader finds an incomplete record.
 func (r *records) insert(key uint64, record []uint32) {
 	cell, _ := r.find(key)
-	r.setWords(cell, record)
+	r.setWords(cell*r.width, record)
 	r.keys[cell].Store(key)
 	r.count++
 }
 
-func (r *records) setWords(cell int, record []uint32) {
-	for i, word := range record {
-		r.words[cell*r.width+i].Store(word)
+func (r *records) setWords(first int, words []uint32) {
+	for i, word := range words {
+		r.words[first+i].Store(word)
 	}
 }
 

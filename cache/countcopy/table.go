@@ -150,7 +150,7 @@ func (t *table) store(id uint64, record []uint32, isCurrent func() bool) bool {
 	r, cell := t.find(hash)
 	switch {
 	case r != nil:
-		r.overwrite(cell, record)
+		r.overwrite(cell, 0, record)
 	case t.removed.Load():
 	case t.makeRoom(i):
 		t.records[i].Load().insert(hash&hashMask|usedFlag|readFlag, record)
@@ -191,20 +191,39 @@ func (t *table) rebuild(i int, source *records, cells int) bool {
 	return true
 }
 
-// markDirty notes that a vertex has changed, if it has a copy.
-func (t *table) markDirty(v graph.Vertex) {
-	hash := v.Hash()
+// apply updates the copy of a changed vertex, if there is one, or marks it as dirty.
+func (t *table) apply(c *graph.Change, follower *cache.LogFollower) {
+	hash := c.List.Vertex.Hash()
 	p := &t.partitions[partitionOf(hash)]
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if r, _ := t.find(hash); r == nil {
+	r, cell := t.find(hash)
+	if r == nil {
 		return
 	}
+
+	// Most changes are views, whose new values are in the log. A change that is read again must not undo a later one.
+	if c.Kind == graph.CounterChanged && c.Position == follower.LastChange(c.Slot) {
+		t.setMetric(r, cell, c)
+		return
+	}
+
 	if p.dirty == nil {
 		p.dirty = map[uint64]struct{}{}
 	}
-	p.dirty[v.ID] = struct{}{}
+	p.dirty[c.List.Vertex.ID] = struct{}{}
+}
+
+// setMetric stores the value of a changed metric in a record. It requires the lock.
+func (t *table) setMetric(r *records, cell int, c *graph.Change) {
+	for i := range t.columns {
+		column := &t.columns[i]
+		if column.lookup.Kind == graph.LookupCounter && column.lookup.Metric == c.Counter.Metric {
+			words := encodeMetric(c.Value, !c.Deleted)
+			r.overwrite(cell, column.offset, words[:])
+		}
+	}
 }
 
 // dirtyIDs returns the vertices of a range of slots whose copies are dirty.

@@ -47,7 +47,7 @@ func plantedBugs() []plantedBug {
 			{"cache/countcopy/follow.go", "p.Began.Before(oldest)", "$OLD && !$BUG"},
 		}},
 		{name: "copy is not refreshed", needsDividedData: true, edits: []sourceEdit{
-			{"cache/countcopy/follow.go", "t.markDirty(v)", "if $BUG { continue }; $OLD"},
+			{"cache/countcopy/follow.go", "t.apply(change, c.cfg.Follower)", "if $BUG { continue }; $OLD"},
 		}},
 		bug("unsynced log", "kv/shard/internal/raftlog/committer.go",
 			"return b.Commit(kv.Sync)", "if $BUG { return b.Commit(kv.NoSync) }; $OLD"),
