@@ -576,13 +576,13 @@ func TestFullCopiesWarnAndMakeRoom(t *testing.T) {
 			}
 		}
 
-		readFor(2*checkInterval, ids)
+		readFor(2*checkInterval+2*bound, ids)
 		if copies, _ := g.Size(); copies != 100 || !g.LacksMemory() {
 			c.t.Fatalf("got %d copies and LacksMemory() = %v, want 100 and true", copies, g.LacksMemory())
 		}
 
 		// The readers move on to fewer notes, which have no copies.
-		readFor(2*fullSweepInterval+2*checkInterval, ids[190:])
+		readFor(4*checkInterval, ids[190:])
 		g.expectMisses(0, nil, viewsPage(ids[190:]...))
 		if g.LacksMemory() {
 			c.t.Error("the warning has remained although all reads have copies")

@@ -9,14 +9,13 @@ import (
 )
 
 const (
-	// checkInterval is the period over which LacksMemory is decided.
+	// checkInterval is the period over which LacksMemory is decided, and the shortest time between sweeps.
 	checkInterval = 10 * time.Second
 	// maxMissOneIn is the share of the vertices that may lack a copy. With one in 100, a fifth of the pages do.
 	maxMissOneIn = 100
 
-	// While the copies are full, a sweep evicts one in fullEvictOneIn of them after each fullSweepInterval.
-	fullSweepInterval = time.Minute
-	fullEvictOneIn    = 8
+	// Whenever the copies have become full, a sweep evicts up to one in fullEvictOneIn of them.
+	fullEvictOneIn = 8
 	// Otherwise, a sweep evicts all copies that were not read for idleSweepInterval.
 	idleSweepInterval = time.Hour
 )
@@ -35,12 +34,11 @@ func (c *Copies) runSweeps(ctx context.Context) {
 		c.lacksMemory.Store(isFull && (absent-absentBefore)*maxMissOneIn > hits-hitsBefore)
 		hitsBefore, absentBefore = hits, absent
 
-		age := time.Since(lastSweep)
 		switch {
-		case age >= idleSweepInterval:
+		case time.Since(lastSweep) >= idleSweepInterval:
 			c.sweep(1)
 			lastSweep = time.Now()
-		case age >= fullSweepInterval && isFull:
+		case isFull:
 			c.sweep(fullEvictOneIn)
 			lastSweep = time.Now()
 		}

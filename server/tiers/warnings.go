@@ -21,7 +21,7 @@ func (a *Admin) Warnings() (out []string) {
 		vertices, _ := a.Copies.Size()
 		out = append(out, fmt.Sprintf("node %s: the counts that clients read do not fit in memory, "+
 			"which holds those of %d vertices, so pages wait for other nodes; "+
-			"raise --memory, or cache.max_count_copies if it is set", a.Self, vertices))
+			"raise cache.max_count_copies if it is set, or else --memory, and restart the node", a.Self, vertices))
 	}
 	if a.Tier != nil {
 		if n := a.Tier.OpenBreakers(); n > 0 {

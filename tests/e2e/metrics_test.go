@@ -117,7 +117,8 @@ var metricSections = []struct{ pattern, title, introduction string }{
 	{"resp", "Redis protocol", "These metrics cover the port `resp_addr`."},
 	{"shard|change_log", "Shards", "A node reports the replicas that it stores."},
 	{"reads|peer", "Traffic between nodes", "A node forwards the requests that its own replicas cannot serve."},
-	{"cache", "Cache", "These metrics exist only if `redis.addrs` is set."},
+	{"cache", "Cache", "Without `redis.addrs`, a node has only the metrics of its copies of counts and of\n" +
+		"the change logs that it follows."},
 	{"sink", "Sink", "These metrics exist only with a sink. A node reports the gauges of the shards that it leads."},
 	{"store", "Storage engines", "A node has one engine for its data and one for its Raft logs."},
 	{"backup", "Backups", "Every node reports the state of the cluster's [backups](../backup.md)."},

@@ -31,7 +31,7 @@ type CacheStat struct {
 
 // ErrCacheDisabled means that the node has no cache.
 var ErrCacheDisabled = errors.New(
-	"caching is disabled on this node; start the nodes with --redis and connect to a gateway")
+	"the Redis cache is disabled on this node; start the nodes with --redis and connect to a gateway")
 
 // ErrCacheUnavailable means that an operation failed because Redis did not respond.
 var ErrCacheUnavailable = errors.New("the Redis cache is unavailable")
