@@ -29,7 +29,8 @@ type ReadOptions struct {
 // NeedsLeader reports whether neither a follower nor a cache can serve the read. A token that has overflowed no longer
 // has the positions against which their data could be checked.
 func (ro *ReadOptions) NeedsLeader() bool {
-	return ro.Level == Linearizable || ro.Token != nil && ro.Token.Overflow
+	hasLostPositions := ro.Token != nil && ro.Token.Overflow
+	return ro.Level == Linearizable || hasLostPositions
 }
 
 const (

@@ -131,7 +131,8 @@ func summarizeRequest(schema *graph.Schema, req any) string {
 	r := m.ProtoReflect()
 	for i := range r.Descriptor().Fields().Len() {
 		f := r.Descriptor().Fields().Get(i)
-		switch v := r.Get(f); {
+		v := r.Get(f)
+		switch {
 		case !r.Has(f):
 		case proto.GetExtension(f.Options(), pb.E_Redact).(bool):
 			add(f, "(secret)")

@@ -591,7 +591,7 @@ func TestFullCopiesWarnAndMakeRoom(t *testing.T) {
 		g.sweep(1)
 		g.sweep(1)
 		if copies, bytes := g.Size(); copies != 0 || bytes != 0 || g.reserved.Load() != 0 {
-			c.t.Errorf("unread copies have remained: %d in %d bytes, with %d reserved", copies, bytes, g.reserved.Load())
+			c.t.Errorf("%d unread copies remain in %d bytes, with %d reserved", copies, bytes, g.reserved.Load())
 		}
 	})
 }
@@ -635,8 +635,11 @@ func TestReadersSeeWholeRecordsWhileTableChanges(t *testing.T) {
 	record := make([]uint32, 3)
 	for !done.Load() {
 		records, cell := tab.find(note(0).Hash())
-		if records == nil || records.read(cell, record) && record[0] != record[2] {
-			t.Fatalf("the record is missing or mixed: %v", record)
+		if records == nil {
+			t.Fatal("the record is missing")
+		}
+		if records.read(cell, record) && record[0] != record[2] {
+			t.Fatalf("the record is mixed: %v", record)
 		}
 	}
 

@@ -73,7 +73,10 @@ func (r *Router) hasEdgesOf(qs []graph.Lookup) bool {
 	for i := range qs {
 		q := &qs[i]
 		isChecked := i > 0 && q.List.Vertex == qs[i-1].List.Vertex
-		if !q.ReadsEdges() || !isChecked && !r.servesVertex(q.List.Vertex) {
+		if !q.ReadsEdges() {
+			return false
+		}
+		if !isChecked && !r.servesVertex(q.List.Vertex) {
 			return false
 		}
 	}
@@ -136,7 +139,10 @@ func (r *Router) tryLocally(
 	// A follower cannot serve a linearizable read, so such a read stays here only if this node leads every shard.
 	kind := readKind(ro)
 	leads := r.leadsAllShards()
-	if !leads && (kind != kindLocalRead || !r.ServesAllShards() && !isLocal()) {
+	if !leads && kind != kindLocalRead {
+		return false, nil
+	}
+	if !leads && !r.ServesAllShards() && !isLocal() {
 		return false, nil
 	}
 

@@ -13,7 +13,8 @@ import (
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
-// cachedNote is a note whose likes two nodes read through the same Redis.
+// cachedNote is a note whose likes two nodes read through the same Redis. They keep no copies of counts, because a
+// count with a copy never reaches Redis.
 type cachedNote struct {
 	t     *testing.T
 	redis *redis.Client
@@ -26,9 +27,13 @@ func startCachedNote(t *testing.T, configureGateway func(*node.Config)) *cachedN
 	n := &cachedNote{t: t, redis: server.NewClient()}
 	t.Cleanup(func() { _ = n.redis.Close() })
 
-	first := startFeedNode(t, func(c *node.Config) { c.Redis.Addrs = server.Addr })
+	first := startFeedNode(t, func(c *node.Config) {
+		c.Redis.Addrs = server.Addr
+		c.Cache.MaxCountCopies = 0
+	})
 	n.nodes = []feedNode{first, startFeedNode(t, func(c *node.Config) {
 		c.Redis.Addrs = server.Addr
+		c.Cache.MaxCountCopies = 0
 		c.Cluster.Roles = node.RoleGateway
 		c.Cluster.Join = first.Info().PeerAddr
 		configureGateway(c)

@@ -223,7 +223,8 @@ type copiedBackend struct {
 func (b *copiedBackend) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	if !b.usesRedis && b.router.ServesAllShards() || b.router.IsStandby() {
+	needsCopies := b.usesRedis || !b.router.ServesAllShards()
+	if !needsCopies || b.router.IsStandby() {
 		return b.DataBackend.Lookup(ctx, ro, qs, w, results)
 	}
 	return b.copies.Lookup(ctx, b.DataBackend, ro, qs, w, results)

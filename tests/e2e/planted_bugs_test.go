@@ -41,7 +41,9 @@ func plantedBugs() []plantedBug {
 	}
 	return append(regionBugs(), []plantedBug{
 		{name: "copy ignores its token", needsDividedData: true, edits: []sourceEdit{{
-			"cache/countcopy/read.go", "r.session.Requirement(slot, slot).MetAt(row.progress.Through)", "($OLD || $BUG)",
+			"cache/countcopy/read.go",
+			"r.session.Requirement(slot, slot).MetAt(row.progress.Through)",
+			"($OLD || $BUG)",
 		}}},
 		{name: "copy ignores the staleness bound", needsDividedData: true, edits: []sourceEdit{
 			{"cache/countcopy/follow.go", "p.Began.Before(oldest)", "$OLD && !$BUG"},
