@@ -22,6 +22,9 @@ export class Tracker {
 
   update(sent: number, received: string | undefined): void {
     if (!received || received === this.token) return;
+
+    // Concurrent reads return the same token. Its repetitions would otherwise fill the list.
+    this.#entries = this.#entries.filter(({ token }) => token !== received);
     this.#entries.push({ version: ++this.version, token: received });
     this.discard(sent);
     if (this.token.length > maxTokenBytes && this.#entries.length > 1) {

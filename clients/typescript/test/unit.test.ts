@@ -63,6 +63,7 @@ test("a response replaces only the tokens that its call sent", () => {
   const sent = tracker.version;
   tracker.update(sent, "b");
   tracker.update(sent, "c");
+  tracker.update(sent, "c");
   assert.equal(tracker.token, "b.c");
   tracker.update(tracker.version, "d");
   assert.equal(tracker.token, "d");

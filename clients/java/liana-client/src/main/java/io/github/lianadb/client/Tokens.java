@@ -51,8 +51,10 @@ final class Tokens {
         if (received.isEmpty() || received.equals(current.text)) {
             return;
         }
+
+        // Concurrent reads return the same token. Its repetitions would otherwise fill the list.
         long version = current.version + 1;
-        parts.removeIf(part -> part.version <= sentVersion);
+        parts.removeIf(part -> part.version <= sentVersion || part.text.equals(received));
         parts.add(new Token(version, received));
         if (parts.size() > 1 && join().length() > MAX_LENGTH) {
             // "~" stands for the omitted tokens. It makes the server assume the strictest requirement once.

@@ -21,6 +21,17 @@ class TokensTest {
     }
 
     @Test
+    void keepsATokenOnceIfManyCallsReturnIt() {
+        var tokens = new Tokens("a", null);
+        long sent = tokens.current().version();
+        tokens.update(sent, "b");
+        for (int i = 0; i < 3000; i++) {
+            tokens.update(sent, "c");
+        }
+        assertEquals("b.c", tokens.current().text());
+    }
+
+    @Test
     void replacesALongListWithTheNewestToken() {
         var tokens = new Tokens(null, null);
         tokens.update(0, "a".repeat(2999));
