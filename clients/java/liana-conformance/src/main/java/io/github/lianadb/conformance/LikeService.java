@@ -10,7 +10,10 @@ import java.util.Arrays;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.stream.IntStream;
 
@@ -22,8 +25,10 @@ import java.util.stream.IntStream;
  * HTTP addresses of the nodes. The program fails if a call fails.
  */
 public final class LikeService {
-    private static final int USERS = 2000;
-    private static final int NOTES = 4800;
+    // These are the sizes of the small store of `lianabench scale-out`.
+    private static final int USERS = 10_000;
+    private static final int NOTES = 50_000;
+    private static final int LOAD_BATCH_SIZE = 500;
     private static final int LIKES_PER_USER = 24;
     private static final int PAGE_SIZE = 20;
     private static final Duration WARMUP = Duration.ofSeconds(40);
@@ -35,8 +40,11 @@ public final class LikeService {
     private final Zipf popularNotes = new Zipf(NOTES, 0.99);
     private final List<Vertex> users;
     private final List<Vertex> notes;
-    private final List<Session> sessions = new ArrayList<>();
+    // Each call starts a session from its user's cookie, like a request to a web service.
+    private final AtomicReferenceArray<String> cookies = new AtomicReferenceArray<>(USERS);
     private final List<List<Edge>> initialLikes = new ArrayList<>();
+    // The default executor of a CompletableFuture would start a thread for each call on a machine with two cores.
+    private final Executor executor = ForkJoinPool.commonPool()::execute;
     private final LongAdder calls = new LongAdder();
     private final CompletableFuture<Void> failure = new CompletableFuture<>();
 
@@ -53,11 +61,13 @@ public final class LikeService {
 
         try (LianaClient client = LianaClient.builder(addresses).build()) {
             service.load(client);
-            for (String address : addresses) {
-                service.readAllNotes(address);
+
+            // A node copies nothing before it follows a shard, which it begins to do in the first pass.
+            for (int pass = 0; pass < 2; pass++) {
+                addresses.forEach(service::readAllNotes);
             }
             for (int i = 0; i < callers; i++) {
-                service.callRepeatedly();
+                service.callRepeatedly(client);
             }
             Thread.sleep(WARMUP.toMillis());
 
@@ -78,11 +88,11 @@ public final class LikeService {
                 .mapToObj(i -> stringIds ? Vertex.of(type, type + "-" + i) : Vertex.of(type, i)).toList();
     }
 
-    /** Adds the initial likes. Like a returning user, each session then has the token of an old write. */
+    /** Adds the initial likes. Like a returning user, each cookie then has the token of an old write. */
     private void load(LianaClient client) {
         // Each note gets a view from its author. A page must ask a leader about a string ID that was never written.
-        for (int i = 0; i < NOTES; i += PAGE_SIZE) {
-            notes.subList(i, i + PAGE_SIZE).stream().map(note -> client.async().incrBy(note.metric("views"), 1))
+        for (int i = 0; i < NOTES; i += LOAD_BATCH_SIZE) {
+            notes.subList(i, i + LOAD_BATCH_SIZE).stream().map(note -> client.async().incrBy(note.metric("views"), 1))
                     .toList().forEach(CompletableFuture::join);
         }
 
@@ -101,37 +111,35 @@ public final class LikeService {
         Session first = client.session();
         first.addEdge(Edge.of(users.get(USERS - 1), "like", notes.get(NOTES - 1)));
         for (int i = 0; i < USERS; i++) {
-            sessions.add(client.session(first.token()));
+            cookies.set(i, first.token());
         }
     }
 
     /** Lets one node copy the counts of all notes. A client with a single address cannot route to another node. */
     private void readAllNotes(String address) {
         try (LianaClient client = LianaClient.builder(address).build()) {
-            var pages = new ArrayList<CompletableFuture<?>>();
-            for (int i = 0; i < NOTES; i += PAGE_SIZE) {
-                pages.add(client.async().getVertices(users.get(0), notes.subList(i, i + PAGE_SIZE), FEED));
+            for (int i = 0; i < NOTES; i += LOAD_BATCH_SIZE) {
+                client.getVertices(users.get(0), notes.subList(i, i + LOAD_BATCH_SIZE), FEED);
             }
-            pages.forEach(CompletableFuture::join);
         }
     }
 
     /** Makes one call after another, until one fails or the client is closed. */
-    private void callRepeatedly() {
-        call().thenRunAsync(() -> {
+    private void callRepeatedly(LianaClient client) {
+        call(client).thenRunAsync(() -> {
             calls.increment();
-            callRepeatedly();
-        }).exceptionally(error -> {
+            callRepeatedly(client);
+        }, executor).exceptionally(error -> {
             failure.completeExceptionally(error);
             return null;
         });
     }
 
-    private CompletableFuture<?> call() {
+    private CompletableFuture<?> call(LianaClient client) {
         var random = ThreadLocalRandom.current();
         int rank = readers.draw();
         Vertex user = users.get(rank);
-        AsyncLiana liana = sessions.get(rank).async();
+        AsyncLiana liana = client.session(cookies.get(rank), token -> cookies.set(rank, token)).async();
 
         double percent = random.nextDouble(100);
         if (percent < 90) {
