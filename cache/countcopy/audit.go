@@ -32,7 +32,7 @@ func (c *Copies) runAudits(ctx context.Context, onMismatch func(graph.Vertex)) {
 			ids = t.appendIDs(nil, (first+n)%numPartitions, auditedCopies)
 		}
 
-		ids = slices.DeleteFunc(ids, func(id uint64) bool { return !c.isFollowed(t.vertex(id)) })
+		ids = slices.DeleteFunc(ids, func(id uint64) bool { return !c.isFollowed(t.slot(id)) })
 		if len(ids) > 0 {
 			c.audit(ctx, t, ids, onMismatch)
 		}

@@ -54,11 +54,6 @@ func declaredLabels(s *graph.Schema, q *graph.Lookup) []string {
 	return def.AllowedLabels
 }
 
-// fits reports whether the column is still valid after a change of the schema.
-func (c *column) fits(s *graph.Schema) bool {
-	return isCopyable(s, &c.lookup) && slices.Equal(c.labels, declaredLabels(s, &c.lookup))
-}
-
 // width returns the number of words of a result.
 func (c *column) width() int {
 	if c.lookup.Kind == graph.LookupCount {

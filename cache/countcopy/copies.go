@@ -81,6 +81,8 @@ type Copies struct {
 	needsFill     chan struct{} // a table is new, or has lost copies
 	invalidations atomic.Uint64 // calls of Discard
 	lacksMemory   atomic.Bool
+	lateSlot      atomic.Int32 // 1 + a slot whose progress was too old for a read since the last check, or 0
+	lateChecks    atomic.Int32 // consecutive checks at which that progress was still too old
 }
 
 // A tableSet is an immutable list of tables that fit a schema.
@@ -153,22 +155,17 @@ func (c *Copies) pruneTables(victim *table) (kept []*table) {
 	return kept
 }
 
-// findTable returns the table with the given columns, or nil.
-func findTable(tables []*table, columns []graph.Lookup) *table {
+// tableFor returns the table with the given columns, which it creates if necessary. It returns nil if there are no
+// columns, or too many tables.
+func (c *Copies) tableFor(columns []graph.Lookup) *table {
+	tables := c.currentTables()
 	for _, t := range tables {
 		if t.hasColumns(columns) {
 			return t
 		}
 	}
-	return nil
-}
-
-// tableFor returns the table with the given columns, which it creates if necessary. It returns nil if there are no
-// columns, or too many tables.
-func (c *Copies) tableFor(columns []graph.Lookup) *table {
-	tables := c.currentTables()
-	if t := findTable(tables, columns); t != nil || len(columns) == 0 || len(tables) == maxTables {
-		return t
+	if len(columns) == 0 || len(tables) == maxTables {
+		return nil
 	}
 
 	c.mu.Lock()

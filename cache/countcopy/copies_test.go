@@ -565,6 +565,35 @@ func TestCountsFromRedisAreCopiedAndAudited(t *testing.T) {
 	})
 }
 
+func TestStalledCopiesWarn(t *testing.T) {
+	run(t, func(c *cluster) {
+		g := c.newGateway()
+		readFor := func(d time.Duration) {
+			for range d / bound {
+				g.check(nil, viewsPage(1))
+				time.Sleep(bound)
+			}
+		}
+
+		readFor(3 * checkInterval)
+		if g.IsStalled() {
+			c.t.Fatal("a healthy node warns")
+		}
+
+		c.hung.Store(c.shardOf(1), true)
+		readFor(3 * checkInterval)
+		if !g.IsStalled() {
+			c.t.Fatal("the node does not warn although it cannot read the log")
+		}
+
+		c.hung.Clear()
+		readFor(2 * checkInterval)
+		if g.IsStalled() {
+			c.t.Error("the warning has remained although the log is readable")
+		}
+	})
+}
+
 func TestFullCopiesWarnAndMakeRoom(t *testing.T) {
 	run(t, func(c *cluster) {
 		g := c.newGateway(func(cfg *Config) { cfg.MaxCopies = 100 })

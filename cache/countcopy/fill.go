@@ -73,8 +73,8 @@ func (c *Copies) loadAbsent(ctx context.Context, t *table, ids []uint64) {
 	// Each shard gets its own requests, so that one that fails cannot keep the copies of the others out.
 	byShard := map[uint32][]uint64{}
 	for _, id := range ids {
-		if v := t.vertex(id); !t.has(id) && c.isFollowed(v) {
-			shard := c.meta.ShardOf(graph.SlotOf(v))
+		if slot := t.slot(id); !t.has(id) && c.isFollowed(slot) {
+			shard := c.meta.ShardOf(slot)
 			byShard[shard] = append(byShard[shard], id)
 		}
 	}
@@ -128,10 +128,7 @@ func (c *Copies) List(shape string, cursor int) (ids []uint64, next int) {
 	for next = cursor; next < numPartitions && len(ids) < maxListedIDs; next++ {
 		ids = tables[i].appendIDs(ids, next, maxListedIDs)
 	}
-	if next >= numPartitions {
-		return ids, 0
-	}
-	return ids, next
+	return ids, next % numPartitions
 }
 
 // runFills gives the tables the vertices that other nodes have in theirs, whenever a table is new or has lost copies.
@@ -198,7 +195,7 @@ func (c *Copies) fill(ctx context.Context, t *table, ids []uint64) {
 func (c *Copies) loadFromRedis(ctx context.Context, t *table, ids []uint64) {
 	reqs := make([]cache.Request, len(ids))
 	for i, id := range ids {
-		reqs[i].Key = cache.CountsKey(graph.SlotOf(t.vertex(id)), t.vertex(id))
+		reqs[i].Key = cache.CountsKey(t.slot(id), t.vertex(id))
 	}
 	_ = c.Load(ctx, reqs, make([]cache.Entry, len(reqs))) // The caller asks storage for the rest.
 }

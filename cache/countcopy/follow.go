@@ -21,9 +21,9 @@ type progress struct {
 	isRead atomic.Bool
 }
 
-// isFollowed reports whether the progress of a vertex is within the staleness bound.
-func (c *Copies) isFollowed(v graph.Vertex) bool {
-	p := c.progress[graph.SlotOf(v)].Load()
+// isFollowed reports whether the progress of a slot is within the staleness bound.
+func (c *Copies) isFollowed(slot graph.Slot) bool {
+	p := c.progress[slot].Load()
 	return p != nil && time.Since(p.Began) <= c.cfg.Poller.Bound()
 }
 
@@ -32,6 +32,7 @@ func (c *Copies) isFollowed(v graph.Vertex) bool {
 func (c *Copies) progressSince(slot graph.Slot, oldest time.Time) *progress {
 	p := c.progress[slot].Load()
 	if p == nil || p.Began.Before(oldest) {
+		c.lateSlot.Store(int32(slot) + 1)
 		c.cfg.Poller.MarkRead(slot)
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -23,7 +24,11 @@ const (
 // LacksMemory reports whether the copies were full during the last check, and many reads found none.
 func (c *Copies) LacksMemory() bool { return c.lacksMemory.Load() }
 
-// runSweeps evicts copies, and decides LacksMemory, until ctx is done.
+// IsStalled reports whether the copies of a shard that clients read have stopped following its log. One check cannot
+// show that, because it may come between the first read of a shard and its first round.
+func (c *Copies) IsStalled() bool { return c.lateChecks.Load() > 1 }
+
+// runSweeps evicts copies, and decides LacksMemory and IsStalled, until ctx is done.
 func (c *Copies) runSweeps(ctx context.Context) {
 	var hitsBefore, absentBefore int64
 	lastSweep := time.Now()
@@ -33,6 +38,12 @@ func (c *Copies) runSweeps(ctx context.Context) {
 		hits, absent := c.stats.Hits.Load(), int64(c.stats.Absent.Load())
 		c.lacksMemory.Store(isFull && (absent-absentBefore)*maxMissOneIn > hits-hitsBefore)
 		hitsBefore, absentBefore = hits, absent
+
+		if late := c.lateSlot.Swap(0); late > 0 && !c.isFollowed(graph.Slot(late-1)) {
+			c.lateChecks.Add(1)
+		} else {
+			c.lateChecks.Store(0)
+		}
 
 		switch {
 		case time.Since(lastSweep) >= idleSweepInterval:
@@ -47,7 +58,7 @@ func (c *Copies) runSweeps(ctx context.Context) {
 	}
 }
 
-// sweep evicts copies that nobody has read since the previous sweep, but at most one in oneIn of all.
+// sweep evicts copies that nobody has read since the previous sweep. It evicts at most 1/oneIn of the copies.
 func (c *Copies) sweep(oneIn int) {
 	for _, t := range c.currentTables() {
 		for i := range numPartitions {

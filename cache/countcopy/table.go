@@ -70,20 +70,17 @@ func newTable(s *graph.Schema, lookups []graph.Lookup, b *budget) *table {
 
 // hasColumns reports whether the table has exactly the given columns.
 func (t *table) hasColumns(lookups []graph.Lookup) bool {
-	if len(lookups) != len(t.columns) {
-		return false
-	}
-	for i := range lookups {
-		if !t.lookups[i].SameColumn(&lookups[i]) {
-			return false
-		}
-	}
-	return true
+	return slices.EqualFunc(t.lookups, lookups, func(a, b graph.Lookup) bool { return a.SameColumn(&b) })
 }
 
 // fits reports whether the table is still valid after a change of the schema.
 func (t *table) fits(s *graph.Schema) bool {
-	return !slices.ContainsFunc(t.columns, func(c column) bool { return !c.fits(s) })
+	for _, c := range t.columns {
+		if !isCopyable(s, &c.lookup) || !slices.Equal(c.labels, declaredLabels(s, &c.lookup)) {
+			return false
+		}
+	}
+	return true
 }
 
 // cells returns the size of all partitions.
@@ -95,6 +92,8 @@ func (t *table) cells() (n int) {
 }
 
 func (t *table) vertex(id uint64) graph.Vertex { return graph.Vertex{Type: t.vertexType, ID: id} }
+
+func (t *table) slot(id uint64) graph.Slot { return graph.SlotOf(t.vertex(id)) }
 
 func partitionOf(hash uint64) int { return int(hash >> (64 - partitionBits)) }
 
@@ -126,7 +125,7 @@ func (t *table) encode(buf []uint32, results []graph.LookupResult) []uint32 {
 func (t *table) evaluate(counts cache.Counts, results []graph.LookupResult) bool {
 	var labels []byte
 	for i := range t.columns {
-		if !counts.Lookup(&t.columns[i].lookup, &results[i], &labels) {
+		if !counts.Lookup(&t.lookups[i], &results[i], &labels) {
 			return false
 		}
 	}
@@ -235,7 +234,7 @@ func (t *table) dirtyIDs(first, last graph.Slot) (ids []uint64) {
 			p.dirty = nil // A map keeps the memory of its largest size.
 		}
 		for id := range p.dirty { // any order: they are read in one batch
-			if slot := graph.SlotOf(t.vertex(id)); first <= slot && slot <= last {
+			if slot := t.slot(id); first <= slot && slot <= last {
 				ids = append(ids, id)
 			}
 		}

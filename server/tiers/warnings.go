@@ -14,19 +14,26 @@ func (a *Admin) Warnings() (out []string) {
 		return nil // A breaker can stay open, because a standby sends nothing to Redis.
 	}
 
+	warn := func(format string, args ...any) {
+		out = append(out, "node "+a.Self+": "+fmt.Sprintf(format, args...))
+	}
+
 	if a.Follower != nil && a.Follower.Err() != nil {
-		out = append(out, fmt.Sprintf("node %s: %v", a.Self, a.Follower.Err()))
+		warn("%v", a.Follower.Err())
 	}
 	if a.Copies != nil && a.Copies.LacksMemory() {
 		vertices, _ := a.Copies.Size()
-		out = append(out, fmt.Sprintf("node %s: the counts that clients read do not fit in memory, "+
+		warn("the counts that clients read do not fit in memory, "+
 			"which holds those of %d vertices, so pages wait for other nodes; "+
-			"raise cache.max_count_copies if it is set, or else --memory, and restart the node", a.Self, vertices))
+			"raise cache.max_count_copies if it is set, or else --memory, and restart the node", vertices)
+	}
+	if a.Copies != nil && a.Copies.IsStalled() {
+		warn("the copies of a shard's counts are out of date, so pages wait for that shard; " +
+			"check that this node can reach the shard's replicas")
 	}
 	if a.Tier != nil {
 		if n := a.Tier.OpenBreakers(); n > 0 {
-			out = append(out, fmt.Sprintf("node %s: cannot read from %s; reads fall back to storage",
-				a.Self, formatServers(n)))
+			warn("cannot read from %s; reads fall back to storage", formatServers(n))
 		}
 	}
 
@@ -34,12 +41,10 @@ func (a *Admin) Warnings() (out []string) {
 		return out
 	}
 	if n := a.Feeder.OpenBreakers(); n > 0 {
-		out = append(out, fmt.Sprintf("node %s: cannot write changes to %s; reads of changed data fall back to storage",
-			a.Self, formatServers(n)))
+		warn("cannot write changes to %s; reads of changed data fall back to storage", formatServers(n))
 	}
 	if lag := a.Feeder.Lag(); lag > lagWarningThreshold {
-		out = append(out, fmt.Sprintf("node %s: Redis is %v behind storage; reads of changed data fall back to storage",
-			a.Self, lag.Round(time.Second)))
+		warn("Redis is %v behind storage; reads of changed data fall back to storage", lag.Round(time.Second))
 	}
 	return out
 }
