@@ -153,21 +153,24 @@ func (t *table) store(id uint64, record []uint32, isCurrent func() bool) bool {
 	case t.removed.Load():
 	case t.makeRoom(i):
 		t.records[i].Load().insert(hash&hashMask|usedFlag|readFlag, record)
-		t.budget.copies.Add(1)
 	default:
 		t.budget.isFull.Store(true)
 	}
 	return true
 }
 
-// makeRoom reports whether partition i can take another record, and enlarges it if necessary. It requires the lock.
+// makeRoom takes a copy from the budget, and enlarges partition i if necessary. It returns false if there is no room.
+// It requires the lock.
 func (t *table) makeRoom(i int) bool {
-	if t.budget.copies.Load() >= t.budget.maxCopies {
-		return false
+	// The copy is counted first, because other partitions compete for the last one.
+	r := t.records[i].Load()
+	isWithinLimit := t.budget.copies.Add(1) <= t.budget.maxCopies
+	if isWithinLimit && (!r.isFull() || t.rebuild(i, r, cellsFor(r.count+1))) {
+		return true
 	}
 
-	r := t.records[i].Load()
-	return !r.isFull() || t.rebuild(i, r, cellsFor(r.count+1))
+	t.budget.copies.Add(-1)
+	return false
 }
 
 // rebuild gives partition i the given number of cells, and the records of source. It returns false and does nothing if
