@@ -88,8 +88,7 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 }
 
 func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
-	// The memory tier would keep reads from reaching Redis.
-	config := sinkConfig + "\nstorage: {job_edges_per_second: 1000000}\ncache: {memory_percent: 0}\n"
+	config := sinkConfig + "\nstorage: {job_edges_per_second: 1000000}\n" + onlyRedisConfig
 
 	// Read replicas would keep the largest responses off the links between the storage nodes.
 	tc := startClusterWithReplication(t, 2, 1, "--read-replicas=0", "--redis", redistest.Start(t).Addr,

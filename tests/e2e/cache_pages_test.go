@@ -11,6 +11,9 @@ import (
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
+// onlyRedisConfig disables the memory tier and the copies of counts, which would keep reads from reaching Redis.
+const onlyRedisConfig = "cache: {memory_percent: 0, max_count_copies: 0}\n"
+
 // cacheMemoryConfig returns the path of a configuration file that sets the size of the memory tier.
 func cacheMemoryConfig(t *testing.T, percent int) string {
 	t.Helper()

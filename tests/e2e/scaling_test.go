@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // scalingWorkload runs checked reads and writes through a growing set of gateways. It also checks
@@ -158,7 +159,8 @@ func TestTiersScaleIndependently(t *testing.T) {
 // cached, and the only hash tag in a cache key is the slot.
 func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 	rc := startRedisCluster(t)
-	d := startDaemon(t, t.TempDir(), "--redis", rc.addrs(), "--config", cacheMemoryConfig(t, 0))
+	config := testenv.WriteFile(t, "liana.yaml", onlyRedisConfig)
+	d := startDaemon(t, t.TempDir(), "--redis", rc.addrs(), "--config", config)
 	c := dialRESP(t, d.info["resp"])
 	do := func(want string, args ...string) {
 		t.Helper()
