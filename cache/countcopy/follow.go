@@ -17,8 +17,9 @@ var errOvertaken = errors.New("a count has changed again while it was being read
 // A progress states that all copies in a range of slots include the changes of a round.
 type progress struct {
 	cache.Round
-	// isRead is set by the first read that relies on the progress. That read asks for further rounds.
-	isRead atomic.Bool
+	// isRead is set by the first read of each partition that relies on the progress. That read asks for further rounds.
+	// With one flag for the whole shard, one half of a split might get none until its progress had expired.
+	isRead [numPartitions]atomic.Bool
 }
 
 // isFollowed reports whether the progress of a slot is within the staleness bound.
@@ -37,8 +38,8 @@ func (c *Copies) progressSince(slot graph.Slot, oldest time.Time) *progress {
 		return nil
 	}
 
-	if !p.isRead.Load() {
-		p.isRead.Store(true)
+	if isRead := &p.isRead[slot/slotsPerPartition]; !isRead.Load() {
+		isRead.Store(true)
 		c.cfg.Poller.MarkRead(slot)
 	}
 	return p
