@@ -11,6 +11,8 @@ import (
 type CounterRef struct {
 	Vertex Vertex
 	Metric Metric
+	// Period selects one period of the metric instead of its total. A client's request never sets it.
+	Period Period
 	Key    string
 }
 
@@ -44,6 +46,11 @@ type CounterEdit struct {
 	RejectPastExpiry bool
 	Single           bool  // as in Mutation
 	Cause            Cause // as in Mutation
+
+	// Time is for a metric with periods, in Unix microseconds. An Add changes the total and the period of Time, or of
+	// the log time if that is earlier or Time is 0. A Put with a Time sets only that period, and one without it only
+	// the total. Neither stores a period that has expired. A Remove deletes the total and all periods.
+	Time int64
 
 	// ID, if set, makes a retry return the original result. Each edit of a call may have any ID.
 	ID WriteID
@@ -86,7 +93,7 @@ func EditsToken(es []CounterEdit, results []EditResult) *Token {
 }
 
 // ValidateCounter checks a counter against the schema. It returns ErrDerived if write is true and
-// the counter is computed from edges.
+// the counter is derived.
 func (s *Schema) ValidateCounter(field string, c *CounterRef, write bool) error {
 	if c.Key != "" {
 		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
@@ -129,6 +136,9 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 	if err := validateReceipt(field, e); err != nil {
 		return err
 	}
+	if err := s.validateEditTime(field, e, now); err != nil {
+		return err
+	}
 
 	switch b := e.Bounds; {
 	case e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0:
@@ -153,6 +163,23 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 		return validateExpiry(field("expire_at"), e.ExpireAt, now, e.ID.IsSet())
 	}
 	return nil
+}
+
+func (s *Schema) validateEditTime(field func(string) string, e *CounterEdit, now int64) error {
+	switch {
+	case e.Time == 0:
+		return nil
+	case s.PeriodsOf(e.Counter.Vertex.Type, e.Counter.Metric) == nil:
+		return Invalidf(field("time"), "only for a metric with periods", "the counter keeps no periods; "+
+			"omit the time, or declare a metric with `periods: {step: 1d, keep: 90d}` in the schema")
+	case e.Kind != counter.Add && e.Kind != counter.Put:
+		return Invalidf(field("time"), "only for an increment or a new value", "got edit kind %d", e.Kind)
+	}
+
+	if err := validateUnit(field("time"), e.Time, false, ""); err != nil {
+		return err
+	}
+	return validateTime(field("time"), e.Time, now)
 }
 
 func validateReceipt(field func(string) string, e *CounterEdit) error {

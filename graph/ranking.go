@@ -28,7 +28,8 @@ type RankingDef struct {
 	Dir     Direction
 	Weights Weights
 	Metric  Metric
-	Window  time.Duration // 0 counts all edges
+	Window  time.Duration // 0 counts all edges, or the total of Metric
+	Periods *Periods      // of Metric; nil unless it has a window
 	// Key identifies what the ranking counts. It does not depend on any name, so a rename keeps it.
 	Key string
 
@@ -41,13 +42,22 @@ func (d *RankingDef) Since(now int64) int64 {
 	if d.Window == 0 {
 		return 0
 	}
+
 	start := now - d.Window.Microseconds()
+	if d.Periods != nil {
+		return max(d.Periods.PeriodOf(start), d.Periods.First(now)).Micros()
+	}
 	return start - start%(d.Window/rankingWindowSteps).Microseconds()
 }
 
 // Counts reports whether the ranking counts the edges of l.
 func (d *RankingDef) Counts(l ListKey) bool {
 	return l.Dir == d.Dir && slices.ContainsFunc(d.Edges, func(e *EdgeTypeDef) bool { return e.ID == l.Type })
+}
+
+// RanksMetricOf reports whether c is the total or a period of the ranking's metric.
+func (d *RankingDef) RanksMetricOf(c *CounterRef) bool {
+	return c.Key == "" && c.Vertex.Type == d.Vertex && c.Metric == d.Metric
 }
 
 // RankedVertex is the ID of a vertex and its count in a ranking.

@@ -55,7 +55,13 @@ type MetricDef struct {
 	Name     string
 	Min, Max int64 // inclusive bounds that every increment enforces
 	Derived  bool
+	Periods  *Periods // nil if the metric keeps none
+
+	summedBy []*Derived
 }
+
+// SummedBy returns the derived counters that add up this metric. The caller must not modify them.
+func (d *MetricDef) SummedBy() []*Derived { return d.summedBy }
 
 // HasMin reports whether the metric has a lower bound.
 func (d *MetricDef) HasMin() bool { return d.Min != math.MinInt64 }
@@ -135,17 +141,24 @@ func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
 	return d.ForwardList(src), dst
 }
 
-// Derived defines a counter that is computed from edges. For example, a user's likes_received
+// Derived defines a counter that is computed from other data. For example, a user's likes_received
 // counts the "like" edges (Sum) that point to the notes that the user has "published" (Over). If a
-// note has several publishers, each gets all of its likes. A metric has one Derived for each vertex
-// type that both edge types can point to.
+// note has several publishers, each gets all of its likes. A metric has one Derived for each destination
+// type of Over that has what it sums.
 type Derived struct {
-	Vertex  VertexType
-	Metric  Metric
-	Sum     EdgeType
-	Over    EdgeType
-	Weights Weights // of the Sum edges; a metric gets a new ID when they change
+	Vertex    VertexType
+	Metric    Metric
+	Sum       EdgeType // 0 if SumMetric is set
+	SumMetric Metric   // of the destination type of Over
+	Over      EdgeType
+	Weights   Weights  // of the Sum edges; a metric gets a new ID when they change
+	Periods   *Periods // of Metric, or nil
+
+	sumName string
 }
+
+// SumName returns the name of the edge type or metric that d adds up.
+func (d *Derived) SumName() string { return d.sumName }
 
 // VertexType finds a vertex type by name.
 func (s *Schema) VertexType(name string) (VertexType, bool) {
@@ -243,7 +256,8 @@ func (s *Schema) DerivedByOver(t EdgeType) []*Derived { return s.derivedByOver[t
 func (s *Schema) DerivedAddedSince(old *Schema) (added []*Derived) {
 	for _, d := range s.DerivedCounters() {
 		same := func(o *Derived) bool {
-			return o.Vertex == d.Vertex && o.Metric == d.Metric && o.Sum == d.Sum && o.Over == d.Over
+			return o.Vertex == d.Vertex && o.Metric == d.Metric && o.Over == d.Over &&
+				o.Sum == d.Sum && o.SumMetric == d.SumMetric
 		}
 		if old == nil || !slices.ContainsFunc(old.derived, same) {
 			added = append(added, d)

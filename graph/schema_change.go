@@ -171,10 +171,10 @@ func (s *Schema) settings(d declaration, latest *Schema) []setting {
 	case kindMetric:
 		m, _ := s.MetricByID(d.Vertex, Metric(d.ID))
 		derived := cmp.Or(s.metricDoc(s.vertexByID[d.Vertex], m).Derived, new(derivedDoc))
-		return []setting{
+		return append([]setting{
 			settingIf(m.HasMin(), "min", m.Min), settingIf(m.HasMax(), "max", m.Max),
 			settingIf(m.Derived, "derived", true), {"weights", derived.Weights.String()},
-		}
+		}, m.Periods.settings()...)
 	}
 
 	return []setting{{"ids", s.vertexByID[VertexType(d.ID)].idKind()}}

@@ -38,6 +38,7 @@ type metricDoc struct {
 	Min         *int64      `yaml:"min,omitempty" json:"min,omitempty"`
 	Max         *int64      `yaml:"max,omitempty" json:"max,omitempty"`
 	Derived     *derivedDoc `yaml:"derived,omitempty" json:"derived,omitempty"`
+	Periods     *periodsDoc `yaml:"periods,omitempty,flow" json:"periods,omitempty"`
 }
 
 type derivedDoc struct {
@@ -177,7 +178,7 @@ func (s *Schema) doc() schemaDoc {
 }
 
 func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
-	md := metricDoc{Name: m.Name, ID: uint32(m.ID)}
+	md := metricDoc{Name: m.Name, ID: uint32(m.ID), Periods: m.Periods.doc()}
 	if m.HasMin() {
 		md.Min = &m.Min
 	}
@@ -186,7 +187,7 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 	}
 	for _, d := range s.derived {
 		if d.Vertex == v.ID && d.Metric == m.ID {
-			md.Derived = &derivedDoc{Sum: s.edgeByID[d.Sum].Name, Over: s.edgeByID[d.Over].Name, Weights: d.Weights}
+			md.Derived = &derivedDoc{Sum: d.sumName, Over: s.edgeByID[d.Over].Name, Weights: d.Weights}
 		}
 	}
 	return md

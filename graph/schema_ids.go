@@ -147,10 +147,8 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i := range doc.Vertices {
-		if err := s.assignMetricIDs(&doc.Vertices[i], edges); err != nil {
-			return nil, err
-		}
+	if err := s.assignMetricIDs(doc.Vertices, edges); err != nil {
+		return nil, err
 	}
 
 	if s.Version > 0 {
@@ -276,9 +274,38 @@ func (s *Schema) checkEdgeChange(old *EdgeTypeDef, e edgeDoc, vertexIDs map[stri
 	return nil
 }
 
-func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (err error) {
+// assignMetricIDs fills in the metric IDs in docs, and carries over what is known about their periods.
+func (s *Schema) assignMetricIDs(docs []vertexDoc, keptEdges map[EdgeType]string) error {
+	spaces := make([]*idSpace, len(docs))
+	kept := keptNames{edges: keptEdges, metrics: map[typeKey]string{}}
+	for i := range docs {
+		var err error
+		if spaces[i], err = s.matchMetrics(&docs[i], kept); err != nil {
+			return err
+		}
+	}
+
+	// A derived metric can sum a metric of a later vertex type, so this needs all matches.
+	for i, v := range docs {
+		for j := range v.Metrics {
+			if err := s.continueMetric(&v, &v.Metrics[j], spaces[i], kept); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// keptNames holds the new names of the edge types and metrics that a schema file keeps.
+type keptNames struct {
+	edges   map[EdgeType]string
+	metrics map[typeKey]string
+}
+
+// matchMetrics gives the metrics of v their existing IDs, or new ones. It adds them to kept.
+func (s *Schema) matchMetrics(v *vertexDoc, kept keptNames) (sp *idSpace, err error) {
 	t := VertexType(v.ID)
-	sp := s.newIDSpace(namespace{kindMetric, t}, maxMetrics)
+	sp = s.newIDSpace(namespace{kindMetric, t}, maxMetrics)
 	for _, m := range s.Metrics(t) {
 		sp.addCurrent(m.Name, uint32(m.ID))
 	}
@@ -292,43 +319,61 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 		m := &v.Metrics[i]
 		path := fmt.Sprintf("vertices[%s].metrics[%s]", v.Name, m.Name)
 		if m.ID, err = sp.assign(path, m.Name, m.RenamedFrom, m.ID); err != nil {
-			return err
+			return nil, err
 		}
+		kept.metrics[metricKey(t, Metric(m.ID))] = m.Name
+	}
+	return sp, nil
+}
 
-		old, ok := s.MetricByID(t, Metric(m.ID))
-		if !ok {
+// continueMetric checks the change of a metric of v that may already exist.
+func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept keptNames) error {
+	t := VertexType(v.ID)
+	old, ok := s.MetricByID(t, Metric(m.ID))
+	if !ok {
+		return nil
+	}
+
+	path := fmt.Sprintf("vertices[%s].metrics[%s]", v.Name, m.Name)
+	if old.Derived != (m.Derived != nil) {
+		return schemaErrorf("%s: cannot add or remove \"derived\" on an existing metric; add a new metric instead", path)
+	}
+
+	periods, err := m.Periods.parse(path)
+	if err != nil {
+		return err
+	}
+	if !old.Derived {
+		periods.follow(old.Periods)
+		m.Periods = periods.doc()
+		return nil
+	}
+
+	recompute := periods.needsRecompute(old.Periods)
+	for _, d := range s.derived {
+		if d.Vertex != t || d.Metric != old.ID {
 			continue
 		}
-		if old.Derived != (m.Derived != nil) {
-			return schemaErrorf("%s: cannot add or remove \"derived\" on an existing metric; add a new metric instead",
-				path)
-		}
 
-		recompute := false
-		for _, d := range s.derived {
-			if d.Vertex != t || d.Metric != old.ID {
-				continue
-			}
-			if sum, over := keptEdges[d.Sum], keptEdges[d.Over]; sum == "" || over == "" {
-				recompute = true
-			} else if m.Derived.Sum != sum || m.Derived.Over != over {
-				return schemaErrorf(
-					`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`,
-					path)
-			}
-			if !maps.Equal(d.Weights, m.Derived.Weights) {
-				recompute = true
-			}
+		sum := kept.edges[d.Sum]
+		if d.SumMetric != 0 {
+			sum = kept.metrics[metricKey(s.edgeByID[d.Over].To, d.SumMetric)]
 		}
-
-		// The metric has other weights or is derived from an edge type that is being dropped, so its stored
-		// values are obsolete. Giving the metric a new ID causes them to be discarded and recomputed.
-		if recompute {
-			if m.ID, err = sp.allocate(path, 0); err != nil {
-				return err
-			}
+		if over := kept.edges[d.Over]; sum == "" || over == "" {
+			recompute = true
+		} else if m.Derived.Sum != sum || m.Derived.Over != over {
+			return schemaErrorf(
+				`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`, path)
+		}
+		if !maps.Equal(d.Weights, m.Derived.Weights) {
+			recompute = true
 		}
 	}
 
-	return nil
+	// The metric has other weights or more periods, or what it sums is being dropped, so its stored values are
+	// obsolete. Giving the metric a new ID causes them to be discarded and recomputed.
+	if recompute {
+		m.ID, err = sp.allocate(path, 0)
+	}
+	return err
 }

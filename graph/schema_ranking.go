@@ -70,6 +70,9 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 		d.Key += fmt.Sprint(" ", e.ID)
 	}
 	d.Key += d.Weights.String()
+	if d.Periods != nil {
+		d.Key += fmt.Sprint(" ", d.Periods.Step, " ", d.Periods.Offset)
+	}
 
 	s.rankings = append(s.rankings, d)
 	return nil
@@ -113,7 +116,7 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 	return d.Weights.validate(path+".weights", def)
 }
 
-func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error {
+func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) (err error) {
 	var owners []VertexType
 	for _, v := range s.vertices {
 		if doc.Vertex != "" && doc.Vertex != v.Name {
@@ -127,8 +130,6 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error
 	}
 
 	switch {
-	case doc.Window != "":
-		return schemaErrorf("%s.window: a metric has no times, so it cannot have a window; count edges instead", path)
 	case doc.Weights != nil:
 		return schemaErrorf("%s.weights: a metric has no labels; count edges instead, "+
 			"or give the weights to the derived metric", path)
@@ -138,6 +139,20 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error
 	case len(owners) > 1:
 		return schemaErrorf(`%s.vertex: several vertex types have the metric %q; set "vertex" to one of %s`,
 			path, doc.Metric, s.VertexTypeNames(owners))
+	case doc.Window == "":
+		return nil
+	}
+
+	if d.Periods = s.PeriodsOf(d.Vertex, d.Metric); d.Periods == nil {
+		return schemaErrorf("%s.window: metric %q keeps no periods; add `periods: {step: 1d, keep: 90d}` to it",
+			path, doc.Metric)
+	}
+	if d.Window, err = parseDuration(path+".window", doc.Window, d.Periods.Step); err != nil {
+		return err
+	}
+	if d.Window > d.Periods.Keep || d.Window%d.Periods.Step != 0 {
+		return schemaErrorf("%s.window: %s does not fit the periods of %q (allowed: a multiple of %s, up to %s)",
+			path, doc.Window, doc.Metric, formatDuration(d.Periods.Step), formatDuration(d.Periods.Keep))
 	}
 	return nil
 }

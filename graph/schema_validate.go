@@ -134,7 +134,7 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 	return nil
 }
 
-func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
+func newMetric(path string, d *VertexTypeDef, m metricDoc) (_ *MetricDef, err error) {
 	path += ".metrics[" + m.Name + "]"
 	if err := validateNameAndID(path, m.Name, m.ID); err != nil {
 		return nil, err
@@ -163,7 +163,9 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 	if md.Min > 0 || md.Max < 0 {
 		return nil, schemaErrorf("%s: min must be at most 0 and max at least 0, because counters start at 0", path)
 	}
-	return md, nil
+
+	md.Periods, err = m.Periods.parse(path)
+	return md, err
 }
 
 func (s *Schema) addEdgeType(e edgeDoc) error {
@@ -246,43 +248,89 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	}
 
 	path := fmt.Sprintf("vertices[%s].metrics[%s].derived", v.Name, m.Name)
-	sum := s.edgeByName[m.Derived.Sum]
 	over := s.edgeByName[m.Derived.Over]
 	switch {
-	case sum == nil || over == nil:
-		return schemaErrorf(`%s: "sum" and "over" must name edge types that are declared under edges`, path)
-	case sum.Symmetric || over.Symmetric:
+	case over == nil:
+		return schemaErrorf(`%s: "over" must name an edge type that is declared under edges`, path)
+	case over.Symmetric:
 		return schemaErrorf(`%s: "sum" and "over" must not be symmetric edge types`, path)
-	case sum == over:
-		return schemaErrorf(`%s: "sum" and "over" must be different edge types`, path)
 	}
 
-	if err := m.Derived.Weights.validate(path+".weights", sum); err != nil {
-		return err
+	def, _ := s.MetricByID(VertexType(v.ID), Metric(m.ID))
+	addSum := s.addMetricSum
+	if s.edgeByName[m.Derived.Sum] != nil {
+		addSum = s.addEdgeSum
 	}
 
 	before := len(s.derived)
 	for _, owned := range over.variants {
-		if counted, ok := sum.Variant(owned.To); ok {
-			d := &Derived{
-				Vertex:  VertexType(v.ID),
-				Metric:  Metric(m.ID),
-				Sum:     counted.ID,
-				Over:    owned.ID,
-				Weights: m.Derived.Weights,
-			}
+		d := &Derived{
+			Vertex:  VertexType(v.ID),
+			Metric:  def.ID,
+			Over:    owned.ID,
+			Weights: m.Derived.Weights,
+			Periods: def.Periods,
+			sumName: m.Derived.Sum,
+		}
+		added, err := addSum(path, def, d, owned)
+		if err != nil {
+			return err
+		}
+		if added {
 			s.derived = append(s.derived, d)
-			s.derivedBySum[d.Sum] = append(s.derivedBySum[d.Sum], d)
 			s.derivedByOver[d.Over] = append(s.derivedByOver[d.Over], d)
 		}
 	}
 
 	if over.From != VertexType(v.ID) || len(s.derived) == before {
-		return schemaErrorf(
-			`%s: the "over" edge type must have "from: %s" and share a destination type with the "sum" edge type`,
-			path, v.Name)
+		return schemaErrorf(`%s: the "over" edge type must have "from: %s", and "sum" must name an edge type that `+
+			"shares a destination type with it, or a metric of such a destination type", path, v.Name)
 	}
 	return nil
+}
+
+// addEdgeSum makes d, a part of metric def, count edges. It returns false if they cannot point to the destination type
+// of owned.
+func (s *Schema) addEdgeSum(path string, def *MetricDef, d *Derived, owned *EdgeTypeDef) (bool, error) {
+	sum := s.edgeByName[d.sumName]
+	counted, isCounted := sum.Variant(owned.To)
+	_, isMetric := s.Metric(owned.To, d.sumName)
+	switch {
+	case sum.Symmetric:
+		return false, schemaErrorf(`%s: "sum" and "over" must not be symmetric edge types`, path)
+	case sum.Name == owned.Name:
+		return false, schemaErrorf(`%s: "sum" and "over" must be different edge types`, path)
+	case isMetric:
+		return false, schemaErrorf("%s.sum: %q is both an edge type and a metric of %s; rename one of them",
+			path, d.sumName, s.VertexTypeName(owned.To))
+	case def.Periods != nil && d.Weights != nil && sum.Labels == ManyLabels:
+		return false, schemaErrorf("%s.weights: cannot be combined with periods: %s", path, sum.SharedTimeMessage())
+	}
+
+	if isCounted {
+		d.Sum = counted.ID
+		s.derivedBySum[d.Sum] = append(s.derivedBySum[d.Sum], d)
+	}
+	return isCounted, d.Weights.validate(path+".weights", sum)
+}
+
+// addMetricSum makes d, a part of metric def, add up a metric. It returns false if the destination type of owned lacks
+// that metric.
+func (s *Schema) addMetricSum(path string, def *MetricDef, d *Derived, owned *EdgeTypeDef) (bool, error) {
+	summed, ok := s.Metric(owned.To, d.sumName)
+	switch {
+	case !ok:
+		return false, nil
+	case summed.Derived:
+		return false, schemaErrorf("%s.sum: metric %q is derived itself; sum an edge type or a plain metric",
+			path, d.sumName)
+	case d.Weights != nil:
+		return false, schemaErrorf("%s.weights: a metric has no labels; remove the weights", path)
+	}
+
+	d.SumMetric = summed.ID
+	summed.summedBy = append(summed.summedBy, d)
+	return true, inheritPeriods(path, def, summed)
 }
 
 var validName = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)

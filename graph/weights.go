@@ -44,13 +44,16 @@ func (w Weights) Bounds() (lowest, highest int64) {
 	return lowest, highest
 }
 
-// A Score is the total weight of some edges.
+// A Score is the total weight of some edges, or the sum of some periods.
 type Score struct {
 	Sum int64
 	// Penalty is the amount that negative weights have subtracted from Sum. No subset of the edges weighs more
 	// than Sum + Penalty.
 	Penalty int64
 }
+
+// ScoreOf returns the score of one value.
+func ScoreOf(value int64) Score { return Score{Sum: value, Penalty: -min(value, 0)} }
 
 // Plus returns the score of the edges of both s and other.
 func (s Score) Plus(other Score) Score { return Score{s.Sum + other.Sum, s.Penalty + other.Penalty} }
@@ -59,9 +62,44 @@ func (s Score) Plus(other Score) Score { return Score{s.Sum + other.Sum, s.Penal
 func (w Weights) Score(l *edgelist.List) (Score, error) { return w.ScoreSince(l, math.MinInt64) }
 
 // ScoreSince is like Score, but includes only the edges whose time is at or after since.
-func (w Weights) ScoreSince(l *edgelist.List, since int64) (s Score, err error) {
+func (w Weights) ScoreSince(l *edgelist.List, since int64) (Score, error) {
+	return w.scoreWindow(l, Window{Since: since, Until: math.MaxInt64})
+}
+
+// Amounts returns what the edges of l add to d: their total weight, and that in each period that has edges and is kept
+// at the given time. It takes the time of one Score for each of those periods.
+func (d *Derived) Amounts(l *edgelist.List, now int64) ([]PeriodValue, error) {
+	total, err := d.Weights.Score(l)
+	if err != nil {
+		return nil, err
+	}
+
+	values := []PeriodValue{{Value: total.Sum}}
+	if d.Periods == nil {
+		return values, nil
+	}
+
+	for from := d.Periods.Stored(now).Since.Micros(); ; {
+		it := l.Iter(edgelist.Query{Order: edgelist.ByTime, Since: from, Until: math.MaxInt64})
+		if !it.Next() {
+			return values, it.Err()
+		}
+
+		p := d.Periods.PeriodOf(it.Edge().Time)
+		from = d.Periods.Next(p).Micros()
+		score, err := d.Weights.scoreWindow(l, Window{Since: p.Micros(), Until: from})
+		if err != nil {
+			return nil, err
+		}
+		if p != 0 {
+			values = append(values, PeriodValue{Period: p, Value: score.Sum})
+		}
+	}
+}
+
+func (w Weights) scoreWindow(l *edgelist.List, window Window) (s Score, err error) {
 	if w == nil || l.Count() == 0 {
-		s.Sum, err = countSince(l, since)
+		s.Sum, err = countWindow(l, window)
 		return s, err
 	}
 
@@ -70,7 +108,7 @@ func (w Weights) ScoreSince(l *edgelist.List, since int64) (s Score, err error) 
 		if err != nil {
 			return Score{}, err
 		}
-		n, err := countSince(labeled, since)
+		n, err := countWindow(labeled, window)
 		if err != nil {
 			return Score{}, err
 		}
@@ -81,8 +119,8 @@ func (w Weights) ScoreSince(l *edgelist.List, since int64) (s Score, err error) 
 	return s, nil
 }
 
-func countSince(l *edgelist.List, since int64) (int64, error) {
-	n, err := l.CountWindow(since, math.MaxInt64)
+func countWindow(l *edgelist.List, w Window) (int64, error) {
+	n, err := l.CountWindow(w.Since, w.Until)
 	return int64(n), err
 }
 

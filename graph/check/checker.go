@@ -44,6 +44,7 @@ type Host interface {
 type Checker struct {
 	host Host
 	meta *graph.Metadata
+	now  func() int64 // returns the cluster time in Unix microseconds
 	// scanning holds a value during a scan for a Comparison. The scans of a comparison need views from the same
 	// moment, but must not use one core each.
 	scanning chan struct{}
@@ -51,7 +52,7 @@ type Checker struct {
 
 // New returns a Checker for the replicas of host.
 func New(host Host, meta *graph.Metadata) *Checker {
-	return &Checker{host: host, meta: meta, scanning: make(chan struct{}, 1)}
+	return &Checker{host: host, meta: meta, now: meta.NowMicros, scanning: make(chan struct{}, 1)}
 }
 
 // Check verifies the data on this node, concurrently with reads and writes. A stuck outbox counts as
@@ -77,6 +78,7 @@ func (c *Checker) CheckShard(ctx context.Context, shard uint32) (Report, error) 
 
 func (c *Checker) check(ctx context.Context, replicas []*Replica, progress func(Progress)) (Report, error) {
 	s := newScan(progress)
+	s.now = c.now()
 	if err := s.checkOutboxes(ctx, replicas); err != nil {
 		return s.report, err
 	}

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,16 +28,32 @@ const (
 // errRetry ends an attempt to compare derived counters that cannot be conclusive.
 var errRetry = errors.New("the shards' views do not fit together")
 
-// A DerivedPart holds one shard's data for a derived counter, which is a counter computed from edge counts.
+// A DerivedPart holds one shard's data for a derived counter, which is a counter computed from other data.
 type DerivedPart struct {
 	Owner  graph.Vertex
 	Metric graph.Metric
-	Sum    int64 // the contribution of the shard's edges
-	Value  int64 // the stored value, if the shard owns the counter
+	Period graph.Period // 0 for the total
+	Sum    int64        // the contribution of the shard's vertices
+	Value  int64        // the stored value, if the shard owns the counter
+}
+
+func (p DerivedPart) counter() graph.CounterRef {
+	return graph.CounterRef{Vertex: p.Owner, Metric: p.Metric, Period: p.Period}
+}
+
+// isReadable reports whether clients can read the counter at the given time. An expired period is no longer updated, so
+// it may have any value.
+func (p DerivedPart) isReadable(s *graph.Schema, now int64) bool {
+	if p.Period == 0 {
+		return !s.MetricDropped(p.Owner.Type, p.Metric)
+	}
+
+	ps := s.PeriodsOf(p.Owner.Type, p.Metric)
+	return ps != nil && p.Period >= ps.First(now)
 }
 
 func (p *DerivedPart) hash(seed uint64) uint64 {
-	return hashWords(seed, uint64(p.Owner.Type)<<16|uint64(p.Metric), p.Owner.ID)
+	return hashWords(seed, uint64(p.Period)<<32|uint64(p.Owner.Type)<<16|uint64(p.Metric), p.Owner.ID)
 }
 
 // A DerivedFault is a derived counter whose stored Value differs from Sum, the weight of the edges
@@ -63,31 +78,27 @@ type DerivedParts struct {
 	Parts    []DerivedPart
 	Received map[uint32]graph.Position // last outbox position applied, by sending shard
 	Slots    int                       // number of slots that the shard owns
+	Now      int64                     // the time by which the scan omits expired periods, in Unix microseconds
 	// Retry reports that the comparison must start over. It is set if the outbox records after the positions in
 	// DerivedRequest.Received have been deleted, or if this replica has not reached those positions yet.
 	Retry bool
 }
 
-type derivedKey struct {
-	owner  graph.Vertex
-	metric graph.Metric
-}
-
 // derivedSums maps each derived counter to the sum of its DerivedPart values.
-type derivedSums map[derivedKey]DerivedPart
+type derivedSums map[graph.CounterRef]DerivedPart
 
 func (s derivedSums) add(parts ...DerivedPart) {
 	for _, p := range parts {
-		key := derivedKey{p.Owner, p.Metric}
-		old := s[key]
-		s[key] = DerivedPart{p.Owner, p.Metric, old.Sum + p.Sum, old.Value + p.Value}
+		old := s[p.counter()]
+		p.Sum += old.Sum
+		p.Value += old.Value
+		s[p.counter()] = p
 	}
 }
 
 func (s derivedSums) sorted() []DerivedPart {
 	return slices.SortedFunc(maps.Values(s), func(a, b DerivedPart) int {
-		return cmp.Or(cmp.Compare(a.Owner.Type, b.Owner.Type), cmp.Compare(a.Owner.ID, b.Owner.ID),
-			cmp.Compare(a.Metric, b.Metric))
+		return codec.CompareCounters(a.counter(), b.counter())
 	})
 }
 
@@ -119,8 +130,13 @@ func (c *Comparison) CheckDerivedBuckets(ctx context.Context, buckets []uint32) 
 	}
 
 	for _, p := range wrong.sorted() {
+		name := metricName(c.Schema, p.Owner.Type, p.Metric)
+		if p.Period != 0 {
+			name += " in the period from " + p.Period.String()
+		}
+
 		c.Report.repairableFaultf("%s %s: the derived counter is %d, but its edges add up to %d",
-			c.Schema.DescribeVertex(p.Owner), metricName(c.Schema, p.Owner.Type, p.Metric), p.Value, p.Sum)
+			c.Schema.DescribeVertex(p.Owner), name, p.Value, p.Sum)
 		c.Report.Repairs.Derived = append(c.Report.Repairs.Derived, DerivedFault(p))
 	}
 	return nil
@@ -140,7 +156,7 @@ func (c *Comparison) findWrongDerived(
 		case err != nil:
 			return nil, false, err
 		case len(cur) == 0 || prev != nil:
-			maps.DeleteFunc(cur, func(k derivedKey, p DerivedPart) bool {
+			maps.DeleteFunc(cur, func(k graph.CounterRef, p DerivedPart) bool {
 				return prev[k].Value-prev[k].Sum != p.Value-p.Sum
 			})
 			return cur, true, nil
@@ -163,6 +179,7 @@ func (c *Comparison) findWrongDerived(
 func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (derivedSums, error) {
 	var mu sync.Mutex
 	diff := derivedSums{}
+	var now int64 // A period may expire between the scans of two shards, so only the latest time counts.
 	scans, ctx := errgroup.WithContext(ctx)
 
 	// start starts a scan of each shard, and returns the first response of each.
@@ -180,6 +197,7 @@ func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (derived
 					mu.Lock()
 					defer mu.Unlock()
 					diff.add(resp.Parts...)
+					now = max(now, resp.Now)
 					return nil
 				})
 			})
@@ -206,8 +224,8 @@ func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (derived
 		return nil, err
 	}
 
-	maps.DeleteFunc(diff, func(_ derivedKey, p DerivedPart) bool {
-		return p.Value == p.Sum || c.Schema.MetricDropped(p.Owner.Type, p.Metric)
+	maps.DeleteFunc(diff, func(_ graph.CounterRef, p DerivedPart) bool {
+		return p.Value == p.Sum || !p.isReadable(c.Schema, now)
 	})
 	return diff, nil
 }
@@ -239,7 +257,7 @@ func awaitStarts(ctx context.Context, starts map[uint32]chan *DerivedParts) (map
 func (c *Checker) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
 	b := newBuckets(seed)
 	return b.sums, c.withView(shard, func(v *view.View) error {
-		return c.scanInTurn(ctx, func(ctx context.Context) error { return forEachPart(ctx, v, b.addDerived) })
+		return c.scanInTurn(ctx, partScan{v, c.now(), b.addDerived}.run)
 	})
 }
 
@@ -258,6 +276,8 @@ func (c *Checker) FindDerived(ctx context.Context, req DerivedRequest, found fun
 		if err != nil {
 			return err
 		}
+
+		first.Now = c.now()
 		if err := found(first); err != nil {
 			return err
 		}
@@ -266,7 +286,7 @@ func (c *Checker) FindDerived(ctx context.Context, req DerivedRequest, found fun
 			return nil
 		}
 
-		return c.scanInTurn(ctx, func(ctx context.Context) error { return forEachPart(ctx, v, add) })
+		return c.scanInTurn(ctx, partScan{v, first.Now, add}.run)
 	})
 	if err != nil {
 		return err
@@ -299,7 +319,7 @@ func subtractUndelivered(
 
 		err := forEachOutboxRecord(v, to, cursor, func(rec *codec.Record) {
 			if rec.Kind == codec.RecDerived && !v.Schema.MetricDropped(rec.List.Vertex.Type, rec.Metric) {
-				add(DerivedPart{Owner: rec.List.Vertex, Metric: rec.Metric, Sum: -rec.Value})
+				add(DerivedPart{Owner: rec.List.Vertex, Metric: rec.Metric, Period: rec.Period, Sum: -rec.Value})
 			}
 		})
 		if err != nil {
@@ -312,34 +332,51 @@ func subtractUndelivered(
 	return first, nil
 }
 
-// forEachPart calls fn for each derived counter that v stores, and for each edge count in v that
-// contributes to a derived counter.
-func forEachPart(ctx context.Context, v *view.View, fn func(DerivedPart)) error {
-	if v.Schema == nil || v.Descriptor == nil || len(v.Schema.DerivedCounters()) == 0 {
-		return nil
-	}
-	return v.Scan(ctx, func(row *view.StoredRow) error { return forEachPartInRow(ctx, v, row, fn) })
+// A partScan finds the derived counters that a view stores, and the amounts in it that contribute to any.
+type partScan struct {
+	view *view.View
+	now  int64 // decides which periods have expired
+	fn   func(DerivedPart)
 }
 
-func forEachPartInRow(ctx context.Context, v *view.View, row *view.StoredRow, fn func(DerivedPart)) error {
+func (s partScan) emit(p DerivedPart) {
+	if p.Sum != p.Value && p.isReadable(s.view.Schema, s.now) {
+		s.fn(p)
+	}
+}
+
+func (s partScan) run(ctx context.Context) error {
+	if v := s.view; v.Schema == nil || v.Descriptor == nil || len(v.Schema.DerivedCounters()) == 0 {
+		return nil
+	}
+	return s.view.Scan(ctx, func(row *view.StoredRow) error { return s.visitRow(ctx, row) })
+}
+
+// visitRow ignores a malformed counter row, which verifyRow reports.
+func (s partScan) visitRow(ctx context.Context, row *view.StoredRow) error {
+	schema := s.view.Schema
+	periods, isPeriods := codec.ParsePeriodKey(row.Key)
+
 	switch {
+	case isPeriods:
+		def, ok := schema.MetricByID(periods.Vertex.Type, periods.Metric)
+		if ok && def.Derived {
+			_ = periods.ForEachPeriod(row.Value, func(p graph.PeriodValue) {
+				s.emit(DerivedPart{Owner: periods.Vertex, Metric: def.ID, Period: p.Period, Value: p.Value})
+			})
+		}
+
 	case row.Kind == codec.FamilyCounter && row.Owner.Type <= graph.MaxTypeID:
 		values, err := counter.ParseRow(row.Value)
-		if err != nil {
-			return nil // verifyRow reports malformed rows.
-		}
-		for _, d := range v.Schema.Metrics(row.Owner.Type) {
-			if !d.Derived {
-				continue
-			}
-			if n := values.Get(uint16(d.ID)-1, v.Now).Value; n != 0 {
-				fn(DerivedPart{Owner: row.Owner, Metric: d.ID, Value: n})
+		for _, def := range schema.Metrics(row.Owner.Type) {
+			if def.Derived && err == nil {
+				s.emit(DerivedPart{Owner: row.Owner, Metric: def.ID, Value: values.Get(uint16(def.ID)-1, s.now).Value})
 			}
 		}
 
 	case row.Kind == codec.FamilyList && row.List.Dir == graph.In:
-		for _, d := range v.Schema.DerivedByOver(row.List.Type) {
-			if err := forEachContribution(ctx, v, row.List, d, fn); err != nil {
+		for _, d := range schema.DerivedByOver(row.List.Type) {
+			if err := s.visitOwners(ctx, row.List, d); err != nil {
 				return err
 			}
 		}
@@ -347,36 +384,59 @@ func forEachPartInRow(ctx context.Context, v *view.View, row *view.StoredRow, fn
 	return nil
 }
 
-// forEachContribution calls fn for each vertex in the owners list, with the amount that
-// owners.Vertex contributes to that vertex's derived counter. For example, a note contributes its
-// number of likes to each of its authors.
-func forEachContribution(
-	ctx context.Context, v *view.View, owners graph.ListKey, d *graph.Derived, fn func(DerivedPart),
-) error {
-	var count int64
-	if v.Backfills.Includes(d, owners.Vertex) {
-		key := graph.ListKey{Vertex: owners.Vertex, Type: d.Sum, Dir: graph.In}
-		counted, err := openList(v, key)
-		if err != nil {
-			return err
-		}
-		score, err := d.Weights.Score(counted)
-		if err != nil {
-			return fmt.Errorf("%s: %w", listName(v.Schema, key), err)
-		}
-		count = score.Sum
+// visitOwners emits what owners.Vertex has contributed to the derived counter of each vertex in the owners list. For
+// example, a note contributes its number of likes to each of its authors.
+func (s partScan) visitOwners(ctx context.Context, owners graph.ListKey, d *graph.Derived) error {
+	amounts, err := s.amountsOf(owners.Vertex, d)
+	if err != nil {
+		return err
 	}
 
-	fanOut, running := v.FanOuts.Get(codec.FanOutKey{Counter: codec.DerivedNameOf(d), Vertex: owners.Vertex})
-	if count == 0 && !running {
+	amounts = slices.DeleteFunc(amounts, func(a graph.PeriodValue) bool { return a.Value == 0 })
+	fanOuts := s.view.FanOuts.Of(codec.FanOutKey{Counter: codec.DerivedNameOf(d), Vertex: owners.Vertex})
+	if len(amounts)+len(fanOuts) == 0 {
 		return nil
 	}
-	return forEachInList(ctx, v, owners, func(e *edgelist.Edge) error {
-		fn(DerivedPart{
-			Owner:  graph.Vertex{Type: d.Vertex, ID: e.Neighbor},
-			Metric: d.Metric,
-			Sum:    count - fanOut.Owed(e.Neighbor),
-		})
+
+	return forEachInList(ctx, s.view, owners, func(e *edgelist.Edge) error {
+		owner := graph.Vertex{Type: d.Vertex, ID: e.Neighbor}
+		for _, a := range amounts {
+			s.emit(DerivedPart{Owner: owner, Metric: d.Metric, Period: a.Period, Sum: a.Value})
+		}
+		for _, f := range fanOuts {
+			s.emit(DerivedPart{Owner: owner, Metric: d.Metric, Period: f.Key.Period, Sum: -f.Owed(e.Neighbor)})
+		}
 		return nil
 	})
+}
+
+// amountsOf returns what x adds to d, in total and by period. It returns nothing if the backfill has not reached x.
+func (s partScan) amountsOf(x graph.Vertex, d *graph.Derived) (amounts []graph.PeriodValue, err error) {
+	v := s.view
+	if !v.Backfills.Includes(d, x) {
+		return nil, nil
+	}
+
+	if d.SumMetric == 0 {
+		key := graph.ListKey{Vertex: x, Type: d.Sum, Dir: graph.In}
+		counted, err := openList(v, key)
+		if err != nil {
+			return nil, err
+		}
+		if amounts, err = d.Amounts(counted, s.now); err != nil {
+			return nil, fmt.Errorf("%s: %w", listName(v.Schema, key), err)
+		}
+		return amounts, nil
+	}
+
+	metric := graph.CounterRef{Vertex: x, Metric: d.SumMetric}
+	total, err := v.Counter(&metric)
+	amounts = append(amounts, graph.PeriodValue{Value: total.Value})
+	if err != nil || d.Periods == nil {
+		return amounts, err
+	}
+
+	add := func(p graph.PeriodValue) { amounts = append(amounts, p) }
+	err = v.ReadPeriods(metric, d.Periods.Calendar, d.Periods.Stored(s.now), add)
+	return amounts, err
 }

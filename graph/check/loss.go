@@ -309,7 +309,7 @@ func (r *logReader) addErasures(end *codec.Record, commitTime int64) error {
 
 // addDelta handles a change of a derived counter that the shard has sent or received.
 func (r *logReader) addDelta(rec *codec.Record) {
-	counter := graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric}
+	counter := rec.Counter()
 
 	// If both shards have the same record at an uncertain position, these two cases cancel each other.
 	if from := rec.Source; from.Position != 0 {

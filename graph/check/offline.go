@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -39,7 +40,17 @@ func Offline(ctx context.Context, store kv.Store, progress func(Progress)) (Repo
 	}
 
 	// The metadata can be nil, because this Checker is used only to read derived counters.
-	c := s.comparison(New(host, nil))
+	checker := New(host, nil)
+
+	// The store does not have the log time. A later time is safe, because it only leaves more periods unchecked.
+	s.now = time.Now().UnixMicro()
+	for _, v := range s.views.all {
+		s.now = max(s.now, v.EdgeTime)
+	}
+	checker.now = func() int64 { return s.now }
+
+	c := s.comparison(checker)
+
 	confirm := func(_ context.Context, edges []suspect) error {
 		for _, e := range edges {
 			if pending[e.at[forward]] || pending[e.at[inverse]] {

@@ -28,6 +28,7 @@ const (
 // A scan is one check of the replicas on a node.
 type scan struct {
 	views   viewSet
+	now     int64 // decides which periods have expired
 	edges   *buckets
 	derived *buckets               // nil if a corrupt list has made the sums meaningless
 	corrupt map[graph.ListKey]bool // unreadable lists, which have been reported
@@ -136,7 +137,7 @@ func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow,
 	if s.derived == nil {
 		return nil
 	}
-	if err = forEachPartInRow(ctx, v, row, s.derived.addDerived); errors.Is(err, edgelist.ErrCorrupt) {
+	if err = (partScan{v, s.now, s.derived.addDerived}).visitRow(ctx, row); errors.Is(err, edgelist.ErrCorrupt) {
 		s.derived = nil
 		return nil
 	}
@@ -332,7 +333,15 @@ func (s *scan) verifyCounterSlot(v *view.View, slot uint16) error {
 	checkRow := func(key, value []byte) error {
 		return counter.CheckRow(cfg, v.Snapshot, slot, key, value, s.reportFault)
 	}
+	checkPeriods := func(key, value []byte) error {
+		if row, ok := codec.ParsePeriodKey(key); !ok || uint16(graph.SlotOf(row.Vertex)) != slot {
+			s.report.Faultf("slot %d: invalid key of periods %x", slot, key)
+		}
+		return checkRow(key, value)
+	}
+
 	return errors.Join(
+		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotPeriodPrefix(slot)), checkPeriods),
 		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotEdgeExpiryPrefix(slot)), checkEdge),
 		counter.CheckSlot(cfg, v.Snapshot, slot, s.reportFault),
 		dedupe.CheckSlot(codec.DedupeConfig(v.Descriptor), v.Snapshot, slot, s.reportFault),

@@ -19,6 +19,8 @@ const (
 	jobIdleInterval    = 100 * time.Millisecond // delay between passes if there are no jobs
 	jobBlockedInterval = 20 * time.Millisecond  // delay between passes if all jobs wait for other shards
 	jobStepTimeout     = 5 * time.Second
+	// fanOutInterval is how long the changes of a metric are collected before they are sent to derived counters.
+	fanOutInterval = time.Second
 
 	// A step processes at most maxEdgesPerStep edges of each vertex, and about sharedStepFactor times as many in
 	// total. It counts toward the rate limit only once, because its vertices share a Raft entry and a write to the
@@ -55,6 +57,9 @@ type jobWorker struct {
 	pass    int // counts loop iterations, to select a shard's jobs round-robin
 	waits   map[jobID]*jobWait
 	barrier outboxBarrier
+	trimmer periodTrimmer
+	// fanOutsStarted is when the waiting fan-outs of each shard were last started.
+	fanOutsStarted map[uint32]time.Time
 	// hasLongList is true if the current pass has found more than maxJobsPerCommand jobs in a shard.
 	hasLongList bool
 }
@@ -85,6 +90,8 @@ func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, tran
 		hasPeers:       cfg.HasPeers,
 		markDelay:      max(graph.MarksTTL, cfg.MaxStaleness) + markDelayMargin,
 		barrier:        outboxBarrier{meta: meta, execute: transport.Execute, now: time.Now},
+		trimmer:        periodTrimmer{meta: meta, searches: map[uint32]*periodSearch{}},
+		fanOutsStarted: map[uint32]time.Time{},
 	}
 }
 
@@ -128,8 +135,8 @@ func (w *jobWorker) run(ctx context.Context) {
 	}
 }
 
-// step does a little of each kind of background work on a shard: deleting the rows of dropped types and of an
-// aborted bulk load, one fan-out and one backfill of a derived counter, and some vertex jobs. It returns the
+// step does a little of each kind of background work on a shard: deleting the rows of dropped types, expired
+// periods and an aborted bulk load, one fan-out and one backfill of a derived counter, and some vertex jobs. It returns the
 // number of edges to charge to the rate limit, and whether work remains.
 func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
 	if r.Group() == nil || !r.Views.IsLeader() {
@@ -146,7 +153,11 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		return 0, false
 	}
 
-	edges = w.purge(ctx, r, v) + w.discardLoad(ctx, r, v)
+	if edges, err = w.trimmer.step(ctx, r, v); err != nil {
+		w.log.Error("failed to delete expired periods", "shard", r.ID, "error", err)
+	}
+
+	edges += w.purge(ctx, r, v) + w.discardLoad(ctx, r, v)
 	if len(v.Backfills)+len(v.FanOuts)+len(v.Jobs) == 0 {
 		return edges, false
 	}
@@ -163,9 +174,7 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		return edges, true
 	}
 
-	if n := len(v.FanOuts); n > 0 && applyStep(ctx, r, codec.EncodeFanOutStep(v.FanOuts[w.pass%n].Key)) {
-		edges += fanOutStepEdges
-	}
+	edges += w.continueFanOuts(ctx, r, v.FanOuts)
 
 	backfill, ok, err := v.NextBackfill(backfillSumsPerStep, backfillScansPerStep)
 	if err != nil {
@@ -181,6 +190,21 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	w.hasLongList = w.hasLongList || len(v.Jobs) > maxJobsPerCommand
 
 	return edges + w.advanceJobs(ctx, r, v), true
+}
+
+// continueFanOuts makes a step of one running fan-out, and starts the waiting ones if that is due. It returns the
+// number of edges to charge to the rate limit.
+func (w *jobWorker) continueFanOuts(ctx context.Context, r *replica.Replica, all codec.FanOuts) (edges int) {
+	running := slices.DeleteFunc(slices.Clone(all), codec.FanOut.IsWaiting)
+	if n := len(running); n > 0 && applyStep(ctx, r, codec.EncodeFanOutStep(running[w.pass%n].Key)) {
+		edges += fanOutStepEdges
+	}
+
+	isDue := len(running) < len(all) && time.Since(w.fanOutsStarted[r.ID]) >= fanOutInterval
+	if isDue && applyStep(ctx, r, codec.EncodeFanOutStep(codec.FanOutKey{})) {
+		w.fanOutsStarted[r.ID] = time.Now()
+	}
+	return edges
 }
 
 // advanceJobs ends some of a shard's vertex jobs and continues others. It returns the number of edges to charge to

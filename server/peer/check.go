@@ -151,6 +151,7 @@ func (s *checkServer) FindDerived(
 			Parts:    mapSlice(found.Parts, derivedPartToProto),
 			Received: convertValues[uint64](found.Received),
 			Retry:    found.Retry,
+			Now:      found.Now,
 			Slots:    uint32(found.Slots),
 		})
 	})
@@ -311,6 +312,7 @@ func (c *Client) FindDerived(
 			Parts:    mapSlice(r.GetParts(), derivedPartFromProto),
 			Received: convertValues[graph.Position](r.GetReceived()),
 			Retry:    r.GetRetry(),
+			Now:      r.GetNow(),
 			Slots:    int(r.GetSlots()),
 		})
 	})

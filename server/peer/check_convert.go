@@ -35,6 +35,7 @@ func derivedPartToProto(p check.DerivedPart) *peerv1.DerivedPart {
 		VertexType: uint32(p.Owner.Type),
 		VertexId:   p.Owner.ID,
 		Metric:     uint32(p.Metric),
+		Period:     uint32(p.Period),
 		Sum:        p.Sum,
 		Value:      p.Value,
 	}
@@ -44,6 +45,7 @@ func derivedPartFromProto(p *peerv1.DerivedPart) check.DerivedPart {
 	return check.DerivedPart{
 		Owner:  vertexFromProto(p),
 		Metric: graph.Metric(p.GetMetric()),
+		Period: graph.Period(p.GetPeriod()),
 		Sum:    p.GetSum(),
 		Value:  p.GetValue(),
 	}

@@ -8,16 +8,18 @@ import (
 
 // ForEachChange calls fn for each change in row with a position > after. The changes share
 // memory with row, and fn must not retain the pointer. It skips the records that only the change
-// archive or a repair reads.
+// archive, a repair or a ranking reads.
 func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) error {
 	return ForEachChangeOrMark(row, after, func(c *graph.Change) error {
-		fn(c)
+		if c.Kind != graph.PeriodChanged {
+			fn(c)
+		}
 		return nil
 	}, nil)
 }
 
-// ForEachChangeOrMark is like ForEachChange, but also calls onMark, unless it is nil, with each vertex whose job
-// has started or ended.
+// ForEachChangeOrMark is like ForEachChange, but includes the changes of periods. It also calls onMark, unless it is
+// nil, with each vertex whose job has started or ended.
 func ForEachChangeOrMark(
 	row []byte, after graph.Position, fn func(*graph.Change) error, onMark func(graph.Vertex) error,
 ) (err error) {
@@ -81,9 +83,12 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Kind = graph.ListRepaired
 		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 
-	case RecCounter:
+	case RecCounter, RecPeriod:
 		c.Kind = graph.CounterChanged
-		c.Counter = graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
+		if r.Kind == RecPeriod {
+			c.Kind = graph.PeriodChanged
+		}
+		c.Counter = r.Counter()
 		c.Slot = c.Counter.Slot()
 		c.Value = r.Value
 		c.Delta = r.Delta

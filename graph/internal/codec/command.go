@@ -36,8 +36,9 @@ const (
 	CmdStreamEnd     byte = 0x34 // slot
 	CmdPurge         byte = 0x35 // PurgeStep
 	CmdBarrier       byte = 0x36 // Barrier
-	CmdFanOut        byte = 0x37 // FanOutKey
+	CmdFanOut        byte = 0x37 // FanOutKey; see EncodeFanOutStep
 	CmdUpload        byte = 0x38 // UploadCommand
+	CmdTrimPeriods   byte = 0x39 // keys of rows; see EncodeTrimPeriods
 	CmdRepairInverse byte = 0x40 // []graph.EdgeName
 	CmdAdjust        byte = 0x41 // Adjustment
 	CmdCheckpoint    byte = 0x42 // Checkpoint

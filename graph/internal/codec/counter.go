@@ -71,6 +71,7 @@ const (
 	editHasReceipt
 	editHasCause
 	editHasReceiptTTL
+	editHasTime
 	editFlagsEnd
 )
 
@@ -78,7 +79,7 @@ const (
 // command is a []graph.EditResult.
 //
 //	edit = counter | kind [1] | flags | ±value | ±min | ±max | ±expiry | quota | condition [1] | "receipt"
-//	       | cause [1] | ±seconds until the receipt expires
+//	       | cause [1] | ±seconds until the receipt expires | ±time
 //
 // The fields after the value are present only if their flags are set.
 func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
@@ -94,7 +95,7 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
 			flagIf(e.RejectPastExpiry, editRejectPastExpiry) | flagIf(e.Receipt != "", editHasReceipt) |
 			flagIf(e.Cause != graph.CauseApplication, editHasCause) |
-			flagIf(e.ReceiptTTLSeconds != 0, editHasReceiptTTL)
+			flagIf(e.ReceiptTTLSeconds != 0, editHasReceiptTTL) | flagIf(e.Time != 0, editHasTime)
 		b = binary.AppendUvarint(append(appendCounter(b, &e.Counter), byte(e.Kind)), flags)
 		b = binary.AppendVarint(b, e.Value)
 
@@ -117,6 +118,9 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		}
 		if e.ReceiptTTLSeconds != 0 {
 			b = binary.AppendVarint(b, e.ReceiptTTLSeconds)
+		}
+		if e.Time != 0 {
+			b = binary.AppendVarint(b, e.Time)
 		}
 	}
 	return b
@@ -155,6 +159,7 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 		e.Cause = decodeCause(d)
 	}
 	e.ReceiptTTLSeconds = optional(editHasReceiptTTL)
+	e.Time = optional(editHasTime)
 
 	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
 		d.Failf("counter edit has unknown kind %d or condition %#x", e.Kind, byte(e.If))

@@ -3,44 +3,55 @@ package codec
 import (
 	"cmp"
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 )
 
-// FanOutKey names a derived counter and a vertex whose edge count is part of it.
+// FanOutKey names a derived counter and a vertex whose amount is part of it.
 type FanOutKey struct {
 	Counter DerivedName
 	Vertex  graph.Vertex
+	Period  graph.Period // 0 for the total
 }
 
 // RowKey returns the key of the row that holds the FanOut.
 //
 //	slot [2] | TypeDedupe [2] | slotFanOut [1] | vertex ID [8] | edge type Over [2] | metric [2]
+//	| period [4], unless it is 0
 func (k FanOutKey) RowKey() []byte {
 	b := append(AppendSlotRowPrefix(nil, uint16(graph.SlotOf(k.Vertex))), slotFanOut)
 	b = binary.BigEndian.AppendUint64(b, k.Vertex.ID)
 	b = binary.BigEndian.AppendUint16(b, uint16(k.Counter.Over))
-	return binary.BigEndian.AppendUint16(b, uint16(k.Counter.Metric))
+	b = binary.BigEndian.AppendUint16(b, uint16(k.Counter.Metric))
+	if k.Period == 0 {
+		return b
+	}
+	return binary.BigEndian.AppendUint32(b, uint32(k.Period))
 }
 
 func (k FanOutKey) compare(other FanOutKey) int {
 	// The edge type Over determines the types of both vertices.
 	return cmp.Or(cmp.Compare(k.Vertex.ID, other.Vertex.ID), cmp.Compare(k.Counter.Over, other.Counter.Over),
-		cmp.Compare(k.Counter.Metric, other.Counter.Metric))
+		cmp.Compare(k.Counter.Metric, other.Counter.Metric), cmp.Compare(k.Period, other.Period))
 }
 
-// EncodeFanOutStep returns the command that continues a FanOut. It has no effect if there is none.
+// EncodeFanOutStep returns the command that continues a FanOut. It has no effect if there is none. The zero key
+// starts all fan-outs that are waiting.
 func EncodeFanOutStep(k FanOutKey) []byte { return encode(CmdFanOut, k) }
 
-// A FanOut holds the changes of a vertex's edge count that some of its owners have not been sent yet. A pass
+// A FanOut holds the changes of a vertex's amount that some of its owners have not been sent yet. A pass
 // sends Current to the owners in the order of their IDs. Changes that arrive meanwhile wait in Next.
 type FanOut struct {
 	Key           FanOutKey
 	Cursor        uint64 // lowest ID of an owner that the pass has not reached
 	Current, Next int64
 }
+
+// IsWaiting reports whether f has no pass yet, because it collects the changes of a metric for a while.
+func (f FanOut) IsWaiting() bool { return f.Current == 0 }
 
 // Owed returns the amount that an owner has not been sent yet.
 func (f FanOut) Owed(owner uint64) int64 {
@@ -64,6 +75,14 @@ func (fs FanOuts) Get(key FanOutKey) (_ FanOut, found bool) {
 		return fs[i], true
 	}
 	return FanOut{Key: key}, false
+}
+
+// Of returns the fan-outs of the total and of all periods of a vertex's amount. The Period of key must be 0.
+func (fs FanOuts) Of(key FanOutKey) FanOuts {
+	first, _ := fs.Search(key)
+	key.Period = math.MaxUint32
+	end, _ := fs.Search(key)
+	return fs[first:end]
 }
 
 const fanOutVersion = 1

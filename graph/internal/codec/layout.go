@@ -24,7 +24,7 @@ var layouts = indexLayouts(
 	layoutOf[DerivedName]("Vertex Metric Over"),
 	layoutOf[Erasure]("Edge Since Until"),
 	layoutOf[FanOut]("Key Cursor Current Next"),
-	layoutOf[FanOutKey]("Counter Vertex"),
+	layoutOf[FanOutKey]("Counter Vertex Period"),
 	layoutOf[initCommand]("Schema Shards"),
 	layoutOf[JobCursor]("Type Dir Next Time"),
 	layoutOf[JobEdge]("Type Dir Neighbor Time"),
@@ -59,7 +59,7 @@ var layouts = indexLayouts(
 	layoutOf[UploadState]("Upload Schema Load"),
 
 	layoutOf[graph.Clear]("Type Dir Until Since"),
-	layoutOf[graph.CounterRef]("Vertex Metric Key"),
+	layoutOf[graph.CounterRef]("Vertex Metric Key Period"),
 	layoutOf[graph.EdgeName]("Type Src Dst Hidden"),
 	layoutOf[graph.ListKey]("Vertex Type Dir"),
 	layoutOf[graph.RankedVertex]("ID Count"),

@@ -21,10 +21,11 @@ import (
 //	         | bits                                if RecHide, RecSync or RecRequestDelete
 //	         | "properties"                        if flagProps
 //	         | "old labels"                        if flagOldLabels
-//	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
-//	         | ±change of the value                if RecCounter
+//	value  = metric | "key" if flagKey | ±value    for RecCounter, RecPeriod, RecDerived and RecSplit
+//	         | ±change of the value                if RecCounter or RecPeriod
 //	         | ±expiration time                    if flagExpires
 //	         | sending shard | its position        if flagSource
+//	         | period                              if flagPeriod
 //	state  = "key" | "value"                       for RecState and RecJobEnded
 //
 // Deltas are relative to the previous record. Positions increase and may have gaps. A row is keyed
@@ -75,6 +76,9 @@ const (
 	// RecJobEnded logs the end of a job that has deleted edges, for a repair. List.Vertex is the job's vertex, Key is
 	// the key of its Mark, and Props holds the last value of that Mark.
 	RecJobEnded
+	// RecPeriod is like RecCounter for one period of a metric. Only the change archive and rankings read it. Its entry
+	// also has a RecCounter of that metric.
+	RecPeriod
 )
 
 // IsRequest reports whether k asks the shard of a forward edge to delete, hide or unhide it.
@@ -101,13 +105,15 @@ func (k RecordKind) body() recordBody {
 	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow,
 		RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
 		return edgeBody
-	case RecCounter, RecDerived, RecSplit:
+	case RecCounter, RecPeriod, RecDerived, RecSplit:
 		return valueBody
 	case RecState, RecJobEnded:
 		return stateBody
 	}
 	return unknownBody
 }
+
+func (k RecordKind) hasDelta() bool { return k == RecCounter || k == RecPeriod }
 
 func (k RecordKind) hasBits() bool { return k == RecHide || k == RecSync || k == RecRequestDelete }
 
@@ -128,12 +134,13 @@ const (
 	flagNewest
 	flagOldLabels
 	flagSource
+	flagPeriod
 )
 
 // bodyFlags holds the flags that a record with each body may have.
 var bodyFlags = [...]uint64{
 	edgeBody:  flagProps | flagCause | flagNewest | flagOldLabels,
-	valueBody: flagCause | flagKey | flagExpires | flagDeleted | flagSource,
+	valueBody: flagCause | flagKey | flagExpires | flagDeleted | flagSource | flagPeriod,
 	stateBody: 0,
 }
 
@@ -157,12 +164,13 @@ type Record struct {
 	OldLabels []byte
 
 	Metric   graph.Metric
-	Key      string // free-form counter
-	Value    int64  // the new value for RecCounter, or the delta for RecDerived
-	Delta    int64  // for RecCounter, the new value minus the old one
-	Bits     byte   // HiddenBy flags for RecHide, a Sync constant for RecSync, or a Delete constant
-	Deleted  bool   // for RecCounter, the counter was removed
-	ExpireAt int64  // for RecCounter, in Unix microseconds; 0 if the counter does not expire
+	Period   graph.Period // for RecPeriod, and for a RecDerived that changes only that period
+	Key      string       // free-form counter
+	Value    int64        // the new value for RecCounter, or the delta for RecDerived
+	Delta    int64        // for RecCounter, the new value minus the old one
+	Bits     byte         // HiddenBy flags for RecHide, a Sync constant for RecSync, or a Delete constant
+	Deleted  bool         // for RecCounter, the counter was removed
+	ExpireAt int64        // for RecCounter, in Unix microseconds; 0 if the counter does not expire
 
 	// Source identifies the outbox record in a RecDerived that its receiver has logged. It is zero otherwise.
 	Source StreamPosition
@@ -176,7 +184,13 @@ func (r *Record) flags() uint64 {
 		flagIf(r.Key != "", flagKey) |
 		flagIf(r.ExpireAt != 0, flagExpires) |
 		flagIf(r.Deleted, flagDeleted) |
-		flagIf(r.Source.Position != 0, flagSource)
+		flagIf(r.Source.Position != 0, flagSource) |
+		flagIf(r.Period != 0, flagPeriod)
+}
+
+// Counter returns the counter of a RecCounter, RecPeriod or RecDerived.
+func (r *Record) Counter() graph.CounterRef {
+	return graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Period: r.Period, Key: r.Key}
 }
 
 // Slot returns the slot of the changed data. It is graph.NumSlots or more for a shard-local row.
@@ -203,7 +217,8 @@ func (r *Record) LocalFamily() byte {
 // IsArchived reports whether the change archive needs r, a record of a change log. Inverse edges are
 // rebuilt from forward edges, and repairs change no forward edge.
 func (r *Record) IsArchived() bool {
-	return r.List.Dir == graph.Out && !r.Kind.isForRepair() && (r.Kind < RecSplit || r.Kind == RecState)
+	isData := r.Kind < RecSplit || r.Kind == RecState || r.Kind == RecPeriod
+	return r.List.Dir == graph.Out && !r.Kind.isForRepair() && isData
 }
 
 // CounterState is the value and expiry time of a tombstone, or of the usage of a quota.
@@ -290,7 +305,7 @@ func appendValueBody(b []byte, r *Record, flags uint64) []byte {
 		b = wire.AppendBytes(b, r.Key)
 	}
 	b = binary.AppendVarint(b, r.Value)
-	if r.Kind == RecCounter {
+	if r.Kind.hasDelta() {
 		b = binary.AppendVarint(b, r.Delta)
 	}
 	if flags&flagExpires != 0 {
@@ -298,6 +313,9 @@ func appendValueBody(b []byte, r *Record, flags uint64) []byte {
 	}
 	if flags&flagSource != 0 {
 		b = appendUvarints(b, uint64(r.Source.Shard), uint64(r.Source.Position))
+	}
+	if flags&flagPeriod != 0 {
+		b = binary.AppendUvarint(b, uint64(r.Period))
 	}
 	return b
 }
@@ -452,7 +470,7 @@ func (r *RowReader) readValue(flags uint64) {
 		rec.Key = string(in.Bytes())
 	}
 	rec.Value = in.Varint()
-	if rec.Kind == RecCounter {
+	if rec.Kind.hasDelta() {
 		rec.Delta = in.Varint()
 	}
 	if flags&flagExpires != 0 {
@@ -460,6 +478,9 @@ func (r *RowReader) readValue(flags uint64) {
 	}
 	if flags&flagSource != 0 {
 		rec.Source = StreamPosition{Shard: in.Uint32(), Position: graph.Position(in.Uvarint())}
+	}
+	if flags&flagPeriod != 0 {
+		rec.Period = graph.Period(in.Uint32())
 	}
 }
 

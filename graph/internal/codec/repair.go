@@ -61,7 +61,7 @@ func (c Corrections) Encode() []byte { return encode(CmdCorrect, c) }
 // CompareCounters orders the counters of vertices. The zero value comes first.
 func CompareCounters(a, b graph.CounterRef) int {
 	return cmp.Or(cmp.Compare(a.Vertex.Type, b.Vertex.Type), cmp.Compare(a.Vertex.ID, b.Vertex.ID),
-		cmp.Compare(a.Metric, b.Metric))
+		cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Period, b.Period))
 }
 
 // ClearList is the command that empties a corrupt inverse list, so that a repair can rebuild it.

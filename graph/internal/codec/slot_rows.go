@@ -22,13 +22,14 @@ const (
 	slotTombstone     = 5 // see TombstoneRef
 	slotReceipt       = 6 // see ReceiptRef
 	slotFanOut        = 7 // see FanOutKey.RowKey
+	slotPeriod        = 8 // see PeriodRow
 )
 
 // kindPrefixSize is the length of such a key up to and including the kind.
 const kindPrefixSize = 2 + 2 + 1
 
 // AppendSlotRowPrefix appends the key prefix of a slot's expiry queues, request IDs, quotas, tombstones,
-// receipts and fan-outs.
+// receipts, fan-outs and periods.
 func AppendSlotRowPrefix(b []byte, slot uint16) []byte {
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, slot), TypeDedupe)
 }

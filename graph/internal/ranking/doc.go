@@ -35,6 +35,11 @@
 // peaks become the bounds. A slot tracks some vertices for their peaks alone, so that a few controversial
 // vertices do not cause a scan at every step.
 //
+// # Windows of metrics
+//
+// The window of a metric consists of whole periods. An increment raises the bound of its vertex as an edge of that
+// weight does. A period whose value is negative is like an edge with a negative weight.
+//
 // # Avoiding scans
 //
 // All slots are scanned when a ranking is added, and after a restore or a bulk load. If the change log

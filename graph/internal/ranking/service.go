@@ -184,10 +184,7 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 func (s *Service) update(
 	ctx context.Context, t *tracker, v *view.View, def *graph.RankingDef, deadline time.Time,
 ) (*result, error) {
-	rows, err := v.Snapshot.NewIter(kv.Span{
-		Lower: codec.VertexTypeSpan(v.Descriptor.First, def.Vertex).Lower,
-		Upper: codec.VertexTypeSpan(v.Descriptor.Last, def.Vertex).Upper,
-	})
+	rows, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package ranking
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/lianadb/liana/edgelist"
@@ -16,6 +17,8 @@ type viewSource struct {
 	view  *view.View
 	def   *graph.RankingDef
 	since int64
+	// periods is the window of a ranking of a metric. It includes all periods that can have a value yet.
+	periods graph.PeriodRange
 	// rows covers the whole shard. All scans of an update share it, because most slots of a small shard are
 	// empty, and a new iterator would open the same table files for each of them.
 	rows kv.Iterator
@@ -33,6 +36,13 @@ func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
 	}
 
 	vertex := graph.Vertex{Type: s.def.Vertex, ID: id}
+	if ps := s.def.Periods; ps != nil {
+		metric := graph.CounterRef{Vertex: vertex, Metric: s.def.Metric}
+		err := s.view.ReadPeriods(metric, ps.Calendar, s.periods, func(p graph.PeriodValue) {
+			total = total.Plus(graph.ScoreOf(p.Value))
+		})
+		return total, err
+	}
 	if s.def.Metric != 0 {
 		c, err := s.view.Counter(&graph.CounterRef{Vertex: vertex, Metric: s.def.Metric})
 		return graph.Score{Sum: c.Value}, err
@@ -73,25 +83,18 @@ func (s viewSource) countList(l graph.ListKey, pages edgelist.Source) (graph.Sco
 }
 
 func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64, graph.Score)) (rows int, err error) {
+	if s.def.Periods != nil {
+		return s.scanPeriods(ctx, slot, emit)
+	}
+
 	it := s.rows
 	span := codec.VertexTypeSpan(slot, s.def.Vertex)
 
 	var id uint64
 	var total graph.Score
-	finishVertex := func() error {
-		if total.Sum+total.Penalty <= 0 {
-			return nil
-		}
-		if omitted, err := s.omits(id); omitted || err != nil {
-			return err
-		}
-		emit(id, total)
-		return nil
-	}
-
 	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); rows++ {
 		if v, _ := codec.VertexOfKey(it.Key()); v.ID != id {
-			if err := finishVertex(); err != nil {
+			if err := s.emitIfRanked(id, total, emit); err != nil {
 				return 0, err
 			}
 			id = v.ID
@@ -114,10 +117,59 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64,
 		ok = it.Next()
 	}
 
-	if err := finishVertex(); err != nil {
+	if err := s.emitIfRanked(id, total, emit); err != nil {
 		return 0, err
 	}
 	return rows, it.Error()
+}
+
+// scanPeriods is scan for a window of a metric. It visits only the rows of that window.
+func (s viewSource) scanPeriods(
+	ctx context.Context, slot graph.Slot, emit func(uint64, graph.Score),
+) (rows int, err error) {
+	oldest := graph.CounterRef{Vertex: graph.Vertex{Type: s.def.Vertex}, Metric: s.def.Metric, Period: s.periods.Since}
+	first, _ := codec.PeriodRowOf(&oldest, s.def.Periods.Calendar)
+	span := first.SpanFrom(slot)
+
+	it := s.rows
+	scores := map[uint64]graph.Score{}
+	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); ok = it.Next() {
+		rows++
+		value, err := it.Value()
+		if err != nil {
+			return 0, err
+		}
+
+		row, _ := codec.ParsePeriodKey(it.Key())
+		err = row.ForEachPeriod(value, func(p graph.PeriodValue) {
+			if s.periods.Since <= p.Period && p.Period < s.periods.Until {
+				scores[row.Vertex.ID] = scores[row.Vertex.ID].Plus(graph.ScoreOf(p.Value))
+			}
+		})
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return 0, err
+		}
+	}
+
+	for id, score := range scores { // any order: it affects only the bounds, and not the result
+		if err := s.emitIfRanked(id, score, emit); err != nil {
+			return 0, err
+		}
+	}
+	return rows, it.Error()
+}
+
+// emitIfRanked calls emit unless the vertex is omitted, or its count cannot become positive without a change.
+func (s viewSource) emitIfRanked(id uint64, score graph.Score, emit func(uint64, graph.Score)) error {
+	if score.Sum+score.Penalty <= 0 {
+		return nil
+	}
+	if omitted, err := s.omits(id); omitted || err != nil {
+		return err
+	}
+
+	emit(id, score)
+	return nil
 }
 
 // countRow returns what the iterator's row adds to the count of its vertex.

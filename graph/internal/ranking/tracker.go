@@ -57,6 +57,10 @@ func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSpli
 	t.Since = since
 
 	src.since = since
+	if ps := def.Periods; ps != nil {
+		src.periods = graph.PeriodRange{Since: ps.PeriodOf(since), Until: ps.Stored(max(now, v.Now)).Until}
+	}
+
 	if t.Position < v.ChangesTrimmed { // The log was trimmed, or a bulk load or a recovery has left a gap.
 		for i := range size {
 			if v.Publisher().LastChange(t.first+graph.Slot(i)) > t.Position {
@@ -101,11 +105,13 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 			onSplit(c.Child, child)
 		}
 		return nil
-	case c.Kind == graph.CounterChanged:
-		if c.Counter.Key != "" || c.Counter.Vertex.Type != def.Vertex || c.Counter.Metric != def.Metric {
+	case c.Kind == graph.CounterChanged && def.RanksMetricOf(&c.Counter) && def.Periods == nil:
+		newBound = func(int64) int64 { return c.Value }
+	case c.Kind == graph.PeriodChanged && def.RanksMetricOf(&c.Counter) && def.Periods != nil:
+		if c.Counter.Period < src.periods.Since {
 			return nil
 		}
-		newBound = func(int64) int64 { return c.Value }
+		newBound = func(n int64) int64 { return max(n, 0) + max(c.Delta, 0) }
 	case !def.Counts(c.List):
 		return nil
 	default:

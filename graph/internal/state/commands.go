@@ -106,6 +106,9 @@ var commands = [256]command{
 	codec.CmdPurge: decoded(droppedInRestore, func(m *Machine, c codec.PurgeStep) (any, error) {
 		return nil, m.purge.applyStep(c)
 	}),
+	codec.CmdTrimPeriods: decoded(deferrable|droppedInRestore, func(m *Machine, keys [][]byte) (any, error) {
+		return nil, m.counters.applyTrimPeriods(keys)
+	}),
 	codec.CmdMark: decoded(fromClients, func(m *Machine, c codec.MarkCommands) (any, error) {
 		return m.jobs.applyMarks(c)
 	}),

@@ -9,15 +9,18 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// derivedCounters maintains the counters that are computed from edge counts. For example, an
+// derivedCounters maintains the counters that are computed from edges or from metrics. For example, an
 // author's received likes are the number of "like" edges (Derived.Sum) on all notes linked to the
 // author by a "published" edge (Derived.Over). The note's shard computes each delta and sends it to
-// the shard of the author, who is called the note's owner here. If the counter has
-// Derived.Weights, the edge count of a vertex is the total weight of its edges, and can be negative.
+// the shard of the author, who is called the note's owner here.
 //
-// If edges already exist when a derived counter is added to the schema, the counter is backfilled.
+// What a vertex adds to each of its owners is its amount. That is the number of its edges, their total weight if the
+// counter has Derived.Weights, or the value of Derived.SumMetric. If the counter has periods, the vertex also has an
+// amount in each of them, which is sent in the same way as the total.
+//
+// If amounts already exist when a derived counter is added to the schema, the counter is backfilled.
 // The shard visits its vertices in key order and keeps a cursor. After every Raft entry, the shard
-// has sent the full edge count of each vertex up to the cursor, and nothing for later vertices.
+// has sent the full amount of each vertex up to the cursor, and nothing for later vertices.
 // Deltas commute, so backfill steps and ordinary writes can interleave freely.
 type derivedCounters struct {
 	rows     shardRows
@@ -37,17 +40,23 @@ type derivedCounters struct {
 	deltas map[graph.CounterRef]int64
 	order  []graph.CounterRef
 
-	// unsent holds the changes of edge counts in the current command that are not in deltas yet. A command thus
-	// visits the owners of a vertex once, however many of its edges it changes. unsentOrder lists the keys.
+	// unsent holds the changes of amounts in the current command that are not in deltas yet. A command thus
+	// visits the owners of a vertex once, however many of its edges it changes. unsentOrder lists the keys, and
+	// periods lists those that have a period under the key of their total.
 	unsent      map[summand]int64
 	unsentOrder []summand
+	periods     map[summand][]graph.Period
 }
 
-// A summand is a vertex whose edge count is part of the derived counters of its owners.
+// A summand is a vertex whose amount is part of the derived counters of its owners.
 type summand struct {
 	def    *graph.Derived
 	vertex graph.Vertex
+	period graph.Period // 0 for the total
 }
+
+// in returns the summand of the same vertex for another period.
+func (s summand) in(p graph.Period) summand { return summand{s.def, s.vertex, p} }
 
 func (s summand) owners() graph.ListKey { return inList(s.vertex, s.def.Over) }
 
@@ -88,80 +97,151 @@ func (dc *derivedCounters) edgeChanged(rec *codec.Record) error {
 	}
 
 	for _, d := range dc.meta.schema.DerivedBySum(l.Type) {
-		delta := weightDelta(rec, d.Weights)
-		if delta == 0 || !dc.lists.mayHave(d.Over, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
-			continue
-		}
-		if err := dc.lists.tolerate(inList(l.Vertex, d.Over), dc.addToOwners(d, l.Vertex, delta)); err != nil {
+		if err := dc.weightChanged(summand{def: d, vertex: l.Vertex}, rec); err != nil {
 			return err
 		}
 	}
 
-	delta := weightDelta(rec, nil) // The labels of an owner's edge do not matter.
-	if delta == 0 {
+	before, after := weightsOf(rec, nil) // The labels of an owner's edge do not matter.
+	if before == after {
 		return nil
 	}
 
 	for _, d := range dc.meta.schema.DerivedByOver(l.Type) {
-		if err := dc.ownerChanged(summand{d, l.Vertex}, rec.Neighbor, delta); err != nil {
+		if err := dc.ownerChanged(summand{def: d, vertex: l.Vertex}, rec.Neighbor, after-before); err != nil {
 			return err
-		}
-
-		if !dc.lists.mayHave(d.Sum, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
-			continue
-		}
-
-		dc.work.charge(seekWork + labelWork*len(d.Weights))
-		sum, err := dc.lists.weigh(inList(l.Vertex, d.Sum), d.Weights)
-		if err := dc.lists.tolerate(inList(l.Vertex, d.Sum), err); err != nil {
-			return err
-		}
-		if sum != 0 {
-			dc.add(d, rec.Neighbor, delta*sum)
 		}
 	}
-
 	return nil
 }
 
-// weightDelta returns how a record changes the total weight of the visible edges in its list.
-func weightDelta(rec *codec.Record, w graph.Weights) int64 {
+// weightsOf returns the weight that an edge had before a record and has after it. An edge that is not visible weighs 0.
+func weightsOf(rec *codec.Record, w graph.Weights) (before, after int64) {
 	switch rec.Kind {
 	case codec.RecAdd, codec.RecShow:
-		return w.Of(rec.Props)
+		return 0, w.Of(rec.Props)
 	case codec.RecUpdate:
-		return w.Of(rec.Props) - w.Of(rec.OldLabels)
+		return w.Of(rec.OldLabels), w.Of(rec.Props)
 	case codec.RecDelete, codec.RecHide:
-		return -w.Of(rec.OldLabels)
+		return w.Of(rec.OldLabels), 0
 	}
-	return 0
+	return 0, 0
 }
 
-// addToOwners arranges for finishCommand to add delta to the counter of each owner of v.
-func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta int64) error {
-	s := summand{d, v}
-	if _, ok := dc.unsent[s]; !ok {
-		owners, err := dc.lists.count(s.owners())
+// weightChanged handles a record that has changed one of the edges that make up the amount of s.
+func (dc *derivedCounters) weightChanged(s summand, rec *codec.Record) error {
+	if !dc.isCounted(s) {
+		return nil
+	}
+
+	before, after := weightsOf(rec, s.def.Weights)
+	if err := dc.amountChanged(s, after-before); err != nil || s.def.Periods == nil {
+		return err
+	}
+
+	// An edge counts in the period of its time, so an unlike lowers the period of its like.
+	oldTime := rec.Time
+	if rec.Kind == codec.RecUpdate {
+		oldTime = rec.OldTime
+	}
+	if err := dc.periodChanged(s, s.def.Periods.PeriodOf(oldTime), -before); err != nil {
+		return err
+	}
+	return dc.periodChanged(s, s.def.Periods.PeriodOf(rec.Time), after)
+}
+
+// metricChanged updates the derived counters after delta has been added to the total or to a period of a metric.
+func (dc *derivedCounters) metricChanged(c graph.CounterRef, delta int64) (err error) {
+	def, ok := dc.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
+	if !ok {
+		return nil
+	}
+
+	for _, d := range def.SummedBy() {
+		switch s := (summand{def: d, vertex: c.Vertex}); {
+		case !dc.isCounted(s):
+		case c.Period == 0:
+			err = dc.amountChanged(s, delta)
+		default:
+			err = dc.periodChanged(s, c.Period, delta)
+		}
 		if err != nil {
 			return err
 		}
-		if owners == 0 {
-			return nil
+	}
+	return nil
+}
+
+// isCounted reports whether s may have owners whose counters include its amount.
+func (dc *derivedCounters) isCounted(s summand) bool {
+	return dc.lists.mayHave(s.def.Over, graph.In) && dc.backfills.Includes(s.def, s.vertex)
+}
+
+// mayHaveAmounts reports whether a vertex of the shard may have an amount for d other than 0.
+func (dc *derivedCounters) mayHaveAmounts(d *graph.Derived) bool {
+	return d.SumMetric != 0 || dc.lists.mayHave(d.Sum, graph.In)
+}
+
+// amountsOf returns the total amount of s, and its amounts in the periods that are kept.
+//
+// A vertex whose list is corrupt has none. The repair of that list also corrects the counters.
+func (dc *derivedCounters) amountsOf(s summand) (amounts []graph.PeriodValue, err error) {
+	d := s.def
+	if d.SumMetric == 0 {
+		amounts, err = dc.lists.weigh(inList(s.vertex, d.Sum), d)
+		return amounts, dc.lists.tolerate(inList(s.vertex, d.Sum), err)
+	}
+
+	c := graph.CounterRef{Vertex: s.vertex, Metric: d.SumMetric}
+	if d.Periods != nil {
+		if amounts, err = dc.counters.readPeriods(c, d.Periods); err != nil {
+			return nil, err
 		}
+	}
+
+	total, err := dc.counters.state.Get(dc.counters.ref(&c), dc.meta.clock.Now)
+	return append(amounts, graph.PeriodValue{Value: total.Value}), err
+}
+
+// periodChanged is like amountChanged for a period of s. It does nothing unless the counter keeps that period.
+func (dc *derivedCounters) periodChanged(s summand, p graph.Period, delta int64) error {
+	if !s.def.Periods.Keeps(p, dc.meta.clock.Now) {
+		return nil
+	}
+	return dc.amountChanged(s.in(p), delta)
+}
+
+// amountChanged arranges for finishCommand to add delta to the counter of each owner of s.
+func (dc *derivedCounters) amountChanged(s summand, delta int64) error {
+	if delta == 0 {
+		return nil
+	}
+
+	if _, ok := dc.unsent[s]; !ok {
+		owners, err := dc.lists.count(s.owners())
+		if err != nil || owners == 0 {
+			return dc.lists.tolerate(s.owners(), err)
+		}
+
 		dc.work.charge(min(int(owners), dc.work.owners) * seekWork)
 		dc.unsentOrder = append(dc.unsentOrder, s)
+		if s.period != 0 {
+			dc.periods[s.in(0)] = append(dc.periods[s.in(0)], s.period)
+		}
 	}
+
 	dc.unsent[s] += delta
 	return nil
 }
 
-// finishCommand passes the command's changes of edge counts on to the owners.
+// finishCommand passes the command's changes of amounts on to the owners.
 func (dc *derivedCounters) finishCommand() error {
 	for _, s := range dc.unsentOrder {
 		if err := dc.lists.tolerate(s.owners(), dc.fanOut(s, dc.unsent[s])); err != nil {
 			return err
 		}
 		delete(dc.unsent, s)
+		delete(dc.periods, s.in(0))
 	}
 	reset(&dc.unsentOrder)
 	return nil
@@ -171,8 +251,14 @@ func derivedCounter(d *graph.Derived, owner uint64) graph.CounterRef {
 	return graph.CounterRef{Vertex: graph.Vertex{Type: d.Vertex, ID: owner}, Metric: d.Metric}
 }
 
-func (dc *derivedCounters) add(d *graph.Derived, owner uint64, delta int64) {
-	c := derivedCounter(d, owner)
+// add arranges for finishEntry to add a change of the amount of s to the counter of one owner.
+func (dc *derivedCounters) add(s summand, owner uint64, delta int64) {
+	if delta == 0 {
+		return
+	}
+
+	c := derivedCounter(s.def, owner)
+	c.Period = s.period
 	if _, ok := dc.deltas[c]; !ok {
 		dc.order = append(dc.order, c)
 	}
@@ -194,6 +280,7 @@ func (dc *derivedCounters) finishEntry() error {
 				Position: dc.log.reserve(),
 				List:     graph.ListKey{Vertex: c.Vertex},
 				Metric:   c.Metric,
+				Period:   c.Period,
 				Value:    delta,
 			}
 			dc.log.add(&rec)
@@ -214,8 +301,8 @@ func (dc *derivedCounters) setBackfills(b codec.BackfillCursors) {
 }
 
 // startBackfills starts a backfill for each derived counter that is not in the old schema. A
-// counter is defined by two edge types, and needs a backfill only if the shard has incoming edges
-// of both. startBackfills also cancels the backfills of dropped counters.
+// counter needs a backfill only if the shard may have both owners and amounts.
+// startBackfills also cancels the backfills of dropped counters.
 func (dc *derivedCounters) startBackfills(old *graph.Schema) {
 	next := slices.DeleteFunc(slices.Clone(dc.backfills), func(c codec.BackfillCursor) bool {
 		return dc.meta.schema.MetricDropped(c.Vertex, c.Metric)
@@ -245,7 +332,7 @@ func (dc *derivedCounters) restartBackfills(types []graph.EdgeType) {
 // the set of running backfills.
 func (dc *derivedCounters) addBackfills(next codec.BackfillCursors, counters []*graph.Derived) {
 	for _, d := range counters {
-		if dc.meta.own != nil && dc.lists.mayHave(d.Over, graph.In) && dc.lists.mayHave(d.Sum, graph.In) {
+		if dc.meta.own != nil && dc.lists.mayHave(d.Over, graph.In) && dc.mayHaveAmounts(d) {
 			next = append(next, codec.BackfillCursor{DerivedName: codec.DerivedNameOf(d)})
 		}
 	}
@@ -300,7 +387,7 @@ func (dc *derivedCounters) reportIfBackfilled(name codec.DerivedName) {
 	}
 }
 
-// sendSums adds the edge count of each vertex in the step's range to the derived counters that
+// sendSums adds the amount of each vertex in the step's range to the derived counters that
 // include it. For example, it adds a note's like count to the counter of each of its authors.
 // It returns the end of the range, or an earlier point if the work budget runs out.
 func (dc *derivedCounters) sendSums(step codec.BackfillStep) (reached codec.VertexPrefix, err error) {
@@ -311,13 +398,15 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) (reached codec.Vert
 	}
 
 	for _, v := range vertices {
-		sum, err := dc.lists.weigh(inList(v, d.Sum), d.Weights)
-		if sum != 0 {
-			err = dc.addToOwners(d, v, sum)
-		}
-		// The vertex then adds nothing. The repair of its list also corrects the counters.
-		if err := dc.lists.tolerate(inList(v, d.Sum), err); err != nil {
+		s := summand{def: d, vertex: v}
+		amounts, err := dc.amountsOf(s)
+		if err != nil {
 			return reached, err
+		}
+		for _, a := range amounts {
+			if err := dc.amountChanged(s.in(a.Period), a.Value); err != nil {
+				return reached, err
+			}
 		}
 
 		// Only vertices that have owners count as items, because replicas differ in which others they visit.

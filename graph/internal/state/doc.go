@@ -18,7 +18,7 @@
 //	listSet          edge lists and edge totals
 //	markSet          vertices that are hidden or have a running job
 //	dictionary       internal IDs of string IDs
-//	counterSet       counters, quotas, tombstones, receipts, request IDs, writers and expiry queues
+//	counterSet       counters, periods, quotas, tombstones, receipts, request IDs, writers and expiry queues
 //	derivedCounters  updates and backfills of derived counters
 //	purger           deletion of the rows of dropped types
 //	edgeWriter       rules for forward, inverse, hidden and expiring edges

@@ -308,16 +308,24 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	}
 
 	ew.work.chargeAttributes(old.Props)
-	ew.useStoredLabels(rec, old)
+	ew.useStoredEdge(rec, old)
 	ew.logChange(l, *rec)
 	return true, nil
 }
 
-// useStoredLabels gives rec the labels of the inverse edge that it replaces, if a recovery may have lost a change of
-// those labels. Derived counters and the cache have counted the labels of the inverse edge.
-func (ew *edgeWriter) useStoredLabels(rec *codec.Record, old edgelist.Edge) {
-	if ew.meta.recoveries.NeedsRepair() {
-		rec.OldLabels = onlyLabels(old.Props)
+// useStoredEdge gives rec the labels and the time of the inverse edge that it replaces, if a recovery may have lost a
+// change of those. Derived counters and the cache have counted the inverse edge.
+func (ew *edgeWriter) useStoredEdge(rec *codec.Record, old edgelist.Edge) {
+	if !ew.meta.recoveries.NeedsRepair() {
+		return
+	}
+
+	rec.OldLabels = onlyLabels(old.Props)
+	switch rec.Kind {
+	case codec.RecUpdate:
+		rec.OldTime = old.Time
+	case codec.RecDelete:
+		rec.Time = old.Time
 	}
 }
 

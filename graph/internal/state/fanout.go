@@ -9,10 +9,17 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// A vertex can have any number of owners. A command sends a change of the vertex's edge count to at most
+// A vertex can have any number of owners. A command sends a change of the vertex's amount to at most
 // workBudget.owners of them, and leaves a codec.FanOut for the rest. The leader continues it with CmdFanOut.
 //
-// Invariant: after every command, each owner has been sent the vertex's edge count minus FanOut.Owed.
+// A metric changes far more often than an edge count does. Its fan-out therefore waits and collects the changes, until
+// the leader starts all waiting fan-outs once per interval. Only maxWaitingFanOuts can wait, and the changes of other
+// vertices are sent at once. A busy vertex keeps its place from one interval to the next.
+//
+// Invariant: after every command, each owner has been sent the vertex's amount minus FanOut.Owed.
+
+// maxWaitingFanOuts is small, because each view needs a copy of the fan-outs if they have changed.
+const maxWaitingFanOuts = 256
 
 // fanOutSet holds the unfinished fan-outs of a shard. Each has a row in the slot of its vertex, so a batch writes
 // only those that have changed, and a split moves none.
@@ -78,7 +85,7 @@ func (s *fanOutSet) write(b kv.Batch) (err error) {
 }
 
 func (s summand) key() codec.FanOutKey {
-	return codec.FanOutKey{Counter: codec.DerivedNameOf(s.def), Vertex: s.vertex}
+	return codec.FanOutKey{Counter: codec.DerivedNameOf(s.def), Vertex: s.vertex, Period: s.period}
 }
 
 // fanOut starts to send delta to the owners of s.
@@ -86,7 +93,17 @@ func (dc *derivedCounters) fanOut(s summand, delta int64) error {
 	if delta == 0 {
 		return nil
 	}
+
 	f, running := dc.fanOuts.list.Get(s.key())
+	if !running && s.def.SumMetric != 0 && len(dc.fanOuts.list) < maxWaitingFanOuts {
+		// The command may have deleted the last owner since it changed the metric.
+		owners, err := dc.lists.count(s.owners())
+		if err != nil {
+			return err
+		}
+		running = owners > 0
+	}
+
 	if running {
 		f.Next += delta
 		dc.fanOuts.put(f)
@@ -98,17 +115,52 @@ func (dc *derivedCounters) fanOut(s summand, delta int64) error {
 
 // applyFanOut applies CmdFanOut.
 func (dc *derivedCounters) applyFanOut(key codec.FanOutKey) error {
+	if key == (codec.FanOutKey{}) {
+		return dc.startWaitingFanOuts()
+	}
+
 	f, running := dc.fanOuts.list.Get(key)
 	if !running || !dc.work.allows(0) {
 		return nil
 	}
-	dc.fanOuts.remove(key)
-	def := codec.FindDerivedCounter(dc.meta.schema, key.Counter)
-	if def == nil {
-		return nil // The counter has been dropped.
-	}
 	dc.work.charge(dc.work.owners * seekWork)
-	s := summand{def, key.Vertex}
+	return dc.continueFanOut(f)
+}
+
+// startWaitingFanOuts sends the changes that have been collected, as far as the work budget allows.
+func (dc *derivedCounters) startWaitingFanOuts() error {
+	for i, f := range slices.Clone(dc.fanOuts.list) {
+		if !f.IsWaiting() || !dc.work.allows(i) {
+			continue
+		}
+
+		before := len(dc.order)
+		if err := dc.continueFanOut(f); err != nil {
+			return err
+		}
+		dc.work.charge((1 + len(dc.order) - before) * seekWork)
+
+		_, remains := dc.fanOuts.list.Get(f.Key)
+		if isBusy := f.Next > 1; isBusy && !remains {
+			dc.fanOuts.put(codec.FanOut{Key: f.Key})
+		}
+	}
+	return nil
+}
+
+// continueFanOut makes one step of f.
+func (dc *derivedCounters) continueFanOut(f codec.FanOut) error {
+	dc.fanOuts.remove(f.Key)
+	if f.IsWaiting() {
+		f = codec.FanOut{Key: f.Key, Current: f.Next}
+	}
+
+	def := codec.FindDerivedCounter(dc.meta.schema, f.Key.Counter)
+	if def == nil || f.Current == 0 {
+		return nil // The counter has been dropped, or nothing has changed.
+	}
+
+	s := summand{def, f.Key.Vertex, f.Key.Period}
 	return dc.lists.tolerate(s.owners(), dc.visitOwners(s, f))
 }
 
@@ -131,7 +183,7 @@ func (dc *derivedCounters) visitOwners(s summand, f codec.FanOut) error {
 			dc.fanOuts.put(f)
 			return nil
 		}
-		dc.add(s.def, it.Edge().Neighbor, f.Current)
+		dc.add(s, it.Edge().Neighbor, f.Current)
 	}
 
 	if f.Next != 0 {
@@ -140,20 +192,45 @@ func (dc *derivedCounters) visitOwners(s summand, f codec.FanOut) error {
 	return owners.wrap(it.Err())
 }
 
-// ownerChanged corrects the counter of a new (delta 1) or former (delta -1) owner for the changes that have not
-// been sent yet. The former owner lacks them, and the new one will get them although its count includes them.
+// ownerChanged adds the amounts of s to the counter of a new owner (delta 1), or subtracts them from that of a former
+// one (delta -1).
 func (dc *derivedCounters) ownerChanged(s summand, owner uint64, delta int64) error {
-	f, running := dc.fanOuts.list.Get(s.key())
-	if owed := dc.unsent[s] + f.Owed(owner); owed != 0 {
-		dc.add(s.def, owner, -delta*owed)
+	if err := dc.correctForUnsent(s, owner, delta); err != nil {
+		return err
 	}
-	if !running {
+	if !dc.mayHaveAmounts(s.def) || !dc.backfills.Includes(s.def, s.vertex) {
 		return nil
 	}
-	// A fan-out must not outlive the last owner, because a bulk load adds owners without this correction.
+
+	amounts, err := dc.amountsOf(s)
+	dc.work.charge(max(len(amounts), 1) * (seekWork + labelWork*len(s.def.Weights)))
+	for _, a := range amounts {
+		dc.add(s.in(a.Period), owner, delta*a.Value)
+	}
+	return err
+}
+
+// correctForUnsent corrects the counter of a new or former owner for the changes that have not been sent yet. The
+// former owner lacks them, and the new one will get them although its count includes them.
+func (dc *derivedCounters) correctForUnsent(s summand, owner uint64, delta int64) error {
+	dc.add(s, owner, -delta*dc.unsent[s])
+	for _, p := range dc.periods[s] {
+		dc.add(s.in(p), owner, -delta*dc.unsent[s.in(p)])
+	}
+
+	running := slices.Clone(dc.fanOuts.list.Of(s.key()))
+	if len(running) == 0 {
+		return nil
+	}
+
 	owners, err := dc.lists.count(s.owners())
-	if err == nil && owners == 0 {
-		dc.fanOuts.remove(f.Key)
+	for _, f := range running {
+		dc.add(s.in(f.Key.Period), owner, -delta*f.Owed(owner))
+
+		// A fan-out must not outlive the last owner, because a bulk load adds owners without this correction.
+		if err == nil && owners == 0 {
+			dc.fanOuts.remove(f.Key)
+		}
 	}
 	return dc.lists.tolerate(s.owners(), err)
 }

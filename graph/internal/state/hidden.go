@@ -282,9 +282,14 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 		return nil
 	}
 
-	ew.useStoredLabels(rec, old)
+	ew.useStoredEdge(rec, old)
 	if _, err := ew.move(rec.List, graph.HiddenIn, rec.Kind, edgeOf(rec)); err != nil {
 		return err
 	}
-	return ew.derived.edgeChanged(rec)
+
+	counted := *rec
+	if rec.Kind == codec.RecHide {
+		counted.Time = old.Time // A recovery may have lost a change of the time.
+	}
+	return ew.derived.edgeChanged(&counted)
 }

@@ -169,7 +169,9 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		work:     &m.work,
 		deltas:   map[graph.CounterRef]int64{},
 		unsent:   map[summand]int64{},
+		periods:  map[summand][]graph.Period{},
 	}
+	m.counters.onMetricChanged = m.derived.metricChanged
 
 	m.edges = &edgeWriter{
 		meta:      m.meta,
@@ -304,6 +306,12 @@ func (m *Machine) applyInit(body []byte) error {
 		if schema.Version <= old.Version {
 			return nil
 		}
+
+		// The rows of changed periods can be found only with the schema that has changed them.
+		if err := m.counters.logChanges(); err != nil {
+			return err
+		}
+
 		m.meta.setSchema(schema)
 		m.log.appendState(m.log.rows.key(codec.LocalSchema), schema.Encode())
 		m.derived.startBackfills(old)

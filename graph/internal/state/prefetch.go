@@ -97,6 +97,7 @@ func (p planner) command(cmd []byte) {
 			e := codec.DecodeEdit(&d)
 			p.request(e.Counter.Slot(), &id)
 			p.counter(e.Counter)
+			p.metric(&e)
 			if e.Quota != nil {
 				p.quota(codec.CounterRowRef(&e.Counter), e.Quota)
 			}
@@ -175,7 +176,7 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 func (p planner) inverse(rec *codec.Record) {
 	v := rec.List.Vertex
 	if rec.Kind == codec.RecDerived {
-		p.counter(graph.CounterRef{Vertex: v, Metric: rec.Metric})
+		p.counter(rec.Counter())
 		return
 	}
 
@@ -188,7 +189,9 @@ func (p planner) inverse(rec *codec.Record) {
 	}
 
 	for _, d := range p.View.Schema.DerivedByOver(rec.List.Type) {
-		if p.View.Totals.Has(d.Sum, graph.In) {
+		if d.SumMetric != 0 {
+			p.counter(graph.CounterRef{Vertex: v, Metric: d.SumMetric})
+		} else if p.View.Totals.Has(d.Sum, graph.In) {
 			p.head(inList(v, d.Sum))
 			p.counter(derivedCounter(d, rec.Neighbor))
 		}
@@ -200,7 +203,24 @@ func (p planner) inverse(rec *codec.Record) {
 	}
 }
 
-// owners plans the reads of derivedCounters.addToOwners for the first few owners of v. The counters
+// metric plans the reads for the period and for the derived counters that an edit changes.
+func (p planner) metric(e *graph.CounterEdit) {
+	def, ok := p.View.Schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric)
+	if !ok {
+		return
+	}
+
+	if def.Periods != nil {
+		p.counter(periodOfEdit(e, def.Periods, p.View.Now))
+	}
+	for _, d := range def.SummedBy() {
+		if p.View.Totals.Has(d.Over, graph.In) {
+			p.owners(d, e.Counter.Vertex)
+		}
+	}
+}
+
+// owners plans the reads of derivedCounters.amountChanged for the first few owners of v. The counters
 // are known only once the list has been read, so one task reads both.
 func (p planner) owners(d *graph.Derived, v graph.Vertex) {
 	const maxOwners = 8
@@ -238,9 +258,15 @@ func (p planner) head(l graph.ListKey) {
 }
 
 func (p planner) counter(c graph.CounterRef) {
-	if p.wants(prefetch.Counters, c.Slot()) {
-		var buf [64]byte
+	if !p.wants(prefetch.Counters, c.Slot()) {
+		return
+	}
+
+	var buf [64]byte
+	if c.Period == 0 {
 		p.counterRow(codec.AppendCounterKey(buf[:0], &c))
+	} else if ps := p.View.Schema.PeriodsOf(c.Vertex.Type, c.Metric); ps != nil {
+		p.counterRow(codec.AppendPeriodRef(&c, ps.Calendar, buf[:0]).Row)
 	}
 }
 

@@ -246,12 +246,20 @@ func (ew *edgeWriter) hasLostStringID(v graph.Vertex) (bool, error) {
 // syncList makes a list contain e if want is true, and removes e otherwise.
 func (ew *edgeWriter) syncList(key graph.ListKey, e edgelist.Edge, want bool) (changed bool, err error) {
 	l, old, found, err := ew.lists.get(key, e.Neighbor)
-	change := codec.Record{List: key, Neighbor: e.Neighbor, Props: e.Props, OldLabels: onlyLabels(old.Props)}
+	change := codec.Record{
+		List:      key,
+		Neighbor:  e.Neighbor,
+		Time:      e.Time,
+		OldTime:   old.Time,
+		Props:     e.Props,
+		OldLabels: onlyLabels(old.Props),
+	}
 	switch {
 	case err != nil:
 		return false, err
 	case found && !want:
 		change.Kind = codec.RecDelete
+		change.Time = old.Time
 		_, _, err = l.w.Delete(e.Neighbor)
 	case !found && want:
 		change.Kind = codec.RecAdd

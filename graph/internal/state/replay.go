@@ -28,7 +28,7 @@ func (m *Machine) Replay(now int64, records []codec.Record) (err error) {
 		switch rec := &records[i]; rec.Kind {
 		case codec.RecState:
 			err = m.replayState(rec)
-		case codec.RecCounter:
+		case codec.RecCounter, codec.RecPeriod:
 			err = m.replayCounter(rec)
 		default:
 			err = m.edges.replay(rec)
@@ -100,8 +100,19 @@ func (m *Machine) replayCounter(rec *codec.Record) error {
 	if _, allowed := m.counters.schemaBounds(&e); !allowed { // The metric is derived or has been dropped.
 		return nil
 	}
-	_, err := m.counters.edit(&e, counter.Bounds{})
-	return err
+
+	if rec.Kind == codec.RecCounter {
+		_, err := m.counters.editValue(&e, counter.Bounds{}) // Each changed period has a record of its own.
+		return err
+	}
+
+	// If the calendar has changed since, the record is older than the first complete period, so its place is irrelevant.
+	ps := m.counters.periodsOf(&e.Counter)
+	if ps == nil {
+		return nil
+	}
+	e.Counter.Period = ps.PeriodOf(rec.Period.Micros())
+	return m.counters.setPeriod(e.Counter, rec.Value, rec.Cause)
 }
 
 func (m *Machine) replayState(rec *codec.Record) error {

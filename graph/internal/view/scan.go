@@ -20,7 +20,7 @@ type StoredRow struct {
 	Pages []edgelist.PageID // for lists, the stored pages other than the head
 	Head  bool              // for lists, whether the head exists
 	Owner graph.Vertex      // for counters; a free-form counter has only the type TypeFreeKey
-	Value []byte            // of a counter row, or of a list's head if that is readable
+	Value []byte            // of a row of counters or periods, or of a list's head if that is readable
 }
 
 // Scan calls fn for each list and each other data row of the shard, in key order. It skips the
@@ -65,6 +65,13 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 			ok = it.Next()
 
 		default:
+			if _, isPeriods := codec.ParsePeriodKey(row.Key); isPeriods {
+				value, err := it.Value()
+				if err != nil {
+					return err
+				}
+				row.Value = bytes.Clone(value)
+			}
 			ok = it.Next()
 		}
 

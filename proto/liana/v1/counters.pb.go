@@ -115,8 +115,12 @@ type Increment struct {
 	// receipt is then accepted again. A rejected increment does not extend this time. The receipt and the
 	// counter expire independently.
 	ReceiptTtlSeconds int64 `protobuf:"varint,8,opt,name=receipt_ttl_seconds,json=receiptTtlSeconds,proto3" json:"receipt_ttl_seconds,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// When the event happened, in microseconds since the Unix epoch, or 0 for now. It requires a metric
+	// with periods, and may be at most 5 minutes in the future, which counts as now. If its period is no
+	// longer kept, the increment changes only the total.
+	Time          int64 `protobuf:"varint,9,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Increment) Reset() {
@@ -201,6 +205,13 @@ func (x *Increment) GetReceipt() string {
 func (x *Increment) GetReceiptTtlSeconds() int64 {
 	if x != nil {
 		return x.ReceiptTtlSeconds
+	}
+	return 0
+}
+
+func (x *Increment) GetTime() int64 {
+	if x != nil {
+		return x.Time
 	}
 	return 0
 }
@@ -581,7 +592,12 @@ type Counter struct {
 	Value   int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
 	Exists  bool                   `protobuf:"varint,3,opt,name=exists,proto3" json:"exists,omitempty"`
 	// The expiration time in microseconds since the Unix epoch, or 0 for none.
-	ExpireAt      int64 `protobuf:"varint,4,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	ExpireAt int64 `protobuf:"varint,4,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	// Set if the request has a window or by_period. The value is then the sum of these periods, and the
+	// counter exists if one of them is not 0.
+	Range *PeriodRange `protobuf:"bytes,5,opt,name=range,proto3" json:"range,omitempty"`
+	// The value of each period of the range, oldest first. It is empty unless the request sets by_period.
+	Periods       []int64 `protobuf:"varint,6,rep,packed,name=periods,proto3" json:"periods,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -644,14 +660,33 @@ func (x *Counter) GetExpireAt() int64 {
 	return 0
 }
 
+func (x *Counter) GetRange() *PeriodRange {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
+func (x *Counter) GetPeriods() []int64 {
+	if x != nil {
+		return x.Periods
+	}
+	return nil
+}
+
 type GetCounterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A vertex or a key.
 	Counter *CounterRef `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	// Metrics to return in addition to counter.metric. If both are empty, all metrics of the vertex
 	// are returned.
-	Metrics       []string     `protobuf:"bytes,2,rep,name=metrics,proto3" json:"metrics,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Metrics     []string     `protobuf:"bytes,2,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// Returns the sums of a window instead of the totals. See MetricWindow.window. If the request names
+	// no metric, it returns those that keep periods.
+	Window *Window `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
+	// Also returns the value of each period. Without a window, it returns all periods that are kept.
+	ByPeriod      bool `protobuf:"varint,5,opt,name=by_period,json=byPeriod,proto3" json:"by_period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -705,6 +740,20 @@ func (x *GetCounterRequest) GetConsistency() *Consistency {
 		return x.Consistency
 	}
 	return nil
+}
+
+func (x *GetCounterRequest) GetWindow() *Window {
+	if x != nil {
+		return x.Window
+	}
+	return nil
+}
+
+func (x *GetCounterRequest) GetByPeriod() bool {
+	if x != nil {
+		return x.ByPeriod
+	}
+	return false
 }
 
 type GetCounterResponse struct {
@@ -1156,7 +1205,7 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12\"\n" +
 	"\n" +
 	"binary_key\x18\x04 \x01(\fH\x00R\tbinaryKey\x88\x01\x01B\r\n" +
-	"\v_binary_key\"\x9d\x02\n" +
+	"\v_binary_key\"\xb1\x02\n" +
 	"\tIncrement\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +
@@ -1165,7 +1214,8 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x18\n" +
 	"\areceipt\x18\a \x01(\tR\areceipt\x12.\n" +
-	"\x13receipt_ttl_seconds\x18\b \x01(\x03R\x11receiptTtlSecondsB\x06\n" +
+	"\x13receipt_ttl_seconds\x18\b \x01(\x03R\x11receiptTtlSeconds\x12\x12\n" +
+	"\x04time\x18\t \x01(\x03R\x04timeB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xa5\x01\n" +
 	"\rIncrByRequest\x121\n" +
@@ -1197,16 +1247,20 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x0fIncrementResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12+\n" +
-	"\x05quota\x18\x03 \x01(\v2\x15.liana.v1.QuotaStatusR\x05quota\"\x84\x01\n" +
+	"\x05quota\x18\x03 \x01(\v2\x15.liana.v1.QuotaStatusR\x05quota\"\xcb\x01\n" +
 	"\aCounter\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x16\n" +
 	"\x06exists\x18\x03 \x01(\bR\x06exists\x12\x1b\n" +
-	"\texpire_at\x18\x04 \x01(\x03R\bexpireAt\"\x96\x01\n" +
+	"\texpire_at\x18\x04 \x01(\x03R\bexpireAt\x12+\n" +
+	"\x05range\x18\x05 \x01(\v2\x15.liana.v1.PeriodRangeR\x05range\x12\x18\n" +
+	"\aperiods\x18\x06 \x03(\x03R\aperiods\"\xdd\x01\n" +
 	"\x11GetCounterRequest\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x18\n" +
 	"\ametrics\x18\x02 \x03(\tR\ametrics\x127\n" +
-	"\vconsistency\x18\x03 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"Y\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12(\n" +
+	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x1b\n" +
+	"\tby_period\x18\x05 \x01(\bR\bbyPeriod\"Y\n" +
 	"\x12GetCounterResponse\x12-\n" +
 	"\bcounters\x18\x01 \x03(\v2\x11.liana.v1.CounterR\bcounters\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"\x84\x01\n" +
@@ -1283,7 +1337,9 @@ var file_liana_v1_counters_proto_goTypes = []any{
 	(*QuotaStatus)(nil),              // 20: liana.v1.QuotaStatus
 	(Cause)(0),                       // 21: liana.v1.Cause
 	(*ItemError)(nil),                // 22: liana.v1.ItemError
-	(*Consistency)(nil),              // 23: liana.v1.Consistency
+	(*PeriodRange)(nil),              // 23: liana.v1.PeriodRange
+	(*Consistency)(nil),              // 24: liana.v1.Consistency
+	(*Window)(nil),                   // 25: liana.v1.Window
 }
 var file_liana_v1_counters_proto_depIdxs = []int32{
 	16, // 0: liana.v1.CounterRef.vertex:type_name -> liana.v1.Vertex
@@ -1301,35 +1357,37 @@ var file_liana_v1_counters_proto_depIdxs = []int32{
 	19, // 12: liana.v1.BatchIncrByResponse.hint:type_name -> liana.v1.WriteHint
 	20, // 13: liana.v1.IncrementResult.quota:type_name -> liana.v1.QuotaStatus
 	0,  // 14: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
-	0,  // 15: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	23, // 16: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 17: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
-	0,  // 18: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
-	23, // 19: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 20: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
-	0,  // 21: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 22: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
-	21, // 23: liana.v1.SetCounterRequest.cause:type_name -> liana.v1.Cause
-	0,  // 24: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 25: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
-	21, // 26: liana.v1.DeleteCounterRequest.cause:type_name -> liana.v1.Cause
-	2,  // 27: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
-	4,  // 28: liana.v1.Counters.BatchIncrBy:input_type -> liana.v1.BatchIncrByRequest
-	8,  // 29: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
-	10, // 30: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
-	12, // 31: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
-	14, // 32: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
-	3,  // 33: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
-	5,  // 34: liana.v1.Counters.BatchIncrBy:output_type -> liana.v1.BatchIncrByResponse
-	9,  // 35: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
-	11, // 36: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
-	13, // 37: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
-	15, // 38: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
-	33, // [33:39] is the sub-list for method output_type
-	27, // [27:33] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	23, // 15: liana.v1.Counter.range:type_name -> liana.v1.PeriodRange
+	0,  // 16: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	24, // 17: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
+	25, // 18: liana.v1.GetCounterRequest.window:type_name -> liana.v1.Window
+	7,  // 19: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
+	0,  // 20: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
+	24, // 21: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 22: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
+	0,  // 23: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 24: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
+	21, // 25: liana.v1.SetCounterRequest.cause:type_name -> liana.v1.Cause
+	0,  // 26: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 27: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
+	21, // 28: liana.v1.DeleteCounterRequest.cause:type_name -> liana.v1.Cause
+	2,  // 29: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
+	4,  // 30: liana.v1.Counters.BatchIncrBy:input_type -> liana.v1.BatchIncrByRequest
+	8,  // 31: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
+	10, // 32: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
+	12, // 33: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
+	14, // 34: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
+	3,  // 35: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
+	5,  // 36: liana.v1.Counters.BatchIncrBy:output_type -> liana.v1.BatchIncrByResponse
+	9,  // 37: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
+	11, // 38: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
+	13, // 39: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
+	15, // 40: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
+	35, // [35:41] is the sub-list for method output_type
+	29, // [29:35] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_counters_proto_init() }

@@ -2667,8 +2667,11 @@ type GetVerticesRequest struct {
 	TopLabels []*ListTop `protobuf:"bytes,8,rep,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
 	// The edge lists whose newest neighbors to return for each vertex. The limit is 1 to 20.
 	NewestNeighbors []*ListTop `protobuf:"bytes,9,rep,name=newest_neighbors,json=newestNeighbors,proto3" json:"newest_neighbors,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The windows of metrics to add up for each vertex. The number of their periods times the number of
+	// vertices must not exceed 1,000,000.
+	MetricWindows []*MetricWindow `protobuf:"bytes,10,rep,name=metric_windows,json=metricWindows,proto3" json:"metric_windows,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetVerticesRequest) Reset() {
@@ -2764,6 +2767,69 @@ func (x *GetVerticesRequest) GetNewestNeighbors() []*ListTop {
 	return nil
 }
 
+func (x *GetVerticesRequest) GetMetricWindows() []*MetricWindow {
+	if x != nil {
+		return x.MetricWindows
+	}
+	return nil
+}
+
+// Selects the sum of a metric in a time range.
+type MetricWindow struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of a metric that keeps periods.
+	Metric string `protobuf:"bytes,1,opt,name=metric,proto3" json:"metric,omitempty"`
+	// It is widened to whole periods, and ends with the current one at the latest. Without `since`, it
+	// starts with the oldest period that is kept. A window that starts before that period is rejected.
+	Window        *Window `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MetricWindow) Reset() {
+	*x = MetricWindow{}
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MetricWindow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MetricWindow) ProtoMessage() {}
+
+func (x *MetricWindow) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MetricWindow.ProtoReflect.Descriptor instead.
+func (*MetricWindow) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *MetricWindow) GetMetric() string {
+	if x != nil {
+		return x.Metric
+	}
+	return ""
+}
+
+func (x *MetricWindow) GetWindow() *Window {
+	if x != nil {
+		return x.Window
+	}
+	return nil
+}
+
 // Selects the first few labels or neighbors of an edge list.
 type ListTop struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2776,7 +2842,7 @@ type ListTop struct {
 
 func (x *ListTop) Reset() {
 	*x = ListTop{}
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2788,7 +2854,7 @@ func (x *ListTop) String() string {
 func (*ListTop) ProtoMessage() {}
 
 func (x *ListTop) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[26]
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,7 +2867,7 @@ func (x *ListTop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTop.ProtoReflect.Descriptor instead.
 func (*ListTop) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListTop) GetList() *ListKind {
@@ -2830,13 +2896,14 @@ type GetVerticesResponse struct {
 	Token           string             `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	TopLabels       []*LabelsColumn    `protobuf:"bytes,5,rep,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
 	NewestNeighbors []*NeighborsColumn `protobuf:"bytes,6,rep,name=newest_neighbors,json=newestNeighbors,proto3" json:"newest_neighbors,omitempty"`
+	MetricWindows   []*WindowColumn    `protobuf:"bytes,7,rep,name=metric_windows,json=metricWindows,proto3" json:"metric_windows,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetVerticesResponse) Reset() {
 	*x = GetVerticesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2848,7 +2915,7 @@ func (x *GetVerticesResponse) String() string {
 func (*GetVerticesResponse) ProtoMessage() {}
 
 func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2861,7 +2928,7 @@ func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesResponse.ProtoReflect.Descriptor instead.
 func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetVerticesResponse) GetCounts() []*ValueColumn {
@@ -2906,6 +2973,67 @@ func (x *GetVerticesResponse) GetNewestNeighbors() []*NeighborsColumn {
 	return nil
 }
 
+func (x *GetVerticesResponse) GetMetricWindows() []*WindowColumn {
+	if x != nil {
+		return x.MetricWindows
+	}
+	return nil
+}
+
+// The sums of one MetricWindow of all requested vertices.
+type WindowColumn struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One value per vertex.
+	Values        []int64      `protobuf:"varint,1,rep,packed,name=values,proto3" json:"values,omitempty"`
+	Range         *PeriodRange `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WindowColumn) Reset() {
+	*x = WindowColumn{}
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WindowColumn) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WindowColumn) ProtoMessage() {}
+
+func (x *WindowColumn) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WindowColumn.ProtoReflect.Descriptor instead.
+func (*WindowColumn) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *WindowColumn) GetValues() []int64 {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *WindowColumn) GetRange() *PeriodRange {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
 // One count or metric of all requested vertices.
 type ValueColumn struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2917,7 +3045,7 @@ type ValueColumn struct {
 
 func (x *ValueColumn) Reset() {
 	*x = ValueColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2929,7 +3057,7 @@ func (x *ValueColumn) String() string {
 func (*ValueColumn) ProtoMessage() {}
 
 func (x *ValueColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2942,7 +3070,7 @@ func (x *ValueColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueColumn.ProtoReflect.Descriptor instead.
 func (*ValueColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ValueColumn) GetValues() []int64 {
@@ -2973,7 +3101,7 @@ type LabelsColumn struct {
 
 func (x *LabelsColumn) Reset() {
 	*x = LabelsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2985,7 +3113,7 @@ func (x *LabelsColumn) String() string {
 func (*LabelsColumn) ProtoMessage() {}
 
 func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2998,7 +3126,7 @@ func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelsColumn.ProtoReflect.Descriptor instead.
 func (*LabelsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LabelsColumn) GetLabels() []string {
@@ -3047,7 +3175,7 @@ type NeighborsColumn struct {
 
 func (x *NeighborsColumn) Reset() {
 	*x = NeighborsColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3187,7 @@ func (x *NeighborsColumn) String() string {
 func (*NeighborsColumn) ProtoMessage() {}
 
 func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3200,7 @@ func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeighborsColumn.ProtoReflect.Descriptor instead.
 func (*NeighborsColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NeighborsColumn) GetValues() []*Neighbors {
@@ -3092,7 +3220,7 @@ type Neighbors struct {
 
 func (x *Neighbors) Reset() {
 	*x = Neighbors{}
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3104,7 +3232,7 @@ func (x *Neighbors) String() string {
 func (*Neighbors) ProtoMessage() {}
 
 func (x *Neighbors) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3117,7 +3245,7 @@ func (x *Neighbors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Neighbors.ProtoReflect.Descriptor instead.
 func (*Neighbors) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Neighbors) GetVertices() []*Vertex {
@@ -3141,7 +3269,7 @@ type ViewerEdgeColumn struct {
 
 func (x *ViewerEdgeColumn) Reset() {
 	*x = ViewerEdgeColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3153,7 +3281,7 @@ func (x *ViewerEdgeColumn) String() string {
 func (*ViewerEdgeColumn) ProtoMessage() {}
 
 func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3166,7 +3294,7 @@ func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewerEdgeColumn.ProtoReflect.Descriptor instead.
 func (*ViewerEdgeColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ViewerEdgeColumn) GetExists() []bool {
@@ -3198,7 +3326,7 @@ type EdgeDetails struct {
 
 func (x *EdgeDetails) Reset() {
 	*x = EdgeDetails{}
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3210,7 +3338,7 @@ func (x *EdgeDetails) String() string {
 func (*EdgeDetails) ProtoMessage() {}
 
 func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3223,7 +3351,7 @@ func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDetails.ProtoReflect.Descriptor instead.
 func (*EdgeDetails) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *EdgeDetails) GetTime() int64 {
@@ -3266,7 +3394,7 @@ type GetRankingRequest struct {
 
 func (x *GetRankingRequest) Reset() {
 	*x = GetRankingRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3278,7 +3406,7 @@ func (x *GetRankingRequest) String() string {
 func (*GetRankingRequest) ProtoMessage() {}
 
 func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3291,7 +3419,7 @@ func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingRequest.ProtoReflect.Descriptor instead.
 func (*GetRankingRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetRankingRequest) GetName() string {
@@ -3312,8 +3440,9 @@ type GetRankingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The vertices whose count is positive, ordered by descending count and then by ascending ID.
 	Entries []*RankedVertex `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// For a ranking with a window, the counts include the edges whose time is at or after this one, in
-	// microseconds since the Unix epoch. It is otherwise 0.
+	// For a ranking with a window, the counts include the edges or increments whose time is at or after
+	// this one, in microseconds since the Unix epoch. It is otherwise 0. The window of a metric is shorter
+	// than declared while the metric has no older periods.
 	Since         int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3321,7 +3450,7 @@ type GetRankingResponse struct {
 
 func (x *GetRankingResponse) Reset() {
 	*x = GetRankingResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3462,7 @@ func (x *GetRankingResponse) String() string {
 func (*GetRankingResponse) ProtoMessage() {}
 
 func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[35]
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3475,7 @@ func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRankingResponse.ProtoReflect.Descriptor instead.
 func (*GetRankingResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetRankingResponse) GetEntries() []*RankedVertex {
@@ -3374,7 +3503,7 @@ type RankedVertex struct {
 
 func (x *RankedVertex) Reset() {
 	*x = RankedVertex{}
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3386,7 +3515,7 @@ func (x *RankedVertex) String() string {
 func (*RankedVertex) ProtoMessage() {}
 
 func (x *RankedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[36]
+	mi := &file_liana_v1_graph_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3399,7 +3528,7 @@ func (x *RankedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankedVertex.ProtoReflect.Descriptor instead.
 func (*RankedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RankedVertex) GetVertex() *Vertex {
@@ -3412,6 +3541,220 @@ func (x *RankedVertex) GetVertex() *Vertex {
 func (x *RankedVertex) GetCount() int64 {
 	if x != nil {
 		return x.Count
+	}
+	return 0
+}
+
+type GetTotalsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetTotalsRequest) Reset() {
+	*x = GetTotalsRequest{}
+	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetTotalsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetTotalsRequest) ProtoMessage() {}
+
+func (x *GetTotalsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetTotalsRequest.ProtoReflect.Descriptor instead.
+func (*GetTotalsRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{39}
+}
+
+type GetTotalsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One element per edge type and destination type.
+	Edges []*EdgeTotal `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
+	// One element per vertex type and metric.
+	Metrics       []*MetricTotal `protobuf:"bytes,2,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetTotalsResponse) Reset() {
+	*x = GetTotalsResponse{}
+	mi := &file_liana_v1_graph_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetTotalsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetTotalsResponse) ProtoMessage() {}
+
+func (x *GetTotalsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetTotalsResponse.ProtoReflect.Descriptor instead.
+func (*GetTotalsResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *GetTotalsResponse) GetEdges() []*EdgeTotal {
+	if x != nil {
+		return x.Edges
+	}
+	return nil
+}
+
+func (x *GetTotalsResponse) GetMetrics() []*MetricTotal {
+	if x != nil {
+		return x.Metrics
+	}
+	return nil
+}
+
+type EdgeTotal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the edge type.
+	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	// The name of the vertex type of the destinations.
+	DstType string `protobuf:"bytes,2,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
+	// The number of edges. It omits hidden edges, and counts a symmetric edge once.
+	Count         int64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EdgeTotal) Reset() {
+	*x = EdgeTotal{}
+	mi := &file_liana_v1_graph_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EdgeTotal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EdgeTotal) ProtoMessage() {}
+
+func (x *EdgeTotal) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EdgeTotal.ProtoReflect.Descriptor instead.
+func (*EdgeTotal) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *EdgeTotal) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *EdgeTotal) GetDstType() string {
+	if x != nil {
+		return x.DstType
+	}
+	return ""
+}
+
+func (x *EdgeTotal) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+type MetricTotal struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	VertexType string                 `protobuf:"bytes,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	Metric     string                 `protobuf:"bytes,2,opt,name=metric,proto3" json:"metric,omitempty"`
+	// The sum of the totals of all vertices of the type.
+	Sum           int64 `protobuf:"varint,3,opt,name=sum,proto3" json:"sum,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MetricTotal) Reset() {
+	*x = MetricTotal{}
+	mi := &file_liana_v1_graph_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MetricTotal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MetricTotal) ProtoMessage() {}
+
+func (x *MetricTotal) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MetricTotal.ProtoReflect.Descriptor instead.
+func (*MetricTotal) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *MetricTotal) GetVertexType() string {
+	if x != nil {
+		return x.VertexType
+	}
+	return ""
+}
+
+func (x *MetricTotal) GetMetric() string {
+	if x != nil {
+		return x.Metric
+	}
+	return ""
+}
+
+func (x *MetricTotal) GetSum() int64 {
+	if x != nil {
+		return x.Sum
 	}
 	return 0
 }
@@ -3650,7 +3993,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fproperty_counts\x18\b \x03(\rR\x0epropertyCounts\x12\x12\n" +
 	"\x04text\x18\t \x01(\fR\x04text\x12!\n" +
 	"\ftext_lengths\x18\n" +
-	" \x03(\rR\vtextLengths\"\xac\x03\n" +
+	" \x03(\rR\vtextLengths\"\xeb\x03\n" +
 	"\x12GetVerticesRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12*\n" +
 	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +
@@ -3661,10 +4004,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\a \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x120\n" +
 	"\n" +
 	"top_labels\x18\b \x03(\v2\x11.liana.v1.ListTopR\ttopLabels\x12<\n" +
-	"\x10newest_neighbors\x18\t \x03(\v2\x11.liana.v1.ListTopR\x0fnewestNeighbors\"G\n" +
+	"\x10newest_neighbors\x18\t \x03(\v2\x11.liana.v1.ListTopR\x0fnewestNeighbors\x12=\n" +
+	"\x0emetric_windows\x18\n" +
+	" \x03(\v2\x16.liana.v1.MetricWindowR\rmetricWindows\"P\n" +
+	"\fMetricWindow\x12\x16\n" +
+	"\x06metric\x18\x01 \x01(\tR\x06metric\x12(\n" +
+	"\x06window\x18\x02 \x01(\v2\x10.liana.v1.WindowR\x06window\"G\n" +
 	"\aListTop\x12&\n" +
 	"\x04list\x18\x01 \x01(\v2\x12.liana.v1.ListKindR\x04list\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xc7\x02\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\x86\x03\n" +
 	"\x13GetVerticesResponse\x12-\n" +
 	"\x06counts\x18\x01 \x03(\v2\x15.liana.v1.ValueColumnR\x06counts\x12/\n" +
 	"\ametrics\x18\x02 \x03(\v2\x15.liana.v1.ValueColumnR\ametrics\x12=\n" +
@@ -3672,7 +4020,11 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x125\n" +
 	"\n" +
 	"top_labels\x18\x05 \x03(\v2\x16.liana.v1.LabelsColumnR\ttopLabels\x12D\n" +
-	"\x10newest_neighbors\x18\x06 \x03(\v2\x19.liana.v1.NeighborsColumnR\x0fnewestNeighbors\"%\n" +
+	"\x10newest_neighbors\x18\x06 \x03(\v2\x19.liana.v1.NeighborsColumnR\x0fnewestNeighbors\x12=\n" +
+	"\x0emetric_windows\x18\a \x03(\v2\x16.liana.v1.WindowColumnR\rmetricWindows\"S\n" +
+	"\fWindowColumn\x12\x16\n" +
+	"\x06values\x18\x01 \x03(\x03R\x06values\x12+\n" +
+	"\x05range\x18\x02 \x01(\v2\x15.liana.v1.PeriodRangeR\x05range\"%\n" +
 	"\vValueColumn\x12\x16\n" +
 	"\x06values\x18\x01 \x03(\x03R\x06values\"\x93\x01\n" +
 	"\fLabelsColumn\x12\x16\n" +
@@ -3706,7 +4058,20 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\"N\n" +
 	"\fRankedVertex\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x03R\x05count*3\n" +
+	"\x05count\x18\x02 \x01(\x03R\x05count\"\x12\n" +
+	"\x10GetTotalsRequest\"o\n" +
+	"\x11GetTotalsResponse\x12)\n" +
+	"\x05edges\x18\x01 \x03(\v2\x13.liana.v1.EdgeTotalR\x05edges\x12/\n" +
+	"\ametrics\x18\x02 \x03(\v2\x15.liana.v1.MetricTotalR\ametrics\"P\n" +
+	"\tEdgeTotal\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
+	"\bdst_type\x18\x02 \x01(\tR\adstType\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x03R\x05count\"X\n" +
+	"\vMetricTotal\x12\x1f\n" +
+	"\vvertex_type\x18\x01 \x01(\tR\n" +
+	"vertexType\x12\x16\n" +
+	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x10\n" +
+	"\x03sum\x18\x03 \x01(\x03R\x03sum*3\n" +
 	"\x04Wait\x12\x14\n" +
 	"\x10WAIT_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04BOTH\x10\x01\x12\v\n" +
@@ -3738,7 +4103,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\xb8\x16\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\x9a\x17\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\xb1\x01\n" +
 	"\n" +
@@ -3757,7 +4122,9 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fBatchCountEdges\x12 .liana.v1.BatchCountEdgesRequest\x1a!.liana.v1.BatchCountEdgesResponse\"'\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/edges:batchCount\x12t\n" +
 	"\vGetVertices\x12\x1c.liana.v1.GetVerticesRequest\x1a\x1d.liana.v1.GetVerticesResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/vertices:batchGet\x12l\n" +
 	"\n" +
-	"GetRanking\x12\x1b.liana.v1.GetRankingRequest\x1a\x1c.liana.v1.GetRankingResponse\"#\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/rankings/{name}\x12\x96\x01\n" +
+	"GetRanking\x12\x1b.liana.v1.GetRankingRequest\x1a\x1c.liana.v1.GetRankingResponse\"#\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/rankings/{name}\x12`\n" +
+	"\tGetTotals\x12\x1a.liana.v1.GetTotalsRequest\x1a\x1b.liana.v1.GetTotalsResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/totals\x12\x96\x01\n" +
 	"\fDeleteVertex\x12\x1d.liana.v1.DeleteVertexRequest\x1a\x13.liana.v1.VertexJob\"R\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02BZ\x18:\x01*\"\x13/v1/vertices:delete*&/v1/vertices/{vertex.type}/{vertex.id}\x12\x98\x01\n" +
 	"\n" +
 	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\"X\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02H:\x01*Z\x16:\x01*\"\x11/v1/vertices:hide\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\xa0\x01\n" +
@@ -3786,7 +4153,7 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(EdgeField)(0),                  // 1: liana.v1.EdgeField
@@ -3818,186 +4185,201 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*ListEdgesResponse)(nil),       // 27: liana.v1.ListEdgesResponse
 	(*PackedEdges)(nil),             // 28: liana.v1.PackedEdges
 	(*GetVerticesRequest)(nil),      // 29: liana.v1.GetVerticesRequest
-	(*ListTop)(nil),                 // 30: liana.v1.ListTop
-	(*GetVerticesResponse)(nil),     // 31: liana.v1.GetVerticesResponse
-	(*ValueColumn)(nil),             // 32: liana.v1.ValueColumn
-	(*LabelsColumn)(nil),            // 33: liana.v1.LabelsColumn
-	(*NeighborsColumn)(nil),         // 34: liana.v1.NeighborsColumn
-	(*Neighbors)(nil),               // 35: liana.v1.Neighbors
-	(*ViewerEdgeColumn)(nil),        // 36: liana.v1.ViewerEdgeColumn
-	(*EdgeDetails)(nil),             // 37: liana.v1.EdgeDetails
-	(*GetRankingRequest)(nil),       // 38: liana.v1.GetRankingRequest
-	(*GetRankingResponse)(nil),      // 39: liana.v1.GetRankingResponse
-	(*RankedVertex)(nil),            // 40: liana.v1.RankedVertex
-	nil,                             // 41: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 42: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	nil,                             // 43: liana.v1.MutateEdgesResponse.QuotasEntry
-	nil,                             // 44: liana.v1.EdgeDetails.PropertiesEntry
-	(*Edge)(nil),                    // 45: liana.v1.Edge
-	(*Quota)(nil),                   // 46: liana.v1.Quota
-	(*WriterCall)(nil),              // 47: liana.v1.WriterCall
-	(*Condition)(nil),               // 48: liana.v1.Condition
-	(*WriteHint)(nil),               // 49: liana.v1.WriteHint
-	(*QuotaStatus)(nil),             // 50: liana.v1.QuotaStatus
-	(*Vertex)(nil),                  // 51: liana.v1.Vertex
-	(Cause)(0),                      // 52: liana.v1.Cause
-	(*ItemError)(nil),               // 53: liana.v1.ItemError
-	(*Consistency)(nil),             // 54: liana.v1.Consistency
-	(Direction)(0),                  // 55: liana.v1.Direction
-	(*Window)(nil),                  // 56: liana.v1.Window
-	(*LabelCounts)(nil),             // 57: liana.v1.LabelCounts
-	(*VertexBatch)(nil),             // 58: liana.v1.VertexBatch
-	(Order)(0),                      // 59: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 60: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 61: liana.v1.HideVertexRequest
-	(*UnhideVertexRequest)(nil),     // 62: liana.v1.UnhideVertexRequest
-	(*ClearEdgesRequest)(nil),       // 63: liana.v1.ClearEdgesRequest
-	(*GetVertexJobRequest)(nil),     // 64: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 65: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 66: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 67: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 68: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 69: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 70: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 71: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 72: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 73: liana.v1.IntersectManyResponse
+	(*MetricWindow)(nil),            // 30: liana.v1.MetricWindow
+	(*ListTop)(nil),                 // 31: liana.v1.ListTop
+	(*GetVerticesResponse)(nil),     // 32: liana.v1.GetVerticesResponse
+	(*WindowColumn)(nil),            // 33: liana.v1.WindowColumn
+	(*ValueColumn)(nil),             // 34: liana.v1.ValueColumn
+	(*LabelsColumn)(nil),            // 35: liana.v1.LabelsColumn
+	(*NeighborsColumn)(nil),         // 36: liana.v1.NeighborsColumn
+	(*Neighbors)(nil),               // 37: liana.v1.Neighbors
+	(*ViewerEdgeColumn)(nil),        // 38: liana.v1.ViewerEdgeColumn
+	(*EdgeDetails)(nil),             // 39: liana.v1.EdgeDetails
+	(*GetRankingRequest)(nil),       // 40: liana.v1.GetRankingRequest
+	(*GetRankingResponse)(nil),      // 41: liana.v1.GetRankingResponse
+	(*RankedVertex)(nil),            // 42: liana.v1.RankedVertex
+	(*GetTotalsRequest)(nil),        // 43: liana.v1.GetTotalsRequest
+	(*GetTotalsResponse)(nil),       // 44: liana.v1.GetTotalsResponse
+	(*EdgeTotal)(nil),               // 45: liana.v1.EdgeTotal
+	(*MetricTotal)(nil),             // 46: liana.v1.MetricTotal
+	nil,                             // 47: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 48: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	nil,                             // 49: liana.v1.MutateEdgesResponse.QuotasEntry
+	nil,                             // 50: liana.v1.EdgeDetails.PropertiesEntry
+	(*Edge)(nil),                    // 51: liana.v1.Edge
+	(*Quota)(nil),                   // 52: liana.v1.Quota
+	(*WriterCall)(nil),              // 53: liana.v1.WriterCall
+	(*Condition)(nil),               // 54: liana.v1.Condition
+	(*WriteHint)(nil),               // 55: liana.v1.WriteHint
+	(*QuotaStatus)(nil),             // 56: liana.v1.QuotaStatus
+	(*Vertex)(nil),                  // 57: liana.v1.Vertex
+	(Cause)(0),                      // 58: liana.v1.Cause
+	(*ItemError)(nil),               // 59: liana.v1.ItemError
+	(*Consistency)(nil),             // 60: liana.v1.Consistency
+	(Direction)(0),                  // 61: liana.v1.Direction
+	(*Window)(nil),                  // 62: liana.v1.Window
+	(*LabelCounts)(nil),             // 63: liana.v1.LabelCounts
+	(*VertexBatch)(nil),             // 64: liana.v1.VertexBatch
+	(Order)(0),                      // 65: liana.v1.Order
+	(*PeriodRange)(nil),             // 66: liana.v1.PeriodRange
+	(*DeleteVertexRequest)(nil),     // 67: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 68: liana.v1.HideVertexRequest
+	(*UnhideVertexRequest)(nil),     // 69: liana.v1.UnhideVertexRequest
+	(*ClearEdgesRequest)(nil),       // 70: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil),     // 71: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 72: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 73: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 74: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 75: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 76: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 77: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 78: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 79: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 80: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	45,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	51,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	46,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	47,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	48,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
-	49,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	50,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
-	51,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	51,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	52,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	53,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	54,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
+	55,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	56,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	57,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	57,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
 	0,   // 9: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	47,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	48,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
-	49,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	45,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	53,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	54,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
+	55,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	51,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 14: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	47,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	48,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
+	53,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	54,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
 	1,   // 17: liana.v1.UpdateEdgeRequest.update_mask:type_name -> liana.v1.EdgeField
-	49,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	45,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	55,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	51,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 20: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	46,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	47,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	48,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
-	49,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	50,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	52,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	53,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	54,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
+	55,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	56,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
 	2,   // 26: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	41,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	46,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	48,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
+	47,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	52,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	54,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
 	1,   // 30: liana.v1.Mutation.update_mask:type_name -> liana.v1.EdgeField
 	12,  // 31: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
 	0,   // 32: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	47,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	52,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
+	53,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	58,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
 	3,   // 35: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	53,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.ItemError
-	49,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	42,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	43,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
-	51,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	51,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	54,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	54,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	37,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.EdgeDetails
-	51,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	51,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	54,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	45,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	51,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	55,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	56,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	54,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	57,  // 53: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
-	55,  // 54: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	58,  // 55: liana.v1.BatchCountEdgesRequest.vertices:type_name -> liana.v1.VertexBatch
+	59,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.ItemError
+	55,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	48,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	49,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
+	57,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	57,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	60,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	60,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	39,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.EdgeDetails
+	57,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	57,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	60,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	51,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	57,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	61,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	62,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	60,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	63,  // 53: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
+	61,  // 54: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	64,  // 55: liana.v1.BatchCountEdgesRequest.vertices:type_name -> liana.v1.VertexBatch
 	23,  // 56: liana.v1.BatchCountEdgesRequest.lists:type_name -> liana.v1.ListKind
-	56,  // 57: liana.v1.BatchCountEdgesRequest.window:type_name -> liana.v1.Window
-	54,  // 58: liana.v1.BatchCountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	51,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	55,  // 60: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	59,  // 61: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	56,  // 62: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	54,  // 63: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	45,  // 64: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	62,  // 57: liana.v1.BatchCountEdgesRequest.window:type_name -> liana.v1.Window
+	60,  // 58: liana.v1.BatchCountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	57,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	61,  // 60: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	65,  // 61: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	62,  // 62: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	60,  // 63: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	51,  // 64: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
 	28,  // 65: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	58,  // 66: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	64,  // 66: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
 	23,  // 67: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	51,  // 68: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	54,  // 69: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	30,  // 70: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
-	30,  // 71: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
-	23,  // 72: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
-	32,  // 73: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	32,  // 74: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	36,  // 75: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	33,  // 76: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
-	34,  // 77: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	35,  // 78: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	51,  // 79: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	37,  // 80: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	44,  // 81: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	40,  // 82: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	51,  // 83: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	50,  // 84: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
-	4,   // 85: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	6,   // 86: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	8,   // 87: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	10,  // 88: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13,  // 89: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	19,  // 90: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	15,  // 91: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	17,  // 92: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	26,  // 93: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	21,  // 94: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	24,  // 95: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
-	29,  // 96: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	38,  // 97: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	60,  // 98: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	61,  // 99: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	62,  // 100: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
-	63,  // 101: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	64,  // 102: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	65,  // 103: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	66,  // 104: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	67,  // 105: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	68,  // 106: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	5,   // 107: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	7,   // 108: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	9,   // 109: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	11,  // 110: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14,  // 111: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	20,  // 112: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	16,  // 113: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	18,  // 114: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	27,  // 115: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	22,  // 116: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	25,  // 117: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
-	31,  // 118: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	39,  // 119: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	69,  // 120: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	69,  // 121: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	69,  // 122: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
-	69,  // 123: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	69,  // 124: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	70,  // 125: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	71,  // 126: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	72,  // 127: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	73,  // 128: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	107, // [107:129] is the sub-list for method output_type
-	85,  // [85:107] is the sub-list for method input_type
-	85,  // [85:85] is the sub-list for extension type_name
-	85,  // [85:85] is the sub-list for extension extendee
-	0,   // [0:85] is the sub-list for field type_name
+	57,  // 68: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	60,  // 69: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	31,  // 70: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	31,  // 71: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	30,  // 72: liana.v1.GetVerticesRequest.metric_windows:type_name -> liana.v1.MetricWindow
+	62,  // 73: liana.v1.MetricWindow.window:type_name -> liana.v1.Window
+	23,  // 74: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	34,  // 75: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	34,  // 76: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	38,  // 77: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	35,  // 78: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	36,  // 79: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	33,  // 80: liana.v1.GetVerticesResponse.metric_windows:type_name -> liana.v1.WindowColumn
+	66,  // 81: liana.v1.WindowColumn.range:type_name -> liana.v1.PeriodRange
+	37,  // 82: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	57,  // 83: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	39,  // 84: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	50,  // 85: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	42,  // 86: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	57,  // 87: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	45,  // 88: liana.v1.GetTotalsResponse.edges:type_name -> liana.v1.EdgeTotal
+	46,  // 89: liana.v1.GetTotalsResponse.metrics:type_name -> liana.v1.MetricTotal
+	56,  // 90: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	4,   // 91: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	6,   // 92: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	8,   // 93: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	10,  // 94: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13,  // 95: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	19,  // 96: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	15,  // 97: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	17,  // 98: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	26,  // 99: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	21,  // 100: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	24,  // 101: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
+	29,  // 102: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	40,  // 103: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	43,  // 104: liana.v1.Graph.GetTotals:input_type -> liana.v1.GetTotalsRequest
+	67,  // 105: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	68,  // 106: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	69,  // 107: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
+	70,  // 108: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	71,  // 109: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	72,  // 110: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	73,  // 111: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	74,  // 112: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	75,  // 113: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	5,   // 114: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	7,   // 115: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	9,   // 116: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	11,  // 117: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14,  // 118: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	20,  // 119: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	16,  // 120: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	18,  // 121: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	27,  // 122: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	22,  // 123: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	25,  // 124: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
+	32,  // 125: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	41,  // 126: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	44,  // 127: liana.v1.Graph.GetTotals:output_type -> liana.v1.GetTotalsResponse
+	76,  // 128: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	76,  // 129: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	76,  // 130: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
+	76,  // 131: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	76,  // 132: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	77,  // 133: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	78,  // 134: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	79,  // 135: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	80,  // 136: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	114, // [114:137] is the sub-list for method output_type
+	91,  // [91:114] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -4021,7 +4403,7 @@ func file_liana_v1_graph_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   41,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

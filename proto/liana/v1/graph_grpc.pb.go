@@ -32,6 +32,7 @@ const (
 	Graph_BatchCountEdges_FullMethodName = "/liana.v1.Graph/BatchCountEdges"
 	Graph_GetVertices_FullMethodName     = "/liana.v1.Graph/GetVertices"
 	Graph_GetRanking_FullMethodName      = "/liana.v1.Graph/GetRanking"
+	Graph_GetTotals_FullMethodName       = "/liana.v1.Graph/GetTotals"
 	Graph_DeleteVertex_FullMethodName    = "/liana.v1.Graph/DeleteVertex"
 	Graph_HideVertex_FullMethodName      = "/liana.v1.Graph/HideVertex"
 	Graph_UnhideVertex_FullMethodName    = "/liana.v1.Graph/UnhideVertex"
@@ -92,6 +93,11 @@ type GraphClient interface {
 	// The result is exact, but up to 10 seconds old. It omits the vertices that are hidden or are being
 	// deleted. If a shard is unavailable, the call fails.
 	GetRanking(ctx context.Context, in *GetRankingRequest, opts ...grpc.CallOption) (*GetRankingResponse, error)
+	// Returns the number of edges of each type, and the sum of each metric over all vertices.
+	//
+	// The result is up to 10 seconds old, and is exact once writes stop. If a shard is unavailable, the
+	// call fails.
+	GetTotals(ctx context.Context, in *GetTotalsRequest, opts ...grpc.CallOption) (*GetTotalsResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
 	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. Use
@@ -265,6 +271,16 @@ func (c *graphClient) GetRanking(ctx context.Context, in *GetRankingRequest, opt
 	return out, nil
 }
 
+func (c *graphClient) GetTotals(ctx context.Context, in *GetTotalsRequest, opts ...grpc.CallOption) (*GetTotalsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetTotalsResponse)
+	err := c.cc.Invoke(ctx, Graph_GetTotals_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *graphClient) DeleteVertex(ctx context.Context, in *DeleteVertexRequest, opts ...grpc.CallOption) (*VertexJob, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(VertexJob)
@@ -413,6 +429,11 @@ type GraphServer interface {
 	// The result is exact, but up to 10 seconds old. It omits the vertices that are hidden or are being
 	// deleted. If a shard is unavailable, the call fails.
 	GetRanking(context.Context, *GetRankingRequest) (*GetRankingResponse, error)
+	// Returns the number of edges of each type, and the sum of each metric over all vertices.
+	//
+	// The result is up to 10 seconds old, and is exact once writes stop. If a shard is unavailable, the
+	// call fails.
+	GetTotals(context.Context, *GetTotalsRequest) (*GetTotalsResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
 	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. Use
@@ -494,6 +515,9 @@ func (UnimplementedGraphServer) GetVertices(context.Context, *GetVerticesRequest
 }
 func (UnimplementedGraphServer) GetRanking(context.Context, *GetRankingRequest) (*GetRankingResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetRanking not implemented")
+}
+func (UnimplementedGraphServer) GetTotals(context.Context, *GetTotalsRequest) (*GetTotalsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetTotals not implemented")
 }
 func (UnimplementedGraphServer) DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteVertex not implemented")
@@ -777,6 +801,24 @@ func _Graph_GetRanking_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Graph_GetTotals_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetTotalsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GraphServer).GetTotals(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Graph_GetTotals_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GraphServer).GetTotals(ctx, req.(*GetTotalsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Graph_DeleteVertex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DeleteVertexRequest)
 	if err := dec(in); err != nil {
@@ -990,6 +1032,10 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetRanking",
 			Handler:    _Graph_GetRanking_Handler,
+		},
+		{
+			MethodName: "GetTotals",
+			Handler:    _Graph_GetTotals_Handler,
 		},
 		{
 			MethodName: "DeleteVertex",

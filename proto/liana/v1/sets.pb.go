@@ -244,7 +244,10 @@ type CombineListsRequest struct {
 	MaxEdges    int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
 	Consistency *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Required.
-	Op            SetOp `protobuf:"varint,7,opt,name=op,proto3,enum=liana.v1.SetOp" json:"op,omitempty"`
+	Op SetOp `protobuf:"varint,7,opt,name=op,proto3,enum=liana.v1.SetOp" json:"op,omitempty"`
+	// Returns the number of members instead of the members. It requires INTERSECTION or DIFFERENCE, and
+	// ignores page_size.
+	CountOnly     bool `protobuf:"varint,8,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -328,6 +331,13 @@ func (x *CombineListsRequest) GetOp() SetOp {
 	return SetOp_SET_OP_UNSPECIFIED
 }
 
+func (x *CombineListsRequest) GetCountOnly() bool {
+	if x != nil {
+		return x.CountOnly
+	}
+	return false
+}
+
 type CombineListsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// See SetOp for the order.
@@ -335,7 +345,12 @@ type CombineListsResponse struct {
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// The number of members, if the request sets count_only.
+	Count int64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	// True if the count has reached max_edges, so that there may be more members. A request with
+	// next_page_token counts those.
+	LimitReached  bool `protobuf:"varint,5,opt,name=limit_reached,json=limitReached,proto3" json:"limit_reached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -389,6 +404,20 @@ func (x *CombineListsResponse) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *CombineListsResponse) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *CombineListsResponse) GetLimitReached() bool {
+	if x != nil {
+		return x.LimitReached
+	}
+	return false
 }
 
 // Requests the intersection of A with each of many lists. For example, for each note in a feed, it
@@ -624,7 +653,7 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x06b_time\x18\x03 \x01(\x03H\x01R\x05bTime\x88\x01\x01\x12\x12\n" +
 	"\x04type\x18\x04 \x01(\tR\x04typeB\t\n" +
 	"\a_a_timeB\t\n" +
-	"\a_b_time\"\x8c\x02\n" +
+	"\a_b_time\"\xab\x02\n" +
 	"\x13CombineListsRequest\x12 \n" +
 	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x12 \n" +
 	"\x01b\x18\x02 \x01(\v2\x12.liana.v1.EdgeListR\x01b\x12\x1b\n" +
@@ -633,11 +662,15 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
 	"\tmax_edges\x18\x05 \x01(\x05R\bmaxEdges\x127\n" +
 	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1f\n" +
-	"\x02op\x18\a \x01(\x0e2\x0f.liana.v1.SetOpR\x02op\"\x83\x01\n" +
+	"\x02op\x18\a \x01(\x0e2\x0f.liana.v1.SetOpR\x02op\x12\x1d\n" +
+	"\n" +
+	"count_only\x18\b \x01(\bR\tcountOnly\"\xbe\x01\n" +
 	"\x14CombineListsResponse\x12-\n" +
 	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\xc8\x02\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\x03R\x05count\x12#\n" +
+	"\rlimit_reached\x18\x05 \x01(\bR\flimitReached\"\xc8\x02\n" +
 	"\x14IntersectManyRequest\x12 \n" +
 	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x121\n" +
 	"\bvertices\x18\x02 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12\x12\n" +

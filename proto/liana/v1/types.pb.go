@@ -803,6 +803,70 @@ func (x *Window) GetAllow1970() bool {
 	return false
 }
 
+// The whole periods of a metric that a result covers. Times are in microseconds since the Unix epoch.
+type PeriodRange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The start of the first period.
+	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	// The end of the last period, which may be in the future. It equals since if there is no period.
+	Until int64 `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
+	// The length of each period, in microseconds.
+	Step          int64 `protobuf:"varint,3,opt,name=step,proto3" json:"step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeriodRange) Reset() {
+	*x = PeriodRange{}
+	mi := &file_liana_v1_types_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeriodRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeriodRange) ProtoMessage() {}
+
+func (x *PeriodRange) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PeriodRange.ProtoReflect.Descriptor instead.
+func (*PeriodRange) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PeriodRange) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *PeriodRange) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
+func (x *PeriodRange) GetStep() int64 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
 // Limits how often a write may take effect, for example 100 new likes per day. The server checks
 // and consumes the quota atomically with the write. If the quota is used up, the write fails with
 // QUOTA_EXCEEDED and changes nothing.
@@ -831,7 +895,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_liana_v1_types_proto_msgTypes[8]
+	mi := &file_liana_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -843,7 +907,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[8]
+	mi := &file_liana_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -856,7 +920,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Quota) GetName() string {
@@ -901,7 +965,7 @@ type QuotaStatus struct {
 
 func (x *QuotaStatus) Reset() {
 	*x = QuotaStatus{}
-	mi := &file_liana_v1_types_proto_msgTypes[9]
+	mi := &file_liana_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +977,7 @@ func (x *QuotaStatus) String() string {
 func (*QuotaStatus) ProtoMessage() {}
 
 func (x *QuotaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[9]
+	mi := &file_liana_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +990,7 @@ func (x *QuotaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaStatus.ProtoReflect.Descriptor instead.
 func (*QuotaStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *QuotaStatus) GetRemaining() int64 {
@@ -964,7 +1028,7 @@ type ItemError struct {
 
 func (x *ItemError) Reset() {
 	*x = ItemError{}
-	mi := &file_liana_v1_types_proto_msgTypes[10]
+	mi := &file_liana_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -976,7 +1040,7 @@ func (x *ItemError) String() string {
 func (*ItemError) ProtoMessage() {}
 
 func (x *ItemError) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[10]
+	mi := &file_liana_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -989,7 +1053,7 @@ func (x *ItemError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemError.ProtoReflect.Descriptor instead.
 func (*ItemError) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ItemError) GetIndex() uint32 {
@@ -1053,7 +1117,7 @@ type WriteHint struct {
 
 func (x *WriteHint) Reset() {
 	*x = WriteHint{}
-	mi := &file_liana_v1_types_proto_msgTypes[11]
+	mi := &file_liana_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1129,7 @@ func (x *WriteHint) String() string {
 func (*WriteHint) ProtoMessage() {}
 
 func (x *WriteHint) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[11]
+	mi := &file_liana_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1142,7 @@ func (x *WriteHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHint.ProtoReflect.Descriptor instead.
 func (*WriteHint) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WriteHint) GetFirstSlot() uint32 {
@@ -1128,7 +1192,7 @@ type WriterCall struct {
 
 func (x *WriterCall) Reset() {
 	*x = WriterCall{}
-	mi := &file_liana_v1_types_proto_msgTypes[12]
+	mi := &file_liana_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1204,7 @@ func (x *WriterCall) String() string {
 func (*WriterCall) ProtoMessage() {}
 
 func (x *WriterCall) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[12]
+	mi := &file_liana_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1217,7 @@ func (x *WriterCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriterCall.ProtoReflect.Descriptor instead.
 func (*WriterCall) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WriterCall) GetIdHigh() uint64 {
@@ -1230,7 +1294,11 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x05until\x18\x02 \x01(\x03H\x01R\x05until\x88\x01\x01\x12\x1c\n" +
 	"\tallow1970\x18\x03 \x01(\bR\tallow1970B\b\n" +
 	"\x06_sinceB\b\n" +
-	"\x06_until\"\x86\x01\n" +
+	"\x06_until\"M\n" +
+	"\vPeriodRange\x12\x14\n" +
+	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\x12\x12\n" +
+	"\x04step\x18\x03 \x01(\x03R\x04step\"\x86\x01\n" +
 	"\x05Quota\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
@@ -1304,7 +1372,7 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
 	(Cause)(0),          // 1: liana.v1.Cause
@@ -1318,17 +1386,18 @@ var file_liana_v1_types_proto_goTypes = []any{
 	(*LabelCount)(nil),  // 9: liana.v1.LabelCount
 	(*Consistency)(nil), // 10: liana.v1.Consistency
 	(*Window)(nil),      // 11: liana.v1.Window
-	(*Quota)(nil),       // 12: liana.v1.Quota
-	(*QuotaStatus)(nil), // 13: liana.v1.QuotaStatus
-	(*ItemError)(nil),   // 14: liana.v1.ItemError
-	(*WriteHint)(nil),   // 15: liana.v1.WriteHint
-	(*WriterCall)(nil),  // 16: liana.v1.WriterCall
-	nil,                 // 17: liana.v1.Edge.PropertiesEntry
+	(*PeriodRange)(nil), // 12: liana.v1.PeriodRange
+	(*Quota)(nil),       // 13: liana.v1.Quota
+	(*QuotaStatus)(nil), // 14: liana.v1.QuotaStatus
+	(*ItemError)(nil),   // 15: liana.v1.ItemError
+	(*WriteHint)(nil),   // 16: liana.v1.WriteHint
+	(*WriterCall)(nil),  // 17: liana.v1.WriterCall
+	nil,                 // 18: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
 	4,  // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
 	4,  // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	17, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	18, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
 	9,  // 3: liana.v1.LabelCounts.top:type_name -> liana.v1.LabelCount
 	2,  // 4: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
 	5,  // [5:5] is the sub-list for method output_type
@@ -1350,7 +1419,7 @@ func file_liana_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3098,6 +3098,7 @@ type CounterEdit struct {
 	Receipt           string `protobuf:"bytes,17,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	Cause             uint32 `protobuf:"varint,18,opt,name=cause,proto3" json:"cause,omitempty"`
 	ReceiptTtlSeconds int64  `protobuf:"varint,19,opt,name=receipt_ttl_seconds,json=receiptTtlSeconds,proto3" json:"receipt_ttl_seconds,omitempty"`
+	Time              int64  `protobuf:"varint,20,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -3261,6 +3262,13 @@ func (x *CounterEdit) GetCause() uint32 {
 func (x *CounterEdit) GetReceiptTtlSeconds() int64 {
 	if x != nil {
 		return x.ReceiptTtlSeconds
+	}
+	return 0
+}
+
+func (x *CounterEdit) GetTime() int64 {
+	if x != nil {
+		return x.Time
 	}
 	return 0
 }
@@ -5137,7 +5145,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
 	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"A\n" +
 	"\x13EditCountersRequest\x12*\n" +
-	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xda\x04\n" +
+	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xee\x04\n" +
 	"\vCounterEdit\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x1e\n" +
@@ -5164,7 +5172,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"age_millis\x18\x10 \x01(\x04R\tageMillis\x12\x18\n" +
 	"\areceipt\x18\x11 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05cause\x18\x12 \x01(\rR\x05cause\x12.\n" +
-	"\x13receipt_ttl_seconds\x18\x13 \x01(\x03R\x11receiptTtlSecondsB\x06\n" +
+	"\x13receipt_ttl_seconds\x18\x13 \x01(\x03R\x11receiptTtlSeconds\x12\x12\n" +
+	"\x04time\x18\x14 \x01(\x03R\x04timeB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xf3\x01\n" +
 	"\n" +

@@ -1093,7 +1093,9 @@ type FindDerivedResponse struct {
 	// The requested positions are unavailable. The caller must restart the comparison.
 	Retry bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
 	// The number of slots that the shard owned.
-	Slots         uint32 `protobuf:"varint,5,opt,name=slots,proto3" json:"slots,omitempty"`
+	Slots uint32 `protobuf:"varint,5,opt,name=slots,proto3" json:"slots,omitempty"`
+	// The time by which the scan omits expired periods, in microseconds since the Unix epoch.
+	Now           int64 `protobuf:"varint,6,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1152,6 +1154,13 @@ func (x *FindDerivedResponse) GetRetry() bool {
 func (x *FindDerivedResponse) GetSlots() uint32 {
 	if x != nil {
 		return x.Slots
+	}
+	return 0
+}
+
+func (x *FindDerivedResponse) GetNow() int64 {
+	if x != nil {
+		return x.Now
 	}
 	return 0
 }
@@ -1247,12 +1256,14 @@ func (*MarkCorruptResponse) Descriptor() ([]byte, []int) {
 // DerivedPart is one shard's contribution to a derived counter (sum), and the counter's value if
 // the shard stores it.
 type DerivedPart struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
-	VertexId      uint64                 `protobuf:"fixed64,2,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
-	Metric        uint32                 `protobuf:"varint,3,opt,name=metric,proto3" json:"metric,omitempty"`
-	Sum           int64                  `protobuf:"zigzag64,4,opt,name=sum,proto3" json:"sum,omitempty"`
-	Value         int64                  `protobuf:"zigzag64,5,opt,name=value,proto3" json:"value,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	VertexType uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	VertexId   uint64                 `protobuf:"fixed64,2,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
+	Metric     uint32                 `protobuf:"varint,3,opt,name=metric,proto3" json:"metric,omitempty"`
+	Sum        int64                  `protobuf:"zigzag64,4,opt,name=sum,proto3" json:"sum,omitempty"`
+	Value      int64                  `protobuf:"zigzag64,5,opt,name=value,proto3" json:"value,omitempty"`
+	// A graph.Period, or 0 for the total.
+	Period        uint32 `protobuf:"varint,6,opt,name=period,proto3" json:"period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1318,6 +1329,13 @@ func (x *DerivedPart) GetSum() int64 {
 func (x *DerivedPart) GetValue() int64 {
 	if x != nil {
 		return x.Value
+	}
+	return 0
+}
+
+func (x *DerivedPart) GetPeriod() uint32 {
+	if x != nil {
+		return x.Period
 	}
 	return 0
 }
@@ -1418,26 +1436,28 @@ const file_peer_v1_check_proto_rawDesc = "" +
 	"\breceived\x18\x05 \x03(\v2).peer.v1.FindDerivedRequest.ReceivedEntryR\breceived\x1a;\n" +
 	"\rReceivedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xf2\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x84\x02\n" +
 	"\x13FindDerivedResponse\x12*\n" +
 	"\x05parts\x18\x01 \x03(\v2\x14.peer.v1.DerivedPartR\x05parts\x12F\n" +
 	"\breceived\x18\x03 \x03(\v2*.peer.v1.FindDerivedResponse.ReceivedEntryR\breceived\x12\x14\n" +
 	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x14\n" +
-	"\x05slots\x18\x05 \x01(\rR\x05slots\x1a;\n" +
+	"\x05slots\x18\x05 \x01(\rR\x05slots\x12\x10\n" +
+	"\x03now\x18\x06 \x01(\x03R\x03now\x1a;\n" +
 	"\rReceivedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"B\n" +
 	"\x12MarkCorruptRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x15\n" +
-	"\x13MarkCorruptResponse\"\x8b\x01\n" +
+	"\x13MarkCorruptResponse\"\xa3\x01\n" +
 	"\vDerivedPart\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
 	"\tvertex_id\x18\x02 \x01(\x06R\bvertexId\x12\x16\n" +
 	"\x06metric\x18\x03 \x01(\rR\x06metric\x12\x10\n" +
 	"\x03sum\x18\x04 \x01(\x12R\x03sum\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\x12R\x05value2\xf8\x04\n" +
+	"\x05value\x18\x05 \x01(\x12R\x05value\x12\x16\n" +
+	"\x06period\x18\x06 \x01(\rR\x06period2\xf8\x04\n" +
 	"\x05Check\x12N\n" +
 	"\rCheckReplicas\x12\x1d.peer.v1.CheckReplicasRequest\x1a\x1e.peer.v1.CheckReplicasResponse\x12H\n" +
 	"\vGetChecksum\x12\x1b.peer.v1.GetChecksumRequest\x1a\x1c.peer.v1.GetChecksumResponse\x125\n" +

@@ -94,8 +94,11 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 
 	if err == nil && !req.GetDryRun() {
 		resp.Pending = s.awaitSchema(ctx, applied)
+		if !resp.Pending {
+			err = s.confirmPeriods(ctx, applied, resp)
+		}
 	}
-	if err == nil && !resp.Changed && s.schema().Version > firstVersion {
+	if err == nil && !resp.Changed && s.schema().Version > resp.Version {
 		err = graph.ErrSchemaChanged // The file was compared with an outdated schema.
 	}
 	if err != nil {
@@ -112,10 +115,37 @@ func (s *adminService) awaitSchema(ctx context.Context, applied *graph.Schema) (
 	return s.schemas.AwaitSchema(ctx, applied.Version) != nil
 }
 
+// confirmPeriods records the first complete period of each metric whose periods are pending in applied. All shards must
+// have adopted that schema. It updates the version in resp.
+func (s *adminService) confirmPeriods(ctx context.Context, applied *graph.Schema, resp *pb.PutSchemaResponse) error {
+	confirmed := applied.Confirmed(s.now().UnixMicro())
+	if confirmed == applied {
+		return nil
+	}
+
+	err := s.cluster.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
+		if current.Version != applied.Version {
+			confirmed = current // The later change confirms the periods.
+		}
+		return confirmed, nil
+	})
+	if err != nil {
+		return fmt.Errorf("the schema was applied, but its new periods are not in use yet; repeat the call: %w", err)
+	}
+
+	resp.Version = confirmed.Version
+	resp.Pending = s.awaitSchema(ctx, confirmed)
+	return nil
+}
+
 // confirmationReason returns why the user must confirm the schema change from current to next, or
 // "" if no confirmation is needed.
 func (s *adminService) confirmationReason(ctx context.Context, current, next *graph.Schema) string {
 	const maxNames = 3
+	if discarded := next.DiscardedPeriods(current); len(discarded) > 0 {
+		return "it discards periods of " + strings.Join(abbreviate(discarded, maxNames), ", ")
+	}
+
 	dropped := next.DroppedSince(current.Version)
 	if len(dropped) == 0 {
 		return ""

@@ -43,9 +43,8 @@ func (v Values) CheckFinished(ctx context.Context, client lianav1.GraphClient, s
 		edgeTypes = append(edgeTypes, name)
 	}
 	for _, d := range v.Derived(schema, schema.DerivedCounters()) {
-		sum, _ := schema.EdgeTypeByID(d.Sum)
 		over, _ := schema.EdgeTypeByID(d.Over)
-		edgeTypes = append(edgeTypes, sum.Name, over.Name)
+		edgeTypes = append(edgeTypes, d.SumName(), over.Name)
 	}
 	if len(edgeTypes) == 0 {
 		return nil

@@ -826,6 +826,27 @@ func local_request_Graph_GetRanking_0(ctx context.Context, marshaler runtime.Mar
 	return msg, metadata, err
 }
 
+func request_Graph_GetTotals_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.GraphClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+	var (
+		protoReq extLianav1.GetTotalsRequest
+		metadata runtime.ServerMetadata
+	)
+	if req.Body != nil {
+		_, _ = io.Copy(io.Discard, req.Body)
+	}
+	msg, err := client.GetTotals(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
+	return msg, metadata, err
+}
+
+func local_request_Graph_GetTotals_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.GraphServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+	var (
+		protoReq extLianav1.GetTotalsRequest
+		metadata runtime.ServerMetadata
+	)
+	msg, err := server.GetTotals(ctx, &protoReq)
+	return msg, metadata, err
+}
+
 var filter_Graph_DeleteVertex_0 = &utilities.DoubleArray{Encoding: map[string]int{"vertex": 0, "type": 1, "id": 2}, Base: []int{1, 1, 1, 2, 0, 0}, Check: []int{0, 1, 2, 2, 3, 4}}
 
 func request_Graph_DeleteVertex_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.GraphClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
@@ -1655,6 +1676,26 @@ func RegisterGraphHandlerServer(ctx context.Context, mux *runtime.ServeMux, serv
 		}
 		forward_Graph_GetRanking_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
+	mux.Handle(http.MethodGet, pattern_Graph_GetTotals_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		var stream runtime.ServerTransportStream
+		ctx = grpc.NewContextWithServerTransportStream(ctx, &stream)
+		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Graph/GetTotals", runtime.WithHTTPPathPattern("/v1/totals"))
+		if err != nil {
+			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		resp, md, err := local_request_Graph_GetTotals_0(annotatedContext, inboundMarshaler, server, req, pathParams)
+		md.HeaderMD, md.TrailerMD = metadata.Join(md.HeaderMD, stream.Header()), metadata.Join(md.TrailerMD, stream.Trailer())
+		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
+		if err != nil {
+			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		forward_Graph_GetTotals_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+	})
 	mux.Handle(http.MethodDelete, pattern_Graph_DeleteVertex_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
@@ -2180,6 +2221,23 @@ func RegisterGraphHandlerClient(ctx context.Context, mux *runtime.ServeMux, clie
 		}
 		forward_Graph_GetRanking_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
+	mux.Handle(http.MethodGet, pattern_Graph_GetTotals_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Graph/GetTotals", runtime.WithHTTPPathPattern("/v1/totals"))
+		if err != nil {
+			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		resp, md, err := request_Graph_GetTotals_0(annotatedContext, inboundMarshaler, client, req, pathParams)
+		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
+		if err != nil {
+			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		forward_Graph_GetTotals_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+	})
 	mux.Handle(http.MethodDelete, pattern_Graph_DeleteVertex_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
@@ -2419,6 +2477,7 @@ var (
 	pattern_Graph_BatchCountEdges_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "edges"}, "batchCount"))
 	pattern_Graph_GetVertices_0     = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "vertices"}, "batchGet"))
 	pattern_Graph_GetRanking_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2}, []string{"v1", "rankings", "name"}, ""))
+	pattern_Graph_GetTotals_0       = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "totals"}, ""))
 	pattern_Graph_DeleteVertex_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "vertices", "vertex.type", "vertex.id"}, ""))
 	pattern_Graph_DeleteVertex_1    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "vertices"}, "delete"))
 	pattern_Graph_HideVertex_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "vertices", "vertex.type", "vertex.id"}, "hide"))
@@ -2449,6 +2508,7 @@ var (
 	forward_Graph_BatchCountEdges_0 = runtime.ForwardResponseMessage
 	forward_Graph_GetVertices_0     = runtime.ForwardResponseMessage
 	forward_Graph_GetRanking_0      = runtime.ForwardResponseMessage
+	forward_Graph_GetTotals_0       = runtime.ForwardResponseMessage
 	forward_Graph_DeleteVertex_0    = runtime.ForwardResponseMessage
 	forward_Graph_DeleteVertex_1    = runtime.ForwardResponseMessage
 	forward_Graph_HideVertex_0      = runtime.ForwardResponseMessage

@@ -1,0 +1,183 @@
+package state
+
+import (
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// A metric with periods has a counter for each period in which its increments do not add up to 0. An increment changes
+// that counter in the same entry as the total. See codec.PeriodRow for the layout.
+//
+// Invariant: each period that graph.Periods.Keeps has received all of its increments. An older period receives no more,
+// and no read may use it. It is deleted by a CmdTrimPeriods, for which the leader finds the rows.
+
+// periodsOf returns the periods of the metric of c, or nil.
+func (cs *counterSet) periodsOf(c *graph.CounterRef) *graph.Periods {
+	if c.Key != "" {
+		return nil
+	}
+	return cs.meta.schema.PeriodsOf(c.Vertex.Type, c.Metric)
+}
+
+// periodOfEdit returns the counter of the period in which an edit has happened.
+func periodOfEdit(e *graph.CounterEdit, ps *graph.Periods, now int64) graph.CounterRef {
+	at := now
+	if e.Time != 0 {
+		at = min(e.Time, now)
+	}
+
+	c := e.Counter
+	c.Period = ps.PeriodOf(at)
+	return c
+}
+
+// editWithPeriods is like editValue for a metric that has the periods ps.
+func (cs *counterSet) editWithPeriods(
+	e *graph.CounterEdit, bounds counter.Bounds, ps *graph.Periods,
+) (effect codec.EditEffect, err error) {
+	period := periodOfEdit(e, ps, cs.meta.clock.Now)
+	isKept := ps.Keeps(period.Period, cs.meta.clock.Now)
+	cs.work.charge(seekWork)
+
+	switch {
+	case e.Kind == counter.Put && e.Time != 0:
+		effect.EditResult = counter.EditResult{Value: e.Value, Outcome: counter.Applied, Changed: isKept}
+		return effect, cs.setPeriod(period, e.Value, e.Cause)
+
+	case e.Kind == counter.Add && isKept:
+		return cs.addWithPeriod(e, bounds, period)
+	}
+
+	if effect, err = cs.editValue(e, bounds); err != nil || e.Kind != counter.Remove {
+		return effect, err
+	}
+	if effect.Outcome != counter.Applied {
+		return effect, nil
+	}
+	return effect, cs.removePeriods(e.Counter, ps, e.Cause)
+}
+
+// addWithPeriod applies an increment to both the total and the given period, or to neither.
+func (cs *counterSet) addWithPeriod(
+	e *graph.CounterEdit, bounds counter.Bounds, period graph.CounterRef,
+) (effect codec.EditEffect, err error) {
+	old, err := cs.state.Get(cs.ref(&period), cs.meta.clock.Now)
+	if err != nil {
+		return effect, err
+	}
+
+	// The period can overflow before the total does, because a Put changes only one of them.
+	if sum := old.Value + e.Value; (sum < old.Value) != (e.Value < 0) {
+		effect.Outcome = counter.Overflow
+		return effect, nil
+	}
+
+	if effect, err = cs.editValue(e, bounds); err != nil || !effect.Changed {
+		return effect, err
+	}
+	return effect, cs.addToPeriod(period, e.Value, e.Cause)
+}
+
+// addToPeriod adds to the period of c, which must be kept. The caller must also mark the total as changed.
+func (cs *counterSet) addToPeriod(c graph.CounterRef, delta int64, cause graph.Cause) error {
+	value, err := cs.state.ApplyDerived(cs.ref(&c), delta)
+	if err != nil {
+		return fmt.Errorf("counter %v metric %d period %v: %w", c.Vertex, c.Metric, c.Period, err)
+	}
+
+	cs.markChanged(c, value-delta, cause)
+	return cs.onMetricChanged(c, delta)
+}
+
+// changePeriod adds to the period of c without changing the total. It does nothing unless that period is kept.
+func (cs *counterSet) changePeriod(c graph.CounterRef, delta int64, cause graph.Cause) error {
+	if delta == 0 || !cs.periodsOf(&c).Keeps(c.Period, cs.meta.clock.Now) {
+		return nil
+	}
+
+	// Only the record of the total tells tokens and rankings that the slot has changed.
+	total := graph.CounterRef{Vertex: c.Vertex, Metric: c.Metric}
+	current, err := cs.state.Get(cs.ref(&total), cs.meta.clock.Now)
+	if err != nil {
+		return err
+	}
+	cs.markChanged(total, current.Value, cause)
+
+	return cs.addToPeriod(c, delta, cause)
+}
+
+// setPeriod is like changePeriod, but sets the value. The metric must have periods.
+func (cs *counterSet) setPeriod(c graph.CounterRef, value int64, cause graph.Cause) error {
+	if c.Period == 0 {
+		return nil // The time is at the start of 1970.
+	}
+
+	old, err := cs.state.Get(cs.ref(&c), cs.meta.clock.Now)
+	if err != nil {
+		return err
+	}
+	return cs.changePeriod(c, value-old.Value, cause)
+}
+
+// readPeriods returns the periods of a metric that are kept and are not 0.
+func (cs *counterSet) readPeriods(c graph.CounterRef, ps *graph.Periods) (values []graph.PeriodValue, err error) {
+	stored := ps.Stored(cs.meta.clock.Now)
+	cs.work.charge(seekWork * (1 + ps.Len(stored)/codec.PeriodsPerRow))
+
+	for c.Period = stored.Since; c.Period < stored.Until; c.Period = ps.Next(c.Period) {
+		current, err := cs.state.Get(cs.ref(&c), cs.meta.clock.Now)
+		if err != nil {
+			return nil, err
+		}
+		if current.Exists && c.Period != 0 {
+			values = append(values, graph.PeriodValue{Period: c.Period, Value: current.Value})
+		}
+	}
+	return values, nil
+}
+
+// removePeriods deletes all periods of a metric.
+func (cs *counterSet) removePeriods(c graph.CounterRef, ps *graph.Periods, cause graph.Cause) error {
+	values, err := cs.readPeriods(c, ps)
+	if err != nil {
+		return err
+	}
+
+	for _, v := range values {
+		period := c
+		period.Period = v.Period
+		if err := cs.changePeriod(period, -v.Value, cause); err != nil {
+			return err
+		}
+	}
+	return cs.removeExpiredPeriods(c, ps)
+}
+
+// removeExpiredPeriods deletes the expired periods of a metric that share their row with a kept one. The row would
+// otherwise hold the ID of a deleted vertex until its last period has expired.
+func (cs *counterSet) removeExpiredPeriods(c graph.CounterRef, ps *graph.Periods) error {
+	c.Period = ps.Stored(cs.meta.clock.Now).Since
+	firstKept := codec.AppendPeriodRef(&c, ps.Calendar, nil)
+	return cs.state.RemoveFieldsBefore(firstKept)
+}
+
+// applyTrimPeriods applies CmdTrimPeriods. The schema or the shard's slots may have changed since it was proposed.
+func (cs *counterSet) applyTrimPeriods(keys [][]byte) error {
+	cs.work.charge(len(keys) * seekWork)
+	for _, key := range keys {
+		row, ok := codec.ParsePeriodKey(key)
+		slot := graph.SlotOf(row.Vertex)
+		if !ok || !cs.meta.serves(slot) || row.IsKept(cs.meta.schema, cs.meta.clock.Now) {
+			continue
+		}
+
+		end := counter.Ref{Slot: uint16(slot), Row: key, Field: codec.PeriodsPerRow}
+		if err := cs.state.RemoveFieldsBefore(end); err != nil {
+			return err
+		}
+	}
+	return nil
+}

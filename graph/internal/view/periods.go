@@ -1,0 +1,62 @@
+package view
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// ReadPeriods calls fn with each period of r, oldest first. c is a metric that has the given calendar.
+func (v *View) ReadPeriods(
+	c graph.CounterRef, calendar graph.Calendar, r graph.PeriodRange, fn func(graph.PeriodValue),
+) error {
+	var keyBuf, rowBuf [96]byte
+	for c.Period = r.Since; c.Period < r.Until; {
+		ref := codec.AppendPeriodRef(&c, calendar, keyBuf[:0])
+		row, err := v.counterRow(rowBuf[:0], &c, ref.Row)
+		if err != nil {
+			return err
+		}
+
+		for field := ref.Field; field < codec.PeriodsPerRow && c.Period < r.Until; field++ {
+			fn(graph.PeriodValue{Period: c.Period, Value: row.Get(field, v.Now).Value})
+			c.Period = calendar.Next(c.Period)
+		}
+	}
+	return nil
+}
+
+// FindExpiredPeriods returns the keys of rows of periods that are no longer kept at the given time, starting at the key
+// from. It also returns the key at which to continue, or nil at the end. It makes at most limit steps.
+//
+// It skips the kept rows of each metric with one seek, so its cost follows the rows that have expired.
+func (v *View) FindExpiredPeriods(from []byte, now int64, limit int) (keys [][]byte, next []byte, err error) {
+	it, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
+	if err != nil {
+		return nil, nil, err
+	}
+	defer it.Close()
+
+	for ok := it.SeekGE(from); ok; limit-- {
+		if limit == 0 {
+			return keys, bytes.Clone(it.Key()), nil
+		}
+
+		slot := binary.BigEndian.Uint16(it.Key())
+		row, isPeriod := codec.ParsePeriodKey(it.Key())
+		switch first := codec.SlotPeriodPrefix(slot); {
+		case !isPeriod && bytes.Compare(it.Key(), first) < 0:
+			ok = it.SeekGE(first)
+		case !isPeriod:
+			ok = it.SeekGE(codec.SlotPeriodPrefix(slot + 1))
+		case row.IsKept(v.Schema, now):
+			ok = it.SeekGE(row.SpanFrom(graph.Slot(slot)).Upper)
+		default:
+			keys = append(keys, bytes.Clone(it.Key()))
+			ok = it.Next()
+		}
+	}
+	return keys, nil, it.Error()
+}

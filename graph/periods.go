@@ -1,0 +1,153 @@
+package graph
+
+import (
+	"fmt"
+	"math"
+	"time"
+)
+
+// Limits of the periods of a metric.
+const (
+	// MaxPeriods limits the periods that a metric keeps. It allows 100 days in steps of an hour.
+	MaxPeriods = 2400
+	// MaxPeriodReads limits the periods of all windows in one request.
+	MaxPeriodReads = 1_000_000
+
+	maxStep = 366 * day
+
+	// periodGrace is how much longer a period is stored than it may be requested. It covers the differences between
+	// the clocks of a client, a gateway and a shard.
+	periodGrace = time.Hour
+)
+
+// A Period identifies a period of a metric by its start, in minutes since 1970. The value 0 stands for the total.
+type Period uint32
+
+// Micros returns the start of p in Unix microseconds.
+func (p Period) Micros() int64 { return int64(p) * time.Minute.Microseconds() }
+
+// String returns the start of p in RFC 3339 format.
+func (p Period) String() string { return time.UnixMicro(p.Micros()).UTC().Format(time.RFC3339) }
+
+// A PeriodRange holds the periods that start at or after Since, and before Until.
+type PeriodRange struct{ Since, Until Period }
+
+// A PeriodValue is the value of a metric in one period, or its total.
+type PeriodValue struct {
+	Period Period
+	Value  int64
+}
+
+// A Calendar divides time into periods. As for a Quota, they are counted from midnight on January 1, 1970 in the time
+// zone of Offset.
+type Calendar struct {
+	Step   time.Duration // a whole number of hours
+	Offset time.Duration // east of UTC, a whole number of minutes
+}
+
+// PeriodOf returns the period that contains t, which is in Unix microseconds. It returns 0 if that period does not
+// start after 1970.
+func (c Calendar) PeriodOf(t int64) Period {
+	t = min(max(t, 0), StartOf10000)
+	step := c.Step.Microseconds()
+	start := t - (t+c.Offset.Microseconds()+step*24)%step
+	return Period(max(start, 0) / time.Minute.Microseconds())
+}
+
+// Next returns the period after p.
+func (c Calendar) Next(p Period) Period { return p + Period(c.Step/time.Minute) }
+
+// Len returns the number of periods in r.
+func (c Calendar) Len(r PeriodRange) int { return int(r.Until-r.Since) / int(c.Step/time.Minute) }
+
+// Periods declares that a metric keeps the sum of its increments in each period.
+//
+// If periods are added to an existing metric, its earlier increments are in no period. The same holds for the periods
+// that had expired when Keep was raised. Since excludes both. Each shard adopts a schema at its own time, so Since is
+// known only once all of them have. Until then the periods are pending; see Schema.Confirmed.
+type Periods struct {
+	Calendar
+	Keep time.Duration
+	// Since is the first period that is complete, or 0 if all are.
+	Since Period
+
+	// pendingKeep, if not nil, is for how long before their adoption the shards have complete periods. It is negative
+	// if they have none.
+	pendingKeep *time.Duration
+}
+
+// First returns the oldest period that may be read at the given time, which is in Unix microseconds. It is in the
+// future if the periods have just been declared.
+func (ps *Periods) First(now int64) Period {
+	// A client whose clock is a little behind can still ask for all that is kept.
+	oldest := ps.PeriodOf(now - ps.Keep.Microseconds() - maxClockAhead)
+	return max(oldest, ps.firstComplete(now))
+}
+
+// firstComplete returns the value that Since gets if all shards have adopted the schema by the given time.
+func (ps *Periods) firstComplete(now int64) Period {
+	if ps.pendingKeep == nil {
+		return ps.Since
+	}
+	return max(ps.Since, ps.PeriodOf(now-ps.pendingKeep.Microseconds()))
+}
+
+// Stored returns the periods that a shard maintains at the given time. An edge may be a few minutes in the future, so
+// they include the next period.
+func (ps *Periods) Stored(now int64) PeriodRange {
+	return PeriodRange{
+		Since: ps.PeriodOf(now - (ps.Keep + periodGrace).Microseconds()),
+		Until: ps.Next(ps.Next(ps.PeriodOf(now))),
+	}
+}
+
+// Keeps reports whether a shard maintains p at the given time. The result does not depend on the time for a period in
+// the future. ps may be nil.
+func (ps *Periods) Keeps(p Period, now int64) bool {
+	return ps != nil && p != 0 && p >= ps.Stored(now).Since
+}
+
+// Serves reports whether a shard has the exact values of r at the given time. It accepts a range that another node has
+// resolved a moment ago. ps may be nil.
+func (ps *Periods) Serves(r PeriodRange, now int64) bool {
+	if ps == nil || r.Since > r.Until || ps.Len(r) > 2*MaxPeriods {
+		return false
+	}
+
+	isAligned := ps.PeriodOf(r.Since.Micros()) == r.Since && ps.PeriodOf(r.Until.Micros()) == r.Until
+	return isAligned && r.Since >= ps.First(now-periodGrace.Microseconds()/2)
+}
+
+// ResolveWindow widens w to whole periods of the metric. By default, the result starts with the oldest period that is
+// kept. It never extends beyond the current period. The error is an *InvalidError for the field "window".
+func (d *MetricDef) ResolveWindow(w Window, now int64) (r PeriodRange, err error) {
+	ps := d.Periods
+	if ps == nil {
+		return r, Invalidf("window", "only for a metric with periods",
+			"metric %s keeps no periods; add `periods: {step: 1d, keep: 90d}` to it in the schema", d.Name)
+	}
+	if err := ValidateWindow(w); err != nil {
+		return r, err
+	}
+
+	first := ps.First(now)
+	r = PeriodRange{Since: ps.PeriodOf(w.Since), Until: ps.Next(ps.PeriodOf(min(max(w.Until, 1)-1, now)))}
+	hasSince := w.Since != math.MinInt64
+	if !hasSince && r.Until > first {
+		r.Since = first
+	}
+
+	if r.Since < first {
+		reason := fmt.Sprintf("keeps its periods for %s", formatDuration(ps.Keep))
+		if first == ps.firstComplete(now) {
+			reason = "has no complete periods from before the schema declared them"
+		}
+		return r, Invalidf("window.since", "a time at or after "+first.String(),
+			"metric %s %s; start the window at %v or later", d.Name, reason, first)
+	}
+
+	if w.Since == w.Until || r.Until < r.Since {
+		r.Until = r.Since
+	}
+	return r, nil
+}

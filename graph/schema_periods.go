@@ -1,0 +1,195 @@
+package graph
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// utcOffsetLayout is the format of periodsDoc.UTCOffset.
+const utcOffsetLayout = "-07:00"
+
+type periodsDoc struct {
+	Step      string `yaml:"step" json:"step"`
+	Keep      string `yaml:"keep" json:"keep"`
+	UTCOffset string `yaml:"utc_offset,omitempty" json:"utc_offset,omitempty"`
+	// Since is part of a schema file, so that a cluster that imports an export refuses the same windows.
+	Since       string         `yaml:"since,omitempty" json:"since,omitempty"`
+	PendingKeep *time.Duration `yaml:"-" json:"pending_keep,omitempty"`
+}
+
+// parse returns nil if doc is nil. path is that of the metric.
+func (doc *periodsDoc) parse(path string) (_ *Periods, err error) {
+	if doc == nil {
+		return nil, nil
+	}
+
+	path += ".periods"
+	ps := &Periods{pendingKeep: doc.PendingKeep}
+	if ps.Step, err = parseDuration(path+".step", doc.Step, time.Hour); err != nil {
+		return nil, err
+	}
+	if ps.Step%time.Hour != 0 || ps.Step > maxStep {
+		return nil, schemaErrorf("%s.step: %s is out of range (allowed: whole hours from 1h to %s)",
+			path, doc.Step, formatDuration(maxStep))
+	}
+
+	if ps.Keep, err = parseDuration(path+".keep", doc.Keep, ps.Step); err != nil {
+		return nil, err
+	}
+	if n := ps.Keep / ps.Step; n > MaxPeriods {
+		return nil, schemaErrorf("%s.keep: %s has %d periods (allowed: at most %d); shorten keep or lengthen step",
+			path, doc.Keep, n, MaxPeriods)
+	}
+
+	zoned, err := time.Parse(utcOffsetLayout, cmp.Or(doc.UTCOffset, "+00:00"))
+	_, seconds := zoned.Zone()
+	if err != nil || max(seconds, -seconds) > maxUTCOffsetSeconds {
+		return nil, schemaErrorf(`%s.utc_offset: invalid offset %.64q (allowed: "-18:00" to "+18:00")`,
+			path, doc.UTCOffset)
+	}
+	ps.Offset = time.Duration(seconds) * time.Second
+
+	if doc.Since != "" {
+		since, err := time.Parse(time.RFC3339, doc.Since)
+		if err != nil {
+			return nil, schemaErrorf("%s.since: invalid time %.64q (allowed: RFC 3339, such as 2026-01-31T00:00:00Z)",
+				path, doc.Since)
+		}
+		ps.Since = ps.Next(ps.PeriodOf(since.UnixMicro() - 1))
+	}
+	return ps, nil
+}
+
+// doc is the inverse of periodsDoc.parse.
+func (ps *Periods) doc() *periodsDoc {
+	if ps == nil {
+		return nil
+	}
+
+	doc := &periodsDoc{Step: formatDuration(ps.Step), Keep: formatDuration(ps.Keep), PendingKeep: ps.pendingKeep}
+	if ps.Offset != 0 {
+		doc.UTCOffset = time.Time{}.In(time.FixedZone("", int(ps.Offset/time.Second))).Format(utcOffsetLayout)
+	}
+	if ps.Since != 0 {
+		doc.Since = ps.Since.String()
+	}
+	return doc
+}
+
+// settings returns the options of ps, which may be nil, for Schema.Diff.
+func (ps *Periods) settings() []setting {
+	doc := cmp.Or(ps.doc(), new(periodsDoc))
+	return []setting{
+		{"periods.step", doc.Step}, {"periods.keep", doc.Keep}, {"periods.utc_offset", doc.UTCOffset},
+		{"periods.since", doc.Since},
+	}
+}
+
+// continues reports whether ps can use the values that were stored for old. Either may be nil.
+func (ps *Periods) continues(old *Periods) bool {
+	return ps != nil && old != nil && ps.Calendar == old.Calendar
+}
+
+// needsRecompute reports whether a derived metric with the periods old lacks some of ps. Either may be nil.
+func (ps *Periods) needsRecompute(old *Periods) bool {
+	return ps != nil && (!ps.continues(old) || ps.Keep > old.Keep)
+}
+
+// follow excludes the periods that an existing metric lacks, whose former periods were old. Either may be nil.
+func (ps *Periods) follow(old *Periods) {
+	switch {
+	case ps == nil:
+	case !ps.continues(old):
+		// The first complete period is the one after the adoption, on the shard whose clock is furthest ahead.
+		ps.limitPendingKeep(-ps.Step - maxClockAhead*time.Microsecond)
+	default:
+		ps.Since = max(ps.Since, old.Since)
+		ps.pendingKeep = old.pendingKeep
+		if ps.Keep > old.Keep {
+			ps.limitPendingKeep(old.Keep)
+		}
+	}
+}
+
+// limitPendingKeep makes ps pending, with complete periods for at most the given time before its adoption.
+func (ps *Periods) limitPendingKeep(keep time.Duration) {
+	if ps.pendingKeep == nil || keep < *ps.pendingKeep {
+		ps.pendingKeep = &keep
+	}
+}
+
+// Confirmed returns the successor of s in which no periods are pending, or s if none are. All shards must have adopted
+// s by the given time, which is in Unix microseconds.
+func (s *Schema) Confirmed(now int64) *Schema {
+	doc := s.doc()
+	for i, v := range s.vertices {
+		for j, m := range v.Metrics {
+			if m.Periods == nil || m.Periods.pendingKeep == nil {
+				continue
+			}
+
+			confirmed := *m.Periods
+			confirmed.Since = m.Periods.firstComplete(now)
+			confirmed.pendingKeep = nil
+			doc.Vertices[i].Metrics[j].Periods = confirmed.doc()
+			doc.Version = s.Version + 1
+		}
+	}
+
+	if doc.Version == s.Version {
+		return s
+	}
+	return doc.mustBuild()
+}
+
+// DiscardedPeriods describes the metrics that lose some or all of their periods if s replaces old. It omits derived
+// metrics, whose periods can be computed again.
+func (s *Schema) DiscardedPeriods(old *Schema) (descriptions []string) {
+	for _, d := range s.declarations() {
+		before, existed := old.MetricByID(d.Vertex, Metric(d.ID))
+		if d.Kind != kindMetric || !existed || before.Derived || before.Periods == nil {
+			continue
+		}
+
+		ps := s.PeriodsOf(d.Vertex, before.ID)
+		if !ps.continues(before.Periods) || ps.Keep < before.Periods.Keep || ps.Since > before.Periods.Since {
+			descriptions = append(descriptions, s.describe(d))
+		}
+	}
+	return descriptions
+}
+
+// PeriodsOf returns the periods of a metric, or nil if it has none or is not declared.
+func (s *Schema) PeriodsOf(t VertexType, m Metric) *Periods {
+	if def, ok := s.MetricByID(t, m); ok {
+		return def.Periods
+	}
+	return nil
+}
+
+// MayHaveStoredPeriods reports whether s or an earlier schema may have declared periods.
+func (s *Schema) MayHaveStoredPeriods() bool {
+	hasPeriods := func(m *MetricDef) bool { return m.Periods != nil }
+	return s.Version > 1 || slices.ContainsFunc(s.vertices, func(v *VertexTypeDef) bool {
+		return slices.ContainsFunc(v.Metrics, hasPeriods)
+	})
+}
+
+// inheritPeriods makes the periods of a derived metric as complete as those of a metric that it sums.
+func inheritPeriods(path string, sum, summed *MetricDef) error {
+	ps := sum.Periods
+	if ps == nil {
+		return nil
+	}
+	if !ps.continues(summed.Periods) || ps.Keep > summed.Periods.Keep {
+		return schemaErrorf("%s: a sum with periods needs them in metric %q too, "+
+			"with the same step and utc_offset, and at least the same keep", path, summed.Name)
+	}
+
+	ps.Since = max(ps.Since, summed.Periods.Since)
+	if pending := summed.Periods.pendingKeep; pending != nil {
+		ps.limitPendingKeep(*pending)
+	}
+	return nil
+}
