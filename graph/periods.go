@@ -10,8 +10,6 @@ import (
 const (
 	// MaxPeriods limits the periods that a metric keeps. It allows 100 days in steps of an hour.
 	MaxPeriods = 2400
-	// MaxPeriodReads limits the periods of all windows in one request.
-	MaxPeriodReads = 1_000_000
 
 	maxStep = 366 * day
 

@@ -132,7 +132,9 @@ func admitRequest(caller *auth.Caller, req any) error {
 
 // checkEdgeTypes returns an error unless the caller's key is restricted to types that cover req.
 func checkEdgeTypes(caller *auth.Caller, schema *graph.Schema, req any) error {
-	if m, ok := req.(interface{ GetMetrics() []string }); ok && len(m.GetMetrics()) > 0 {
+	feed, _ := req.(*pb.GetVerticesRequest)
+	m, ok := req.(interface{ GetMetrics() []string })
+	if ok && len(m.GetMetrics())+len(feed.GetMetricWindows()) > 0 {
 		// Metrics are forbidden even if the request also reads allowed edges.
 		return caller.CheckEdgeTypes(nil, schema.EdgeNameByIdentity)
 	}

@@ -42,8 +42,10 @@ func (r *GetVerticesResponse) Answers(req *GetVerticesRequest) bool {
 	badEdges := func(c *ViewerEdgeColumn) bool { return !c.hasRows(n, req.IncludeDetails) }
 	badLabels := func(c *LabelsColumn) bool { return !c.hasRows(n) }
 	badNeighbors := func(c *NeighborsColumn) bool { return len(c.Values) != n }
+	badWindow := func(c *WindowColumn) bool { return len(c.Values) != n }
 	return len(r.Counts) == len(req.Counts) && !slices.ContainsFunc(r.Counts, badValues) &&
 		len(r.Metrics) == len(req.Metrics) && !slices.ContainsFunc(r.Metrics, badValues) &&
+		len(r.MetricWindows) == len(req.MetricWindows) && !slices.ContainsFunc(r.MetricWindows, badWindow) &&
 		len(r.ViewerEdges) == len(req.ViewerEdges) && !slices.ContainsFunc(r.ViewerEdges, badEdges) &&
 		len(r.TopLabels) == len(req.TopLabels) && !slices.ContainsFunc(r.TopLabels, badLabels) &&
 		len(r.NewestNeighbors) == len(req.NewestNeighbors) && !slices.ContainsFunc(r.NewestNeighbors, badNeighbors)

@@ -269,24 +269,56 @@ func decodeIncrement(p *pb.Increment) graph.CounterEdit {
 		Quota:             decodeQuota(p.Quota),
 		Receipt:           p.Receipt,
 		ReceiptTTLSeconds: p.ReceiptTtlSeconds,
+		Time:              p.Time,
 	}
 }
 
 func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (_ *pb.GetCounterResponse, err error) {
-	var requested []*pb.CounterRef
 	resp := &pb.GetCounterResponse{}
 	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) (err error) {
-		requested, err = decodeGet(sc, b, req)
-		return err
+		requested, err := decodeGet(sc, b, req)
+		if err != nil {
+			return err
+		}
+
+		resp.Counters = newCounters(requested)
+		if !readsPeriods(req) {
+			return nil
+		}
+		return selectPeriods(sc, b, req, resp.Counters)
 	}, func(results []graph.LookupResult) error {
-		resp.Counters = encodeCounters(requested, results)
-		return nil
+		return setCounters(resp.Counters, results, req.GetByPeriod())
 	})
 	return resp, err
 }
 
+func readsPeriods(req *pb.GetCounterRequest) bool { return req.GetWindow() != nil || req.GetByPeriod() }
+
+// selectPeriods makes the lookups of b read the window of req instead of totals. It sets the range of each counter.
+func selectPeriods(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest, counters []*pb.Counter) (err error) {
+	kind := graph.LookupPeriods
+	if req.GetByPeriod() {
+		kind = graph.LookupSeries
+	}
+
+	periods := 0
+	for i, total := range b.qs {
+		def, isMetric := sc.MetricByID(total.List.Vertex.Type, total.Metric)
+		if !isMetric {
+			return graph.Invalidf("window", "only for a metric with periods", "a counter with a key keeps no periods")
+		}
+
+		if b.qs[i], counters[i].Range, err = b.periodsLookup(kind, total.List.Vertex, def, req.GetWindow()); err != nil {
+			return err
+		}
+		periods += countPeriods(counters[i].Range)
+	}
+
+	return checkPeriodReads("metrics", periods, maxGetPeriods)
+}
+
 // decodeGet adds a lookup for each requested counter and returns the counters. If the request names a
-// vertex but no metric, it requests every metric of the vertex.
+// vertex but no metric, it requests every metric of the vertex that it can apply to.
 func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb.CounterRef, error) {
 	ref := req.GetCounter()
 	wanted := req.GetMetrics()
@@ -315,8 +347,14 @@ func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb
 	}
 	if len(wanted) == 0 {
 		for _, m := range sc.Metrics(v.Type) {
-			wanted = append(wanted, m.Name)
+			if m.Periods != nil || !readsPeriods(req) {
+				wanted = append(wanted, m.Name)
+			}
 		}
+	}
+	if len(wanted) == 0 && readsPeriods(req) {
+		return nil, graph.Invalidf("window", "only for a metric with periods", "no metric of %s keeps periods; "+
+			"add `periods: {step: 1d, keep: 90d}` to one in the schema", sc.VertexTypeName(v.Type))
 	}
 
 	requested := make([]*pb.CounterRef, len(wanted))
@@ -364,8 +402,8 @@ func (s *counterService) BatchGet(
 		}
 		return checkKeyBytes("counters", requested)
 	}, func(results []graph.LookupResult) error {
-		resp.Counters = encodeCounters(requested, results)
-		return nil
+		resp.Counters = newCounters(requested)
+		return setCounters(resp.Counters, results, false)
 	})
 	return resp, err
 }
@@ -379,10 +417,27 @@ func (sc schemaCodec) addCounterLookup(b *lookupBatch, ref *pb.CounterRef) error
 	return sc.Schema.ValidateCounter("counter", &c, false)
 }
 
-func encodeCounters(requested []*pb.CounterRef, values []graph.LookupResult) []*pb.Counter {
-	out := make([]*pb.Counter, len(values))
-	for i, v := range values {
-		out[i] = &pb.Counter{Counter: requested[i], Value: v.Value, Exists: v.Found, ExpireAt: v.Time}
+func newCounters(requested []*pb.CounterRef) []*pb.Counter {
+	counters := newMessages[pb.Counter](len(requested))
+	for i, ref := range requested {
+		counters[i].Counter = ref
 	}
-	return out
+	return counters
+}
+
+// setCounters copies the results of their lookups to counters.
+func setCounters(counters []*pb.Counter, results []graph.LookupResult, byPeriod bool) (err error) {
+	for i, c := range counters {
+		c.Value = results[i].Value
+		c.Exists = results[i].Found
+		c.ExpireAt = results[i].Time
+		if !byPeriod {
+			continue
+		}
+
+		if c.Periods, err = results[i].Series(countPeriods(c.Range)); err != nil {
+			return fmt.Errorf("the step of metric %s has changed: %w", c.Counter.Metric, graph.ErrNotFresh)
+		}
+	}
+	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -22,6 +23,7 @@ type lookupReader interface {
 type lookups struct {
 	backend  lookupReader
 	sessions *sessions
+	now      func() time.Time
 	batches  sync.Pool // holds *lookupBatch
 }
 
@@ -30,6 +32,7 @@ type lookupBatch struct {
 	owner   *lookups
 	qs      []graph.Lookup
 	window  graph.Window // applies to edge counts
+	now     int64        // the time by which windows of metrics are resolved, or 0 until the first
 	results []graph.LookupResult
 	feed    feedBuffers
 }
@@ -41,6 +44,7 @@ func (l *lookups) newBatch() *lookupBatch {
 		b = &lookupBatch{owner: l}
 	}
 	b.qs, b.window = b.qs[:0], graph.AllTime()
+	b.now = 0
 	return b
 }
 

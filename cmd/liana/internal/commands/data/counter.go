@@ -61,6 +61,7 @@ type incrFlags struct {
 	quota      cli.QuotaFlag
 	min, max   int64
 	expireAt   string
+	time       string
 	receipt    string
 	receiptTTL time.Duration
 }
@@ -71,6 +72,8 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
 	cmd.Flags().StringVar(&f.expireAt, "expire-at", "",
 		"with --key, the expiration time, such as +1d; ignored if the counter already exists")
+	cmd.Flags().StringVar(&f.time, "time", "",
+		"when the event happened, such as -2d, for a metric with periods; a date is in UTC (default: now)")
 	cmd.Flags().StringVar(&f.receipt, "receipt", "",
 		"name of up to 64 bytes; a later increment of the counter with the same receipt fails")
 	cmd.Flags().DurationVar(&f.receiptTTL, "receipt-ttl", 0,
@@ -115,6 +118,11 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 	if increment.ExpireAt, err = parseExpiry(f.expireAt); err != nil {
 		return nil, err
 	}
+	if f.time != "" {
+		if increment.Time, err = cli.ParseEdgeTime("--time", f.time, time.Now()); err != nil {
+			return nil, err
+		}
+	}
 
 	return &lianav1.IncrByRequest{Increment: increment, RequestId: f.requestID, Token: f.token}, nil
 }
@@ -135,10 +143,11 @@ func newCounterIncrCommand(env *cli.Env) *cobra.Command {
 		Long: `Add DELTA to a counter. DELTA defaults to 1 and may be negative. If the result would be outside
 --min or --max, the counter is not changed and the output says so.
 
-With --request-id, identical retries are applied only once. Use an absolute --expire-at in
-that case, because a relative time differs on each retry.`,
+With --request-id, identical retries are applied only once. Use an absolute --expire-at or --time
+in that case, because a relative time differs on each retry.`,
 		Example: `  liana counter incr note:7 views
   liana counter incr note:7 views -3 --request-id visit-1
+  liana counter incr note:7 views 25 --time -2d
   liana counter incr note:7 views --quota user:42=5/1d
   liana counter incr note:7 views --receipt user:42 --receipt-ttl 1h
   liana counter incr --key daily:user:42 --max 5 --expire-at +1d`,
@@ -172,16 +181,29 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 	flags := new(struct {
 		keyFlag
 		readFlags
+		window   cli.WindowFlags
+		byPeriod bool
 	})
 	cmd := &cobra.Command{
 		Use:   "get VERTEX [METRIC...] | --key KEY",
 		Short: "Read the metrics of a vertex, or a counter by key",
+		Long: `Read the metrics of a vertex, or a counter by key.
+
+With --since, --until or --by-period, it reads a window of the metrics that keep periods. The window is
+widened to whole periods, and the output says which range it covers. A window that starts before the
+oldest period is rejected.`,
 		Example: `  liana counter get note:7
   liana counter get note:7 views shares
+  liana counter get note:7 views --since -7d
+  liana counter get note:7 views --since -30d --by-period
   liana counter get --key daily:user:42`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request := &lianav1.GetCounterRequest{Consistency: flags.consistency}
+			request := &lianav1.GetCounterRequest{Consistency: flags.consistency, ByPeriod: flags.byPeriod}
 			var err error
+			if request.Window, err = flags.window.Window(time.Now()); err != nil {
+				return err
+			}
+
 			if cmd.Flags().Changed("key") || len(args) == 0 {
 				var rest []string
 				if request.Counter, rest, err = flags.counter(cmd, args); err != nil {
@@ -199,13 +221,44 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 				request.Metrics = args[1:]
 			}
 
-			return cmdutil.PrintCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
+			table := printCounters
+			if request.Window != nil || request.ByPeriod {
+				table = printWindows
+			}
+			return cmdutil.PrintCall(cmd.Context(), env, env.Counters().Get, request, table)
 		},
 	}
 
 	flags.keyFlag.register(cmd)
 	flags.readFlags.register(cmd)
+	addPeriodFlags(cmd, &flags.window)
+	cmd.Flags().BoolVar(&flags.byPeriod, "by-period", false, "print the value of each period instead of their sum")
 	return cmd
+}
+
+// addPeriodFlags adds the flags that select a window of a metric.
+func addPeriodFlags(cmd *cobra.Command, f *cli.WindowFlags) {
+	cmd.Flags().StringVar(&f.Since, "since", "",
+		"add up a metric from the period with this time, such as -7d; a date is in UTC")
+	cmd.Flags().StringVar(&f.Until, "until", "", "add up a metric until this time; a date is in UTC")
+}
+
+// printWindows prints a row for each period, or else for each sum.
+func printWindows(w io.Writer, resp *lianav1.GetCounterResponse) {
+	fmt.Fprintln(w, "COUNTER\tSINCE\tUNTIL\tVALUE")
+	for _, c := range resp.GetCounters() {
+		since, length, values := c.GetRange().GetSince(), c.GetRange().GetStep(), c.GetPeriods()
+		if len(values) == 0 {
+			length = c.GetRange().GetUntil() - since
+			values = []int64{c.GetValue()}
+		}
+
+		for _, value := range values {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", cli.FormatCounter(c.GetCounter()), cli.FormatTime(since),
+				cli.FormatTime(since+length), value)
+			since += length
+		}
+	}
 }
 
 func printCounters(w io.Writer, resp *lianav1.GetCounterResponse) {
@@ -226,6 +279,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set VERTEX METRIC VALUE | --key KEY VALUE",
 		Short: "Set a counter to a value",
+		Long:  "Set a counter to a value. The periods of a metric do not change.",
 		Example: `  liana counter set note:7 views 1000
   liana counter set --key balance -25 --expire-at 2030-01-01`,
 		Annotations: map[string]string{cmdutil.TakesNegatives: "yes"},
@@ -264,7 +318,7 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 	flags := new(counterWriteFlags)
 	cmd := &cobra.Command{
 		Use:   "delete VERTEX METRIC | --key KEY",
-		Short: "Delete a counter",
+		Short: "Delete a counter, including its periods",
 		Example: `  liana counter delete note:7 views
   liana counter delete --key daily:user:42`,
 		Args: cobra.MaximumNArgs(2),

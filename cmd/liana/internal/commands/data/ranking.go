@@ -58,7 +58,14 @@ by ID. The result is exact, but up to 10 seconds old. It omits hidden vertices.`
 			}
 
 			req := &lianav1.GetRankingRequest{Name: args[0], Limit: limit}
-			return cmdutil.PrintCall(cmd.Context(), env, env.Graph().GetRanking, req, printRanking)
+			return cmdutil.PrintCall(cmd.Context(), env, env.Graph().GetRanking, req,
+				func(w io.Writer, resp *lianav1.GetRankingResponse) {
+					// The window of a metric is shorter than declared until enough periods have passed.
+					if resp.GetSince() != 0 {
+						env.Logf("the window starts at %s", cli.FormatTime(resp.GetSince()))
+					}
+					printRanking(w, resp)
+				})
 		},
 	}
 

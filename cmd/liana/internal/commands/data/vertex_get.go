@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -25,6 +26,8 @@ type vertexGetFlags struct {
 	viewer               string
 	counts, metrics, has []string
 	topLabels, newest    []string
+	sums                 []string
+	window               cli.WindowFlags
 	limit                uint32
 	details              bool
 }
@@ -46,6 +49,7 @@ JSON output has only the columns that flags select. docs/api.md describes its fo
   liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
     --has like --metric views
   liana vertex get note:1 --viewer user:42 --has like --details -o json
+  liana vertex get note:1 note:2 --metric views --sum views --since -7d
   liana vertex get user:7 --count follow:in --count like:out:note
   liana vertex get note:7 --top-labels reaction:in --viewer user:42 --has reaction --details
   liana vertex get note:7 --count like:in --newest like:in --limit 2
@@ -60,7 +64,7 @@ JSON output has only the columns that flags select. docs/api.md describes its fo
 				return err
 			}
 
-			readsAll := len(f.counts)+len(f.metrics)+len(f.has)+len(f.topLabels)+len(f.newest) == 0
+			readsAll := len(f.counts)+len(f.metrics)+len(f.sums)+len(f.has)+len(f.topLabels)+len(f.newest) == 0
 			if readsAll {
 				if err := f.selectAll(cmd.Context(), env, vertices); err != nil {
 					return err
@@ -87,6 +91,10 @@ JSON output has only the columns that flags select. docs/api.md describes its fo
 					"has the same version as this program")
 			}
 
+			for i, c := range resp.MetricWindows {
+				env.Logf("the sum of %s is from %s until %s", f.sums[i], cli.FormatTime(c.GetRange().GetSince()),
+					cli.FormatTime(c.GetRange().GetUntil()))
+			}
 			return env.Out.Message(resp, func(w io.Writer) { f.print(w, req.GetVertices(), resp) })
 		},
 	}
@@ -100,6 +108,9 @@ JSON output has only the columns that flags select. docs/api.md describes its fo
 		"edge `list` whose newest neighbors to print, such as like:in (repeatable)")
 	cmd.Flags().Uint32Var(&f.limit, "limit", 3, "number of labels (up to 100) or neighbors (up to 20) for each list")
 	cmd.Flags().StringSliceVar(&f.metrics, "metric", nil, "read the metric with this `name` (repeatable)")
+	cmd.Flags().StringSliceVar(&f.sums, "sum", nil,
+		"add up the metric with this `name` between --since and --until (repeatable)")
+	addPeriodFlags(cmd, &f.window)
 	cmd.Flags().StringVar(&f.viewer, "viewer", "", "source `vertex` of the edges that --has looks for, such as user:42")
 	cmd.Flags().StringSliceVar(&f.has, "has", nil,
 		"check for an edge of this `type` from --viewer to each VERTEX (repeatable)")
@@ -116,6 +127,8 @@ func (f *vertexGetFlags) validate() error {
 		return cli.Usagef("--viewer requires --has, for example --has like")
 	case len(f.has) == 0 && f.details:
 		return cli.Usagef("--details requires --has")
+	case len(f.sums) == 0 && f.window != (cli.WindowFlags{}):
+		return cli.Usagef("--since and --until require --sum, for example --sum views")
 	}
 	return nil
 }
@@ -190,6 +203,14 @@ func (f *vertexGetFlags) request(vertices []*lianav1.Vertex) (req *lianav1.GetVe
 		Consistency:    f.consistency,
 	}
 
+	window, err := f.window.Window(time.Now())
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range f.sums {
+		req.MetricWindows = append(req.MetricWindows, &lianav1.MetricWindow{Metric: name, Window: window})
+	}
+
 	if req.Counts, err = cli.ParseListKinds("--count", f.counts); err != nil {
 		return nil, err
 	}
@@ -215,6 +236,9 @@ func (f *vertexGetFlags) parseListTops(flag string, values []string) (tops []*li
 
 func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp *lianav1.GetVerticesResponse) {
 	header := slices.Concat([]string{"vertex"}, f.counts, f.metrics)
+	for _, name := range f.sums {
+		header = append(header, "sum "+name)
+	}
 	for _, list := range f.topLabels {
 		header = append(header, "labels "+list)
 	}
@@ -240,6 +264,9 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 	for i := range vertices.Len() {
 		fmt.Fprint(w, cli.FormatVertex(vertices.At(i)))
 		for _, c := range values {
+			fmt.Fprintf(w, "\t%d", c.Values[i])
+		}
+		for _, c := range resp.MetricWindows {
 			fmt.Fprintf(w, "\t%d", c.Values[i])
 		}
 		for _, c := range resp.TopLabels {
