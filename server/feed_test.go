@@ -21,6 +21,7 @@ func TestGetVerticesHonorsKeyRestrictions(t *testing.T) {
 		{ViewerEdges: []string{"like"}}:                                             codes.OK,
 		{Counts: likes, ViewerEdges: []string{"favorite"}}:                          codes.PermissionDenied,
 		{Counts: likes, Metrics: []string{"views"}}:                                 codes.PermissionDenied,
+		{Counts: likes, MetricWindows: []*pb.MetricWindow{{Metric: "views"}}}:       codes.PermissionDenied,
 		{Counts: []*pb.ListKind{{Type: "favorite"}}, ViewerEdges: []string{"like"}}: codes.PermissionDenied,
 	} {
 		req.Viewer, req.Vertices = user(1), pb.NewVertexBatch(note(1))

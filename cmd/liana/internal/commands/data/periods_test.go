@@ -72,7 +72,7 @@ func TestWindowsOfMetrics(t *testing.T) {
 		"vertex get note:a video:1 --sum views --since -1d":      "read the types separately",
 		"vertex get note:a --metric views --since -1d":           "require --sum",
 		"vertex get user:a --sum shares --since -1d":             "keeps no periods",
-		"counter get note:a views --since -1d --until -2d":       "--until",
+		"counter get note:a views --since -1d --until -2d":       "window.until",
 		"vertex get note:a --sum visits --since -1d --until now": "visits",
 	} {
 		if got := clitest.Run(args(line)...); got.Code == 0 || !strings.Contains(got.Stderr, want) {
@@ -95,7 +95,7 @@ func TestAddedPeriodsStartWithTheNextOne(t *testing.T) {
 	run("counter incr note:a shares").Expect(t, 0)
 	put("periods: {step: 1d, keep: 30d}", "").Prints(t, 0, "periods.step unset -> 1d")
 	run("schema get").Prints(t, 0, "version: 3", "since: ")
-	run("counter get note:a shares --since now").Expect(t, 2, "no complete periods from before the schema declared")
+	run("counter get note:a shares --since now").Expect(t, 1, "no complete periods from before the schema declared")
 	run("counter get note:a shares --since +2d").Prints(t, 0, " 0\n")
 
 	put("periods: {step: 1d, keep: 30d}", "").Expect(t, 0)
