@@ -138,10 +138,10 @@ func (d *MetricDef) ResolveWindow(w Window, now int64) (r PeriodRange, err error
 	if r.Since < first {
 		reason := fmt.Sprintf("keeps its periods for %s", formatDuration(ps.Keep))
 		if first == ps.firstComplete(now) {
-			reason = "has no complete periods from before the schema declared them"
+			reason = "has no complete periods from before the schema declared them (see docs/data-model.md#periods)"
 		}
 		return r, Invalidf("window.since", "a time at or after "+first.String(),
-			"metric %s %s; start the window at %v or later", d.Name, reason, first)
+			"metric %s %s; start the window later", d.Name, reason)
 	}
 
 	if w.Since == w.Until || r.Until < r.Since {

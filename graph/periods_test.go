@@ -49,7 +49,7 @@ func TestResolveWindow(t *testing.T) {
 		{"2026-03-05T00:00:00+08:00", "2026-03-06T00:00:00+08:00", "2026-03-04T16:00:00Z 2026-03-05T16:00:00Z"},
 		{"2026-03-10T00:00:00+08:00", "2027-01-01T00:00:00Z", "2026-03-09T16:00:00Z 2026-03-10T16:00:00Z"},
 		{"2026-03-20T00:00:00+08:00", "", "2026-03-19T16:00:00Z 2026-03-19T16:00:00Z"},
-		{"2026-03-02T23:59:59+08:00", "", "keeps its periods for 7d; start the window at 2026-03-02T16:00:00Z"},
+		{"2026-03-02T23:59:59+08:00", "", "a time at or after 2026-03-02T16:00:00Z"},
 		{"", "2026-03-01T00:00:00Z", "keeps its periods for 7d"},
 	} {
 		w := AllTime()
@@ -101,7 +101,7 @@ func TestChangesOfPeriods(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := len(pending.DiscardedPeriods(old)) > 0; got != tc.discards {
+			if got := len(pending.RisksToPeriods(old)) > 0; got != tc.discards {
 				t.Errorf("got discards = %v, want %v", got, tc.discards)
 			}
 
@@ -109,7 +109,7 @@ func TestChangesOfPeriods(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			confirmed := stored.Confirmed(changed)
+			confirmed := stored.Confirmed(changed, true)
 			exported, err := ParseSchema([]byte(confirmed.YAML()))
 			if err != nil {
 				t.Fatal(err)
@@ -129,7 +129,7 @@ func TestChangesOfPeriods(t *testing.T) {
 			if first := stored.PeriodsOf(2, 1).First(later); first < confirmed.PeriodsOf(2, 1).First(later) {
 				t.Errorf("the pending periods start at %v", first)
 			}
-			if again, err := confirmed.Successor(file); again != confirmed || confirmed.Confirmed(later) != confirmed {
+			if again, err := confirmed.Successor(file); again != confirmed || again.WithoutPendingMetrics() != nil {
 				t.Errorf("the same file has changed the schema again (error %v)", err)
 			}
 		})

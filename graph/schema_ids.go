@@ -344,8 +344,11 @@ func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept ke
 		return err
 	}
 	if !old.Derived {
-		periods.follow(old.Periods)
-		m.Periods = periods.doc()
+		// If the operator has written periods.since, it holds as it is.
+		if since := m.Periods.since(); since == "" || since == old.Periods.doc().since() {
+			periods.follow(old.Periods)
+			m.Periods = periods.doc()
+		}
 		return nil
 	}
 

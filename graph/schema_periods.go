@@ -13,7 +13,8 @@ type periodsDoc struct {
 	Step      string `yaml:"step" json:"step"`
 	Keep      string `yaml:"keep" json:"keep"`
 	UTCOffset string `yaml:"utc_offset,omitempty" json:"utc_offset,omitempty"`
-	// Since is part of a schema file, so that a cluster that imports an export refuses the same windows.
+	// Since is part of a schema file, so that a cluster that imports an export refuses the same windows. An operator
+	// who imports the earlier periods can also lower it.
 	Since       string         `yaml:"since,omitempty" json:"since,omitempty"`
 	PendingKeep *time.Duration `yaml:"-" json:"pending_keep,omitempty"`
 }
@@ -60,6 +61,9 @@ func (doc *periodsDoc) parse(path string) (_ *Periods, err error) {
 	}
 	return ps, nil
 }
+
+// since returns the field Since of doc, which may be nil.
+func (doc *periodsDoc) since() string { return cmp.Or(doc, new(periodsDoc)).Since }
 
 // doc is the inverse of periodsDoc.parse.
 func (ps *Periods) doc() *periodsDoc {
@@ -119,45 +123,69 @@ func (ps *Periods) limitPendingKeep(keep time.Duration) {
 	}
 }
 
-// Confirmed returns the successor of s in which no periods are pending, or s if none are. All shards must have adopted
-// s by the given time, which is in Unix microseconds.
-func (s *Schema) Confirmed(now int64) *Schema {
+// WithoutPendingMetrics returns a successor of s that treats the metrics with pending periods as dropped, or nil if there
+// are none. It serves only to search the shards for values of those metrics.
+func (s *Schema) WithoutPendingMetrics() *Schema {
 	doc := s.doc()
-	for i, v := range s.vertices {
-		for j, m := range v.Metrics {
-			if m.Periods == nil || m.Periods.pendingKeep == nil {
-				continue
-			}
+	doc.Version++
+	doc.Retired = slices.Clone(doc.Retired)
 
-			confirmed := *m.Periods
-			confirmed.Since = m.Periods.firstComplete(now)
-			confirmed.pendingKeep = nil
-			doc.Vertices[i].Metrics[j].Periods = confirmed.doc()
-			doc.Version = s.Version + 1
+	for _, d := range s.declarations() {
+		if ps := s.PeriodsOf(d.Vertex, Metric(d.ID)); ps != nil && ps.pendingKeep != nil {
+			doc.Retired = append(doc.Retired, retiredName{declaration: d, Version: doc.Version, Dropped: true})
 		}
 	}
 
-	if doc.Version == s.Version {
-		return s
+	if len(doc.Retired) == len(s.retired) {
+		return nil
 	}
 	return doc.mustBuild()
 }
 
-// DiscardedPeriods describes the metrics that lose some or all of their periods if s replaces old. It omits derived
-// metrics, whose periods can be computed again.
-func (s *Schema) DiscardedPeriods(old *Schema) (descriptions []string) {
+// Confirmed returns the successor of s in which no periods are pending. All shards must have adopted s by the given
+// time, which is in Unix microseconds. If the metrics had no values after that, their periods lack nothing.
+func (s *Schema) Confirmed(now int64, hasValues bool) *Schema {
+	doc := s.doc()
+	doc.Version++
+
+	for i, v := range s.vertices {
+		for j, m := range v.Metrics {
+			if m.Periods == nil {
+				continue
+			}
+
+			confirmed := *m.Periods
+			confirmed.pendingKeep = nil
+			if hasValues {
+				confirmed.Since = m.Periods.firstComplete(now)
+			}
+			doc.Vertices[i].Metrics[j].Periods = confirmed.doc()
+		}
+	}
+	return doc.mustBuild()
+}
+
+// RisksToPeriods describes how metrics would lose periods, or gain some that Liana has not counted, if s replaced old.
+// It omits derived metrics, whose periods are computed again.
+func (s *Schema) RisksToPeriods(old *Schema) (risks []string) {
 	for _, d := range s.declarations() {
-		before, existed := old.MetricByID(d.Vertex, Metric(d.ID))
-		if d.Kind != kindMetric || !existed || before.Derived || before.Periods == nil {
+		def, existed := old.MetricByID(d.Vertex, Metric(d.ID))
+		if !existed || def.Derived {
 			continue
 		}
 
-		ps := s.PeriodsOf(d.Vertex, before.ID)
-		if !ps.continues(before.Periods) || ps.Keep < before.Periods.Keep || ps.Since > before.Periods.Since {
-			descriptions = append(descriptions, s.describe(d))
+		ps, before := s.PeriodsOf(d.Vertex, def.ID), def.Periods
+		keepsAll := ps.continues(before) && ps.Keep >= before.Keep && ps.Since <= before.Since
+		if before != nil && !keepsAll {
+			risks = append(risks, "it discards periods of "+s.describe(d))
+		}
+
+		addsNone := ps.continues(before) && ps.Keep <= before.Keep && ps.Since >= before.Since
+		if ps != nil && ps.pendingKeep == nil && !addsNone {
+			risks = append(risks, "periods.since vouches for periods of "+s.describe(d)+" that may lack increments")
 		}
 	}
-	return descriptions
+	return risks
 }
 
 // PeriodsOf returns the periods of a metric, or nil if it has none or is not declared.

@@ -118,12 +118,15 @@ func (s *adminService) awaitSchema(ctx context.Context, applied *graph.Schema) (
 // confirmPeriods records the first complete period of each metric whose periods are pending in applied. All shards must
 // have adopted that schema. It updates the version in resp.
 func (s *adminService) confirmPeriods(ctx context.Context, applied *graph.Schema, resp *pb.PutSchemaResponse) error {
-	confirmed := applied.Confirmed(s.now().UnixMicro())
-	if confirmed == applied {
+	probe := applied.WithoutPendingMetrics()
+	if probe == nil {
 		return nil
 	}
 
-	err := s.cluster.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
+	hasValues, err := s.drops.MayLoseData(ctx, probe)
+	confirmed := applied.Confirmed(s.now().UnixMicro(), hasValues || err != nil)
+
+	err = s.cluster.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
 		if current.Version != applied.Version {
 			confirmed = current // The later change confirms the periods.
 		}
@@ -142,11 +145,13 @@ func (s *adminService) confirmPeriods(ctx context.Context, applied *graph.Schema
 // "" if no confirmation is needed.
 func (s *adminService) confirmationReason(ctx context.Context, current, next *graph.Schema) string {
 	const maxNames = 3
-	if discarded := next.DiscardedPeriods(current); len(discarded) > 0 {
-		return "it discards periods of " + strings.Join(abbreviate(discarded, maxNames), ", ")
-	}
-
 	dropped := next.DroppedSince(current.Version)
+	if risks := next.RisksToPeriods(current); len(risks) > 0 {
+		for _, description := range dropped {
+			risks = append(risks, "it drops "+description)
+		}
+		return strings.Join(abbreviate(risks, maxNames), ", and ")
+	}
 	if len(dropped) == 0 {
 		return ""
 	}

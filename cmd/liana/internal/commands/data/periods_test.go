@@ -106,4 +106,16 @@ func TestAddedPeriodsStartWithTheNextOne(t *testing.T) {
 	}
 	put("periods: {step: 1h, keep: 30d}", " --yes").Expect(t, 0)
 	run("counter get note:a shares").Prints(t, 0, " 1 ")
+
+	const vouched = "periods: {step: 1h, keep: 30d, since: 2020-01-01T00:00:00Z}"
+	put(vouched, "").Expect(t, 1, "may lack increments")
+	put(vouched, " --yes").Expect(t, 0)
+	run("counter get note:a shares --since -7d").Prints(t, 0, " 0\n")
+
+	// A metric without values has lost nothing, so its periods are complete at once.
+	run("counter delete note:a shares").Expect(t, 0)
+	put("", " --yes").Expect(t, 0)
+	put("periods: {step: 1d, keep: 30d}", "").Expect(t, 0)
+	run("counter incr note:a shares 4 --time -3d").Expect(t, 0)
+	run("counter get note:a shares --since -7d").Prints(t, 0, " 4\n")
 }
