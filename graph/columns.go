@@ -5,9 +5,6 @@ import "slices"
 // ReadsEdges reports whether the rows of l are edges of one list. Otherwise, they are vertices.
 func (l *Lookup) ReadsEdges() bool { return l.Kind == LookupExists || l.Kind == LookupEdge }
 
-// ReadsPeriods reports whether l reads a window of a metric.
-func (l *Lookup) ReadsPeriods() bool { return l.Kind == LookupPeriods || l.Kind == LookupSeries }
-
 // ReadsPackedCount reports whether l reads a metric or the length of a whole list. w is the time window of its batch.
 func (l *Lookup) ReadsPackedCount(w Window) bool {
 	isLength := l.Kind == LookupCount && w.IsAll()

@@ -2,7 +2,6 @@ package check_test
 
 import (
 	"context"
-	"fmt"
 	"math/rand"
 	"slices"
 	"sync"
@@ -49,8 +48,9 @@ func TestDerivedBucketsRevealWrongCounter(t *testing.T) {
 		t.Fatalf("got nonzero buckets %v, want one", bad)
 	}
 	wrong := wrongDerived(t, f.node.Store)
-	if got := fmt.Sprint(wrong); got != "[{1:900 1 101 102}]" {
-		t.Errorf("got faults %s, want user 900 with sum 101 and value 102", got)
+	want := check.DerivedFault{Owner: graph.Vertex{Type: 1, ID: 900}, Metric: 1, Sum: 101, Value: 102}
+	if len(wrong) != 1 || wrong[0] != want {
+		t.Errorf("got faults %v, want %v", wrong, want)
 	}
 }
 

@@ -107,6 +107,7 @@ func (c *sampleCall) relateValues() {
 		for i, request := range c.args[0].([]graph.FillRequest) {
 			for j := range sampleLength {
 				fills[i].Metrics[j].Counter.Vertex = request.List.Vertex
+				fills[i].Metrics[j].Counter.Period = 0 // No cache holds periods.
 				fills[i].Counts[j].List.Vertex = request.List.Vertex
 			}
 		}

@@ -86,10 +86,8 @@ func lookupsToProto(qs []graph.Lookup) *peerv1.LookupRequest {
 		b = binary.AppendUvarint(b, q.List.Vertex.ID)
 		b = binary.AppendUvarint(b, q.Neighbor)
 		b = wire.AppendBytes(b, q.Key)
-		if q.ReadsPeriods() {
-			b = binary.AppendUvarint(b, uint64(q.Periods.Since))
-			b = binary.AppendUvarint(b, uint64(q.Periods.Until))
-		}
+		b = binary.AppendUvarint(b, uint64(q.Periods.Since))
+		b = binary.AppendUvarint(b, uint64(q.Periods.Until))
 
 		if i > 0 && slices.Equal(q.IDs, qs[i-1].IDs) {
 			b = binary.AppendVarint(b, sameIDs)
@@ -118,10 +116,8 @@ func lookupsFromProto(req *peerv1.LookupRequest) ([]graph.Lookup, error) {
 		q.List.Vertex.ID = in.Uvarint()
 		q.Neighbor = in.Uvarint()
 		q.Key = string(in.Bytes())
-		if q.ReadsPeriods() {
-			q.Periods.Since = graph.Period(in.Uint32())
-			q.Periods.Until = graph.Period(in.Uint32())
-		}
+		q.Periods.Since = graph.Period(in.Uint32())
+		q.Periods.Until = graph.Period(in.Uint32())
 
 		switch n := int(in.Varint()); {
 		case n == sameIDs && i > 0:

@@ -70,6 +70,7 @@ type reopenTest struct {
 func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest {
 	r := &reopenTest{t: t, rng: rand.New(rand.NewSource(seed)), seed: seed, applied: applied}
 	r.use(newJobCluster(t, 2).testCluster, newJobCluster(t, 2).testCluster)
+	r.running.clockOffset = graph.StartOf1971 // No period starts before 1970.
 	return r
 }
 
@@ -121,6 +122,7 @@ func replicatedState(m *state.Machine) string {
 	for _, job := range m.Applied().Jobs {
 		fmt.Fprintln(&b, "job", *job)
 	}
+	fmt.Fprintln(&b, "fan-outs", m.Applied().FanOuts)
 	fmt.Fprintln(&b, "purge", m.Applied().Purge)
 	fmt.Fprintf(&b, "load %+v\n", m.Applied().Load)
 	for _, s := range m.Streams() {
@@ -186,7 +188,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		ref = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: vertex.ID}, Metric: 1}
 	}
 	expiry := rng.Int63n(2) * (s.clockOffset + rng.Int63n(time.Minute.Microseconds()))
-	switch rng.Intn(28) {
+	switch rng.Intn(31) {
 	case 0:
 		inc := graphtest.EditCommand(fmt.Sprint(rng.Intn(5)),
 			graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 1, ExpireAt: expiry})
@@ -272,6 +274,18 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		if remote != m.Config().ID {
 			return codec.Skip{From: remote, To: 1}.Encode()
 		}
+	case 28, 29:
+		ref = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: vertex.ID}, Metric: 1}
+		at := s.clockOffset - rng.Int63n(4*time.Hour.Microseconds())
+		return graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 3, Time: at})
+	case 30:
+		if rng.Intn(2) == 0 {
+			return codec.EncodeFanOutStep(codec.FanOutKey{})
+		}
+		s.clockOffset += rng.Int63n(6 * time.Hour.Microseconds())
+		keys, _, err := view.FindExpiredPeriods(nil, s.clockOffset, 1000)
+		graphtest.Must(r.t, err)
+		return codec.EncodeTrimPeriods(keys)
 	case 27:
 		id := graph.StringID{Type: stringVertexType, Text: fmt.Sprint(rng.Intn(9)), Hash: uint64(rng.Intn(2)) << 63}
 		colliding := graph.StringID{Type: id.Type, Text: fmt.Sprint(rng.Intn(9)), Hash: id.Hash}
@@ -381,13 +395,19 @@ func (r *reopenTest) grow(current *graph.Schema) *graph.Schema {
 
 const stringVertexType = 9
 
-// grownSchema adds friends, a derived counter and a vertex type with string IDs.
+// grownSchema adds friends, derived counters, periods and a vertex type with string IDs.
 func grownSchema(t *testing.T) *graph.Schema {
 	const version = 3
 	s, err := graphtest.ExtendedSchema(version, true, true)
 	graphtest.Must(t, err)
 	tag := fmt.Sprintf(`"vertices":[{"name":"tag","id":%d,"ids":"string"},`, stringVertexType)
-	s, err = graph.DecodeSchema([]byte(strings.Replace(string(s.Encode()), `"vertices":[`, tag, 1)))
+	const periods = `"periods":{"step":"1h","keep":"3h"},`
+	const sum = `"name":"views_received","id":3,"derived":{"sum":"views","over":"published"}},{`
+	s, err = graph.DecodeSchema([]byte(strings.NewReplacer(
+		`"vertices":[`, tag,
+		`"name":"views",`, periods+`"name":"views",`,
+		`"name":"favorites_received",`, periods+sum+periods+`"name":"favorites_received",`,
+	).Replace(string(s.Encode()))))
 	graphtest.Must(t, err)
 	return s
 }
