@@ -135,7 +135,7 @@ func (c *Config) checkTarget(name string) error {
 	}
 	allowed := []string{"cold", "evicted", "empty", "unaged"}
 	if strings.HasPrefix(name, "liana") {
-		allowed = append(allowed, "baseline", "unhidden", "tls", "linearizable")
+		allowed = append(allowed, "baseline", "unhidden", "tls", "linearizable", "periods")
 	}
 	for _, option := range parts[1:] {
 		if !slices.Contains(allowed, option) {

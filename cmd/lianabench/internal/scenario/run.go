@@ -87,6 +87,7 @@ Suffixes of a target:
   +unaged    it does not get the likes of --age
   +baseline  it runs the build of Liana in --baseline
   +unhidden  it has no hidden users
+  +periods   the example also keeps daily views, their ranking and authors' views
   +tls       Liana uses TLS for clients and between nodes, and an API key
   +linearizable
              the users of app and example keep no token, and read linearizably

@@ -27,6 +27,8 @@ func (o *LianaOptions) schema() string {
 	switch {
 	case o.UUIDs:
 		return uuidSchema
+	case o.Periods:
+		return periodsSchema
 	case o.Mix == "example":
 		return exampleSchema
 	}

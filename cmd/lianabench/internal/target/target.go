@@ -120,6 +120,10 @@ func Supports(name, mix string) bool {
 		return false // Only these workloads read in the sessions of users.
 	}
 
+	if HasOption(name, "periods") && mix != "example" {
+		return false
+	}
+
 	switch mix {
 	case "counters":
 		return slices.Contains([]string{"liana", "redis-fsync", "redis"}, kind) && !HasOption(name, "tls")
@@ -148,7 +152,7 @@ func StoreKind(name string) string {
 		return ""
 	}
 
-	for _, option := range []string{"baseline", "unhidden"} {
+	for _, option := range []string{"baseline", "unhidden", "periods"} {
 		if HasOption(name, option) {
 			kind += "+" + option
 		}
@@ -156,14 +160,15 @@ func StoreKind(name string) string {
 	return kind
 }
 
-// Start starts the named system with its data in dir, which must exist. It ignores all options in
-// the name except "+baseline", "+linearizable" and "+tls", and "+prepared" for a system that only prepares a store.
+// Start starts the named system with its data in dir, which must exist. It ignores all options in the name except
+// "+baseline", "+linearizable", "+periods" and "+tls", and "+prepared" for a system that only prepares a store.
 func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs = kind == "liana-uuid"
 	o.Liana.Unary = kind == "liana-unary"
 	o.Liana.Cached = kind == "liana-cached"
 	o.Liana.Linearizable = HasOption(name, "linearizable")
+	o.Liana.Periods = HasOption(name, "periods")
 	o.Liana.Mix = o.Mix
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
