@@ -46,6 +46,10 @@ bench-regions: ## Measure a standby region, a switch and a promotion (LIANA_LIKE
 bench-repair: ## Measure the repair and the first backup after a promotion (LIANA_LIKES, LIANA_REPLICATION)
 	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkRepair$$' -benchtime 1x -timeout 0 $(E2E_PKG)
 
+.PHONY: bench-windows
+bench-windows: ## Measure the space of periods, and a weekly ranking through a restart and seven days (LIANA_NOTES)
+	$(PLAIN) go test -vet=off -run '^$$' -bench 'SpaceOfPeriods|WindowOfManyNotes' -benchtime 1x -timeout 0 ./graph/store
+
 .PHONY: bench-go
 bench-go: ## Go benchmarks of one package with profiles (PKG, BENCH)
 	@mkdir -p bench-out
