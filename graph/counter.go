@@ -11,7 +11,7 @@ import (
 type CounterRef struct {
 	Vertex Vertex
 	Metric Metric
-	// Period selects one period of the metric instead of its total. A client's request never sets it.
+	// Period selects one period of the metric instead of its total. Only an edit of the kind Add may set it.
 	Period Period
 	Key    string
 }
@@ -51,6 +51,9 @@ type CounterEdit struct {
 	// the log time if that is earlier or Time is 0. A Put with a Time sets only that period, and one without it only
 	// the total. Neither stores a period that has expired. A Remove deletes the total and all periods.
 	Time int64
+	// TotalOnly makes an Add leave the periods as they are. An Add whose Counter has a Period does the opposite. A tool
+	// can thus copy the total and the periods of a metric independently.
+	TotalOnly bool
 
 	// ID, if set, makes a retry return the original result. Each edit of a call may have any ID.
 	ID WriteID
@@ -166,9 +169,17 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 }
 
 func (s *Schema) validateEditTime(field func(string) string, e *CounterEdit, now int64) error {
+	hasOptions := e.Time != 0 || e.TotalOnly || e.Quota != nil || e.Bounds != counter.Bounds{}
 	switch {
+	case e.Counter.Period != 0 && (e.Kind != counter.Add || hasOptions):
+		return Invalidf(field("counter")+".period", "only for an increment without time, total_only, bounds or quota",
+			"this write cannot select a period")
+	case e.Counter.Period != 0:
+		return validateTime(field("counter")+".period", e.Counter.Period.Micros(), now)
 	case e.Time == 0:
 		return nil
+	case e.TotalOnly:
+		return Invalidf(field("time"), "0 if total_only is set", "the total has no time")
 	case s.PeriodsOf(e.Counter.Vertex.Type, e.Counter.Metric) == nil:
 		return Invalidf(field("time"), "only for a metric with periods", "the counter keeps no periods; "+
 			"omit the time, or declare a metric with `periods: {step: 1d, keep: 90d}` in the schema")

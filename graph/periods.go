@@ -52,6 +52,9 @@ func (c Calendar) PeriodOf(t int64) Period {
 	return Period(max(start, 0) / time.Minute.Microseconds())
 }
 
+// StartsPeriod reports whether a period starts at t, which is in Unix microseconds.
+func (c Calendar) StartsPeriod(t int64) bool { return t > 0 && c.PeriodOf(t).Micros() == t }
+
 // Next returns the period after p.
 func (c Calendar) Next(p Period) Period { return p + Period(c.Step/time.Minute) }
 
@@ -80,6 +83,12 @@ func (ps *Periods) First(now int64) Period {
 	// A client whose clock is a little behind can still ask for all that is kept.
 	oldest := ps.PeriodOf(now - ps.Keep.Microseconds() - maxClockAhead)
 	return max(oldest, ps.firstComplete(now))
+}
+
+// IsReadable reports whether p is a period of the calendar that is both kept and complete at the given time. These are
+// the periods that a tool must copy. ps may be nil.
+func (ps *Periods) IsReadable(p Period, now int64) bool {
+	return ps != nil && ps.StartsPeriod(p.Micros()) && p >= ps.First(now)
 }
 
 // firstComplete returns the value that Since gets if all shards have adopted the schema by the given time.

@@ -90,21 +90,21 @@ func (ps *Periods) settings() []setting {
 	}
 }
 
-// continues reports whether ps can use the values that were stored for old. Either may be nil.
-func (ps *Periods) continues(old *Periods) bool {
+// Continues reports whether ps can use the values that were stored for old. Either may be nil.
+func (ps *Periods) Continues(old *Periods) bool {
 	return ps != nil && old != nil && ps.Calendar == old.Calendar
 }
 
 // needsRecompute reports whether a derived metric with the periods old lacks some of ps. Either may be nil.
 func (ps *Periods) needsRecompute(old *Periods) bool {
-	return ps != nil && (!ps.continues(old) || ps.Keep > old.Keep)
+	return ps != nil && (!ps.Continues(old) || ps.Keep > old.Keep)
 }
 
 // follow excludes the periods that an existing metric lacks, whose former periods were old. Either may be nil.
 func (ps *Periods) follow(old *Periods) {
 	switch {
 	case ps == nil:
-	case !ps.continues(old):
+	case !ps.Continues(old):
 		// The first complete period is the one after the adoption, on the shard whose clock is furthest ahead.
 		ps.limitPendingKeep(-ps.Step - maxClockAhead*time.Microsecond)
 	default:
@@ -175,12 +175,12 @@ func (s *Schema) RisksToPeriods(old *Schema) (risks []string) {
 		}
 
 		ps, before := s.PeriodsOf(d.Vertex, def.ID), def.Periods
-		keepsAll := ps.continues(before) && ps.Keep >= before.Keep && ps.Since <= before.Since
+		keepsAll := ps.Continues(before) && ps.Keep >= before.Keep && ps.Since <= before.Since
 		if before != nil && !keepsAll {
 			risks = append(risks, "it discards periods of "+s.describe(d))
 		}
 
-		addsNone := ps.continues(before) && ps.Keep <= before.Keep && ps.Since >= before.Since
+		addsNone := ps.Continues(before) && ps.Keep <= before.Keep && ps.Since >= before.Since
 		if ps != nil && ps.pendingKeep == nil && !addsNone {
 			risks = append(risks, "periods.since vouches for periods of "+s.describe(d)+" that may lack increments")
 		}
@@ -210,7 +210,7 @@ func inheritPeriods(path string, sum, summed *MetricDef) error {
 	if ps == nil {
 		return nil
 	}
-	if !ps.continues(summed.Periods) || ps.Keep > summed.Periods.Keep {
+	if !ps.Continues(summed.Periods) || ps.Keep > summed.Periods.Keep {
 		return schemaErrorf("%s: a sum with periods needs them in metric %q too, "+
 			"with the same step and utc_offset, and at least the same keep", path, summed.Name)
 	}

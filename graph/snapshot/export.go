@@ -61,8 +61,8 @@ func (c ExportCursor) Slot() graph.Slot {
 // ExportPage is one page of a shard's export, in key order.
 type ExportPage struct {
 	Edges    []ExportedEdge
-	Counters []graph.CounterValue
-	Values   []ExportedValue // the values of a vertex are adjacent, but may continue in the next page
+	Counters []graph.CounterValue // includes the stored periods, some of which may have expired or be incomplete
+	Values   []ExportedValue      // the values of a vertex are adjacent, but may continue in the next page
 	Hidden   []graph.VertexJob
 	Stubs    []Stub // edges that the caller must read with another query
 	Next     ExportCursor
@@ -163,6 +163,8 @@ func (x *exporter) run(from ExportCursor) error {
 			err = x.readList(l, from.Neighbor)
 		case x.q.Counters && codec.IsCounterKey(x.out.Next.Row):
 			err = x.readCounters(x.out.Next.Row, x.addCounter)
+		case x.q.Counters:
+			err = x.readPeriods(x.out.Next.Row)
 		}
 		if err != nil {
 			return err
@@ -295,5 +297,26 @@ func (x *exporter) readCounters(key []byte, emit func(graph.CounterValue)) error
 		x.size += 64 + len(ref.Key)
 	}
 
+	return nil
+}
+
+// readPeriods exports the periods in the current row, if it is a row of periods.
+func (x *exporter) readPeriods(key []byte) error {
+	row, ok := codec.ParsePeriodKey(key)
+	if !ok {
+		return nil
+	}
+
+	value, err := x.rows.Value()
+	if err != nil {
+		return fmt.Errorf("read the row of periods with key %x: %w", key, err)
+	}
+	periods, err := row.Counters(x.snapshot.schema, value)
+	if err != nil {
+		return fmt.Errorf("read the row of periods with key %x: %w", key, err)
+	}
+
+	x.out.Counters = append(x.out.Counters, periods...)
+	x.size += 64 * len(periods)
 	return nil
 }

@@ -207,6 +207,7 @@ func counterRefFromProto(c *peerv1.Counter) graph.CounterRef {
 	return graph.CounterRef{
 		Vertex: vertexFromProto(c),
 		Metric: graph.Metric(c.GetMetric()),
+		Period: graph.Period(c.GetPeriod()),
 		Key:    string(c.GetKey()),
 	}
 }
@@ -216,6 +217,7 @@ func counterRefToProto(c graph.CounterRef) *peerv1.Counter {
 		VertexType: uint32(c.Vertex.Type),
 		VertexId:   c.Vertex.ID,
 		Metric:     uint32(c.Metric),
+		Period:     uint32(c.Period),
 		Key:        []byte(c.Key),
 	}
 }
@@ -240,6 +242,7 @@ func counterEditFromProto(e *peerv1.CounterEdit) graph.CounterEdit {
 		Receipt:           e.GetReceipt(),
 		ReceiptTTLSeconds: e.GetReceiptTtlSeconds(),
 		Time:              e.GetTime(),
+		TotalOnly:         e.GetTotalOnly(),
 		Cause:             graph.Cause(e.GetCause()),
 		Bounds:            counter.BoundsOf(e.Min, e.Max),
 		Quota:             quotaFromProto(e.GetQuota()),
@@ -260,6 +263,7 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 		Receipt:           e.Receipt,
 		ReceiptTtlSeconds: e.ReceiptTTLSeconds,
 		Time:              e.Time,
+		TotalOnly:         e.TotalOnly,
 		Cause:             uint32(e.Cause),
 		RequestId:         e.ID.Request,
 		Ordinal:           e.ID.Ordinal,

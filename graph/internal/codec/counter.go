@@ -72,6 +72,8 @@ const (
 	editHasCause
 	editHasReceiptTTL
 	editHasTime
+	editHasPeriod
+	editTotalOnly
 	editFlagsEnd
 )
 
@@ -79,7 +81,7 @@ const (
 // command is a []graph.EditResult.
 //
 //	edit = counter | kind [1] | flags | ±value | ±min | ±max | ±expiry | quota | condition [1] | "receipt"
-//	       | cause [1] | ±seconds until the receipt expires | ±time
+//	       | cause [1] | ±seconds until the receipt expires | ±time | ±period
 //
 // The fields after the value are present only if their flags are set.
 func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
@@ -95,7 +97,8 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
 			flagIf(e.RejectPastExpiry, editRejectPastExpiry) | flagIf(e.Receipt != "", editHasReceipt) |
 			flagIf(e.Cause != graph.CauseApplication, editHasCause) |
-			flagIf(e.ReceiptTTLSeconds != 0, editHasReceiptTTL) | flagIf(e.Time != 0, editHasTime)
+			flagIf(e.ReceiptTTLSeconds != 0, editHasReceiptTTL) | flagIf(e.Time != 0, editHasTime) |
+			flagIf(e.Counter.Period != 0, editHasPeriod) | flagIf(e.TotalOnly, editTotalOnly)
 		b = binary.AppendUvarint(append(appendCounter(b, &e.Counter), byte(e.Kind)), flags)
 		b = binary.AppendVarint(b, e.Value)
 
@@ -121,6 +124,9 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		}
 		if e.Time != 0 {
 			b = binary.AppendVarint(b, e.Time)
+		}
+		if e.Counter.Period != 0 {
+			b = binary.AppendVarint(b, int64(e.Counter.Period))
 		}
 	}
 	return b
@@ -160,6 +166,8 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	}
 	e.ReceiptTTLSeconds = optional(editHasReceiptTTL)
 	e.Time = optional(editHasTime)
+	e.Counter.Period = graph.Period(optional(editHasPeriod))
+	e.TotalOnly = flags&editTotalOnly != 0
 
 	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
 		d.Failf("counter edit has unknown kind %d or condition %#x", e.Kind, byte(e.If))

@@ -106,5 +106,18 @@ func (r PeriodRow) ForEachPeriod(value []byte, fn func(graph.PeriodValue)) error
 	return err
 }
 
+// Counters returns the periods in the stored value of the row, unless the schema has another calendar for its metric.
+func (r PeriodRow) Counters(s *graph.Schema, value []byte) (counters []graph.CounterValue, err error) {
+	if ps := s.PeriodsOf(r.Vertex.Type, r.Metric); ps == nil || ps.Calendar != r.Calendar {
+		return nil, nil
+	}
+
+	err = r.ForEachPeriod(value, func(p graph.PeriodValue) {
+		ref := graph.CounterRef{Vertex: r.Vertex, Metric: r.Metric, Period: p.Period}
+		counters = append(counters, graph.CounterValue{Counter: ref, Value: p.Value, Exists: true})
+	})
+	return counters, err
+}
+
 // EncodeTrimPeriods returns the command that deletes those of the given rows that are no longer kept.
 func EncodeTrimPeriods(keys [][]byte) []byte { return encode(CmdTrimPeriods, keys) }

@@ -3,6 +3,7 @@ package codec
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"strings"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -32,6 +33,23 @@ func ReceiptRef(c *graph.CounterRef, receipt string) counter.Ref {
 		row = append(append(SlotReceiptPrefix(slot), 0xff), hash[:16]...)
 	}
 	return counter.Ref{Slot: slot, Row: append(row, receipt...)}
+}
+
+// periodSeparator follows the name of a period's receipt. It cannot occur in a name, which is valid UTF-8.
+const periodSeparator = "\xff"
+
+// PeriodReceipt returns the name under which a metric stores a receipt of one of its periods.
+func PeriodReceipt(receipt string, p graph.Period) string {
+	return string(binary.BigEndian.AppendUint32([]byte(receipt+periodSeparator), uint32(p)))
+}
+
+// SplitReceipt is the inverse of PeriodReceipt. The period is 0 for any other receipt.
+func SplitReceipt(stored string) (receipt string, p graph.Period) {
+	receipt, period, _ := strings.Cut(stored, periodSeparator)
+	if len(period) != 4 {
+		return stored, 0
+	}
+	return receipt, graph.Period(binary.BigEndian.Uint32([]byte(period)))
 }
 
 // ParseReceiptKey returns the metric to which a receipt belongs. It returns false for the receipt of a

@@ -47,7 +47,7 @@ func (cs *counterSet) editWithPeriods(
 		effect.EditResult = counter.EditResult{Value: e.Value, Outcome: counter.Applied, Changed: isKept}
 		return effect, cs.setPeriod(period, e.Value, e.Cause)
 
-	case e.Kind == counter.Add && isKept:
+	case e.Kind == counter.Add && isKept && !e.TotalOnly:
 		return cs.addWithPeriod(e, bounds, period)
 	}
 
@@ -78,6 +78,46 @@ func (cs *counterSet) addWithPeriod(
 	if effect, err = cs.editValue(e, bounds); err != nil || !effect.Changed {
 		return effect, err
 	}
+	return effect, cs.addToPeriod(period, e.Value, e.Cause)
+}
+
+// addOnlyToPeriod applies an increment whose counter has a period. It changes nothing unless that period is kept.
+func (cs *counterSet) addOnlyToPeriod(e *graph.CounterEdit) (effect codec.EditEffect, err error) {
+	period := e.Counter
+	cs.work.charge(seekWork)
+
+	// The calendar may have changed since the edit was validated.
+	ps := cs.periodsOf(&period)
+	if !ps.Keeps(period.Period, cs.meta.clock.Now) || !ps.StartsPeriod(period.Period.Micros()) {
+		effect.Outcome = counter.Applied
+		return effect, nil
+	}
+
+	old, err := cs.state.Get(cs.ref(&period), cs.meta.clock.Now)
+	if err != nil {
+		return effect, err
+	}
+
+	sum := old.Value + e.Value
+	if (sum < old.Value) != (e.Value < 0) {
+		effect.Outcome = counter.Overflow
+		return effect, nil
+	}
+
+	// Adding 0 to the total checks and stores the receipt. It also creates a missing total, whose record would
+	// otherwise look like a deletion.
+	total := *e
+	total.Counter.Period = 0
+	total.Value = 0
+	if e.Receipt != "" {
+		total.Receipt = codec.PeriodReceipt(e.Receipt, period.Period)
+	}
+	if effect, err = cs.editValue(&total, counter.Bounds{}); err != nil || !effect.Changed {
+		return effect, err
+	}
+
+	effect.Before = old
+	effect.Value = sum
 	return effect, cs.addToPeriod(period, e.Value, e.Cause)
 }
 

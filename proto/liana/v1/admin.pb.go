@@ -671,7 +671,8 @@ func (x *ExportCountersResponse) GetDone() float64 {
 	return 0
 }
 
-// A counter, identified either by vertex and metric or by a key.
+// A counter, identified either by vertex and metric or by a key. A metric with periods has one message
+// for its total, and one for each period that is not 0. They need not be adjacent.
 type ExportedCounter struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
@@ -681,7 +682,12 @@ type ExportedCounter struct {
 	BinaryKey []byte `protobuf:"bytes,4,opt,name=binary_key,json=binaryKey,proto3" json:"binary_key,omitempty"`
 	Value     int64  `protobuf:"varint,5,opt,name=value,proto3" json:"value,omitempty"`
 	// The expiration time in microseconds since the Unix epoch, or 0 for none.
-	ExpireAt      int64 `protobuf:"varint,6,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	ExpireAt int64 `protobuf:"varint,6,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	// Set if the value is that of one period. Times are in microseconds since the Unix epoch.
+	PeriodStart *int64 `protobuf:"varint,7,opt,name=period_start,json=periodStart,proto3,oneof" json:"period_start,omitempty"`
+	PeriodEnd   *int64 `protobuf:"varint,8,opt,name=period_end,json=periodEnd,proto3,oneof" json:"period_end,omitempty"`
+	// Set for the total of a metric with periods. The export lacks the periods before this time.
+	PeriodsSince  *int64 `protobuf:"varint,9,opt,name=periods_since,json=periodsSince,proto3,oneof" json:"periods_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -754,6 +760,27 @@ func (x *ExportedCounter) GetValue() int64 {
 func (x *ExportedCounter) GetExpireAt() int64 {
 	if x != nil {
 		return x.ExpireAt
+	}
+	return 0
+}
+
+func (x *ExportedCounter) GetPeriodStart() int64 {
+	if x != nil && x.PeriodStart != nil {
+		return *x.PeriodStart
+	}
+	return 0
+}
+
+func (x *ExportedCounter) GetPeriodEnd() int64 {
+	if x != nil && x.PeriodEnd != nil {
+		return *x.PeriodEnd
+	}
+	return 0
+}
+
+func (x *ExportedCounter) GetPeriodsSince() int64 {
+	if x != nil && x.PeriodsSince != nil {
+		return *x.PeriodsSince
 	}
 	return 0
 }
@@ -1503,7 +1530,7 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x15ExportCountersRequest\"c\n" +
 	"\x16ExportCountersResponse\x125\n" +
 	"\bcounters\x18\x01 \x03(\v2\x19.liana.v1.ExportedCounterR\bcounters\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\x01R\x04done\"\xb7\x01\n" +
+	"\x04done\x18\x02 \x01(\x01R\x04done\"\xdf\x02\n" +
 	"\x0fExportedCounter\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x10\n" +
@@ -1511,7 +1538,14 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"binary_key\x18\x04 \x01(\fR\tbinaryKey\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\x03R\x05value\x12\x1b\n" +
-	"\texpire_at\x18\x06 \x01(\x03R\bexpireAt\"\x83\x01\n" +
+	"\texpire_at\x18\x06 \x01(\x03R\bexpireAt\x12&\n" +
+	"\fperiod_start\x18\a \x01(\x03H\x00R\vperiodStart\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"period_end\x18\b \x01(\x03H\x01R\tperiodEnd\x88\x01\x01\x12(\n" +
+	"\rperiods_since\x18\t \x01(\x03H\x02R\fperiodsSince\x88\x01\x01B\x0f\n" +
+	"\r_period_startB\r\n" +
+	"\v_period_endB\x10\n" +
+	"\x0e_periods_since\"\x83\x01\n" +
 	"\x15ExportVerticesRequest\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12/\n" +
@@ -1663,6 +1697,7 @@ func file_liana_v1_admin_proto_init() {
 	file_liana_v1_health_proto_init()
 	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
+	file_liana_v1_admin_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

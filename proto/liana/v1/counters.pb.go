@@ -30,7 +30,12 @@ type CounterRef struct {
 	// A free-form key of 1 to 512 bytes.
 	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// Replaces key in a request if the key is not valid UTF-8. Redis clients can create such keys.
-	BinaryKey     []byte `protobuf:"bytes,4,opt,name=binary_key,json=binaryKey,proto3,oneof" json:"binary_key,omitempty"`
+	BinaryKey []byte `protobuf:"bytes,4,opt,name=binary_key,json=binaryKey,proto3,oneof" json:"binary_key,omitempty"`
+	// Selects one period of the metric instead of its total, for tools that copy metrics. It is the start
+	// of that period, in microseconds since the Unix epoch. Only BatchGet and increments accept it. Such an
+	// increment leaves the total as it is, has receipts of its own, and cannot have a time, bounds or a
+	// quota. It changes nothing if the period is no longer kept.
+	Period        *int64 `protobuf:"varint,5,opt,name=period,proto3,oneof" json:"period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -93,6 +98,13 @@ func (x *CounterRef) GetBinaryKey() []byte {
 	return nil
 }
 
+func (x *CounterRef) GetPeriod() int64 {
+	if x != nil && x.Period != nil {
+		return *x.Period
+	}
+	return 0
+}
+
 type Increment struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
@@ -118,7 +130,9 @@ type Increment struct {
 	// When the event happened, in microseconds since the Unix epoch, or 0 for now. It requires a metric
 	// with periods, and may be at most 5 minutes in the future, which counts as now. If its period is no
 	// longer kept, the increment changes only the total.
-	Time          int64 `protobuf:"varint,9,opt,name=time,proto3" json:"time,omitempty"`
+	Time int64 `protobuf:"varint,9,opt,name=time,proto3" json:"time,omitempty"`
+	// Leaves the periods of a metric as they are, for tools that copy a total. It excludes a time.
+	TotalOnly     bool `protobuf:"varint,10,opt,name=total_only,json=totalOnly,proto3" json:"total_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,6 +228,13 @@ func (x *Increment) GetTime() int64 {
 		return x.Time
 	}
 	return 0
+}
+
+func (x *Increment) GetTotalOnly() bool {
+	if x != nil {
+		return x.TotalOnly
+	}
+	return false
 }
 
 type IncrByRequest struct {
@@ -1197,15 +1218,17 @@ var File_liana_v1_counters_proto protoreflect.FileDescriptor
 
 const file_liana_v1_counters_proto_rawDesc = "" +
 	"\n" +
-	"\x17liana/v1/counters.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x93\x01\n" +
+	"\x17liana/v1/counters.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\xbb\x01\n" +
 	"\n" +
 	"CounterRef\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12\"\n" +
 	"\n" +
-	"binary_key\x18\x04 \x01(\fH\x00R\tbinaryKey\x88\x01\x01B\r\n" +
-	"\v_binary_key\"\xb1\x02\n" +
+	"binary_key\x18\x04 \x01(\fH\x00R\tbinaryKey\x88\x01\x01\x12\x1b\n" +
+	"\x06period\x18\x05 \x01(\x03H\x01R\x06period\x88\x01\x01B\r\n" +
+	"\v_binary_keyB\t\n" +
+	"\a_period\"\xd0\x02\n" +
 	"\tIncrement\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +
@@ -1215,7 +1238,10 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x18\n" +
 	"\areceipt\x18\a \x01(\tR\areceipt\x12.\n" +
 	"\x13receipt_ttl_seconds\x18\b \x01(\x03R\x11receiptTtlSeconds\x12\x12\n" +
-	"\x04time\x18\t \x01(\x03R\x04timeB\x06\n" +
+	"\x04time\x18\t \x01(\x03R\x04time\x12\x1d\n" +
+	"\n" +
+	"total_only\x18\n" +
+	" \x01(\bR\ttotalOnlyB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xa5\x01\n" +
 	"\rIncrByRequest\x121\n" +

@@ -48,6 +48,11 @@ func (m *CounterRef) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Period != nil {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.Period))
+		i--
+		dAtA[i] = 0x28
+	}
 	if m.BinaryKey != nil {
 		i -= len(m.BinaryKey)
 		copy(dAtA[i:], m.BinaryKey)
@@ -111,6 +116,16 @@ func (m *Increment) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.TotalOnly {
+		i--
+		if m.TotalOnly {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x50
 	}
 	if m.Time != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Time))
@@ -1121,6 +1136,9 @@ func (m *CounterRef) SizeVT() (n int) {
 		l = len(m.BinaryKey)
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.Period != nil {
+		n += 1 + protohelpers.SizeOfVarint(uint64(*m.Period))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -1160,6 +1178,9 @@ func (m *Increment) SizeVT() (n int) {
 	}
 	if m.Time != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Time))
+	}
+	if m.TotalOnly {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -1683,6 +1704,26 @@ func (m *CounterRef) UnmarshalVT(dAtA []byte) error {
 				m.BinaryKey = []byte{}
 			}
 			iNdEx = postIndex
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Period", wireType)
+			}
+			var v int64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Period = &v
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -1954,6 +1995,26 @@ func (m *Increment) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field TotalOnly", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.TotalOnly = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

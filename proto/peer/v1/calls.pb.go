@@ -2908,7 +2908,9 @@ type Counter struct {
 	VertexId   uint64                 `protobuf:"varint,2,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
 	Metric     uint32                 `protobuf:"varint,3,opt,name=metric,proto3" json:"metric,omitempty"`
 	// Keys from the Redis protocol need not be valid UTF-8.
-	Key           []byte `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
+	Key []byte `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
+	// A graph.Period, or 0 for the total.
+	Period        uint32 `protobuf:"varint,5,opt,name=period,proto3" json:"period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2969,6 +2971,13 @@ func (x *Counter) GetKey() []byte {
 		return x.Key
 	}
 	return nil
+}
+
+func (x *Counter) GetPeriod() uint32 {
+	if x != nil {
+		return x.Period
+	}
+	return 0
 }
 
 type CounterValue struct {
@@ -3099,6 +3108,7 @@ type CounterEdit struct {
 	Cause             uint32 `protobuf:"varint,18,opt,name=cause,proto3" json:"cause,omitempty"`
 	ReceiptTtlSeconds int64  `protobuf:"varint,19,opt,name=receipt_ttl_seconds,json=receiptTtlSeconds,proto3" json:"receipt_ttl_seconds,omitempty"`
 	Time              int64  `protobuf:"varint,20,opt,name=time,proto3" json:"time,omitempty"`
+	TotalOnly         bool   `protobuf:"varint,21,opt,name=total_only,json=totalOnly,proto3" json:"total_only,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -3271,6 +3281,13 @@ func (x *CounterEdit) GetTime() int64 {
 		return x.Time
 	}
 	return 0
+}
+
+func (x *CounterEdit) GetTotalOnly() bool {
+	if x != nil {
+		return x.TotalOnly
+	}
+	return false
 }
 
 type EditResult struct {
@@ -5133,19 +5150,20 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\ahistory\x18\t \x01(\fR\ahistory\"9\n" +
 	"\vSplitOrigin\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\rR\x06parent\x12\x12\n" +
-	"\x04base\x18\x02 \x01(\x04R\x04base\"q\n" +
+	"\x04base\x18\x02 \x01(\x04R\x04base\"\x89\x01\n" +
 	"\aCounter\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
 	"\tvertex_id\x18\x02 \x01(\x04R\bvertexId\x12\x16\n" +
 	"\x06metric\x18\x03 \x01(\rR\x06metric\x12\x10\n" +
-	"\x03key\x18\x04 \x01(\fR\x03key\"Y\n" +
+	"\x03key\x18\x04 \x01(\fR\x03key\x12\x16\n" +
+	"\x06period\x18\x05 \x01(\rR\x06period\"Y\n" +
 	"\fCounterValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x16\n" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
 	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"A\n" +
 	"\x13EditCountersRequest\x12*\n" +
-	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xee\x04\n" +
+	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\x8d\x05\n" +
 	"\vCounterEdit\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x1e\n" +
@@ -5173,7 +5191,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\areceipt\x18\x11 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05cause\x18\x12 \x01(\rR\x05cause\x12.\n" +
 	"\x13receipt_ttl_seconds\x18\x13 \x01(\x03R\x11receiptTtlSeconds\x12\x12\n" +
-	"\x04time\x18\x14 \x01(\x03R\x04timeB\x06\n" +
+	"\x04time\x18\x14 \x01(\x03R\x04time\x12\x1d\n" +
+	"\n" +
+	"total_only\x18\x15 \x01(\bR\ttotalOnlyB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xf3\x01\n" +
 	"\n" +

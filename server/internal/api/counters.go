@@ -270,6 +270,7 @@ func decodeIncrement(p *pb.Increment) graph.CounterEdit {
 		Receipt:           p.Receipt,
 		ReceiptTTLSeconds: p.ReceiptTtlSeconds,
 		Time:              p.Time,
+		TotalOnly:         p.TotalOnly,
 	}
 }
 
@@ -324,6 +325,9 @@ func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb
 	wanted := req.GetMetrics()
 	if len(wanted) > graph.MaxBatch {
 		return nil, batchSizeError("metrics", len(wanted))
+	}
+	if ref != nil && ref.Period != nil {
+		return nil, graph.Invalidf("counter.period", "only in BatchGet or an increment", "use a window instead")
 	}
 
 	if counterKey(ref) != "" || ref.GetVertex() == nil {
@@ -413,8 +417,24 @@ func (sc schemaCodec) addCounterLookup(b *lookupBatch, ref *pb.CounterRef) error
 	if err != nil {
 		return err
 	}
-	b.addCounter(c)
-	return sc.Schema.ValidateCounter("counter", &c, false)
+	if err := sc.Schema.ValidateCounter("counter", &c, false); err != nil {
+		return err
+	}
+	if c.Period == 0 {
+		b.addCounter(c)
+		return nil
+	}
+
+	// Unlike a window, a period stays readable for a while after it has expired, so that a running import succeeds.
+	ps := sc.PeriodsOf(c.Vertex.Type, c.Metric)
+	q := graph.CounterLookup(c)
+	q.Kind = graph.LookupPeriods
+	q.Periods = graph.PeriodRange{Since: c.Period, Until: ps.Next(c.Period)}
+	if !ps.Serves(q.Periods, b.owner.now().UnixMicro()) {
+		return graph.Invalidf("counter.period", "a period that is kept and complete", "got %v", c.Period)
+	}
+	b.qs = append(b.qs, q)
+	return nil
 }
 
 func newCounters(requested []*pb.CounterRef) []*pb.Counter {

@@ -51,10 +51,16 @@ func (s *adminService) ExportCounters(
 ) error {
 	q := snapshot.ExportQuery{Counters: true}
 	return s.export(stream, s.ids.codec(), q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
-		return sendInChunks(stream.Context(), enc, part.Counters, enc.encodeExportedCounter,
-			func(counters []*pb.ExportedCounter) error {
-				return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
-			})
+		now := s.now().UnixMicro()
+		readable := slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
+			ref := c.Counter
+			return ref.Period != 0 && !enc.PeriodsOf(ref.Vertex.Type, ref.Metric).IsReadable(ref.Period, now)
+		})
+
+		encode := func(c graph.CounterValue) (*pb.ExportedCounter, error) { return enc.encodeExportedCounter(c, now), nil }
+		return sendInChunks(stream.Context(), enc, readable, encode, func(counters []*pb.ExportedCounter) error {
+			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
+		})
 	})
 }
 
@@ -158,7 +164,7 @@ func (enc *encoder) encodeHiddenVertex(j graph.VertexJob) (*pb.HiddenVertex, err
 	return out, nil
 }
 
-func (enc *encoder) encodeExportedCounter(c graph.CounterValue) (*pb.ExportedCounter, error) {
+func (enc *encoder) encodeExportedCounter(c graph.CounterValue, now int64) *pb.ExportedCounter {
 	out := &pb.ExportedCounter{Value: c.Value, ExpireAt: c.ExpireAt}
 	switch key := c.Counter.Key; {
 	case key == "":
@@ -171,5 +177,13 @@ func (enc *encoder) encodeExportedCounter(c graph.CounterValue) (*pb.ExportedCou
 	default:
 		out.BinaryKey = []byte(key)
 	}
-	return out, nil
+
+	switch ps := enc.PeriodsOf(c.Counter.Vertex.Type, c.Counter.Metric); {
+	case c.Counter.Period != 0:
+		out.PeriodStart = new(c.Counter.Period.Micros())
+		out.PeriodEnd = new(ps.Next(c.Counter.Period).Micros())
+	case ps != nil:
+		out.PeriodsSince = new(ps.First(now).Micros())
+	}
+	return out
 }

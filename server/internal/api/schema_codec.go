@@ -98,9 +98,9 @@ func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Cou
 		return graph.CounterRef{}, graph.Invalidf(field, "key or binary_key", "key cannot be combined with binary_key")
 	}
 	if key := counterKey(ref); key != "" {
-		if ref.GetVertex() != nil || ref.GetMetric() != "" {
+		if ref.GetVertex() != nil || ref.GetMetric() != "" || ref.Period != nil {
 			return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key",
-				"key cannot be combined with vertex or metric")
+				"key cannot be combined with vertex, metric or period")
 		}
 		return graph.CounterRef{Key: key}, nil
 	}
@@ -114,7 +114,18 @@ func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Cou
 		return graph.CounterRef{}, err
 	}
 	m, err := sc.decodeMetric(field+".metric", v.Type, ref.GetMetric())
-	return graph.CounterRef{Vertex: v, Metric: m}, err
+	c := graph.CounterRef{Vertex: v, Metric: m}
+	if err != nil || ref.Period == nil {
+		return c, err
+	}
+
+	ps := sc.PeriodsOf(v.Type, m)
+	if ps == nil || !ps.StartsPeriod(*ref.Period) {
+		return c, graph.Invalidf(field+".period", "the start of a period of the metric",
+			"metric %s has no period that starts at %d", ref.GetMetric(), *ref.Period)
+	}
+	c.Period = ps.PeriodOf(*ref.Period)
+	return c, nil
 }
 
 // decodeWritableCounter is like decodeCounter, but rejects derived metrics, whose values are

@@ -128,7 +128,12 @@ func FormatCounter(ref *lianav1.CounterRef) string {
 	if ref.GetVertex() == nil {
 		return Escape(ref.GetKey() + string(ref.GetBinaryKey()))
 	}
-	return FormatVertex(ref.GetVertex()) + " " + ref.GetMetric()
+
+	name := FormatVertex(ref.GetVertex()) + " " + ref.GetMetric()
+	if ref.Period != nil {
+		name += " in the period " + FormatTime(*ref.Period)
+	}
+	return name
 }
 
 // YesNo formats a Boolean for a table.
