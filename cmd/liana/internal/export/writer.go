@@ -74,10 +74,10 @@ type parquetFullEdge struct {
 var fullEdgeLayout = layout[*lianav1.Edge, parquetFullEdge]{
 	header: strings.Split(EdgeColumns+","+AttributeColumns, ","),
 	record: func(e *lianav1.Edge) []string {
-		return append(edgeLayout.record(e), FormatLabels(e.GetLabels()), expiryField(e.GetExpireAt()))
+		return append(edgeLayout.record(e), FormatLabels(e.GetLabels()), timeField(e.GetExpireAt()))
 	},
 	columns: func(e *lianav1.Edge) parquetFullEdge {
-		return parquetFullEdge{edgeLayout.columns(e), FormatLabels(e.GetLabels()), expiryColumn(e.GetExpireAt())}
+		return parquetFullEdge{edgeLayout.columns(e), FormatLabels(e.GetLabels()), timeColumn(e.GetExpireAt())}
 	},
 }
 
@@ -90,14 +90,14 @@ func FormatLabels(labels []string) string {
 	return string(text)
 }
 
-func expiryField(micros int64) string {
+func timeField(micros int64) string {
 	if micros == 0 {
 		return ""
 	}
 	return strconv.FormatInt(micros, 10)
 }
 
-func expiryColumn(micros int64) *time.Time {
+func timeColumn(micros int64) *time.Time {
 	if micros == 0 {
 		return nil
 	}
@@ -114,17 +114,25 @@ type ParquetCounter struct {
 	BinaryKey  []byte     `parquet:"binary_key,optional"`
 	Value      int64      `parquet:"value"`
 	ExpireAt   *time.Time `parquet:"expire_at,optional,timestamp(microsecond)"`
+
+	PeriodStart  *time.Time `parquet:"period_start,optional,timestamp(microsecond)"`
+	PeriodEnd    *time.Time `parquet:"period_end,optional,timestamp(microsecond)"`
+	PeriodsSince *time.Time `parquet:"periods_since,optional,timestamp(microsecond)"`
 }
 
-// CounterColumns is the CSV header of a counter export.
-const CounterColumns = "vertex,metric,key,value,expire_at"
+// These columns form the CSV header of a counter export.
+const (
+	CounterColumns = "vertex,metric,key,value,expire_at"
+	PeriodColumns  = "period_start,period_end,periods_since"
+)
 
 var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
-	header: strings.Split(CounterColumns, ","),
+	header: strings.Split(CounterColumns+","+PeriodColumns, ","),
 	record: func(c *lianav1.ExportedCounter) []string {
 		out := []string{
 			"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10),
-			expiryField(c.GetExpireAt()),
+			timeField(c.GetExpireAt()),
+			timeField(c.GetPeriodStart()), timeField(c.GetPeriodEnd()), timeField(c.GetPeriodsSince()),
 		}
 		if c.GetVertex() != nil {
 			out[0] = vertexField(c.GetVertex())
@@ -139,7 +147,11 @@ var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 			Key:        c.GetKey(),
 			BinaryKey:  c.GetBinaryKey(),
 			Value:      c.GetValue(),
-			ExpireAt:   expiryColumn(c.GetExpireAt()),
+			ExpireAt:   timeColumn(c.GetExpireAt()),
+
+			PeriodStart:  timeColumn(c.GetPeriodStart()),
+			PeriodEnd:    timeColumn(c.GetPeriodEnd()),
+			PeriodsSince: timeColumn(c.GetPeriodsSince()),
 		}
 	},
 }

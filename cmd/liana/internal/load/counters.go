@@ -12,7 +12,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// CounterRow is a counter in the source.
+// CounterRow is a counter in the source, or one period of a metric.
 type CounterRow struct {
 	Ref *lianav1.CounterRef
 	// Key and Field locate the counter in the source. Tables lists the SQL tables in which to look first.
@@ -69,6 +69,7 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 		changing := make(map[string]bool)
 		for i, row := range remaining {
 			current := stored[i]
+			isStored := current.GetExists() || row.Ref.Period != nil // A period that is 0 does not exist.
 			switch {
 			case t.recordUnreadable(row):
 			case row.Value != before[i] && attempt < maxStableReadAttempts,
@@ -82,13 +83,12 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 				}
 			case current.GetExists() && current.GetExpireAt() == 0 && row.ExpireAt != 0:
 				t.Rejected = append(t.Rejected, row.rejected(reasonPermanent))
-			case current.GetExists() && current.GetValue() == row.Value:
+			case isStored && current.GetValue() == row.Value:
 				t.Existing++
 			default:
 				changing[cli.FormatCounter(row.Ref)] = true
 				change = append(change, row)
-				increments = append(increments,
-					&lianav1.Increment{Counter: row.Ref, Delta: row.Value - current.GetValue(), ExpireAt: row.ExpireAt})
+				increments = append(increments, c.newIncrement(row, row.Value-current.GetValue()))
 			}
 		}
 
@@ -108,10 +108,20 @@ func (c *CounterSync) add(ctx context.Context, t *batchTally) error {
 	rows := slices.DeleteFunc(slices.Clone(t.batch.Counters), t.recordUnreadable)
 	var increments []*lianav1.Increment
 	for _, row := range rows {
-		increments = append(increments,
-			&lianav1.Increment{Counter: row.Ref, Delta: row.Value, ExpireAt: row.ExpireAt, Receipt: c.Receipt})
+		increments = append(increments, c.newIncrement(row, row.Value))
 	}
 	return c.increment(ctx, t, rows, increments)
+}
+
+// newIncrement returns an increment of the counter of row. An imported total must not count in the current period.
+func (c *CounterSync) newIncrement(row *CounterRow, delta int64) *lianav1.Increment {
+	return &lianav1.Increment{
+		Counter:   row.Ref,
+		Delta:     delta,
+		ExpireAt:  row.ExpireAt,
+		Receipt:   c.Receipt,
+		TotalOnly: row.Ref.Period == nil,
+	}
 }
 
 // recordUnreadable counts row and returns true if the source has no valid value for it.

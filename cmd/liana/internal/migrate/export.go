@@ -167,11 +167,14 @@ func newExportCountersCommand(env *cli.Env) *cobra.Command {
 		Short: "Export counters as CSV, JSON Lines or Parquet",
 		Long: `Export all vertex metrics and free-form counters. The formats are:
 
-  csv      vertex,metric,key,value,expire_at. A row has either a vertex and metric, or a
-           key. expire_at is microseconds since 1970, or empty if there is no expiration.
+  csv      vertex,metric,key,value,expire_at,period_start,period_end,periods_since. A row has
+           either a vertex and metric, or a key. A time is microseconds since 1970, or empty.
   jsonl    One ExportedCounter message per line.
   parquet  vertex_type, vertex_id, metric, key, binary_key (for keys that are not UTF-8),
-           value, expire_at.
+           value, expire_at, period_start, period_end, periods_since.
+
+A metric with periods has a row for its total, and one with period_start and period_end for each
+period that is not 0. In the row of the total, periods_since is the start of the exported periods.
 
 Derived counters, which Liana computes from edges, are included. They can lag behind their edges by
 up to a second. The export waits while one is being computed, or its edges are being loaded in bulk.

@@ -49,7 +49,10 @@ func TestExportCounters(t *testing.T) {
 	text, err := os.ReadFile(name)
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	slices.Sort(lines)
-	want := []string{`,,"a,b",-3,4533710400000000`, "note:7,views,,5,", "vertex,metric,key,value,expire_at"}
+	want := []string{
+		`,,"a,b",-3,4533710400000000,,,`, "note:7,views,,5,,,,",
+		"vertex,metric,key,value,expire_at,period_start,period_end,periods_since",
+	}
 	if err != nil || !slices.Equal(lines, want) {
 		t.Errorf("%v: got %q, want %q", err, lines, want)
 	}

@@ -136,6 +136,10 @@ each row is one event, count the rows with the constant value:=1 in --columns an
 
 Every column must have a role, be used in --where, or be named in --ignore-columns.
 
+With the role day, each row sets one day of a metric that has periods with a step of 1d. The day
+must start where a period does, so --time-zone must match the metric's utc_offset. Such a row does
+not change the total, and a total counts in no period. Days that the metric does not keep are skipped.
+
 A counter that already has the value counts as existing, so it is safe to run the import again.
 Expired counters are skipped. So are derived counters, because Liana computes them from the edges.
 
@@ -145,6 +149,8 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 		Example: `  liana import counters counters.parquet
   liana import counters views.csv --columns vertex_id=note_id,value=views --vertex-type note \
     --metric views --ignore-columns day --duplicates sum
+  liana import counters views.csv --columns vertex_id=note_id,day=day,value=views --vertex-type note \
+    --metric views --time-zone +08:00
   liana import counters visits.csv --columns vertex_id=note_id,value:=1 --vertex-type note \
     --metric views --duplicates sum
   liana import counters recovered.csv --add recovery-1`,

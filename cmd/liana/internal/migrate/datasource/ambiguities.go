@@ -75,15 +75,13 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 
 		s.rows++
 		s.addError(err)
-		if err != nil || r.Vanished {
-			continue
-		}
-		if r.Counter != nil {
+		switch {
+		case err != nil:
+		case r.Counter != nil:
 			s.valid++
-			continue
+		case !r.Vanished:
+			s.addEdge(r)
 		}
-
-		s.addEdge(r)
 	}
 	return s, ctx.Err()
 }

@@ -99,6 +99,7 @@ func counterKind(vertexType, metric string) recordKind {
 			datafile.JSONLines: "vertex_type=vertex.type,vertex_id=vertex.id,metric,key,binary_key,value,expire_at",
 			datafile.Parquet:   "vertex_type,vertex_id,metric,key,binary_key,value,expire_at",
 		},
+		exportExtras: strings.Split(export.PeriodColumns, ","),
 		aliases: map[string][]string{
 			"vertex":      {"vertex"},
 			"vertex_type": {"vertextype"},
@@ -108,6 +109,11 @@ func counterKind(vertexType, metric string) recordKind {
 			"binary_key":  {"binarykey"},
 			"value":       {"value", "count"},
 			"expire_at":   {"expireat"},
+
+			"day":           {}, // Only --columns selects it, because the rows of a file of totals may have a day too.
+			"period_start":  {"periodstart"},
+			"period_end":    {"periodend"},
+			"periods_since": {"periodssince"},
 		},
 		required:      []string{"value"},
 		withoutHeader: "key,value",

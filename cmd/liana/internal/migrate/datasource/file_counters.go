@@ -21,7 +21,8 @@ import (
 
 // CounterColumnRoles lists the valid roles in a counter file, for help and error messages.
 const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, binary_key (base64), " +
-	"value, metric:NAME (the value of that metric), expire_at or - (no role)"
+	"value, metric:NAME (the value of that metric), expire_at, day, period_start, period_end, periods_since " +
+	"or - (no role)"
 
 // CounterFileOptions configure OpenCounterFile. The fields correspond to the flags of "liana import
 // counters".
@@ -118,6 +119,8 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 	case hasVertex != hasMetric || hasTwoMetrics:
 		return cli.Usagef(
 			"--columns: vertex or vertex_id must be used together with either a metric column or --metric")
+	case has("period_start") != has("period_end"), has("day") && has("period_start"):
+		return cli.Usagef("--columns: for the periods of a metric, want either day, or period_start and period_end")
 	}
 	return nil
 }
@@ -129,7 +132,9 @@ func (f *counterFile) Info() Info {
 	info.duplicates = []string{"first", "last", "sum"}
 	info.resolveDuplicates = f.resolveDuplicates
 	info.StaticCounters = true
-	info.countersExpire = slices.Contains(f.columns.roles, "expire_at")
+	info.countersExpire = slices.ContainsFunc(f.columns.roles, func(role string) bool {
+		return role == "expire_at" || role == "day" || role == "period_start"
+	})
 	if !f.Seekable() { // Only the first of several rows of a counter would be added.
 		info.addConflict = "standard input cannot be checked for duplicate counters; save it to a file first"
 	}
@@ -151,13 +156,13 @@ func (f *counterFile) Rows(_ context.Context, after json.RawMessage, _ int) (Row
 }
 
 func (f *counterFile) newRows(records fileRecords) RowReader {
-	return &counterRows{fileRecords: records, source: f, expiry: timeParser{unit: timeUnits["time_us"], zone: f.zone}}
+	return &counterRows{fileRecords: records, source: f, times: timeParser{unit: timeUnits["time_us"], zone: f.zone}}
 }
 
 type counterRows struct {
 	fileRecords
 	source  *counterFile
-	expiry  timeParser
+	times   timeParser
 	derived uint64 // number of derived counters that were skipped
 }
 
@@ -168,6 +173,9 @@ func (r *counterRows) Next(context.Context) (out Row, err error) {
 	for {
 		if err = r.read(&out); err == nil {
 			out.Counter, err = r.parse()
+		}
+		if err == nil {
+			err = r.parsePeriod(&out)
 		}
 		if errors.Is(err, errDerived) {
 			r.derived++
@@ -212,7 +220,7 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 		if ref.Vertex != nil {
 			return nil, rejectf("expire_at: a metric cannot expire; leave the field empty, or use a free-form key")
 		}
-		if out.ExpireAt, err = r.expiry.parse(expiry); err != nil {
+		if out.ExpireAt, err = r.times.parse(expiry); err != nil {
 			return nil, rejectf("expire_at: %v", err)
 		}
 		if out.ExpireAt < graph.StartOf1971 || out.ExpireAt >= graph.StartOf10000 {
@@ -221,6 +229,22 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 		}
 	}
 	return out, nil
+}
+
+// parsePeriod makes the counter of a row a period of its metric, if the record has one.
+func (r *counterRows) parsePeriod(row *Row) error {
+	p := periodParser{schema: r.source.schema, times: &r.times, syntax: asFlags}
+	switch start, since := r.field("period_start"), r.field("periods_since"); {
+	case slices.Contains(r.source.columns.roles, "day"):
+		return p.setDay(row, r.field("day"))
+	case start != "":
+		return p.setRange(row, start, r.field("period_end"))
+	case since != "":
+		return p.checkCoverage(row, since)
+	}
+
+	p.warnOfTotal(row)
+	return nil
 }
 
 // namedCounter returns the reference for a free-form key, which need not be UTF-8.

@@ -203,7 +203,11 @@ func findDuplicates(
 func identify(r Row, m *lianav1.Mutation) (_ edgeName, value int64, ok bool) {
 	if c := r.Counter; c != nil {
 		v := c.Ref.GetVertex()
-		return edgeName{v.GetType(), v.GetId(), c.Ref.Metric, c.Ref.Key + string(c.Ref.BinaryKey)}, c.Value, true
+		name := edgeName{v.GetType(), v.GetId(), c.Ref.Metric, c.Ref.Key + string(c.Ref.BinaryKey)}
+		if c.Ref.Period != nil { // A metric has no key.
+			name[3] = strconv.FormatInt(*c.Ref.Period, 10)
+		}
+		return name, c.Value, true
 	}
 	m.Reset()
 	if r.Mapping == nil || r.Mapping.Apply(m, r.Fields) != nil {

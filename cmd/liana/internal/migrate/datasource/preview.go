@@ -87,7 +87,7 @@ func ReadPreview(ctx context.Context, source Source, add bool) (*PreviewResult, 
 		out := PreviewRow{Number: next.Number, Warning: next.Warning}
 		switch {
 		case err != nil:
-		case next.Vanished:
+		case next.Vanished && next.Counter == nil:
 			continue
 		case next.Counter != nil:
 			out.Add = add

@@ -32,6 +32,8 @@ type RedisOptions struct {
 	ids         idFormat
 	defaultTime int64
 	scoreMicros float64 // microseconds per score unit, or 0 if scores are not times
+
+	schema *graph.Schema // set by bind
 }
 
 // Contents returns what the keys hold. The options must have been compiled.
@@ -136,6 +138,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 // bind updates the Redis key patterns from the schema. If a vertex type has string IDs, the ID in
 // its pattern matches any text instead of only digits.
 func (o *RedisOptions) bind(schema *graph.Schema) {
+	o.schema = schema
 	for _, key := range o.keys {
 		if key.vertex != "" {
 			key.AnyText = cli.HasStringIDs(schema, key.vertex)
@@ -312,6 +315,9 @@ func (r *redisRows) Next(ctx context.Context) (Row, error) {
 			out.Counter, err = key.counter(item)
 			if err == nil && !r.opts.AllowDamaged {
 				err = key.ids.rejectDamagedCounter(out.Counter.Ref)
+			}
+			if err == nil && !losesTTL {
+				periodParser{schema: r.opts.schema}.warnOfTotal(&out)
 			}
 			return out, err
 		}

@@ -48,7 +48,7 @@ type Info struct {
 	ByType bool
 	// HasCounters is true if the source has rows that are counters.
 	HasCounters bool
-	// countersExpire is true if the source's counters can have expiry times.
+	// countersExpire is true if the source's counters can have expiry times or periods.
 	countersExpire bool
 	// MustImportRows makes it an error if every row is rejected.
 	MustImportRows bool
@@ -136,7 +136,8 @@ type Row struct {
 	Table   TableNumber
 	// Counter is set if the row is a counter instead of an edge.
 	Counter *load.CounterRow
-	// Vanished is set if the row was deleted before it could be read.
+	// Vanished is set if the row was deleted before it could be read. It is also set, together with Counter and
+	// Warning, for a period that the metric does not keep.
 	Vanished bool
 	// excluded is set if the row does not satisfy --where. Only an unfiltered reader returns such rows.
 	excluded bool

@@ -44,6 +44,8 @@ type TableOptions struct {
 	// metrics is empty if the rows are edges. Otherwise sqlColumns holds the vertex ID and then the
 	// column of each metric.
 	metrics []metricMapping
+	// hasDays is true if each row holds one day of the metrics. The day is then the last of sqlColumns.
+	hasDays bool
 	// sqlColumns lists the table columns to read, in the order of Mapping.Columns. Compile sets it.
 	sqlColumns []sqltable.Column
 	// shardedRole is the role of the column ShardedBy. Compile sets it.
@@ -119,7 +121,8 @@ func (o *TableOptions) Compile(now time.Time) error {
 		roles = append(roles, role)
 
 		isID := slices.Contains([]string{"src", "dst", "vertex_id"}, role)
-		column := sqltable.Column{Name: name, IsTime: isTimeRole(role) || strings.HasPrefix(role, "expire_at")}
+		isTime := isTimeRole(role) || strings.HasPrefix(role, "expire_at") || role == "day"
+		column := sqltable.Column{Name: name, IsTime: isTime}
 		if isID {
 			column = sqltable.IDColumn(name)
 		}

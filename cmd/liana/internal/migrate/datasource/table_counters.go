@@ -1,12 +1,14 @@
 package datasource
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
@@ -58,11 +60,13 @@ func (o *TableOptions) hasCounters() bool { return len(o.metrics) > 0 }
 
 // compileCounters is the part of Compile for a table of counters. roles has the role of each of o.sqlColumns.
 func (o *TableOptions) compileCounters(roles []string) error {
-	var ids, values []sqltable.Column
+	var ids, values, days []sqltable.Column
 	for i, role := range roles {
 		metric, isMetric := strings.CutPrefix(role, "metric:")
 		if role == "vertex_id" {
 			ids = append(ids, o.sqlColumns[i])
+		} else if role == "day" {
+			days = append(days, o.sqlColumns[i])
 		} else if isMetric && slices.Index(roles, role) == i {
 			values = append(values, o.sqlColumns[i])
 			o.metrics = append(o.metrics, metricMapping{"columns", o.VertexType, metric, o.sqlColumns[i].Name})
@@ -75,20 +79,21 @@ func (o *TableOptions) compileCounters(roles []string) error {
 	if o.VertexType == "" {
 		return cli.Usagef("vertex_type is required for counters, as in vertex_type: note")
 	}
-	if len(ids) != 1 || len(values) == 0 || len(values) != len(roles)-1 {
-		return cli.Usagef("columns: for counters, want vertex_id and each metric once, as in "+
+	if len(ids) != 1 || len(values) == 0 || len(days) > 1 || len(values)+len(days) != len(roles)-1 {
+		return cli.Usagef("columns: for counters, want vertex_id and each metric once, and at most one day, as in "+
 			"vertex_id=id,metric:views=view_count; got %q", strings.Join(o.Columns, ","))
 	}
 
-	o.sqlColumns = append(ids, values...)
+	o.sqlColumns = slices.Concat(ids, values, days)
+	o.hasDays = len(days) > 0
 	return nil
 }
 
-// counterTable is a table with one row for each vertex and one column for each metric. A comparison calls
-// none of the methods that it has for edges.
+// counterTable is a table with one row for each vertex, or for each vertex and day, and one column for each metric.
+// A comparison calls none of the methods that it has for edges.
 type counterTable struct {
 	*tableSource
-	stringIDs bool
+	schema *graph.Schema
 }
 
 func (t *counterTable) Info() Info {
@@ -100,7 +105,8 @@ func (t *counterTable) Info() Info {
 	info.HasCounters = true
 	info.ReadCounters = t.readCounters
 	info.resolveDuplicates = t.findRepeatedID
-	info.bind = func(schema *graph.Schema) { t.stringIDs = cli.HasStringIDs(schema, t.opts.VertexType) }
+	info.bind = func(schema *graph.Schema) { t.schema = schema }
+	info.countersExpire = t.opts.hasDays
 	tableRows := info.parts[0].rows
 	info.parts[0].rows = func(ctx context.Context, pageRows int) RowReader {
 		return &metricRows{RowReader: tableRows(ctx, pageRows), source: t}
@@ -119,6 +125,10 @@ func (t *counterTable) findRepeatedID(ctx context.Context, _ string) (ambiguitie
 	if err != nil {
 		return nil, err
 	}
+	if t.opts.hasDays {
+		column += " and day"
+	}
+
 	_, err = findDuplicates(ctx, rows, func(kept *occurrence, next occurrence) {
 		ambiguities = []string{fmt.Sprintf("rows %d and %d have the same %s; "+
 			"select one row for each vertex with the key where, or read a view that sums them",
@@ -132,7 +142,7 @@ func (t *counterTable) Rows(ctx context.Context, after json.RawMessage, pageRows
 	return &metricRows{RowReader: rows, source: t, current: Row{After: after}}, err
 }
 
-// metricRows turns each row of a table into one row for each metric. Their values are read later,
+// metricRows turns each row of a table into one row for each metric. Totals are read later,
 // by readCounters.
 type metricRows struct {
 	RowReader
@@ -159,7 +169,7 @@ func (r *metricRows) Next(ctx context.Context) (out Row, err error) {
 		out.After = r.before
 	}
 
-	id, err := r.source.opts.Mapping.ids.parse(text, m.vertex, r.source.stringIDs)
+	id, err := r.source.opts.Mapping.ids.parse(text, m.vertex, cli.HasStringIDs(r.source.schema, m.vertex))
 	if err != nil {
 		return out, rejectID("vertex_id", err)
 	}
@@ -171,12 +181,27 @@ func (r *metricRows) Next(ctx context.Context) (out Row, err error) {
 	}
 
 	out.Counter = &load.CounterRow{Ref: ref, Key: text, Field: m.field, Tables: r.current.Table.Indexes()}
-	return out, nil
+
+	times := timeParser{unit: timeUnits["time"], zone: cmp.Or(r.source.opts.Mapping.zone, time.UTC)}
+	p := periodParser{schema: r.source.schema, times: &times, syntax: asKeys}
+	if !r.source.opts.hasDays {
+		p.warnOfTotal(&out)
+		return out, nil
+	}
+
+	fields := r.current.Fields
+	r.source.setValue(out.Counter, fields[1:])
+	err = p.setDay(&out, string(fields[len(fields)-1]))
+	return out, err
 }
 
-// readCounters updates rows with their current values in the table. NULL counts as 0, like a counter
-// that Liana does not have.
+// readCounters updates rows with their current values in the table. A day keeps the value that it was read with,
+// because a lookup would return the whole history of its vertex.
 func (t *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow) error {
+	if t.opts.hasDays {
+		return nil
+	}
+
 	var lookups []sqltable.Lookup
 	for i, row := range rows {
 		if i == 0 || row.Key != rows[i-1].Key {
@@ -194,16 +219,21 @@ func (t *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow
 	}
 
 	for _, row := range rows {
-		values := byID[row.Key]
-		row.Value = 0
-		row.Err = nil
-		row.Vanished = values == nil
-		i := slices.IndexFunc(t.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
-		if values != nil && values[i] != nil {
-			row.Value, row.Err = parseCounterValue(string(values[i]))
-		}
+		t.setValue(row, byID[row.Key])
 	}
 	return nil
+}
+
+// setValue updates row from the columns of the metrics, which are nil if the table lacks it. NULL counts as 0, like a
+// counter that Liana does not have.
+func (t *counterTable) setValue(row *load.CounterRow, values [][]byte) {
+	row.Value = 0
+	row.Err = nil
+	row.Vanished = values == nil
+	i := slices.IndexFunc(t.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
+	if values != nil && values[i] != nil {
+		row.Value, row.Err = parseCounterValue(string(values[i]))
+	}
 }
 
 // findMoved is like Find, but it asks all tables for a row that may have moved since it was read.

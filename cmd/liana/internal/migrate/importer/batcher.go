@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -50,7 +51,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 	buffer := make([]lianav1.Mutation, s.batchRows)
 	var size int
 	for len(b.Mutations) < s.batchRows && len(b.Counters) < s.batchRows && len(b.Rejected) < s.batchRows &&
-		size < load.MaxBatchBytes {
+		len(b.Vanished) < s.batchRows && size < load.MaxBatchBytes {
 		row, err := s.rows.Next(ctx)
 		if err != nil && !datasource.IsRowError(err) {
 			s.err = err
@@ -68,7 +69,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		case err == nil && row.Vanished:
 			b.Vanished = append(b.Vanished, load.RejectedRow{
 				Number: row.Number,
-				Reason: load.ReasonVanished,
+				Reason: cmp.Or(row.Warning, load.ReasonVanished),
 				Text:   datasource.TruncateRow(row.Text),
 			})
 		case err == nil && row.Counter != nil:

@@ -126,7 +126,6 @@ func (r *importer) openRejects(name string) error {
 func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result) error {
 	vanished := slices.Concat(b.Vanished, s.Vanished)
 	r.counts.Read += b.Rows - uint64(len(vanished))
-	b.AddWarning(load.ReasonVanished, uint64(len(vanished)))
 	r.counts.Created += s.Created
 	r.counts.Existing += s.Existing
 	r.inversePending += s.InversePending
@@ -146,6 +145,7 @@ func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result
 		}
 	}
 	for _, row := range vanished {
+		b.AddWarning(row.Reason, 1)
 		if err := r.writeRejected(row); err != nil {
 			return err
 		}

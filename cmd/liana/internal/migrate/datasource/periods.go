@@ -1,0 +1,103 @@
+package datasource
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
+)
+
+// A row of a counter holds either the total of a metric or one of its periods. Writing one never changes the other, so
+// the rows can be imported in any order and any number of times.
+
+const dayMicros = int64(24 * time.Hour / time.Microsecond)
+
+// periodParser reads the period of a row that already has its counter. Its errors reject only that row.
+type periodParser struct {
+	schema *graph.Schema
+	times  *timeParser
+	syntax optionSyntax
+}
+
+// metricOf returns the name of the row's metric for messages, and its periods. Those are nil if it has none.
+func (p periodParser) metricOf(row *Row) (name string, _ *graph.Periods) {
+	ref := row.Counter.Ref
+	t, _ := p.schema.VertexType(ref.GetVertex().GetType())
+	def, ok := p.schema.Metric(t, ref.Metric)
+	if !ok {
+		return "a free-form counter", nil
+	}
+	return ref.Vertex.Type + "." + def.Name, def.Periods
+}
+
+// setDay selects the 24 hours that start at the given time.
+func (p periodParser) setDay(row *Row, day string) error {
+	start, err := p.times.parse([]byte(day))
+	if err != nil {
+		return rejectf("day: %v", err)
+	}
+	return p.setPeriod(row, start, start+dayMicros)
+}
+
+// setRange selects the time from one field until another.
+func (p periodParser) setRange(row *Row, startField, endField string) error {
+	start, err := p.times.parse([]byte(startField))
+	if err != nil {
+		return rejectf("period_start: %v", err)
+	}
+	end, err := p.times.parse([]byte(endField))
+	if err != nil {
+		return rejectf("period_end: %v", err)
+	}
+	return p.setPeriod(row, start, end)
+}
+
+// setPeriod rejects a range that is not exactly one period, because its value could belong to several.
+func (p periodParser) setPeriod(row *Row, start, end int64) error {
+	name, ps := p.metricOf(row)
+	now := time.Now().UnixMicro()
+	switch {
+	case ps == nil:
+		return rejectf("the row is a period, but %s has none; "+
+			"declare a metric with `periods: {step: 1d, keep: 90d}` in the schema", name)
+	case end-start != ps.Step.Microseconds():
+		return rejectf("the row covers %v hours, but a period of %s has %v; give the metric that step",
+			(time.Duration(end-start) * time.Microsecond).Hours(), name, ps.Step.Hours())
+	case !ps.StartsPeriod(start):
+		return rejectf("the row starts at %s, but the period of %s starts at %v; "+
+			"%s and the metric's utc_offset must both be the offset in which the source counts",
+			cli.FormatTime(start), name, ps.PeriodOf(start), p.syntax.mention("time-zone"))
+	case start > now:
+		return rejectf("the row starts at %s, which is in the future", cli.FormatTime(start))
+	}
+
+	row.Counter.Ref.Period = &start
+	if !ps.IsReadable(ps.PeriodOf(start), now) {
+		row.Vanished = true
+		row.Warning = fmt.Sprintf("skipped, because %s has no periods before %v", name, ps.First(now))
+	}
+	return nil
+}
+
+// checkCoverage warns if the metric answers windows that start before the first period of an export.
+func (p periodParser) checkCoverage(row *Row, sinceField string) error {
+	since, err := p.times.parse([]byte(sinceField))
+	if err != nil {
+		return rejectf("periods_since: %v", err)
+	}
+
+	if name, ps := p.metricOf(row); ps != nil && ps.First(time.Now().UnixMicro()).Micros() < since {
+		row.Warning = fmt.Sprintf("the export has no periods of %s before %s, so a window that starts earlier may "+
+			"be too small; set periods.since in the schema to refuse it", name, cli.FormatTime(since))
+	}
+	return nil
+}
+
+// warnOfTotal warns if the row has only the total of a metric that has periods.
+func (p periodParser) warnOfTotal(row *Row) {
+	if name, ps := p.metricOf(row); ps != nil {
+		row.Warning = fmt.Sprintf("the total of %s counts in no window; import its days with the role day, "+
+			"or set periods.since in the schema", name)
+	}
+}
