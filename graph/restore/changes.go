@@ -23,7 +23,7 @@ const (
 	HiddenEdgeDeleted
 	// TombstoneStored sets List, Neighbor, and EdgeTime, which is the time of the delete.
 	TombstoneStored
-	// MetricChanged sets Counter, Previous, Deleted and Cause.
+	// MetricChanged sets Counter, Previous, Deleted and Cause. A period counts as deleted when it reaches 0.
 	MetricChanged
 	// ReceiptStored sets Counter and Receipt. The log has only a hash of a free-form counter's key, so Counter is
 	// then empty; see Change.IsReceiptOf.
@@ -121,10 +121,10 @@ func (c *Change) decode(rec *codec.Record) error {
 		c.setEdge(EdgeDeleted, rec)
 	case codec.RecDeleteHidden:
 		c.setEdge(HiddenEdgeDeleted, rec)
-	case codec.RecCounter:
+	case codec.RecCounter, codec.RecPeriod:
 		if rec.Key == "" {
 			c.Kind = MetricChanged
-			c.Counter = graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric}
+			c.Counter = rec.Counter()
 			c.Previous = rec.Value - rec.Delta
 			c.Deleted = rec.Deleted
 		}
@@ -173,7 +173,7 @@ func (c *Change) decodeState(rec *codec.Record) (err error) {
 	}
 	if n := len(codec.ReceiptRef(&owner, "").Row); n <= len(key) {
 		c.Kind = ReceiptStored
-		c.Receipt = rec.Key[n:]
+		c.Receipt, c.Counter.Period = codec.SplitReceipt(rec.Key[n:])
 		c.receiptKey = rec.Key
 	}
 	return nil

@@ -64,14 +64,32 @@ func (a *Archive) readList(def *graph.EdgeTypeDef, l graph.ListKey, fn func(Edge
 	return it.Err()
 }
 
-// Metrics calls fn with the metrics of all vertices.
-func (a *Archive) Metrics(ctx context.Context, fn func(graph.CounterValue) error) error {
+// Metrics calls fn with the totals and the stored periods of the metrics of all vertices. The schema must be that of
+// the archive.
+func (a *Archive) Metrics(ctx context.Context, schema *graph.Schema, fn func(graph.CounterValue) error) error {
 	return a.Rows(0, graph.NumSlots-1, func(key, row []byte) error {
 		if v, ok := codec.ParseMetricsKey(key); ok {
 			return readMetrics(v, row, fn)
 		}
+		if r, ok := codec.ParsePeriodKey(key); ok {
+			return readPeriods(r, schema, row, fn)
+		}
 		return ctx.Err()
 	})
+}
+
+func readPeriods(r codec.PeriodRow, schema *graph.Schema, encoded []byte, fn func(graph.CounterValue) error) error {
+	periods, err := r.Counters(schema, encoded)
+	if err != nil {
+		return err
+	}
+
+	for _, c := range periods {
+		if err := fn(c); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func readMetrics(v graph.Vertex, encoded []byte, fn func(graph.CounterValue) error) error {

@@ -13,7 +13,6 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/restore"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // This file finds the data that jobs or clients have deleted. The history names all of it. The backup only adds the
@@ -119,7 +118,7 @@ func (p *pass) recoverDeleted(ctx context.Context) error {
 	}
 
 	refs := slices.SortedFunc(maps.Keys(p.history.counters), func(a, b graph.CounterRef) int {
-		return cmp.Or(compareStored(a.Vertex, b.Vertex), cmp.Compare(a.Metric, b.Metric))
+		return cmp.Or(compareStored(a.Vertex, b.Vertex), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Period, b.Period))
 	})
 	for batch := range slices.Chunk(refs, batchSize) {
 		values, err := p.deletedValues(ctx, batch)
@@ -200,13 +199,10 @@ func (p *pass) deletedValues(ctx context.Context, refs []graph.CounterRef) (valu
 				continue
 			}
 			values = append(values, &lostValue{
-				counter: ref,
-				lostAt:  l.job.end,
-				increment: &lianav1.Increment{
-					Counter: &lianav1.CounterRef{Vertex: names[ref.Vertex], Metric: def.Name},
-					Delta:   l.value,
-					Receipt: receiptPrefix + l.job.name,
-				},
+				counter:   ref,
+				lostAt:    l.job.end,
+				periods:   def.Periods,
+				increment: newIncrement(names[ref.Vertex], def.Name, ref.Period, l.value, l.job.name),
 			})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
@@ -18,6 +19,10 @@ import (
 
 // dropSuffix ends the name of a drop in the ledger.
 const dropSuffix = "drop"
+
+// periodsRemedy ends the messages about periods that a schema change has discarded without dropping their metric.
+const periodsRemedy = "undo cannot recover periods that a change of a metric has discarded " +
+	"(see `liana restore --to-time`)"
 
 // selectDrop sets the period in which the shards adopted the last schema that dropped i.Type.
 func (i *incident) selectDrop(events []restore.Change) {
@@ -108,6 +113,7 @@ func (u *Undo) prepareDrop(ctx context.Context) (err error) {
 		return err
 	}
 	u.followRedeclaredTypes()
+	u.warnOfLostPeriods()
 	return nil
 }
 
@@ -245,12 +251,12 @@ func (h *history) checkDropped(lost *lostEdge) (reason string, covering []*job) 
 
 func (p *pass) recoverDroppedCounters(ctx context.Context) error {
 	var batch []*lostValue
-	err := p.data.Metrics(ctx, func(c graph.CounterValue) error {
+	err := p.data.Metrics(ctx, p.old, func(c graph.CounterValue) error {
 		def, ok := p.old.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric)
 		if !ok || def.Derived || !p.incident.schema.MetricDropped(c.Counter.Vertex.Type, def.ID) {
 			return nil
 		}
-		v, err := p.droppedValue(c, def.Name)
+		v, err := p.droppedValue(c, def)
 		if err != nil {
 			return err
 		}
@@ -269,24 +275,49 @@ func (p *pass) recoverDroppedCounters(ctx context.Context) error {
 	return p.recoverCounters(ctx, batch)
 }
 
-func (u *Undo) droppedValue(c graph.CounterValue, metric string) (*lostValue, error) {
+func (u *Undo) droppedValue(c graph.CounterValue, old *graph.MetricDef) (*lostValue, error) {
 	named, live, err := u.droppedVertex(c.Counter.Vertex)
 	if err != nil {
 		return nil, err
 	}
 
 	v := &lostValue{
-		counter: graph.CounterRef{Vertex: live},
-		dropped: c.Counter.Vertex,
-		lostAt:  u.incident.start,
-		increment: &lianav1.Increment{
-			Counter: &lianav1.CounterRef{Vertex: named, Metric: metric},
-			Delta:   c.Value,
-			Receipt: receiptPrefix + u.incident.dropName(),
-		},
+		counter:   graph.CounterRef{Vertex: live, Period: c.Counter.Period},
+		dropped:   c.Counter.Vertex,
+		lostAt:    u.incident.start,
+		periods:   old.Periods, // A preview has not declared the metric again.
+		increment: newIncrement(named, old.Name, c.Counter.Period, c.Value, u.incident.dropName()),
 	}
-	if def, ok := u.live.Metric(live.Type, metric); ok {
+	if def, ok := u.live.Metric(live.Type, old.Name); ok {
 		v.counter.Metric = def.ID
+		v.periods = nil
+		if def.Periods.Continues(old.Periods) {
+			v.periods = def.Periods
+		}
 	}
 	return v, nil
+}
+
+// warnOfLostPeriods names the metrics whose periods the undo of a drop cannot bring back.
+func (u *Undo) warnOfLostPeriods() {
+	for _, name := range u.incident.schema.DiscardedPeriods(u.old) {
+		u.opts.Console.Logf("warning: the same schema change discarded periods of %s; %s", name, periodsRemedy)
+	}
+
+	// A metric that a user has declared again may promise periods that the dropped one did not have.
+	for _, v := range u.old.VertexTypes() {
+		liveType, _ := u.live.VertexType(u.vertexTypeName(v.ID))
+		for _, old := range v.Metrics {
+			def, ok := u.live.Metric(liveType, old.Name)
+			if !ok || !u.incident.schema.MetricDropped(v.ID, old.ID) || def.Derived || def.Periods == nil {
+				continue
+			}
+
+			first := def.Periods.First(time.Now().UnixMicro())
+			if !def.Periods.Continues(old.Periods) || first < old.Periods.First(u.incident.start) {
+				u.opts.Console.Logf("warning: metric %s.%s has other periods than before the drop, so a window that "+
+					"starts before the drop may be too small; set its periods.since to refuse those", v.Name, def.Name)
+			}
+		}
+	}
 }

@@ -89,6 +89,8 @@ type counterHistory struct {
 	losses []loss
 	// lastStep is the step of a job that has last removed the counter. See jobSet.removerOf.
 	lastStep graph.Position
+	// periods holds the histories of the periods of a metric, if this is that of its total.
+	periods []*counterHistory
 }
 
 // A loss is a value that a deletion has removed.
@@ -343,11 +345,7 @@ func (h *history) applyCounter(c *restore.Change) {
 		return
 	}
 
-	past, seen := h.counters[c.Counter]
-	if !seen {
-		past = new(counterHistory)
-		h.counters[c.Counter] = past
-	}
+	past := h.followCounter(c.Counter)
 
 	// Later Raft log entries can have the same commit time, so only the first change after a step is the job's.
 	j, step := h.jobs.removerOf(c)
@@ -355,9 +353,27 @@ func (h *history) applyCounter(c *restore.Change) {
 	case j != nil && step != past.lastStep:
 		past.lastStep = step
 		past.addLoss(loss{job: j, value: c.Previous})
-	case c.Deleted: // A client's delete would also have removed the lost values.
+	case c.Deleted && c.Counter.Period == 0: // A client's delete would also have removed the lost values.
 		past.losses = nil
+		for _, period := range past.periods {
+			period.losses = nil
+		}
 	}
+}
+
+// followCounter returns the history of a total or of a period, which it starts if necessary.
+func (h *history) followCounter(ref graph.CounterRef) *counterHistory {
+	if past, seen := h.counters[ref]; seen {
+		return past
+	}
+
+	past := new(counterHistory)
+	h.counters[ref] = past
+	if ref.Period != 0 {
+		total := h.followCounter(graph.CounterRef{Vertex: ref.Vertex, Metric: ref.Metric})
+		total.periods = append(total.periods, past)
+	}
+	return past
 }
 
 // addLoss combines the losses of one job, because they share a receipt.

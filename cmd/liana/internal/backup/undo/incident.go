@@ -211,13 +211,18 @@ func (i *incident) notFoundError() error {
 		check = "--by-key, because the jobs were started by " + describeKeys(keys)
 	}
 
+	note := restoreNote(i.jobs.base.Manifest)
+	if i.Kind == DroppedType && strings.Contains(i.Type, ".") {
+		note += "; " + periodsRemedy
+	}
+
 	until := "now"
 	if i.Until != forever {
 		until = cli.FormatTime(i.Until)
 	}
 	return fmt.Errorf("found no %s in the recoverable range from %s to %s; check %s; "+
 		"undo cannot reach a mistake before a gap in the archive (see `liana backup list`)%s",
-		i, cli.FormatTime(max(i.After, i.jobs.base.Time())), until, check, restoreNote(i.jobs.base.Manifest))
+		i, cli.FormatTime(max(i.After, i.jobs.base.Time())), until, check, note)
 }
 
 func (i *incident) selectJobs() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -32,6 +33,7 @@ const (
 	reasonDropped   = "of a type that was dropped later"
 	reasonLostID    = "of a vertex whose string ID is lost"
 	reasonRecovered = "increased by an earlier undo"
+	reasonPeriod    = "of a period that the metric no longer keeps"
 )
 
 // A pass goes through the lost data once, to write it or for a preview.
@@ -54,12 +56,23 @@ type lostEdge struct {
 	time int64
 }
 
-// A lostValue is a value that the incident has removed from a counter.
+// A lostValue is a value that the incident has removed from a counter, which is a total or a period.
 type lostValue struct {
 	counter   graph.CounterRef // in the live schema
 	dropped   graph.Vertex     // in the schema before a drop
 	lostAt    int64
+	periods   *graph.Periods // those in which the value can be recovered, or nil
 	increment *lianav1.Increment
+}
+
+// newIncrement returns the increment that recovers a value that the named incident has removed. It changes only the
+// period p, or only the total if p is 0.
+func newIncrement(v *lianav1.Vertex, metric string, p graph.Period, value int64, incident string) *lianav1.Increment {
+	ref := &lianav1.CounterRef{Vertex: v, Metric: metric}
+	if p != 0 {
+		ref.Period = new(p.Micros())
+	}
+	return &lianav1.Increment{Counter: ref, Delta: value, TotalOnly: p == 0, Receipt: receiptPrefix + incident}
 }
 
 func (p *pass) skip(reason, name string) {
@@ -313,7 +326,8 @@ func (p *pass) recoverCounters(ctx context.Context, values []*lostValue) error {
 		case !result.Changed:
 			p.reject(name, "the sum would be outside the metric's min and max in the schema")
 		case p.history.outlivedDeletion(values[i]):
-			p.reportRace(name, "liana counter delete")
+			metric := values[i].increment.Counter
+			p.reportRace(cli.FormatVertex(metric.Vertex)+" "+metric.Metric, "liana counter delete")
 		default:
 			p.result.Counters++
 		}
@@ -330,6 +344,8 @@ func (p *pass) admitValue(v *lostValue) bool {
 	switch {
 	case inc.Counter.Vertex.Id == "":
 		reason = reasonLostID
+	case v.counter.Period != 0 && !v.periods.IsReadable(v.counter.Period, time.Now().UnixMicro()):
+		reason = reasonPeriod
 	case h.receipts[receiptKey{v.counter, inc.Receipt}] != 0:
 		reason = reasonRecovered
 	case h.anyInEffect(h.deletionsSince(v.counter.Vertex, v.lostAt)),

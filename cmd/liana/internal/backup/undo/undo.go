@@ -16,7 +16,8 @@
 // edge is added if its last change is a job's delete, a selected job covers it, and every job that covers it has been
 // undone. An edge between two deleted vertices therefore returns with the second undo, in either order, and never if
 // one of them is a real erasure. The same rule applies to each value that a deletion has removed from a counter. A
-// request that finds its deletion or clear already running counts as a job of its own.
+// request that finds its deletion or clear already running counts as a job of its own. The total of a metric and each
+// of its periods are separate counters.
 //
 // An undo first records its jobs in the ledger, as receipts of a free-form counter. Later undos read those from the
 // history.
