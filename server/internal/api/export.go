@@ -57,7 +57,9 @@ func (s *adminService) ExportCounters(
 			return ref.Period != 0 && !enc.PeriodsOf(ref.Vertex.Type, ref.Metric).IsReadable(ref.Period, now)
 		})
 
-		encode := func(c graph.CounterValue) (*pb.ExportedCounter, error) { return enc.encodeExportedCounter(c, now), nil }
+		encode := func(c graph.CounterValue) (*pb.ExportedCounter, error) {
+			return enc.encodeExportedCounter(c, now), nil
+		}
 		return sendInChunks(stream.Context(), enc, readable, encode, func(counters []*pb.ExportedCounter) error {
 			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
 		})

@@ -112,7 +112,8 @@ func TestUndoDropRecoversPeriods(t *testing.T) {
 	const clicks = `{name: clicks, ` + westDays + `}`
 	since := "30d, since: '" + westDay(25).Format(time.RFC3339) + "',"
 	full := strings.ReplaceAll(strings.Replace(periodSchema, viewsMetric, clicks+", "+viewsMetric, 1), "30d,", since)
-	dropped := strings.NewReplacer(viewsMetric, "{name: clicks}", "      - "+receivedMetric+"\n", "").Replace(periodSchema)
+	dropped := strings.NewReplacer(viewsMetric, "{name: clicks}", "      - "+receivedMetric+"\n", "").
+		Replace(periodSchema)
 
 	for _, addedAgain := range []bool{false, true} {
 		n := clitest.StartNode(t, full)

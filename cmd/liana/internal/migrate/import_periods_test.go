@@ -175,7 +175,9 @@ func TestMigrateTableOfDailyViews(t *testing.T) {
 			runImport := func(source settings) clitest.Result {
 				return clitest.Run(migrateArgs(t, "import", source, n.Addr, "--progress-file", progress)...)
 			}
-			verify := func() clitest.Result { return clitest.Run(migrateArgs(t, "verify", source, n.Addr, "--full")...) }
+			verify := func() clitest.Result {
+				return clitest.Run(migrateArgs(t, "verify", source, n.Addr, "--full")...)
+			}
 
 			runImport(source.without("time_zone")).Expect(t, clitest.ExitFailed, "has no time zone")
 			runImport(source.with(settings{"time_zone": "UTC"})).Expect(t, clitest.ExitFailed, "utc_offset")

@@ -118,7 +118,8 @@ func (p *pass) recoverDeleted(ctx context.Context) error {
 	}
 
 	refs := slices.SortedFunc(maps.Keys(p.history.counters), func(a, b graph.CounterRef) int {
-		return cmp.Or(compareStored(a.Vertex, b.Vertex), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Period, b.Period))
+		return cmp.Or(compareStored(a.Vertex, b.Vertex), cmp.Compare(a.Metric, b.Metric),
+			cmp.Compare(a.Period, b.Period))
 	})
 	for batch := range slices.Chunk(refs, batchSize) {
 		values, err := p.deletedValues(ctx, batch)
