@@ -814,8 +814,8 @@ func TestMetricDoesNotInheritTTLOfKey(t *testing.T) {
 	s.Run("SET views:1 5", "SET views:2 6 EX 100000")
 
 	for expiring, want := range map[string]string{
-		"keep": "note:1,views,,5, note:2,views,,6,",
-		"skip": "note:1,views,,5,",
+		"keep": "note:1,views,,5,,,, note:2,views,,6,,,,",
+		"skip": "note:1,views,,5,,,,",
 	} {
 		addr := clitest.StartWithSchema(t, viewsSchema)
 		source := settings{"counter": "views:{note}=note:views", "expiring": expiring}
