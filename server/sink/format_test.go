@@ -74,7 +74,10 @@ func sampleEvents(t *testing.T) []Event {
 
 // A consumer of a sink learns as much about a change as a caller of Watch.
 func TestEventsHaveAllFieldsOfChanges(t *testing.T) {
-	exemptions := map[string]string{"position": "The ID of an event contains it."}
+	exemptions := map[string]string{
+		"position":       "The ID of an event contains it.",
+		"counter.period": "A change is always that of a total.",
+	}
 	published := map[string]bool{}
 	for _, e := range sampleEvents(t) {
 		text, _ := json.Marshal(e)

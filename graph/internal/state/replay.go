@@ -106,12 +106,12 @@ func (m *Machine) replayCounter(rec *codec.Record) error {
 		return err
 	}
 
-	// If the calendar has changed since, the record is older than the first complete period, so its place is irrelevant.
+	// The record may have an earlier calendar. If it also fits this one, it is older than the first complete period.
 	ps := m.counters.periodsOf(&e.Counter)
-	if ps == nil {
+	if ps == nil || !ps.StartsPeriod(rec.Period.Micros()) {
 		return nil
 	}
-	e.Counter.Period = ps.PeriodOf(rec.Period.Micros())
+	e.Counter.Period = rec.Period
 	return m.counters.setPeriod(e.Counter, rec.Value, rec.Cause)
 }
 

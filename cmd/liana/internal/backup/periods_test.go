@@ -36,6 +36,9 @@ edges:
 
 func westDay(daysAgo int) time.Time { return clitest.DaysAgo(daysAgo, westOffset) }
 
+// westSince returns the option periods.since, followed by a comma.
+func westSince(daysAgo int) string { return "since: '" + westDay(daysAgo).Format(time.RFC3339) + "'," }
+
 // addViews increments the views of a note in the period that starts at the given time, and updates want.
 func addViews(n clitest.Endpoint, note int, period time.Time, delta int64, want ...clitest.Series) {
 	n.T.Helper()
@@ -100,17 +103,24 @@ func TestUndoVertexReportsDiscardedPeriods(t *testing.T) {
 	addViews(n, 7, westDay(20), 20)
 	addViews(n, 7, westDay(2), 2)
 	n.Run("vertex delete note:7 --wait")
+	first := jobEnd(n, "note:7")
 	putSchema(t, n, strings.ReplaceAll(periodSchema, "30d", "10d"))
 
 	n.Want("undo vertex "+location+" note:7 --yes", `skipped +1 of a period that the metric no longer keeps`)
 	n.WantSeries("note", "7", "views", clitest.Series{0: 22, westDay(2).UnixMicro(): 2})
 	n.Want("undo drop "+location+" note.views --yes", "error:.*cannot recover periods")
+
+	// A day must not return as an hour, even if the schema vouches for that hour.
+	n.Run("vertex delete note:7 --wait")
+	putSchema(t, n, strings.ReplaceAll(periodSchema, "step: 1d, keep: 30d,", "step: 1h, keep: 30d, "+westSince(25)))
+	n.Want("undo vertex "+location+" note:7 --yes --after "+first, `skipped +3 of a period`) // Of both deletions.
+	n.WantSeries("note", "7", "views", clitest.Series{0: 22})
 }
 
 func TestUndoDropRecoversPeriods(t *testing.T) {
 	t.Parallel()
 	const clicks = `{name: clicks, ` + westDays + `}`
-	since := "30d, since: '" + westDay(25).Format(time.RFC3339) + "',"
+	since := "30d, " + westSince(25)
 	full := strings.ReplaceAll(strings.Replace(periodSchema, viewsMetric, clicks+", "+viewsMetric, 1), "30d,", since)
 	dropped := strings.NewReplacer(viewsMetric, "{name: clicks}", "      - "+receivedMetric+"\n", "").
 		Replace(periodSchema)
@@ -138,7 +148,7 @@ func TestUndoDropRecoversPeriods(t *testing.T) {
 
 		undoDrop("--dry-run").Prints(t, 0, "0 edges and 3 counters")
 		for range 2 {
-			undoDrop("--yes").Expect(t, 0, "discarded periods of metric note.clicks; undo cannot recover")
+			undoDrop("--yes").Expect(t, 0, "undo cannot reverse", "discards periods of metric note.clicks")
 			n.WantSeries("note", "7", "views", want)
 			n.WantSeries("user", "1", "views_received", want)
 		}
@@ -248,6 +258,11 @@ func TestRestoreToTimeReplaysPeriods(t *testing.T) {
 		return westDay(daysAgo).Truncate(time.Hour)
 	}))
 	restored.Want("counter get note:0 views --since -24h", "error:.*no complete periods")
+
+	// No day has been replayed into an hour.
+	allHours := "periods: {" + westSince(25) + " step: 1h, keep: 30d}"
+	putSchema(t, restored, strings.ReplaceAll(periodSchema, westDays, allHours))
+	restored.WantSeries("note", "0", "views", views[0])
 
 	// An erasure that is repeated after the restore leaves nothing behind.
 	restored.Run("vertex delete note:0 --wait")

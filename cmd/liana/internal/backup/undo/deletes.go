@@ -202,7 +202,8 @@ func (p *pass) deletedValues(ctx context.Context, refs []graph.CounterRef) (valu
 			values = append(values, &lostValue{
 				counter:   ref,
 				lostAt:    l.job.end,
-				periods:   def.Periods,
+				before:    p.history.schemaAt(l.job.start).PeriodsOf(ref.Vertex.Type, ref.Metric),
+				current:   def.Periods,
 				increment: newIncrement(names[ref.Vertex], def.Name, ref.Period, l.value, l.job.name),
 			})
 		}

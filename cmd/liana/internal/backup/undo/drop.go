@@ -20,10 +20,6 @@ import (
 // dropSuffix ends the name of a drop in the ledger.
 const dropSuffix = "drop"
 
-// periodsRemedy ends the messages about periods that a schema change has discarded without dropping their metric.
-const periodsRemedy = "undo cannot recover periods that a change of a metric has discarded " +
-	"(see `liana restore --to-time`)"
-
 // selectDrop sets the period in which the shards adopted the last schema that dropped i.Type.
 func (i *incident) selectDrop(events []restore.Change) {
 	schemas := map[uint64]*graph.Schema{}
@@ -285,23 +281,21 @@ func (u *Undo) droppedValue(c graph.CounterValue, old *graph.MetricDef) (*lostVa
 		counter:   graph.CounterRef{Vertex: live, Period: c.Counter.Period},
 		dropped:   c.Counter.Vertex,
 		lostAt:    u.incident.start,
-		periods:   old.Periods, // A preview has not declared the metric again.
+		before:    old.Periods,
+		current:   old.Periods, // A preview has not declared the metric again.
 		increment: newIncrement(named, old.Name, c.Counter.Period, c.Value, u.incident.dropName()),
 	}
 	if def, ok := u.live.Metric(live.Type, old.Name); ok {
 		v.counter.Metric = def.ID
-		v.periods = nil
-		if def.Periods.Continues(old.Periods) {
-			v.periods = def.Periods
-		}
+		v.current = def.Periods
 	}
 	return v, nil
 }
 
 // warnOfLostPeriods names the metrics whose periods the undo of a drop cannot bring back.
 func (u *Undo) warnOfLostPeriods() {
-	for _, name := range u.incident.schema.DiscardedPeriods(u.old) {
-		u.opts.Console.Logf("warning: the same schema change discarded periods of %s; %s", name, periodsRemedy)
+	for _, risk := range u.incident.schema.RisksToPeriods(u.old) {
+		u.opts.Console.Logf("warning: undo cannot reverse this part of the schema change: %s", risk)
 	}
 
 	// A metric that a user has declared again may promise periods that the dropped one did not have.

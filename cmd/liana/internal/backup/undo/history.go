@@ -29,6 +29,8 @@ type history struct {
 
 	// types holds every edge type that has existed since the base.
 	types map[graph.EdgeType]*graph.EdgeTypeDef
+	// schemas holds the schema changes since the base.
+	schemas []restore.Change
 	// An edge is affected if it is in edges, or if one of its vertices or its type is in these sets.
 	affectedVertices map[graph.Vertex]bool
 	affectedTypes    map[graph.EdgeType]bool
@@ -130,6 +132,17 @@ func (h *history) addTypes(schema *graph.Schema) {
 	}
 }
 
+// schemaAt returns the newest schema that a shard had at a commit time.
+func (h *history) schemaAt(t int64) *graph.Schema {
+	schema := h.incident.base.rows.Schema
+	for _, c := range h.schemas {
+		if c.CommitTime <= t && c.Schema.Version > schema.Version {
+			schema = c.Schema
+		}
+	}
+	return schema
+}
+
 // findDeletedEdges reads the period of a DeletedEdges incident, so that the history can follow its edges from the base.
 func (h *history) findDeletedEdges(ctx context.Context, opts *Options) error {
 	m := h.incident
@@ -164,6 +177,7 @@ func (h *history) catchUp(ctx context.Context) error {
 		switch c.Kind {
 		case restore.SchemaChanged:
 			h.addTypes(c.Schema)
+			h.schemas = append(h.schemas, *c)
 		case restore.MetricChanged:
 			h.applyCounter(c)
 		case restore.ReceiptStored:

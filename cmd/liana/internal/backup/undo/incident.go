@@ -213,7 +213,8 @@ func (i *incident) notFoundError() error {
 
 	note := restoreNote(i.jobs.base.Manifest)
 	if i.Kind == DroppedType && strings.Contains(i.Type, ".") {
-		note += "; " + periodsRemedy
+		note += "; undo cannot recover periods that a change of a metric has discarded " +
+			"(see `liana restore --to-time`)"
 	}
 
 	until := "now"

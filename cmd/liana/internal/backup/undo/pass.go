@@ -61,8 +61,17 @@ type lostValue struct {
 	counter   graph.CounterRef // in the live schema
 	dropped   graph.Vertex     // in the schema before a drop
 	lostAt    int64
-	periods   *graph.Periods // those in which the value can be recovered, or nil
 	increment *lianav1.Increment
+	// These are the periods of the metric before the incident, and now. Either may be nil.
+	before, current *graph.Periods
+}
+
+// isKept reports whether the metric still has the counter of v.
+func (v *lostValue) isKept() bool {
+	if v.counter.Period == 0 {
+		return true
+	}
+	return v.current.Continues(v.before) && v.current.IsReadable(v.counter.Period, time.Now().UnixMicro())
 }
 
 // newIncrement returns the increment that recovers a value that the named incident has removed. It changes only the
@@ -344,7 +353,7 @@ func (p *pass) admitValue(v *lostValue) bool {
 	switch {
 	case inc.Counter.Vertex.Id == "":
 		reason = reasonLostID
-	case v.counter.Period != 0 && !v.periods.IsReadable(v.counter.Period, time.Now().UnixMicro()):
+	case !v.isKept():
 		reason = reasonPeriod
 	case h.receipts[receiptKey{v.counter, inc.Receipt}] != 0:
 		reason = reasonRecovered
