@@ -48,8 +48,8 @@ type CounterEdit struct {
 	Cause            Cause // as in Mutation
 
 	// Time is for a metric with periods, in Unix microseconds. An Add changes the total and the period of Time, or of
-	// the log time if that is earlier or Time is 0. A Put with a Time sets only that period, and one without it only
-	// the total. Neither stores a period that has expired. A Remove deletes the total and all periods.
+	// the log time if that is earlier or Time is 0. It does not store a period that has expired. A Put sets only
+	// the total. A Remove deletes the total and all periods.
 	Time int64
 	// TotalOnly makes an Add leave the periods as they are. An Add whose Counter has a Period does the opposite. A tool
 	// can thus copy the total and the periods of a metric independently.
@@ -183,8 +183,8 @@ func (s *Schema) validateEditTime(field func(string) string, e *CounterEdit, now
 	case s.PeriodsOf(e.Counter.Vertex.Type, e.Counter.Metric) == nil:
 		return Invalidf(field("time"), "only for a metric with periods", "the counter keeps no periods; "+
 			"omit the time, or declare a metric with `periods: {step: 1d, keep: 90d}` in the schema")
-	case e.Kind != counter.Add && e.Kind != counter.Put:
-		return Invalidf(field("time"), "only for an increment or a new value", "got edit kind %d", e.Kind)
+	case e.Kind != counter.Add:
+		return Invalidf(field("time"), "only for an increment", "got edit kind %d", e.Kind)
 	}
 
 	if err := validateUnit(field("time"), e.Time, false, ""); err != nil {

@@ -336,7 +336,8 @@ func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept ke
 
 	path := fmt.Sprintf("vertices[%s].metrics[%s]", v.Name, m.Name)
 	if old.Derived != (m.Derived != nil) {
-		return schemaErrorf("%s: cannot add or remove \"derived\" on an existing metric; add a new metric instead", path)
+		return schemaErrorf("%s: cannot add or remove \"derived\" on an existing metric; add a new metric instead",
+			path)
 	}
 
 	periods, err := m.Periods.parse(path)
@@ -366,7 +367,8 @@ func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept ke
 			recompute = true
 		} else if m.Derived.Sum != sum || m.Derived.Over != over {
 			return schemaErrorf(
-				`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`, path)
+				`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`,
+				path)
 		}
 		if !maps.Equal(d.Weights, m.Derived.Weights) {
 			recompute = true

@@ -123,8 +123,8 @@ func (ps *Periods) limitPendingKeep(keep time.Duration) {
 	}
 }
 
-// WithoutPendingMetrics returns a successor of s that treats the metrics with pending periods as dropped, or nil if there
-// are none. It serves only to search the shards for values of those metrics.
+// WithoutPendingMetrics returns a successor of s that treats the metrics with pending periods as dropped, or nil if
+// there are none. It serves only to search the shards for values of those metrics.
 func (s *Schema) WithoutPendingMetrics() *Schema {
 	doc := s.doc()
 	doc.Version++

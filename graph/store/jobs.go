@@ -135,8 +135,8 @@ func (w *jobWorker) run(ctx context.Context) {
 	}
 }
 
-// step does a little of each kind of background work on a shard: deleting the rows of dropped types, expired
-// periods and an aborted bulk load, one fan-out and one backfill of a derived counter, and some vertex jobs. It returns the
+// step does a little of each kind of background work on a shard: deleting the rows of dropped types, expired periods
+// and an aborted bulk load, the fan-outs and one backfill of derived counters, and some vertex jobs. It returns the
 // number of edges to charge to the rate limit, and whether work remains.
 func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
 	if r.Group() == nil || !r.Views.IsLeader() {

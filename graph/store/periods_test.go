@@ -183,7 +183,8 @@ func (m *periodModel) editViews(note uint64, at int64) graph.CounterEdit {
 		e.Kind, e.Value = counter.Add, 1_000_000
 		e.Bounds = counter.Bounds{Max: 100_000, HasMax: true}
 	default:
-		if e.Time = at; n%2 == 0 {
+		e.Time = at
+		if n%2 == 0 {
 			e.Time, at = 0, m.now().UnixMicro()
 		}
 		e.Kind = counter.Add
@@ -417,8 +418,8 @@ func TestHotNoteSendsOneUpdatePerInterval(t *testing.T) {
 	received := graph.CounterRef{Vertex: periodUser(1), Metric: 2}
 	seen := map[int64]bool{}
 	start := time.Now()
+	edit := graph.CounterEdit{Counter: graph.CounterRef{Vertex: periodNote(1), Metric: 1}, Kind: counter.Add, Value: 1}
 	for range views {
-		edit := graph.CounterEdit{Counter: graph.CounterRef{Vertex: periodNote(1), Metric: 1}, Kind: counter.Add, Value: 1}
 		_, err := m.node.Store.EditCounters(t.Context(), []graph.CounterEdit{edit})
 		graphtest.Must(t, err)
 		seen[m.node.Counter(received)] = true

@@ -1,7 +1,6 @@
 package ranking
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/lianadb/liana/edgelist"
@@ -146,7 +145,10 @@ func (s viewSource) scanPeriods(
 				scores[row.Vertex.ID] = scores[row.Vertex.ID].Plus(graph.ScoreOf(p.Value))
 			}
 		})
-		if err := cmp.Or(err, ctx.Err()); err != nil {
+		if err != nil {
+			return 0, err
+		}
+		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
 	}

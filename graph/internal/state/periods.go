@@ -39,38 +39,31 @@ func (cs *counterSet) editWithPeriods(
 	e *graph.CounterEdit, bounds counter.Bounds, ps *graph.Periods,
 ) (effect codec.EditEffect, err error) {
 	period := periodOfEdit(e, ps, cs.meta.clock.Now)
-	isKept := ps.Keeps(period.Period, cs.meta.clock.Now)
-	cs.work.charge(seekWork)
-
-	switch {
-	case e.Kind == counter.Put && e.Time != 0:
-		effect.EditResult = counter.EditResult{Value: e.Value, Outcome: counter.Applied, Changed: isKept}
-		return effect, cs.setPeriod(period, e.Value, e.Cause)
-
-	case e.Kind == counter.Add && isKept && !e.TotalOnly:
-		return cs.addWithPeriod(e, bounds, period)
+	if e.Kind == counter.Add && !e.TotalOnly && ps.Keeps(period.Period, cs.meta.clock.Now) {
+		return cs.addWithPeriod(e, bounds, period, e.Value)
 	}
 
-	if effect, err = cs.editValue(e, bounds); err != nil || e.Kind != counter.Remove {
+	if effect, err = cs.editValue(e, bounds); err != nil {
 		return effect, err
 	}
-	if effect.Outcome != counter.Applied {
+	if e.Kind != counter.Remove || effect.Outcome != counter.Applied {
 		return effect, nil
 	}
 	return effect, cs.removePeriods(e.Counter, ps, e.Cause)
 }
 
-// addWithPeriod applies an increment to both the total and the given period, or to neither.
+// addWithPeriod applies an increment of the total, and adds delta to the given period. It does both or neither.
 func (cs *counterSet) addWithPeriod(
-	e *graph.CounterEdit, bounds counter.Bounds, period graph.CounterRef,
+	e *graph.CounterEdit, bounds counter.Bounds, period graph.CounterRef, delta int64,
 ) (effect codec.EditEffect, err error) {
+	cs.work.charge(seekWork)
 	old, err := cs.state.Get(cs.ref(&period), cs.meta.clock.Now)
 	if err != nil {
 		return effect, err
 	}
 
 	// The period can overflow before the total does, because a Put changes only one of them.
-	if sum := old.Value + e.Value; (sum < old.Value) != (e.Value < 0) {
+	if sum := old.Value + delta; (sum < old.Value) != (delta < 0) {
 		effect.Outcome = counter.Overflow
 		return effect, nil
 	}
@@ -78,29 +71,16 @@ func (cs *counterSet) addWithPeriod(
 	if effect, err = cs.editValue(e, bounds); err != nil || !effect.Changed {
 		return effect, err
 	}
-	return effect, cs.addToPeriod(period, e.Value, e.Cause)
+	return effect, cs.addToPeriod(period, delta, e.Cause)
 }
 
 // addOnlyToPeriod applies an increment whose counter has a period. It changes nothing unless that period is kept.
 func (cs *counterSet) addOnlyToPeriod(e *graph.CounterEdit) (effect codec.EditEffect, err error) {
-	period := e.Counter
-	cs.work.charge(seekWork)
-
 	// The calendar may have changed since the edit was validated.
+	period := e.Counter
 	ps := cs.periodsOf(&period)
 	if !ps.Keeps(period.Period, cs.meta.clock.Now) || !ps.StartsPeriod(period.Period.Micros()) {
 		effect.Outcome = counter.Applied
-		return effect, nil
-	}
-
-	old, err := cs.state.Get(cs.ref(&period), cs.meta.clock.Now)
-	if err != nil {
-		return effect, err
-	}
-
-	sum := old.Value + e.Value
-	if (sum < old.Value) != (e.Value < 0) {
-		effect.Outcome = counter.Overflow
 		return effect, nil
 	}
 
@@ -112,13 +92,15 @@ func (cs *counterSet) addOnlyToPeriod(e *graph.CounterEdit) (effect codec.EditEf
 	if e.Receipt != "" {
 		total.Receipt = codec.PeriodReceipt(e.Receipt, period.Period)
 	}
-	if effect, err = cs.editValue(&total, counter.Bounds{}); err != nil || !effect.Changed {
+	if effect, err = cs.addWithPeriod(&total, counter.Bounds{}, period, e.Value); err != nil || !effect.Changed {
 		return effect, err
 	}
 
-	effect.Before = old
-	effect.Value = sum
-	return effect, cs.addToPeriod(period, e.Value, e.Cause)
+	// The result describes the period, and not the total.
+	current, err := cs.state.Get(cs.ref(&period), cs.meta.clock.Now)
+	effect.Value = current.Value
+	effect.Before = counter.Counter{Value: current.Value - e.Value, Exists: current.Value != e.Value}
+	return effect, err
 }
 
 // addToPeriod adds to the period of c, which must be kept. The caller must also mark the total as changed.
@@ -151,10 +133,6 @@ func (cs *counterSet) changePeriod(c graph.CounterRef, delta int64, cause graph.
 
 // setPeriod is like changePeriod, but sets the value. The metric must have periods.
 func (cs *counterSet) setPeriod(c graph.CounterRef, value int64, cause graph.Cause) error {
-	if c.Period == 0 {
-		return nil // The time is at the start of 1970.
-	}
-
 	old, err := cs.state.Get(cs.ref(&c), cs.meta.clock.Now)
 	if err != nil {
 		return err

@@ -309,7 +309,8 @@ func selectPeriods(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest, co
 			return graph.Invalidf("window", "only for a metric with periods", "a counter with a key keeps no periods")
 		}
 
-		if b.qs[i], counters[i].Range, err = b.periodsLookup(kind, total.List.Vertex, def, req.GetWindow()); err != nil {
+		b.qs[i], counters[i].Range, err = b.periodsLookup(kind, total.List.Vertex, def, req.GetWindow())
+		if err != nil {
 			return err
 		}
 		periods += countPeriods(counters[i].Range)
