@@ -37,6 +37,9 @@ type SetQuery struct {
 	// MaxEdges limits the edges read for one page: 1 to MaxSetEdges, or 0 for DefaultSetEdges. A
 	// page that reaches the limit can be short or empty and still have a next page.
 	MaxEdges int
+	// CountOnly requests the number of members instead of the members. Such a page ignores PageSize, and
+	// ends only at MaxEdges. A union does not support it.
+	CountOnly bool
 }
 
 // Limits of set queries.
@@ -60,6 +63,7 @@ type SetMember struct {
 // vertex ID. A vertex that keeps its place in that order throughout pagination is returned exactly once.
 type SetPage struct {
 	Members []SetMember
+	Count   int // set instead of Members if the query has CountOnly
 	Next    string
 	Token   *graph.Token
 }
@@ -170,9 +174,10 @@ func (p *pageBuilder) intersect(ctx context.Context) (more bool, err error) {
 	}
 
 	// Each page would read all of B, whereas a scan of A stops when the page is full. If B is long, the page first
-	// scans as many edges of A. It thus reads at most twice as many edges as the cheaper way would.
+	// scans as many edges of A. It thus reads at most twice as many edges as the cheaper way would. A count
+	// never fills its page.
 	lengthB := int(lengths[1])
-	if trial := min(lengthB, p.budget-1-lengthB); lengthB > firstProbeEdges && trial > 0 {
+	if trial := min(lengthB, p.budget-1-lengthB); lengthB > firstProbeEdges && trial > 0 && !p.q.CountOnly {
 		if more, err := p.probe(ctx, trial); err != nil || !more || p.isFull() {
 			return more, err
 		}
@@ -230,10 +235,14 @@ func (p *pageBuilder) probe(ctx context.Context, limit int) (more bool, err erro
 func (p *pageBuilder) addMembers(edges []listEntry, inB map[graph.Vertex]int64) (more bool) {
 	for i, e := range edges {
 		if t, ok := inB[e.neighbor]; ok == (p.q.Op == Intersect) {
-			if p.isFull() {
+			switch {
+			case p.q.CountOnly:
+				p.page.Count++
+			case p.isFull():
 				return true
+			default:
+				p.page.Members = append(p.page.Members, newMember(e, t, ok))
 			}
-			p.page.Members = append(p.page.Members, newMember(e, t, ok))
 		}
 		p.from = &edges[i]
 	}

@@ -111,6 +111,14 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 			"a union does not support time windows")
 	}
 
+	if q.CountOnly {
+		if q.Op == Union {
+			return a, b, graph.Invalidf("count_only", "only for an intersection or a difference",
+				"a union cannot be counted; add the size of b to that of the difference")
+		}
+		q.PageSize = 0
+	}
+
 	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
 		return a, b, err
 	}

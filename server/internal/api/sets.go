@@ -23,6 +23,7 @@ func (s *graphService) CombineLists(
 		PageSize:  int(req.GetPageSize()),
 		PageToken: req.GetPageToken(),
 		MaxEdges:  int(req.GetMaxEdges()),
+		CountOnly: req.GetCountOnly(),
 	}
 	if q.Op, err = decodeSetOp(req.GetOp()); err != nil {
 		return nil, err
@@ -49,6 +50,8 @@ func (s *graphService) CombineLists(
 		Members:       enc.encodeMembers(page.Members),
 		NextPageToken: page.Next,
 		Token:         session.extend(ctx, page.Token),
+		Count:         int64(page.Count),
+		LimitReached:  q.CountOnly && page.Next != "",
 	}
 	return resp, enc.flush(ctx)
 }

@@ -20,6 +20,7 @@ type setFlags struct {
 	window                  cli.WindowFlags
 	pageToken, neighborType string
 	limit, maxEdges         int32
+	count                   bool
 }
 
 func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
@@ -34,6 +35,11 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 		cmd.Flags().StringVar(&f.window.Until, "until", "", "from the second list, use only edges before this time")
 		cmdutil.AddAllow1970Flag(&f.window.Allow1970, cmd)
 	}
+}
+
+func (f *setFlags) registerCount(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.count, "count", false, "print only the number of vertices")
+	cmd.MarkFlagsMutuallyExclusive("count", "limit")
 }
 
 const edgeListHelp = `A list is written VERTEX TYPE for outgoing edges, or VERTEX TYPE:in for incoming edges.
@@ -51,6 +57,7 @@ vertices for the second list, each of their lists is intersected with the first.
 
 ` + edgeListHelp,
 		Example: `  liana query intersect user:42 follow note:7 like:in
+  liana query intersect user:42 follow:in user:43 follow:in --count
   liana query intersect user:42 like user:43 like --neighbor-type comment
   liana query intersect user:42 follow note:7 note:8 note:9 like:in --limit 5`,
 		Args: cobra.MinimumNArgs(4),
@@ -63,6 +70,7 @@ vertices for the second list, each of their lists is intersected with the first.
 	}
 	flags.register(cmd, "maximum results per page (default 100, max 10000), "+
 		"or per intersection if you give more than two lists (default 3, max 1000)", true)
+	flags.registerCount(cmd)
 	return cmd
 }
 
@@ -73,13 +81,15 @@ func newDifferenceCommand(env *cli.Env) *cobra.Command {
 		Short: "List the vertices that are in one edge list but not in another",
 		Long: "List the vertices that are in the first edge list but not in the second, newest first.\n" +
 			"For example, find the users you follow who do not follow you back.\n\n" + edgeListHelp,
-		Example: "  liana query difference user:42 follow user:42 follow:in",
-		Args:    cobra.ExactArgs(4),
+		Example: `  liana query difference user:42 follow user:42 follow:in
+  liana query difference user:42 follow user:42 follow:in --count`,
+		Args: cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return flags.combine(cmd.Context(), env, lianav1.SetOp_DIFFERENCE, args)
 		},
 	}
 	flags.register(cmd, "page size, up to 10000 (default 100)", true)
+	flags.registerCount(cmd)
 	return cmd
 }
 
@@ -142,10 +152,14 @@ func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, 
 		PageSize:    f.limit,
 		PageToken:   f.pageToken,
 		MaxEdges:    f.maxEdges,
+		CountOnly:   f.count,
 		Consistency: f.consistency,
 	})
 	if err != nil {
 		return err
+	}
+	if f.count {
+		return printSetCount(env, page)
 	}
 
 	err = env.Out.Message(page, func(w io.Writer) {
@@ -156,6 +170,15 @@ func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, 
 	})
 	if next := page.GetNextPageToken(); err == nil && next != "" && !env.Out.JSON {
 		fmt.Fprintf(env.Stderr, "more results may be available; continue with --page-token %s\n", next)
+	}
+	return err
+}
+
+func printSetCount(env *cli.Env, page *lianav1.CombineListsResponse) error {
+	err := env.Out.Message(page, func(w io.Writer) { fmt.Fprintln(w, page.GetCount()) })
+	if err == nil && page.GetLimitReached() && !env.Out.JSON {
+		fmt.Fprintf(env.Stderr, "the count reached the limit of scanned edges and may be too low; "+
+			"raise --max-edges, or count the rest with --page-token %s\n", page.GetNextPageToken())
 	}
 	return err
 }
@@ -173,6 +196,9 @@ func formatMemberRow(m *lianav1.SetMember) string {
 func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []string) error {
 	if flags.pageToken != "" {
 		return cli.Usagef("--page-token cannot be used with more than two lists")
+	}
+	if flags.count {
+		return cli.Usagef("--count cannot be used with more than two lists")
 	}
 
 	a, b, err := flags.parseLists(args)
