@@ -30,7 +30,7 @@ func TestMethodTable(t *testing.T) {
 	for policy, methods := range map[access]string{
 		{auth.Read, pb.MethodPolicy_QUERY}: `Graph/GetEdge Graph/HasEdge Graph/HasEdges Graph/ListEdges
 			Graph/CountEdges Graph/BatchCountEdges Graph/Traverse Graph/CombineLists
-			Graph/IntersectMany Graph/GetVertices Graph/GetRanking Counters/Get Counters/BatchGet`,
+			Graph/IntersectMany Graph/GetVertices Graph/GetRanking Graph/GetTotals Counters/Get Counters/BatchGet`,
 		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch Multiplexer/Multiplex
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
 			Activity/GetActivity Activity/ListHotVertices Activity/ListFinishedJobs Activity/ListLongest

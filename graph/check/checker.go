@@ -26,6 +26,10 @@ type Replica struct {
 	Outbox *outbox.Outbox
 	// Acquire returns a view whose snapshot contains all applied writes. The caller releases it.
 	Acquire func() (*view.View, error)
+	// AcquireTotals is like Acquire, but also returns the totals that the replica reports for that view, or nil while
+	// it computes them. Recount makes it compute them again. Both are nil if the replica reports no totals.
+	AcquireTotals func(context.Context) (*view.View, *graph.Totals, error)
+	Recount       func()
 	// Fail stops a corrupt replica. It returns false if the other replicas do not form a majority.
 	Fail func(error) bool
 	// Stopped is set if the replica has stopped although its data is intact.
@@ -91,7 +95,7 @@ func (c *Checker) check(ctx context.Context, replicas []*Replica, progress func(
 		}
 
 		mismatches[i] = r.Views.UnexpectedMismatches.Load()
-		v, err := r.Acquire()
+		v, err := s.acquire(ctx, r)
 		if fault := r.Views.Fault(); fault != nil && errors.Is(err, kv.ErrReplicaFailed) {
 			// The other replicas may have the same damage, and this one must not prevent their repair.
 			s.report.Faultf("the replica has stopped: %v", fault)
@@ -108,6 +112,7 @@ func (c *Checker) check(ctx context.Context, replicas []*Replica, progress func(
 		return s.report, err
 	}
 
+	s.verifyReportedTotals()
 	if s.report.Faults == 0 {
 		for i, r := range replicas {
 			r.Views.CheckedMismatches.Store(mismatches[i])

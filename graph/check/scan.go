@@ -27,12 +27,13 @@ const (
 
 // A scan is one check of the replicas on a node.
 type scan struct {
-	views   viewSet
-	now     int64 // decides which periods have expired
-	edges   *buckets
-	derived *buckets               // nil if a corrupt list has made the sums meaningless
-	corrupt map[graph.ListKey]bool // unreadable lists, which have been reported
-	report  Report
+	views    viewSet
+	now      int64 // decides which periods have expired
+	edges    *buckets
+	derived  *buckets               // nil if a corrupt list has made the sums meaningless
+	corrupt  map[graph.ListKey]bool // unreadable lists, which have been reported
+	report   Report
+	reported map[uint32]*reportedTotals // by shard
 	// lastOwner is the last vertex whose string ID was verified, and lostOwner the last whose ID a recovery has lost.
 	lastOwner, lostOwner graph.Vertex
 
@@ -46,6 +47,7 @@ func newScan(progress func(Progress)) *scan {
 		edges:    newBuckets(seed),
 		derived:  newBuckets(seed),
 		corrupt:  map[graph.ListKey]bool{},
+		reported: map[uint32]*reportedTotals{},
 		progress: progress,
 	}
 }
@@ -105,6 +107,7 @@ func (s *scan) verifyRows(ctx context.Context) error {
 			return err
 		}
 		totals.addShard(v, counted)
+		s.reported[v.Shard].addEdges(counted)
 	}
 
 	totals.finish()
@@ -128,6 +131,7 @@ func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow,
 		}
 	case codec.FamilyCounter:
 		s.report.Counters++
+		s.reported[v.Shard].addMetrics(row)
 		err = counter.CheckRow(codec.CounterConfig(v.Descriptor), v.Snapshot, slot, row.Key, row.Value, s.reportFault)
 	}
 	if err != nil {

@@ -108,6 +108,42 @@ func TestCombineMatchesModel(t *testing.T) {
 	}
 }
 
+func TestCountOnlyMatchesModel(t *testing.T) {
+	g := storetest.NewRandomGraph(t, 2000, 24)
+	limited := 0
+	for range 150 {
+		op := []query.SetOp{query.Intersect, query.Difference}[g.Rand.Intn(2)]
+		q := query.SetQuery{
+			Op: op, A: randomSide(g, op), B: randomSide(g, op), CountOnly: true,
+			PageSize: 1, MaxEdges: g.Rand.Intn(2) * g.Rand.Intn(30),
+		}
+
+		got := 0
+		for {
+			page, err := g.Routers[0].Combine(t.Context(), linearizable, q)
+			graphtest.Must(t, err)
+			stoppedEarly := page.Next != "" && q.MaxEdges == 0
+			if len(page.Members) > 0 || stoppedEarly {
+				t.Fatalf("%+v: got %+v, want only a count that ends at MaxEdges", q, page)
+			}
+
+			got += page.Count
+			q.PageToken = page.Next
+			if page.Next == "" {
+				break
+			}
+			limited++
+		}
+
+		if want := len(modelSet(g, q)); got != want {
+			t.Fatalf("%+v: counted %d members, want %d", q, got, want)
+		}
+	}
+	if limited == 0 {
+		t.Fatal("MaxEdges never ended a count")
+	}
+}
+
 func TestIntersectManyMatchesModel(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 2000, 22)
 	full := 0
@@ -180,6 +216,7 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 		},
 		"a.window":   {Op: query.Union, A: window, B: a},
 		"page_size":  {Op: query.Union, A: a, B: a, PageSize: graph.MaxPageSize + 1},
+		"count_only": {Op: query.Union, A: a, B: a, CountOnly: true},
 		"max_edges":  {Op: query.Union, A: a, B: a, MaxEdges: -1},
 		"page_token": {Op: query.Union, A: a, B: a, PageToken: "x"},
 	} {

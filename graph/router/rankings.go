@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// rankingCacheTTL is how long a router reuses a ranking instead of asking every shard again.
+// rankingCacheTTL is how long a router reuses a ranking or the totals instead of asking every shard again.
 const rankingCacheTTL = 500 * time.Millisecond
 
 // rankingCache holds the last result of each ranking. It is safe for concurrent use.
@@ -52,8 +52,8 @@ func (r *Router) Ranking(ctx context.Context, def *graph.RankingDef, limit int) 
 	return r.rankings.get(def, limit, func() (graph.Ranking, error) { return r.mergeRankings(ctx, def, limit) })
 }
 
-// mergeRankings merges the rankings of all shards. It starts over if a shard has split, or if the clock of a
-// shard has already advanced the window. A shard can advance its window on request, but cannot move it back.
+// mergeRankings merges the rankings of all shards. It starts over if the clock of a shard has already advanced
+// the window. A shard can advance its window on request, but cannot move it back.
 func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit int) (graph.Ranking, error) {
 	if err := r.meta.CheckClock(); err != nil {
 		return graph.Ranking{}, err
@@ -61,22 +61,14 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 
 	since := def.Since(r.meta.NowMicros())
 	for retries := newRetrier(r.cfg.Timeout); ; {
-		owners := r.meta.Owners()
-		parts := make([]graph.Ranking, len(owners))
-		var reads errgroup.Group
-		for i, shard := range owners {
-			q := graph.RankingQuery{Key: def.Key, Shard: shard, Since: since, Limit: limit}
-			reads.Go(func() (err error) {
-				parts[i], err = r.shardRanking(ctx, def, q)
-				return err
+		parts, err := readShards(ctx, r, def,
+			func(ctx context.Context, s Service, shard graph.ShardDescriptor) (graph.Ranking, error) {
+				return s.ShardRanking(ctx, graph.RankingQuery{Key: def.Key, Shard: shard, Since: since, Limit: limit})
 			})
-		}
-		err := reads.Wait()
-
 		if !r.meta.Schema().HasRanking(def) {
 			return graph.Ranking{}, graph.ErrSchemaChanged
 		}
-		if err != nil && slices.Equal(owners, r.meta.Owners()) {
+		if err != nil {
 			return graph.Ranking{}, err
 		}
 
@@ -99,12 +91,37 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 	}
 }
 
-// shardRanking reads one shard's part of a ranking. If a replica is still computing it, shardRanking tries all
-// replicas in turn, because the leader may be the one that is not ready.
-func (r *Router) shardRanking(
-	ctx context.Context, def *graph.RankingDef, q graph.RankingQuery,
-) (part graph.Ranking, _ error) {
-	id := q.Shard.Shard
+// readShards reads every shard's part of the ranking def, or of the totals if def is nil. It starts over if a shard
+// has split.
+func readShards[T any](
+	ctx context.Context, r *Router, def *graph.RankingDef,
+	read func(context.Context, Service, graph.ShardDescriptor) (T, error),
+) ([]T, error) {
+	for retries := newRetrier(r.cfg.Timeout); ; {
+		owners := r.meta.Owners()
+		parts := make([]T, len(owners))
+		var reads errgroup.Group
+		for i, shard := range owners {
+			reads.Go(func() error {
+				return r.readShard(ctx, shard, def, func(ctx context.Context, s Service) (err error) {
+					parts[i], err = read(ctx, s, shard)
+					return err
+				})
+			})
+		}
+
+		if err := reads.Wait(); err == nil || slices.Equal(owners, r.meta.Owners()) || !retries.next(ctx) {
+			return parts, err
+		}
+	}
+}
+
+// readShard reads one shard's part for readShards. If a replica is still computing it, readShard tries all replicas
+// in turn, because the leader may be the one that is not ready.
+func (r *Router) readShard(
+	ctx context.Context, shard graph.ShardDescriptor, def *graph.RankingDef, read func(context.Context, Service) error,
+) error {
+	id := shard.Shard
 	first := rand.IntN(graph.MaxShards)
 	var notReady error
 
@@ -118,29 +135,26 @@ func (r *Router) shardRanking(
 			}
 		}
 
-		err := r.readFrom(ctx, node, func(ctx context.Context, s Service) (err error) {
-			part, err = s.ShardRanking(ctx, q)
-			return err
-		})
-
+		err := r.readFrom(ctx, node, read)
 		switch {
-		case errors.Is(err, graph.ErrRankingNotReady):
+		case errors.Is(err, graph.ErrRankingNotReady), errors.Is(err, graph.ErrTotalsNotReady):
 			notReady = err
 		case !canRetry(err, kindLocalRead):
-			return part, err
+			return err
 		default:
 			r.observeResponse(id, node, err)
 		}
 
-		// A replica that is still computing the ranking explains more than one that cannot be reached.
+		// A replica that is still computing its part explains more than one that cannot be reached.
 		if notReady != nil {
 			err = notReady
 		}
-		if !slices.Contains(r.meta.Owners(), q.Shard) || !r.meta.Schema().HasRanking(def) {
-			return part, err
+		isDropped := def != nil && !r.meta.Schema().HasRanking(def)
+		if isDropped || !slices.Contains(r.meta.Owners(), shard) {
+			return err
 		}
 		if err := r.retryRead(ctx, &retries, err); err != nil {
-			return part, r.finalError(id, err)
+			return r.finalError(id, err)
 		}
 	}
 }

@@ -29,6 +29,7 @@ type Service interface {
 		found []graph.FoundNeighbors,
 	) (*graph.Token, error)
 	ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error)
+	ShardTotals(ctx context.Context, q graph.TotalsQuery) (graph.Totals, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 	VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)

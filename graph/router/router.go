@@ -71,6 +71,7 @@ type Router struct {
 	dictionary *dictionary.Dictionary
 	marks      markLeases
 	rankings   rankingCache
+	totals     atomic.Pointer[cachedTotals]
 	started    time.Time // base of the monotonic times in choices and remotes
 
 	leadsAll, servesAll, cutOff, haveQuorum recentAnswer

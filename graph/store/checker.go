@@ -5,6 +5,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/internal/ranking"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv/shard"
 )
@@ -13,10 +15,16 @@ import (
 type checkHost struct {
 	replicas  *replica.Set
 	transport *replica.Transport
+	rankings  *ranking.Service
 }
 
-func toCheckReplica(r *replica.Replica) *check.Replica {
+func (h checkHost) toCheckReplica(r *replica.Replica) *check.Replica {
 	c := &check.Replica{Views: r.Views, Outbox: r.Outbox, Acquire: r.AcquireForScan, Fail: r.HandleFault}
+	c.AcquireTotals = func(ctx context.Context) (*view.View, *graph.Totals, error) {
+		return h.rankings.AcquireTotals(ctx, r)
+	}
+	c.Recount = func() { h.rankings.Recount(r.ID) }
+
 	if group := r.Group(); group != nil && r.Views.Fault() == nil && !shard.IsCorrupt(group.Fault()) {
 		c.Stopped = group.Fault()
 	}
@@ -25,7 +33,7 @@ func toCheckReplica(r *replica.Replica) *check.Replica {
 
 func (h checkHost) Replicas() (all []*check.Replica) {
 	for _, r := range h.replicas.All() {
-		all = append(all, toCheckReplica(r))
+		all = append(all, h.toCheckReplica(r))
 	}
 	return all
 }
@@ -35,7 +43,7 @@ func (h checkHost) Replica(id uint32) (*check.Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	return toCheckReplica(r), nil
+	return h.toCheckReplica(r), nil
 }
 
 func (h checkHost) Execute(ctx context.Context, id uint32, cmd []byte) (graph.Position, error) {

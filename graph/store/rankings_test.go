@@ -186,10 +186,8 @@ func TestRankingsMatchModel(t *testing.T) {
 
 	n.Config.Owners, n.Config.Replicas = n.Store.Meta().Owners(), []uint32{0, 1}
 	n.Close()
-	it, err := n.State.NewIter(codec.RankingCheckpointSpan())
-	graphtest.Must(t, err)
-	if found := it.First(); it.Close() != nil || !found {
-		t.Fatal("the node saved no checkpoint")
+	if _, err := n.State.Get(nil, codec.RankingCheckpointKey(0, next.Rankings()[0].Key)); err != nil {
+		t.Fatalf("the node saved no checkpoint: %v", err)
 	}
 	n.Open()
 	write(600)

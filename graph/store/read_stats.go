@@ -50,18 +50,34 @@ func (r *Reader) ListShape(ctx context.Context, key graph.ListKey) (shape edgeli
 	return shape, err
 }
 
-// ShardRanking returns one shard's part of a ranking. The local replica must be the leader, or a follower
-// within the staleness limit.
+// ShardRanking returns one shard's part of a ranking.
 func (r *Reader) ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error) {
-	rep, err := r.replicas.Lookup(q.Shard.Shard)
-	if err != nil {
+	if err := r.checkServesShard(ctx, q.Shard); err != nil {
 		return graph.Ranking{}, err
 	}
-	if err := r.checkLevel(ctx, rep, graph.MinimizeLatency, 0); err != nil {
-		return graph.Ranking{}, r.replicas.WithLeaderHint(rep.ID, err)
-	}
-	if v := rep.Views.Peek(); v != nil && !v.Serves(q.Shard.Last) {
-		return graph.Ranking{}, r.errNotServed(v, q.Shard.Last)
-	}
 	return r.rankings.Read(q)
+}
+
+// ShardTotals returns one shard's part of the totals.
+func (r *Reader) ShardTotals(ctx context.Context, q graph.TotalsQuery) (graph.Totals, error) {
+	if err := r.checkServesShard(ctx, q.Shard); err != nil {
+		return nil, err
+	}
+	return r.rankings.ReadTotals(q)
+}
+
+// checkServesShard returns an error unless the local replica has all slots of shard. It must also be the leader, or a
+// follower within the staleness limit.
+func (r *Reader) checkServesShard(ctx context.Context, shard graph.ShardDescriptor) error {
+	rep, err := r.replicas.Lookup(shard.Shard)
+	if err != nil {
+		return err
+	}
+	if err := r.checkLevel(ctx, rep, graph.MinimizeLatency, 0); err != nil {
+		return r.replicas.WithLeaderHint(rep.ID, err)
+	}
+	if v := rep.Views.Peek(); v != nil && !v.Serves(shard.Last) {
+		return r.errNotServed(v, shard.Last)
+	}
+	return nil
 }

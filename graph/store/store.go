@@ -189,7 +189,7 @@ func assemble(cfg *Config) *Store {
 		log:       cfg.Logger,
 	}
 
-	s.Checker = check.New(checkHost{replicas, transport}, meta)
+	s.Checker = check.New(checkHost{replicas, transport, s.rankings}, meta)
 	s.reconciler = &reconciler{
 		meta:          meta,
 		replicas:      replicas,

@@ -354,6 +354,10 @@ func (n *mirrorNode) ShardRanking(_ context.Context, q graph.RankingQuery) (grap
 	return answer[graph.Ranking](n, q)
 }
 
+func (n *mirrorNode) ShardTotals(_ context.Context, q graph.TotalsQuery) (graph.Totals, error) {
+	return answer[graph.Totals](n, q)
+}
+
 func (n *mirrorNode) EditCounters(_ context.Context, edits []graph.CounterEdit) ([]graph.EditResult, error) {
 	return answer[[]graph.EditResult](n, edits)
 }

@@ -63,6 +63,9 @@ func (s *callsServer) serveRead(ctx context.Context, req *peerv1.Request) (*peer
 	case *peerv1.Request_ShardRanking:
 		return serveShardRanking(ctx, local, body.ShardRanking)
 
+	case *peerv1.Request_ShardTotals:
+		return serveShardTotals(ctx, local, body.ShardTotals)
+
 	case *peerv1.Request_ReadFills:
 		fills := make([]graph.Fill, len(body.ReadFills.GetFills()))
 		err := local.ReadFills(ctx, mapSlice(body.ReadFills.GetFills(), fillRequestFromProto), fills)
@@ -246,4 +249,21 @@ func (c *Client) ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.
 		part.Entries = append(part.Entries, graph.RankedVertex{ID: ids[i], Count: counts[i]})
 	}
 	return part, c.checkLen(len(counts), len(ids))
+}
+
+func serveShardTotals(ctx context.Context, local Local, req *peerv1.ShardTotalsRequest) (*peerv1.Response, error) {
+	q := graph.TotalsQuery{Shard: descriptorFromProto(req.GetShard()), SchemaVersion: req.GetSchemaVersion()}
+	totals, err := local.ShardTotals(ctx, q)
+	return &peerv1.Response{ShardTotals: mapSlice(totals, func(t graph.Total) *peerv1.ShardTotal {
+		return &peerv1.ShardTotal{Id: uint32(t.ID), High: t.High, Low: t.Low}
+	})}, err
+}
+
+// ShardTotals implements router.Service.
+func (c *Client) ShardTotals(ctx context.Context, q graph.TotalsQuery) (graph.Totals, error) {
+	req := &peerv1.ShardTotalsRequest{Shard: descriptorToProto(q.Shard), SchemaVersion: q.SchemaVersion}
+	res, err := c.read(ctx, graph.ReadOptions{}, &peerv1.Request{Body: &peerv1.Request_ShardTotals{ShardTotals: req}})
+	return mapSlice(res.GetShardTotals(), func(t *peerv1.ShardTotal) graph.Total {
+		return graph.Total{ID: graph.TotalID(t.GetId()), High: t.GetHigh(), Low: t.GetLow()}
+	}), err
 }

@@ -98,7 +98,7 @@ func changeOf(r *Record) (graph.Change, error) {
 	case RecSplit:
 		c.Kind = graph.SlotsMoved
 		c.Child = r.SplitChild()
-		c.Slot = graph.Slot(r.Value & 0xffff)
+		c.Slot = r.SplitSlot()
 
 	default:
 		return c, kv.Corruptionf("change %d has unexpected record kind %d", r.Position, r.Kind)

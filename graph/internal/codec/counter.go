@@ -37,6 +37,19 @@ func ParseMetricsKey(key []byte) (graph.Vertex, bool) {
 	return v, ok && len(key) == len(VertexPrefix{})+1 && key[len(key)-1] == FamilyCounter
 }
 
+// AddMetrics adds the metrics in the row of a vertex of type t to totals.
+func AddMetrics(totals *graph.Totals, t graph.VertexType, value []byte) error {
+	row, err := counter.ParseRow(value)
+	if err != nil {
+		return err
+	}
+
+	for field := range uint16(row.Fields()) {
+		totals.Replace(graph.MetricTotal(t, graph.Metric(field+1)), 0, row.Get(field, 0).Value) // Metrics never expire.
+	}
+	return nil
+}
+
 const counterIsKey = 1
 
 func appendCounter(b []byte, c *graph.CounterRef) []byte {

@@ -5,11 +5,14 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/timeline"
 )
 
 const (
 	rankingPrefix  = "\xff\xf2" // The catalog, which shares the store, has the prefix 0xFFF1.
 	rankingVersion = 1
+	// totalsCheckpointVersion must differ from rankingVersion, because the version tells the two rows apart.
+	totalsCheckpointVersion = 2
 )
 
 // RankingPosition identifies the state of a shard and the window that the bounds of a ranking apply to.
@@ -39,6 +42,29 @@ func (c RankingCheckpoint) Encode() []byte { return encode(rankingVersion, c) }
 // DecodeRankingCheckpoint decodes a row written by RankingCheckpoint.Encode.
 func DecodeRankingCheckpoint(row []byte) (RankingCheckpoint, error) {
 	return decodeRow[RankingCheckpoint](rankingVersion, row)
+}
+
+// TotalsCheckpoint holds the totals of each slot of a shard at one position of its change log. It is stored as
+// the checkpoint of a ranking with an empty key.
+type TotalsCheckpoint struct {
+	Position graph.Position
+	Timeline timeline.ID // of Position
+	First    graph.Slot
+	Slots    []SlotTotals
+}
+
+// SlotTotals holds the totals of one slot. The zero value means that the slot must be scanned.
+type SlotTotals struct {
+	Known  bool
+	Totals graph.Totals
+}
+
+// Encode returns the encoded row value.
+func (c TotalsCheckpoint) Encode() []byte { return encode(totalsCheckpointVersion, c) }
+
+// DecodeTotalsCheckpoint decodes a row written by TotalsCheckpoint.Encode.
+func DecodeTotalsCheckpoint(row []byte) (TotalsCheckpoint, error) {
+	return decodeRow[TotalsCheckpoint](totalsCheckpointVersion, row)
 }
 
 // RankingCheckpointKey returns the key of a shard's checkpoint for the ranking with the given graph.RankingDef.Key.

@@ -359,8 +359,10 @@ type RowReader struct {
 	Rec Record
 	// CommitTime is the time of the row's Raft entry in Unix microseconds, or 0 for an outbox row.
 	CommitTime int64
-	time       int64
-	changeLog  bool
+	// OmitCounterKeys leaves Rec.Key of a free-form counter empty, which saves an allocation.
+	OmitCounterKeys bool
+	time            int64
+	changeLog       bool
 }
 
 // ReadRow returns a reader that is positioned before the first record.
@@ -467,7 +469,10 @@ func (r *RowReader) readValue(flags uint64) {
 	rec.Deleted = flags&flagDeleted != 0
 	rec.Metric = graph.Metric(in.Uint16())
 	if flags&flagKey != 0 {
-		rec.Key = string(in.Bytes())
+		key := in.Bytes()
+		if !r.OmitCounterKeys {
+			rec.Key = string(key)
+		}
 	}
 	rec.Value = in.Varint()
 	if rec.Kind.hasDelta() {
@@ -500,3 +505,6 @@ func ForEachRecordAfter(cursor graph.Position, row []byte, fn func(*Record)) err
 
 // SplitChild returns the ID of the shard that a RecSplit has created.
 func (r *Record) SplitChild() uint32 { return uint32(r.Value >> 16) }
+
+// SplitSlot returns the first slot of the shard that a RecSplit has created.
+func (r *Record) SplitSlot() graph.Slot { return graph.Slot(r.Value & 0xffff) }

@@ -1,4 +1,4 @@
-// Package ranking computes the top vertices of each shard for the rankings of the schema.
+// Package ranking computes the top vertices of each shard for the rankings of the schema, and the shard's totals.
 //
 // Rankings have no replicated state, so the state machine does no work for them. Instead, every
 // replica keeps a small index in memory, which a background goroutine updates from the change log.
@@ -46,4 +46,21 @@
 // has a gap, the slots that changed are scanned. A split hands the moved slots to the index of the new
 // shard. A restart continues from a checkpoint, which holds the last result and a bound for each slot.
 // Checkpoints belong to the node, so snapshots, backups and checksums do not include them.
+//
+// # Totals
+//
+// The totals are the number of edges of each type and the sum of each metric. Every replica keeps them for each slot,
+// in the same way as an index. A slot is either unknown, or its totals are exact at a position of the change log. A
+// shard provides its totals only if all of its slots are known. A scan makes a slot known. A slot is unknown
+//
+//   - on a new replica,
+//   - if the change log has a gap, as after a restore, a bulk load or a recovery,
+//   - if the position belongs to a timeline that the shard has lost, and
+//   - after the repair of one of its Out lists, because the record does not say how the length has changed.
+//
+// The edge counts in the shard's own state cannot replace these totals, because a split does not divide them, and a
+// recovery that loses a split leaves them wrong.
+//
+// The deletion of a dropped type is not in the change log, so the totals of such a type are meaningless. No reader
+// asks for them, because IDs are never reused.
 package ranking

@@ -36,7 +36,7 @@ type trackerID struct {
 	key   string // see graph.RankingDef.Key
 }
 
-// Service maintains the rankings of a node's replicas. It is safe for concurrent use.
+// Service maintains the rankings and the totals of a node's replicas. It is safe for concurrent use.
 type Service struct {
 	replicas *replica.Set
 	meta     *graph.Metadata
@@ -44,7 +44,8 @@ type Service struct {
 	log      *slog.Logger
 	wake     chan struct{}
 
-	mu       sync.RWMutex // guards trackers; Run is the only writer and reads without it
+	updating wait.Mutex   // held to change trackers or any of its elements
+	mu       sync.RWMutex // guards trackers; the holder of updating is the only writer and reads without it
 	trackers map[trackerID]*tracker
 }
 
@@ -63,19 +64,9 @@ func NewService(replicas *replica.Set, meta *graph.Metadata, store kv.Store, log
 // Read returns a local replica's part of a ranking. It does not wait for one that is being computed, so
 // that the caller can try another replica.
 func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
-	s.mu.RLock()
-	t := s.trackers[trackerID{q.Shard.Shard, q.Key}]
-	s.mu.RUnlock()
-	var res *result
-	if t != nil {
-		res = t.result.Load()
-	}
-
-	progress := ""
+	t, res, progress := s.recentResult(q.Shard, q.Key)
 	switch {
-	case res == nil || res.slots.First != q.Shard.First || res.slots.Last != q.Shard.Last:
-	case time.Since(res.asOf) > maxAge:
-		progress = fmt.Sprintf(" is more than %v behind", maxAge)
+	case res == nil:
 	case res.Since < q.Since:
 		t.wantedSince.Store(q.Since)
 	case res.unranked > 0 && len(res.Entries) < q.Limit:
@@ -88,7 +79,26 @@ func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
 	return graph.Ranking{}, fmt.Errorf("shard %d%s: %w", q.Shard.Shard, progress, graph.ErrRankingNotReady)
 }
 
-// Run updates the rankings until ctx ends. It uses at most half a core.
+// recentResult returns a tracker and its result, unless that is too old or is for other slots. progress then
+// describes the shard for an error message.
+func (s *Service) recentResult(shard graph.ShardDescriptor, key string) (t *tracker, res *result, progress string) {
+	s.mu.RLock()
+	t = s.trackers[trackerID{shard.Shard, key}]
+	s.mu.RUnlock()
+	if t != nil {
+		res = t.result.Load()
+	}
+
+	switch {
+	case res == nil || res.slots.First != shard.First || res.slots.Last != shard.Last:
+		return nil, nil, ""
+	case time.Since(res.asOf) > maxAge:
+		return nil, nil, fmt.Sprintf(" is more than %v behind", maxAge)
+	}
+	return t, res, ""
+}
+
+// Run updates the rankings and the totals until ctx ends. It uses at most half a core.
 func (s *Service) Run(ctx context.Context) {
 	s.report(ctx, "failed to read the checkpoints of rankings", s.load())
 
@@ -96,7 +106,10 @@ func (s *Service) Run(ctx context.Context) {
 		start := time.Now()
 		scanning := false
 		for _, r := range s.replicas.All() {
+			s.updating.Lock()
 			scanning = s.updateReplica(ctx, r, start.Add(scanBudget)) || scanning
+			scanning = s.updateTotals(ctx, r, start.Add(scanBudget)) || scanning
+			s.updating.Unlock()
 		}
 
 		if time.Since(saved) >= checkpointInterval {
@@ -133,6 +146,16 @@ func (s *Service) put(id trackerID, t *tracker) *tracker {
 	return t
 }
 
+// tracker returns the tracker with the given key, which it creates if necessary, and keeps it from being forgotten.
+func (s *Service) tracker(shard uint32, key string) *tracker {
+	t := s.trackers[trackerID{shard, key}]
+	if t == nil {
+		t = s.put(trackerID{shard, key}, new(tracker))
+	}
+	t.lastSeen = time.Now()
+	return t
+}
+
 // updateReplica updates the rankings of one replica, and reports whether any of them waits for scans.
 func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadline time.Time) (scanning bool) {
 	peeked := r.Views.Peek()
@@ -141,9 +164,7 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 	}
 
 	for _, def := range peeked.Schema.Rankings() {
-		if t := s.trackers[trackerID{r.ID, def.Key}]; t != nil {
-			t.lastSeen = time.Now()
-		}
+		s.tracker(r.ID, def.Key)
 	}
 
 	if !s.replicas.CanServeStale(r.ID) || s.meta.CheckClock() != nil {
@@ -159,11 +180,7 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 	defer v.Release()
 
 	for _, def := range v.Schema.Rankings() {
-		t := s.trackers[trackerID{r.ID, def.Key}]
-		if t == nil {
-			t = s.put(trackerID{r.ID, def.Key}, new(tracker))
-		}
-
+		t := s.tracker(r.ID, def.Key)
 		res, err := s.update(ctx, t, v, def, deadline)
 		if replaced := v.Validate(); replaced != nil {
 			t.index = index{} // The index may hold counts of incomplete data.
@@ -210,6 +227,9 @@ func (s *Service) update(
 }
 
 func (s *Service) load() error {
+	s.updating.Lock()
+	defer s.updating.Unlock()
+
 	it, err := s.store.NewIter(codec.RankingCheckpointSpan())
 	if err != nil {
 		return err
@@ -229,6 +249,9 @@ func (s *Service) load() error {
 // save writes the checkpoints that have changed. It forgets the rankings and replicas that have been gone for
 // a while. It does not do so at once, because the replica of a new shard starts after its tracker.
 func (s *Service) save() error {
+	s.updating.Lock()
+	defer s.updating.Unlock()
+
 	b := s.store.NewBatch()
 	defer b.Close()
 

@@ -15,15 +15,19 @@ import (
 // that is further ahead is computed again, because the clock has been set back.
 const maxClockSkew = clock.MaxCorrection
 
-// A tracker keeps the index of one ranking up to date with one shard. Readers use only its atomic fields.
+// A tracker keeps the index of one ranking, or the totals, up to date with one shard. Readers use only its atomic
+// fields.
 type tracker struct {
 	result      atomic.Pointer[result]
 	wantedSince atomic.Int64 // the window start that a reader waits for
+	wantsScans  atomic.Bool  // a reader waits for the totals of unknown slots
 
 	index
 	codec.RankingPosition
-	lastSeen time.Time // when the node last had the replica and the ranking
-	saved    []byte    // the stored checkpoint
+	totals   slotTotals // used instead of index if the key is totalsKey
+	failing  bool       // the last update of totals has failed
+	lastSeen time.Time  // when the node last had the replica and the ranking
+	saved    []byte     // the stored checkpoint
 }
 
 // result is the outcome of one update.
@@ -32,6 +36,11 @@ type result struct {
 	slots    graph.ShardDescriptor
 	unranked int       // number of slots that must be scanned before the ranking is complete
 	asOf     time.Time // the result includes all writes that were acknowledged before this time
+
+	// These fields replace Ranking if the key is totalsKey.
+	totals        graph.Totals
+	schemaVersion uint64
+	backfilling   bool
 }
 
 // splitFunc receives the tracker for the slots that a split has moved to a new shard.
@@ -169,6 +178,9 @@ func maxGain(def *graph.RankingDef, c *graph.Change, since int64) (gain int64) {
 // the result, so the ID of a deleted vertex disappears from it. It saves the peaks, because the window can
 // advance before they are used.
 func (t *tracker) checkpoint() []byte {
+	if t.totals.Slots != nil {
+		return codec.TotalsCheckpoint(t.totals).Encode()
+	}
 	if !t.sorted {
 		return nil
 	}
@@ -199,6 +211,9 @@ func (t *tracker) checkpoint() []byte {
 // because the index can be computed again.
 func restoreTracker(row []byte) *tracker {
 	t := &tracker{saved: slices.Clone(row)}
+	if c, err := codec.DecodeTotalsCheckpoint(row); err == nil {
+		t.totals = slotTotals(c)
+	}
 	if c, err := codec.DecodeRankingCheckpoint(row); err == nil {
 		t.RankingPosition = c.RankingPosition
 		t.first = c.First

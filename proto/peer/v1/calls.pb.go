@@ -93,6 +93,7 @@ type Request struct {
 	//	*Request_LookupIds
 	//	*Request_LookupStrings
 	//	*Request_ShardRanking
+	//	*Request_ShardTotals
 	//	*Request_Mutate
 	//	*Request_Deliver
 	//	*Request_EditCounters
@@ -245,6 +246,15 @@ func (x *Request) GetShardRanking() *ShardRankingRequest {
 	return nil
 }
 
+func (x *Request) GetShardTotals() *ShardTotalsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_ShardTotals); ok {
+			return x.ShardTotals
+		}
+	}
+	return nil
+}
+
 func (x *Request) GetMutate() *MutateRequest {
 	if x != nil {
 		if x, ok := x.Body.(*Request_Mutate); ok {
@@ -372,6 +382,10 @@ type Request_ShardRanking struct {
 	ShardRanking *ShardRankingRequest `protobuf:"bytes,80,opt,name=shard_ranking,json=shardRanking,proto3,oneof"`
 }
 
+type Request_ShardTotals struct {
+	ShardTotals *ShardTotalsRequest `protobuf:"bytes,81,opt,name=shard_totals,json=shardTotals,proto3,oneof"`
+}
+
 type Request_Mutate struct {
 	// Class WRITE:
 	Mutate *MutateRequest `protobuf:"bytes,14,opt,name=mutate,proto3,oneof"`
@@ -430,6 +444,8 @@ func (*Request_LookupStrings) isRequest_Body() {}
 
 func (*Request_ShardRanking) isRequest_Body() {}
 
+func (*Request_ShardTotals) isRequest_Body() {}
+
 func (*Request_Mutate) isRequest_Body() {}
 
 func (*Request_Deliver) isRequest_Body() {}
@@ -475,6 +491,7 @@ type Response struct {
 	ShardJobs     *GetShardJobsResponse    `protobuf:"bytes,21,opt,name=shard_jobs,json=shardJobs,proto3" json:"shard_jobs,omitempty"`
 	LosesNoData   bool                     `protobuf:"varint,70,opt,name=loses_no_data,json=losesNoData,proto3" json:"loses_no_data,omitempty"`
 	ShardRanking  *ShardRankingResponse    `protobuf:"bytes,80,opt,name=shard_ranking,json=shardRanking,proto3" json:"shard_ranking,omitempty"`
+	ShardTotals   []*ShardTotal            `protobuf:"bytes,81,rep,name=shard_totals,json=shardTotals,proto3" json:"shard_totals,omitempty"`
 	Dictionary    *DictionaryResponse      `protobuf:"bytes,40,opt,name=dictionary,proto3" json:"dictionary,omitempty"` // LookupIds, LookupStrings, InternIds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -632,6 +649,13 @@ func (x *Response) GetLosesNoData() bool {
 func (x *Response) GetShardRanking() *ShardRankingResponse {
 	if x != nil {
 		return x.ShardRanking
+	}
+	return nil
+}
+
+func (x *Response) GetShardTotals() []*ShardTotal {
+	if x != nil {
+		return x.ShardTotals
 	}
 	return nil
 }
@@ -4079,6 +4103,120 @@ func (x *ShardRankingResponse) GetSince() int64 {
 	return 0
 }
 
+// See graph.TotalsQuery.
+type ShardTotalsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardDescriptor       `protobuf:"bytes,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	SchemaVersion uint64                 `protobuf:"varint,2,opt,name=schema_version,json=schemaVersion,proto3" json:"schema_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardTotalsRequest) Reset() {
+	*x = ShardTotalsRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardTotalsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardTotalsRequest) ProtoMessage() {}
+
+func (x *ShardTotalsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardTotalsRequest.ProtoReflect.Descriptor instead.
+func (*ShardTotalsRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *ShardTotalsRequest) GetShard() *ShardDescriptor {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *ShardTotalsRequest) GetSchemaVersion() uint64 {
+	if x != nil {
+		return x.SchemaVersion
+	}
+	return 0
+}
+
+// See graph.Total.
+type ShardTotal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	High          int64                  `protobuf:"varint,2,opt,name=high,proto3" json:"high,omitempty"`
+	Low           uint64                 `protobuf:"varint,3,opt,name=low,proto3" json:"low,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardTotal) Reset() {
+	*x = ShardTotal{}
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardTotal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardTotal) ProtoMessage() {}
+
+func (x *ShardTotal) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardTotal.ProtoReflect.Descriptor instead.
+func (*ShardTotal) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *ShardTotal) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ShardTotal) GetHigh() int64 {
+	if x != nil {
+		return x.High
+	}
+	return 0
+}
+
+func (x *ShardTotal) GetLow() uint64 {
+	if x != nil {
+		return x.Low
+	}
+	return 0
+}
+
 type GetShardJobsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -4088,7 +4226,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4238,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4251,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -4137,7 +4275,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4149,7 +4287,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4162,7 +4300,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -4211,7 +4349,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4223,7 +4361,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4236,7 +4374,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -4264,7 +4402,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4276,7 +4414,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4289,7 +4427,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -4324,7 +4462,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4336,7 +4474,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4349,7 +4487,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -4379,7 +4517,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4391,7 +4529,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4404,7 +4542,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LastChangesResponse) GetPositions() []uint64 {
@@ -4437,7 +4575,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4449,7 +4587,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4462,7 +4600,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -4491,7 +4629,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4503,7 +4641,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4516,7 +4654,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4612,7 +4750,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4624,7 +4762,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4637,7 +4775,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Fill) GetPresent() bool {
@@ -4715,7 +4853,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[59]
+	mi := &file_peer_v1_calls_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4727,7 +4865,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[59]
+	mi := &file_peer_v1_calls_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4740,7 +4878,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{59}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4785,7 +4923,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[60]
+	mi := &file_peer_v1_calls_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4797,7 +4935,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[60]
+	mi := &file_peer_v1_calls_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +4948,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{60}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4858,7 +4996,7 @@ type LabelCount struct {
 
 func (x *LabelCount) Reset() {
 	*x = LabelCount{}
-	mi := &file_peer_v1_calls_proto_msgTypes[61]
+	mi := &file_peer_v1_calls_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4870,7 +5008,7 @@ func (x *LabelCount) String() string {
 func (*LabelCount) ProtoMessage() {}
 
 func (x *LabelCount) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[61]
+	mi := &file_peer_v1_calls_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4883,7 +5021,7 @@ func (x *LabelCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelCount.ProtoReflect.Descriptor instead.
 func (*LabelCount) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{61}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LabelCount) GetLabel() []byte {
@@ -4904,8 +5042,7 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xeb\n" +
-	"\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xad\v\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
@@ -4923,7 +5060,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
 	"lookup_ids\x18( \x01(\v2\x19.peer.v1.StringIDsRequestH\x00R\tlookupIds\x12F\n" +
 	"\x0elookup_strings\x18) \x01(\v2\x1d.peer.v1.LookupStringsRequestH\x00R\rlookupStrings\x12C\n" +
-	"\rshard_ranking\x18P \x01(\v2\x1c.peer.v1.ShardRankingRequestH\x00R\fshardRanking\x120\n" +
+	"\rshard_ranking\x18P \x01(\v2\x1c.peer.v1.ShardRankingRequestH\x00R\fshardRanking\x12@\n" +
+	"\fshard_totals\x18Q \x01(\v2\x1b.peer.v1.ShardTotalsRequestH\x00R\vshardTotals\x120\n" +
 	"\x06mutate\x18\x0e \x01(\v2\x16.peer.v1.MutateRequestH\x00R\x06mutate\x123\n" +
 	"\adeliver\x18\x0f \x01(\v2\x17.peer.v1.DeliverRequestH\x00R\adeliver\x12C\n" +
 	"\redit_counters\x18\x13 \x01(\v2\x1c.peer.v1.EditCountersRequestH\x00R\feditCounters\x12=\n" +
@@ -4942,7 +5080,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xf5\x06\n" +
+	"\x04body\"\xad\a\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
 	"\x06schema\x18< \x01(\fR\x06schema\x12$\n" +
@@ -4963,7 +5101,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
 	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\x12\"\n" +
 	"\rloses_no_data\x18F \x01(\bR\vlosesNoData\x12B\n" +
-	"\rshard_ranking\x18P \x01(\v2\x1d.peer.v1.ShardRankingResponseR\fshardRanking\x12;\n" +
+	"\rshard_ranking\x18P \x01(\v2\x1d.peer.v1.ShardRankingResponseR\fshardRanking\x126\n" +
+	"\fshard_totals\x18Q \x03(\v2\x13.peer.v1.ShardTotalR\vshardTotals\x12;\n" +
 	"\n" +
 	"dictionary\x18( \x01(\v2\x1b.peer.v1.DictionaryResponseR\n" +
 	"dictionary\"\xc9\x01\n" +
@@ -5267,7 +5406,15 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x14ShardRankingResponse\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x04R\x03ids\x12\x16\n" +
 	"\x06counts\x18\x02 \x03(\x03R\x06counts\x12\x14\n" +
-	"\x05since\x18\x03 \x01(\x03R\x05since\"+\n" +
+	"\x05since\x18\x03 \x01(\x03R\x05since\"k\n" +
+	"\x12ShardTotalsRequest\x12.\n" +
+	"\x05shard\x18\x01 \x01(\v2\x18.peer.v1.ShardDescriptorR\x05shard\x12%\n" +
+	"\x0eschema_version\x18\x02 \x01(\x04R\rschemaVersion\"B\n" +
+	"\n" +
+	"ShardTotal\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
+	"\x04high\x18\x02 \x01(\x03R\x04high\x12\x10\n" +
+	"\x03low\x18\x03 \x01(\x04R\x03low\"+\n" +
 	"\x13GetShardJobsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xe2\x01\n" +
 	"\x14GetShardJobsResponse\x12.\n" +
@@ -5351,7 +5498,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -5404,18 +5551,20 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*ShardMarks)(nil),              // 48: peer.v1.ShardMarks
 	(*ShardRankingRequest)(nil),     // 49: peer.v1.ShardRankingRequest
 	(*ShardRankingResponse)(nil),    // 50: peer.v1.ShardRankingResponse
-	(*GetShardJobsRequest)(nil),     // 51: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 52: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 53: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 54: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 55: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 56: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 57: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 58: peer.v1.FillRequest
-	(*Fill)(nil),                    // 59: peer.v1.Fill
-	(*Metric)(nil),                  // 60: peer.v1.Metric
-	(*Length)(nil),                  // 61: peer.v1.Length
-	(*LabelCount)(nil),              // 62: peer.v1.LabelCount
+	(*ShardTotalsRequest)(nil),      // 51: peer.v1.ShardTotalsRequest
+	(*ShardTotal)(nil),              // 52: peer.v1.ShardTotal
+	(*GetShardJobsRequest)(nil),     // 53: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 54: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 55: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 56: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 57: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 58: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 59: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 60: peer.v1.FillRequest
+	(*Fill)(nil),                    // 61: peer.v1.Fill
+	(*Metric)(nil),                  // 62: peer.v1.Metric
+	(*Length)(nil),                  // 63: peer.v1.Length
+	(*LabelCount)(nil),              // 64: peer.v1.LabelCount
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
@@ -5424,82 +5573,85 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	25, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
 	29, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
 	31, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
-	57, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	59, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	12, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
 	13, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
 	49, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
-	18, // 10: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	41, // 11: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	38, // 12: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	42, // 13: peer.v1.Request.vertex_jobs:type_name -> peer.v1.VertexJobsRequest
-	12, // 14: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	33, // 15: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	55, // 16: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	46, // 17: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	51, // 18: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	53, // 19: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
-	3,  // 20: peer.v1.Response.error:type_name -> peer.v1.Error
-	24, // 21: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	26, // 22: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	30, // 23: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	32, // 24: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
-	59, // 25: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	19, // 26: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	40, // 27: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	44, // 28: peer.v1.Response.jobs:type_name -> peer.v1.JobResult
-	34, // 29: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	56, // 30: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	47, // 31: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	52, // 32: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	50, // 33: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
-	14, // 34: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
-	4,  // 35: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
-	6,  // 36: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	5,  // 37: peer.v1.Error.moved:type_name -> peer.v1.Redirect
-	9,  // 38: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
-	10, // 39: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	11, // 40: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
-	7,  // 41: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	17, // 42: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
-	16, // 43: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	3,  // 44: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	8,  // 45: peer.v1.MutationResult.quota:type_name -> peer.v1.QuotaStatus
-	22, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	21, // 47: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	22, // 48: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	20, // 49: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	21, // 50: peer.v1.ListRead.list:type_name -> peer.v1.List
-	22, // 51: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	27, // 52: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	28, // 53: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	21, // 54: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
-	9,  // 55: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	35, // 56: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	39, // 57: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	36, // 58: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	7,  // 59: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
-	37, // 60: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 61: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	8,  // 62: peer.v1.EditResult.quota:type_name -> peer.v1.QuotaStatus
-	43, // 63: peer.v1.VertexJobsRequest.requests:type_name -> peer.v1.JobRequest
-	45, // 64: peer.v1.JobResult.job:type_name -> peer.v1.VertexJob
-	3,  // 65: peer.v1.JobResult.error:type_name -> peer.v1.Error
-	48, // 66: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
-	9,  // 67: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
-	45, // 68: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	54, // 69: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	9,  // 70: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	58, // 71: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	60, // 72: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	61, // 73: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	62, // 74: peer.v1.Length.labels:type_name -> peer.v1.LabelCount
-	1,  // 75: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 76: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	76, // [76:77] is the sub-list for method output_type
-	75, // [75:76] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	51, // 10: peer.v1.Request.shard_totals:type_name -> peer.v1.ShardTotalsRequest
+	18, // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	41, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	38, // 13: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	42, // 14: peer.v1.Request.vertex_jobs:type_name -> peer.v1.VertexJobsRequest
+	12, // 15: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	33, // 16: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	57, // 17: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	46, // 18: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	53, // 19: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	55, // 20: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	3,  // 21: peer.v1.Response.error:type_name -> peer.v1.Error
+	24, // 22: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	26, // 23: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	30, // 24: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	32, // 25: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
+	61, // 26: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	19, // 27: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	40, // 28: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	44, // 29: peer.v1.Response.jobs:type_name -> peer.v1.JobResult
+	34, // 30: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	58, // 31: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	47, // 32: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	54, // 33: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	50, // 34: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
+	52, // 35: peer.v1.Response.shard_totals:type_name -> peer.v1.ShardTotal
+	14, // 36: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	4,  // 37: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
+	6,  // 38: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	5,  // 39: peer.v1.Error.moved:type_name -> peer.v1.Redirect
+	9,  // 40: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
+	10, // 41: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	11, // 42: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	7,  // 43: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	17, // 44: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
+	16, // 45: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 46: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	8,  // 47: peer.v1.MutationResult.quota:type_name -> peer.v1.QuotaStatus
+	22, // 48: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	21, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	22, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	20, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	21, // 52: peer.v1.ListRead.list:type_name -> peer.v1.List
+	22, // 53: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	27, // 54: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	28, // 55: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	21, // 56: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
+	9,  // 57: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	35, // 58: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	39, // 59: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	36, // 60: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	7,  // 61: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
+	37, // 62: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 63: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	8,  // 64: peer.v1.EditResult.quota:type_name -> peer.v1.QuotaStatus
+	43, // 65: peer.v1.VertexJobsRequest.requests:type_name -> peer.v1.JobRequest
+	45, // 66: peer.v1.JobResult.job:type_name -> peer.v1.VertexJob
+	3,  // 67: peer.v1.JobResult.error:type_name -> peer.v1.Error
+	48, // 68: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
+	9,  // 69: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
+	9,  // 70: peer.v1.ShardTotalsRequest.shard:type_name -> peer.v1.ShardDescriptor
+	45, // 71: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	56, // 72: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	9,  // 73: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	60, // 74: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	62, // 75: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	63, // 76: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	64, // 77: peer.v1.Length.labels:type_name -> peer.v1.LabelCount
+	1,  // 78: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 79: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	79, // [79:80] is the sub-list for method output_type
+	78, // [78:79] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5516,6 +5668,7 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_LookupIds)(nil),
 		(*Request_LookupStrings)(nil),
 		(*Request_ShardRanking)(nil),
+		(*Request_ShardTotals)(nil),
 		(*Request_Mutate)(nil),
 		(*Request_Deliver)(nil),
 		(*Request_EditCounters)(nil),
@@ -5535,7 +5688,7 @@ func file_peer_v1_calls_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   62,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -160,6 +160,8 @@ var rules = []rule{
 	{graph.ErrLoading, "BULK_LOAD_IN_PROGRESS", codes.Unavailable, later, hidden},
 	// A shard is still computing the requested ranking.
 	{graph.ErrRankingNotReady, "RANKING_NOT_READY", codes.Unavailable, later, short},
+	// A shard is still counting its edges and metrics, or is computing a new derived counter.
+	{graph.ErrTotalsNotReady, "TOTALS_NOT_READY", codes.Unavailable, later, short},
 	// The snapshot timed out, or its node restarted. Start the backup again.
 	{graph.ErrSnapshotExpired, "BACKUP_SNAPSHOT_EXPIRED", codes.FailedPrecondition, never, hidden},
 	// A check, export or backup reached a replica that is catching up.

@@ -143,7 +143,7 @@ func addCommands(root *cobra.Command, env *cli.Env) {
 		data.NewDemoCommand, admin.NewDeployCommand, data.NewSchemaCommand, admin.NewKeyCommand)
 	add("Read and write data",
 		data.NewEdgeCommand, data.NewVertexCommand, data.NewCounterCommand, data.NewRankingCommand,
-		data.NewQueryCommand, data.NewWatchCommand)
+		data.NewTotalsCommand, data.NewQueryCommand, data.NewWatchCommand)
 	add("Migrate data",
 		migrate.NewCommand, migrate.NewImportCommand, migrate.NewExportCommand, migrate.NewSyncCommand)
 	add("Back up and recover",

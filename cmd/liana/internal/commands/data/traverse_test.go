@@ -61,6 +61,9 @@ func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 		"query difference user:1 follow 7 like",
 		"query intersect user:1 follow note:7 note:8 like:in --page-token x",
 		"query union user:1 follow user:2 follow --since -1d",
+		"query union user:1 follow user:2 follow --count",
+		"query intersect user:1 follow note:7 note:8 like:in --count",
+		"query intersect user:1 follow note:7 like:in --count --limit 5",
 	} {
 		clitest.Run(strings.Fields(line)...).Expect(t, clitest.ExitUsage, "--help")
 	}
@@ -91,4 +94,26 @@ func TestCommandsWithSeveralDestinationTypes(t *testing.T) {
 			t.Errorf("%s printed\n%swant %s", line, out, want)
 		}
 	}
+}
+
+func TestCountSaysWhenItReachesItsLimit(t *testing.T) {
+	n := clitest.StartNode(t, "")
+	for _, edge := range []string{
+		"user:1 follow user:2", "user:1 follow user:3", "user:1 follow user:4", "user:2 follow user:1",
+	} {
+		n.Run("edge add " + edge)
+	}
+
+	const lists = " user:1 follow user:1 follow:in --count --linearizable"
+	run := func(line string) clitest.Result {
+		return clitest.Run(append(strings.Fields(line), "--addr", n.Addr)...)
+	}
+	for op, want := range map[string]string{"intersect": "1\n", "difference": "2\n"} {
+		if r := run("query " + op + lists); r.Stdout != want || r.Stderr != "" {
+			t.Errorf("%s: got %+v, want only %q", op, r, want)
+		}
+	}
+
+	run("query difference"+lists+" --max-edges 1").Expect(t, 0, "may be too low", "--page-token")
+	n.Want("-o json query difference"+lists+" --max-edges 1", `(?s)"count": *"1".*"limit_reached": *true`)
 }

@@ -1,0 +1,198 @@
+package ranking
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+)
+
+// slotTotals keeps the totals of one shard's slots up to date. The zero value knows no slot.
+type slotTotals codec.TotalsCheckpoint
+
+// advance brings the totals to the position of a view. The slots that the change log cannot update become unknown.
+// onSplit receives the slots that a split has moved to a new shard.
+func (t *slotTotals) advance(
+	ctx context.Context, v *view.View, onSplit func(child uint32, moved codec.TotalsCheckpoint),
+) error {
+	own := v.Descriptor
+	inLog := v.ChangesTrimmed <= t.Position && t.Position <= v.Position
+	if !inLog || t.Timeline.Conflicts(v.History.At(uint64(t.Position))) {
+		t.Slots = nil
+	}
+
+	for len(t.Slots) > 0 && t.Position < v.Position {
+		rows, through, err := v.ChangeRows(ctx, t.Position)
+		if replaced := v.Validate(); replaced != nil {
+			return replaced
+		}
+		if err != nil {
+			return err
+		}
+
+		for _, row := range rows {
+			in := codec.ReadRow(row)
+			in.OmitCounterKeys = true
+			for in.Next() {
+				switch rec := &in.Rec; {
+				case rec.Position <= t.Position:
+				case rec.Kind == codec.RecSplit:
+					onSplit(rec.SplitChild(), t.split(v, rec))
+				default:
+					t.apply(rec)
+				}
+			}
+
+			if err := in.Err(); err != nil {
+				t.Slots = nil // A part of the row has been applied.
+				return err
+			}
+		}
+		t.moveTo(v, through)
+	}
+
+	if size := int(own.Last-own.First) + 1; t.First != own.First || len(t.Slots) != size {
+		t.First = own.First
+		t.Slots = make([]codec.SlotTotals, size)
+		t.moveTo(v, v.Position)
+	}
+	return nil
+}
+
+func (t *slotTotals) moveTo(v *view.View, pos graph.Position) {
+	t.Position = pos
+	t.Timeline = v.History.At(uint64(pos))
+}
+
+// split removes the slots that a RecSplit has moved, and returns them.
+func (t *slotTotals) split(v *view.View, rec *codec.Record) codec.TotalsCheckpoint {
+	kept := min(int(rec.SplitSlot()-t.First), len(t.Slots))
+	moved := codec.TotalsCheckpoint{
+		Position: rec.Position,
+		Timeline: v.History.At(uint64(rec.Position)),
+		First:    rec.SplitSlot(),
+		Slots:    slices.Clone(t.Slots[kept:]),
+	}
+	t.Slots = slices.Clone(t.Slots[:kept])
+	return moved
+}
+
+// apply updates the totals with one record. It runs for every change on every replica, so it must stay cheap.
+func (t *slotTotals) apply(rec *codec.Record) {
+	if rec.List.Dir != graph.Out || rec.List.Vertex.Type == 0 {
+		return // The record is for an inverse edge, a free-form counter or another kind of row.
+	}
+	i := int(graph.SlotOf(rec.List.Vertex) - t.First)
+	if i >= len(t.Slots) || !t.Slots[i].Known {
+		return
+	}
+
+	s := &t.Slots[i]
+	switch rec.Kind {
+	case codec.RecAdd:
+		s.Totals.Replace(graph.EdgeTotal(rec.List.Type), 0, 1)
+	case codec.RecDelete:
+		s.Totals.Replace(graph.EdgeTotal(rec.List.Type), 1, 0)
+	case codec.RecCounter: // Delta may have wrapped around, but the former value is still exact.
+		s.Totals.Replace(graph.MetricTotal(rec.List.Vertex.Type, rec.Metric), rec.Value-rec.Delta, rec.Value)
+	case codec.RecSync, codec.RecRepaired:
+		*s = codec.SlotTotals{}
+	}
+}
+
+// sum returns the totals of all known slots, and the number of unknown ones.
+func (t *slotTotals) sum() (totals graph.Totals, unknown int) {
+	for _, s := range t.Slots {
+		totals.Add(s.Totals)
+		if !s.Known {
+			unknown++
+		}
+	}
+	return totals, unknown
+}
+
+// scan scans unknown slots until the deadline, and at least one. v must be at t.Position, and have no unwritten
+// changes.
+func (t *slotTotals) scan(ctx context.Context, v *view.View, deadline time.Time) error {
+	it, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor)) // See viewSource.rows.
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+
+	for i := range t.Slots {
+		if t.Slots[i].Known {
+			continue
+		}
+
+		totals, err := scanTotals(ctx, v, it, t.First+graph.Slot(i))
+		if replaced := v.Validate(); replaced != nil {
+			return replaced
+		}
+		if err != nil {
+			return err
+		}
+		t.Slots[i] = codec.SlotTotals{Known: true, Totals: totals}
+
+		if time.Now().After(deadline) {
+			break
+		}
+	}
+	return nil
+}
+
+func scanTotals(ctx context.Context, v *view.View, it kv.Iterator, slot graph.Slot) (totals graph.Totals, _ error) {
+	for _, def := range v.Schema.VertexTypes() {
+		span := codec.VertexTypeSpan(slot, def.ID)
+		for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); {
+			if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
+				ok = it.SeekGE(codec.ListSpan(l).Upper)
+				continue
+			}
+
+			if err := ctx.Err(); err != nil {
+				return nil, err
+			}
+			if err := addToTotals(&totals, v, it); err != nil {
+				return nil, err
+			}
+			ok = it.Next()
+		}
+
+		if err := it.Error(); err != nil {
+			return nil, err
+		}
+	}
+	return totals, nil
+}
+
+// addToTotals adds the iterator's row to the totals, if it is a row of metrics or the head of a visible Out list.
+func addToTotals(totals *graph.Totals, v *view.View, it kv.Iterator) error {
+	l, _, isList := codec.ParseListKey(it.Key())
+	isCounted := isList && l.Dir == graph.Out && !v.Load.Hides(l.Type)
+	owner, hasMetrics := codec.ParseMetricsKey(it.Key())
+	if !isCounted && !hasMetrics {
+		return nil
+	}
+
+	value, err := it.Value()
+	if err != nil {
+		return err
+	}
+	if hasMetrics {
+		return codec.AddMetrics(totals, owner.Type, value)
+	}
+
+	count, err := edgelist.DecodeCount(value)
+	if err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+	totals.Replace(graph.EdgeTotal(l.Type), 0, int64(count))
+	return nil
+}

@@ -1,0 +1,98 @@
+package graph
+
+import (
+	"errors"
+	"fmt"
+	"math/bits"
+	"slices"
+)
+
+// ErrTotalsNotReady means that a shard cannot provide exact and recent totals yet.
+var ErrTotalsNotReady = errors.New("the totals are being computed; try again")
+
+// A TotalID identifies the edges of one type, or one metric of all vertices of a type. The values are stored.
+type TotalID uint32
+
+// EdgeTotal returns the ID of the combined length of all Out lists of an edge type.
+func EdgeTotal(t EdgeType) TotalID { return TotalID(t) }
+
+// MetricTotal returns the ID of the sum of a metric. It differs from every EdgeTotal, because m is at least 1.
+func MetricTotal(t VertexType, m Metric) TotalID { return TotalID(m)<<16 | TotalID(t) }
+
+// A Total is a sum of int64 values. It has 128 bits in two's complement, so it cannot overflow.
+type Total struct {
+	ID   TotalID
+	High int64
+	Low  uint64
+}
+
+// Totals holds sums in the order of their IDs. A missing sum is 0.
+type Totals []Total
+
+// search does not use slices.BinarySearchFunc, which is too slow for a step that runs for every change.
+func (ts Totals) search(id TotalID) (i int, found bool) {
+	for i < len(ts) && ts[i].ID < id {
+		i++
+	}
+	return i, i < len(ts) && ts[i].ID == id
+}
+
+// Get returns the sum with the given ID.
+func (ts Totals) Get(id TotalID) Total {
+	if i, found := ts.search(id); found {
+		return ts[i]
+	}
+	return Total{ID: id}
+}
+
+// Replace updates a sum after one of its values has changed. A value that appears or disappears is 0 on the other side.
+func (ts *Totals) Replace(id TotalID, before, after int64) {
+	low, borrow := bits.Sub64(uint64(after), uint64(before), 0)
+	ts.add(Total{ID: id, High: after>>63 - before>>63 - int64(borrow), Low: low})
+}
+
+// Add adds each sum of other to the one with the same ID.
+func (ts *Totals) Add(other Totals) {
+	for _, t := range other {
+		ts.add(t)
+	}
+}
+
+func (ts *Totals) add(t Total) {
+	i, found := ts.search(t.ID)
+	if !found {
+		*ts = slices.Insert(*ts, i, t)
+		return
+	}
+
+	sum := &(*ts)[i]
+	low, carry := bits.Add64(sum.Low, t.Low, 0)
+	sum.Low = low
+	sum.High += t.High + int64(carry)
+}
+
+// Edges returns the number of visible edges of a type. ts must cover all slots.
+func (ts Totals) Edges(def *EdgeTypeDef) int64 {
+	n := int64(ts.Get(EdgeTotal(def.ID)).Low)
+	if def.Symmetric {
+		return n / 2 // Such an edge is in the Out lists of both of its vertices, which always differ.
+	}
+	return n
+}
+
+// Metric returns the sum of a metric. The error wraps ErrOverflow if the sum does not fit in an int64.
+func (ts Totals) Metric(v *VertexTypeDef, m *MetricDef) (int64, error) {
+	t := ts.Get(MetricTotal(v.ID, m.ID))
+	if t.High != int64(t.Low)>>63 {
+		return 0, fmt.Errorf("the sum of the metric %s of %s does not fit in 64 bits%.0w", m.Name, v.Name, ErrOverflow)
+	}
+	return int64(t.Low), nil
+}
+
+// TotalsQuery requests one shard's part of the totals.
+type TotalsQuery struct {
+	Shard ShardDescriptor // the result must cover exactly these slots
+	// SchemaVersion is the oldest schema that the shard may have. With an older one, it would not know that a new
+	// derived counter is incomplete.
+	SchemaVersion uint64
+}

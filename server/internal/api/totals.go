@@ -1,0 +1,41 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+type totalsReader interface {
+	Totals(ctx context.Context, schema *graph.Schema) (graph.Totals, error)
+}
+
+func (s *graphService) GetTotals(ctx context.Context, _ *pb.GetTotalsRequest) (*pb.GetTotalsResponse, error) {
+	schema := s.schema()
+	totals, err := s.backend.Totals(ctx, schema)
+	if err != nil {
+		return nil, err
+	}
+
+	resp := new(pb.GetTotalsResponse)
+	for _, def := range schema.EdgeTypes() {
+		resp.Edges = append(resp.Edges,
+			&pb.EdgeTotal{Type: def.Name, DstType: schema.VertexTypeName(def.To), Count: totals.Edges(def)})
+	}
+	// The schema lists the further destination types of an edge type after all other types.
+	slices.SortStableFunc(resp.Edges, func(a, b *pb.EdgeTotal) int { return strings.Compare(a.Type, b.Type) })
+
+	for _, v := range schema.VertexTypes() {
+		for _, m := range schema.Metrics(v.ID) {
+			sum, err := totals.Metric(v, m)
+			if err != nil {
+				return nil, err
+			}
+			resp.Metrics = append(resp.Metrics, &pb.MetricTotal{VertexType: v.Name, Metric: m.Name, Sum: sum})
+		}
+	}
+	return resp, nil
+}
