@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"strings"
-	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -27,8 +25,10 @@ func healthState(state string) string { return cmp.Or(state, health.Unknown.Stri
 
 // printHealth prints the health state, the recoverable range, and the state of the checks and the standbys.
 func printHealth(w io.Writer, h *lianav1.Health) {
-	fmt.Fprintf(w, "health\t%s\nbackups\t%s\n", healthState(h.GetState()), describeBackups(h))
-	fmt.Fprintf(w, "check\t%s\n", describeCheck(h.GetCheck()))
+	fmt.Fprintf(w, "health\t%s\n", healthState(h.GetState()))
+	for _, n := range health.Notices(h) {
+		fmt.Fprintf(w, "%s\t%s\n", n.Subject, n.Text)
+	}
 	for _, s := range h.GetStandbys() {
 		fmt.Fprintf(w, "standby\t%s: %s\n", s.GetRegion(), describeStandby(s))
 	}
@@ -48,40 +48,6 @@ func describeStandby(s *lianav1.StandbyStatus) string {
 		return fmt.Sprintf("NOT READY (%s); at most %.1fs behind", s.GetProblem(), lag)
 	}
 	return fmt.Sprintf("NOT READY (%s)", s.GetProblem())
-}
-
-func describeCheck(c *lianav1.CheckStatus) string {
-	if c == nil {
-		return "unknown"
-	}
-
-	parts := []string{"none has succeeded yet"}
-	if c.GetSuccessTime() != 0 {
-		parts[0] = fmt.Sprintf("last succeeded %v ago", time.Duration(c.GetSuccessAgeSeconds())*time.Second)
-	}
-	if since := c.GetRunningSince(); since != 0 {
-		parts = append(parts, "running since "+cli.FormatTime(since*1e6))
-	}
-	if n := c.GetSkipped(); n > 0 {
-		parts = append(parts, fmt.Sprintf("the last one skipped %d items that kept changing", n))
-	}
-	if n := c.GetFaults(); n > 0 {
-		parts = append(parts, fmt.Sprintf(`%d faults remain (see "liana check --cluster")`, n))
-	}
-	return strings.Join(parts, "; ")
-}
-
-func describeBackups(h *lianav1.Health) string {
-	r := h.GetRecoverable()
-	switch {
-	case h == nil || health.HasCondition(h, health.Unconfirmed):
-		return "unknown"
-	case r == nil:
-		return `not configured (see "liana backup run")`
-	case r.GetEndTime() == 0:
-		return "no recoverable range is confirmed"
-	}
-	return "recoverable from " + cli.FormatTime(r.GetStartTime()*1e6) + " to " + cli.FormatTime(r.GetEndTime()*1e6)
 }
 
 // printProblems prints a table of the problems in the health report h, if there are any.
