@@ -237,6 +237,7 @@ func TestHTTPEnforcesRoles(t *testing.T) {
 		{"/docs", 200, 200, 200, 200, 200, 200},
 		{"/metrics", 401, 200, 200, 200, 403, 401},
 		{"/console/", 401, 403, 200, 200, 403, 401},
+		{"/console/explore?key=a", 401, 403, 200, 200, 403, 401},
 		{"/debug/pprof/", 401, 403, 403, 200, 403, 401},
 		{"/debug/pprof/cmdline", 401, 403, 403, 200, 403, 401},
 		{"/v1/vertices/note/7/edges/like?direction=IN", 401, 403, 200, 200, 200, 401},

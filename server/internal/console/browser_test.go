@@ -150,6 +150,7 @@ func TestPagesInBrowser(t *testing.T) {
 		checkLayout(b, "nodes-up", width, "light", "rgb(255, 255, 255)")
 	}
 	checkRefresh(b)
+	checkBarChart(b)
 	checkAPIReference(b)
 	checkNodeDown(b, conn)
 }
@@ -177,7 +178,7 @@ const pageStateScript = `(() => {
     Canvases: all("canvas").length, DrawnCanvases: all("canvas").filter(isDrawn).length,
     Overflows: document.documentElement.scrollWidth > innerWidth,
     SmallTexts: all("main :not(script, title)").filter((e) => hasText(e) && parseFloat(getComputedStyle(e).fontSize) < 11).length,
-    UnnamedControls: all("a, button, input, meter, progress, [role=region]").filter((e) => !hasName(e)).length,
+    UnnamedControls: all("a, button, input, select, meter, progress, [role=region]").filter((e) => !hasName(e)).length,
   };
 })()`
 
@@ -189,7 +190,8 @@ func checkLayout(b *browser, scenario string, width int64, theme, background str
 	}{
 		{"cluster", "", "Overview", numCharts},
 		{"longest", "explore", "Explore", 0},
-		{"explore", "explore?vertex=note:7&list=like:in", "Explore", 0},
+		{"explore", "explore?vertex=note:7&list=like:in", "Explore", 5},
+		{"edge", "explore?src=user:42&type=reaction&dst=note:7", "Explore", 0},
 		{"jobs", "jobs", "Jobs", 0},
 		{"caches", "caches", "Caches", 0},
 		{"hot", "hot", "Hot vertices", 0},
@@ -222,6 +224,15 @@ func checkRefresh(b *browser) {
 		if got := eval[string](b, refreshScript+state); got != c.want {
 			b.t.Errorf("with fetch = %s: got %q for the hidden warning and the state, want %q", c.fetch, got, c.want)
 		}
+	}
+}
+
+// checkBarChart checks the dates that the script computes.
+func checkBarChart(b *browser) {
+	b.open("/console/explore?vertex=note:7")
+	got := eval[string](b, `charts[1].u.root.getAttribute("aria-label")`)
+	if want := "replies per day (UTC+08:00): Mar 29: 10; Mar 30: 26; Mar 31: 42 so far"; got != want {
+		b.t.Errorf("the second chart has the label %q, want %q", got, want)
 	}
 }
 

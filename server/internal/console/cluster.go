@@ -13,13 +13,13 @@ import (
 	"github.com/lianadb/liana/server/health"
 )
 
-// clusterPage is the front page. It shows the health, longest lists, load, nodes and shards of the cluster.
+// clusterPage is the front page. It shows the health, contents, load, nodes and shards of the cluster.
 type clusterPage struct {
 	Cluster  *pb.GetClusterResponse
 	Problems []problemGroup
 	Health   []tile
 	Load     []tile
-	Longest  *longestLists
+	Contents contents
 	Charts   []chart
 	Nodes    []nodeRow
 	Names    nodeNames
@@ -67,7 +67,7 @@ const historyMinutes = 30
 func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error) {
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
 	waitActivity := start(ctx, c.activity.GetActivity, &toolsv1.GetActivityRequest{Minutes: historyMinutes})
-	longest := c.loadFrontPageLists(ctx)
+	contents := c.loadContents(ctx)
 	activity, activityErr := waitActivity()
 	cluster, err := waitCluster()
 	if err != nil {
@@ -79,8 +79,8 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 	p := clusterPage{
 		Cluster:  cluster,
 		Names:    names,
-		Problems: groupProblems(report, names),
-		Longest:  longest,
+		Problems: append(groupProblems(report, names), warnings(cluster.GetHealth())...),
+		Contents: contents,
 		Methods:  mergeMethods(activity.GetNodes()),
 	}
 

@@ -1,10 +1,14 @@
 package console
 
 import (
+	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -29,12 +33,22 @@ var wantContent = map[string][]string{
 		"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "<dt>outbox_stuck</dt><dd><p>node 10.0.0.1:7400: ",
 		">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Reads per second"`,
 		`list=like%3Ain&amp;vertex=note%3A7">note:7<`, "<td>liked_by</td>", "104,857,600", "Redis batches/s", ">Caches<",
+		`like</th><td>user</td><td>note</td><td class="n">987,654,321<`, `<td>comment</td><td class="n">0<`,
+		`views</th><td>note</td><td class="n">55,555<`, `shares</th><td>note</td><td class="n">unknown<`,
+		"?ranking=hot_notes", "<dt>backups</dt><dd><p>not configured",
 	},
 	"/console/explore":                   {"user:42", "?ranking=hot_notes", "<td>followed_by</td>", "2,345,678"},
-	"/console/explore?ranking=hot_notes": {`vertex=note%3A7">note:7<`, "9,876", "since 2033-05-18 03:33:20"},
+	"/console/explore?ranking=hot_notes": {`vertex=note%3A7">note:7<`, "9,876", "start at 2033-05-18 03:33:20"},
 	"/console/explore?vertex=note:7": {
-		"note:7", ">liked_by<", ">reaction:in<", "2,468", "30 days", "1,234,567",
+		"note:7", ">liked_by<", ">reaction:in<", "2,468", "30 days", "1,234,567", "periods of shares are too new",
 	},
+	"/console/explore?src=user:42&type=reaction&dst=note:7": {
+		"<option selected>reaction<", `vertex=user%3A42">user:42<`, "<dd>yes<", "2033-05-18 03:33:20", ">heart<",
+		">device<",
+	},
+	"/console/explore?src=user:43&type=like&dst=note:7": {"This edge does not exist"},
+	"/console/explore?key=%3Cimg%20src=x%FF":            {"Counter &lt;img src=x", "4,321", "2033-05-18 03:33:20"},
+	"/console/explore?key=missing":                      {"No counter has this key"},
 	"/console/explore?vertex=note:7&list=like:in": {
 		"B-tree", "height 1", "user:1007", "device", "page=second",
 	},
@@ -113,6 +127,8 @@ func TestErrorsAndEmptyStates(t *testing.T) {
 			newFakeConn(), "/console/explore?vertex=note:7&list=like:in&page=%3Cimg%20src=x", http.StatusBadRequest,
 			"&lt;img src=x",
 		},
+		{newFakeConn(), "/console/explore?src=user:42&type=like&dst=7", http.StatusBadRequest, "invalid vertex"},
+		{unavailable, "/console/explore?key=a", http.StatusServiceUnavailable, "not ready yet"},
 		{newFakeConn(), "/console/nothing", http.StatusNotFound, "not found"},
 	} {
 		code, body, _ := get(t, c.f, c.path)
@@ -134,10 +150,13 @@ func TestPagesDuringOutage(t *testing.T) {
 	failing := newFakeConn()
 	for _, method := range []string{
 		toolsv1.Activity_GetActivity_FullMethodName, pb.Cache_GetCacheStats_FullMethodName,
-		toolsv1.Activity_ListLongest_FullMethodName,
+		toolsv1.Activity_ListLongest_FullMethodName, pb.Graph_GetTotals_FullMethodName,
+		pb.Graph_GetEdge_FullMethodName,
 	} {
 		failing.respond(method, nil, status.Error(codes.Unavailable, "injected"))
 	}
+	noSchema := newFakeConn()
+	noSchema.respond(pb.Admin_GetSchema_FullMethodName, nil, status.Error(codes.Unavailable, "injected"))
 	tile := func(label, value string) string { return "<dt>" + label + "</dt><dd>" + value + " <" }
 	for _, c := range []struct {
 		name       string
@@ -165,14 +184,22 @@ func TestPagesDuringOutage(t *testing.T) {
 		{"unconfirmed", unconfirmed, "/console/", []string{
 			tile("Shards without quorum", "unknown"), tile("Under-replicated shards", "unknown"),
 			"<dt>from_a_newer_version</dt><dd><p>details",
-		}, []string{">healthy<"}},
+		}, []string{">healthy<", "not configured"}},
 		{
 			"failed RPC", failing, "/console/",
 			[]string{
 				"injected", ">unhealthy</span></h1>", tile("Reads/s", "unknown"), tile("Sink lag", "unknown"),
-				"lists are unknown",
+				"lists are unknown", `like</th><td>user</td><td>note</td><td class="n">unknown<`,
 			},
 			nil,
+		},
+		{
+			"failed RPC", failing, "/console/explore?src=user:42&type=like&dst=note:7", []string{"injected"},
+			[]string{"does not exist"},
+		},
+		{
+			"no schema", noSchema, "/console/", []string{"The schema is unknown", "104,857,600"},
+			[]string{"defines none"},
 		},
 		{
 			"failed RPC", failing, "/console/caches", []string{"statistics are unknown", "note:7"},
@@ -193,6 +220,7 @@ func TestPagesDuringOutage(t *testing.T) {
 	}
 }
 
+// Missing backups get a warning, but no tile.
 func TestFrontPageOmitsWhatIsNotConfigured(t *testing.T) {
 	f, cluster, activity := newFakeConn(), fakeCluster(), fakeActivity()
 	f.noCache = true
@@ -211,11 +239,53 @@ func TestFrontPageOmitsWhatIsNotConfigured(t *testing.T) {
 		t.Errorf("got status %d, want a page with the longest list and the problem: %s", code, body)
 	}
 	for _, text := range []string{
-		"Unreachable", "quorum", "replicated", "Sink", "backup", "Recoverable", "Standby", "Redis", "Caches", "Shards",
+		"Unreachable", "quorum", "replicated", "Sink", "Last backup", "Recoverable", "Standby", "Redis", "Caches",
+		"Shards",
 	} {
 		if strings.Contains(body, text) {
 			t.Errorf("the page contains %q", text)
 		}
+	}
+}
+
+func TestFrontPageHasNoWarningAboutWorkingSafeguards(t *testing.T) {
+	f, cluster := newFakeConn(), fakeCluster()
+	cluster.Health.Recoverable = &pb.RecoverableRange{StartTime: 60, EndTime: 120}
+	cluster.Health.Check = &pb.CheckStatus{SuccessTime: 60}
+	f.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
+
+	_, body, _ := get(t, f, "/console/")
+	if strings.Contains(body, "<dt>backups<") || strings.Contains(body, "<dt>check<") {
+		t.Errorf("the page has a warning: %s", body)
+	}
+}
+
+func TestVertexCharts(t *testing.T) {
+	_, body, _ := get(t, newFakeConn(), "/console/explore?vertex=note:7")
+	var got []barChart
+	for _, match := range regexp.MustCompile(`application/json">(.*)</script>`).FindAllStringSubmatch(body, -1) {
+		var c barChart
+		if err := json.Unmarshal([]byte(match[1]), &c); err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, c)
+	}
+
+	march := func(day int) int64 { return time.Date(2026, 3, day, 0, 0, 0, 0, time.UTC).Unix() }
+	var dates, ordinals []int64
+	for i := range int64(30) {
+		dates, ordinals = append(dates, i+2), append(ordinals, i+1)
+	}
+	want := []barChart{
+		{"views per day", march(2), 86400, ordinals},
+		// It is 20:00 at that offset. The three days that are kept include only a part of March 28.
+		{"replies per day (UTC+08:00)", march(29), 86400, []int64{1 + 2 + 3 + 4, 5 + 6 + 7 + 8, 9 + 10 + 11 + 12}},
+		{"liked_by per day", march(2), 86400, dates},
+		{"published_by per day", march(2), 86400, dates},
+		{"reaction:in per day", march(2), 86400, dates},
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got the charts\n%v, want\n%v", got, want)
 	}
 }
 

@@ -5,7 +5,8 @@
 // without JavaScript. Pages must be usable with a keyboard and a screen reader, and must not load
 // anything from other servers.
 //
-// The front page leads to the data, and no page mentions a feature that is not configured.
+// The front page shows what the database holds, and leads to that data. It gives the warnings of
+// "liana status", such as missing backups. No page mentions another feature that is not configured.
 //
 // The console must stay useful during an outage. A page shows whatever it could load, and displays
 // "unknown" for the rest instead of a zero or an outdated value. The health of the cluster comes

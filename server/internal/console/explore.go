@@ -18,10 +18,21 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// explorePage shows a ranking, a vertex and optionally one of its edge lists, or else the longest lists.
+// explorePage shows a ranking, an edge, a counter, a vertex and optionally one of its edge lists, or else the
+// longest lists.
 type explorePage struct {
-	Query    string    // the text in the search box
-	Example  string    // placeholder for the search box
+	Schema  *graph.Schema // nil if it is unknown
+	Query   string        // the text in the search box for a vertex
+	Detail  *vertexDetail
+	Edge    edgeLookup
+	Key     string // the text in the search box for a counter
+	Counter *pb.Counter
+	Ranking *rankingDetail
+	Longest *longestLists
+}
+
+// vertexDetail holds the counts, metrics and charts of a vertex.
+type vertexDetail struct {
 	now      time.Time // the cluster time
 	Vertex   *pb.Vertex
 	Job      *pb.VertexJob
@@ -29,9 +40,8 @@ type explorePage struct {
 	Windows  []string
 	Lists    []listRow
 	Selected *listDetail
-	Rankings []option
-	Ranking  *rankingDetail
-	Longest  *longestLists
+	Charts   []barChart
+	Pending  []string // the metrics whose periods are too new for a chart
 }
 
 // rankingDetail holds the first vertices of a ranking.
@@ -91,7 +101,7 @@ type option struct {
 var windows = []struct {
 	name   string
 	length time.Duration
-}{{"24 h", 24 * time.Hour}, {"7 days", 7 * 24 * time.Hour}, {"30 days", 30 * 24 * time.Hour}}
+}{{"24 h", day}, {"7 days", 7 * day}, {"30 days", historyBars * day}}
 
 const (
 	edgesPerPage  = 50
@@ -100,37 +110,45 @@ const (
 
 func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error) {
 	q := r.URL.Query()
-	p := explorePage{Query: strings.TrimSpace(q.Get("vertex"))}
+	p := explorePage{
+		Query: q.Get("vertex"),
+		Edge:  edgeLookup{Src: q.Get("src"), Type: q.Get("type"), Dst: q.Get("dst")},
+		Key:   q.Get("key"),
+	}
 
 	schema, now, err := c.loadSchema(ctx)
 	if err != nil {
 		return p, err
 	}
-	p.now = now
-	p.Example = schema.VertexTypes()[0].Name + ":42"
+	p.Schema = schema
 
-	ranking := q.Get("ranking")
-	for _, def := range schema.Rankings() {
-		link := "/console/explore?" + url.Values{"ranking": {def.Name}}.Encode()
-		p.Rankings = append(p.Rankings, option{def.Name, link, def.Name == ranking})
-	}
-	if ranking != "" {
-		p.Ranking, err = c.loadRanking(ctx, ranking)
-		return p, err
-	}
-	if p.Query == "" {
-		longest, err := c.activity.ListLongest(ctx, &toolsv1.ListLongestRequest{})
-		if err != nil {
-			return p, err
+	switch {
+	case q.Get("ranking") != "":
+		p.Ranking, err = c.loadRanking(ctx, q.Get("ranking"))
+	case p.Edge.Type != "":
+		err = c.lookUpEdge(ctx, &p.Edge)
+	case p.Key != "":
+		p.Counter, err = c.lookUpCounter(ctx, p.Key)
+	case p.Query != "":
+		p.Detail, err = c.loadVertex(ctx, schema, now, q)
+	default:
+		var longest *toolsv1.ListLongestResponse
+		if longest, err = c.activity.ListLongest(ctx, &toolsv1.ListLongestRequest{}); err == nil {
+			p.Longest = newLongestLists(longest, schema)
 		}
-		p.Longest = newLongestLists(longest, schema)
-		return p, nil
 	}
+	return p, err
+}
 
-	if p.Vertex, err = parseVertex(p.Query); err != nil {
-		return p, err
+func (c *Console) loadVertex(
+	ctx context.Context, schema *graph.Schema, now time.Time, q url.Values,
+) (_ *vertexDetail, err error) {
+	p := &vertexDetail{now: now}
+	if p.Vertex, err = parseVertex(q.Get("vertex")); err != nil {
+		return nil, err
 	}
-	p.addLists(schema, q)
+	kind, _ := schema.VertexType(p.Vertex.GetType()) // The server's error for an unknown type lists the valid ones.
+	p.addLists(schema, kind, q)
 
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() (err error) {
@@ -149,12 +167,24 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 			return err
 		})
 	}
-	g.Go(func() error { return c.countLists(ctx, &p) })
+
+	var listCharts, metricCharts []barChart
+	g.Go(func() (err error) {
+		if err := c.countLists(ctx, p); err != nil {
+			return err
+		}
+		listCharts, err = c.chartLists(ctx, p)
+		return err
+	})
+	g.Go(func() (err error) {
+		metricCharts, p.Pending, err = c.chartMetrics(ctx, p, schema.Metrics(kind))
+		return err
+	})
 
 	if err := g.Wait(); err != nil {
-		p.Vertex = nil // do not render partial results
-		return p, err
+		return nil, err
 	}
+	p.Charts = append(metricCharts, listCharts...)
 	return p, nil
 }
 
@@ -181,7 +211,7 @@ func (c *Console) loadRanking(ctx context.Context, name string) (*rankingDetail,
 }
 
 func parseVertex(text string) (*pb.Vertex, error) {
-	kind, id, _ := strings.Cut(text, ":")
+	kind, id, _ := strings.Cut(strings.TrimSpace(text), ":")
 	if kind == "" || id == "" {
 		return nil, status.Error(codes.InvalidArgument, "invalid vertex: use the form type:id, such as note:7")
 	}
@@ -189,7 +219,7 @@ func parseVertex(text string) (*pb.Vertex, error) {
 }
 
 // addLists adds a row to p.Lists for each edge type and direction that the displayed vertex can have.
-func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
+func (p *vertexDetail) addLists(schema *graph.Schema, kind graph.VertexType, q url.Values) {
 	add := func(def *graph.EdgeTypeDef, d pb.Direction) {
 		l := listRow{
 			Name: listName(schema, def.Name, d), Type: def.Name, Direction: d, hasLabels: def.Labels != graph.NoLabels,
@@ -198,7 +228,6 @@ func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
 		l.Link, l.Selected = exploreLink(p.Vertex, "list", name), q.Get("list") == name
 		p.Lists = append(p.Lists, l)
 	}
-	kind, _ := schema.VertexType(p.Vertex.GetType())
 	for _, def := range schema.EdgeTypes() {
 		if def.From == kind && def == def.Variants()[0] {
 			add(def, pb.Direction_OUT)
@@ -221,7 +250,7 @@ func exploreLink(v *pb.Vertex, params ...string) string {
 }
 
 // countLists fills in the Counts of all lists.
-func (c *Console) countLists(ctx context.Context, p *explorePage) error {
+func (c *Console) countLists(ctx context.Context, p *vertexDetail) error {
 	if len(p.Lists) == 0 {
 		return nil
 	}

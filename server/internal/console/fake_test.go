@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -44,13 +45,23 @@ const fakeSchemaTail = `    - {name: reaction, from: user, to: note, labels: man
 rankings: [{name: hot_notes, count: liked_by, window: 24h}]
 `
 
+// fakePeriods adds periods to the metrics of the default schema. Those of shares are not complete yet.
+var fakePeriods = []string{
+	"name: views\n", "name: views\n          periods: {step: 1d, keep: 90d}\n",
+	"name: replies\n", "name: replies\n          periods: {step: 6h, keep: 3d, utc_offset: '+08:00'}\n",
+	"name: shares\n", "name: shares\n          periods: {step: 1d, keep: 90d, since: '2026-04-01T00:00:00Z'}\n",
+}
+
+// fakeNow is the cluster time.
+var fakeNow = time.Date(2026, 3, 31, 12, 0, 0, 0, time.UTC)
+
 var nodeIDs = []string{"3f0c51d2a9", "91be7704cd", "d4e8a12f63"}
 
 func newFakeConn() *fakeConn {
 	f := &fakeConn{handlers: map[string]func(proto.Message) (proto.Message, error){}}
-	schema := graph.DefaultSchema().YAML() + fakeSchemaTail
+	schema := strings.NewReplacer(fakePeriods...).Replace(graph.DefaultSchema().YAML()) + fakeSchemaTail
 	for method, m := range map[string]proto.Message{
-		pb.Admin_GetSchema_FullMethodName:           &pb.GetSchemaResponse{Yaml: schema},
+		pb.Admin_GetSchema_FullMethodName:           &pb.GetSchemaResponse{Yaml: schema, Time: fakeNow.UnixMicro()},
 		pb.Cluster_GetCluster_FullMethodName:        fakeCluster(),
 		toolsv1.Activity_GetActivity_FullMethodName: fakeActivity(),
 		pb.Graph_ListJobs_FullMethodName: &pb.ListJobsResponse{
@@ -64,10 +75,12 @@ func newFakeConn() *fakeConn {
 		},
 		toolsv1.Activity_ListFinishedJobs_FullMethodName: fakeFinishedJobs(),
 		pb.Graph_GetVertexJob_FullMethodName:             &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE},
-		pb.Counters_Get_FullMethodName: &pb.GetCounterResponse{Counters: []*pb.Counter{
-			{Counter: &pb.CounterRef{Metric: "views"}, Value: 1_234_567, Exists: true},
-			{Counter: &pb.CounterRef{Metric: "shares"}, Value: 12},
-		}},
+		pb.Graph_GetTotals_FullMethodName: &pb.GetTotalsResponse{
+			Edges: []*pb.EdgeTotal{
+				{Type: "like", DstType: "note", Count: 987_654_321}, {Type: "like", DstType: "comment"},
+			},
+			Metrics: []*pb.MetricTotal{{VertexType: "note", Metric: "views", Sum: 55_555}},
+		},
 		pb.Cache_GetCacheStats_FullMethodName: fakeCaches(),
 		pb.Cache_ListHotKeys_FullMethodName: &pb.ListHotKeysResponse{Keys: []*pb.HotKey{
 			{Kind: "row", Vertex: &pb.Vertex{Type: "note", Id: "7"}, Reads: 5120},
@@ -97,16 +110,60 @@ func newFakeConn() *fakeConn {
 		f.handlers[method] = func(proto.Message) (proto.Message, error) { return m, nil }
 	}
 	f.handlers[pb.Graph_BatchCountEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) {
-		out := &pb.BatchCountEdgesResponse{}
-		for i := range req.(*pb.BatchCountEdgesRequest).GetLists() {
-			out.Counts = append(out.Counts, uint64(1234*(i+1)))
+		return fakeCounts(req.(*pb.BatchCountEdgesRequest)), nil
+	}
+	f.handlers[pb.Counters_Get_FullMethodName] = func(req proto.Message) (proto.Message, error) {
+		return &pb.GetCounterResponse{Counters: fakeCounters(req.(*pb.GetCounterRequest))}, nil
+	}
+	f.handlers[pb.Graph_GetEdge_FullMethodName] = func(req proto.Message) (proto.Message, error) {
+		if req.(*pb.GetEdgeRequest).GetSrc().GetId() != "42" {
+			return nil, status.Error(codes.NotFound, "no such edge")
 		}
-		return out, nil
+		return &pb.GetEdgeResponse{Edge: &pb.Edge{
+			Time: 2e15, Labels: []string{"heart"}, Properties: map[string]string{"device": xssPayload},
+		}}, nil
 	}
 	f.handlers[pb.Graph_ListEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) {
 		return fakePage(req.(*pb.ListEdgesRequest))
 	}
 	return f
+}
+
+// fakeCounts gives the second list no edges in any window. In a window with an end, the other lists have as many edges
+// as the day of the month on which it starts.
+func fakeCounts(req *pb.BatchCountEdgesRequest) *pb.BatchCountEdgesResponse {
+	out := &pb.BatchCountEdgesResponse{}
+	for i := range req.GetLists() {
+		count := 1234 * (i + 1)
+		if w := req.GetWindow(); w.GetUntil() != 0 {
+			count = time.UnixMicro(w.GetSince()).UTC().Day()
+		} else if w != nil && i == 1 {
+			count = 0
+		}
+		out.Counts = append(out.Counts, uint64(count))
+	}
+	return out
+}
+
+// fakeCounters gives the periods of a window the values 1, 2, 3 and so on.
+func fakeCounters(req *pb.GetCounterRequest) []*pb.Counter {
+	switch key := string(req.GetCounter().GetBinaryKey()); {
+	case key != "":
+		return []*pb.Counter{{Value: 4321, Exists: key != "missing", ExpireAt: 2e15}}
+	case !req.GetByPeriod():
+		return []*pb.Counter{
+			{Counter: &pb.CounterRef{Metric: "views"}, Value: 1_234_567, Exists: true},
+			{Counter: &pb.CounterRef{Metric: "shares"}, Value: 12},
+		}
+	}
+
+	step := map[string]time.Duration{"views": day, "replies": 6 * time.Hour}[req.GetCounter().GetMetric()]
+	c := new(pb.Counter)
+	until := min(req.GetWindow().GetUntil(), fakeNow.UnixMicro()+1)
+	for at := req.GetWindow().GetSince(); at < until; at += step.Microseconds() {
+		c.Periods = append(c.Periods, int64(len(c.Periods)+1))
+	}
+	return []*pb.Counter{c}
 }
 
 func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {

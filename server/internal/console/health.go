@@ -51,6 +51,16 @@ func groupProblems(report health.Report, names nodeNames) (groups []problemGroup
 	return groups
 }
 
+// warnings returns the notices of "liana status" that need attention. They do not affect the state of the cluster.
+func warnings(h *pb.Health) (groups []problemGroup) {
+	for _, n := range health.Notices(h) {
+		if n.Warning {
+			groups = append(groups, problemGroup{Condition: n.Subject, First: []string{n.Text}})
+		}
+	}
+	return groups
+}
+
 // coversAllShards reports whether the report lists every problem of every shard. That is not the
 // case if the list was truncated or the node has no recent view of the cluster.
 func coversAllShards(report health.Report) bool {

@@ -1,9 +1,6 @@
 package console
 
 import (
-	"context"
-	"time"
-
 	"github.com/lianadb/liana/graph"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -20,27 +17,6 @@ type longListRow struct {
 	*toolsv1.LongList
 	Name, Link string
 	Percent    float64 // of the length of the longest list
-}
-
-const (
-	frontPageLists = 12
-	// frontPageListsTimeout allows for the 2-second wait for an unreachable node.
-	frontPageListsTimeout = 3 * time.Second
-)
-
-// loadFrontPageLists returns the table for the front page. It gives up early and returns no error, because
-// that page must report an outage even if no data can be read.
-func (c *Console) loadFrontPageLists(ctx context.Context) *longestLists {
-	ctx, cancel := context.WithTimeout(ctx, frontPageListsTimeout)
-	defer cancel()
-
-	waitLongest := start(ctx, c.activity.ListLongest, &toolsv1.ListLongestRequest{Limit: frontPageLists})
-	schema, _, _ := c.loadSchema(ctx) // Without it, the table does not use inverse names.
-	resp, err := waitLongest()
-	if err != nil {
-		return &longestLists{Unknown: true}
-	}
-	return newLongestLists(resp, schema)
 }
 
 // newLongestLists builds the table from a response. schema may be nil.

@@ -7,6 +7,8 @@ const color = (name) => getComputedStyle(document.documentElement).getPropertyVa
 // All times are in UTC, like those that the server renders.
 const formatTime = (seconds) => new Date(seconds * 1000).toISOString().slice(11, 16);
 const chartHeight = 150;
+// wholeSteps are the distances between the labels of an axis that has no fractions.
+const wholeSteps = [...Array(19).keys()].flatMap((power) => [1, 2, 5].map((n) => n * 10 ** power));
 
 function formatNumber(n) {
   if (n == null) return "–";
@@ -17,12 +19,23 @@ function formatNumber(n) {
 // arrived yet, so the one before it counts as current too.
 const latestValue = (s) => (s.silent ? "unknown" : formatNumber(s.values.at(-1) ?? s.values.at(-2)));
 
+const axisStyle = () => ({ stroke: color("faint"), grid: { stroke: color("line"), width: 1 }, ticks: { show: false }, font: "11px system-ui, sans-serif" });
+
 // drawChart renders the chart of a figure element.
 function drawChart(figure) {
   const chart = JSON.parse(figure.querySelector("script").textContent);
-  const plot = figure.querySelector(".plot");
+  const { options, data, description } = chart.series ? lineChart(chart) : barChart(chart);
 
-  const axis = { stroke: color("faint"), grid: { stroke: color("line"), width: 1 }, ticks: { show: false }, font: "11px system-ui, sans-serif" };
+  const plot = figure.querySelector(".plot");
+  plot.replaceChildren();
+  const u = new uPlot({ width: plot.clientWidth, height: chartHeight, padding: [8, 16, 0, 0], ...options }, data, plot);
+  u.root.setAttribute("role", "img");
+  u.root.setAttribute("aria-label", description);
+  charts.push({ u, plot });
+}
+
+// lineChart has one line for each node.
+function lineChart(chart) {
   const lines = chart.series.map((s) => ({
     label: s.name, stroke: color("c" + s.color), width: 2,
     // A sample without neighbors has no line, so it is drawn as a point.
@@ -31,22 +44,38 @@ function drawChart(figure) {
   }));
 
   const options = {
-    width: plot.clientWidth, height: chartHeight, padding: [8, 16, 0, 0],
     cursor: { points: { size: 6 } },
     legend: { markers: { width: 0, fill: (_, i) => (i > 0 ? lines[i - 1].stroke : null) } },
     scales: { x: { range: () => [Math.min(chart.times[0], chart.times.at(-1) - 300), chart.times.at(-1)] }, y: { range: (_, low, high) => [0, high > 0 ? high * 1.1 : 1] } },
     series: [{}, ...lines],
     axes: [
-      { ...axis, incrs: [60, 120, 300, 600, 900], values: (_, ticks) => ticks.map(formatTime), size: 28 },
-      { ...axis, values: (_, ticks) => ticks.map(formatNumber), size: 52, space: 24 },
+      { ...axisStyle(), incrs: [60, 120, 300, 600, 900], values: (_, ticks) => ticks.map(formatTime), size: 28 },
+      { ...axisStyle(), values: (_, ticks) => ticks.map(formatNumber), size: 52, space: 24 },
     ],
   };
+  return { options, data: [chart.times, ...chart.series.map((s) => s.values)], description: describe(chart) };
+}
 
-  plot.replaceChildren();
-  const u = new uPlot(options, [chart.times, ...chart.series.map((s) => s.values)], plot);
-  u.root.setAttribute("role", "img");
-  u.root.setAttribute("aria-label", describe(chart));
-  charts.push({ u, plot });
+// barChart has one bar for each day or longer period. Its x values are the indexes of the bars.
+function barChart(chart) {
+  const last = chart.values.length - 1;
+  const date = (i) => new Date((chart.start + i * chart.step) * 1000).toLocaleDateString("en", { month: "short", day: "numeric", timeZone: "UTC" });
+  const describeBar = (i) => date(i) + ": " + formatNumber(chart.values[i]) + (i === last ? " so far" : "");
+  const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+  const indexes = [...chart.values.keys()];
+
+  const options = {
+    padding: [8, 20, 0, 0],
+    cursor: { y: false, points: { show: false }, drag: { x: false } },
+    legend: { markers: { show: false } },
+    scales: { x: { time: false, range: [-0.5, last + 0.5] }, y: { range: (_, low, high) => [Math.min(0, low * 1.1), Math.max(1, high * 1.1)] } },
+    series: [{}, { class: "bars", fill: color("c3"), width: 0, paths: uPlot.paths.bars({ size: [0.75, 24] }), points: { show: false }, value: (_, __, ___, i) => describeBar(i ?? last) }],
+    axes: [
+      { ...axisStyle(), grid: { show: false }, splits: () => indexes.filter((i) => (last - i) % Math.ceil(indexes.length / 5) === 0), values: (_, ticks) => ticks.map(date), size: 28 },
+      { ...axisStyle(), incrs: wholeSteps, values: (_, ticks) => ticks.map((n) => compact.format(n)), size: 44, space: 24 },
+    ],
+  };
+  return { options, data: [indexes, chart.values], description: chart.title + ": " + indexes.map(describeBar).join("; ") };
 }
 
 // describe summarizes the latest values for screen readers.

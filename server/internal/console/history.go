@@ -1,0 +1,129 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	day = 24 * time.Hour
+	// historyBars is the number of days, or of longer periods, in the chart of a vertex.
+	historyBars = 30
+)
+
+// barChart shows an edge list or a metric over time. It is embedded in the page as JSON and drawn by console.js.
+type barChart struct {
+	Title string `json:"title"`
+	// Start is when the first bar begins, in Unix seconds plus the UTC offset of the periods.
+	Start  int64   `json:"start"`
+	Step   int64   `json:"step"` // in seconds
+	Values []int64 `json:"values"`
+}
+
+func newBarChart(name string, bars graph.Calendar, r graph.PeriodRange) barChart {
+	title := name + " per day"
+	if bars.Step%day != 0 {
+		title = fmt.Sprintf("%s per %d hours", name, bars.Step/time.Hour)
+	} else if bars.Step != day {
+		title = fmt.Sprintf("%s per %d days", name, bars.Step/day)
+	}
+	if bars.Offset != 0 {
+		title += time.Time{}.In(time.FixedZone("", int(bars.Offset.Seconds()))).Format(" (UTC-07:00)")
+	}
+
+	return barChart{
+		Title:  title,
+		Start:  time.UnixMicro(r.Since.Micros()).Add(bars.Offset).Unix(),
+		Step:   int64(bars.Step.Seconds()),
+		Values: make([]int64, bars.Len(r)),
+	}
+}
+
+// recentBars returns the last historyBars periods, including the current one.
+func recentBars(bars graph.Calendar, now time.Time) graph.PeriodRange {
+	return graph.PeriodRange{
+		Since: bars.PeriodOf(now.Add(-(historyBars - 1) * bars.Step).UnixMicro()),
+		Until: bars.Next(bars.PeriodOf(now.UnixMicro())),
+	}
+}
+
+// chartLists returns a chart for each list of the vertex that has recent edges. The lists must have their Counts.
+func (c *Console) chartLists(ctx context.Context, p *vertexDetail) (charts []barChart, _ error) {
+	days := graph.Calendar{Step: day}
+	recent := recentBars(days, p.now)
+	req := &pb.BatchCountEdgesRequest{Vertices: pb.NewVertexBatch(p.Vertex)}
+	for _, l := range p.Lists {
+		if l.Counts[len(l.Counts)-1] > 0 { // The longest window covers the chart.
+			req.Lists = append(req.Lists, &pb.ListKind{Type: l.Type, Direction: l.Direction})
+			charts = append(charts, newBarChart(l.Name, days, recent))
+		}
+	}
+	if len(charts) == 0 {
+		return nil, nil
+	}
+
+	for bar, at := 0, recent.Since; at < recent.Until; bar, at = bar+1, days.Next(at) {
+		req.Window = &pb.Window{Since: new(at.Micros()), Until: new(days.Next(at).Micros())}
+		got, err := c.graph.BatchCountEdges(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		for i, n := range got.GetCounts() {
+			charts[i].Values[bar] = int64(n)
+		}
+	}
+	return charts, nil
+}
+
+// chartMetrics returns a chart for each metric of the vertex that keeps periods. It also returns the names of those
+// that have no complete bar yet, because their periods have just been declared.
+func (c *Console) chartMetrics(
+	ctx context.Context, p *vertexDetail, metrics []*graph.MetricDef,
+) (charts []barChart, pending []string, _ error) {
+	for _, m := range metrics {
+		if m.Periods == nil {
+			continue
+		}
+
+		bars := m.Periods.Calendar
+		if day%bars.Step == 0 {
+			bars.Step = day
+		}
+
+		// A bar for a part of a day would look like a quiet day, so the chart starts with a complete one.
+		recent := recentBars(bars, p.now)
+		first := m.Periods.First(p.now.UnixMicro())
+		recent.Since = max(recent.Since, bars.Next(bars.PeriodOf(first.Micros()-1)))
+		if recent.Since >= recent.Until {
+			pending = append(pending, m.Name)
+			continue
+		}
+
+		got, err := c.counters.Get(ctx, &pb.GetCounterRequest{
+			Counter:  &pb.CounterRef{Vertex: p.Vertex, Metric: m.Name},
+			Window:   &pb.Window{Since: new(recent.Since.Micros()), Until: new(recent.Until.Micros())},
+			ByPeriod: true,
+		})
+		if status.Code(err) == codes.InvalidArgument { // A schema file does not show that periods are pending.
+			pending = append(pending, m.Name)
+			continue
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+
+		chart := newBarChart(m.Name, bars, recent)
+		for i, value := range got.GetCounters()[0].GetPeriods() {
+			chart.Values[i/int(bars.Step/m.Periods.Step)] += value
+		}
+		charts = append(charts, chart)
+	}
+	return charts, pending, nil
+}
