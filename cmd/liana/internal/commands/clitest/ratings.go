@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/commands/data"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -24,11 +25,11 @@ func RatingsFile() string { return os.Getenv("LIANA_RATINGS") }
 // AllRatings is the largest number of likes that GeneratedRatings can write.
 const AllRatings = data.DemoLikes
 
-// GeneratedRatings writes the oldest demo likes in the format of RatingsFile and returns the path.
+// GeneratedRatings writes the newest demo likes in the format of RatingsFile and returns the path.
 func GeneratedRatings(t *testing.T, likes int) string {
 	t.Helper()
 	var b strings.Builder
-	for _, l := range data.GenerateLikes(11, likes) {
+	for _, l := range data.GenerateLikes(11, likes, time.Date(2013, 9, 2, 0, 0, 0, 0, time.UTC)) {
 		fmt.Fprintf(&b, "%07d::%d::7::%d\n", l.User, l.Note, l.Time/1e6)
 	}
 	file := filepath.Join(t.TempDir(), "ratings.dat")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,11 +12,15 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // demoResult describes the loaded data, and the vertices used in the suggested commands.
 type demoResult struct {
-	Likes       int     `json:"likes"`
+	Likes int `json:"likes"`
+	// LikesOnly is true if the cluster does not have the demo's schema, which the other data needs.
+	LikesOnly bool `json:"likes_only"`
+	// Created and Existing count the edges of all types.
 	Created     uint64  `json:"created"`
 	Existing    uint64  `json:"existing"`
 	Seconds     float64 `json:"seconds"`
@@ -35,10 +40,14 @@ func NewDemoCommand(env *cli.Env) *cobra.Command {
 	})
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Load 100,000 sample likes",
+		Short: "Load 100,000 sample likes, with authors, follows and views",
 		Long: `Load generated sample data and suggest commands to try. The data has a realistic distribution:
-100,000 likes from 16,554 users on 10,506 notes over six months of 2013. The same seed always
-generates the same likes.`,
+100,000 likes from 16,554 users on 10,506 notes over the last 60 days, with authors, follows,
+favorites and views. A second run with the same flags adds nothing.
+
+On a new cluster, the command first extends the default schema with rankings, with views by day,
+and with the views of each author. If the cluster has another schema, has counted views or holds
+over 1,000 edges, the command keeps the schema and loads only likes.`,
 		Example: `  liana demo
   liana demo --likes 1000 --seed 7`,
 		Args: cobra.NoArgs,
@@ -55,46 +64,47 @@ generates the same likes.`,
 			}
 
 			env.UseBulkMode()
-			source := &demoSource{likes: GenerateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
-			opts := load.Options{
-				Client:   env.Graph(),
-				Source:   source,
-				Wait:     wait,
-				InFlight: flags.InFlight,
-			}
-			return runDemo(cmd.Context(), env, opts, source.likes)
+			data := newDemoData(flags.seed, GenerateLikes(flags.seed, flags.likes, time.Now()))
+			opts := load.Options{Client: env.Graph(), Wait: wait, InFlight: flags.InFlight}
+			return runDemo(cmd.Context(), env, opts, flags.BatchSize, data)
 		},
 	}
 
 	cmdutil.AddBatchFlags(&flags.BatchOptions, cmd)
 	flags.AckFlag.Register(cmd)
 	cmd.Flags().Uint64Var(&flags.seed, "seed", 1, "random seed")
-	cmd.Flags().IntVar(&flags.likes, "likes", DemoLikes, "number of likes to load, oldest first")
+	cmd.Flags().IntVar(&flags.likes, "likes", DemoLikes, "number of likes to load")
 	return cmd
 }
 
-func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []DemoLike) error {
+func runDemo(ctx context.Context, env *cli.Env, opts load.Options, batchSize int, data *demoData) error {
 	// Fail quickly if the server is unreachable or its schema has no "like" edge type.
 	if err := load.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
 		return err
 	}
+	obstacle, err := applyDemoSchema(ctx, env)
+	if err != nil {
+		return err
+	}
 
-	result := pickDemoVertices(likes)
-	bar := env.NewProgress("likes")
-	opts.OnBatch = func(b *load.Batch, s load.Result) error {
-		result.Created += s.Created
-		result.Existing += s.Existing
-		if len(s.Rejected) > 0 {
-			return fmt.Errorf("the server rejected a like: %s", s.Rejected[0].Reason)
-		}
-		bar.Update(result.Created+result.Existing, b.Fraction)
-		return nil
+	result := &demoResult{
+		Likes:       len(data.likes),
+		LikesOnly:   obstacle != "",
+		BusiestUser: fmt.Sprintf("user:%d", data.busiestUser),
+		BusiestNote: fmt.Sprintf("note:%d", data.busiestNote),
+		Liker:       fmt.Sprintf("user:%d", data.liker),
+	}
+	if result.LikesOnly {
+		env.Logf("loading only likes, because %s; a new server gets authors, follows and views too", obstacle)
+		data.otherEdges, data.increments = nil, nil
 	}
 
 	start := time.Now()
-	err := load.Run(ctx, opts)
-	bar.Clear()
-	if err != nil {
+	opts.Source = &demoSource{edges: slices.Concat(data.likes, data.otherEdges), batch: batchSize}
+	if err := loadDemoEdges(ctx, env, opts, result); err != nil {
+		return err
+	}
+	if err := loadDemoCounters(ctx, env, data.increments, batchSize); err != nil {
 		return err
 	}
 
@@ -102,35 +112,43 @@ func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []DemoL
 	return env.Out.Value(result, func(w io.Writer) { printDemoSuggestions(env, w, result) })
 }
 
-// pickDemoVertices finds the user with the most likes given, the note with the most
-// received, and one liker of that note.
-func pickDemoVertices(likes []DemoLike) *demoResult {
-	users := make(map[uint64]int)
-	notes := make(map[uint64]int)
-	var user, note, liker uint64
-	for _, like := range likes {
-		users[like.User]++
-		notes[like.Note]++
-		if users[like.User] > users[user] {
-			user = like.User
-		}
-		if notes[like.Note] > notes[note] {
-			note = like.Note
-		}
-	}
+func loadDemoEdges(ctx context.Context, env *cli.Env, opts load.Options, result *demoResult) error {
+	bar := env.NewProgress("edges")
+	defer bar.Clear()
 
-	for _, like := range likes {
-		if like.Note == note {
-			liker = like.User
+	opts.OnBatch = func(b *load.Batch, s load.Result) error {
+		result.Created += s.Created
+		result.Existing += s.Existing
+		if len(s.Rejected) > 0 {
+			return fmt.Errorf("the server rejected an edge: %s", s.Rejected[0].Reason)
 		}
+		bar.Update(result.Created+result.Existing, b.Fraction)
+		return nil
 	}
+	return load.Run(ctx, opts)
+}
 
-	return &demoResult{
-		Likes:       len(likes),
-		BusiestUser: fmt.Sprintf("user:%d", user),
-		BusiestNote: fmt.Sprintf("note:%d", note),
-		Liker:       fmt.Sprintf("user:%d", liker),
+func loadDemoCounters(ctx context.Context, env *cli.Env, increments []*lianav1.Increment, batchSize int) error {
+	bar := env.NewProgress("counters")
+	defer bar.Clear()
+
+	sent := 0
+	for batch := range slices.Chunk(increments, batchSize) {
+		resp, err := env.Counters().BatchIncrBy(ctx,
+			&lianav1.BatchIncrByRequest{Increments: batch, Cause: lianav1.Cause_IMPORT})
+		if err != nil {
+			return err
+		}
+		for _, failure := range resp.GetErrors() {
+			if failure.GetReason() != "CONDITION_FAILED" { // An earlier run has left the receipt.
+				return fmt.Errorf("the server rejected an increment: %s", failure.GetMessage())
+			}
+		}
+
+		sent += len(batch)
+		bar.Update(uint64(sent), float64(sent)/float64(len(increments)))
 	}
+	return nil
 }
 
 func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
@@ -139,18 +157,27 @@ func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
 		addr = " --addr " + env.Conn.Addr
 	}
 
-	fmt.Fprintf(w, "Loaded %d likes in %.1f s (created %d, existing %d). Try:\n\n",
-		r.Likes, r.Seconds, r.Created, r.Existing)
-	for _, command := range []string{
+	commands := []string{
 		"vertex get " + r.BusiestNote,
 		"edge list " + r.BusiestNote + " liked_by --limit 5",
 		"edge list " + r.BusiestUser + " like --oldest --limit 5",
 		"edge has " + r.Liker + " like " + r.BusiestNote,
-		"edge count " + r.BusiestNote + " liked_by --since 2013-06-01 --until 2013-07-01",
+		"edge count " + r.BusiestNote + " liked_by --since -7d",
 		"edge add user:1000000 like " + r.BusiestNote,
-		"counter incr " + r.BusiestNote + " views",
-		"check",
-	} {
+	}
+	loaded := fmt.Sprintf("%d likes", r.Likes)
+	if !r.LikesOnly {
+		loaded += " with authors, follows and views"
+		commands = append(commands,
+			"counter incr "+r.BusiestNote+" views",
+			"counter get "+r.BusiestNote+" views --since -7d --by-period",
+			"vertex get "+r.BusiestUser,
+			"ranking get most_viewed --limit 5")
+	}
+
+	fmt.Fprintf(w, "Loaded %s in %.1f s (edges: created %d, existing %d). Try:\n\n",
+		loaded, r.Seconds, r.Created, r.Existing)
+	for _, command := range append(commands, "check") {
 		fmt.Fprintf(w, "  liana%s %s\n", addr, command)
 	}
 }

@@ -1,13 +1,17 @@
 package data
 
 import (
+	"regexp"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 func TestDemoDataResemblesMovieTweetings(t *testing.T) {
-	likes := GenerateLikes(1, DemoLikes)
+	end := time.Date(2026, 3, 2, 0, 0, 0, 0, time.UTC)
+	likes := GenerateLikes(1, DemoLikes, end)
 	users, notes, pairs := map[uint64]int{}, map[uint64]int{}, map[[2]uint64]bool{}
 	for _, like := range likes {
 		users[like.User]++
@@ -21,8 +25,8 @@ func TestDemoDataResemblesMovieTweetings(t *testing.T) {
 		t.Error("the likes are not sorted by time")
 	}
 	first, last := time.UnixMicro(likes[0].Time).UTC(), time.UnixMicro(likes[DemoLikes-1].Time).UTC()
-	if first.Format(time.DateOnly) != "2013-02-28" || last.Format(time.DateOnly) != "2013-09-01" {
-		t.Errorf("the likes span %s to %s, want 2013-02-28 to 2013-09-01", first, last)
+	if first.Format(time.DateOnly) != "2026-01-01" || last.Format(time.DateOnly) != "2026-03-01" {
+		t.Errorf("the likes span %s to %s, want 2026-01-01 to 2026-03-01", first, last)
 	}
 	var degrees []int
 	for _, n := range notes {
@@ -41,7 +45,22 @@ func TestDemoDataResemblesMovieTweetings(t *testing.T) {
 	if fraction := float64(top) / DemoLikes; fraction < 0.3 || fraction > 0.6 {
 		t.Errorf("the top notes have %.2f of the likes", fraction)
 	}
-	if !slices.Equal(likes, GenerateLikes(1, DemoLikes)) || slices.Equal(likes, GenerateLikes(2, DemoLikes)) {
+	if !slices.Equal(likes, GenerateLikes(1, DemoLikes, end)) || slices.Equal(likes, GenerateLikes(2, DemoLikes, end)) {
 		t.Error("want the same likes for the same seed, and different likes for another seed")
+	}
+}
+
+// The demo applies its schema in place of the default, so it must follow a change of that.
+func TestDemoSchemaOnlyExtendsDefault(t *testing.T) {
+	schema, err := graph.ParseSchema([]byte(demoSchema))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	allowed := regexp.MustCompile(`^\+ add (ranking|metric user.views_received)|: periods\.`)
+	for _, line := range schema.DiffByName(graph.DefaultSchema()) {
+		if !allowed.MatchString(line) {
+			t.Errorf("unexpected difference from the default schema: %s", line)
+		}
 	}
 }

@@ -2,42 +2,101 @@ package data_test
 
 import (
 	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/commands/clitest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/lianatest"
+	"github.com/lianadb/liana/server/node"
 )
 
-func TestDemo(t *testing.T) {
-	f, addr := clitest.StartFake(t)
-	var result struct {
-		Created, Existing uint64
-		Liker             string
-		BusiestNote       string `json:"busiest_note"`
-	}
-	err := json.Unmarshal([]byte(clitest.MustRun(t, "demo", "--likes", "5000", "-o", "json", "--addr", addr)), &result)
-	if err != nil {
+type demoOutput struct {
+	Created, Existing uint64
+	Liker             string
+	LikesOnly         bool   `json:"likes_only"`
+	BusiestUser       string `json:"busiest_user"`
+	BusiestNote       string `json:"busiest_note"`
+}
+
+func runDemo(t *testing.T, s clitest.Endpoint, flags string) (out demoOutput) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(s.Run("demo -o json "+flags)), &out); err != nil {
 		t.Fatal(err)
 	}
-	if result.Created != 5000 || result.Existing != 0 || f.Size() != 5000 {
-		t.Errorf("%+v, %d edges", result, f.Size())
+	return out
+}
+
+func TestDemoFillsNewCluster(t *testing.T) {
+	s := clitest.StartNode(t, "")
+	s.Run("edge add user:1000000 like note:1000000") // as after the README's commands
+	first := runDemo(t, s, "--likes 5000")
+	if first.LikesOnly || first.Created <= 5000 || first.Existing != 0 {
+		t.Errorf("the first run printed %+v", first)
 	}
-	has := clitest.RunJSON(t, new(lianav1.HasEdgeResponse), "edge", "has", result.Liker, "like", result.BusiestNote,
-		"--addr", addr)
-	if !has.Exists {
-		t.Error("Liker does not like BusiestNote")
+	s.Want("edge has "+first.Liker+" like "+first.BusiestNote, "yes")
+	s.Want("edge has "+first.BusiestUser+" published "+first.BusiestNote, "yes")
+	s.Await("ranking get most_viewed --limit 1", first.BusiestNote)
+
+	// No figure of the top note or of its author is zero.
+	const allPositive = `\n\w+:\d+( +[1-9]\d*)+\n$`
+	note := s.Want("vertex get "+first.BusiestNote, allPositive)
+	s.Await("vertex get "+first.BusiestUser, allPositive)
+
+	// The periods are complete for the past, and hold all views.
+	readViews := func(flags string) *lianav1.Counter {
+		line := fmt.Sprintf("counter get %s views --addr %s %s", first.BusiestNote, s.Addr, flags)
+		return clitest.RunJSON(t, new(lianav1.GetCounterResponse), strings.Fields(line)...).GetCounters()[0]
+	}
+	total, week := readViews(""), readViews("--since -7d --by-period")
+	days := week.GetPeriods()
+	if week.GetValue() != total.GetValue() || len(days) < 7 || days[len(days)-2] == 0 {
+		t.Errorf("the note has %v in total, and %v in the last week", total, week)
+	}
+
+	second := runDemo(t, s, "--likes 5000")
+	if second.LikesOnly || second.Created != 0 || second.Existing != first.Created {
+		t.Errorf("the second run printed %+v after %+v", second, first)
+	}
+	if again := s.Run("vertex get " + first.BusiestNote); again != note {
+		t.Errorf("the second run changed\n%sto\n%s", note, again)
+	}
+	runSuggestions(t, s.Run("demo --likes 5000"), 11)
+}
+
+func TestConsoleShowsDemoData(t *testing.T) {
+	n := clitest.StartNodeWith(t, func(*node.Config) {})
+	out := runDemo(t, n.Endpoint, "--likes 1")
+	n.Run("counter incr --key visits 77")
+
+	// The only like and its views are today's, or yesterday's if midnight has just passed.
+	const chart = ` per day","start":\d+,"step":86400,"values":\[(0,){28,29}%s(,0)?\]`
+	for path, pattern := range map[string]string{
+		"":                                  `like</th><td>user</td><td>note</td><td class="n">1<`,
+		"explore?vertex=" + out.BusiestNote: fmt.Sprintf("(?s)views"+chart+".*liked_by"+chart, `[1-9]\d*`, "1"),
+		"explore?key=visits":                "<dd>77<",
+
+		"explore?type=like&src=" + out.Liker + "&dst=" + out.BusiestNote: "<dd>yes<",
+		"explore?type=like&src=user:1000000&dst=" + out.BusiestNote:      "does not exist",
+	} {
+		clitest.Poll.Until(t, "/console/"+path+" matches "+pattern, func() bool {
+			resp, err := http.Get("http://" + n.Info().HTTPAddr + "/console/" + path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close()
+
+			body, err := io.ReadAll(resp.Body)
+			return err == nil && regexp.MustCompile(pattern).Match(body)
+		})
 	}
 }
 
-func TestDemoCanBeRepeatedAndItsSuggestionsWork(t *testing.T) {
-	addr := lianatest.Start(t).Addr
-	clitest.MustRun(t, "demo", "--likes", "5000", "--addr", addr)
-	output := clitest.MustRun(t, "demo", "--likes", "5000", "--addr", addr)
-	if !strings.Contains(output, "existing 5000") {
-		t.Errorf("got %s", output)
-	}
+func runSuggestions(t *testing.T, output string, want int) {
+	t.Helper()
 	shown := 0
 	for line := range strings.Lines(output) {
 		if command, ok := strings.CutPrefix(strings.TrimSpace(line), "liana "); ok {
@@ -45,7 +104,51 @@ func TestDemoCanBeRepeatedAndItsSuggestionsWork(t *testing.T) {
 			shown++
 		}
 	}
-	if shown < 6 {
-		t.Errorf("only %d commands shown", shown)
+	if shown != want {
+		t.Errorf("got %d commands, want %d", shown, want)
+	}
+}
+
+func TestDemoKeepsSchemaOfClusterInUse(t *testing.T) {
+	for reason, prepare := range map[string]func(*testing.T, clitest.Endpoint){
+		"its own schema": func(t *testing.T, s clitest.Endpoint) {
+			text := s.Run("schema get") + "    - {name: block, from: user, to: user}\n"
+			s.Run("schema put " + clitest.WriteTempFile(t, text))
+		},
+		"counted views": func(_ *testing.T, s clitest.Endpoint) {
+			s.Run("counter incr note:7 views")
+			s.Await("totals", `views +note +1`)
+		},
+		"holds 1001 edges": func(t *testing.T, s clitest.Endpoint) {
+			var rows strings.Builder
+			for user := range 1001 {
+				fmt.Fprintf(&rows, "%d,1000000\n", user+1)
+			}
+			clitest.MustRun(t, clitest.ImportArgs(s.Addr, clitest.WriteTempFile(t, rows.String()))...)
+			s.Await("totals", `like +note +1001`)
+		},
+	} {
+		t.Run(reason, func(t *testing.T) {
+			s := clitest.StartNode(t, "")
+			prepare(t, s)
+			schema := s.Run("schema get")
+
+			r := clitest.Run("demo", "--likes", "500", "--addr", s.Addr)
+			r.Expect(t, 0, "loading only likes", reason)
+			if !strings.Contains(r.Stdout, "created 500, existing 0") || s.Run("schema get") != schema {
+				t.Errorf("got %s and the schema\n%s", r.Stdout, s.Run("schema get"))
+			}
+			runSuggestions(t, r.Stdout, 7)
+		})
+	}
+}
+
+func TestDemoWithoutAdminKeyLoadsOnlyLikes(t *testing.T) {
+	n := clitest.StartNodeWith(t, func(*node.Config) {})
+	_, asAdmin := n.CreateKey("ops --role admin")
+	_, asWriter := n.CreateKey("app --role write" + asAdmin)
+
+	if out := runDemo(t, n.Endpoint, "--likes 10"+asWriter); !out.LikesOnly || out.Created != 10 {
+		t.Errorf("got %+v, want only 10 likes", out)
 	}
 }
