@@ -183,6 +183,8 @@ func matchRequest(resp, req proto.Message) {
 		repeat(&resp.Counts, len(req.Counts))
 		repeat(&resp.Metrics[0].Values, n)
 		repeat(&resp.Metrics, len(req.Metrics))
+		repeat(&resp.MetricWindows[0].Values, n)
+		repeat(&resp.MetricWindows, len(req.MetricWindows))
 		repeat(&resp.ViewerEdges[0].Exists, n)
 		repeat(&resp.ViewerEdges[0].Details, n)
 		repeat(&resp.ViewerEdges, len(req.ViewerEdges))

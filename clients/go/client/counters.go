@@ -45,6 +45,9 @@ type Increment struct {
 	Receipt string
 	// ReceiptTTL is how long the receipt lasts, rounded up to seconds. Zero means that it never expires.
 	ReceiptTTL time.Duration
+	// Time is when the event happened, or zero for now. It selects the period of a metric that keeps periods, and
+	// other counters reject it. If that period is no longer kept, the increment changes only the total.
+	Time time.Time
 }
 
 func (in Increment) proto() *pb.Increment {
@@ -57,6 +60,7 @@ func (in Increment) proto() *pb.Increment {
 		Quota:             in.Quota.proto(),
 		Receipt:           in.Receipt,
 		ReceiptTtlSeconds: toSeconds(in.ReceiptTTL),
+		Time:              toMicros(in.Time),
 	}
 }
 
@@ -75,10 +79,11 @@ type IncrResult struct {
 	Quota *QuotaStatus
 }
 
-// IncrBy adds delta to a counter. See [WithMin], [WithMax], [ExpireAt], [WithQuota], [WithReceipt] and
-// [WithReceiptTTL].
+// IncrBy adds delta to a counter. See [WithMin], [WithMax], [ExpireAt], [WithQuota], [WithReceipt],
+// [WithReceiptTTL] and [WithTime].
 func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts ...WriteOption) (IncrResult, error) {
-	o, err := applyOptions(opts, optionQuota, optionMin, optionMax, optionExpireAt, optionReceipt, optionTTL)
+	o, err := applyOptions(opts,
+		optionQuota, optionMin, optionMax, optionExpireAt, optionReceipt, optionTTL, optionTime)
 	if err != nil {
 		return IncrResult{}, err
 	}
@@ -91,6 +96,7 @@ func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts 
 		Quota:      o.quota,
 		Receipt:    o.receipt,
 		ReceiptTTL: o.receiptTTL,
+		Time:       o.time,
 	}
 	req := &pb.IncrByRequest{Increment: increment.proto(), RequestId: o.requestID}
 	resp, err := write(ctx, c, c.counters.IncrBy, req, &req.Token)

@@ -67,8 +67,33 @@ type MemberPage struct {
 func (c *Client) CombineLists(
 	ctx context.Context, q Combination, pageToken string, limits SetLimits,
 ) (MemberPage, error) {
+	resp, err := c.combine(ctx, q, pageToken, limits, false)
+	return MemberPage{fromMembers(resp.GetMembers()), resp.GetNextPageToken()}, err
+}
+
+// MemberCount is the size of an intersection or a difference.
+type MemberCount struct {
+	Count int64
+	// LimitReached is true if the call reached SetLimits.MaxEdges, so that there may be more members. A call with
+	// the token Next counts those.
+	LimitReached bool
+	Next         string
+}
+
+// CountMembers returns the size of an intersection or a difference, such as the number of mutual followers. pageToken
+// is "", or MemberCount.Next of the previous call. It ignores limits.Members.
+func (c *Client) CountMembers(
+	ctx context.Context, q Combination, pageToken string, limits SetLimits,
+) (MemberCount, error) {
+	resp, err := c.combine(ctx, q, pageToken, limits, true)
+	return MemberCount{resp.GetCount(), resp.GetLimitReached(), resp.GetNextPageToken()}, err
+}
+
+func (c *Client) combine(
+	ctx context.Context, q Combination, pageToken string, limits SetLimits, countOnly bool,
+) (*pb.CombineListsResponse, error) {
 	if q.a.Label != "" || q.b.Label != "" {
-		return MemberPage{}, errLabelFilter
+		return nil, errLabelFilter
 	}
 	req := &pb.CombineListsRequest{
 		Op:        q.op,
@@ -77,9 +102,9 @@ func (c *Client) CombineLists(
 		PageToken: pageToken,
 		PageSize:  toInt32(limits.Members),
 		MaxEdges:  toInt32(limits.MaxEdges),
+		CountOnly: countOnly,
 	}
-	resp, err := read(ctx, c, c.graph.CombineLists, req, &req.Consistency)
-	return MemberPage{fromMembers(resp.GetMembers()), resp.GetNextPageToken()}, err
+	return read(ctx, c, c.graph.CombineLists, req, &req.Consistency)
 }
 
 // Members iterates over the result of a set operation and fetches pages as needed. An error ends the iteration.

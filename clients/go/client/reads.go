@@ -311,6 +311,8 @@ func (t ListTop) proto() *pb.ListTop {
 type VertexQuery struct {
 	Counts  []ListKind
 	Metrics []string
+	// MetricWindows selects sums of metrics that keep periods.
+	MetricWindows []MetricWindow
 	// Viewer is typically the current user. For each edge type in ViewerEdges, GetVertices checks
 	// whether Viewer has such an edge to each requested vertex. The zero Viewer is an anonymous
 	// visitor, who has no edges.
@@ -344,6 +346,12 @@ func (d VertexData) Count(i int) int64 { return d.columns.Counts[i].Values[d.row
 
 // Metric returns the value of Metrics[i].
 func (d VertexData) Metric(i int) int64 { return d.columns.Metrics[i].Values[d.row] }
+
+// MetricWindow returns the sum of MetricWindows[i].
+func (d VertexData) MetricWindow(i int) WindowSum {
+	c := d.columns.MetricWindows[i]
+	return WindowSum{Value: c.Values[d.row], Range: fromPeriodRange(c.Range)}
+}
 
 // ViewerHas reports whether the viewer has an edge of the type ViewerEdges[i] to the vertex.
 func (d VertexData) ViewerHas(i int) bool { return d.columns.ViewerEdges[i].Exists[d.row] }
@@ -407,6 +415,14 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		req.IncludeDetails = false
 	}
 
+	for _, w := range q.MetricWindows {
+		selected, err := w.proto()
+		if err != nil {
+			return nil, err
+		}
+		req.MetricWindows = append(req.MetricWindows, selected)
+	}
+
 	resp, err := read(ctx, c, c.graph.GetVertices, req, &req.Consistency)
 	if err != nil {
 		return nil, err
@@ -452,4 +468,34 @@ func (c *Client) GetRanking(ctx context.Context, name string, limit int) (Rankin
 		return RankedVertex{fromVertex(e.Vertex), e.Count}
 	})
 	return Ranking{entries, fromMicros(resp.GetSince())}, err
+}
+
+// Totals holds the totals of the whole database.
+type Totals struct {
+	Edges   []EdgeTotal
+	Metrics []MetricTotal
+}
+
+// EdgeTotal is the number of edges of a type whose destinations have the type DstType. It omits hidden edges, and
+// counts a symmetric edge once.
+type EdgeTotal struct {
+	Type, DstType string
+	Count         int64
+}
+
+// MetricTotal is the sum of a metric over all vertices of a type.
+type MetricTotal struct {
+	VertexType, Metric string
+	Sum                int64
+}
+
+// GetTotals returns the number of edges of each type, and the sum of each metric. The result is up to 10 seconds old,
+// even in a Session or a Linearizable view, and is exact once writes stop.
+func (c *Client) GetTotals(ctx context.Context) (Totals, error) {
+	resp, err := c.graph.GetTotals(ctx, &pb.GetTotalsRequest{})
+	edges := convert(resp.GetEdges(), func(t *pb.EdgeTotal) EdgeTotal { return EdgeTotal{t.Type, t.DstType, t.Count} })
+	metrics := convert(resp.GetMetrics(), func(t *pb.MetricTotal) MetricTotal {
+		return MetricTotal{t.VertexType, t.Metric, t.Sum}
+	})
+	return Totals{edges, metrics}, err
 }

@@ -31,6 +31,7 @@ type writeOptions struct {
 	expireAt   time.Time
 	receipt    string
 	receiptTTL time.Duration
+	time       time.Time
 	cause      pb.Cause
 }
 
@@ -50,6 +51,7 @@ const (
 	optionExpireAt  = "ExpireAt"
 	optionReceipt   = "WithReceipt"
 	optionTTL       = "WithReceiptTTL"
+	optionTime      = "WithTime"
 	optionImport    = "AsImport"
 )
 
@@ -140,6 +142,11 @@ func WithReceipt(name string) WriteOption {
 // counter itself does not expire.
 func WithReceiptTTL(d time.Duration) WriteOption {
 	return WriteOption{optionTTL, func(o *writeOptions) { o.receiptTTL = d }}
+}
+
+// WithTime gives IncrBy the time of a late event. See Increment.Time.
+func WithTime(t time.Time) WriteOption {
+	return WriteOption{optionTime, func(o *writeOptions) { o.time = t }}
 }
 
 // AsImport makes MutateEdges, BatchIncrBy, SetCounter or DeleteCounter report its changes with CauseImport. Use it

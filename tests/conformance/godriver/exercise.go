@@ -26,6 +26,7 @@ type samples struct {
 	vertex    client.Vertex
 	edge      client.Edge
 	list      client.List // It has no label, because some methods reject one.
+	window    client.MetricWindow
 	quota     client.Quota
 	condition client.Condition
 }
@@ -54,6 +55,7 @@ func newSamples() samples {
 			Until:        t,
 			Allow1970:    true,
 		},
+		window:    client.MetricWindow{Metric: "views", Since: t, Until: t},
 		quota:     client.Quota{Name: "daily", Limit: 1, Period: time.Hour, UTCOffset: time.Minute},
 		condition: client.Condition{Type: "block", Reverse: true, Absent: true},
 	}
@@ -143,6 +145,7 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		data, err := x.c.GetVertices(ctx, []client.Vertex{x.vertex}, client.VertexQuery{
 			Counts:          []client.ListKind{kind},
 			Metrics:         []string{"views"},
+			MetricWindows:   []client.MetricWindow{x.window},
 			Viewer:          x.vertex,
 			ViewerEdges:     []string{"follow"},
 			IncludeDetails:  true,
@@ -151,11 +154,17 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		})
 		x.add(err)
 		for _, d := range data {
-			x.add(d.Vertex, d.Count(0), d.Metric(0), d.ViewerHas(0), d.ViewerEdge(0))
+			x.add(d.Vertex, d.Count(0), d.Metric(0), d.MetricWindow(0), d.ViewerHas(0), d.ViewerEdge(0))
 			x.add(maps.Collect(d.TopLabels(0)), d.OtherLabels(0), d.NewestNeighbors(0))
 		}
 	case "getRanking":
 		x.add(x.c.GetRanking(ctx, "top", 1))
+	case "getTotals":
+		x.add(x.c.GetTotals(ctx))
+	case "getMetricWindow":
+		x.add(x.c.GetMetricWindow(ctx, x.vertex, x.window))
+	case "getMetricPeriods":
+		x.add(x.c.GetMetricPeriods(ctx, x.vertex, x.window))
 	}
 }
 
@@ -177,6 +186,9 @@ func (x *exerciser) queries(ctx context.Context, method string) {
 
 	case "combineLists":
 		x.add(x.c.CombineLists(ctx, client.Intersect(x.list, x.list), "page", limits))
+
+	case "countMembers":
+		x.add(x.c.CountMembers(ctx, client.Intersect(x.list, x.list), "page", limits))
 
 	case "members":
 		x.add(first(x.c.Members(ctx, client.Difference(x.list, x.list))))
@@ -235,7 +247,8 @@ func (x *exerciser) counters(ctx context.Context, method string, counter client.
 	switch method {
 	case "incrBy":
 		x.add(x.c.IncrBy(ctx, counter, 1, id, client.WithMin(1), client.WithMax(2), client.ExpireAt(x.time),
-			client.WithQuota(x.quota), client.WithReceipt("receipt"), client.WithReceiptTTL(time.Hour)))
+			client.WithQuota(x.quota), client.WithReceipt("receipt"), client.WithReceiptTTL(time.Hour),
+			client.WithTime(x.time)))
 	case "batchIncrBy":
 		increment := client.Increment{
 			Counter:    counter,
@@ -246,6 +259,7 @@ func (x *exerciser) counters(ctx context.Context, method string, counter client.
 			Quota:      x.quota,
 			Receipt:    "receipt",
 			ReceiptTTL: time.Hour,
+			Time:       x.time,
 		}
 		x.add(x.c.BatchIncrBy(ctx, []client.Increment{increment}, id, client.AsImport()))
 	case "getCounter":
