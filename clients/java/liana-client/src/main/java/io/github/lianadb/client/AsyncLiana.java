@@ -180,6 +180,9 @@ public class AsyncLiana {
         }
         List<Vertex> rows = List.copyOf(vertices);
         var request = query.request.toBuilder().setVertices(Protos.batch(rows));
+        for (MetricWindow window : query.metricWindows) {
+            request.addMetricWindows(window.toProto());
+        }
         if (viewer == null) {
             request.clearViewerEdges().clearIncludeDetails();
         } else {
@@ -191,6 +194,10 @@ public class AsyncLiana {
     public CompletableFuture<Ranking> getRanking(String name, int limit) {
         var request = GetRankingRequest.newBuilder().setName(name).setLimit(limit).build();
         return start(GraphGrpc.getGetRankingMethod(), request, Ranking::fromProto);
+    }
+
+    public CompletableFuture<Totals> getTotals() {
+        return start(GraphGrpc.getGetTotalsMethod(), GetTotalsRequest.getDefaultInstance(), Totals::fromProto);
     }
 
     public CompletableFuture<IncrResult> incrBy(Counter counter, long delta, WriteOption.ForIncrBy... options) {
@@ -230,6 +237,20 @@ public class AsyncLiana {
                 r -> Protos.map(r.getCountersList(), CounterValue::fromProto));
     }
 
+    public CompletableFuture<WindowSum> getMetricWindow(Vertex vertex, MetricWindow window) {
+        return sumWindow(vertex, window, false);
+    }
+
+    public CompletableFuture<WindowSum> getMetricPeriods(Vertex vertex, MetricWindow window) {
+        return sumWindow(vertex, window, true);
+    }
+
+    private CompletableFuture<WindowSum> sumWindow(Vertex vertex, MetricWindow window, boolean byPeriod) {
+        var request = GetCounterRequest.newBuilder().setCounter(vertex.metric(window.metric()).toProto())
+                .setWindow(window.toProto().getWindow()).setByPeriod(byPeriod).build();
+        return start(CountersGrpc.getGetMethod(), request, r -> WindowSum.fromProto(r.getCounters(0)));
+    }
+
     public CompletableFuture<Void> setCounter(Counter counter, long value, WriteOption.ForSetCounter... options) {
         var request = SetCounterRequest.newBuilder().setCounter(counter.toProto()).setValue(value);
         return start(CountersGrpc.getSetMethod(), FieldOption.apply(request, options).build(), r -> null);
@@ -247,6 +268,16 @@ public class AsyncLiana {
     public CompletableFuture<MemberPage> combineLists(SetQuery query, int pageSize, String pageToken) {
         var request = query.request.toBuilder().setPageSize(pageSize).setPageToken(pageToken == null ? "" : pageToken);
         return start(GraphGrpc.getCombineListsMethod(), request.build(), MemberPage::fromProto);
+    }
+
+    public CompletableFuture<MemberCount> countMembers(SetQuery query) {
+        return countMembers(query, "");
+    }
+
+    public CompletableFuture<MemberCount> countMembers(SetQuery query, String pageToken) {
+        var request = query.request.toBuilder().setCountOnly(true).setPageToken(pageToken == null ? "" : pageToken);
+        return start(GraphGrpc.getCombineListsMethod(), request.build(),
+                r -> new MemberCount(r.getCount(), r.getLimitReached(), r.getNextPageToken()));
     }
 
     public CompletableFuture<List<Intersection>> intersectMany(IntersectQuery query) {

@@ -60,6 +60,11 @@ public final class FeedItem {
         return page.getMetrics(column("metric", query.request.getMetricsList(), name)).getValues(row);
     }
 
+    public WindowSum metricWindow(MetricWindow window) {
+        var sums = page.getMetricWindows(column("metricWindow", query.metricWindows, window));
+        return new WindowSum(sums.getValues(row), PeriodRange.fromProto(sums.getRange()), List.of());
+    }
+
     /** Reports whether the viewer has an edge of this type to the vertex. It is false if there is no viewer. */
     public boolean viewerHas(String edgeType) {
         int column = column("viewerEdge", query.request.getViewerEdgesList(), edgeType);
@@ -110,6 +115,7 @@ public final class FeedItem {
 
             query.counts.forEach(list -> page.addCountsBuilder().addValues(0));
             query.request.getMetricsList().forEach(name -> page.addMetricsBuilder().addValues(0));
+            query.metricWindows.forEach(window -> page.addMetricWindowsBuilder().addValues(0));
             query.request.getViewerEdgesList().forEach(type -> page.addViewerEdgesBuilder().addExists(false));
             query.topLabels.forEach(list -> page.addTopLabelsBuilder().addOffsets(0).addOffsets(0).addOther(0));
             query.newestNeighbors.forEach(list -> page.addNewestNeighborsBuilder().addValuesBuilder());
@@ -122,6 +128,12 @@ public final class FeedItem {
 
         public Builder metric(String name, long value) {
             page.getMetricsBuilder(column("metric", query.request.getMetricsList(), name)).setValues(0, value);
+            return this;
+        }
+
+        public Builder metricWindow(MetricWindow window, long value, PeriodRange range) {
+            page.getMetricWindowsBuilder(column("metricWindow", query.metricWindows, window))
+                    .setValues(0, value).setRange(range.toProto());
             return this;
         }
 

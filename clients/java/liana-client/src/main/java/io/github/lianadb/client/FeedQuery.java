@@ -15,12 +15,14 @@ import java.util.List;
 public final class FeedQuery {
     final GetVerticesRequest request;
     final List<ListKind> counts;
+    final List<MetricWindow> metricWindows; // They are not in the request, because they can depend on the time.
     final List<ListKind> topLabels;
     final List<ListKind> newestNeighbors;
 
     private FeedQuery(Builder builder) {
         request = builder.request.build();
         counts = List.copyOf(builder.counts);
+        metricWindows = List.copyOf(builder.metricWindows);
         topLabels = List.copyOf(builder.topLabels);
         newestNeighbors = List.copyOf(builder.newestNeighbors);
     }
@@ -33,6 +35,7 @@ public final class FeedQuery {
     public static final class Builder {
         private final GetVerticesRequest.Builder request = GetVerticesRequest.newBuilder();
         private final List<ListKind> counts = new ArrayList<>();
+        private final List<MetricWindow> metricWindows = new ArrayList<>();
         private final List<ListKind> topLabels = new ArrayList<>();
         private final List<ListKind> newestNeighbors = new ArrayList<>();
 
@@ -46,6 +49,12 @@ public final class FeedQuery {
 
         public Builder metric(String name) {
             request.addMetrics(name);
+            return this;
+        }
+
+        /** Selects the sum of a window. In a query that you keep, use {@link MetricWindow#last} for recent days. */
+        public Builder metricWindow(MetricWindow window) {
+            metricWindows.add(window);
             return this;
         }
 

@@ -169,6 +169,14 @@ public class Liana {
         return await(calls.getRanking(name, limit));
     }
 
+    /**
+     * Returns the number of edges of each type, and the sum of each metric. The result is up to 10 seconds old, even in
+     * a session, and is exact once writes stop.
+     */
+    public Totals getTotals() {
+        return await(calls.getTotals());
+    }
+
     /** Adds a delta to a counter. */
     public IncrResult incrBy(Counter counter, long delta, WriteOption.ForIncrBy... options) {
         return await(calls.incrBy(counter, delta, options));
@@ -194,6 +202,16 @@ public class Liana {
         return await(calls.getMetrics(vertex, metrics));
     }
 
+    /** Returns the sum of a window of a vertex's metric, such as a note's views in the last 7 days. */
+    public WindowSum getMetricWindow(Vertex vertex, MetricWindow window) {
+        return await(calls.getMetricWindow(vertex, window));
+    }
+
+    /** Works like {@link #getMetricWindow}, but also returns the value of each period, for example for a chart. */
+    public WindowSum getMetricPeriods(Vertex vertex, MetricWindow window) {
+        return await(calls.getMetricPeriods(vertex, window));
+    }
+
     /** Sets a counter. Without {@link WriteOption#expireAt}, the counter no longer expires. */
     public void setCounter(Counter counter, long value, WriteOption.ForSetCounter... options) {
         await(calls.setCounter(counter, value, options));
@@ -217,6 +235,16 @@ public class Liana {
     /** Iterates over a set, and fetches its pages as needed. The timeout applies to each page. */
     public Pages<Member> members(SetQuery query) {
         return new Pages<>(token -> combineLists(query, token.isEmpty() ? 100 : 1000, token).toPage());
+    }
+
+    /** Returns the size of an intersection or a difference, such as the number of mutual followers. */
+    public MemberCount countMembers(SetQuery query) {
+        return await(calls.countMembers(query));
+    }
+
+    /** Counts the members that remain after a call has reached its limit. */
+    public MemberCount countMembers(SetQuery query, String pageToken) {
+        return await(calls.countMembers(query, pageToken));
     }
 
     /** Intersects one list with a list of each vertex of the query, and returns the results in the same order. */

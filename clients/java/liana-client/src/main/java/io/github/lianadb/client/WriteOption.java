@@ -131,6 +131,14 @@ public sealed interface WriteOption {
         return new FieldOption("time", Protos.micros("time", time));
     }
 
+    /**
+     * Sets when the event of an increment happened, which selects its period. The metric must keep periods. If that
+     * period is no longer kept, the increment changes only the total.
+     */
+    static ForIncrement time(Instant time) {
+        return new FieldOption("time", Protos.micros("time", time));
+    }
+
     /** Leaves a counter unchanged if the sum would be less than {@code min}. */
     static ForIncrement min(long min) {
         return new FieldOption("min", min);

@@ -216,6 +216,14 @@ public final class Driver {
                 Counter c = Request.vertex(r.vertex).metric(r.metric);
                 yield Map.of("value", call(r, l -> l.getCounter(c), l -> l.getCounter(c)).toString());
             }
+            case "window" -> sumWindow(r);
+            case "feed_window" -> feedWindow(r);
+            case "totals" -> {
+                Totals totals = call(r, Liana::getTotals, AsyncLiana::getTotals);
+                yield Map.of("counts", map(totals.edges(), t -> t.type() + " " + t.dstType() + " " + t.count()),
+                        "metrics", map(totals.metrics(), t -> t.vertexType() + " " + t.metric() + " " + t.sum()));
+            }
+            case "count_members" -> countMembers(r);
             case "job" -> runJob(r);
             case "clear" -> {
                 EdgeList list = r.list().between(Instant.parse(r.since), Instant.parse(r.until));
@@ -348,6 +356,38 @@ public final class Driver {
         return Map.of("counts", map(items, i -> Long.toString(i.count(incoming))),
                 "exists", map(items, i -> i.viewerHas(r.type)),
                 "metrics", r.metric.isEmpty() ? List.of() : map(items, i -> Long.toString(i.metric(r.metric))));
+    }
+
+    private Map<String, ?> sumWindow(Request r) {
+        Vertex v = Request.vertex(r.vertex);
+        WindowSum sum = r.byPeriod
+                ? call(r, l -> l.getMetricPeriods(v, r.window()), l -> l.getMetricPeriods(v, r.window()))
+                : call(r, l -> l.getMetricWindow(v, r.window()), l -> l.getMetricWindow(v, r.window()));
+        return Map.of("value", Long.toString(sum.value()), "range", describe(sum.range()),
+                "periods", map(sum.periods(), Object::toString));
+    }
+
+    private Map<String, ?> feedWindow(Request r) {
+        FeedQuery query = FeedQuery.builder().metricWindow(r.window()).build();
+        List<Vertex> vertices = map(r.ids, id -> Vertex.of(r.vertexType, id));
+        List<FeedItem> items =
+                call(r, l -> l.getVertices(null, vertices, query), l -> l.getVertices(null, vertices, query));
+        List<WindowSum> sums = map(items, item -> item.metricWindow(r.window()));
+        return Map.of("metrics", map(sums, s -> Long.toString(s.value())), "range", describe(sums.get(0).range()));
+    }
+
+    private static Map<String, ?> describe(PeriodRange range) {
+        return Map.of("since", range.since().toString(), "until", range.until().toString(),
+                "step_seconds", range.step().toSeconds());
+    }
+
+    private Map<String, ?> countMembers(Request r) {
+        EdgeList a = Request.vertex(r.vertices.get(0)).out(r.type);
+        EdgeList b = Request.vertex(r.vertices.get(1)).out(r.type);
+        SetQuery set = r.method.equals("difference") ? SetQuery.difference(a, b) : SetQuery.intersection(a, b);
+        SetQuery limited = set.withMaxEdges(r.maxEdges);
+        MemberCount n = call(r, l -> l.countMembers(limited, r.token), l -> l.countMembers(limited, r.token));
+        return Map.of("value", Long.toString(n.count()), "limit_reached", n.limitReached(), "token", n.nextPageToken());
     }
 
     private void watch(Request r) {

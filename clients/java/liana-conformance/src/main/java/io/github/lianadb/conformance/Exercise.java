@@ -24,13 +24,17 @@ final class Exercise {
     private static final SetQuery SET = SetQuery.intersection(OPERAND, OPERAND).withMaxEdges(9);
     private static final List<Counter> COUNTERS =
             List.of(NOTE.metric("views"), Counter.of("key"), Counter.of(new byte[] {-1}));
+    private static final MetricWindow WINDOW = MetricWindow.between("views", TIME, LATER);
+    private static final FeedQuery FEED = FeedQuery.builder().count(KIND).metric("views").viewerEdge("like")
+            .includeDetails().topLabels(KIND, 3).newestNeighbors(KIND, 3)
+            .metricWindow(WINDOW).metricWindow(MetricWindow.last("views", Duration.ofHours(1))).build();
     private static final RequestId ID = requestId("id");
     private static final WithQuota QUOTA = quota(Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)));
     private static final WithCondition CONDITION = unlessReverseExists("block");
     private static final ForUpdateMutation MASK = updateMask(Edge.Field.TIME);
     private static final ForIncrement RECEIPT_TTL = receiptTtl(Duration.ofHours(1));
     private static final ForIncrement[] INCREMENT_OPTIONS =
-            {min(1), max(9), expireAt(LATER), QUOTA, receipt("r"), RECEIPT_TTL};
+            {min(1), max(9), expireAt(LATER), QUOTA, receipt("r"), RECEIPT_TTL, time(TIME)};
 
     private Exercise() {}
 
@@ -69,11 +73,13 @@ final class Exercise {
             case "topLabels" -> liana.topLabels(OPERAND, 3);
             case "getVertices" -> getVertices(liana);
             case "getRanking" -> liana.getRanking("top", 3);
+            case "getTotals" -> liana.getTotals();
             case "traverse" -> {
                 Step step = Step.of(OPERAND.kind()).withOrder(Order.OLDEST_FIRST).between(TIME, LATER).withLimit(3);
                 yield liana.traverse(Traversal.from(NOTE, step).withDepth(2).withLimit(5).withMaxEdges(9));
             }
             case "combineLists" -> liana.combineLists(SET, 9, "page");
+            case "countMembers" -> liana.countMembers(SET, "page");
             case "members" -> liana.members(SET).stream().findFirst();
             case "intersectMany" -> liana.intersectMany(
                     IntersectQuery.of(OPERAND, LIKES, List.of(NOTE)).between(TIME, LATER).withLimit(3).withMaxEdges(9));
@@ -88,13 +94,16 @@ final class Exercise {
             case "getVertexJobs" -> liana.getVertexJobs(VERTICES);
             case "listJobs" -> liana.listJobs();
             case "incrBy" -> COUNTERS.stream()
-                    .map(c -> liana.incrBy(c, 2, min(1), max(9), expireAt(LATER), QUOTA, receipt("r"), RECEIPT_TTL, ID))
+                    .map(c -> liana.incrBy(c, 2, min(1), max(9), expireAt(LATER), QUOTA, receipt("r"), RECEIPT_TTL, ID,
+                            time(TIME)))
                     .toList();
             case "batchIncrBy" -> describe(liana.batchIncrBy(
                     COUNTERS.stream().map(c -> Increment.of(c, 2, INCREMENT_OPTIONS)).toList(), ID, asImport()));
             case "getCounter" -> liana.getCounter(COUNTERS.get(0));
             case "getCounters" -> liana.getCounters(COUNTERS);
             case "getMetrics" -> liana.getMetrics(NOTE, "views");
+            case "getMetricWindow" -> liana.getMetricWindow(NOTE, WINDOW);
+            case "getMetricPeriods" -> liana.getMetricPeriods(NOTE, WINDOW);
             case "setCounter" -> {
                 COUNTERS.forEach(c -> liana.setCounter(c, 2, ID, expireAt(LATER), asImport()));
                 yield "";
@@ -115,11 +124,9 @@ final class Exercise {
     }
 
     private static List<?> getVertices(Liana liana) {
-        FeedQuery query = FeedQuery.builder().count(KIND).metric("views").viewerEdge("like").includeDetails()
-                .topLabels(KIND, 3).newestNeighbors(KIND, 3).build();
-        FeedItem item = liana.getVertices(USER, List.of(NOTE), query).get(0);
+        FeedItem item = liana.getVertices(USER, List.of(NOTE), FEED).get(0);
         return List.of(item.count(KIND), item.metric("views"), item.viewerEdge("like"), item.topLabels(KIND),
-                item.newestNeighbors(KIND));
+                item.newestNeighbors(KIND), item.metricWindow(WINDOW));
     }
 
     private static ChangeBatch firstBatch(Liana liana, WatchQuery query) {

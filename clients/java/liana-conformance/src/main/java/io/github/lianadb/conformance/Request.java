@@ -2,10 +2,12 @@ package io.github.lianadb.conformance;
 
 import io.github.lianadb.client.Edge;
 import io.github.lianadb.client.EdgeList;
+import io.github.lianadb.client.MetricWindow;
 import io.github.lianadb.client.Quota;
 import io.github.lianadb.client.Vertex;
 import io.github.lianadb.client.WriteOption;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -38,6 +40,10 @@ final class Request {
     List<String> vertices = List.of();
     String since;
     String until;
+    String time;
+    long lastSeconds;
+    boolean byPeriod;
+    int maxEdges;
     boolean in;
     int pageSize;
     String viewer = "";
@@ -67,6 +73,11 @@ final class Request {
         return in ? vertex(vertex).in(type) : vertex(vertex).out(type);
     }
 
+    MetricWindow window() {
+        return new MetricWindow(metric, since == null ? null : Instant.parse(since),
+                until == null ? null : Instant.parse(until), lastSeconds == 0 ? null : Duration.ofSeconds(lastSeconds));
+    }
+
     /** Returns the options in an array of the type that the write accepts. */
     <T extends WriteOption> T[] options(IntFunction<T[]> newArray) {
         var options = new ArrayList<WriteOption>();
@@ -75,6 +86,9 @@ final class Request {
         }
         if (!updateMask.isEmpty()) {
             options.add(WriteOption.updateMask(updateMask.toArray(Edge.Field[]::new)));
+        }
+        if (time != null) {
+            options.add(WriteOption.time(Instant.parse(time)));
         }
         if (asImport) {
             options.add(WriteOption.asImport());

@@ -23,7 +23,7 @@ class WriteOptionTest {
     @RegisterExtension
     static final LianaExtension LIANA = new LianaExtension(LianaServer.builder().schema("""
             vertices:
-              - name: user
+              - {name: user, metrics: [{name: views, periods: {step: 1d, keep: 7d}}]}
             edges:
               - {name: follow, from: user, to: user}
               - {name: friend, from: user, to: user}
@@ -82,7 +82,7 @@ class WriteOptionTest {
         return invoke(factory, null, Map.of(
                 String.class, text,
                 long.class, 1L,
-                Instant.class, name.equals("deleteAt") ? Instant.now() : EXPIRY,
+                Instant.class, name.equals("deleteAt") || name.equals("time") ? Instant.now() : EXPIRY,
                 Duration.class, Duration.ofHours(1),
                 Quota.class, Quota.perDay("daily", 5),
                 Edge.Field[].class, new Edge.Field[] {Edge.Field.TIME}));
@@ -91,7 +91,7 @@ class WriteOptionTest {
     /** Sends a write with one option. Its edge exists, and its conditions hold. */
     private void send(Method write, Method factory) throws ReflectiveOperationException {
         Edge edge = newEdge(factory.getName().equals("deleteAt") ? "visit" : "follow").withProperties(Map.of("k", "v"));
-        Counter counter = Counter.of("key" + lastId);
+        Counter counter = factory.getName().equals("time") ? edge.src().metric("views") : Counter.of("key" + lastId);
         session.mutateEdges(List.of(Mutation.add(edge), Mutation.add(Edge.of(edge.src(), "friend", edge.dst())),
                 Mutation.add(Edge.of(edge.dst(), "friend", edge.src()))));
 

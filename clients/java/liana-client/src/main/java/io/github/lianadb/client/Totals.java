@@ -1,0 +1,19 @@
+package io.github.lianadb.client;
+
+import io.github.lianadb.liana.v1.GetTotalsResponse;
+import java.util.List;
+
+/** The totals of the whole database. */
+public record Totals(List<EdgeTotal> edges, List<MetricTotal> metrics) {
+    /** The number of edges of a type to the vertices of one type. It omits hidden edges, and counts each edge once. */
+    public record EdgeTotal(String type, String dstType, long count) {}
+
+    /** The sum of a metric over all vertices of a type. */
+    public record MetricTotal(String vertexType, String metric, long sum) {}
+
+    static Totals fromProto(GetTotalsResponse r) {
+        return new Totals(
+                Protos.map(r.getEdgesList(), t -> new EdgeTotal(t.getType(), t.getDstType(), t.getCount())),
+                Protos.map(r.getMetricsList(), t -> new MetricTotal(t.getVertexType(), t.getMetric(), t.getSum())));
+    }
+}
