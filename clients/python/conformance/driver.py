@@ -76,6 +76,20 @@ def quota_of(fields: Json) -> lianadb.Quota:
     return lianadb.Quota(fields["name"], fields["limit"], timedelta(seconds=fields["period_seconds"]))
 
 
+def time_of(r: Json, key: str) -> datetime | None:
+    return datetime.strptime(r[key], "%Y-%m-%dT%H:%M:%S%z") if key in r else None
+
+
+def window_of(r: Json) -> lianadb.MetricWindow:
+    last = timedelta(seconds=r["last_seconds"]) if "last_seconds" in r else None
+    return lianadb.MetricWindow(r["metric"], since=time_of(r, "since"), until=time_of(r, "until"), last=last)
+
+
+def dump_range(periods: lianadb.PeriodRange) -> Json:
+    step = int(periods.step.total_seconds())
+    return {"since": periods.since.isoformat(), "until": periods.until.isoformat(), "step_seconds": step}
+
+
 def update_of(r: Json) -> Json:
     mask = [lianadb.EdgeField[name] for name in r.get("update_mask", [])]
     return {"properties": r.get("properties"), "update_mask": mask or None}
@@ -209,14 +223,34 @@ class Driver:
                 increments = [lianadb.Increment(v, metric, int(r["delta"])) for v in r["vertices"]]
                 return await self.write_batch(lambda: c.batch_incr_by(increments))
             case "incr":
-                result = await value(c.incr_by(vertex, metric, int(r.get("delta") or 0), quota=quota))
+                delta = int(r.get("delta") or 0)
+                result = await value(c.incr_by(vertex, metric, delta, quota=quota, time=time_of(r, "time")))
                 return with_quota({"value": str(result.value)}, result.quota)
             case "get":
                 return {"value": str(await value(c.get_counter(vertex, metric)))}
+            case "window":
+                get = c.get_metric_periods if r.get("by_period") else c.get_metric_window
+                result = await value(get(vertex, window_of(r)))
+                periods = [str(n) for n in result.periods]
+                return {"value": str(result.value), "range": dump_range(result.range), "periods": periods}
+            case "feed_window":
+                feed = await value(c.get_vertices(r["vertex_type"], r["ids"], metric_windows=[window_of(r)]))
+                result = feed.metric_windows[window_of(r)]
+                return {"metrics": [str(n) for n in result.values], "range": dump_range(result.range)}
+            case "totals":
+                result = await value(c.get_totals())
+                return {
+                    "counts": [f"{name} {dst_type} {n}" for (name, dst_type), n in result.edges.items()],
+                    "metrics": [f"{vertex_type} {name} {n}" for (vertex_type, name), n in result.metrics.items()],
+                }
+            case "count_members":
+                op, lists = lianadb.SetOp[r["method"].upper()], [lianadb.EdgeList(v, edge_type) for v in r["vertices"]]
+                n = await value(c.count_members(op, *lists, max_edges=r.get("max_edges"), page_token=r.get("token")))
+                return {"value": str(n.count), "limit_reached": n.limit_reached, "token": n.next_page_token}
             case "job":
                 return await self.run_job(c, r["method"], r.get("vertices", []))
             case "clear":
-                since, until = (datetime.strptime(r[key], "%Y-%m-%dT%H:%M:%S%z") for key in ("since", "until"))
+                since, until = time_of(r, "since"), time_of(r, "until")
                 await value(c.clear_edges(vertex, edge_type, incoming=incoming, since=since, until=until))
                 await value(c.wait_for_job(vertex))
                 return {}

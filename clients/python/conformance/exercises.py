@@ -16,6 +16,7 @@ ID_LISTS: list[list[int | str]] = [[1], ["a"]]
 QUOTA = lianadb.Quota("daily", 5, timedelta(days=1), timedelta(hours=8))
 CONDITIONS = [lianadb.Condition("block", reverse=True, absent=True)]
 WINDOW = lianadb.Window(TIME, TIME + timedelta(days=1), allow_1970=True)
+METRIC_WINDOW = lianadb.MetricWindow("views", since=WINDOW.since, until=WINDOW.until)
 KIND = lianadb.ListKind("like", incoming=True, neighbor_type="user", label="heart")
 
 DETAILS: Options = {"properties": {"via": "web"}, "time": TIME, "expire_at": TIME}
@@ -27,12 +28,13 @@ PAGE: Options = {
 }
 INCREMENT: Options = {
     "delta": 2, "min": 1, "max": 9, "expire_at": TIME, "quota": QUOTA, "receipt": "order",
-    "receipt_ttl": timedelta(hours=1),
+    "receipt_ttl": timedelta(hours=1), "time": TIME,
 }
 COUNTERS: list[Options] = [{"vertex": NOTE, "metric": "views"}, {"key": "k"}, {"key": b"\xff"}]
 FEED: Options = {
     "counts": [KIND], "metrics": ["views"], "viewer": USER, "viewer_edges": ["like"], "include_details": True,
     "top_labels": {KIND: 2}, "newest_neighbors": {KIND: 2},
+    "metric_windows": [METRIC_WINDOW, lianadb.MetricWindow("views", last=timedelta(hours=1))],
 }
 WATCH: Options = {
     "until_caught_up": True, "kinds": [lianadb.ChangeKind.EDGE_ADDED], "edge_types": ["like"], "vertex_types": ["note"],
@@ -67,9 +69,11 @@ EXERCISES = {
     "top_labels": [call(NOTE, "like", 3, **FILTER)],
     "get_vertices": [call("note", ids, **FEED) for ids in ID_LISTS],
     "get_ranking": [call("top", 5)],
+    "get_totals": [call()],
     "traverse": [call(USER, [STEP], depth=2, limit=5, max_edges=9)],
     "combine_lists": [call(lianadb.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9, page_token="p")],
     "members": [call(lianadb.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9)],
+    "count_members": [call(lianadb.SetOp.DIFFERENCE, LIST, LIST, max_edges=9, page_token="p")],
     "intersect_many": [call(LIST, "note", ids, "like", incoming=True, window=WINDOW, max_edges=9) for ids in ID_LISTS],
     "delete_vertex": [call(USER)],
     "hide_vertex": [call(USER)],
@@ -86,6 +90,8 @@ EXERCISES = {
     "get_counter": [call(**counter) for counter in COUNTERS],
     "get_counters": [call([lianadb.CounterRef(**counter) for counter in COUNTERS])],
     "get_metrics": [call(NOTE, ["views"])],
+    "get_metric_window": [call(NOTE, METRIC_WINDOW)],
+    "get_metric_periods": [call(NOTE, METRIC_WINDOW)],
     "set_counter": [call(value=3, expire_at=TIME, **IMPORT, **counter) for counter in COUNTERS],
     "delete_counter": [call(**IMPORT, **counter) for counter in COUNTERS],
     "watch": [call(from_oldest=True, complete_after=TIME, **WATCH), call(resume_token="t")],

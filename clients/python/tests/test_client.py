@@ -126,7 +126,7 @@ def test_options(liana_client: lianadb.Client) -> None:
     for first in (big, str(big)):
         assert session.get_vertices("post", [first, 1], incoming=["react"], metrics=["claps"]) == lianadb.Feed(
             incoming={"react": [1, 0]}, outgoing={}, metrics={"claps": [5, 0]}, viewer_edges={}, edge_details={},
-            counts={}, top_labels={}, newest_neighbors={},
+            counts={}, top_labels={}, newest_neighbors={}, metric_windows={},
         )
     with pytest.raises(lianadb.InvalidError, match="ids"):
         session.get_vertices("post", [1, 2**64], metrics=["claps"])

@@ -16,14 +16,14 @@ from lianadb._node import TLS
 from lianadb._observer import CallObserver
 from lianadb._results import (
     Backfill, Cause, Change, ChangeBatch, ChangeKind, Counter, DropJob, Edge, EdgeDetails, EdgeLookups, EdgePage, Feed,
-    IncrResult, Intersection, Jobs, LabelCounts, MemberPage, MutationResult, QuotaStatus, RankedVertex, Ranking,
-    ReachedVertex, RejectedVertex, SetMember, ToggleResult, Traversal, TraversalLimit, Truncation, VertexJob,
-    VertexState, VerticesRejectedError, WriteResult,
+    IncrResult, Intersection, Jobs, LabelCounts, MemberCount, MemberPage, MutationResult, PeriodRange, QuotaStatus,
+    RankedVertex, Ranking, ReachedVertex, RejectedVertex, SetMember, ToggleResult, Totals, Traversal, TraversalLimit,
+    Truncation, VertexJob, VertexState, VerticesRejectedError, WindowColumn, WindowSum, WriteResult,
 )
 from lianadb._session import COOKIE_NAME
 from lianadb._types import (
-    Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, Vertex,
-    VertexLike, Window,
+    Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, MetricWindow, Mutation, Order, Quota, SetOp, Step,
+    Vertex, VertexLike, Window,
 )
 
 __all__ = [
@@ -31,10 +31,11 @@ __all__ = [
     "ChangeKind", "ChangesTrimmedError", "Client", "ClosedError", "Condition", "ConditionFailedError", "Counter",
     "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeField", "EdgeList", "EdgeLookups", "EdgePage", "Feed",
     "IncrResult", "Increment", "Intersection", "InvalidError", "InversePendingError", "Jobs", "LabelCounts",
-    "LabelLimitError", "LianaError", "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult",
-    "NotFoundError", "Order", "OutcomeUnknownError", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex",
-    "Ranking", "ReachedVertex", "RejectedVertex", "SetMember", "SetOp", "Step", "ToggleResult", "Traversal",
-    "TraversalLimit", "Truncation", "UnauthorizedError", "UnavailableError", "Vertex", "VertexBusyError",
-    "VertexInactiveError", "VertexJob", "VertexLike", "VertexState", "VerticesRejectedError", "Window", "WriteResult",
-    "WriteTooOldError", "WrongClusterError", "pb", "rpc",
+    "LabelLimitError", "LianaError", "ListFullError", "ListKind", "MemberCount", "MemberPage", "MetricWindow",
+    "Mutation", "MutationResult", "NotFoundError", "Order", "OutcomeUnknownError", "PeriodRange", "Quota",
+    "QuotaExceededError", "QuotaStatus", "RankedVertex", "Ranking", "ReachedVertex", "RejectedVertex", "SetMember",
+    "SetOp", "Step", "ToggleResult", "Totals", "Traversal", "TraversalLimit", "Truncation", "UnauthorizedError",
+    "UnavailableError", "Vertex", "VertexBusyError", "VertexInactiveError", "VertexJob", "VertexLike", "VertexState",
+    "VerticesRejectedError", "Window", "WindowColumn", "WindowSum", "WriteResult", "WriteTooOldError",
+    "WrongClusterError", "pb", "rpc",
 ]

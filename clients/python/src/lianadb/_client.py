@@ -20,19 +20,20 @@ from lianadb._observer import CallObserver, observe
 from lianadb._pool import Pool
 from lianadb._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
-    MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Traversal, VertexJob, VerticesRejectedError,
-    WriteResult, absent_edges, count_of, counter_of, details_by_row, edge_of, edge_page_of, incr_results_of, job_of,
-    jobs_of, label_counts_of, lookups_of, member_of, member_page_of, mutation_results_of, neighbors_of, quota_of,
-    ranking_of, top_labels_of, traversal_of, vertex_of,
+    MemberCount, MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Totals, Traversal, VertexJob,
+    VerticesRejectedError, WindowColumn, WindowSum, WriteResult, absent_edges, count_of, counter_of, details_by_row,
+    edge_of, edge_page_of, incr_results_of, job_of, jobs_of, label_counts_of, lookups_of, member_of, member_page_of,
+    mutation_results_of, neighbors_of, quota_of, range_of, ranking_of, top_labels_of, totals_of, traversal_of,
+    vertex_of,
 )
 from lianadb._retry import Emit
 from lianadb._session import Tracker
 from lianadb._transport import AsyncTransport, Steps, Transport
 from lianadb._types import (
-    Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, Vertex,
-    VertexLike, Window, set_ids, split_vertex, to_batch, to_cause, to_conditions, to_counter, to_direction, to_edge,
-    to_edge_list, to_increment, to_list, to_list_kind, to_list_tops, to_micros, to_mutation, to_quota, to_step,
-    to_uniform_batch, to_units, to_update_mask, to_vertex, to_wait, to_window,
+    Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, MetricWindow, Mutation, Order, Quota, SetOp, Step,
+    Vertex, VertexLike, Window, set_ids, split_vertex, to_batch, to_cause, to_conditions, to_counter, to_direction,
+    to_edge, to_edge_list, to_increment, to_list, to_list_kind, to_list_tops, to_metric_window, to_micros, to_mutation,
+    to_quota, to_step, to_uniform_batch, to_units, to_update_mask, to_vertex, to_wait, to_window,
 )
 from lianadb.rpc import Request, Response
 
@@ -476,6 +477,18 @@ class _BaseClient:
                 request.skip = 0
 
     @_operation
+    def count_members(
+        self, op: SetOp, a: EdgeList, b: EdgeList, *, max_edges: int | None = None, page_token: str = ""
+    ) -> Steps[MemberCount]:
+        """Returns the size of an intersection or a difference. It scans up to `max_edges` edges, by default 100,000."""
+        request = pb.CombineListsRequest(
+            op=op.name, a=to_edge_list(a, "a"), b=to_edge_list(b, "b"), max_edges=max_edges, page_token=page_token,
+            count_only=True,
+        )
+        response = yield from self._call(rpc.CombineLists, request)
+        return MemberCount(response.count, response.limit_reached, response.next_page_token)
+
+    @_operation
     def intersect_many(
         self, a: EdgeList, type: str | Sequence[str], ids: Sequence[int | str], edge_type: str, *,
         incoming: bool = False, window: Window | None = None, limit: int = 3, max_edges: int | None = None,
@@ -514,6 +527,7 @@ class _BaseClient:
         outgoing: Sequence[str] = (), metrics: Sequence[str] = (), viewer: VertexLike | None = None,
         viewer_edges: Sequence[str] = (), include_details: bool = False, counts: Sequence[ListKind] = (),
         top_labels: Mapping[ListKind, int] | None = None, newest_neighbors: Mapping[ListKind, int] | None = None,
+        metric_windows: Sequence[MetricWindow] = (),
     ) -> Steps[Feed]:
         """Reads a feed page of up to 1,000 vertices.
 
@@ -526,6 +540,7 @@ class _BaseClient:
             counts: Further lists to count, such as those with one label.
             top_labels: The number of most used labels to return for each list, 1 to 100.
             newest_neighbors: The number of newest neighbors to return for each list, 1 to 20.
+            metric_windows: The windows of metrics to add up.
         """
         types = (type,) if isinstance(type, str) else tuple(type)
         to_list(viewer_edges, "viewer_edges")
@@ -548,11 +563,13 @@ class _BaseClient:
             request.top_labels.extend(to_list_tops(top_labels))
         if newest_neighbors:
             request.newest_neighbors.extend(to_list_tops(newest_neighbors))
+        for window in metric_windows:
+            request.metric_windows.append(to_metric_window(window))
 
         page = yield from self._call(rpc.GetVertices, request)
 
         # A slice is the fastest way to copy a repeated field to a list.
-        feed = Feed({}, {}, {}, {}, {}, {}, {}, {})
+        feed = Feed({}, {}, {}, {}, {}, {}, {}, {}, {})
         for i, name in enumerate(incoming):
             feed.incoming[name] = page.counts[i].values[:]
         for i, name in enumerate(outgoing, len(incoming)):
@@ -575,6 +592,9 @@ class _BaseClient:
         if newest_neighbors:
             for i, kind in enumerate(newest_neighbors):
                 feed.newest_neighbors[kind] = neighbors_of(page.newest_neighbors[i])
+        for i, window in enumerate(metric_windows):
+            sums = page.metric_windows[i]
+            feed.metric_windows[window] = WindowColumn(sums.values[:], range_of(sums.range))
         return feed
 
     @_operation
@@ -586,20 +606,32 @@ class _BaseClient:
         return ranking_of((yield from self._call(rpc.GetRanking, pb.GetRankingRequest(name=name, limit=limit))))
 
     @_operation
+    def get_totals(self) -> Steps[Totals]:
+        """Returns the number of edges of each type, and the sum of each metric.
+
+        The result is up to 10 seconds old, even in a session, and is exact once writes stop.
+        """
+        return totals_of((yield from self._call(rpc.GetTotals, pb.GetTotalsRequest())))
+
+    @_operation
     def incr_by(
         self, vertex: VertexLike | None = None, metric: str = "", delta: int = 1, *, key: str | bytes = "",
         min: int | None = None, max: int | None = None, expire_at: datetime | None = None,
-        quota: Quota | None = None, receipt: str = "", receipt_ttl: timedelta | None = None, request_id: str = "",
+        quota: Quota | None = None, receipt: str = "", receipt_ttl: timedelta | None = None,
+        time: datetime | None = None, request_id: str = "",
     ) -> Steps[IncrResult]:
         """Adds `delta` to a metric of a vertex, or to the counter with a free-form `key`.
 
         A sum outside of `min` and `max` leaves the counter unchanged. `expire_at` applies only to a free-form counter
         that this increment creates, and a metric rejects it. Every later increment of this counter with the same
         `receipt` raises ConditionFailedError. The receipt expires after `receipt_ttl`, or by default never.
+
+        `time` is when the event happened, and requires a metric with periods. If its period is no longer kept, the
+        increment changes only the total.
         """
         item = Increment(
             vertex, metric, delta, key=key, min=min, max=max, expire_at=expire_at, quota=quota, receipt=receipt,
-            receipt_ttl=receipt_ttl,
+            receipt_ttl=receipt_ttl, time=time,
         )
         request = pb.IncrByRequest(increment=to_increment(item), request_id=request_id)
         response = yield from self._call(rpc.IncrBy, request)
@@ -639,6 +671,23 @@ class _BaseClient:
         request = pb.GetCounterRequest(counter=ref, metrics=to_list(metrics, "metrics"))
         response = yield from self._call(rpc.GetCounter, request)
         return {counter.metric: counter for counter in map(counter_of, response.counters)}
+
+    @_operation
+    def get_metric_window(self, vertex: VertexLike, window: MetricWindow) -> Steps[WindowSum]:
+        """Returns the sum of a window of a vertex's metric, such as a note's views in the last 7 days."""
+        return self._sum_window(vertex, window, by_period=False)
+
+    @_operation
+    def get_metric_periods(self, vertex: VertexLike, window: MetricWindow) -> Steps[WindowSum]:
+        """Works like `get_metric_window`, but also returns the value of each period, for example for a chart."""
+        return self._sum_window(vertex, window, by_period=True)
+
+    def _sum_window(self, vertex: VertexLike, window: MetricWindow, by_period: bool) -> Steps[WindowSum]:
+        request = pb.GetCounterRequest(
+            counter=to_counter(vertex, window.metric, ""), window=to_metric_window(window).window, by_period=by_period
+        )
+        counter = (yield from self._call(rpc.GetCounter, request)).counters[0]
+        return WindowSum(counter.value, range_of(counter.range), counter.periods[:])
 
     @_operation
     def set_counter(

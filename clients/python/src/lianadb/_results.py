@@ -8,7 +8,7 @@ from typing import Any
 
 import lianadb.pb as pb
 from lianadb._errors import EPOCH, LianaError
-from lianadb._types import ListKind, Vertex
+from lianadb._types import ListKind, MetricWindow, Vertex
 
 
 class _OpenEnum(enum.Enum):
@@ -161,6 +161,32 @@ class LabelCounts:
 
 
 @dataclass(slots=True)
+class PeriodRange:
+    """Consecutive periods of a metric. Period i starts at `since + i * step`. `until` may be in the future."""
+
+    since: datetime
+    until: datetime
+    step: timedelta
+
+
+@dataclass(slots=True)
+class WindowSum:
+    """The sum of a metric in `range`. Only `get_metric_periods` fills in `periods`, with the oldest first."""
+
+    value: int
+    range: PeriodRange
+    periods: list[int]
+
+
+@dataclass(slots=True)
+class WindowColumn:
+    """The sum of a metric in `range` for each vertex of a feed page."""
+
+    values: list[int]
+    range: PeriodRange
+
+
+@dataclass(slots=True)
 class Feed:
     """The columns of a feed page, under the keys of the request. Each has one value per vertex, in request order."""
 
@@ -172,6 +198,7 @@ class Feed:
     counts: dict[ListKind, list[int]]
     top_labels: dict[ListKind, list[LabelCounts]]
     newest_neighbors: dict[ListKind, list[list[Vertex]]]
+    metric_windows: dict[MetricWindow, WindowColumn]
 
 
 @dataclass(slots=True)
@@ -188,6 +215,14 @@ class Ranking:
 
     entries: list[RankedVertex]
     since: datetime | None
+
+
+@dataclass(slots=True)
+class Totals:
+    """The totals of the whole database. They omit hidden edges, and count a symmetric edge once."""
+
+    edges: dict[tuple[str, str], int]  # by edge type and destination type, such as ("like", "note")
+    metrics: dict[tuple[str, str], int]  # by vertex type and metric, such as ("note", "views")
 
 
 @dataclass(slots=True)
@@ -234,6 +269,15 @@ class MemberPage:
     """A page of a set operation. It may be empty although it has a `next_page_token`."""
 
     members: list[SetMember]
+    next_page_token: str
+
+
+@dataclass(slots=True)
+class MemberCount:
+    """The size of a set. If `limit_reached`, there may be more members, which a call with the token counts."""
+
+    count: int
+    limit_reached: bool
     next_page_token: str
 
 
@@ -458,6 +502,15 @@ def label_counts_of(counts: pb.LabelCounts) -> LabelCounts:
 def ranking_of(response: pb.GetRankingResponse) -> Ranking:
     entries = [RankedVertex(vertex_of(entry.vertex), entry.count) for entry in response.entries]
     return Ranking(entries, optional_time_of(response.since))
+
+
+def totals_of(response: pb.GetTotalsResponse) -> Totals:
+    edges = {(total.type, total.dst_type): total.count for total in response.edges}
+    return Totals(edges, {(total.vertex_type, total.metric): total.sum for total in response.metrics})
+
+
+def range_of(periods: pb.PeriodRange) -> PeriodRange:
+    return PeriodRange(time_of(periods.since), time_of(periods.until), timedelta(microseconds=periods.step))
 
 
 def traversal_of(response: pb.TraverseResponse) -> Traversal:

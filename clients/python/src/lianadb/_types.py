@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from typing import Any, Literal, NamedTuple
 
 import lianadb.pb as pb
@@ -91,6 +91,22 @@ class Window:
 
 
 @dataclass(frozen=True, slots=True)
+class MetricWindow:
+    """A time range of a metric that keeps periods. `since` is inclusive, and `until` is exclusive.
+
+    `last` starts the window that long before each call, so use it instead of `since` in a constant. A window without
+    a start has all periods that are kept, and one that starts before them raises InvalidError. The server widens a
+    window to whole periods, and ends it with the current period at the latest.
+    """
+
+    metric: str
+    _: KW_ONLY
+    since: datetime | None = None
+    until: datetime | None = None
+    last: timedelta | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class ListKind:
     """Selects an edge list of each vertex in a batch, optionally only one label or type of neighbor."""
 
@@ -169,6 +185,7 @@ class Increment:
     quota: Quota | None = None
     receipt: str = ""
     receipt_ttl: timedelta | None = None
+    time: datetime | None = None
 
 
 def id_text(value: int | str, field: str) -> str:
@@ -299,6 +316,16 @@ def to_window(window: Window | None) -> pb.Window | None:
     return pb.Window(since=since, until=until, allow1970=window.allow_1970)
 
 
+def to_metric_window(window: MetricWindow) -> pb.MetricWindow:
+    """The result depends on the current time, so it must not be cached."""
+    since = window.since
+    if window.last is not None:
+        if not isinstance(window.last, timedelta) or window.last <= timedelta() or since is not None:
+            raise invalid("window.last", "must be a positive timedelta, and excludes since")
+        since = datetime.now(timezone.utc) - window.last
+    return pb.MetricWindow(metric=window.metric, window=to_window(Window(since, window.until)))
+
+
 def to_quota(quota: Quota | None) -> pb.Quota | None:
     if quota is None:
         return None
@@ -356,4 +383,5 @@ def to_increment(item: Increment) -> pb.Increment:
         counter=to_counter(item.vertex, item.metric, item.key), delta=item.delta, min=item.min, max=item.max,
         expire_at=to_micros(item.expire_at, "expire_at"), quota=to_quota(item.quota), receipt=item.receipt,
         receipt_ttl_seconds=0 if item.receipt_ttl is None else to_units(item.receipt_ttl, "seconds", "receipt_ttl"),
+        time=to_micros(item.time, "time"),
     )

@@ -40,6 +40,7 @@ CountEdges = Method("Graph/CountEdges", pb.CountEdgesRequest, pb.CountEdgesRespo
 BatchCountEdges = Method("Graph/BatchCountEdges", pb.BatchCountEdgesRequest, pb.BatchCountEdgesResponse)
 GetVertices = Method("Graph/GetVertices", pb.GetVerticesRequest, pb.GetVerticesResponse)
 GetRanking = Method("Graph/GetRanking", pb.GetRankingRequest, pb.GetRankingResponse)
+GetTotals = Method("Graph/GetTotals", pb.GetTotalsRequest, pb.GetTotalsResponse)
 DeleteVertex = Method("Graph/DeleteVertex", pb.DeleteVertexRequest, pb.VertexJob, write=True)
 HideVertex = Method("Graph/HideVertex", pb.HideVertexRequest, pb.VertexJob, write=True)
 UnhideVertex = Method("Graph/UnhideVertex", pb.UnhideVertexRequest, pb.VertexJob, write=True)
