@@ -33,8 +33,12 @@ interface Request {
   quota?: { name: string; limit: number; period_seconds: number };
   vertex: string;
   vertices?: string[];
-  since: string;
-  until: string;
+  since?: string;
+  until?: string;
+  time?: string;
+  last_seconds?: number;
+  by_period?: boolean;
+  max_edges?: number;
   in?: boolean;
   page_size?: number;
   viewer?: string;
@@ -92,6 +96,19 @@ function parseVertex(text = ""): liana.Vertex {
 
 function parseEdge({ src, type, dst }: Pick<Request, "src" | "type" | "dst">): liana.EdgeKey {
   return { src: parseVertex(src), type, dst: parseVertex(dst) };
+}
+
+function parseTime(text: string | undefined): Date | undefined {
+  return text ? new Date(text) : undefined;
+}
+
+function parseWindow({ metric, since, until, last_seconds }: Request): liana.MetricWindow {
+  const window = since || until ? { since: parseTime(since), until: parseTime(until) } : undefined;
+  return { metric, window, lastMs: last_seconds && 1000 * last_seconds };
+}
+
+function describeRange({ since, until, stepMs }: liana.PeriodRange) {
+  return { since, until, step_seconds: stepMs / 1000 };
 }
 
 function describeQuota(quota: Pick<liana.QuotaExceededError, "remaining" | "resetAt"> | undefined) {
@@ -199,11 +216,34 @@ async function call(api: liana.Api, r: Request): Promise<object> {
       return describeBatch(api.batchIncrBy(batch, { timeoutMs }));
     }
     case "incr": {
-      const result = await api.incrBy(counter, BigInt(r.delta ?? 0), { timeoutMs, quota });
+      const result = await api.incrBy(counter, BigInt(r.delta ?? 0), { timeoutMs, quota, time: parseTime(r.time) });
       return { value: result.value, quota: describeQuota(result.quota) };
     }
     case "get":
       return { value: await api.getCounter(counter, read) };
+    case "window": {
+      const sum = await api[r.by_period ? "getMetricPeriods" : "getMetricWindow"](list.vertex, parseWindow(r), read);
+      return { ...sum, range: describeRange(sum.range) };
+    }
+    case "feed_window": {
+      const vertices = (r.ids ?? []).map((id) => liana.vertex(r.vertex_type, id));
+      const rows = await api.getVertices(vertices, { metricWindows: [parseWindow(r)], ...read });
+      const sums = rows.flatMap((row) => row.metricWindows);
+      return { metrics: sums.map(({ value }) => value), range: describeRange(sums[0]!.range) };
+    }
+    case "totals": {
+      const { edges, metrics } = await api.getTotals({ timeoutMs });
+      return {
+        counts: edges.map(({ type, dstType, count }) => `${type} ${dstType} ${count}`),
+        metrics: metrics.map(({ vertexType, metric, sum }) => `${vertexType} ${metric} ${sum}`),
+      };
+    }
+    case "count_members": {
+      const [a, b] = (r.vertices ?? []).map((v) => ({ vertex: parseVertex(v), type: r.type }));
+      const op = r.method === "difference" ? "DIFFERENCE" : "INTERSECTION";
+      const n = await api.countMembers({ op, a, b, maxEdges: r.max_edges, pageToken: r.token, ...read });
+      return { value: n.count, limit_reached: n.limitReached, token: n.nextPageToken };
+    }
     case "job": {
       const start = `${r.method as "hide" | "unhide" | "delete"}Vertices` as const;
       let failed = false;
@@ -217,7 +257,14 @@ async function call(api: liana.Api, r: Request): Promise<object> {
     }
     case "clear": {
       const { vertex, type, direction } = list;
-      await api.clearEdges({ vertex, type, direction, since: new Date(r.since), until: new Date(r.until), timeoutMs });
+      await api.clearEdges({
+        vertex,
+        type,
+        direction,
+        since: parseTime(r.since),
+        until: parseTime(r.until),
+        timeoutMs,
+      });
       await api.waitForJob(vertex, { timeoutMs });
       return {};
     }

@@ -26,7 +26,9 @@ const listQuery = { ...list, ...page, label: "label", order: "OLDEST_FIRST", ski
 const setQuery = { op: "UNION", a: list, b: list, maxEdges: 9, ...page } as const;
 const top = [{ list: labeled, limit: 3 }];
 const counters = [{ vertex: note, metric: "views" }, { key: "key" }, { binaryKey: Uint8Array.of(0xff) }];
-const increment = { min: 1, max: 9, expireAt, quota, receipt: "receipt", receiptTtlSeconds: 3600 };
+const increment = { min: 1, max: 9, expireAt, quota, receipt: "receipt", receiptTtlSeconds: 3600, time };
+const metricWindow = { metric: "views", window };
+const metricWindows = [metricWindow, { metric: "views", lastMs: 3_600_000 }];
 
 async function first<T>(items: AsyncIterable<T>, wanted = (_: T) => true): Promise<T | undefined> {
   for await (const item of items) if (wanted(item)) return item;
@@ -57,6 +59,7 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
     api.getVertices([note], {
       counts: [labeled],
       metrics: ["views"],
+      metricWindows,
       viewer: user,
       viewerEdges: ["like"],
       includeDetails: true,
@@ -66,12 +69,14 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
     }),
   ],
   getRanking: (api) => [api.getRanking("top", { limit: 3 })],
+  getTotals: (api) => [api.getTotals()],
   traverse(api, read) {
     const step = { ...kind, order: "OLDEST_FIRST", window, limit: 3 } as const;
     return [api.traverse({ start: note, steps: [step], depth: 2, limit: 5, maxEdges: 9, ...read })];
   },
   combineLists: (api, read) => [api.combineLists({ ...setQuery, ...read })],
   members: (api, read) => [first(api.members({ ...setQuery, ...read }))],
+  countMembers: (api, read) => [api.countMembers({ ...setQuery, ...read })],
   intersectMany: (api, read) => [
     api.intersectMany([note], { a: list, type: "like", direction: "IN", window, limit: 3, maxEdges: 9, ...read }),
   ],
@@ -92,6 +97,8 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
   getCounter: (api, read) => counters.map((counter) => api.getCounter(counter, read)),
   getCounters: (api, read) => [api.getCounters(counters, read)],
   getMetrics: (api, read) => [api.getMetrics(note, { metrics: ["views"], ...read })],
+  getMetricWindow: (api, read) => [api.getMetricWindow(note, metricWindow, read)],
+  getMetricPeriods: (api, read) => [api.getMetricPeriods(note, metricWindow, read)],
   setCounter: (api) => counters.map((counter) => api.setCounter(counter, 2, { expireAt, ...imported })),
   deleteCounter: (api) => counters.map((counter) => api.deleteCounter(counter, imported)),
   watch(api) {

@@ -7,7 +7,7 @@ import * as counters from "./gen/liana/v1/counters";
 import * as graph from "./gen/liana/v1/graph";
 import type * as sets from "./gen/liana/v1/sets";
 import type { ReachedVertex, TraverseEnd, TraverseRequest, TraverseResponse } from "./gen/liana/v1/traverse";
-import type { Edge, LabelCounts, Vertex, VertexBatch } from "./gen/liana/v1/types";
+import type { Edge, LabelCounts, PeriodRange, Vertex, VertexBatch } from "./gen/liana/v1/types";
 import * as jobs from "./gen/liana/v1/vertex";
 import { type Id, type Input, vertex } from "./input";
 import {
@@ -15,6 +15,7 @@ import {
   type EdgeDetails,
   type Intersection,
   type Jobs,
+  type MemberCount,
   type Ranking,
   type SetMember,
   type SetPage,
@@ -26,11 +27,14 @@ import {
   toJob,
   toMember,
   toRanking,
+  type Totals,
   type VertexJob,
   type WatchResponse,
+  type WindowSum,
   type WithQuota,
   withQuota,
 } from "./results";
+import { toDate } from "./time";
 import type { Tracker } from "./tracker";
 
 /** A vertex as an argument. */
@@ -54,6 +58,14 @@ export type Mutation = EdgeInput & { readonly op: "ADD" | "DELETE" | "UPDATE" | 
 export type Increment = { readonly counter: CounterKey; readonly delta: bigint | number } & Input<
   Omit<counters.Increment, "counter" | "delta">
 >;
+/**
+ * A time range of a metric that keeps periods. `lastMs` starts it that long before each call, so use it instead of
+ * `window.since` in a constant. A window without a start has all periods that are kept, and one that starts before them
+ * is rejected. The server widens a window to whole periods, and ends it with the current period at the latest.
+ */
+export type MetricWindow = { readonly metric: string; readonly lastMs?: number | undefined } & Input<
+  Pick<graph.MetricWindow, "window">
+>;
 
 /** The result of one mutation. `changed` is false if the edge was already in the requested state. */
 export type MutationResult = WithQuota<{ changed: boolean; previousLabel: string }>;
@@ -64,6 +76,7 @@ export type IncrementResult = WithQuota<{ value: bigint; changed: boolean }>;
 export interface VertexData {
   counts: bigint[];
   metrics: bigint[];
+  metricWindows: WindowSum[];
   /** Whether the viewer has an edge of each type to the vertex. All are false if the query has no viewer. */
   viewerEdges: boolean[];
   /** Parallel to `viewerEdges` if the query sets `includeDetails`, and otherwise empty. A missing edge is undefined. */
@@ -294,11 +307,13 @@ export class Api {
   /** Returns a feed page: one row for each of up to 1,000 vertices, in the same order. `viewer` is optional. */
   async getVertices(
     vertices: readonly VertexInput[],
-    query: Query<graph.GetVerticesRequest, "vertices">,
+    query: Query<graph.GetVerticesRequest, "vertices" | "metricWindows"> & {
+      readonly metricWindows?: readonly MetricWindow[] | undefined;
+    },
   ): Promise<VertexData[]> {
     if (vertices.length === 0) return [];
     const batch = vertexBatch(vertices);
-    const input = { vertices: batch, ...query };
+    const input = { vertices: batch, ...query, metricWindows: query.metricWindows?.map(resolveWindow) };
     if (!query.viewer) input.viewerEdges = [];
     const page = await this.#read(graphRpc.getVertices, input);
 
@@ -311,6 +326,7 @@ export class Api {
     return batch.ids.map((_, i) => ({
       counts: page.counts.map(({ values }) => at(values, i)),
       metrics: page.metrics.map(({ values }) => at(values, i)),
+      metricWindows: page.metricWindows.map(({ values, range }) => toWindowSum(at(values, i), range)),
       viewerEdges: page.viewerEdges.map(({ exists }) => at(exists, i)),
       edgeDetails: details.map((column) => column[i]),
       topLabels: page.topLabels.map((column) => labelsAt(column, i)),
@@ -321,6 +337,11 @@ export class Api {
   /** Returns the top of a ranking, without hidden vertices. It is up to 10 seconds old, even in a session. */
   getRanking(name: string, options?: Options<graph.GetRankingRequest, "name">): Promise<Ranking> {
     return this.#read(graphRpc.getRanking, { name, ...options }).then(toRanking);
+  }
+
+  /** Returns the totals of the whole database. They are up to 10 seconds old, even in a session. */
+  getTotals(options?: CallOptions): Promise<Totals> {
+    return this.#read(graphRpc.getTotals, { ...options });
   }
 
   /** Searches breadth first. The result is complete only if `truncations` is empty. */
@@ -335,13 +356,20 @@ export class Api {
   }
 
   /** Returns one page of the intersection, difference or union of two lists. */
-  async combineLists(query: Query<sets.CombineListsRequest>): Promise<SetPage> {
-    const page = await this.#read(graphRpc.combineLists, query);
-    return { ...page, members: page.members.map(toMember) };
+  async combineLists(query: Query<sets.CombineListsRequest, "countOnly">): Promise<SetPage> {
+    const { members, nextPageToken, token } = await this.#read(graphRpc.combineLists, query);
+    return { members: members.map(toMember), nextPageToken, token };
+  }
+
+  /** Returns the size of an intersection or a difference, such as the number of mutual followers. */
+  async countMembers(query: Query<sets.CombineListsRequest, "countOnly" | "pageSize">): Promise<MemberCount> {
+    const input = { ...query, countOnly: true };
+    const { count, limitReached, nextPageToken } = await this.#read(graphRpc.combineLists, input);
+    return { count, limitReached, nextPageToken };
   }
 
   /** Iterates over all pages of `combineLists`. The time limit applies to each page. */
-  async *members(query: Query<sets.CombineListsRequest>): AsyncGenerator<SetMember, void> {
+  async *members(query: Query<sets.CombineListsRequest, "countOnly">): AsyncGenerator<SetMember, void> {
     do {
       const { members, nextPageToken } = await this.combineLists(query);
       yield* members;
@@ -448,8 +476,8 @@ export class Api {
     delta: bigint | number = 1n,
     options: Options<counters.Increment & counters.IncrByRequest, "counter" | "delta" | "increment"> = {},
   ): Promise<IncrementResult> {
-    const { min, max, expireAt, quota, receipt, receiptTtlSeconds, ...rest } = options;
-    const increment = { counter, delta, min, max, expireAt, quota, receipt, receiptTtlSeconds };
+    const { min, max, expireAt, quota, receipt, receiptTtlSeconds, time, ...rest } = options;
+    const increment = { counter, delta, min, max, expireAt, quota, receipt, receiptTtlSeconds, time };
     const response = await this.#write(counterRpc.incrBy, { increment, ...rest });
     return withQuota({ value: response.value, changed: response.changed, quota: response.quota });
   }
@@ -479,10 +507,32 @@ export class Api {
   /** Returns the metrics of a vertex by name: those in `options.metrics`, or by default all. */
   async getMetrics(
     vertex: VertexInput,
-    options?: Query<counters.GetCounterRequest, "counter">,
+    options?: Query<counters.GetCounterRequest, "counter" | "window" | "byPeriod">,
   ): Promise<Record<string, bigint>> {
     const response = await this.#read(counterRpc.get, { counter: { vertex }, ...options });
     return Object.fromEntries(response.counters.map(({ counter, value }) => [counter?.metric, value]));
+  }
+
+  /** Returns the sum of a window of a vertex's metric, such as a note's views in the last 7 days. */
+  async getMetricWindow(vertex: VertexInput, window: MetricWindow, options?: ReadOptions): Promise<WindowSum> {
+    const { value, range } = await this.#sumWindow(vertex, window, options);
+    return toWindowSum(value, range);
+  }
+
+  /** Works like `getMetricWindow`, but also returns the value of each period, oldest first. */
+  async getMetricPeriods(
+    vertex: VertexInput,
+    window: MetricWindow,
+    options?: ReadOptions,
+  ): Promise<WindowSum & { periods: bigint[] }> {
+    const { value, range, periods } = await this.#sumWindow(vertex, window, { ...options, byPeriod: true });
+    return { ...toWindowSum(value, range), periods };
+  }
+
+  async #sumWindow(vertex: VertexInput, window: MetricWindow, options?: ReadOptions & { byPeriod?: boolean }) {
+    const { metric, ...rest } = resolveWindow(window);
+    const response = await this.#read(counterRpc.get, { counter: { vertex, metric }, ...rest, ...options });
+    return at(response.counters, 0);
   }
 
   /** Sets the value of a counter. Without `expireAt`, the counter no longer expires. */
@@ -512,6 +562,21 @@ export class Api {
       yield { ...batch, changes: batch.changes.map(toChange) };
     }
   }
+}
+
+/** Replaces `lastMs` with a time. The result always has a window, because a request without one returns the total. */
+function resolveWindow({ lastMs, window = {}, ...rest }: MetricWindow): Input<graph.MetricWindow> {
+  if (lastMs === undefined) return { ...rest, window };
+  if (!(lastMs > 0) || window.since) throw invalid("lastMs", "must be positive, and excludes window.since");
+  return { ...rest, window: { ...window, since: new Date(Date.now() - lastMs) } };
+}
+
+function toWindowSum(value: bigint, range: PeriodRange | undefined): WindowSum {
+  if (!range) throw malformed();
+  return {
+    value,
+    range: { since: toDate(range.since), until: toDate(range.until), stepMs: Number(range.step) / 1000 },
+  };
 }
 
 /** Returns one element per lookup. The server sends details only for the edges that exist. */

@@ -35,14 +35,18 @@ export type {
   EdgeDetails,
   Intersection,
   Jobs,
+  MemberCount,
+  PeriodRange,
   QuotaStatus,
   Ranking,
   RejectedVertex,
   SetMember,
   SetPage,
   StoredEdge,
+  Totals,
   VertexJob,
   WatchResponse,
+  WindowSum,
   WithQuota,
 } from "./results";
 export { type PreciseDate, toDate, toMicros } from "./time";

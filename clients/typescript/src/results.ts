@@ -20,13 +20,21 @@ export type QuotaStatus = With<QuotaMessage, { resetAt: PreciseDate }>;
 /** The result of a write. It has `quota` only if the write has one. */
 export type WithQuota<Result> = With<Result, { quota?: QuotaStatus }>;
 /** The state of a counter. `expireAt` is undefined if the counter does not expire. */
-export type Counter = With<counters.Counter, { expireAt: OptionalDate }>;
+export type Counter = With<Omit<counters.Counter, "range" | "periods">, { expireAt: OptionalDate }>;
+/** Consecutive periods of a metric. Period i starts `i * stepMs` after `since`. `until` may be in the future. */
+export type PeriodRange = { since: PreciseDate; until: PreciseDate; stepMs: number };
+/** The sum of a metric in the periods of `range`. */
+export type WindowSum = { value: bigint; range: PeriodRange };
+/** The number of edges of each type, and the sum of each metric. */
+export type Totals = graph.GetTotalsResponse;
 /** The top of a ranking. `since` is undefined if the ranking has no window. */
 export type Ranking = With<graph.GetRankingResponse, { since: OptionalDate }>;
 /** A vertex in the result of a set operation, with the time of its edge in each list that contains it. */
 export type SetMember = With<sets.SetMember, { aTime: OptionalDate; bTime: OptionalDate }>;
 /** One page of a set operation. `nextPageToken` is empty after the last page. */
-export type SetPage = With<sets.CombineListsResponse, { members: SetMember[] }>;
+export type SetPage = With<Omit<sets.CombineListsResponse, "count" | "limitReached">, { members: SetMember[] }>;
+/** The size of a set. If `limitReached`, there may be more members, which a call with `nextPageToken` counts. */
+export type MemberCount = Pick<sets.CombineListsResponse, "count" | "limitReached" | "nextPageToken">;
 /** The first members of one intersection. */
 export type Intersection = With<sets.IntersectManyResult, { members: SetMember[] }>;
 /** A vertex that a call did not change. `reason` is "VERTEX_DELETING" or "VERTEX_BUSY". */
@@ -67,8 +75,8 @@ export function withQuota<Result extends { quota?: QuotaMessage | undefined }>(r
   return quota ? { ...rest, quota: { ...quota, resetAt: toDate(quota.resetAt) } } : rest;
 }
 
-export function toCounter(counter: counters.Counter): Counter {
-  return { ...counter, expireAt: dateUnlessZero(counter.expireAt) };
+export function toCounter({ counter, value, exists, expireAt }: counters.Counter): Counter {
+  return { counter, value, exists, expireAt: dateUnlessZero(expireAt) };
 }
 
 export function toRanking(ranking: graph.GetRankingResponse): Ranking {
