@@ -65,6 +65,13 @@ func (r *recorder) received(rpc, field string) bool {
 	return slices.ContainsFunc(r.requests[rpc], func(req proto.Message) bool { return fieldtest.Has(req, field) })
 }
 
+// latest returns the last request of an RPC.
+func (r *recorder) latest(rpc string) proto.Message {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.requests[rpc][len(r.requests[rpc])-1]
+}
+
 func (r *recorder) intercept(
 	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
 ) (any, error) {

@@ -42,11 +42,12 @@ func schema() string {
 	text := `
 vertices:
   - name: user
-  - {name: note, metrics: [{name: views}]}
+  - {name: note, metrics: [{name: views}, {name: citations}, {name: reads, periods: {step: 1d, keep: 30d}}]}
   - {name: tag, ids: string, metrics: [{name: views}]}
 edges:
   - {name: like, from: user, to: note}
   - {name: favorite, from: user, to: note}
+  - {name: cite, from: user, to: note}
   - {name: subscribe, from: user, to: tag}
   - {name: pin, from: user, to: note, max_out_degree: 2}
   - {name: react, from: user, to: note, labels: many}
@@ -72,6 +73,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "MethodNames", testMethodNames)
 		s.run(t, "Fields", testFields)
 		s.run(t, "MaxStaleness", testMaxStaleness)
+		s.run(t, "SlidingWindow", testSlidingWindow)
 		s.run(t, "JobOfList", testJobOfList)
 		s.run(t, "WaitForJob", testWaitForJob)
 		s.run(t, "TypedErrors", testTypedErrors)
@@ -105,6 +107,9 @@ func TestClients(t *testing.T) {
 		s.run(t, "PartialUpdates", testPartialUpdates)
 		s.run(t, "Jobs", testJobs)
 		s.run(t, "AnonymousFeed", testAnonymousFeed)
+		s.run(t, "Periods", testPeriods)
+		s.run(t, "Totals", testTotals)
+		s.run(t, "CountMembers", testCountMembers)
 		s.run(t, "Tracing", func(sc *scenario) { testTracing(sc, traces) })
 		s.run(t, "LostResponse", testLostResponse)
 		s.run(t, "UnknownOutcome", testUnknownOutcome)
@@ -146,6 +151,7 @@ func TestGoClientHasEveryField(t *testing.T) {
 	s.run(t, "MethodNames", testMethodNames)
 	s.run(t, "Fields", testFields)
 	s.run(t, "MaxStaleness", testMaxStaleness)
+	s.run(t, "SlidingWindow", testSlidingWindow)
 }
 
 type suite struct {

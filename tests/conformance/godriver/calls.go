@@ -67,6 +67,14 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	case "get":
 		value, err := c.GetCounter(ctx, counter)
 		return protocol.Response{Value: decimal(value)}, err
+	case "window":
+		return sumWindow(ctx, c, req)
+	case "feed_window":
+		return feedWindow(ctx, c, req)
+	case "totals":
+		return totals(ctx, c)
+	case "count_members":
+		return countMembers(ctx, c, req)
 	case "job":
 		return runJob(ctx, c, req)
 	case "clear":
@@ -87,6 +95,9 @@ func writeOptions(req protocol.Request) []client.WriteOption {
 	}
 	if req.AsImport {
 		opts = append(opts, client.AsImport())
+	}
+	if !req.Time.IsZero() {
+		opts = append(opts, client.WithTime(req.Time))
 	}
 	if len(req.UpdateMask) > 0 {
 		opts = append(opts, client.WithUpdateMask(updateMask(req.Update)...))
@@ -176,12 +187,15 @@ func feedQuery(viewer client.Vertex, edgeType, metric string) client.VertexQuery
 	}
 }
 
-func feed(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
-	var vertices []client.Vertex
+func feedVertices(req protocol.Request) (vertices []client.Vertex) {
 	for _, id := range req.IDs {
 		vertices = append(vertices, client.V(req.VertexType, id))
 	}
-	rows, err := c.GetVertices(ctx, vertices, feedQuery(vertex(req.Viewer), req.Type, req.Metric))
+	return vertices
+}
+
+func feed(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
+	rows, err := c.GetVertices(ctx, feedVertices(req), feedQuery(vertex(req.Viewer), req.Type, req.Metric))
 	var resp protocol.Response
 	var exists []bool
 	for _, row := range rows {
@@ -191,6 +205,61 @@ func feed(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	}
 	resp.Exists = exists
 	return resp, err
+}
+
+func metricWindow(req protocol.Request) client.MetricWindow {
+	last := time.Duration(req.LastSeconds) * time.Second
+	return client.MetricWindow{Metric: req.Metric, Since: req.Since, Until: req.Until, Last: last}
+}
+
+func periodRange(r client.PeriodRange) *protocol.PeriodRange {
+	return &protocol.PeriodRange{Since: r.Since, Until: r.Until, StepSeconds: int64(r.Step.Seconds())}
+}
+
+func sumWindow(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
+	get := c.GetMetricWindow
+	if req.ByPeriod {
+		get = c.GetMetricPeriods
+	}
+
+	sum, err := get(ctx, vertex(req.Vertex), metricWindow(req))
+	resp := protocol.Response{Value: decimal(sum.Value), Range: periodRange(sum.Range)}
+	for _, value := range sum.Periods {
+		resp.Periods = append(resp.Periods, decimal(value))
+	}
+	return resp, err
+}
+
+func feedWindow(ctx context.Context, c *client.Client, req protocol.Request) (resp protocol.Response, err error) {
+	query := client.VertexQuery{MetricWindows: []client.MetricWindow{metricWindow(req)}}
+	rows, err := c.GetVertices(ctx, feedVertices(req), query)
+	for _, row := range rows {
+		sum := row.MetricWindow(0)
+		resp.Metrics, resp.Range = append(resp.Metrics, decimal(sum.Value)), periodRange(sum.Range)
+	}
+	return resp, err
+}
+
+func totals(ctx context.Context, c *client.Client) (resp protocol.Response, err error) {
+	all, err := c.GetTotals(ctx)
+	for _, t := range all.Edges {
+		resp.Counts = append(resp.Counts, fmt.Sprintf("%s %s %d", t.Type, t.DstType, t.Count))
+	}
+	for _, t := range all.Metrics {
+		resp.Metrics = append(resp.Metrics, fmt.Sprintf("%s %s %d", t.VertexType, t.Metric, t.Sum))
+	}
+	return resp, err
+}
+
+func countMembers(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
+	combine := client.Intersect
+	if req.Method == "difference" {
+		combine = client.Difference
+	}
+
+	set := combine(vertex(req.Vertices[0]).Out(req.Type), vertex(req.Vertices[1]).Out(req.Type))
+	n, err := c.CountMembers(ctx, set, req.Token, client.SetLimits{MaxEdges: req.MaxEdges})
+	return protocol.Response{Value: decimal(n.Count), LimitReached: n.LimitReached, Token: n.Next}, err
 }
 
 func mutate(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {

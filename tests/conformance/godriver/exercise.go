@@ -145,7 +145,7 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		data, err := x.c.GetVertices(ctx, []client.Vertex{x.vertex}, client.VertexQuery{
 			Counts:          []client.ListKind{kind},
 			Metrics:         []string{"views"},
-			MetricWindows:   []client.MetricWindow{x.window},
+			MetricWindows:   []client.MetricWindow{x.window, {Metric: "views", Last: time.Hour}},
 			Viewer:          x.vertex,
 			ViewerEdges:     []string{"follow"},
 			IncludeDetails:  true,

@@ -51,6 +51,11 @@ type Request struct {
 	Vertices []string  `json:"vertices,omitempty"`
 	Since    time.Time `json:"since,omitzero"`
 	Until    time.Time `json:"until,omitzero"`
+
+	Time        time.Time `json:"time,omitzero"`
+	LastSeconds int64     `json:"last_seconds,omitempty"`
+	ByPeriod    bool      `json:"by_period,omitempty"`
+	MaxEdges    int       `json:"max_edges,omitempty"`
 }
 
 // Update holds the fields of an "update" request or mutation.
@@ -106,6 +111,17 @@ type Response struct {
 
 	Quota *QuotaStatus `json:"quota,omitempty"`
 	Dump  string       `json:"dump,omitempty"`
+
+	Range        *PeriodRange `json:"range,omitempty"`
+	Periods      []string     `json:"periods,omitempty"`
+	LimitReached bool         `json:"limit_reached,omitempty"`
+}
+
+// PeriodRange is the range that the sum of a window covers.
+type PeriodRange struct {
+	Since       time.Time `json:"since"`
+	Until       time.Time `json:"until"`
+	StepSeconds int64     `json:"step_seconds"`
 }
 
 // Change is a change that a "watch" request reports.
