@@ -1,8 +1,10 @@
 vertices:
   - name: user
-    metrics: [{name: likes_received, derived: {sum: like, over: published}}]
+    metrics:
+      - {name: likes_received, derived: {sum: like, over: published}}
+      - {name: views_received, derived: {sum: views, over: published}}
   - name: note
-    metrics: [{name: views}, {name: claps}]
+    metrics: [{name: views, periods: {step: 1d, keep: 90d}}, {name: claps}]
 edges:
   - {name: published, from: user, to: note}
   - {name: like, from: user, to: note, inverse: liked_by}
@@ -11,3 +13,4 @@ edges:
   - {name: reaction, from: user, to: note, labels: many, allowed_labels: [heart, fire, laugh, wow, sad]}
 rankings:
   - {name: hot_notes, count: liked_by, window: 24h}
+  - {name: most_viewed, metric: views, window: 7d}

@@ -270,6 +270,12 @@ func (s *system) testAsynchronousReads(t *testing.T) {
 		}
 		return visitor.expect("GET", "/authors/1", `{"likes": 3}`)
 	})
+	poll.UntilSuccess(t, "the author's page and the week's ranking include all views", func() error {
+		return visitor.run(
+			step{"GET", "/authors/1", `{"views": 2}`},
+			step{"GET", "/most-viewed", `{"notes": [{"id": "` + bigNote + `", "views": 2}]}`},
+		)
+	})
 	poll.UntilSuccess(t, "Redis serves reads", func() error {
 		must(t, visitor.expect("GET", "/feed?notes=8", `[{"id": "8"}]`))
 		for _, n := range s.cluster.Nodes {
@@ -339,7 +345,7 @@ func (s *system) testKilledNode(t *testing.T) {
 	s.waitForNotifications(t, authorID, slices.Concat(likes[:]...))
 	poll.UntilSuccess(t, "the author's total is exact and the service is healthy with two nodes", func() error {
 		return s.user(authorID).run(
-			step{"GET", "/authors/" + authorID, fmt.Sprintf(`{"likes": %d}`, visitsBefore+visitsAfter)},
+			step{"GET", "/authors/" + authorID, fmt.Sprintf(`{"likes": %d, "views": %[1]d}`, visitsBefore+visitsAfter)},
 			step{"GET", "/actuator/health", `{"status": "UP"}`},
 		)
 	})

@@ -3,6 +3,7 @@ package target
 import (
 	"context"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,8 +13,20 @@ import (
 
 func TestExampleSchemaMatchesTheExample(t *testing.T) {
 	want, err := os.ReadFile("../../../../examples/spring/liana-schema.yaml")
-	if err != nil || string(want) != exampleSchema {
-		t.Errorf("exampleSchema differs from the example's schema (error %v):\n%s", err, want)
+	if err != nil || string(want) != periodsSchema {
+		t.Errorf("periodsSchema differs from the example's schema (error %v):\n%s", err, want)
+	}
+
+	// The other schema lacks only the periods of views, their ranking and their sum per author.
+	addStatistics := strings.NewReplacer(
+		" [{name: likes_received, derived: {sum: like, over: published}}]", `
+      - {name: likes_received, derived: {sum: like, over: published}}
+      - {name: views_received, derived: {sum: views, over: published}}`,
+		"{name: views}", "{name: views, periods: {step: 1d, keep: 90d}}",
+		"window: 24h}", "window: 24h}\n  - {name: most_viewed, metric: views, window: 7d}",
+	)
+	if got := addStatistics.Replace(exampleSchema); got != periodsSchema {
+		t.Errorf("exampleSchema with the statistics of views is\n%s\nwant\n%s", got, periodsSchema)
 	}
 }
 

@@ -98,11 +98,6 @@ class LikeController {
         return ranking.stream().map(n -> Map.of("id", n.vertex().id(), "likes", n.count())).toList();
     }
 
-    @GetMapping("/authors/{id}")
-    Map<String, ?> author(@PathVariable long id) {
-        return Map.of("likes", liana.getCounter(user(id).metric("likes_received")));
-    }
-
     private static Vertex user(long id) {
         return Vertex.of("user", id);
     }
