@@ -21,6 +21,26 @@ type contents struct {
 	edges, hidden map[string]*pb.Edge // by edgeName
 	counters      map[string]counterValue
 	derived       map[string]int64
+	periods       map[string]periodValues // by counterName
+}
+
+// periodValues holds the periods of a metric that are not 0, by their start in Unix microseconds.
+type periodValues map[int64]int64
+
+func newContents() *contents {
+	return &contents{
+		edges: map[string]*pb.Edge{}, hidden: map[string]*pb.Edge{}, counters: map[string]counterValue{},
+		derived: map[string]int64{}, periods: map[string]periodValues{},
+	}
+}
+
+func (c *contents) addPeriod(name string, start, value int64) {
+	if c.periods[name] == nil {
+		c.periods[name] = periodValues{}
+	}
+	if value != 0 {
+		c.periods[name][start] += value
+	}
 }
 
 type counterValue struct{ value, expireAt int64 }
@@ -32,7 +52,7 @@ func readContents(t *testing.T, dir string, rounds int) *contents {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(dir, "contents.txt"))
 	must(t, err)
-	c := &contents{map[string]*pb.Edge{}, map[string]*pb.Edge{}, map[string]counterValue{}, map[string]int64{}}
+	c := newContents()
 	for number := 1; number <= rounds; number++ {
 		for line := range strings.Lines(inRound(string(text), number)) {
 			line, onlyLast := strings.CutPrefix(strings.TrimSpace(line), "last ")
@@ -71,6 +91,8 @@ func (c *contents) addLine(t *testing.T, line string) {
 		c.hidden[strings.Join(f[1:4], " ")] = parseEdge(t, f[1:])
 	case "derived":
 		c.derived[f[1]+"/"+f[2]] += parseInt(t, f[3])
+	case "period":
+		c.addPeriod(f[1], at(parseInt(t, f[2])), parseInt(t, f[3]))
 	case "counter":
 		if key, err := strconv.Unquote(strings.TrimPrefix(f[1], "key:")); err == nil {
 			f[1] = "key:" + key
@@ -128,6 +150,19 @@ func (c *contents) lines() (lines []string) {
 	return lines
 }
 
+// periodLines describes the periods of the metrics that are not derived.
+func (c *contents) periodLines() (lines []string) {
+	for name, values := range c.periods {
+		if _, isDerived := c.derived[name]; isDerived {
+			continue
+		}
+		for start, value := range values {
+			lines = append(lines, fmt.Sprintf("%s start=%d value=%d", name, start, value))
+		}
+	}
+	return lines
+}
+
 // diff describes how two multisets differ. It returns "" if they are equal.
 func diff(what string, got, want []string) (text string) {
 	surplus := map[string]int{}
@@ -151,7 +186,11 @@ func diff(what string, got, want []string) (text string) {
 func (s *server) verify(want *contents) {
 	s.t.Helper()
 	s.awaitJobs()
-	s.awaitNoDiff(func() string { return diff("export", s.export().lines(), want.lines()) + s.diffDerived(want) })
+	s.awaitNoDiff(func() string {
+		got := s.export()
+		return diff("export", got.lines(), want.lines()) + diff("export", got.periodLines(), want.periodLines())
+	})
+	s.awaitNoDiff(func() string { return s.diffDerived(want) + s.diffPeriods(want) })
 	s.awaitNoDiff(func() string { return s.diffLists(want) })
 }
 
@@ -166,7 +205,7 @@ func (s *server) awaitNoDiff(compare func() string) {
 }
 
 func (s *server) export() *contents {
-	c := &contents{edges: map[string]*pb.Edge{}, counters: map[string]counterValue{}}
+	c := newContents()
 	for _, m := range receiveAll(s.t, call(s, s.admin.ExportEdges, &pb.ExportEdgesRequest{})) {
 		for _, e := range m.Edges {
 			c.edges[edgeName(e)] = e
@@ -174,8 +213,12 @@ func (s *server) export() *contents {
 	}
 	for _, m := range receiveAll(s.t, call(s, s.admin.ExportCounters, &pb.ExportCountersRequest{})) {
 		for _, e := range m.Counters {
-			if !isDerived(e.Metric) {
-				name := counterName(e.Vertex, e.Metric, e.Key+string(e.BinaryKey))
+			name := counterName(e.Vertex, e.Metric, e.Key+string(e.BinaryKey))
+			switch {
+			case isDerived(e.Metric):
+			case e.PeriodStart != nil:
+				c.addPeriod(name, *e.PeriodStart, e.Value)
+			default:
 				c.counters[name] = counterValue{e.Value, e.ExpireAt}
 			}
 		}
@@ -184,7 +227,8 @@ func (s *server) export() *contents {
 }
 
 func isDerived(metric string) bool {
-	return metric == "likes_received" || metric == "mood" || strings.HasPrefix(metric, "total")
+	names := []string{"likes_received", "mood", "daily_likes", "plays_received"}
+	return slices.Contains(names, metric) || strings.HasPrefix(metric, "total")
 }
 
 func (s *server) diffDerived(want *contents) (text string) {
@@ -192,6 +236,23 @@ func (s *server) diffDerived(want *contents) (text string) {
 		got := call(s, s.counters.Get, &pb.GetCounterRequest{Counter: counterRef(name)}).Counters[0].Value
 		if got != value {
 			text += fmt.Sprintf("\n%s is %d, want %d", name, got, value)
+		}
+	}
+	return text
+}
+
+// diffPeriods compares all periods that the metrics keep.
+func (s *server) diffPeriods(want *contents) (text string) {
+	for name, values := range want.periods {
+		c := call(s, s.counters.Get, &pb.GetCounterRequest{Counter: counterRef(name), ByPeriod: true}).Counters[0]
+		got := periodValues{}
+		for i, value := range c.Periods {
+			if value != 0 {
+				got[c.Range.Since+int64(i)*c.Range.Step] = value
+			}
+		}
+		if !maps.Equal(got, values) {
+			text += fmt.Sprintf("\n%s has the periods %v, want %v", name, got, values)
 		}
 	}
 	return text
@@ -252,7 +313,9 @@ func describeEdges(edges []*pb.Edge) (lines []string) {
 // verifyRankings compares the rankings of the schema.
 func (s *server) verifyRankings(want *contents) {
 	s.t.Helper()
-	counts := map[string]map[string]int64{"most_liked": {}, "recently_liked": {}, "most_viewed": {}, "best_raters": {}}
+	counts := map[string]map[string]int64{
+		"most_liked": {}, "recently_liked": {}, "most_viewed": {}, "best_raters": {}, "recently_played": {},
+	}
 	for _, e := range want.edges {
 		if e.Type == "rating" && slices.Contains(e.Labels, "5") {
 			counts["best_raters"][vertexName(e.Src)] += 3
@@ -269,6 +332,13 @@ func (s *server) verifyRankings(want *contents) {
 			counts["most_viewed"][owner] = v.value
 		}
 	}
+	for name, values := range want.periods {
+		for start, value := range values {
+			if owner, ok := strings.CutSuffix(name, "/plays"); ok && start > at(today-3*day) {
+				counts["recently_played"][owner] += value
+			}
+		}
+	}
 	for name, want := range counts {
 		s.awaitNoDiff(func() string {
 			resp, err := s.graph.GetRanking(s.ctx, &pb.GetRankingRequest{Name: name})
@@ -283,4 +353,37 @@ func (s *server) verifyRankings(want *contents) {
 			return ""
 		})
 	}
+}
+
+// verifyTotals compares the number of edges of each type, and the sum of each metric that is not derived.
+func (s *server) verifyTotals(want *contents) {
+	s.t.Helper()
+	totals := map[string]int64{}
+	for _, e := range want.edges {
+		totals[e.Type+" "+e.Dst.Type]++
+	}
+	for name, v := range want.counters {
+		if ref := counterRef(name); ref.Key == "" {
+			totals[ref.Vertex.Type+"/"+ref.Metric] += v.value
+		}
+	}
+
+	s.awaitNoDiff(func() string {
+		resp, err := s.graph.GetTotals(s.ctx, &pb.GetTotalsRequest{})
+		got := map[string]int64{}
+		for _, e := range resp.GetEdges() {
+			got[e.Type+" "+e.DstType] = e.Count
+		}
+		for _, m := range resp.GetMetrics() {
+			if !isDerived(m.Metric) {
+				got[m.VertexType+"/"+m.Metric] = m.Sum
+			}
+		}
+
+		maps.DeleteFunc(got, func(_ string, total int64) bool { return total == 0 })
+		if !maps.Equal(got, totals) {
+			return fmt.Sprintf("totals: got %v, %v; want %v", got, err, totals)
+		}
+		return ""
+	})
 }

@@ -40,8 +40,6 @@ var onlyInGoldenFile = map[string]string{
 	"CmdAdjust":        "cmd adjust",
 	"CmdClearList":     "cmd clear list",
 	"CmdRaiseLevel":    "cmd raise level",
-	"CmdFanOut":        "cmd fan out",
-	"slotFanOut":       "key fan-out",
 	"LocalLevel":       "feature level",
 	"LocalRecoveries":  "recoveries",
 	"RecSync":          "row of repairs",
@@ -62,6 +60,11 @@ var (
 	storedLogHold   = kind{"part", 1}
 	proposedLogHold = kind{"part", 2}
 	unchangedFrom   = kind{"part", 3}
+	editWithTime    = kind{"part", 4}
+	editOfPeriod    = kind{"part", 5}
+	editOfTotal     = kind{"part", 6}
+	derivedPeriod   = kind{"part", 7}
+	storedTotals    = kind{"part", 8}
 )
 
 // Every kind of stored row must be in the state store of some fixture, and every command in the unapplied
@@ -78,6 +81,11 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 	declared[storedLogHold] = "a stored LogHold at a mark of its log"
 	declared[proposedLogHold] = "a CmdSetRetention with a LogHold"
 	declared[unchangedFrom] = "a mutation with UnchangedFrom"
+	declared[editWithTime] = "a counter edit with a Time"
+	declared[editOfPeriod] = "a counter edit with a Period"
+	declared[editOfTotal] = "a counter edit with TotalOnly"
+	declared[derivedPeriod] = "a RecDerived with a Period"
+	declared[storedTotals] = "a TotalsCheckpoint with values"
 	for k, name := range declared {
 		if line, ok := onlyInGoldenFile[name]; ok {
 			if !bytes.Contains(golden, []byte("\n"+line+" ")) {
@@ -146,6 +154,9 @@ func (s kindSet) addRow(key, value []byte) error {
 	}
 	if prefix >= graph.NumSlots {
 		s[kind{"prefix", prefix}] = true
+		if codec.RankingCheckpointSpan().Contains(key) && hasTotals(value) {
+			s[storedTotals] = true
+		}
 		return nil
 	}
 	typ := int(binary.BigEndian.Uint16(key[2:]))
@@ -158,6 +169,12 @@ func (s kindSet) addRow(key, value []byte) error {
 		s[kind{"slot", int(key[4])}] = true
 	}
 	return nil
+}
+
+// hasTotals reports whether a checkpoint is that of the totals, and has a value for some slot.
+func hasTotals(checkpoint []byte) bool {
+	c, err := codec.DecodeTotalsCheckpoint(checkpoint)
+	return err == nil && slices.ContainsFunc(c.Slots, func(s codec.SlotTotals) bool { return len(s.Totals) > 0 })
 }
 
 func (s kindSet) addLocalRow(family byte, value []byte) error {
@@ -181,7 +198,12 @@ func (s kindSet) addLocalRow(family byte, value []byte) error {
 func hasBothFields(hold codec.LogHold) bool { return hold.After != 0 && hold.Bytes != 0 }
 
 func (s kindSet) addRecords(row []byte) error {
-	return codec.ForEachRecordAfter(0, row, func(r *codec.Record) { s[kind{"Rec", int(r.Kind)}] = true })
+	return codec.ForEachRecordAfter(0, row, func(r *codec.Record) {
+		s[kind{"Rec", int(r.Kind)}] = true
+		if r.Kind == codec.RecDerived && r.Period != 0 {
+			s[derivedPeriod] = true
+		}
+	})
 }
 
 // addEntry adds the commands of a stored Raft log entry. Packages shard and raftlog describe its layout.
@@ -213,6 +235,8 @@ func (s kindSet) addCommand(cmd []byte) error {
 		return s.addCommand(guarded)
 	case codec.CmdMutate:
 		return s.addMutations(cmd[1:])
+	case codec.CmdEdit:
+		return s.addEdits(cmd[1:])
 	case codec.CmdSetRetention:
 		c, err := codec.Decode[codec.SetRetention](cmd[1:])
 		if err != nil {
@@ -241,6 +265,23 @@ func (s kindSet) addMutations(body []byte) error {
 		codec.DecodeWriteID(&d, &id)
 		if codec.DecodeMutation(&d).UnchangedFrom != 0 {
 			s[unchangedFrom] = true
+		}
+	}
+	return d.Finish()
+}
+
+func (s kindSet) addEdits(body []byte) error {
+	d := wire.Decoder{Rest: body}
+	var id graph.WriteID
+	for range d.Count() {
+		codec.DecodeWriteID(&d, &id)
+		switch e := codec.DecodeEdit(&d); {
+		case e.Time != 0:
+			s[editWithTime] = true
+		case e.Counter.Period != 0:
+			s[editOfPeriod] = true
+		case e.TotalOnly:
+			s[editOfTotal] = true
 		}
 	}
 	return d.Finish()

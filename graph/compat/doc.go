@@ -5,7 +5,7 @@
 //	data.zip      the data directory of a node that crashed with unapplied log entries and running jobs
 //	backups.zip   a backup location with one backup and a change archive
 //	issued.json   the tokens and API keys that the node returned, and the times of the archive
-//	contents.txt  the edges and counters that all of them must contain, written by hand
+//	contents.txt  the edges, counters and periods that all of them must contain, written by hand
 //
 // The generator writes the same kinds of data in three rounds, each time to different vertices. The
 // backup has round 1, the archive adds round 2, and the Raft log of the data directory adds round 3. Each

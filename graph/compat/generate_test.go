@@ -29,24 +29,37 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// schemaText returns the schema with additional derived metrics of users and additional edge types.
-func schemaText(derived []string, edges ...string) string {
-	var metrics string
-	for _, name := range derived {
+// dailyPeriods is the option of a metric whose current period starts at the time today.
+const dailyPeriods = "periods: {step: 1d, keep: 30d, utc_offset: '-05:30'}"
+
+// schemaText returns the current schema with additional edge types.
+func (g *generator) schemaText(edges ...string) string {
+	var metrics, clicks string
+	for _, name := range g.derived {
 		metrics += ", {name: " + name + ", derived: {sum: like, over: published}}"
+	}
+	for number := 1; number <= 3; number++ {
+		if number <= g.trimmed {
+			clicks += inRound(", {name: clicks$}", number)
+		} else {
+			clicks += inRound(", {name: clicks$, periods: {step: 1h, keep: 1d}}", number)
+		}
 	}
 	return `
 vertices:
   - name: user
     metrics: [{name: credits, min: 0, max: 10},
+      {name: daily_likes, derived: {sum: like, over: published}, ` + dailyPeriods + `},
+      {name: plays_received, derived: {sum: plays, over: published}, ` + dailyPeriods + `},
       {name: mood, derived: {sum: reaction, over: published, weights: {fire: 2, heart: -1}}}` + metrics + `]
-  - {name: note, metrics: [{name: views}, {name: shares}]}
+  - {name: note, metrics: [{name: views}, {name: shares}, {name: plays, ` + dailyPeriods + `}` + clicks + `]}
   - {name: comment}
   - {name: tag, ids: string, metrics: [{name: uses}]}
 rankings:
   - {name: most_liked, count: liked_by}
   - {name: recently_liked, count: liked_by, window: 1d}
   - {name: most_viewed, metric: views}
+  - {name: recently_played, metric: plays, window: 3d}
   - {name: best_raters, count: rating, weights: {'1': -1, '5': 3}}
 edges:
   - {name: like, from: user, to: [note, comment], inverse: liked_by}
@@ -76,6 +89,7 @@ type generator struct {
 	tables        sync.RWMutex // locking it stops the flushes of the state store
 	flushing      atomic.Bool  // whether the state store has begun to write a table
 	derived       []string     // the derived metrics in the schema
+	trimmed       int          // the last round whose metric clicks$ has lost its periods
 	issued        issued
 }
 
@@ -116,6 +130,7 @@ func generate(t *testing.T, dir string) {
 	call(g.server, toolsv1.NewUploadsClient(g.conn).AbortUpload, &toolsv1.AbortUploadRequest{Upload: load})
 	g.awaitJobs()
 	g.writeRound(3)
+	g.playFirstNote(-waitingPlays)
 	g.liana("check", "--cluster")
 	g.liana("backup", "create", t.TempDir())
 	data := g.crashDuringJob()
@@ -162,14 +177,14 @@ func (g *generator) now() time.Time {
 func (g *generator) putSchema(edges ...string) {
 	version := call(g.server, g.admin.GetSchema, &pb.GetSchemaRequest{}).Version
 	call(g.server, g.admin.PutSchema,
-		&pb.PutSchemaRequest{Yaml: schemaText(g.derived, edges...), Confirm: true, IfVersion: version})
+		&pb.PutSchemaRequest{Yaml: g.schemaText(edges...), Confirm: true, IfVersion: version})
 }
 
 // restoreAndLoad creates the cluster with a restore, and then runs a bulk load and a rename.
 func (g *generator) restoreAndLoad(t *testing.T) {
 	location := t.TempDir()
 	source := start(t, t.TempDir(), g.clock, func(cfg *node.Config) {
-		cfg.Schema = testenv.WriteFile(t, "schema.yaml", schemaText(g.derived, loadedType))
+		cfg.Schema = testenv.WriteFile(t, "schema.yaml", g.schemaText(loadedType))
 	})
 	source.liana("backup", "create", location)
 	must(t, source.Close())
@@ -193,6 +208,7 @@ func (g *generator) writeRound(number int) {
 	r.writeEdges()
 	r.writeIfUnchanged()
 	r.writeCounters()
+	r.writePeriods()
 	r.runJobs()
 
 	shortLived := r.edge("user:$01 visited note:2", -1)
@@ -205,9 +221,19 @@ func (g *generator) writeRound(number int) {
 
 	r.add(r.edge("user:$01 scratch note:1", -1))
 	g.derived = append(g.derived[:number], inRound("total$", number))
+	g.trimmed = number
 	g.putSchema(importedType)
 	g.awaitJobs()
+	g.awaitTotals()
 	g.issued.NewToken = r.add(r.edge("user:$01 like comment:$01", -4)).Token
+}
+
+// awaitTotals waits until the shards have scanned all slots, so that the checkpoints of their totals have values.
+func (g *generator) awaitTotals() {
+	poll.UntilSuccess(g.t, "the totals are known", func() error {
+		_, err := g.graph.GetTotals(g.ctx, &pb.GetTotalsRequest{})
+		return err
+	})
 }
 
 func (r round) add(e *pb.Edge) *pb.AddEdgeResponse {
@@ -353,6 +379,33 @@ func (r round) writeCounters() {
 	}
 }
 
+// writePeriods makes each kind of edit to metrics with periods.
+func (r round) writePeriods() {
+	yesterday, expired := r.increment("note:$01/plays", 20), r.increment("note:$01/plays", 300)
+	yesterday.Time = at(today - day)
+	expired.Time = at(today - 40*day)
+	totalOnly := r.increment("note:$01/plays", 4000)
+	totalOnly.TotalOnly = true
+
+	for _, increment := range []*pb.Increment{
+		r.increment("note:$01/plays", 7), yesterday, expired, totalOnly, r.increment("note:1/plays", 10),
+		r.increment("note:$02/plays", 1), r.increment("note:$09/plays", 1), r.increment("note:$01/clicks$", 6),
+	} {
+		call(r.server, r.counters.IncrBy, &pb.IncrByRequest{Increment: increment})
+	}
+	must(r.t, r.incrementPeriodWithReceipt())
+	call(r.server, r.counters.Delete,
+		&pb.DeleteCounterRequest{Counter: counterRef(inRound("note:$02/plays", r.number))})
+}
+
+// waitingPlays is the amount of the stored fan-outs. The generator subtracts it again in the Raft log.
+const waitingPlays = 5
+
+func (g *generator) playFirstNote(delta int64) {
+	increment := &pb.Increment{Counter: counterRef("note:1/plays"), Delta: delta}
+	call(g.server, g.counters.IncrBy, &pb.IncrByRequest{Increment: increment})
+}
+
 // runJobs hides, unhides, clears and deletes vertices.
 func (r round) runJobs() {
 	r.add(withProperties(r.edge("user:$06 like note:4", -21), "device", "phone"))
@@ -417,8 +470,8 @@ func (g *generator) archive(write func()) {
 	call(g.server, g.counters.Delete, &pb.DeleteCounterRequest{Counter: late})
 }
 
-// leaveWorkUnfinished starts a backfill, a purge, a vertex job and a bulk load, and returns the ID of the
-// load. The node must have a job rate of one edge per second.
+// leaveWorkUnfinished starts a backfill, a purge, a fan-out, a vertex job and a bulk load, and returns the ID
+// of the load. The node must have a job rate of one edge per second.
 func (g *generator) leaveWorkUnfinished() *toolsv1.UploadId {
 	// After a backfill, the rate limit stops all jobs for minutes.
 	g.derived = append(g.derived, "temporary")
@@ -428,6 +481,7 @@ func (g *generator) leaveWorkUnfinished() *toolsv1.UploadId {
 	g.putSchema(importedType, "{name: reply, from: comment, to: comment}")
 	load := call(g.server, toolsv1.NewUploadsClient(g.conn).BeginLoad,
 		&toolsv1.BeginLoadRequest{Type: "reply", Format: graph.LoadFormat, Source: 1})
+	g.playFirstNote(waitingPlays)
 
 	// These writes come last, so that the node stops before it trims their outbox rows.
 	r := round{g.server, 3}

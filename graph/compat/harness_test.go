@@ -32,6 +32,11 @@ const (
 	// epoch is 2020-01-01T00:00:00Z in Unix seconds. The generator's clock starts at this time.
 	epoch    = 1_577_836_800
 	adminKey = "the-admin-key-of-the-compatibility-test"
+
+	// day is the step of the metrics with periods, in seconds.
+	day = 86400
+	// today is the start of the period that contains the first five hours after the epoch, in seconds since the epoch.
+	today = -66600
 )
 
 // at returns the time that is the given number of seconds after the epoch, in Unix microseconds.
@@ -275,6 +280,14 @@ func (r round) incrementWithWriterID() *pb.IncrByResponse {
 		Increment: r.increment("key:writer$", 11),
 		Writer:    &pb.WriterCall{IdHigh: 0x0123456789abcdef, IdLow: uint64(r.number), Sequence: 3},
 	})
+}
+
+func (r round) incrementPeriodWithReceipt() error {
+	increment := r.increment("note:$01/plays", 50000)
+	increment.Counter.Period = new(at(today - 9*day))
+	increment.Receipt = "copy"
+	_, err := r.counters.IncrBy(r.ctx, &pb.IncrByRequest{Increment: increment})
+	return err
 }
 
 func (r round) importAdditively() {

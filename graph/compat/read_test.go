@@ -69,6 +69,7 @@ func (f fixture) testDirectory(t *testing.T) {
 	s := start(t, data, clock)
 	s.verify(want)
 	s.verifyRankings(want)
+	s.verifyTotals(want)
 	f.checkTokens(s, want)
 	f.checkResumeToken(s, want)
 	f.checkKeys(s)
@@ -85,12 +86,15 @@ func (f fixture) testDirectory(t *testing.T) {
 	start(t, data, clock).verify(want)
 }
 
-// Ten years later, everything that has an expiry time must be gone, and nothing else.
+// Ten years later, all periods and everything that has an expiry time must be gone, and nothing else.
 func (f fixture) testExpiry(t *testing.T) {
 	s := start(t, unzip(t, filepath.Join(f.dir, "data.zip")), clockFrom(10*365*24*time.Hour))
 	want := readContents(t, f.dir, 3)
 	maps.DeleteFunc(want.edges, func(_ string, e *pb.Edge) bool { return e.ExpireAt != 0 })
 	maps.DeleteFunc(want.counters, func(_ string, v counterValue) bool { return v.expireAt != 0 })
+	for _, values := range want.periods {
+		clear(values)
+	}
 	for number := 1; number <= 3; number++ {
 		round{s, number}.importAdditively() // The receipts of imports never expire.
 	}
@@ -120,6 +124,7 @@ func (f fixture) testArchive(t *testing.T) {
 func (s *server) checkRestored(want *contents, rounds int) {
 	s.verify(want)
 	s.verifyRankings(want)
+	s.verifyTotals(want)
 	for number := 1; number <= rounds; number++ {
 		round{s, number}.checkQuotas()
 		round{s, number}.checkRules()
@@ -213,7 +218,7 @@ func (r round) checkQuotas() {
 	}
 }
 
-// checkRules sends writes that the schema or a tombstone must keep from having an effect.
+// checkRules sends writes that the schema, a tombstone or a receipt must keep from having an effect.
 func (r round) checkRules() {
 	for _, c := range []struct {
 		edge *pb.Edge
@@ -236,6 +241,9 @@ func (r round) checkRules() {
 	credit := &pb.IncrByRequest{Increment: r.increment("user:$01/credits", 1)}
 	if resp := call(r.server, r.counters.IncrBy, credit); resp.Changed {
 		r.t.Errorf("round %d: an increment crossed the maximum of its metric: %v", r.number, resp)
+	}
+	if err := r.incrementPeriodWithReceipt(); reason(err) != "CONDITION_FAILED" {
+		r.t.Errorf("round %d: an increment of a period with a used receipt returns %v", r.number, err)
 	}
 }
 
@@ -262,9 +270,14 @@ func (s *server) write(want *contents, lastRound int) {
 		delete(want.edges, name)
 	}
 	want.derived["user:1/likes_received"] += 2 - 1
-	for _, name := range []string{"note:1/views", "tag:go/uses", "key:daily1"} {
+	want.derived["user:1/daily_likes"] += 2 - 1
+	want.periods["user:1/daily_likes"][at(today)] += 2 - 1
+	for _, name := range []string{"note:1/views", "note:1/plays", "tag:go/uses", "key:daily1"} {
 		call(s, s.counters.IncrBy, &pb.IncrByRequest{Increment: r.increment(name, 5)})
 		want.counters[name] = counterValue{want.counters[name].value + 5, want.counters[name].expireAt}
 	}
+	want.periods["note:1/plays"][at(today)] += 5
+	want.derived["user:1/plays_received"] += 5
+	want.periods["user:1/plays_received"][at(today)] += 5
 	s.verify(want)
 }
