@@ -239,8 +239,72 @@ func TestFormatsMatchGolden(t *testing.T) {
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
 	line("page token",
 		[]byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Cluster: 7}}.Encode(graphtest.PageKey, &q)))
+	addPeriodFormats(t, line)
+	line("key totals checkpoint", codec.RankingCheckpointKey(3, ""))
+	line("totals checkpoint", codec.TotalsCheckpoint{
+		Position: 300, Timeline: 4, First: 700,
+		Slots: []codec.SlotTotals{{}, {Known: true, Totals: graph.Totals{
+			{ID: graph.EdgeTotal(1), Low: 5}, {ID: graph.MetricTotal(2, 3), High: -1, Low: 1 << 63},
+		}}},
+	}.Encode())
 
 	goldentest.Check(t, "formats.txt", []byte(b.String()))
+}
+
+// addPeriodFormats calls line with the encodings that involve the periods of a metric.
+func addPeriodFormats(t *testing.T, line func(name string, v []byte)) {
+	const now = 1_700_000_000_000_000
+	calendar := graph.Calendar{Step: 24 * time.Hour, Offset: -330 * time.Minute}
+	total := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 3}
+	period := total
+	period.Period = calendar.PeriodOf(now)
+
+	ref := codec.AppendPeriodRef(&period, calendar, nil)
+	line("key periods", ref.Row)
+	line("field of period", []byte{byte(ref.Field)})
+	line("key receipt of period", codec.ReceiptRef(&total, codec.PeriodReceipt("r", period.Period)).Row)
+	line("cmd trim periods", codec.EncodeTrimPeriods([][]byte{ref.Row}))
+
+	increment := func(e graph.CounterEdit) []byte {
+		e.Kind = counter.Add
+		e.Value = 5
+		return graphtest.EditCommand("", e)
+	}
+	line("cmd increment with time", increment(graph.CounterEdit{Counter: total, Time: now}))
+	line("cmd increment of period", increment(graph.CounterEdit{Counter: period}))
+	line("cmd increment of total", increment(graph.CounterEdit{Counter: total, TotalOnly: true}))
+
+	w := codec.RowWriter{ChangeLog: true, CommitTime: 9}
+	owner := graph.ListKey{Vertex: total.Vertex}
+	w.Add(&codec.Record{
+		Position: 5, Kind: codec.RecPeriod, List: owner, Metric: 3, Period: period.Period, Value: 4, Delta: -1,
+	})
+	w.Add(&codec.Record{
+		Position: 6, Kind: codec.RecDerived, List: owner, Metric: 4, Period: period.Period, Value: -1,
+		Source: codec.StreamPosition{Shard: 2, Position: 300},
+	})
+	line("row of period changes", w.Buf)
+
+	fanOut := codec.FanOutKey{
+		Counter: codec.DerivedName{Vertex: 1, Metric: 2, Over: 4}, Vertex: total.Vertex, Period: period.Period,
+	}
+	line("cmd fan out period", codec.EncodeFanOutStep(fanOut))
+	line("cmd start waiting fan-outs", codec.EncodeFanOutStep(codec.FanOutKey{}))
+	line("key fan-out of period", fanOut.RowKey())
+	line("waiting fan-out", codec.FanOut{Key: fanOut, Next: 5}.Encode())
+
+	corrections := codec.Corrections{Incident: 7, Deltas: []codec.Correction{{Counter: period, Delta: -2}}}
+	line("cmd correct period", corrections.Encode())
+
+	schema, err := graph.ParseSchema([]byte(`
+vertices:
+  - {name: user, metrics: [{name: reach, derived: {sum: views, over: published}, periods: {step: 1d, keep: 7d}}]}
+  - {name: note, metrics: [{name: views, periods: {step: 1d, keep: 9d, since: '2020-01-01T00:00:00Z'}},
+      {name: plays, periods: {step: 1h, keep: 1d, utc_offset: '-05:30'}}]}
+edges: [{name: published, from: user, to: note}]
+rankings: [{name: trending, metric: views, window: 3d}]`))
+	graphtest.Must(t, err)
+	line("schema with periods", schema.Encode())
 }
 
 func sampleRecords() []codec.Record {
