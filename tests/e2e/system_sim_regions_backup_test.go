@@ -205,7 +205,7 @@ func (b *memoryBackup) read(ctx context.Context) (*restoredData, error) {
 		return nil, err
 	}
 
-	return data, b.Metrics(ctx, func(c graph.CounterValue) error {
+	return data, b.Metrics(ctx, lookup.Schema, func(c graph.CounterValue) error {
 		if def, _ := lookup.Schema.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric); def.Derived {
 			return nil
 		}
