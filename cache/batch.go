@@ -134,6 +134,9 @@ func (b *batch) kindOf(column *graph.Lookup) Kind {
 	case graph.LookupCounter:
 		return KindCounts
 
+	case graph.LookupPeriods, graph.LookupSeries:
+		return 0
+
 	case graph.LookupCount, graph.LookupTopLabels:
 		// Packed counts cover the whole list of one variant. A count by time needs the edges.
 		if b.window.IsAll() && !column.AllVariants {

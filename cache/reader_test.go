@@ -242,3 +242,16 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 		t.Errorf("recorded %d reads in a second, want about %d", top.samples, samplesPerHalfLife)
 	}
 }
+
+// No entry holds periods. A request for one would name a list that does not exist.
+func TestWindowsOfMetricsLoadNoEntries(t *testing.T) {
+	l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
+	poller.record(0, time.Now(), 1, 0)
+	qs := []graph.Lookup{{Kind: graph.LookupPeriods, Metric: 1}, {Kind: graph.LookupSeries, Metric: 1}}
+
+	_, err := NewReader(l, l, poller).Lookup(
+		t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), make([]graph.LookupResult, len(qs)))
+	if err != nil || l.requests[0] != len(qs) || len(l.requests) != 1 {
+		t.Errorf("got requests %v and error %v, want only storage reads", l.requests, err)
+	}
+}
