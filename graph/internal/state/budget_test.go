@@ -222,3 +222,48 @@ func TestReceiptsOfDeletedVertexAreRemovedInSteps(t *testing.T) {
 		t.Error("the replicas have removed different receipts")
 	}
 }
+
+// The busy notes that come first use up the budget of every entry that starts the waiting fan-outs.
+func TestBusyNotesDoNotStarveWaitingFanOuts(t *testing.T) {
+	schema, err := graph.ParseSchema([]byte(`
+vertices:
+  - {name: user, metrics: [{name: views_received, derived: {sum: views, over: published}}]}
+  - {name: note, metrics: [{name: views}]}
+edges: [{name: published, from: user, to: note}]
+`))
+	graphtest.Must(t, err)
+	s := newTestClusterWithSchema(t, 1, schema)
+	m := s.machines[0]
+
+	const notes, rounds = 5, 3
+	s.mutateFully(m, graph.Changed, generate(notes, func(i uint64) graph.Mutation {
+		return graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i, Dst: i, Time: 1}
+	})...)
+	views := generate(notes, func(i uint64) graph.CounterEdit {
+		note := graph.Vertex{Type: 2, ID: i}
+		return graph.CounterEdit{Counter: graph.CounterRef{Vertex: note, Metric: 1}, Kind: counter.Add, Value: 2}
+	})
+
+	s.workLimit = 10
+	for range rounds {
+		for _, view := range views {
+			s.apply(m, true, graphtest.EditCommand("", view))
+		}
+
+		// These are the steps of a leader.
+		s.apply(m, true, codec.EncodeFanOutStep(codec.FanOutKey{}))
+		for _, f := range m.Applied().FanOuts {
+			if !f.IsWaiting() {
+				s.apply(m, true, codec.EncodeFanOutStep(f.Key))
+			}
+		}
+	}
+
+	for id := range uint64(notes) {
+		author := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: id}, Metric: 1}
+		got, err := m.Counters().Get(codec.CounterRowRef(&author), 0)
+		if err != nil || got.Value != 2*rounds {
+			t.Errorf("author %d has %d views and the error %v, want %d", id, got.Value, err, 2*rounds)
+		}
+	}
+}

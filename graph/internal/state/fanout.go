@@ -127,10 +127,15 @@ func (dc *derivedCounters) applyFanOut(key codec.FanOutKey) error {
 	return dc.continueFanOut(f)
 }
 
-// startWaitingFanOuts sends the changes that have been collected, as far as the work budget allows.
+// startWaitingFanOuts sends the changes that have been collected, as far as the work budget allows. The other fan-outs
+// stop waiting, so the leader continues them one by one. Busy vertices before them could otherwise starve them.
 func (dc *derivedCounters) startWaitingFanOuts() error {
 	for i, f := range slices.Clone(dc.fanOuts.list) {
-		if !f.IsWaiting() || !dc.work.allows(i) {
+		if !f.IsWaiting() {
+			continue
+		}
+		if f.Next != 0 && !dc.work.allows(i) {
+			dc.fanOuts.put(codec.FanOut{Key: f.Key, Current: f.Next})
 			continue
 		}
 
