@@ -14,7 +14,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -355,22 +354,13 @@ func (s partScan) run(ctx context.Context) error {
 // visitRow ignores a malformed counter row, which verifyRow reports.
 func (s partScan) visitRow(ctx context.Context, row *view.StoredRow) error {
 	schema := s.view.Schema
-	periods, isPeriods := codec.ParsePeriodKey(row.Key)
-
 	switch {
-	case isPeriods:
-		def, ok := schema.MetricByID(periods.Vertex.Type, periods.Metric)
-		if ok && def.Derived {
-			_ = periods.ForEachPeriod(row.Value, func(p graph.PeriodValue) {
-				s.emit(DerivedPart{Owner: periods.Vertex, Metric: def.ID, Period: p.Period, Value: p.Value})
-			})
-		}
-
-	case row.Kind == codec.FamilyCounter && row.Owner.Type <= graph.MaxTypeID:
-		values, err := counter.ParseRow(row.Value)
-		for _, def := range schema.Metrics(row.Owner.Type) {
-			if def.Derived && err == nil {
-				s.emit(DerivedPart{Owner: row.Owner, Metric: def.ID, Value: values.Get(uint16(def.ID)-1, s.now).Value})
+	case codec.HoldsCounters(row.Key):
+		counters, _ := codec.AppendCounters(nil, schema, row.Key, row.Value, s.now)
+		for _, c := range counters {
+			ref := c.Counter
+			if def, ok := schema.MetricByID(ref.Vertex.Type, ref.Metric); ok && def.Derived {
+				s.emit(DerivedPart{Owner: ref.Vertex, Metric: ref.Metric, Period: ref.Period, Value: c.Value})
 			}
 		}
 

@@ -6,7 +6,6 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/kv/counter"
 )
 
 // An Edge is an edge in a backup.
@@ -68,44 +67,19 @@ func (a *Archive) readList(def *graph.EdgeTypeDef, l graph.ListKey, fn func(Edge
 // the archive.
 func (a *Archive) Metrics(ctx context.Context, schema *graph.Schema, fn func(graph.CounterValue) error) error {
 	return a.Rows(0, graph.NumSlots-1, func(key, row []byte) error {
-		if v, ok := codec.ParseMetricsKey(key); ok {
-			return readMetrics(v, row, fn)
+		if !codec.HoldsCounters(key) {
+			return ctx.Err()
 		}
-		if r, ok := codec.ParsePeriodKey(key); ok {
-			return readPeriods(r, schema, row, fn)
+
+		counters, err := codec.AppendCounters(nil, schema, key, row, 0)
+		for _, c := range counters {
+			if c.Counter.Key != "" {
+				continue
+			}
+			if err := fn(c); err != nil {
+				return err
+			}
 		}
-		return ctx.Err()
+		return err
 	})
-}
-
-func readPeriods(r codec.PeriodRow, schema *graph.Schema, encoded []byte, fn func(graph.CounterValue) error) error {
-	periods, err := r.Counters(schema, encoded)
-	if err != nil {
-		return err
-	}
-
-	for _, c := range periods {
-		if err := fn(c); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func readMetrics(v graph.Vertex, encoded []byte, fn func(graph.CounterValue) error) error {
-	row, err := counter.ParseRow(encoded)
-	if err != nil {
-		return err
-	}
-	for field := range uint16(row.Fields()) {
-		c := row.Get(field, 0) // A metric never expires, so the time is irrelevant.
-		if !c.Exists {
-			continue
-		}
-		ref := graph.CounterRef{Vertex: v, Metric: graph.Metric(field + 1)}
-		if err := fn(graph.CounterValue{Counter: ref, Value: c.Value, Exists: true}); err != nil {
-			return err
-		}
-	}
-	return nil
 }

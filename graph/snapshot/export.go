@@ -11,7 +11,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/counter"
 )
 
 // ExportQuery selects what to export: the values of some vertices if Vertices is not 0, all counters if
@@ -161,10 +160,8 @@ func (x *exporter) run(from ExportCursor) error {
 		switch {
 		case isList && len(page) == 0 && !x.q.Counters && selectsDir && x.selects(l.Type):
 			err = x.readList(l, from.Neighbor)
-		case x.q.Counters && codec.IsCounterKey(x.out.Next.Row):
+		case x.q.Counters && codec.HoldsCounters(x.out.Next.Row):
 			err = x.readCounters(x.out.Next.Row, x.addCounter)
-		case x.q.Counters:
-			err = x.readPeriods(x.out.Next.Row)
 		}
 		if err != nil {
 			return err
@@ -272,51 +269,16 @@ func (x *exporter) readCounters(key []byte, emit func(graph.CounterValue)) error
 	if err != nil {
 		return fmt.Errorf("read the counter row with key %x: %w", key, err)
 	}
-	row, err := counter.ParseRow(value)
+	counters, err := codec.AppendCounters(nil, x.snapshot.schema, key, value, x.snapshot.logTime)
 	if err != nil {
 		return fmt.Errorf("read the counter row with key %x: %w", key, err)
 	}
 
-	ref := graph.CounterRef{}
-	if kind := binary.BigEndian.Uint16(key[2:]); kind == codec.TypeFreeKey {
-		ref.Key = string(key[4:])
-	} else {
-		ref.Vertex = graph.Vertex{Type: graph.VertexType(kind), ID: binary.BigEndian.Uint64(key[4:])}
-	}
-
-	for field := range uint16(row.Fields()) {
-		c := row.Get(field, x.snapshot.logTime)
-		if !c.Exists || x.snapshot.schema.MetricDropped(ref.Vertex.Type, graph.Metric(field+1)) {
-			continue
+	for _, c := range counters {
+		if !x.snapshot.schema.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric) {
+			emit(c)
+			x.size += 64 + len(c.Counter.Key)
 		}
-
-		if ref.Key == "" {
-			ref.Metric = graph.Metric(field + 1)
-		}
-		emit(graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt})
-		x.size += 64 + len(ref.Key)
 	}
-
-	return nil
-}
-
-// readPeriods exports the periods in the current row, if it is a row of periods.
-func (x *exporter) readPeriods(key []byte) error {
-	row, ok := codec.ParsePeriodKey(key)
-	if !ok {
-		return nil
-	}
-
-	value, err := x.rows.Value()
-	if err != nil {
-		return fmt.Errorf("read the row of periods with key %x: %w", key, err)
-	}
-	periods, err := row.Counters(x.snapshot.schema, value)
-	if err != nil {
-		return fmt.Errorf("read the row of periods with key %x: %w", key, err)
-	}
-
-	x.out.Counters = append(x.out.Counters, periods...)
-	x.size += 64 * len(periods)
 	return nil
 }

@@ -37,6 +37,49 @@ func ParseMetricsKey(key []byte) (graph.Vertex, bool) {
 	return v, ok && len(key) == len(VertexPrefix{})+1 && key[len(key)-1] == FamilyCounter
 }
 
+// HoldsCounters reports whether a row holds the metrics of a vertex, periods of a metric, or a free-form counter.
+func HoldsCounters(key []byte) bool {
+	_, isPeriods := ParsePeriodKey(key)
+	return isPeriods || IsCounterKey(key)
+}
+
+// AppendCounters appends the counters of a row that exist at the given time. Only a free-form counter can expire.
+// HoldsCounters must be true for key. It omits periods if the schema has another calendar for their metric.
+func AppendCounters(
+	counters []graph.CounterValue, s *graph.Schema, key, value []byte, now int64,
+) ([]graph.CounterValue, error) {
+	periods, isPeriods := ParsePeriodKey(key)
+	if isPeriods && !periods.isDeclared(s) {
+		return counters, nil
+	}
+
+	row, err := counter.ParseRow(value)
+	if err != nil {
+		return counters, err
+	}
+
+	owner, isMetrics := ParseMetricsKey(key)
+	for field := range uint16(row.Fields()) {
+		c := row.Get(field, now)
+		if !c.Exists {
+			continue
+		}
+
+		var ref graph.CounterRef
+		switch {
+		case isPeriods:
+			ref = graph.CounterRef{Vertex: periods.Vertex, Metric: periods.Metric, Period: periods.Period(field)}
+		case isMetrics:
+			ref = graph.CounterRef{Vertex: owner, Metric: graph.Metric(field + 1)}
+		default:
+			ref.Key = string(key[4:])
+		}
+		counters = append(counters,
+			graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt})
+	}
+	return counters, nil
+}
+
 // AddMetrics adds the metrics in the row of a vertex of type t to totals.
 func AddMetrics(totals *graph.Totals, t graph.VertexType, value []byte) error {
 	row, err := counter.ParseRow(value)

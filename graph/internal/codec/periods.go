@@ -45,8 +45,13 @@ func (r PeriodRow) Period(field uint16) graph.Period { return r.First + graph.Pe
 
 // IsKept reports whether the schema has a use for the row at the given time.
 func (r PeriodRow) IsKept(s *graph.Schema, now int64) bool {
+	return r.isDeclared(s) && s.PeriodsOf(r.Vertex.Type, r.Metric).Keeps(r.Period(PeriodsPerRow-1), now)
+}
+
+// isDeclared reports whether the schema gives the row's calendar to its metric.
+func (r PeriodRow) isDeclared(s *graph.Schema) bool {
 	ps := s.PeriodsOf(r.Vertex.Type, r.Metric)
-	return ps.Keeps(r.Period(PeriodsPerRow-1), now) && ps.Calendar == r.Calendar
+	return ps != nil && ps.Calendar == r.Calendar
 }
 
 // appendSeriesPrefix appends the prefix of the slot's rows that have the metric and the calendar of r.
@@ -93,30 +98,6 @@ func ParsePeriodKey(key []byte) (r PeriodRow, ok bool) {
 	r.First = graph.Period(binary.BigEndian.Uint32(key[seriesPrefixSize:]))
 	r.Vertex.ID = binary.BigEndian.Uint64(key[seriesPrefixSize+4:])
 	return r, true
-}
-
-// ForEachPeriod calls fn with each period in the stored value of the row, oldest first.
-func (r PeriodRow) ForEachPeriod(value []byte, fn func(graph.PeriodValue)) error {
-	row, err := counter.ParseRow(value)
-	for field := range uint16(row.Fields()) {
-		if c := row.Get(field, 0); c.Exists && err == nil { // A period has no expiry time of its own.
-			fn(graph.PeriodValue{Period: r.Period(field), Value: c.Value})
-		}
-	}
-	return err
-}
-
-// Counters returns the periods in the stored value of the row, unless the schema has another calendar for its metric.
-func (r PeriodRow) Counters(s *graph.Schema, value []byte) (counters []graph.CounterValue, err error) {
-	if ps := s.PeriodsOf(r.Vertex.Type, r.Metric); ps == nil || ps.Calendar != r.Calendar {
-		return nil, nil
-	}
-
-	err = r.ForEachPeriod(value, func(p graph.PeriodValue) {
-		ref := graph.CounterRef{Vertex: r.Vertex, Metric: r.Metric, Period: p.Period}
-		counters = append(counters, graph.CounterValue{Counter: ref, Value: p.Value, Exists: true})
-	})
-	return counters, err
 }
 
 // EncodeTrimPeriods returns the command that deletes those of the given rows that are no longer kept.

@@ -132,6 +132,7 @@ func (s viewSource) scanPeriods(
 
 	it := s.rows
 	scores := map[uint64]graph.Score{}
+	var periods []graph.CounterValue
 	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); ok = it.Next() {
 		rows++
 		value, err := it.Value()
@@ -139,15 +140,15 @@ func (s viewSource) scanPeriods(
 			return 0, err
 		}
 
-		row, _ := codec.ParsePeriodKey(it.Key())
-		err = row.ForEachPeriod(value, func(p graph.PeriodValue) {
-			if s.periods.Since <= p.Period && p.Period < s.periods.Until {
-				scores[row.Vertex.ID] = scores[row.Vertex.ID].Plus(graph.ScoreOf(p.Value))
-			}
-		})
-		if err != nil {
+		if periods, err = codec.AppendCounters(periods[:0], s.view.Schema, it.Key(), value, 0); err != nil {
 			return 0, err
 		}
+		for _, p := range periods {
+			if c := p.Counter; s.periods.Since <= c.Period && c.Period < s.periods.Until {
+				scores[c.Vertex.ID] = scores[c.Vertex.ID].Plus(graph.ScoreOf(p.Value))
+			}
+		}
+
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}

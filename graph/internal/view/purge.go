@@ -8,7 +8,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/counter"
 )
 
 // NextPurge plans the next step of deleting the rows of types dropped from the schema. v.Purge must
@@ -158,15 +157,8 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	row, err := counter.ParseRow(value)
-	if err != nil {
-		return false, err
-	}
 
-	for field := range uint16(row.Fields()) {
-		if row.Get(field, 0).Exists && d.metric(owner.Type, graph.Metric(field+1)) {
-			return true, nil
-		}
-	}
-	return false, nil
+	counters, err := codec.AppendCounters(nil, d.after, it.Key(), value, 0)
+	isDropped := func(c graph.CounterValue) bool { return d.metric(owner.Type, c.Counter.Metric) }
+	return slices.ContainsFunc(counters, isDropped), err
 }

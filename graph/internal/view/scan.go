@@ -51,27 +51,23 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 				continue
 			}
 
-		case codec.IsCounterKey(row.Key):
-			row.Kind = codec.FamilyCounter
-			row.Owner = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(row.Key[2:])), ID: 0}
-			if row.Owner.Type <= graph.MaxTypeID {
-				row.Owner.ID = binary.BigEndian.Uint64(row.Key[4:])
+		case codec.HoldsCounters(row.Key):
+			if codec.IsCounterKey(row.Key) {
+				row.Kind = codec.FamilyCounter
+				row.Owner = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(row.Key[2:])), ID: 0}
+				if row.Owner.Type <= graph.MaxTypeID {
+					row.Owner.ID = binary.BigEndian.Uint64(row.Key[4:])
+				}
 			}
+
 			value, err := it.Value()
 			if err != nil {
 				return err
 			}
-			row.Value = append([]byte(nil), value...)
+			row.Value = bytes.Clone(value)
 			ok = it.Next()
 
 		default:
-			if _, isPeriods := codec.ParsePeriodKey(row.Key); isPeriods {
-				value, err := it.Value()
-				if err != nil {
-					return err
-				}
-				row.Value = bytes.Clone(value)
-			}
 			ok = it.Next()
 		}
 
