@@ -122,6 +122,13 @@ func plantedBugs() []plantedBug {
 		}}},
 		bug("window count ignores the tail", "edgelist/list.go",
 			"upto := l.head.tree.count", "if $BUG { inHead = 0 }; $OLD"),
+		bug("delete keeps the periods", "graph/internal/state/periods.go",
+			"return effect, cs.removePeriods(", "if $BUG { return effect, nil }; $OLD"),
+		bug("edge stays in its old period", "graph/internal/state/derived.go",
+			"oldTime = rec.OldTime", "if !$BUG { $OLD }"),
+		{name: "replay skips periods", procedure: restoreToTimeName, edits: []sourceEdit{
+			{"graph/internal/state/replay.go", "return m.counters.setPeriod(", "if $BUG { return nil }; $OLD"},
+		}},
 		bug("increment misreads a packed count", "graph/internal/view/counters.go",
 			"_, values[metricField(m)] = unpackMetric(n)", "if $BUG { n++ }; $OLD"),
 		bug("packed count misses a blind add", "graph/internal/state/lists.go",

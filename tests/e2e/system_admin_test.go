@@ -53,6 +53,8 @@ func systemAdminOps() []adminOp {
 		{name: "change the limits", run: (*s).changeLimits},
 		{name: "import", run: forToolEdgeTypes((*s).importEdges), usesCLI: true},
 		bulkLoadOp(),
+		{name: "export and import", before: (*s).exportAndImport, usesCLI: true},
+		{name: "undo", rpcs: "Backup.DecodeChanges", before: (*s).undoDeletion, usesCLI: true},
 		{name: "idle", run: (*s).idle},
 		{
 			name: "verify --repair", run: forToolEdgeTypes((*s).repairFromSource),

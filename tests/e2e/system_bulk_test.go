@@ -54,13 +54,8 @@ func (b *bulkRound) prepare(s *systemRun, rng *rand.Rand) error {
 	}
 	for _, c := range s.clients {
 		c.rng = forkRand(rng)
-		for _, v := range c.model.vertices("user", "note", "post") {
-			if !c.model.hidden[v] {
-				continue
-			}
-			if err := c.runVertexJob(vertexUnhide, v); err != nil {
-				return err
-			}
+		if err := c.unhideAll(); err != nil {
+			return err
 		}
 		var deletes []edgeMutation
 		for _, e := range c.model.possibleEdges(b.kinds...) {

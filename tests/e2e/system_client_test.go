@@ -39,6 +39,8 @@ type systemClient struct {
 	replays []replay
 	writers [4]systemWriter
 
+	writeStarted time.Time // when the last write began its first attempt
+
 	conn        *client.Conn
 	connAddrs   []string
 	connRetries int
@@ -119,6 +121,7 @@ func (c *systemClient) write(
 		c.token, c.covered = "", map[any]bool{}
 	}
 	token, retries := "", c.connRetries
+	c.writeStarted = time.Now()
 	err = c.call(func(ctx context.Context, d *daemon) (err error) {
 		token, err = do(ctx, d)
 		inDoubt := isTransient(err) && !nothingChanged(err)

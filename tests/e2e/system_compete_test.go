@@ -71,7 +71,11 @@ type contestOp struct {
 // must give the same responses for some order of the operations that agrees with their start and end times.
 func (c *systemClient) compete() error {
 	// The edges share a list of outgoing edges with its limits, and a list of incoming edges.
-	e, ct := c.drawRecentEdge(), &contest{counters: c.drawCounters(1), started: time.Now()}
+	e, ct := c.drawRecentEdge(), &contest{started: time.Now()}
+
+	// The responses do not reveal the order of all writes, on which the periods of a metric depend.
+	counters := slices.DeleteFunc(c.drawCounters(4), c.model.schema.hasPeriods)
+	ct.counters = counters[:min(1, len(counters))]
 	for _, e := range []modelEdge{
 		e, e.kind.edge(e.src, c.drawID(e.kind.to)), e.kind.edge(c.drawID(e.kind.from), e.dst),
 	} {
@@ -296,7 +300,7 @@ func (c *systemClient) contestCounter(n counterName) (op contestOp, err error) {
 		m.counters[n] = append(m.counters[n], revision[counterValue]{value: written})
 		if written.exists {
 			m.counters[n] = append(m.counters[n],
-				revision[counterValue]{value: counterValue{true, written.value, expireAt}})
+				revision[counterValue]{value: counterValue{true, written.value, expireAt, nil}})
 		}
 	}
 	return op, err

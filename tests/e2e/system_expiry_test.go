@@ -153,7 +153,7 @@ func (c *systemClient) incrementExpiring(n counterName) error {
 				state.receiptEnd = now + in.ReceiptTtlSeconds*microsPerSecond
 			}
 			state.used++
-			state.counterValue = counterValue{true, state.value + 1, cmp.Or(state.expireAt, in.ExpireAt)}
+			state.counterValue = counterValue{true, state.value + 1, cmp.Or(state.expireAt, in.ExpireAt), nil}
 			err = errors.Join(err, checkOneOf(n, failure.GetReason(), ""), checkOneOf(n, got.Value, state.value))
 		}
 	}

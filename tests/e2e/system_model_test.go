@@ -122,6 +122,13 @@ func (v edgeValue) properties() map[string]string {
 type counterValue struct {
 	exists          bool
 	value, expireAt int64
+	increments      *incrementLog // only for a metric with periods
+}
+
+// total returns what a read without a window sees of v.
+func (v counterValue) total() counterValue {
+	v.increments = nil
+	return v
 }
 
 // revision is a value that an edge or a counter has had.
@@ -312,7 +319,8 @@ func (m *systemModel) setCounter(n counterName, v counterValue) {
 	m.counters[n] = append(m.counters[n], revision[counterValue]{value: v, acked: time.Now()})
 }
 
-// incremented returns the result of an increment, and false if a limit rejects it.
+// incremented returns the result of an increment, and false if a limit rejects it. It leaves the periods to
+// withIncrement.
 func (m *systemModel) incremented(n counterName, in *pb.Increment) (counterValue, bool) {
 	old := m.counters[n].latest()
 	sum := old.value + in.GetDelta()
@@ -332,9 +340,9 @@ func (m *systemModel) incremented(n counterName, in *pb.Increment) (counterValue
 		return old, false
 	}
 	if old.exists {
-		return counterValue{true, sum, old.expireAt}, true
+		return counterValue{true, sum, old.expireAt, old.increments}, true
 	}
-	return counterValue{true, sum, in.GetExpireAt()}, true
+	return counterValue{exists: true, value: sum, expireAt: in.GetExpireAt()}, true
 }
 
 // changeVertex deletes, hides or unhides a vertex and returns the affected edges.
@@ -459,17 +467,30 @@ func (m *systemModel) derivedCounters() map[counterName]int64 {
 		if metric.sum == "" {
 			continue
 		}
-		for _, owner := range m.listsLike(modelList{kind: m.schema.edgeType(metric.over)}) {
-			owner.kind.to = ""
+		for owner, items := range m.summedItems(metric) {
 			var sum int64
-			for _, item := range v.peers(owner, nil).must {
+			for _, item := range items {
+				if metric.sumsMetric {
+					sum += m.counters[counterName{vertex: item, metric: metric.sum}].latest().value
+					continue
+				}
 				counted := modelList{kind: m.schema.edgeType(metric.sum), in: true}
 				sum += v.weigh(item, counted, metric.weights, nil).least
 			}
-			values[counterName{vertex: owner.vertex(), metric: metric.name}] = sum
+			values[counterName{vertex: owner, metric: metric.name}] = sum
 		}
 	}
 	return values
+}
+
+// summedItems returns the vertices that a derived metric adds up for each of its owners.
+func (m *systemModel) summedItems(metric modelMetric) map[vertexName][]vertexName {
+	items := map[vertexName][]vertexName{}
+	for _, l := range m.listsLike(modelList{kind: m.schema.edgeType(metric.over)}) {
+		l.kind.to = ""
+		items[l.vertex()] = m.converged().peers(l, nil).must
+	}
+	return items
 }
 
 // modelView decides which results one read may return.
@@ -510,7 +531,16 @@ func (v modelView) edgeValues(l modelList, peer vertexName, w *pb.Window) (value
 	return values
 }
 
-func (v modelView) counterValues(n counterName) []counterValue {
+// counterValues returns what a read without a window may return.
+func (v modelView) counterValues(n counterName) (values []counterValue) {
+	for _, state := range v.counterStates(n) {
+		values = append(values, state.total())
+	}
+	return values
+}
+
+// counterStates returns the states that a read may see, newest first.
+func (v modelView) counterStates(n counterName) []counterValue {
 	if v.exact || v.covered[n] {
 		return v.counters[n].since(time.Now(), false)
 	}

@@ -157,7 +157,6 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Cluster.ResetClock":    "has an effect only after most clocks were wrong; see clock_test.go",
 		"Cluster.PromoteRegion": "needs a lost quorum; see promotion_test.go",
 		"Cluster.SwitchRegion":  "needs a standby region; see regions_test.go",
-		"Backup.DecodeChanges":  "serves only the recovery of deleted edges; see undo_test.go in cmd/liana",
 		"Uploads.AbortUpload": "is called only if a fault happens to interrupt an upload; " +
 			"see import_bulk_test.go in cmd/liana",
 	}

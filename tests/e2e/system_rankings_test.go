@@ -43,6 +43,9 @@ func (s modelSchema) rankings() []modelRanking {
 		{name: "friends", vertex: "user", list: modelList{kind: s.edgeType("friend")}},
 		{name: "credit", vertex: "user", metric: "credit"},
 		{name: "popular", vertex: "user", metric: "likes_received"},
+		{name: "most_read", vertex: "note", metric: "reads", window: 20 * time.Hour},
+		{name: "top_authors", vertex: "user", metric: "likes_received", window: 20 * time.Hour},
+		{name: "read_authors", vertex: "user", metric: "reads_received", window: 4 * time.Hour},
 	}
 	if s.extensions > 0 { // This ranking starts from existing edges.
 		rankings = append(rankings,
@@ -53,6 +56,8 @@ func (s modelSchema) rankings() []modelRanking {
 	}
 	return rankings
 }
+
+func (r modelRanking) ranksPeriods() bool { return r.metric != "" && r.window > 0 }
 
 func (r modelRanking) yaml() string {
 	options := "count: " + r.list.kind.name
@@ -93,6 +98,10 @@ func (v modelView) rankedCounts(r modelRanking, since int64) map[vertexName]coun
 	if r.metric != "" {
 		derived = v.derivedCounters()
 	}
+	var logs map[counterName]*incrementLog
+	if r.ranksPeriods() {
+		logs = v.allIncrementLogs()
+	}
 	if !r.list.in {
 		r.list.kind.to = ""
 	}
@@ -101,10 +110,17 @@ func (v modelView) rankedCounts(r modelRanking, since int64) map[vertexName]coun
 		switch sum, isDerived := derived[n]; {
 		case r.metric == "":
 			b = v.weigh(vertex, r.list, r.weights, window)
+		case r.ranksPeriods() && v.exact:
+			b = logs[n].sum(since, math.MaxInt64)
 		case isDerived && v.exact:
 			b = countBounds{sum, sum}
 		case isDerived: // The model has no history of derived counters.
 			b = countBounds{0, math.MaxInt64}
+		case r.ranksPeriods():
+			for _, log := range v.incrementLogs(n) {
+				sum := log.sum(since, math.MaxInt64)
+				b = countBounds{max(0, min(b.least, sum.least)), max(b.most, sum.most)}
+			}
 		default:
 			for _, value := range v.counterValues(n) {
 				b = countBounds{max(0, min(b.least, value.value)), max(b.most, value.value)}
@@ -158,10 +174,19 @@ func (d *daemon) checkRanking(ctx context.Context, r modelRanking, limit int, vi
 			err = errors.Join(err, fmt.Errorf("{%v} is missing", omitted))
 		}
 	}
-	if err = errors.Join(err, checkWindowStart(resp.GetSince(), r.window, clockTolerance()+systemTimeout)); err != nil {
+	if err = errors.Join(err, views[0].checkRankingStart(r, resp.GetSince())); err != nil {
 		return fmt.Errorf("the top %d of %s are {%v}: %w", limit, r.name, resp, err)
 	}
 	return nil
+}
+
+func (v modelView) checkRankingStart(r modelRanking, since int64) error {
+	if !r.ranksPeriods() {
+		return checkWindowStart(since, r.window, clockTolerance()+systemTimeout)
+	}
+
+	computed := clusterTimeSince(time.Now().Add(-systemTimeout))
+	return v.schema.calendar.checkStart("the start of the window", since, computed.minus(r.window))
 }
 
 func (c *systemClient) getRanking() error {
@@ -171,9 +196,9 @@ func (c *systemClient) getRanking() error {
 	return c.call(func(ctx context.Context, d *daemon) error { return d.checkRanking(ctx, r, limit, v) })
 }
 
-// checkRankings waits until every node returns exactly the model's rankings. That takes a while after the last
-// write, so it skips some rounds.
-func (s *systemRun) checkRankings(rng *rand.Rand) error {
+// checkRankingsAndTotals waits until every node returns exactly the model's rankings and totals. That takes a while
+// after the last write, so it skips some rounds.
+func (s *systemRun) checkRankingsAndTotals(rng *rand.Rand) error {
 	if !s.isLastRound && rng.Intn(4) > 0 {
 		return nil
 	}
@@ -190,5 +215,6 @@ func (s *systemRun) checkRankings(rng *rand.Rand) error {
 			}))
 		})
 	}
+	group.Go(func() error { return s.abortOn(s.onEveryNode(rng, s.checkTotals)) })
 	return group.Wait()
 }

@@ -25,6 +25,8 @@ func systemReads() []clientOp {
 		{"Graph.GetRanking", 1, (*systemClient).getRanking},
 		{"Counters.Get", 1, (*systemClient).getCounter},
 		{"Counters.BatchGet", 2, (*systemClient).batchGetCounters},
+		{"periods of a metric", 2, (*systemClient).getPeriods},
+		{"windows of a feed page", 1, (*systemClient).getMetricWindows},
 		{"RESP read", 1, (*systemClient).readRESP},
 	}
 }
@@ -447,7 +449,7 @@ func (c *systemClient) getVertices() error {
 }
 
 func counterValueOf(c *pb.Counter) counterValue {
-	return counterValue{c.GetExists(), c.GetValue(), c.GetExpireAt()}
+	return counterValue{exists: c.GetExists(), value: c.GetValue(), expireAt: c.GetExpireAt()}
 }
 
 // drawRecentCounter returns a random counter, preferring those that the session wrote.

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
@@ -24,14 +26,19 @@ type systemBackup struct {
 	data          *memoryBackup // only in a simulation, which the liana command cannot reach
 }
 
+// describeBackup returns what a restore of the present state must lead to. No client may be writing.
+func (s *systemRun) describeBackup() systemBackup {
+	b := systemBackup{schema: s.schema, schemaVersion: s.schemaVersion}
+	for _, c := range s.clients {
+		b.restoreModels = append(b.restoreModels, c.model.snapshot())
+	}
+	return b
+}
+
 func (s *systemRun) backup(rng *rand.Rand) (err error) {
 	defer s.pauseClients()()
 
-	s.lastBackup = systemBackup{schema: s.schema, schemaVersion: s.schemaVersion}
-	for _, c := range s.clients {
-		s.lastBackup.restoreModels = append(s.lastBackup.restoreModels, c.model.snapshot())
-	}
-
+	s.lastBackup = s.describeBackup()
 	if simulation != nil {
 		if s.lastBackup.data, err = s.takeBackup(rng); err != nil {
 			return err
@@ -75,6 +82,60 @@ func restoreProcedure() procedure {
 		}
 	}
 	return procedure{name: "restore", needs: systemConfig{cluster: true, sink: true}, rounds: rounds}
+}
+
+const restoreToTimeName = "restore-to-time"
+
+// restoreToTimeProcedure restores a time between two rounds. The change logs must add the first round to the backup,
+// and nothing of the second.
+func restoreToTimeProcedure() procedure {
+	rounds := func(faults systemFault) []systemRound {
+		var until time.Time
+		chooseTime := func(s *systemRun, _ *rand.Rand) error {
+			data := s.lastBackup.data
+			s.lastBackup = s.describeBackup()
+			s.lastBackup.data = data
+
+			// The time must be between the same writes on the clock of every shard.
+			until = time.Now().Add(clockTolerance())
+			time.Sleep(2 * clockTolerance())
+			return nil
+		}
+		rollForward := func(s *systemRun, rng *rand.Rand) error { return s.rollBackupForward(rng, until) }
+
+		return []systemRound{
+			{admin: adminOp{name: "backup", run: (*systemRun).backup}, fault: faults},
+			{admin: adminOp{name: "later writes", before: chooseTime, after: rollForward}, fault: faults},
+			{admin: restoreOp(), fault: faults},
+		}
+	}
+	return procedure{name: restoreToTimeName, needs: systemConfig{cluster: true}, rounds: rounds}
+}
+
+// rollBackupForward replays the change logs on the latest backup of a simulation, as `liana restore --to-time` does.
+func (s *systemRun) rollBackupForward(rng *rand.Rand, until time.Time) error {
+	round, err := s.readChangeLogs(rng, nil)
+	if err != nil {
+		return err
+	}
+
+	data := s.lastBackup.data
+	err = data.Replay(s.ctx, until.UnixMicro(), 0, func(add func(row []byte) error) error {
+		for _, resp := range round {
+			for _, row := range resp.GetRows() {
+				if err := add(row); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	faults, err := data.verifyAndRepair(s.ctx)
+	return cmp.Or(err, checkOneOf("faults after the replay", faults, 0))
 }
 
 // replaceCluster replaces the cluster with one that awaits a restore. The faults of the round need nodes that have

@@ -79,16 +79,29 @@ func (w modelWeights) option() string {
 	return ", weights: " + string(text)
 }
 
+// of returns the weight of an edge with the given labels.
+func (w modelWeights) of(labels labelSet) (weight int64) {
+	if w == nil {
+		return 1
+	}
+	for _, label := range labels.list() {
+		weight += w[label]
+	}
+	return weight
+}
+
 type modelMetric struct {
 	vertex, name string
 	limit        int64  // if positive, the schema restricts values to [-limit, limit]
 	sum, over    string // if derived: the edge type counted, and the type linking owner to items
+	sumsMetric   bool   // sum names a metric of the items instead
 	weights      modelWeights
+	periods      bool
 }
 
 // modelSchema describes a schema by the changes that led to it.
 type modelSchema struct {
-	// Each extension adds an edge type and a derived metric that has to be backfilled. The first
+	// Each extension adds an edge type and two derived metrics that have to be backfilled. The first
 	// also appends a destination type to both edge types of the derived metrics.
 	extensions int
 	// Each generation renames one edge type and metric, and replaces another. It also changes the weights of a
@@ -100,6 +113,8 @@ type modelSchema struct {
 	permanentOnly bool
 	// onlyRanking, if not empty, omits the rankings with other names.
 	onlyRanking string
+	// calendar is that of all metrics with periods.
+	calendar modelCalendar
 }
 
 const (
@@ -179,21 +194,30 @@ func (s modelSchema) neighborTypes(l modelList) []string {
 func (s modelSchema) metrics() []modelMetric {
 	metrics := []modelMetric{
 		{vertex: "note", name: "views"}, {vertex: "post", name: "views"},
+		{vertex: "note", name: "reads", periods: true}, {vertex: "post", name: "reads", periods: true},
 		{vertex: "user", name: "credit", limit: 10 + int64(s.slack)},
-		{vertex: "user", name: "likes_received", sum: "like", over: "published"},
-		{vertex: "user", name: "stars", sum: "rate", over: "published", weights: modelWeights{"1": -2, "3": 1}},
+		{vertex: "user", name: "likes_received", sum: "like", over: "published", periods: true},
+		{vertex: "user", name: "views_received", sum: "views", over: "published", sumsMetric: true},
+		{vertex: "user", name: "reads_received", sum: "reads", over: "published", sumsMetric: true, periods: true},
+		{
+			vertex: "user", name: "stars", sum: "rate", over: "published", weights: modelWeights{"1": -2, "3": 1},
+			periods: true,
+		},
 		{
 			vertex: "user", name: "karma", sum: "react", over: "published",
 			weights: modelWeights{"a": 2, "a b": -3, "👍": int64(s.generation)},
 		},
 	}
 	if !s.permanentOnly {
-		metrics = append(metrics, modelMetric{vertex: "post", name: s.renamed()},
-			modelMetric{vertex: "note", name: s.dropped()})
+		metrics = append(metrics, modelMetric{vertex: "post", name: s.renamed(), periods: true},
+			modelMetric{vertex: "note", name: s.dropped(), periods: true})
 	}
 	for i := range s.extensions {
 		metrics = append(metrics, modelMetric{
-			vertex: "user", name: fmt.Sprint("authors_liked", i), sum: "published", over: "like",
+			vertex: "user", name: fmt.Sprint("authors_liked", i), sum: "published", over: "like", periods: i%2 == 0,
+		}, modelMetric{
+			vertex: "user", name: fmt.Sprint("reads_liked", i), sum: "reads", over: "like", sumsMetric: true,
+			periods: i%2 == 0,
 		})
 	}
 	return metrics
@@ -219,6 +243,9 @@ func (s modelSchema) yaml() string {
 				options = fmt.Sprintf(", derived: {sum: %s, over: %s%s}", m.sum, m.over, m.weights.option())
 			case m.limit > 0:
 				options = fmt.Sprintf(", min: %d, max: %d", -m.limit, m.limit)
+			}
+			if m.periods {
+				options += s.calendar.option()
 			}
 			fmt.Fprintf(&b, "  - {%s%s}\n", nameFields(m.name), options)
 		}

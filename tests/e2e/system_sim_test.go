@@ -116,6 +116,7 @@ func simulationProcedures() []procedure {
 		staleSurvivorsProcedure(),
 		returningNodesProcedure(),
 		restoreProcedure(),
+		restoreToTimeProcedure(),
 
 		// Old copies of disks
 		revertOneProcedure(),

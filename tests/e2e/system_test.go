@@ -67,7 +67,7 @@ func checkCasesReached(t *testing.T, seeds []map[string]int) {
 		"writer ID", "replay of a superseded call", "previous label", "edge LABEL_LIMIT_EXCEEDED", "condition holds",
 		"edge CONDITION_FAILED", "tied adds", "add older than a delete", "edge WRITE_TOO_OLD", "edge expired",
 		"cleared edges", "bulk load of react", "bulk load rejected because of deletes", "repeated receipt",
-		"partial update", "receipt expired",
+		"partial update", "receipt expired", "refused window", "undo",
 	} {
 		if !slices.ContainsFunc(seeds, func(counts map[string]int) bool { return counts[name] > 0 }) {
 			t.Errorf("no default seed reached the case %q", name)
@@ -147,6 +147,7 @@ func newSystemRun(t *testing.T, seed int64) *systemRun {
 		operating: semaphore.NewWeighted(systemClients), hurry: make(chan struct{}), alarmsEnd: map[*process]int{},
 	}
 	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
+	s.schema.calendar = newModelCalendar(seed)
 	s.isDefaultSeed = seed < int64(len(systemConfigs()))
 	s.ctx, s.abort = context.WithCancelCause(t.Context())
 	t.Cleanup(func() { s.report(seed) })

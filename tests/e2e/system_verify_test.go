@@ -41,7 +41,7 @@ func systemChecks() []systemCheck {
 		{"Changes.Watch", (*systemRun).checkWatcher},
 		{"Sink.GetSinkStatus Sink.ResumeSink", (*systemRun).checkSink},
 		{"archive", (*systemRun).checkArchiveContinues},
-		{"rankings", (*systemRun).checkRankings},
+		{"rankings and Graph.GetTotals", (*systemRun).checkRankingsAndTotals},
 		{"self-repair", (*systemRun).checkNoSelfRepair},
 	}
 }
@@ -99,9 +99,15 @@ func (s *systemRun) resolveCounters(rng *rand.Rand) (err error) {
 		err = errors.Join(err, s.retry(rng, func(ctx context.Context, d *daemon) error {
 			got, err := c.view(pb.ReadLevel_LINEARIZABLE).checkCounters(ctx, d, names)
 			for i, n := range names {
-				if err == nil && c.model.counters[n].uncertain() {
-					c.model.setCounter(n, counterValueOf(got[i]))
+				h := c.model.counters[n]
+				if err != nil || !h.uncertain() {
+					continue
 				}
+
+				if h.latest().total() != counterValueOf(got[i]) {
+					h = h[:len(h)-1]
+				}
+				c.model.setCounter(n, h.latest())
 			}
 			return err
 		}))
@@ -114,7 +120,7 @@ func (s *systemRun) resolveCounters(rng *rand.Rand) (err error) {
 func (s *systemRun) checkReplicas(rng *rand.Rand) error {
 	for _, c := range s.clients {
 		v := c.model.converged()
-		checks := []nodeCall{v.checkAllCounters}
+		checks := append(v.periodChecks(), v.checkAllCounters)
 		for _, t := range s.schema.edgeTypes() {
 			for _, in := range slices.Compact([]bool{false, !t.symmetric}) {
 				kind := t

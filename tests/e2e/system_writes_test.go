@@ -33,6 +33,8 @@ func systemWrites() []clientOp {
 		{"Graph.ClearEdges", 1, (*systemClient).clearEdges},
 		{"add an edge to a hidden vertex", 1, (*systemClient).addToHiddenVertex},
 		{"Counters.IncrBy Counters.BatchIncrBy", 5, (*systemClient).increment},
+		{"increment metrics with periods", 4, (*systemClient).incrementPeriods},
+		{"change an edge of a sum", 4, (*systemClient).changeSummedEdge},
 		{"Counters.Set", 1, (*systemClient).setCounter},
 		{"Counters.Delete", 1, (*systemClient).deleteCounter},
 		{"RESP write", 3, (*systemClient).writeRESP},
@@ -87,6 +89,18 @@ func (c *systemClient) runVertexJob(op vertexOp, v vertexName) error {
 	c.recent = c.model.changeVertex(op, v)
 	slices.SortFunc(c.recent, func(a, b modelEdge) int { return strings.Compare(a.String(), b.String()) })
 	return err
+}
+
+func (c *systemClient) unhideAll() error {
+	for _, v := range c.model.vertices("user", "note", "post") {
+		if !c.model.hidden[v] {
+			continue
+		}
+		if err := c.runVertexJob(vertexUnhide, v); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // changeVertices hides, unhides or deletes several vertices with one call.
@@ -232,9 +246,12 @@ func (c *systemClient) drawExpiryOf(n counterName) int64 {
 	return c.drawExpiry()
 }
 
-// increment increments random counters. It uses a write ID, so the results must be exact despite retries.
 func (c *systemClient) increment() error {
-	names := c.drawCounters(drawFrom(c.rng, 1, 6))
+	return c.incrementCounters(c.drawCounters(drawFrom(c.rng, 1, 6)))
+}
+
+// incrementCounters sends random increments. It uses a write ID, so the results must be exact despite retries.
+func (c *systemClient) incrementCounters(names []counterName) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -251,6 +268,7 @@ func (c *systemClient) increment() error {
 			in.Quota = c.drawQuota(10)
 		}
 		in.Receipt = map[int64]string{-7: "other", -1: "import", 2: "import"}[in.Delta]
+		in.Time = c.drawIncrementTime(n)
 	}
 	c.logf("  %v", req)
 	var resp *pb.BatchIncrByResponse
@@ -314,6 +332,9 @@ func (c *systemClient) applyIncrement(
 		delete(c.covered, n)
 		return checkOneOf(n, failure.GetReason(), "QUOTA_EXCEEDED")
 	}
+	if changed {
+		want = c.model.withIncrement(n, want, in, clusterTimeSince(c.writeStarted))
+	}
 	c.model.setCounter(n, want)
 	if changed {
 		c.model.consumeQuota(n, in.Quota, in.Delta)
@@ -328,7 +349,7 @@ func (c *systemClient) applyIncrement(
 
 func (c *systemClient) setCounter() (err error) {
 	for _, n := range c.drawCounters(1) {
-		v := counterValue{true, c.rng.Int63n(10), c.drawExpiryOf(n)}
+		v := counterValue{true, c.rng.Int63n(10), c.drawExpiryOf(n), c.model.counters[n].latest().increments}
 		c.logf("  %v = %v", n, v)
 		_, err = c.write([]any{n}, func(ctx context.Context, d *daemon) (string, error) {
 			resp, err := d.counters.Set(ctx,
@@ -373,7 +394,8 @@ func (c *systemClient) writeRESP() error {
 		return nil
 	}
 	n := names[0]
-	want, ok := c.model.incremented(n, &pb.Increment{Delta: 3})
+	in := &pb.Increment{Delta: 3}
+	want, ok := c.model.incremented(n, in)
 	command := respCommandOn(n, "INCRBY", "3")
 	if !ok || c.rng.Intn(4) == 0 {
 		want, command = counterValue{}, respCommandOn(n, "DEL")
@@ -385,6 +407,13 @@ func (c *systemClient) writeRESP() error {
 			commands = slices.Insert(commands, 0, []string{"LIANA.TOKEN", c.token})
 		}
 		replies, err := respCommands(ctx, d, commands...)
+		if want.exists {
+			applied := clusterTimeSince(c.writeStarted)
+			if err != nil { // The command may still be in transit.
+				applied.latest += systemTimeout.Microseconds()
+			}
+			want = c.model.withIncrement(n, want, in, applied)
+		}
 		if isTransient(err) {
 			c.logf("  outcome unknown: %v", err)
 			c.model.counters[n] = append(c.model.counters[n], revision[counterValue]{value: want})

@@ -1,0 +1,396 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// The model stores no periods. It remembers each increment with its time, and adds up those that are in the range of a
+// response. A response can include only periods that are kept, so the model never has to forget an increment.
+
+const (
+	// modelKeep is so short that the periods of some results of drawTime have expired.
+	modelKeep = 24 * time.Hour
+	// keepMargin is how much longer than modelKeep a period may be readable.
+	keepMargin = 5 * time.Minute
+)
+
+// modelCalendar divides time into periods. Its times are in Unix microseconds.
+type modelCalendar struct {
+	step   int64
+	origin int64 // the start of any period
+}
+
+// newModelCalendar returns the calendar of a run that starts now. In a simulation, the first period ends within
+// minutes, and the oldest one then expires. Real clocks can be off by an hour, so their runs stay in the middle of a
+// longer period.
+func newModelCalendar(seed int64) modelCalendar {
+	now := time.Now().Truncate(time.Minute)
+	if simulation == nil {
+		return modelCalendar{step: (4 * time.Hour).Microseconds(), origin: now.Add(2 * time.Hour).UnixMicro()}
+	}
+
+	end := now.Add(time.Duration(1+uint64(seed)%4) * time.Minute)
+	return modelCalendar{step: time.Hour.Microseconds(), origin: end.UnixMicro()}
+}
+
+// option returns the YAML to append to the options of a metric.
+func (c modelCalendar) option() string {
+	west := time.Duration(c.origin%c.step) * time.Microsecond
+	return fmt.Sprintf(", periods: {step: %dh, keep: %.0fh, utc_offset: '-%02d:%02d'}",
+		c.step/time.Hour.Microseconds(), modelKeep.Hours(), west/time.Hour, west%time.Hour/time.Minute)
+}
+
+// startOf returns the start of the period that contains t.
+func (c modelCalendar) startOf(t int64) int64 { return t - (t-c.origin%c.step)%c.step }
+
+// timeSpan holds the earliest and the latest value that a time may have, in Unix microseconds.
+type timeSpan struct{ earliest, latest int64 }
+
+// clusterTimeSince returns what the cluster's clock may have shown between start and now.
+func clusterTimeSince(start time.Time) timeSpan {
+	return timeSpan{start.Add(-clockTolerance()).UnixMicro(), time.Now().Add(clockTolerance()).UnixMicro()}
+}
+
+func (s timeSpan) minus(d time.Duration) timeSpan {
+	return timeSpan{s.earliest - d.Microseconds(), s.latest - d.Microseconds()}
+}
+
+func (s timeSpan) atMost(t int64) timeSpan { return timeSpan{min(s.earliest, t), min(s.latest, t)} }
+
+// checkStart returns an error unless got is the start of a period that contains a time of s.
+func (c modelCalendar) checkStart(what string, got int64, s timeSpan) error {
+	if got != c.startOf(got) || got < c.startOf(s.earliest) || got > s.latest {
+		return fmt.Errorf("%s: got %v, want the start of the period of a time from %v to %v",
+			what, time.UnixMicro(got), time.UnixMicro(s.earliest), time.UnixMicro(s.latest))
+	}
+	return nil
+}
+
+// checkRange checks the range with which a call has answered a window at the time now.
+func (c modelCalendar) checkRange(got *pb.PeriodRange, w *pb.Window, now timeSpan) error {
+	first := timeSpan{now.minus(modelKeep + keepMargin).earliest, now.minus(modelKeep).latest}
+	if w.GetSince() != 0 {
+		if w.GetSince() < c.startOf(first.earliest) {
+			return fmt.Errorf("the window {%v} starts before what is kept, but was answered", w)
+		}
+		first = timeSpan{w.GetSince(), w.GetSince()}
+	}
+
+	last := now
+	if w.GetUntil() != 0 {
+		last = now.atMost(w.GetUntil() - 1)
+	}
+	return errors.Join(
+		checkOneOf("the step", got.GetStep(), c.step),
+		c.checkStart("the first period", got.GetSince(), first),
+		c.checkStart("the last period", got.GetUntil()-c.step, last))
+}
+
+// mayRefuse reports whether err is the refusal of a window whose first period may have expired at the time now.
+func (c modelCalendar) mayRefuse(err error, w *pb.Window, now timeSpan) bool {
+	_, details := reasonOf(err)
+	isRefusal := status.Code(err) == codes.InvalidArgument && details["field"] != ""
+	return isRefusal && w.GetSince() != 0 && w.GetSince() < c.startOf(now.minus(modelKeep).latest)
+}
+
+// incrementLog is an immutable list of the increments of a metric, newest first. The empty list is nil.
+type incrementLog struct {
+	delta    int64
+	at       timeSpan
+	previous *incrementLog
+}
+
+func (l *incrementLog) with(delta int64, at timeSpan) *incrementLog {
+	return &incrementLog{delta, at, l}
+}
+
+func (l *incrementLog) withAll(other *incrementLog) *incrementLog {
+	for ; other != nil; other = other.previous {
+		l = l.with(other.delta, other.at)
+	}
+	return l
+}
+
+// sum returns the possible sums of the increments from since to just before until.
+func (l *incrementLog) sum(since, until int64) (b countBounds) {
+	for ; l != nil; l = l.previous {
+		switch {
+		case since <= l.at.earliest && l.at.latest < until:
+			b.least += l.delta
+			b.most += l.delta
+		case since <= l.at.latest && l.at.earliest < until:
+			b.least += min(l.delta, 0)
+			b.most += max(l.delta, 0)
+		}
+	}
+	return b
+}
+
+func (l *incrementLog) checkSum(got, since, until int64) error {
+	if want := l.sum(since, until); got < want.least || got > want.most {
+		return fmt.Errorf("from %v to %v: got %d, want %d to %d",
+			time.UnixMicro(since).UTC(), time.UnixMicro(until).UTC(), got, want.least, want.most)
+	}
+	return nil
+}
+
+// checkCounter checks the sum of a window, and each period if the counter has them.
+func (l *incrementLog) checkCounter(got *pb.Counter) error {
+	r := got.GetRange()
+	err := l.checkSum(got.GetValue(), r.GetSince(), r.GetUntil())
+	for i, value := range got.GetPeriods() {
+		start := r.GetSince() + int64(i)*r.GetStep()
+		err = errors.Join(err, l.checkSum(value, start, start+r.GetStep()))
+	}
+	return err
+}
+
+// checkAnyLog returns an error unless check accepts one of the logs, of which the first is the newest.
+func checkAnyLog(n counterName, logs []*incrementLog, check func(*incrementLog) error) error {
+	if slices.ContainsFunc(logs, func(l *incrementLog) bool { return check(l) == nil }) {
+		return nil
+	}
+	return fmt.Errorf("the periods of %v match none of %d states; in the newest: %w", n, len(logs), check(logs[0]))
+}
+
+func (s modelSchema) hasPeriods(n counterName) bool {
+	return slices.ContainsFunc(s.metrics(), func(m modelMetric) bool {
+		return m.periods && m.vertex == n.vertex.kind && m.name == n.metric
+	})
+}
+
+// withIncrement adds an increment to the log of v if n has periods. The increment was applied at the time applied.
+func (m *systemModel) withIncrement(n counterName, v counterValue, in *pb.Increment, applied timeSpan) counterValue {
+	if m.schema.hasPeriods(n) {
+		v.increments = v.increments.with(in.GetDelta(), applied.atMost(cmp.Or(in.GetTime(), math.MaxInt64)))
+	}
+	return v
+}
+
+// incrementLogs returns the logs that a read of a plain metric may see, newest first.
+func (v modelView) incrementLogs(n counterName) (logs []*incrementLog) {
+	for _, value := range v.counterStates(n) {
+		logs = append(logs, value.increments)
+	}
+	return logs
+}
+
+// allIncrementLogs returns the logs that the metrics with periods converge to. That of a derived metric has an
+// increment for each edge that it counts, or those of the metrics that it sums.
+func (m *systemModel) allIncrementLogs() map[counterName]*incrementLog {
+	logs := map[counterName]*incrementLog{}
+	for _, n := range m.countersWithPeriods() {
+		logs[n] = m.counters[n].latest().increments
+	}
+
+	for _, metric := range m.schema.metrics() {
+		if !metric.periods || metric.sum == "" {
+			continue
+		}
+
+		for owner, items := range m.summedItems(metric) {
+			var log *incrementLog
+			for _, item := range items {
+				log = m.appendAmounts(log, metric, item)
+			}
+			logs[counterName{vertex: owner, metric: metric.name}] = log
+		}
+	}
+	return logs
+}
+
+// appendAmounts returns log with what an item adds to a derived metric.
+func (m *systemModel) appendAmounts(log *incrementLog, metric modelMetric, item vertexName) *incrementLog {
+	if metric.sumsMetric {
+		return log.withAll(m.counters[counterName{vertex: item, metric: metric.sum}].latest().increments)
+	}
+
+	counted, _ := modelList{kind: m.schema.edgeType(metric.sum), in: true}.at(item)
+	for _, peer := range m.converged().peers(counted, nil).must {
+		edge := m.visible[counted.edge(peer)].latest()
+		log = log.with(metric.weights.of(edge.labels), timeSpan{edge.time, edge.time})
+	}
+	return log
+}
+
+// countersWithPeriods returns the writable counters that have periods.
+func (m *systemModel) countersWithPeriods() []counterName {
+	return slices.DeleteFunc(m.writableCounters(), func(n counterName) bool { return !m.schema.hasPeriods(n) })
+}
+
+// drawIncrementTime returns 0, a time at either end of a period, a time that may have expired, or one in the future.
+func (c *systemClient) drawIncrementTime(n counterName) int64 {
+	if !c.model.schema.hasPeriods(n) {
+		return 0
+	}
+
+	boundary := c.model.schema.calendar.startOf(c.drawRecentTime())
+	times := []int64{0, 0, 0, boundary, boundary - 1, c.drawTime()}
+	if simulation != nil { // A real clock may be too far behind to accept it.
+		times = append(times, time.Now().Add(4*time.Minute).UnixMicro())
+	}
+	return drawFrom(c.rng, times...)
+}
+
+// drawRecentTime returns a time of the last day that is in the past for every clock.
+func (c *systemClient) drawRecentTime() int64 {
+	age := clockTolerance() + time.Duration(c.rng.Int63n(int64(drawFrom(c.rng, time.Hour, modelKeep))))
+	return time.Now().Add(-age).UnixMicro()
+}
+
+// drawPeriodWindow returns a window that is not empty, or one without bounds.
+func (c *systemClient) drawPeriodWindow() *pb.Window {
+	since := drawFrom(c.rng, c.drawRecentTime(), c.drawTime())
+	until := since + 1 + c.rng.Int63n(modelKeep.Microseconds())
+	return drawFrom(c.rng, &pb.Window{}, &pb.Window{Since: &since}, &pb.Window{Since: &since, Until: &until})
+}
+
+func (c *systemClient) incrementPeriods() error {
+	names := shuffledCopy(c.rng, c.model.countersWithPeriods())[:drawFrom(c.rng, 1, 4)]
+	return c.incrementCounters(slices.DeleteFunc(names, func(n counterName) bool { return !c.mayWriteCounter(n) }))
+}
+
+// changeSummedEdge changes an author or a like of a vertex that has counters. Random edges rarely reach those.
+func (c *systemClient) changeSummedEdge() error {
+	return c.changeSummedEdgeOf(drawFrom(c.rng, c.model.countersWithPeriods()...).vertex)
+}
+
+func (c *systemClient) changeSummedEdgeOf(item vertexName) error {
+	kinds := slices.DeleteFunc(c.model.schema.edgeTypes(), func(t modelEdgeType) bool {
+		return t.to != item.kind || !slices.Contains([]string{"published", "like"}, t.name)
+	})
+	e := drawFrom(c.rng, kinds...).edge(c.drawID("user"), item.id)
+	if !c.mayWrite(e) || c.model.isHidden(e) {
+		return nil
+	}
+
+	m := c.drawMutationOf(e, pb.MutationOp_UPSERT, pb.MutationOp_UPSERT, pb.MutationOp_DELETE)
+	return c.writeEdges(c.drawWrite([]edgeMutation{m}), c.sendSingle)
+}
+
+// readWindow is like read for a call with a window, which the server may refuse if it starts too early.
+func (c *systemClient) readWindow(
+	what any, w *pb.Window, do func(context.Context, *daemon, modelView) error,
+) error {
+	return c.read([]any{what, w}, func(ctx context.Context, d *daemon, v modelView) error {
+		start := time.Now()
+		err := do(ctx, d, v)
+		if v.schema.calendar.mayRefuse(err, w, clusterTimeSince(start)) {
+			c.s.count("refused window")
+			return nil
+		}
+		return err
+	})
+}
+
+// drawRecentPeriods returns a random counter with periods, preferring those that the session wrote.
+func (c *systemClient) drawRecentPeriods() counterName {
+	names := shuffledCopy(c.rng, c.model.countersWithPeriods())
+	return names[max(0, slices.IndexFunc(names, func(n counterName) bool { return c.covered[n] }))]
+}
+
+func (c *systemClient) getPeriods() error {
+	n, w := c.drawRecentPeriods(), c.drawPeriodWindow()
+	req := &pb.GetCounterRequest{
+		Counter:  &pb.CounterRef{Vertex: n.vertex.ref()},
+		Metrics:  []string{n.metric},
+		Window:   w,
+		ByPeriod: w.Since == nil || c.rng.Intn(2) == 0, // A URL cannot express a window without bounds.
+	}
+	return c.readWindow(n, w, func(ctx context.Context, d *daemon, v modelView) error {
+		req.Consistency = v.consistency
+		got, err := v.schema.calendar.readPeriods(ctx, d, req)
+		if err != nil {
+			return err
+		}
+		return checkAnyLog(n, v.incrementLogs(n), func(l *incrementLog) error { return l.checkCounter(got[0]) })
+	})
+}
+
+// readPeriods returns one counter for each metric of req. It checks their ranges, but not their values.
+func (c modelCalendar) readPeriods(ctx context.Context, d *daemon, req *pb.GetCounterRequest) ([]*pb.Counter, error) {
+	start := time.Now()
+	resp, err := d.counters.Get(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+
+	err = checkOneOf("number of counters", len(resp.Counters), len(req.Metrics))
+	for _, got := range resp.Counters {
+		var periods int64
+		if req.ByPeriod {
+			periods = (got.Range.GetUntil() - got.Range.GetSince()) / c.step
+		}
+		err = errors.Join(err, c.checkRange(got.Range, req.Window, clusterTimeSince(start)),
+			checkOneOf("number of periods", int64(len(got.Periods)), periods))
+	}
+	return resp.Counters, err
+}
+
+// getMetricWindows reads a feed page with a window. It includes vertices whose type lacks the metric.
+func (c *systemClient) getMetricWindows() error {
+	n, w := c.drawRecentPeriods(), c.drawPeriodWindow()
+	vertices := append(shuffledCopy(c.rng, c.model.vertices("user", "note", "post"))[:c.rng.Intn(20)], n.vertex)
+	req := &pb.GetVerticesRequest{MetricWindows: []*pb.MetricWindow{{Metric: n.metric, Window: w}}}
+	for _, vertex := range vertices {
+		req.Vertices = req.Vertices.Append(vertex.ref())
+	}
+
+	return c.readWindow(req, w, func(ctx context.Context, d *daemon, v modelView) error {
+		req.Consistency = v.consistency
+		start := time.Now()
+		resp, err := d.graph.GetVertices(ctx, req)
+		if err != nil {
+			return err
+		}
+
+		column := resp.MetricWindows[0]
+		err = v.schema.calendar.checkRange(column.Range, w, clusterTimeSince(start))
+		for i := 0; i < len(vertices) && err == nil; i++ {
+			name := counterName{vertex: vertices[i], metric: n.metric}
+			err = checkAnyLog(name, v.incrementLogs(name), func(l *incrementLog) error {
+				return l.checkSum(column.Values[i], column.Range.Since, column.Range.Until)
+			})
+		}
+		return err
+	})
+}
+
+// periodChecks returns checks that together compare every period of every metric with the converged model.
+func (m *systemModel) periodChecks() []nodeCall {
+	return m.schema.calendar.checksOf(m.allIncrementLogs())
+}
+
+// checksOf returns one check for each vertex, which compares the periods of its metrics with their logs.
+func (c modelCalendar) checksOf(logs map[counterName]*incrementLog) (checks []nodeCall) {
+	metrics := map[vertexName][]string{}
+	for n := range logs {
+		metrics[n.vertex] = append(metrics[n.vertex], n.metric)
+	}
+
+	for vertex, names := range metrics {
+		checks = append(checks, func(ctx context.Context, d *daemon) error {
+			got, err := c.readPeriods(ctx, d,
+				&pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: vertex.ref()}, Metrics: names, ByPeriod: true})
+			for i := 0; i < len(names) && err == nil; i++ {
+				n := counterName{vertex: vertex, metric: names[i]}
+				if err = logs[n].checkCounter(got[i]); err != nil {
+					err = fmt.Errorf("the periods of %v: %w", n, err)
+				}
+			}
+			return err
+		})
+	}
+	return checks
+}
