@@ -206,7 +206,8 @@ func (b *memoryBackup) read(ctx context.Context) (*restoredData, error) {
 	}
 
 	return data, b.Metrics(ctx, lookup.Schema, func(c graph.CounterValue) error {
-		if def, _ := lookup.Schema.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric); def.Derived {
+		def, _ := lookup.Schema.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric)
+		if def.Derived || c.Counter.Period != 0 {
 			return nil
 		}
 

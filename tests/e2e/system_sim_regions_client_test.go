@@ -137,7 +137,8 @@ func (c *regionClient) pollJob(ctx context.Context, u *modelUser) error {
 }
 
 func (c *regionClient) increment(ctx context.Context, u *modelUser) error {
-	if err := c.write(ctx, u, &userWrite{kind: incrementWrite, delta: 1 + c.rng.Int63n(1e6)}); err != nil {
+	w := &userWrite{kind: incrementWrite, delta: 1 + c.rng.Int63n(1e6), time: c.drawTime()}
+	if err := c.write(ctx, u, w); err != nil {
 		return err
 	}
 
@@ -145,6 +146,11 @@ func (c *regionClient) increment(ctx context.Context, u *modelUser) error {
 		visits, err := readMetric(ctx, d, u.vertexName, "visits", &pb.Consistency{Token: c.token})
 		return cmp.Or(err, checkOneOf(fmt.Sprint("a token read of the visits of ", u), visits, u.state.visits))
 	})
+}
+
+// drawTime returns 0, or a time whose period may have expired.
+func (c *regionClient) drawTime() int64 {
+	return drawFrom(c.rng, 0, time.Now().Add(-time.Duration(1+c.rng.Intn(30))*time.Hour).UnixMicro())
 }
 
 func (c *regionClient) drawEdgeWrite(u *modelUser) *userWrite {
@@ -175,6 +181,7 @@ func (c *regionClient) drawEdgeWrite(u *modelUser) *userWrite {
 		w.tag = fmt.Sprintf("%d/%d", c.id, c.sequence+1)
 		if w.edge.kind == "like" {
 			w.tag = withRandomLabel(c.rng, w.tag)
+			w.time = c.drawTime()
 		}
 	}
 	return w
@@ -188,14 +195,12 @@ func (c *regionClient) write(ctx context.Context, u *modelUser, w *userWrite) er
 	u.writes = append(u.writes, w)
 	c.r.logf("  client %d in %s: %v: %v", c.id, c.home, u, w)
 
-	next := u.state.clone()
-	next.apply(w)
-	if err := c.send(ctx, u, w, next); err != nil {
+	if err := c.send(ctx, u, w, u.state.after(w)); err != nil {
 		return err
 	}
 
 	w.acknowledged = time.Now()
-	u.state = next
+	u.state = u.state.after(w)
 	u.hasJob = u.hasJob || w.kind == hideWrite || w.kind == unhideWrite
 	if stored, isPost := c.posts[w.edge.dst]; isPost && stored.IsZero() && w.kind == upsertWrite {
 		c.posts[w.edge.dst] = w.acknowledged
@@ -236,7 +241,7 @@ func (c *regionClient) attempt(ctx context.Context, d *daemon, u *modelUser, w *
 	case unhideWrite:
 		_, err = d.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: u.ref(), Writer: writer})
 	case upsertWrite:
-		edge := &pb.Edge{Src: u.ref(), Type: w.edge.kind, Dst: w.edge.dst.ref()}
+		edge := &pb.Edge{Src: u.ref(), Type: w.edge.kind, Dst: w.edge.dst.ref(), Time: w.time}
 		edge.Properties = map[string]string{"tag": w.tag}
 		edge.Labels = labelsOf(w.tag)
 		resp, err = d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: edge, Upsert: true, Writer: writer, Token: c.token})
@@ -250,7 +255,7 @@ func (c *regionClient) attempt(ctx context.Context, d *daemon, u *modelUser, w *
 		})
 	case incrementWrite:
 		var result *pb.IncrByResponse
-		increment := &pb.Increment{Counter: u.counter(), Delta: w.delta}
+		increment := &pb.Increment{Counter: u.counter(), Delta: w.delta, Time: w.time}
 		result, err = d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: increment, Writer: writer, Token: c.token})
 		resp, err = result, cmp.Or(err, checkOneOf(fmt.Sprint("the visits of ", u), result.GetValue(), next.visits))
 	}
@@ -298,10 +303,9 @@ func (c *regionClient) checkEdgeWrite(ctx context.Context, d *daemon, u *modelUs
 		return err
 	}
 
-	const tolerance = 2 * time.Second
 	for _, e := range incoming {
-		if at := time.UnixMicro(e.GetTime()); at.Before(w.started.Add(-tolerance)) || time.Until(at) > tolerance {
-			return fmt.Errorf("the edge %s has the time %v, but was written at %v", edgeLineOf(e), at, w.started)
+		if span := w.timeSpan(); e.GetTime() < span.earliest || e.GetTime() > span.latest {
+			return fmt.Errorf("the edge %s has the time %d, want %+v", edgeLineOf(e), e.GetTime(), span)
 		}
 	}
 	return nil
@@ -450,6 +454,9 @@ func (c *regionClient) retryIncrement(u *modelUser, w *userWrite, wasApplied boo
 		next.apply(w)
 	}
 	err := c.send(c.r.ctx, u, w, next)
+	if !wasApplied { // The time of the increment is known only now.
+		next = u.state.after(w)
+	}
 	u.reset(next)
 	return err
 }

@@ -62,9 +62,10 @@ func weightOf(tag string) int64 {
 
 // userState is the data of a user.
 type userState struct {
-	edges  map[userEdge]string // the property "tag" of each edge, including the hidden ones
-	visits int64
-	hidden bool
+	edges    map[userEdge]string // the property "tag" of each edge, including the hidden ones
+	visits   int64
+	visitLog *incrementLog
+	hidden   bool
 }
 
 func (s userState) clone() userState {
@@ -88,6 +89,7 @@ type userWrite struct {
 	edge  userEdge
 	tag   string // unique, so that it identifies the write
 	delta int64
+	time  int64 // of an increment or a like, or 0 to let the server choose it
 	// duringJob is true if the user's last job may have been running when the write began.
 	duringJob bool
 
@@ -106,6 +108,19 @@ func (w *userWrite) String() string {
 	return string(w.kind)
 }
 
+// timeSpan returns the times that the write may have been given so far.
+func (w *userWrite) timeSpan() timeSpan {
+	if w.time != 0 {
+		return timeSpan{w.time, w.time}
+	}
+
+	span := clusterTimeSince(w.started)
+	if !w.acknowledged.IsZero() {
+		span.latest = w.acknowledged.Add(clockTolerance()).UnixMicro()
+	}
+	return span
+}
+
 func (s *userState) apply(w *userWrite) {
 	switch w.kind {
 	case upsertWrite:
@@ -114,9 +129,17 @@ func (s *userState) apply(w *userWrite) {
 		delete(s.edges, w.edge)
 	case incrementWrite:
 		s.visits += w.delta
+		s.visitLog = s.visitLog.with(w.delta, w.timeSpan())
 	case hideWrite, unhideWrite:
 		s.hidden = w.kind == hideWrite
 	}
+}
+
+// after returns a copy of s to which w has been applied.
+func (s userState) after(w *userWrite) userState {
+	s = s.clone()
+	s.apply(w)
+	return s
 }
 
 // modelUser is a user that only one client writes to.
@@ -318,6 +341,8 @@ func checkEdgeLines(what any, got []*pb.Edge, want []taggedEdge) error {
 // regionSchema is the history of a schema to which each change adds an edge type. Its methods are safe for
 // concurrent use.
 type regionSchema struct {
+	calendar modelCalendar
+
 	mu      sync.Mutex
 	changes []schemaChange
 	created int // A lost type's name is not used again, so its edges cannot pass for those of a later type.
@@ -328,25 +353,31 @@ type schemaChange struct {
 	started, acknowledged time.Time
 }
 
-const addedKindPrefix = "link"
+const (
+	addedKindPrefix = "link"
+	topScoresWindow = 12 * time.Hour
+)
 
 func (s *regionSchema) yaml() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	text := `vertices:
+	text := fmt.Sprintf(`vertices:
 - name: user
   metrics:
-  - {name: visits}
+  - {name: visits%[1]s}
   - {name: liked, derived: {sum: like, over: publish}}
-  - {name: score, derived: {sum: like, over: publish, weights: {up: 3, down: -1}}}
+  - {name: score, derived: {sum: like, over: publish, weights: {up: 3, down: -1}}%[1]s}
+  - {name: friend_visits, derived: {sum: visits, over: follow}%[1]s}
 - {name: note, metrics: [{name: visits}]}
 - {name: post, ids: string}
+rankings:
+- {name: top_scores, metric: score, window: %.0[2]fh}
 edges:
 - {name: like, from: user, to: [note, post], labels: one}
 - {name: publish, from: user, to: note}
 - {name: follow, from: user, to: user}
-`
+`, s.calendar.option(), topScoresWindow.Hours())
 	for _, c := range s.changes {
 		text += fmt.Sprintf("- {name: %s, from: user, to: note}\n", c.kind)
 	}

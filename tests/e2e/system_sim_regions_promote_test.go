@@ -522,6 +522,7 @@ func (r *regionRun) startProbe() (stop func() error) {
 		}
 		for _, u := range c.users {
 			err = cmp.Or(err, c.increment(r.ctx, u))
+			r.probeVisits += u.state.visits
 		}
 		return r.abortOn(err)
 	}

@@ -61,6 +61,8 @@ type regionRun struct {
 	notes     []*popularNote
 	// probeLikes holds the likes that were written during promotions.
 	probeLikes []taggedEdge
+	// probeVisits is the sum of the increments that were made during promotions.
+	probeVisits int64
 	// uncertain holds the tags of the edges that may or may not exist after the repair. It changes only while the
 	// clients are stopped.
 	uncertain map[string]bool
@@ -100,6 +102,7 @@ func regionPlan(seed int64) []regionRound {
 func startRegionRun(t *testing.T, seed int64) *regionRun {
 	r := &regionRun{systemRun: newSystemRun(t, seed), primary: "east", standby: "west", shards: 4}
 	r.isDefaultSeed = seed == 0
+	r.edgeKinds.calendar = newModelCalendar(seed)
 	r.nodeIDs = map[string]string{}
 	r.uncertain = map[string]bool{}
 	r.announced.received = map[string]bool{}
@@ -422,13 +425,16 @@ func (r *regionRun) checkData(ctx context.Context, d *daemon) error {
 		}
 	}
 
-	for name, want := range r.expectedCounters(edges) {
+	counters := r.expectedCounters(edges)
+	for name, want := range counters {
 		got, err := readMetric(ctx, d, name.vertex, name.metric, nil)
 		if err := cmp.Or(err, checkOneOf(fmt.Sprint(name.vertex, " ", name.metric), got, want)); err != nil {
 			return err
 		}
 	}
-	return nil
+
+	logs := r.expectedLogs(exported)
+	return cmp.Or(r.checkPeriods(ctx, d, logs), r.checkTopScores(ctx, d, logs), r.checkTotals(ctx, d, edges, counters))
 }
 
 func (r *regionRun) users() (all []*modelUser) {
@@ -493,6 +499,7 @@ func (r *regionRun) expectedCounters(edges []taggedEdge) map[counterName]int64 {
 	}
 	for _, u := range r.users() {
 		counters[counterName{vertex: u.vertexName, metric: "visits"}] = u.state.visits
+		counters[counterName{vertex: u.vertexName, metric: "friend_visits"}] = 0
 		add(u.vertexName, 0, 0)
 	}
 	for i := range min(len(r.notes), notesPerOutage) {
@@ -501,6 +508,10 @@ func (r *regionRun) expectedCounters(edges []taggedEdge) map[counterName]int64 {
 
 	lists := r.incomingLists(edges)
 	for _, e := range edges {
+		if e.isFollow() {
+			visits := counters[counterName{vertex: e.dst, metric: "visits"}]
+			counters[counterName{vertex: e.src, metric: "friend_visits"}] += visits
+		}
 		if e.kind != "publish" {
 			continue
 		}
