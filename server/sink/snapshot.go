@@ -92,6 +92,10 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 	}
 
 	for _, c := range page.Counters {
+		if c.Counter.Period != 0 {
+			continue // Events carry only totals, so a consumer would take the period for one.
+		}
+
 		changes = append(changes, graph.Change{
 			Position:   info.Position,
 			CommitTime: info.Time,
