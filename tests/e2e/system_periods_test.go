@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -393,4 +394,39 @@ func (c modelCalendar) checksOf(logs map[counterName]*incrementLog) (checks []no
 		})
 	}
 	return checks
+}
+
+// checkExportedPeriods compares the periods of all plain metrics in an export with the converged model.
+func (s *systemRun) checkExportedPeriods(rows []*pb.ExportedCounter) (err error) {
+	calendar := s.schema.calendar
+	exported := map[counterName]map[int64]int64{}
+	for _, row := range rows {
+		n, start := counterName{vertex: vertexOf(row.Vertex), metric: row.Metric}, row.GetPeriodStart()
+		if exported[n] == nil {
+			exported[n] = map[int64]int64{}
+		}
+		if exported[n][start] != 0 || row.Value == 0 || row.GetPeriodEnd() != calendar.startOf(start)+calendar.step {
+			err = errors.Join(err, fmt.Errorf("the exported period {%v} is repeated, empty or misaligned", row))
+		}
+		exported[n][start] = row.Value
+	}
+
+	now := clusterTimeSince(time.Now())
+	for _, c := range s.clients {
+		for _, n := range c.model.countersWithPeriods() {
+			// The export must have all periods that are certainly kept. Any other period in it must be right too.
+			starts := slices.Collect(maps.Keys(exported[n]))
+			for t := calendar.startOf(now.minus(modelKeep).latest); t <= now.earliest; t += calendar.step {
+				starts = append(starts, t)
+			}
+
+			log := c.model.counters[n].latest().increments
+			for _, t := range starts {
+				if sumErr := log.checkSum(exported[n][t], t, t+calendar.step); sumErr != nil {
+					err = errors.Join(err, fmt.Errorf("the exported periods of %v: %w", n, sumErr))
+				}
+			}
+		}
+	}
+	return err
 }

@@ -277,13 +277,19 @@ func (s *systemRun) checkExportOf(ctx context.Context, d *daemon) error {
 	if err != nil {
 		return err
 	}
+	var periods []*pb.ExportedCounter
 	for _, m := range counters {
 		for _, c := range m.GetCounters() {
+			if c.PeriodStart != nil {
+				periods = append(periods, c)
+				continue
+			}
 			got[copiedCounterName(c.GetKey(), c.GetVertex(), c.GetMetric())] = c.GetValue()
 			rows++
 		}
 	}
-	return errors.Join(s.checkCopy(got), checkOneOf("duplicate rows", rows-len(got), 0))
+	return errors.Join(s.checkCopy(got), s.checkExportedPeriods(periods),
+		checkOneOf("duplicate rows", rows-len(got), 0))
 }
 
 // checkHiddenVertices compares the list of hidden vertices with the vertices whose state the models know.
