@@ -376,6 +376,31 @@ func TestPeriodsThatAreNotKeptDisappear(t *testing.T) {
 	m.node.Check()
 }
 
+// A metric without a total can still have periods, which a new declaration must not take for complete ones.
+func TestPeriodsAreDataOfTheirMetric(t *testing.T) {
+	t.Parallel()
+	m := newPeriodModel(t, periodTypes+periodSums)
+	yesterday := m.now().Add(-oneDay).UnixMicro()
+	views := graph.CounterRef{Vertex: periodNote(1), Metric: 1}
+
+	// The author's total is 0, and so has no row.
+	m.node.Add(2, 1, 1, 0)
+	_, err := m.node.Store.EditCounters(t.Context(), []graph.CounterEdit{
+		{Counter: views, Kind: counter.Add, Value: 1, Time: yesterday},
+		{Counter: views, Kind: counter.Add, Value: -1},
+	})
+	graphtest.Must(t, err)
+	poll.Until(t, "the author has periods", func() bool {
+		return slices.ContainsFunc(m.periodRows(), func(r codec.PeriodRow) bool { return r.Vertex == periodUser(1) })
+	})
+
+	withoutSums, err := m.node.Store.Meta().Schema().Successor(m.parse(periodTypes))
+	graphtest.Must(t, err)
+	if mayLose, err := m.node.Router().MayLoseData(t.Context(), withoutSums); !mayLose || err != nil {
+		t.Errorf("got %v and error %v, want true", mayLose, err)
+	}
+}
+
 func TestShardRefusesPeriodsThatItLacks(t *testing.T) {
 	t.Parallel()
 	m := newPeriodModel(t, periodTypes)

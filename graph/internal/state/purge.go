@@ -63,6 +63,10 @@ func (p *purger) applyStep(step codec.PurgeStep) error {
 		return nil
 	}
 
+	if err := p.counters.applyTrimPeriods(step.Keys); err != nil {
+		return err
+	}
+
 	for _, key := range step.Keys {
 		// Skip keys that this shard no longer owns. It may have been split after the command was proposed.
 		if v, ok := codec.VertexOfKey(key); ok && p.meta.serves(graph.SlotOf(v)) {

@@ -100,14 +100,9 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 
 		_, isExpiry := codec.ParseEdgeExpiryKey(key)
 		_, isReceipt := codec.ParseReceiptKey(key)
-		if !isExpiry && !isReceipt && binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe {
-			// Among these rows, only the expiry entries of edges, which sort first, and the receipts of
-			// metrics have types.
-			slot := binary.BigEndian.Uint16(key)
-			if next = codec.SlotReceiptPrefix(slot); bytes.Compare(key, next) >= 0 {
-				next = binary.BigEndian.AppendUint16(nil, slot+1)
-			}
-			ok = it.SeekGE(next)
+		_, isPeriod := codec.ParsePeriodKey(key)
+		if !isExpiry && !isReceipt && !isPeriod && binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe {
+			ok = it.SeekGE(nextTypedRows(key))
 			continue
 		}
 
@@ -122,6 +117,18 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 	}
 
 	return keys, span.Upper, it.Error()
+}
+
+// nextTypedRows returns the key at which the next rows with types begin, after a per-slot row without one. Among those
+// rows, only the expiry entries of edges, which sort first, and the receipts and periods of metrics have types.
+func nextTypedRows(key []byte) []byte {
+	slot := binary.BigEndian.Uint16(key)
+	for _, prefix := range [][]byte{codec.SlotReceiptPrefix(slot), codec.SlotPeriodPrefix(slot)} {
+		if bytes.Compare(key, prefix) < 0 {
+			return prefix
+		}
+	}
+	return binary.BigEndian.AppendUint16(nil, slot+1)
 }
 
 // drops identifies the types that were dropped between two schemas. If the earlier schema is nil,
@@ -146,6 +153,9 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 	}
 	if c, isReceipt := codec.ParseReceiptKey(it.Key()); isReceipt {
 		return d.metric(c.Vertex.Type, c.Metric), nil
+	}
+	if r, isPeriod := codec.ParsePeriodKey(it.Key()); isPeriod {
+		return d.metric(r.Vertex.Type, r.Metric), nil
 	}
 
 	owner, ok := codec.VertexOfKey(it.Key())
