@@ -33,7 +33,8 @@ func (r *regionRun) expectedLogs(exported []*pb.Edge) map[counterName]*increment
 	}
 
 	for _, e := range exported {
-		switch src, dst := vertexOf(e.Src), vertexOf(e.Dst); e.Type {
+		src, dst := vertexOf(e.Src), vertexOf(e.Dst)
+		switch e.Type {
 		case "follow":
 			n := counterName{vertex: src, metric: "friend_visits"}
 			logs[n] = logs[n].withAll(logs[counterName{vertex: dst, metric: "visits"}])
