@@ -22,10 +22,12 @@ type bulkRound struct {
 	resumeToken string // a position in the change stream before the load
 }
 
+const bulkLoadName = "bulk load"
+
 func bulkLoadOp() adminOp {
 	b := new(bulkRound)
 	return adminOp{
-		name:   "bulk load",
+		name:   bulkLoadName,
 		rpcs:   "Uploads.BeginLoad Uploads.InternLoadIds Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
 		before: b.prepare, run: b.load, after: b.resynchronize, usesCLI: true,
 	}

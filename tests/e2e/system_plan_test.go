@@ -142,7 +142,14 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 		}
 		plans[c] = append(plans[c], r)
 	}
-	return configs[member], withAutoSplit(seed, configs[member], plans[configs[member]])
+
+	// After a split, a bulk load can use only a new edge type. One default round must load the existing types.
+	plan := plans[configs[member]]
+	i := slices.IndexFunc(plan, func(r systemRound) bool { return r.sequential && r.admin.name == bulkLoadName })
+	if group == 0 && i > 0 {
+		plan[0], plan[i] = plan[i], plan[0]
+	}
+	return configs[member], withAutoSplit(seed, configs[member], plan)
 }
 
 // TestSystemTablesCoverEveryRPC fails if TestWholeSystem omits a public RPC that is not listed as exempt below.
