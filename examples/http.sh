@@ -58,6 +58,7 @@ curl -s -X DELETE 127.0.0.1:7401/v1/counters/signups/2026  # → "changed":true
 curl -s 127.0.0.1:7401/v1/schema  # → "version"
 curl -s 127.0.0.1:7401/v1/schema --json '{"dry_run": true, "yaml": "{vertices: [{name: user}], edges: [{name: follow, from: user, to: user}]}"}'  # → drop
 curl -s '127.0.0.1:7401/v1/rankings/hot_notes?limit=10'  # → hot_notes
+curl -s 127.0.0.1:7401/v1/totals  # → "edges"
 curl -s 127.0.0.1:7401/v1/status  # → "shards"
 curl -s 127.0.0.1:7401/v1/cluster  # → "nodes"
 curl -s 127.0.0.1:7401/v1/cache/stats  # → CACHE_DISABLED

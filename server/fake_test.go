@@ -386,3 +386,7 @@ func (*fakeBackend) SyncSchema(context.Context) error          { return nil }
 func (*fakeBackend) AwaitSchema(context.Context, uint64) error { return nil }
 
 func (f *fakeBackend) Leads(uint32) bool { return false }
+
+func (f *fakeBackend) Totals(context.Context, *graph.Schema) (graph.Totals, error) {
+	return nil, nil
+}
