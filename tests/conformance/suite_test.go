@@ -96,6 +96,8 @@ func TestClients(t *testing.T) {
 		s.run(t, "DamagedToken", testDamagedToken)
 		s.run(t, "SessionAcrossNodes", testSessionAcrossNodes)
 		s.run(t, "ConcurrentSessionWrites", testConcurrentSessionWrites)
+		// The next scenario makes the sum of all views overflow, and the totals are refused from then on.
+		s.run(t, "Totals", testTotals)
 		s.run(t, "Batches", testBatches)
 		s.run(t, "Pages", testPages)
 		s.run(t, "LargeNumbers", testLargeNumbers)
@@ -108,7 +110,6 @@ func TestClients(t *testing.T) {
 		s.run(t, "Jobs", testJobs)
 		s.run(t, "AnonymousFeed", testAnonymousFeed)
 		s.run(t, "Periods", testPeriods)
-		s.run(t, "Totals", testTotals)
 		s.run(t, "CountMembers", testCountMembers)
 		s.run(t, "Tracing", func(sc *scenario) { testTracing(sc, traces) })
 		s.run(t, "LostResponse", testLostResponse)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/cmdutil"
@@ -38,8 +39,16 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 }
 
 func (f *setFlags) registerCount(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.count, "count", false, "print only the number of vertices")
-	cmd.MarkFlagsMutuallyExclusive("count", "limit")
+	cmd.Flags().BoolVar(&f.count, "count-only", false, "print only the number of vertices; --count is short for it")
+	cmd.MarkFlagsMutuallyExclusive("count-only", "limit")
+
+	// The help does not list --count, because other commands use that name to select a list.
+	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if name == "count" {
+			return "count-only"
+		}
+		return pflag.NormalizedName(name)
+	})
 }
 
 const edgeListHelp = `A list is written VERTEX TYPE for outgoing edges, or VERTEX TYPE:in for incoming edges.
@@ -57,7 +66,7 @@ vertices for the second list, each of their lists is intersected with the first.
 
 ` + edgeListHelp,
 		Example: `  liana query intersect user:42 follow note:7 like:in
-  liana query intersect user:42 follow:in user:43 follow:in --count
+  liana query intersect user:42 follow:in user:43 follow:in --count-only
   liana query intersect user:42 like user:43 like --neighbor-type comment
   liana query intersect user:42 follow note:7 note:8 note:9 like:in --limit 5`,
 		Args: cobra.MinimumNArgs(4),
@@ -82,7 +91,7 @@ func newDifferenceCommand(env *cli.Env) *cobra.Command {
 		Long: "List the vertices that are in the first edge list but not in the second, newest first.\n" +
 			"For example, find the users you follow who do not follow you back.\n\n" + edgeListHelp,
 		Example: `  liana query difference user:42 follow user:42 follow:in
-  liana query difference user:42 follow user:42 follow:in --count`,
+  liana query difference user:42 follow user:42 follow:in --count-only`,
 		Args: cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return flags.combine(cmd.Context(), env, lianav1.SetOp_DIFFERENCE, args)
@@ -198,7 +207,7 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 		return cli.Usagef("--page-token cannot be used with more than two lists")
 	}
 	if flags.count {
-		return cli.Usagef("--count cannot be used with more than two lists")
+		return cli.Usagef("--count-only cannot be used with more than two lists")
 	}
 
 	a, b, err := flags.parseLists(args)
