@@ -47,7 +47,7 @@ bench-repair: ## Measure the repair and the first backup after a promotion (LIAN
 	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkRepair$$' -benchtime 1x -timeout 0 $(E2E_PKG)
 
 .PHONY: bench-windows
-bench-windows: ## Measure the space of periods, and a weekly ranking through a restart and seven days (LIANA_NOTES)
+bench-windows: ## Measure the space of periods, and a weekly ranking through a restart and two nights (LIANA_NOTES)
 	$(PLAIN) go test -vet=off -run '^$$' -bench 'SpaceOfPeriods|WindowOfManyNotes' -benchtime 1x -timeout 0 ./graph/store
 
 .PHONY: bench-go

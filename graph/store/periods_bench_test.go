@@ -95,8 +95,8 @@ func BenchmarkSpaceOfPeriods(b *testing.B) {
 	}
 }
 
-// BenchmarkWindowOfManyNotes reports how long a ranking takes after a restart, and after each of seven advances of its
-// window. It fails if a call does. $LIANA_NOTES is the number of notes.
+// BenchmarkWindowOfManyNotes reports how long a ranking takes after a restart, and around two advances of its window.
+// The notes get no new views, so each advance needs a scan.
 func BenchmarkWindowOfManyNotes(b *testing.B) {
 	notes, err := strconv.ParseUint(cmp.Or(os.Getenv("LIANA_NOTES"), "10000000"), 10, 64)
 	graphtest.Must(b, err)
@@ -113,9 +113,14 @@ func BenchmarkWindowOfManyNotes(b *testing.B) {
 	b.ReportMetric(v.rank(b), "s/ranking-after-restart")
 
 	var slowest float64
-	for range 7 {
-		v.offset.Add(int64(oneDay))
-		slowest = max(slowest, v.rank(b))
+	for range 2 {
+		// A node has 15 minutes to prepare an advance. The benchmark allows it one.
+		midnight := v.now().Truncate(oneDay).Add(oneDay)
+		v.offset.Store(int64(time.Until(midnight) - time.Minute))
+		for v.now().Before(midnight.Add(5 * time.Second)) {
+			slowest = max(slowest, v.rank(b))
+			time.Sleep(100 * time.Millisecond)
+		}
 	}
-	b.ReportMetric(slowest, "s/slowest-advance")
+	b.ReportMetric(slowest, "s/slowest-ranking-at-midnight")
 }

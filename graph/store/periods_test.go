@@ -284,7 +284,9 @@ func (m *periodModel) compareMetric(t graph.VertexType, def *graph.MetricDef) er
 func (m *periodModel) compareRanking(def *graph.RankingDef) error {
 	got, err := m.node.Router().Ranking(m.t.Context(), def, graph.MaxRankingSize)
 	graphtest.Must(m.t, err)
-	if since := m.now().Add(-def.Window - 12*time.Hour).Round(time.Hour / 2); got.Since != since.UnixMicro() {
+
+	const zone = 5*time.Hour + 30*time.Minute
+	if since := m.now().Add(-def.Window - zone).Truncate(oneDay).Add(zone); got.Since != since.UnixMicro() {
 		m.t.Fatalf("the window starts at %v, want %v", time.UnixMicro(got.Since), since)
 	}
 
@@ -345,6 +347,17 @@ func TestPeriodsMatchModel(t *testing.T) {
 	m.runJob(graph.VertexDelete, periodNote(2))
 	m.runJob(graph.VertexDelete, periodUser(4))
 	m.verify("a restart and deletions")
+
+	// Shortly before midnight, the shards rank the next windows too.
+	m.offset.Add(int64(11*time.Hour + 50*time.Minute))
+	m.write(200)
+	m.verify("the evening")
+	m.node.SplitRandomShard(m.rng, 4)
+	m.write(200)
+	m.verify("a split in the evening")
+	m.offset.Add(int64(20 * time.Minute))
+	m.write(200)
+	m.verify("midnight")
 
 	m.write(200)
 	restored := verifiedArchive(t, takeBackup(m.node, 1))

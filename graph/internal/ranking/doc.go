@@ -40,6 +40,9 @@
 // The window of a metric consists of whole periods. An increment raises the bound of its vertex as an edge of that
 // weight does. A period whose value is negative is like an edge with a negative weight.
 //
+// Such a window loses a whole period at once, so all of its slots may need a scan. Shortly before that, a copy of the
+// index therefore starts to rank the next window. It replaces the index when the window advances.
+//
 // # Avoiding scans
 //
 // All slots are scanned when a ranking is added, and after a restore or a bulk load. If the change log

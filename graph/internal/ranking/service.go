@@ -11,7 +11,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wait"
@@ -29,6 +28,9 @@ const (
 
 	scanBudget         = 200 * time.Millisecond // time for scans in one update
 	checkpointInterval = time.Minute
+
+	// windowLead is how long before its start the next window of a metric is ranked.
+	windowLead = 15 * time.Minute
 )
 
 type trackerID struct {
@@ -181,7 +183,13 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 
 	for _, def := range v.Schema.Rankings() {
 		t := s.tracker(r.ID, def.Key)
-		res, err := s.update(ctx, t, v, def, deadline)
+		onSplit := func(child uint32, moved *tracker) { s.put(trackerID{child, def.Key}, moved) }
+		src := viewSource{view: v, def: def}
+		res, err := s.update(ctx, t, src, s.meta.NowMicros(), onSplit, deadline)
+		if err == nil {
+			scanning = s.updateNextWindow(ctx, t, src, deadline) || scanning
+		}
+
 		if replaced := v.Validate(); replaced != nil {
 			t.index = index{} // The index may hold counts of incomplete data.
 			err = replaced
@@ -198,17 +206,36 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 	return scanning
 }
 
-func (s *Service) update(
-	ctx context.Context, t *tracker, v *view.View, def *graph.RankingDef, deadline time.Time,
-) (*result, error) {
-	rows, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
+// updateNextWindow ranks the next window of a metric if that starts soon, and reports whether it waits for scans.
+func (s *Service) updateNextWindow(ctx context.Context, t *tracker, src viewSource, deadline time.Time) bool {
+	soon := s.meta.NowMicros() + windowLead.Microseconds()
+	if src.def.Periods == nil || src.def.Since(soon) <= t.Since {
+		return false
+	}
+	if t.next == nil {
+		t.next = t.fork()
+	}
+
+	// The new shard of a split forks its own tracker.
+	res, err := s.update(ctx, t.next, src, soon, func(uint32, *tracker) {}, deadline)
 	if err != nil {
+		t.next = nil // If the error lasts, it is reported once the window has advanced.
+		return false
+	}
+	return res.unranked > 0
+}
+
+// update ranks the window that is current at the time now.
+func (s *Service) update(
+	ctx context.Context, t *tracker, from viewSource, now int64, onSplit splitFunc, deadline time.Time,
+) (_ *result, err error) {
+	v := from.view
+	if from.rows, err = v.Snapshot.NewIter(codec.DataSpan(v.Descriptor)); err != nil {
 		return nil, err
 	}
-	defer rows.Close()
+	defer from.rows.Close()
 
-	onSplit := func(child uint32, moved *tracker) { s.put(trackerID{child, def.Key}, moved) }
-	src, err := t.advance(ctx, viewSource{view: v, def: def, rows: rows}, s.meta.NowMicros(), onSplit)
+	src, err := t.advance(ctx, from, now, onSplit)
 	if err == nil {
 		err = t.tighten(ctx, src, deadline)
 	}

@@ -24,6 +24,7 @@ type tracker struct {
 
 	index
 	codec.RankingPosition
+	next     *tracker   // ranks the next window of a metric, or is nil
 	totals   slotTotals // used instead of index if the key is totalsKey
 	failing  bool       // the last update of totals has failed
 	lastSeen time.Time  // when the node last had the replica and the ranking
@@ -46,6 +47,15 @@ type result struct {
 // splitFunc receives the tracker for the slots that a split has moved to a new shard.
 type splitFunc func(child uint32, t *tracker)
 
+// fork returns a tracker that starts with a copy of the bounds.
+func (t *tracker) fork() *tracker {
+	forked := &tracker{index: index{first: t.first, slots: slices.Clone(t.slots)}, RankingPosition: t.RankingPosition}
+	for i := range forked.slots {
+		forked.slots[i].entries = slices.Clone(t.slots[i].entries)
+	}
+	return forked
+}
+
 // advance makes the bounds valid for the view and the current window. now is the cluster time. It
 // returns src with the start of that window.
 func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSplit splitFunc) (source, error) {
@@ -57,17 +67,26 @@ func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSpli
 	if t.first != own.First || len(t.slots) < size || t.Position > v.Position || t.Since > latest {
 		t.index = index{first: own.First, slots: make([]slot, size)}
 		t.RankingPosition = codec.RankingPosition{Position: v.Position}
+		t.next = nil
 	}
 
 	since := max(t.Since, def.Since(now), min(t.wantedSince.Swap(0), latest))
 	if since != t.Since {
-		t.timePassed()
+		if t.next != nil && t.next.Since == since && t.next.Position == t.Position {
+			t.index = t.next.index
+		} else {
+			t.timePassed()
+		}
+		t.next = nil
 	}
 	t.Since = since
 
 	src.since = since
 	if ps := def.Periods; ps != nil {
 		src.periods = graph.PeriodRange{Since: ps.PeriodOf(since), Until: ps.Stored(max(now, v.Now)).Until}
+		if !ps.Keeps(src.periods.Since, v.Now) {
+			return nil, graph.ErrReplicaBehind // The log is far ahead of the cluster time, which status reports.
+		}
 	}
 
 	if t.Position < v.ChangesTrimmed { // The log was trimmed, or a bulk load or a recovery has left a gap.

@@ -2,6 +2,7 @@ package ranking
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -68,5 +69,63 @@ rankings: [{name: viewed, metric: views}]`))
 		graphtest.MustApply(t, m, 1, codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexUnhide, Vertex: note}))
 		writeElsewhere()
 		wantRanking("[{1 9}]")
+	}
+}
+
+func TestPreparedWindowNeedsNoScan(t *testing.T) {
+	schema, err := graph.ParseSchema([]byte(`
+vertices: [{name: note, metrics: [{name: views, periods: {step: 1d, keep: 9d}}]}]
+edges: [{name: link, from: note, to: note}]
+rankings: [{name: viewed, metric: views, window: 1d}]`))
+	graphtest.Must(t, err)
+	def := schema.Rankings()[0]
+	m := graphtest.OpenWithSchema(t, kvtest.NewMem(graph.Merger()), 0, 1, schema)
+
+	day := (24 * time.Hour).Microseconds()
+	today := 20_000 * day
+	view := func(id uint64, views, at int64) {
+		c := graph.CounterRef{Vertex: graph.Vertex{Type: def.Vertex, ID: id}, Metric: def.Metric}
+		edit := graph.CounterEdit{Counter: c, Kind: counter.Add, Value: views, Time: at}
+		graphtest.MustApply(t, m, today, graphtest.EditCommand("", edit))
+	}
+	rank := func(tr *tracker, now int64, limit time.Duration) (top []graph.RankedVertex, unscanned int) {
+		v := m.Views().Peek()
+		rows, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
+		graphtest.Must(t, err)
+		defer rows.Close()
+
+		src, err := tr.advance(t.Context(), viewSource{view: v, def: def, rows: rows}, now, nil)
+		graphtest.Must(t, err)
+		top, unscanned, err = tr.rank(t.Context(), src, time.Now().Add(limit))
+		graphtest.Must(t, err)
+		return top, unscanned
+	}
+
+	// Yesterday's notes fill three slots, so those slots do not track the notes with few views.
+	var notes []uint64
+	for id := uint64(0); len(notes) < 6*graph.MaxRankingSize; id++ {
+		if graph.SlotOf(graph.Vertex{Type: def.Vertex, ID: id}) < 3 {
+			view(id, 100+int64(id%50), today-day)
+			notes = append(notes, id)
+		}
+	}
+
+	prepared := new(tracker)
+	rank(prepared, today, time.Hour)
+	unprepared := prepared.fork()
+	prepared.next = prepared.fork()
+	rank(prepared.next, today+day, time.Hour)
+
+	view(notes[0], 7, today)
+	rank(prepared, today, time.Hour)
+	rank(prepared.next, today+day, time.Hour)
+	view(notes[1], 8, today)
+
+	want := []graph.RankedVertex{{ID: notes[1], Count: 8}, {ID: notes[0], Count: 7}}
+	if got, unscanned := rank(prepared, today+day, 0); unscanned != 0 || !slices.Equal(got, want) {
+		t.Errorf("got %v with %d slots left to scan, want %v", got, unscanned, want)
+	}
+	if _, unscanned := rank(unprepared, today+day, 0); unscanned == 0 {
+		t.Error("the advance needs no scans even without a prepared window")
 	}
 }
