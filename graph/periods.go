@@ -147,7 +147,7 @@ func (d *MetricDef) ResolveWindow(w Window, now int64) (r PeriodRange, err error
 	if r.Since < first {
 		reason := fmt.Sprintf("keeps its periods for %s", formatDuration(ps.Keep))
 		if first == ps.firstComplete(now) {
-			reason = "has no complete periods from before the schema declared them (see docs/data-model.md#periods)"
+			reason = "has no complete periods before that (see docs/data-model.md#change-the-periods)"
 		}
 		return r, Invalidf("window.since", "a time at or after "+first.String(),
 			"metric %s %s; start the window later", d.Name, reason)

@@ -373,6 +373,12 @@ func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept ke
 		if !maps.Equal(d.Weights, m.Derived.Weights) {
 			recompute = true
 		}
+
+		// A reset of the clock may have excluded some periods. A sum of a metric inherits that from the metric.
+		if periods != nil && periods.Since == 0 && d.SumMetric == 0 && !recompute {
+			periods.Since = old.Periods.Since
+			m.Periods = periods.doc()
+		}
 	}
 
 	// The metric has other weights or more periods, or what it sums is being dropped, so its stored values are

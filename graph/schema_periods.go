@@ -145,22 +145,43 @@ func (s *Schema) WithoutPendingMetrics() *Schema {
 // Confirmed returns the successor of s in which no periods are pending. All shards must have adopted s by the given
 // time, which is in Unix microseconds. If the metrics had no values after that, their periods lack nothing.
 func (s *Schema) Confirmed(now int64, hasValues bool) *Schema {
-	doc := s.doc()
-	doc.Version++
+	return s.withPeriods(func(ps *Periods) {
+		if hasValues {
+			ps.Since = ps.firstComplete(now)
+		}
+		ps.pendingKeep = nil
+	})
+}
 
+// WithoutExpiredPeriods returns the schema for a cluster whose time is set back from wrong to now, which are in Unix
+// microseconds. It excludes the periods that have expired early, and is s if there are none.
+func (s *Schema) WithoutExpiredPeriods(wrong, now int64) *Schema {
+	return s.withPeriods(func(ps *Periods) {
+		if intact := min(ps.Stored(wrong).Since, ps.Next(ps.PeriodOf(now))); intact > ps.First(now) {
+			ps.Since = intact
+		}
+	})
+}
+
+// withPeriods returns the successor of s in which edit has changed the periods of each metric, or s if it changes none.
+func (s *Schema) withPeriods(edit func(*Periods)) *Schema {
+	doc := s.doc()
 	for i, v := range s.vertices {
 		for j, m := range v.Metrics {
 			if m.Periods == nil {
 				continue
 			}
 
-			confirmed := *m.Periods
-			confirmed.pendingKeep = nil
-			if hasValues {
-				confirmed.Since = m.Periods.firstComplete(now)
+			edited := *m.Periods
+			if edit(&edited); edited != *m.Periods {
+				doc.Vertices[i].Metrics[j].Periods = edited.doc()
+				doc.Version = s.Version + 1
 			}
-			doc.Vertices[i].Metrics[j].Periods = confirmed.doc()
 		}
+	}
+
+	if doc.Version == s.Version {
+		return s
 	}
 	return doc.mustBuild()
 }

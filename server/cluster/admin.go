@@ -21,6 +21,7 @@ import (
 type admin struct {
 	catalog *catalogClient
 	nodes   *nodeClients
+	schemas *schemaManager
 }
 
 // Bootstrapped implements backend.Cluster.

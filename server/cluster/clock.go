@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/wait"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
@@ -119,6 +120,14 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 		return nil, rejectOperation(fmt.Errorf("shard %d has no leader; restore its quorum first", shard))
 	}
 
+	// This comes first, because no node remembers the wrong time once the logs have been set back.
+	err := a.schemas.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
+		return current.WithoutExpiredPeriods(latestTime(reports), callerTime.UnixMicro()), nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
 	res := &pb.ResetClockResponse{}
 	for {
 		for _, node := range timekeepers(mp) {
@@ -148,6 +157,16 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 		res.Time = max(res.Time, ReadingOf(reports[node]).Time)
 	}
 	return res, a.rewindBackupTimes(ctx, time.UnixMicro(res.Time).Unix())
+}
+
+// latestTime returns the latest cluster time or log time in the reports, in Unix microseconds.
+func latestTime(reports nodeReports) (latest int64) {
+	for _, report := range reports {
+		for _, r := range report.GetReplicas() {
+			latest = max(latest, ReadingOf(report).Time+r.GetLogAheadMicros())
+		}
+	}
+	return latest
 }
 
 // rewindBackupTimes replaces recorded times that are after now, which is in Unix seconds. They would keep the
@@ -212,7 +231,7 @@ func checkClockIsReset(mp *catalog.Map, reports nodeReports) error {
 			return fmt.Errorf("node %s has not adopted the new time", node)
 		}
 		for _, r := range reports[node].GetReplicas() {
-			if r.GetLogAhead() && r.GetShard() != catalogShard {
+			if r.GetLogAheadMicros() > 0 && r.GetShard() != catalogShard {
 				return fmt.Errorf("the log of shard %d is still ahead", r.GetShard())
 			}
 		}

@@ -148,10 +148,11 @@ func (m *Member) Attach(shards Shards) {
 	nodes := &nodeClients{self: cfg.Self.ID, maps: cfg.Maps, pool: cfg.Pool, replicas: replicas, reporter: m.reporter}
 	checker := clustercheck.New(nodes, shards, cfg.Log)
 	clocks := &clockSync{self: cfg.Self.ID, clock: cfg.Clock, log: cfg.Log}
+	schemas := &schemaManager{catalog: m.catalog, shards: shards, log: cfg.Log}
 
 	m.api = adminAPI{
-		admin:         &admin{catalog: m.catalog, nodes: nodes},
-		schemaManager: &schemaManager{catalog: m.catalog, shards: shards, log: cfg.Log},
+		admin:         &admin{catalog: m.catalog, nodes: nodes, schemas: schemas},
+		schemaManager: schemas,
 		keyManager:    &keyManager{catalog: m.catalog, file: cfg.File, auth: cfg.Guard, log: cfg.Log},
 		healthPoller:  &healthPoller{catalog: m.catalog, nodes: nodes, clocks: clocks},
 	}

@@ -178,7 +178,7 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	rep.Term = st.Term
 	rep.LeaderNode, _ = g.Leader()
 	rep.Diverged = g.Diverged()
-	rep.LogAhead = g.LogAhead() > 0
+	rep.LogAheadMicros = g.LogAhead().Microseconds()
 	if st.Age != math.MaxInt64 {
 		rep.StalenessMs = new(uint64(st.Age.Milliseconds()) + 1)
 	}

@@ -1202,8 +1202,8 @@ type Replica struct {
 	Corrupt bool `protobuf:"varint,11,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
 	// The time since the replica was created, or 0 if that was before the process started.
 	AgeSeconds uint32 `protobuf:"varint,12,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`
-	// The log time is far ahead of the cluster time. Set only by the leader.
-	LogAhead bool `protobuf:"varint,13,opt,name=log_ahead,json=logAhead,proto3" json:"log_ahead,omitempty"`
+	// How far the log time is ahead of the cluster time, or 0 for a small lead. Set only by the leader.
+	LogAheadMicros int64 `protobuf:"varint,13,opt,name=log_ahead_micros,json=logAheadMicros,proto3" json:"log_ahead_micros,omitempty"`
 	// The replica has every write that was acknowledged more than this long ago. Absent if that is unknown.
 	StalenessMs *uint64 `protobuf:"varint,30,opt,name=staleness_ms,json=stalenessMs,proto3,oneof" json:"staleness_ms,omitempty"`
 	// The last entry of the log, or 0 if it is empty.
@@ -1328,11 +1328,11 @@ func (x *Replica) GetAgeSeconds() uint32 {
 	return 0
 }
 
-func (x *Replica) GetLogAhead() bool {
+func (x *Replica) GetLogAheadMicros() int64 {
 	if x != nil {
-		return x.LogAhead
+		return x.LogAheadMicros
 	}
-	return false
+	return 0
 }
 
 func (x *Replica) GetStalenessMs() uint64 {
@@ -1663,7 +1663,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04wall\x18\x02 \x01(\x03R\x04wall\x12\x12\n" +
 	"\x04vote\x18\x03 \x01(\x03R\x04vote\x12\x1c\n" +
-	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xed\x03\n" +
+	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xfa\x03\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
@@ -1679,8 +1679,8 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	" \x01(\bR\x06failed\x12\x18\n" +
 	"\acorrupt\x18\v \x01(\bR\acorrupt\x12\x1f\n" +
 	"\vage_seconds\x18\f \x01(\rR\n" +
-	"ageSeconds\x12\x1b\n" +
-	"\tlog_ahead\x18\r \x01(\bR\blogAhead\x12&\n" +
+	"ageSeconds\x12(\n" +
+	"\x10log_ahead_micros\x18\r \x01(\x03R\x0elogAheadMicros\x12&\n" +
 	"\fstaleness_ms\x18\x1e \x01(\x04H\x00R\vstalenessMs\x88\x01\x01\x12\x1d\n" +
 	"\n" +
 	"last_index\x18  \x01(\x04R\tlastIndex\x12\x1a\n" +

@@ -43,3 +43,39 @@ func TestResetClock(t *testing.T) {
 	n.Want(importCounter, "")
 	n.Want("counter get --key k", `\b57\b`)
 }
+
+func TestResetClockExcludesExpiredPeriods(t *testing.T) {
+	t.Parallel()
+	schema := clitest.WriteTempFile(t, `
+vertices:
+  - {name: note, metrics: [{name: views, periods: {step: 1d, keep: 30d}}]}
+  - {name: user, metrics: [{name: likes, derived: {sum: like, over: wrote}, periods: {step: 1d, keep: 30d}}]}
+edges: [{name: like, from: user, to: note}, {name: wrote, from: user, to: note}]`)
+
+	var offset atomic.Int64
+	offset.Store(int64(20 * 24 * time.Hour))
+	system := clock.System()
+	n := clitest.StartNodeWith(t, func(c *node.Config) {
+		c.Schema = schema
+		c.Host.Clock = func() (time.Time, time.Duration) {
+			wall, monotonic := system()
+			return wall.Add(time.Duration(offset.Load())), monotonic
+		}
+	})
+	n.Want("counter incr note:1 views 3 --time -15d", `\b3\b`)
+	n.Want("counter incr note:1 views 4 --time -5d", `\b7\b`)
+
+	offset.Store(0)
+	n.Want("cluster reset-clock", "set back the logs")
+	wantWindows := func() {
+		t.Helper()
+		n.Want("counter get note:1 views --since -9d", `\b4\b`)
+		n.Want("counter get note:1 views --since -16d", "error:.*no complete periods")
+		n.Want("counter get user:1 likes --since -16d", "error:.*no complete periods")
+	}
+	wantWindows()
+
+	// The original file has no since, and must not bring the periods back.
+	n.Want("schema put "+schema, "")
+	wantWindows()
+}
