@@ -2,7 +2,6 @@ package graph
 
 import (
 	"errors"
-	"fmt"
 	"math/bits"
 	"slices"
 )
@@ -80,13 +79,13 @@ func (ts Totals) Edges(def *EdgeTypeDef) int64 {
 	return n
 }
 
-// Metric returns the sum of a metric. The error wraps ErrOverflow if the sum does not fit in an int64.
-func (ts Totals) Metric(v *VertexTypeDef, m *MetricDef) (int64, error) {
-	t := ts.Get(MetricTotal(v.ID, m.ID))
+// Metric returns the sum of a metric. It returns 0 and false if the sum does not fit in an int64.
+func (ts Totals) Metric(v VertexType, m Metric) (sum int64, fits bool) {
+	t := ts.Get(MetricTotal(v, m))
 	if t.High != int64(t.Low)>>63 {
-		return 0, fmt.Errorf("the sum of the metric %s of %s does not fit in 64 bits%.0w", m.Name, v.Name, ErrOverflow)
+		return 0, false
 	}
-	return int64(t.Low), nil
+	return int64(t.Low), true
 }
 
 // TotalsQuery requests one shard's part of the totals.

@@ -1,7 +1,6 @@
 package graph_test
 
 import (
-	"errors"
 	"math"
 	"math/big"
 	"math/rand"
@@ -12,7 +11,6 @@ import (
 
 func TestTotalsMatchBigIntegers(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
-	vertex, metric := &graph.VertexTypeDef{ID: 1}, &graph.MetricDef{ID: 1}
 	choices := []int64{0, 1, -1, 7, math.MaxInt64, math.MinInt64, math.MaxInt64 - 3, math.MinInt64 + 3}
 
 	var values [4]int64
@@ -31,10 +29,10 @@ func TestTotalsMatchBigIntegers(t *testing.T) {
 		var all graph.Totals
 		all.Add(parts[0])
 		all.Add(parts[1])
-		got, err := all.Metric(vertex, metric)
+		got, fits := all.Metric(1, 1)
 		wrongSum := want.IsInt64() && got != want.Int64()
-		if wrongSum || errors.Is(err, graph.ErrOverflow) == want.IsInt64() {
-			t.Fatalf("the sum of %v: got %d and the error %v, want %v", values, got, err, want)
+		if wrongSum || fits != want.IsInt64() {
+			t.Fatalf("the sum of %v: got %d and fits = %t, want %v", values, got, fits, want)
 		}
 	}
 }

@@ -184,8 +184,11 @@ func readTotals(r *router.Router, n *storetest.Node) (map[string]int64, error) {
 	}
 	for _, v := range schema.VertexTypes() {
 		for _, def := range schema.Metrics(v.ID) {
-			sum, overflow := totals.Metric(v, def)
-			got[v.Name+"."+def.Name], err = sum, errors.Join(err, overflow)
+			sum, fits := totals.Metric(v.ID, def.ID)
+			if !fits {
+				err = errors.Join(err, graph.ErrOverflow)
+			}
+			got[v.Name+"."+def.Name] = sum
 		}
 	}
 

@@ -96,7 +96,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "DamagedToken", testDamagedToken)
 		s.run(t, "SessionAcrossNodes", testSessionAcrossNodes)
 		s.run(t, "ConcurrentSessionWrites", testConcurrentSessionWrites)
-		// The next scenario makes the sum of all views overflow, and the totals are refused from then on.
+		// The next scenario makes the sum of all views overflow, so the totals lack it from then on.
 		s.run(t, "Totals", testTotals)
 		s.run(t, "Batches", testBatches)
 		s.run(t, "Pages", testPages)

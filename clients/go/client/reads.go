@@ -473,7 +473,7 @@ func (c *Client) GetRanking(ctx context.Context, name string, limit int) (Rankin
 // Totals holds the totals of the whole database.
 type Totals struct {
 	Edges   []EdgeTotal
-	Metrics []MetricTotal
+	Metrics []MetricTotal // omits a metric whose sum does not fit in an int64
 }
 
 // EdgeTotal is the number of edges of a type whose destinations have the type DstType. It omits hidden edges, and

@@ -3585,8 +3585,10 @@ type GetTotalsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One element per edge type and destination type.
 	Edges []*EdgeTotal `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
-	// One element per vertex type and metric.
-	Metrics       []*MetricTotal `protobuf:"bytes,2,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	// One element per vertex type and metric, except for those in overflowed.
+	Metrics []*MetricTotal `protobuf:"bytes,2,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	// The metrics whose sum does not fit in 64 bits. These elements have no sum.
+	Overflowed    []*MetricTotal `protobuf:"bytes,3,rep,name=overflowed,proto3" json:"overflowed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3631,6 +3633,13 @@ func (x *GetTotalsResponse) GetEdges() []*EdgeTotal {
 func (x *GetTotalsResponse) GetMetrics() []*MetricTotal {
 	if x != nil {
 		return x.Metrics
+	}
+	return nil
+}
+
+func (x *GetTotalsResponse) GetOverflowed() []*MetricTotal {
+	if x != nil {
+		return x.Overflowed
 	}
 	return nil
 }
@@ -4059,10 +4068,13 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\fRankedVertex\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x03R\x05count\"\x12\n" +
-	"\x10GetTotalsRequest\"o\n" +
+	"\x10GetTotalsRequest\"\xa6\x01\n" +
 	"\x11GetTotalsResponse\x12)\n" +
 	"\x05edges\x18\x01 \x03(\v2\x13.liana.v1.EdgeTotalR\x05edges\x12/\n" +
-	"\ametrics\x18\x02 \x03(\v2\x15.liana.v1.MetricTotalR\ametrics\"P\n" +
+	"\ametrics\x18\x02 \x03(\v2\x15.liana.v1.MetricTotalR\ametrics\x125\n" +
+	"\n" +
+	"overflowed\x18\x03 \x03(\v2\x15.liana.v1.MetricTotalR\n" +
+	"overflowed\"P\n" +
 	"\tEdgeTotal\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
 	"\bdst_type\x18\x02 \x01(\tR\adstType\x12\x14\n" +
@@ -4328,58 +4340,59 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	57,  // 87: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
 	45,  // 88: liana.v1.GetTotalsResponse.edges:type_name -> liana.v1.EdgeTotal
 	46,  // 89: liana.v1.GetTotalsResponse.metrics:type_name -> liana.v1.MetricTotal
-	56,  // 90: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
-	4,   // 91: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	6,   // 92: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	8,   // 93: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	10,  // 94: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13,  // 95: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	19,  // 96: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	15,  // 97: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	17,  // 98: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	26,  // 99: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	21,  // 100: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	24,  // 101: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
-	29,  // 102: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	40,  // 103: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	43,  // 104: liana.v1.Graph.GetTotals:input_type -> liana.v1.GetTotalsRequest
-	67,  // 105: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	68,  // 106: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	69,  // 107: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
-	70,  // 108: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	71,  // 109: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	72,  // 110: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	73,  // 111: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	74,  // 112: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	75,  // 113: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	5,   // 114: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	7,   // 115: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	9,   // 116: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	11,  // 117: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14,  // 118: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	20,  // 119: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	16,  // 120: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	18,  // 121: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	27,  // 122: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	22,  // 123: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	25,  // 124: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
-	32,  // 125: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	41,  // 126: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	44,  // 127: liana.v1.Graph.GetTotals:output_type -> liana.v1.GetTotalsResponse
-	76,  // 128: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	76,  // 129: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	76,  // 130: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
-	76,  // 131: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	76,  // 132: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	77,  // 133: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	78,  // 134: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	79,  // 135: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	80,  // 136: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	114, // [114:137] is the sub-list for method output_type
-	91,  // [91:114] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	46,  // 90: liana.v1.GetTotalsResponse.overflowed:type_name -> liana.v1.MetricTotal
+	56,  // 91: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	4,   // 92: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	6,   // 93: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	8,   // 94: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	10,  // 95: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13,  // 96: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	19,  // 97: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	15,  // 98: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	17,  // 99: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	26,  // 100: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	21,  // 101: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	24,  // 102: liana.v1.Graph.BatchCountEdges:input_type -> liana.v1.BatchCountEdgesRequest
+	29,  // 103: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	40,  // 104: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	43,  // 105: liana.v1.Graph.GetTotals:input_type -> liana.v1.GetTotalsRequest
+	67,  // 106: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	68,  // 107: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	69,  // 108: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
+	70,  // 109: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	71,  // 110: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	72,  // 111: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	73,  // 112: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	74,  // 113: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	75,  // 114: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	5,   // 115: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	7,   // 116: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	9,   // 117: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	11,  // 118: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14,  // 119: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	20,  // 120: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	16,  // 121: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	18,  // 122: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	27,  // 123: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	22,  // 124: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	25,  // 125: liana.v1.Graph.BatchCountEdges:output_type -> liana.v1.BatchCountEdgesResponse
+	32,  // 126: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	41,  // 127: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	44,  // 128: liana.v1.Graph.GetTotals:output_type -> liana.v1.GetTotalsResponse
+	76,  // 129: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	76,  // 130: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	76,  // 131: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
+	76,  // 132: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	76,  // 133: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	77,  // 134: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	78,  // 135: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	79,  // 136: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	80,  // 137: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	115, // [115:138] is the sub-list for method output_type
+	92,  // [92:115] is the sub-list for method input_type
+	92,  // [92:92] is the sub-list for extension type_name
+	92,  // [92:92] is the sub-list for extension extendee
+	0,   // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }

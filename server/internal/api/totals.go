@@ -30,11 +30,13 @@ func (s *graphService) GetTotals(ctx context.Context, _ *pb.GetTotalsRequest) (*
 
 	for _, v := range schema.VertexTypes() {
 		for _, m := range schema.Metrics(v.ID) {
-			sum, err := totals.Metric(v, m)
-			if err != nil {
-				return nil, err
+			// One metric that holds large values, such as times, must not make the other totals unavailable.
+			sum, fits := totals.Metric(v.ID, m.ID)
+			if total := (&pb.MetricTotal{VertexType: v.Name, Metric: m.Name, Sum: sum}); fits {
+				resp.Metrics = append(resp.Metrics, total)
+			} else {
+				resp.Overflowed = append(resp.Overflowed, total)
 			}
-			resp.Metrics = append(resp.Metrics, &pb.MetricTotal{VertexType: v.Name, Metric: m.Name, Sum: sum})
 		}
 	}
 	return resp, nil

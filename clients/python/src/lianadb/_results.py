@@ -219,7 +219,10 @@ class Ranking:
 
 @dataclass(slots=True)
 class Totals:
-    """The totals of the whole database. They omit hidden edges, and count a symmetric edge once."""
+    """The totals of the whole database. They omit hidden edges, and count a symmetric edge once.
+
+    A metric whose sum does not fit in 64 bits has no entry.
+    """
 
     edges: dict[tuple[str, str], int]  # by edge type and destination type, such as ("like", "note")
     metrics: dict[tuple[str, str], int]  # by vertex type and metric, such as ("note", "views")

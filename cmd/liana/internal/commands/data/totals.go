@@ -37,4 +37,7 @@ func printTotals(w io.Writer, resp *lianav1.GetTotalsResponse) {
 	for _, m := range resp.GetMetrics() {
 		fmt.Fprintf(w, "metric\t%s\t%s\t%d\n", m.GetMetric(), m.GetVertexType(), m.GetSum())
 	}
+	for _, m := range resp.GetOverflowed() {
+		fmt.Fprintf(w, "metric\t%s\t%s\tdoes not fit in 64 bits\n", m.GetMetric(), m.GetVertexType())
+	}
 }

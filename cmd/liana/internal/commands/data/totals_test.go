@@ -35,5 +35,5 @@ func TestTotals(t *testing.T) {
 	n.Want("totals"+restricted, "error:.*limited to the edge types like")
 
 	n.Want("counter set note:2 views 9223372036854775807"+admin, "")
-	n.Await("totals"+reader, "error:.*the sum of the metric views of note does not fit in 64 bits")
+	n.Await("totals"+reader, `(?s)like +clip +2\n.*views +note +does not fit in 64 bits\n$`)
 }

@@ -3,7 +3,7 @@ package io.github.lianadb.client;
 import io.github.lianadb.liana.v1.GetTotalsResponse;
 import java.util.List;
 
-/** The totals of the whole database. */
+/** The totals of the whole database. They omit a metric whose sum does not fit in a {@code long}. */
 public record Totals(List<EdgeTotal> edges, List<MetricTotal> metrics) {
     /** The number of edges of a type to the vertices of one type. It omits hidden edges, and counts each edge once. */
     public record EdgeTotal(String type, String dstType, long count) {}
