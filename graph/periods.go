@@ -72,6 +72,9 @@ type Periods struct {
 	// Since is the first period that is complete, or 0 if all are.
 	Since Period
 
+	// inheritedSince is the Since of the metric that this one sums. A schema file omits it, so that it follows that
+	// metric when an operator lowers it.
+	inheritedSince Period
 	// pendingKeep, if not nil, is for how long before their adoption the shards have complete periods. It is negative
 	// if they have none.
 	pendingKeep *time.Duration
@@ -145,12 +148,12 @@ func (d *MetricDef) ResolveWindow(w Window, now int64) (r PeriodRange, err error
 	}
 
 	if r.Since < first {
-		reason := fmt.Sprintf("keeps its periods for %s", formatDuration(ps.Keep))
+		reason := fmt.Sprintf("keeps its periods for %s; start the window later", formatDuration(ps.Keep))
 		if first == ps.firstComplete(now) {
-			reason = "has no complete periods before that (see docs/data-model.md#change-the-periods)"
+			reason = "has no complete periods that early; start the window later, " +
+				"or lower periods.since and import them (see docs/data-model.md#change-the-periods)"
 		}
-		return r, Invalidf("window.since", "a time at or after "+first.String(),
-			"metric %s %s; start the window later", d.Name, reason)
+		return r, Invalidf("window.since", "a time at or after "+first.String(), "metric %s %s", d.Name, reason)
 	}
 
 	if w.Since == w.Until || r.Until < r.Since {

@@ -136,6 +136,31 @@ func TestChangesOfPeriods(t *testing.T) {
 	}
 }
 
+func TestSumFollowsLoweredSince(t *testing.T) {
+	const daily = `periods: {step: 1d, keep: 30d, utc_offset: "+08:00"}`
+	pending, err := periodsFile(t, "", "").Successor(periodsFile(t, daily, daily))
+	if err != nil {
+		t.Fatal(err)
+	}
+	confirmed := pending.Confirmed(micros(t, "2026-03-10T12:00:00Z"), true)
+
+	// The operator edits the only since in the output of "schema get".
+	text := confirmed.YAML()
+	file, err := ParseSchema([]byte(strings.Replace(text, "2026-03-10T16:00:00Z", "2026-03-01", 1)))
+	if err != nil || strings.Count(text, "since") != 1 {
+		t.Fatalf("got the error %v for the schema %s", err, text)
+	}
+	lowered, err := confirmed.Successor(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	received, _ := lowered.Metric(1, "views_received")
+	if got, want := received.Periods.Since.String(), "2026-02-28T16:00:00Z"; got != want {
+		t.Errorf("the sum starts at %s, want %s", got, want)
+	}
+}
+
 func TestInvalidPeriods(t *testing.T) {
 	const daily = "periods: {step: 1d, keep: 30d}"
 	for _, tc := range []struct{ views, received, ranking, want string }{

@@ -373,12 +373,12 @@ func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept ke
 		if !maps.Equal(d.Weights, m.Derived.Weights) {
 			recompute = true
 		}
+	}
 
-		// A reset of the clock may have excluded some periods. A sum of a metric inherits that from the metric.
-		if periods != nil && periods.Since == 0 && d.SumMetric == 0 && !recompute {
-			periods.Since = old.Periods.Since
-			m.Periods = periods.doc()
-		}
+	// A reset of the clock may have excluded some periods, and a file without since must not bring them back.
+	if periods != nil && periods.Since == 0 && !recompute {
+		m.Periods = periods.doc()
+		m.Periods.Since = old.Periods.doc().Since
 	}
 
 	// The metric has other weights or more periods, or what it sums is being dropped, so its stored values are

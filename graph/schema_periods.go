@@ -54,7 +54,10 @@ func (doc *periodsDoc) parse(path string) (_ *Periods, err error) {
 	if doc.Since != "" {
 		since, err := time.Parse(time.RFC3339, doc.Since)
 		if err != nil {
-			return nil, schemaErrorf("%s.since: invalid time %.64q (allowed: RFC 3339, such as 2026-01-31T00:00:00Z)",
+			since, err = time.ParseInLocation(time.DateOnly, doc.Since, time.FixedZone("", seconds))
+		}
+		if err != nil {
+			return nil, schemaErrorf("%s.since: invalid time %.64q (allowed: 2026-01-31 or 2026-01-31T00:00:00Z)",
 				path, doc.Since)
 		}
 		ps.Since = ps.Next(ps.PeriodOf(since.UnixMicro() - 1))
@@ -75,7 +78,7 @@ func (ps *Periods) doc() *periodsDoc {
 	if ps.Offset != 0 {
 		doc.UTCOffset = time.Time{}.In(time.FixedZone("", int(ps.Offset/time.Second))).Format(utcOffsetLayout)
 	}
-	if ps.Since != 0 {
+	if ps.Since > ps.inheritedSince {
 		doc.Since = ps.Since.String()
 	}
 	return doc
@@ -236,7 +239,8 @@ func inheritPeriods(path string, sum, summed *MetricDef) error {
 			"with the same step and utc_offset, and at least the same keep", path, summed.Name)
 	}
 
-	ps.Since = max(ps.Since, summed.Periods.Since)
+	ps.inheritedSince = max(ps.inheritedSince, summed.Periods.Since)
+	ps.Since = max(ps.Since, ps.inheritedSince)
 	if pending := summed.Periods.pendingKeep; pending != nil {
 		ps.limitPendingKeep(*pending)
 	}
