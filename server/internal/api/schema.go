@@ -124,7 +124,8 @@ func (s *adminService) confirmPeriods(ctx context.Context, applied *graph.Schema
 	}
 
 	hasValues, err := s.drops.MayLoseData(ctx, probe)
-	confirmed := applied.Confirmed(s.now().UnixMicro(), hasValues || err != nil)
+	hasValues = hasValues || err != nil
+	confirmed := applied.Confirmed(s.now().UnixMicro(), hasValues)
 
 	err = s.cluster.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
 		if current.Version != applied.Version {
@@ -134,6 +135,11 @@ func (s *adminService) confirmPeriods(ctx context.Context, applied *graph.Schema
 	})
 	if err != nil {
 		return fmt.Errorf("the schema was applied, but its new periods are not in use yet; repeat the call: %w", err)
+	}
+
+	if hasValues {
+		resp.Warnings = append(resp.Warnings, "earlier increments are in no period, so windows and rankings start at "+
+			"the periods.since that the schema now has; see docs/data-model.md#change-the-periods")
 	}
 
 	resp.Version = confirmed.Version

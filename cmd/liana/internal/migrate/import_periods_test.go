@@ -97,6 +97,7 @@ func TestImportOfPeriodsIntoAnotherSchema(t *testing.T) {
 		{`periods: {step: 1d, keep: 30d}`, clitest.ExitFailed, "utc_offset"},
 		{strings.Replace(eastDays, "30d", "10d", 1), 0, "1 row: skipped, because note.views has no periods before"},
 		{strings.Replace(eastDays, "30d", "60d", 1), 0, "set periods.since"},
+		{strings.Replace(eastDays, "30d", "30d, since: 2999-01-01", 1), clitest.ExitFailed, "lower its periods.since"},
 	} {
 		schema := "vertices: [{name: note, ids: string, metrics: [{name: views, " + test.periods + "}]}]\n" +
 			"edges: [{name: cites, from: note, to: note}]"

@@ -180,4 +180,5 @@ func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
 	for _, command := range append(commands, "check") {
 		fmt.Fprintf(w, "  liana%s %s\n", addr, command)
 	}
+	fmt.Fprintln(w, "\nRankings and totals can take 10 seconds to show the new data.")
 }

@@ -95,7 +95,7 @@ func TestAddedPeriodsStartWithTheNextOne(t *testing.T) {
 	run("counter incr note:a shares").Expect(t, 0)
 	put("periods: {step: 1d, keep: 30d}", "").Prints(t, 0, "periods.step unset -> 1d")
 	run("schema get").Prints(t, 0, "version: 3", "since: ")
-	run("counter get note:a shares --since now").Expect(t, 1, "no complete periods before that")
+	run("counter get note:a shares --since now").Expect(t, 1, "lower periods.since")
 	run("counter get note:a shares --since +2d").Prints(t, 0, " 0\n")
 
 	put("periods: {step: 1d, keep: 30d}", "").Expect(t, 0)

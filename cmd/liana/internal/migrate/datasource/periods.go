@@ -70,6 +70,9 @@ func (p periodParser) setPeriod(row *Row, start, end int64) error {
 			cli.FormatTime(start), name, ps.PeriodOf(start), p.syntax.mention("time-zone"))
 	case start > now:
 		return rejectf("the row starts at %s, which is in the future", cli.FormatTime(start))
+	case start < ps.Since.Micros() && start >= now-ps.Keep.Microseconds():
+		return rejectf("the row starts at %s, but the periods of %s start at %v; lower its periods.since in the schema",
+			cli.FormatTime(start), name, ps.Since)
 	}
 
 	row.Counter.Ref.Period = &start
