@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/lianadb/liana/kv"
@@ -25,30 +26,23 @@ const tokenKeyBytes = 32
 
 // Identity identifies the cluster and node that own a data directory.
 type Identity struct {
-	ClusterID string
-	NodeID    string
-	TokenKey  []byte // 32 bytes; a secret
-	Shards    int
-	Created   time.Time
+	ClusterID string    `json:"cluster_id"`
+	NodeID    string    `json:"node_id"`
+	TokenKey  []byte    `json:"token_key"` // 32 bytes; a secret
+	Shards    int       `json:"shards"`
+	Created   time.Time `json:"created"`
 	// Joined is set once the node is a member of a cluster that exists. Such a node never bootstraps one.
-	Joined bool
+	Joined bool `json:"joined,omitempty"`
 	// ForRestore is set if the node created its cluster for a restore. It must remember that across a crash,
 	// because it would otherwise finish creating an empty cluster that serves requests.
-	ForRestore bool
+	ForRestore bool `json:"for_restore,omitempty"`
 	EpochState
 }
 
 // identityJSON is the stored form of an Identity.
 type identityJSON struct {
-	Format     int       `json:"format"`
-	ClusterID  string    `json:"cluster_id"`
-	NodeID     string    `json:"node_id"`
-	TokenKey   []byte    `json:"token_key"`
-	Shards     int       `json:"shards"`
-	Created    time.Time `json:"created"`
-	Joined     bool      `json:"joined,omitempty"`
-	ForRestore bool      `json:"for_restore,omitempty"`
-	EpochState
+	Format int `json:"format"`
+	Identity
 }
 
 // newIdentity returns a random identity for the first node of a new cluster.
@@ -74,17 +68,7 @@ func newUUID() string {
 }
 
 func (id Identity) encode() ([]byte, error) {
-	b, err := json.MarshalIndent(identityJSON{
-		Format:     Format,
-		ClusterID:  id.ClusterID,
-		NodeID:     id.NodeID,
-		TokenKey:   id.TokenKey,
-		Shards:     id.Shards,
-		Created:    id.Created,
-		Joined:     id.Joined,
-		ForRestore: id.ForRestore,
-		EpochState: id.EpochState,
-	}, "", "  ")
+	b, err := json.MarshalIndent(identityJSON{Format: Format, Identity: id}, "", "  ")
 	return append(b, '\n'), err
 }
 
@@ -121,7 +105,10 @@ func decodeIdentity(b []byte) (Identity, error) {
 		return Identity{}, kv.Corruptionf("identity file has trailing data")
 	}
 
-	return r.identity()
+	if err := r.validate(); err != nil {
+		return Identity{}, err
+	}
+	return r.Identity, nil
 }
 
 // redactJSONError keeps the location of a JSON error but removes any quoted file content.
@@ -132,7 +119,8 @@ func redactJSONError(err error) error {
 	case errors.As(err, &syntax):
 		return fmt.Errorf("syntax error at byte %d", syntax.Offset)
 	case errors.As(err, &kind):
-		return fmt.Errorf("%s has the wrong type", kind.Field)
+		// The path of the field includes the embedded struct, which the file does not show.
+		return fmt.Errorf("%s has the wrong type", strings.TrimPrefix(kind.Field, "Identity."))
 	case unknownFieldPattern.MatchString(err.Error()):
 		return err
 	}
@@ -143,30 +131,20 @@ var unknownFieldPattern = regexp.MustCompile(`unknown field "[a-z_]{1,40}"$`)
 
 var uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
 
-func (j identityJSON) identity() (Identity, error) {
+func (id Identity) validate() error {
 	switch {
-	case !uuidPattern.MatchString(j.ClusterID):
-		return Identity{}, kv.Corruptionf("identity file: cluster_id is not a UUID")
-	case !uuidPattern.MatchString(j.NodeID):
-		return Identity{}, kv.Corruptionf("identity file: node_id is not a UUID")
-	case len(j.TokenKey) != tokenKeyBytes:
-		return Identity{}, kv.Corruptionf("identity file: token_key has %d bytes, expected %d",
-			len(j.TokenKey), tokenKeyBytes)
-	case j.Shards < 1 || j.Shards > MaxShards:
-		return Identity{}, kv.Corruptionf("identity file: number of shards is %d, expected 1 to %d",
-			j.Shards, MaxShards)
-	case j.Created.IsZero():
-		return Identity{}, kv.Corruptionf("identity file: field created is missing")
+	case !uuidPattern.MatchString(id.ClusterID):
+		return kv.Corruptionf("identity file: cluster_id is not a UUID")
+	case !uuidPattern.MatchString(id.NodeID):
+		return kv.Corruptionf("identity file: node_id is not a UUID")
+	case len(id.TokenKey) != tokenKeyBytes:
+		return kv.Corruptionf("identity file: token_key has %d bytes, expected %d",
+			len(id.TokenKey), tokenKeyBytes)
+	case id.Shards < 1 || id.Shards > MaxShards:
+		return kv.Corruptionf("identity file: number of shards is %d, expected 1 to %d",
+			id.Shards, MaxShards)
+	case id.Created.IsZero():
+		return kv.Corruptionf("identity file: field created is missing")
 	}
-
-	return Identity{
-		ClusterID:  j.ClusterID,
-		NodeID:     j.NodeID,
-		TokenKey:   j.TokenKey,
-		Shards:     j.Shards,
-		Created:    j.Created,
-		Joined:     j.Joined,
-		ForRestore: j.ForRestore,
-		EpochState: j.EpochState,
-	}, nil
+	return nil
 }
