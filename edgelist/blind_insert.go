@@ -44,7 +44,7 @@ func WithInserts(head *Page, version uint64, edges []Edge) (*Page, error) {
 	}
 	head.version = version
 	for _, e := range edges {
-		head.put(head.find(Key{ID: e.Neighbor}), row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)})
+		head.put(head.find(Key{ID: e.Neighbor}), newRow(e))
 	}
 	return head, nil
 }

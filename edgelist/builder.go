@@ -75,7 +75,7 @@ func (b *Builder) Add(e Edge) error {
 	for range labelsOf(e.Props).distinct {
 		b.unindexed++
 	}
-	return b.addEdge(&row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)})
+	return b.addEdge(new(newRow(e)))
 }
 
 // IsTree reports whether the edges that were added so far need more than one page.
@@ -92,7 +92,7 @@ func (b *Builder) AddByTime(e Edge) error {
 		}
 		b.startTree(ByTime)
 	}
-	return b.addEdge(&row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)})
+	return b.addEdge(new(newRow(e)))
 }
 
 // StartLabel returns a Builder for the edges that have label. The caller must use it to build one list

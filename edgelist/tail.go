@@ -29,7 +29,7 @@ func (w *Writer) InsertNew(e Edge) (bool, error) {
 	if w.err != nil || len(e.Props) > MaxTailProps {
 		return w.Insert(e)
 	}
-	return w.headInsert(row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)})
+	return w.headInsert(newRow(e))
 }
 
 // putInTail inserts or replaces an edge of the tail. The head must be mutable.
@@ -143,7 +143,7 @@ func (l *List) loadLeaves(rows []row) {
 
 	for _, r := range rows {
 		_, _ = l.findLeaf(ByID, r.key(ByID))
-		if ByTime.compare(r.key(ByTime), oldest.key(ByTime)) < 0 {
+		if compareByTime(r, oldest) < 0 {
 			_, _ = l.findLeaf(ByTime, r.key(ByTime))
 		}
 	}

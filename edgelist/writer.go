@@ -89,7 +89,7 @@ func (w *Writer) Insert(e Edge) (bool, error) {
 	if err := w.checkEdge(e); err != nil {
 		return false, err
 	}
-	r := row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
+	r := newRow(e)
 	if !w.belongsInHead(r.id) {
 		ok, err := w.treeInsert(r)
 		return ok, w.fail(err)
@@ -188,7 +188,7 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 		return old, false, err
 	}
 
-	n := row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
+	n := newRow(e)
 	var r row
 	copies := w.propCopies()
 	if !w.belongsInHead(n.id) {
@@ -228,6 +228,11 @@ func (w *Writer) checkEdge(e Edge) error {
 		return fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrPropsTooLarge, len(e.Props), MaxProps)
 	}
 	return w.err
+}
+
+// newRow returns the row that stores e. It copies the properties, because the caller may reuse them.
+func newRow(e Edge) row {
+	return row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
 }
 
 func cloneProps(b []byte) []byte {
