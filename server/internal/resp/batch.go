@@ -11,9 +11,7 @@ import (
 
 // Backend stores the counters.
 type Backend interface {
-	Schema() *graph.Schema
-	// SyncSchema fetches the cluster's current schema.
-	SyncSchema(ctx context.Context) error
+	graph.SchemaSource
 	// NowMicros returns the cluster time in Unix microseconds.
 	NowMicros() int64
 	// Owners returns the assignment of slots to shards, which may be out of date.
