@@ -52,15 +52,7 @@ func (t *Table[V]) Add(hash, n uint64) (value *V, isNew bool) {
 	return &t.items[i].value, !found
 }
 
-// Count returns a lower bound on the occurrences of an item.
-func (t *Table[V]) Count(hash uint64) uint64 {
-	if i, found := t.find(hash); found {
-		return t.counters[i].count - t.items[i].overestimate
-	}
-	return 0
-}
-
-// All returns the value and the Count of each item whose Count is positive.
+// All returns the value of each item and a lower bound on its occurrences. It omits the items whose bound is 0.
 func (t *Table[V]) All() iter.Seq2[V, uint64] {
 	return func(yield func(V, uint64) bool) {
 		for i, item := range t.items {
