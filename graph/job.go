@@ -106,7 +106,6 @@ type PurgeProgress struct {
 
 // ShardJobs lists the background jobs of a shard.
 type ShardJobs struct {
-	Shard        uint32
 	SlotFraction float64     // fraction of all slots that the shard owns
 	Vertices     []VertexJob // at most MaxBatch
 	Backfills    []Backfill

@@ -22,7 +22,6 @@ import (
 // A Checksum is a hash of a replica's content at one log index. All healthy replicas of a shard
 // have the same hash at the same index.
 type Checksum struct {
-	Shard   uint32
 	Applied uint64 // log index
 	Hash    uint64
 }
@@ -79,7 +78,7 @@ func ComputeChecksum(ctx context.Context, v *view.View) (Checksum, error) {
 			return Checksum{}, fmt.Errorf("shard %d: compute checksum: %w", id, err)
 		}
 	}
-	return Checksum{Shard: id, Applied: at.Index, Hash: h.hash.Sum64()}, nil
+	return Checksum{Applied: at.Index, Hash: h.hash.Sum64()}, nil
 }
 
 type hasher struct {

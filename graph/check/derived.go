@@ -55,10 +55,6 @@ func (p *DerivedPart) hash(seed uint64) uint64 {
 	return hashWords(seed, uint64(p.Period)<<32|uint64(p.Owner.Type)<<16|uint64(p.Metric), p.Owner.ID)
 }
 
-// A DerivedFault is a derived counter whose stored Value differs from Sum, the weight of the edges
-// counted for it on all shards.
-type DerivedFault DerivedPart
-
 // A DerivedRequest selects, by hash bucket, the derived counters that FindDerived reads from a shard.
 type DerivedRequest struct {
 	Shard   uint32
@@ -136,7 +132,7 @@ func (c *Comparison) CheckDerivedBuckets(ctx context.Context, buckets []uint32) 
 
 		c.Report.repairableFaultf("%s %s: the derived counter is %d, but its edges add up to %d",
 			c.Schema.DescribeVertex(p.Owner), name, p.Value, p.Sum)
-		c.Report.Repairs.Derived = append(c.Report.Repairs.Derived, DerivedFault(p))
+		c.Report.Repairs.Derived = append(c.Report.Repairs.Derived, p)
 	}
 	return nil
 }

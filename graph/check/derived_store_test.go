@@ -48,7 +48,7 @@ func TestDerivedBucketsRevealWrongCounter(t *testing.T) {
 		t.Fatalf("got nonzero buckets %v, want one", bad)
 	}
 	wrong := wrongDerived(t, f.node.Store)
-	want := check.DerivedFault{Owner: graph.Vertex{Type: 1, ID: 900}, Metric: 1, Sum: 101, Value: 102}
+	want := check.DerivedPart{Owner: graph.Vertex{Type: 1, ID: 900}, Metric: 1, Sum: 101, Value: 102}
 	if len(wrong) != 1 || wrong[0] != want {
 		t.Errorf("got faults %v, want %v", wrong, want)
 	}
@@ -65,7 +65,7 @@ func newComparison(s *store.Store) *check.Comparison {
 }
 
 // wrongDerived returns the wrong derived counters. It fails the test if any cannot be verified.
-func wrongDerived(t *testing.T, s *store.Store) []check.DerivedFault {
+func wrongDerived(t *testing.T, s *store.Store) []check.DerivedPart {
 	t.Helper()
 	c := newComparison(s)
 	graphtest.Must(t, c.CheckDerived(t.Context()))

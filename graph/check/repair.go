@@ -26,8 +26,9 @@ type Repairs struct {
 	// appropriate only if the shard cannot be rebuilt from another replica.
 	Lists []graph.ListKey
 	// Edges are the edges whose inverse or expiry queue entry must be rewritten from the forward edge.
-	Edges   []graph.EdgeName
-	Derived []DerivedFault
+	Edges []graph.EdgeName
+	// Derived holds the derived counters whose stored Value differs from Sum, the total of all shards.
+	Derived []DerivedPart
 	Totals  []TotalsFault
 	// CorruptShards are the shards whose replica on the checked node is corrupt.
 	CorruptShards []uint32

@@ -165,7 +165,7 @@ func (r *Reader) VertexStates(
 
 // ShardJobs returns the background jobs of a shard that this node leads.
 func (r *Reader) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error) {
-	out := graph.ShardJobs{Shard: id}
+	var out graph.ShardJobs
 	v, err := r.replicas.CurrentView(id)
 	if err != nil {
 		return out, err

@@ -230,7 +230,7 @@ func testWeights(t *testing.T, labels graph.LabelMode) {
 	karma, _ := next.Metric(1, "karma")
 	for _, repairs := range []check.Repairs{
 		{Lists: []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: v.notes[0]}, Type: voteType, Dir: graph.In}}},
-		{Derived: []check.DerivedFault{{Owner: graph.Vertex{Type: 1, ID: 5}, Metric: karma.ID, Sum: 7}}},
+		{Derived: []check.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 5}, Metric: karma.ID, Sum: 7}}},
 	} {
 		_, err := v.Store.Checker.Repair(t.Context(), &check.Report{Repairs: repairs})
 		graphtest.Must(t, err)

@@ -75,7 +75,7 @@ func (s *checkServer) CheckReplicas(
 		RepairEdges: mapSlice(r.Repairs.Edges, func(n graph.EdgeName) *peerv1.EdgeEntry {
 			return entryToProto(check.Entry{EdgeName: n})
 		}),
-		RepairDerived: mapSlice(r.Repairs.Derived, derivedFaultToProto),
+		RepairDerived: mapSlice(r.Repairs.Derived, derivedPartToProto),
 		RepairTotals:  mapSlice(r.Repairs.Totals, totalsFaultToProto),
 		CorruptShards: r.Repairs.CorruptShards,
 		CorruptLists:  mapSlice(r.Repairs.Lists, listKeyToProto),
@@ -196,7 +196,7 @@ func (c *Client) checkReplicas(ctx context.Context, req *peerv1.CheckReplicasReq
 			Lists: mapSlice(r.GetCorruptLists(), listKeyFromProto),
 			Edges: mapSlice(r.GetRepairEdges(),
 				func(e *peerv1.EdgeEntry) graph.EdgeName { return entryFromProto(e).EdgeName }),
-			Derived:       mapSlice(r.GetRepairDerived(), derivedFaultFromProto),
+			Derived:       mapSlice(r.GetRepairDerived(), derivedPartFromProto),
 			Totals:        mapSlice(r.GetRepairTotals(), totalsFaultFromProto),
 			CorruptShards: r.GetCorruptShards(),
 		},
@@ -207,7 +207,7 @@ func (c *Client) checkReplicas(ctx context.Context, req *peerv1.CheckReplicasReq
 func (c *Client) Checksum(ctx context.Context, shard uint32, checkpoint uint64) (check.Checksum, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.GetChecksum,
 		&peerv1.GetChecksumRequest{Shard: shard, Checkpoint: checkpoint})
-	return check.Checksum{Shard: shard, Applied: r.GetApplied(), Hash: r.GetHash()}, err
+	return check.Checksum{Applied: r.GetApplied(), Hash: r.GetHash()}, err
 }
 
 // SumEdges implements Checker.

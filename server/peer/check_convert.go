@@ -51,14 +51,6 @@ func derivedPartFromProto(p *peerv1.DerivedPart) check.DerivedPart {
 	}
 }
 
-func derivedFaultToProto(f check.DerivedFault) *peerv1.DerivedPart {
-	return derivedPartToProto(check.DerivedPart(f))
-}
-
-func derivedFaultFromProto(p *peerv1.DerivedPart) check.DerivedFault {
-	return check.DerivedFault(derivedPartFromProto(p))
-}
-
 func totalsFaultToProto(f check.TotalsFault) *peerv1.Totals {
 	return &peerv1.Totals{Shard: f.Shard, Type: uint32(f.Type), Deltas: f.Deltas[:]}
 }

@@ -201,12 +201,11 @@ func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, 
 	req := &peerv1.GetShardJobsRequest{Shard: shard}
 	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_GetShardJobs{GetShardJobs: req}})
 	if err != nil {
-		return graph.ShardJobs{Shard: shard}, err
+		return graph.ShardJobs{}, err
 	}
 
 	jobs := res.GetShardJobs()
 	return graph.ShardJobs{
-		Shard:    shard,
 		Vertices: mapSlice(jobs.GetVertices(), vertexJobFromProto),
 		Purge:    graph.PurgeProgress{Version: jobs.GetPurgedVersion(), Done: jobs.GetPurgeDone()},
 		Loading:  convertAll[graph.EdgeType](jobs.GetLoadingTypes()),

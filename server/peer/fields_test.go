@@ -111,16 +111,6 @@ func (c *sampleCall) relateValues() {
 				fills[i].Counts[j].List.Vertex = request.List.Vertex
 			}
 		}
-
-	case "ShardJobs":
-		jobs := c.results[0].(graph.ShardJobs)
-		jobs.Shard = c.args[0].(uint32)
-		c.results[0] = jobs
-
-	case "Checksum":
-		sum := c.results[0].(check.Checksum)
-		sum.Shard = c.args[0].(uint32)
-		c.results[0] = sum
 	}
 }
 

@@ -202,7 +202,7 @@ func (n *fakeNode) ShardMayLoseData(context.Context, graph.ShardDescriptor, *gra
 
 func (n *fakeNode) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
 	return graph.ShardJobs{
-		Shard: shard, Vertices: []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},
+		Vertices:  []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},
 		Backfills: []graph.Backfill{{Vertex: 1, Metric: 3, Done: 0.5}},
 		Loading:   []graph.EdgeType{3},
 	}, n.record(ctx, []any{shard})
@@ -460,7 +460,7 @@ func TestCallsRoundTrip(t *testing.T) {
 			jobs, err := c.ShardJobs(ctx, 9)
 			return []any{jobs}, err
 		}, []any{uint32(9)}, []any{graph.ShardJobs{
-			Shard: 9, Vertices: []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},
+			Vertices:  []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},
 			Backfills: []graph.Backfill{{Vertex: 1, Metric: 3, Done: 0.5}},
 			Loading:   []graph.EdgeType{3},
 		}}},
@@ -652,7 +652,7 @@ func (n *fakeNode) Check(ctx context.Context, _ func(check.Progress)) (check.Rep
 }
 
 func (n *fakeNode) Checksum(ctx context.Context, shard uint32, checkpoint uint64) (check.Checksum, error) {
-	return check.Checksum{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, n.record(ctx, []any{shard, checkpoint})
+	return check.Checksum{Applied: 4, Hash: 1<<64 - 1}, n.record(ctx, []any{shard, checkpoint})
 }
 
 func (n *fakeNode) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
@@ -711,7 +711,7 @@ func testReport() check.Report {
 		Repairs: check.Repairs{
 			Lists:         []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: 1 << 63}, Type: 1, Dir: graph.In}},
 			Edges:         []graph.EdgeName{{Type: 3, Src: 1 << 63, Dst: 2}},
-			Derived:       []check.DerivedFault{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 2, Sum: -3, Value: 4}},
+			Derived:       []check.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 9}, Metric: 2, Sum: -3, Value: 4}},
 			Totals:        []check.TotalsFault{{Shard: 3, Type: 1, Deltas: [4]int64{1, -2, 3, -4}}},
 			CorruptShards: []uint32{7},
 		},
@@ -746,7 +746,7 @@ func TestCheckCallsRoundTrip(t *testing.T) {
 			return nil, c.MarkCorrupt(ctx, 8, "it differs")
 		}, []any{uint32(8), "it differs"}, nil},
 		"Digest": {func() (any, error) { return c.Checksum(ctx, 8, 9) }, []any{uint32(8), uint64(9)},
-			check.Checksum{Shard: 8, Applied: 4, Hash: 1<<64 - 1}},
+			check.Checksum{Applied: 4, Hash: 1<<64 - 1}},
 		"SumEnds": {func() (any, error) { return c.SumEdges(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{0, 7, 1 << 63}},
 		"FindEnds": {func() (any, error) {
