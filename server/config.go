@@ -188,10 +188,11 @@ type HTTPConfig struct {
 	Hosts string `yaml:"hosts"`
 }
 
-func (h HTTPConfig) origins() []string { return splitList(h.CORSOrigins) }
-func (h HTTPConfig) hosts() []string   { return splitList(h.Hosts) }
+func (h HTTPConfig) origins() []string { return SplitList(h.CORSOrigins) }
+func (h HTTPConfig) hosts() []string   { return SplitList(h.Hosts) }
 
-func splitList(list string) []string {
+// SplitList returns the entries of a setting that separates them with commas or spaces.
+func SplitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
 

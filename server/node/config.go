@@ -350,7 +350,3 @@ func checkFractions(path string, given, stored any) error {
 	}
 	return nil
 }
-
-func splitAddrs(list string) []string {
-	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
-}

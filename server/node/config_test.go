@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/server"
 )
 
 func TestDefaultsAreValid(t *testing.T) {
@@ -37,7 +39,7 @@ func TestEmptyFileKeepsDefaults(t *testing.T) {
 func TestAddressListsMayContainSpaces(t *testing.T) {
 	c := DefaultConfig()
 	c.Redis.Addrs = "a:1, b:2"
-	if got := splitAddrs(c.Redis.Addrs); !reflect.DeepEqual(got, []string{"a:1", "b:2"}) {
+	if got := server.SplitList(c.Redis.Addrs); !reflect.DeepEqual(got, []string{"a:1", "b:2"}) {
 		t.Errorf("%q", got)
 	}
 }

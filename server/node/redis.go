@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache/redislimit"
+	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
 )
 
@@ -81,7 +82,7 @@ func redisOptions(c RedisConfig, key string, host Host) (redis.UniversalOptions,
 	}
 
 	return redis.UniversalOptions{
-		Addrs:            splitAddrs(c.Addrs),
+		Addrs:            server.SplitList(c.Addrs),
 		MasterName:       c.SentinelMaster,
 		IsClusterMode:    c.Cluster,
 		DB:               c.Database,

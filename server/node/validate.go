@@ -133,7 +133,7 @@ func (c RedisConfig) validate(key string) error {
 	}
 
 	var errs []error
-	addrs := splitAddrs(c.Addrs)
+	addrs := server.SplitList(c.Addrs)
 	for _, addr := range addrs {
 		_, _, err := net.SplitHostPort(addr)
 		errs = append(errs, errorIf(err != nil, "%s.addrs: %q is not host:port, such as 127.0.0.1:6379", key, addr))
