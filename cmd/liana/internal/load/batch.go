@@ -33,16 +33,15 @@ type Batch struct {
 	Fraction float64
 }
 
-// AddWarning adds times to the number of rows that caused the warning text. It does nothing if text
-// is empty.
-func (b *Batch) AddWarning(text string, times uint64) {
-	if text == "" || times == 0 {
+// AddWarning counts a row that caused the warning text. It does nothing if text is empty.
+func (b *Batch) AddWarning(text string) {
+	if text == "" {
 		return
 	}
 	if b.Warnings == nil {
 		b.Warnings = make(map[string]uint64)
 	}
-	b.Warnings[text] += times
+	b.Warnings[text]++
 }
 
 // RejectedRow is a row that was not imported.

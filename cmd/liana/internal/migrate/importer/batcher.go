@@ -76,13 +76,13 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 			row.Counter.Number = row.Number
 			b.Counters = append(b.Counters, row.Counter)
 			size += proto.Size(row.Counter.Ref) + 32
-			b.AddWarning(row.Warning, 1)
+			b.AddWarning(row.Warning)
 		case err == nil:
 			b.Mutations = append(b.Mutations, mutation)
 			b.RowNumbers = append(b.RowNumbers, row.Number)
 			b.RowTexts = append(b.RowTexts, s.keepText(row.Text))
-			b.AddWarning(row.Warning, 1)
-			b.AddWarning(row.Mapping.Warning(mutation), 1)
+			b.AddWarning(row.Warning)
+			b.AddWarning(row.Mapping.Warning(mutation))
 			size += mutationBytes(mutation)
 		case !s.reject(b, row, err):
 			return s.finish(b)

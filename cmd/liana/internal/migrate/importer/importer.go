@@ -145,7 +145,7 @@ func (r *importer) recordBatch(ctx context.Context, b *load.Batch, s load.Result
 		}
 	}
 	for _, row := range vanished {
-		b.AddWarning(row.Reason, 1)
+		b.AddWarning(row.Reason)
 		if err := r.writeRejected(row); err != nil {
 			return err
 		}
