@@ -34,6 +34,8 @@ type Config struct {
 	// HiddenUsers is the number of users that are hidden on each Liana system that the Harness starts.
 	HiddenUsers int
 	target.Options
+
+	ids workload.IDs // the parsed form of IDs
 }
 
 // AddFlags registers the shared flags. targets is the default of --targets, or nil to omit that
@@ -80,28 +82,28 @@ func defaultLianad() string {
 	return filepath.Join("bin", "lianad")
 }
 
-// Validate checks the shared flags, makes the paths absolute and returns the parsed --ids.
-func (c *Config) Validate() (workload.IDs, error) {
+// Validate checks the shared flags, makes the paths absolute and parses --ids.
+func (c *Config) Validate() error {
 	if c.Output != "table" && c.Output != "json" {
-		return workload.IDs{}, fmt.Errorf("--output-format: unknown format %q (allowed: table, json)", c.Output)
+		return fmt.Errorf("--output-format: unknown format %q (allowed: table, json)", c.Output)
 	}
 	if c.PoolSize < 0 || c.PoolSize > 256 {
-		return workload.IDs{}, fmt.Errorf("--pool: %d is out of range (allowed: 0 to 256)", c.PoolSize)
+		return fmt.Errorf("--pool: %d is out of range (allowed: 0 to 256)", c.PoolSize)
 	}
 	if c.HiddenUsers < 0 {
-		return workload.IDs{}, errors.New("--hidden-users must not be negative")
+		return errors.New("--hidden-users must not be negative")
 	}
 
 	if c.Targets != nil && len(c.Targets) == 0 {
-		return workload.IDs{}, errors.New("--targets: at least one system is required")
+		return errors.New("--targets: at least one system is required")
 	}
 	for _, name := range c.Targets {
 		if err := c.checkTarget(name); err != nil {
-			return workload.IDs{}, err
+			return err
 		}
 	}
 	if strings.Contains(c.Liana.Addr, "@") {
-		return workload.IDs{}, errors.New("--liana-addr: want host:port without a user name or password")
+		return errors.New("--liana-addr: want host:port without a user name or password")
 	}
 
 	err := errors.Join(datadir.CheckLocalPath("--work-dir", c.WorkDir),
@@ -109,23 +111,30 @@ func (c *Config) Validate() (workload.IDs, error) {
 		datadir.CheckLocalPath("--baseline", c.Baseline), datadir.CheckLocalPath("--profile-dir", c.ProfileDir),
 		datadir.CheckLocalPath("--store-dir", c.StoreDir), datadir.CheckLocalPath("--lianad", c.Liana.Binary))
 	if err != nil {
-		return workload.IDs{}, err
+		return err
 	}
 
 	binary, err := filepath.Abs(c.Liana.Binary)
 	if err != nil {
-		return workload.IDs{}, fmt.Errorf("--lianad: %w", err)
+		return fmt.Errorf("--lianad: %w", err)
 	}
 	c.Liana.Binary = binary
 	if c.WorkDir, err = filepath.Abs(c.WorkDir); err != nil { // Servers run in another directory.
-		return workload.IDs{}, fmt.Errorf("--work-dir: %w", err)
+		return fmt.Errorf("--work-dir: %w", err)
 	}
 	if c.Baseline != "" {
 		if c.Baseline, err = filepath.Abs(c.Baseline); err != nil {
-			return workload.IDs{}, fmt.Errorf("--baseline: %w", err)
+			return fmt.Errorf("--baseline: %w", err)
 		}
 	}
-	return workload.ParseIDs(c.IDs)
+
+	c.ids, err = workload.ParseIDs(c.IDs)
+	return err
+}
+
+// NewMix returns the named workload with the configured seed and IDs. Validate must have succeeded.
+func (c *Config) NewMix(name string, users, notes int) (*workload.Mix, error) {
+	return workload.NewMix(name, c.Seed, users, notes, c.ids)
 }
 
 func (c *Config) checkTarget(name string) error {

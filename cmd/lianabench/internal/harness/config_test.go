@@ -14,7 +14,7 @@ func TestConfigRejectsURLs(t *testing.T) {
 		if err := cmd.Flags().Set(flag, "s3://app:12/s3cr@bucket/x"); err != nil {
 			t.Fatal(err)
 		}
-		_, err := c.Validate()
+		err := c.Validate()
 		if err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "s3cr") {
 			t.Errorf("--%s: got %v, want an error that names the flag and hides the password", flag, err)
 		}

@@ -84,14 +84,14 @@ func (c *capacityConfig) spareDisk() (int, error) {
 	return spare, err
 }
 
-func (c *capacityConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+func (c *capacityConfig) run(ctx context.Context, h *harness.Harness) error {
 	// The scrub first runs after ten minutes, so it would disturb only the large sizes.
 	if err := h.ConfigureLiana("cluster: {scrub_interval: 0s}"); err != nil {
 		return err
 	}
 	var steps []harness.Step
 	for _, n := range c.likes {
-		r := &capacityRun{h: h, likes: n, name: report.Number(float64(n)) + " likes", ids: ids}
+		r := &capacityRun{h: h, likes: n, name: report.Number(float64(n)) + " likes"}
 		steps = append(steps, harness.Step{
 			Name: r.name,
 			Run: func(ctx context.Context) error {
@@ -124,7 +124,7 @@ func (c *capacityConfig) runWatchingDisk(ctx context.Context, r *capacityRun) er
 
 func (c *capacityConfig) measure(ctx context.Context, r *capacityRun) error {
 	users := (r.likes + workload.LikesPerUser - 1) / workload.LikesPerUser
-	mix, err := workload.NewMix("write", c.Seed, users, min(r.likes, capacityNotes), r.ids)
+	mix, err := c.NewMix("write", users, min(r.likes, capacityNotes))
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 // capacityRun is the part of the capacity command that measures a data set of one size.
 type capacityRun struct {
 	h     *harness.Harness
-	ids   workload.IDs
 	likes int
 	name  string
 }

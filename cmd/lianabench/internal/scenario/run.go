@@ -227,7 +227,7 @@ func (c *runConfig) setDefaultSizes() {
 }
 
 // run starts and preloads the systems, and compares them under the selected workload.
-func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+func (c *runConfig) run(ctx context.Context, h *harness.Harness) error {
 	c.setDefaultSizes()
 
 	// A node starts its first scrub after ten minutes. That would slow down the rounds of all
@@ -241,7 +241,7 @@ func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.ID
 		Run: func(ctx context.Context) error {
 			systems := make([]*harness.System, len(c.Targets))
 			for i := range c.mixes {
-				if err := c.runMix(ctx, h, ids, i, systems); err != nil {
+				if err := c.runMix(ctx, h, i, systems); err != nil {
 					return err
 				}
 			}
@@ -251,10 +251,8 @@ func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.ID
 }
 
 // runMix runs the mix with the given index. The first mix starts the systems.
-func (c *runConfig) runMix(
-	ctx context.Context, h *harness.Harness, ids workload.IDs, index int, systems []*harness.System,
-) error {
-	mix, err := workload.NewMix(c.mixes[index], c.Seed, c.users, c.notes, ids)
+func (c *runConfig) runMix(ctx context.Context, h *harness.Harness, index int, systems []*harness.System) error {
+	mix, err := c.NewMix(c.mixes[index], c.users, c.notes)
 	if err != nil {
 		return err
 	}

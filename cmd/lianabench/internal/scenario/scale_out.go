@@ -19,7 +19,6 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
-	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 // scaleOutConfig holds the flags of the scale-out command.
@@ -125,9 +124,9 @@ func (c *scaleOutConfig) check() error {
 	return nil
 }
 
-func (c *scaleOutConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+func (c *scaleOutConfig) run(ctx context.Context, h *harness.Harness) error {
 	if c.drive != "" {
-		return c.runDriver(ctx, h, ids)
+		return c.runDriver(ctx, h)
 	}
 
 	if err := c.alternate(ctx, h); err != nil {

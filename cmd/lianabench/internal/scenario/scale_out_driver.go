@@ -36,7 +36,7 @@ type driver struct {
 	load     closedLoop
 }
 
-func (c *scaleOutConfig) runDriver(ctx context.Context, h *harness.Harness, ids workload.IDs) (err error) {
+func (c *scaleOutConfig) runDriver(ctx context.Context, h *harness.Harness) (err error) {
 	// The driver must survive the death of its parent to clean up.
 	signal.Ignore(syscall.SIGPIPE)
 	if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
@@ -65,7 +65,7 @@ func (c *scaleOutConfig) runDriver(ctx context.Context, h *harness.Harness, ids 
 		err = errors.Join(err, d.close())
 	}()
 
-	if err := d.start(ctx, ids); err != nil {
+	if err := d.start(ctx); err != nil {
 		return fmt.Errorf("start %s: %w", c.drive, err)
 	}
 	if err := d.warmUp(ctx); err != nil {
@@ -87,13 +87,13 @@ func (d *driver) close() error {
 }
 
 // start creates the workload, and starts the clusters on copies of a prepared store.
-func (d *driver) start(ctx context.Context, ids workload.IDs) error {
+func (d *driver) start(ctx context.Context) error {
 	shape := storeShapes()[d.layout.store]
 	dataMix := d.config.mix
 	if dataMix == "write" {
 		dataMix = "app"
 	}
-	data, err := workload.NewMix(dataMix, d.config.Seed, shape.users, shape.users*notesPerUser, ids)
+	data, err := d.config.NewMix(dataMix, shape.users, shape.users*notesPerUser)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (d *driver) start(ctx context.Context, ids workload.IDs) error {
 	d.mix = data.Active(shape.activeUsers, shape.activeUsers*notesPerUser)
 	if d.config.mix == "write" {
 		const writers = 10_000_000 // With so many users, almost every like is new.
-		if d.mix, err = workload.NewMix("write", d.config.Seed, writers, d.mix.Notes, ids); err != nil {
+		if d.mix, err = d.config.NewMix("write", writers, d.mix.Notes); err != nil {
 			return err
 		}
 	}

@@ -96,7 +96,7 @@ func (c *soakConfig) check() error {
 	return checkFreeDisk(c.WorkDir, soakBytesPerLike*uint64(c.likes))
 }
 
-func (c *soakConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+func (c *soakConfig) run(ctx context.Context, h *harness.Harness) error {
 	c.Liana.LogDir = filepath.Join(c.logDir, "soak-"+h.Report.Started.Format("20060102-150405"))
 	if err := os.MkdirAll(c.Liana.LogDir, 0o755); err != nil {
 		return fmt.Errorf("--log-dir: %w", err)
@@ -104,7 +104,7 @@ func (c *soakConfig) run(ctx context.Context, h *harness.Harness, ids workload.I
 	h.Progress.Logf("keeping the logs in %s", c.Liana.LogDir)
 	h.Report.Command = c.commandLine()
 	users := (c.likes + workload.LikesPerUser - 1) / workload.LikesPerUser
-	mix, err := workload.NewMix("app", c.Seed, users, c.likes/soakLikesPerNote, ids)
+	mix, err := c.NewMix("app", users, c.likes/soakLikesPerNote)
 	if err != nil {
 		return err
 	}
