@@ -1,6 +1,7 @@
 package measure
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -54,9 +55,7 @@ func (r *Result) record(o Outcome, d time.Duration) {
 
 func (r *Result) recordError(err error) {
 	r.Errors++
-	if r.FirstError == nil {
-		r.FirstError = err
-	}
+	r.FirstError = cmp.Or(r.FirstError, err)
 }
 
 // Merge adds o to r. Elapsed times are summed, so o.Elapsed must be 0 if the loads ran
@@ -72,9 +71,7 @@ func (r *Result) Merge(o *Result) {
 	r.Issued += o.Issued
 	r.Units += o.Units
 	r.Errors += o.Errors
-	if r.FirstError == nil {
-		r.FirstError = o.FirstError
-	}
+	r.FirstError = cmp.Or(r.FirstError, o.FirstError)
 
 	for kind, h := range o.Kinds {
 		if r.Kinds[kind] == nil {

@@ -141,7 +141,7 @@ func (s *Stream) Next(op *Op) {
 
 func (s *Stream) nextWrite(op *Op) {
 	op.Kind = Add
-	op.Edge = s.edge(s.rng.IntN(s.mix.Users), s.mix.popular.Draw(s.rng))
+	op.Edge = s.edge(s.rng.IntN(s.mix.Users), s.popularNote())
 }
 
 func (s *Stream) nextChurn(op *Op) {
@@ -258,7 +258,7 @@ func drawKind(rng *rand.Rand, shares []share) Kind {
 // edge of the initial graph instead of a random user and note.
 func (s *Stream) fillWrite(op *Op, exists float64) {
 	user := s.mix.writers.Draw(s.rng)
-	note := s.mix.popular.Draw(s.rng)
+	note := s.popularNote()
 	if s.rng.Float64() < exists {
 		user, note = s.existingEdge(user, note)
 	}
