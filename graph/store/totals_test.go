@@ -6,7 +6,9 @@ import (
 	"maps"
 	"math"
 	"math/rand"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -401,7 +403,7 @@ func TestTotalsRefuseOverflowAndRecoverFromIt(t *testing.T) {
 }
 
 // The first result after the schema change must wait for the backfill.
-func TestTotalsWaitForBackfill(t *testing.T) {
+func TestTotalsAndRankingsWaitForBackfill(t *testing.T) {
 	t.Parallel()
 	m := newTotalsModel(t, true, graph.Retention{})
 	var ms []graph.Mutation
@@ -414,21 +416,32 @@ func TestTotalsWaitForBackfill(t *testing.T) {
 	awaitTotals(m.Node, "the writes", want)
 
 	file, err := graph.ParseSchema([]byte(strings.Replace(totalsSchema, "over: published}}",
-		"over: published}}, {name: again, derived: {sum: like, over: published}}", 1)))
+		"over: published}}, {name: again, derived: {sum: like, over: published}}", 1) +
+		"rankings: [{name: again, metric: again}]"))
 	graphtest.Must(t, err)
 	next, err := m.schema().Successor(file)
 	graphtest.Must(t, err)
 	m.Store.Meta().ObserveSchema(next)
 
-	_, err = readTotals(m.Router(), m.Node)
+	var ranked sync.WaitGroup
+	defer ranked.Wait()
+	ranked.Go(func() {
+		got, err := m.Router().Ranking(t.Context(), next.Rankings()[0], 1)
+		if want := []graph.RankedVertex{{ID: 1, Count: 20_000}}; !slices.Equal(got.Entries, want) {
+			t.Errorf("got the ranking %v and the error %v, want %v", got.Entries, err, want)
+		}
+	})
+
+	got, err := readTotals(m.Router(), m.Node)
 	graphtest.Must(t, err)
 	for _, r := range m.Store.Replicas.All() {
 		if v := r.Views.Peek(); v.Schema.Version != next.Version || len(v.Backfills) > 0 {
 			t.Errorf("got totals before shard %d had finished its backfill", r.ID)
 		}
 	}
-	want["user.again"] = 20_000
-	awaitTotals(m.Node, "the backfill", want)
+	if want["user.again"] = 20_000; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }
 
 func TestTotalsNeedEveryShard(t *testing.T) {

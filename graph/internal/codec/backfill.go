@@ -55,6 +55,11 @@ func (b BackfillCursors) Find(n DerivedName) int {
 	return slices.IndexFunc(b, func(f BackfillCursor) bool { return f.DerivedName == n })
 }
 
+// HasMetric reports whether a backfill of the given metric is running.
+func (b BackfillCursors) HasMetric(t graph.VertexType, m graph.Metric) bool {
+	return slices.ContainsFunc(b, func(c BackfillCursor) bool { return c.Vertex == t && c.Metric == m })
+}
+
 // Encode returns the encoded row value.
 func (b BackfillCursors) Encode() []byte { return encode(backfillVersion, b) }
 

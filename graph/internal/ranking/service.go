@@ -71,6 +71,8 @@ func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
 	case res == nil:
 	case res.Since < q.Since:
 		t.wantedSince.Store(q.Since)
+	case res.backfilling:
+		progress = " is computing the derived counter"
 	case res.unranked > 0 && len(res.Entries) < q.Limit:
 		progress = fmt.Sprintf(" has %d of its %d slots left to scan", res.unranked, res.slots.Last-res.slots.First+1)
 	default:
@@ -198,6 +200,7 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 
 		if err == nil {
 			res.asOf = now.Add(-age)
+			res.backfilling = t.isBackfilling(v.Backfills.HasMetric(def.Vertex, def.Metric))
 			scanning = scanning || res.unranked > 0
 			t.result.Store(res)
 		}

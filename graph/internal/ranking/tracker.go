@@ -27,6 +27,7 @@ type tracker struct {
 	next     *tracker   // ranks the next window of a metric, or is nil
 	totals   slotTotals // used instead of index if the key is totalsKey
 	failing  bool       // the last update of totals has failed
+	backfill time.Time  // when an update last saw the backfill of a counter that the result includes
 	lastSeen time.Time  // when the node last had the replica and the ranking
 	saved    []byte     // the stored checkpoint
 }
@@ -38,14 +39,24 @@ type result struct {
 	unranked int       // number of slots that must be scanned before the ranking is complete
 	asOf     time.Time // the result includes all writes that were acknowledged before this time
 
+	backfilling bool // the result may include a derived counter that is incomplete
+
 	// These fields replace Ranking if the key is totalsKey.
 	totals        graph.Totals
 	schemaVersion uint64
-	backfilling   bool
 }
 
 // splitFunc receives the tracker for the slots that a split has moved to a new shard.
 type splitFunc func(child uint32, t *tracker)
+
+// isBackfilling records whether a backfill is running, and reports whether one has run within maxAge. The results of
+// other shards may be that old, and so may lack what the backfill has sent to them.
+func (t *tracker) isBackfilling(running bool) bool {
+	if running {
+		t.backfill = time.Now()
+	}
+	return time.Since(t.backfill) < maxAge
+}
 
 // fork returns a tracker that starts with a copy of the bounds.
 func (t *tracker) fork() *tracker {

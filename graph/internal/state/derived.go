@@ -376,9 +376,7 @@ func (dc *derivedCounters) applyBackfill(step codec.BackfillStep) error {
 
 // reportIfBackfilled reports a finished job if the last of a metric's backfills has ended.
 func (dc *derivedCounters) reportIfBackfilled(name codec.DerivedName) {
-	if slices.ContainsFunc(dc.backfills, func(c codec.BackfillCursor) bool {
-		return c.Vertex == name.Vertex && c.Metric == name.Metric
-	}) {
+	if dc.backfills.HasMetric(name.Vertex, name.Metric) {
 		return
 	}
 	if def, ok := dc.meta.schema.MetricByID(name.Vertex, name.Metric); ok {
