@@ -136,6 +136,31 @@ func TestChangesOfPeriods(t *testing.T) {
 	}
 }
 
+// If Liana replaced the since of a file, a second use of that file would lower it again.
+func TestSinceThatCannotHoldIsRefused(t *testing.T) {
+	const since = ", since: 2026-03-01}"
+	old := periodsFile(t, "periods: {step: 1d, keep: 3d"+since, "")
+	for _, changed := range []string{
+		"step: 1h, keep: 3d", "step: 1d, keep: 4d", `step: 1d, keep: 3d, utc_offset: "+01:00"`,
+	} {
+		_, err := old.Successor(periodsFile(t, "periods: {"+changed+since, ""))
+		if !errors.Is(err, ErrSchema) || !strings.Contains(err.Error(), "remove it") {
+			t.Errorf("%s: got %v, want a refusal", changed, err)
+		}
+
+		pending, err := old.Successor(periodsFile(t, "periods: {"+changed+"}", ""))
+		if err != nil {
+			t.Fatalf("%s without since: %v", changed, err)
+		}
+		views, _ := pending.Metric(2, "views")
+		_, err = views.ResolveWindow(Window{Since: micros(t, "2026-03-02T00:00:00Z"), Until: math.MaxInt64},
+			micros(t, "2026-03-10T00:00:00Z"))
+		if !strings.Contains(fmt.Sprint(err), "liana schema put") {
+			t.Errorf("%s: got %v, want the remedy for pending periods", changed, err)
+		}
+	}
+}
+
 func TestSumFollowsLoweredSince(t *testing.T) {
 	const daily = `periods: {step: 1d, keep: 30d, utc_offset: "+08:00"}`
 	pending, err := periodsFile(t, "", "").Successor(periodsFile(t, daily, daily))

@@ -345,12 +345,7 @@ func (s *Schema) continueMetric(v *vertexDoc, m *metricDoc, sp *idSpace, kept ke
 		return err
 	}
 	if !old.Derived {
-		// If the operator has written periods.since, it holds as it is.
-		if since := m.Periods.since(); since == "" || since == old.Periods.doc().since() {
-			periods.follow(old.Periods)
-			m.Periods = periods.doc()
-		}
-		return nil
+		return m.continuePeriods(path, periods, old.Periods)
 	}
 
 	recompute := periods.needsRecompute(old.Periods)

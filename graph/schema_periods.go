@@ -65,9 +65,6 @@ func (doc *periodsDoc) parse(path string) (_ *Periods, err error) {
 	return ps, nil
 }
 
-// since returns the field Since of doc, which may be nil.
-func (doc *periodsDoc) since() string { return cmp.Or(doc, new(periodsDoc)).Since }
-
 // doc is the inverse of periodsDoc.parse.
 func (ps *Periods) doc() *periodsDoc {
 	if ps == nil {
@@ -103,19 +100,37 @@ func (ps *Periods) needsRecompute(old *Periods) bool {
 	return ps != nil && (!ps.Continues(old) || ps.Keep > old.Keep)
 }
 
-// follow excludes the periods that an existing metric lacks, whose former periods were old. Either may be nil.
-func (ps *Periods) follow(old *Periods) {
+// continuePeriods completes the periods of an existing metric that is not derived. ps is m.Periods in parsed form, and
+// old are its former periods. Either may be nil.
+//
+// A since in the file is applied as it is, or is refused. If Liana replaced it with a later one, the next use of the
+// same file would lower that again.
+func (m *metricDoc) continuePeriods(path string, ps, old *Periods) error {
 	switch {
 	case ps == nil:
-	case !ps.Continues(old):
+	case m.Periods.Since == "", ps.Continues(old) && ps.Since == old.Since && ps.Keep <= old.Keep:
+		ps.follow(old)
+		m.Periods = ps.doc()
+	case old == nil, ps.Continues(old) && ps.Since != old.Since: // The operator vouches for the periods.
+	default:
+		return schemaErrorf("%s.periods.since: it does not hold for another step or utc_offset, or for a longer keep; "+
+			"remove it, and Liana sets a new one", path)
+	}
+	return nil
+}
+
+// follow excludes the periods that an existing metric lacks, whose former periods were old. Those may be nil.
+func (ps *Periods) follow(old *Periods) {
+	if !ps.Continues(old) {
 		// The first complete period is the one after the adoption, on the shard whose clock is furthest ahead.
 		ps.limitPendingKeep(-ps.Step - maxClockAhead*time.Microsecond)
-	default:
-		ps.Since = max(ps.Since, old.Since)
-		ps.pendingKeep = old.pendingKeep
-		if ps.Keep > old.Keep {
-			ps.limitPendingKeep(old.Keep)
-		}
+		return
+	}
+
+	ps.Since = old.Since
+	ps.pendingKeep = old.pendingKeep
+	if ps.Keep > old.Keep {
+		ps.limitPendingKeep(old.Keep)
 	}
 }
 

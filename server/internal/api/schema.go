@@ -142,6 +142,7 @@ func (s *adminService) confirmPeriods(ctx context.Context, applied *graph.Schema
 			"the periods.since that the schema now has; see docs/data-model.md#change-the-periods")
 	}
 
+	resp.Changed = true // An earlier call may have applied the first of the two versions.
 	resp.Version = confirmed.Version
 	resp.Pending = s.awaitSchema(ctx, confirmed)
 	return nil

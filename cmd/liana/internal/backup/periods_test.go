@@ -112,6 +112,7 @@ func TestUndoVertexReportsDiscardedPeriods(t *testing.T) {
 
 	// A day must not return as an hour, even if the schema vouches for that hour.
 	n.Run("vertex delete note:7 --wait")
+	putSchema(t, n, strings.ReplaceAll(periodSchema, "step: 1d", "step: 1h"))
 	putSchema(t, n, strings.ReplaceAll(periodSchema, "step: 1d, keep: 30d,", "step: 1h, keep: 30d, "+westSince(25)))
 	n.Want("undo vertex "+location+" note:7 --yes --after "+first, `skipped +3 of a period`) // Of both deletions.
 	n.WantSeries("note", "7", "views", clitest.Series{0: 22})
