@@ -191,7 +191,8 @@ func (s *Schema) withPeriods(edit func(*Periods)) *Schema {
 			}
 
 			edited := *m.Periods
-			if edit(&edited); edited != *m.Periods {
+			edit(&edited)
+			if edited != *m.Periods {
 				doc.Vertices[i].Metrics[j].Periods = edited.doc()
 				doc.Version = s.Version + 1
 			}

@@ -32,7 +32,8 @@ func (s *graphService) GetTotals(ctx context.Context, _ *pb.GetTotalsRequest) (*
 		for _, m := range schema.Metrics(v.ID) {
 			// One metric that holds large values, such as times, must not make the other totals unavailable.
 			sum, fits := totals.Metric(v.ID, m.ID)
-			if total := (&pb.MetricTotal{VertexType: v.Name, Metric: m.Name, Sum: sum}); fits {
+			total := &pb.MetricTotal{VertexType: v.Name, Metric: m.Name, Sum: sum}
+			if fits {
 				resp.Metrics = append(resp.Metrics, total)
 			} else {
 				resp.Overflowed = append(resp.Overflowed, total)
