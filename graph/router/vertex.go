@@ -29,34 +29,22 @@ func (r *Router) startVertexJobs(ctx context.Context, reqs []graph.JobRequest) (
 	}
 	defer permit.Release()
 
-	results := make([]graph.JobResult, len(reqs))
 	states := make([]retryState, len(reqs))
 	for i := range reqs {
 		states[i] = retryState{slot: graph.SlotOf(reqs[i].Vertex), hasID: reqs[i].ID.IsSet()}
 	}
 
-	send := func(ctx context.Context, node Service, indexes []int) (*graph.Token, error) {
-		got, err := node.VertexJobs(ctx, selectItems(reqs, indexes))
-		if err != nil {
-			return nil, err
-		}
-		for j, i := range indexes {
-			if states[i].record(got[j].Err) {
-				results[i] = got[j]
-			}
-		}
-		return nil, nil
+	call := writeCall[graph.JobResult]{
+		states: states,
+		send: func(ctx context.Context, node Service, indexes []int) ([]graph.JobResult, *graph.Token, error) {
+			got, err := node.VertexJobs(ctx, selectItems(reqs, indexes))
+			return got, nil, err
+		},
+		failureOf: func(res *graph.JobResult) error { return res.Err },
+		resultOf:  func(err error) graph.JobResult { return graph.JobResult{Err: err} },
 	}
-	if _, err := r.routeWrites(ctx, permit, states, send); err != nil {
-		return nil, err
-	}
-
-	for i := range states {
-		if err := states[i].requestErr; err != nil {
-			results[i] = graph.JobResult{Err: err}
-		}
-	}
-	return results, nil
+	results, _, err := call.run(ctx, r, permit, nil)
+	return results, err
 }
 
 func (r *Router) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {

@@ -18,8 +18,7 @@ import (
 //   - A write that may have been applied is never reported as rejected, because the application would act on that.
 //     See retryState.record.
 //
-// The rules depend only on errors. Each caller of routeWrites therefore keeps its own requests and results, and
-// describes them with one retryState for each write.
+// The rules depend only on errors, so one writeCall serves all three kinds of writes.
 
 // retryState is what the router knows about one write of a batch after its attempts so far.
 type retryState struct {
@@ -29,9 +28,6 @@ type retryState struct {
 	done         bool // another attempt would be unsafe or useless
 	mayBeApplied bool // some attempt has succeeded or had an unknown outcome
 	unknown      bool // the result that stands has an unknown outcome
-	// requestErr is set if the write has no result of its own, because a whole request has failed. The caller of
-	// routeWrites must report it as the write's result.
-	requestErr error
 }
 
 // record notes the result of an attempt. failure is nil if the write is known to have been applied. record reports
@@ -47,17 +43,7 @@ func (s *retryState) record(failure error) (replaces bool) {
 	}
 
 	s.unknown = unknown
-	s.requestErr = nil
 	return true
-}
-
-// recordRequestError notes the error of a request that carried the writes at the given indexes.
-func recordRequestError(states []retryState, indexes []int, err error) {
-	for _, i := range indexes {
-		if states[i].record(err) {
-			states[i].requestErr = err
-		}
-	}
 }
 
 // needsRetry reports whether it is safe and useful to send a write again after it failed with err, which may be nil.
@@ -80,69 +66,101 @@ func isFinalRejection(err error) bool {
 	return slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) })
 }
 
-// sendFunc sends the writes at the given indexes to a node. Unless it returns an error, it must pass the result of each
-// to retryState.record. Concurrent calls have disjoint indexes.
-type sendFunc func(ctx context.Context, node Service, indexes []int) (*graph.Token, error)
+// A writeCall routes a batch of writes that have results of type R. The caller sets the first group of fields.
+type writeCall[R any] struct {
+	states []retryState // one for each write
+	// send sends the writes at the given indexes to a node. Concurrent calls have disjoint indexes.
+	send func(ctx context.Context, node Service, indexes []int) ([]R, *graph.Token, error)
+	// failureOf returns nil if a result shows that its write has been applied.
+	failureOf func(*R) error
+	// resultOf returns the result of a write whose whole request has failed.
+	resultOf func(error) R
 
-// routeWrites sends each write that is not done to the leader of its shard, and retries until all are done or time
-// runs out. An error means that nothing was changed, unless graph.IsOutcomeUnknown reports it. Otherwise each write has
-// either a recorded result or a requestErr.
-func (r *Router) routeWrites(
-	ctx context.Context, permit *admission.Permit, states []retryState, send sendFunc,
-) (*graph.Token, error) {
-	isDone := func(i int) bool { return states[i].done }
-	pending := slices.DeleteFunc(allIndexes(len(states)), isDone)
-	slotAt := func(i int) graph.Slot { return states[i].slot }
+	results []R
+}
 
-	token, remaining, err := r.routeItems(ctx, permit, pending, kindWrite, slotAt,
-		func(ctx context.Context, node Service, indexes []int) (*graph.Token, []int, error) {
-			return attemptWrites(ctx, node, states, indexes, send)
-		})
+// run sends each write that is not done to the leader of its shard, and retries until all are done or time runs out.
+// earlier holds the results of a local attempt, or is nil. An error means that nothing was changed, unless
+// graph.IsOutcomeUnknown reports it.
+func (c writeCall[R]) run(
+	ctx context.Context, r *Router, permit *admission.Permit, earlier []R,
+) ([]R, *graph.Token, error) {
+	c.results = make([]R, len(c.states))
+	for i := range earlier {
+		c.record(i, &earlier[i])
+	}
+
+	isDone := func(i int) bool { return c.states[i].done }
+	pending := slices.DeleteFunc(allIndexes(len(c.states)), isDone)
+	slotAt := func(i int) graph.Slot { return c.states[i].slot }
+
+	token, remaining, err := r.routeItems(ctx, permit, pending, kindWrite, slotAt, c.attempt)
 	if err == nil {
-		return token, nil // If time ran out, the remaining writes keep the results of their attempts.
+		return c.results, token, nil // If time ran out, the remaining writes keep the results of their attempts.
 	}
 
 	// One error can stand for the batch if it concerns every write and nothing has changed.
-	concernsAll := len(remaining) == 0 || len(remaining) == len(states)
-	if concernsAll && noneApplied(states) {
-		return nil, err
+	concernsAll := len(remaining) == 0 || len(remaining) == len(c.states)
+	if concernsAll && noneApplied(c.states) {
+		return nil, nil, err
 	}
 
 	// Some leaders were not reached in time. That must not hide the results of the other writes.
 	if len(remaining) > 0 {
-		recordRequestError(states, remaining, err)
-		return token, nil
+		c.recordRequestError(remaining, err)
+		return c.results, token, nil
 	}
 
 	// routeItems has given up on the whole batch, although a part of it may have been applied.
 	if graph.IsOutcomeUnknown(err) {
-		return nil, err
+		return nil, nil, err
 	}
-	return nil, fmt.Errorf("%w: part of the batch failed: %v", kv.ErrOutcomeUnknown, err)
+	return nil, nil, fmt.Errorf("%w: part of the batch failed: %v", kv.ErrOutcomeUnknown, err)
 }
 
-// attemptWrites sends one request to a node. It returns the results of a batchFunc.
-func attemptWrites(
-	ctx context.Context, node Service, states []retryState, indexes []int, send sendFunc,
-) (token *graph.Token, retry []int, err error) {
-	token, err = send(ctx, node, indexes)
+// attempt sends one request to a node. It is a batchFunc.
+func (c writeCall[R]) attempt(
+	ctx context.Context, node Service, indexes []int,
+) (_ *graph.Token, retry []int, _ error) {
+	got, token, err := c.send(ctx, node, indexes)
 	if err != nil {
 		// routeItems learns the leader from an error that may be retried, and fails the whole batch with any other.
 		// That is right only if no write of the batch has had an effect, or is having one on another node. A request
 		// with all writes is the only one in flight, so it may read all states.
-		rejectsBatch := len(indexes) == len(states) && noneApplied(states)
+		rejectsBatch := len(indexes) == len(c.states) && noneApplied(c.states)
 		if !graph.IsOutcomeUnknown(err) && (graph.CanRetryWrite(err) || rejectsBatch) {
 			return nil, nil, err
 		}
-		recordRequestError(states, indexes, err)
+		c.recordRequestError(indexes, err)
+		token = nil
+	} else {
+		for j, i := range indexes {
+			c.record(i, &got[j])
+		}
 	}
 
 	for _, i := range indexes {
-		if !states[i].done {
+		if !c.states[i].done {
 			retry = append(retry, i)
 		}
 	}
 	return token, retry, nil
+}
+
+// record notes the result of an attempt of write i.
+func (c writeCall[R]) record(i int, result *R) {
+	if c.states[i].record(c.failureOf(result)) {
+		c.results[i] = *result
+	}
+}
+
+// recordRequestError notes the error of a request that carried the writes at the given indexes.
+func (c writeCall[R]) recordRequestError(indexes []int, err error) {
+	for _, i := range indexes {
+		if c.states[i].record(err) {
+			c.results[i] = c.resultOf(err)
+		}
+	}
 }
 
 func noneApplied(states []retryState) bool {

@@ -96,44 +96,25 @@ func (r *Router) leadsWrites(n int, firstSlot func() graph.Slot) bool {
 	return r.leadsAllShards()
 }
 
-// routeMutations passes ms to routeWrites. earlier holds the results of a local attempt, or is nil.
+// routeMutations runs a writeCall for ms. earlier holds the results of a local attempt, or is nil.
 func (r *Router) routeMutations(
 	ctx context.Context, permit *admission.Permit, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
 	earlier []graph.MutationResult,
 ) ([]graph.MutationResult, *graph.Token, error) {
-	results := make([]graph.MutationResult, len(ms))
 	states := make([]retryState, len(ms))
 	for i := range ms {
 		states[i] = retryState{slot: sourceSlot(s, &ms[i]), hasID: ms[i].ID.IsSet()}
 	}
-	for i := range earlier {
-		states[i].record(mutationFailure(&earlier[i]))
-		results[i] = earlier[i]
-	}
 
-	send := func(ctx context.Context, node Service, indexes []int) (*graph.Token, error) {
-		got, token, err := node.Mutate(ctx, selectItems(ms, indexes), wait)
-		if err != nil {
-			return nil, err
-		}
-		for j, i := range indexes {
-			if states[i].record(mutationFailure(&got[j])) {
-				results[i] = got[j]
-			}
-		}
-		return token, nil
+	call := writeCall[graph.MutationResult]{
+		states: states,
+		send: func(ctx context.Context, node Service, indexes []int) ([]graph.MutationResult, *graph.Token, error) {
+			return node.Mutate(ctx, selectItems(ms, indexes), wait)
+		},
+		failureOf: mutationFailure,
+		resultOf:  failedMutation,
 	}
-	token, err := r.routeWrites(ctx, permit, states, send)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	for i := range states {
-		if err := states[i].requestErr; err != nil {
-			results[i] = failedMutation(err)
-		}
-	}
-	return results, token, nil
+	return call.run(ctx, r, permit, earlier)
 }
 
 // sourceSlot returns the slot of m's forward edge. The shard of that slot decides the outcome of m.
@@ -266,36 +247,20 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 func (r *Router) routeEdits(
 	ctx context.Context, permit *admission.Permit, es []graph.CounterEdit, earlier []graph.EditResult,
 ) ([]graph.EditResult, error) {
-	results := make([]graph.EditResult, len(es))
 	states := make([]retryState, len(es))
 	for i := range es {
 		states[i] = retryState{slot: es[i].Counter.Slot(), hasID: es[i].ID.IsSet()}
 	}
-	for i := range earlier {
-		states[i].record(earlier[i].Err)
-		results[i] = earlier[i]
-	}
 
-	send := func(ctx context.Context, node Service, indexes []int) (*graph.Token, error) {
-		got, err := node.EditCounters(ctx, selectItems(es, indexes))
-		if err != nil {
-			return nil, err
-		}
-		for j, i := range indexes {
-			if states[i].record(got[j].Err) {
-				results[i] = got[j]
-			}
-		}
-		return nil, nil
+	call := writeCall[graph.EditResult]{
+		states: states,
+		send: func(ctx context.Context, node Service, indexes []int) ([]graph.EditResult, *graph.Token, error) {
+			got, err := node.EditCounters(ctx, selectItems(es, indexes))
+			return got, nil, err
+		},
+		failureOf: func(res *graph.EditResult) error { return res.Err },
+		resultOf:  func(err error) graph.EditResult { return graph.EditResult{Err: err} },
 	}
-	if _, err := r.routeWrites(ctx, permit, states, send); err != nil {
-		return nil, err
-	}
-
-	for i := range states {
-		if err := states[i].requestErr; err != nil {
-			results[i] = graph.EditResult{Err: err}
-		}
-	}
-	return results, nil
+	results, _, err := call.run(ctx, r, permit, earlier)
+	return results, err
 }
