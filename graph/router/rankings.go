@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -18,11 +17,7 @@ import (
 // rankingCacheTTL is how long a router reuses a ranking or the totals instead of asking every shard again.
 const rankingCacheTTL = 500 * time.Millisecond
 
-// rankingCache holds the last result of each ranking. It is safe for concurrent use.
-type rankingCache struct {
-	byIndex [graph.MaxRankings]atomic.Pointer[cachedRanking]
-}
-
+// cachedRanking is the last result of a ranking.
 type cachedRanking struct {
 	graph.Ranking
 	def       *graph.RankingDef
@@ -30,26 +25,20 @@ type cachedRanking struct {
 	requested time.Time
 }
 
-// get returns the first limit vertices of a ranking. It calls load unless it has a recent result that is long enough.
-func (c *rankingCache) get(
-	def *graph.RankingDef, limit int, load func() (graph.Ranking, error),
-) (_ graph.Ranking, err error) {
+// Ranking returns the first limit vertices of a ranking. It reuses a recent result that is long enough. Otherwise it
+// fails unless every shard responds.
+func (r *Router) Ranking(ctx context.Context, def *graph.RankingDef, limit int) (_ graph.Ranking, err error) {
 	// A schema change can give the index to another ranking, so the definition must match too.
-	last := c.byIndex[def.Index].Load()
+	last := r.rankings[def.Index].Load()
 	if last == nil || last.def != def || last.limit < limit || time.Since(last.requested) > rankingCacheTTL {
 		last = &cachedRanking{def: def, limit: limit, requested: time.Now()}
-		if last.Ranking, err = load(); err != nil {
+		if last.Ranking, err = r.mergeRankings(ctx, def, limit); err != nil {
 			return graph.Ranking{}, err
 		}
-		c.byIndex[def.Index].Store(last)
+		r.rankings[def.Index].Store(last)
 	}
 
 	return graph.Ranking{Entries: last.Entries[:min(limit, len(last.Entries))], Since: last.Since}, nil
-}
-
-// Ranking returns the first limit vertices of a ranking. It fails unless every shard responds.
-func (r *Router) Ranking(ctx context.Context, def *graph.RankingDef, limit int) (graph.Ranking, error) {
-	return r.rankings.get(def, limit, func() (graph.Ranking, error) { return r.mergeRankings(ctx, def, limit) })
 }
 
 // mergeRankings merges the rankings of all shards. It starts over if the clock of a shard has already advanced

@@ -70,7 +70,7 @@ type Router struct {
 	hub        *watch.Hub
 	dictionary *dictionary.Dictionary
 	marks      markLeases
-	rankings   rankingCache
+	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking] // by RankingDef.Index
 	totals     atomic.Pointer[cachedTotals]
 	started    time.Time // base of the monotonic times in choices and remotes
 
