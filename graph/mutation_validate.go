@@ -118,7 +118,7 @@ func validateAttributes(field func(string) string, def *EdgeTypeDef, m *Mutation
 	a := edgelist.ParseAttributes(m.Props)
 	switch size := AttributesSize(a); {
 	case size > MaxProps:
-		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes", size)
+		return propsSizeError(field("properties"), size)
 	case a.ExpireAt != 0 && a.ExpireAt <= m.Time:
 		return Invalidf(field("expire_at"), "a time after the edge's time", "%d is not after %d", a.ExpireAt, m.Time)
 	case len(a.Labels) == 0:

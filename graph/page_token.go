@@ -126,9 +126,6 @@ func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 	return ParsePageCursor(md.PageKey(), q)
 }
 
-// PageToken returns the token for the page of q that starts after c.
-func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.Encode(md.PageKey(), q) }
-
 // NextPageToken returns the page token for the results of q that follow the given nonempty page.
 // The argument first is the consistency token returned with the query's initial page, or nil if this
 // is the initial page.
@@ -140,5 +137,5 @@ func (md *Metadata) NextPageToken(q *ListQuery, page *ListPage, first *Token) st
 	} else if len(q.NeighborTypes) == 1 {
 		c.NeighborType = q.NeighborTypes[0]
 	}
-	return md.PageToken(q, c)
+	return c.Encode(md.PageKey(), q)
 }

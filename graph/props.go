@@ -91,7 +91,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 		size += len(k) + len(v) + 2
 	}
 	if size > MaxProps {
-		return nil, propsSizeError(size)
+		return nil, propsSizeError("properties", size)
 	}
 
 	sort.Strings(names)
@@ -101,14 +101,14 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 		b = wire.AppendBytes(b, m[k])
 	}
 	if len(b) > MaxProps {
-		return nil, propsSizeError(len(b))
+		return nil, propsSizeError("properties", len(b))
 	}
 
 	return b, nil
 }
 
-func propsSizeError(size int) error {
-	return Invalidf("properties", fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes", size)
+func propsSizeError(field string, size int) error {
+	return Invalidf(field, fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes", size)
 }
 
 // DecodeProps is the inverse of EncodeProps. It returns kv.ErrCorruption for malformed input.

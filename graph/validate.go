@@ -180,13 +180,21 @@ func ValidateSearch(lists []ListKey, neighbors []uint64) error {
 	return nil
 }
 
+// NormalizeLimit validates *n and replaces 0 with the default.
+func NormalizeLimit(field string, n *int, defaultValue, upperBound int) error {
+	if *n < 0 || *n > upperBound {
+		return Invalidf(field, fmt.Sprintf("1 to %d, or 0 for the default of %d", upperBound, defaultValue),
+			"got %d", *n)
+	}
+	*n = cmp.Or(*n, defaultValue)
+	return nil
+}
+
 // NormalizeListQuery validates the paging options of q and fills in the default page size.
 func NormalizeListQuery(q *ListQuery) error {
-	if q.PageSize < 0 || q.PageSize > MaxPageSize {
-		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for the default of %d", MaxPageSize, DefaultPageSize),
-			"got %d", q.PageSize)
+	if err := NormalizeLimit("page_size", &q.PageSize, DefaultPageSize, MaxPageSize); err != nil {
+		return err
 	}
-	q.PageSize = cmp.Or(q.PageSize, DefaultPageSize)
 	if q.Skip > 0 && q.PageToken != "" {
 		return Invalidf("skip", "0 if page_token is set", "got %d", q.Skip)
 	}

@@ -96,7 +96,7 @@ func Combine(
 		c.from = &listEntry{neighbor: graph.Vertex{Type: from.NeighborType, ID: from.ID}, time: from.Time}
 		// Later pages must be at least as fresh as the first.
 		c.ro.Token = graph.MergeTokens(ro.Token, from.Token)
-		c.addToken(c.ro.Token)
+		c.tokens = append(c.tokens, c.ro.Token)
 	}
 
 	var more bool
@@ -126,8 +126,6 @@ type pageBuilder struct {
 	firstToken *graph.Token // consistency token of the first page; nil while building that page
 	page       SetPage
 }
-
-func (p *pageBuilder) addToken(token *graph.Token) { p.tokens = append(p.tokens, token) }
 
 // finish sets the consistency token and page token and returns the page.
 func (p *pageBuilder) finish(more bool) SetPage {
@@ -268,7 +266,7 @@ func (p *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		p.addToken(token)
+		p.tokens = append(p.tokens, token)
 		for first < len(runs) && runs[first].Done {
 			first++
 		}

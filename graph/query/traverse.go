@@ -176,13 +176,13 @@ func (t *traversal) hop(ctx context.Context, depth int) error {
 			break
 		}
 
-		n, reads := t.planRound(step.Order, queue)
-		if n == 0 {
+		reads := t.planRound(step.Order, queue)
+		if len(reads) == 0 {
 			t.stop(EdgeLimit, depth, len(queue))
 			break
 		}
 
-		runs := make([]graph.ListRun, n)
+		runs := make([]graph.ListRun, len(reads))
 		token, err := t.lister.ReadLists(ctx, t.ro, reads, runs)
 		if err != nil {
 			return err
@@ -193,9 +193,8 @@ func (t *traversal) hop(ctx context.Context, depth int) error {
 			t.tokens = append(t.tokens[:0], token)
 		}
 
-		requested := queue[:n]
-		queue = queue[n:]
-		if queue, err = t.processRound(ctx, depth, requested, runs, queue); err != nil {
+		requested := queue[:len(reads)]
+		if queue, err = t.processRound(ctx, depth, requested, runs, queue[len(reads):]); err != nil {
 			return err
 		}
 	}
@@ -212,9 +211,9 @@ const (
 	maxRunEdges   = 4096
 )
 
-// planRound builds the next batch of list reads from the cursors at the front of queue. n is the
-// number of cursors that fit in the batch.
-func (t *traversal) planRound(order graph.Order, queue []listCursor) (n int, reads []graph.ListRead) {
+// planRound builds the next batch of list reads from the cursors at the front of queue. It returns one read for
+// each cursor that fits in the batch.
+func (t *traversal) planRound(order graph.Order, queue []listCursor) (reads []graph.ListRead) {
 	// Read up to four edges for each vertex that the result still has room for, because some edges
 	// lead to vertices that were already visited.
 	budget := min(graph.MaxRunEdges, t.q.MaxEdges-t.edges, max(minRoundEdges, 4*(t.q.Limit-t.reached)))
@@ -222,14 +221,13 @@ func (t *traversal) planRound(order graph.Order, queue []listCursor) (n int, rea
 		budget = min(budget, max(CheapEdges, minRunEdges*len(queue)))
 	}
 	perList := min(maxRunEdges, max(minRunEdges, budget/len(queue)))
-	for n < len(queue) && n < graph.MaxBatch && budget > 0 {
-		s := &queue[n]
+	for len(reads) < min(len(queue), graph.MaxBatch) && budget > 0 {
+		s := &queue[len(reads)]
 		run := min(perList, s.remaining, budget)
 		reads = append(reads, s.read(order, s.from, run))
 		budget -= run
-		n++
 	}
-	return n, reads
+	return reads
 }
 
 // processRound handles the results of one batch of list reads. It emits the newly reached vertices

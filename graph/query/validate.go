@@ -13,7 +13,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 		return graph.Invalidf("steps", fmt.Sprintf("1 to %d", MaxDepth), "got %d steps", len(q.Steps))
 	}
 
-	if err := normalizeLimit("depth", &q.Depth, len(q.Steps), MaxDepth); err != nil {
+	if err := graph.NormalizeLimit("depth", &q.Depth, len(q.Steps), MaxDepth); err != nil {
 		return err
 	}
 	if q.Depth < len(q.Steps) {
@@ -21,10 +21,10 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 			"depth %d is less than the %d steps in the query", q.Depth, len(q.Steps))
 	}
 
-	if err := normalizeLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
+	if err := graph.NormalizeLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
 		return err
 	}
-	if err := normalizeLimit("max_edges", &q.MaxEdges, DefaultTraverseEdges, MaxTraverseEdges); err != nil {
+	if err := graph.NormalizeLimit("max_edges", &q.MaxEdges, DefaultTraverseEdges, MaxTraverseEdges); err != nil {
 		return err
 	}
 	if err := graph.ValidateID("start.id", q.Start.ID); err != nil {
@@ -35,13 +35,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 	for i := range q.Depth {
 		st := &q.Steps[min(i, len(q.Steps)-1)]
 		var err error
-		if at, err = typesAfterStep(s, at, st); err != nil {
-			return stepError(i, len(q.Steps), err)
-		}
-		if err := normalizeLimit("limit", &st.Limit, DefaultStepLimit, MaxStepLimit); err != nil {
-			return stepError(i, len(q.Steps), err)
-		}
-		if err := graph.ValidateOrder(st.Order, st.Window); err != nil {
+		if at, err = normalizeStep(s, at, st); err != nil {
 			return stepError(i, len(q.Steps), err)
 		}
 	}
@@ -49,9 +43,9 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 	return nil
 }
 
-// typesAfterStep returns the vertex types that a step reaches from vertices of the given types. The
-// step must apply to at least one of them.
-func typesAfterStep(s *graph.Schema, from []graph.VertexType, st *Step) ([]graph.VertexType, error) {
+// normalizeStep validates a step and fills in its default limit. It returns the vertex types that the step reaches
+// from vertices of the given types. The step must apply to at least one of them.
+func normalizeStep(s *graph.Schema, from []graph.VertexType, st *Step) ([]graph.VertexType, error) {
 	def, ok := s.EdgeTypeByID(st.Type)
 	if !ok {
 		return nil, graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", st.Type)
@@ -59,11 +53,19 @@ func typesAfterStep(s *graph.Schema, from []graph.VertexType, st *Step) ([]graph
 	if st.Dir > graph.In {
 		return nil, graph.Invalidf("direction", "OUT or IN", "unknown direction %d", st.Dir)
 	}
+
 	// Use the first vertex type that the step applies to. Several types can qualify only for incoming
 	// edges, and those all lead to the edge type's single source type.
 	i := slices.IndexFunc(from, func(t graph.VertexType) bool { return len(def.Select(t, st.Dir, 0)) > 0 })
 	variants, err := s.SelectVariants(def, from[max(i, 0)], st.Dir, st.NeighborType)
-	return graph.NeighborTypes(variants, st.Dir), err
+	if err != nil {
+		return nil, err
+	}
+
+	if err := graph.NormalizeLimit("limit", &st.Limit, DefaultStepLimit, MaxStepLimit); err != nil {
+		return nil, err
+	}
+	return graph.NeighborTypes(variants, st.Dir), graph.ValidateOrder(st.Order, st.Window)
 }
 
 // stepError rewrites the field of an InvalidError to refer to step i or the start vertex.
@@ -119,10 +121,10 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 		q.PageSize = 0
 	}
 
-	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
+	if err := graph.NormalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
 		return a, b, err
 	}
-	return a, b, normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
+	return a, b, graph.NormalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
 // normalizeSide validates one input of a set operation, normalizes side.List and returns the
@@ -171,21 +173,9 @@ func normalizeManyQuery(s *graph.Schema, q *ManyQuery) (a operand, lists []opera
 	}
 	a.types = a.sharedTypes(lists...)
 
-	if err := normalizeLimit("limit", &q.Limit, DefaultManyMembers, MaxManyMembers); err != nil {
+	if err := graph.NormalizeLimit("limit", &q.Limit, DefaultManyMembers, MaxManyMembers); err != nil {
 		return a, nil, err
 	}
 	q.Limit = min(q.Limit, maxTotalMembers/len(q.Lists))
-	return a, lists, normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
-}
-
-// normalizeLimit validates *n and replaces 0 with the default.
-func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
-	if *n < 0 || *n > upperBound {
-		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for the default of %d", upperBound, defaultValue),
-			"got %d", *n)
-	}
-	if *n == 0 {
-		*n = defaultValue
-	}
-	return nil
+	return a, lists, graph.NormalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
