@@ -173,14 +173,8 @@ func (s *Set) descriptorsExcept(id uint32) []graph.ShardDescriptor {
 
 func (s *Set) descriptors(include func(*Replica) bool) (out []graph.ShardDescriptor) {
 	for _, r := range s.All() {
-		if !include(r) {
-			continue
-		}
-		if v, err := r.Views.Acquire(); err == nil {
-			if v.Descriptor != nil {
-				out = append(out, *v.Descriptor)
-			}
-			v.Release()
+		if v := r.Views.Peek(); include(r) && v != nil && v.Descriptor != nil {
+			out = append(out, *v.Descriptor)
 		}
 	}
 	return out

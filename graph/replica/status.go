@@ -107,7 +107,7 @@ func (r *Replica) status() Status {
 		st.Applied = st.Raft.Applied
 	}
 
-	if v, err := r.Views.Acquire(); err == nil {
+	if v := r.Views.Peek(); v != nil {
 		st.Position = v.Position
 		st.Log = v.ChangeLogSize()
 		st.Backfills = v.BackfillProgress()
@@ -115,7 +115,6 @@ func (r *Replica) status() Status {
 			st.FirstSlot = uint16(v.Descriptor.First)
 			st.LastSlot = uint16(v.Descriptor.Last)
 		}
-		v.Release()
 	}
 
 	st.ApplyReads = r.Views.ApplyReads.Load()

@@ -119,14 +119,13 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 
 		var sweeps sync.WaitGroup
 		for _, r := range c.replicas.All() {
-			v, err := r.Views.Acquire()
-			if err != nil {
+			v := r.Views.Peek()
+			if v == nil {
 				continue
 			}
 
 			due := v.NextExpiry <= max(now, v.Now) || v.NextRequestIDExpiry <= v.Elapsed ||
 				v.Retention.NextTrimTime(v.Position) <= now
-			v.Release()
 
 			// If the log is far ahead, either it or the cluster time is wrong. Deleting can wait for the operator.
 			if due && r.LogAhead() == 0 {

@@ -55,13 +55,8 @@ func (l LogReaders) hold(log *codec.LogRetention) codec.LogHold {
 // syncRetention proposes this node's retention limits and the hold for the log's readers, so that all replicas
 // trim the change log identically.
 func (c *reconciler) syncRetention(r *replica.Replica) {
-	v, err := r.Views.Acquire()
-	if err != nil {
-		return
-	}
-	defer v.Release()
-
-	if v.Schema == nil {
+	v := r.Views.Peek()
+	if v == nil || v.Schema == nil {
 		return
 	}
 

@@ -64,8 +64,7 @@ func (w *Writer) errNotOwned(id uint32, slot graph.Slot) error {
 		"shard %d rejected a command for slot %d because it does not serve the slot or has an older schema: %w",
 		id, slot, kv.ErrNotLeader)
 	if r := w.replicas.Get(id); r != nil {
-		if v, err := r.Views.Acquire(); err == nil {
-			defer v.Release()
+		if v := r.Views.Peek(); v != nil {
 			return v.WithOwners(slot, rejected)
 		}
 	}
