@@ -50,12 +50,14 @@ func (a *Archive) readList(def *graph.EdgeTypeDef, l graph.ListKey, fn func(Edge
 	it := list.Iter(edgelist.Query{Order: edgelist.ByID})
 	for it.Next() {
 		stored := it.Edge()
-		e := Edge{Type: def, Src: l.Vertex.ID, Dst: stored.Neighbor, Time: stored.Time, Props: stored.Props}
-		if l.Dir.IsHidden() {
-			e.Hidden = true
-			e.Props = codec.DecodeHiddenEdge(stored).Edge.Props
+		e := Edge{
+			Type:   def,
+			Src:    l.Vertex.ID,
+			Dst:    stored.Neighbor,
+			Time:   stored.Time,
+			Props:  codec.DecodeEdge(l.Dir, stored).Props,
+			Hidden: l.Dir.IsHidden(),
 		}
-
 		if err := fn(e); err != nil {
 			return err
 		}

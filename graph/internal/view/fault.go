@@ -86,9 +86,6 @@ func (p *Publisher) ClearListFault(l graph.ListKey) {
 // listError annotates a read error with the list's key. If the error indicates corruption,
 // listError also reports it to Fail.
 func (p *Publisher) listError(err error, l graph.ListKey) error {
-	if err == nil {
-		return nil
-	}
 	err = codec.MarkCorruption(fmt.Errorf("shard %d: %w", p.shard, &listFault{l, err}))
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err
@@ -98,12 +95,4 @@ func (p *Publisher) listError(err error, l graph.ListKey) error {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // The router retries on another replica.
 	}
 	return err
-}
-
-// counterError annotates an error from decoding a counter row and reports the error to Fail.
-func (p *Publisher) counterError(err error, c *graph.CounterRef) error {
-	if err == nil {
-		return nil
-	}
-	return p.Fail(fmt.Errorf("shard %d: %v: %w", p.shard, codec.CounterRowRef(c), err))
 }
