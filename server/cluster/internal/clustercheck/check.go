@@ -173,13 +173,9 @@ type pass struct {
 	onProgress func(check.Progress)
 	store      func(context.Context, *catalogv1.ScrubProgress) error
 
-	mp          *catalog.Map
-	nodes       map[uint32][]string // nodes with a replica, by shard
-	learners    map[uint32][]string // those of the nodes whose replica does not vote
-	standby     map[string]bool
-	unreachable []string // includes the standby nodes that have failed a step
-	leaders     map[uint32]string
-	incidents   map[uint32]*check.Observation // of the shards that needed a repair when the steps began
+	// Topology is the result of loadTopology. The pass adds the standby nodes that fail a step to Unreachable.
+	Topology
+	incidents map[uint32]*check.Observation // of the shards that needed a repair when the steps began
 
 	progressMu wait.Mutex // held while the progress is stored
 	progress   *catalogv1.ScrubProgress
@@ -200,18 +196,13 @@ func (c *pass) loadTopology(ctx context.Context) error {
 		return t.Diverged
 	}
 
-	c.mp = t.Map
-	c.nodes = t.Members
-	c.learners = t.Learners
-	c.standby = t.Standby
-	c.leaders = t.Leaders
-	c.unreachable = t.Unreachable
+	c.Topology = t
 
 	if t.Stopped != nil {
 		return t.Stopped
 	}
-	for _, s := range c.mp.Shards {
-		if c.leaders[s.ID] == "" {
+	for _, s := range c.Map.Shards {
+		if c.Leaders[s.ID] == "" {
 			return fmt.Errorf("shard %d has no leader: %w", s.ID, kv.ErrNotLeader)
 		}
 	}
@@ -220,8 +211,8 @@ func (c *pass) loadTopology(ctx context.Context) error {
 
 // requireVoters returns an error if a node with a voter is unreachable.
 func (c *pass) requireVoters() error {
-	if i := slices.IndexFunc(c.unreachable, c.hasVoters); i >= 0 {
-		return fmt.Errorf("node %s: %w", c.unreachable[i], graph.ErrUnreachable)
+	if i := slices.IndexFunc(c.Unreachable, c.hasVoters); i >= 0 {
+		return fmt.Errorf("node %s: %w", c.Unreachable[i], graph.ErrUnreachable)
 	}
 	return nil
 }
@@ -275,7 +266,7 @@ func (c *pass) callNodes(ctx context.Context, nodes []string, fn func(ctx contex
 
 	for i, node := range nodes {
 		if errs[i] != nil && c.isOptional(node) {
-			c.unreachable = append(c.unreachable, node)
+			c.Unreachable = append(c.Unreachable, node)
 		}
 	}
 	return errs
@@ -283,7 +274,7 @@ func (c *pass) callNodes(ctx context.Context, nodes []string, fn func(ctx contex
 
 // isOptional reports whether a node belongs to a standby region. It asks the Raft groups too, because the map
 // may be older.
-func (c *pass) isOptional(node string) bool { return c.standby[node] && !c.hasVoters(node) }
+func (c *pass) isOptional(node string) bool { return c.Standby[node] && !c.hasVoters(node) }
 
 func (c *pass) mergeReport(node string, r check.Report) {
 	c.mu.Lock()
@@ -301,7 +292,7 @@ func (c *pass) mergeReport(node string, r check.Report) {
 	}
 
 	r.Repairs.Lists = slices.DeleteFunc(r.Repairs.Lists, func(l graph.ListKey) bool {
-		return slices.Contains(c.learners[c.shardOf(l)], node) // A learner is rebuilt instead.
+		return slices.Contains(c.Learners[c.shardOf(l)], node) // A learner is rebuilt instead.
 	})
 	c.report.Repairs.Add(&r.Repairs)
 	for _, id := range r.Repairs.CorruptShards {
@@ -316,15 +307,15 @@ func (c *pass) mergeReport(node string, r check.Report) {
 func skippedOnNode(r check.Report) uint64 { return r.Skipped - min(r.Skipped, r.CrossNode) }
 
 func (c *pass) shardOf(l graph.ListKey) uint32 {
-	return c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID
+	return c.Map.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID
 }
 
 func (c *pass) isVoter(id uint32, node string) bool {
-	return slices.Contains(c.nodes[id], node) && !slices.Contains(c.learners[id], node)
+	return slices.Contains(c.voters(id), node)
 }
 
 func (c *pass) hasVoters(node string) bool {
-	for id := range c.nodes { // any order: one match is enough
+	for id := range c.Members { // any order: one match is enough
 		if c.isVoter(id, node) {
 			return true
 		}
@@ -333,7 +324,7 @@ func (c *pass) hasVoters(node string) bool {
 }
 
 func (c *pass) hasOnlyLearners(node string) bool {
-	for _, nodes := range c.learners { // any order: one match is enough
+	for _, nodes := range c.Learners { // any order: one match is enough
 		if slices.Contains(nodes, node) {
 			return !c.hasVoters(node)
 		}
@@ -343,16 +334,16 @@ func (c *pass) hasOnlyLearners(node string) bool {
 
 // reachable returns the nodes with a replica of a shard that answered the poll.
 func (c *pass) reachable(id uint32) []string {
-	isUnreachable := func(node string) bool { return slices.Contains(c.unreachable, node) }
-	return slices.DeleteFunc(slices.Clone(c.nodes[id]), isUnreachable)
+	isUnreachable := func(node string) bool { return slices.Contains(c.Unreachable, node) }
+	return slices.DeleteFunc(slices.Clone(c.Members[id]), isUnreachable)
 }
 
-func (c *pass) shardIDs() []uint32 { return slices.Sorted(maps.Keys(c.nodes)) }
+func (c *pass) shardIDs() []uint32 { return slices.Sorted(maps.Keys(c.Members)) }
 
 // voters returns the nodes that have a voter of a shard.
 func (c *pass) voters(id uint32) []string {
-	isLearner := func(node string) bool { return slices.Contains(c.learners[id], node) }
-	return slices.DeleteFunc(slices.Clone(c.nodes[id]), isLearner)
+	isLearner := func(node string) bool { return slices.Contains(c.Learners[id], node) }
+	return slices.DeleteFunc(slices.Clone(c.Members[id]), isLearner)
 }
 
 // compareReplicas compares the checksums of a shard's replicas at the same log index. A replica

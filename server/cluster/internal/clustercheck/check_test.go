@@ -39,9 +39,8 @@ func (s *scriptedNode) Checksum(context.Context, uint32, uint64) (check.Checksum
 
 func newScriptedPass(nodes map[string]*scriptedNode, shards map[uint32][]string) *pass {
 	return &pass{
-		nodes: shards, leaders: map[uint32]string{},
-		node: func(node string) (peer.Checker, error) { return nodes[node], nil },
-		mp:   oneShardMap(3),
+		Topology: Topology{Map: oneShardMap(3), Members: shards, Leaders: map[uint32]string{}},
+		node:     func(node string) (peer.Checker, error) { return nodes[node], nil },
 	}
 }
 
@@ -134,7 +133,7 @@ func TestReadReplicasDoNotOutvoteVoters(t *testing.T) {
 			nodes[names[i]] = &scriptedNode{checksums: []check.Checksum{{Applied: 5, Hash: hash}}}
 		}
 		k := newScriptedPass(nodes, map[uint32][]string{3: names})
-		k.shards, k.learners = &checkpointRecorder{}, map[uint32][]string{3: names[:2]}
+		k.shards, k.Learners = &checkpointRecorder{}, map[uint32][]string{3: names[:2]}
 		compare(t, k)
 		if got := fmt.Sprint(k.replicasToRebuild()); got != want {
 			t.Errorf("checksums %v: rebuilding %s, want %s", hashes, got, want)
@@ -151,7 +150,7 @@ func TestRepairsLeaveAMajority(t *testing.T) {
 		"[{1 a} {2 a}]": {{1, "a"}, {2, "a"}},
 		"[{2 c}]":       {{1, "a"}, {1, "b"}, {2, "c"}},
 	} {
-		c := &pass{nodes: three, corrupt: corrupt}
+		c := &pass{Topology: Topology{Members: three}, corrupt: corrupt}
 		if got := fmt.Sprint(c.replicasToRebuild()); got != want {
 			t.Errorf("replicasToRebuild(%v) = %s, want %s", corrupt, got, want)
 		}
@@ -273,10 +272,10 @@ func TestOnlyACompleteCleanCheckEndsEarlierIncidents(t *testing.T) {
 // A replica can be rebuilt only from a healthy majority.
 func TestListIsClearedOnlyWithoutAHealthyMajority(t *testing.T) {
 	everywhere, onTwo, onOne := graph.ListKey{Type: 1}, graph.ListKey{Type: 2}, graph.ListKey{Type: 3}
-	c := &pass{
-		mp:    &catalog.Map{Shards: []catalog.Shard{{Last: graph.NumSlots - 1}}},
-		nodes: map[uint32][]string{0: {"a", "b", "c"}},
-	}
+	c := &pass{Topology: Topology{
+		Map:     &catalog.Map{Shards: []catalog.Shard{{Last: graph.NumSlots - 1}}},
+		Members: map[uint32][]string{0: {"a", "b", "c"}},
+	}}
 	c.report.Repairs.Lists = []graph.ListKey{everywhere, onTwo, onOne, everywhere, onTwo, everywhere}
 	if got, want := c.listsToClear(), []graph.ListKey{everywhere, onTwo}; !slices.Equal(got, want) {
 		t.Errorf("listsToClear() = %v, want %v", got, want)

@@ -36,9 +36,9 @@ func (c *pass) checkAcrossNodes(ctx context.Context) error {
 
 func (c *pass) comparison() *check.Comparison {
 	return &check.Comparison{
-		Source:  c.source(),
+		Source:  shardSource{c},
 		Shards:  c.shardIDs(),
-		ShardOf: func(slot graph.Slot) uint32 { return c.mp.ShardOf(uint16(slot)).ID },
+		ShardOf: func(slot graph.Slot) uint32 { return c.Map.ShardOf(uint16(slot)).ID },
 		Schema:  c.shards.Schema(),
 		Seed:    c.seed,
 		Report:  &c.report,
@@ -46,17 +46,7 @@ func (c *pass) comparison() *check.Comparison {
 }
 
 // shardSource is a check.Source that sends each request to a node with a replica of the shard.
-type shardSource struct {
-	nodes   func(shard uint32) []string
-	leaders map[uint32]string
-	node    func(id string) (peer.Checker, error)
-}
-
-// source omits the standby nodes, because their answers may be late or stale.
-func (c *pass) source() shardSource {
-	nodes := func(id uint32) []string { return slices.DeleteFunc(c.reachable(id), c.isOptional) }
-	return shardSource{nodes, c.leaders, c.node}
-}
+type shardSource struct{ *pass }
 
 func (s shardSource) SumEdges(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
 	return callShard(s, id, func(n peer.Checker) ([]uint64, error) { return n.SumEdges(ctx, id, seed) })
@@ -99,13 +89,14 @@ func (s shardSource) ReadLog(ctx context.Context, id uint32, after graph.Positio
 }
 
 // leader returns the node for a call with several responses. Another replica could not continue such a call.
-func (s shardSource) leader(id uint32) (peer.Checker, error) { return s.node(s.leaders[id]) }
+func (s shardSource) leader(id uint32) (peer.Checker, error) { return s.node(s.Leaders[id]) }
 
 // callShard calls the leader of a shard, and falls back to its other replicas on error.
 func callShard[T any](s shardSource, id uint32, call func(peer.Checker) (T, error)) (out T, err error) {
 	err = graph.ErrUnreachable
-	nodes := s.nodes(id)
-	if i := slices.Index(nodes, s.leaders[id]); i > 0 {
+	// The answers of standby nodes may be late or stale.
+	nodes := slices.DeleteFunc(s.reachable(id), s.isOptional)
+	if i := slices.Index(nodes, s.Leaders[id]); i > 0 {
 		nodes[0], nodes[i] = nodes[i], nodes[0]
 	}
 	for _, node := range nodes {

@@ -73,7 +73,7 @@ func (c *pass) listsToClear() (lists []graph.ListKey) {
 func (c *pass) findIncidents(ctx context.Context) error {
 	c.incidents = map[uint32]*check.Observation{}
 	for _, id := range c.shardIDs() {
-		obs, err := c.source().ObserveEdges(ctx, id, c.seed, nil)
+		obs, err := shardSource{c}.ObserveEdges(ctx, id, c.seed, nil)
 		if err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (c *pass) repairFromLogs(ctx context.Context) error {
 // requireNoSplit returns an error while a shard is being split. A recovery may have lost that split. Repeating it
 // can then drop changes from other shards, so the repair must come afterward.
 func (c *pass) requireNoSplit() error {
-	for _, s := range c.mp.Shards {
+	for _, s := range c.Map.Shards {
 		if s.Splitting != nil {
 			return fmt.Errorf("the repair waits for the split of shard %d%.0w", s.ID, kv.ErrNotLeader)
 		}
@@ -136,16 +136,11 @@ func (c *pass) finishRepair(ctx context.Context) error {
 // only one node, and skips shards that lack a healthy majority of voters. A learner waits for the voters,
 // because it would otherwise copy a corrupt leader again.
 func (c *pass) replicasToRebuild() (out []replicaLocation) {
-	corrupt := map[replicaLocation]bool{}
-	for _, p := range c.corrupt {
-		corrupt[p] = true
-	}
-
 	for _, p := range c.corrupt {
 		bad := 0
 		voters := c.voters(p.shard)
 		for _, node := range voters {
-			if corrupt[replicaLocation{p.shard, node}] {
+			if slices.Contains(c.corrupt, replicaLocation{p.shard, node}) {
 				bad++
 			}
 		}
@@ -165,8 +160,7 @@ func (c *pass) replicasToRebuild() (out []replicaLocation) {
 // waitForRebuild waits until every shard has all its voters and no replica has failed.
 func (c *pass) waitForRebuild(ctx context.Context) error {
 	for {
-		_ = wait.Sleep(ctx, rebuildPollInterval)
-		if err := ctx.Err(); err != nil {
+		if err := wait.Sleep(ctx, rebuildPollInterval); err != nil {
 			return err
 		}
 		if c.topology(ctx).Healthy {

@@ -37,12 +37,14 @@ func TestCheckWaitsOnlyOnceForAStalledStandby(t *testing.T) {
 	clocktest.Run(t, func(t *testing.T) {
 		delays := map[string]time.Duration{"voter": time.Minute, "standby": time.Minute, "stalled": time.Hour}
 		c := &pass{
-			mp:       oneShardMap(0, "voter", "standby", "stalled"),
-			shards:   new(checkpointRecorder),
-			nodes:    map[uint32][]string{0: {"voter", "standby", "stalled"}},
-			learners: map[uint32][]string{0: {"standby", "stalled"}},
-			standby:  map[string]bool{"standby": true, "stalled": true},
-			node:     func(node string) (peer.Checker, error) { return delayedNode{delay: delays[node]}, nil },
+			Topology: Topology{
+				Map:      oneShardMap(0, "voter", "standby", "stalled"),
+				Members:  map[uint32][]string{0: {"voter", "standby", "stalled"}},
+				Learners: map[uint32][]string{0: {"standby", "stalled"}},
+				Standby:  map[string]bool{"standby": true, "stalled": true},
+			},
+			shards: new(checkpointRecorder),
+			node:   func(node string) (peer.Checker, error) { return delayedNode{delay: delays[node]}, nil },
 		}
 
 		start := time.Now()

@@ -62,7 +62,7 @@ func (c *pass) resume(ctx context.Context) error {
 	}
 
 	nodes := map[string]*catalogv1.ScrubNode{}
-	for _, members := range c.nodes { // any order: fills a map
+	for _, members := range c.Members { // any order: fills a map
 		for _, node := range members {
 			nodes[node] = cmp.Or(c.progress.Nodes[node], new(catalogv1.ScrubNode))
 		}
@@ -104,7 +104,7 @@ func (c *pass) completeStep(ctx context.Context, edit func()) error {
 
 // hasCheckedEachShard reports whether a voter of each shard has completed step 1 for it.
 func (c *pass) hasCheckedEachShard() bool {
-	for _, s := range c.mp.Shards {
+	for _, s := range c.Map.Shards {
 		hasChecked := func(node string) bool { return c.progress.Nodes[node].CheckedSlots >= slotsThrough(&s) }
 		if !slices.ContainsFunc(c.voters(s.ID), hasChecked) {
 			return false
@@ -123,7 +123,7 @@ func (c *pass) compareShards(ctx context.Context) (uncompared, _ error) {
 	}
 
 	behind := map[string]error{}
-	for _, s := range c.mp.Shards {
+	for _, s := range c.Map.Shards {
 		pending := slices.DeleteFunc(c.voters(s.ID), func(node string) bool {
 			return behind[node] != nil || c.progress.Nodes[node].ComparedSlots >= slotsThrough(&s)
 		})
@@ -162,7 +162,7 @@ func (c *pass) compareShards(ctx context.Context) (uncompared, _ error) {
 	return nil, nil
 }
 
-func (c *pass) isReachable(node string) bool { return !slices.Contains(c.unreachable, node) }
+func (c *pass) isReachable(node string) bool { return !slices.Contains(c.Unreachable, node) }
 
 // checkEachNode runs step 1 on all nodes at once. It does not wait for the return of a node that has no voters.
 func (c *pass) checkEachNode(ctx context.Context) error {
@@ -229,8 +229,8 @@ func (c *pass) noteCrossNode(node string, r check.Report) {
 func (c *pass) checkNodeByShard(ctx context.Context, node string, checker peer.Checker) error {
 	progress := c.progress.Nodes[node]
 	clean := true
-	for _, s := range c.mp.Shards {
-		if !slices.Contains(c.nodes[s.ID], node) || progress.CheckedSlots >= slotsThrough(&s) {
+	for _, s := range c.Map.Shards {
+		if !slices.Contains(c.Members[s.ID], node) || progress.CheckedSlots >= slotsThrough(&s) {
 			continue
 		}
 
