@@ -303,8 +303,8 @@ func (l *layout) shares(total, shards int) []share {
 			capacity := shards * min(l.maxPerZone, z.nodes)
 			if shares[i].nodes == 0 && total*z.nodes > capacity*eligible {
 				shares[i] = share{capacity, z.nodes}
-				total = total - capacity
-				eligible = eligible - z.nodes
+				total -= capacity
+				eligible -= z.nodes
 				full = true
 			}
 		}

@@ -58,8 +58,8 @@ type leadership struct {
 func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
 	b := &leaderBalancer{shared: map[string]int{}}
 	index := make(map[string]int)
-	for _, n := range m.Nodes {
-		if n.Storage && n.State == Active && status.isReachable(n.ID) && !m.isStandbyRegion(n.Region) {
+	for _, n := range m.ActiveStorageNodes(m.PrimaryRegion) {
+		if status.isReachable(n.ID) {
 			index[n.ID] = len(b.nodes)
 			b.nodes = append(b.nodes, candidate{id: n.ID})
 		}
@@ -276,7 +276,7 @@ func (p *LeaderPolicy) ShareLeader(
 		mostIdle := 0.0
 		for _, r := range s.Replicas {
 			if c, ok := cpu[r.Node]; ok {
-				used = used + c.Used
+				used += c.Used
 				leastIdle = min(leastIdle, c.Idle)
 				mostIdle = max(mostIdle, c.Idle)
 			}

@@ -2,6 +2,8 @@ package catalog
 
 import (
 	"sync"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // MapCache holds the latest cluster map known to a node. It is safe for concurrent use. The maps
@@ -9,7 +11,7 @@ import (
 type MapCache struct {
 	mu    sync.Mutex
 	m     *Map          // never nil
-	newer chan struct{} // closed and replaced at each new map
+	newer wait.Notifier // notified at each new map
 }
 
 // NewMapCache returns a cache that holds m, or an uninitialized map if m is nil.
@@ -17,7 +19,7 @@ func NewMapCache(m *Map) *MapCache {
 	if m == nil {
 		m = &Map{}
 	}
-	return &MapCache{m: m, newer: make(chan struct{})}
+	return &MapCache{m: m}
 }
 
 // Map returns the latest map. It is never nil, but has version 0 if no map is known.
@@ -37,7 +39,7 @@ func (c *MapCache) NewerThan(version uint64) <-chan struct{} {
 		close(done)
 		return done
 	}
-	return c.newer
+	return c.newer.Changed()
 }
 
 // Apply updates the map with a delta, unless the delta is not newer. On error (ErrWrongCluster,
@@ -65,6 +67,5 @@ func (c *MapCache) set(m *Map) {
 		return
 	}
 	c.m = m
-	close(c.newer)
-	c.newer = make(chan struct{})
+	c.newer.Notify()
 }

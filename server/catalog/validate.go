@@ -161,7 +161,7 @@ func (m *Map) validatePlacement(s *Shard) error {
 	if s.Changed == 0 || s.Changed > m.Version {
 		return fmt.Errorf("%s has invalid version %d in a map of version %d", ShardName(s.ID), s.Changed, m.Version)
 	}
-	if err := m.validateReplicas(s.ID, s.Replicas); err != nil {
+	if err := m.validateReplicas(s); err != nil {
 		return err
 	}
 	if err := m.validateReadReplicas(s); err != nil {
@@ -173,18 +173,16 @@ func (m *Map) validatePlacement(s *Shard) error {
 	return m.validateMove(s)
 }
 
-func (m *Map) validateReplicas(shard uint32, replicas []Replica) error {
-	if len(replicas) == 0 || len(replicas) > MaxReplication {
-		return fmt.Errorf("%s has %d replicas, must have 1 to %d", ShardName(shard), len(replicas), MaxReplication)
+func (m *Map) validateReplicas(s *Shard) error {
+	if n := len(s.Replicas); n == 0 || n > MaxReplication {
+		return fmt.Errorf("%s has %d replicas, must have 1 to %d", ShardName(s.ID), n, MaxReplication)
 	}
-	for i, r := range replicas {
-		if err := m.validateReplicaNode(shard, r.Node, r.ID); err != nil {
+	for i, r := range s.Replicas {
+		if err := m.validateReplicaNode(s.ID, r.Node, r.ID); err != nil {
 			return err
 		}
-		for _, other := range replicas[:i] {
-			if other.Node == r.Node {
-				return fmt.Errorf("%s has two replicas on node %s", ShardName(shard), r.Node)
-			}
+		if s.ReplicaIndex(r.Node) < i {
+			return fmt.Errorf("%s has two replicas on node %s", ShardName(s.ID), r.Node)
 		}
 	}
 	return nil
