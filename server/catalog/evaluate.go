@@ -162,7 +162,7 @@ func (w *state) registerNode(n Node) (change, error) {
 	case old.State == Removed:
 		return nil, fmt.Errorf("%w: node ID %s cannot be reused: start the node with an empty data directory "+
 			"to join with a new ID", ErrRemoved, n.ID)
-	case old.Storage && !n.Storage && len(shardsOn(&w.m, n.ID)) > 0:
+	case old.Storage && !n.Storage && w.m.HasReplica(n.ID):
 		return nil, rejectf("node %s holds replicas of %d shards and cannot drop the storage role: "+
 			"drain it first with `liana cluster drain %s`", n.ID, len(shardsOn(&w.m, n.ID)), n.ID)
 	}
@@ -191,7 +191,7 @@ func (w *state) setNodeState(id string, to NodeState) (change, error) {
 		return nil, nil
 	case old.State == Removed:
 		return nil, fmt.Errorf("%w: node %s cannot become %v again", ErrRemoved, id, to)
-	case to == Removed && len(shardsOn(&w.m, id)) > 0:
+	case to == Removed && w.m.HasReplica(id):
 		return nil, rejectf("node %s still holds replicas of %d shards: drain it with `liana cluster drain %s` "+
 			"and wait until it is empty", id, len(shardsOn(&w.m, id)), id)
 	}

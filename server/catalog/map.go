@@ -122,6 +122,9 @@ func (s NodeState) String() string {
 	return "node state " + strconv.Itoa(int(s))
 }
 
+// IsStorageMember reports whether the node has the storage role and has not been removed.
+func (n *Node) IsStorageMember() bool { return n.Storage && n.State != Removed }
+
 // IsDraining reports whether replicas must be moved off the node.
 func (n *Node) IsDraining() bool { return n.State == Draining || n.State == Leaving }
 
@@ -282,6 +285,9 @@ func (s *Shard) ReplicaIndex(node string) int {
 func (m *Map) HasVoter(node string) bool {
 	return m.Catalog.HasVoter(node) || slices.ContainsFunc(m.Shards, func(s Shard) bool { return s.HasVoter(node) })
 }
+
+// HasReplica is like HasVoter, but also counts read replicas.
+func (m *Map) HasReplica(node string) bool { return len(shardsOn(m, node)) > 0 }
 
 // Groups returns the catalog's group followed by the data shards. The results point into the map.
 func (m *Map) Groups() []*Shard {

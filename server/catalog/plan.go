@@ -63,7 +63,7 @@ func (l *layout) repair() {
 	// The order of the passes is the order of the steps, and so decides which moves start first. Shards that lack a
 	// copy are the closest to losing their quorum.
 	l.evacuate(ReasonDeadNode, func(p *nodeLoad) bool {
-		return l.status.Dead[p.node.ID] || !p.node.Storage || p.node.State == Removed || p.node.State == Leaving
+		return l.status.Dead[p.node.ID] || !p.node.IsStorageMember() || p.node.State == Leaving
 	})
 	for _, k := range l.byUrgency {
 		l.grow(k)

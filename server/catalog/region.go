@@ -81,7 +81,7 @@ func (m *Map) CheckRegion(n Node) error {
 		return nil
 	}
 
-	lacksRegion := func(other Node) bool { return other.Storage && other.State != Removed && other.Region == "" }
+	lacksRegion := func(other Node) bool { return other.IsStorageMember() && other.Region == "" }
 	switch {
 	case n.Region == m.PrimaryRegion:
 		return nil
@@ -104,7 +104,7 @@ func (m *Map) namesPrimaryRegion(n Node) bool {
 	}
 
 	return !slices.ContainsFunc(m.Nodes, func(other Node) bool {
-		return other.ID != n.ID && other.Storage && other.State != Removed && other.Region != ""
+		return other.ID != n.ID && other.IsStorageMember() && other.Region != ""
 	})
 }
 

@@ -208,15 +208,7 @@ func (a *admin) Drain(ctx context.Context, node string) error {
 func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
 	mp := a.nodes.Map()
 	reports := a.nodes.Poll(ctx, mp)
-	groups := raftGroups(reports)
-	status := catalog.ClusterStatus{
-		Unreachable: map[string]bool{},
-		Dead:        map[string]bool{},
-		LowDisk:     lowDiskNodes(reports),
-		WrongClock:  wrongClockNodes(reports),
-		Leaders:     leadersOf(groups),
-		Promotable:  promotableReplicas(groups),
-	}
+	status := reportedStatus(reports, raftGroups(reports))
 	for _, n := range mp.Nodes {
 		status.Unreachable[n.ID] = reports[n.ID] == nil
 		// Treat an unreachable node without voters as dead, so that it does not count as spare
@@ -242,7 +234,7 @@ func (a *admin) Remove(ctx context.Context, node string) error {
 			return rejectOperation(err)
 		}
 		state := catalog.Removed
-		if hasReplicas(mp, node) {
+		if mp.HasReplica(node) {
 			state = catalog.Leaving
 		}
 		return a.catalog.editForOperator(ctx, mp.Version, catalog.NewSetNodeState(node, state))

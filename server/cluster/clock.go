@@ -32,20 +32,11 @@ func ReadingOf(response interface{ GetClock() *peerv1.ClockReading }) clock.Read
 	return clock.Reading{Time: r.GetTime(), Wall: r.GetWall(), Vote: r.GetVote(), Confirmed: r.GetConfirmed()}
 }
 
-// wrongClockNodes returns the nodes whose wall clocks are too far from the cluster time.
-func wrongClockNodes(reports nodeReports) map[string]bool {
-	wrong := map[string]bool{}
-	for node, report := range reports {
-		wrong[node] = ReadingOf(report).IsOff()
-	}
-	return wrong
-}
-
 // timekeepers returns the IDs of the storage nodes whose clocks matter. Those of a standby region do only while
 // they have voters, which may need to confirm the time on their own during a switch.
 func timekeepers(mp *catalog.Map) (ids []string) {
 	for _, n := range mp.Nodes {
-		if n.Storage && n.State != catalog.Removed && !mp.IsNonVotingStandby(n.ID) {
+		if n.IsStorageMember() && !mp.IsNonVotingStandby(n.ID) {
 			ids = append(ids, n.ID)
 		}
 	}

@@ -162,7 +162,7 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 		c.StandbyNodes[n.ID] = mp.IsNonVotingStandby(n.ID)
 		if report.GetHasSink() {
 			c.HasSink = c.HasSink || !c.StandbyNodes[n.ID]
-		} else if report != nil && n.Storage && n.State != catalog.Removed {
+		} else if report != nil && n.IsStorageMember() {
 			c.WithoutSink = append(c.WithoutSink, n.ID)
 		}
 

@@ -163,7 +163,7 @@ func (m *Member) Attach(shards Shards) {
 		NeedsRepair: m.api.healthPoller.needsRepair,
 	})
 
-	m.api.autoSplitter = newAutoSplitter(cfg.AutoSplit, m.api.admin, cfg.Log)
+	m.api.autoSplitter = &autoSplitter{admin: m.api.admin, log: cfg.Log, policy: splitPolicy{cfg: cfg.AutoSplit}}
 	m.reporter.splitter = m.api.autoSplitter
 	m.backup = clusterbackup.New(nodes, m.api, shards)
 

@@ -15,14 +15,12 @@ func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} 
 
 // clusterStatus returns the status that catalog.MakePlan needs. If more nodes appear dead than maxDead
 // allows, it marks them as unreachable but not dead, so that their replicas are not rebuilt elsewhere.
-func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) catalog.ClusterStatus {
-	status := catalog.ClusterStatus{
-		Unreachable: map[string]bool{},
-		Dead:        map[string]bool{},
-		Leaders:     leadersOf(groups),
-		Blocked:     l.tasks.blockedShards(now),
-		Promotable:  promotableReplicas(groups),
-	}
+func (l *reconciler) clusterStatus(
+	mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup, now time.Time,
+) catalog.ClusterStatus {
+	status := reportedStatus(reports, groups)
+	status.Faulty = faultyNodes(reports)
+	status.Blocked = l.tasks.blockedShards(now)
 
 	for _, n := range mp.Nodes {
 		downtime := l.unreachableFor(n.ID, now)
@@ -90,17 +88,11 @@ func maxDead(mp *catalog.Map, configured int) int {
 	}
 	storage := 0
 	for _, n := range mp.Nodes {
-		if n.Storage && n.State != catalog.Removed && !mp.IsStandby(n.ID) {
+		if n.IsStorageMember() && !mp.IsStandby(n.ID) {
 			storage++
 		}
 	}
 	return max(1, storage/4)
-}
-
-// hasReplicas is like catalog.Map.HasVoter, but also counts read replicas.
-func hasReplicas(mp *catalog.Map, node string) bool {
-	return mp.HasVoter(node) ||
-		slices.ContainsFunc(mp.Groups(), func(s *catalog.Shard) bool { return s.HasReadReplica(node) })
 }
 
 // levelEdits returns the edit that raises the cluster's feature level, once all nodes have supported a higher
@@ -123,7 +115,7 @@ func (l *reconciler) levelEdits(mp *catalog.Map, now time.Time) []catalog.Edit {
 // maintenanceEdits returns the cluster map edits that remove the departing nodes that have no replicas.
 func maintenanceEdits(mp *catalog.Map) (edits []catalog.Edit) {
 	for _, n := range mp.Nodes {
-		if n.State == catalog.Leaving && !hasReplicas(mp, n.ID) {
+		if n.State == catalog.Leaving && !mp.HasReplica(n.ID) {
 			edits = append(edits, catalog.NewSetNodeState(n.ID, catalog.Removed))
 		}
 	}
@@ -199,7 +191,7 @@ func waitsForLostNode(s *catalog.Shard, group raftGroup, mp *catalog.Map, status
 // map assigns the shard.
 func actualReplicas(s *catalog.Shard, group raftGroup) (out []catalog.Replica) {
 	for _, m := range group.members {
-		if best, _ := group.memberOn(m.node); best.replica == m.replica && (m.voter || s.ReplicaIndex(m.node) >= 0) {
+		if !group.isSuperseded(m) && (m.voter || s.ReplicaIndex(m.node) >= 0) {
 			out = append(out, catalog.Replica{Node: m.node, ID: m.replica})
 		}
 	}

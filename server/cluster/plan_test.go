@@ -82,7 +82,7 @@ func TestTooManyUnreachableNodesAreNotReplaced(t *testing.T) {
 	} {
 		m := testMap(t, c.nodes)
 		l := testReconciler(m, now, c.most, c.silent...)
-		status := l.clusterStatus(m, nil, now)
+		status := l.clusterStatus(m, nil, nil, now)
 		if countTrue(status.Dead) != c.dead {
 			t.Errorf("%+v: unexpected dead nodes %v", c, status.Dead)
 		}
@@ -115,7 +115,7 @@ func TestDrainingNodesDoNotCountTowardMaxDead(t *testing.T) {
 		ID: "n99", Storage: true, State: catalog.Active, Level: graph.CurrentFeatureLevel, Changed: 1,
 	})
 	l := testReconciler(m, now, 0, 0, 1, 2, 3, 8)
-	status := l.clusterStatus(m, nil, now)
+	status := l.clusterStatus(m, nil, nil, now)
 	for i, want := range []bool{true, true, true, true, false} {
 		if status.Dead[m.Nodes[i].ID] != want {
 			t.Errorf("node %d: dead = %v, want the opposite", i, status.Dead[m.Nodes[i].ID])
@@ -136,7 +136,7 @@ func TestWarningForUnreachableNode(t *testing.T) {
 	now, m := time.Now(), testMap(t, 5)
 	l := testReconciler(m, now, 0)
 	l.lastSeen["n01"] = now.Add(-40 * time.Second)
-	status := l.clusterStatus(m, nil, now)
+	status := l.clusterStatus(m, nil, nil, now)
 	warnings := strings.Join(l.clusterWarnings(m, status, now), "\n")
 	want := "node n01 has been unreachable for 40s: its replicas will be rebuilt on other nodes after 5m0s"
 	if warnings != want {
@@ -171,7 +171,7 @@ func TestWarningsPromiseOnlyPossibleRebuilds(t *testing.T) {
 		for _, id := range c.down {
 			l.lastSeen[id] = now.Add(-c.downFor)
 		}
-		got := strings.Join(l.clusterWarnings(m, l.clusterStatus(m, nil, now), now), "\n")
+		got := strings.Join(l.clusterWarnings(m, l.clusterStatus(m, nil, nil, now), now), "\n")
 		if !strings.Contains(got, c.want) || strings.Contains(got, c.omit) {
 			t.Errorf("%+v: %s", c, got)
 		}

@@ -119,10 +119,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 	alive := func(node string) bool { return now.Sub(l.lastSeen[node]) < livenessTimeout }
 	groups := raftGroups(reports)
 
-	status := l.clusterStatus(mp, groups, now)
-	status.LowDisk = lowDiskNodes(reports)
-	status.WrongClock = wrongClockNodes(reports)
-	status.Faulty = faultyNodes(reports)
+	status := l.clusterStatus(mp, reports, groups, now)
 	if !l.spreadLeaders {
 		status.ShareLeader = l.leaderPolicy.ShareLeader(mp, status.Leaders, cpuOf(reports), now)
 	}

@@ -420,8 +420,7 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, placement *catalog.S
 
 	newest := replicas[keeper]
 	s := RecoveredShard{ID: newest.Shard, Newest: newest, Node: kv.NodeOf(newest.Replica)}
-	surviving := survivingMembers(newest, placement, r.Survivors)
-	canElect := shard.HasQuorum(newest.Members, surviving)
+	canElect := hasQuorum(newest, placement, r.Survivors)
 	for i, other := range replicas {
 		switch {
 		case i == keeper:

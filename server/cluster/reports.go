@@ -117,13 +117,22 @@ func lagOf(reports nodeReports, leader *peerv1.Replica, replica string) uint64 {
 	return leader.GetApplied() + maxPromotionLag + 1
 }
 
-// lowDiskNodes returns the nodes whose free disk space is below their configured minimum.
-func lowDiskNodes(reports nodeReports) map[string]bool {
-	low := map[string]bool{}
-	for node, report := range reports {
-		low[node] = report.GetDiskLow()
+// reportedStatus returns the part of the cluster's status that a single poll shows. The caller decides which nodes
+// are unreachable or dead.
+func reportedStatus(reports nodeReports, groups map[uint32]raftGroup) catalog.ClusterStatus {
+	status := catalog.ClusterStatus{
+		Unreachable: map[string]bool{},
+		Dead:        map[string]bool{},
+		LowDisk:     map[string]bool{},
+		WrongClock:  map[string]bool{},
+		Leaders:     leadersOf(groups),
+		Promotable:  promotableReplicas(groups),
 	}
-	return low
+	for node, report := range reports {
+		status.LowDisk[node] = report.GetDiskLow()
+		status.WrongClock[node] = ReadingOf(report).IsOff()
+	}
+	return status
 }
 
 // faultyNodes returns the value for catalog.ClusterStatus.Faulty.

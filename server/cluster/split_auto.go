@@ -29,14 +29,6 @@ type autoSplitter struct {
 	started uint64
 }
 
-func newAutoSplitter(cfg AutoSplitConfig, admin *admin, log *slog.Logger) *autoSplitter {
-	return &autoSplitter{
-		admin:  admin,
-		log:    log,
-		policy: splitPolicy{cfg: cfg},
-	}
-}
-
 // reset forgets what this node observed as the catalog leader.
 func (a *autoSplitter) reset() {
 	a.policy = splitPolicy{cfg: a.policy.cfg}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -72,10 +73,7 @@ func (p *splitPolicy) decide(
 	since := map[splitCondition]time.Time{}
 	for i := range wanted {
 		w := &wanted[i]
-		start, ok := p.since[w.splitCondition]
-		if !ok {
-			start = now
-		}
+		start := cmp.Or(p.since[w.splitCondition], now)
 		since[w.splitCondition] = start
 
 		switch {

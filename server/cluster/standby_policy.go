@@ -109,7 +109,7 @@ func standbyRegions(
 ) (regions []*standbyRegion) {
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
-		if !n.Storage || n.State == catalog.Removed || !mp.IsStandby(n.ID) {
+		if !n.IsStorageMember() || !mp.IsStandby(n.ID) {
 			continue
 		}
 

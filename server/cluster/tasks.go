@@ -108,7 +108,7 @@ func (r *taskRunner) release(t task, err error, now time.Time) {
 		})
 	} else {
 		f := r.failed[t]
-		f.count = f.count + 1
+		f.count++
 		f.retryAt = now
 		f.err = err
 		if f.backoff == nil {

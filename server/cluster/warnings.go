@@ -48,7 +48,7 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 		out = append(out,
 			fmt.Sprintf("%d nodes are unreachable, which exceeds cluster.max_dead_nodes (%d), "+
 				"so none will be replaced; restart them, or remove lost nodes with `liana cluster remove-node`: %s",
-				len(notReplaced), maxDead(mp, l.maxDead), abbreviate(notReplaced)))
+				len(notReplaced), limit, abbreviate(notReplaced)))
 	}
 
 	for _, s := range catalog.MakePlan(mp, status).Stuck {

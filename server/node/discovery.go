@@ -162,7 +162,7 @@ func (d *discovery) relays(target string) (ids []string) {
 		switch {
 		case n.ID == target && n.State == catalog.Removed:
 			return nil
-		case n.ID != target && n.ID != d.self.ID && n.Storage && n.State != catalog.Removed:
+		case n.ID != target && n.ID != d.self.ID && n.IsStorageMember():
 			ids = append(ids, n.ID)
 		}
 	}

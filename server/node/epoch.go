@@ -130,7 +130,7 @@ func (n *instance) followCluster(ctx context.Context) error {
 
 	addrs := slices.Clone(d.seeds)
 	for _, other := range d.maps.Map().Nodes {
-		if other.Storage && other.State != catalog.Removed {
+		if other.IsStorageMember() {
 			addrs = append(addrs, d.resolve(other.ID))
 		}
 	}

@@ -88,7 +88,7 @@ func (d *Dir) findPlan(ctx context.Context, endpoint func(*catalog.Node) peer.En
 	id := d.dir.Identity()
 	nodes := map[string]peer.Endpoint{}
 	for _, n := range d.lastMap.Nodes {
-		if n.Storage && n.State != catalog.Removed && n.ID != id.NodeID {
+		if n.IsStorageMember() && n.ID != id.NodeID {
 			nodes[n.ID] = endpoint(&n)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -268,9 +267,8 @@ func (a *Agent) storageNodes() map[string]peer.Endpoint {
 	mp := a.cfg.Map()
 	nodes := map[string]peer.Endpoint{}
 	for _, n := range mp.Nodes {
-		isListed := func(s *catalog.Shard) bool { return s.HasVoter(n.ID) || s.HasReadReplica(n.ID) }
-		isGone := n.State == catalog.Leaving && !slices.ContainsFunc(mp.Groups(), isListed)
-		if n.Storage && n.State != catalog.Removed && !isGone {
+		isGone := n.State == catalog.Leaving && !mp.HasReplica(n.ID)
+		if n.IsStorageMember() && !isGone {
 			nodes[n.ID] = a.cfg.Endpoint(n.ID)
 		}
 	}
