@@ -66,12 +66,3 @@ func (sc schemaCodec) decodeHasEdgesType(req *pb.HasEdgesRequest) (*graph.EdgeTy
 	def, err = sc.decodeVariant(toField, def, to)
 	return def, dir, err
 }
-
-// listTypes returns the type of the vertex that an edge list belongs to, and the type of the
-// vertices at the other end of its edges.
-func listTypes(def *graph.EdgeTypeDef, dir graph.Direction) (owner, neighbor graph.VertexType) {
-	if dir == graph.In {
-		return def.To, def.From
-	}
-	return def.From, def.To
-}

@@ -56,7 +56,8 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 		return err
 	}
 
-	srcType, dstType := listTypes(def, dir)
+	srcType := def.NeighborType(graph.In - dir)
+	dstType := def.NeighborType(dir)
 	n := max(len(req.GetDstIds()), len(req.GetPackedDstIds()))
 	if n > graph.MaxBatch {
 		return batchSizeError("dst_ids", n)

@@ -323,10 +323,10 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 	order := slices.SortedFunc(maps.Keys(remaining), func(a, b graph.Backfill) int {
 		return int(a.Vertex)<<16 + int(a.Metric) - int(b.Vertex)<<16 - int(b.Metric)
 	})
-	for _, b := range order {
-		b.Done = 1 - remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}]
-		resp.Backfills = append(resp.Backfills, encodeBackfills(enc.Schema, []graph.Backfill{b})...)
+	for i, b := range order {
+		order[i].Done = 1 - remaining[b]
 	}
+	resp.Backfills = encodeBackfills(enc.Schema, order)
 
 	if err := enc.flush(ctx); err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ func planPing(p *planner, args [][]byte) {
 	case 1:
 		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.simple("PONG") })
 	case 2:
-		p.addReply(replyArg).args = slices.Clone(args[1:])
+		planEcho(p, args)
 	default:
 		p.fail(arityError("ping"))
 	}

@@ -91,7 +91,7 @@ func (s *Server) infoSections() []infoSection {
 
 func planCommand(p *planner, args [][]byte) {
 	if len(args) == 1 {
-		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.writeCommands(c.server.commands.all) })
+		p.addReply(replyCommandInfo)
 		return
 	}
 
@@ -121,18 +121,14 @@ func planCommand(p *planner, args [][]byte) {
 }
 
 func replyCommandInfo(c *conn, s *pendingReply, _ []graph.EditResult) {
-	if len(s.args) == 0 {
-		c.writeCommands(c.server.commands.all)
-		return
+	cmds := c.server.commands.all
+	if len(s.args) > 0 {
+		cmds = make([]*command, len(s.args))
+		for i, name := range s.args {
+			cmds[i] = c.server.commands.find(name)
+		}
 	}
-	cmds := make([]*command, len(s.args))
-	for i, name := range s.args {
-		cmds[i] = c.server.commands.find(name)
-	}
-	c.writeCommands(cmds)
-}
 
-func (c *conn) writeCommands(cmds []*command) {
 	c.w.arrayHeader(len(cmds))
 	for _, cmd := range cmds {
 		c.writeCommand(cmd)
