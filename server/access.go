@@ -49,9 +49,7 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 	}
 
 	err = c.finishCall(ctx, method, start, err)
-	if isLianaMethod(method) {
-		c.auditCall(ctx, method, caller, nil, nil, start, err)
-	}
+	c.auditCall(ctx, method, caller, nil, nil, start, err)
 	return nil, err
 }
 

@@ -188,9 +188,6 @@ type HTTPConfig struct {
 	Hosts string `yaml:"hosts"`
 }
 
-func (h HTTPConfig) origins() []string { return SplitList(h.CORSOrigins) }
-func (h HTTPConfig) hosts() []string   { return SplitList(h.Hosts) }
-
 // SplitList returns the entries of a setting that separates them with commas or spaces.
 func SplitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
@@ -198,7 +195,7 @@ func SplitList(list string) []string {
 
 func (h HTTPConfig) validate() error {
 	var errs []error
-	for _, o := range h.origins() {
+	for _, o := range SplitList(h.CORSOrigins) {
 		u, err := url.Parse(o)
 		if o != "*" && (err != nil || u.Host == "" || o != u.Scheme+"://"+u.Host) {
 			errs = append(errs, fmt.Errorf(
@@ -206,7 +203,7 @@ func (h HTTPConfig) validate() error {
 				o))
 		}
 	}
-	for _, n := range h.hosts() {
+	for _, n := range SplitList(h.Hosts) {
 		if strings.ContainsAny(n, ":/") {
 			errs = append(errs, fmt.Errorf("http.hosts: invalid host name %q; omit the scheme and port", n))
 		}

@@ -105,8 +105,6 @@ func notReady(self Node, problems []Problem, cluster *Cluster) error {
 		switch {
 		case p.lacksTime && servesAlone:
 			// Those reads need no confirmed time.
-		case p.lacksTime:
-			return errors.New(p.Message)
 		case p.lostLeader && cluster.reachesMajority(*p.Shard):
 			// The shard can elect a leader. All of its replicas have this problem until then, so a load balancer
 			// would remove them all.

@@ -126,15 +126,15 @@ func (c Config) readInitialKeys() ([]byte, error) {
 	if err != nil {
 		return nil, configErrorf("auth.initial_keys_file: %w", err)
 	}
-	keys, err := auth.Parse(text)
+	set, err := auth.ParseSet(text)
 	if err != nil {
 		return nil, configErrorf("auth.initial_keys_file: %s: %w", path, err)
 	}
 
-	if !slices.ContainsFunc(keys, func(k auth.Key) bool { return k.Role == auth.Admin }) {
+	if !set.HasAdmin() {
 		return nil, configErrorf("auth.initial_keys_file: %s must contain a key with the admin role", path)
 	}
-	return auth.Encode(keys)
+	return auth.Encode(set.Keys)
 }
 
 // initialMap returns the first cluster map of a new cluster, which contains only the local node.

@@ -23,6 +23,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -265,11 +266,7 @@ func (l *Limit) Usage() Usage {
 
 // String names the limit and its largest holders.
 func (u Usage) String() string {
-	var names []string
-	for name := range u.Holders { // any order: the names are sorted below
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int {
+	names := slices.SortedFunc(maps.Keys(u.Holders), func(a, b string) int {
 		return cmp.Or(cmp.Compare(u.Holders[b], u.Holders[a]), cmp.Compare(a, b))
 	})
 

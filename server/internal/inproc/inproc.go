@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Conn is both a grpc.ServiceRegistrar and a grpc.ClientConnInterface for the registered services.
@@ -172,10 +174,7 @@ func (c *clientSide) Header() (metadata.MD, error) {
 func (c *clientSide) RecvMsg(m any) error {
 	if c.holding {
 		c.holding = false
-		select {
-		case c.consumed <- struct{}{}:
-		default: // The handler was canceled and has not received the previous signal.
-		}
+		wait.Signal(c.consumed) // A canceled handler may not have received the previous signal.
 	}
 	select {
 	case response := <-c.responses:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -30,17 +31,16 @@ func (c *Coordinator) Export(
 	}
 
 	ctx, stop := context.WithCancel(ctx)
-	renewalDone := make(chan struct{})
-	go func() {
-		defer close(renewalDone)
+	var renewal sync.WaitGroup
+	renewal.Go(func() {
 		for ctx.Err() == nil {
 			c.retain(ctx, state.GetBackup(), true)
 			_ = wait.Sleep(ctx, renewInterval)
 		}
-	}()
+	})
 	defer func() {
 		stop()
-		<-renewalDone
+		renewal.Wait()
 		c.retain(context.WithoutCancel(ctx), state.GetBackup(), false)
 	}()
 
