@@ -370,6 +370,7 @@ func TestPeriodsThatAreNotKeptDisappear(t *testing.T) {
 	t.Parallel()
 	m := newPeriodModel(t, periodTypes+periodSums)
 	m.write(2000)
+	m.verify("the writes") // The search for expired rows sees only those that have been written to the store.
 
 	// The rows of a deleted vertex must not wait for their expired periods to be trimmed.
 	m.offset.Add(int64(3 * oneDay))
@@ -379,6 +380,7 @@ func TestPeriodsThatAreNotKeptDisappear(t *testing.T) {
 		return !slices.ContainsFunc(m.periodRows(), func(r codec.PeriodRow) bool { return r.Vertex.ID == 1 })
 	})
 
+	m.verify("the deletions")
 	m.offset.Add(int64(20 * oneDay))
 	poll.Until(t, "the expired rows are gone", func() bool { return len(m.periodRows()) == 0 })
 

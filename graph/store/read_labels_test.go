@@ -293,6 +293,10 @@ func TestRepeatedSummariesDoNoWorkForEachEdge(t *testing.T) {
 	m.MutateAll(ms)
 	m.WrittenState()
 
+	// AllocsPerRun counts the allocations of all goroutines, so the first scan for the totals must have ended.
+	_, err := readTotals(m.Router(), m.Node)
+	graphtest.Must(t, err)
+
 	const rows = 100
 	for _, q := range m.columns(slices.Repeat([]uint64{0, 1}, rows/2)) {
 		if q.List.Dir != graph.In {
