@@ -44,34 +44,24 @@ func (t *Table) findKey(ctx context.Context) error {
 		return err
 	}
 
-	type part struct{ name, kind string }
-	keys := make(map[string][]part)
-	var order []string
 	unusable := make(map[string]bool)
-
 	for _, v := range records {
-		index := string(v[0])
-		if _, known := keys[index]; !known {
-			order = append(order, index)
-		}
-		keys[index] = append(keys[index], part{string(v[1]), string(v[2])})
-
 		_, err := t.db.argument(string(v[2]), []byte("1"))
 		nullable := string(v[3]) == "1" || string(v[3]) == "true"
 		if nullable || len(v[1]) == 0 || errors.Is(err, errInexactType) {
-			unusable[index] = true
+			unusable[string(v[0])] = true
 		}
 	}
 
-	for _, index := range order {
-		if unusable[index] {
-			continue
+	usable := slices.DeleteFunc(records, func(v record) bool { return unusable[string(v[0])] })
+	for _, v := range usable {
+		if index, name, sqlType := v[0], string(v[1]), string(v[2]); bytes.Equal(index, usable[0][0]) {
+			t.key = append(t.key, t.db.quote(name))
+			t.keyNames = append(t.keyNames, name)
+			t.keyTypes = append(t.keyTypes, sqlType)
 		}
-		for _, p := range keys[index] {
-			t.key = append(t.key, t.db.quote(p.name))
-			t.keyNames = append(t.keyNames, p.name)
-			t.keyTypes = append(t.keyTypes, p.kind)
-		}
+	}
+	if len(usable) > 0 {
 		return nil
 	}
 
@@ -84,11 +74,7 @@ func (t *Table) findKey(ctx context.Context) error {
 // useAllColumns makes the requested columns the key of a join table, such as one that JPA generates for a list. It
 // refuses a table with other columns, because one of them may give the order in which the rows of an edge count.
 func (t *Table) useAllColumns(ctx context.Context) error {
-	var names []string
-	for _, column := range t.columns {
-		names = append(names, column.Name)
-	}
-	if err := t.chooseKey(ctx, names); err != nil {
+	if err := t.chooseKey(ctx, t.columnNames()); err != nil {
 		return errors.Join(errNoKey, err)
 	}
 

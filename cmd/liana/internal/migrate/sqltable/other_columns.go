@@ -30,16 +30,10 @@ type OtherColumn struct {
 
 // OtherColumns returns the columns that are not in Selection.Columns.
 func (t *Table) OtherColumns(ctx context.Context) ([]OtherColumn, error) {
-	rows, err := t.db.db.QueryContext(ctx, "SELECT * FROM "+t.qualifiedName()+" WHERE 1 = 0")
+	all, err := t.columnTypes(ctx, "*")
 	if t.db.isDenied(err) {
 		return nil, fmt.Errorf("table %s: %w", t.name, ErrColumnsHidden)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("listing the columns of table %s: %w", t.name, err)
-	}
-	defer rows.Close()
-
-	all, err := rows.ColumnTypes()
 	if err != nil {
 		return nil, fmt.Errorf("listing the columns of table %s: %w", t.name, err)
 	}

@@ -98,7 +98,7 @@ func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
 		t.name = rest
 	}
 
-	err := t.findColumns(ctx, s.Columns)
+	err := t.findColumns(ctx)
 	if err == nil {
 		err = t.locate(ctx)
 	}
@@ -185,14 +185,17 @@ func (t *Table) qualifiedName() string {
 // from returns the FROM and WHERE clauses for the selected rows that also satisfy condition, which
 // may be empty.
 func (t *Table) from(condition string) string {
-	clauses := " FROM " + t.qualifiedName() + " WHERE "
-	condition = cmp.Or(condition, "1 = 1")
+	return " FROM " + t.qualifiedName() + " WHERE " + t.restrict(cmp.Or(condition, "1 = 1"))
+}
+
+// restrict returns a condition for the selected rows that also satisfy condition.
+func (t *Table) restrict(condition string) string {
 	if t.condition == "" {
-		return clauses + condition
+		return condition
 	}
 
 	// The line break ends a trailing SQL comment in the user's condition.
-	return clauses + "(" + t.condition + "\n) AND (" + condition + ")"
+	return "(" + t.condition + "\n) AND (" + condition + ")"
 }
 
 // isSelected returns an expression that is 1 for the rows that satisfy Selection.Where, and otherwise 0.
@@ -244,33 +247,43 @@ func (t *Table) describeColumns(ctx context.Context, names []string) (quoted, ty
 	for _, name := range names {
 		quoted = append(quoted, t.db.quote(name))
 	}
-	rows, err := t.db.db.QueryContext(ctx,
-		"SELECT "+strings.Join(quoted, ", ")+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
+
+	columns, err := t.columnTypes(ctx, strings.Join(quoted, ", "))
 	if err != nil {
 		return nil, nil, explainRowSecurity(err)
-	}
-	defer rows.Close()
-	columns, err := rows.ColumnTypes()
-	if err != nil {
-		return nil, nil, err
 	}
 	for _, column := range columns {
 		types = append(types, column.DatabaseTypeName())
 	}
-	return quoted, types, rows.Close()
+	return quoted, types, nil
+}
+
+// columnTypes describes the columns of a SELECT list without reading a row.
+func (t *Table) columnTypes(ctx context.Context, list string) ([]*sql.ColumnType, error) {
+	rows, err := t.db.db.QueryContext(ctx, "SELECT "+list+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
+	if err != nil {
+		return nil, err
+	}
+
+	columns, err := rows.ColumnTypes()
+	return columns, errors.Join(err, rows.Close())
+}
+
+// columnNames returns the names of the requested columns, without quotes.
+func (t *Table) columnNames() (names []string) {
+	for _, column := range t.columns {
+		names = append(names, column.Name)
+	}
+	return names
 }
 
 // findColumns records the names, types and SELECT expressions of the requested columns.
-func (t *Table) findColumns(ctx context.Context, columns []Column) (err error) {
-	names := make([]string, len(columns))
-	for i, column := range columns {
-		names[i] = column.Name
-	}
-	if t.names, t.types, err = t.describeColumns(ctx, names); err != nil {
+func (t *Table) findColumns(ctx context.Context) (err error) {
+	if t.names, t.types, err = t.describeColumns(ctx, t.columnNames()); err != nil {
 		return err
 	}
 
-	for i, column := range columns {
+	for i, column := range t.columns {
 		expression, zoneless := t.db.selectValue(t.names[i], t.types[i])
 		if column.IsID && t.types[i] == "TIMESTAMP" { // A lookup must be able to pass the value back.
 			expression = t.names[i]

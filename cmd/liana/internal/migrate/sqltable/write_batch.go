@@ -187,13 +187,10 @@ func (t *Table) update(
 	if err != nil {
 		return err
 	}
-	if t.condition != "" {
-		condition = "(" + t.condition + "\n) AND (" + condition + ")"
-	}
 
 	// The rows are locked, but an index or a trigger may need other locks. Only MariaDB can refuse to wait for them.
 	statement := "/*M! SET STATEMENT innodb_lock_wait_timeout = 0, lock_wait_timeout = 0 FOR */ UPDATE " +
-		t.qualifiedName() + " SET " + strings.Join(assignments, ", ") + " WHERE " + condition
+		t.qualifiedName() + " SET " + strings.Join(assignments, ", ") + " WHERE " + t.restrict(condition)
 	_, err = tx.ExecContext(ctx, statement, append(args, whereArgs...)...)
 	return err
 }
