@@ -127,11 +127,10 @@ func Open(name string, stdin io.Reader, opts Options) (*File, error) {
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
-	in, err := openInput(name, stdin, opts)
-	if err != nil {
-		return nil, err
+	f := &File{in: &input{name: name, opts: opts}}
+	if err := f.in.open(stdin); err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
-	f := &File{in: in}
 	if err := f.detect(opts); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -170,6 +169,7 @@ func (f *File) detect(opts Options) (err error) {
 
 	if jsonLinesStart.Match(head) {
 		f.Format, f.Names = JSONLines, jsonNames(f.in.sample('\n'))
+		f.dialect.terminator = '\n'
 		return nil
 	}
 
@@ -199,7 +199,7 @@ func (f *File) Sample(s Selection) (Reader, error) {
 	if f.Seekable() {
 		return f.Read(s, Bookmark{})
 	}
-	return f.textReader(f.in.sample(f.terminator()), s, Bookmark{}), nil
+	return f.textReader(f.in.sample(f.dialect.terminator), s, Bookmark{}), nil
 }
 
 // Read returns a reader that starts at the given bookmark, and invalidates earlier readers. Unless
@@ -215,13 +215,6 @@ func (f *File) Read(s Selection, at Bookmark) (Reader, error) {
 	}
 	f.started = true
 	return f.textReader(f.in.data, s, at), nil
-}
-
-func (f *File) terminator() byte {
-	if f.Format == JSONLines {
-		return '\n'
-	}
-	return f.dialect.terminator
 }
 
 func (f *File) textReader(data io.Reader, s Selection, at Bookmark) Reader {

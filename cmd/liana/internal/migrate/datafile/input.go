@@ -65,28 +65,20 @@ func (s *stream) Read(p []byte) (n int, err error) {
 	return n, s.err
 }
 
-func openInput(name string, stdin io.Reader, opts Options) (*input, error) {
-	if name == "-" {
-		in := &input{name: "standard input", opts: opts}
-		if err := in.start(stdin); err != nil {
-			return nil, errors.Join(err, in.close())
-		}
-		return in, nil
+// open opens the file, or stdin if the name is "-". The caller must close the input even if open fails.
+func (in *input) open(stdin io.Reader) (err error) {
+	if in.name == "-" {
+		in.name = "standard input"
+		return in.start(stdin)
 	}
 
-	file, err := os.Open(name)
-	if err != nil {
-		return nil, err
+	if in.file, err = os.Open(in.name); err != nil {
+		return err
 	}
-
-	in := &input{name: name, opts: opts, file: file}
-	if err = in.fingerprint(); err == nil {
-		err = in.start(file)
+	if err := in.fingerprint(); err != nil {
+		return err
 	}
-	if err != nil {
-		return nil, errors.Join(err, in.close())
-	}
-	return in, nil
+	return in.start(in.file)
 }
 
 func (in *input) fingerprint() error {
