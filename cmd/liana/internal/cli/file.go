@@ -10,19 +10,7 @@ import (
 
 // WriteFileAtomic calls fill to write a temporary file, syncs it and renames it to name. Readers
 // never see a partial file, and an existing file is kept if fill fails.
-func WriteFileAtomic(name string, fill func(w io.Writer) error) error {
-	return writeFileAtomic(name, 0o644, fill)
-}
-
-// ReplaceFile is like WriteFileAtomic, but takes the contents and the permissions of the file.
-func ReplaceFile(name string, data []byte, mode os.FileMode) error {
-	return writeFileAtomic(name, mode, func(w io.Writer) error {
-		_, err := w.Write(data)
-		return err
-	})
-}
-
-func writeFileAtomic(name string, mode os.FileMode, fill func(w io.Writer) error) (err error) {
+func WriteFileAtomic(name string, mode os.FileMode, fill func(w io.Writer) error) (err error) {
 	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*.tmp")
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", name, err)
@@ -54,4 +42,12 @@ func writeFileAtomic(name string, mode os.FileMode, fill func(w io.Writer) error
 		return fmt.Errorf("writing %s: %w", name, err)
 	}
 	return nil
+}
+
+// ReplaceFile is like WriteFileAtomic, but takes the contents of the file.
+func ReplaceFile(name string, data []byte, mode os.FileMode) error {
+	return WriteFileAtomic(name, mode, func(w io.Writer) error {
+		_, err := w.Write(data)
+		return err
+	})
 }

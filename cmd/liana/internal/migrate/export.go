@@ -223,7 +223,7 @@ func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Wr
 	}
 
 	var n uint64
-	err := cli.WriteFileAtomic(flags.file, func(w io.Writer) (err error) {
+	err := cli.WriteFileAtomic(flags.file, 0o644, func(w io.Writer) (err error) {
 		n, err = write(w)
 		return err
 	})

@@ -68,7 +68,7 @@ func runDebugBundle(ctx context.Context, env *cli.Env, path string, cpuSeconds u
 	if path == "-" {
 		err = b.writeZip(env.Stdout)
 	} else {
-		err = cli.WriteFileAtomic(path, b.writeZip)
+		err = cli.WriteFileAtomic(path, 0o644, b.writeZip)
 	}
 	if err != nil {
 		return err

@@ -175,7 +175,7 @@ type savedEdges struct {
 
 func (s *savedEdges) create(path string) error {
 	// WriteFileAtomic also syncs the directory.
-	if err := cli.WriteFileAtomic(path, func(io.Writer) error { return nil }); err != nil {
+	if err := cli.WriteFileAtomic(path, 0o644, func(io.Writer) error { return nil }); err != nil {
 		return err
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
