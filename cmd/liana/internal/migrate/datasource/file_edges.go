@@ -66,7 +66,7 @@ func (f *edgeFile) compile(now time.Time) (err error) {
 		if f.defaultTime, err = cli.ParseEdgeTime("--default-time", f.opts.DefaultTime, now); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(roles, isTimeRole) {
+		if !f.columns.hasTime() {
 			roles = append(slices.Clone(roles), "time")
 		}
 	}

@@ -2,6 +2,7 @@ package datasource
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -97,13 +98,10 @@ func (p *timeParser) parse(field []byte) (int64, error) {
 
 func (p *timeParser) parseDate(text string, layoutIndex int) (time.Time, bool) {
 	layout := dateLayouts[layoutIndex]
-	zone := p.zone
+	zone := cmp.Or(p.zone, time.UTC)
 	// Java's ZonedDateTime appends the zone name to the offset. Without an offset, it must not be ignored.
 	if strings.HasSuffix(text, "]") && strings.Contains(layout, "07") {
 		text, _, _ = strings.Cut(text, "[")
-	}
-	if zone == nil {
-		zone = time.UTC
 	}
 
 	if !strings.Contains(layout, "07") && !strings.Contains(layout, "MST") {

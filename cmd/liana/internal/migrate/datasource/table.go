@@ -181,6 +181,8 @@ type tableSource struct {
 	// cases is nil until ambiguities has found none, and if no ID needs the check.
 	cases *caseCheck
 	logf  func(string, ...any)
+	// timeColumn is the index of the column with a time role, or -1.
+	timeColumn int
 }
 
 // OpenTable opens a table, or all of its shards, in the databases at one or more URLs. The scheme is
@@ -226,7 +228,7 @@ func OpenTable(
 		return nil, err
 	}
 
-	s := &tableSource{Set: set, opts: opts, logf: logf}
+	s := &tableSource{Set: set, opts: opts, logf: logf, timeColumn: opts.timeColumn()}
 	s.logSelection()
 	if err := s.checkTableCount(); err != nil {
 		return nil, err
@@ -354,7 +356,7 @@ func (s *tableSource) part() sourcePart {
 	part := sourcePart{
 		name: "the table " + s.opts.Table,
 		rows: func(_ context.Context, pageRows int) RowReader {
-			return &tableRows{table: s, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
+			return &tableRows{table: s, pageRows: pageRows}
 		},
 	}
 
@@ -387,7 +389,7 @@ func (s *tableSource) Rows(ctx context.Context, after json.RawMessage, pageRows 
 		pageRows = max(pageRows, keylessPageRows)
 	}
 
-	r := &tableRows{table: s, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), bookmark: at}
+	r := &tableRows{table: s, pageRows: pageRows, bookmark: at}
 	r.estimate, err = s.Estimate(ctx)
 	return r, err
 }
@@ -395,11 +397,8 @@ func (s *tableSource) Rows(ctx context.Context, after json.RawMessage, pageRows 
 // tableRows reads a table one page at a time.
 type tableRows struct {
 	table    *tableSource
-	opts     *TableOptions
 	pageRows int
 	estimate uint64
-	// timeColumn is the index of the column with a time role, or -1.
-	timeColumn int
 
 	bookmark tableBookmark
 	page     []sqltable.Row
@@ -432,15 +431,16 @@ func (r *tableRows) Next(ctx context.Context) (Row, error) {
 
 	r.page = r.page[1:]
 	r.bookmark = tableBookmark{r.bookmark.Rows + 1, read.Position}
-	out := Row{Number: r.bookmark.Rows, Fields: read.Values, Mapping: &r.opts.Mapping, After: r.bookmark}
+	out := Row{Number: r.bookmark.Rows, Fields: read.Values, Mapping: &r.table.opts.Mapping, After: r.bookmark}
 	if len(r.table.Tables) > 1 {
 		out.Table = TableNumber(read.Table + 1)
 	}
 
-	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && r.isInvalidTime(read.Values[i]) {
-		read.Values[i] = []byte(cli.FormatTime(r.opts.defaultTime)) // A date does not depend on the column's unit.
+	if i := r.table.timeColumn; i >= 0 && r.table.opts.defaultTime != 0 && r.isInvalidTime(read.Values[i]) {
+		// A date does not depend on the column's unit.
+		read.Values[i] = []byte(cli.FormatTime(r.table.opts.defaultTime))
 		out.Warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s",
-			r.opts.sqlColumns[i].Name, read.Values[i])
+			r.table.opts.sqlColumns[i].Name, read.Values[i])
 	}
 	out.Text = r.describe(read)
 	return out, nil
@@ -452,7 +452,7 @@ func (r *tableRows) isInvalidTime(field []byte) bool {
 		return true
 	}
 
-	r.times.unit, r.times.zone = timeUnits["time"], r.opts.Mapping.zone
+	r.times.unit, r.times.zone = timeUnits["time"], r.table.opts.Mapping.zone
 	micros, err := r.times.parse(field)
 	return err == nil && micros <= 0
 }
@@ -462,7 +462,7 @@ func (r *tableRows) describe(read sqltable.Row) []byte {
 	r.text.Reset()
 	r.text.WriteString(r.table.Describe(read.Position))
 	for i, value := range read.Values {
-		for _, part := range [][]byte{{' '}, []byte(r.opts.sqlColumns[i].Name), {'='}, value} {
+		for _, part := range [][]byte{{' '}, []byte(r.table.opts.sqlColumns[i].Name), {'='}, value} {
 			r.text.Write(part)
 		}
 	}

@@ -77,16 +77,14 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (am
 
 // excludedLookups returns lookups for the edges of up to historyLookups excluded rows, spread evenly over a sample.
 func (s *tableSource) excludedLookups(sample []sqltable.Row) (lookups []sqltable.Lookup) {
-	roles := strings.Split(s.opts.Mapping.Columns, ",")
+	columns := &s.opts.Mapping.vertices
 	excluded := slices.DeleteFunc(sample, func(row sqltable.Row) bool { return !row.Excluded })
 	for i := 0; i < len(excluded); i += 1 + (len(excluded)-1)/historyLookups {
 		row := excluded[i]
-		lookup := sqltable.Lookup{Filter: sqltable.Filter{}}
-		for column, role := range roles {
-			if role == "src" || role == "dst" {
-				lookup.Filter[column] = string(row.Values[column])
-			}
-		}
+		lookup := sqltable.Lookup{Filter: sqltable.Filter{
+			columns.src: string(row.Values[columns.src]),
+			columns.dst: string(row.Values[columns.dst]),
+		}}
 		if !s.rowsMayMove() {
 			lookup.Tables = []int{row.Table}
 		}

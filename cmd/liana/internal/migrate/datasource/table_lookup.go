@@ -31,7 +31,7 @@ func (s *tableSource) rowsMayMove() bool { return len(s.Tables) > 1 && s.opts.Sh
 
 // readerFor returns a RowReader over rows that have already been fetched.
 func (s *tableSource) readerFor(rows []sqltable.Row) RowReader {
-	return &tableRows{table: s, opts: s.opts, timeColumn: s.opts.timeColumn(), page: rows, lastPage: true}
+	return &tableRows{table: s, page: rows, lastPage: true}
 }
 
 func (s *tableSource) RequirePrimary(ctx context.Context) error {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -41,6 +42,11 @@ func NewTarget(env *cli.Env) Target {
 		History:      env.History(),
 		StallTimeout: env.StallTimeout,
 	}
+}
+
+// ExportReader returns a reader for all edges and counters of the cluster. It shows its progress on console.
+func (t Target) ExportReader(console cli.Console) export.Reader {
+	return export.Reader{Admin: t.Admin, StallTimeout: t.StallTimeout, Console: console}
 }
 
 // CheckCutover calls Guard, if there is one.

@@ -11,7 +11,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/graph"
@@ -93,7 +92,7 @@ func (o *Options) Overwrites(ctx context.Context, source datasource.Source, targ
 // the import, because an API key may be allowed to write but not to export.
 func mayHaveEdges(ctx context.Context, t datasource.Target, edgeType string) bool {
 	errFound := errors.New("found an edge")
-	reader := export.Reader{Admin: t.Admin, StallTimeout: t.StallTimeout, Console: cli.Console{Stderr: io.Discard}}
+	reader := t.ExportReader(cli.Console{Stderr: io.Discard})
 	_, err := reader.Edges(ctx, edgeType, func(*lianav1.Edge) error { return errFound })
 	return err != nil
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -31,7 +30,7 @@ func checkUnused(ctx context.Context, t datasource.Target) error {
 		return err
 	}
 
-	reader := export.Reader{Admin: t.Admin, StallTimeout: t.StallTimeout, Console: cli.Console{Stderr: io.Discard}}
+	reader := t.ExportReader(cli.Console{Stderr: io.Discard})
 	if _, err := reader.Edges(ctx, "", func(*lianav1.Edge) error { return errInUse }); err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate/datasource"
 	"github.com/lianadb/liana/graph"
@@ -217,7 +216,7 @@ func (v *verifier) compareAll(ctx context.Context) error {
 
 // readStored exports the edges of the types in v.types from Liana and adds them to the join.
 func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
-	reader := export.Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
+	reader := v.target.ExportReader(v.console)
 	exported := make(map[string]bool)
 	for _, t := range v.types {
 		if exported[t.name] {
