@@ -61,8 +61,6 @@ type Result struct {
 	InversePending uint64
 	// Rejected holds the rows that the server rejected, and invalid counters.
 	Rejected []RejectedRow
-	// Deleting is true if an edge was rejected because one of its vertices is being deleted.
-	Deleting bool
 	// Vanished holds the counters that were deleted from the source.
 	Vanished []RejectedRow
 }

@@ -208,7 +208,7 @@ func CheckEdgeType(ctx context.Context, client lianav1.GraphClient, from, edgeTy
 		Type: edgeType,
 		Dst:  &lianav1.Vertex{Type: to, Id: "1"},
 	})
-	if err != nil && IsRejected(err) {
+	if IsRejected(err) {
 		return cli.Annotate(err, fmt.Sprintf("the edge type %s from %s to %s", edgeType, from, to))
 	}
 	return err

@@ -92,7 +92,6 @@ func (t *batchTally) record(
 				if failure.GetReason() == "VERTEX_HIDDEN" {
 					t.Rejected[len(t.Rejected)-1].Hidden = t.batch.Mutations[indexes[i]]
 				}
-				t.Deleting = t.Deleting || failure.GetReason() == "VERTEX_DELETING"
 				continue
 			}
 			resend = append(resend, indexes[i])
