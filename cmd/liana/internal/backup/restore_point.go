@@ -80,13 +80,7 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 		return RestorePoint{}, err
 	}
 
-	var archived int64
-	for _, c := range chains[m.ClusterID] {
-		if c.Last().Epoch == m.Epoch { // The nodes that a recovery has left behind may have gone on for longer.
-			archived = max(archived, c.End())
-		}
-	}
-
+	archived := archiver.LastArchived(chains, m)
 	chain, err := repo.ChainAfter(ctx, chains, m)
 	endsEarly := err == nil && chain.End() < archived
 	if endsEarly || backup.IsDamage(err) {

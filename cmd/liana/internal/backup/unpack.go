@@ -11,7 +11,6 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/backup/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/backup/scratchstore"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
@@ -72,14 +71,7 @@ func UnpackPoint(
 	r := newBlockReader(env, m.Manifest)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
-		shard := restore.Shard{
-			ID:       s.ID,
-			First:    graph.Slot(s.FirstSlot),
-			Last:     graph.Slot(s.LastSlot),
-			Position: graph.Position(s.Position),
-			Time:     s.Time,
-		}
-		err := a.Load(shard, func(add func(key, value []byte) error) error {
+		err := a.Load(archiver.RestoreShard(&s), func(add func(key, value []byte) error) error {
 			return r.read(ctx, repo, &s, add)
 		})
 		if err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/restore"
 	"github.com/lianadb/liana/kv/backup"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"
 )
@@ -50,4 +51,26 @@ func PositionsToProto(positions []backup.LogPosition) (out []*toolsv1.ChangeLogP
 		})
 	}
 	return out
+}
+
+// RestoreShard converts a shard of a manifest to the form that package restore takes.
+func RestoreShard(s *backup.Shard) restore.Shard {
+	return restore.Shard{
+		ID:       s.ID,
+		First:    graph.Slot(s.FirstSlot),
+		Last:     graph.Slot(s.LastSlot),
+		Position: graph.Position(s.Position),
+		Time:     s.Time,
+	}
+}
+
+// LastArchived returns the time up to which the archive has changes of the cluster and epoch of m, or 0. It ignores
+// other epochs, because the nodes that a recovery has left behind may have gone on for longer.
+func LastArchived(chains map[string][]backup.Chain, m *backup.Manifest) (end int64) {
+	for _, c := range chains[m.ClusterID] {
+		if c.Last().Epoch == m.Epoch {
+			end = max(end, c.End())
+		}
+	}
+	return end
 }

@@ -31,10 +31,8 @@ func (h *history) edgesDeletedByIncident() (keys []edgeKey) {
 	}
 
 	slices.SortFunc(keys, func(a, b edgeKey) int {
-		if a.src != b.src {
-			return cmp.Or(cmp.Compare(a.src.Type, b.src.Type), cmp.Compare(a.src.ID, b.src.ID))
-		}
-		return cmp.Or(cmp.Compare(a.edgeType, b.edgeType), cmp.Compare(a.dst.ID, b.dst.ID))
+		return cmp.Or(cmp.Compare(a.src.Type, b.src.Type), cmp.Compare(a.src.ID, b.src.ID),
+			cmp.Compare(a.edgeType, b.edgeType), cmp.Compare(a.dst.ID, b.dst.ID))
 	})
 	return keys
 }

@@ -65,13 +65,7 @@ func openBase(ctx context.Context, repo *backup.Repository, m *backup.Manifest) 
 	byID := map[uint32]*backup.Shard{}
 	for i, s := range m.Shards {
 		byID[s.ID] = &m.Shards[i]
-		shards = append(shards, restore.Shard{
-			ID:       s.ID,
-			First:    graph.Slot(s.FirstSlot),
-			Last:     graph.Slot(s.LastSlot),
-			Position: graph.Position(s.Position),
-			Time:     s.Time,
-		})
+		shards = append(shards, archiver.RestoreShard(&s))
 	}
 
 	scanner := repo.NewScanner()
@@ -172,12 +166,7 @@ func (r *logReader) longestChain(
 func (r *logReader) salvagedChain(
 	ctx context.Context, chains map[string][]backup.Chain, until int64,
 ) (backup.Chain, error) {
-	var archived int64
-	for _, c := range chains[r.base.ClusterID] {
-		if c.Last().Epoch == r.base.Epoch {
-			archived = max(archived, c.End())
-		}
-	}
+	archived := archiver.LastArchived(chains, r.base.Manifest)
 	if archived <= r.time {
 		return nil, nil
 	}
