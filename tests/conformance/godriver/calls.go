@@ -178,15 +178,6 @@ func neighborIDs(ctx context.Context, c *client.Client, list client.List, pageSi
 	}
 }
 
-func feedQuery(viewer client.Vertex, edgeType, metric string) client.VertexQuery {
-	return client.VertexQuery{
-		Counts:      []client.ListKind{client.In(edgeType)},
-		Metrics:     []string{metric},
-		Viewer:      viewer,
-		ViewerEdges: []string{edgeType},
-	}
-}
-
 func feedVertices(req protocol.Request) (vertices []client.Vertex) {
 	for _, id := range req.IDs {
 		vertices = append(vertices, client.V(req.VertexType, id))
@@ -195,7 +186,13 @@ func feedVertices(req protocol.Request) (vertices []client.Vertex) {
 }
 
 func feed(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
-	rows, err := c.GetVertices(ctx, feedVertices(req), feedQuery(vertex(req.Viewer), req.Type, req.Metric))
+	rows, err := c.GetVertices(ctx, feedVertices(req), client.VertexQuery{
+		Counts:      []client.ListKind{client.In(req.Type)},
+		Metrics:     []string{req.Metric},
+		Viewer:      vertex(req.Viewer),
+		ViewerEdges: []string{req.Type},
+	})
+
 	var resp protocol.Response
 	var exists []bool
 	for _, row := range rows {

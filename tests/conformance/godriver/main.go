@@ -105,7 +105,8 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 		return protocol.Response{IDs: methodNames()}, nil
 	}
 
-	ctx, cancel := context.WithTimeout(named.open, timeout(req))
+	timeout := time.Duration(cmp.Or(req.TimeoutMillis, 5000)) * time.Millisecond
+	ctx, cancel := context.WithTimeout(named.open, timeout)
 	defer cancel()
 	return call(ctx, c, req)
 }
@@ -119,10 +120,6 @@ func waitForJob(ctx context.Context, c *client.Client, req protocol.Request) err
 
 	_, err := c.WaitForJob(ctx, vertex(req.Vertex))
 	return err
-}
-
-func timeout(req protocol.Request) time.Duration {
-	return time.Duration(cmp.Or(req.TimeoutMillis, 5000)) * time.Millisecond
 }
 
 // lookUp returns the client of a request, and its session if it names one. A "session" request creates
