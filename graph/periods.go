@@ -124,7 +124,7 @@ func (ps *Periods) Serves(r PeriodRange, now int64) bool {
 		return false
 	}
 
-	isAligned := ps.PeriodOf(r.Since.Micros()) == r.Since && ps.PeriodOf(r.Until.Micros()) == r.Until
+	isAligned := ps.StartsPeriod(r.Since.Micros()) && ps.StartsPeriod(r.Until.Micros())
 	return isAligned && r.Since >= ps.First(now-periodGrace.Microseconds()/2)
 }
 

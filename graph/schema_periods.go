@@ -236,14 +236,6 @@ func (s *Schema) PeriodsOf(t VertexType, m Metric) *Periods {
 	return nil
 }
 
-// MayHaveStoredPeriods reports whether s or an earlier schema may have declared periods.
-func (s *Schema) MayHaveStoredPeriods() bool {
-	hasPeriods := func(m *MetricDef) bool { return m.Periods != nil }
-	return s.Version > 1 || slices.ContainsFunc(s.vertices, func(v *VertexTypeDef) bool {
-		return slices.ContainsFunc(v.Metrics, hasPeriods)
-	})
-}
-
 // inheritPeriods makes the periods of a derived metric as complete as those of a metric that it sums.
 func inheritPeriods(path string, sum, summed *MetricDef) error {
 	ps := sum.Periods

@@ -42,7 +42,7 @@ func (s *periodSearch) isOutdated(schema *graph.Schema, now int64) bool {
 // step continues the search of a shard, or starts one if it is due. It returns the number of edges to charge to the
 // rate limit.
 func (t *periodTrimmer) step(ctx context.Context, r *replica.Replica, v *view.View) (edges int, err error) {
-	if v.Descriptor == nil || !v.Schema.MayHaveStoredPeriods() || t.meta.CheckClock() != nil {
+	if v.Descriptor == nil || t.meta.CheckClock() != nil {
 		return 0, nil
 	}
 

@@ -148,24 +148,9 @@ func (t *slotTotals) scan(ctx context.Context, v *view.View, deadline time.Time)
 }
 
 func scanTotals(ctx context.Context, v *view.View, it kv.Iterator, slot graph.Slot) (totals graph.Totals, _ error) {
+	add := func() error { return addToTotals(&totals, v, it) }
 	for _, def := range v.Schema.VertexTypes() {
-		span := codec.VertexTypeSpan(slot, def.ID)
-		for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); {
-			if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
-				ok = it.SeekGE(codec.ListSpan(l).Upper)
-				continue
-			}
-
-			if err := ctx.Err(); err != nil {
-				return nil, err
-			}
-			if err := addToTotals(&totals, v, it); err != nil {
-				return nil, err
-			}
-			ok = it.Next()
-		}
-
-		if err := it.Error(); err != nil {
+		if err := scanRows(ctx, it, codec.VertexTypeSpan(slot, def.ID), add); err != nil {
 			return nil, err
 		}
 	}

@@ -86,40 +86,45 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64,
 		return s.scanPeriods(ctx, slot, emit)
 	}
 
-	it := s.rows
-	span := codec.VertexTypeSpan(slot, s.def.Vertex)
-
 	var id uint64
 	var total graph.Score
-	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); rows++ {
-		if v, _ := codec.VertexOfKey(it.Key()); v.ID != id {
+	err = scanRows(ctx, s.rows, codec.VertexTypeSpan(slot, s.def.Vertex), func() error {
+		rows++
+		if v, _ := codec.VertexOfKey(s.rows.Key()); v.ID != id {
 			if err := s.emitIfRanked(id, total, emit); err != nil {
-				return 0, err
+				return err
 			}
 			id = v.ID
 			total = graph.Score{}
 		}
 
+		score, err := s.countRow(s.rows)
+		total = total.Plus(score)
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return rows, s.emitIfRanked(id, total, emit)
+}
+
+// scanRows moves it to each row in span, and calls visit. It skips the pages of a list other than its head.
+func scanRows(ctx context.Context, it kv.Iterator, span kv.Span, visit func() error) error {
+	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); {
 		if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
 			ok = it.SeekGE(codec.ListSpan(l).Upper)
 			continue
 		}
 
-		score, err := s.countRow(it)
-		if err != nil {
-			return 0, err
-		}
 		if err := ctx.Err(); err != nil {
-			return 0, err
+			return err
 		}
-		total = total.Plus(score)
+		if err := visit(); err != nil {
+			return err
+		}
 		ok = it.Next()
 	}
-
-	if err := s.emitIfRanked(id, total, emit); err != nil {
-		return 0, err
-	}
-	return rows, it.Error()
+	return it.Error()
 }
 
 // scanPeriods is scan for a window of a metric. It visits only the rows of that window.
@@ -128,30 +133,26 @@ func (s viewSource) scanPeriods(
 ) (rows int, err error) {
 	oldest := graph.CounterRef{Vertex: graph.Vertex{Type: s.def.Vertex}, Metric: s.def.Metric, Period: s.periods.Since}
 	first, _ := codec.PeriodRowOf(&oldest, s.def.Periods.Calendar)
-	span := first.SpanFrom(slot)
 
-	it := s.rows
 	scores := map[uint64]graph.Score{}
 	var periods []graph.CounterValue
-	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); ok = it.Next() {
+	err = scanRows(ctx, s.rows, first.SpanFrom(slot), func() error {
 		rows++
-		value, err := it.Value()
+		value, err := s.rows.Value()
 		if err != nil {
-			return 0, err
+			return err
 		}
 
-		if periods, err = codec.AppendCounters(periods[:0], s.view.Schema, it.Key(), value, 0); err != nil {
-			return 0, err
-		}
+		periods, err = codec.AppendCounters(periods[:0], s.view.Schema, s.rows.Key(), value, 0)
 		for _, p := range periods {
 			if c := p.Counter; s.periods.Since <= c.Period && c.Period < s.periods.Until {
 				scores[c.Vertex.ID] = scores[c.Vertex.ID].Plus(graph.ScoreOf(p.Value))
 			}
 		}
-
-		if err := ctx.Err(); err != nil {
-			return 0, err
-		}
+		return err
+	})
+	if err != nil {
+		return 0, err
 	}
 
 	for id, score := range scores { // any order: it affects only the bounds, and not the result
@@ -159,7 +160,7 @@ func (s viewSource) scanPeriods(
 			return 0, err
 		}
 	}
-	return rows, it.Error()
+	return rows, nil
 }
 
 // emitIfRanked calls emit unless the vertex is omitted, or its count cannot become positive without a change.
