@@ -55,13 +55,9 @@ type MetricDef struct {
 	Name     string
 	Min, Max int64 // inclusive bounds that every increment enforces
 	Derived  bool
-	Periods  *Periods // nil if the metric keeps none
-
-	summedBy []*Derived
+	Periods  *Periods   // nil if the metric keeps none
+	SummedBy []*Derived // the derived counters that add up this metric
 }
-
-// SummedBy returns the derived counters that add up this metric. The caller must not modify them.
-func (d *MetricDef) SummedBy() []*Derived { return d.summedBy }
 
 // HasMin reports whether the metric has a lower bound.
 func (d *MetricDef) HasMin() bool { return d.Min != math.MinInt64 }
@@ -150,15 +146,11 @@ type Derived struct {
 	Metric    Metric
 	Sum       EdgeType // 0 if SumMetric is set
 	SumMetric Metric   // of the destination type of Over
+	SumName   string   // of Sum or SumMetric
 	Over      EdgeType
 	Weights   Weights  // of the Sum edges; a metric gets a new ID when they change
 	Periods   *Periods // of Metric, or nil
-
-	sumName string
 }
-
-// SumName returns the name of the edge type or metric that d adds up.
-func (d *Derived) SumName() string { return d.sumName }
 
 // VertexType finds a vertex type by name.
 func (s *Schema) VertexType(name string) (VertexType, bool) {

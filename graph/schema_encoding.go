@@ -187,7 +187,7 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 	}
 	for _, d := range s.derived {
 		if d.Vertex == v.ID && d.Metric == m.ID {
-			md.Derived = &derivedDoc{Sum: d.sumName, Over: s.edgeByID[d.Over].Name, Weights: d.Weights}
+			md.Derived = &derivedDoc{Sum: d.SumName, Over: s.edgeByID[d.Over].Name, Weights: d.Weights}
 		}
 	}
 	return md

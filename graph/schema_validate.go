@@ -270,7 +270,7 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 			Over:    owned.ID,
 			Weights: m.Derived.Weights,
 			Periods: def.Periods,
-			sumName: m.Derived.Sum,
+			SumName: m.Derived.Sum,
 		}
 		added, err := addSum(path, def, d, owned)
 		if err != nil {
@@ -292,9 +292,9 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 // addEdgeSum makes d, a part of metric def, count edges. It returns false if they cannot point to the destination type
 // of owned.
 func (s *Schema) addEdgeSum(path string, def *MetricDef, d *Derived, owned *EdgeTypeDef) (bool, error) {
-	sum := s.edgeByName[d.sumName]
+	sum := s.edgeByName[d.SumName]
 	counted, isCounted := sum.Variant(owned.To)
-	_, isMetric := s.Metric(owned.To, d.sumName)
+	_, isMetric := s.Metric(owned.To, d.SumName)
 	switch {
 	case sum.Symmetric:
 		return false, schemaErrorf(`%s: "sum" and "over" must not be symmetric edge types`, path)
@@ -302,7 +302,7 @@ func (s *Schema) addEdgeSum(path string, def *MetricDef, d *Derived, owned *Edge
 		return false, schemaErrorf(`%s: "sum" and "over" must be different edge types`, path)
 	case isMetric:
 		return false, schemaErrorf("%s.sum: %q is both an edge type and a metric of %s; rename one of them",
-			path, d.sumName, s.VertexTypeName(owned.To))
+			path, d.SumName, s.VertexTypeName(owned.To))
 	case def.Periods != nil && d.Weights != nil && sum.Labels == ManyLabels:
 		return false, schemaErrorf("%s.weights: cannot be combined with periods: %s", path, sum.SharedTimeMessage())
 	}
@@ -317,19 +317,19 @@ func (s *Schema) addEdgeSum(path string, def *MetricDef, d *Derived, owned *Edge
 // addMetricSum makes d, a part of metric def, add up a metric. It returns false if the destination type of owned lacks
 // that metric.
 func (s *Schema) addMetricSum(path string, def *MetricDef, d *Derived, owned *EdgeTypeDef) (bool, error) {
-	summed, ok := s.Metric(owned.To, d.sumName)
+	summed, ok := s.Metric(owned.To, d.SumName)
 	switch {
 	case !ok:
 		return false, nil
 	case summed.Derived:
 		return false, schemaErrorf("%s.sum: metric %q is derived itself; sum an edge type or a plain metric",
-			path, d.sumName)
+			path, d.SumName)
 	case d.Weights != nil:
 		return false, schemaErrorf("%s.weights: a metric has no labels; remove the weights", path)
 	}
 
 	d.SumMetric = summed.ID
-	summed.summedBy = append(summed.summedBy, d)
+	summed.SummedBy = append(summed.SummedBy, d)
 	return true, inheritPeriods(path, def, summed)
 }
 

@@ -58,18 +58,10 @@ func ScoreOf(value int64) Score { return Score{Sum: value, Penalty: -min(value, 
 // Plus returns the score of the edges of both s and other.
 func (s Score) Plus(other Score) Score { return Score{s.Sum + other.Sum, s.Penalty + other.Penalty} }
 
-// Score returns the score of all edges of l. It takes O(log n) time for each label of w.
-func (w Weights) Score(l *edgelist.List) (Score, error) { return w.ScoreSince(l, math.MinInt64) }
-
-// ScoreSince is like Score, but includes only the edges whose time is at or after since.
-func (w Weights) ScoreSince(l *edgelist.List, since int64) (Score, error) {
-	return w.scoreWindow(l, Window{Since: since, Until: math.MaxInt64})
-}
-
 // Amounts returns what the edges of l add to d: their total weight, and that in each period that has edges and is kept
 // at the given time. It takes the time of one Score for each of those periods.
 func (d *Derived) Amounts(l *edgelist.List, now int64) ([]PeriodValue, error) {
-	total, err := d.Weights.Score(l)
+	total, err := d.Weights.Score(l, AllTime())
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +79,7 @@ func (d *Derived) Amounts(l *edgelist.List, now int64) ([]PeriodValue, error) {
 
 		p := d.Periods.PeriodOf(it.Edge().Time)
 		from = d.Periods.Next(p).Micros()
-		score, err := d.Weights.scoreWindow(l, Window{Since: p.Micros(), Until: from})
+		score, err := d.Weights.Score(l, Window{Since: p.Micros(), Until: from})
 		if err != nil {
 			return nil, err
 		}
@@ -97,7 +89,8 @@ func (d *Derived) Amounts(l *edgelist.List, now int64) ([]PeriodValue, error) {
 	}
 }
 
-func (w Weights) scoreWindow(l *edgelist.List, window Window) (s Score, err error) {
+// Score returns the score of the edges of l in a window. It takes O(log n) time for each label of w.
+func (w Weights) Score(l *edgelist.List, window Window) (s Score, err error) {
 	if w == nil || l.Count() == 0 {
 		s.Sum, err = countWindow(l, window)
 		return s, err

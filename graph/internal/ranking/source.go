@@ -2,6 +2,7 @@ package ranking
 
 import (
 	"context"
+	"math"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -74,10 +75,10 @@ func (s viewSource) countList(l graph.ListKey, pages edgelist.Source) (graph.Sco
 	}
 
 	if s.def.Window != 0 {
-		score, err := s.def.Weights.ScoreSince(list, s.since)
+		score, err := s.def.Weights.Score(list, graph.Window{Since: s.since, Until: math.MaxInt64})
 		return score, s.view.ListError(err, l)
 	}
-	score, err := s.def.Weights.Score(list)
+	score, err := s.def.Weights.Score(list, graph.AllTime())
 	return graph.Score{Sum: score.Sum}, s.view.ListError(err, l)
 }
 

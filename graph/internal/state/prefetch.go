@@ -213,7 +213,7 @@ func (p planner) metric(e *graph.CounterEdit) {
 	if def.Periods != nil {
 		p.counter(periodOfEdit(e, def.Periods, p.View.Now))
 	}
-	for _, d := range def.SummedBy() {
+	for _, d := range def.SummedBy {
 		if p.View.Totals.Has(d.Over, graph.In) {
 			p.owners(d, e.Counter.Vertex)
 		}

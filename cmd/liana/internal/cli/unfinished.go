@@ -44,7 +44,7 @@ func (v Values) CheckFinished(ctx context.Context, client lianav1.GraphClient, s
 	}
 	for _, d := range v.Derived(schema, schema.DerivedCounters()) {
 		over, _ := schema.EdgeTypeByID(d.Over)
-		edgeTypes = append(edgeTypes, d.SumName(), over.Name)
+		edgeTypes = append(edgeTypes, d.SumName, over.Name)
 	}
 	if len(edgeTypes) == 0 {
 		return nil
