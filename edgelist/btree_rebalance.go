@@ -148,7 +148,7 @@ func (w *Writer) rebalanceRoot(o Order, bias splitBias) error {
 
 		w.remove(w.pageID(o, r.num))
 		r.num = child.child
-		r.height = r.height - 1
+		r.height--
 
 		var err error
 		if p, err = w.loadNode(o, r.num, r.height); err != nil {

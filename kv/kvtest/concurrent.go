@@ -92,7 +92,7 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 			return 0, fmt.Errorf("scan saw values from batches %d and %d, "+
 				"want values from only one (batches must commit atomically)", number, n)
 		}
-		count = count + 1
+		count++
 		number = n
 	}
 

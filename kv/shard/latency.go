@@ -69,7 +69,7 @@ func (w *stopwatch) start() {
 func (w *stopwatch) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.total = w.total + time.Since(w.started)
+	w.total += time.Since(w.started)
 	w.started = time.Time{}
 }
 

@@ -101,7 +101,7 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 
 	total := 0
 	for i := range results {
-		total = total + len(results[i].Edges)
+		total += len(results[i].Edges)
 		more = more || results[i].More
 	}
 

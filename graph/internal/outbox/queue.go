@@ -46,7 +46,7 @@ func (q *rowQueue) removeUpTo(pos graph.Position) {
 		q.rows[n].removed.notify()
 	}
 	q.rows = slices.Delete(q.rows, 0, n)
-	q.sent = q.sent - n
+	q.sent -= n
 	if len(q.rows) == 0 && cap(q.rows) > maxIdleRows {
 		q.rows = nil
 	}

@@ -262,10 +262,10 @@ func (x *index) rank(ctx context.Context, src source, deadline time.Time) (_ []g
 			case s.known:
 				n, _ := slices.BinarySearchFunc(certain, s.rest, graph.RankedVertex.Compare)
 				certain = certain[:n]
-				left = left + 1
+				left++
 			default:
 				certain = nil
-				left = left + 1
+				left++
 			}
 		}
 

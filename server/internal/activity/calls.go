@@ -64,7 +64,7 @@ func (c *CallStats) quantile(q float64) float64 {
 		if n > 0 && seen+float64(n) >= rank {
 			return lower + (upper-lower)*(rank-seen)/float64(n)
 		}
-		seen = seen + float64(n)
+		seen += float64(n)
 		lower = upper
 	}
 	return lower

@@ -165,7 +165,7 @@ func (d *decoder) readBulkHeader() (ok bool, err error) {
 		return false, protocolError("invalid bulk length")
 	}
 	d.bulkLen = int(n)
-	d.argBytes = d.argBytes + int(n)
+	d.argBytes += int(n)
 	return true, nil
 }
 

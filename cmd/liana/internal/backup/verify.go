@@ -158,7 +158,7 @@ func (r *blockReader) read(
 		rows := 0
 		last := []byte(nil)
 		err := backup.EachRow(content, func(key, value []byte) error {
-			rows = rows + 1
+			rows++
 			last = key
 			return add(key, value)
 		})

@@ -34,8 +34,8 @@ func (m redisMode) scripts() (add, del string) {
 		add = `if redis.call('SETBIT',KEYS[3],ARGV[1],1)==0 then `
 		del = `if redis.call('SETBIT',KEYS[3],ARGV[1],0)==1 then `
 	} else if m.sets {
-		add = add + `redis.call('SADD',KEYS[4],ARGV[2]) `
-		del = del + `redis.call('SREM',KEYS[4],ARGV[2]) `
+		add += `redis.call('SADD',KEYS[4],ARGV[2]) `
+		del += `redis.call('SREM',KEYS[4],ARGV[2]) `
 	}
 	start, end := `local d='0' `, ` end return 2*`+count+`+(d=='0' and 0 or 1)`
 	return start + add + `d='1'` + end, start + del + `d='-1'` + end

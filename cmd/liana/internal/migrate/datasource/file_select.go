@@ -166,7 +166,7 @@ func findDuplicates(
 		if r.excluded {
 			out.excluded++
 		} else if r.Fields != nil {
-			out.matching = out.matching + 1
+			out.matching++
 			flag = 1
 		}
 
