@@ -7,8 +7,10 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// A ranker provides the results of package ranking, which include the totals.
 type ranker interface {
 	Ranking(ctx context.Context, def *graph.RankingDef, limit int) (graph.Ranking, error)
+	Totals(ctx context.Context, schema *graph.Schema) (graph.Totals, error)
 }
 
 const defaultRankingSize = 100

@@ -5,13 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
-
-type totalsReader interface {
-	Totals(ctx context.Context, schema *graph.Schema) (graph.Totals, error)
-}
 
 func (s *graphService) GetTotals(ctx context.Context, _ *pb.GetTotalsRequest) (*pb.GetTotalsResponse, error) {
 	schema := s.schema()
