@@ -167,8 +167,7 @@ type Batch interface {
 	Merge(key, operand []byte) error
 	Delete(key []byte) error
 	DeleteRange(span Span) error
-	// Len returns the size of the batch in bytes, and Count returns its number of writes.
-	Len() int
+	// Count returns the number of writes in the batch.
 	Count() int
 	// Commit applies the batch atomically and may be called once. With Sync, it returns when this
 	// batch and all earlier ones would survive a power loss. On the state store, which has no

@@ -33,16 +33,14 @@ func testBatch(t *testing.T, open New) {
 			write(t, s, func(b kv.Batch) { must(t, b.DeleteRange(kv.Span{Lower: []byte("b")})) })
 			wantPairs(t, s, kv.Span{}, "a=1")
 		},
-		"LenCountAndEmptyCommit": func(t *testing.T, s kv.Store) {
+		"CountAndEmptyCommit": func(t *testing.T, s kv.Store) {
 			write(t, s, func(kv.Batch) {})
 
 			b := s.NewBatch()
-			before := b.Len()
 			must(t, b.Set(a, make([]byte, 1000)))
 			must(t, b.Delete(a))
-			if b.Count() != 2 || b.Len() < before+1000 {
-				t.Errorf("batch after Set and Delete: got Count = %d and Len = %d, want Count = 2 and Len >= %d",
-					b.Count(), b.Len(), before+1000)
+			if b.Count() != 2 {
+				t.Errorf("batch after Set and Delete: got Count = %d, want 2", b.Count())
 			}
 			must(t, b.Close())
 		},

@@ -74,7 +74,6 @@ func (b *memBatch) DeleteRange(span kv.Span) error {
 	return b.add(opDeleteRange, span.Lower, span.Upper)
 }
 
-func (b *memBatch) Len() int   { return b.size }
 func (b *memBatch) Count() int { return len(b.ops) }
 
 func (b *memBatch) Commit(sync kv.Durability) error {

@@ -71,13 +71,6 @@ func (b *batch) DeleteRange(span kv.Span) error {
 	return b.b.DeleteRange(lower, upper, nil)
 }
 
-func (b *batch) Len() int {
-	if b.b == nil {
-		return 0
-	}
-	return b.b.Len()
-}
-
 func (b *batch) Count() int {
 	if b.b == nil {
 		return 0

@@ -37,7 +37,7 @@ func (b *Batch) add(kind writeKind, key, value []byte) error {
 
 	merger := b.store.merger
 	switch {
-	case b.Len()+len(key)+len(value)+writeOverhead > kv.MaxBatchSize:
+	case b.size()+len(key)+len(value)+writeOverhead > kv.MaxBatchSize:
 		return fmt.Errorf("%w: batch would exceed %d bytes", kv.ErrTooLarge, kv.MaxBatchSize)
 	case kind == kindMerge && (merger == nil || !merger.IsOperand(value)):
 		return fmt.Errorf("%w: merge %x", kv.ErrNotOperand, key)
@@ -69,13 +69,8 @@ func (b *Batch) checkOpen() error {
 	return nil
 }
 
-// Len implements kv.Batch.
-func (b *Batch) Len() int {
-	if b.writes == nil {
-		return 0
-	}
-	return len(b.writes.data) + b.Count()*writeOverhead
-}
+// size returns the bytes of an open batch.
+func (b *Batch) size() int { return len(b.writes.data) + b.Count()*writeOverhead }
 
 // Count implements kv.Batch.
 func (b *Batch) Count() int {
