@@ -439,7 +439,8 @@ func TestTotalsAndRankingsWaitForBackfill(t *testing.T) {
 			t.Errorf("got totals before shard %d had finished its backfill", r.ID)
 		}
 	}
-	if want["user.again"] = 20_000; !maps.Equal(got, want) {
+	want["user.again"] = 20_000
+	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
