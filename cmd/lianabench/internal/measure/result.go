@@ -1,7 +1,6 @@
 package measure
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -55,7 +54,9 @@ func (r *Result) record(o Outcome, d time.Duration) {
 
 func (r *Result) recordError(err error) {
 	r.Errors++
-	r.FirstError = cmp.Or(r.FirstError, err)
+	if r.FirstError == nil {
+		r.FirstError = err
+	}
 }
 
 // Merge adds o to r. Elapsed times are summed, so o.Elapsed must be 0 if the loads ran
@@ -71,7 +72,9 @@ func (r *Result) Merge(o *Result) {
 	r.Issued += o.Issued
 	r.Units += o.Units
 	r.Errors += o.Errors
-	r.FirstError = cmp.Or(r.FirstError, o.FirstError)
+	if r.FirstError == nil {
+		r.FirstError = o.FirstError
+	}
 
 	for kind, h := range o.Kinds {
 		if r.Kinds[kind] == nil {
