@@ -472,8 +472,9 @@ func (c *Client) GetRanking(ctx context.Context, name string, limit int) (Rankin
 
 // Totals holds the totals of the whole database.
 type Totals struct {
-	Edges   []EdgeTotal
-	Metrics []MetricTotal // omits a metric whose sum does not fit in an int64
+	Edges      []EdgeTotal
+	Metrics    []MetricTotal
+	Overflowed []MetricTotal // the metrics whose sum does not fit in an int64; they have no Sum
 }
 
 // EdgeTotal is the number of edges of a type whose destinations have the type DstType. It omits hidden edges, and
@@ -494,8 +495,6 @@ type MetricTotal struct {
 func (c *Client) GetTotals(ctx context.Context) (Totals, error) {
 	resp, err := c.graph.GetTotals(ctx, &pb.GetTotalsRequest{})
 	edges := convert(resp.GetEdges(), func(t *pb.EdgeTotal) EdgeTotal { return EdgeTotal{t.Type, t.DstType, t.Count} })
-	metrics := convert(resp.GetMetrics(), func(t *pb.MetricTotal) MetricTotal {
-		return MetricTotal{t.VertexType, t.Metric, t.Sum}
-	})
-	return Totals{edges, metrics}, err
+	metric := func(t *pb.MetricTotal) MetricTotal { return MetricTotal{t.VertexType, t.Metric, t.Sum} }
+	return Totals{edges, convert(resp.GetMetrics(), metric), convert(resp.GetOverflowed(), metric)}, err
 }

@@ -219,13 +219,11 @@ class Ranking:
 
 @dataclass(slots=True)
 class Totals:
-    """The totals of the whole database. They omit hidden edges, and count a symmetric edge once.
-
-    A metric whose sum does not fit in 64 bits has no entry.
-    """
+    """The totals of the whole database. They omit hidden edges, and count a symmetric edge once."""
 
     edges: dict[tuple[str, str], int]  # by edge type and destination type, such as ("like", "note")
     metrics: dict[tuple[str, str], int]  # by vertex type and metric, such as ("note", "views")
+    overflowed: list[tuple[str, str]]  # the metrics that have no total, because their sum does not fit in 64 bits
 
 
 @dataclass(slots=True)
@@ -509,7 +507,9 @@ def ranking_of(response: pb.GetRankingResponse) -> Ranking:
 
 def totals_of(response: pb.GetTotalsResponse) -> Totals:
     edges = {(total.type, total.dst_type): total.count for total in response.edges}
-    return Totals(edges, {(total.vertex_type, total.metric): total.sum for total in response.metrics})
+    metrics = {(total.vertex_type, total.metric): total.sum for total in response.metrics}
+    overflowed = [(total.vertex_type, total.metric) for total in response.overflowed]
+    return Totals(edges, metrics, overflowed)
 
 
 def range_of(periods: pb.PeriodRange) -> PeriodRange:
