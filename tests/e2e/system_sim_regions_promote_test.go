@@ -81,6 +81,9 @@ func drawOutage(rng *rand.Rand) outage {
 // is slow.
 const maxLoss = time.Second
 
+// probeTimeout is how long a node waits for the response to a liveness probe. It then closes its Raft connections.
+const probeTimeout = 1500 * time.Millisecond
+
 // promotionRound loses a region, promotes the other one, and lets the old site return and rejoin.
 func promotionRound(o outage) regionRound {
 	return regionRound{fmt.Sprintf("promotion %+v", o), func(r *regionRun) error {
@@ -221,6 +224,18 @@ func (r *regionRun) slowDownOneNode(site []*clusterNode) (delay time.Duration) {
 	return delay
 }
 
+// safeOnSlowLink returns the time before which all writes have crossed a link that has been slow since slowedAt.
+func safeOnSlowLink(slowedAt time.Time, delay time.Duration) time.Time {
+	// A write may have to wait for the response to the previous message.
+	sent := time.Now().Add(-2 * delay)
+
+	// A link that fails the probes is broken. The search for another path takes several of its round trips.
+	if delay >= probeTimeout && sent.After(slowedAt) {
+		sent = slowedAt
+	}
+	return sent.Add(-maxLoss)
+}
+
 // loseRegion cuts off the region r.primary, and ends it. Only the survivors then belong to r.cluster. It returns
 // the limits of the loss, and the other nodes.
 func (r *regionRun) loseRegion(
@@ -245,7 +260,7 @@ func (r *regionRun) loseRegion(
 	if o.isDuringSwitch() {
 		due = time.Duration(r.rng.Intn(8000)) * time.Millisecond
 	}
-	delay := r.slowDownOneNode(oldSite)
+	delay, slowedAt := r.slowDownOneNode(oldSite), time.Now()
 	defer r.startJobs(notes, oldSite, due)()
 	time.Sleep(due)
 
@@ -256,8 +271,7 @@ func (r *regionRun) loseRegion(
 	r.raiseLoad(1500 * time.Millisecond)
 	sleepBetween(r.rng, 100, 700)
 	if o.during != duringFaults {
-		// A write may have to wait for the response to the previous message on the slow link.
-		window.keepBefore(time.Now().Add(-maxLoss - 2*delay))
+		window.keepBefore(safeOnSlowLink(slowedAt, delay))
 	}
 	r.cutOff(oldSite, drawFrom(r.rng, 1, 300, 600))
 	window.cut = time.Now()
