@@ -69,7 +69,7 @@ func TestWriteThatWaitsForALeaderHoldsNoPermit(t *testing.T) {
 	r := storetest.NewNode(t, true, nil).Router()
 	var inFlight []int
 	_, _, err := r.WriteToShardZero(t.Context(), 100,
-		func(context.Context, router.Service, []int) (*graph.Token, []int, error) {
+		func(context.Context, router.Service, []int) (*graph.Token, []router.FailedItem, error) {
 			if inFlight = append(inFlight, r.BatchLimiter().Stats().InFlight); len(inFlight) == 1 {
 				return nil, nil, graph.ErrUnreachable
 			}

@@ -10,8 +10,14 @@ import (
 )
 
 // batchFunc sends the items at the given indexes to a node. It returns the consistency token and
-// the indexes to retry. If it returns a retryable error, all items that it was given are retried.
-type batchFunc func(ctx context.Context, s Service, indexes []int) (token *graph.Token, retry []int, err error)
+// the items to retry. If it returns a retryable error, all items that it was given are retried.
+type batchFunc func(ctx context.Context, s Service, indexes []int) (token *graph.Token, retry []failedItem, err error)
+
+// failedItem is an item that failed although its node responded. Its error may name the leader of its shard.
+type failedItem struct {
+	index int // in the whole batch
+	err   error
+}
 
 // nodeBatch is the part of a batch that is sent to one node.
 type nodeBatch struct {
@@ -19,7 +25,7 @@ type nodeBatch struct {
 	indexes []int // indexes of the items in the whole batch
 	shards  []uint32
 	token   *graph.Token
-	retry   []int // indexes of the items to send again
+	retry   []failedItem // the items to send again
 	err     error
 }
 
@@ -75,10 +81,10 @@ func (r *Router) routeItems(
 				return nil, nil, s.err
 			default:
 				tokens = append(tokens, s.token)
-				remaining = append(remaining, s.retry...)
 				// The node has answered, so observeResponse took it for the leader even of these items' shards.
-				for _, i := range s.retry {
-					r.leaders[r.meta.ShardOf(slotAt(i))].Store(nil)
+				for _, item := range s.retry {
+					r.observeResponse(r.meta.ShardOf(slotAt(item.index)), s.node, item.err)
+					remaining = append(remaining, item.index)
 				}
 			}
 		}

@@ -34,7 +34,7 @@ func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([
 	internal := make([]uint64, len(ids))
 	slotAt := func(i int) graph.Slot { return ids[i].Slot() }
 	_, _, err := d.router.routeBatch(ctx, len(ids), kindWrite, slotAt,
-		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
+		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []failedItem, error) {
 			part := make([]uint64, len(indexes))
 			err := s.InternIDs(ctx, selectItems(ids, indexes), part)
 			if graph.IsOutcomeUnknown(err) {

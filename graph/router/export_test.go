@@ -10,6 +10,8 @@ import (
 
 // This file exports internals to package router_test. The tests are there because storetest imports this package.
 
+type FailedItem = failedItem
+
 var (
 	VerticesToCheck   = (*Router).verticesToCheck
 	CheckRemoteStates = (*Router).checkRemoteStates
@@ -22,7 +24,7 @@ func (r *Router) NodeForWrite(shard uint32) string { return r.chooseNode(shard, 
 func (r *Router) AssumeLocalLeader(shard uint32)   { r.leaders[shard].Store(&r.cfg.Self) }
 
 func (r *Router) WriteToShardZero(
-	ctx context.Context, items int, call func(context.Context, Service, []int) (*graph.Token, []int, error),
+	ctx context.Context, items int, call func(context.Context, Service, []int) (*graph.Token, []FailedItem, error),
 ) (*graph.Token, []int, error) {
 	return r.routeBatch(ctx, items, kindWrite, func(int) graph.Slot { return 0 }, call)
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/proto/clocktest"
 )
 
@@ -58,6 +60,105 @@ func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 			}
 		}
 	})
+}
+
+// removedReplica is a store whose replica was removed from its group. It has not heard of the later leaders.
+type removedReplica struct{ gateway }
+
+func (removedReplica) LeaderOf(uint32) string { return "former" }
+
+// scriptedNode fails the only item of each request with the next of its errors, and repeats the last one.
+type scriptedNode struct {
+	router.Service
+	errs []error
+}
+
+func (n *scriptedNode) next() error {
+	err := n.errs[0]
+	if len(n.errs) > 1 {
+		n.errs = n.errs[1:]
+	}
+	return err
+}
+
+func (n *scriptedNode) Mutate(
+	context.Context, []graph.Mutation, graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
+	res := graph.MutationResult{Outcome: graph.Changed, Err: n.next()}
+	if graph.IsOutcomeUnknown(res.Err) {
+		res.Outcome = graph.Unknown
+	} else if res.Err != nil {
+		res.Outcome = graph.Failed
+	}
+	return []graph.MutationResult{res}, nil, nil
+}
+
+func (n *scriptedNode) EditCounters(context.Context, []graph.CounterEdit) ([]graph.EditResult, error) {
+	return []graph.EditResult{{Err: n.next()}}, nil
+}
+
+func (n *scriptedNode) VertexJobs(context.Context, []graph.JobRequest) ([]graph.JobResult, error) {
+	return []graph.JobResult{{Err: n.next()}}, nil
+}
+
+// A follower accepts a batch of writes, and names the leader in the result of each item. A router that ignored those
+// results would return to the leader that its own replica last heard from.
+func TestItemsFollowRedirects(t *testing.T) {
+	user := graph.Vertex{Type: 1, ID: 1}
+	vertexJob := func(op graph.VertexOp) func(context.Context, *router.Router) error {
+		return func(ctx context.Context, r *router.Router) error {
+			res, err := r.VertexJobs(ctx, []graph.JobRequest{{Op: op, Vertex: user}})
+			if err != nil {
+				return err
+			}
+			return res[0].Err
+		}
+	}
+	increment := func(ctx context.Context, r *router.Router) error {
+		edits := []graph.CounterEdit{{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}}
+		res, _, err := storetest.IncrBy(ctx, r, edits, "id")
+		if err != nil {
+			return err
+		}
+		return res[0].Err
+	}
+	mutate := func(ctx context.Context, r *router.Router) error {
+		res, _, err := r.Mutate(ctx, []graph.Mutation{{Op: graph.OpDelete, Type: 1, Src: 1, Dst: 2}}, graph.WaitForward)
+		if err != nil {
+			return err
+		}
+		return res[0].Err
+	}
+
+	redirect := &graph.MovedError{Leader: "leader"}
+	for _, tc := range []struct {
+		name   string
+		call   func(context.Context, *router.Router) error
+		former []error
+	}{
+		{"mutation", mutate, []error{redirect}},
+		{"increment", increment, []error{redirect}},
+		{"increment after an unknown outcome", increment, []error{kv.ErrOutcomeUnknown, redirect}},
+		{"start of a job", vertexJob(graph.VertexHide), []error{redirect}},
+		{"state of a job", vertexJob(graph.VertexGet), []error{redirect}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			clocktest.Run(t, func(t *testing.T) {
+				g := gateway{meta: graph.NewMetadata(graph.InitialOwners(1), nil, time.Now)}
+				g.meta.ObserveSchema(graph.DefaultSchema())
+				nodes := map[string]*scriptedNode{"former": {errs: tc.former}, "leader": {errs: []error{nil}}}
+				r := router.New(router.Config{
+					Local: removedReplica{g}, Self: "removed",
+					Replicas: func(uint32) []string { return []string{"former", "leader"} },
+					Service:  func(node string) (router.Service, error) { return nodes[node], nil },
+				})
+
+				if err := tc.call(t.Context(), r); err != nil {
+					t.Errorf("got %v, want the leader's response", err)
+				}
+			})
+		})
+	}
 }
 
 // Only one writer at a time checks a remote shard for hidden vertices, and the result is cached.

@@ -51,7 +51,7 @@ func (r *Router) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]
 	results := make([]graph.JobResult, len(reqs))
 	slotAt := func(i int) graph.Slot { return graph.SlotOf(reqs[i].Vertex) }
 	_, _, err := r.routeBatch(ctx, len(reqs), kindLeaderRead, slotAt,
-		func(ctx context.Context, s Service, indexes []int) (_ *graph.Token, retry []int, _ error) {
+		func(ctx context.Context, s Service, indexes []int) (_ *graph.Token, retry []failedItem, _ error) {
 			got, err := s.VertexJobs(ctx, selectItems(reqs, indexes))
 			if err == nil {
 				err = ctx.Err() // If only this attempt has timed out, another one must follow.
@@ -63,7 +63,7 @@ func (r *Router) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]
 			for j, i := range indexes {
 				results[i] = got[j]
 				if graph.CanRetryRead(got[j].Err) {
-					retry = append(retry, i)
+					retry = append(retry, failedItem{i, got[j].Err})
 				}
 			}
 			return nil, retry, nil
@@ -214,7 +214,7 @@ func (r *Router) vertexStates(
 	states := make([]graph.VertexState, len(vs))
 	slotAt := func(i int) graph.Slot { return graph.SlotOf(vs[i]) }
 	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, slotAt,
-		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
+		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []failedItem, error) {
 			got := make([]graph.VertexState, len(indexes))
 			asked := r.marks.now() // The answer may be outdated by the time that it arrives.
 			selected := selectItems(vs, indexes)
@@ -232,10 +232,10 @@ func (r *Router) vertexStates(
 				}
 			}
 
-			var retry []int
+			var retry []failedItem
 			for j, i := range indexes {
 				if got[j] == graph.VertexNotLocal {
-					retry = append(retry, i)
+					retry = append(retry, failedItem{i, kv.ErrNotLeader})
 					continue
 				}
 				states[i], resolved[i] = got[j], true

@@ -25,15 +25,17 @@ type retryState struct {
 	slot  graph.Slot // the shard that owns it applies the write
 	hasID bool       // the shard recognizes a duplicate
 
-	done         bool // another attempt would be unsafe or useless
-	mayBeApplied bool // some attempt has succeeded or had an unknown outcome
-	unknown      bool // the result that stands has an unknown outcome
+	lastFailure  error // of the latest attempt, even if an earlier result stands
+	done         bool  // another attempt would be unsafe or useless
+	mayBeApplied bool  // some attempt has succeeded or had an unknown outcome
+	unknown      bool  // the result that stands has an unknown outcome
 }
 
 // record notes the result of an attempt. failure is nil if the write is known to have been applied. record reports
 // whether that result replaces the one of the earlier attempts.
 func (s *retryState) record(failure error) (replaces bool) {
 	unknown := failure != nil && graph.IsOutcomeUnknown(failure)
+	s.lastFailure = failure
 	s.done = !needsRetry(failure, s.hasID)
 	s.mayBeApplied = s.mayBeApplied || failure == nil || unknown
 
@@ -121,7 +123,7 @@ func (c writeCall[R]) run(
 // attempt sends one request to a node. It is a batchFunc.
 func (c writeCall[R]) attempt(
 	ctx context.Context, node Service, indexes []int,
-) (_ *graph.Token, retry []int, _ error) {
+) (_ *graph.Token, retry []failedItem, _ error) {
 	got, token, err := c.send(ctx, node, indexes)
 	if err != nil {
 		// routeItems learns the leader from an error that may be retried, and fails the whole batch with any other.
@@ -141,7 +143,7 @@ func (c writeCall[R]) attempt(
 
 	for _, i := range indexes {
 		if !c.states[i].done {
-			retry = append(retry, i)
+			retry = append(retry, failedItem{i, c.states[i].lastFailure})
 		}
 	}
 	return token, retry, nil
