@@ -142,7 +142,7 @@ func (c *readCall[I, R]) observe(req *readRequest[R]) {
 	}
 
 	// A referral can reveal a split even if the loop has ignored it, and the next attempt must use the new owners.
-	if moved != nil && len(moved.Owners) > 0 {
+	if moved != nil {
 		_ = c.router.meta.ObserveDescriptors(moved.Owners) // Invalid descriptors are ignored.
 	}
 }

@@ -230,7 +230,7 @@ func (r *Router) service(node string) (Service, error) {
 // observeResponse updates the cached leader and slot owners from the result of a request.
 func (r *Router) observeResponse(id uint32, node string, err error) {
 	var moved *graph.MovedError
-	if errors.As(err, &moved) && len(moved.Owners) > 0 {
+	if errors.As(err, &moved) {
 		_ = r.meta.ObserveDescriptors(moved.Owners) // Invalid descriptors are ignored.
 	}
 
