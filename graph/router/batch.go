@@ -59,8 +59,9 @@ func (r *Router) routeItems(
 ) (_ *graph.Token, _ []int, err error) {
 	var tokens []*graph.Token
 	retries := newRetrier(r.cfg.Timeout)
+	choose := func(shard uint32) string { return r.chooseNode(shard, retries.attempt, kind) }
 	for {
-		batches := r.groupByNode(remaining, retries.attempt, kind, slotAt)
+		batches := r.groupBy(remaining, slotAt, choose)
 		r.sendAll(ctx, batches, kind, call)
 		// Release the admission permit after the first attempt. Otherwise, retries that wait for a
 		// leader would block writes to healthy shards.
@@ -101,10 +102,6 @@ func (r *Router) routeItems(
 	}
 
 	return graph.MergeTokens(tokens...), remaining, err
-}
-
-func (r *Router) groupByNode(items []int, attempt int, kind requestKind, slotAt func(i int) graph.Slot) []nodeBatch {
-	return r.groupBy(items, slotAt, func(shard uint32) string { return r.chooseNode(shard, attempt, kind) })
 }
 
 // groupBy divides items among nodes and keeps their order. It calls choose once for each shard.

@@ -31,7 +31,7 @@ func (r *Router) WriteToShardZero(
 
 // CountNodesForWrites returns the number of nodes among which a batch of writes is divided.
 func (r *Router) CountNodesForWrites(items int, slotAt func(int) graph.Slot) int {
-	return len(r.groupByNode(allIndexes(items), 0, kindWrite, slotAt))
+	return len(r.groupBy(allIndexes(items), slotAt, r.NodeForWrite))
 }
 
 // SetMarksLease gives a shard a lease without marks that is due for renewal, and ends after d.
