@@ -5,7 +5,7 @@
 # The file uses no syntax that needs BuildKit, because some distributions install Docker without it.
 
 # GO_IMAGE supplies the compiler and the root certificates. It is the only image that the build pulls.
-ARG GO_IMAGE=golang:1.26
+ARG GO_IMAGE=golang:1.27
 # PROGRAMS is the stage or image that has /bin/lianad, /bin/liana and /licenses.
 ARG PROGRAMS=programs
 

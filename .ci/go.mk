@@ -2,7 +2,7 @@
 
 # Tools run at these versions everywhere; `go run` fetches and caches them.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-BUF         := github.com/bufbuild/buf/cmd/buf@v1.57.2
+BUF         := github.com/bufbuild/buf/cmd/buf@v1.76.0
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
 # All builds without the race detector use the same flags, so that they share the build cache. They omit

@@ -1,7 +1,7 @@
 // Applications inherit these versions with the Go client, so keep them as old as `make vuln-check` allows.
 module github.com/lianadb/liana/proto
 
-go 1.25.0
+go 1.27.0
 
 require (
 	github.com/planetscale/vtprotobuf v0.6.1-0.20240319094008-0393e58bdf10

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/prometheus/common/expfmt"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/lianadb/liana/kv/wait"
 	toolsv1 "github.com/lianadb/liana/proto/liana/tools/v1"

@@ -41,7 +41,7 @@ jobs:
     # .ci/run --all needs root and Debian's packages, and the runner has neither. The tests of partitions
     # need privileges to create namespaces. The init process reaps the children of killed servers.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --shm-size 1g
     steps:
       - uses: actions/checkout@v5
@@ -91,7 +91,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false
       - uses: actions/download-artifact@v5

@@ -61,7 +61,7 @@ jobs:
     # ci.yml explains the container. Its tag follows the newest patch release of Go, whose security fixes the
     # programs need. This job restores no cache, because other workflows can write to those.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --shm-size 1g
     steps:
       - uses: actions/checkout@v5

@@ -1,7 +1,7 @@
 // Applications inherit these versions with the Go client, so keep them as old as `make vuln-check` allows.
 module github.com/lianadb/liana/clients/go
 
-go 1.25.0
+go 1.27.0
 
 require (
 	github.com/lianadb/liana/proto v0.0.0

@@ -119,7 +119,7 @@ var owners = []owner{
 	{"github.com/planetscale/vtprotobuf", []string{"proto/..."}, nil},
 	{"github.com/spf13/cobra", []string{"server/command", "cmd/..."}, nil},
 	{"github.com/spf13/pflag", []string{"server/command", "cmd/..."}, nil},
-	{"go.yaml.in/yaml/v3", []string{"kv/datadir", "graph", "server/...", "cmd/..."}, []string{"tests/..."}},
+	{"go.yaml.in/yaml/v4", []string{"kv/datadir", "graph", "server/...", "cmd/..."}, []string{"tests/..."}},
 	{"go.opentelemetry.io", []string{"server/internal/tracing"}, []string{"tests/..."}},
 	{"github.com/google/btree", []string{"..."}, nil},
 	{"github.com/cespare/xxhash/v2", []string{"..."}, nil},
@@ -130,7 +130,7 @@ var owners = []owner{
 	{"go.uber.org/goleak", nil, []string{"..."}},
 	{"github.com/cockroachdb/datadriven", []string{"kv/kvtest/goldentest"}, []string{"..."}},
 	{"github.com/chromedp", nil, []string{"server/internal/console"}},
-	{"github.com/cenkalti/backoff/v5", []string{"..."}, nil},
+	{"github.com/cenkalti/backoff/v6", []string{"..."}, nil},
 	{"github.com/KimMachineGun/automemlimit", []string{"server/node/memory"}, nil},
 	{
 		"github.com/dustin/go-humanize", []string{"server/node/memory", "server/internal/console", "cmd/..."},

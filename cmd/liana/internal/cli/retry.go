@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v6"
 )
 
 // NewBackOff returns an exponential backoff that starts at about 100 ms and doubles up to 2 s,
@@ -47,5 +47,14 @@ func (p RetryPolicy) Do(ctx context.Context, op func() error) error {
 	}
 	_, err := backoff.Retry(ctx, attempt, backoff.WithBackOff(NewBackOff()), backoff.WithNotify(notify),
 		backoff.WithMaxElapsedTime(p.Timeout))
-	return err
+
+	// The library wraps the error, but users should see only its own message.
+	switch failure := backoff.AsRetryError(err); {
+	case failure == nil:
+		return nil
+	case failure.Cause == context.Cause(ctx):
+		return failure.Cause
+	default:
+		return failure.LastErr
+	}
 }

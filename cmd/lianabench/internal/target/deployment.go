@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v6"
 
 	"github.com/lianadb/liana/clients/go/client"
 	"github.com/lianadb/liana/server/testenv/kafkatest"

@@ -20,7 +20,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v6"
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v6"
 	"github.com/redis/rueidis"
 
 	"github.com/lianadb/liana/server/testenv/freeport"

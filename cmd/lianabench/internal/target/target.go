@@ -9,14 +9,13 @@ package target
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v6"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
@@ -234,14 +233,9 @@ func WaitReady(ctx context.Context, s Server, timeout time.Duration, check func(
 func Poll(ctx context.Context, interval, timeout time.Duration, check func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var last error
-	_, err := backoff.Retry(ctx, func() (struct{}, error) {
-		last = check(ctx)
-		return struct{}{}, last
-	}, backoff.WithBackOff(backoff.NewConstantBackOff(interval)), backoff.WithMaxElapsedTime(0))
-	if err != nil && !errors.Is(last, err) {
-		return fmt.Errorf("%w: %w", err, last)
-	}
+
+	_, err := backoff.Retry(ctx, func() (struct{}, error) { return struct{}{}, check(ctx) },
+		backoff.WithBackOff(backoff.NewConstantBackOff(interval)), backoff.WithMaxElapsedTime(0))
 	return err
 }
 
