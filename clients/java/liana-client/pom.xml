@@ -49,7 +49,7 @@
     <dependency>
       <groupId>io.opentelemetry</groupId>
       <artifactId>opentelemetry-sdk-testing</artifactId>
-      <version>1.49.0</version>
+      <version>1.69.1</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
@@ -118,7 +118,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-shade-plugin</artifactId>
-        <version>3.6.0</version>
+        <version>3.6.2</version>
         <configuration>
           <!-- After a change of the libraries, update src/main/resources/META-INF/liana/THIRD-PARTY.txt. -->
           <filters>
@@ -133,13 +133,21 @@
                 <exclude>com/google/errorprone/**</exclude>
                 <exclude>com/google/j2objc/**</exclude>
                 <exclude>META-INF/INDEX.LIST</exclude>
-                <exclude>META-INF/io.netty.versions.properties</exclude>
+                <exclude>META-INF/*io.netty.versions.properties</exclude>
                 <exclude>META-INF/maven/com.*/**</exclude>
                 <exclude>META-INF/maven/org.*/**</exclude>
                 <exclude>META-INF/native-image/**</exclude>
                 <exclude>META-INF/proguard/**</exclude>
                 <exclude>META-INF/services/reactor.*</exclude>
                 <exclude>META-INF/versions/**</exclude>
+              </excludes>
+            </filter>
+            <filter>
+              <!-- The client uses NIO. gRPC would load epoll anyway, and the JVM would warn about native access. -->
+              <artifact>io.grpc:grpc-netty-shaded</artifact>
+              <excludes>
+                <exclude>io/grpc/netty/shaded/io/netty/channel/epoll/**</exclude>
+                <exclude>META-INF/native/*epoll*</exclude>
               </excludes>
             </filter>
             <filter>

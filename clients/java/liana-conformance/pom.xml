@@ -22,7 +22,7 @@
     <dependency>
       <groupId>com.google.code.gson</groupId>
       <artifactId>gson</artifactId>
-      <version>2.11.0</version>
+      <version>2.15.0</version>
     </dependency>
     <dependency>
       <groupId>io.github.lianadb</groupId>
@@ -66,33 +66,33 @@
             <id>default-test</id>
             <configuration>
               <systemPropertyVariables>
-                <expectedJars>grpc-api-1.76.0 protobuf-java-4.33.0 guava-33.5.0-jre</expectedJars>
+                <expectedJars>grpc-api-1.86.0 protobuf-java-4.37.1 guava-33.8.0-jre</expectedJars>
               </systemPropertyVariables>
               <additionalClasspathDependencies>
                 <dependency>
                   <groupId>com.google.protobuf</groupId>
                   <artifactId>protobuf-java</artifactId>
-                  <version>4.33.0</version>
+                  <version>4.37.1</version>
                 </dependency>
                 <dependency>
                   <groupId>com.google.guava</groupId>
                   <artifactId>guava</artifactId>
-                  <version>33.5.0-jre</version>
+                  <version>33.8.0-jre</version>
                 </dependency>
                 <dependency>
                   <groupId>io.grpc</groupId>
                   <artifactId>grpc-netty-shaded</artifactId>
-                  <version>1.76.0</version>
+                  <version>1.86.0</version>
                 </dependency>
                 <dependency>
                   <groupId>io.grpc</groupId>
                   <artifactId>grpc-protobuf</artifactId>
-                  <version>1.76.0</version>
+                  <version>1.86.0</version>
                 </dependency>
                 <dependency>
                   <groupId>io.grpc</groupId>
                   <artifactId>grpc-stub</artifactId>
-                  <version>1.76.0</version>
+                  <version>1.86.0</version>
                 </dependency>
               </additionalClasspathDependencies>
             </configuration>

@@ -13,13 +13,18 @@
   <name>Liana Spring Boot starter</name>
   <description>Configures the Liana client in a Spring Boot application</description>
 
+  <properties>
+    <!-- Spring Boot 2.7 parses the classes of a starter, and it rejects those of a later release. -->
+    <maven.compiler.release>21</maven.compiler.release>
+  </properties>
+
   <dependencyManagement>
     <dependencies>
       <dependency>
         <groupId>org.springframework.boot</groupId>
         <artifactId>spring-boot-dependencies</artifactId>
-        <!-- Keep examples/spring at the same version, so that a build downloads Spring only once. -->
-        <version>3.5.6</version>
+        <!-- The starter needs the health API of Spring Boot 2.7 and 3, which Spring Boot 4 lacks. -->
+        <version>3.5.16</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
@@ -70,7 +75,7 @@
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-health</artifactId>
-      <version>4.0.0</version>
+      <version>4.2.1</version>
       <scope>provided</scope>
     </dependency>
   </dependencies>

@@ -20,7 +20,7 @@
   </modules>
 
   <properties>
-    <spring-boot.version>3.5.6</spring-boot.version>
+    <spring-boot.version>3.5.16</spring-boot.version>
     <maven.install.skip>true</maven.install.skip>
   </properties>
 

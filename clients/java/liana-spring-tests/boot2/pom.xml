@@ -13,5 +13,7 @@
 
   <properties>
     <spring-boot.version>2.7.18</spring-boot.version>
+    <!-- Spring Boot 2.7 parses the classes of an application, and it rejects those of a later release. -->
+    <maven.compiler.release>21</maven.compiler.release>
   </properties>
 </project>

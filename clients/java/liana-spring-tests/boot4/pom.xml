@@ -12,6 +12,6 @@
   <artifactId>liana-spring-tests-boot4</artifactId>
 
   <properties>
-    <spring-boot.version>4.0.0</spring-boot.version>
+    <spring-boot.version>4.2.1</spring-boot.version>
   </properties>
 </project>

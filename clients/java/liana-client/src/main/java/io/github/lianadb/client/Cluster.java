@@ -14,7 +14,8 @@ import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
 import io.grpc.netty.shaded.io.grpc.netty.NettyChannelBuilder;
 import io.grpc.netty.shaded.io.netty.channel.EventLoop;
-import io.grpc.netty.shaded.io.netty.channel.nio.NioEventLoopGroup;
+import io.grpc.netty.shaded.io.netty.channel.MultiThreadIoEventLoopGroup;
+import io.grpc.netty.shaded.io.netty.channel.nio.NioIoHandler;
 import io.grpc.netty.shaded.io.netty.channel.socket.nio.NioSocketChannel;
 import io.grpc.netty.shaded.io.netty.util.NetUtil;
 import io.grpc.netty.shaded.io.netty.util.concurrent.DefaultThreadFactory;
@@ -112,7 +113,8 @@ final class Cluster {
                     .overrideAuthority(endpoint.address);
         }
 
-        loop = new NioEventLoopGroup(1, new DefaultThreadFactory("liana-io", true)).next();
+        var threads = new DefaultThreadFactory("liana-io", true);
+        loop = new MultiThreadIoEventLoopGroup(1, threads, NioIoHandler.newFactory()).next();
         limit = new CallLimit(config.maxWaitingCalls);
         loop.execute(() -> endpoints.forEach(this::resolve));
         loop.scheduleWithFixedDelay(this::tick, TICK_MILLIS, TICK_MILLIS, MILLISECONDS);

@@ -282,7 +282,8 @@ class TransportTest {
             SpanData write = spans.get(0);
             assertEquals("liana.v1.Counters/IncrBy", write.getName());
             assertEquals(handler.getSpanContext(), write.getParentSpanContext());
-            assertEquals("00-" + write.getTraceId() + "-" + write.getSpanId() + "-01", traceparent);
+            // The flags say that the trace is sampled and that its ID is random.
+            assertEquals("00-" + write.getTraceId() + "-" + write.getSpanId() + "-03", traceparent);
         }
     }
 

@@ -5,17 +5,21 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.lianadb.client.LianaClient;
+import io.github.lianadb.junit.LianaServer;
 import io.github.lianadb.shaded.io.grpc.netty.shaded.io.netty.handler.ssl.OpenSsl;
 import java.lang.reflect.Modifier;
 import java.net.URL;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.TimeUnit;
 import java.util.jar.JarEntry;
 import java.util.jar.JarFile;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 /** Checks that the client's jar can conflict with nothing in an application. */
 class JarTest {
@@ -50,6 +54,26 @@ class JarTest {
     @Test
     void loadsItsNativeTlsLibrary() {
         OpenSsl.ensureAvailability();
+    }
+
+    /** The JVM warns when a library loads native code or uses sun.misc.Unsafe. */
+    @Test
+    void causesNoWarningsWithoutTls(@TempDir Path dir) throws Exception {
+        String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
+        String client = Path.of(clientJar().toURI()).toString();
+        Path log = dir.resolve("log");
+
+        try (LianaServer server = LianaServer.builder().start()) {
+            Process process = new ProcessBuilder(java, "-cp", client, "src/test/resources/Count.java", server.address())
+                    .redirectErrorStream(true).redirectOutput(log.toFile()).start();
+            try {
+                assertTrue(process.waitFor(2, TimeUnit.MINUTES));
+            } finally {
+                process.destroyForcibly();
+            }
+        }
+
+        assertEquals("100", Files.readString(log).strip());
     }
 
     @Test

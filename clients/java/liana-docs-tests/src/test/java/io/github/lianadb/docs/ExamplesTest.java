@@ -49,7 +49,7 @@ class ExamplesTest {
 
     @BeforeAll
     static void compile() throws IOException {
-        var arguments = new ArrayList<>(List.of("--release", "17", "-encoding", "UTF-8", "-proc:none"));
+        var arguments = new ArrayList<>(List.of("--release", "25", "-proc:none"));
         for (Example example : examples()) {
             Path file = classes.resolve(example.className() + ".java");
             Files.writeString(file, example.source());

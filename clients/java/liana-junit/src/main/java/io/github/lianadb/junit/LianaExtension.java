@@ -10,7 +10,7 @@ import org.junit.jupiter.api.extension.ParameterContext;
 import org.junit.jupiter.api.extension.ParameterResolver;
 
 /**
- * Runs a {@link LianaServer} for JUnit 5 tests, and passes it or its client to parameters of the type LianaServer or
+ * Runs a {@link LianaServer} on JUnit 5 or 6, and passes it or its client to parameters of the type LianaServer or
  * LianaClient. With {@code @ExtendWith} on a class or {@code @RegisterExtension} on a static field, the tests of the
  * class share one server. With an instance field, each test gets its own.
  *

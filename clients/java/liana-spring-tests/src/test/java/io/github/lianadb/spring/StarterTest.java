@@ -64,6 +64,7 @@ class StarterTest {
                 "spring.task.execution.pool.core-size", "1",
                 "logging.level.root", "off",
                 "management.endpoint.health.show-details", "always",
+                "management.metrics.observations.include-active-long-task-timer", "true",
                 "liana.addresses", LIANA.address(),
                 "liana.health-timeout", "1m"));
         return application.run(args);
