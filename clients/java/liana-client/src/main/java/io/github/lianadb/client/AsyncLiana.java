@@ -357,7 +357,7 @@ public class AsyncLiana {
                 return job;
             }
 
-            VertexJob.Rejection first = job.rejected().get(0);
+            VertexJob.Rejection first = job.rejected().getFirst();
             throw new LianaException.VerticesRejected(job.rejected().size() + " of " + list.size()
                     + " vertices were rejected, first " + first.vertex() + ": " + first.reason(), job);
         });
@@ -413,7 +413,7 @@ public class AsyncLiana {
             } else if (!job.running()) {
                 done.complete(job);
             } else if (waited.compareTo(maxWait) >= 0) {
-                Vertex vertex = job.unfinished().isEmpty() ? job.vertex() : job.unfinished().get(0);
+                Vertex vertex = job.unfinished().isEmpty() ? job.vertex() : job.unfinished().getFirst();
                 done.completeExceptionally(LianaException.of(Code.DEADLINE_EXCEEDED,
                         "the job of " + vertex + " is still running after " + maxWait + "; wait for it again"));
             } else if (!done.isDone()) {

@@ -149,16 +149,13 @@ final class Balancer<N extends Balancer.Member> {
 
     /** Returns the vertex whose lists a request reads, or null if there is no single such vertex. */
     private static Vertex listOwner(Message request) {
-        if (request instanceof GetVerticesRequest page) {
-            return page.getViewer();
-        } else if (request instanceof ListEdgesRequest list) {
-            return list.getVertex();
-        } else if (request instanceof HasEdgeRequest has) {
-            return has.getSrc();
-        } else if (request instanceof GetEdgeRequest get) {
-            return get.getSrc();
-        }
-        return null;
+        return switch (request) {
+            case GetVerticesRequest page -> page.getViewer();
+            case ListEdgesRequest list -> list.getVertex();
+            case HasEdgeRequest has -> has.getSrc();
+            case GetEdgeRequest get -> get.getSrc();
+            case null, default -> null;
+        };
     }
 
     /** A set of nodes that are equally good for some calls. */

@@ -25,8 +25,11 @@ final class Batch {
 
     /** Returns null if the request is not a batch. */
     static Batch of(Message request) {
-        return request instanceof MutateEdgesRequest r ? new Batch(r, r.getMutationsCount())
-                : request instanceof BatchIncrByRequest r ? new Batch(r, r.getIncrementsCount()) : null;
+        return switch (request) {
+            case MutateEdgesRequest r -> new Batch(r, r.getMutationsCount());
+            case BatchIncrByRequest r -> new Batch(r, r.getIncrementsCount());
+            default -> null;
+        };
     }
 
     void record(LianaException e, boolean sent) {
@@ -134,7 +137,7 @@ final class Batch {
             return results;
         }
 
-        ItemResult first = failed.get(0);
+        ItemResult first = failed.getFirst();
         throw new LianaException.BatchFailed(failed.size() + " of " + results.size() + " items failed, first item "
                 + results.indexOf(first) + ": " + first.error().getMessage(), results);
     }

@@ -9,9 +9,6 @@ import io.github.lianadb.liana.v1.ReadLevel;
 import io.github.lianadb.liana.v1.TraverseResponse;
 import io.github.lianadb.liana.v1.WriteHint;
 import io.github.lianadb.liana.v1.WriterCall;
-import java.lang.invoke.MethodHandle;
-import java.lang.invoke.MethodHandles;
-import java.lang.invoke.MethodType;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.function.Function;
@@ -21,8 +18,6 @@ import java.util.function.Function;
  * converted on the waiting thread or on the callback executor, so that no user code runs on the I/O thread.
  */
 final class Call<R, T> extends CompletableFuture<T> implements Task {
-    private static final MethodHandle IS_VIRTUAL = findIsVirtual();
-
     final Rpc rpc;
     /** A platform thread waits for the call. Unlike virtual threads, those come from a small pool. */
     final boolean holdsThread;
@@ -61,7 +56,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         this.rpc = rpc;
         this.original = request;
         this.convert = convert;
-        holdsThread = blocking && !onVirtualThread();
+        holdsThread = blocking && !Thread.currentThread().isVirtual();
         handoff = blocking ? new CompletableFuture<>() : null;
         progress = rpc.write() ? new Progress() : null;
         batch = Batch.of(request);
@@ -70,24 +65,6 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
         this.request = withToken(sentToken == null ? "" : sentToken.text());
         observation = Observation.start(cluster.observer, rpc.method().getFullMethodName());
-    }
-
-    /** Returns null before Java 19, which has no virtual threads. */
-    private static MethodHandle findIsVirtual() {
-        try {
-            var type = MethodType.methodType(boolean.class);
-            return MethodHandles.publicLookup().findVirtual(Thread.class, "isVirtual", type);
-        } catch (ReflectiveOperationException e) {
-            return null;
-        }
-    }
-
-    private static boolean onVirtualThread() {
-        try {
-            return IS_VIRTUAL != null && (boolean) IS_VIRTUAL.invokeExact(Thread.currentThread());
-        } catch (Throwable e) {
-            throw new AssertionError("Thread.isVirtual has failed", e);
-        }
     }
 
     /** Returns the original request with the consistency options, and with a token in addition to its own. */

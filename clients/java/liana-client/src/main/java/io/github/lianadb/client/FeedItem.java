@@ -172,7 +172,7 @@ public final class FeedItem {
         }
 
         public FeedItem build() {
-            return fromPage(query, page.build(), viewer, List.of(vertex)).get(0);
+            return fromPage(query, page.build(), viewer, List.of(vertex)).getFirst();
         }
     }
 }

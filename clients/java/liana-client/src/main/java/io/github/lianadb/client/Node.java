@@ -265,7 +265,7 @@ final class Node extends Balancer.Member {
             witness.ticks++;
         }
 
-        if (state == State.UNREACHABLE && !probes.isEmpty() && probes.get(0).ticks >= CONNECT_TICKS) {
+        if (state == State.UNREACHABLE && !probes.isEmpty() && probes.getFirst().ticks >= CONNECT_TICKS) {
             reset("the node did not respond to a new connection");
         } else if (checkDue || state != State.SERVING && (failedProbes < 8 || probeTicks >= 4)) {
             probe();

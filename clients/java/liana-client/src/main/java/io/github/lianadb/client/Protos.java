@@ -95,16 +95,16 @@ final class Protos {
         var batch = VertexBatch.newBuilder();
         for (Vertex vertex : vertices) {
             long id = packedId(vertex.id());
-            if (id < 0 || !vertex.type().equals(vertices.get(0).type())) {
+            if (id < 0 || !vertex.type().equals(vertices.getFirst().type())) {
                 return batch.clear().addAllTypes(map(vertices, Vertex::type)).addAllIds(map(vertices, Vertex::id));
             }
             batch.addPackedIds(id);
         }
-        return vertices.isEmpty() ? batch : batch.addTypes(vertices.get(0).type());
+        return vertices.isEmpty() ? batch : batch.addTypes(vertices.getFirst().type());
     }
 
     static HasEdgesRequest.Builder hasEdges(List<Edge> edges) {
-        Edge first = edges.get(0);
+        Edge first = edges.getFirst();
         for (Edge edge : edges) {
             if (!edge.type().equals(first.type()) || !edge.src().type().equals(first.src().type())
                     || !edge.dst().type().equals(first.dst().type())) {

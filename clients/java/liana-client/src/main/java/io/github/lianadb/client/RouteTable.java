@@ -85,19 +85,17 @@ final class RouteTable {
 
     /** Returns the source of a request that writes a single edge or increments a metric, and otherwise null. */
     private static Source sourceOf(Message request) {
-        if (request instanceof AddEdgeRequest add) {
-            return sourceOf(add.getEdge());
-        } else if (request instanceof UpdateEdgeRequest update) {
-            return sourceOf(update.getEdge());
-        } else if (request instanceof ToggleEdgeRequest toggle) {
-            return sourceOf(toggle.getEdge());
-        } else if (request instanceof DeleteEdgeRequest delete) {
-            return new Source(new Kind(false, delete.getType()), delete.getSrc().getId());
-        } else if (request instanceof IncrByRequest incr && incr.getIncrement().getCounter().hasVertex()) {
-            var vertex = incr.getIncrement().getCounter().getVertex();
-            return new Source(new Kind(true, vertex.getType()), vertex.getId());
-        }
-        return null;
+        return switch (request) {
+            case AddEdgeRequest add -> sourceOf(add.getEdge());
+            case UpdateEdgeRequest update -> sourceOf(update.getEdge());
+            case ToggleEdgeRequest toggle -> sourceOf(toggle.getEdge());
+            case DeleteEdgeRequest delete -> new Source(new Kind(false, delete.getType()), delete.getSrc().getId());
+            case IncrByRequest incr when incr.getIncrement().getCounter().hasVertex() -> {
+                var vertex = incr.getIncrement().getCounter().getVertex();
+                yield new Source(new Kind(true, vertex.getType()), vertex.getId());
+            }
+            default -> null;
+        };
     }
 
     private static Source sourceOf(Edge edge) {

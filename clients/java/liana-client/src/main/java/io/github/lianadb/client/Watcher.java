@@ -68,7 +68,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
 
     CompletableFuture<Void> forEach(Consumer<ChangeBatch> handler) {
         var done = new CompletableFuture<Void>();
-        done.whenComplete((ignored, e) -> cluster.cancel(this));
+        done.whenComplete((_, _) -> cluster.cancel(this));
         consume(first, handler, done);
         return done;
     }

@@ -106,21 +106,24 @@ public final class Driver {
     }
 
     private static String kind(LianaException e) {
-        return e instanceof LianaException.Invalid ? "invalid"
-                : e instanceof LianaException.NotFound ? "not_found"
-                : e instanceof LianaException.QuotaExceeded ? "quota_exceeded"
-                : e instanceof LianaException.ConditionFailed ? "condition_failed"
-                : e instanceof LianaException.ListFull ? "list_full"
-                : e instanceof LianaException.LabelLimit ? "label_limit"
-                : e instanceof LianaException.WriteTooOld ? "write_too_old"
-                : e instanceof LianaException.VertexInactive ? "vertex_inactive"
-                : e instanceof LianaException.VertexBusy ? "vertex_busy"
-                : e instanceof LianaException.ChangesTrimmed ? "changes_trimmed"
-                : e instanceof LianaException.Unauthorized ? "unauthorized"
-                : e instanceof LianaException.Unavailable ? "unavailable"
-                : e instanceof LianaException.OutcomeUnknown ? "outcome_unknown"
-                : e instanceof LianaException.InversePending ? "inverse_pending"
-                : e instanceof LianaException.WrongCluster ? "wrong_cluster" : "other";
+        return switch (e) {
+            case LianaException.Invalid _ -> "invalid";
+            case LianaException.NotFound _ -> "not_found";
+            case LianaException.QuotaExceeded _ -> "quota_exceeded";
+            case LianaException.ConditionFailed _ -> "condition_failed";
+            case LianaException.ListFull _ -> "list_full";
+            case LianaException.LabelLimit _ -> "label_limit";
+            case LianaException.WriteTooOld _ -> "write_too_old";
+            case LianaException.VertexInactive _ -> "vertex_inactive";
+            case LianaException.VertexBusy _ -> "vertex_busy";
+            case LianaException.ChangesTrimmed _ -> "changes_trimmed";
+            case LianaException.Unauthorized _ -> "unauthorized";
+            case LianaException.Unavailable _ -> "unavailable";
+            case LianaException.OutcomeUnknown _ -> "outcome_unknown";
+            case LianaException.InversePending _ -> "inverse_pending";
+            case LianaException.WrongCluster _ -> "wrong_cluster";
+            default -> "other";
+        };
     }
 
     private Map<String, ?> handle(Request r) {
