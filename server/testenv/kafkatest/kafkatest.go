@@ -1,6 +1,6 @@
 // Package kafkatest runs Apache Kafka for tests: one process per broker in KRaft mode, on loopback ports.
 //
-// It needs Java 17 or newer and Maven. The first test downloads the artifacts that pom.xml names into
+// It needs Java 25 or newer and Maven. The first test downloads the artifacts that pom.xml names into
 // the directory liana in the user's cache directory. A broker never outlives the test process.
 package kafkatest
 
