@@ -1,6 +1,7 @@
 package spring
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -78,10 +79,10 @@ func startSystem(t *testing.T, program ...string) *system {
 		"--spring.kafka.bootstrap-servers="+s.broker.Addrs[0],
 		"--spring.kafka.consumer.group-id="+s.broker.Topic,
 		"--spring.datasource.url=jdbc:h2:file:"+t.TempDir()+"/likes;WRITE_DELAY=0",
-		"--management.otlp.tracing.endpoint=http://"+s.collector.addr,
-		"--management.otlp.tracing.transport=grpc",
+		"--management.opentelemetry.tracing.export.otlp.endpoint=http://"+s.collector.addr,
+		"--management.opentelemetry.tracing.export.otlp.transport=grpc",
 		"--management.tracing.sampling.probability=1",
-		"--management.tracing.opentelemetry.export.schedule-delay=200ms",
+		"--management.opentelemetry.tracing.export.schedule-delay=200ms",
 	)
 	s.service = startService(t, s.args...)
 	return s
@@ -361,8 +362,12 @@ func (s *system) testLostQuorum(t *testing.T) {
 	poll.UntilSuccess(t, "the service reports that Liana is down", func() error {
 		resp, body, err := s.user("").send("GET", "/actuator/health")
 		must(t, err)
-		down := strings.Contains(string(body), `"liana":{"status":"DOWN"`)
-		if !down || resp.StatusCode != http.StatusServiceUnavailable {
+
+		var health struct {
+			Components map[string]struct{ Status string }
+		}
+		must(t, json.Unmarshal(body, &health))
+		if health.Components["liana"].Status != "DOWN" || resp.StatusCode != http.StatusServiceUnavailable {
 			return fmt.Errorf("got %s: %s", resp.Status, body)
 		}
 		return nil

@@ -6,7 +6,7 @@ import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.listener.DefaultErrorHandler;
-import org.springframework.kafka.support.converter.StringJsonMessageConverter;
+import org.springframework.kafka.support.converter.StringJacksonJsonMessageConverter;
 import org.springframework.scheduling.annotation.EnableScheduling;
 import org.springframework.util.backoff.FixedBackOff;
 
@@ -22,8 +22,8 @@ public class LikesApplication {
 
     /** Decodes the sink's JSON events, and ignores the fields that the listener does not declare. */
     @Bean
-    StringJsonMessageConverter eventConverter() {
-        return new StringJsonMessageConverter();
+    StringJacksonJsonMessageConverter eventConverter() {
+        return new StringJacksonJsonMessageConverter();
     }
 
     /**

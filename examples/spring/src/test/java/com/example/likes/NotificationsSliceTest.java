@@ -7,7 +7,7 @@ import io.github.lianadb.client.Liana;
 import io.github.lianadb.client.Vertex;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
-import org.springframework.boot.test.autoconfigure.jdbc.JdbcTest;
+import org.springframework.boot.jdbc.test.autoconfigure.JdbcTest;
 import org.springframework.context.annotation.Import;
 
 /** Tests the listener in a slice, which has the database and a real server, but neither HTTP nor Kafka. */
