@@ -14,13 +14,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from exercises import EXERCISES
 
 import lianadb
 
-T = TypeVar("T")
 Json = dict[str, Any]
 AnyClient = lianadb.Client | lianadb.AsyncClient
 
@@ -43,11 +42,11 @@ KINDS: dict[type[Exception], str] = {
 }
 
 
-async def value(result: Awaitable[T] | T) -> T:
+async def value[T](result: Awaitable[T] | T) -> T:
     return await result if inspect.isawaitable(result) else result
 
 
-async def each(items: Iterator[T] | AsyncIterator[T]) -> AsyncIterator[T]:
+async def each[T](items: Iterator[T] | AsyncIterator[T]) -> AsyncIterator[T]:
     if isinstance(items, Iterator):
         for item in items:
             yield item

@@ -1,14 +1,14 @@
 """Calls each typed method so that together its calls set every field of the request."""
 
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timedelta, UTC
 from typing import Any
 
 import lianadb
 
 Options = dict[str, Any]
 
-TIME = datetime(2024, 1, 2, 3, 4, 5, 6, timezone.utc)
+TIME = datetime(2024, 1, 2, 3, 4, 5, 6, UTC)
 USER, NOTE = "user:1", "note:2"
 VERTICES = [USER, NOTE, "user:3"]
 EDGE = (USER, "like", NOTE)

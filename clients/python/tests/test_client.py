@@ -7,9 +7,9 @@ import signal
 import socket
 import time
 from collections.abc import AsyncGenerator, Callable, Generator
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timedelta, UTC
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, assert_type, Any
 
 import pytest
 
@@ -22,13 +22,11 @@ from lianadb.testing import Server
 from lianadb.v1 import counters_pb2, graph_pb2
 
 if TYPE_CHECKING:
-    from typing_extensions import assert_type
-
     async def check_types(client: lianadb.Client, async_client: lianadb.AsyncClient) -> None:
         assert_type(client.session().has_edge("user:1", "like", "note:1"), bool)
         assert_type(await async_client.session().toggle_edge("user:1", "like", "note:1"), lianadb.ToggleResult)
-        assert_type(client.edges("user:1", "like"), Generator[lianadb.Edge, None, None])
-        assert_type(async_client.watch(), AsyncGenerator[lianadb.ChangeBatch, None])
+        assert_type(client.edges("user:1", "like"), Generator[lianadb.Edge])
+        assert_type(async_client.watch(), AsyncGenerator[lianadb.ChangeBatch])
         assert_type(await async_client.call(rpc.HideVertex, pb.HideVertexRequest()), pb.VertexJob)
         client.add_edge("user:1", "like", 7)  # type: ignore[arg-type]
         async_client.has_edge("user:1", "like", "note:1")  # type: ignore[unused-coroutine]
@@ -99,7 +97,7 @@ edges: [{name: react, from: user, to: post, labels: one}, {name: save, from: use
 
 @pytest.mark.parametrize("liana_schema", [SCHEMA], ids=["reactions"])
 def test_options(liana_client: lianadb.Client) -> None:
-    session, big, when = liana_client.session(), 2**64 - 2, datetime(2024, 1, 1, 0, 0, 0, 1, timezone.utc)
+    session, big, when = liana_client.session(), 2**64 - 2, datetime(2024, 1, 1, 0, 0, 0, 1, UTC)
     post = ("post", big)
     added = session.add_edge("user:1", "react", post, labels=["heart"], properties={"via": "web"}, time=when)
     assert added == lianadb.WriteResult(changed=True, count=None, previous_label="", created=True)
@@ -156,7 +154,7 @@ def test_options(liana_client: lianadb.Client) -> None:
 
 @pytest.mark.parametrize("liana_schema", [SCHEMA], ids=["reactions"])
 def test_results_line_up_with_their_requests(liana_client: lianadb.Client) -> None:
-    session, when = liana_client.session(), datetime(2024, 1, 1, tzinfo=timezone.utc)
+    session, when = liana_client.session(), datetime(2024, 1, 1, tzinfo=UTC)
     session.mutate_edges(lianadb.Mutation("add", ("user", n), "save", "post:2", time=when) for n in (1, 2, 3))
     session.add_edge("user:1", "react", "post:2", labels=["heart"], time=when)
     saves, reactions = lianadb.ListKind("save", incoming=True), lianadb.ListKind("react", incoming=True)
@@ -176,7 +174,7 @@ def test_results_line_up_with_their_requests(liana_client: lianadb.Client) -> No
         assert feed.top_labels[reactions][1] == lianadb.LabelCounts({"heart": 1}, 0)
         assert feed.newest_neighbors[reactions] == [[], [lianadb.Vertex("user", "1")]]
 
-    expiry = datetime.now(timezone.utc) + timedelta(days=1)
+    expiry = datetime.now(UTC) + timedelta(days=1)
     session.set_counter(key=b"\xff", value=7, expire_at=expiry)
     counters = session.get_counters([lianadb.CounterRef(key=b"\xff")])
     assert counters == [lianadb.Counter(None, "", b"\xff", 7, True, expiry)]

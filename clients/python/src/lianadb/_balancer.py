@@ -7,7 +7,6 @@ lose an update of a count. Times are values of time.monotonic.
 import itertools
 import random
 from collections.abc import Sequence
-from typing import Generic, TypeVar
 
 # A streak ends after this many calls or seconds. No call waits for a streak to end.
 STREAK_CALLS = 32
@@ -33,10 +32,7 @@ class Member:
     avoid_until = float("-inf")
 
 
-M = TypeVar("M", bound=Member)
-
-
-class Balancer(Generic[M]):
+class Balancer[M: Member]:
     """Sends a streak of reads to each node, so concurrent reads share a frame however many nodes there are.
 
     The next streak goes to the node that has been sent the least work. That includes writes, so a leader gets

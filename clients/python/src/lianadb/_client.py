@@ -1,14 +1,14 @@
 """The blocking and asyncio clients. Each method is written once, as a generator; see lianadb._transport."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import math
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import Any, Concatenate, Protocol, Self, cast, overload
+
+from google.protobuf.message import Message
 
 import lianadb._retry as _retry
 import lianadb.pb as pb
@@ -35,15 +35,8 @@ from lianadb._types import (
     to_edge, to_edge_list, to_increment, to_list, to_list_kind, to_list_tops, to_metric_window, to_micros, to_mutation,
     to_quota, to_step, to_uniform_batch, to_units, to_update_mask, to_vertex, to_wait, to_window,
 )
-from lianadb.rpc import Request, Response
 
-if TYPE_CHECKING:
-    from typing_extensions import Self
-
-P = ParamSpec("P")
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
-Items = Generator[Emit[T] | Any, Any, None]
+type Items[T] = Generator[Emit[T] | Any, Any]
 
 DEFAULT_TIMEOUT = 30.0
 MAX_TIMEOUT = 86_400
@@ -51,25 +44,25 @@ MAX_STALENESS = 86_400
 DEFAULT_HEARTBEAT = timedelta(seconds=5)
 
 
-class _Operation(Protocol[P, T_co]):
+class _Operation[**P, T](Protocol):
     """The type of a method that blocks in a Client, and is a coroutine in an AsyncClient."""
 
     @overload
-    def __get__(self, client: Client, owner: Any, /) -> Callable[P, T_co]: ...
+    def __get__(self, client: Client, owner: Any, /) -> Callable[P, T]: ...
     @overload
-    def __get__(self, client: AsyncClient, owner: Any, /) -> Callable[P, Coroutine[Any, Any, T_co]]: ...
+    def __get__(self, client: AsyncClient, owner: Any, /) -> Callable[P, Coroutine[Any, Any, T]]: ...
 
 
-class _Iteration(Protocol[P, T_co]):
+class _Iteration[**P, T](Protocol):
     """The type of a method that returns a generator in a Client, and an asynchronous one in an AsyncClient."""
 
     @overload
-    def __get__(self, client: Client, owner: Any, /) -> Callable[P, Generator[T_co, None, None]]: ...
+    def __get__(self, client: Client, owner: Any, /) -> Callable[P, Generator[T]]: ...
     @overload
-    def __get__(self, client: AsyncClient, owner: Any, /) -> Callable[P, AsyncGenerator[T_co, None]]: ...
+    def __get__(self, client: AsyncClient, owner: Any, /) -> Callable[P, AsyncGenerator[T]]: ...
 
 
-def _operation(steps: Callable[Concatenate[Any, P], Steps[T]]) -> _Operation[P, T]:
+def _operation[**P, T](steps: Callable[Concatenate[Any, P], Steps[T]]) -> _Operation[P, T]:
     @functools.wraps(steps)
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         return self._run(steps(self, *args, **kwargs))
@@ -77,7 +70,7 @@ def _operation(steps: Callable[Concatenate[Any, P], Steps[T]]) -> _Operation[P, 
     return cast("_Operation[P, T]", method)
 
 
-def _iteration(steps: Callable[Concatenate[Any, P], Items[T]]) -> _Iteration[P, T]:
+def _iteration[**P, T](steps: Callable[Concatenate[Any, P], Items[T]]) -> _Iteration[P, T]:
     @functools.wraps(steps)
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         return self._iterate(steps(self, *args, **kwargs))
@@ -172,14 +165,18 @@ class _BaseClient:
         if self._tracker is None:
             self._transport.pool.close()
 
-    def _call_copy(self, method: rpc.Method[Request, Response], request: Request) -> Steps[Response]:
+    def _call_copy[Request: Message, Response: Message](
+        self, method: rpc.Method[Request, Response], request: Request
+    ) -> Steps[Response]:
         if not isinstance(request, method.request):
             raise invalid("request", f"{method.path} takes a {method.request.__name__}")
         copy = method.request()
         copy.CopyFrom(request)
         return (yield from self._call(method, copy))
 
-    def _call(self, method: rpc.Method[Request, Response], request: Request) -> Steps[Response]:
+    def _call[Request: Message, Response: Message](
+        self, method: rpc.Method[Request, Response], request: Request
+    ) -> Steps[Response]:
         """Makes a call with retries. It modifies the request."""
         if (self._linearizable or self._max_staleness_ms) and method.has_token and not method.write:
             self._apply_read_options(cast(Any, request).consistency)
@@ -198,7 +195,7 @@ class _BaseClient:
         elif consistency.level != pb.LINEARIZABLE and not consistency.max_staleness_ms:
             consistency.max_staleness_ms = self._max_staleness_ms
 
-    def _call_batch(
+    def _call_batch[Request: Message, Response: Message, T](
         self, method: rpc.Method[Request, Response], request: Request, convert: Callable[[Response], list[T]]
     ) -> Steps[list[T]]:
         try:
@@ -466,7 +463,7 @@ class _BaseClient:
         )
         return self._pages(rpc.CombineLists, request, lambda page: member_page_of(page).members)
 
-    def _pages(self, method: rpc.Method[Any, Any], request: Any, items: Callable[[Any], list[T]]) -> Items[T]:
+    def _pages[T](self, method: rpc.Method[Any, Any], request: Any, items: Callable[[Any], list[T]]) -> Items[T]:
         while True:
             page = yield from self._call_copy(method, request)
             yield Emit(items(page))
@@ -893,7 +890,9 @@ class Client(_BaseClient):
         pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, blocking=True)
         super().__init__(Transport(pool), timeout, max_staleness, observer)
 
-    def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
+    def call[Request: Message, Response: Message](
+        self, method: rpc.Method[Request, Response], request: Request
+    ) -> Response:
         """Calls any method in `lianadb.rpc`, with retries and the session. It does not modify the request."""
         return self._run(self._call_copy(method, request))
 
@@ -907,7 +906,7 @@ class Client(_BaseClient):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         try:
             result = next(steps)
             while True:
@@ -915,7 +914,7 @@ class Client(_BaseClient):
         except StopIteration as stop:
             return cast(T, stop.value)
 
-    def _iterate(self, steps: Items[T]) -> Generator[T, None, None]:
+    def _iterate[T](self, steps: Items[T]) -> Generator[T]:
         try:
             step = next(steps)
             while True:
@@ -944,7 +943,9 @@ class AsyncClient(_BaseClient):
         pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls)
         super().__init__(AsyncTransport(pool, multiplex), timeout, max_staleness, observer)
 
-    async def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
+    async def call[Request: Message, Response: Message](
+        self, method: rpc.Method[Request, Response], request: Request
+    ) -> Response:
         """Calls any method in `lianadb.rpc`, with retries and the session. It does not modify the request."""
         return await self._run(self._call_copy(method, request))
 
@@ -958,7 +959,7 @@ class AsyncClient(_BaseClient):
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         try:
             step = next(steps)
             while True:
@@ -971,7 +972,7 @@ class AsyncClient(_BaseClient):
         finally:
             steps.close()
 
-    async def _iterate(self, steps: Items[T]) -> AsyncGenerator[T, None]:
+    async def _iterate[T](self, steps: Items[T]) -> AsyncGenerator[T]:
         try:
             step = next(steps)
             while True:

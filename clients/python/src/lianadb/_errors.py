@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timedelta, UTC
 from typing import Any
 
 import grpc
@@ -12,7 +12,7 @@ import lianadb.pb as pb
 from lianadb._status import ErrorInfo, RetryInfo, Status
 
 Code = grpc.StatusCode
-EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class LianaError(Exception):

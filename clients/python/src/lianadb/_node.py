@@ -1,7 +1,5 @@
 """A channel to one address, with its health probes and streams. See lianadb._pool for how they detect failures."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol

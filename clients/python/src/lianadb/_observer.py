@@ -4,11 +4,9 @@ import logging
 import re
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager
-from typing import Any, TypeVar
+from typing import Any
 
 from lianadb._call import Call
-
-T = TypeVar("T")
 
 # An observer takes a method name such as "liana.v1.Graph/AddEdge", and returns a context manager that surrounds the
 # call with all its attempts. The value of the context manager is a W3C traceparent or None.
@@ -18,7 +16,7 @@ _TRACEPARENT = re.compile(r"[!-~]{1,128}")
 _log = logging.getLogger("lianadb")
 
 
-def observe(observer: CallObserver, path: str, call: Call, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
+def observe[T](observer: CallObserver, path: str, call: Call, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
     """Runs the steps of a call inside the observer's context manager, which cannot change their result."""
     context: AbstractContextManager[str | None] | None
     try:

@@ -5,7 +5,7 @@ import random
 import secrets
 import time
 from collections.abc import Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from google.protobuf.message import DecodeError
 
@@ -17,8 +17,6 @@ from lianadb._errors import (
 )
 from lianadb._results import change_batch_of
 from lianadb._transport import Steps, Transport
-
-T = TypeVar("T")
 
 MIN_BACKOFF = 0.01
 MAX_BACKOFF_DOUBLINGS = 5  # The delay stays below 0.5 s, so a call completes soon after a leader election.
@@ -36,7 +34,7 @@ _STORED_REASONS = frozenset(
 )
 
 
-class Emit(Generic[T]):
+class Emit[T]:
     """A step that passes items to the consumer of an iterator."""
 
     def __init__(self, items: Iterable[T]) -> None:

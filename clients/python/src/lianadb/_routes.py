@@ -1,11 +1,9 @@
 """Finds the node that leads the shard of a write. See "Write hints" in clients/README.md."""
 
 import hashlib
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import lianadb.pb as pb
-
-N = TypeVar("N")
 
 ALL_SLOTS = range(4096)
 MAX_ID_DIGITS = 20
@@ -56,7 +54,7 @@ def _overlaps(a: range, b: range) -> bool:
     return a.start < b.stop and b.start < a.stop
 
 
-class RouteTable(Generic[N]):
+class RouteTable[N]:
     """Remembers which nodes have sent a hint for which slots.
 
     Threads share it without a lock. A race can only lose an update, which a later response repeats.

@@ -11,7 +11,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Generator
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 
@@ -22,8 +22,7 @@ from lianadb._node import Node, Result, Stream
 from lianadb._pool import Pool
 from lianadb.rpc import Method
 
-T = TypeVar("T")
-Steps = Generator[Any, Any, T]
+type Steps[T] = Generator[Any, Any, T]
 
 # The interval between attempts to open a stream limits the cost of a server that rejects them.
 REOPEN_SECONDS = 0.25

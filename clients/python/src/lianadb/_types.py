@@ -1,11 +1,9 @@
 """The arguments of the typed methods, and their conversion to messages."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timedelta, UTC
 from typing import Any, Literal, NamedTuple
 
 import lianadb.pb as pb
@@ -322,7 +320,7 @@ def to_metric_window(window: MetricWindow) -> pb.MetricWindow:
     if window.last is not None:
         if not isinstance(window.last, timedelta) or window.last <= timedelta() or since is not None:
             raise invalid("window.last", "must be a positive timedelta, and excludes since")
-        since = datetime.now(timezone.utc) - window.last
+        since = datetime.now(UTC) - window.last
     return pb.MetricWindow(metric=window.metric, window=to_window(Window(since, window.until)))
 
 

@@ -1,16 +1,12 @@
 """The methods of the application API, for use with `Client.call` and `AsyncClient.call`."""
 
-from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
 import lianadb.pb as pb
 
-Request = TypeVar("Request", bound=Message)
-Response = TypeVar("Response", bound=Message)
 
-
-class Method(Generic[Request, Response]):
+class Method[Request: Message, Response: Message]:
     """Describes an RPC and how the client retries it."""
 
     def __init__(self, name: str, request: type[Request], response: type[Response], *, write: bool = False) -> None:

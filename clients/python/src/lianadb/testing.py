@@ -1,7 +1,5 @@
 """Runs a throwaway server for tests."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
