@@ -17,7 +17,7 @@ const chartDir = "deploy/helm"
 const hatchling = "hatchling==1.33.0"
 
 // makeBOM is the Maven goal that writes target/bom.json.
-const makeBOM = "org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom"
+const makeBOM = "org.cyclonedx:cyclonedx-maven-plugin:2.9.3:makeBom"
 
 // packageChart writes the Helm chart. Its default image is the one that .ci/release pushes to $OCI_REGISTRY.
 // Without that variable, the user of the chart must name a repository.

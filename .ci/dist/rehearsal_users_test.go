@@ -76,7 +76,7 @@ func (r *rehearsal) useChartAndImage(t *testing.T) {
 	shell(t, root, "bin/liana edge add user:42 like note:7")
 }
 
-const dependencyPlugin = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1"
+const dependencyPlugin = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0"
 
 // The user's repository supplies the plugins, but must not receive the test's version.
 const mavenSettings = `<settings>
