@@ -317,7 +317,7 @@ func (c *Config) DecodeYAML(text []byte) error {
 	case errors.Is(err, io.EOF): // The document is empty.
 		return nil
 	case errors.As(err, &typeErr):
-		return errors.New(unknownKeyError.ReplaceAllString(strings.Join(typeErr.Errors, "; "), `unknown key "$1"`))
+		return c.explain(typeErr, text)
 	case err != nil:
 		return err
 	}
@@ -325,17 +325,22 @@ func (c *Config) DecodeYAML(text []byte) error {
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return errors.New("the file contains more than one document")
 	}
-
-	// The decoder silently drops the fraction of a number that it stores in an integer.
-	var given, stored any
-	encoded, err := yaml.Marshal(c)
-	if err := errors.Join(err, yaml.Unmarshal(text, &given), yaml.Unmarshal(encoded, &stored)); err != nil {
-		return err
-	}
-	return checkFractions("", given, stored)
+	return nil
 }
 
-// checkFractions returns an error if a number in the document given became a different integer in stored.
+// explain rewrites an error from decoding text into c, so that it names keys instead of Go types.
+func (c *Config) explain(typeErr *yaml.TypeError, text []byte) error {
+	var given, stored any
+	encoded, err := yaml.Marshal(c)
+	if errors.Join(err, yaml.Unmarshal(text, &given), yaml.Unmarshal(encoded, &stored)) == nil {
+		if err := checkFractions("", given, stored); err != nil {
+			return err
+		}
+	}
+	return errors.New(unknownKeyError.ReplaceAllString(strings.Join(typeErr.Errors, "; "), `unknown key "$1"`))
+}
+
+// checkFractions returns an error if the document given has a fraction where stored has an integer.
 func checkFractions(path string, given, stored any) error {
 	number, isFloat := given.(float64)
 	if n, isInt := stored.(int); isFloat && isInt && number != float64(n) {
