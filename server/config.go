@@ -277,8 +277,7 @@ func (c Config) validateAddrs() error {
 func splitAddr(addr string) (host string, port int, err error) {
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {
-		var addrErr *net.AddrError
-		if errors.As(err, &addrErr) {
+		if addrErr, ok := errors.AsType[*net.AddrError](err); ok {
 			return "", 0, errors.New(addrErr.Err)
 		}
 		return "", 0, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand"
 	"slices"
 	"sync"
@@ -293,9 +294,7 @@ func startLikeWriters(t *testing.T, f *faultFixture) (stop func() map[[2]uint64]
 		wg.Wait()
 		all := map[[2]uint64]bool{}
 		for _, m := range acked {
-			for e, exists := range m {
-				all[e] = exists
-			}
+			maps.Copy(all, m)
 		}
 		return all
 	}

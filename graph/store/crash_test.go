@@ -3,6 +3,7 @@ package store_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand"
 	"os"
 	"path/filepath"
@@ -38,12 +39,8 @@ func (h *writeHistory) clone() *writeHistory {
 	defer h.mu.Unlock()
 	out := newWriteHistory()
 	out.ackedIncrements, out.attemptedIncrements = h.ackedIncrements, h.attemptedIncrements
-	for k, n := range h.started {
-		out.started[k] = n
-	}
-	for k, v := range h.acked {
-		out.acked[k] = v
-	}
+	maps.Copy(out.started, h.started)
+	maps.Copy(out.acked, h.acked)
 	for k := range h.inFlight {
 		out.inFlight[k] = true
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand"
 	"sync"
 	"sync/atomic"
@@ -154,9 +155,7 @@ func compareExport(t *testing.T, node *storetest.Node, models []graphtest.Model)
 	t.Helper()
 	want := graphtest.Model{}
 	for _, m := range models {
-		for k, e := range m {
-			want[k] = e
-		}
+		maps.Copy(want, m)
 	}
 	edges := exportAll(node, 1, snapshot.ExportQuery{}).Edges
 	for _, e := range edges {

@@ -43,8 +43,8 @@ func TestReplicaWithoutSchemaDoesNotPanic(t *testing.T) {
 			return reflect.New(typ.Elem())
 		case reflect.Func:
 			return reflect.MakeFunc(typ, func([]reflect.Value) (out []reflect.Value) {
-				for i := range typ.NumOut() {
-					out = append(out, reflect.Zero(typ.Out(i)))
+				for result := range typ.Outs() {
+					out = append(out, reflect.Zero(result))
 				}
 				return out
 			})

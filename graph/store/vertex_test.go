@@ -245,9 +245,8 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 		{graph.VertexDelete, graph.Vertex{Type: 99, ID: 1}},
 		{graph.VertexHide, graph.Vertex{Type: 1, ID: graph.MaxID + 1}}, {9, note},
 	} {
-		var invalid *graph.InvalidError
 		_, err := storetest.VertexJob(context.Background(), r, graph.JobRequest{Op: bad.op, Vertex: bad.v})
-		if !errors.As(err, &invalid) {
+		if _, ok := errors.AsType[*graph.InvalidError](err); !ok {
 			t.Errorf("operation %d on %v: %v", bad.op, bad.v, err)
 		}
 	}

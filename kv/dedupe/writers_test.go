@@ -3,6 +3,7 @@ package dedupe
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -234,9 +235,7 @@ func (m *writerModel) send(c *modelCall) {
 func (m *writerModel) split(s *modelShard) {
 	m.seen["split"]++
 	child := &modelShard{first: (s.first + s.end) / 2, end: s.end, latest: map[WriterID]*modelCall{}}
-	for id, c := range s.latest {
-		child.latest[id] = c
-	}
+	maps.Copy(child.latest, s.latest)
 	s.end, m.shards = child.first, append(m.shards, child)
 	for i, h := range s.replicas {
 		h.update(func(b kv.Batch) error { return h.CopyWriters(b, testConfig(child.first, child.end).WriterPrefix) })

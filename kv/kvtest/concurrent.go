@@ -107,9 +107,7 @@ func manyWriters(t *testing.T, s kv.Store) {
 	const writers, each = 8, 100
 	var wg sync.WaitGroup
 	for w := range writers {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			for i := range each {
 				b := s.NewBatch()
 				err := errors.Join(
@@ -122,7 +120,7 @@ func manyWriters(t *testing.T, s kv.Store) {
 					return
 				}
 			}
-		}()
+		})
 	}
 	wg.Wait()
 

@@ -178,15 +178,13 @@ func closeEndsIterators(t *testing.T, s kv.Store) {
 			return errors.Join(err, snap.Close())
 		},
 	} {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			for i := 0; !stop("loop", loop()); i++ {
 				if i == 10 {
 					started <- struct{}{}
 				}
 			}
-		}()
+		})
 	}
 
 	for range 4 {

@@ -229,9 +229,7 @@ func TestCrashUnderLoad(t *testing.T) {
 	}
 	var started, synced atomic.Uint64
 	var wg sync.WaitGroup
-	wg.Add(1)
-	go func() {
-		defer wg.Done()
+	wg.Go(func() {
 		for n := uint64(1); n <= 1000; n++ {
 			started.Store(n)
 			b := s.NewBatch()
@@ -249,7 +247,7 @@ func TestCrashUnderLoad(t *testing.T) {
 				}
 			}
 		}
-	}()
+	})
 	type image struct {
 		fs                 *pebbletest.CrashFS
 		minBatch, maxBatch uint64

@@ -70,8 +70,7 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 		}
 
 		lastErr = err
-		var moved *graph.MovedError
-		if errors.As(err, &moved) {
+		if moved, ok := errors.AsType[*graph.MovedError](err); ok {
 			tryNext(moved.Leader)
 			leaderChanged = moved.Leader != timedOut
 		} else if time.Since(start) > timeout/2 { // Count this as a timeout: the remote deadline can expire first.

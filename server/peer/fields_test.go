@@ -217,8 +217,8 @@ func (s sampler) fill(v reflect.Value) {
 			v.SetMapIndex(reflect.ValueOf(s.sample(v.Type().Key())), reflect.ValueOf(s.sample(v.Type().Elem())))
 		}
 	case reflect.Struct:
-		for i := range v.NumField() {
-			s.fill(v.Field(i))
+		for _, field := range v.Fields() {
+			s.fill(field)
 		}
 	default:
 		panic("bug: no sample value for " + v.Type().String())

@@ -377,8 +377,8 @@ func mutableType(typ types.Type, seen []types.Type) string {
 	case *types.Pointer:
 		return mutableType(u.Elem(), seen)
 	case *types.Struct:
-		for i := range u.NumFields() {
-			if held := mutableType(u.Field(i).Type(), seen); held != "" {
+		for field := range u.Fields() {
+			if held := mutableType(field.Type(), seen); held != "" {
 				return held
 			}
 		}

@@ -40,8 +40,7 @@ func wantError(t *testing.T, err, target error) {
 func errorOf[T any](_ T, err error) error { return err }
 
 func reasonOf(err error) string {
-	var e *client.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*client.Error](err); ok {
 		return e.Reason
 	}
 	return "OK"

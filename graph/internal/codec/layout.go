@@ -89,8 +89,8 @@ type layout struct {
 func layoutOf[T any](names string) layout {
 	l := layout{typ: reflect.TypeFor[T]()}
 	var declared, listed []string
-	for i := range l.typ.NumField() {
-		declared = append(declared, l.typ.Field(i).Name)
+	for field := range l.typ.Fields() {
+		declared = append(declared, field.Name)
 	}
 
 	for entry := range strings.FieldsSeq(names) {

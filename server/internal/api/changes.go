@@ -139,8 +139,7 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 	if token != "" {
 		pairs = append(pairs, "resume_token", token)
 	}
-	var trimmed *graph.TrimmedError
-	if errors.As(err, &trimmed) {
+	if trimmed, ok := errors.AsType[*graph.TrimmedError](err); ok {
 		pairs = append(pairs, "shard", strconv.FormatUint(uint64(trimmed.Shard), 10),
 			"oldest_position", strconv.FormatUint(uint64(trimmed.Oldest), 10),
 			"recovered", strconv.FormatBool(trimmed.Recovered))
