@@ -14,3 +14,6 @@ plugins:
     out: .
     opt: [paths=source_relative, features=marshal+unmarshal+size]
     types: [liana.v1.Graph, liana.v1.Counters, liana.v1.CallFrame, peer.v1.Request, peer.v1.Response]
+    # buf treats the files of nested messages as imports.
+    include_imports: true
+    exclude_types: [google.api]
