@@ -366,7 +366,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 
 // usedMemory returns Redis's memory use. It scans all keys first to purge those that have expired.
 func usedMemory(b *testing.B, c redis.UniversalClient) (n int) {
-	for keys := c.Scan(context.Background(), 0, "", 10_000).Iterator(); keys.Next(context.Background()); {
+	for range c.Scan(b.Context(), 0, "", 10_000).Iterator().Vals(b.Context()) {
 	}
 	for line := range strings.Lines(c.Info(context.Background(), "memory").Val()) {
 		_, _ = fmt.Sscanf(line, "used_memory:%d", &n)

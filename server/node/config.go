@@ -312,12 +312,12 @@ var unknownKeyError = regexp.MustCompile(`field (\S+) not found in type \S+`)
 func (c *Config) DecodeYAML(text []byte) error {
 	dec := yaml.NewDecoder(bytes.NewReader(text))
 	dec.KnownFields(true)
-	var typeErr *yaml.TypeError
+	var loadErrs *yaml.LoadErrors
 	switch err := dec.Decode(c); {
 	case errors.Is(err, io.EOF): // The document is empty.
 		return nil
-	case errors.As(err, &typeErr):
-		return c.explain(typeErr, text)
+	case errors.As(err, &loadErrs):
+		return c.explain(loadErrs.Errors, text)
 	case err != nil:
 		return err
 	}
@@ -328,8 +328,8 @@ func (c *Config) DecodeYAML(text []byte) error {
 	return nil
 }
 
-// explain rewrites an error from decoding text into c, so that it names keys instead of Go types.
-func (c *Config) explain(typeErr *yaml.TypeError, text []byte) error {
+// explain combines the errors from decoding text into c. The result names keys instead of Go types.
+func (c *Config) explain(errs []*yaml.LoadError, text []byte) error {
 	var given, stored any
 	encoded, err := yaml.Marshal(c)
 	if errors.Join(err, yaml.Unmarshal(text, &given), yaml.Unmarshal(encoded, &stored)) == nil {
@@ -337,7 +337,12 @@ func (c *Config) explain(typeErr *yaml.TypeError, text []byte) error {
 			return err
 		}
 	}
-	return errors.New(unknownKeyError.ReplaceAllString(strings.Join(typeErr.Errors, "; "), `unknown key "$1"`))
+
+	var messages []string
+	for _, e := range errs {
+		messages = append(messages, fmt.Sprintf("line %d: %s", e.Mark.Line, e.Message))
+	}
+	return errors.New(unknownKeyError.ReplaceAllString(strings.Join(messages, "; "), `unknown key "$1"`))
 }
 
 // checkFractions returns an error if the document given has a fraction where stored has an integer.
