@@ -166,7 +166,7 @@ func (x *index) timePassed() {
 func (x *index) scan(ctx context.Context, src source, i int) error {
 	s := slot{known: true, ranked: x.slots[i].ranked}
 	rows, err := src.scan(ctx, x.first+graph.Slot(i), func(id uint64, score graph.Score) {
-		e := entry{RankedVertex: graph.RankedVertex{ID: id}}
+		e := entry{ID: id}
 		e.setExact(score)
 		if !s.covers(&e) {
 			s.entries = append(s.entries, e)

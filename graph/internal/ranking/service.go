@@ -251,7 +251,7 @@ func (s *Service) update(
 		deadline = share
 	}
 
-	res := &result{Ranking: graph.Ranking{Since: t.Since}, slots: *v.Descriptor}
+	res := &result{Since: t.Since, slots: *v.Descriptor}
 	res.Entries, res.unranked, err = t.rank(ctx, src, deadline)
 	return res, err
 }

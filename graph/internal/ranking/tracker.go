@@ -60,7 +60,7 @@ func (t *tracker) isBackfilling(running bool) bool {
 
 // fork returns a tracker that starts with a copy of the bounds.
 func (t *tracker) fork() *tracker {
-	forked := &tracker{index: index{first: t.first, slots: slices.Clone(t.slots)}, RankingPosition: t.RankingPosition}
+	forked := &tracker{first: t.first, slots: slices.Clone(t.slots), RankingPosition: t.RankingPosition}
 	for i := range forked.slots {
 		forked.slots[i].entries = slices.Clone(t.slots[i].entries)
 	}
@@ -136,7 +136,7 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 	switch def := src.def; {
 	case c.Kind == graph.SlotsMoved:
 		if n := int(c.Slot) - int(t.first); n < len(t.slots) {
-			child := &tracker{index: index{first: c.Slot, slots: slices.Clone(t.slots[n:])}}
+			child := &tracker{first: c.Slot, slots: slices.Clone(t.slots[n:])}
 			child.RankingPosition = t.RankingPosition
 			child.Position = c.Position
 			t.slots = slices.Clone(t.slots[:n])

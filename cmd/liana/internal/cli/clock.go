@@ -22,7 +22,7 @@ func CheckClock(ctx context.Context, admin lianav1.AdminClient) error {
 		return err
 	}
 	_, received := local()
-	sample := clock.Sample{Reading: clock.Reading{Time: response.GetTime()}, Sent: sent, Received: received}
+	sample := clock.Sample{Time: response.GetTime(), Sent: sent, Received: received}
 	if offset := clock.Compare(local, sample); offset.Abs() > clock.MaxCorrection {
 		return fmt.Errorf("%w: this machine's clock is %s the cluster time, and the limit is %v; synchronize both",
 			ErrWrongClock, clock.Describe(offset), clock.MaxCorrection)

@@ -41,7 +41,7 @@ type Config struct {
 
 // Run executes a command line, excluding the executable's name, and returns the exit code.
 func Run(ctx context.Context, args []string, cfg Config) int {
-	env := &cli.Env{Stdin: cfg.Stdin, Stdout: cfg.Stdout, Console: cli.Console{Stderr: cfg.Stderr}}
+	env := &cli.Env{Stdin: cfg.Stdin, Stdout: cfg.Stdout, Stderr: cfg.Stderr}
 	defer env.Conn.Close()
 
 	// Any error before the command starts is a usage error.

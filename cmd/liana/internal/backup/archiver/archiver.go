@@ -203,7 +203,7 @@ func (a *archiver) resume(ctx context.Context, cluster string, e epoch.Epoch) er
 	}
 
 	chains, err := a.Repo.Chains(ctx)
-	last := &backup.Segment{SegmentInfo: backup.SegmentInfo{ClusterID: cluster}}
+	last := &backup.Segment{ClusterID: cluster}
 	if all := chains[cluster]; err == nil && len(all) > 0 {
 		// The chain of a separate recovery may come before the cluster's own.
 		own := slices.IndexFunc(all, func(c backup.Chain) bool { return c.Last().Epoch == e })
@@ -212,7 +212,7 @@ func (a *archiver) resume(ctx context.Context, cluster string, e epoch.Epoch) er
 	switch {
 	case errors.Is(err, kv.ErrCorruption):
 		a.Logf("warning: starting again at the oldest change that the cluster retains: %v", err)
-		a.last = backup.Segment{SegmentInfo: backup.SegmentInfo{ClusterID: cluster}}
+		a.last = backup.Segment{ClusterID: cluster}
 	case err != nil:
 		return err
 	default:

@@ -59,7 +59,7 @@ func parseEdgeKeys(option string, kind rediskeys.Kind, text string, now time.Tim
 		return nil, cli.Usagef("%s: %s, got %q", option, edgePatternUsage, text)
 	}
 
-	out := &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
+	out := &keyMapping{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:],
 		edges: &Mapping{
 			From:       parts[0],
 			Type:       parts[1],
@@ -86,7 +86,7 @@ func parseEdgeKeys(option string, kind rediskeys.Kind, text string, now time.Tim
 func parseCounterKeys(option string, kind rediskeys.Kind, text string) (*keyMapping, error) {
 	pattern, role, found := strings.Cut(text, "=")
 	if prefix, freeForm := strings.CutSuffix(pattern, "*"); freeForm && !found && prefix != "" {
-		return &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: prefix, AnyText: true}}, nil
+		return &keyMapping{Kind: kind, Prefix: prefix, AnyText: true}, nil
 	}
 
 	vertex, metrics, named := strings.Cut(role, ":")
@@ -96,8 +96,8 @@ func parseCounterKeys(option string, kind rediskeys.Kind, text string) (*keyMapp
 	}
 
 	out := &keyMapping{
-		Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
-		vertex:  vertex,
+		Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:],
+		vertex: vertex,
 	}
 
 	for entry := range strings.SplitSeq(metrics, ",") {
