@@ -34,7 +34,7 @@ func TestApplicationKeepsItsVersions(t *testing.T) {
 		"google.golang.org/protobuf":     "v1.36.11",
 	}
 	runGo("mod", "init", "example.com/oldapp")
-	runGo("mod", "edit", "-go", "1.25.0")
+	runGo("mod", "edit", "-go", "1.27.0")
 	for path, version := range versions {
 		runGo("mod", "edit", "-require", path+"@"+version)
 	}
@@ -43,7 +43,7 @@ func TestApplicationKeepsItsVersions(t *testing.T) {
 	}
 	runGo("mod", "tidy")
 
-	want(t, "1.25.0", runGo("list", "-m", "-f", "{{.GoVersion}}"))
+	want(t, "1.27.0", runGo("list", "-m", "-f", "{{.GoVersion}}"))
 	for path, version := range versions {
 		want(t, path+" "+version, runGo("list", "-m", path))
 	}
