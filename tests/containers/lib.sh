@@ -29,6 +29,8 @@ stand_in() {
   mkdir -m 1777 "$root/tmp"
   chmod 755 "$root"
   cp --parents /etc/ssl/certs/ca-certificates.crt "$root"
+  # The loader needs its cache to find a library outside the standard directories.
+  cp --parents /etc/ld.so.cache "$root"
 
   for program in busybox "${@:2}"; do
     cp "$(command -v "$program")" "$root/bin"
