@@ -55,8 +55,11 @@ func (v *viewedNotes) view(b *testing.B, notes, days, span uint64) {
 		}
 
 		if len(edits) > graph.MaxBatch/2 || id == notes-1 {
-			_, err := v.Store.EditCounters(b.Context(), edits)
+			results, err := v.Store.EditCounters(b.Context(), edits)
 			graphtest.Must(b, err)
+			for _, res := range results {
+				graphtest.Must(b, res.Err)
+			}
 			edits = edits[:0]
 		}
 	}
