@@ -236,9 +236,8 @@ func (n *Node) Check() check.Report {
 func (n *Node) WrittenState() kv.Store {
 	n.T.Helper()
 	for _, r := range n.Store.Replicas.All() {
-		v, err := r.AcquireFlushed()
-		graphtest.Must(n.T, err)
-		v.Release()
+		// A flushed view is not enough, because its batch may still be on its way to the store.
+		graphtest.Must(n.T, r.Group().Flush(func() {}))
 	}
 	return n.State
 }
