@@ -1,7 +1,7 @@
 """Calls each typed method so that together its calls set every field of the request."""
 
 from collections.abc import Callable
-from datetime import datetime, timedelta, UTC
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import lianadb

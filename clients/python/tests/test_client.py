@@ -7,9 +7,9 @@ import signal
 import socket
 import time
 from collections.abc import AsyncGenerator, Callable, Generator
-from datetime import datetime, timedelta, UTC
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, assert_type, Any
+from typing import TYPE_CHECKING, Any, assert_type
 
 import pytest
 

@@ -1,6 +1,5 @@
 """The methods of the application API, for use with `Client.call` and `AsyncClient.call`."""
 
-
 from google.protobuf.message import Message
 
 import lianadb.pb as pb
