@@ -236,7 +236,7 @@ func (n *Node) Check() check.Report {
 func (n *Node) WrittenState() kv.Store {
 	n.T.Helper()
 	for _, r := range n.Store.Replicas.All() {
-		// A flushed view is not enough, because its batch may still be on its way to the store.
+		// Unlike AcquireFlushed, Flush also waits for a batch that is being written in the background.
 		graphtest.Must(n.T, r.Group().Flush(func() {}))
 	}
 	return n.State

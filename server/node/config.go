@@ -317,7 +317,7 @@ func (c *Config) DecodeYAML(text []byte) error {
 	case errors.Is(err, io.EOF): // The document is empty.
 		return nil
 	case errors.As(err, &loadErrs):
-		return c.explain(loadErrs.Errors, text)
+		return c.describeLoadErrors(loadErrs.Errors, text)
 	case err != nil:
 		return err
 	}
@@ -328,8 +328,9 @@ func (c *Config) DecodeYAML(text []byte) error {
 	return nil
 }
 
-// explain combines the errors from decoding text into c. The result names keys instead of Go types.
-func (c *Config) explain(errs []*yaml.LoadError, text []byte) error {
+// describeLoadErrors turns the errors from decoding text into c into one message for the operator.
+func (c *Config) describeLoadErrors(errs []*yaml.LoadError, text []byte) error {
+	// The decoder rejects a fraction for an integer setting, but its message does not name the key.
 	var given, stored any
 	encoded, err := yaml.Marshal(c)
 	if errors.Join(err, yaml.Unmarshal(text, &given), yaml.Unmarshal(encoded, &stored)) == nil {
@@ -345,7 +346,8 @@ func (c *Config) explain(errs []*yaml.LoadError, text []byte) error {
 	return errors.New(unknownKeyError.ReplaceAllString(strings.Join(messages, "; "), `unknown key "$1"`))
 }
 
-// checkFractions returns an error if the document given has a fraction where stored has an integer.
+// checkFractions returns an error that names the first integer setting whose value is a fraction. given is the
+// operator's document. stored is the configuration as a document, and shows which settings are integers.
 func checkFractions(path string, given, stored any) error {
 	number, isFloat := given.(float64)
 	if n, isInt := stored.(int); isFloat && isInt && number != float64(n) {

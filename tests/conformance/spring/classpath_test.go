@@ -27,7 +27,7 @@ const (
 </dependency>`
 )
 
-// oldVersions restores the versions that those libraries need, because Spring Boot selects later ones.
+// oldVersions pins protobuf and gRPC to old versions, which Spring Boot would otherwise upgrade.
 const oldVersions = `
 <dependencyManagement><dependencies>
   <dependency>

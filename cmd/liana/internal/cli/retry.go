@@ -48,7 +48,7 @@ func (p RetryPolicy) Do(ctx context.Context, op func() error) error {
 	_, err := backoff.Retry(ctx, attempt, backoff.WithBackOff(NewBackOff()), backoff.WithNotify(notify),
 		backoff.WithMaxElapsedTime(p.Timeout))
 
-	// The library wraps the error, but users should see only its own message.
+	// backoff.Retry adds its reason for stopping to the message, which would only confuse the user.
 	switch failure := backoff.AsRetryError(err); {
 	case failure == nil:
 		return nil
