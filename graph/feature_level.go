@@ -10,7 +10,7 @@ const (
 	// FirstFeatureLevel is the level of release 0.1, and of a shard that has recorded no level.
 	FirstFeatureLevel = 1
 	// CurrentFeatureLevel is the highest level that this binary supports.
-	CurrentFeatureLevel = 1
+	CurrentFeatureLevel = 2
 )
 
 // FeatureLevel returns the highest level that this node has seen in the cluster map or in a shard. All nodes
